@@ -195,7 +195,8 @@ pub mod admin {
     pub use redrive_ops::http::{ListenError, Listener, Sources, Stopwatch, listen};
     pub mod health {
         pub use redrive_ops::http::health::{
-            Health, Membership, Pulse, Snapshot, Transacting, Worker, WorkerHealth,
+            ActiveTransaction as Transacting, Health, LoopStatus as Pulse, Membership, Snapshot,
+            Worker, WorkerHealth,
         };
     }
     pub mod probe {
@@ -232,15 +233,20 @@ pub mod telemetry {
     }
     pub mod event {
         pub use redrive_telemetry::event::{
-            APPLY, AccessRefused, BrokerFound, BrokerLost, ClientSampled, ExecutionEnded,
-            ExecutionStarted, FatalError, HeldMissing, LaneBack, LaneBehindEnd, LaneRemade,
-            LaneVanished, MemberNameGiven, MemberNameTaken, Operated, PartitionsFollowed, Probed,
-            ProducerRemade, Published, Rebalance, RebalanceSeen, RecordsFetched, RecordsLost,
-            Reloaded, RemakeCause, Reported, RoundTrips, SchemasAwaited, SchemasSettled,
-            StateUnusable, StateUsable, SweepFailed, TaskLeft, TaskRestored, TaskRestores,
-            TaskState, TaskWaits, TasksCounted, TelemetryEvent as Happening, TimePassed,
-            TooFewPartitions, TransactionEnded, TransactionLate, VersionsUnknown, WorkerSampled,
-            WorkerStarted, WorkerStopped,
+            APPLY, AccessRefused, AdminEvent as Operated, BrokerReachable as BrokerFound,
+            BrokersUnreachable as BrokerLost, ClientSampled, EngineReported as Reported,
+            ExecutionEnded, ExecutionStarted, ExpiryScanFailed as SweepFailed, FatalError,
+            HeartbeatEvent as Published, HeldMissing, InstanceIdAcquired as MemberNameGiven,
+            InstanceIdInUse as MemberNameTaken, LanePastLogEnd as LaneBehindEnd,
+            LaneTopicAvailable as LaneBack, LaneTopicDeleted as LaneVanished,
+            LaneTopicRecreated as LaneRemade, PartitionsAdded as PartitionsFollowed,
+            ProducerRecreated as ProducerRemade, ReadinessProbed as Probed, Rebalance,
+            RebalanceSeen, RecordsFetched, RecordsLost, RecreateCause as RemakeCause, Reloaded,
+            RoundTrips, SchemasAwaited, SchemasResolved as SchemasSettled, StateUnusable,
+            StateUsable, TaskLeft, TaskRestoreProgress as TaskRestores,
+            TaskRestoreStalled as TaskWaits, TaskRestored, TaskState, TasksCounted,
+            TelemetryEvent as Happening, TimePassed, TooFewPartitions, TransactionEnded,
+            TransactionLate, VersionsUnknown, WorkerSampled, WorkerStarted, WorkerStopped,
         };
     }
     pub mod metrics {
@@ -251,5 +257,5 @@ pub mod telemetry {
 #[cfg(feature = "runtime")]
 pub mod fail_point {
     #[cfg(feature = "fail-points")]
-    pub use redrive_kafka::fail_point::{BadOrder, FailPoint, VARIABLE};
+    pub use redrive_kafka::fail_point::{FailPoint, FailPointRuleError as BadOrder, VARIABLE};
 }

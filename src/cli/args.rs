@@ -12,12 +12,14 @@ use crate::cli::response;
 use crate::runtime::clock::Clock;
 use redrive_core::control::{Command, RequestId, is_name};
 use redrive_core::position::Partition;
-use redrive_kafka::ops::control_client::{Actor, Answers, Desk, DeskError, PATIENCE};
+use redrive_kafka::ops::control_client::{
+    Actor, Answers, ControlClient, OpsError, RESPONSE_TIMEOUT,
+};
 use redrive_topology::model::{Pipeline, Topology};
 
 /// Identifies the operator in the audit log.
 #[derive(Debug, clap::Args)]
-pub(super) struct Who {
+pub(super) struct ActorArgs {
     /// Operator name to record in the audit log
     #[arg(long, value_name = "WHO", env = "USER")]
     by: Option<String>,
@@ -28,9 +30,9 @@ pub(super) struct Who {
 
 /// Flags of commands that send control requests.
 #[derive(Debug, clap::Args)]
-pub(super) struct Asker {
+pub(super) struct RequestArgs {
     #[command(flatten)]
-    who: Who,
+    who: ActorArgs,
     /// Apply the change (the default is a dry run)
     #[arg(long)]
     yes: bool,
@@ -38,30 +40,30 @@ pub(super) struct Asker {
 
 /// An operator name and ticket that workers will accept.
 #[derive(Debug)]
-pub(super) struct Asking(pub(super) Actor);
+pub(super) struct Requester(pub(super) Actor);
 
-impl Asker {
+impl RequestArgs {
     pub(super) const fn yes(&self) -> bool {
         self.yes
     }
 
-    pub(super) fn asking(&self) -> Result<Asking, BadInput> {
-        self.who.asking()
+    pub(super) fn requester(&self) -> Result<Requester, BadInput> {
+        self.who.requester()
     }
 }
 
-impl Who {
+impl ActorArgs {
     /// Validates the operator name and the ticket.
-    pub(super) fn asking(&self) -> Result<Asking, BadInput> {
+    pub(super) fn requester(&self) -> Result<Requester, BadInput> {
         let by = name("--by", self.by.as_deref())?.ok_or(BadInput::Nobody)?;
-        Ok(Asking(Actor {
+        Ok(Requester(Actor {
             by,
             ticket: name("--ticket", self.ticket.as_deref())?,
         }))
     }
 }
 
-impl Asking {
+impl Requester {
     /// Formats `--by` and `--ticket` for a suggested command.
     pub(super) fn flags(&self) -> String {
         let ticket = self
@@ -85,17 +87,23 @@ impl Asking {
         output: Output,
         out: &mut dyn Write,
     ) -> Result<ExitCode> {
-        let (ids, answers) = self.send(&Desk::open(&topology.kafka, pipeline)?, commands)?;
+        let (ids, answers) =
+            self.send(&ControlClient::open(&topology.kafka, pipeline)?, commands)?;
         response::print(output, pipeline, file, &ids, answers, out)
     }
 
     /// Sends the requests. Returns their IDs in order, and the responses that arrived in time.
     pub(super) fn send(
         &self,
-        desk: &Desk<'_>,
+        desk: &ControlClient<'_>,
         commands: impl IntoIterator<Item = (Partition, Command)>,
-    ) -> Result<(Vec<RequestId>, Answers), DeskError> {
-        desk.ask(&self.0, Clock::start().now().wall, commands, PATIENCE)
+    ) -> Result<(Vec<RequestId>, Answers), OpsError> {
+        desk.ask(
+            &self.0,
+            Clock::start().now().wall,
+            commands,
+            RESPONSE_TIMEOUT,
+        )
     }
 }
 

@@ -47,7 +47,7 @@ pub(crate) fn run(args: &CanaryArgs, topology: &Topology, out: &mut dyn Write) -
 
 fn timeout(text: &str) -> Result<Duration, &'static str> {
     let is_in_range = |time: &Duration| (1..=3_600).contains(&time.as_secs());
-    Some(duration::read(text).map_err(duration::Flaw::cause)?)
+    Some(duration::read(text).map_err(duration::DurationError::cause)?)
         .filter(is_in_range)
         .ok_or("expected a duration from 1s to 1h")
 }

@@ -36,7 +36,7 @@ pub(crate) struct CheckArgs {
     /// call and stage=decode for a decoding failure. attempt=N and elapsed=TIME set the record's
     /// retry progress.
     #[arg(long, value_name = "PARTS")]
-    explain: Option<explain::Question>,
+    explain: Option<explain::ExplainQuery>,
     /// Limit --explain to this pipeline
     #[arg(long, value_name = "PIPELINE", requires = "explain")]
     pipeline: Option<String>,

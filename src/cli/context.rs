@@ -11,22 +11,22 @@ use serde::Serialize;
 
 use crate::cli::check::Output;
 use crate::cli::file_flag::{FileFlag, quoted};
-use crate::cli::table::harmless;
-use crate::cli::{pipeline_of, talk};
+use crate::cli::table::escape_control;
+use crate::cli::{pipeline_of, print_stderr};
 use crate::runtime::clock::Clock;
 use redrive_core::position::TopicName;
 use redrive_core::time::{Timestamp, lasting};
 use redrive_kafka::admin::offsets::Isolation;
-use redrive_kafka::ops::range_reader::Logs;
-use redrive_ops::dlq::filter::Terms;
-use redrive_ops::dlq::select::Shelf;
+use redrive_kafka::ops::range_reader::RangeReader;
+use redrive_ops::dlq::filter::FilterArgs;
+use redrive_ops::dlq::select::DlqSource;
 use redrive_ops::dlq::warning::{Warning, attach};
-use redrive_ops::dlq::{DlqError, Office};
+use redrive_ops::dlq::{DlqClient, DlqError};
 use redrive_topology::model::{Pipeline, Topology};
 
 /// Flags that all these commands share.
 #[derive(Debug, clap::Args)]
-pub(super) struct Common {
+pub(super) struct DlqCommonArgs {
     /// Pipeline name. Optional if the topology has only one pipeline
     #[arg(long, global = true, value_name = "PIPELINE", help_heading = "Options")]
     pub(super) pipeline: Option<String>,
@@ -37,21 +37,21 @@ pub(super) struct Common {
 
 /// The client and output settings of one command.
 #[derive(Debug)]
-pub(super) struct Counter {
-    pub(super) office: Office,
+pub(super) struct DlqContext {
+    pub(super) client: DlqClient,
     output: Output,
     /// The `--pipeline` and `-f` flags for suggested commands.
     flags: String,
 }
 
-impl Common {
+impl DlqCommonArgs {
     /// Opens the pipeline that `--pipeline` or a positional argument names.
     pub(super) fn open<'a>(
         &'a self,
         topology: &Topology,
         positional: impl IntoIterator<Item = &'a String>,
         file: FileFlag<'_>,
-    ) -> Result<Counter> {
+    ) -> Result<DlqContext> {
         let mut names = self
             .pipeline
             .iter()
@@ -64,11 +64,11 @@ impl Common {
             );
             return Err(DlqError::Input(why).into());
         }
-        Counter::open(topology, (name.map(String::as_str), self.output), file)
+        DlqContext::open(topology, (name.map(String::as_str), self.output), file)
     }
 }
 
-impl Counter {
+impl DlqContext {
     pub(super) fn open(
         topology: &Topology,
         (pipeline, output): (Option<&str>, Output),
@@ -77,17 +77,21 @@ impl Counter {
         let (pipeline, clock) = (pipeline_of(topology, pipeline)?, Clock::start());
         let named =
             (topology.pipelines.len() > 1).then(|| format!(" --pipeline {}", pipeline.name));
-        let office = Office::open(topology, pipeline, Arc::new(move || clock.now()))?;
+        let client = DlqClient::open(topology, pipeline, Arc::new(move || clock.now()))?;
         Ok(Self {
-            office,
+            client,
             output,
             flags: format!("{}{file}", named.unwrap_or_default()),
         })
     }
 
     /// Removes the pipeline name from the user's filter and expands case IDs.
-    pub(super) fn terms(&self, shelf: &Shelf, typed: &Terms) -> Result<Terms, DlqError> {
-        self.office
+    pub(super) fn terms(
+        &self,
+        shelf: &DlqSource,
+        typed: &FilterArgs,
+    ) -> Result<FilterArgs, DlqError> {
+        self.client
             .with_case_numbers(shelf, &without_pipeline(typed))
     }
 
@@ -98,14 +102,14 @@ impl Counter {
         result: &impl Serialize,
     ) -> io::Result<()> {
         let mut result = serde_json::to_value(result)?;
-        attach(&self.office.warnings(), &mut result);
+        attach(&self.client.warnings(), &mut result);
         json_line(out, &result)
     }
 
     /// Prints the warnings that are not printed yet.
     pub(super) fn warn(&self) {
-        print_warnings(&self.office.warnings());
-        self.office.clear_warnings();
+        print_warnings(&self.client.warnings());
+        self.client.clear_warnings();
     }
 
     pub(super) fn is_json(&self) -> bool {
@@ -118,7 +122,7 @@ impl Counter {
             .iter()
             .map(|word| format!(" {}", argument(word)))
             .collect();
-        harmless(&format!("redrive {words}{more}{}", self.flags))
+        escape_control(&format!("redrive {words}{more}{}", self.flags))
     }
 
     /// Ends text output with a suggested next command.
@@ -131,7 +135,7 @@ impl Counter {
     }
 
     /// Ends a dry run.
-    pub(super) fn until_yes(&self, out: &mut dyn Write, flags: &str) -> Result<ExitCode> {
+    pub(super) fn finish_dry_run(&self, out: &mut dyn Write, flags: &str) -> Result<ExitCode> {
         if !self.is_json() {
             writeln!(
                 out,
@@ -152,7 +156,7 @@ impl Counter {
 
     /// The error for a filter that matches no case. Cases may exist in states other than the
     /// `usual` ones.
-    pub(super) fn no_case(&self, terms: &Terms, usual: &str) -> anyhow::Error {
+    pub(super) fn no_case(&self, terms: &FilterArgs, usual: &str) -> anyhow::Error {
         let (what, instead) = match &terms.state {
             None if terms.cases.is_empty() => (
                 format!("such case {usual}"),
@@ -164,7 +168,7 @@ impl Counter {
     }
 
     /// Adds the pipeline and file flags to the command in an error's hint.
-    pub(super) fn pasteable(&self, mut error: anyhow::Error) -> anyhow::Error {
+    pub(super) fn add_flags_to_hint(&self, mut error: anyhow::Error) -> anyhow::Error {
         if let Some(DlqError::Input(words) | DlqError::Refused(words) | DlqError::NotFound(words)) =
             error.downcast_mut()
             && words.lines().last().is_some_and(|line| {
@@ -178,7 +182,7 @@ impl Counter {
 
     /// Formats the age of a Unix timestamp in milliseconds.
     pub(super) fn age(&self, at: i64) -> String {
-        lasting(self.office.now().since(Timestamp::from_millis(at)))
+        lasting(self.client.now().since(Timestamp::from_millis(at)))
     }
 }
 
@@ -190,27 +194,27 @@ pub(super) fn pipeline_name(word: &str) -> Result<String, &'static str> {
 }
 
 /// Removes the positional pipeline name from the user's filter.
-pub(super) fn without_pipeline(typed: &Terms) -> Terms {
+pub(super) fn without_pipeline(typed: &FilterArgs) -> FilterArgs {
     let cases = typed
         .cases
         .iter()
         .filter(|word| !is_pipeline_name(word))
         .cloned()
         .collect();
-    Terms {
+    FilterArgs {
         cases,
         ..typed.clone()
     }
 }
 
 /// The open transactions that hide the end of a topic, for commands that read it without an
-/// [`Office`]. Call it before the read. Errors are ignored: the read reports its own.
+/// [`DlqClient`]. Call it before the read. Errors are ignored: the read reports its own.
 pub(super) fn open_transactions(
     topology: &Topology,
     pipeline: &Pipeline,
     topic: &TopicName,
 ) -> Vec<Warning> {
-    let hidden = Logs::open(&topology.kafka, pipeline, Isolation::Committed)
+    let hidden = RangeReader::open(&topology.kafka, pipeline, Isolation::Committed)
         .and_then(|logs| logs.ranges(topic).map(|_| logs.hidden()));
     hidden
         .unwrap_or_default()
@@ -252,11 +256,11 @@ pub(super) fn print_warnings(warnings: &[Warning]) {
     for alike in warnings.chunk_by(|one, next| one.hint() == next.hint()) {
         alike
             .iter()
-            .for_each(|warning| talk(format_args!("warning: {warning}")));
+            .for_each(|warning| print_stderr(format_args!("warning: {warning}")));
         alike
             .iter()
             .take(1)
-            .for_each(|warning| talk(format_args!("hint: {}", warning.hint())));
+            .for_each(|warning| print_stderr(format_args!("hint: {}", warning.hint())));
     }
 }
 

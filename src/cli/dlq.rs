@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::Subcommand;
 
-use crate::cli::context::Common;
+use crate::cli::context::DlqCommonArgs;
 use crate::cli::file_flag::FileFlag;
 use redrive_core::case::Change;
 use redrive_topology::model::Topology;
@@ -22,7 +22,7 @@ pub(super) mod show;
 #[derive(Debug, clap::Args)]
 pub(crate) struct DlqArgs {
     #[command(flatten)]
-    common: Common,
+    common: DlqCommonArgs,
     #[command(subcommand)]
     command: Box<DlqCommand>,
 }
@@ -85,24 +85,24 @@ pub(crate) fn run(
     file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let counter = &args
+    let context = &args
         .common
         .open(topology, args.command.positional(), file)?;
     let done = match &*args.command {
-        DlqCommand::Ls(args) => find::list(args, counter, out),
-        DlqCommand::Groups(args) => find::groups(args, counter, out),
-        DlqCommand::Show(args) => show::run(args, counter, out),
-        DlqCommand::Export(args) => find::export(args, counter, out),
-        DlqCommand::Import(args) => import::from_file(args, counter, out),
-        DlqCommand::ImportFrom(args) => import::from_topic(args, counter, out),
-        DlqCommand::Claim(args) => change::claim(args, counter, out),
-        DlqCommand::Release(args) => change::plain(&Change::Release, args, counter, out),
-        DlqCommand::Close(args) => change::close(args, counter, out),
-        DlqCommand::Reopen(args) => change::plain(&Change::Reopen, args, counter, out),
-        DlqCommand::Edit(args) => replay::edit(args, counter, out),
-        DlqCommand::Replay(args) => replay::replay(args, counter, out),
-        DlqCommand::Jobs(command) => jobs::run(command, counter, out),
+        DlqCommand::Ls(args) => find::list(args, context, out),
+        DlqCommand::Groups(args) => find::groups(args, context, out),
+        DlqCommand::Show(args) => show::run(args, context, out),
+        DlqCommand::Export(args) => find::export(args, context, out),
+        DlqCommand::Import(args) => import::from_file(args, context, out),
+        DlqCommand::ImportFrom(args) => import::from_topic(args, context, out),
+        DlqCommand::Claim(args) => change::claim(args, context, out),
+        DlqCommand::Release(args) => change::plain(&Change::Release, args, context, out),
+        DlqCommand::Close(args) => change::close(args, context, out),
+        DlqCommand::Reopen(args) => change::plain(&Change::Reopen, args, context, out),
+        DlqCommand::Edit(args) => replay::edit(args, context, out),
+        DlqCommand::Replay(args) => replay::replay(args, context, out),
+        DlqCommand::Jobs(command) => jobs::run(command, context, out),
     };
-    counter.warn();
-    done.map_err(|error| counter.pasteable(error))
+    context.warn();
+    done.map_err(|error| context.add_flags_to_hint(error))
 }

@@ -9,8 +9,8 @@ use serde_json::json;
 
 use crate::cli::check::Output;
 use crate::cli::file_flag::FileFlag;
-use crate::cli::lag::report::SurveyArgs;
-use crate::cli::pause::RequestArgs;
+use crate::cli::lag::report::ReportArgs;
+use crate::cli::pause::PipelineRequestArgs;
 use crate::cli::{BadInput, pipeline_of};
 use redrive_core::control::Command;
 use redrive_core::position::Partition;
@@ -30,7 +30,7 @@ pub(crate) struct LagArgs {
     #[command(subcommand)]
     command: Option<LagCommand>,
     #[command(flatten)]
-    survey: SurveyArgs,
+    survey: ReportArgs,
     /// Also show each partition that has lag
     #[arg(long)]
     partitions: bool,
@@ -39,12 +39,12 @@ pub(crate) struct LagArgs {
 #[derive(Debug, clap::Subcommand)]
 enum LagCommand {
     /// Acknowledge lost records to clear the LOST state. Dry run without --yes
-    Ack(RequestArgs),
+    Ack(PipelineRequestArgs),
 }
 
 impl LagArgs {
     /// The pipeline may be named before or after `ack`.
-    fn named<'a>(&'a self, ack: &'a RequestArgs) -> Result<Option<&'a str>, BadInput> {
+    fn named<'a>(&'a self, ack: &'a PipelineRequestArgs) -> Result<Option<&'a str>, BadInput> {
         match (self.survey.pipeline.as_deref(), ack.pipeline.as_deref()) {
             (Some(one), Some(other)) if one != other => Err(BadInput::WhichPipeline {
                 known: format!("{one}`, `{other}"),
@@ -81,13 +81,13 @@ pub(crate) fn run(
 
 /// Acknowledges the current losses only, not later ones.
 fn acknowledge(
-    args: &RequestArgs,
+    args: &PipelineRequestArgs,
     pipeline: &Pipeline,
     topology: &Topology,
     file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let (name, asking) = (&pipeline.name, args.asker.asking()?);
+    let (name, requester) = (&pipeline.name, args.request_args.requester()?);
     let lag = report::reports(topology, slice::from_ref(pipeline))?
         .flat_map(|lag| lag.pipelines)
         .next()
@@ -105,8 +105,8 @@ fn acknowledge(
             Command::AcknowledgeLoss(Timestamp::from_millis(loss.at)),
         )
     };
-    if args.asker.yes() && !lag.losses.is_empty() {
-        return asking.ask(
+    if args.request_args.yes() && !lag.losses.is_empty() {
+        return requester.ask(
             (topology, pipeline),
             file,
             lag.losses.iter().map(command),
@@ -121,7 +121,7 @@ fn acknowledge(
             writeln!(
                 out,
                 "{:#}",
-                json!({ "pipeline": name, "by": asking.by(), "would_ask": asked })
+                json!({ "pipeline": name, "by": requester.by(), "would_ask": asked })
             )?;
         }
         Output::Text if lag.losses.is_empty() => writeln!(
@@ -141,7 +141,7 @@ fn acknowledge(
             writeln!(
                 out,
                 "next: redrive lag ack {name}{}{file} --yes",
-                asking.flags()
+                requester.flags()
             )?;
         }
     }

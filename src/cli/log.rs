@@ -8,7 +8,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, fmt, reload};
 
 use crate::cli::escaped::Escaped;
-use crate::cli::{BadInput, code, in_words};
+use crate::cli::{BadInput, code, format_error};
 use redrive_topology::model::{LogLevel, Topology};
 
 #[derive(Debug, clap::Args)]
@@ -81,7 +81,7 @@ impl LogArgs {
         match self.log_format {
             Format::Json if tracing::enabled!(tracing::Level::ERROR) => {
                 tracing::error!(
-                    detail = in_words(&error),
+                    detail = format_error(&error),
                     exit_code = code(&error),
                     "the process ends"
                 );

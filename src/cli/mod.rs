@@ -15,12 +15,12 @@ use crate::cli::file_flag::FileFlag;
 use crate::runtime::{Ended, RunError};
 use redrive_core::control::LONGEST_NAME;
 use redrive_kafka::admin::AdminError;
-use redrive_kafka::ops::control_client::DeskError;
+use redrive_kafka::ops::control_client::OpsError;
 use redrive_ops::dlq::DlqError;
 use redrive_topology::environment::Process;
 use redrive_topology::model::{Pipeline, Topology};
 use redrive_topology::timestamp;
-use redrive_topology::timestamp::Moment;
+use redrive_topology::timestamp::ParsedTimestamp;
 
 mod args;
 mod canary;
@@ -73,11 +73,11 @@ enum Command {
     Lag(lag::LagArgs),
     /// Show each pipeline's state, workers, pauses, circuit breakers and rates. Exits with 1 if a
     /// pipeline needs attention
-    Status(lag::report::SurveyArgs),
+    Status(lag::report::ReportArgs),
     Page(page::PageArgs),
     /// Pause handler calls until the pipeline is resumed, even across restarts. Dry run without
     /// --yes
-    Pause(pause::RequestArgs),
+    Pause(pause::PipelineRequestArgs),
     /// Resume a paused pipeline and close open circuit breakers. Dry run without --yes
     Resume(resume::ResumeArgs),
     Dlq(dlq::DlqArgs),
@@ -96,7 +96,7 @@ enum BadInput {
     NoFile,
     #[cfg(feature = "fail-points")]
     #[error(transparent)]
-    FailPoint(#[from] redrive_kafka::fail_point::BadOrder),
+    FailPoint(#[from] redrive_kafka::fail_point::FailPointRuleError),
     #[error("there is no pipeline `{name}`\nhint: available pipelines: `{known}`")]
     NoPipeline { name: String, known: String },
     #[error("cannot tell which pipeline is meant\nhint: name exactly one of `{known}`")]
@@ -162,9 +162,9 @@ fn ignoring_case(command: clap::Command) -> clap::Command {
 fn note_assumed_zones(matches: &ArgMatches) {
     for flag in ["since", "until"] {
         if let Ok(Some(text)) = matches.try_get_one::<String>(flag)
-            && let Ok(Moment::AssumingUtc(time)) = timestamp::parse(text)
+            && let Ok(ParsedTimestamp::AssumingUtc(time)) = timestamp::parse(text)
         {
-            talk(format_args!(
+            print_stderr(format_args!(
                 "note: --{flag} has no time zone; assuming UTC: {}",
                 time.to_rfc3339()
             ));
@@ -181,40 +181,44 @@ fn dispatch(file: Option<&Path>, command: &Command) -> anyhow::Result<ExitCode> 
     match command {
         Command::Version(args) => version::run(*args, out),
         Command::Check(args) => check::run(named()?, args),
-        Command::Topics(args) => compiled(named()?, |topology| topics::run(args, topology, out)),
-        Command::Lag(args) => compiled(named()?, |topology| {
+        Command::Topics(args) => {
+            with_topology(named()?, |topology| topics::run(args, topology, out))
+        }
+        Command::Lag(args) => with_topology(named()?, |topology| {
             lag::run(args, topology, FileFlag(file), out)
         }),
-        Command::Page(args) => compiled(named()?, |topology| page::run(args, topology)),
-        Command::Status(args) => compiled(named()?, |topology| {
+        Command::Page(args) => with_topology(named()?, |topology| page::run(args, topology)),
+        Command::Status(args) => with_topology(named()?, |topology| {
             status::run(args, topology, FileFlag(file), out)
         }),
-        Command::Pause(args) => compiled(named()?, |topology| {
+        Command::Pause(args) => with_topology(named()?, |topology| {
             pause::run(args, topology, FileFlag(file), out)
         }),
-        Command::Resume(args) => compiled(named()?, |topology| {
+        Command::Resume(args) => with_topology(named()?, |topology| {
             resume::run(args, topology, FileFlag(file), out)
         }),
-        Command::Answer(args) => compiled(named()?, |topology| {
+        Command::Answer(args) => with_topology(named()?, |topology| {
             response::run(args, topology, FileFlag(file), out)
         }),
-        Command::Versions(args) => compiled(named()?, |topology| {
+        Command::Versions(args) => with_topology(named()?, |topology| {
             versions::run(args, topology, FileFlag(file), out)
         }),
-        Command::Dlq(args) => compiled(named()?, |topology| {
+        Command::Dlq(args) => with_topology(named()?, |topology| {
             dlq::run(args, topology, FileFlag(file), out)
         }),
-        Command::Pending(args) => compiled(named()?, |topology| {
+        Command::Pending(args) => with_topology(named()?, |topology| {
             pending::run(args, topology, FileFlag(file), out)
         }),
-        Command::Trace(args) => compiled(named()?, |topology| {
+        Command::Trace(args) => with_topology(named()?, |topology| {
             trace::run(args, topology, FileFlag(file), out)
         }),
-        Command::Resend(args) => compiled(named()?, |topology| {
+        Command::Resend(args) => with_topology(named()?, |topology| {
             dlq::replay::resend(args, topology, FileFlag(file), out)
         }),
         Command::Run(args) => run::run(args, named()?),
-        Command::Canary(args) => compiled(named()?, |topology| canary::run(args, topology, out)),
+        Command::Canary(args) => {
+            with_topology(named()?, |topology| canary::run(args, topology, out))
+        }
     }
 }
 
@@ -242,21 +246,21 @@ fn pipeline_of<'a>(topology: &'a Topology, name: Option<&str>) -> Result<&'a Pip
 }
 
 /// Loads the topology and runs `then`, or prints all diagnostics and returns exit code 2.
-fn compiled(
+fn with_topology(
     file: &Path,
     then: impl FnOnce(&Topology) -> anyhow::Result<ExitCode>,
 ) -> anyhow::Result<ExitCode> {
     match Topology::load(file, &Process) {
         Ok(topology) => then(&topology),
         Err(diagnostics) => {
-            talk(format_args!("{diagnostics}"));
+            print_stderr(format_args!("{diagnostics}"));
             Ok(ExitCode::from(2))
         }
     }
 }
 
 /// Prints a line to stderr. Write errors are ignored so that they cannot abort a command.
-fn talk(words: fmt::Arguments<'_>) {
+fn print_stderr(words: fmt::Arguments<'_>) {
     let _ = writeln!(io::stderr(), "{words}");
 }
 
@@ -269,7 +273,7 @@ fn report_error(error: &anyhow::Error) -> ExitCode {
         // The reader closed stdout, as `head` does.
         return ExitCode::SUCCESS;
     }
-    talk(format_args!("error: {}", in_words(error)));
+    print_stderr(format_args!("error: {}", format_error(error)));
     ExitCode::from(code(error))
 }
 
@@ -282,7 +286,7 @@ fn code(error: &anyhow::Error) -> u8 {
         Some(DlqError::Input(_)) => return 2,
         Some(DlqError::Refused(_) | DlqError::NotFound(_)) => return 1,
         Some(DlqError::Kafka(error)) => Some(error),
-        None => error.downcast_ref::<DeskError>(),
+        None => error.downcast_ref::<OpsError>(),
     };
     match desk
         .map(Ended::from)
@@ -295,7 +299,7 @@ fn code(error: &anyhow::Error) -> u8 {
 }
 
 /// Formats an error and its causes on one line, with their hints below.
-fn in_words(error: &anyhow::Error) -> String {
+fn format_error(error: &anyhow::Error) -> String {
     let (mut line, mut hints) = (String::new(), String::new());
     for cause in error.chain() {
         let text = cause.to_string();

@@ -8,9 +8,9 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use crate::cli::log::LogArgs;
-use crate::cli::talk;
+use crate::cli::print_stderr;
 use crate::runtime::clock::Clock;
-use crate::runtime::http::Front;
+use crate::runtime::http::HttpServers;
 use redrive_ops::http::health::Health;
 use redrive_telemetry::metrics::Metrics;
 use redrive_topology::address::parse_listener;
@@ -42,15 +42,15 @@ pub(crate) fn run(args: &PageArgs, topology: &Topology) -> Result<ExitCode> {
     topology.http.admin_listen = args
         .admin_listen
         .map_or(topology.http.admin_listen, AdminListen::At);
-    let front = Front::open(&topology, Health::new([], clock.mono()), Metrics::of(&topology), None, clock)
+    let front = HttpServers::open(&topology, Health::new([], clock.mono()), Metrics::of(&topology), None, clock)
         .context("cannot serve the web UI\nhint: if a worker runs on this host, use different addresses: --listen 127.0.0.1:9410 --admin-listen 127.0.0.1:9411")?;
-    talk(format_args!(
+    print_stderr(format_args!(
         "the web UI of `{}` is at http://{}/",
         topology.app,
         front.address()
     ));
     if let Some(address) = front.admin_address() {
-        talk(format_args!("the dead letter UI is at http://{address}/"));
+        print_stderr(format_args!("the dead letter UI is at http://{address}/"));
     }
     signals.forever().find(|signal| *signal != SIGHUP);
     Ok(ExitCode::SUCCESS)

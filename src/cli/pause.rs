@@ -6,25 +6,25 @@ use std::process::ExitCode;
 use anyhow::Result;
 use serde_json::json;
 
-use crate::cli::args::Asker;
+use crate::cli::args::RequestArgs;
 use crate::cli::check::Output;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::pipeline_of;
 use crate::cli::response::RequestResult;
 use redrive_core::control::{Command, RequestStatus};
 use redrive_core::time::in_words;
-use redrive_kafka::ops::control_client::{Desk, PATIENCE};
+use redrive_kafka::ops::control_client::{ControlClient, RESPONSE_TIMEOUT};
 use redrive_ops::lag::task_list::{grouped, named};
 use redrive_topology::model::Topology;
 
 /// The target pipeline and the operator of a request.
 #[derive(Debug, clap::Args)]
-pub(crate) struct RequestArgs {
+pub(crate) struct PipelineRequestArgs {
     /// Pipeline name. Optional if the topology has only one pipeline
     #[arg(value_name = "PIPELINE")]
     pub(super) pipeline: Option<String>,
     #[command(flatten)]
-    pub(super) asker: Asker,
+    pub(super) request_args: RequestArgs,
     /// Output format
     #[arg(long, value_enum, default_value_t = Output::Text)]
     pub(super) output: Output,
@@ -32,36 +32,36 @@ pub(crate) struct RequestArgs {
 
 /// Pauses every task. The exit code is 0 if all tasks applied the request.
 pub(crate) fn run(
-    args: &RequestArgs,
+    args: &PipelineRequestArgs,
     topology: &Topology,
     file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    ask_all(&Command::Pause, args, topology, file, out)
+    send_to_all_tasks(&Command::Pause, args, topology, file, out)
 }
 
 /// Sends the same request to every task.
-pub(super) fn ask_all(
+pub(super) fn send_to_all_tasks(
     command: &Command,
-    args: &RequestArgs,
+    args: &PipelineRequestArgs,
     topology: &Topology,
     file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     let pipeline = pipeline_of(topology, args.pipeline.as_deref())?;
-    let (name, asking) = (&pipeline.name, args.asker.asking()?);
-    if !args.asker.yes() {
+    let (name, requester) = (&pipeline.name, args.request_args.requester()?);
+    if !args.request_args.yes() {
         match args.output {
             Output::Text => {
                 writeln!(
                     out,
                     "would send `{command}` to every task of `{name}`  (by {})",
-                    asking.by()
+                    requester.by()
                 )?;
                 writeln!(
                     out,
                     "next: redrive {command} {name}{}{file} --yes",
-                    asking.flags()
+                    requester.flags()
                 )?;
             }
             Output::Json => {
@@ -69,16 +69,16 @@ pub(super) fn ask_all(
                 writeln!(
                     out,
                     "{:#}",
-                    json!({ "pipeline": name, "by": asking.by(), "would_ask": asked })
+                    json!({ "pipeline": name, "by": requester.by(), "would_ask": asked })
                 )?;
             }
         }
         return Ok(ExitCode::SUCCESS);
     }
-    let desk = Desk::open(&topology.kafka, pipeline)?;
+    let desk = ControlClient::open(&topology.kafka, pipeline)?;
     let tasks = desk.tasks()?;
     let (ids, mut answers) =
-        asking.send(&desk, tasks.reachable().map(|task| (task, command.clone())))?;
+        requester.send(&desk, tasks.reachable().map(|task| (task, command.clone())))?;
     let lines: Vec<RequestResult> = ids
         .iter()
         .map(|id| RequestResult::of(id, &mut answers))
@@ -125,7 +125,7 @@ fn print_unapplied(lines: &[RequestResult], out: &mut dyn Write) -> io::Result<(
     let why = |line: &RequestResult| match line.result {
         "queued" => format!(
             "queued: no response within {}; the next worker to start applies it before its first record",
-            in_words(PATIENCE)
+            in_words(RESPONSE_TIMEOUT)
         ),
         result => format!("{result}: {}", line.words),
     };

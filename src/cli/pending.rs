@@ -8,28 +8,28 @@ use anyhow::Result;
 use clap::Subcommand;
 use serde_json::{Value, json};
 
-use crate::cli::args::Asker;
-use crate::cli::context::{Common, Counter, json_line, pipeline_name, without_pipeline};
+use crate::cli::args::RequestArgs;
+use crate::cli::context::{DlqCommonArgs, DlqContext, json_line, pipeline_name, without_pipeline};
 use crate::cli::dlq::change::{ask, needs_filter};
-use crate::cli::dlq::find::{SightArgs, record_cells, record_head};
-use crate::cli::dlq::show::{facts, of_record};
+use crate::cli::dlq::find::{RedactionArgs, record_cells, record_head};
+use crate::cli::dlq::show::{print_fields, record_fields};
 use crate::cli::file_flag::FileFlag;
+use crate::cli::print_stderr;
 use crate::cli::table::{self, row};
-use crate::cli::talk;
 use redrive_core::policy::Guard;
 use redrive_core::time::lasting;
 use redrive_ops::dlq::DlqError;
-use redrive_ops::dlq::audit::Action;
-use redrive_ops::dlq::filter::Terms;
-use redrive_ops::dlq::pending::{Intent, Pending};
-use redrive_ops::dlq::view::Sight;
+use redrive_ops::dlq::audit::AuditAction;
+use redrive_ops::dlq::filter::FilterArgs;
+use redrive_ops::dlq::pending::{Pending, PendingAction};
+use redrive_ops::dlq::view::Redaction;
 use redrive_topology::model::Topology;
 
 /// List, expedite or cancel records that are waiting in retry tiers
 #[derive(Debug, clap::Args)]
 pub(crate) struct PendingArgs {
     #[command(flatten)]
-    common: Common,
+    common: DlqCommonArgs,
     #[command(subcommand)]
     command: Box<PendingCommand>,
 }
@@ -44,7 +44,7 @@ enum PendingCommand {
         #[command(flatten)]
         selection: PendingFilterArgs,
         #[command(flatten)]
-        sight: SightArgs,
+        sight: RedactionArgs,
     },
     /// Show a waiting record
     #[command(allow_missing_positional = true)]
@@ -55,7 +55,7 @@ enum PendingCommand {
         /// The record as TIER/PARTITION/OFFSET, e.g. retry.10m/3/17
         record: String,
         #[command(flatten)]
-        sight: SightArgs,
+        sight: RedactionArgs,
     },
     /// Retry waiting records now. Dry run without --yes
     Expedite(WithdrawArgs),
@@ -70,7 +70,7 @@ struct WithdrawArgs {
     #[arg(long)]
     all: bool,
     #[command(flatten)]
-    asker: Asker,
+    request_args: RequestArgs,
     #[command(flatten)]
     selection: PendingFilterArgs,
 }
@@ -86,7 +86,7 @@ struct WithdrawArgs {
 )]
 struct PendingFilterArgs {
     #[command(flatten)]
-    terms: Terms,
+    terms: FilterArgs,
     /// Only records in this tier, e.g. retry.10m
     #[arg(long, value_name = "TIER")]
     lane: Option<String>,
@@ -106,7 +106,7 @@ pub(crate) fn run(
         }
         PendingCommand::Show { pipeline_name, .. } => pipeline_name.as_slice(),
     };
-    let counter = &args.common.open(topology, positional, file)?;
+    let context = &args.common.open(topology, positional, file)?;
     let done = match &*args.command {
         PendingCommand::Ls {
             limit,
@@ -117,23 +117,25 @@ pub(crate) fn run(
             list(
                 selection,
                 *limit,
-                sight.sight(counter, selection.words())?,
-                counter,
+                sight.sight(context, selection.words())?,
+                context,
                 out,
             )
         }
         PendingCommand::Show { record, sight, .. } => show(
             record,
-            sight.sight(counter, vec![record.clone()])?,
-            counter,
+            sight.sight(context, vec![record.clone()])?,
+            context,
             out,
         ),
         PendingCommand::Expedite(args) => {
-            withdraw((Intent::Expedite, "expedite"), args, counter, out)
+            withdraw((PendingAction::Expedite, "expedite"), args, context, out)
         }
-        PendingCommand::Cancel(args) => withdraw((Intent::Cancel, "cancel"), args, counter, out),
+        PendingCommand::Cancel(args) => {
+            withdraw((PendingAction::Cancel, "cancel"), args, context, out)
+        }
     };
-    counter.warn();
+    context.warn();
     done
 }
 
@@ -153,8 +155,8 @@ impl PendingFilterArgs {
             .collect()
     }
 
-    fn each(&self, counter: &Counter, each: impl FnMut(Pending)) -> Result<(), DlqError> {
-        let Terms {
+    fn each(&self, context: &DlqContext, each: impl FnMut(Pending)) -> Result<(), DlqError> {
+        let FilterArgs {
             cases: names,
             group,
             state,
@@ -168,13 +170,13 @@ impl PendingFilterArgs {
                     .to_owned(),
             ));
         }
-        let filter = Terms {
+        let filter = FilterArgs {
             cases: Vec::new(),
             ..self.terms.clone()
         }
-        .read(&[], counter.office.now())?;
-        counter
-            .office
+        .read(&[], context.client.now())?;
+        context
+            .client
             .pending(names, self.lane.as_deref(), &filter, each)
     }
 }
@@ -182,12 +184,12 @@ impl PendingFilterArgs {
 fn list(
     selection: &PendingFilterArgs,
     limit: usize,
-    sight: Sight,
-    counter: &Counter,
+    sight: Redaction,
+    context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     let (mut first, mut all) = (BTreeMap::new(), 0_usize);
-    selection.each(counter, |pending| {
+    selection.each(context, |pending| {
         all += 1;
         first.insert((pending.due, all), pending);
         if first.len() > limit {
@@ -195,48 +197,53 @@ fn list(
         }
     })?;
     if all == 0 && !selection.words().is_empty() {
-        return Err(counter.nothing("waiting record", "pending ls"));
+        return Err(context.nothing("waiting record", "pending ls"));
     }
     let listed = |pending: &Pending| {
-        let line = counter.office.line(&pending.letter, sight);
+        let line = context.client.line(&pending.letter, sight);
         let waiting = vec![
             pending.to_string(),
-            due(pending, counter),
+            due(pending, context),
             line.attempts.to_string(),
         ];
         [waiting, record_cells(&line, sight)].concat()
     };
-    if counter.is_json() {
+    if context.is_json() {
         first
             .values()
-            .try_for_each(|pending| json_line(out, &to_json(pending, sight, counter)))?;
+            .try_for_each(|pending| json_line(out, &to_json(pending, sight, context)))?;
     } else if let Some(soonest) = first.values().next() {
         let head = [row(&["RECORD", "DUE", "ATTEMPTS"]), record_head(sight)].concat();
         table::print(out, [head].into_iter().chain(first.values().map(listed)))?;
         if all > limit {
             writeln!(out, "{} more", all - limit)?;
         }
-        counter.next(out, "pending show", &[soonest.to_string()])?;
+        context.next(out, "pending show", &[soonest.to_string()])?;
     } else {
         writeln!(out, "{all} records wait in tiers")?;
-        counter.next(out, "dlq groups", &[])?;
+        context.next(out, "dlq groups", &[])?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn show(name: &str, sight: Sight, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
+fn show(
+    name: &str,
+    sight: Redaction,
+    context: &DlqContext,
+    out: &mut dyn Write,
+) -> Result<ExitCode> {
     let (terms, mut found) = (
-        Terms {
+        FilterArgs {
             cases: vec![name.to_owned()],
-            ..Terms::default()
+            ..FilterArgs::default()
         },
         None,
     );
-    PendingFilterArgs { terms, lane: None }.each(counter, |pending| found = Some(pending))?;
+    PendingFilterArgs { terms, lane: None }.each(context, |pending| found = Some(pending))?;
     let pending =
-        found.ok_or_else(|| counter.nothing(&format!("record waits at `{name}`"), "pending ls"))?;
-    if counter.is_json() {
-        json_line(out, &to_json(&pending, sight, counter))?;
+        found.ok_or_else(|| context.nothing(&format!("record waits at `{name}`"), "pending ls"))?;
+    if context.is_json() {
+        json_line(out, &to_json(&pending, sight, context))?;
     } else {
         let head = [
             ("record", Some(pending.to_string())),
@@ -245,39 +252,39 @@ fn show(name: &str, sight: Sight, counter: &Counter, out: &mut dyn Write) -> Res
                 Some(format!(
                     "{}, {}",
                     pending.due.to_rfc3339(),
-                    due(&pending, counter)
+                    due(&pending, context)
                 )),
             ),
             ("origin", Some(pending.letter.id.origin.to_string())),
         ];
-        facts(
+        print_fields(
             out,
-            head.into_iter().chain(of_record(
-                &counter.office.line(&pending.letter, sight),
+            head.into_iter().chain(record_fields(
+                &context.client.line(&pending.letter, sight),
                 None,
             )),
         )?;
     }
-    counter.next(out, "pending expedite", &[pending.to_string()])?;
+    context.next(out, "pending expedite", &[pending.to_string()])?;
     Ok(ExitCode::SUCCESS)
 }
 
 fn withdraw(
-    (intent, word): (Intent, &str),
+    (intent, word): (PendingAction, &str),
     args: &WithdrawArgs,
-    counter: &Counter,
+    context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     let (selection, actor, mut wishes) = (
         &args.selection.without_pipeline(),
-        &args.asker.asking()?.0,
+        &args.request_args.requester()?.0,
         Vec::new(),
     );
     needs_filter(selection.words().is_empty() && !args.all)?;
-    selection.each(counter, |pending| {
-        wishes.extend(intent.wish(&pending.to_string()))
+    selection.each(context, |pending| {
+        wishes.extend(intent.to_request(&pending.to_string()))
     })?;
-    if args.asker.yes() && selection.words() == selection.terms.cases {
+    if args.request_args.yes() && selection.words() == selection.terms.cases {
         // Also send requests for named records that are no longer waiting. The owning task responds
         // that it is too late.
         let gone: Vec<&String> = selection
@@ -286,19 +293,19 @@ fn withdraw(
             .iter()
             .filter(|name| wishes.iter().all(|wish| wish.subject != **name))
             .collect();
-        wishes.extend(gone.into_iter().filter_map(|name| intent.wish(name)));
+        wishes.extend(gone.into_iter().filter_map(|name| intent.to_request(name)));
     }
-    if intent == Intent::Cancel
+    if intent == PendingAction::Cancel
         && matches!(
-            counter.office.pipeline().policy.order.guard,
+            context.client.pipeline().policy.order.guard,
             Guard::Contiguous(_)
         )
     {
-        talk(format_args!(
+        print_stderr(format_args!(
             "warning: later versions of these keys stay blocked\nhint: `redrive versions skip KEY --to N` releases them"
         ));
     }
-    let action = Action {
+    let action = AuditAction {
         actor,
         what: word.to_owned(),
         filter: selection.words(),
@@ -306,15 +313,15 @@ fn withdraw(
     ask(
         &action,
         &wishes,
-        args.asker.yes(),
+        args.request_args.yes(),
         "pending ls",
-        counter,
+        context,
         out,
     )
 }
 
-fn due(pending: &Pending, counter: &Counter) -> String {
-    let now = counter.office.now();
+fn due(pending: &Pending, context: &DlqContext) -> String {
+    let now = context.client.now();
     if pending.due > now {
         format!("in {}", lasting(pending.due.since(now)))
     } else {
@@ -323,8 +330,8 @@ fn due(pending: &Pending, counter: &Counter) -> String {
 }
 
 /// The JSON of a dead letter, with the waiting record's fields in place of the case fields.
-fn to_json(pending: &Pending, sight: Sight, counter: &Counter) -> Value {
-    let mut line = json!(counter.office.line(&pending.letter, sight));
+fn to_json(pending: &Pending, sight: Redaction, context: &DlqContext) -> Value {
+    let mut line = json!(context.client.line(&pending.letter, sight));
     if let Some(members) = line.as_object_mut() {
         members.retain(|name, _| {
             ![

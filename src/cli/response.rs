@@ -12,7 +12,7 @@ use crate::cli::file_flag::FileFlag;
 use crate::cli::{BadInput, pipeline_of};
 use redrive_core::control::{Answer, RequestId, RequestStatus};
 use redrive_core::position::Partition;
-use redrive_kafka::ops::control_client::{Answers, Desk, PATIENCE};
+use redrive_kafka::ops::control_client::{Answers, ControlClient, RESPONSE_TIMEOUT};
 use redrive_topology::model::{Pipeline, Topology};
 
 /// Show the results of earlier control requests, such as a queued pause
@@ -43,7 +43,8 @@ pub(crate) fn run(
         .map(|text| id(text))
         .collect::<Result<Vec<_>, _>>()?;
     let warnings = open_transactions(topology, pipeline, &pipeline.cases.name);
-    let answers = Desk::open(&topology.kafka, pipeline)?.ask_again(&ids, PATIENCE)?;
+    let answers =
+        ControlClient::open(&topology.kafka, pipeline)?.ask_again(&ids, RESPONSE_TIMEOUT)?;
     if ids.iter().any(|id| !answers.contains_key(id)) {
         print_warnings(&warnings);
     }

@@ -6,10 +6,10 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 
-use crate::cli::args::Asking;
+use crate::cli::args::Requester;
 use crate::cli::check::Output;
 use crate::cli::file_flag::FileFlag;
-use crate::cli::pause::{RequestArgs, ask_all};
+use crate::cli::pause::{PipelineRequestArgs, send_to_all_tasks};
 use crate::cli::{BadInput, pipeline_of};
 use redrive_core::control::Command;
 use redrive_core::position::{OffsetRange, Partition};
@@ -23,7 +23,7 @@ pub(crate) struct ResumeArgs {
     #[arg(long, num_args = 1.., value_name = "RANGE")]
     accept_repeats: Vec<String>,
     #[command(flatten)]
-    request: RequestArgs,
+    request: PipelineRequestArgs,
 }
 
 /// Sends the resume requests. The exit code is 0 if all were applied.
@@ -34,16 +34,16 @@ pub(crate) fn run(
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     if args.accept_repeats.is_empty() {
-        return ask_all(&Command::Resume, &args.request, topology, file, out);
+        return send_to_all_tasks(&Command::Resume, &args.request, topology, file, out);
     }
     let pipeline = pipeline_of(topology, args.request.pipeline.as_deref())?;
     let commands = commands(pipeline, &args.accept_repeats)?;
-    let asking = args.request.asker.asking()?;
-    if !args.request.asker.yes() {
-        print_dry_run(args, pipeline, &asking, file, &commands, out)?;
+    let requester = args.request.request_args.requester()?;
+    if !args.request.request_args.yes() {
+        print_dry_run(args, pipeline, &requester, file, &commands, out)?;
         return Ok(ExitCode::SUCCESS);
     }
-    asking.ask(
+    requester.ask(
         (topology, pipeline),
         file,
         commands,
@@ -97,12 +97,12 @@ fn commands(
 fn print_dry_run(
     args: &ResumeArgs,
     pipeline: &Pipeline,
-    asking: &Asking,
+    requester: &Requester,
     file: FileFlag<'_>,
     commands: &BTreeMap<Partition, Command>,
     out: &mut dyn Write,
 ) -> std::io::Result<()> {
-    let by = asking.by();
+    let by = requester.by();
     match args.request.output {
         Output::Text => {
             for (Partition(partition), command) in commands {
@@ -118,7 +118,7 @@ fn print_dry_run(
                 "next: redrive resume {}{}{}{file} --yes",
                 pipeline.name,
                 ranges.concat(),
-                asking.flags()
+                requester.flags()
             )
         }
         Output::Json => {

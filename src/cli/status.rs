@@ -8,7 +8,7 @@ use anyhow::Result;
 
 use crate::cli::file_flag::FileFlag;
 use crate::cli::lag::report;
-use crate::cli::lag::report::{SurveyArgs, labelled};
+use crate::cli::lag::report::{ReportArgs, labelled};
 use crate::cli::lag::table::{self, Rows};
 use redrive_core::limits::Share;
 use redrive_core::time::Timestamp;
@@ -18,7 +18,7 @@ use redrive_topology::model::Topology;
 
 /// The exit code is 1 if a pipeline needs attention.
 pub(crate) fn run(
-    args: &SurveyArgs,
+    args: &ReportArgs,
     topology: &Topology,
     file: FileFlag<'_>,
     out: &mut dyn Write,

@@ -12,7 +12,7 @@ pub(super) fn print(
 ) -> io::Result<()> {
     let rows: Vec<Vec<String>> = rows
         .into_iter()
-        .map(|row| row.iter().map(|cell| harmless(cell)).collect())
+        .map(|row| row.iter().map(|cell| escape_control(cell)).collect())
         .collect();
     let mut widths: Vec<usize> = Vec::new();
     for row in &rows {
@@ -47,7 +47,7 @@ pub(super) fn row(cells: &[&str]) -> Vec<String> {
 }
 
 /// Escapes terminal control characters and invisible characters such as bidi overrides.
-pub(super) fn harmless(text: &str) -> String {
+pub(super) fn escape_control(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for character in text.chars() {
         if character.is_control() || is_invisible(character) {

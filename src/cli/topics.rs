@@ -7,12 +7,12 @@ use anyhow::Context;
 use clap::{Args, Subcommand, ValueEnum};
 use serde::Serialize;
 
-use crate::cli::talk;
+use crate::cli::print_stderr;
 use crate::runtime::RunError;
 use redrive_kafka::admin;
 use redrive_kafka::admin::plan::{
-    Change, HOLD_HINT, MAX_MESSAGE_BYTES, Plan, Raise, Step, Verdict, Warning, drained_in_words,
-    held_in_words,
+    Change, HOLD_HINT, MAX_MESSAGE_BYTES, Plan, Raise, Step, Verdict, Warning, format_drained,
+    format_held,
 };
 use redrive_kafka::admin::{AdminError, VerifyError};
 use redrive_topology::model::Topology;
@@ -128,10 +128,10 @@ fn before_run(
     plan.iter().try_for_each(|plan| print(plan, output, out))?;
     match plan
         .map_err(VerifyError::Admin)
-        .and_then(|plan| admin::lets_run(topology, &plan))
+        .and_then(|plan| admin::check_runnable(topology, &plan))
     {
         Err(VerifyError::Admin(error @ AdminError::Unreachable { .. })) => {
-            talk(format_args!(
+            print_stderr(format_args!(
                 "warning: `redrive run` will wait for the brokers, and check the topics then: {error}"
             ));
         }
@@ -215,7 +215,7 @@ fn text(plan: &Plan, out: &mut dyn Write) -> io::Result<()> {
                 writeln!(
                     out,
                     "  drain   {topic}  {}",
-                    drained_in_words(*partitions, *waiting)
+                    format_drained(*partitions, *waiting)
                 )?;
             }
             Change::Create(new) => writeln!(out, "  create  {topic}  {}", new.in_words())?,
@@ -223,7 +223,7 @@ fn text(plan: &Plan, out: &mut dyn Write) -> io::Result<()> {
                 writeln!(out, "  grow    {topic}  {from} -> {to} partitions")?
             }
             Change::Hold { from, to } => {
-                writeln!(out, "  refuse  {topic}  {}", held_in_words(*from, *to))?;
+                writeln!(out, "  refuse  {topic}  {}", format_held(*from, *to))?;
                 writeln!(out, "          {:width$}  hint: {HOLD_HINT}", "")?;
             }
             Change::Refuse(problems) => {

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 
-use crate::cli::context::{Common, json_line, pipeline_name};
-use crate::cli::dlq::show::moments;
+use crate::cli::context::{DlqCommonArgs, json_line, pipeline_name};
+use crate::cli::dlq::show::print_timeline;
 use crate::cli::file_flag::FileFlag;
 use redrive_core::case::CaseId;
 use redrive_ops::dlq::DlqError;
@@ -27,7 +27,7 @@ pub(crate) struct TraceArgs {
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
     #[command(flatten)]
-    common: Common,
+    common: DlqCommonArgs,
 }
 
 /// The exit code is 1 if the event is not found.
@@ -37,31 +37,31 @@ pub(crate) fn run(
     file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let counter = args.common.open(topology, &args.pipeline_name, file)?;
+    let context = args.common.open(topology, &args.pipeline_name, file)?;
     let since = args
         .since
         .as_deref()
-        .map(|text| time_of("since", text, counter.office.now()))
+        .map(|text| time_of("since", text, context.client.now()))
         .transpose()?;
-    let way = counter.office.trace(&args.event_id, since)?;
-    counter.warn();
+    let way = context.client.trace(&args.event_id, since)?;
+    context.warn();
     if way.is_empty() {
         if args.event_id.parse::<CaseId>().is_ok() {
-            let show = counter.command("dlq show", std::slice::from_ref(&args.event_id));
+            let show = context.command("dlq show", std::slice::from_ref(&args.event_id));
             return Err(DlqError::NotFound(format!(
                 "nothing matches: that is a case id, not an event id\nhint: {show}"
             ))
             .into());
         }
-        return Err(counter.nothing(
+        return Err(context.nothing(
             &format!("record has the event id `{}`", args.event_id),
             "dlq ls --state any",
         ));
     }
-    if counter.is_json() {
+    if context.is_json() {
         way.iter().try_for_each(|moment| json_line(out, moment))?;
     } else {
-        moments(out, &way)?;
+        print_timeline(out, &way)?;
     }
     let is_dead = way.iter().any(|moment| moment.place.starts_with("case #"));
     let next = if is_dead {
@@ -69,6 +69,6 @@ pub(crate) fn run(
     } else {
         "pending ls"
     };
-    counter.next(out, next, &[format!("--event-id={}", args.event_id)])?;
+    context.next(out, next, &[format!("--event-id={}", args.event_id)])?;
     Ok(ExitCode::SUCCESS)
 }

@@ -34,7 +34,7 @@ pub(crate) struct VersionsArgs {
     #[arg(required = true, value_name = "KEY")]
     keys: Vec<String>,
     #[command(flatten)]
-    common: Common,
+    common: VersionsCommonArgs,
     #[command(subcommand)]
     command: Option<VersionsCommand>,
 }
@@ -48,7 +48,7 @@ enum VersionsCommand {
 
 /// Flags that all `versions` commands share.
 #[derive(Clone, Debug, clap::Args)]
-struct Common {
+struct VersionsCommonArgs {
     /// Keys are given in base64
     #[arg(long, global = true)]
     base64: bool,
@@ -60,7 +60,7 @@ struct Common {
     output: Output,
 }
 
-impl Common {
+impl VersionsCommonArgs {
     /// Parses a key argument.
     fn key(&self, text: &str) -> Result<Vec<u8>, BadInput> {
         key_format::key(text, self.base64)
@@ -94,7 +94,7 @@ pub(crate) fn run(
         Some(VersionsCommand::Verify(args)) => args.pipeline_name.clone(),
         Some(VersionsCommand::Skip(_)) | None => None,
     };
-    let common = &Common {
+    let common = &VersionsCommonArgs {
         pipeline: common.pipeline.clone().or(positional),
         ..common.clone()
     };

@@ -10,7 +10,7 @@ use std::{fmt, thread};
 use crossbeam_channel::{Sender, unbounded};
 
 use crate::runtime::clock::Clock;
-use crate::runtime::error::from_system;
+use crate::runtime::error::thread_error;
 use crate::runtime::{Ended, RunError, Shutdown, run};
 use redrive_core::position::{Offset, Partition, TopicName};
 use redrive_core::record::Record;
@@ -19,9 +19,9 @@ use redrive_kafka::admin;
 use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::admin::plan::Verdict;
 use redrive_kafka::ops::control_client;
-use redrive_kafka::ops::control_client::DeskError;
-use redrive_kafka::ops::producer::Scribe;
-use redrive_kafka::ops::range_reader::Logs;
+use redrive_kafka::ops::control_client::OpsError;
+use redrive_kafka::ops::producer::OpsProducer;
+use redrive_kafka::ops::range_reader::RangeReader;
 use redrive_topology::environment::Process;
 use redrive_topology::model::{Pipeline, Protocol, Topology};
 
@@ -146,7 +146,7 @@ workers.transaction-timeout = "5s"
         let plan = admin::plan(topology)?;
         if plan.verdict() == Verdict::Refused {
             // Returns an error that lists the refused changes.
-            admin::lets_run(topology, &plan)?;
+            admin::check_runnable(topology, &plan)?;
         }
         Ok(admin::apply(topology, &plan)?)
     }
@@ -174,7 +174,7 @@ workers.transaction-timeout = "5s"
         thread::Builder::new()
             .name("canary".to_owned())
             .spawn(follow)
-            .map_err(from_system)?;
+            .map_err(thread_error)?;
         let elapsed = || clock.mono().since(began);
         let result = Step::ALL.into_iter().try_for_each(|step| {
             steps.recv_timeout(within.saturating_sub(elapsed())).map_err(|_| RunError {
@@ -220,11 +220,11 @@ workers.transaction-timeout = "5s"
         thread::Builder::new()
             .name("canary-worker".to_owned())
             .spawn(work)
-            .map_err(from_system)?;
+            .map_err(thread_error)?;
 
-        let logs = Logs::open(&topology.kafka, pipeline, Isolation::Committed)?;
+        let logs = RangeReader::open(&topology.kafka, pipeline, Isolation::Committed)?;
         let end = |topic| {
-            Ok::<_, DeskError>(
+            Ok::<_, OpsError>(
                 logs.bounds(topic)?
                     .first()
                     .map_or(Offset(0), |range| range.to),
@@ -234,7 +234,7 @@ workers.transaction-timeout = "5s"
         let topics = tiers()
             .chain(&pipeline.output)
             .map(|topic| Ok((topic, end(topic)?)));
-        let topics: Vec<(&TopicName, Offset)> = topics.collect::<Result<_, DeskError>>()?;
+        let topics: Vec<(&TopicName, Offset)> = topics.collect::<Result<_, OpsError>>()?;
 
         let record = Record {
             offset: Offset(0),
@@ -245,7 +245,7 @@ workers.transaction-timeout = "5s"
             unnamed_headers: 0,
             decoded: Default::default(),
         };
-        Scribe::plain(&topology.kafka, pipeline)?.write(vec![(
+        OpsProducer::plain(&topology.kafka, pipeline)?.write(vec![(
             &pipeline.source,
             PARTITION,
             record,
@@ -268,7 +268,12 @@ workers.transaction-timeout = "5s"
     }
 }
 
-fn until_seen(logs: &Logs, topic: &TopicName, from: Offset, key: &[u8]) -> Result<(), DeskError> {
+fn until_seen(
+    logs: &RangeReader,
+    topic: &TopicName,
+    from: Offset,
+    key: &[u8],
+) -> Result<(), OpsError> {
     logs.follow(topic, [(PARTITION, from)].into_iter())?;
     let mut is_seen = false;
     while !is_seen {

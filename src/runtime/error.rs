@@ -7,7 +7,7 @@ use redrive_codec::CodecError;
 use redrive_handler::BuildHandlerError;
 use redrive_kafka::admin::{AdminError, VerifyError};
 use redrive_kafka::client::error::ClientError;
-use redrive_kafka::ops::control_client::DeskError;
+use redrive_kafka::ops::control_client::OpsError;
 use redrive_kafka::transaction::TransactorError;
 use redrive_ops::http::ListenError;
 use redrive_ops::http::operations::OpenError;
@@ -62,7 +62,7 @@ pub(super) fn worst(so_far: Result<(), RunError>, next: RunError) -> Result<(), 
     }
 }
 
-pub(super) fn from_system(error: io::Error) -> RunError {
+pub(super) fn thread_error(error: io::Error) -> RunError {
     RunError {
         ended: Ended::NeedsPerson,
         detail: format!("cannot start a thread: {error}"),
@@ -154,15 +154,15 @@ impl From<&AdminError> for Ended {
     }
 }
 
-impl From<&DeskError> for Ended {
-    fn from(error: &DeskError) -> Self {
+impl From<&OpsError> for Ended {
+    fn from(error: &OpsError) -> Self {
         match error {
-            DeskError::Admin(error) => error.into(),
-            DeskError::Fatal { .. } => Self::Fatal,
-            DeskError::Topic { .. }
-            | DeskError::NotWritten { .. }
-            | DeskError::Transaction { .. }
-            | DeskError::Fenced { .. } => Self::NeedsPerson,
+            OpsError::Admin(error) => error.into(),
+            OpsError::Fatal { .. } => Self::Fatal,
+            OpsError::Topic { .. }
+            | OpsError::NotWritten { .. }
+            | OpsError::Transaction { .. }
+            | OpsError::Fenced { .. } => Self::NeedsPerson,
         }
     }
 }
@@ -173,8 +173,8 @@ impl From<AdminError> for RunError {
     }
 }
 
-impl From<DeskError> for RunError {
-    fn from(error: DeskError) -> Self {
+impl From<OpsError> for RunError {
+    fn from(error: OpsError) -> Self {
         Self {
             ended: (&error).into(),
             detail: error.to_string(),

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use crate::runtime::RunError;
 use crate::runtime::clock::Clock;
-use crate::runtime::error::from_system;
+use crate::runtime::error::thread_error;
 use redrive_ops::http::health::Health;
 use redrive_ops::http::operations::Operations;
 use redrive_ops::http::{Listener, Sources, listen_beside};
 use redrive_ops::lag::Feed;
-use redrive_ops::lag::cache::Board;
+use redrive_ops::lag::cache::HeartbeatCache;
 use redrive_ops::lag::collector::Collector;
 use redrive_ops::lag::monitor::Monitor;
 use redrive_telemetry::metrics::Metrics;
@@ -18,19 +18,19 @@ use redrive_topology::model::Topology;
 
 /// Serves until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Front {
+pub(crate) struct HttpServers {
     listener: Listener,
     operations: Option<Operations>,
     _monitor: Monitor,
 }
 
-impl Front {
+impl HttpServers {
     /// `own` holds the heartbeats of this process's workers, if it has any.
     pub(crate) fn open(
         topology: &Topology,
         health: Health,
         metrics: Metrics,
-        own: Option<Board>,
+        own: Option<HeartbeatCache>,
         clock: Clock,
     ) -> Result<Self, RunError> {
         let feed = Feed::new(&topology.http, own.clone());
@@ -55,7 +55,7 @@ impl Front {
         Ok(Self {
             listener,
             operations,
-            _monitor: Monitor::start(collector, feed).map_err(from_system)?,
+            _monitor: Monitor::start(collector, feed).map_err(thread_error)?,
         })
     }
 

@@ -7,33 +7,33 @@ use std::collections::BTreeMap;
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::runtime::worker::mailbox::Note;
+use crate::runtime::worker::mailbox::WorkerMessage;
 use redrive_core::limits::{Limits, PartitionCounts};
 use redrive_topology::model::Pipeline;
 
 /// Clones share state. Messages are sent under the lock, so a worker receives the newest limits
 /// last.
 #[derive(Clone, Debug)]
-pub(crate) struct Allotment(Arc<Mutex<Pipelines>>);
+pub(crate) struct LimitDistributor(Arc<Mutex<Pipelines>>);
 
-type Pipelines = BTreeMap<String, Allotted>;
+type Pipelines = BTreeMap<String, PipelineLimits>;
 
 #[derive(Debug, Default)]
-struct Allotted {
+struct PipelineLimits {
     limits: Limits,
     partitions: u32,
     spread: PartitionCounts,
-    workers: Vec<Sender<Note>>,
+    workers: Vec<Sender<WorkerMessage>>,
 }
 
-impl Allotment {
+impl LimitDistributor {
     pub(super) fn new(pipelines: &[Pipeline]) -> Self {
         let allotted = |pipeline: &Pipeline| {
             (
                 pipeline.name.clone(),
-                Allotted {
+                PipelineLimits {
                     limits: pipeline.policy.limits.clone(),
-                    ..Allotted::default()
+                    ..PipelineLimits::default()
                 },
             )
         };
@@ -45,7 +45,7 @@ impl Allotment {
     /// Sends a worker the current limits and subscribes it to changes. A worker reads its first
     /// messages before it polls the group, so if it subscribes before starting, it has the limits
     /// before its first task.
-    pub(super) fn join(&self, pipeline: &str, worker: Sender<Note>) {
+    pub(super) fn join(&self, pipeline: &str, worker: Sender<WorkerMessage>) {
         if let Some(allotted) = self.lock().get_mut(pipeline) {
             allotted.send_to(&worker);
             allotted.workers.push(worker);
@@ -83,17 +83,20 @@ impl Allotment {
     }
 }
 
-impl Allotted {
-    fn send_to(&self, worker: &Sender<Note>) {
+impl PipelineLimits {
+    fn send_to(&self, worker: &Sender<WorkerMessage>) {
         // Fails only if the worker has stopped.
-        let _ = worker.send(Note::Allotted(Box::new(self.limits.clone()), self.spread));
+        let _ = worker.send(WorkerMessage::Allotted(
+            Box::new(self.limits.clone()),
+            self.spread,
+        ));
     }
 }
 
 /// Notifies the workers of pipelines whose partition counts or limits have changed.
 fn spread(all: &mut Pipelines, changed: &[&Pipeline]) {
     let mut groups: BTreeMap<String, u32> = BTreeMap::new();
-    for Allotted {
+    for PipelineLimits {
         limits, partitions, ..
     } in all.values()
     {
@@ -126,7 +129,7 @@ fn spread(all: &mut Pipelines, changed: &[&Pipeline]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::worker::mailbox::{Channel, Inbox};
+    use crate::runtime::worker::mailbox::{Channel, Mailbox};
     use redrive_kafka::fixture;
 
     fn pipeline(name: &str, group: Option<&str>) -> Pipeline {
@@ -136,29 +139,29 @@ mod tests {
     }
 
     /// `a` and `b` share a limit group.
-    fn allotment() -> Allotment {
+    fn distributor() -> LimitDistributor {
         let groups = [
             ("a", Some("bank")),
             ("b", Some("bank")),
             ("c", None),
             ("d", None),
         ];
-        let allotment = Allotment::new(&groups.map(|(name, group)| pipeline(name, group)));
+        let distributor = LimitDistributor::new(&groups.map(|(name, group)| pipeline(name, group)));
         for (name, partitions) in [("a", 2), ("b", 3), ("c", 4), ("d", 8)] {
-            allotment.count(name, partitions);
+            distributor.count(name, partitions);
         }
-        allotment
+        distributor
     }
 
-    fn worker(allotment: &Allotment, pipeline: &str) -> Inbox {
-        let Channel { notes, inbox } = Channel::new();
-        allotment.join(pipeline, notes);
+    fn worker(distributor: &LimitDistributor, pipeline: &str) -> Mailbox {
+        let Channel { messages, inbox } = Channel::new();
+        distributor.join(pipeline, messages);
         inbox
     }
 
-    fn received_counts(worker: &Inbox) -> Vec<(u32, u32)> {
+    fn received_counts(worker: &Mailbox) -> Vec<(u32, u32)> {
         let spread = |note| {
-            let Note::Allotted(_, spread) = note else {
+            let WorkerMessage::Allotted(_, spread) = note else {
                 panic!("{note:?}")
             };
             (spread.pipeline, spread.group)
@@ -168,16 +171,16 @@ mod tests {
 
     #[test]
     fn new_limits_reach_workers_that_run_and_workers_that_join_later() {
-        let allotment = allotment();
-        let early = worker(&allotment, "c");
+        let distributor = distributor();
+        let early = worker(&distributor, "c");
         let new = [
             pipeline("c", Some("alone")),
             pipeline("d", None),
             pipeline("added", Some("alone")),
         ];
-        assert_eq!(allotment.limit(&new).len(), 1);
-        for worker in [early, worker(&allotment, "c")] {
-            let Some(Note::Allotted(limits, spread)) = worker.try_iter().last() else {
+        assert_eq!(distributor.limit(&new).len(), 1);
+        for worker in [early, worker(&distributor, "c")] {
+            let Some(WorkerMessage::Allotted(limits, spread)) = worker.try_iter().last() else {
                 panic!("no note")
             };
             assert_eq!((limits.group.as_deref(), spread.group), (Some("alone"), 4));
@@ -186,22 +189,22 @@ mod tests {
 
     #[test]
     fn a_pipeline_that_leaves_its_group_leaves_the_rate_to_the_others() {
-        let allotment = allotment();
-        let other = worker(&allotment, "b");
-        allotment.limit(&[pipeline("a", None)]);
+        let distributor = distributor();
+        let other = worker(&distributor, "b");
+        distributor.limit(&[pipeline("a", None)]);
         assert_eq!(received_counts(&other), [(3, 5), (3, 3)]);
     }
 
     #[test]
     fn a_new_partition_count_is_sent_once_and_only_within_the_limit_group() {
-        let allotment = allotment();
-        let workers = ["a", "a", "b", "c"].map(|name| worker(&allotment, name));
+        let distributor = distributor();
+        let workers = ["a", "a", "b", "c"].map(|name| worker(&distributor, name));
         assert_eq!(
             workers.each_ref().map(received_counts),
             [[(2, 5)], [(2, 5)], [(3, 5)], [(4, 4)]]
         );
-        allotment.count("a", 6);
-        allotment.count("a", 6);
+        distributor.count("a", 6);
+        distributor.count("a", 6);
         assert_eq!(
             workers.each_ref().map(received_counts),
             [vec![(6, 9)], vec![(6, 9)], vec![(3, 9)], vec![]]

@@ -16,10 +16,10 @@ use redrive_core::position::WriterId;
 use redrive_handler::{AnyHandler, BuildHandlerError, Handlers, build_with};
 use redrive_kafka::admin::{AdminError, Verified};
 use redrive_kafka::ops::control_client::random;
-use redrive_kafka::ops::heartbeat::Publisher;
+use redrive_kafka::ops::heartbeat::HeartbeatProducer;
 use redrive_kafka::transaction::{TransactorError, TransactorSettings};
 use redrive_ops::http::health::Health;
-use redrive_ops::lag::cache::Board;
+use redrive_ops::lag::cache::HeartbeatCache;
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::event::TopicWarning;
 use redrive_telemetry::metrics::Metrics;
@@ -39,15 +39,15 @@ mod startup;
 mod worker;
 
 use clock::Clock;
-use http::Front;
-use limits::Allotment;
-use worker::heartbeat::Herald;
+use http::HttpServers;
+use limits::LimitDistributor;
+use worker::heartbeat::HeartbeatPublisher;
 use worker::mailbox::Channel;
-use worker::reporter::Account;
-use worker::{Parts, Worker, WorkerError, WorkerSettings};
+use worker::reporter::Reporter;
+use worker::{Worker, WorkerDependencies, WorkerError, WorkerSettings};
 
 pub use error::{Ended, RunError};
-use error::{from_system, worst};
+use error::{thread_error, worst};
 pub use reload::Reload;
 pub use run_async::run_async;
 pub use shutdown::Shutdown;
@@ -71,7 +71,7 @@ pub fn run(
     shutdown: &Shutdown,
 ) -> Result<(), RunError> {
     run_within(
-        &Allotment::new(&topology.pipelines),
+        &LimitDistributor::new(&topology.pipelines),
         topology,
         handlers,
         instance,
@@ -92,15 +92,15 @@ pub fn run_reloading(
     shutdown: &Shutdown,
     reload: Reload,
 ) -> Result<(), RunError> {
-    let allotment = Allotment::new(&topology.pipelines);
+    let distributor = LimitDistributor::new(&topology.pipelines);
     let _serving = reload
-        .serve(topology.clone(), allotment.clone())
-        .map_err(from_system)?;
-    run_within(&allotment, topology, handlers, instance, shutdown)
+        .serve(topology.clone(), distributor.clone())
+        .map_err(thread_error)?;
+    run_within(&distributor, topology, handlers, instance, shutdown)
 }
 
 fn run_within(
-    allotment: &Allotment,
+    distributor: &LimitDistributor,
     topology: &Topology,
     handlers: &Handlers,
     instance: &str,
@@ -109,7 +109,7 @@ fn run_within(
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
-        .map_err(from_system)?;
+        .map_err(thread_error)?;
     // Handlers must be built inside the Tokio runtime that runs them.
     let _entered = runtime.enter();
     // Report handler configuration errors before contacting any other service.
@@ -122,16 +122,16 @@ fn run_within(
         (0..pipeline.workers.threads).map(move |thread| format!("{}/{thread}", pipeline.name))
     });
     let health = Health::new(names, clock.mono());
-    let board = Board::default();
-    let _front = Front::open(
+    let board = HeartbeatCache::default();
+    let _front = HttpServers::open(
         topology,
         health.clone(),
         metrics.clone(),
         Some(board.clone()),
         clock,
     )?;
-    let accounts = |pipelines: &[Pipeline]| accounts(pipelines, &metrics, &health, clock);
-    let mut waiting = accounts(&topology.pipelines);
+    let reporters = |pipelines: &[Pipeline]| reporters(pipelines, &metrics, &health, clock);
+    let mut waiting = reporters(&topology.pipelines);
     let Some(verified) = startup::until_verified(topology, &mut waiting, clock, shutdown)? else {
         return Ok(());
     };
@@ -145,17 +145,17 @@ fn run_within(
     verified
         .pipelines
         .iter()
-        .for_each(|(name, found)| allotment.count(name, found.partitions));
+        .for_each(|(name, found)| distributor.count(name, found.partitions));
     let pipelines: Vec<_> = topology
         .pipelines
         .iter()
         .map(|pipeline| tuned(pipeline, &verified))
         .collect();
-    let mut accounts = accounts(&pipelines).into_iter();
+    let mut reporters = reporters(&pipelines).into_iter();
     let mut built = build_all(topology, handlers, Some(&verified))?.into_iter();
 
     let (ends, ended) = crossbeam_channel::unbounded();
-    let publisher = Arc::new(Publisher::open(topology).map_err(AdminError::from)?);
+    let publisher = Arc::new(HeartbeatProducer::open(topology).map_err(AdminError::from)?);
     let mut workers = Vec::new();
     for (pipeline, codec) in pipelines.into_iter().zip(codecs) {
         let pipeline = Arc::new(pipeline);
@@ -169,25 +169,30 @@ fn run_within(
             .map_or(BATCH_BYTES, |found| found.batch_bytes);
         for thread in 0..pipeline.workers.threads {
             // There is one reporter and one handler per worker, in the same order.
-            let Some((account, handler)) = accounts.next().zip(built.next()) else {
+            let Some((reporter, handler)) = reporters.next().zip(built.next()) else {
                 continue;
             };
             let (writer, seed) = (WriterId(random()), random());
             let key = format!("{}/{instance}/{thread}", pipeline.name);
-            let parts = Parts {
-                herald: Herald::new(key, writer, board.clone(), Arc::clone(&publisher)),
+            let parts = WorkerDependencies {
+                heartbeat_publisher: HeartbeatPublisher::new(
+                    key,
+                    writer,
+                    board.clone(),
+                    Arc::clone(&publisher),
+                ),
                 handler,
                 options: topology.settings(&pipeline).engine,
                 codec: codec.clone(),
                 tracer: export.as_ref().map(|export| export.tracer(&pipeline)),
                 runtime: runtime.handle().clone(),
                 clock,
-                account,
+                reporter,
                 channel: Channel::new(),
                 ending: Arc::default(),
-                allotment: allotment.clone(),
+                distributor: distributor.clone(),
             };
-            allotment.join(&pipeline.name, parts.channel.notes.clone());
+            distributor.join(&pipeline.name, parts.channel.messages.clone());
             let transactor = TransactorSettings {
                 kafka: topology.kafka.clone(),
                 pipeline: Arc::clone(&pipeline),
@@ -211,7 +216,7 @@ fn run_within(
         match spawn(settings, parts, shutdown, ends.clone()) {
             Ok(thread) => threads.push(thread),
             // Report it as a worker failure, so that the other workers stop too.
-            Err(error) => drop(ends.send(Err(from_system(error)))),
+            Err(error) => drop(ends.send(Err(thread_error(error)))),
         }
     }
     drop(ends);
@@ -231,12 +236,12 @@ fn run_within(
 }
 
 /// Creates one reporter per worker.
-fn accounts(
+fn reporters(
     pipelines: &[Pipeline],
     metrics: &Metrics,
     health: &Health,
     clock: Clock,
-) -> Vec<Account> {
+) -> Vec<Reporter> {
     let workers = pipelines
         .iter()
         .flat_map(|pipeline| (0..pipeline.workers.threads).map(move |thread| (pipeline, thread)));
@@ -247,7 +252,7 @@ fn accounts(
             // There is one health entry per worker, in the same order.
             health
                 .worker(index)
-                .map(|health| Account::new(telemetry, health, clock))
+                .map(|health| Reporter::new(telemetry, health, clock))
         })
         .collect()
 }
@@ -290,15 +295,15 @@ fn codecs(topology: &Topology) -> Result<Vec<Codec>, CodecError> {
 /// Starts a worker thread, which sends its result to `ends`.
 fn spawn(
     settings: WorkerSettings,
-    parts: Parts,
+    parts: WorkerDependencies,
     shutdown: &Shutdown,
     ends: Sender<Result<(), RunError>>,
 ) -> io::Result<JoinHandle<()>> {
-    let (notes, ending) = (parts.channel.notes.clone(), Arc::clone(&parts.ending));
+    let (messages, ending) = (parts.channel.messages.clone(), Arc::clone(&parts.ending));
     shutdown.on_drain(move || {
         ending.store(true, Ordering::Relaxed);
         // Fails only if the worker has stopped.
-        let _ = notes.send(worker::mailbox::Note::Drain);
+        let _ = messages.send(worker::mailbox::WorkerMessage::Drain);
     });
     let id = settings.transactor.transactional_id.clone();
     let ending = Arc::clone(&parts.ending);

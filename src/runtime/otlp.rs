@@ -19,9 +19,9 @@ use url::Url;
 use crate::runtime::clock;
 use crate::runtime::{Ended, RunError};
 use redrive_handler::http::client::{self, Pool};
-use redrive_handler::http::in_words;
+use redrive_handler::http::format_error_chain;
 use redrive_telemetry::metrics::Metrics;
-use redrive_telemetry::span::Export;
+use redrive_telemetry::span::SpanExport;
 use redrive_topology::model::{Topology, Tracing};
 
 /// The timeout of one export. This is the OTLP default.
@@ -34,7 +34,7 @@ pub(super) fn export(
     topology: &Topology,
     instance: &str,
     metrics: &Metrics,
-) -> Result<Option<Export>, RunError> {
+) -> Result<Option<SpanExport>, RunError> {
     let Some(spec) = &topology.tracing else {
         return Ok(None);
     };
@@ -45,7 +45,7 @@ pub(super) fn export(
                 "spans cannot be exported: {error}\nhint: correct [tracing], or leave it out"
             ),
         })?;
-    Ok(Some(Export::start(
+    Ok(Some(SpanExport::start(
         collector,
         spec,
         metrics,
@@ -151,8 +151,10 @@ impl HttpClient for Connection {
         *self
             .last_error
             .lock()
-            .unwrap_or_else(PoisonError::into_inner) =
-            response.as_ref().err().map(|error| in_words(&**error));
+            .unwrap_or_else(PoisonError::into_inner) = response
+            .as_ref()
+            .err()
+            .map(|error| format_error_chain(&**error));
         response
     }
 }

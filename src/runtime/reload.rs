@@ -6,7 +6,7 @@ use std::{fmt, io, thread};
 use signal_hook::consts::SIGHUP;
 use signal_hook::iterator::{Handle, Signals};
 
-use crate::runtime::limits::Allotment;
+use crate::runtime::limits::LimitDistributor;
 use crate::runtime::panic::AbortOnPanic;
 use redrive_telemetry::event::Reloaded;
 use redrive_topology::diagnostic::Diagnostics;
@@ -55,8 +55,12 @@ impl Reload {
     }
 
     /// Reloads on every signal, including queued ones, until the returned guard is dropped.
-    pub(super) fn serve(mut self, running: Topology, allotment: Allotment) -> io::Result<Serving> {
-        let serving = Serving(self.signals.handle());
+    pub(super) fn serve(
+        mut self,
+        running: Topology,
+        distributor: LimitDistributor,
+    ) -> io::Result<ReloadGuard> {
+        let serving = ReloadGuard(self.signals.handle());
         thread::Builder::new()
             .name("reload".to_owned())
             .spawn(move || {
@@ -66,7 +70,7 @@ impl Reload {
                         Ok(newer) => Reloaded::Read {
                             // The default limits of another edition assume its other defaults, which need a restart.
                             limited: if newer.edition == running.edition {
-                                allotment.limit(&newer.pipelines)
+                                distributor.limit(&newer.pipelines)
                             } else {
                                 Vec::new()
                             },
@@ -82,9 +86,9 @@ impl Reload {
 }
 
 /// Stops the reload thread when dropped.
-pub(super) struct Serving(Handle);
+pub(super) struct ReloadGuard(Handle);
 
-impl Drop for Serving {
+impl Drop for ReloadGuard {
     fn drop(&mut self) {
         self.0.close();
     }
@@ -95,7 +99,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::runtime::worker::mailbox::{Channel, Note};
+    use crate::runtime::worker::mailbox::{Channel, WorkerMessage};
     use redrive_topology::environment::Process;
 
     #[test]
@@ -109,12 +113,14 @@ mod tests {
         std::fs::write(&file, format!("{text}\n[defaults.limits]\nrate = '7/s'")).unwrap();
         signal_hook::low_level::raise(SIGHUP).unwrap();
 
-        let (allotment, Channel { notes, inbox }) =
-            (Allotment::new(&running.pipelines), Channel::new());
-        allotment.join(&running.pipelines[0].name, notes);
-        let _serving = reload.serve(running, allotment).unwrap();
+        let (distributor, Channel { messages, inbox }) =
+            (LimitDistributor::new(&running.pipelines), Channel::new());
+        distributor.join(&running.pipelines[0].name, messages);
+        let _serving = reload.serve(running, distributor).unwrap();
         let next = || {
-            let Ok(Note::Allotted(limits, _)) = inbox.recv_timeout(Duration::from_secs(30)) else {
+            let Ok(WorkerMessage::Allotted(limits, _)) =
+                inbox.recv_timeout(Duration::from_secs(30))
+            else {
                 panic!("no note")
             };
             limits.rate.map(|rate| rate.count)

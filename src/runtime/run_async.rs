@@ -6,7 +6,7 @@ use redrive_handler::Handlers;
 use redrive_topology::model::Topology;
 use tokio::sync::oneshot;
 
-use super::error::from_system;
+use super::error::thread_error;
 use super::{RunError, Shutdown, run};
 
 /// Like [`run`], for a service that already has a tokio runtime.
@@ -51,10 +51,10 @@ pub async fn run_async(
             // Nobody receives the result if the future was dropped.
             let _ = sender.send(run(&topology, &handlers, &instance, &shutdown));
         })
-        .map_err(from_system)?;
+        .map_err(thread_error)?;
     let result = receiver.await;
     guard.0 = None;
-    result.map_err(|closed| from_system(std::io::Error::other(closed)))?
+    result.map_err(|closed| thread_error(std::io::Error::other(closed)))?
 }
 
 struct DrainOnDrop(Option<Shutdown>);

@@ -12,10 +12,10 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, bounded};
 use crate::runtime::clock::Clock;
 use crate::runtime::error::RunError;
 use crate::runtime::shutdown::Shutdown;
-use crate::runtime::worker::reporter::Account;
+use crate::runtime::worker::reporter::Reporter;
 use redrive_core::time::Monotonic;
-use redrive_kafka::admin::{AdminError, Inquiry, Verified, VerifyError};
-use redrive_kafka::transaction::Patience;
+use redrive_kafka::admin::{AdminError, StartupCheck, Verified, VerifyError};
+use redrive_kafka::transaction::RetryDecision;
 use redrive_topology::model::Topology;
 
 /// The timeout of one attempt, which also bounds the delay of a shutdown.
@@ -29,17 +29,17 @@ const REPORT_AFTER: Duration = Duration::from_secs(5);
 /// Verifies the topics, retrying until the brokers respond. Returns `None` on shutdown.
 pub(super) fn until_verified(
     topology: &Topology,
-    accounts: &mut [Account],
+    reporters: &mut [Reporter],
     clock: Clock,
     shutdown: &Shutdown,
 ) -> Result<Option<Verified>, RunError> {
-    let inquiry = Inquiry::of(topology)?;
+    let inquiry = StartupCheck::of(topology)?;
     let ended = shutdown_channel(shutdown);
     let mut wait = Wait::begin(clock);
     loop {
         let detail = match inquiry.attempt(ATTEMPT_TIMEOUT) {
             Ok(verified) => {
-                wait.over(accounts);
+                wait.over(reporters);
                 return Ok(Some(verified));
             }
             Err(VerifyError::Admin(AdminError::Unreachable { detail })) => detail,
@@ -49,7 +49,7 @@ pub(super) fn until_verified(
                 | VerifyError::Session { .. }),
             ) => return Err(error.into()),
         };
-        wait.goes_on(accounts, &detail);
+        wait.goes_on(reporters, &detail);
         match ended.recv_timeout(PAUSE) {
             Err(RecvTimeoutError::Timeout) => {}
             Ok(()) | Err(RecvTimeoutError::Disconnected) => return Ok(None),
@@ -58,35 +58,35 @@ pub(super) fn until_verified(
 }
 
 /// The state of a starting worker that waits for its transaction coordinator.
-pub(super) struct Starting<'a> {
-    account: &'a mut Account,
+pub(super) struct CoordinatorWait<'a> {
+    reporter: &'a mut Reporter,
     ending: Arc<AtomicBool>,
     wait: Wait,
 }
 
-impl<'a> Starting<'a> {
-    pub(super) fn begin(account: &'a mut Account, clock: Clock, ending: Arc<AtomicBool>) -> Self {
+impl<'a> CoordinatorWait<'a> {
+    pub(super) fn begin(reporter: &'a mut Reporter, clock: Clock, ending: Arc<AtomicBool>) -> Self {
         Self {
-            account,
+            reporter,
             ending,
             wait: Wait::begin(clock),
         }
     }
 
     /// Called after each failed attempt.
-    pub(super) fn goes_on(&mut self, detail: &str) -> Patience {
+    pub(super) fn goes_on(&mut self, detail: &str) -> RetryDecision {
         self.wait
-            .goes_on(std::slice::from_mut(self.account), detail);
+            .goes_on(std::slice::from_mut(self.reporter), detail);
         if self.ending.load(Ordering::Relaxed) {
-            Patience::GiveUp
+            RetryDecision::GiveUp
         } else {
-            Patience::TryAgain
+            RetryDecision::TryAgain
         }
     }
 
     /// Called when the coordinator responds.
     pub(super) fn over(mut self) {
-        self.wait.over(std::slice::from_mut(self.account));
+        self.wait.over(std::slice::from_mut(self.reporter));
     }
 }
 
@@ -113,22 +113,22 @@ impl Wait {
         }
     }
 
-    fn goes_on(&mut self, accounts: &mut [Account], detail: &str) {
-        accounts.iter_mut().for_each(Account::starting);
+    fn goes_on(&mut self, reporters: &mut [Reporter], detail: &str) {
+        reporters.iter_mut().for_each(Reporter::starting);
         if self.reported == OutageReported::No
             && self.clock.mono().since(self.since) >= REPORT_AFTER
         {
             self.reported = OutageReported::Yes;
-            accounts
+            reporters
                 .iter()
-                .for_each(|account| account.broker_lost(detail));
+                .for_each(|reporter| reporter.broker_lost(detail));
         }
     }
 
-    fn over(&mut self, accounts: &mut [Account]) {
+    fn over(&mut self, reporters: &mut [Reporter]) {
         if self.reported == OutageReported::Yes {
             self.reported = OutageReported::No;
-            accounts.iter().for_each(Account::broker_found);
+            reporters.iter().for_each(Reporter::broker_found);
         }
     }
 }

@@ -10,14 +10,14 @@ use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
 use crate::runtime::clock::Clock;
-use crate::runtime::limits::Allotment;
+use crate::runtime::limits::LimitDistributor;
 use crate::runtime::panic::AbortOnPanic;
-use crate::runtime::worker::calls::Deliveries;
-use crate::runtime::worker::fetch::{Met, Reading};
-use crate::runtime::worker::heartbeat::Herald;
-use crate::runtime::worker::isolation::Seat;
-use crate::runtime::worker::mailbox::{Inbox, Note, Wakes};
-use crate::runtime::worker::reporter::Account;
+use crate::runtime::worker::calls::HandlerCalls;
+use crate::runtime::worker::fetch::{FetchResult, Fetcher};
+use crate::runtime::worker::heartbeat::HeartbeatPublisher;
+use crate::runtime::worker::isolation::IsolationHandle;
+use crate::runtime::worker::mailbox::{Mailbox, Wakes, WorkerMessage};
+use crate::runtime::worker::reporter::Reporter;
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::{Event, StopReason, TransactionId, TransactionResult};
 use redrive_core::outcome::Outcome;
@@ -25,14 +25,16 @@ use redrive_core::position::{Lane, Partition, WriterId};
 use redrive_core::time::Monotonic;
 use redrive_engine::processor::Processor;
 use redrive_kafka::client::error::ClientError;
-use redrive_kafka::consumer::epochs::Owned;
+use redrive_kafka::consumer::epochs::OwnedEpochs;
 use redrive_kafka::consumer::reader::LaneId;
 use redrive_kafka::fail_point;
-use redrive_kafka::restore::case_loader::Archivist;
-use redrive_kafka::restore::expiry_scanner::Sweeper;
-use redrive_kafka::restore::held_reader::Recaller;
-use redrive_kafka::restore::restorer::{Found, Lookup};
-use redrive_kafka::transaction::{Answer, Transactor, TransactorError, TransactorSettings};
+use redrive_kafka::restore::case_loader::CaseLoader;
+use redrive_kafka::restore::expiry_scanner::ExpiryScanner;
+use redrive_kafka::restore::held_reader::HeldReader;
+use redrive_kafka::restore::restorer::{BackgroundResult, Restorer};
+use redrive_kafka::transaction::{
+    Transactor, TransactorError, TransactorEvent, TransactorSettings,
+};
 use redrive_telemetry::event::{IdsRepeat, LimitsSampled};
 
 mod actions;
@@ -49,8 +51,8 @@ pub(crate) mod reporter;
 mod start;
 mod watch;
 
-pub(super) use start::Parts;
-use watch::{Ended, Watch};
+pub(super) use start::WorkerDependencies;
+use watch::{TransactionEnd, TransactionWatchdog};
 
 /// The consumers are polled at least this often, well within all group protocol timeouts.
 const SERVE_EVERY: Duration = Duration::from_millis(100);
@@ -85,7 +87,7 @@ pub(crate) enum WorkerError {
 }
 
 /// Whether the event loop continues.
-enum Step {
+enum LoopControl {
     On,
     Stop(StopReason),
 }
@@ -99,44 +101,44 @@ pub(crate) struct Worker {
     /// Outcomes of finished calls. They go to the engine in a batch, while their records are still
     /// cached.
     outcomes: Vec<(DeliveryId, Outcome)>,
-    deliveries: Deliveries,
-    seat: Seat,
-    lookup: Lookup,
-    archivist: Archivist,
+    deliveries: HandlerCalls,
+    isolation_handle: IsolationHandle,
+    lookup: Restorer,
+    case_loader: CaseLoader,
     /// Present if the pipeline holds records.
-    recaller: Option<Recaller>,
+    held_reader: Option<HeldReader>,
     /// Present if the pipeline expires keys.
-    sweeper: Option<Sweeper>,
+    expiry_scanner: Option<ExpiryScanner>,
     transactor: Transactor,
-    reading: Reading,
-    epochs: Owned,
+    reading: Fetcher,
+    epochs: OwnedEpochs,
     /// The revocation in progress.
     revoked: Option<Revoked>,
     /// Lanes whose position is no longer valid. Their tasks will be restarted.
-    misplaced: BTreeSet<LaneId>,
+    lanes_to_restart: BTreeSet<LaneId>,
     served: Monotonic,
     clock: Clock,
-    inbox: Inbox,
+    inbox: Mailbox,
     wakes: Arc<Wakes>,
     settings: WorkerSettings,
-    account: Account,
-    herald: Herald,
-    allotment: Allotment,
+    reporter: Reporter,
+    heartbeat_publisher: HeartbeatPublisher,
+    distributor: LimitDistributor,
     /// The transaction in flight.
-    under_way: Option<UnderWay>,
-    watch: Watch,
-    reach: Reach,
+    under_way: Option<PendingTransaction>,
+    watch: TransactionWatchdog,
+    reach: BrokerReachability,
 }
 
 /// Whether any broker is reachable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reach {
+enum BrokerReachability {
     Found,
     Lost,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct UnderWay {
+struct PendingTransaction {
     id: TransactionId,
     records: usize,
     since: Monotonic,
@@ -154,17 +156,17 @@ impl Worker {
         // Dropped before `self`.
         let _abort = AbortOnPanic;
         let result = self.work();
-        self.account
+        self.reporter
             .record_last_calls(self.processor.take_call_counts());
         match result {
             Ok(reason) => {
                 fail_point!(Drained);
-                self.account.stopped(&reason);
+                self.reporter.stopped(&reason);
                 self.leave()?;
                 Ok(reason)
             }
             Err(error) => {
-                self.account.fatal(&error.to_string());
+                self.reporter.fatal(&error.to_string());
                 Err(error)
             }
         }
@@ -172,13 +174,16 @@ impl Worker {
 
     fn work(&mut self) -> Result<StopReason, WorkerError> {
         loop {
-            if let Step::Stop(reason) = self.settle()? {
+            if let LoopControl::Stop(reason) = self.settle()? {
                 return Ok(reason);
             }
-            if let Some(floor) = self.seat.ask(self.processor.stance(), self.clock.mono()) {
+            if let Some(floor) = self
+                .isolation_handle
+                .ask(self.processor.stance(), self.clock.mono())
+            {
                 self.due.push_front(Event::Floor(floor));
             }
-            match self.inbox.recv_timeout(self.patience()) {
+            match self.inbox.recv_timeout(self.poll_timeout()) {
                 Ok(note) => {
                     self.take(note)?;
                     // Take waiting messages too, so that the rest of the loop runs once per batch.
@@ -189,13 +194,14 @@ impl Worker {
                 Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => {}
             }
             self.serve()?;
-            self.account.turn(|account, now| {
-                account.record_calls(self.processor.take_call_counts());
-                account.telemetry().emit(LimitsSampled {
+            self.reporter.turn(|reporter, now| {
+                reporter.record_calls(self.processor.take_call_counts());
+                reporter.telemetry().emit(LimitsSampled {
                     concurrency: self.processor.concurrency_limit(),
                     has_breaker: self.processor.has_breaker(),
                 });
-                self.herald.tell(&self.processor, account, now);
+                self.heartbeat_publisher
+                    .tell(&self.processor, reporter, now);
                 self.processor.worker_status(now)
             });
             self.watch_transaction();
@@ -213,17 +219,17 @@ impl Worker {
     }
 
     fn may_read(&self) -> bool {
-        self.reading.demands.has_line() && !self.processor.is_saturated()
+        self.reading.requests.has_queued() && !self.processor.is_saturated()
     }
 
     fn read_next(&mut self) {
-        if let Some(lane) = self.reading.demands.next_in_line() {
-            let met = self.reading.try_meet(lane);
+        if let Some(lane) = self.reading.requests.dequeue() {
+            let met = self.reading.try_fetch(lane);
             self.met(lane, met);
         }
     }
 
-    fn patience(&self) -> Duration {
+    fn poll_timeout(&self) -> Duration {
         if self.has_work() {
             return Duration::ZERO;
         }
@@ -236,7 +242,7 @@ impl Worker {
 
     /// Feeds events to the engine and executes its actions, until it is idle or has handled a full
     /// burst.
-    fn settle(&mut self) -> Result<Step, WorkerError> {
+    fn settle(&mut self) -> Result<LoopControl, WorkerError> {
         let mut handled = 0;
         while handled < BURST && self.has_work() {
             // Read even if a tick is queued: a timer may be due on every iteration.
@@ -246,7 +252,7 @@ impl Worker {
             // Alternate between events and outcomes, so that neither starves.
             if let Some(event) = self.due.pop_front() {
                 self.processor.handle(event, self.clock.now());
-                if let stop @ Step::Stop(_) = self.act()? {
+                if let stop @ LoopControl::Stop(_) = self.act()? {
                     return Ok(stop);
                 }
             }
@@ -254,49 +260,49 @@ impl Worker {
             if !self.outcomes.is_empty() {
                 self.processor
                     .handle_outcomes(self.outcomes.drain(..), self.clock.now());
-                if let stop @ Step::Stop(_) = self.act()? {
+                if let stop @ LoopControl::Stop(_) = self.act()? {
                     return Ok(stop);
                 }
             }
         }
-        Ok(Step::On)
+        Ok(LoopControl::On)
     }
 
-    fn act(&mut self) -> Result<Step, WorkerError> {
+    fn act(&mut self) -> Result<LoopControl, WorkerError> {
         while let Some(action) = self.processor.poll_action() {
-            if let stop @ Step::Stop(_) = self.carry_out(action)? {
+            if let stop @ LoopControl::Stop(_) = self.execute_action(action)? {
                 return Ok(stop);
             }
         }
-        Ok(Step::On)
+        Ok(LoopControl::On)
     }
 
-    fn take(&mut self, note: Note) -> Result<(), WorkerError> {
+    fn take(&mut self, note: WorkerMessage) -> Result<(), WorkerError> {
         match note {
-            Note::Wake => {
+            WorkerMessage::Wake => {
                 for lane in self.wakes.take_lanes() {
                     let met = self.reading.woke(lane);
                     self.met(lane, met);
                 }
             }
-            Note::Handled(outcomes) => {
+            WorkerMessage::Handled(outcomes) => {
                 outcomes
                     .iter()
                     .for_each(|(delivery, _)| self.deliveries.ended(*delivery));
                 self.outcomes.extend(outcomes);
             }
-            Note::Verified(delivery, finding) => {
+            WorkerMessage::Verified(delivery, finding) => {
                 self.deliveries.ended(delivery);
                 self.due.push_back(Event::Verified { delivery, finding });
             }
-            Note::Transactor(Answer::Transacted {
+            WorkerMessage::Transactor(TransactorEvent::Transacted {
                 transaction,
                 result,
             }) => {
                 fail_point!(ResultArrived);
                 self.transacted(transaction, result);
             }
-            Note::Transactor(Answer::Stored {
+            WorkerMessage::Transactor(TransactorEvent::Stored {
                 transaction,
                 offsets,
             }) => {
@@ -305,20 +311,20 @@ impl Worker {
                     offsets,
                 });
             }
-            Note::Transactor(Answer::NotYet { transaction: _ }) => self.goes_on(),
-            Note::Transactor(Answer::ReadBack { transaction, marks }) => {
-                self.ended(Ended::Answered);
+            WorkerMessage::Transactor(TransactorEvent::NotYet { transaction: _ }) => self.goes_on(),
+            WorkerMessage::Transactor(TransactorEvent::ReadBack { transaction, marks }) => {
+                self.ended(TransactionEnd::Answered);
                 self.due.push_back(Event::ReadBack { transaction, marks });
             }
-            Note::Transactor(Answer::Fatal { detail }) => {
+            WorkerMessage::Transactor(TransactorEvent::Fatal { detail }) => {
                 return Err(WorkerError::TransactorEnded { detail });
             }
-            Note::Looked(found) => self.looked(found)?,
-            Note::Allotted(limits, spread) => self
+            WorkerMessage::Looked(found) => self.on_background_result(found)?,
+            WorkerMessage::Allotted(limits, spread) => self
                 .due
                 .extend([Event::Spread(spread), Event::Limits(limits)]),
-            Note::Schemas => self.reading.schemas_came(),
-            Note::Drain => self.drain()?,
+            WorkerMessage::Schemas => self.reading.on_schemas_fetched(),
+            WorkerMessage::Drain => self.drain()?,
         }
         Ok(())
     }
@@ -328,21 +334,21 @@ impl Worker {
     fn drain(&mut self) -> Result<(), WorkerError> {
         fail_point!(Draining);
         let earlier = self.due.len();
-        while self.reading.demands.has_line() {
+        while self.reading.requests.has_queued() {
             self.read_next();
         }
-        self.meet_demands(usize::MAX)?;
+        self.poll_idle_lanes(usize::MAX)?;
         self.due.push_back(Event::Drain);
         let found = self.due.make_contiguous().split_at_mut(earlier).1;
         found.sort_by_key(|event| matches!(event, Event::Fetched { .. }));
         Ok(())
     }
 
-    fn met(&mut self, id: LaneId, met: Met) {
+    fn met(&mut self, id: LaneId, met: FetchResult) {
         match met {
-            Met::Records { epoch, records } => {
+            FetchResult::Records { epoch, records } => {
                 let LaneId { partition, lane } = id;
-                self.account.fetched(lane, &records);
+                self.reporter.fetched(lane, &records);
                 self.due.push_back(Event::Fetched {
                     partition,
                     epoch,
@@ -350,16 +356,16 @@ impl Worker {
                     records,
                 });
             }
-            Met::Nothing => {}
-            Met::OutOfRange { epoch, topic, next } => {
+            FetchResult::Nothing => {}
+            FetchResult::OutOfRange { epoch, topic, next } => {
                 self.lookup.lost_position(id, topic, next, epoch)
             }
         }
     }
 
-    fn looked(&mut self, found: Found) -> Result<(), WorkerError> {
+    fn on_background_result(&mut self, found: BackgroundResult) -> Result<(), WorkerError> {
         match found {
-            Found::Task {
+            BackgroundResult::Task {
                 partition,
                 epoch,
                 found,
@@ -367,21 +373,21 @@ impl Worker {
                 remade,
             } => {
                 if self.epochs.is_current(partition, epoch) {
-                    self.account.has_partitions(partition);
-                    self.account.usable(partition);
+                    self.reporter.has_partitions(partition);
+                    self.reporter.usable(partition);
                     if self.processor.ids_are_offsets()
                         && remade.iter().any(|(id, _)| id.lane == Lane::Source)
                     {
-                        self.account.telemetry().emit(IdsRepeat { partition });
+                        self.reporter.telemetry().emit(IdsRepeat { partition });
                     }
                     remade
                         .into_iter()
-                        .for_each(|(id, left)| self.account.remade(id, left));
+                        .for_each(|(id, left)| self.reporter.remade(id, left));
                     losses
                         .into_iter()
-                        .for_each(|loss| self.account.records_lost(loss));
+                        .for_each(|loss| self.reporter.records_lost(loss));
                     if self.settings.transactor.pipeline.policy.order.is_guarded() {
-                        self.account.versions(partition, &found);
+                        self.reporter.versions(partition, &found);
                     }
                     self.due.push_back(Event::Restored {
                         partition,
@@ -390,7 +396,7 @@ impl Worker {
                     });
                 }
             }
-            Found::Position { epoch, loss } => {
+            BackgroundResult::Position { epoch, loss } => {
                 // A repeated request gets a second response, by which time the lane has moved on.
                 let is_unmoved = self
                     .reading
@@ -400,7 +406,7 @@ impl Worker {
                 // request will be repeated.
                 let free = self.revoked.is_none() || loss.id.lane != Lane::Source;
                 if is_unmoved && free && self.epochs.is_current(loss.id.partition, epoch) {
-                    self.account.records_lost(loss);
+                    self.reporter.records_lost(loss);
                     self.reading.begin_anew(loss.id, loss.to)?;
                     // Commit the new position even if no record follows, or the next owner would
                     // count the same loss again.
@@ -413,7 +419,7 @@ impl Worker {
                     });
                 }
             }
-            Found::End {
+            BackgroundResult::End {
                 id: LaneId { partition, lane },
                 epoch,
                 end,
@@ -425,7 +431,7 @@ impl Worker {
                     end,
                 });
             }
-            Found::Entries {
+            BackgroundResult::Entries {
                 partition,
                 epoch,
                 entries,
@@ -436,60 +442,64 @@ impl Worker {
                     entries,
                 });
             }
-            Found::Read(event) => self.due.push_back(event),
-            Found::Swept {
+            BackgroundResult::Read(event) => self.due.push_back(event),
+            BackgroundResult::Swept {
                 partition,
                 epoch,
                 found,
             } => {
                 let found =
-                    found.inspect_err(|detail| self.account.sweep_failed(partition, detail));
+                    found.inspect_err(|detail| self.reporter.sweep_failed(partition, detail));
                 self.due.push_back(Event::Swept {
                     partition,
                     epoch,
                     found: found.unwrap_or_default(),
                 });
             }
-            Found::TooFewPartitions { partition, detail } => {
-                self.account.too_few_partitions(partition, &detail);
+            BackgroundResult::TooFewPartitions { partition, detail } => {
+                self.reporter.too_few_partitions(partition, &detail);
             }
-            Found::Unusable { partition, detail } => self.account.unusable(partition, detail),
-            Found::BehindEnd { id, next, end } => {
-                self.account.behind_end(id, next, end);
-                self.misplaced.insert(id);
+            BackgroundResult::Unusable { partition, detail } => {
+                self.reporter.unusable(partition, detail)
             }
-            Found::Source { partitions } => self
-                .allotment
+            BackgroundResult::BehindEnd { id, next, end } => {
+                self.reporter.behind_end(id, next, end);
+                self.lanes_to_restart.insert(id);
+            }
+            BackgroundResult::Source { partitions } => self
+                .distributor
                 .count(&self.settings.transactor.pipeline.name, partitions),
-            Found::Vanished { lane } => self.vanished(lane),
-            Found::Back { lane } => self.back(lane),
-            Found::Remade { lane } => self.misplace(lane),
-            Found::Restores(progress) => self.account.restores(progress),
-            Found::Waits { partition, detail } => self.account.waits(partition, &detail),
-            Found::Broker => {
-                self.reach = Reach::Found;
-                self.account.broker_found();
+            BackgroundResult::Vanished { lane } => self.vanished(lane),
+            BackgroundResult::Back { lane } => self.back(lane),
+            BackgroundResult::Remade { lane } => self.schedule_restart(lane),
+            BackgroundResult::Restores(progress) => self.reporter.restores(progress),
+            BackgroundResult::Waits { partition, detail } => {
+                self.reporter.waits(partition, &detail)
             }
-            Found::StartOffsets => self.account.start_offsets_committed(),
-            Found::Failed(error) => return Err(error.into()),
+            BackgroundResult::Broker => {
+                self.reach = BrokerReachability::Found;
+                self.reporter.broker_found();
+            }
+            BackgroundResult::StartOffsets => self.reporter.start_offsets_committed(),
+            BackgroundResult::Failed(error) => return Err(error.into()),
         }
         Ok(())
     }
 
     fn transacted(&mut self, transaction: TransactionId, result: TransactionResult) {
-        if let Some(UnderWay { records, since, .. }) = self
+        if let Some(PendingTransaction { records, since, .. }) = self
             .under_way
             .take_if(|under_way| under_way.id == transaction)
         {
-            self.account
+            self.reporter
                 .transacted(&result, records, self.clock.mono().since(since));
         }
         match result {
             // The transactor reads back the committed offsets next.
             TransactionResult::Unknown => self.goes_on(),
-            TransactionResult::Committed => self.ended(Ended::Answered),
+            TransactionResult::Committed => self.ended(TransactionEnd::Answered),
             TransactionResult::Aborted(_) | TransactionResult::Fenced { .. } => {
-                self.ended(Ended::GivenUp)
+                self.ended(TransactionEnd::GivenUp)
             }
         }
         self.due.push_back(Event::Transacted {
@@ -504,16 +514,16 @@ impl Worker {
         let Self {
             deliveries,
             lookup,
-            archivist,
+            case_loader,
             transactor,
-            reading: Reading { source, tiers, .. },
+            reading: Fetcher { source, tiers, .. },
             ..
         } = self;
         drop(deliveries);
         // This may take longest, and the other threads' calls can finish meanwhile.
         transactor.end();
         drop(lookup);
-        drop(archivist);
+        drop(case_loader);
         drop(tiers);
         fail_point!(BeforeLeave);
         Ok(source.leave(LEAVE_WITHIN)?)

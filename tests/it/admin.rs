@@ -19,9 +19,9 @@ use redrive_ops::http::{Listener, Sources, listen};
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::blocked::BlockedBy;
 use redrive_telemetry::event::{
-    BrokerFound, BrokerLost, ExecutionEnded, ExecutionStarted, ProducerRemade, Rebalance,
-    RebalanceSeen, RecordsFetched, RecordsLost, RemakeCause, Reported, TaskLeft, TaskRestored,
-    TaskState, TasksCounted, TimePassed, TransactionEnded,
+    BrokerReachable, BrokersUnreachable, EngineReported, ExecutionEnded, ExecutionStarted,
+    ProducerRecreated, Rebalance, RebalanceSeen, RecordsFetched, RecordsLost, RecreateCause,
+    TaskLeft, TaskRestored, TaskState, TasksCounted, TimePassed, TransactionEnded,
 };
 use redrive_telemetry::metrics::Metrics;
 use redrive_topology::model::{HandlerSpec, Passthrough};
@@ -158,7 +158,7 @@ fn fates_are_counted_by_lane_class_and_reason() {
         count,
     };
     let tier = Lane::Tier(TierIndex(0));
-    telemetry.emit(Reported {
+    telemetry.emit(EngineReported {
         report: &Report::Settled(vec![
             fate(Lane::Source, FateKind::Emit, 7),
             fate(
@@ -269,8 +269,8 @@ fn calls_and_transactions_are_counted_and_timed() {
             took,
         });
     }
-    telemetry.emit(ProducerRemade {
-        cause: RemakeCause::Fenced,
+    telemetry.emit(ProducerRecreated {
+        cause: RecreateCause::Fenced,
         detail: "fenced",
     });
     let text = metrics.text();
@@ -400,22 +400,22 @@ fn the_life_of_tasks_and_what_blocks_them_is_counted() {
         target,
         detail,
     };
-    telemetry.emit(Reported {
+    telemetry.emit(EngineReported {
         report: &report,
         now: at(10),
     });
-    telemetry.emit(BrokerLost {
+    telemetry.emit(BrokersUnreachable {
         detail: "all brokers down",
         now: at(12),
     });
     telemetry.emit(TimePassed { now: at(14) });
-    telemetry.emit(BrokerFound { now: at(15) });
+    telemetry.emit(BrokerReachable { now: at(15) });
     let report = Report::Unblocked {
         part: Part::Records,
         partitions,
         target,
     };
-    telemetry.emit(Reported {
+    telemetry.emit(EngineReported {
         report: &report,
         now: at(20),
     });
@@ -424,7 +424,7 @@ fn the_life_of_tasks_and_what_blocks_them_is_counted() {
         id: InvariantId::R3,
         detail: "1 ms early".into(),
     };
-    telemetry.emit(Reported {
+    telemetry.emit(EngineReported {
         report: &Report::Broken(breach),
         now: at(99),
     });

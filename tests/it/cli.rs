@@ -392,11 +392,7 @@ fn what_versions_cannot_look_for_ends_with_2_and_says_why() {
             &["skip", "order-7", "--to", "7", "--by", "ada"],
             "`payments` has no version gaps to skip\nhint: ",
         ),
-        (
-            &counting,
-            &["ls"],
-            "no keys selected",
-        ),
+        (&counting, &["ls"], "no keys selected"),
         (
             &counting,
             &["--pipeline", "refunds", "ls", "--held"],

@@ -42,7 +42,7 @@ enum Type {
     },
     Float,
     Double,
-    Bytes(Meaning),
+    Bytes(LogicalType),
     String,
     Array(TypeId),
     Map(TypeId),
@@ -58,13 +58,13 @@ enum Type {
     Fixed {
         name: String,
         size: usize,
-        meaning: Meaning,
+        meaning: LogicalType,
     },
 }
 
 /// The logical type of `bytes` or `fixed`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Meaning {
+enum LogicalType {
     None,
     Decimal { precision: usize, scale: usize },
     Uuid,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::Codec;
-use crate::document::{Document, Unread};
+use crate::document::{DecodeError, Document};
 use crate::frame::Side;
 use crate::output::Writer;
 use crate::registry::Awaited;
@@ -19,7 +19,7 @@ use redrive_topology::model::Body;
 
 /// Post-processes the result of a call: encodes outputs and masks error details.
 #[derive(Debug)]
-pub struct Epilogue {
+pub struct OutputEncoder {
     /// Schema ID headers of the source value. They do not apply if the handler received JSON.
     stale: Vec<Header>,
     writer: Option<Writer>,
@@ -37,7 +37,7 @@ impl Codec {
         &mut self,
         delivery: &mut Delivery,
         awaited: &mut Awaited,
-    ) -> Result<Option<Box<Epilogue>>, Failure> {
+    ) -> Result<Option<Box<OutputEncoder>>, Failure> {
         let reads = self.body == Body::Json || self.mask.is_some();
         if !reads && self.encoding.is_none() {
             return Ok(None);
@@ -45,17 +45,17 @@ impl Codec {
         let writer = self
             .encoding
             .as_ref()
-            .map(|encoding| encoding.writer(awaited).ok_or(Unread::NotYet))
+            .map(|encoding| encoding.writer(awaited).ok_or(DecodeError::NotYet))
             .transpose()?;
         let parts = (&*delivery.envelope).into();
         let value = if reads {
-            self.opener.open(Side::Value, parts, awaited)?
+            self.resolver.open(Side::Value, parts, awaited)?
         } else {
             None
         };
         if let Some(value) = value.as_ref().filter(|_| self.body == Body::Json) {
             let key = self
-                .opener
+                .resolver
                 .open(Side::Key, parts, awaited)?
                 .map(|key| key.to_json())
                 .transpose()?;
@@ -73,7 +73,7 @@ impl Codec {
             .filter(|header| names_schema(header))
             .cloned()
             .collect();
-        Ok(Some(Box::new(Epilogue {
+        Ok(Some(Box::new(OutputEncoder {
             stale,
             writer,
             masked: self.mask.clone().zip(value),
@@ -81,7 +81,7 @@ impl Codec {
     }
 }
 
-impl Epilogue {
+impl OutputEncoder {
     /// Processes the outcome of an execution.
     pub fn handled(&self, outcome: &mut Outcome) {
         if let Outcome::Done(outputs) = outcome
@@ -138,15 +138,15 @@ fn names_schema(header: &Header) -> bool {
     header.name.as_str() == Side::Value.header()
 }
 
-impl From<Unread> for Failure {
-    fn from(unread: Unread) -> Self {
+impl From<DecodeError> for Failure {
+    fn from(unread: DecodeError) -> Self {
         match unread {
-            Unread::NotYet => Self {
+            DecodeError::NotYet => Self {
                 cause: Cause::NoSchema,
                 detail: String::new(),
                 retry_after: None,
             },
-            Unread::Never(undecodable) => undecodable.into(),
+            DecodeError::Never(undecodable) => undecodable.into(),
         }
     }
 }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::cache::Cache;
-use crate::frame::{Frame, Parts, SchemaName, Side};
-use crate::plan::Plan;
-use crate::registry::{Answer, Awaited, Registry, Subject};
+use crate::frame::{Frame, RecordParts, SchemaName, Side};
+use crate::plan::FieldPlan;
+use crate::registry::{Awaited, Registry, SchemaStatus, Subject};
 use crate::schema::{Kind, Schema};
 use crate::{Codec, avro};
 use redrive_core::class::Reason;
@@ -18,7 +18,7 @@ use redrive_topology::model::{Format, Pipeline};
 
 /// Resolves the schemas of a pipeline's keys and values. Recently used schemas need no lock.
 #[derive(Clone, Debug)]
-pub(super) struct Opener {
+pub(super) struct SchemaResolver {
     keys: Format,
     values: Format,
     given: BTreeMap<u64, Arc<Schema>>,
@@ -32,7 +32,7 @@ pub(super) struct Opener {
 
 /// Why a key or value was not decoded.
 #[derive(Clone, Debug)]
-pub(super) enum Unread {
+pub(super) enum DecodeError {
     /// The schema has not been fetched yet.
     NotYet,
     Never(Undecodable),
@@ -61,7 +61,7 @@ pub struct Rendered {
     pub why_not: Option<String>,
 }
 
-impl Opener {
+impl SchemaResolver {
     /// Fails with the index of an invalid schema in `decode-schemas`.
     pub(super) fn new(
         pipeline: &Pipeline,
@@ -112,9 +112,9 @@ impl Opener {
     pub(super) fn open(
         &mut self,
         side: Side,
-        parts: Parts<'_>,
+        parts: RecordParts<'_>,
         awaited: &mut Awaited,
-    ) -> Result<Option<Document>, Unread> {
+    ) -> Result<Option<Document>, DecodeError> {
         let format = self.format(side);
         let Some(bytes) = parts.bytes(side).filter(|_| self.reads(side)) else {
             return Ok(None);
@@ -144,9 +144,9 @@ impl Opener {
             )
         };
         let schema = match self.schema(side, name, awaited) {
-            Answer::Known(schema) => schema,
-            Answer::Unknown(why) => return Err(never(Reason::UnknownSchema, why).into()),
-            Answer::NotYet => return Err(Unread::NotYet),
+            SchemaStatus::Known(schema) => schema,
+            SchemaStatus::Unknown(why) => return Err(never(Reason::UnknownSchema, why).into()),
+            SchemaStatus::NotYet => return Err(DecodeError::NotYet),
         };
         match schema.flaw(format) {
             Some(why) => Err(never(Reason::DecodeFailed, &why).into()),
@@ -157,19 +157,18 @@ impl Opener {
         }
     }
 
-    fn schema(&mut self, side: Side, name: SchemaName, awaited: &mut Awaited) -> Answer {
+    fn schema(&mut self, side: Side, name: SchemaName, awaited: &mut Awaited) -> SchemaStatus {
         if let SchemaName::Fingerprint(print) = name {
-            return self
-                .given
-                .get(&print)
-                .cloned()
-                .map_or(Answer::Unknown("is not in `decode-schemas`"), Answer::Known);
+            return self.given.get(&print).cloned().map_or(
+                SchemaStatus::Unknown("is not in `decode-schemas`"),
+                SchemaStatus::Known,
+            );
         }
         if let Some(schema) = self.seen.find((side, name)) {
-            return Answer::Known(schema);
+            return SchemaStatus::Known(schema);
         }
         let Some(registry) = &self.registry else {
-            return Answer::Unknown("requires a `schema-registry`");
+            return SchemaStatus::Unknown("requires a `schema-registry`");
         };
         let subject = if side == Side::Key {
             &self.key_subject
@@ -177,7 +176,7 @@ impl Opener {
             &self.value_subject
         };
         let answer = registry.schema(name, subject, awaited);
-        if let Answer::Known(schema) = &answer {
+        if let SchemaStatus::Known(schema) = &answer {
             self.seen.keep((side, name), Arc::clone(schema));
         }
         answer
@@ -186,7 +185,7 @@ impl Opener {
 
 impl Document {
     /// Validates the whole document and extracts the plan's fields.
-    pub(super) fn decoded(&self, plan: &mut Plan) -> Result<Decoded, Undecodable> {
+    pub(super) fn decoded(&self, plan: &mut FieldPlan) -> Result<Decoded, Undecodable> {
         let mut in_json = |body| plan.in_json(body).map_err(|not| not.to_string());
         let decoded = match &self.form {
             Form::Json(body, _) => in_json(body),
@@ -254,18 +253,18 @@ impl Codec {
     pub fn render(&mut self, record: &Record) -> Rendered {
         let mut rendered = Rendered::default();
         for side in [Side::Key, Side::Value] {
-            if record.value.is_none() || !self.opener.format(side).has_schema() {
+            if record.value.is_none() || !self.resolver.format(side).has_schema() {
                 continue;
             }
             let mut awaited = Awaited::one_try();
-            let opened = self.opener.open(side, record.into(), &mut awaited);
+            let opened = self.resolver.open(side, record.into(), &mut awaited);
             match opened
                 .and_then(|document| Ok(document.map(|document| document.to_json()).transpose()?))
             {
                 Ok(json) if side == Side::Key => rendered.key = json,
                 Ok(json) => rendered.value = json,
-                Err(Unread::Never(undecodable)) => rendered.why_not = Some(undecodable.detail),
-                Err(Unread::NotYet) => {
+                Err(DecodeError::Never(undecodable)) => rendered.why_not = Some(undecodable.detail),
+                Err(DecodeError::NotYet) => {
                     rendered.why_not = Some(awaited.hindrance().unwrap_or_else(|| {
                         "its schema has only just been fetched; try again".to_owned()
                     }))
@@ -276,7 +275,7 @@ impl Codec {
     }
 }
 
-impl Unread {
+impl DecodeError {
     /// Attaches the value's schema ID to an error about the key.
     pub(super) fn beside(self, schema_id: Option<u32>) -> Self {
         match self {
@@ -289,7 +288,7 @@ impl Unread {
     }
 }
 
-impl From<Undecodable> for Unread {
+impl From<Undecodable> for DecodeError {
     fn from(undecodable: Undecodable) -> Self {
         Self::Never(undecodable)
     }

@@ -46,13 +46,13 @@ impl fmt::Display for Side {
 
 /// The parts of a record that a codec reads.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Parts<'a> {
+pub(super) struct RecordParts<'a> {
     key: Option<&'a Bytes>,
     value: Option<&'a Bytes>,
     headers: &'a [Header],
 }
 
-impl<'a> From<&'a Record> for Parts<'a> {
+impl<'a> From<&'a Record> for RecordParts<'a> {
     fn from(record: &'a Record) -> Self {
         Self {
             key: record.key.as_ref(),
@@ -62,7 +62,7 @@ impl<'a> From<&'a Record> for Parts<'a> {
     }
 }
 
-impl<'a> From<&'a Envelope> for Parts<'a> {
+impl<'a> From<&'a Envelope> for RecordParts<'a> {
     fn from(envelope: &'a Envelope) -> Self {
         Self {
             key: envelope.key.as_ref(),
@@ -123,7 +123,7 @@ pub(super) struct Frame {
     pub(super) in_header: Option<Bytes>,
 }
 
-impl<'a> Parts<'a> {
+impl<'a> RecordParts<'a> {
     pub(super) const fn of_key(key: &'a Bytes, headers: &'a [Header]) -> Self {
         Self {
             key: Some(key),

@@ -9,7 +9,7 @@ use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 use url::Url;
 
-use crate::schema::{Referred, parse_json, short};
+use crate::schema::{ReferencedSchema, parse_json, short};
 
 mod chain;
 mod deadline;
@@ -32,7 +32,7 @@ pub(super) struct Schema(Validator);
 struct References(Vec<(String, Value)>);
 
 impl Schema {
-    pub(super) fn parse(text: &str, referred: &[Referred]) -> Result<Self, String> {
+    pub(super) fn parse(text: &str, referred: &[ReferencedSchema]) -> Result<Self, String> {
         let texts = referred
             .iter()
             .map(|other| (other.name.as_str(), other.text.as_str()))

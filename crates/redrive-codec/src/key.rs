@@ -4,8 +4,8 @@ use bytes::Bytes;
 use serde_json::Value;
 
 use crate::Codec;
-use crate::document::{Rendered, Unread};
-use crate::frame::{Parts, Side};
+use crate::document::{DecodeError, Rendered};
+use crate::frame::{RecordParts, Side};
 use crate::registry::Awaited;
 use redrive_core::record::{Header, Record};
 
@@ -34,19 +34,19 @@ impl Codec {
         key: &Bytes,
         headers: &[Header],
     ) -> Result<Option<DecodedKey>, String> {
-        if !self.opener.format(Side::Key).has_schema() {
+        if !self.resolver.format(Side::Key).has_schema() {
             return Ok(None);
         }
         let mut awaited = Awaited::one_try();
         match self
-            .opener
-            .open(Side::Key, Parts::of_key(key, headers), &mut awaited)
+            .resolver
+            .open(Side::Key, RecordParts::of_key(key, headers), &mut awaited)
         {
             Ok(document) => Ok(document
                 .and_then(|document| document.to_json().ok())
                 .map(DecodedKey)),
-            Err(Unread::Never(_)) => Ok(None),
-            Err(Unread::NotYet) => Err(awaited
+            Err(DecodeError::Never(_)) => Ok(None),
+            Err(DecodeError::NotYet) => Err(awaited
                 .hindrance()
                 .unwrap_or_else(|| "the registry was unavailable".to_owned())),
         }

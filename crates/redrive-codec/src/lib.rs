@@ -9,10 +9,10 @@
 
 use std::sync::Arc;
 
-use document::{Opener, Unread};
+use document::{DecodeError, SchemaResolver};
 use frame::Side;
 use output::Encoding;
-use plan::Plan;
+use plan::FieldPlan;
 use redrive_core::decoded::Decoded;
 use redrive_core::mask::Mask;
 use redrive_core::position::Lane;
@@ -33,7 +33,7 @@ mod protobuf;
 mod registry;
 mod schema;
 
-pub use call::Epilogue;
+pub use call::OutputEncoder;
 pub use document::Rendered;
 pub use key::DecodedKey;
 pub use registry::{Awaited, Registry};
@@ -48,12 +48,12 @@ const MOST_AWAITED: usize = 64;
 /// carries its identity in headers, and is decoded again only for other fields.
 #[derive(Clone, Debug)]
 pub struct Codec {
-    opener: Opener,
+    resolver: SchemaResolver,
     /// The plan for source values. `None` if values are not decoded.
-    source: Option<Plan>,
-    tiers: Option<Plan>,
+    source: Option<FieldPlan>,
+    tiers: Option<FieldPlan>,
     /// Only validates.
-    keys: Plan,
+    keys: FieldPlan,
     body: Body,
     /// Present if fields are masked in values that have a schema.
     mask: Option<Arc<Mask>>,
@@ -107,7 +107,7 @@ impl Codec {
     /// Applies the pipeline's [`Topology::settings`].
     #[must_use]
     pub fn with_settings(mut self, settings: &PipelineSettings) -> Self {
-        self.opener.validates_json = !settings.skips_schema_validation;
+        self.resolver.validates_json = !settings.skips_schema_validation;
         self
     }
 
@@ -137,16 +137,17 @@ impl Codec {
         if let Some(OutputSchema::Given { text, .. }) = &payload.encode {
             avro::Schema::parse(text, &[]).map_err(|why| bad("encode-schema".to_owned(), why))?;
         }
-        let opener = Opener::new(pipeline, registry)
+        let resolver = SchemaResolver::new(pipeline, registry)
             .map_err(|(at, why)| bad(format!("decode-schemas[{at}]"), why))?;
         let mask = &policy.dead_letters.mask;
         let mask = (decode.has_schema() && !mask.is_empty()).then(|| Arc::new(mask.clone()));
         let is_for_calls = payload.body == Body::Json || mask.is_some();
         Ok(Self {
-            opener,
-            source: (*decode != Format::Bytes).then(|| Plan::of_source(policy)),
-            tiers: Some(Plan::of_order(policy)).filter(|plan| is_for_calls || !plan.is_empty()),
-            keys: Plan::nothing(),
+            resolver,
+            source: (*decode != Format::Bytes).then(|| FieldPlan::of_source(policy)),
+            tiers: Some(FieldPlan::of_order(policy))
+                .filter(|plan| is_for_calls || !plan.is_empty()),
+            keys: FieldPlan::nothing(),
             body: payload.body,
             mask,
             encoding: None,
@@ -157,7 +158,7 @@ impl Codec {
     /// Returns the number decoded. Pass the same `awaited` again with the remaining records.
     pub fn decode(&mut self, lane: Lane, records: &mut [Record], awaited: &mut Awaited) -> usize {
         let Self {
-            opener,
+            resolver,
             source,
             tiers,
             keys,
@@ -167,10 +168,10 @@ impl Codec {
         } = self;
         let (mut values, reads_keys) = match lane {
             // A replay may have a corrected value, or one that could not be decoded before.
-            Lane::Source | Lane::Replay => (source.as_mut(), opener.reads(Side::Key)),
+            Lane::Source | Lane::Replay => (source.as_mut(), resolver.reads(Side::Key)),
             Lane::Tier(_) => (
                 tiers.as_mut(),
-                opener.reads(Side::Key) && *body == Body::Json,
+                resolver.reads(Side::Key) && *body == Body::Json,
             ),
             // These lanes carry internal records, not source values.
             Lane::Control | Lane::Held => return records.len(),
@@ -186,10 +187,11 @@ impl Codec {
         }
         let awaited_before = awaited.len();
         let mut read = |record: &Record| {
-            let mut of = |side, plan: &mut Plan| match opener.open(side, record.into(), awaited)? {
-                Some(document) => document.decoded(plan).map_err(Unread::from),
-                None => Ok(Decoded::default()),
-            };
+            let mut of =
+                |side, plan: &mut FieldPlan| match resolver.open(side, record.into(), awaited)? {
+                    Some(document) => document.decoded(plan).map_err(DecodeError::from),
+                    None => Ok(Decoded::default()),
+                };
             let decoded = values
                 .as_mut()
                 .map_or_else(|| Ok(Decoded::default()), |plan| of(Side::Value, plan))?;
@@ -202,8 +204,8 @@ impl Codec {
             let decoding = match record.value.is_some().then(|| read(record)) {
                 None => None,
                 Some(Ok(decoded)) => Some(Ok(decoded)),
-                Some(Err(Unread::Never(undecodable))) => Some(Err(undecodable)),
-                Some(Err(Unread::NotYet)) => return true,
+                Some(Err(DecodeError::Never(undecodable))) => Some(Err(undecodable)),
+                Some(Err(DecodeError::NotYet)) => return true,
             };
             record.decoded = decoding.map(Box::new);
             false
@@ -223,7 +225,7 @@ impl Codec {
                 }
                 [Side::Value, Side::Key]
                     .into_iter()
-                    .for_each(|side| drop(opener.open(side, record.into(), awaited)));
+                    .for_each(|side| drop(resolver.open(side, record.into(), awaited)));
             }
         }
         first
@@ -231,7 +233,7 @@ impl Codec {
 
     /// Calls `wake` from another thread whenever a schema lookup completes.
     pub fn watch(&self, wake: impl Fn() + Send + 'static) {
-        if let Some(registry) = self.opener.registry() {
+        if let Some(registry) = self.resolver.registry() {
             registry.watch(wake);
         }
     }

@@ -12,7 +12,7 @@ use redrive_core::policy::{OrderKey, Policy, Source};
 
 /// The pointers to extract, each with its purpose.
 #[derive(Clone, Debug)]
-pub(super) struct Plan {
+pub(super) struct FieldPlan {
     places: Vec<(Pointer, Use)>,
     finder: Finder,
 }
@@ -28,7 +28,7 @@ enum Use {
 
 /// A field of an Avro or Protobuf value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Typed {
+pub(super) enum TypedField {
     Text(Bytes),
     /// `digits` is used as an ID or key. In `version`, timestamps are converted to milliseconds.
     Whole {
@@ -39,7 +39,7 @@ pub(super) enum Typed {
     Unfit(&'static str),
 }
 
-impl Typed {
+impl TypedField {
     pub(super) fn whole(number: impl Into<i128>) -> Self {
         let digits = number.into();
         Self::Whole {
@@ -49,7 +49,7 @@ impl Typed {
     }
 }
 
-impl Plan {
+impl FieldPlan {
     /// All fields that the pipeline uses.
     pub(super) fn of_source(policy: &Policy) -> Self {
         let ids = [
@@ -100,23 +100,23 @@ impl Plan {
     }
 
     /// Extracts the fields through `find`.
-    pub(super) fn in_typed(&self, find: impl Fn(&Pointer) -> Option<Typed>) -> Decoded {
+    pub(super) fn in_typed(&self, find: impl Fn(&Pointer) -> Option<TypedField>) -> Decoded {
         let mut decoded = Decoded::default();
         for (place, used) in &self.places {
             let found = match (find(place), used) {
                 (None, _) => continue,
-                (Some(Typed::Text(text)), _) => Found::Text(text),
-                (Some(Typed::Unfit(words)), _) => Found::Unfit(words),
+                (Some(TypedField::Text(text)), _) => Found::Text(text),
+                (Some(TypedField::Unfit(words)), _) => Found::Unfit(words),
                 (
-                    Some(Typed::Whole {
+                    Some(TypedField::Whole {
                         version: Some(version),
                         ..
                     }),
                     Use::Version(_),
                 ) => Found::Version(Version(version)),
-                (Some(Typed::Whole { digits, .. }), _) => Found::Whole(Bytes::copy_from_slice(
-                    itoa::Buffer::new().format(digits).as_bytes(),
-                )),
+                (Some(TypedField::Whole { digits, .. }), _) => Found::Whole(
+                    Bytes::copy_from_slice(itoa::Buffer::new().format(digits).as_bytes()),
+                ),
             };
             put(&mut decoded, *used, found);
         }

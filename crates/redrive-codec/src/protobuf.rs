@@ -14,7 +14,7 @@ use serde_json::ser::Formatter;
 
 use crate::avro::{LARGEST_JSON, zigzag};
 use crate::frame::Frame;
-use crate::plan::Typed;
+use crate::plan::TypedField;
 use redrive_core::pointer::{Pointer, Step};
 
 mod compile;
@@ -81,7 +81,7 @@ impl Schema {
 
 impl Message {
     /// Finds the field at a pointer, using the names in the `.proto` text.
-    pub(super) fn find(&self, place: &Pointer) -> Option<Typed> {
+    pub(super) fn find(&self, place: &Pointer) -> Option<TypedField> {
         let (first, rest) = place.steps().split_first()?;
         in_field(&self.0, first, rest)
     }
@@ -99,7 +99,7 @@ impl Message {
     }
 }
 
-fn in_field(message: &DynamicMessage, step: &Step, rest: &[Step]) -> Option<Typed> {
+fn in_field(message: &DynamicMessage, step: &Step, rest: &[Step]) -> Option<TypedField> {
     let field = message.descriptor().get_field_by_json_name(&step.name)?;
     if field.supports_presence() && !message.has_field(&field) {
         return None;
@@ -107,7 +107,7 @@ fn in_field(message: &DynamicMessage, step: &Step, rest: &[Step]) -> Option<Type
     in_value(&message.get_field(&field), &field, rest)
 }
 
-fn in_value(value: &Value, field: &FieldDescriptor, steps: &[Step]) -> Option<Typed> {
+fn in_value(value: &Value, field: &FieldDescriptor, steps: &[Step]) -> Option<TypedField> {
     let Some((step, rest)) = steps.split_first() else {
         return Some(typed(value, field));
     };
@@ -125,38 +125,40 @@ fn in_value(value: &Value, field: &FieldDescriptor, steps: &[Step]) -> Option<Ty
     in_value(value.as_list()?.get(step.item?)?, field, rest)
 }
 
-fn typed(value: &Value, field: &FieldDescriptor) -> Typed {
-    let text = |text: &str| Typed::Text(Bytes::copy_from_slice(text.as_bytes()));
+fn typed(value: &Value, field: &FieldDescriptor) -> TypedField {
+    let text = |text: &str| TypedField::Text(Bytes::copy_from_slice(text.as_bytes()));
     match value {
-        Value::I32(number) => Typed::whole(*number),
-        Value::I64(number) => Typed::whole(*number),
-        Value::U32(number) => Typed::whole(*number),
-        Value::U64(number) => Typed::whole(*number),
+        Value::I32(number) => TypedField::whole(*number),
+        Value::I64(number) => TypedField::whole(*number),
+        Value::U32(number) => TypedField::whole(*number),
+        Value::U64(number) => TypedField::whole(*number),
         Value::String(string) => text(string),
         Value::EnumNumber(number) => {
             let named = field
                 .kind()
                 .as_enum()
                 .and_then(|all| all.get_value(*number));
-            named.map_or(Typed::whole(*number), |named| text(named.name()))
+            named.map_or(TypedField::whole(*number), |named| text(named.name()))
         }
         Value::Bytes(bytes) => text(&STANDARD.encode(bytes)),
-        Value::Bool(_) => Typed::Unfit("a boolean"),
-        Value::F32(_) | Value::F64(_) => Typed::Unfit("a floating-point number"),
-        Value::List(_) => Typed::Unfit("a list"),
-        Value::Map(_) => Typed::Unfit("a map"),
-        Value::Message(message) => well_known(message).unwrap_or(Typed::Unfit("a message")),
+        Value::Bool(_) => TypedField::Unfit("a boolean"),
+        Value::F32(_) | Value::F64(_) => TypedField::Unfit("a floating-point number"),
+        Value::List(_) => TypedField::Unfit("a list"),
+        Value::Map(_) => TypedField::Unfit("a map"),
+        Value::Message(message) => well_known(message).unwrap_or(TypedField::Unfit("a message")),
     }
 }
 
 /// Converts a timestamp to milliseconds, and unwraps wrapper types.
-fn well_known(message: &DynamicMessage) -> Option<Typed> {
+fn well_known(message: &DynamicMessage) -> Option<TypedField> {
     let kind = message.descriptor();
     match kind.full_name().strip_prefix("google.protobuf.")? {
         "Timestamp" => {
             let seconds = i128::from(message.get_field_by_name("seconds")?.as_i64()?);
             let nanos = i128::from(message.get_field_by_name("nanos")?.as_i32()?);
-            Some(Typed::whole(seconds * 1_000 + nanos.div_euclid(1_000_000)))
+            Some(TypedField::whole(
+                seconds * 1_000 + nanos.div_euclid(1_000_000),
+            ))
         }
         name => {
             let field = kind

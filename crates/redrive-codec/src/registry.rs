@@ -21,7 +21,7 @@ use client::Client;
 use redrive_topology::model::{OutputSchema, SchemaRegistry};
 
 mod client;
-mod question;
+mod lookup;
 mod request;
 
 /// The concurrency limit for first attempts, and separately for retries.
@@ -50,14 +50,14 @@ struct Shared {
 #[derive(Default)]
 struct SchemaTable {
     known: Cache<(SchemaName, Subject)>,
-    open: BTreeMap<Wanted, Ticket>,
+    open: BTreeMap<LookupKey, Ticket>,
 }
 
 /// The subject that a schema id is looked up with. Ids are unique only within a registry context, which the subject selects.
 pub(super) type Subject = Arc<str>;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Wanted {
+enum LookupKey {
     Named(SchemaName, Subject),
     /// With the subject of the output topic, for a schema that is given by its id.
     Output(OutputSchema, Subject),
@@ -65,7 +65,7 @@ enum Wanted {
 
 /// The state of the schema that a record names.
 #[derive(Debug)]
-pub(super) enum Answer {
+pub(super) enum SchemaStatus {
     Known(Arc<Schema>),
     /// The schema does not exist. The text completes "names schema X, which ...".
     Unknown(&'static str),
@@ -74,11 +74,11 @@ pub(super) enum Answer {
 
 /// Keeps a lookup alive, and retains its result even after cache eviction.
 #[derive(Clone, Debug)]
-pub(super) struct Ticket(Arc<Question>);
+pub(super) struct Ticket(Arc<SchemaLookup>);
 
 #[derive(Debug)]
-struct Question {
-    wanted: Wanted,
+struct SchemaLookup {
+    wanted: LookupKey,
     state: Mutex<State>,
     changed: Condvar,
     /// Whether the schema was requested since the last attempt.
@@ -90,7 +90,7 @@ enum State {
     /// The first attempt is in progress.
     Asked,
     /// The last attempt failed with this error.
-    Away(String),
+    Unavailable(String),
     /// The registry reported that the schema does not exist.
     Missing(String),
     /// The schema has been missing for `unknown-schema-after`.
@@ -101,7 +101,7 @@ enum State {
 /// The schemas that some records wait for. Their lookups continue until this is dropped.
 #[derive(Debug, Default)]
 pub struct Awaited {
-    tickets: BTreeMap<Wanted, Ticket>,
+    tickets: BTreeMap<LookupKey, Ticket>,
     /// For operator commands, which wait for one attempt and accept its result.
     is_one_try: bool,
 }
@@ -153,14 +153,14 @@ impl Registry {
         name: SchemaName,
         subject: &Subject,
         awaited: &mut Awaited,
-    ) -> Answer {
-        let wanted = Wanted::Named(name, Arc::clone(subject));
+    ) -> SchemaStatus {
+        let wanted = LookupKey::Named(name, Arc::clone(subject));
         let ticket = match awaited.tickets.get(&wanted) {
             Some(ticket) => ticket.clone(),
             None => {
                 let mut book = locked(&self.shared.book);
                 match book.known.find((name, Arc::clone(subject))) {
-                    Some(schema) => return Answer::Known(schema),
+                    Some(schema) => return SchemaStatus::Known(schema),
                     None => self.ticket(&mut book, wanted),
                 }
             }
@@ -171,12 +171,14 @@ impl Registry {
             .changed
             .wait_while(locked(&ticket.0.state), is_first);
         let answer = match &*state.unwrap_or_else(PoisonError::into_inner) {
-            State::Known(schema) => Answer::Known(Arc::clone(schema)),
-            State::Missing(_) if !awaited.is_one_try => Answer::NotYet,
-            State::Missing(_) | State::Unknown => Answer::Unknown("the registry does not have"),
-            State::Asked | State::Away(_) => Answer::NotYet,
+            State::Known(schema) => SchemaStatus::Known(Arc::clone(schema)),
+            State::Missing(_) if !awaited.is_one_try => SchemaStatus::NotYet,
+            State::Missing(_) | State::Unknown => {
+                SchemaStatus::Unknown("the registry does not have")
+            }
+            State::Asked | State::Unavailable(_) => SchemaStatus::NotYet,
         };
-        if matches!(answer, Answer::NotYet) {
+        if matches!(answer, SchemaStatus::NotYet) {
             awaited.add(ticket);
         }
         answer
@@ -187,20 +189,20 @@ impl Registry {
     pub(super) fn of_output(&self, schema: &OutputSchema, subject: Subject) -> Ticket {
         self.ticket(
             &mut locked(&self.shared.book),
-            Wanted::Output(schema.clone(), subject),
+            LookupKey::Output(schema.clone(), subject),
         )
     }
 
-    fn ticket(&self, book: &mut SchemaTable, wanted: Wanted) -> Ticket {
+    fn ticket(&self, book: &mut SchemaTable, wanted: LookupKey) -> Ticket {
         let ticket = book.open.entry(wanted).or_insert_with_key(|wanted| {
             let (wanted, state) = (wanted.clone(), Mutex::new(State::Asked));
-            let question = Arc::new(Question {
+            let question = Arc::new(SchemaLookup {
                 wanted,
                 state,
                 changed: Condvar::new(),
                 was_asked: false.into(),
             });
-            self.runtime.spawn(question::pursue(
+            self.runtime.spawn(lookup::run_lookup(
                 Arc::clone(&self.shared),
                 Arc::clone(&question),
             ));
@@ -241,7 +243,7 @@ impl Awaited {
         self.tickets
             .values()
             .find_map(|ticket| match &*locked(&ticket.0.state) {
-                State::Away(words) | State::Missing(words) => Some(words.clone()),
+                State::Unavailable(words) | State::Missing(words) => Some(words.clone()),
                 State::Asked | State::Unknown | State::Known(_) => None,
             })
     }
@@ -255,7 +257,7 @@ impl Awaited {
     }
 
     /// Drops completed lookups. Returns whether any remain.
-    pub fn keep_open(&mut self) -> bool {
+    pub fn retain_pending(&mut self) -> bool {
         self.tickets.retain(|_, ticket| {
             !matches!(*locked(&ticket.0.state), State::Known(_) | State::Unknown)
         });

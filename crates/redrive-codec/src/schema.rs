@@ -10,7 +10,7 @@ pub(super) const LARGEST: usize = 4 << 20;
 
 /// A referenced schema and its reference name.
 #[derive(Clone, Debug)]
-pub(super) struct Referred {
+pub(super) struct ReferencedSchema {
     pub(super) name: String,
     pub(super) text: String,
 }
@@ -35,7 +35,12 @@ pub(super) enum Kind {
 
 impl Schema {
     /// `kind` is the registry's `schemaType`. `referred` lists dependencies first.
-    pub(super) fn parse(id: Option<u32>, kind: &str, text: &str, referred: &[Referred]) -> Self {
+    pub(super) fn parse(
+        id: Option<u32>,
+        kind: &str,
+        text: &str,
+        referred: &[ReferencedSchema],
+    ) -> Self {
         let size = referred
             .iter()
             .map(|other| other.text.len())

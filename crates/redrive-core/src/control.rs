@@ -16,7 +16,7 @@ pub use request::{BadRequestId, Head, LONGEST_NAME, Refusal, Request, RequestId,
 
 /// Truncates `text` to `most` bytes at a character boundary and replaces control characters with
 /// spaces.
-fn shown(text: &str, most: usize) -> String {
+fn sanitize(text: &str, most: usize) -> String {
     let text = text
         .get(..text.floor_char_boundary(most))
         .unwrap_or_default();

@@ -65,7 +65,7 @@ impl Envelope {
         self.identity
             .event_id
             .clone()
-            .unwrap_or_else(|| self.origin.spelled(|parts| parts.concat().into()))
+            .unwrap_or_else(|| self.origin.with_text_parts(|parts| parts.concat().into()))
     }
 
     /// Estimates the memory that the envelope uses, in bytes.

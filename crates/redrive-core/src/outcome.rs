@@ -163,11 +163,11 @@ impl Cause {
 pub const NO_OUTPUT: ReasonName = ReasonName::from_static("no-such-output");
 
 /// The handler's response is too large for a record.
-pub const ANSWER_TOO_LARGE: ReasonName = ReasonName::from_static("answer-too-large");
+pub const RESPONSE_TOO_LARGE: ReasonName = ReasonName::from_static("answer-too-large");
 /// The handler's response does not match the output schema.
 pub const ENCODE_FAILED: ReasonName = ReasonName::from_static("encode-failed");
 /// The reasons for which the handler succeeded but its output cannot be written.
-pub const AFTER_SUCCESS: [ReasonName; 3] = [NO_OUTPUT, ANSWER_TOO_LARGE, ENCODE_FAILED];
+pub const AFTER_SUCCESS: [ReasonName; 3] = [NO_OUTPUT, RESPONSE_TOO_LARGE, ENCODE_FAILED];
 
 /// The result of a verify call, which asks whether an earlier call with an unknown outcome took
 /// effect.

@@ -152,7 +152,7 @@ impl Origin {
     }
 
     /// Passes the parts of the text form to `take`, without allocating.
-    pub(crate) fn spelled<T>(&self, take: impl FnOnce([&str; 5]) -> T) -> T {
+    pub(crate) fn with_text_parts<T>(&self, take: impl FnOnce([&str; 5]) -> T) -> T {
         let (mut partition, mut offset) = (itoa::Buffer::new(), itoa::Buffer::new());
         take([
             self.topic.as_str(),
@@ -166,7 +166,7 @@ impl Origin {
 
 impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.spelled(|parts| parts.into_iter().try_for_each(|part| f.write_str(part)))
+        self.with_text_parts(|parts| parts.into_iter().try_for_each(|part| f.write_str(part)))
     }
 }
 

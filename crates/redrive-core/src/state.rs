@@ -161,7 +161,7 @@ pub enum BadStateEntry {
 impl<'a> StateEntry<'a> {
     /// Reads one record of the state topic.
     pub fn read(key: Option<&'a [u8]>, value: Option<&'a [u8]>) -> Result<Self, BadStateEntry> {
-        let mut rest = Rest(key.unwrap_or_default());
+        let mut rest = PartReader(key.unwrap_or_default());
         match rest.part().ok_or(BadStateEntry::Key)? {
             POSITION => {
                 let lane = rest
@@ -271,7 +271,7 @@ impl LanePosition {
     }
 
     fn read(value: &[u8]) -> Option<Self> {
-        let mut rest = Rest(value);
+        let mut rest = PartReader(value);
         let [POSITION_FORMAT] = rest.array()? else {
             return None;
         };
@@ -314,9 +314,9 @@ pub(crate) fn put_part(to: &mut BytesMut, part: &[u8]) {
 }
 
 /// A cursor over the bytes not parsed yet.
-pub(crate) struct Rest<'a>(pub(crate) &'a [u8]);
+pub(crate) struct PartReader<'a>(pub(crate) &'a [u8]);
 
-impl<'a> Rest<'a> {
+impl<'a> PartReader<'a> {
     pub(crate) fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
         let (first, rest) = self.0.split_first_chunk()?;
         self.0 = rest;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use crate::http::Http;
-use crate::passthrough::{Answer, Passthrough};
+use crate::passthrough::{OutputMode, Passthrough};
 use crate::{AnyHandler, Handlers};
 use redrive_topology::model::{HandlerSpec, HttpOptions, Pipeline};
 
@@ -89,8 +89,8 @@ pub fn build_with(
     handlers: &Handlers,
 ) -> Result<AnyHandler, BuildHandlerError> {
     let answer = match pipeline.output {
-        Some(_) => Answer::Written,
-        None => Answer::Ignored,
+        Some(_) => OutputMode::Written,
+        None => OutputMode::Ignored,
     };
     match &pipeline.handler {
         HandlerSpec::Http(spec) => {

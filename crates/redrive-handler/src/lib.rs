@@ -110,17 +110,17 @@ impl AnyHandler {
 
 /// Starts calls on the current thread. Calls that complete at their first poll reuse one
 /// allocation.
-pub struct Caller(Box<dyn FnMut(Delivery) -> Begun + Send>);
+pub struct Caller(Box<dyn FnMut(Delivery) -> StartedCall + Send>);
 
 /// A call after its first poll.
-pub enum Begun {
+pub enum StartedCall {
     Ended(Outcome),
     /// No waker is registered until the future is polled again.
     Runs(BoxFuture<'static, Outcome>),
 }
 
 impl Caller {
-    pub fn begin(&mut self, delivery: Delivery) -> Begun {
+    pub fn begin(&mut self, delivery: Delivery) -> StartedCall {
         (self.0)(delivery)
     }
 }
@@ -146,10 +146,10 @@ impl<H: Handler> Erased for H {
             let mut work = pinned(next, spare.take());
             let Poll::Ready(outcome) = work.as_mut().poll(&mut Context::from_waker(Waker::noop()))
             else {
-                return Begun::Runs(work);
+                return StartedCall::Runs(work);
             };
             spare = Some(work);
-            Begun::Ended(outcome)
+            StartedCall::Ended(outcome)
         }))
     }
 

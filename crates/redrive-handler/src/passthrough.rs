@@ -10,7 +10,7 @@ use redrive_topology::model::{FailRule, Passthrough as Spec};
 
 /// How a response body is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum OutputMode {
     /// It is the value of the output record.
     Written,
     /// The pipeline has no output.
@@ -20,11 +20,11 @@ pub(super) enum Answer {
 #[derive(Debug)]
 pub(super) struct Passthrough {
     fail: Vec<FailRule>,
-    answer: Answer,
+    answer: OutputMode,
 }
 
 impl Passthrough {
-    pub(super) fn new(spec: &Spec, answer: Answer) -> Self {
+    pub(super) fn new(spec: &Spec, answer: OutputMode) -> Self {
         Self {
             fail: spec.fail.clone(),
             answer,
@@ -52,8 +52,8 @@ impl Handler for Passthrough {
             });
         }
         match self.answer {
-            Answer::Written => Outcome::output(envelope, delivery.body().cloned()),
-            Answer::Ignored => Outcome::done(),
+            OutputMode::Written => Outcome::output(envelope, delivery.body().cloned()),
+            OutputMode::Ignored => Outcome::done(),
         }
     }
 }

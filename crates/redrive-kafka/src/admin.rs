@@ -23,7 +23,7 @@ pub mod repartition;
 mod wanted;
 
 use brokers::Brokers;
-pub(super) use brokers::{Refusals, block_on, unreachable};
+pub(super) use brokers::{ErrorContext, block_on, unreachable};
 use drained::Drained;
 use plan::{Change, MAX_MESSAGE_BYTES, Plan, Raise, Step, Warning};
 
@@ -107,7 +107,7 @@ pub struct VerifiedPipeline {
 /// Compares the topology with the brokers' topics.
 pub fn plan(topology: &Topology) -> Result<Plan, AdminError> {
     let brokers = Brokers::connect(topology)?;
-    brokers.greet(any_source(topology))?;
+    brokers.wait_until_reachable(any_source(topology))?;
     let Inspection { mut plan, .. } = look(&brokers, topology)?;
     for step in plan.steps_mut() {
         let Change::Drain {
@@ -150,13 +150,13 @@ pub fn apply(topology: &Topology, plan: &Plan) -> Result<(), AdminError> {
             | Change::Drain { .. }
             | Change::Hold { .. }
             | Change::Refuse(_) => {}
-            Change::Create(new) => brokers.create(&step.topic, new, brokers::Trial::No)?,
-            Change::Grow { to, .. } => brokers.grow(&step.topic, *to, brokers::Trial::No)?,
+            Change::Create(new) => brokers.create(&step.topic, new, brokers::ValidateOnly::No)?,
+            Change::Grow { to, .. } => brokers.grow(&step.topic, *to, brokers::ValidateOnly::No)?,
         }
     }
     plan.raises()
         .iter()
-        .try_for_each(|raise| brokers.raise(raise, brokers::Trial::No))?;
+        .try_for_each(|raise| brokers.raise(raise, brokers::ValidateOnly::No))?;
     let clock = Stopwatch::start();
     loop {
         let Inspection { plan: now, .. } = look(&brokers, topology)?;
@@ -182,7 +182,7 @@ pub fn apply(topology: &Topology, plan: &Plan) -> Result<(), AdminError> {
 }
 
 /// Returns the error, if any, with which `redrive run` would refuse to start on these topics.
-pub fn lets_run(topology: &Topology, plan: &Plan) -> Result<(), VerifyError> {
+pub fn check_runnable(topology: &Topology, plan: &Plan) -> Result<(), VerifyError> {
     if plan.verdict() != plan::Verdict::Nothing {
         verify(&Brokers::connect(topology)?, topology)?;
     }
@@ -198,8 +198,13 @@ pub fn provide(
     retention: Duration,
 ) -> Result<(), AdminError> {
     let brokers = Brokers::connect(topology)?;
-    brokers.greet(Some(topic))?;
-    let is_missing = || Ok::<_, AdminError>(matches!(brokers.look(topic)?, plan::Found::Missing));
+    brokers.wait_until_reachable(Some(topic))?;
+    let is_missing = || {
+        Ok::<_, AdminError>(matches!(
+            brokers.look(topic)?,
+            plan::TopicDescription::Missing
+        ))
+    };
     if is_missing()? {
         let mut config =
             BTreeMap::from([("retention.ms".to_owned(), retention.as_millis().to_string())]);
@@ -208,12 +213,12 @@ pub fn provide(
                 .min_isr
                 .map(|least| ("min.insync.replicas".to_owned(), least.to_string())),
         );
-        let new = plan::New {
+        let new = plan::NewTopicSpec {
             partitions: 1,
             replication: settings.replication,
             config,
         };
-        brokers.create(topic.as_str(), &new, brokers::Trial::No)?;
+        brokers.create(topic.as_str(), &new, brokers::ValidateOnly::No)?;
     }
     let clock = Stopwatch::start();
     while is_missing()? {
@@ -229,12 +234,12 @@ pub fn provide(
 }
 
 /// The startup check of `redrive run`: every topic exists and is configured correctly.
-pub struct Inquiry<'a> {
+pub struct StartupCheck<'a> {
     brokers: Brokers,
     topology: &'a Topology,
 }
 
-impl<'a> Inquiry<'a> {
+impl<'a> StartupCheck<'a> {
     pub fn of(topology: &'a Topology) -> Result<Self, VerifyError> {
         Ok(Self {
             brokers: Brokers::connect(topology)?,
@@ -291,11 +296,15 @@ fn verify(brokers: &Brokers, topology: &Topology) -> Result<Verified, VerifyErro
         let session = session(brokers, topology, pipeline)?;
         let partitions = found
             .get(&pipeline.source)
-            .map_or(0, plan::Found::partitions);
+            .map_or(0, plan::TopicDescription::partitions);
         let batch_bytes = wanted::written(pipeline)
-            .filter_map(|topic| found.get(topic).and_then(plan::Found::max_message_bytes))
+            .filter_map(|topic| {
+                found
+                    .get(topic)
+                    .and_then(plan::TopicDescription::max_message_bytes)
+            })
             .min()
-            .unwrap_or(wanted::BROKERS_OWN_MAX_MESSAGE_BYTES);
+            .unwrap_or(wanted::DEFAULT_MAX_MESSAGE_BYTES);
         let output_bytes = pipeline
             .output
             .as_ref()
@@ -328,7 +337,7 @@ fn limit_warnings(plan: &Plan, found: &Topics) -> Vec<Warning> {
         ),
     });
     let unknown = found.iter().filter_map(|(topic, found)| {
-        let plan::Found::ConfigHidden { detail, .. } = found else {
+        let plan::TopicDescription::ConfigHidden { detail, .. } = found else {
             return None;
         };
         Some(Warning {
@@ -361,7 +370,7 @@ fn session(
     }
 }
 
-type Topics = BTreeMap<TopicName, plan::Found>;
+type Topics = BTreeMap<TopicName, plan::TopicDescription>;
 
 struct Inspection {
     plan: Plan,
@@ -400,8 +409,8 @@ fn validate_changes(brokers: &Brokers, plan: &mut Plan) -> Result<(), AdminError
             | Change::Drain { .. }
             | Change::Hold { .. }
             | Change::Refuse(_) => Ok(()),
-            Change::Create(new) => brokers.create(&step.topic, new, brokers::Trial::Yes),
-            Change::Grow { to, .. } => brokers.grow(&step.topic, *to, brokers::Trial::Yes),
+            Change::Create(new) => brokers.create(&step.topic, new, brokers::ValidateOnly::Yes),
+            Change::Grow { to, .. } => brokers.grow(&step.topic, *to, brokers::ValidateOnly::Yes),
         };
         match tried {
             Ok(()) => {}
@@ -410,7 +419,7 @@ fn validate_changes(brokers: &Brokers, plan: &mut Plan) -> Result<(), AdminError
         }
     }
     for raise in plan.raises().to_vec() {
-        match brokers.raise(&raise, brokers::Trial::Yes) {
+        match brokers.raise(&raise, brokers::ValidateOnly::Yes) {
             Err(AdminError::Refused { detail, .. }) => plan.refuse_raise(&raise, &detail),
             other => other?,
         }

@@ -41,7 +41,7 @@ mod order;
 mod point;
 
 #[cfg(feature = "fail-points")]
-pub use order::{BadOrder, VARIABLE};
+pub use order::{FailPointRuleError, VARIABLE};
 #[cfg(feature = "fail-points")]
 pub use order::{arm, pass};
 #[cfg(feature = "fail-points")]

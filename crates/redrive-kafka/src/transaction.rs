@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use crossbeam_channel::Receiver;
 
-use crate::client::background::{Ending, SideThread};
+use crate::client::background::{BackgroundThread, CancelFlag};
 use crate::client::config::SettingsError;
 use crate::consumer::epochs::Epochs;
 use crate::consumer::group::GroupMetadata;
@@ -30,9 +30,9 @@ mod marks;
 pub(crate) mod producer;
 mod producer_pair;
 
-use marks::{Marks, MarksError};
-pub use producer_pair::Patience;
-use producer_pair::{HealError, Slots};
+use marks::{OffsetReadError, OffsetReader};
+pub use producer_pair::RetryDecision;
+use producer_pair::{ProducerPair, ReinitError};
 
 /// The settings of a transactor.
 #[derive(Clone, Debug)]
@@ -51,7 +51,7 @@ pub struct TransactorSettings {
 
 /// A message from the transactor to the worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum TransactorEvent {
     /// Precedes the result of [`Transactor::transact`] if the transaction stores held records.
     Stored {
         transaction: TransactionId,
@@ -105,7 +105,7 @@ pub enum TransactorError {
 }
 
 /// The handle of a running transactor.
-pub struct Transactor(SideThread<Job>);
+pub struct Transactor(BackgroundThread<Job>);
 
 enum Job {
     Transact(Box<Transaction>, GroupMetadata),
@@ -120,14 +120,14 @@ impl Transactor {
         settings: TransactorSettings,
         epochs: Arc<Epochs>,
         telemetry: Arc<Telemetry>,
-        waits: &mut dyn FnMut(&str) -> Patience,
-        answer: impl Fn(Answer) + Send + 'static,
+        waits: &mut dyn FnMut(&str) -> RetryDecision,
+        answer: impl Fn(TransactorEvent) + Send + 'static,
     ) -> Result<Self, TransactorError> {
         let settings = Arc::new(settings);
-        let slots = Slots::start(Arc::clone(&settings), telemetry, waits)?;
-        let marks = Marks::new(&settings)?;
-        SideThread::start("transactor".to_owned(), move |jobs, ending| {
-            Work {
+        let slots = ProducerPair::start(Arc::clone(&settings), telemetry, waits)?;
+        let marks = OffsetReader::new(&settings)?;
+        BackgroundThread::start("transactor".to_owned(), move |jobs, ending| {
+            TransactorLoop {
                 settings,
                 slots,
                 marks,
@@ -143,13 +143,13 @@ impl Transactor {
     }
 
     /// Queues a transaction, with the group metadata captured when it was built. The result is
-    /// [`Answer::Transacted`].
+    /// [`TransactorEvent::Transacted`].
     pub fn transact(&self, transaction: Box<Transaction>, group: GroupMetadata) {
         self.0.order(Job::Transact(transaction, group));
     }
 
     /// Resolves [`TransactionResult::Unknown`]: recreates the producer, then fetches the committed
-    /// marks. Retries until it succeeds. The result is [`Answer::ReadBack`].
+    /// marks. Retries until it succeeds. The result is [`TransactorEvent::ReadBack`].
     pub fn read_back(&self, transaction: TransactionId, partitions: Vec<Partition>) {
         self.0.order(Job::ReadBack(transaction, partitions));
     }
@@ -167,30 +167,31 @@ impl fmt::Debug for Transactor {
 }
 
 /// The state of the transactor thread.
-struct Work {
+struct TransactorLoop {
     settings: Arc<TransactorSettings>,
-    slots: Slots,
-    marks: Marks,
+    slots: ProducerPair,
+    marks: OffsetReader,
     epochs: Arc<Epochs>,
-    ending: Ending,
+    ending: CancelFlag,
 }
 
-impl Work {
-    fn run(mut self, inbox: &Receiver<Job>, answer: &dyn Fn(Answer)) {
+impl TransactorLoop {
+    fn run(mut self, inbox: &Receiver<Job>, answer: &dyn Fn(TransactorEvent)) {
         for job in inbox {
             // Borrowed, so that the records are freed after the result is sent, while the worker
             // builds the next transaction.
             let answered = match job {
                 Job::Transact(ref transaction, ref group) => self
-                    .carry_out(transaction, group, answer)
-                    .map(|result| Answer::Transacted {
+                    .execute(transaction, group, answer)
+                    .map(|result| TransactorEvent::Transacted {
                         transaction: transaction.id,
                         result,
                     }),
                 Job::ReadBack(transaction, partitions) => {
-                    match self.marks_of(&partitions, &mut || answer(Answer::NotYet { transaction }))
-                    {
-                        Ok(Some(marks)) => Ok(Answer::ReadBack { transaction, marks }),
+                    match self.marks_of(&partitions, &mut || {
+                        answer(TransactorEvent::NotYet { transaction })
+                    }) {
+                        Ok(Some(marks)) => Ok(TransactorEvent::ReadBack { transaction, marks }),
                         Ok(None) => return,
                         Err(fatal) => Err(fatal),
                     }
@@ -199,7 +200,7 @@ impl Work {
             match answered {
                 Ok(answered) => answer(answered),
                 Err(Fatal(detail)) => {
-                    answer(Answer::Fatal { detail });
+                    answer(TransactorEvent::Fatal { detail });
                     return;
                 }
             }
@@ -219,17 +220,17 @@ impl Work {
         loop {
             // The order matters. Recreating the producer commits or aborts the transaction in
             // doubt, and only then do the committed offsets show which.
-            let detail = match self.slots.heal(&self.ending) {
+            let detail = match self.slots.reinit(&self.ending) {
                 Ok(()) => match self.marks.committed(partitions) {
                     Ok(marks) => return Ok(Some(marks)),
-                    Err(MarksError::Again(detail)) => detail,
-                    Err(MarksError::Foreign(detail)) => return Err(Fatal(detail)),
+                    Err(OffsetReadError::Again(detail)) => detail,
+                    Err(OffsetReadError::Foreign(detail)) => return Err(Fatal(detail)),
                 },
-                Err(HealError::Again(detail)) => detail,
-                Err(HealError::Never(detail)) => return Err(Fatal(detail)),
+                Err(ReinitError::Again(detail)) => detail,
+                Err(ReinitError::Never(detail)) => return Err(Fatal(detail)),
             };
             tracing::warn!(detail, "the outcome of a transaction is not known yet");
-            if self.ending.has_begun() {
+            if self.ending.is_cancelled() {
                 return Ok(None);
             }
             not_yet();

@@ -136,7 +136,7 @@ impl From<Target> for BlockedBy {
 
 /// A warning that can recur with every commit, and is therefore rate-limited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Repeated {
+pub(super) enum RecurringWarning {
     Full,
     Gap,
 }
@@ -148,13 +148,16 @@ pub(super) struct BlockedClock {
     whole: BTreeSet<BlockedBy>,
     at: Monotonic,
     /// When each warning was last logged.
-    last_warned: BTreeMap<(Partition, Repeated), Monotonic>,
+    last_warned: BTreeMap<(Partition, RecurringWarning), Monotonic>,
 }
 
 impl BlockedClock {
     /// Returns the active causes, each with the time since the previous call. Call this before
     /// changing the blocked set, with the same `now`.
-    pub(super) fn pass(&mut self, now: Monotonic) -> impl Iterator<Item = (BlockedBy, Duration)> {
+    pub(super) fn advance(
+        &mut self,
+        now: Monotonic,
+    ) -> impl Iterator<Item = (BlockedBy, Duration)> {
         let passed = now.since(self.at);
         self.at = self.at.max(now);
         let by_tasks = self
@@ -186,7 +189,12 @@ impl BlockedClock {
     }
 
     /// Returns whether the warning may be logged now. The limit is once a minute.
-    pub(super) fn may_repeat(&mut self, task: Partition, what: Repeated, now: Monotonic) -> bool {
+    pub(super) fn should_warn(
+        &mut self,
+        task: Partition,
+        what: RecurringWarning,
+        now: Monotonic,
+    ) -> bool {
         let is_due = self
             .last_warned
             .get(&(task, what))
@@ -197,11 +205,11 @@ impl BlockedClock {
     }
 
     /// Marks the whole worker as blocked.
-    pub(super) fn block_whole(&mut self, by: BlockedBy) {
+    pub(super) fn block_worker(&mut self, by: BlockedBy) {
         self.whole.insert(by);
     }
 
-    pub(super) fn unblock_whole(&mut self, by: BlockedBy) {
+    pub(super) fn unblock_worker(&mut self, by: BlockedBy) {
         self.whole.remove(&by);
     }
 
@@ -223,7 +231,7 @@ mod tests {
 
     fn passed(clock: &mut BlockedClock, seconds: u64) -> Vec<(BlockedBy, u64)> {
         clock
-            .pass(at(seconds))
+            .advance(at(seconds))
             .map(|(by, time)| (by, time.as_secs()))
             .collect()
     }
@@ -237,13 +245,13 @@ mod tests {
             BlockedBy::Tier,
             &[Partition(1), Partition(2)],
         );
-        clock.block_whole(BlockedBy::Broker);
+        clock.block_worker(BlockedBy::Broker);
         assert_eq!(
             passed(&mut clock, 13),
             [(BlockedBy::Tier, 3), (BlockedBy::Broker, 3)]
         );
         clock.unblock(Part::Records, BlockedBy::Tier, &[Partition(1)]);
-        clock.unblock_whole(BlockedBy::Broker);
+        clock.unblock_worker(BlockedBy::Broker);
         assert_eq!(passed(&mut clock, 14), [(BlockedBy::Tier, 1)]);
         clock.unblock(Part::Records, BlockedBy::Tier, &[Partition(2)]);
         assert_eq!(passed(&mut clock, 20), []);
@@ -286,7 +294,7 @@ mod tests {
     #[test]
     fn time_is_not_counted_twice_if_the_clock_goes_backwards() {
         let mut clock = BlockedClock::default();
-        clock.block_whole(BlockedBy::Broker);
+        clock.block_worker(BlockedBy::Broker);
         assert_eq!(passed(&mut clock, 5), [(BlockedBy::Broker, 5)]);
         assert_eq!(passed(&mut clock, 4), [(BlockedBy::Broker, 0)]);
         assert_eq!(passed(&mut clock, 6), [(BlockedBy::Broker, 1)]);

@@ -31,23 +31,24 @@ pub use calls::LimitsSampled;
 pub use corrupt::CorruptBatch;
 pub use delivery::{ExecutionEnded, ExecutionStarted};
 pub use lane::IdsRepeat;
-pub use lane::{LaneBack, LaneRemade, LaneVanished};
+pub use lane::{LaneTopicAvailable, LaneTopicDeleted, LaneTopicRecreated};
 pub use limits::{Reloaded, WorkerSampled};
-pub use partitions::{APPLY, PartitionsFollowed, TooFewPartitions};
+pub use partitions::{APPLY, PartitionsAdded, TooFewPartitions};
 pub use process::TopicWarning;
-pub use process::{Operated, Probed, Published};
-pub use registry::{SchemasAwaited, SchemasSettled};
-pub use report::Reported;
-pub use state::{HeldMissing, StateUnusable, StateUsable, SweepFailed};
+pub use process::{AdminEvent, HeartbeatEvent, ReadinessProbed};
+pub use registry::{SchemasAwaited, SchemasResolved};
+pub use report::EngineReported;
+pub use state::{ExpiryScanFailed, HeldMissing, StateUnusable, StateUsable};
 pub use task::{
-    LaneBehindEnd, Rebalance, RebalanceSeen, RecordsFetched, RecordsLost, TaskLeft, TaskRestored,
-    TaskRestores, TaskState, TaskWaits, TasksCounted, VersionsUnknown,
+    LanePastLogEnd, Rebalance, RebalanceSeen, RecordsFetched, RecordsLost, TaskLeft,
+    TaskRestoreProgress, TaskRestoreStalled, TaskRestored, TaskState, TasksCounted,
+    VersionsUnknown,
 };
-pub use transaction::{ProducerRemade, RemakeCause, TransactionEnded, TransactionLate};
+pub use transaction::{ProducerRecreated, RecreateCause, TransactionEnded, TransactionLate};
 pub use worker::PartitionsUnassigned;
 pub use worker::{
-    AccessRefused, BrokerFound, BrokerLost, FatalError, MemberNameGiven, MemberNameTaken,
-    TimePassed, WorkerStarted, WorkerStopped,
+    AccessRefused, BrokerReachable, BrokersUnreachable, FatalError, InstanceIdAcquired,
+    InstanceIdInUse, TimePassed, WorkerStarted, WorkerStopped,
 };
 
 /// An event that [`Telemetry::emit`] logs and counts.

@@ -105,8 +105,8 @@ impl Telemetry {
     }
 
     /// Adds the blocked time up to `now` to the metrics.
-    fn pass(&self, now: Monotonic) {
-        for (by, time) in self.blocked_clock().pass(now) {
+    fn advance(&self, now: Monotonic) {
+        for (by, time) in self.blocked_clock().advance(now) {
             if let Some(counter) = self.series.blocked(by) {
                 counter.inc_by(time.as_secs_f64());
             }

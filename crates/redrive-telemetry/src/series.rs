@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use prometheus::{Counter, Histogram, IntCounter, IntGauge};
 
 use crate::blocked::BlockedBy;
-use crate::event::{Rebalance, RemakeCause, TaskState};
+use crate::event::{Rebalance, RecreateCause, TaskState};
 use crate::metrics::Metrics;
 use redrive_core::class::Class;
 use redrive_core::event::Dropped;
@@ -94,7 +94,7 @@ impl WorkerSeries {
     pub(super) fn new(metrics: &Metrics, pipeline: &str) -> Self {
         let families = metrics.families();
         // Initialise the series to 0, so that alerts see the first event as an increase.
-        for cause in RemakeCause::ALL {
+        for cause in RecreateCause::ALL {
             families
                 .producer_reinits
                 .with_label_values(&[pipeline, cause.as_str()]);

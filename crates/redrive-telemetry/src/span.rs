@@ -25,8 +25,8 @@ use redrive_topology::model::{Pipeline, Tracing};
 
 mod export;
 
-pub use export::Export;
 use export::Queue;
+pub use export::SpanExport;
 
 /// Creates the spans of one pipeline.
 #[derive(Debug)]

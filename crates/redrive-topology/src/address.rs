@@ -3,8 +3,8 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use crate::code::Code;
-use crate::parser::{Read, Reading};
-use crate::value::{From, Told};
+use crate::parser::{ParseResult, Parser};
+use crate::value::{ResolvedString, StringOrigin};
 
 /// The values of `security.protocol`, which brokers and cloud consoles print in front of an
 /// address.
@@ -13,12 +13,17 @@ const SECURITY_PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SA
 /// Parses a list of `host:port`, separated by commas or newlines. A prefix such as `SASL_SSL://`
 /// must match `security_protocol`.
 pub(crate) fn brokers(
-    reading: &Reading<'_>,
-    told: &Told,
+    parser: &Parser<'_>,
+    resolved: &ResolvedString,
     security_protocol: &str,
-) -> Read<Vec<String>> {
+) -> ParseResult<Vec<String>> {
     let refuse = |what: &str, hint: &str| {
-        reading.report_with_hint(Code::BadAddress, &told.at, format!("{told} {what}"), hint)
+        parser.report_with_hint(
+            Code::BadAddress,
+            &resolved.at,
+            format!("{resolved} {what}"),
+            hint,
+        )
     };
     let malformed = || {
         refuse(
@@ -47,12 +52,12 @@ pub(crate) fn brokers(
             ),
         ))
     };
-    let listed = told
+    let listed = resolved
         .text
         .split([',', '\n'])
         .map(str::trim)
         .filter(|text| !text.is_empty());
-    let brokers: Vec<String> = listed.map(broker).collect::<Read<_>>()?;
+    let brokers: Vec<String> = listed.map(broker).collect::<ParseResult<_>>()?;
     if brokers.is_empty() {
         Err(malformed())
     } else {
@@ -84,11 +89,11 @@ pub fn parse_listener(text: &str) -> Result<SocketAddr, &'static str> {
 }
 
 /// Parses a listen address, and reports a diagnostic if it is invalid.
-pub(crate) fn listener(reading: &Reading<'_>, told: &Told) -> Read<SocketAddr> {
-    parse_listener(&told.text).map_err(|cause| {
-        let message = format!("{told} is not an address to listen at: {cause}");
+pub(crate) fn listener(parser: &Parser<'_>, resolved: &ResolvedString) -> ParseResult<SocketAddr> {
+    parse_listener(&resolved.text).map_err(|cause| {
+        let message = format!("{resolved} is not an address to listen at: {cause}");
         let hint = "like `0.0.0.0:9400`, `:9400` or `localhost:9400`";
-        reading.report_with_hint(Code::BadAddress, &told.at, message, hint)
+        parser.report_with_hint(Code::BadAddress, &resolved.at, message, hint)
     })
 }
 
@@ -117,19 +122,23 @@ pub(crate) const REGISTRY: Peer = Peer {
 };
 
 /// Validates the URL of a handler.
-pub(crate) fn url(reading: &Reading<'_>, told: &Told) -> Read<String> {
-    url_of(reading, told, &HANDLER)
+pub(crate) fn url(parser: &Parser<'_>, resolved: &ResolvedString) -> ParseResult<String> {
+    url_of(parser, resolved, &HANDLER)
 }
 
 /// Validates the URL of `peer`. A URL that may contain a password is hidden in diagnostics.
-pub(crate) fn url_of(reading: &Reading<'_>, told: &Told, peer: &Peer) -> Read<String> {
-    let text = told.text.as_str();
+pub(crate) fn url_of(
+    parser: &Parser<'_>,
+    resolved: &ResolvedString,
+    peer: &Peer,
+) -> ParseResult<String> {
+    let text = resolved.text.as_str();
     let rest = ["http://", "https://"]
         .into_iter()
         .find_map(|scheme| text.strip_prefix(scheme));
     let authority = rest.and_then(|rest| rest.split(['/', '?', '#']).next());
     let wrong = if authority.is_some_and(|authority| authority.contains('@')) {
-        reading.hide(&told.at);
+        parser.hide(&resolved.at);
         (
             "the URL holds a user or a password".to_owned(),
             peer.secrets,
@@ -137,10 +146,12 @@ pub(crate) fn url_of(reading: &Reading<'_>, told: &Told, peer: &Peer) -> Read<St
     } else if text.contains(|c: char| c.is_whitespace() || c.is_control())
         || !authority.is_some_and(is_authority)
     {
-        let shown = match told.from {
-            From::Literal | From::Default(_) => told.to_string(),
-            From::Variable(ref name) => format!("the value of environment variable `{name}`"),
-            From::File(ref path) => format!("the text of file `{}`", path.display()),
+        let shown = match resolved.from {
+            StringOrigin::Literal | StringOrigin::Default(_) => resolved.to_string(),
+            StringOrigin::Variable(ref name) => {
+                format!("the value of environment variable `{name}`")
+            }
+            StringOrigin::File(ref path) => format!("the text of file `{}`", path.display()),
         };
         (
             format!("{shown} is not a URL of {}", peer.name),
@@ -148,14 +159,14 @@ pub(crate) fn url_of(reading: &Reading<'_>, told: &Told, peer: &Peer) -> Read<St
         )
     } else if text.contains('#') {
         (
-            format!("{told} has a fragment, which is never sent"),
+            format!("{resolved} has a fragment, which is never sent"),
             "leave out what follows `#`",
         )
     } else {
-        return Ok(told.text.clone());
+        return Ok(resolved.text.clone());
     };
     let (message, hint) = wrong;
-    Err(reading.report_with_hint(Code::BadUrl, &told.at, message, hint))
+    Err(parser.report_with_hint(Code::BadUrl, &resolved.at, message, hint))
 }
 
 /// A host, with or without a port.

@@ -11,13 +11,13 @@ use crate::conflicts;
 use crate::diagnostic::{Diagnostic, Diagnostics};
 use crate::edition;
 use crate::environment::Environment;
-use crate::fixed::Fixed;
+use crate::fixed::RestartOnlyValues;
 use crate::http;
 use crate::kafka;
 use crate::keys;
 use crate::model::{Edition, Pipeline, PipelineSettings, Protocol, Topology};
 use crate::name::check_part;
-use crate::parser::{Read, Reading};
+use crate::parser::{ParseResult, Parser};
 use crate::payload::HasRegistry;
 use crate::pipeline;
 use crate::registry;
@@ -58,7 +58,7 @@ impl Topology {
         text_file::check_size(text.len(), MAX_FILE_SIZE)
             .map_err(|error| unreadable(file, &error))?;
         toml_size::check(text).map_err(|error| unreadable(file, &error))?;
-        let mut reading = Reading::new(text, file, environment);
+        let mut parser = Parser::new(text, file, environment);
         let topology = match DeTable::parse(text) {
             // Skip validation after a syntax error: it would report spurious problems.
             Err(first) => {
@@ -66,20 +66,20 @@ impl Topology {
                     for error in DeTable::parse_recoverable(text)
                         .1
                         .iter()
-                        .take_while(|_| !reading.is_full())
+                        .take_while(|_| !parser.is_full())
                     {
-                        reading.report_syntax(error);
+                        parser.report_syntax(error);
                     }
                 }
-                Err(reading.report_syntax(&first))
+                Err(parser.report_syntax(&first))
             }
             Ok(table) => {
                 let top = Section::root(table.get_ref(), environment);
-                reading.edition = edition.unwrap_or_else(|| edition::read(&reading, &top));
-                topology(&reading, text, &top)
+                parser.edition = edition.unwrap_or_else(|| edition::read(&parser, &top));
+                topology(&parser, text, &top)
             }
         };
-        reading.finish(topology)
+        parser.finish(topology)
     }
 
     /// Reads and compiles a topology file.
@@ -114,33 +114,36 @@ fn unreadable(file: &str, why: &dyn Display) -> Diagnostics {
     )
 }
 
-fn topology(reading: &Reading<'_>, text: &str, top: &Section<'_>) -> Read<Topology> {
-    top.check(reading, keys::TOP);
+fn topology(parser: &Parser<'_>, text: &str, top: &Section<'_>) -> ParseResult<Topology> {
+    top.check(parser, keys::TOP);
     let app = top
-        .required(reading, "app", "app = \"…\"")
+        .required(parser, "app", "app = \"…\"")
         .and_then(|field| {
-            let told = field.told(reading)?;
-            check_part(reading, &told.at, "an app", &told.text)?;
-            Ok((topics::of_app(reading, &told.text, &told.at)?, told.text))
+            let resolved = field.resolved(parser)?;
+            check_part(parser, &resolved.at, "an app", &resolved.text)?;
+            Ok((
+                topics::of_app(parser, &resolved.text, &resolved.at)?,
+                resolved.text,
+            ))
         });
     let (log_level, tracing) = (
-        telemetry::log_level(reading, top),
-        telemetry::tracing(reading, top),
+        telemetry::log_level(parser, top),
+        telemetry::tracing(parser, top),
     );
-    let kafka = kafka::read(reading, top);
-    let http = http::read(reading, top);
+    let kafka = kafka::read(parser, top);
+    let http = http::read(parser, top);
     let protocol = kafka.as_ref().ok().map(|kafka| kafka.protocol);
     let named = app
         .as_ref()
         .map(|(shared, app)| (shared, app.as_str()))
         .map_err(|reported| *reported);
-    let schema_registry = registry::read(reading, top);
+    let schema_registry = registry::read(parser, top);
     let has_registry = if matches!(schema_registry, Ok(None)) {
         HasRegistry::No
     } else {
         HasRegistry::Yes
     };
-    let pipelines = pipelines(reading, top, named, protocol, has_registry);
+    let pipelines = pipelines(parser, top, named, protocol, has_registry);
     let (
         (
             AppTopics {
@@ -152,7 +155,7 @@ fn topology(reading: &Reading<'_>, text: &str, top: &Section<'_>) -> Read<Topolo
         ),
         pipelines,
     ) = (app?, pipelines?);
-    let fixed = Fixed::of(text, reading.environment);
+    let fixed = RestartOnlyValues::of(text, parser.environment);
     let (pipelines, settings) = pipelines
         .into_iter()
         .map(|(pipeline, settings)| {
@@ -161,7 +164,7 @@ fn topology(reading: &Reading<'_>, text: &str, top: &Section<'_>) -> Read<Topolo
         })
         .unzip();
     Ok(Topology {
-        edition: reading.edition,
+        edition: parser.edition,
         settings,
         app,
         kafka: kafka?,
@@ -179,28 +182,28 @@ fn topology(reading: &Reading<'_>, text: &str, top: &Section<'_>) -> Read<Topolo
 }
 
 fn pipelines(
-    reading: &Reading<'_>,
+    parser: &Parser<'_>,
     top: &Section<'_>,
-    app: Read<(&AppTopics, &str)>,
+    app: ParseResult<(&AppTopics, &str)>,
     protocol: Option<Protocol>,
     registry: HasRegistry,
-) -> Read<Vec<(Pipeline, PipelineSettings)>> {
-    let defaults = top.section(reading, "defaults", keys::DEFAULTS);
-    let section = top.open_section(reading, "pipeline");
-    section.whole?;
+) -> ParseResult<Vec<(Pipeline, PipelineSettings)>> {
+    let defaults = top.section(parser, "defaults", keys::DEFAULTS);
+    let section = top.open_section(parser, "pipeline");
+    section.valid_table?;
     let fields = section.fields();
     if fields.is_empty() {
         let message = "no pipeline";
         let hint =
             "add a table `[pipeline.NAME]` with `source`, `start`, a handler and `retry.tiers`";
-        return Err(reading.report_with_hint(Code::MissingKey, &top.key_at, message, hint));
+        return Err(parser.report_with_hint(Code::MissingKey, &top.key_at, message, hint));
     }
     if let Some(field) = fields.get(MAX_PIPELINES) {
         let message = format!(
             "the topology has {} pipelines, more than the limit of {MAX_PIPELINES}",
             fields.len()
         );
-        return Err(reading.report_with_hint(
+        return Err(parser.report_with_hint(
             Code::OutOfRange,
             &field.key_at,
             message,
@@ -211,15 +214,15 @@ fn pipelines(
     let drafts: Vec<_> = fields
         .iter()
         .map(|field| {
-            reading.has_room()?;
-            pipeline::read(reading, field, &defaults, name, protocol, registry)
+            parser.has_room()?;
+            pipeline::read(parser, field, &defaults, name, protocol, registry)
         })
         .collect();
-    let complete: Read<()> = drafts
+    let complete: ParseResult<()> = drafts
         .iter()
         .try_for_each(|draft| draft.as_ref().map(|_| ()).map_err(|reported| *reported));
     let drafts: Vec<_> = drafts.into_iter().flatten().collect();
-    conflicts::check(reading, &drafts, app.ok().map(|(shared, _)| shared));
+    conflicts::check(parser, &drafts, app.ok().map(|(shared, _)| shared));
     complete?;
     drafts
         .into_iter()

@@ -4,33 +4,33 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::code::Code;
 use crate::limits;
-use crate::parser::Reading;
-use crate::pipeline::Draft;
-use crate::topics::{AppTopics, Named};
+use crate::parser::Parser;
+use crate::pipeline::PipelineDraft;
+use crate::topics::{AppTopics, TopicRef};
 use redrive_core::position::TopicName;
 
 /// Reports conflicts between pipelines, and between the topics of one pipeline.
-pub(crate) fn check(reading: &Reading<'_>, drafts: &[Draft], shared: Option<&AppTopics>) {
+pub(crate) fn check(parser: &Parser<'_>, drafts: &[PipelineDraft], shared: Option<&AppTopics>) {
     if let Some(AppTopics {
         audit,
         bulletins,
         jobs,
     }) = shared
     {
-        check_shared(reading, drafts, &audit.name, "the audit log");
-        check_shared(reading, drafts, &bulletins.name, "worker heartbeats");
-        check_shared(reading, drafts, &jobs.name, "replay progress");
+        check_shared(parser, drafts, &audit.name, "the audit log");
+        check_shared(parser, drafts, &bulletins.name, "worker heartbeats");
+        check_shared(parser, drafts, &jobs.name, "replay progress");
     }
-    let owners = check_own(reading, drafts);
+    let owners = check_own(parser, drafts);
     for draft in drafts {
-        check_use(reading, draft, &owners);
+        check_use(parser, draft, &owners);
     }
-    check_cycles(reading, drafts);
+    check_cycles(parser, drafts);
     let members: Vec<_> = drafts
         .iter()
         .filter_map(|draft| draft.member.as_ref())
         .collect();
-    limits::check_groups(reading, &members);
+    limits::check_groups(parser, &members);
 }
 
 /// Kafka refuses a topic whose name differs from another only by `.` and `_`
@@ -40,7 +40,7 @@ fn metric_name(topic: &TopicName) -> String {
 }
 
 /// Reports pipelines that use the app-level topic `shared`. `what` describes its contents.
-fn check_shared(reading: &Reading<'_>, drafts: &[Draft], shared: &TopicName, what: &str) {
+fn check_shared(parser: &Parser<'_>, drafts: &[PipelineDraft], shared: &TopicName, what: &str) {
     for draft in drafts {
         let written = draft.written().map(|(_, topic)| topic);
         let used = draft.own.iter().chain(&draft.source).chain(written);
@@ -50,14 +50,17 @@ fn check_shared(reading: &Reading<'_>, drafts: &[Draft], shared: &TopicName, wha
                 topic.name, draft.name
             );
             let hint = "only redrive writes it: use another topic";
-            reading.report_with_hint(Code::OwnTopic, &topic.at, message, hint);
+            parser.report_with_hint(Code::OwnTopic, &topic.at, message, hint);
         }
     }
 }
 
 /// Reports collisions between internal topics, and returns the owner of each.
-fn check_own<'a>(reading: &Reading<'_>, drafts: &'a [Draft]) -> BTreeMap<String, &'a Draft> {
-    let mut owners: BTreeMap<String, (&Draft, &Named)> = BTreeMap::new();
+fn check_own<'a>(
+    parser: &Parser<'_>,
+    drafts: &'a [PipelineDraft],
+) -> BTreeMap<String, &'a PipelineDraft> {
+    let mut owners: BTreeMap<String, (&PipelineDraft, &TopicRef)> = BTreeMap::new();
     for draft in drafts {
         for topic in &draft.own {
             let Some((owner, first)) = owners.insert(metric_name(&topic.name), (draft, topic))
@@ -79,7 +82,7 @@ fn check_own<'a>(reading: &Reading<'_>, drafts: &'a [Draft]) -> BTreeMap<String,
             };
             let message = format!("topic `{}` of pipeline `{}` {same}", topic.name, draft.name);
             let hint = "each topic of redrive has one owner and one purpose: change `topics.names`";
-            reading.report_with_hint(Code::TopicCollision, &topic.at, message, hint);
+            parser.report_with_hint(Code::TopicCollision, &topic.at, message, hint);
         }
     }
     owners
@@ -89,7 +92,11 @@ fn check_own<'a>(reading: &Reading<'_>, drafts: &'a [Draft]) -> BTreeMap<String,
 }
 
 /// Checks that no source or output is an internal topic, and that they differ from each other.
-fn check_use(reading: &Reading<'_>, draft: &Draft, owners: &BTreeMap<String, &Draft>) {
+fn check_use(
+    parser: &Parser<'_>,
+    draft: &PipelineDraft,
+    owners: &BTreeMap<String, &PipelineDraft>,
+) {
     let source = draft.source.as_ref().ok();
     let used = source.map(|topic| ("source", topic)).into_iter();
     let used = used.chain(draft.written());
@@ -100,14 +107,14 @@ fn check_use(reading: &Reading<'_>, draft: &Draft, owners: &BTreeMap<String, &Dr
                 topic.name, owner.name
             );
             let hint = "only its owner reads and writes it: use another topic";
-            reading.report_with_hint(Code::OwnTopic, &topic.at, message, hint);
+            parser.report_with_hint(Code::OwnTopic, &topic.at, message, hint);
         }
     }
-    let back = |topic: &Named| source.is_some_and(|source| source.name == topic.name);
+    let back = |topic: &TopicRef| source.is_some_and(|source| source.name == topic.name);
     for (role, topic) in draft.written().filter(|(_, topic)| back(topic)) {
         let message = format!("{role} `{}` is the source of the same pipeline", topic.name);
         let hint = "records would loop forever: write to another topic";
-        reading.report_with_hint(Code::OutputIsSource, &topic.at, message, hint);
+        parser.report_with_hint(Code::OutputIsSource, &topic.at, message, hint);
     }
     for stale in draft
         .stale_output
@@ -119,12 +126,12 @@ fn check_use(reading: &Reading<'_>, draft: &Draft, owners: &BTreeMap<String, &Dr
             stale.name
         );
         let hint = "stale values would overwrite newer ones there: write them to another topic";
-        reading.report_with_hint(Code::StaleIsOutput, &stale.at, message, hint);
+        parser.report_with_hint(Code::StaleIsOutput, &stale.at, message, hint);
     }
 }
 
 /// Reports each cycle once, at its first pipeline.
-fn check_cycles(reading: &Reading<'_>, drafts: &[Draft]) {
+fn check_cycles(parser: &Parser<'_>, drafts: &[PipelineDraft]) {
     for (index, first) in drafts.iter().enumerate() {
         let (Some(rest), Ok(own_source)) = (drafts.get(index..), &first.source) else {
             continue;
@@ -134,17 +141,17 @@ fn check_cycles(reading: &Reading<'_>, drafts: &[Draft]) {
         };
         let message = format!("pipelines form a cycle: {path}");
         let hint = "write to a topic that none of these pipelines reads";
-        reading.report_with_hint(Code::TopicCycle, &output.at, message, hint);
+        parser.report_with_hint(Code::TopicCycle, &output.at, message, hint);
     }
 }
 
 /// Finds the shortest path from a pipeline back to its own source through at least one other
 /// pipeline of `rest`. Returns the path and its first output.
 fn find_cycle<'a>(
-    first: &'a Draft,
-    rest: &'a [Draft],
-    own_source: &Named,
-) -> Option<(String, &'a Named)> {
+    first: &'a PipelineDraft,
+    rest: &'a [PipelineDraft],
+    own_source: &TopicRef,
+) -> Option<(String, &'a TopicRef)> {
     let mut seen = BTreeSet::from([own_source.name.as_str()]);
     let mut open = VecDeque::new();
     for (_, output) in first
@@ -164,7 +171,7 @@ fn find_cycle<'a>(
         if !seen.insert(topic.as_str()) {
             continue;
         }
-        let reads = |draft: &&Draft| {
+        let reads = |draft: &&PipelineDraft| {
             draft
                 .source
                 .as_ref()

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::code::Code;
 use crate::keys;
 use crate::name::header;
-use crate::parser::Reading;
+use crate::parser::Parser;
 use crate::section::{Field, Section};
 use crate::source::any_pointer;
 use crate::topics::CENTURY;
@@ -14,32 +14,32 @@ use redrive_core::mask::Mask;
 use redrive_core::policy::DeadLetterPolicy;
 use redrive_core::record::HeaderName;
 
-pub(crate) fn read(reading: &Reading<'_>, pipeline: &Section<'_>) -> DeadLetterPolicy {
+pub(crate) fn read(parser: &Parser<'_>, pipeline: &Section<'_>) -> DeadLetterPolicy {
     let (section, defaults) = (
-        pipeline.section(reading, "dead-letter", keys::DEAD_LETTER),
+        pipeline.section(parser, "dead-letter", keys::DEAD_LETTER),
         DeadLetterPolicy::default(),
     );
     let text = |name| {
         or(section.field(name), None, |field| {
-            field.string(reading).map(Some)
+            field.string(parser).map(Some)
         })
     };
     DeadLetterPolicy {
         retention: or(section.field("retention"), defaults.retention, |field| {
-            field.duration(reading, &(Duration::from_secs(60)..=CENTURY))
+            field.duration(parser, &(Duration::from_secs(60)..=CENTURY))
         }),
         owner: text("owner"),
         runbook: text("runbook"),
         mask: or(section.field("mask"), defaults.mask, |field| {
-            field.items(reading).map(|items| mask(reading, &items))
+            field.items(parser).map(|items| mask(parser, &items))
         }),
         allow_edit: or(section.field("allow-edit"), defaults.allow_edit, |field| {
-            field.switch(reading, false, true)
+            field.switch(parser, false, true)
         }),
         max_replays: or(
             section.field("max-replays"),
             defaults.max_replays,
-            |field| field.number(reading, &(0..=1_000)),
+            |field| field.number(parser, &(0..=1_000)),
         ),
     }
 }
@@ -48,17 +48,17 @@ pub(crate) fn read(reading: &Reading<'_>, pipeline: &Section<'_>) -> DeadLetterP
 const PREFIXES: [&str; 5] = ["header.", "header:", "headers.", "value.", "value:"];
 
 /// An entry is a JSON pointer, a JSONPath, or the name of a header or field.
-fn mask(reading: &Reading<'_>, items: &[Field<'_>]) -> Mask {
+fn mask(parser: &Parser<'_>, items: &[Field<'_>]) -> Mask {
     let mut mask = Mask::default();
-    for (item, told) in items
+    for (item, resolved) in items
         .iter()
-        .filter_map(|item| Some((item, item.told(reading).ok()?)))
+        .filter_map(|item| Some((item, item.resolved(parser).ok()?)))
     {
-        if told.text.starts_with('/') {
-            mask.pointers.extend(any_pointer(reading, item, &told));
-        } else if let Some(path) = told.text.strip_prefix("$..").and_then(json_path_steps) {
+        if resolved.text.starts_with('/') {
+            mask.pointers.extend(any_pointer(parser, item, &resolved));
+        } else if let Some(path) = resolved.text.strip_prefix("$..").and_then(json_path_steps) {
             mask.headers.push(HeaderName::new(&path.join(".")));
-        } else if let Some(path) = told
+        } else if let Some(path) = resolved
             .text
             .strip_prefix('$')
             .filter(|path| path.starts_with(['.', '[']))
@@ -69,17 +69,18 @@ fn mask(reading: &Reading<'_>, items: &[Field<'_>]) -> Mask {
             match pointer.and_then(|pointer| pointer.parse().ok()) {
                 Some(pointer) => mask.pointers.push(pointer),
                 None => {
-                    let message = format!("`{}`: the JSONPath {told} is not supported", item.path);
+                    let message =
+                        format!("`{}`: the JSONPath {resolved} is not supported", item.path);
                     let hint = "write a name like `card`, or a path like `/items/*/card` or `$.items[*].card`";
                     let _reported =
-                        reading.report_with_hint(Code::BadPointer, &told.at, message, hint);
+                        parser.report_with_hint(Code::BadPointer, &resolved.at, message, hint);
                 }
             }
         } else {
-            mask.headers.extend(header(reading, &told, None));
+            mask.headers.extend(header(parser, &resolved, None));
             let unprefixed = PREFIXES
                 .iter()
-                .find_map(|prefix| told.text.strip_prefix(prefix))
+                .find_map(|prefix| resolved.text.strip_prefix(prefix))
                 .map(str::trim);
             mask.headers.extend(
                 unprefixed

@@ -9,7 +9,7 @@ use std::ops::Range;
 use crate::code::Code;
 
 /// The maximum number of problems reported for one file.
-pub const MOST_SHOWN: usize = 25;
+pub const MAX_SHOWN: usize = 25;
 /// The maximum length of a message or a hint, in characters.
 const MAX_MESSAGE_LEN: usize = 400;
 /// The maximum width of an excerpt, and how many of its characters precede the caret.
@@ -45,7 +45,7 @@ struct Excerpt {
 
 /// A diagnostic with a byte range that is not yet resolved to a line and column.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Found {
+pub(crate) struct RawDiagnostic {
     pub(crate) start: usize,
     pub(crate) end: usize,
     pub(crate) code: Code,
@@ -68,7 +68,12 @@ impl Diagnostic {
     }
 
     /// Resolves a diagnostic's position in `text`. Characters in the `hidden` ranges are masked.
-    pub(crate) fn placed(found: Found, file: &str, text: &str, hidden: &[Range<usize>]) -> Self {
+    pub(crate) fn placed(
+        found: RawDiagnostic,
+        file: &str,
+        text: &str,
+        hidden: &[Range<usize>],
+    ) -> Self {
         let start = floor(text, found.start);
         let head = text.get(..start).unwrap_or_default();
         let line_start = head
@@ -209,8 +214,8 @@ pub struct Diagnostics {
 
 impl Diagnostics {
     pub fn new(file: &str, mut list: Vec<Diagnostic>) -> Self {
-        let is_truncated = list.len() > MOST_SHOWN;
-        list.truncate(MOST_SHOWN);
+        let is_truncated = list.len() > MAX_SHOWN;
+        list.truncate(MAX_SHOWN);
         Self {
             file: file.to_owned(),
             list,
@@ -246,7 +251,7 @@ impl fmt::Display for Diagnostics {
         if self.is_truncated {
             return write!(
                 f,
-                "`{}` has more than {MOST_SHOWN} problems; the rest are not shown",
+                "`{}` has more than {MAX_SHOWN} problems; the rest are not shown",
                 self.file
             );
         }
@@ -272,7 +277,7 @@ mod tests {
             .filter(|_| !hidden.is_empty())
             .into_iter()
             .collect();
-        let found = Found {
+        let found = RawDiagnostic {
             start: at.start,
             end: at.end,
             code: Code::BadName,

@@ -25,7 +25,7 @@ pub(super) const COMMA: &str =
 
 /// The error returned for an invalid duration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{text}` is not a duration: {}", read(text).err().map_or("", Flaw::cause))]
+#[error("`{text}` is not a duration: {}", read(text).err().map_or("", DurationError::cause))]
 pub struct BadDuration {
     /// The invalid input.
     pub text: String,
@@ -33,7 +33,7 @@ pub struct BadDuration {
 
 /// The reason why a duration is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Flaw {
+pub enum DurationError {
     Malformed,
     NoUnit,
     Comma,
@@ -44,7 +44,7 @@ pub enum Flaw {
     TooFine,
 }
 
-impl Flaw {
+impl DurationError {
     pub const fn cause(self) -> &'static str {
         match self {
             Self::Malformed => "expected numbers with the units w, d, h, m, s or ms, largest first",
@@ -74,22 +74,22 @@ pub fn parse(text: &str) -> Result<Duration, BadDuration> {
 }
 
 /// Like [`parse`], but the error does not contain the input.
-pub fn read(text: &str) -> Result<Duration, Flaw> {
+pub fn read(text: &str) -> Result<Duration, DurationError> {
     let text = text.trim();
     if let Some(duration) = canonical(text) {
         return Ok(duration);
     }
     if has_comma_between_digits(text) {
-        return Err(Flaw::Comma);
+        return Err(DurationError::Comma);
     }
     if !text.is_empty() && text.chars().all(is_decimal) {
-        return Err(Flaw::NoUnit);
+        return Err(DurationError::NoUnit);
     }
     if text.contains(':') {
         return Err(if text.starts_with(is_decimal) {
-            Flaw::Colon
+            DurationError::Colon
         } else {
-            Flaw::Malformed
+            DurationError::Malformed
         });
     }
     if !text.starts_with(['P', 'p'])
@@ -97,7 +97,7 @@ pub fn read(text: &str) -> Result<Duration, Flaw> {
             .split(|c: char| !c.is_alphabetic())
             .any(|unit| unit == "M")
     {
-        return Err(Flaw::CapitalM);
+        return Err(DurationError::CapitalM);
     }
     let text = text.to_ascii_lowercase();
     let (number, unit) = text.split_at(text.find(|c| !is_decimal(c)).unwrap_or(text.len()));
@@ -111,7 +111,7 @@ pub fn read(text: &str) -> Result<Duration, Flaw> {
     if duration.subsec_nanos().is_multiple_of(1_000_000) {
         Ok(duration)
     } else {
-        Err(Flaw::TooFine)
+        Err(DurationError::TooFine)
     }
 }
 
@@ -137,15 +137,15 @@ fn canonical(text: &str) -> Option<Duration> {
         .map(Duration::from_millis)
 }
 
-fn span(text: &str) -> Result<Duration, Flaw> {
-    let span: Span = text.parse().map_err(|_| Flaw::Malformed)?;
+fn span(text: &str) -> Result<Duration, DurationError> {
+    let span: Span = text.parse().map_err(|_| DurationError::Malformed)?;
     if span.get_years() != 0 || span.get_months() != 0 {
-        return Err(Flaw::Calendar);
+        return Err(DurationError::Calendar);
     }
     let signed = span
         .to_duration(SpanRelativeTo::days_are_24_hours())
-        .map_err(|_| Flaw::Malformed)?;
-    Duration::try_from(signed).map_err(|_| Flaw::Negative)
+        .map_err(|_| DurationError::Malformed)?;
+    Duration::try_from(signed).map_err(|_| DurationError::Negative)
 }
 
 #[cfg(test)]
@@ -201,16 +201,16 @@ mod tests {
     fn errors_name_their_cause() {
         for (flaw, texts) in [
             (
-                Flaw::Malformed,
+                DurationError::Malformed,
                 &["", "s", "soon", "30m1h", "٣s", "213503982335d"][..],
             ),
-            (Flaw::NoUnit, &["5", "1.5"]),
-            (Flaw::Comma, &["1,500s", "PT1,5S"]),
-            (Flaw::Colon, &["1:30", "10:00:00"]),
-            (Flaw::CapitalM, &["1M", "1h 30M"]),
-            (Flaw::Calendar, &["1mo", "1y", "P1M"]),
-            (Flaw::Negative, &["-5s", "5s ago"]),
-            (Flaw::TooFine, &["5\u{b5}s", "1.5ms"]),
+            (DurationError::NoUnit, &["5", "1.5"]),
+            (DurationError::Comma, &["1,500s", "PT1,5S"]),
+            (DurationError::Colon, &["1:30", "10:00:00"]),
+            (DurationError::CapitalM, &["1M", "1h 30M"]),
+            (DurationError::Calendar, &["1mo", "1y", "P1M"]),
+            (DurationError::Negative, &["-5s", "5s ago"]),
+            (DurationError::TooFine, &["5\u{b5}s", "1.5ms"]),
         ] {
             for text in texts {
                 assert_eq!(read(text), Err(flaw), "{text}");

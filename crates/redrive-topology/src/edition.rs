@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::code::Code;
 use crate::model::{CloudEvents, Edition, OutputHeaders};
-use crate::parser::Reading;
+use crate::parser::Parser;
 use crate::section::Section;
 use crate::workers::StaticMembership;
 use redrive_core::options::BreakerCounts;
@@ -56,7 +56,7 @@ impl Edition {
 }
 
 /// Reads the top-level key `edition`.
-pub(crate) fn read(reading: &Reading<'_>, top: &Section<'_>) -> Edition {
+pub(crate) fn read(parser: &Parser<'_>, top: &Section<'_>) -> Edition {
     let Some(field) = top.field("edition") else {
         return Edition::One;
     };
@@ -71,7 +71,7 @@ pub(crate) fn read(reading: &Reading<'_>, top: &Section<'_>) -> Edition {
         Some("2") => Edition::Two,
         Some(_) | None => {
             let message = "this version of redrive has editions 1 and 2";
-            reading.report_with_hint(
+            parser.report_with_hint(
                 Code::OutOfRange,
                 &field.at,
                 message,

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::text_file::{self, LARGEST_NAMED_FILE, TextError};
+use crate::text_file::{self, MAX_REFERENCED_FILE_SIZE, TextError};
 
 /// Resolves `{ env = … }` and `{ file = … }` references.
 pub trait Environment {
@@ -62,7 +62,7 @@ impl Environment for Process {
     }
 
     fn file(&self, path: &Path) -> Result<String, Unreadable> {
-        self.file_within(path, LARGEST_NAMED_FILE)
+        self.file_within(path, MAX_REFERENCED_FILE_SIZE)
     }
 
     fn file_within(&self, path: &Path, limit: u64) -> Result<String, Unreadable> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::code::Code;
 use crate::model::{Cleanup, Pipeline};
-use crate::parser::{Place, Reading};
+use crate::parser::{ByteRange, Parser};
 use crate::section::Section;
 use crate::topics::CENTURY;
 use redrive_core::time::in_words;
@@ -14,17 +14,17 @@ use redrive_core::time::in_words;
 pub(crate) struct ForgetAfter {
     pub(super) time: Duration,
     path: String,
-    at: Place,
+    at: ByteRange,
 }
 
 impl ForgetAfter {
     /// Returns `None` if keys never expire. `"never"` overrides a value from `defaults`.
-    pub(super) fn read(reading: &Reading<'_>, order: &Section<'_>) -> Option<Self> {
+    pub(super) fn read(parser: &Parser<'_>, order: &Section<'_>) -> Option<Self> {
         let field = order
             .field("forget-after")
             .filter(|field| !field.is_word("never"))?;
         let time = field
-            .duration(reading, &(Duration::from_secs(1)..=CENTURY))
+            .duration(parser, &(Duration::from_secs(1)..=CENTURY))
             .ok()?;
         Some(Self {
             time,
@@ -34,7 +34,7 @@ impl ForgetAfter {
     }
 
     /// Reports an expiry time within which a retry or a dead letter replay can still arrive.
-    pub(super) fn check(&self, reading: &Reading<'_>, pipeline: &Pipeline) {
+    pub(super) fn check(&self, parser: &Parser<'_>, pipeline: &Pipeline) {
         let Cleanup::Delete(retention) = pipeline.dead_letter.cleanup else {
             return;
         };
@@ -50,7 +50,7 @@ impl ForgetAfter {
             let hint = format!(
                 "a late retry or replay would overwrite newer state: write more than `{sum}`, or shorten those two"
             );
-            reading.report_with_hint(Code::ForgetsTooSoon, &self.at, message, hint);
+            parser.report_with_hint(Code::ForgetsTooSoon, &self.at, message, hint);
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::code::Code;
 use crate::handler;
 use crate::handler::http::{STATUSES, check_token};
 use crate::keys;
-use crate::parser::{Place, Read, Reading};
+use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::retry::{self, Retry};
 use crate::section::{Field, Section};
 use crate::value::or;
@@ -20,26 +20,26 @@ mod reach;
 
 /// The valid failure rules, in file order.
 pub(crate) struct Rules {
-    pub(crate) list: Vec<Placed>,
+    pub(crate) list: Vec<PlacedRule>,
     /// Whether the rules come from `defaults`. Inherited rules need not apply to every pipeline.
     inherited: bool,
 }
 
 /// A rule and its position in the file.
-pub(crate) struct Placed {
+pub(crate) struct PlacedRule {
     pub(crate) rule: Rule,
-    pub(crate) at: Place,
+    pub(crate) at: ByteRange,
 }
 
 impl Rules {
     /// Reads the pipeline's own rules, or else those of `defaults`.
-    pub(crate) fn read(reading: &Reading<'_>, pipeline: &Section<'_>, retry: &Retry) -> Self {
+    pub(crate) fn read(parser: &Parser<'_>, pipeline: &Section<'_>, retry: &Retry) -> Self {
         let items = or(pipeline.field("failure"), Vec::new(), |field| {
-            field.items(reading)
+            field.items(parser)
         });
         let placed = |item: Field<'_>| {
-            Some(Placed {
-                rule: rule(reading, &item, pipeline, retry).ok()?,
+            Some(PlacedRule {
+                rule: rule(parser, &item, pipeline, retry).ok()?,
                 at: item.at,
             })
         };
@@ -51,17 +51,17 @@ impl Rules {
 }
 
 fn rule(
-    reading: &Reading<'_>,
+    parser: &Parser<'_>,
     item: &Field<'_>,
     pipeline: &Section<'_>,
     retry: &Retry,
-) -> Read<Rule> {
-    let section = item.section(reading, keys::FAILURE)?;
-    let when = condition(reading, &section);
+) -> ParseResult<Rule> {
+    let section = item.section(parser, keys::FAILURE)?;
+    let when = condition(parser, &section);
     let class = section
-        .required(reading, "class", "class = \"transient\"")
+        .required(parser, "class", "class = \"transient\"")
         .and_then(|field| {
-            let class = field.word(reading, &Class::ALL.map(|class| (class.as_str(), class)))?;
+            let class = field.word(parser, &Class::ALL.map(|class| (class.as_str(), class)))?;
             let decodes = when
                 .as_ref()
                 .is_ok_and(|when| when.stage == Some(Stage::Decode));
@@ -70,20 +70,15 @@ fn rule(
                     "a value that cannot be decoded is not `{class}`: its bytes never change"
                 );
                 let hint = "write `permanent` or `poison`";
-                return Err(reading.report_with_hint(
-                    Code::DecodeIsFinal,
-                    &field.at,
-                    message,
-                    hint,
-                ));
+                return Err(parser.report_with_hint(Code::DecodeIsFinal, &field.at, message, hint));
             }
             Ok(class)
         });
     let reason = or(section.field("reason"), None, |field| {
-        handler::reason(reading, &field).map(Some)
+        handler::reason(parser, &field).map(Some)
     });
     let tiers = or(section.field("tiers"), None, |field| {
-        tiers(reading, &field, pipeline, retry).map(Some)
+        tiers(parser, &field, pipeline, retry).map(Some)
     });
     Ok(Rule {
         when: when?,
@@ -93,32 +88,32 @@ fn rule(
     })
 }
 
-fn condition(reading: &Reading<'_>, section: &Section<'_>) -> Read<Condition> {
+fn condition(parser: &Parser<'_>, section: &Section<'_>) -> ParseResult<Condition> {
     let listed = |name| {
         section
             .field(name)
-            .map(|field| (field.one_or_more(reading), field))
+            .map(|field| (field.one_or_more(parser), field))
     };
-    let status = each(reading, listed("status"), |item| status(reading, item));
-    let code = each(reading, listed("code"), |item| {
+    let status = each(parser, listed("status"), |item| status(parser, item));
+    let code = each(parser, listed("code"), |item| {
         match item.value.as_integer() {
             Some(number) => i64::from_str_radix(number.as_str(), number.radix())
                 .map(|number| number.to_string())
-                .map_err(|_| item.wrong_type(reading, "a string or a number of 64 bits")),
-            None => item.string(reading),
+                .map_err(|_| item.wrong_type(parser, "a string or a number of 64 bits")),
+            None => item.string(parser),
         }
     });
-    let named = section.open_section(reading, "header");
-    let headers = named.whole.and_then(|()| {
+    let named = section.open_section(parser, "header");
+    let headers = named.valid_table.and_then(|()| {
         each(
-            reading,
+            parser,
             section.field("header").map(|field| (named.fields(), field)),
             |field| {
-                check_token(reading, &field.key_at, field.name)?;
+                check_token(parser, &field.key_at, field.name)?;
                 // HTTP strips whitespace around a header value (RFC 9110, section 5.5).
                 Ok((
                     field.name.to_ascii_lowercase(),
-                    field.string(reading)?.trim().to_owned(),
+                    field.string(parser)?.trim().to_owned(),
                 ))
             },
         )
@@ -126,11 +121,11 @@ fn condition(reading: &Reading<'_>, section: &Section<'_>) -> Read<Condition> {
     let stages = Stage::ALL.map(|stage| (stage.as_str(), stage));
     let stage = section
         .field("stage")
-        .map(|field| field.word(reading, &stages))
+        .map(|field| field.word(parser, &stages))
         .transpose();
     let sent = section
         .field("sent")
-        .map(|field| field.switch(reading, false, true))
+        .map(|field| field.switch(parser, false, true))
         .transpose();
     let when = Condition {
         status: status?,
@@ -142,7 +137,7 @@ fn condition(reading: &Reading<'_>, section: &Section<'_>) -> Read<Condition> {
     if when == Condition::default() {
         let message = format!("`{}` has no condition", section.path);
         let hint = "add `status`, `code`, `stage`, `sent` or `header`";
-        return Err(reading.report_with_hint(
+        return Err(parser.report_with_hint(
             Code::RuleWithoutCondition,
             &section.key_at,
             message,
@@ -155,44 +150,42 @@ fn condition(reading: &Reading<'_>, section: &Section<'_>) -> Read<Condition> {
 /// Parses every item of one condition key. An empty list is an error, because it would match
 /// everything, like an omitted key.
 fn each<'a, T>(
-    reading: &Reading<'_>,
+    parser: &Parser<'_>,
     part: Option<(Vec<Field<'a>>, Field<'a>)>,
-    read: impl Fn(&Field<'a>) -> Read<T>,
-) -> Read<Vec<T>> {
+    read: impl Fn(&Field<'a>) -> ParseResult<T>,
+) -> ParseResult<Vec<T>> {
     let Some((items, field)) = part else {
         return Ok(Vec::new());
     };
     if items.is_empty() {
         let message = format!("`{}` is empty", field.path);
         let hint = "list at least one value, or remove the key to match any";
-        return Err(reading.report_with_hint(Code::RuleNeverMatches, &field.at, message, hint));
+        return Err(parser.report_with_hint(Code::RuleNeverMatches, &field.at, message, hint));
     }
-    let all: Vec<Read<T>> = items.iter().map(read).collect();
+    let all: Vec<ParseResult<T>> = items.iter().map(read).collect();
     all.into_iter().collect()
 }
 
-fn status(reading: &Reading<'_>, item: &Field<'_>) -> Read<RangeInclusive<u16>> {
+fn status(parser: &Parser<'_>, item: &Field<'_>) -> ParseResult<RangeInclusive<u16>> {
     let classes = [("2xx", 200), ("3xx", 300), ("4xx", 400), ("5xx", 500)];
     let Some((_, first)) = classes.into_iter().find(|(word, _)| item.is_word(word)) else {
         let Some(word) = item.value.as_str().filter(|_| !item.may_be_number()) else {
-            return item
-                .number(reading, &STATUSES)
-                .map(|status| status..=status);
+            return item.number(parser, &STATUSES).map(|status| status..=status);
         };
         let message = format!("`{}` does not accept `{word}`", item.path);
         let hint = "a number, or one of `2xx`, `3xx`, `4xx`, `5xx`";
-        return Err(reading.report_with_hint(Code::UnknownWord, &item.at, message, hint));
+        return Err(parser.report_with_hint(Code::UnknownWord, &item.at, message, hint));
     };
     Ok(first..=first + 99)
 }
 
 fn tiers(
-    reading: &Reading<'_>,
+    parser: &Parser<'_>,
     field: &Field<'_>,
     pipeline: &Section<'_>,
     retry: &Retry,
-) -> Read<Vec<TierIndex>> {
-    let own = retry::tiers(reading, field)?;
+) -> ParseResult<Vec<TierIndex>> {
+    let own = retry::tiers(parser, field)?;
     let ladder = retry.tiers.as_ref().map_err(|reported| *reported)?;
     let found = own.iter().map(|(delay, at)| {
         ladder
@@ -203,7 +196,7 @@ fn tiers(
                 let known: Vec<_> = ladder.iter().map(|(tier, _)| in_words(*tier)).collect();
                 let message = format!("`{}` has no tier `{}`", pipeline.path, in_words(*delay));
                 let hint = format!("a rule chooses among `retry.tiers = {known:?}`: add it there");
-                reading.report_with_hint(Code::NoSuchTier, at, message, hint)
+                parser.report_with_hint(Code::NoSuchTier, at, message, hint)
             })
     });
     found.collect::<Vec<_>>().into_iter().collect()

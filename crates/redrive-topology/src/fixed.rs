@@ -13,13 +13,13 @@ use crate::model::{Shown, Text, Topology};
 
 /// The non-reloadable values by key path. They are only used for comparison.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Fixed(BTreeMap<String, Text>);
+pub(crate) struct RestartOnlyValues(BTreeMap<String, Text>);
 
 impl Topology {
     /// Returns the keys that differ in `newer` and need a restart, such as
     /// `pipeline.orders.retry.tiers`.
     pub fn needs_restart_for<'a>(&'a self, newer: &'a Self) -> BTreeSet<&'a str> {
-        let (Fixed(old), Fixed(new)) = (&self.fixed, &newer.fixed);
+        let (RestartOnlyValues(old), RestartOnlyValues(new)) = (&self.fixed, &newer.fixed);
         old.keys()
             .chain(new.keys())
             .filter(|key| old.get(*key) != new.get(*key))
@@ -28,7 +28,7 @@ impl Topology {
     }
 }
 
-impl Fixed {
+impl RestartOnlyValues {
     /// Collects the values of a valid topology file.
     pub(super) fn of(text: &str, environment: &dyn Environment) -> Self {
         let mut fixed = Self::default();

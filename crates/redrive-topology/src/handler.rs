@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::code::Code;
 use crate::keys;
 use crate::model::{FailRule, HandlerSpec, Passthrough};
-use crate::parser::{Read, Reading};
+use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
 use crate::value::or;
 use redrive_core::class::{Class, Reason, ReasonName};
@@ -17,9 +17,9 @@ mod verify;
 const HOUR: Duration = Duration::from_secs(3_600);
 
 /// Parses the handler of a pipeline, which must have exactly one.
-pub(crate) fn read(reading: &Reading<'_>, pipeline: &Section<'_>) -> Read<HandlerSpec> {
-    let section = pipeline.section(reading, "handler", keys::HANDLER);
-    section.whole?;
+pub(crate) fn read(parser: &Parser<'_>, pipeline: &Section<'_>) -> ParseResult<HandlerSpec> {
+    let section = pipeline.section(parser, "handler", keys::HANDLER);
+    section.valid_table?;
     let chosen: Vec<_> = section
         .chosen()
         .into_iter()
@@ -42,9 +42,9 @@ pub(crate) fn read(reading: &Reading<'_>, pipeline: &Section<'_>) -> Read<Handle
                     names.len(),
                     names.join(", ")
                 );
-                reading.report_with_hint(Code::TwoHandlers, &at, message, "keep one")
+                parser.report_with_hint(Code::TwoHandlers, &at, message, "keep one")
             }
-            None => reading.report_with_hint(
+            None => parser.report_with_hint(
                 Code::NoHandler,
                 &section.key_at,
                 format!("`{}` has no handler", pipeline.path),
@@ -53,9 +53,9 @@ pub(crate) fn read(reading: &Reading<'_>, pipeline: &Section<'_>) -> Read<Handle
         });
     };
     match kind.name {
-        "http" => http::read(reading, &section).map(|http| HandlerSpec::Http(Box::new(http))),
-        "rust" => rust(reading, &section),
-        _ => passthrough(reading, &section).map(HandlerSpec::Passthrough),
+        "http" => http::read(parser, &section).map(|http| HandlerSpec::Http(Box::new(http))),
+        "rust" => rust(parser, &section),
+        _ => passthrough(parser, &section).map(HandlerSpec::Passthrough),
     }
 }
 
@@ -75,45 +75,52 @@ pub(crate) fn concurrency(handler: &HandlerSpec) -> Option<usize> {
     }
 }
 
-fn rust(reading: &Reading<'_>, handler: &Section<'_>) -> Read<HandlerSpec> {
-    let section = handler.section(reading, "rust", keys::HANDLER_RUST);
-    let told = section
-        .required(reading, "name", "name = \"…\"")
-        .and_then(|field| field.told(reading))?;
-    if told.text.is_empty() {
-        return Err(reading.report(Code::BadName, &told.at, "a handler's name is never empty"));
+fn rust(parser: &Parser<'_>, handler: &Section<'_>) -> ParseResult<HandlerSpec> {
+    let section = handler.section(parser, "rust", keys::HANDLER_RUST);
+    let resolved = section
+        .required(parser, "name", "name = \"…\"")
+        .and_then(|field| field.resolved(parser))?;
+    if resolved.text.is_empty() {
+        return Err(parser.report(
+            Code::BadName,
+            &resolved.at,
+            "a handler's name is never empty",
+        ));
     }
-    Ok(HandlerSpec::Rust { name: told.text })
-}
-
-fn passthrough(reading: &Reading<'_>, handler: &Section<'_>) -> Read<Passthrough> {
-    let section = handler.section(reading, "passthrough", keys::HANDLER_PASSTHROUGH);
-    let rules = or(section.field("fail"), Vec::new(), |field| {
-        field.items(reading)
-    });
-    let rules: Vec<Read<FailRule>> = rules.iter().map(|rule| fail_rule(reading, rule)).collect();
-    Ok(Passthrough {
-        fail: rules.into_iter().collect::<Read<_>>()?,
+    Ok(HandlerSpec::Rust {
+        name: resolved.text,
     })
 }
 
-fn fail_rule(reading: &Reading<'_>, rule: &Field<'_>) -> Read<FailRule> {
-    let section = rule.section(reading, keys::FAIL)?;
+fn passthrough(parser: &Parser<'_>, handler: &Section<'_>) -> ParseResult<Passthrough> {
+    let section = handler.section(parser, "passthrough", keys::HANDLER_PASSTHROUGH);
+    let rules = or(section.field("fail"), Vec::new(), |field| {
+        field.items(parser)
+    });
+    let rules: Vec<ParseResult<FailRule>> =
+        rules.iter().map(|rule| fail_rule(parser, rule)).collect();
+    Ok(Passthrough {
+        fail: rules.into_iter().collect::<ParseResult<_>>()?,
+    })
+}
+
+fn fail_rule(parser: &Parser<'_>, rule: &Field<'_>) -> ParseResult<FailRule> {
+    let section = rule.section(parser, keys::FAIL)?;
     let key_prefix = or(section.field("key-prefix"), String::new(), |field| {
-        field.string(reading)
+        field.string(parser)
     });
     let attempts = or(section.field("attempts"), None, |field| {
-        field.number(reading, &(1..=1_000_000)).map(Some)
+        field.number(parser, &(1..=1_000_000)).map(Some)
     });
     let class = or(section.field("class"), Class::Transient, |field| {
-        field.word(reading, &Class::ALL.map(|class| (class.as_str(), class)))
+        field.word(parser, &Class::ALL.map(|class| (class.as_str(), class)))
     });
     let after = or(section.field("after"), Duration::ZERO, |field| {
-        field.duration(reading, &(Duration::ZERO..=HOUR))
+        field.duration(parser, &(Duration::ZERO..=HOUR))
     });
     let reason = section
-        .required(reading, "reason", "reason = \"flaky\"")
-        .and_then(|field| reason(reading, &field));
+        .required(parser, "reason", "reason = \"flaky\"")
+        .and_then(|field| reason(parser, &field));
     Ok(FailRule {
         key_prefix: key_prefix.into_bytes(),
         attempts,
@@ -124,17 +131,17 @@ fn fail_rule(reading: &Reading<'_>, rule: &Field<'_>) -> Read<FailRule> {
 }
 
 /// Parses a user-defined failure reason.
-pub(super) fn reason(reading: &Reading<'_>, field: &Field<'_>) -> Read<ReasonName> {
-    let told = field.told(reading)?;
-    match told.text.parse() {
+pub(super) fn reason(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<ReasonName> {
+    let resolved = field.resolved(parser)?;
+    match resolved.text.parse() {
         Ok(Reason::Named(name)) if !AFTER_SUCCESS.contains(&name) => Ok(name),
         Ok(_) => {
-            let message = format!("reason {told} is one of redrive's own");
-            Err(reading.report(Code::BadReason, &told.at, message))
+            let message = format!("reason {resolved} is one of redrive's own");
+            Err(parser.report(Code::BadReason, &resolved.at, message))
         }
         Err(error) => {
             let hint = "1 to 64 of `a-z`, `0-9` and `-`, first a letter";
-            Err(reading.report_with_hint(Code::BadReason, &told.at, error.to_string(), hint))
+            Err(parser.report_with_hint(Code::BadReason, &resolved.at, error.to_string(), hint))
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::code::Code;
-use crate::parser::Reading;
+use crate::parser::Parser;
 use crate::section::Section;
 use crate::value::or;
 use redrive_core::guard::Version;
@@ -20,26 +20,26 @@ const MIN_BYTES: u64 = 1 << 20;
 const MAX_BYTES: u64 = 1 << 40;
 
 /// The settings of the `contiguous` guard.
-pub(super) struct Count {
+pub(super) struct ContiguousSettings {
     pub(super) gap_timeout: Duration,
     pub(super) first: First,
 }
 
-impl Count {
-    pub(super) fn read(reading: &Reading<'_>, section: &Section<'_>) -> Self {
-        let required = section.required(reading, "gap-timeout", "gap-timeout = \"10m\"");
+impl ContiguousSettings {
+    pub(super) fn read(parser: &Parser<'_>, section: &Section<'_>) -> Self {
+        let required = section.required(parser, "gap-timeout", "gap-timeout = \"10m\"");
         let gap_timeout = or(required.ok(), MILLISECOND, |field| {
-            field.duration(reading, &(MILLISECOND..=YEAR))
+            field.duration(parser, &(MILLISECOND..=YEAR))
         });
         let first = or(section.field("first"), First::Any, |field| {
             if field.is_word("any") {
                 return Ok(First::Any);
             }
             if !field.may_be_number() {
-                return Err(field.wrong_type(reading, "`\"any\"` or a whole number"));
+                return Err(field.wrong_type(parser, "`\"any\"` or a whole number"));
             }
             field
-                .number::<i64>(reading, &(0..=i64::MAX.unsigned_abs()))
+                .number::<i64>(parser, &(0..=i64::MAX.unsigned_abs()))
                 .map(|first| First::At(Version(first)))
         });
         Self { gap_timeout, first }
@@ -49,7 +49,7 @@ impl Count {
 /// Parses how later records of a key are treated while an earlier one is retrying, and the limits
 /// on held records.
 pub(super) fn read(
-    reading: &Reading<'_>,
+    parser: &Parser<'_>,
     section: &Section<'_>,
     guard: &Guard,
 ) -> (WhileRetrying, HeldBounds) {
@@ -58,7 +58,7 @@ pub(super) fn read(
         OnExhausted::default(),
         |field| {
             field.word(
-                reading,
+                parser,
                 &[
                     ("continue", OnExhausted::Continue),
                     ("follow", OnExhausted::Follow),
@@ -67,18 +67,18 @@ pub(super) fn read(
         },
     );
     let parks = or(section.field("while-retrying"), false, |field| {
-        field.word(reading, &[("overtake", false), ("park", true)])
+        field.word(parser, &[("overtake", false), ("park", true)])
     });
     let per_key = or(
         section.field("held-per-key"),
         HeldBounds::default().per_key,
-        |field| field.number(reading, &(1..=MAX_PER_KEY)),
+        |field| field.number(parser, &(1..=MAX_PER_KEY)),
     );
     let bytes = or(
         section.field("held-bytes"),
         HeldBounds::default().bytes,
         |field| {
-            let size = field.size(reading, &(MIN_BYTES..=MAX_BYTES))?;
+            let size = field.size(parser, &(MIN_BYTES..=MAX_BYTES))?;
             Ok(usize::try_from(size).unwrap_or(usize::MAX))
         },
     );
@@ -92,7 +92,7 @@ pub(super) fn read(
             field.path
         );
         let hint = "remove `while-retrying`: the `contiguous` guard already keeps each key in version order";
-        reading.report_with_hint(Code::ParkWithContiguous, &field.at, message, hint);
+        parser.report_with_hint(Code::ParkWithContiguous, &field.at, message, hint);
     }
     let ineffective = [
         ("on-exhausted", parks),
@@ -106,7 +106,7 @@ pub(super) fn read(
     for field in ineffective {
         let message = format!("`{}` has no effect because no records are held", field.path);
         let hint = "add `while-retrying = \"park\"`, or remove this key";
-        reading.report_with_hint(Code::NeedsHolding, &field.key_at, message, hint);
+        parser.report_with_hint(Code::NeedsHolding, &field.key_at, message, hint);
     }
     if !is_contiguous {
         for field in ["gap-timeout", "first"]
@@ -118,7 +118,7 @@ pub(super) fn read(
                 field.path
             );
             let hint = "add `guard = \"contiguous\"`, or remove this key";
-            reading.report_with_hint(Code::NeedsContiguous, &field.key_at, message, hint);
+            parser.report_with_hint(Code::NeedsContiguous, &field.key_at, message, hint);
         }
     }
     let retrying = if parks && !is_contiguous {

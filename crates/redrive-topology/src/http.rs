@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use crate::code::Code;
 use crate::model::{AdminListen, Http};
-use crate::parser::Reading;
+use crate::parser::Parser;
 use crate::section::{Field, Section};
 use crate::value::or;
 use crate::{address, keys};
@@ -13,15 +13,15 @@ use crate::{address, keys};
 const LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 9400);
 const ADMIN_LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9401);
 
-pub(crate) fn read(reading: &Reading<'_>, top: &Section<'_>) -> Http {
-    let http = top.section(reading, "http", keys::HTTP);
+pub(crate) fn read(parser: &Parser<'_>, top: &Section<'_>) -> Http {
+    let http = top.section(parser, "http", keys::HTTP);
     let listen = or(http.field("listen"), LISTEN, |field| {
         field
-            .told(reading)
-            .and_then(|told| address::listener(reading, &told))
+            .resolved(parser)
+            .and_then(|resolved| address::listener(parser, &resolved))
     });
     let tokens_file = or(http.field("tokens-file"), None, |field| {
-        field.string(reading).map(|path| Some(PathBuf::from(path)))
+        field.string(parser).map(|path| Some(PathBuf::from(path)))
     });
     // If the main port is ephemeral, make the admin port ephemeral too.
     let default_address = SocketAddr::new(
@@ -33,18 +33,18 @@ pub(crate) fn read(reading: &Reading<'_>, top: &Section<'_>) -> Http {
         },
     );
     let given = |field: Field<'_>| {
-        let told = field.told(reading)?;
+        let resolved = field.resolved(parser)?;
         if field.is_off() {
             return Ok(AdminListen::Off);
         }
-        let address = address::listener(reading, &told)?;
+        let address = address::listener(parser, &resolved)?;
         if !address.ip().is_loopback() && http.field("tokens-file").is_none() {
             let message = format!(
-                "`{}`: at {told} anybody could read and replay dead letters",
+                "`{}`: at {resolved} anybody could read and replay dead letters",
                 field.path
             );
             let hint = "name a `tokens-file`, or listen at `127.0.0.1`";
-            return Err(reading.report_with_hint(Code::NeedsTokens, &told.at, message, hint));
+            return Err(parser.report_with_hint(Code::NeedsTokens, &resolved.at, message, hint));
         }
         Ok(AdminListen::At(address))
     };
@@ -57,7 +57,7 @@ pub(crate) fn read(reading: &Reading<'_>, top: &Section<'_>) -> Http {
         ),
         tokens_file,
         compat: or(http.field("compat"), false, |field| {
-            field.switch(reading, false, true)
+            field.switch(parser, false, true)
         }),
     }
 }

@@ -8,7 +8,7 @@ use crate::address;
 use crate::code::Code;
 use crate::keys;
 use crate::model::{Kafka, Protocol, Shown, Text};
-use crate::parser::{Read, Reading};
+use crate::parser::{ParseResult, Parser};
 use crate::secret::holds_secret;
 use crate::section::{Field, Section};
 use crate::value::or;
@@ -180,19 +180,19 @@ const PROTOCOLS: [(&str, Protocol); 2] = [
     ("consumer", Protocol::Consumer),
 ];
 
-pub(crate) fn read(reading: &Reading<'_>, top: &Section<'_>) -> Read<Kafka> {
-    let section = top.section(reading, "kafka", keys::KAFKA);
+pub(crate) fn read(parser: &Parser<'_>, top: &Section<'_>) -> ParseResult<Kafka> {
+    let section = top.section(parser, "kafka", keys::KAFKA);
     let protocol = or(section.field("protocol"), Protocol::Classic, |field| {
-        field.word(reading, &PROTOCOLS)
+        field.word(parser, &PROTOCOLS)
     });
     let mut properties = BTreeMap::<String, Text>::new();
-    let fields = section.open_section(reading, "properties").fields();
+    let fields = section.open_section(parser, "properties").fields();
     // A plugin brings properties of its own.
     let has_plugins = fields
         .iter()
         .any(|field| field.name == "plugin.library.paths");
     for field in &fields {
-        if let Ok(value) = property(reading, field, has_plugins) {
+        if let Ok(value) = property(parser, field, has_plugins) {
             properties.insert(field.name.to_owned(), value);
         }
     }
@@ -200,8 +200,8 @@ pub(crate) fn read(reading: &Reading<'_>, top: &Section<'_>) -> Read<Kafka> {
         .get("security.protocol")
         .map_or("PLAINTEXT", |text| &text.plain);
     let bootstrap = section
-        .required(reading, "bootstrap", "bootstrap = [\"localhost:9092\"]")
-        .and_then(|field| bootstrap(reading, &field, security));
+        .required(parser, "bootstrap", "bootstrap = [\"localhost:9092\"]")
+        .and_then(|field| bootstrap(parser, &field, security));
     Ok(Kafka {
         bootstrap: bootstrap?,
         protocol,
@@ -210,33 +210,33 @@ pub(crate) fn read(reading: &Reading<'_>, top: &Section<'_>) -> Read<Kafka> {
 }
 
 fn bootstrap(
-    reading: &Reading<'_>,
+    parser: &Parser<'_>,
     field: &Field<'_>,
     security_protocol: &str,
-) -> Read<Vec<String>> {
-    let items = field.one_or_more(reading);
+) -> ParseResult<Vec<String>> {
+    let items = field.one_or_more(parser);
     if items.is_empty() {
-        return Err(reading.report_with_hint(
+        return Err(parser.report_with_hint(
             Code::OutOfRange,
             &field.at,
             format!("`{}` names no broker", field.path),
             "at least one: `[\"localhost:9092\"]`",
         ));
     }
-    let brokers: Vec<Read<Vec<String>>> = items
+    let brokers: Vec<ParseResult<Vec<String>>> = items
         .iter()
         .map(|item| {
-            item.told(reading)
-                .and_then(|told| address::brokers(reading, &told, security_protocol))
+            item.resolved(parser)
+                .and_then(|resolved| address::brokers(parser, &resolved, security_protocol))
         })
         .collect();
     brokers
         .into_iter()
-        .collect::<Read<Vec<_>>>()
+        .collect::<ParseResult<Vec<_>>>()
         .map(|brokers| brokers.concat())
 }
 
-fn property(reading: &Reading<'_>, field: &Field<'_>, has_plugins: bool) -> Read<Text> {
+fn property(parser: &Parser<'_>, field: &Field<'_>, has_plugins: bool) -> ParseResult<Text> {
     if let Some((_, guarantee)) = FORBIDDEN
         .iter()
         .find(|(name, _)| property_name::matches(name, field.name))
@@ -245,7 +245,7 @@ fn property(reading: &Reading<'_>, field: &Field<'_>, has_plugins: bool) -> Read
             "client property `{}` carries a guarantee: {guarantee}",
             field.name
         );
-        return Err(reading.report_with_hint(
+        return Err(parser.report_with_hint(
             Code::ForbiddenProperty,
             &field.key_at,
             message,
@@ -256,12 +256,12 @@ fn property(reading: &Reading<'_>, field: &Field<'_>, has_plugins: bool) -> Read
     if !has_plugins && !is_dotted {
         // A misspelt name may hold a password.
         let refuse = |reported| {
-            reading.hide(&field.at);
+            parser.hide(&field.at);
             reported
         };
-        reading.has_room().map_err(refuse)?;
-        if let Some((message, hint)) = property_name::refusal(field.name) {
-            return Err(refuse(reading.report_with_hint(
+        parser.has_room().map_err(refuse)?;
+        if let Some((message, hint)) = property_name::unknown_property_error(field.name) {
+            return Err(refuse(parser.report_with_hint(
                 Code::UnknownKey,
                 &field.key_at,
                 message,
@@ -276,10 +276,10 @@ fn property(reading: &Reading<'_>, field: &Field<'_>, has_plugins: bool) -> Read
         })
     };
     match field.value {
-        _ if holds_secret(field.name) => field.text(reading),
+        _ if holds_secret(field.name) => field.text(parser),
         DeValue::Integer(number) if number.radix() == 10 => plain(number.to_string()),
         DeValue::Boolean(flag) => plain(flag.to_string()),
-        DeValue::Table(_) if is_dotted => Err(reading.report_with_hint(
+        DeValue::Table(_) if is_dotted => Err(parser.report_with_hint(
             Code::WrongType,
             &field.key_at,
             format!("`{}` takes a value, found a table", field.path),
@@ -290,6 +290,6 @@ fn property(reading: &Reading<'_>, field: &Field<'_>, has_plugins: bool) -> Read
         | DeValue::Float(_)
         | DeValue::Datetime(_)
         | DeValue::Array(_)
-        | DeValue::Table(_) => field.text(reading),
+        | DeValue::Table(_) => field.text(parser),
     }
 }

@@ -8,7 +8,7 @@ use toml::de::DeValue;
 
 use crate::code::Code;
 use crate::name::check_part;
-use crate::parser::{Place, Read, Reading};
+use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::section::{Field, Section};
 use crate::value::or;
 use crate::{keys, rate};
@@ -20,22 +20,22 @@ use redrive_core::options::BreakerCounts;
 const TIMES: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_secs(86_400);
 
 /// A pipeline's settings for the rate limit group that it belongs to.
-pub(crate) struct Member {
+pub(crate) struct RateGroupMember {
     pipeline: String,
     group: String,
     rate: Rate,
     site_share: Fraction,
-    at: Place,
+    at: ByteRange,
 }
 
 pub(crate) fn read(
-    reading: &Reading<'_>,
+    parser: &Parser<'_>,
     pipeline: &Section<'_>,
-) -> (Limits, BreakerCounts, Option<Member>) {
-    let section = pipeline.section(reading, "limits", keys::LIMITS);
+) -> (Limits, BreakerCounts, Option<RateGroupMember>) {
+    let section = pipeline.section(parser, "limits", keys::LIMITS);
     let [rate, flood] = ["rate", "flood"].map(|name| {
         or(section.unless_off(name), None, |field| {
-            rate(reading, &field).map(Some)
+            rate(parser, &field).map(Some)
         })
     });
     // Any other spelling of `off` is the name of a group.
@@ -43,12 +43,12 @@ pub(crate) fn read(
         .field("group")
         .filter(|field| field.value.as_str() != Some("off"));
     let group = or(group_field.clone(), None, |field| {
-        let name = field.string(reading)?;
-        check_part(reading, &field.at, "a group", &name).map(|()| Some(name))
+        let name = field.string(parser)?;
+        check_part(parser, &field.at, "a group", &name).map(|()| Some(name))
     });
     let site_share = section
         .field("site-share")
-        .map_or(Ok(Fraction::default()), |field| fraction(reading, &field));
+        .map_or(Ok(Fraction::default()), |field| fraction(parser, &field));
     if let (Some(field), None) = (group_field, section.unless_off("rate")) {
         let message = format!(
             "`{}` is in a group, and has no `rate` to share",
@@ -56,39 +56,39 @@ pub(crate) fn read(
         );
         let hint =
             "give every pipeline of the group the rate of all together, like `rate = \"900/s\"`";
-        reading.report_with_hint(Code::NeedsRate, &field.key_at, message, hint);
+        parser.report_with_hint(Code::NeedsRate, &field.key_at, message, hint);
     }
     if let (Some(field), None) = (section.own_field("site-share"), section.field("rate")) {
         let message = format!("`{}` has no effect without a `rate`", field.path);
-        reading.report_with_hint(
+        parser.report_with_hint(
             Code::NeedsRate,
             &field.key_at,
             message,
             "add the rate of all sites together, or remove this key",
         );
     }
-    let weights = section.section(reading, "shares", keys::SHARES);
+    let weights = section.section(parser, "shares", keys::SHARES);
     let shares = Shares(ByShare::from_fn(|share| {
         or(
             weights.field(share.as_str()),
             *Shares::default().0.of(share),
-            |field| field.number(reading, &(1..=10_000)),
+            |field| field.number(parser, &(1..=10_000)),
         )
     }));
-    let defaults = reading.edition.defaults();
+    let defaults = parser.edition.defaults();
     let table = match section.field("breaker") {
         None => defaults
             .breaker
-            .then(|| section.open_section(reading, "breaker")),
-        Some(_) => section.section_unless_off(reading, "breaker", keys::BREAKER),
+            .then(|| section.open_section(parser, "breaker")),
+        Some(_) => section.section_unless_off(parser, "breaker", keys::BREAKER),
     };
-    let breaker = table.as_ref().and_then(|table| breaker(reading, table));
+    let breaker = table.as_ref().and_then(|table| breaker(parser, table));
     let counts = or(
         table.and_then(|table| table.field("counts")),
         defaults.breaker_counts,
         |field| {
             field.word(
-                reading,
+                parser,
                 &[
                     ("failures", BreakerCounts::Failures),
                     ("outages", BreakerCounts::Outages),
@@ -100,7 +100,7 @@ pub(crate) fn read(
         .clone()
         .zip(rate)
         .zip(site_share.ok())
-        .map(|((group, rate), site_share)| Member {
+        .map(|((group, rate), site_share)| RateGroupMember {
             pipeline: pipeline.path.clone(),
             group,
             rate,
@@ -122,7 +122,7 @@ pub(crate) fn read(
 }
 
 /// Reports each pipeline whose settings differ from those of the first pipeline in its group.
-pub(crate) fn check_groups(reading: &Reading<'_>, members: &[&Member]) {
+pub(crate) fn check_groups(parser: &Parser<'_>, members: &[&RateGroupMember]) {
     for member in members {
         let Some(first) = members.iter().find(|first| first.group == member.group) else {
             continue;
@@ -133,7 +133,7 @@ pub(crate) fn check_groups(reading: &Reading<'_>, members: &[&Member]) {
                 member.group, member.pipeline, first.pipeline
             );
             let hint = "it applies to the whole group: set the same value in each of its pipelines";
-            reading.report_with_hint(Code::GroupDiffers, &member.at, message, hint);
+            parser.report_with_hint(Code::GroupDiffers, &member.at, message, hint);
         };
         let across = |one: Rate, other: Rate| other.per.saturating_mul(one.count);
         if across(member.rate, first.rate) != across(first.rate, member.rate) {
@@ -149,61 +149,63 @@ pub(crate) fn check_groups(reading: &Reading<'_>, members: &[&Member]) {
     }
 }
 
-fn breaker(reading: &Reading<'_>, section: &Section<'_>) -> Option<BreakerPolicy> {
+fn breaker(parser: &Parser<'_>, section: &Section<'_>) -> Option<BreakerPolicy> {
     let time = |name, seconds| {
         or(section.field(name), Duration::from_secs(seconds), |field| {
-            field.duration(reading, &TIMES)
+            field.duration(parser, &TIMES)
         })
     };
     Some(BreakerPolicy {
         failing: or(section.field("failing"), Fraction::new(0.5)?, |field| {
-            fraction(reading, &field)
+            fraction(parser, &field)
         }),
         over: time("over", 30),
         min: or(section.field("min"), 20, |field| {
-            field.number(reading, &(1..=1_000_000))
+            field.number(parser, &(1..=1_000_000))
         }),
         probe_every: time("probe-every", 5),
     })
 }
 
-fn rate(reading: &Reading<'_>, field: &Field<'_>) -> Read<Rate> {
+fn rate(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Rate> {
     if !field.value.is_str() && !field.is_reference() {
-        return Err(field.wrong_type(reading, "a rate like `\"900/s\"`"));
+        return Err(field.wrong_type(parser, "a rate like `\"900/s\"`"));
     }
-    let told = field.told(reading)?;
+    let resolved = field.resolved(parser)?;
     let within = |rate: Rate| {
         TIMES
             .contains(&rate.per)
             .then_some(rate)
             .ok_or("the period for a whole count is longer than 1d")
     };
-    rate::parse(&told.text).and_then(within).map_err(|cause| {
-        let message = format!("`{}`: {told} is not a rate: {cause}", field.path);
-        let hint = "like `\"900/s\"`, `\"100/min\"` or `\"100/5m\"`";
-        reading.report_with_hint(Code::BadRate, &told.at, message, hint)
-    })
+    rate::parse(&resolved.text)
+        .and_then(within)
+        .map_err(|cause| {
+            let message = format!("`{}`: {resolved} is not a rate: {cause}", field.path);
+            let hint = "like `\"900/s\"`, `\"100/min\"` or `\"100/5m\"`";
+            parser.report_with_hint(Code::BadRate, &resolved.at, message, hint)
+        })
 }
 
 /// Parses `0.5` or `"50%"`, or `"0.5"` as given by an environment variable.
-fn fraction(reading: &Reading<'_>, field: &Field<'_>) -> Read<Fraction> {
-    part(reading, field, Fraction::new)
+fn fraction(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Fraction> {
+    parse_fraction(parser, field, Fraction::new)
 }
 
 /// Parses a fraction, and validates and converts it with `checked`.
-pub(super) fn part<T>(
-    reading: &Reading<'_>,
+pub(super) fn parse_fraction<T>(
+    parser: &Parser<'_>,
     field: &Field<'_>,
     checked: impl FnOnce(f64) -> Option<T>,
-) -> Read<T> {
+) -> ParseResult<T> {
     let (text, shown) = match field.value {
         DeValue::Float(number) => (number.as_str().to_owned(), format!("`{number}`")),
         DeValue::Integer(number) => (number.to_string(), format!("`{number}`")),
         DeValue::String(_) | DeValue::Table(_) => field
-            .told(reading)
-            .map(|told| (told.text.trim().to_owned(), told.to_string()))?,
+            .resolved(parser)
+            .map(|resolved| (resolved.text.trim().to_owned(), resolved.to_string()))?,
         DeValue::Boolean(_) | DeValue::Datetime(_) | DeValue::Array(_) => {
-            return Err(field.wrong_type(reading, "a fraction like `0.5` or `\"50%\"`"));
+            return Err(field.wrong_type(parser, "a fraction like `0.5` or `\"50%\"`"));
         }
     };
     // Use an exponent instead of dividing, so that `33.3%` equals `0.333` exactly.
@@ -216,7 +218,7 @@ pub(super) fn part<T>(
             "`{}`: {shown} is not a fraction above 0 and up to 1",
             field.path
         );
-        reading.report_with_hint(
+        parser.report_with_hint(
             Code::OutOfRange,
             &field.at,
             message,

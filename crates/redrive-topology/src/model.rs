@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::fixed::Fixed;
+use crate::fixed::RestartOnlyValues;
 use redrive_core::pointer::Pointer;
 use redrive_core::policy::Policy;
 use redrive_core::position::{Lane, TierIndex, TopicName};
@@ -54,7 +54,7 @@ pub struct Topology {
     /// By pipeline name; see [`Topology::settings`].
     pub(crate) settings: BTreeMap<String, PipelineSettings>,
     /// The values that need a restart to change.
-    pub(crate) fixed: Fixed,
+    pub(crate) fixed: RestartOnlyValues,
 }
 
 /// Kafka connection settings.

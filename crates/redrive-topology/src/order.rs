@@ -4,15 +4,15 @@ use toml::de::DeValue;
 
 use crate::code::Code;
 use crate::expiry::ForgetAfter;
-use crate::holding::{self, Count};
+use crate::holding::{self, ContiguousSettings};
 use crate::keys;
 use crate::model::Format;
 use crate::name::topic;
-use crate::parser::{Read, Reading};
+use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
 use crate::source::source;
 use crate::source::{one_of, pointer};
-use crate::topics::Named;
+use crate::topics::TopicRef;
 use crate::value::or;
 use redrive_core::policy::{
     Contiguous, Equal, Guard, HeldBounds, Latest, OrderKey, OrderPolicy, Source, TombstoneVersion,
@@ -35,7 +35,7 @@ const MAX_VERSION_SOURCES: usize = 32;
 pub(crate) struct Order {
     pub(crate) policy: OrderPolicy,
     /// The topic for stale records.
-    pub(crate) stale_output: Option<Named>,
+    pub(crate) stale_output: Option<TopicRef>,
     /// The key expiry time.
     pub(crate) forget: Option<ForgetAfter>,
 }
@@ -50,30 +50,30 @@ enum Mode {
 
 impl Order {
     pub(crate) fn read(
-        reading: &Reading<'_>,
+        parser: &Parser<'_>,
         pipeline: &Section<'_>,
-        values: Read<Format>,
+        values: ParseResult<Format>,
     ) -> Self {
-        let section = pipeline.section(reading, "order", keys::ORDER);
-        let key = key(reading, &section, values);
+        let section = pipeline.section(parser, "order", keys::ORDER);
+        let key = key(parser, &section, values);
         let mode = section.field("guard").map_or(Ok(Mode::None), |field| {
             let words = [
                 ("none", Mode::None),
                 ("latest", Mode::Latest),
                 ("contiguous", Mode::Contiguous),
             ];
-            field.word(reading, &words)
+            field.word(parser, &words)
         });
         let version = section
             .field("version")
-            .map(|field| versions(reading, &field, values));
+            .map(|field| versions(parser, &field, values));
         let equal = or(section.field("equal"), Equal::default(), |field| {
             let words = [
                 ("conflict", Equal::Conflict),
                 ("apply", Equal::Apply),
                 ("drop", Equal::Drop),
             ];
-            field.word(reading, &words)
+            field.word(parser, &words)
         });
         let tombstone = or(
             section.field("tombstone-without-version"),
@@ -83,17 +83,22 @@ impl Order {
                     ("dead-letter", TombstoneVersion::DeadLetter),
                     ("next", TombstoneVersion::Next),
                 ];
-                field.word(reading, &words)
+                field.word(parser, &words)
             },
         );
         let stale_output = or(section.field("stale-output"), None, |field| {
-            let told = field.told(reading)?;
-            topic(reading, &told).map(|name| Some(Named { name, at: told.at }))
+            let resolved = field.resolved(parser)?;
+            topic(parser, &resolved).map(|name| {
+                Some(TopicRef {
+                    name,
+                    at: resolved.at,
+                })
+            })
         });
         if version.is_none() && matches!(mode, Ok(Mode::Latest | Mode::Contiguous)) {
-            report_missing_version(reading, &section);
+            report_missing_version(parser, &section);
         }
-        let version = version.and_then(Read::ok).unwrap_or_default();
+        let version = version.and_then(ParseResult::ok).unwrap_or_default();
         let stale = stale_output.as_ref().map(|topic| topic.name.clone());
         let guard = match mode {
             Ok(Mode::Latest) => Guard::Latest(Latest {
@@ -103,8 +108,9 @@ impl Order {
                 stale_output: stale,
             }),
             Ok(Mode::Contiguous) => {
-                check_contiguous_keys(reading, &section, tombstone);
-                let Count { gap_timeout, first } = Count::read(reading, &section);
+                check_contiguous_keys(parser, &section, tombstone);
+                let ContiguousSettings { gap_timeout, first } =
+                    ContiguousSettings::read(parser, &section);
                 Guard::Contiguous(Contiguous {
                     version,
                     gap_timeout,
@@ -113,7 +119,7 @@ impl Order {
                 })
             }
             Ok(Mode::None) => {
-                check_unguarded_keys(reading, &section, tombstone);
+                check_unguarded_keys(parser, &section, tombstone);
                 Guard::None
             }
             // The mode is invalid, so further checks would report spurious problems.
@@ -122,10 +128,10 @@ impl Order {
         // Without a guard no record is stale, but `defaults` may still name a topic.
         let stale_output = stale_output.filter(|_| guard != Guard::None);
         let (retrying, held) = match mode {
-            Ok(_) => holding::read(reading, &section, &guard),
+            Ok(_) => holding::read(parser, &section, &guard),
             Err(_) => (WhileRetrying::default(), HeldBounds::default()),
         };
-        let forget = ForgetAfter::read(reading, &section).filter(|_| guard != Guard::None);
+        let forget = ForgetAfter::read(parser, &section).filter(|_| guard != Guard::None);
         let forget_after = forget.as_ref().map(|forget| forget.time);
         Self {
             policy: OrderPolicy {
@@ -142,16 +148,20 @@ impl Order {
 }
 
 /// Parses one version source or a list. The first source present in a record wins.
-fn versions(reading: &Reading<'_>, field: &Field<'_>, values: Read<Format>) -> Read<Vec<Source>> {
-    let version = |field: &Field<'_>| source(reading, field, keys::VERSION_SOURCE, values, None);
+fn versions(
+    parser: &Parser<'_>,
+    field: &Field<'_>,
+    values: ParseResult<Format>,
+) -> ParseResult<Vec<Source>> {
+    let version = |field: &Field<'_>| source(parser, field, keys::VERSION_SOURCE, values, None);
     let DeValue::Array(_) = field.value else {
         return version(field).map(|source| vec![source]);
     };
-    let items = field.items(reading)?;
+    let items = field.items(parser)?;
     if items.is_empty() {
         let message = format!("`{}` lists no version source", field.path);
         let hint = "write `version = { header = \"…\" }`";
-        return Err(reading.report_with_hint(Code::GuardWithoutVersion, &field.at, message, hint));
+        return Err(parser.report_with_hint(Code::GuardWithoutVersion, &field.at, message, hint));
     }
     if items.len() > MAX_VERSION_SOURCES {
         let message = format!(
@@ -159,7 +169,7 @@ fn versions(reading: &Reading<'_>, field: &Field<'_>, values: Read<Format>) -> R
             field.path,
             items.len()
         );
-        return Err(reading.report(Code::OutOfRange, &field.at, message));
+        return Err(parser.report(Code::OutOfRange, &field.at, message));
     }
     let read: Vec<_> = items.iter().map(version).collect();
     read.into_iter().collect()
@@ -167,21 +177,21 @@ fn versions(reading: &Reading<'_>, field: &Field<'_>, values: Read<Format>) -> R
 
 /// Parses the ordering key. redrive cannot check that a key taken from the value stays on one
 /// partition, so the user must declare `co-partitioned`.
-fn key(reading: &Reading<'_>, section: &Section<'_>, values: Read<Format>) -> OrderKey {
+fn key(parser: &Parser<'_>, section: &Section<'_>, values: ParseResult<Format>) -> OrderKey {
     let field = section.field("key");
     let co_partitioned = section
         .field("co-partitioned")
-        .map(|field| (field.switch(reading, false, true), field));
+        .map(|field| (field.switch(parser, false, true), field));
     let key = field.as_ref().map_or(Ok(OrderKey::Record), |field| {
         if field.value.is_table() && !field.is_reference() {
-            let place = one_of(reading, field, keys::ORDER_KEY)?;
-            return pointer(reading, &place, values).map(OrderKey::Value);
+            let place = one_of(parser, field, keys::ORDER_KEY)?;
+            return pointer(parser, &place, values).map(OrderKey::Value);
         }
         let words = [
             ("record-key", &OrderKey::Record),
             ("partition", &OrderKey::Partition),
         ];
-        field.word(reading, &words).cloned()
+        field.word(parser, &words).cloned()
     });
     match (&key, field, co_partitioned) {
         (Ok(OrderKey::Value(_)), Some(field), None | Some((Ok(false), _))) => {
@@ -190,7 +200,7 @@ fn key(reading: &Reading<'_>, section: &Section<'_>, values: Read<Format>) -> Or
                 field.path
             );
             let hint = "where all records of one such key are on one partition, say so: `co-partitioned = true`";
-            reading.report_with_hint(Code::CoPartitioned, &field.at, message, hint);
+            parser.report_with_hint(Code::CoPartitioned, &field.at, message, hint);
         }
         // An inherited `co-partitioned` only applies to pipelines that also inherit the key.
         (Ok(OrderKey::Record | OrderKey::Partition), _, Some((Ok(true), co_partitioned)))
@@ -202,48 +212,44 @@ fn key(reading: &Reading<'_>, section: &Section<'_>, values: Read<Format>) -> Or
                 co_partitioned.path
             );
             let hint = "it goes with `key = { json = \"/…\" }`: take it out";
-            reading.report_with_hint(Code::CoPartitioned, &co_partitioned.key_at, message, hint);
+            parser.report_with_hint(Code::CoPartitioned, &co_partitioned.key_at, message, hint);
         }
         (Ok(_) | Err(_), _, _) => {}
     }
     key.unwrap_or_default()
 }
 
-fn report_missing_version(reading: &Reading<'_>, section: &Section<'_>) {
+fn report_missing_version(parser: &Parser<'_>, section: &Section<'_>) {
     let at = section
         .field("guard")
         .map_or_else(|| section.key_at.clone(), |field| field.at);
     let message = format!("`{}` has a guard and no `version`", section.path);
     let hint = "set the source of a record's version: `version = { header = \"…\" }`";
-    reading.report_with_hint(Code::GuardWithoutVersion, &at, message, hint);
+    parser.report_with_hint(Code::GuardWithoutVersion, &at, message, hint);
 }
 
 /// Reports keys that the `contiguous` guard ignores.
-fn check_contiguous_keys(
-    reading: &Reading<'_>,
-    section: &Section<'_>,
-    tombstone: TombstoneVersion,
-) {
+fn check_contiguous_keys(parser: &Parser<'_>, section: &Section<'_>, tombstone: TombstoneVersion) {
     if let Some(field) = section.own_field("equal") {
         let message = format!("`{}` has no effect with the `contiguous` guard", field.path);
         let hint = "a version that was applied is a duplicate, whatever its value: remove this key";
-        reading.report_with_hint(Code::EqualNeedsLatest, &field.key_at, message, hint);
+        parser.report_with_hint(Code::EqualNeedsLatest, &field.key_at, message, hint);
     }
     let next = section.field("tombstone-without-version");
     if let Some(field) = next.filter(|_| tombstone == TombstoneVersion::Next) {
-        report_next_needs_latest(reading, &field);
+        report_next_needs_latest(parser, &field);
     }
 }
 
-fn report_next_needs_latest(reading: &Reading<'_>, field: &Field<'_>) {
+fn report_next_needs_latest(parser: &Parser<'_>, field: &Field<'_>) {
     let message = format!("`{}`: `next` needs the latest applied version", field.path);
     let hint = "only `guard = \"latest\"` supports that: add it, or remove this key";
-    reading.report_with_hint(Code::NextNeedsLatest, &field.at, message, hint);
+    parser.report_with_hint(Code::NextNeedsLatest, &field.at, message, hint);
 }
 
 /// Reports keys that have no effect without a guard. Inherited keys are allowed if the pipeline
 /// sets `guard = "none"` itself.
-fn check_unguarded_keys(reading: &Reading<'_>, section: &Section<'_>, tombstone: TombstoneVersion) {
+fn check_unguarded_keys(parser: &Parser<'_>, section: &Section<'_>, tombstone: TombstoneVersion) {
     let off = section.own_field("guard").is_some();
     let lookup = |name: &str| {
         if off {
@@ -261,9 +267,9 @@ fn check_unguarded_keys(reading: &Reading<'_>, section: &Section<'_>, tombstone:
     for field in ineffective.filter_map(lookup) {
         let message = format!("`{}` has no effect without a guard", field.path);
         let hint = "add `guard = \"latest\"`, or remove this key";
-        reading.report_with_hint(Code::NeedsGuard, &field.key_at, message, hint);
+        parser.report_with_hint(Code::NeedsGuard, &field.key_at, message, hint);
     }
     if let Some(field) = next_field {
-        report_next_needs_latest(reading, &field);
+        report_next_needs_latest(parser, &field);
     }
 }

@@ -1,45 +1,47 @@
 //! The state of parsing one file: its text, its environment and the diagnostics so far.
 //!
 //! Parsing continues after a problem, so that all problems are reported in one pass. A function
-//! that cannot continue returns [`Reported`]. Only [`Reading`] creates that value, so nothing can
+//! that cannot continue returns [`Reported`]. Only [`Parser`] creates that value, so nothing can
 //! fail without a diagnostic.
 
 use std::cell::RefCell;
 use std::ops::Range;
 
 use crate::code::Code;
-use crate::diagnostic::{Diagnostic, Diagnostics, Found, MOST_SHOWN, pasted_character, shortened};
+use crate::diagnostic::{
+    Diagnostic, Diagnostics, MAX_SHOWN, RawDiagnostic, pasted_character, shortened,
+};
 use crate::environment::Environment;
 use crate::model::Edition;
 use crate::secret::holds_secret;
 
-/// Parsing stops after this many reports. It is far above [`MOST_SHOWN`], because problems in
+/// Parsing stops after this many reports. It is far above [`MAX_SHOWN`], because problems in
 /// `defaults` are reported once per pipeline.
 const MAX_REPORTS: usize = 1_000;
 
 /// A byte range in the file.
-pub(crate) type Place = Range<usize>;
+pub(crate) type ByteRange = Range<usize>;
 
 /// Proof that a diagnostic has been reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Reported(());
 
 /// The result of a parse function, whose error has already been reported.
-pub(crate) type Read<T> = Result<T, Reported>;
+pub(crate) type ParseResult<T> = Result<T, Reported>;
 
 /// The context for parsing one file.
-pub(crate) struct Reading<'a> {
+pub(crate) struct Parser<'a> {
     file: &'a str,
     text: &'a str,
     /// Resolves `{ env = … }` and `{ file = … }` references.
     pub(crate) environment: &'a dyn Environment,
     /// Selects the defaults.
     pub(crate) edition: Edition,
-    found: RefCell<Vec<Found>>,
-    hidden: RefCell<Vec<Place>>,
+    found: RefCell<Vec<RawDiagnostic>>,
+    hidden: RefCell<Vec<ByteRange>>,
 }
 
-impl<'a> Reading<'a> {
+impl<'a> Parser<'a> {
     pub(crate) fn new(text: &'a str, file: &'a str, environment: &'a dyn Environment) -> Self {
         Self {
             file,
@@ -52,8 +54,13 @@ impl<'a> Reading<'a> {
     }
 
     /// Reports a problem without a hint.
-    pub(crate) fn report(&self, code: Code, at: &Place, message: impl Into<String>) -> Reported {
-        self.push(Found {
+    pub(crate) fn report(
+        &self,
+        code: Code,
+        at: &ByteRange,
+        message: impl Into<String>,
+    ) -> Reported {
+        self.push(RawDiagnostic {
             start: at.start,
             end: at.end,
             code,
@@ -66,12 +73,12 @@ impl<'a> Reading<'a> {
     pub(crate) fn report_with_hint(
         &self,
         code: Code,
-        at: &Place,
+        at: &ByteRange,
         message: impl Into<String>,
         hint: impl Into<String>,
     ) -> Reported {
         let hint = Some(hint.into());
-        self.push(Found {
+        self.push(RawDiagnostic {
             start: at.start,
             end: at.end,
             code,
@@ -80,13 +87,13 @@ impl<'a> Reading<'a> {
         })
     }
 
-    fn push(&self, found: Found) -> Reported {
+    fn push(&self, found: RawDiagnostic) -> Reported {
         if !self.is_full() {
             let (message, hint) = (
                 shortened(&found.message),
                 found.hint.as_deref().map(shortened),
             );
-            self.found.borrow_mut().push(Found {
+            self.found.borrow_mut().push(RawDiagnostic {
                 message,
                 hint,
                 ..found
@@ -101,7 +108,7 @@ impl<'a> Reading<'a> {
     }
 
     /// Fails once it [is full](Self::is_full).
-    pub(crate) fn has_room(&self) -> Read<()> {
+    pub(crate) fn has_room(&self) -> ParseResult<()> {
         if self.is_full() {
             Err(Reported(()))
         } else {
@@ -110,7 +117,7 @@ impl<'a> Reading<'a> {
     }
 
     /// Returns the 1-based line on which `at` begins.
-    pub(crate) fn line(&self, at: &Place) -> usize {
+    pub(crate) fn line(&self, at: &ByteRange) -> usize {
         self.text
             .get(..at.start)
             .unwrap_or_default()
@@ -119,7 +126,7 @@ impl<'a> Reading<'a> {
     }
 
     /// Masks this range in all diagnostics.
-    pub(crate) fn hide(&self, at: &Place) {
+    pub(crate) fn hide(&self, at: &ByteRange) {
         self.hidden.borrow_mut().push(at.clone());
     }
 
@@ -149,7 +156,7 @@ impl<'a> Reading<'a> {
             first.make_ascii_lowercase();
         }
         let hint = pasted_character(self.text, &at).map(str::to_owned);
-        self.push(Found {
+        self.push(RawDiagnostic {
             start: at.start,
             end: at.end,
             code: Code::Syntax,
@@ -159,7 +166,7 @@ impl<'a> Reading<'a> {
     }
 
     /// Returns `value` if no problem was reported, and the diagnostics otherwise.
-    pub(crate) fn finish<T>(self, value: Read<T>) -> Result<T, Diagnostics> {
+    pub(crate) fn finish<T>(self, value: ParseResult<T>) -> Result<T, Diagnostics> {
         let mut found = self.found.into_inner();
         let value = match (value, found.is_empty()) {
             (Ok(value), true) => return Ok(value),
@@ -171,7 +178,7 @@ impl<'a> Reading<'a> {
             }
         };
         let hidden = self.hidden.into_inner();
-        let shown = value.into_iter().take(MOST_SHOWN + 1);
+        let shown = value.into_iter().take(MAX_SHOWN + 1);
         let placed = shown.map(|found| Diagnostic::placed(found, self.file, self.text, &hidden));
         Err(Diagnostics::new(self.file, placed.collect()))
     }

@@ -6,9 +6,9 @@ use serde_json::Value;
 use crate::code::Code;
 use crate::keys;
 use crate::model::{Body, Format, OutputSchema, Payload};
-use crate::parser::{Read, Reading};
+use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
-use crate::value::{Told, or};
+use crate::value::{ResolvedString, or};
 use redrive_core::position::TopicName;
 
 /// Whether the topology has a `[schema-registry]` table, even an invalid one.
@@ -33,47 +33,51 @@ const STRATEGIES: [(&str, Strategy); 3] = [
 ];
 
 /// Parses `decode` or `decode-key`.
-pub(super) fn format(reading: &Reading<'_>, pipeline: &Section<'_>, key: &str) -> Read<Format> {
+pub(super) fn format(
+    parser: &Parser<'_>,
+    pipeline: &Section<'_>,
+    key: &str,
+) -> ParseResult<Format> {
     let words = Format::ALL.map(|format| (format.as_str(), format));
     pipeline
         .field(key)
-        .map_or(Ok(Format::Bytes), |field| field.word(reading, &words))
+        .map_or(Ok(Format::Bytes), |field| field.word(parser, &words))
 }
 
 /// Parses all payload keys except `decode`, which is passed as `values`.
 pub(super) fn read(
-    reading: &Reading<'_>,
+    parser: &Parser<'_>,
     pipeline: &Section<'_>,
-    values: Read<Format>,
+    values: ParseResult<Format>,
     output: Option<&TopicName>,
     registry: HasRegistry,
-) -> Read<Payload> {
-    let keys = format(reading, pipeline, "decode-key");
+) -> ParseResult<Payload> {
+    let keys = format(parser, pipeline, "decode-key");
     let given = pipeline.field("decode-schemas");
-    let schemas = given.iter().flat_map(|field| field.one_or_more(reading));
+    let schemas = given.iter().flat_map(|field| field.one_or_more(parser));
     let schemas: Vec<_> = schemas
-        .map(|field| Ok(schema(reading, &field, &field.told(reading)?)?.0))
+        .map(|field| Ok(schema(parser, &field, &field.resolved(parser)?)?.0))
         .collect();
     for (key, format) in [("decode", values), ("decode-key", keys)] {
         let Some((field, format)) = pipeline.field(key).zip(format.ok()) else {
             continue;
         };
         if format.has_schema() && (format != Format::Avro || schemas.is_empty()) {
-            need_registry(reading, &field, registry);
+            need_registry(parser, &field, registry);
         }
     }
     if let (Some(field), Ok(values), Ok(keys)) = (&given, values, keys)
         && ![values, keys].contains(&Format::Avro)
     {
-        without_effect(reading, field, "`decode = \"avro\"`");
+        without_effect(parser, field, "`decode = \"avro\"`");
     }
     let (body, encode) = (
-        body(reading, pipeline, values),
-        encode(reading, pipeline, output, registry),
+        body(parser, pipeline, values),
+        encode(parser, pipeline, output, registry),
     );
     Ok(Payload {
         decode_key: keys?,
-        schemas: schemas.into_iter().collect::<Read<_>>()?,
+        schemas: schemas.into_iter().collect::<ParseResult<_>>()?,
         body,
         encode: encode?,
     })
@@ -81,36 +85,36 @@ pub(super) fn read(
 
 /// Whether the pipeline has `schema-validation = false`.
 pub(super) fn skips_validation(
-    reading: &Reading<'_>,
+    parser: &Parser<'_>,
     pipeline: &Section<'_>,
-    values: Read<Format>,
-    payload: &Read<Payload>,
+    values: ParseResult<Format>,
+    payload: &ParseResult<Payload>,
 ) -> bool {
     or(pipeline.field("schema-validation"), false, |field| {
         if let (Ok(values), Ok(payload)) = (values, payload)
             && ![values, payload.decode_key].contains(&Format::JsonSchema)
         {
-            without_effect(reading, &field, "`decode = \"json-schema\"`");
+            without_effect(parser, &field, "`decode = \"json-schema\"`");
         }
-        field.switch(reading, true, false)
+        field.switch(parser, true, false)
     })
 }
 
-fn body(reading: &Reading<'_>, pipeline: &Section<'_>, values: Read<Format>) -> Body {
-    let handler = pipeline.open_section(reading, "handler");
+fn body(parser: &Parser<'_>, pipeline: &Section<'_>, values: ParseResult<Format>) -> Body {
+    let handler = pipeline.open_section(parser, "handler");
     let kind = handler
         .chosen()
         .into_iter()
         .find(|kind| keys::HANDLER.names.contains(&kind.name));
     or(
-        kind.and_then(|kind| handler.open_section(reading, kind.name).field("body")),
+        kind.and_then(|kind| handler.open_section(parser, kind.name).field("body")),
         Body::Raw,
         |field| {
-            let body = field.word(reading, &[("raw", Body::Raw), ("json", Body::Json)])?;
+            let body = field.word(parser, &[("raw", Body::Raw), ("json", Body::Json)])?;
             if body == Body::Json && values == Ok(Format::Bytes) {
                 let message = format!("`{}` asks for JSON, and values are bytes here", field.path);
                 let hint = "set their format with `decode`";
-                return Err(reading.report_with_hint(Code::NeedsDecode, &field.at, message, hint));
+                return Err(parser.report_with_hint(Code::NeedsDecode, &field.at, message, hint));
             }
             Ok(body)
         },
@@ -118,56 +122,56 @@ fn body(reading: &Reading<'_>, pipeline: &Section<'_>, values: Read<Format>) -> 
 }
 
 fn encode(
-    reading: &Reading<'_>,
+    parser: &Parser<'_>,
     pipeline: &Section<'_>,
     output: Option<&TopicName>,
     registry: HasRegistry,
-) -> Read<Option<OutputSchema>> {
+) -> ParseResult<Option<OutputSchema>> {
     let [which, subject, strategy] =
         ["encode-schema", "subject", "subject-strategy"].map(|key| pipeline.field(key));
     let word = pipeline.field("encode");
     let encodes = word.as_ref().map_or(Ok(false), |field| {
-        field.word(reading, &[("raw", false), ("avro", true)])
+        field.word(parser, &[("raw", false), ("avro", true)])
     })?;
     let Some(field) = word.filter(|_| encodes) else {
         for field in [which, subject, strategy].iter().flatten() {
-            without_effect(reading, field, "`encode = \"avro\"`");
+            without_effect(parser, field, "`encode = \"avro\"`");
         }
         return Ok(None);
     };
-    need_registry(reading, &field, registry);
+    need_registry(parser, &field, registry);
     if pipeline.field("output").is_none() {
-        without_effect(reading, &field, "an `output`");
+        without_effect(parser, &field, "an `output`");
     }
     let given = match &which {
         Some(field) if field.value.is_table() && !field.is_reference() => {
             for field in [subject, strategy].iter().flatten() {
                 without_effect(
-                    reading,
+                    parser,
                     field,
                     "a schema that is found by its subject, not by its id",
                 );
             }
-            let id = field.section(reading, keys::SCHEMA_ID)?.required(
-                reading,
+            let id = field.section(parser, keys::SCHEMA_ID)?.required(
+                parser,
                 "id",
                 "encode-schema = { id = 7 }",
             )?;
             return Ok(Some(OutputSchema::Id(
-                id.number(reading, &(0..=i32::MAX.unsigned_abs().into()))?,
+                id.number(parser, &(0..=i32::MAX.unsigned_abs().into()))?,
             )));
         }
         Some(field) => {
-            let told = field.told(reading)?;
+            let resolved = field.resolved(parser)?;
             (!field.is_word("latest"))
-                .then(|| schema(reading, field, &told))
+                .then(|| schema(parser, field, &resolved))
                 .transpose()?
         }
         None => None,
     };
     let record = given.as_ref().and_then(|(_, json)| full_name(json));
     let subject = subject_of(
-        reading,
+        parser,
         (subject, strategy),
         output.map_or("", TopicName::as_str),
         record,
@@ -180,18 +184,18 @@ fn encode(
 
 /// Derives the subject name as Confluent's serializers do.
 fn subject_of(
-    reading: &Reading<'_>,
+    parser: &Parser<'_>,
     (subject, strategy): (Option<Field<'_>>, Option<Field<'_>>),
     topic: &str,
     record: Option<String>,
-) -> Read<String> {
+) -> ParseResult<String> {
     if let Some(field) = subject {
         if let Some(strategy) = &strategy {
-            without_effect(reading, strategy, "no `subject`");
+            without_effect(parser, strategy, "no `subject`");
         }
-        let name = field.string(reading)?;
+        let name = field.string(parser)?;
         if name.trim_matches('.').is_empty() {
-            return Err(reading.report(
+            return Err(parser.report(
                 Code::BadName,
                 &field.at,
                 format!("`{name}` is not a valid subject name"),
@@ -202,7 +206,7 @@ fn subject_of(
     let Some(field) = strategy else {
         return Ok(format!("{topic}-value"));
     };
-    match (field.word(reading, &STRATEGIES)?, record) {
+    match (field.word(parser, &STRATEGIES)?, record) {
         (Strategy::Topic, _) => Ok(format!("{topic}-value")),
         (Strategy::Record, Some(record)) => Ok(record),
         (Strategy::TopicRecord, Some(record)) => Ok(format!("{topic}-{record}")),
@@ -212,23 +216,27 @@ fn subject_of(
                 field.path
             );
             let hint = "add `encode-schema = { file = \"…\" }`, or name the `subject` instead";
-            Err(reading.report_with_hint(Code::MissingKey, &field.at, message, hint))
+            Err(parser.report_with_hint(Code::MissingKey, &field.at, message, hint))
         }
     }
 }
 
 /// Checks that an Avro schema is valid JSON. The codec validates the rest.
-fn schema(reading: &Reading<'_>, field: &Field<'_>, told: &Told) -> Read<(String, Value)> {
-    let json = serde_json::from_str(&told.text).map_err(|error| {
+fn schema(
+    parser: &Parser<'_>,
+    field: &Field<'_>,
+    resolved: &ResolvedString,
+) -> ParseResult<(String, Value)> {
+    let json = serde_json::from_str(&resolved.text).map_err(|error| {
         let message = format!("`{}` is not an Avro schema: {error}", field.path);
-        reading.report_with_hint(
+        parser.report_with_hint(
             Code::BadSchema,
-            &told.at,
+            &resolved.at,
             message,
             "name its file: `{ file = \"order.avsc\" }`",
         )
     })?;
-    Ok((told.text.clone(), json))
+    Ok((resolved.text.clone(), json))
 }
 
 fn full_name(schema: &Value) -> Option<String> {
@@ -240,17 +248,17 @@ fn full_name(schema: &Value) -> Option<String> {
     Some(space.map_or_else(|| name.to_owned(), |space| format!("{space}.{name}")))
 }
 
-fn need_registry(reading: &Reading<'_>, field: &Field<'_>, registry: HasRegistry) {
+fn need_registry(parser: &Parser<'_>, field: &Field<'_>, registry: HasRegistry) {
     if registry == HasRegistry::No {
         let message = format!("`{}` needs schemas, and there is no registry", field.path);
         let hint = "add a table `[schema-registry]` with its `urls`; Avro in single-object encoding is read by `decode-schemas`";
-        reading.report_with_hint(Code::NeedsRegistry, &field.at, message, hint);
+        parser.report_with_hint(Code::NeedsRegistry, &field.at, message, hint);
     }
 }
 
-fn without_effect(reading: &Reading<'_>, field: &Field<'_>, needs: &str) {
+fn without_effect(parser: &Parser<'_>, field: &Field<'_>, needs: &str) {
     let message = format!("`{}` has no effect here", field.path);
-    reading.report_with_hint(
+    parser.report_with_hint(
         Code::NoEffect,
         &field.key_at,
         message,

@@ -10,19 +10,19 @@ use crate::dead_letter;
 use crate::failure::Rules;
 use crate::handler;
 use crate::keys;
-use crate::limits::{self, Member};
+use crate::limits::{self, RateGroupMember};
 use crate::model::{Format, HandlerSpec, Pipeline, PipelineSettings, Protocol, Start};
 use crate::name::{check_part, header, topic};
 use crate::order::Order;
-use crate::parser::{Place, Read, Reading};
+use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::payload::{self, HasRegistry};
 use crate::retry::Retry;
 use crate::section::{Field, Section};
 use crate::source::source;
 use crate::timestamp;
-use crate::timestamp::Moment;
-use crate::topics::{self, CENTURY, Named};
-use crate::value::{Told, or};
+use crate::timestamp::ParsedTimestamp;
+use crate::topics::{self, CENTURY, TopicRef};
+use crate::value::{ResolvedString, or};
 use crate::workers::{self, StaticMembership};
 use redrive_core::options::{DefaultId, Options};
 use redrive_core::policy::{FailurePolicy, IdentityPolicy, Outputs, Policy};
@@ -30,20 +30,20 @@ use redrive_core::position::TopicName;
 use redrive_core::record::HeaderName;
 
 /// A possibly incomplete pipeline, with the file positions of its topics.
-pub(crate) struct Draft {
+pub(crate) struct PipelineDraft {
     pub(crate) name: String,
-    pub(crate) source: Read<Named>,
-    pub(crate) outputs: Vec<Named>,
-    pub(crate) stale_output: Option<Named>,
-    pub(crate) own: Vec<Named>,
-    pub(crate) member: Option<Member>,
-    pub(crate) pipeline: Read<Pipeline>,
+    pub(crate) source: ParseResult<TopicRef>,
+    pub(crate) outputs: Vec<TopicRef>,
+    pub(crate) stale_output: Option<TopicRef>,
+    pub(crate) own: Vec<TopicRef>,
+    pub(crate) member: Option<RateGroupMember>,
+    pub(crate) pipeline: ParseResult<Pipeline>,
     pub(crate) settings: PipelineSettings,
 }
 
-impl Draft {
+impl PipelineDraft {
     /// Returns the user topics that the pipeline writes, each with its role.
-    pub(crate) fn written(&self) -> impl Iterator<Item = (&'static str, &Named)> {
+    pub(crate) fn written(&self) -> impl Iterator<Item = (&'static str, &TopicRef)> {
         let outputs = self.outputs.iter().map(|topic| ("output", topic));
         outputs.chain(
             self.stale_output
@@ -56,77 +56,77 @@ impl Draft {
 /// Parses one pipeline. If `app` is invalid, its topics get no names. If `protocol` is `None`,
 /// protocol-specific checks are skipped.
 pub(crate) fn read(
-    reading: &Reading<'_>,
+    parser: &Parser<'_>,
     field: &Field<'_>,
     defaults: &Section<'_>,
-    app: Read<&str>,
+    app: ParseResult<&str>,
     protocol: Option<Protocol>,
     registry: HasRegistry,
-) -> Read<Draft> {
+) -> ParseResult<PipelineDraft> {
     let section = field
-        .section(reading, keys::PIPELINE)?
+        .section(parser, keys::PIPELINE)?
         .with_defaults(defaults);
     let name = field.name.to_owned();
-    let named = check_part(reading, &field.key_at, "a pipeline", &name);
+    let named = check_part(parser, &field.key_at, "a pipeline", &name);
     let group = app.and_then(|app| named.map(|()| format!("{app}.{name}")));
 
-    let source = section.required(reading, "source", "source = \"…\"");
-    let source = source.and_then(|field| named_topic(reading, &field));
-    let start = section.required(reading, "start", "start = \"latest\"");
-    let start = start.and_then(|field| read_start(reading, &field, group.as_deref().ok()));
+    let source = section.required(parser, "source", "source = \"…\"");
+    let source = source.and_then(|field| named_topic(parser, &field));
+    let start = section.required(parser, "start", "start = \"latest\"");
+    let start = start.and_then(|field| read_start(parser, &field, group.as_deref().ok()));
     let output = or(section.field("output"), None, |field| {
-        named_topic(reading, &field).map(Some)
+        named_topic(parser, &field).map(Some)
     });
-    let handler = handler::read(reading, &section);
-    let named_outputs = outputs(reading, &section, &handler);
-    let decode = payload::format(reading, &section, "decode");
+    let handler = handler::read(parser, &section);
+    let named_outputs = outputs(parser, &section, &handler);
+    let decode = payload::format(parser, &section, "decode");
     let payload = payload::read(
-        reading,
+        parser,
         &section,
         decode,
         output.as_ref().map(|output| &output.name),
         registry,
     );
     let (identity, default_id) = identity(
-        reading,
+        parser,
         &section,
         decode,
         group.as_deref().unwrap_or_default(),
     );
-    let order = Order::read(reading, &section, decode);
-    let mut retry = Retry::read(reading, &section);
-    retry.check_tiers_for(reading, &order.policy.guard);
+    let order = Order::read(parser, &section, decode);
+    let mut retry = Retry::read(parser, &section);
+    retry.check_tiers_for(parser, &order.policy.guard);
     if handler
         .as_ref()
         .is_ok_and(|handler| handler.verify().is_some())
     {
-        retry.verify_unknown(reading);
+        retry.verify_unknown(parser);
     }
-    let rules = Rules::read(reading, &section, &retry);
+    let rules = Rules::read(parser, &section, &retry);
     let transient = retry
         .transient_rule()
         .filter(|_| !matches!(handler, Ok(HandlerSpec::Passthrough(_))));
     let own_rules = rules
         .list
         .iter()
-        .map(|placed| (placed.rule.clone(), reading.line(&placed.at)));
+        .map(|placed| (placed.rule.clone(), parser.line(&placed.at)));
     let (all_rules, rule_lines) = own_rules.chain(transient.map(|rule| (rule, 0))).unzip();
     let failure = FailurePolicy {
         rules: all_rules,
         expires_after: or(section.unless_off("expires-after"), None, |field| {
             field
-                .duration(reading, &(Duration::from_millis(1)..=CENTURY))
+                .duration(parser, &(Duration::from_millis(1)..=CENTURY))
                 .map(Some)
         }),
         crash_limit: retry.crash_limit,
     };
     let due = or(section.unless_off("due"), None, |field| {
-        due(reading, &field, &retry).map(Some)
+        due(parser, &field, &retry).map(Some)
     });
-    let (limits, breaker_counts, member) = limits::read(reading, &section);
-    let (workers, flow, static_membership) = workers::read(reading, &section, protocol);
+    let (limits, breaker_counts, member) = limits::read(parser, &section);
+    let (workers, flow, static_membership) = workers::read(parser, &section, protocol);
     let (http, adaptive_concurrency) = match handler {
-        Ok(HandlerSpec::Http(_)) => handler::http::options(reading, &section),
+        Ok(HandlerSpec::Http(_)) => handler::http::options(parser, &section),
         Ok(HandlerSpec::Passthrough(_) | HandlerSpec::Rust { .. }) | Err(_) => Default::default(),
     };
     let settings = PipelineSettings {
@@ -136,12 +136,12 @@ pub(crate) fn read(
             .with_default_id(default_id),
         http,
         static_needs_name: static_membership == StaticMembership::IfNamed,
-        skips_schema_validation: payload::skips_validation(reading, &section, decode, &payload),
+        skips_schema_validation: payload::skips_validation(parser, &section, decode, &payload),
     };
-    let dead_letters = dead_letter::read(reading, &section);
+    let dead_letters = dead_letter::read(parser, &section);
     let mut own = Vec::new();
     let topics = topics::read(
-        reading,
+        parser,
         &section,
         group.as_deref().map_err(|reported| *reported),
         retry.tiers.as_deref().map_err(|reported| *reported),
@@ -149,7 +149,7 @@ pub(crate) fn read(
         &mut own,
     );
     let handler_timeout = handler.as_ref().map_or(Duration::ZERO, handler::timeout);
-    let ladder = retry.ladder(reading, handler_timeout);
+    let ladder = retry.ladder(parser, handler_timeout);
 
     let output_topic = output.as_ref().map(|output| output.name.clone());
     let outputs: BTreeMap<String, TopicName> = named_outputs
@@ -219,16 +219,16 @@ pub(crate) fn read(
         })
     })();
     if let (Some(forget), Ok(pipeline)) = (&order.forget, &pipeline) {
-        forget.check(reading, pipeline);
+        forget.check(parser, pipeline);
     }
     if let Ok(pipeline) = &pipeline {
-        rules.check(reading, pipeline);
+        rules.check(parser, pipeline);
     }
     let outputs = output
         .into_iter()
         .chain(named_outputs.into_iter().map(|(_, topic)| topic))
         .collect();
-    Ok(Draft {
+    Ok(PipelineDraft {
         name,
         source,
         outputs,
@@ -240,60 +240,67 @@ pub(crate) fn read(
     })
 }
 
-fn due(reading: &Reading<'_>, field: &Field<'_>, retry: &Retry) -> Read<HeaderName> {
+fn due(parser: &Parser<'_>, field: &Field<'_>, retry: &Retry) -> ParseResult<HeaderName> {
     retry.need_tier(
-        reading,
+        parser,
         Code::NeedsTiers,
         "due",
         "a record that is not due yet waits in the tiers",
     );
-    let name = field.section(reading, keys::DUE)?.required(
-        reading,
+    let name = field.section(parser, keys::DUE)?.required(
+        parser,
         "header",
         "due = { header = \"deliver-at\" }",
     )?;
-    header(reading, &name.told(reading)?, None)
+    header(parser, &name.resolved(parser)?, None)
 }
 
-fn named_topic(reading: &Reading<'_>, field: &Field<'_>) -> Read<Named> {
-    let told = field.told(reading)?;
-    topic(reading, &told).map(|name| Named { name, at: told.at })
+fn named_topic(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<TopicRef> {
+    let resolved = field.resolved(parser)?;
+    topic(parser, &resolved).map(|name| TopicRef {
+        name,
+        at: resolved.at,
+    })
 }
 
 fn outputs(
-    reading: &Reading<'_>,
+    parser: &Parser<'_>,
     pipeline: &Section<'_>,
-    handler: &Read<HandlerSpec>,
-) -> Vec<(String, Named)> {
-    let section = pipeline.open_section(reading, "outputs");
+    handler: &ParseResult<HandlerSpec>,
+) -> Vec<(String, TopicRef)> {
+    let section = pipeline.open_section(parser, "outputs");
     if let (true, Ok(HandlerSpec::Http(_) | HandlerSpec::Passthrough(_))) =
         (section.is_present(), handler)
     {
         let message = format!("`{}` is for handlers written in Rust", section.path);
         let hint = "other handlers have one output: `output = \"…\"`";
-        reading.report_with_hint(Code::OutputsNeedRust, &section.key_at, message, hint);
+        parser.report_with_hint(Code::OutputsNeedRust, &section.key_at, message, hint);
     }
     let named = |field: Field<'_>| {
-        let topic = named_topic(reading, &field)?;
-        check_part(reading, &field.key_at, "an output", field.name)
+        let topic = named_topic(parser, &field)?;
+        check_part(parser, &field.key_at, "an output", field.name)
             .map(|()| (field.name.to_owned(), topic))
     };
     section
         .fields()
         .into_iter()
-        .filter_map(|field| Read::ok(named(field)))
+        .filter_map(|field| ParseResult::ok(named(field)))
         .collect()
 }
 
-fn read_start(reading: &Reading<'_>, field: &Field<'_>, own_group: Option<&str>) -> Read<Start> {
+fn read_start(
+    parser: &Parser<'_>,
+    field: &Field<'_>,
+    own_group: Option<&str>,
+) -> ParseResult<Start> {
     match field.value {
-        DeValue::Datetime(moment) => start_at(reading, field, &field.at, &moment.to_string()),
+        DeValue::Datetime(moment) => start_at(parser, field, &field.at, &moment.to_string()),
         DeValue::Table(_) if !field.is_reference() => {
-            let section = field.section(reading, keys::START)?;
-            let told = section
-                .required(reading, "group", "start = { group = \"…\" }")?
-                .told(reading)?;
-            check_group(reading, &told, own_group).map(|()| Start::Group(told.text))
+            let section = field.section(parser, keys::START)?;
+            let resolved = section
+                .required(parser, "group", "start = { group = \"…\" }")?
+                .resolved(parser)?;
+            check_group(parser, &resolved, own_group).map(|()| Start::Group(resolved.text))
         }
         DeValue::String(_)
         | DeValue::Integer(_)
@@ -301,17 +308,17 @@ fn read_start(reading: &Reading<'_>, field: &Field<'_>, own_group: Option<&str>)
         | DeValue::Boolean(_)
         | DeValue::Array(_)
         | DeValue::Table(_) => {
-            let told = field.told(reading)?;
-            match told.text.trim().to_ascii_lowercase().as_str() {
+            let resolved = field.resolved(parser)?;
+            match resolved.text.trim().to_ascii_lowercase().as_str() {
                 "earliest" => Ok(Start::Earliest),
                 "latest" => Ok(Start::Latest),
                 text if text.starts_with(|c: char| c.is_ascii_digit()) => {
-                    start_at(reading, field, &told.at, &told.text)
+                    start_at(parser, field, &resolved.at, &resolved.text)
                 }
                 _ => {
-                    let message = format!("`{}` does not accept {told}", field.path);
+                    let message = format!("`{}` does not accept {resolved}", field.path);
                     let hint = "`earliest`, `latest`, a time like `2024-05-01T00:00:00Z`, or `{ group = \"…\" }`";
-                    Err(reading.report_with_hint(Code::UnknownWord, &told.at, message, hint))
+                    Err(parser.report_with_hint(Code::UnknownWord, &resolved.at, message, hint))
                 }
             }
         }
@@ -319,14 +326,19 @@ fn read_start(reading: &Reading<'_>, field: &Field<'_>, own_group: Option<&str>)
 }
 
 /// Parses a start time. The zone is required, because a wrong guess would skip hours of records.
-fn start_at(reading: &Reading<'_>, field: &Field<'_>, at: &Place, text: &str) -> Read<Start> {
+fn start_at(
+    parser: &Parser<'_>,
+    field: &Field<'_>,
+    at: &ByteRange,
+    text: &str,
+) -> ParseResult<Start> {
     let cause = match timestamp::parse(text) {
-        Ok(Moment::Exact(time)) => return Ok(Start::At(time)),
-        Ok(Moment::AssumingUtc(_)) => "it has no time zone; add `UTC` or an offset",
+        Ok(ParsedTimestamp::Exact(time)) => return Ok(Start::At(time)),
+        Ok(ParsedTimestamp::AssumingUtc(_)) => "it has no time zone; add `UTC` or an offset",
         Err(cause) => cause,
     };
     let message = format!("`{}` is not a point in time: {cause}", field.path);
-    Err(reading.report_with_hint(
+    Err(parser.report_with_hint(
         Code::BadTime,
         at,
         message,
@@ -334,39 +346,43 @@ fn start_at(reading: &Reading<'_>, field: &Field<'_>, at: &Place, text: &str) ->
     ))
 }
 
-fn check_group(reading: &Reading<'_>, told: &Told, own_group: Option<&str>) -> Read<()> {
-    if told.text.is_empty() {
-        return Err(reading.report(
+fn check_group(
+    parser: &Parser<'_>,
+    resolved: &ResolvedString,
+    own_group: Option<&str>,
+) -> ParseResult<()> {
+    if resolved.text.is_empty() {
+        return Err(parser.report(
             Code::BadName,
-            &told.at,
+            &resolved.at,
             "the name of a group is never empty",
         ));
     }
-    if own_group == Some(told.text.as_str()) {
+    if own_group == Some(resolved.text.as_str()) {
         let message = format!(
-            "group {told} is the pipeline's own: it would start where it has nothing committed"
+            "group {resolved} is the pipeline's own: it would start where it has nothing committed"
         );
-        return Err(reading.report(Code::BadName, &told.at, message));
+        return Err(parser.report(Code::BadName, &resolved.at, message));
     }
     Ok(())
 }
 
 fn identity(
-    reading: &Reading<'_>,
+    parser: &Parser<'_>,
     pipeline: &Section<'_>,
-    values: Read<Format>,
+    values: ParseResult<Format>,
     group: &str,
 ) -> (IdentityPolicy, DefaultId) {
-    let section = pipeline.section(reading, "identity", keys::IDENTITY);
+    let section = pipeline.section(parser, "identity", keys::IDENTITY);
     let read = |key: &str, trusted: Option<&str>| {
         or(section.field(key), None, |field| {
-            source(reading, &field, keys::IDENTITY_SOURCE, values, trusted).map(Some)
+            source(parser, &field, keys::IDENTITY_SOURCE, values, trusted).map(Some)
         })
     };
     let is_unique = or(
         section.field("default-id"),
-        reading.edition.defaults().unique_ids,
-        |field| field.word(reading, &[("origin", false), ("unique", true)]),
+        parser.edition.defaults().unique_ids,
+        |field| field.word(parser, &[("origin", false), ("unique", true)]),
     );
     // `redrive-event-id` is the only header of an upstream redrive that can be trusted.
     let policy = IdentityPolicy {

@@ -1,6 +1,6 @@
 //! Parses rates such as `900/s`, `100/min`, `100/5m` and `2.5/s`.
 
-use crate::duration::{self, COMMA, Flaw, has_comma_between_digits, is_decimal};
+use crate::duration::{self, COMMA, DurationError, has_comma_between_digits, is_decimal};
 use redrive_core::limits::Rate;
 
 const COUNT: &str = "the count must be above 0 and at most 4294967295";
@@ -18,7 +18,7 @@ pub fn parse(text: &str) -> Result<Rate, &'static str> {
     let per = per.trim();
     let has_number = per.starts_with(is_decimal) || per.starts_with(['P', 'p']);
     let per = duration::read(&format!("{}{per}", if has_number { "" } else { "1" }))
-        .map_err(Flaw::cause)?;
+        .map_err(DurationError::cause)?;
     if per.is_zero() {
         return Err("its period is zero");
     }

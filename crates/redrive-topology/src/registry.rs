@@ -6,22 +6,22 @@ use std::time::Duration;
 use crate::code::Code;
 use crate::handler::http::{TIMEOUTS, ca_file, token};
 use crate::model::{Auth, SchemaRegistry, Token};
-use crate::parser::{Read, Reading};
+use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
-use crate::value::{Told, or};
+use crate::value::{ResolvedString, or};
 use crate::{address, keys};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
 /// Parses the table if it is present.
-pub(super) fn read(reading: &Reading<'_>, top: &Section<'_>) -> Read<Option<SchemaRegistry>> {
-    let section = top.section(reading, "schema-registry", keys::REGISTRY);
+pub(super) fn read(parser: &Parser<'_>, top: &Section<'_>) -> ParseResult<Option<SchemaRegistry>> {
+    let section = top.section(parser, "schema-registry", keys::REGISTRY);
     if !section.is_present() {
-        return section.whole.map(|()| None);
+        return section.valid_table.map(|()| None);
     }
     let time = |key, default, bounds| {
         or(section.field(key), Duration::from_secs(default), |field| {
-            field.duration(reading, &bounds)
+            field.duration(parser, &bounds)
         })
     };
     let (timeout, unknown_after) = (
@@ -29,17 +29,17 @@ pub(super) fn read(reading: &Reading<'_>, top: &Section<'_>) -> Read<Option<Sche
         time("unknown-schema-after", 60, Duration::ZERO..=DAY),
     );
     let auth = or(section.field("auth"), None, |field| {
-        auth(reading, &field).map(Some)
+        auth(parser, &field).map(Some)
     });
     let ca_file = or(section.field("ca-file"), None, |field| {
-        ca_file(reading, &field).map(Some)
+        ca_file(parser, &field).map(Some)
     });
     let auto_register = or(section.field("auto-register"), false, |field| {
-        field.switch(reading, false, true)
+        field.switch(parser, false, true)
     });
     let urls = urls(
-        reading,
-        &section.required(reading, "urls", "urls = [\"http://localhost:8081\"]")?,
+        parser,
+        &section.required(parser, "urls", "urls = [\"http://localhost:8081\"]")?,
     )?;
     Ok(Some(SchemaRegistry {
         urls,
@@ -52,16 +52,21 @@ pub(super) fn read(reading: &Reading<'_>, top: &Section<'_>) -> Read<Option<Sche
 }
 
 /// Each string may be a comma-separated list, as is usual in environment variables.
-fn urls(reading: &Reading<'_>, field: &Field<'_>) -> Read<Vec<String>> {
+fn urls(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Vec<String>> {
     let mut urls = Vec::new();
-    for item in field.one_or_more(reading) {
-        match item.told(reading) {
-            Ok(told) => urls.extend(told.text.split(',').map(|text| url(reading, &told, text))),
+    for item in field.one_or_more(parser) {
+        match item.resolved(parser) {
+            Ok(resolved) => urls.extend(
+                resolved
+                    .text
+                    .split(',')
+                    .map(|text| url(parser, &resolved, text)),
+            ),
             Err(reported) => urls.push(Err(reported)),
         }
     }
     if urls.is_empty() {
-        return Err(reading.report(
+        return Err(parser.report(
             Code::OutOfRange,
             &field.at,
             format!("`{}` is empty", field.path),
@@ -70,39 +75,39 @@ fn urls(reading: &Reading<'_>, field: &Field<'_>) -> Read<Vec<String>> {
     urls.into_iter().collect()
 }
 
-fn url(reading: &Reading<'_>, all: &Told, text: &str) -> Read<String> {
-    let told = Told {
+fn url(parser: &Parser<'_>, all: &ResolvedString, text: &str) -> ParseResult<String> {
+    let resolved = ResolvedString {
         text: text.trim().to_owned(),
         ..all.clone()
     };
-    let url = address::url_of(reading, &told, &address::REGISTRY)?;
+    let url = address::url_of(parser, &resolved, &address::REGISTRY)?;
     if url.contains('?') {
-        reading.hide(&told.at);
+        parser.hide(&resolved.at);
         let (message, hint) = (
             "the URL of a registry has no query",
             "leave out what follows `?`",
         );
-        return Err(reading.report_with_hint(Code::BadUrl, &told.at, message, hint));
+        return Err(parser.report_with_hint(Code::BadUrl, &resolved.at, message, hint));
     }
     Ok(url.trim_end_matches('/').to_owned())
 }
 
-fn auth(reading: &Reading<'_>, field: &Field<'_>) -> Read<Auth> {
+fn auth(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Auth> {
     if !field.value.is_table() {
         // It may be `user:password`.
-        reading.hide(&field.at);
+        parser.hide(&field.at);
     }
-    let section = field.section(reading, keys::AUTH)?;
-    let bearer = section.field("token").map(|field| token(reading, &field));
+    let section = field.section(parser, keys::AUTH)?;
+    let bearer = section.field("token").map(|field| token(parser, &field));
     let password = section.field("password").map(|field| {
-        let text = field.text(reading)?;
+        let text = field.text(parser)?;
         Ok(field
             .file()
             .map_or(Token::Fixed(text), |path| Token::File(PathBuf::from(path))))
     });
     match (section.field("user"), password, bearer) {
         (Some(user), Some(password), None) => Ok(Auth {
-            user: Some(user.string(reading)?),
+            user: Some(user.string(parser)?),
             secret: password?,
         }),
         (None, None, Some(bearer)) => Ok(Auth {
@@ -113,7 +118,7 @@ fn auth(reading: &Reading<'_>, field: &Field<'_>) -> Read<Auth> {
             let message = format!("`{}` takes `user` and `password`, or `token`", field.path);
             let hint =
                 "like `auth = { user = \"shop\", password = { env = \"REGISTRY_PASSWORD\" } }`";
-            Err(reading.report_with_hint(Code::MissingKey, &field.key_at, message, hint))
+            Err(parser.report_with_hint(Code::MissingKey, &field.key_at, message, hint))
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::code::Code;
 use crate::keys;
-use crate::parser::{Place, Read, Reading};
+use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::section::{Field, Section};
 use crate::value::or;
 use redrive_core::class::Class;
@@ -27,59 +27,56 @@ const UNTIL_DEADLINE: u32 = 999_000;
 /// The parsed `[pipeline.NAME.retry]` table.
 pub(crate) struct Retry {
     pub(crate) in_place: InPlace,
-    pub(crate) deadline: Read<Duration>,
+    pub(crate) deadline: ParseResult<Duration>,
     pub(crate) unknown: UnknownOutcome,
     pub(crate) last_tier_repeats: u32,
     transient_statuses: Vec<u16>,
     /// The delays in ascending order, with their file positions.
-    pub(crate) tiers: Read<Vec<(Duration, Place)>>,
+    pub(crate) tiers: ParseResult<Vec<(Duration, ByteRange)>>,
     pub(crate) crash_limit: Option<u32>,
     /// The position of `unknown`, if the pipeline sets it itself.
-    unknown_at: Option<Place>,
-    deadline_at: Option<Place>,
-    tiers_at: Option<Place>,
+    unknown_at: Option<ByteRange>,
+    deadline_at: Option<ByteRange>,
+    tiers_at: Option<ByteRange>,
 }
 
 impl Retry {
-    pub(crate) fn read(reading: &Reading<'_>, pipeline: &Section<'_>) -> Self {
-        let section = pipeline.section(reading, "retry", keys::RETRY);
+    pub(crate) fn read(parser: &Parser<'_>, pipeline: &Section<'_>) -> Self {
+        let section = pipeline.section(parser, "retry", keys::RETRY);
         let tiers = section
-            .required(reading, "tiers", "tiers = [\"5s\", \"1m\", \"10m\"]")
-            .and_then(|field| tiers(reading, &field));
-        let (deadline, defaults) = (section.field("deadline"), reading.edition.defaults());
+            .required(parser, "tiers", "tiers = [\"5s\", \"1m\", \"10m\"]")
+            .and_then(|field| tiers(parser, &field));
+        let (deadline, defaults) = (section.field("deadline"), parser.edition.defaults());
         Self {
-            in_place: in_place(
-                reading,
-                &section.section(reading, "in-place", keys::IN_PLACE),
-            ),
+            in_place: in_place(parser, &section.section(parser, "in-place", keys::IN_PLACE)),
             deadline_at: deadline.as_ref().map(|field| field.at.clone()),
             deadline: deadline.map_or(Ok(Duration::from_secs(86_400)), |field| {
-                field.duration(reading, &(MILLISECOND..=YEAR))
+                field.duration(parser, &(MILLISECOND..=YEAR))
             }),
             unknown: or(section.field("unknown"), defaults.unknown, |field| {
                 let words = [
                     ("dead-letter", UnknownOutcome::DeadLetter),
                     ("retry", UnknownOutcome::Retry),
                 ];
-                field.word(reading, &words)
+                field.word(parser, &words)
             }),
             last_tier_repeats: or(section.field("last-tier-repeats"), 1, |field| {
                 if field.is_word("until-deadline") {
                     Ok(UNTIL_DEADLINE)
                 } else if field.may_be_number() {
-                    field.number(reading, &(1..=1_000))
+                    field.number(parser, &(1..=1_000))
                 } else {
-                    Err(field.wrong_type(reading, "a whole number or `\"until-deadline\"`"))
+                    Err(field.wrong_type(parser, "a whole number or `\"until-deadline\"`"))
                 }
             }),
             transient_statuses: or(
                 section.field("transient-statuses"),
                 defaults.transient_statuses.to_vec(),
                 |field| {
-                    let statuses = field.one_or_more(reading);
+                    let statuses = field.one_or_more(parser);
                     Ok(statuses
                         .iter()
-                        .filter_map(|status| status.number(reading, &(300..=499)).ok())
+                        .filter_map(|status| status.number(parser, &(300..=499)).ok())
                         .collect())
                 },
             ),
@@ -87,9 +84,9 @@ impl Retry {
                 if field.is_off() {
                     Ok(None)
                 } else if field.may_be_number() {
-                    field.number(reading, &(1..=1_000)).map(Some)
+                    field.number(parser, &(1..=1_000)).map(Some)
                 } else {
-                    Err(field.wrong_type(reading, "a whole number or `\"off\"`"))
+                    Err(field.wrong_type(parser, "a whole number or `\"off\"`"))
                 }
             }),
             unknown_at: section.own_field("unknown").map(|field| field.key_at),
@@ -118,11 +115,11 @@ impl Retry {
     }
 
     /// Reports a `contiguous` guard without a tier.
-    pub(crate) fn check_tiers_for(&self, reading: &Reading<'_>, guard: &Guard) {
+    pub(crate) fn check_tiers_for(&self, parser: &Parser<'_>, guard: &Guard) {
         if matches!(guard, Guard::Contiguous(_)) {
             let waits = "a record beyond the held-record limit waits in the first tier";
             self.need_tier(
-                reading,
+                parser,
                 Code::ContiguousNeedsTiers,
                 "guard = \"contiguous\"",
                 waits,
@@ -131,20 +128,20 @@ impl Retry {
     }
 
     /// Reports that `key` needs a tier if there is none. `waits` explains why.
-    pub(crate) fn need_tier(&self, reading: &Reading<'_>, code: Code, key: &str, waits: &str) {
+    pub(crate) fn need_tier(&self, parser: &Parser<'_>, code: Code, key: &str, waits: &str) {
         if self.tiers.as_ref().is_ok_and(Vec::is_empty)
             && let Some(at) = &self.tiers_at
         {
             let message = format!("there is no tier, and `{key}` needs one");
-            reading.report_with_hint(code, at, message, format!("{waits}: add one"));
+            parser.report_with_hint(code, at, message, format!("{waits}: add one"));
         }
     }
 
     /// Makes unknown outcomes go to verification, overriding `defaults`.
-    pub(crate) fn verify_unknown(&mut self, reading: &Reading<'_>) {
+    pub(crate) fn verify_unknown(&mut self, parser: &Parser<'_>) {
         self.unknown = UnknownOutcome::Verify;
         self.need_tier(
-            reading,
+            parser,
             Code::NeedsTiers,
             "verify",
             "an operation that is pending waits in the first tier",
@@ -153,16 +150,16 @@ impl Retry {
             let message = "`unknown` has no effect when the handler has `verify`";
             let hint =
                 "an unknown outcome is verified: remove `unknown`, or write `verify = \"off\"`";
-            reading.report_with_hint(Code::UnknownWithVerify, at, message, hint);
+            parser.report_with_hint(Code::UnknownWithVerify, at, message, hint);
         }
     }
 
     /// Builds the retry schedule, and checks that its first tier fits within the deadline.
     pub(crate) fn ladder(
         &self,
-        reading: &Reading<'_>,
+        parser: &Parser<'_>,
         handler_timeout: Duration,
-    ) -> Read<RetrySchedule> {
+    ) -> ParseResult<RetrySchedule> {
         let tiers = self.tiers.as_ref().map_err(|reported| *reported)?;
         let deadline = self.deadline?;
         if let Some((first, at)) = tiers.first()
@@ -178,7 +175,7 @@ impl Retry {
                 format!("deadline `{deadline}` is shorter than the first tier, `{first}`{and}");
             let at = self.deadline_at.as_ref().unwrap_or(at);
             let hint = "no record would ever wait: lengthen the deadline, or write `tiers = []`";
-            return Err(reading.report_with_hint(Code::DeadlineTooShort, at, message, hint));
+            return Err(parser.report_with_hint(Code::DeadlineTooShort, at, message, hint));
         }
         let delays = tiers.iter().map(|(delay, _)| *delay).collect();
         Ok(RetrySchedule {
@@ -189,37 +186,40 @@ impl Retry {
 }
 
 /// Parses a list of ascending delays, with their file positions.
-pub(super) fn tiers(reading: &Reading<'_>, field: &Field<'_>) -> Read<Vec<(Duration, Place)>> {
-    let items = field.items(reading)?;
+pub(super) fn tiers(
+    parser: &Parser<'_>,
+    field: &Field<'_>,
+) -> ParseResult<Vec<(Duration, ByteRange)>> {
+    let items = field.items(parser)?;
     if items.len() > MAX_TIERS {
         let message = format!(
             "`{}` has {} tiers, at most {MAX_TIERS}",
             field.path,
             items.len()
         );
-        return Err(reading.report(Code::OutOfRange, &field.at, message));
+        return Err(parser.report(Code::OutOfRange, &field.at, message));
     }
-    let read: Vec<Read<(Duration, Place)>> = items
+    let read: Vec<ParseResult<(Duration, ByteRange)>> = items
         .iter()
         .map(|item| {
-            item.duration(reading, &(MILLISECOND..=YEAR))
+            item.duration(parser, &(MILLISECOND..=YEAR))
                 .map(|delay| (delay, item.at.clone()))
         })
         .collect();
-    let mut rising: Read<()> = Ok(());
+    let mut rising: ParseResult<()> = Ok(());
     let mut before: Vec<Duration> = Vec::new();
     for (delay, at) in read.iter().flatten() {
         let label = in_words(*delay);
         if before.contains(delay) {
             let message = format!("tier `{label}` is listed twice");
             let hint = "a tier is one topic; `last-tier-repeats` repeats the last one";
-            rising = Err(reading.report_with_hint(Code::TierRepeated, at, message, hint));
+            rising = Err(parser.report_with_hint(Code::TierRepeated, at, message, hint));
         } else if let Some(longer) = before.last().filter(|last| *last > delay) {
             let message = format!(
                 "tier `{label}` comes after the longer tier `{}`",
                 in_words(*longer)
             );
-            rising = Err(reading.report_with_hint(
+            rising = Err(parser.report_with_hint(
                 Code::TierNotRising,
                 at,
                 message,
@@ -228,14 +228,14 @@ pub(super) fn tiers(reading: &Reading<'_>, field: &Field<'_>) -> Read<Vec<(Durat
         }
         before.push(*delay);
     }
-    let read = read.into_iter().collect::<Read<Vec<_>>>()?;
+    let read = read.into_iter().collect::<ParseResult<Vec<_>>>()?;
     rising.map(|()| read)
 }
 
-fn in_place(reading: &Reading<'_>, section: &Section<'_>) -> InPlace {
+fn in_place(parser: &Parser<'_>, section: &Section<'_>) -> InPlace {
     let time = |name: &str, default: Duration| {
         or(section.field(name), default, |field| {
-            field.duration(reading, &bounds())
+            field.duration(parser, &bounds())
         })
     };
     let base = time("base", Duration::from_millis(100));
@@ -246,11 +246,11 @@ fn in_place(reading: &Reading<'_>, section: &Section<'_>) -> InPlace {
         let (cap, base) = (in_words(cap), in_words(base));
         let message = format!("`cap` is `{cap}`, below `base`, `{base}`");
         let hint = "the first wait is up to twice `base`; none is longer than `cap`";
-        reading.report_with_hint(Code::CapBelowBase, &at, message, hint);
+        parser.report_with_hint(Code::CapBelowBase, &at, message, hint);
     }
     InPlace {
         executions: or(section.field("executions"), 1, |field| {
-            field.number(reading, &(1..=100))
+            field.number(parser, &(1..=100))
         }),
         base,
         cap,

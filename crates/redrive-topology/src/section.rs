@@ -8,7 +8,7 @@ use toml::de::{DeString, DeTable, DeValue};
 use crate::code::Code;
 use crate::environment::Environment;
 use crate::keys::Keys;
-use crate::parser::{Place, Read, Reading};
+use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::suggest::nearest;
 
 /// A table as a pipeline sees it: its own fields, falling back to those of `defaults`.
@@ -17,11 +17,11 @@ pub(crate) struct Section<'a> {
     /// The path shown in messages, such as `pipeline.orders.retry`.
     pub(crate) path: String,
     /// The position of the table's key. Missing keys are reported here.
-    pub(crate) key_at: Place,
+    pub(crate) key_at: ByteRange,
     own: Option<Layer<'a>>,
     defaults: Option<Layer<'a>>,
     /// An error if the value is not a table. Missing keys are then not reported.
-    pub(crate) whole: Read<()>,
+    pub(crate) valid_table: ParseResult<()>,
 }
 
 #[derive(Clone)]
@@ -39,10 +39,10 @@ pub(crate) struct Field<'a> {
     /// The last segment of the path.
     pub(crate) name: &'a str,
     /// The position of the key.
-    pub(crate) key_at: Place,
+    pub(crate) key_at: ByteRange,
     pub(crate) value: &'a DeValue<'a>,
     /// The position of the value.
-    pub(crate) at: Place,
+    pub(crate) at: ByteRange,
     /// Resolves a reference in the value.
     pub(super) environment: &'a dyn Environment,
 }
@@ -83,14 +83,14 @@ impl<'a> Layer<'a> {
         Some(self.field_of(key, value))
     }
 
-    fn check(&self, reading: &Reading<'_>, known: Keys) {
+    fn check(&self, parser: &Parser<'_>, known: Keys) {
         let mut seen = BTreeMap::new();
-        for field in self.fields().take_while(|_| !reading.is_full()) {
+        for field in self.fields().take_while(|_| !parser.is_full()) {
             if let Some(name) = known.names.iter().find(|name| spells(field.name, name)) {
                 if let Some(other) = seen.insert(name, field.name) {
                     let message =
                         format!("duplicate key: `{}` is the same as `{other}`", field.name);
-                    reading.report_with_hint(
+                    parser.report_with_hint(
                         Code::Syntax,
                         &field.key_at,
                         message,
@@ -112,7 +112,7 @@ impl<'a> Layer<'a> {
                 None => format!("known here: `{}`", known.names.join("`, `")),
             };
             let message = format!("unknown key `{}`{table}", field.name);
-            reading.report_with_hint(Code::UnknownKey, &field.key_at, message, hint);
+            parser.report_with_hint(Code::UnknownKey, &field.key_at, message, hint);
         }
     }
 }
@@ -138,14 +138,14 @@ impl<'a> Section<'a> {
                 environment,
             }),
             defaults: None,
-            whole: Ok(()),
+            valid_table: Ok(()),
         }
     }
 
     /// Reports unknown keys.
-    pub(crate) fn check(&self, reading: &Reading<'_>, known: Keys) {
+    pub(crate) fn check(&self, parser: &Parser<'_>, known: Keys) {
         for layer in [&self.own, &self.defaults].into_iter().flatten() {
-            layer.check(reading, known);
+            layer.check(parser, known);
         }
     }
 
@@ -175,7 +175,7 @@ impl<'a> Section<'a> {
     /// Returns a subtable if it is present and not `"off"`.
     pub(crate) fn section_unless_off(
         &self,
-        reading: &Reading<'_>,
+        parser: &Parser<'_>,
         name: &str,
         known: Keys,
     ) -> Option<Self> {
@@ -184,27 +184,27 @@ impl<'a> Section<'a> {
         outer
             .defaults
             .take_if(|layer| layer.field(name).is_some_and(|field| field.is_off()));
-        Some(outer.section(reading, name, known))
+        Some(outer.section(parser, name, known))
     }
 
     /// Looks up a field, and reports it if it is missing.
     pub(crate) fn required(
         &self,
-        reading: &Reading<'_>,
+        parser: &Parser<'_>,
         name: &str,
         example: &str,
-    ) -> Read<Field<'a>> {
+    ) -> ParseResult<Field<'a>> {
         if let Some(field) = self.field(name) {
             return Ok(field);
         }
-        self.whole?;
+        self.valid_table?;
         let table = if self.path.is_empty() {
             String::new()
         } else {
             format!(" in `{}`", self.path)
         };
         let message = format!("missing key `{name}`{table}");
-        Err(reading.report_with_hint(
+        Err(parser.report_with_hint(
             Code::MissingKey,
             &self.key_at,
             message,
@@ -224,13 +224,13 @@ impl<'a> Section<'a> {
     }
 
     /// Returns a subtable that allows any keys. It is empty if the file does not have it.
-    pub(crate) fn open_section(&self, reading: &Reading<'_>, name: &str) -> Self {
-        let mut whole = self.whole;
+    pub(crate) fn open_section(&self, parser: &Parser<'_>, name: &str) -> Self {
+        let mut valid_table = self.valid_table;
         let mut key_at = self.key_at.clone();
         // The pipeline's own layer comes last, so its position wins.
         let [defaults, own] = [&self.defaults, &self.own].map(|layer| {
             let field = layer.as_ref()?.field(name)?;
-            match field.table(reading) {
+            match field.table(parser) {
                 Ok(table) => {
                     key_at = field.key_at;
                     Some(Layer {
@@ -240,7 +240,7 @@ impl<'a> Section<'a> {
                     })
                 }
                 Err(reported) => {
-                    whole = Err(reported);
+                    valid_table = Err(reported);
                     None
                 }
             }
@@ -255,14 +255,14 @@ impl<'a> Section<'a> {
             key_at,
             own,
             defaults,
-            whole,
+            valid_table,
         }
     }
 
     /// Returns a subtable, and reports its unknown keys.
-    pub(crate) fn section(&self, reading: &Reading<'_>, name: &str, known: Keys) -> Self {
-        let section = self.open_section(reading, name);
-        section.check(reading, known);
+    pub(crate) fn section(&self, parser: &Parser<'_>, name: &str, known: Keys) -> Self {
+        let section = self.open_section(parser, name);
+        section.check(parser, known);
         section
     }
 
@@ -285,15 +285,15 @@ impl<'a> Section<'a> {
 
 impl<'a> Field<'a> {
     /// The value as a table.
-    pub(crate) fn table(&self, reading: &Reading<'_>) -> Read<&'a DeTable<'a>> {
+    pub(crate) fn table(&self, parser: &Parser<'_>) -> ParseResult<&'a DeTable<'a>> {
         self.value
             .as_table()
-            .ok_or_else(|| self.wrong_type(reading, "a table"))
+            .ok_or_else(|| self.wrong_type(parser, "a table"))
     }
 
     /// Returns the value as a table without defaults, and reports its unknown keys.
-    pub(crate) fn section(&self, reading: &Reading<'_>, known: Keys) -> Read<Section<'a>> {
-        let table = self.table(reading)?;
+    pub(crate) fn section(&self, parser: &Parser<'_>, known: Keys) -> ParseResult<Section<'a>> {
+        let table = self.table(parser)?;
         let own = Some(Layer {
             path: self.path.clone(),
             table,
@@ -305,18 +305,18 @@ impl<'a> Field<'a> {
             key_at,
             own,
             defaults: None,
-            whole: Ok(()),
+            valid_table: Ok(()),
         };
-        section.check(reading, known);
+        section.check(parser, known);
         Ok(section)
     }
 
     /// The items of a list.
-    pub(crate) fn items(&self, reading: &Reading<'_>) -> Read<Vec<Field<'a>>> {
+    pub(crate) fn items(&self, parser: &Parser<'_>) -> ParseResult<Vec<Field<'a>>> {
         let items = self
             .value
             .as_array()
-            .ok_or_else(|| self.wrong_type(reading, "a list"))?;
+            .ok_or_else(|| self.wrong_type(parser, "a list"))?;
         let item = |(index, item): (usize, &'a Spanned<DeValue<'a>>)| Field {
             path: format!("{}[{index}]", self.path),
             name: self.name,
@@ -329,9 +329,9 @@ impl<'a> Field<'a> {
     }
 
     /// The items of a list, or the value by itself.
-    pub(crate) fn one_or_more(&self, reading: &Reading<'_>) -> Vec<Field<'a>> {
+    pub(crate) fn one_or_more(&self, parser: &Parser<'_>) -> Vec<Field<'a>> {
         if self.value.is_array() {
-            self.items(reading).unwrap_or_default()
+            self.items(parser).unwrap_or_default()
         } else {
             vec![self.clone()]
         }
@@ -345,7 +345,7 @@ impl<'a> Field<'a> {
     /// Reports that the value has the wrong type.
     pub(crate) fn wrong_type(
         &self,
-        reading: &Reading<'_>,
+        parser: &Parser<'_>,
         expected: &str,
     ) -> crate::parser::Reported {
         let found = match self.value {
@@ -357,7 +357,7 @@ impl<'a> Field<'a> {
             DeValue::Array(_) => "a list",
             DeValue::Table(_) => "a table",
         };
-        reading.report(
+        parser.report(
             Code::WrongType,
             &self.at,
             format!("`{}` takes {expected}, found {found}", self.path),

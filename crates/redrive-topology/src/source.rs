@@ -4,31 +4,35 @@ use crate::code::Code;
 use crate::keys::Keys;
 use crate::model::Format;
 use crate::name::header;
-use crate::parser::{Read, Reading};
+use crate::parser::{ParseResult, Parser};
 use crate::section::Field;
-use crate::value::Told;
+use crate::value::ResolvedString;
 use redrive_core::pointer::{BadPointer, Pointer};
 use redrive_core::policy::Source;
 
 /// Parses `{ header = "…" }`, `{ json = "/…" }` or `{ avro = "…" }`. A `redrive-*` header is only
 /// accepted if it is `trusted`.
 pub(crate) fn source(
-    reading: &Reading<'_>,
+    parser: &Parser<'_>,
     field: &Field<'_>,
     known: Keys,
-    values: Read<Format>,
+    values: ParseResult<Format>,
     trusted: Option<&str>,
-) -> Read<Source> {
-    let chosen = one_of(reading, field, known)?;
+) -> ParseResult<Source> {
+    let chosen = one_of(parser, field, known)?;
     match chosen.name {
-        "header" => header(reading, &chosen.told(reading)?, trusted).map(Source::Header),
-        _ => pointer(reading, &chosen, values).map(Source::Value),
+        "header" => header(parser, &chosen.resolved(parser)?, trusted).map(Source::Header),
+        _ => pointer(parser, &chosen, values).map(Source::Value),
     }
 }
 
 /// Returns the field of a table that must have exactly one of the `known` keys.
-pub(crate) fn one_of<'a>(reading: &Reading<'_>, field: &Field<'a>, known: Keys) -> Read<Field<'a>> {
-    let section = field.section(reading, known)?;
+pub(crate) fn one_of<'a>(
+    parser: &Parser<'_>,
+    field: &Field<'a>,
+    known: Keys,
+) -> ParseResult<Field<'a>> {
+    let section = field.section(parser, known)?;
     let mut found = known.names.iter().filter_map(|name| section.field(name));
     let names = known.names.join("`, `");
     match (found.next(), found.next()) {
@@ -38,7 +42,7 @@ pub(crate) fn one_of<'a>(reading: &Reading<'_>, field: &Field<'a>, known: Keys) 
                 "`{}` takes one of `{names}`, found `{}` and `{}`",
                 field.path, one.name, other.name
             );
-            Err(reading.report(Code::WrongType, &field.at, message))
+            Err(parser.report(Code::WrongType, &field.at, message))
         }
         (None, _) => {
             let message = format!("missing one of the keys `{names}` in `{}`", field.path);
@@ -47,22 +51,22 @@ pub(crate) fn one_of<'a>(reading: &Reading<'_>, field: &Field<'a>, known: Keys) 
                 field.name,
                 known.names.first().unwrap_or(&"")
             );
-            Err(reading.report_with_hint(Code::MissingKey, &section.key_at, message, hint))
+            Err(parser.report_with_hint(Code::MissingKey, &section.key_at, message, hint))
         }
     }
 }
 
 /// Parses a path into the record value, given under the key `json` or `avro`.
 pub(crate) fn pointer(
-    reading: &Reading<'_>,
+    parser: &Parser<'_>,
     field: &Field<'_>,
-    values: Read<Format>,
-) -> Read<Pointer> {
-    let (told, is_avro) = (field.told(reading)?, field.name == "avro");
+    values: ParseResult<Format>,
+) -> ParseResult<Pointer> {
+    let (resolved, is_avro) = (field.resolved(parser)?, field.name == "avro");
     let pointer = if is_avro {
-        path(reading, field, &told)
+        path(parser, field, &resolved)
     } else {
-        any_pointer(reading, field, &told)
+        any_pointer(parser, field, &resolved)
     };
     // If `decode` is invalid, the path cannot be checked against the format.
     let Ok(format) = values else { return pointer };
@@ -83,15 +87,15 @@ pub(crate) fn pointer(
         field.path,
         format.as_str()
     );
-    Err(reading.report_with_hint(Code::NeedsDecode, &field.key_at, message, hint))
+    Err(parser.report_with_hint(Code::NeedsDecode, &field.key_at, message, hint))
 }
 
-fn path(reading: &Reading<'_>, field: &Field<'_>, told: &Told) -> Read<Pointer> {
-    Pointer::dotted(&told.text).map_err(|bad| {
-        let message = format!("`{}`: {told} is not an Avro path: {bad}", field.path);
-        reading.report_with_hint(
+fn path(parser: &Parser<'_>, field: &Field<'_>, resolved: &ResolvedString) -> ParseResult<Pointer> {
+    Pointer::dotted(&resolved.text).map_err(|bad| {
+        let message = format!("`{}`: {resolved} is not an Avro path: {bad}", field.path);
+        parser.report_with_hint(
             Code::BadPointer,
-            &told.at,
+            &resolved.at,
             message,
             "like `customer.id` or `items.0.sku`",
         )
@@ -99,11 +103,15 @@ fn path(reading: &Reading<'_>, field: &Field<'_>, told: &Told) -> Read<Pointer> 
 }
 
 /// Parses a JSON pointer, regardless of the value format.
-pub(crate) fn any_pointer(reading: &Reading<'_>, field: &Field<'_>, told: &Told) -> Read<Pointer> {
-    told.text.parse().map_err(|bad: BadPointer| {
-        let message = format!("`{}`: {told} is not a JSON pointer: {bad}", field.path);
+pub(crate) fn any_pointer(
+    parser: &Parser<'_>,
+    field: &Field<'_>,
+    resolved: &ResolvedString,
+) -> ParseResult<Pointer> {
+    resolved.text.parse().map_err(|bad: BadPointer| {
+        let message = format!("`{}`: {resolved} is not a JSON pointer: {bad}", field.path);
         let hint =
             "like `/operation/id` (RFC 6901); in a name `~1` stands for `/` and `~0` for `~`";
-        reading.report_with_hint(Code::BadPointer, &told.at, message, hint)
+        parser.report_with_hint(Code::BadPointer, &resolved.at, message, hint)
     })
 }

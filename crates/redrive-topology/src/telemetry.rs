@@ -1,9 +1,9 @@
 //! Parses `[log]` and `[tracing]`.
 
 use crate::handler::http::{ca_file, header};
-use crate::limits::part;
+use crate::limits::parse_fraction;
 use crate::model::{HttpProtocol, LogLevel, Shown, Text, Tracing};
-use crate::parser::{Read, Reading};
+use crate::parser::{ParseResult, Parser};
 use crate::section::Section;
 use crate::value::or;
 use crate::{address, keys};
@@ -20,26 +20,26 @@ const LEVELS: [(&str, LogLevel); 5] = [
 /// <https://opentelemetry.io/docs/specs/otlp/#otlphttp-request>
 const TRACES: &str = "/v1/traces";
 
-pub(super) fn log_level(reading: &Reading<'_>, top: &Section<'_>) -> Option<LogLevel> {
-    let section = top.section(reading, "log", keys::LOG);
+pub(super) fn log_level(parser: &Parser<'_>, top: &Section<'_>) -> Option<LogLevel> {
+    let section = top.section(parser, "log", keys::LOG);
     or(section.field("level"), None, |field| {
-        field.word(reading, &LEVELS).map(Some)
+        field.word(parser, &LEVELS).map(Some)
     })
 }
 
-pub(super) fn tracing(reading: &Reading<'_>, top: &Section<'_>) -> Read<Option<Tracing>> {
-    let section = top.section(reading, "tracing", keys::TRACING);
+pub(super) fn tracing(parser: &Parser<'_>, top: &Section<'_>) -> ParseResult<Option<Tracing>> {
+    let section = top.section(parser, "tracing", keys::TRACING);
     if !section.is_present() {
         return Ok(None);
     }
-    let named = section.open_section(reading, "headers").fields();
+    let named = section.open_section(parser, "headers").fields();
     named
         .iter()
         .filter(|field| !field.is_reference())
-        .for_each(|field| reading.hide(&field.at));
+        .for_each(|field| parser.hide(&field.at));
     let headers = named
         .iter()
-        .filter_map(|field| header(reading, field, HttpProtocol::Http1).ok());
+        .filter_map(|field| header(parser, field, HttpProtocol::Http1).ok());
     // Mask all values, because vendors put API keys in headers with arbitrary names.
     let headers = headers
         .map(|(name, text)| {
@@ -53,7 +53,7 @@ pub(super) fn tracing(reading: &Reading<'_>, top: &Section<'_>) -> Read<Option<T
         })
         .collect();
     let ca_file = or(section.field("ca-file"), None, |field| {
-        ca_file(reading, &field).map(Some)
+        ca_file(parser, &field).map(Some)
     });
     let sample = or(
         section.field("sample"),
@@ -64,21 +64,21 @@ pub(super) fn tracing(reading: &Reading<'_>, top: &Section<'_>) -> Read<Option<T
             }
             // Accept 0, as `OTEL_TRACES_SAMPLER_ARG` does.
             let none = |number| (number == 0.0).then_some(None);
-            part(reading, &field, |number| {
+            parse_fraction(parser, &field, |number| {
                 Fraction::new(number).map(Some).or(none(number))
             })
         },
     );
     let parent_based = or(section.field("parent-based"), true, |field| {
-        field.switch(reading, false, true)
+        field.switch(parser, false, true)
     });
     let endpoint = section
-        .required(reading, "endpoint", "endpoint = \"http://localhost:4318\"")?
-        .told(reading)?;
+        .required(parser, "endpoint", "endpoint = \"http://localhost:4318\"")?
+        .resolved(parser)?;
     if endpoint.text.is_empty() {
         return Ok(None);
     }
-    let url = address::url_of(reading, &endpoint, &address::COLLECTOR)?;
+    let url = address::url_of(parser, &endpoint, &address::COLLECTOR)?;
     let (base, query) = url.split_at(url.find('?').unwrap_or(url.len()));
     let url = format!(
         "{}{TRACES}{query}",

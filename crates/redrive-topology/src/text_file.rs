@@ -8,7 +8,7 @@ use std::path::Path;
 use crate::size;
 
 /// Far above any secret, schema or bundle of certificates that a topology names.
-pub(crate) const LARGEST_NAMED_FILE: u64 = 16 << 20;
+pub(crate) const MAX_REFERENCED_FILE_SIZE: u64 = 16 << 20;
 
 /// The error returned when text cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -44,10 +44,10 @@ pub fn read(path: &Path, limit: u64) -> Result<String, TextError> {
 
 /// The text of a file that a topology names, without a byte order mark.
 pub fn read_named(path: &Path) -> Result<String, TextError> {
-    read(path, LARGEST_NAMED_FILE).map(without_mark)
+    read(path, MAX_REFERENCED_FILE_SIZE).map(strip_bom)
 }
 
-pub(crate) fn without_mark(mut text: String) -> String {
+pub(crate) fn strip_bom(mut text: String) -> String {
     if text.starts_with('\u{feff}') {
         text.remove(0);
     }
@@ -92,7 +92,7 @@ pub fn lines(
         }
         check_size(line.len(), limit)?;
         (!line.is_empty())
-            .then(|| encoding.decode(line).map(without_mark))
+            .then(|| encoding.decode(line).map(strip_bom))
             .transpose()
     };
     std::iter::from_fn(move || next().transpose())
@@ -165,7 +165,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, bytes).unwrap();
         read(file.path(), limit)
-            .map(without_mark)
+            .map(strip_bom)
             .map_err(|error| error.to_string())
     }
 

@@ -3,7 +3,7 @@
 use jiff::civil::{self, Time};
 use jiff::fmt::temporal::Pieces;
 
-use crate::duration::{self, Flaw};
+use crate::duration::{self, DurationError};
 use redrive_core::time::Timestamp;
 
 const MALFORMED: &str = "expected an existing date as YYYY-MM-DD, with an optional time and offset";
@@ -13,14 +13,14 @@ const TIMESTAMP_DIGITS: usize = 13;
 
 /// A timestamp, and whether its time zone was explicit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Moment {
+pub enum ParsedTimestamp {
     Exact(Timestamp),
     /// The text names no zone.
     AssumingUtc(Timestamp),
 }
 
 /// Parses a timestamp. The error describes why the text is invalid.
-pub fn parse(text: &str) -> Result<Moment, &'static str> {
+pub fn parse(text: &str) -> Result<ParsedTimestamp, &'static str> {
     let text = text.trim();
     let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let millis = text
@@ -30,7 +30,7 @@ pub fn parse(text: &str) -> Result<Moment, &'static str> {
         .and_then(|millis| millis.parse().ok())
         .map(Timestamp::from_millis);
     if let Some(time) = millis.or_else(|| Timestamp::from_rfc3339(text.as_bytes())) {
-        return Ok(Moment::Exact(time));
+        return Ok(ParsedTimestamp::Exact(time));
     }
     if is_number {
         return Err(
@@ -70,9 +70,9 @@ pub fn parse(text: &str) -> Result<Moment, &'static str> {
         i64::try_from(since_epoch.as_nanos().div_euclid(1_000_000)).map_err(|_| MALFORMED)?;
     let time = Timestamp::from_millis(millis + shift * 1_000);
     Ok(if offset.is_some() || in_utc.is_some() {
-        Moment::Exact(time)
+        ParsedTimestamp::Exact(time)
     } else {
-        Moment::AssumingUtc(time)
+        ParsedTimestamp::AssumingUtc(time)
     })
 }
 
@@ -84,8 +84,11 @@ pub fn parse_or_ago(text: &str, now: Timestamp) -> Result<Timestamp, &'static st
         parse(text),
     ) {
         (Ok(ago), _) => Ok(now.minus(ago)),
-        (Err(_), Ok(Moment::Exact(time) | Moment::AssumingUtc(time))) => Ok(time),
-        (Err(Flaw::Malformed | Flaw::NoUnit | Flaw::Colon), Err(cause)) => Err(cause),
+        (Err(_), Ok(ParsedTimestamp::Exact(time) | ParsedTimestamp::AssumingUtc(time))) => Ok(time),
+        (
+            Err(DurationError::Malformed | DurationError::NoUnit | DurationError::Colon),
+            Err(cause),
+        ) => Err(cause),
         (Err(flaw), Err(_)) => Err(flaw.cause()),
     }
 }
@@ -137,7 +140,7 @@ mod tests {
         ] {
             assert_eq!(
                 parse(text),
-                Ok(Moment::Exact(Timestamp::from_millis(millis))),
+                Ok(ParsedTimestamp::Exact(Timestamp::from_millis(millis))),
                 "{text}"
             );
         }
@@ -153,7 +156,7 @@ mod tests {
         ] {
             assert_eq!(
                 parse(text),
-                Ok(Moment::AssumingUtc(Timestamp::from_millis(millis))),
+                Ok(ParsedTimestamp::AssumingUtc(Timestamp::from_millis(millis))),
                 "{text}"
             );
         }

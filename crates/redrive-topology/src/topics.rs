@@ -7,7 +7,7 @@ use crate::duration;
 use crate::keys;
 use crate::model::{Cleanup, OwnTopic, Pipeline, Tier, TopicSettings};
 use crate::name::check_topic;
-use crate::parser::{Place, Read, Reading};
+use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::section::{Field, Section};
 use crate::suggest::nearest;
 use crate::value::or;
@@ -39,9 +39,9 @@ pub(crate) struct Topics {
 }
 
 /// A topic name and its position in the file.
-pub(crate) struct Named {
+pub(crate) struct TopicRef {
     pub(crate) name: TopicName,
-    pub(crate) at: Place,
+    pub(crate) at: ByteRange,
 }
 
 /// Parses `topics`. Valid names are added to `named` even if others are invalid.
@@ -49,21 +49,21 @@ pub(crate) struct Named {
 /// If the group or the tiers are invalid, no names can be derived, but the tables are still
 /// validated.
 pub(crate) fn read(
-    reading: &Reading<'_>,
+    parser: &Parser<'_>,
     pipeline: &Section<'_>,
-    group: Read<&str>,
-    tiers: Read<&[(Duration, Place)]>,
+    group: ParseResult<&str>,
+    tiers: ParseResult<&[(Duration, ByteRange)]>,
     dead_letters: &DeadLetterPolicy,
-    named: &mut Vec<Named>,
-) -> Read<Topics> {
-    let section = pipeline.section(reading, "topics", keys::TOPICS);
+    named: &mut Vec<TopicRef>,
+) -> ParseResult<Topics> {
+    let section = pipeline.section(parser, "topics", keys::TOPICS);
 
-    let settings = settings(reading, &section);
+    let settings = settings(parser, &section);
 
     let tier_retention = or(section.field("tier-retention"), DAY * 7, |field| {
-        field.duration(reading, &(MINUTE..=CENTURY))
+        field.duration(parser, &(MINUTE..=CENTURY))
     });
-    let names = section.open_section(reading, "names");
+    let names = section.open_section(parser, "names");
     let (group, tiers) = (group?, tiers?);
     let labels: Vec<String> = tiers
         .iter()
@@ -82,13 +82,13 @@ pub(crate) fn read(
     {
         match tier_delay(field.name) {
             Some(delay) => retired.push((field.name.to_owned(), delay)),
-            None => unknown_name(reading, field, &pipeline.path, &known),
+            None => unknown_name(parser, field, &pipeline.path, &known),
         }
     }
     let mut own = |word: &str, cleanup: Cleanup| {
         let (name, at, hint) = match names.field(word) {
             Some(field) => (
-                field.string(reading)?,
+                field.string(parser)?,
                 field.at.clone(),
                 "name a topic that Kafka takes".to_owned(),
             ),
@@ -99,8 +99,8 @@ pub(crate) fn read(
                 (format!("{group}.{word}"), pipeline.key_at.clone(), hint)
             }
         };
-        let name = check_topic(reading, &at, &name, &hint)?;
-        named.push(Named {
+        let name = check_topic(parser, &at, &name, &hint)?;
+        named.push(TopicRef {
             name: name.clone(),
             at,
         });
@@ -114,12 +114,12 @@ pub(crate) fn read(
             topic,
         })
     };
-    let topics: Vec<Read<Tier>> = labels
+    let topics: Vec<ParseResult<Tier>> = labels
         .iter()
         .zip(tiers)
         .map(|(label, (delay, _))| tier(label, *delay))
         .collect();
-    let retired: Vec<Read<Tier>> = retired
+    let retired: Vec<ParseResult<Tier>> = retired
         .iter()
         .map(|(label, delay)| tier(label, *delay))
         .collect();
@@ -131,8 +131,8 @@ pub(crate) fn read(
         "cases",
         Cleanup::CompactDelete(dead_letters.cases_retention()),
     );
-    let tiers = topics.into_iter().collect::<Read<_>>()?;
-    let retired = retired.into_iter().collect::<Read<_>>()?;
+    let tiers = topics.into_iter().collect::<ParseResult<_>>()?;
+    let retired = retired.into_iter().collect::<ParseResult<_>>()?;
     Ok(Topics {
         retired,
         settings,
@@ -153,10 +153,10 @@ pub(crate) struct AppTopics {
 }
 
 /// Derives the app-level topics. `at` is the position of the app's name.
-pub(crate) fn of_app(reading: &Reading<'_>, app: &str, at: &Place) -> Read<AppTopics> {
+pub(crate) fn of_app(parser: &Parser<'_>, app: &str, at: &ByteRange) -> ParseResult<AppTopics> {
     let own = |word: &str, cleanup| {
         let name = check_topic(
-            reading,
+            parser,
             at,
             &format!("{app}.{word}"),
             "shorten the name of the app",
@@ -187,7 +187,7 @@ impl Pipeline {
     }
 }
 
-fn unknown_name(reading: &Reading<'_>, field: &Field<'_>, pipeline: &str, known: &[&str]) {
+fn unknown_name(parser: &Parser<'_>, field: &Field<'_>, pipeline: &str, known: &[&str]) {
     let canonical = field
         .name
         .strip_prefix("retry.")
@@ -202,20 +202,20 @@ fn unknown_name(reading: &Reading<'_>, field: &Field<'_>, pipeline: &str, known:
         "`{pipeline}` has no topic of its own called `{}`",
         field.name
     );
-    reading.report_with_hint(Code::UnknownKey, &field.key_at, message, hint);
+    parser.report_with_hint(Code::UnknownKey, &field.key_at, message, hint);
 }
 
-fn settings(reading: &Reading<'_>, section: &Section<'_>) -> TopicSettings {
+fn settings(parser: &Parser<'_>, section: &Section<'_>) -> TopicSettings {
     let replicas = |name: &str| {
         or(section.field(name), None, |field| {
             if field.may_be_number() && !field.is_word("broker") {
                 // The wire format counts replicas in a signed 16-bit number.
-                return field.number(reading, &(1..=32_767)).map(Some);
+                return field.number(parser, &(1..=32_767)).map(Some);
             }
             if !field.value.is_str() && !field.is_reference() {
-                return Err(field.wrong_type(reading, "a whole number or `\"broker\"`"));
+                return Err(field.wrong_type(parser, "a whole number or `\"broker\"`"));
             }
-            field.word(reading, &[("broker", None)])
+            field.word(parser, &[("broker", None)])
         })
     };
     let settings = TopicSettings {
@@ -227,7 +227,7 @@ fn settings(reading: &Reading<'_>, section: &Section<'_>) -> TopicSettings {
         && let Some(field) = section.field("min-isr")
     {
         let message = format!("`min-isr` {min_isr} is more than `replication` {replication}");
-        reading.report_with_hint(
+        parser.report_with_hint(
             Code::MinIsr,
             &field.at,
             message,

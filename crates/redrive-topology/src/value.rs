@@ -12,43 +12,45 @@ use crate::code::Code;
 use crate::duration;
 use crate::keys;
 use crate::model::{Shown, Text};
-use crate::parser::{Place, Read, Reading};
+use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::secret::holds_secret;
 use crate::section::Field;
 use crate::size;
 use crate::suggest::nearest;
-use crate::text_file::without_mark;
+use crate::text_file::strip_bom;
 use redrive_core::time::in_words;
 
 /// A resolved string and its origin.
 #[derive(Clone)]
-pub(crate) struct Told {
+pub(crate) struct ResolvedString {
     pub(crate) text: String,
-    pub(crate) from: From,
+    pub(crate) from: StringOrigin,
     /// The position of the literal or the reference in the file.
-    pub(crate) at: Place,
+    pub(crate) at: ByteRange,
 }
 
 /// The origin of a string.
 #[derive(Clone)]
-pub(crate) enum From {
+pub(crate) enum StringOrigin {
     /// A literal in the topology file.
     Literal,
     /// From an environment variable.
     Variable(String),
     /// The default of an unset environment variable.
-    Default(Place),
+    Default(ByteRange),
     /// From a file.
     File(PathBuf),
 }
 
 /// Formats the value for messages. The contents of a file are not shown.
-impl fmt::Display for Told {
+impl fmt::Display for ResolvedString {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.from {
-            From::Literal | From::Default(_) => write!(f, "`{}`", self.text),
-            From::Variable(name) => write!(f, "`{}` (environment variable `{name}`)", self.text),
-            From::File(path) => write!(f, "the text of file `{}`", path.display()),
+            StringOrigin::Literal | StringOrigin::Default(_) => write!(f, "`{}`", self.text),
+            StringOrigin::Variable(name) => {
+                write!(f, "`{}` (environment variable `{name}`)", self.text)
+            }
+            StringOrigin::File(path) => write!(f, "the text of file `{}`", path.display()),
         }
     }
 }
@@ -74,44 +76,44 @@ impl<'a> Field<'a> {
     }
 
     /// Resolves a string: `"…"`, `{ env = "X", default = "…" }` or `{ file = "…" }`.
-    pub(crate) fn told(&self, reading: &Reading<'_>) -> Read<Told> {
+    pub(crate) fn resolved(&self, parser: &Parser<'_>) -> ParseResult<ResolvedString> {
         const FORMS: &str = "a string, `{ env = \"X\" }` or `{ file = \"…\" }`";
         if let Some(text) = self.value.as_str() {
-            return Ok(Told {
+            return Ok(ResolvedString {
                 text: text.to_owned(),
-                from: From::Literal,
+                from: StringOrigin::Literal,
                 at: self.at.clone(),
             });
         }
         if !self.is_reference() {
-            return Err(self.wrong_type(reading, FORMS));
+            return Err(self.wrong_type(parser, FORMS));
         }
-        let section = self.section(reading, keys::TEXT)?;
+        let section = self.section(parser, keys::TEXT)?;
         let (variable, file) = (section.field("env"), section.field("file"));
         let default = section
             .field("default")
             .map(|field| {
                 Ok((
-                    scalar(field.value).ok_or_else(|| field.wrong_type(reading, "a string"))?,
+                    scalar(field.value).ok_or_else(|| field.wrong_type(parser, "a string"))?,
                     field.at,
                 ))
             })
             .transpose()?;
         match (variable, file) {
             (Some(variable), None) => {
-                let name = variable.literal(reading)?;
-                match (reading.environment.variable(&name), default) {
-                    (Ok(text), _) => Ok(Told {
+                let name = variable.literal(parser)?;
+                match (parser.environment.variable(&name), default) {
+                    (Ok(text), _) => Ok(ResolvedString {
                         text,
-                        from: From::Variable(name),
+                        from: StringOrigin::Variable(name),
                         at: self.at.clone(),
                     }),
-                    (Err(_), Some((text, at))) => Ok(Told {
+                    (Err(_), Some((text, at))) => Ok(ResolvedString {
                         text,
-                        from: From::Default(at),
+                        from: StringOrigin::Default(at),
                         at: self.at.clone(),
                     }),
-                    (Err(error), None) => Err(reading.report_with_hint(
+                    (Err(error), None) => Err(parser.report_with_hint(
                         Code::VariableUnset,
                         &variable.at,
                         format!("environment variable `{name}` cannot be used: {error}"),
@@ -121,25 +123,25 @@ impl<'a> Field<'a> {
             }
             (None, Some(file)) => {
                 if default.is_some() {
-                    return Err(reading.report(
+                    return Err(parser.report(
                         Code::UnknownKey,
                         &section.key_at,
                         format!("`{}`: a `file` has no `default`", self.path),
                     ));
                 }
-                let path = PathBuf::from(file.literal(reading)?);
-                let text = file.content(reading, &path)?;
-                Ok(Told {
+                let path = PathBuf::from(file.literal(parser)?);
+                let text = file.content(parser, &path)?;
+                Ok(ResolvedString {
                     text,
-                    from: From::File(path),
+                    from: StringOrigin::File(path),
                     at: self.at.clone(),
                 })
             }
             (Some(_), Some(_)) => {
                 let message = format!("`{}` takes `env` or `file`, found both", self.path);
-                Err(reading.report(Code::WrongType, &self.at, message))
+                Err(parser.report(Code::WrongType, &self.at, message))
             }
-            (None, None) => Err(self.wrong_type(reading, FORMS)),
+            (None, None) => Err(self.wrong_type(parser, FORMS)),
         }
     }
 
@@ -164,7 +166,7 @@ impl<'a> Field<'a> {
                 self.environment.variable(&name).unwrap_or(default)
             }
             (None, Some(path), None, Some(1)) => {
-                without_mark(self.environment.file(Path::new(&path)).ok()?)
+                strip_bom(self.environment.file(Path::new(&path)).ok()?)
             }
             _ => scalar(self.value)?,
         };
@@ -185,26 +187,26 @@ impl<'a> Field<'a> {
     }
 
     /// Parses a string literal. References are not allowed.
-    fn literal(&self, reading: &Reading<'_>) -> Read<String> {
+    fn literal(&self, parser: &Parser<'_>) -> ParseResult<String> {
         self.value
             .as_str()
             .map(str::to_owned)
-            .ok_or_else(|| self.wrong_type(reading, "a string"))
+            .ok_or_else(|| self.wrong_type(parser, "a string"))
     }
 
     /// Reads a file and strips the trailing newline that editors add.
-    pub(crate) fn content(&self, reading: &Reading<'_>, path: &Path) -> Read<String> {
-        let mut text = reading
+    pub(crate) fn content(&self, parser: &Parser<'_>, path: &Path) -> ParseResult<String> {
+        let mut text = parser
             .environment
             .file(path)
-            .map(without_mark)
+            .map(strip_bom)
             .map_err(|error| {
                 let message = format!(
                     "`{}`: file `{}` cannot be read: {error}",
                     self.path,
                     path.display()
                 );
-                reading.report(Code::FileUnreadable, &self.at, message)
+                parser.report(Code::FileUnreadable, &self.at, message)
             })?;
         if text.ends_with('\n') {
             text.pop();
@@ -216,32 +218,32 @@ impl<'a> Field<'a> {
     }
 
     /// Resolves a string that is not secret.
-    pub(crate) fn string(&self, reading: &Reading<'_>) -> Read<String> {
-        self.told(reading).map(|told| told.text)
+    pub(crate) fn string(&self, parser: &Parser<'_>) -> ParseResult<String> {
+        self.resolved(parser).map(|resolved| resolved.text)
     }
 
     /// Resolves the string of a user-defined key, and masks it if the key's name suggests a secret.
-    pub(crate) fn text(&self, reading: &Reading<'_>) -> Read<Text> {
+    pub(crate) fn text(&self, parser: &Parser<'_>) -> ParseResult<Text> {
         let secret = holds_secret(self.name);
         if secret && !self.is_reference() {
             // Hide the value even if it has the wrong type.
-            reading.hide(&self.at);
+            parser.hide(&self.at);
         }
-        let told = self.told(reading)?;
+        let resolved = self.resolved(parser)?;
         if !secret {
             return Ok(Text {
-                plain: told.text,
+                plain: resolved.text,
                 shown: Shown::Plain,
             });
         }
-        let clear = match told.from {
-            From::Literal => Some(told.at),
-            From::Default(at) => Some(at),
-            From::Variable(_) | From::File(_) => None,
+        let clear = match resolved.from {
+            StringOrigin::Literal => Some(resolved.at),
+            StringOrigin::Default(at) => Some(at),
+            StringOrigin::Variable(_) | StringOrigin::File(_) => None,
         };
-        if let Some(at) = clear.filter(|_| !told.text.is_empty()) {
-            reading.hide(&at);
-            reading.report_with_hint(
+        if let Some(at) = clear.filter(|_| !resolved.text.is_empty()) {
+            parser.hide(&at);
+            parser.report_with_hint(
                 Code::SecretInClear,
                 &at,
                 format!(
@@ -252,7 +254,7 @@ impl<'a> Field<'a> {
             );
         }
         Ok(Text {
-            plain: told.text,
+            plain: resolved.text,
             shown: Shown::Masked,
         })
     }
@@ -260,49 +262,53 @@ impl<'a> Field<'a> {
     /// Parses a duration within `bounds`.
     pub(crate) fn duration(
         &self,
-        reading: &Reading<'_>,
+        parser: &Parser<'_>,
         bounds: &RangeInclusive<Duration>,
-    ) -> Read<Duration> {
-        let told = match self.value {
+    ) -> ParseResult<Duration> {
+        let resolved = match self.value {
             DeValue::Integer(_) | DeValue::Float(_) => {
-                return Err(self.wrong_type(reading, "a duration like `\"5s\"`"));
+                return Err(self.wrong_type(parser, "a duration like `\"5s\"`"));
             }
             DeValue::String(_)
             | DeValue::Boolean(_)
             | DeValue::Datetime(_)
             | DeValue::Array(_)
-            | DeValue::Table(_) => self.told(reading)?,
+            | DeValue::Table(_) => self.resolved(parser)?,
         };
-        let time = duration::read(&told.text).map_err(|flaw| {
+        let time = duration::read(&resolved.text).map_err(|flaw| {
             let message = format!(
-                "`{}`: {told} is not a duration: {}",
+                "`{}`: {resolved} is not a duration: {}",
                 self.path,
                 flaw.cause()
             );
             let hint = "like `\"250ms\"`, `\"1.5s\"` or `\"1h30m\"`";
-            reading.report_with_hint(Code::BadDuration, &told.at, message, hint)
+            parser.report_with_hint(Code::BadDuration, &resolved.at, message, hint)
         })?;
         if bounds.contains(&time) {
             return Ok(time);
         }
         let (least, most) = (in_words(*bounds.start()), in_words(*bounds.end()));
         let message = format!(
-            "`{}`: {told} is out of range, from `{least}` to `{most}`",
+            "`{}`: {resolved} is out of range, from `{least}` to `{most}`",
             self.path
         );
-        Err(reading.report(Code::OutOfRange, &told.at, message))
+        Err(parser.report(Code::OutOfRange, &resolved.at, message))
     }
 
     /// Parses a size in bytes within `bounds`.
-    pub(crate) fn size(&self, reading: &Reading<'_>, bounds: &RangeInclusive<u64>) -> Read<u64> {
+    pub(crate) fn size(
+        &self,
+        parser: &Parser<'_>,
+        bounds: &RangeInclusive<u64>,
+    ) -> ParseResult<u64> {
         if !self.value.is_str() && !self.is_reference() {
-            return Err(self.wrong_type(reading, "a size like `\"64MiB\"`"));
+            return Err(self.wrong_type(parser, "a size like `\"64MiB\"`"));
         }
-        let told = self.told(reading)?;
-        let size = size::parse(&told.text).map_err(|cause| {
-            let message = format!("`{}`: {told} is not a size: {cause}", self.path);
+        let resolved = self.resolved(parser)?;
+        let size = size::parse(&resolved.text).map_err(|cause| {
+            let message = format!("`{}`: {resolved} is not a size: {cause}", self.path);
             let hint = "like `\"512KiB\"`, `\"64 MiB\"` or `\"10MB\"`";
-            reading.report_with_hint(Code::BadSize, &self.at, message, hint)
+            parser.report_with_hint(Code::BadSize, &self.at, message, hint)
         })?;
         if bounds.contains(&size) {
             return Ok(size);
@@ -312,27 +318,27 @@ impl<'a> Field<'a> {
             size::format_size(*bounds.end()),
         );
         let message = format!(
-            "`{}`: {told} is out of range, from `{least}` to `{most}`",
+            "`{}`: {resolved} is out of range, from `{least}` to `{most}`",
             self.path
         );
-        Err(reading.report(Code::OutOfRange, &self.at, message))
+        Err(parser.report(Code::OutOfRange, &self.at, message))
     }
 
     /// Parses an integer within `bounds`.
     pub(crate) fn number<T: TryFrom<u64>>(
         &self,
-        reading: &Reading<'_>,
+        parser: &Parser<'_>,
         bounds: &RangeInclusive<u64>,
-    ) -> Read<T> {
+    ) -> ParseResult<T> {
         let (number, shown) = if let Some(integer) = self.value.as_integer() {
             (
                 u64::from_str_radix(integer.as_str(), integer.radix()).ok(),
                 format!("`{integer}`"),
             )
         } else {
-            let (number, told) =
-                self.parsed(reading, "a whole number", |text| text.parse::<i128>().ok())?;
-            (u64::try_from(number).ok(), told.to_string())
+            let (number, resolved) =
+                self.parsed(parser, "a whole number", |text| text.parse::<i128>().ok())?;
+            (u64::try_from(number).ok(), resolved.to_string())
         };
         let number = number
             .filter(|number| bounds.contains(number))
@@ -343,15 +349,15 @@ impl<'a> Field<'a> {
                 "`{}`: {shown} is out of range, from {least} to {most}",
                 self.path
             );
-            reading.report(Code::OutOfRange, &self.at, message)
+            parser.report(Code::OutOfRange, &self.at, message)
         })
     }
 
     /// Parses a boolean and maps it to `off` or `on`.
-    pub(crate) fn switch<T>(&self, reading: &Reading<'_>, off: T, on: T) -> Read<T> {
+    pub(crate) fn switch<T>(&self, parser: &Parser<'_>, off: T, on: T) -> ParseResult<T> {
         let flag = match self.value.as_bool() {
             Some(flag) => flag,
-            None => self.parsed(reading, "`true` or `false`", boolean)?.0,
+            None => self.parsed(parser, "`true` or `false`", boolean)?.0,
         };
         Ok(if flag { on } else { off })
     }
@@ -364,49 +370,49 @@ impl<'a> Field<'a> {
     /// Resolves a string and converts it with `parse`.
     fn parsed<T>(
         &self,
-        reading: &Reading<'_>,
+        parser: &Parser<'_>,
         expected: &str,
         parse: impl FnOnce(&str) -> Option<T>,
-    ) -> Read<(T, Told)> {
+    ) -> ParseResult<(T, ResolvedString)> {
         if !self.value.is_str() && !self.is_reference() {
-            return Err(self.wrong_type(reading, expected));
+            return Err(self.wrong_type(parser, expected));
         }
-        let told = self.told(reading)?;
-        match parse(told.text.trim()) {
-            Some(value) => Ok((value, told)),
-            None => Err(reading.report(
+        let resolved = self.resolved(parser)?;
+        match parse(resolved.text.trim()) {
+            Some(value) => Ok((value, resolved)),
+            None => Err(parser.report(
                 Code::WrongType,
                 &self.at,
-                format!("`{}` takes {expected}, found {told}", self.path),
+                format!("`{}` takes {expected}, found {resolved}", self.path),
             )),
         }
     }
 
     /// Parses one of the keywords in `words`.
-    pub(crate) fn word<T: Copy>(&self, reading: &Reading<'_>, words: &[(&str, T)]) -> Read<T> {
-        let told = self.told(reading)?;
-        self.word_of(reading, &told, words)
+    pub(crate) fn word<T: Copy>(&self, parser: &Parser<'_>, words: &[(&str, T)]) -> ParseResult<T> {
+        let resolved = self.resolved(parser)?;
+        self.word_of(parser, &resolved, words)
     }
 
     /// Like [`Field::word`], for a string that is already resolved.
     pub(crate) fn word_of<T: Copy>(
         &self,
-        reading: &Reading<'_>,
-        told: &Told,
+        parser: &Parser<'_>,
+        resolved: &ResolvedString,
         words: &[(&str, T)],
-    ) -> Read<T> {
+    ) -> ParseResult<T> {
         let known = || words.iter().map(|(word, _)| *word);
         words
             .iter()
-            .find(|(word, _)| is_same_word(told.text.trim(), word))
+            .find(|(word, _)| is_same_word(resolved.text.trim(), word))
             .map(|(_, meaning)| *meaning)
             .ok_or_else(|| {
-                let hint = match nearest(&told.text.to_ascii_lowercase(), known()) {
+                let hint = match nearest(&resolved.text.to_ascii_lowercase(), known()) {
                     Some(meant) => format!("did you mean `{meant}`?"),
                     None => format!("one of `{}`", known().collect::<Vec<_>>().join("`, `")),
                 };
-                let message = format!("`{}` does not accept {told}", self.path);
-                reading.report_with_hint(Code::UnknownWord, &told.at, message, hint)
+                let message = format!("`{}` does not accept {resolved}", self.path);
+                parser.report_with_hint(Code::UnknownWord, &resolved.at, message, hint)
             })
     }
 }
@@ -442,7 +448,7 @@ fn scalar(value: &DeValue<'_>) -> Option<String> {
 pub(crate) fn or<'a, T>(
     field: Option<Field<'a>>,
     default: T,
-    read: impl FnOnce(Field<'a>) -> Read<T>,
+    read: impl FnOnce(Field<'a>) -> ParseResult<T>,
 ) -> T {
     field
         .map_or(Ok(None), |field| read(field).map(Some))

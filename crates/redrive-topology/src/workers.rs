@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::code::Code;
 use crate::keys;
 use crate::model::{Membership, Protocol, Workers};
-use crate::parser::Reading;
+use crate::parser::Parser;
 use crate::section::Section;
 use crate::value::or;
 use redrive_core::policy::{DuplicateInstances, Flow};
@@ -50,14 +50,14 @@ impl crate::model::Topology {
 
 /// Parses the table for a consumer group that uses `protocol`.
 pub(crate) fn read(
-    reading: &Reading<'_>,
+    parser: &Parser<'_>,
     pipeline: &Section<'_>,
     protocol: Option<Protocol>,
 ) -> (Workers, Flow, StaticMembership) {
-    let section = pipeline.section(reading, "workers", keys::WORKERS);
+    let section = pipeline.section(parser, "workers", keys::WORKERS);
     let time = |name: &str, default: Duration, bounds: &RangeInclusive<Duration>| {
         or(section.field(name), default, |field| {
-            field.duration(reading, bounds)
+            field.duration(parser, bounds)
         })
     };
     let session_timeout = match (protocol, section.field("session-timeout")) {
@@ -69,7 +69,7 @@ pub(crate) fn read(
             );
             let hint =
                 "leave it out, and set `consumer.session.timeout.ms` of the group at the brokers";
-            reading.report_with_hint(Code::SessionOfBrokers, &field.key_at, message, hint);
+            parser.report_with_hint(Code::SessionOfBrokers, &field.key_at, message, hint);
             BROKER_SESSION_TIMEOUT
         }
         // The broker rejects values above `group.max.session.timeout.ms`, 30 minutes by default.
@@ -90,9 +90,9 @@ pub(crate) fn read(
             "`transaction-timeout` `{transaction}` is not shorter than `session-timeout` `{session}`"
         );
         let hint = "an evicted member must not keep a transaction open on its partitions";
-        reading.report_with_hint(Code::TransactionTimeout, &field.at, message, hint);
+        parser.report_with_hint(Code::TransactionTimeout, &field.at, message, hint);
     }
-    let defaults = reading.edition.defaults();
+    let defaults = parser.edition.defaults();
     let static_membership = or(
         section.field("static-membership"),
         defaults.static_membership,
@@ -100,15 +100,15 @@ pub(crate) fn read(
             if field.is_word("if-named") {
                 Ok(StaticMembership::IfNamed)
             } else if field.may_be_switch() {
-                field.switch(reading, StaticMembership::Never, StaticMembership::Always)
+                field.switch(parser, StaticMembership::Never, StaticMembership::Always)
             } else {
-                Err(field.wrong_type(reading, "`true`, `false` or `\"if-named\"`"))
+                Err(field.wrong_type(parser, "`true`, `false` or `\"if-named\"`"))
             }
         },
     );
     let workers = Workers {
         threads: or(section.field("threads"), 1, |field| {
-            field.number(reading, &(1..=256))
+            field.number(parser, &(1..=256))
         }),
         session_timeout,
         membership: match (static_membership, protocol) {
@@ -119,10 +119,10 @@ pub(crate) fn read(
     };
     let flow = Flow {
         window: or(section.field("window"), 256, |field| {
-            field.number(reading, &(1..=100_000))
+            field.number(parser, &(1..=100_000))
         }),
         batch: or(section.field("batch"), 5_000, |field| {
-            field.number(reading, &(0..=10_000))
+            field.number(parser, &(0..=10_000))
         }),
         commit_interval: time(
             "commit-interval",

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::cli::check::failure::{describe_rule, rule_place};
 use crate::cli::check::{Output, format_all_units};
 use question::Call;
-pub(super) use question::Question;
+pub(super) use question::ExplainQuery;
 use redrive_core::class::{Class, Reason};
 use redrive_core::classify::{Classified, classify, classify_undecodable, classify_unverified};
 use redrive_core::outcome::{Cause, Failure, Verdict};
@@ -28,7 +28,7 @@ const MAX_ATTEMPTS_SHOWN: usize = 12;
 
 /// Prints the explanation for each pipeline.
 pub(super) fn print(
-    question: &Question,
+    question: &ExplainQuery,
     pipelines: &[Pipeline],
     output: Output,
     out: &mut dyn Write,
@@ -77,7 +77,7 @@ struct TimedStep {
 }
 
 impl Explanation {
-    fn of(pipeline: &Pipeline, question: &Question) -> Self {
+    fn of(pipeline: &Pipeline, question: &ExplainQuery) -> Self {
         let policy = &pipeline.policy;
         let rules = &policy.failure.rules;
         let is_2xx = |failure: &Failure| {
@@ -215,7 +215,7 @@ impl Explanation {
 }
 
 impl FailurePath {
-    fn of(policy: &Policy, question: &Question, failure: Classified) -> Self {
+    fn of(policy: &Policy, question: &ExplainQuery, failure: Classified) -> Self {
         let (class, deadline) = (failure.verdict.class, Some(timestamp_at(policy.deadline)));
         let (mut at, mut steps) = (question.elapsed, Vec::new());
         let has_time = failure.retry_after.is_none()

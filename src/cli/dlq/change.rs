@@ -7,15 +7,15 @@ use std::time::Duration;
 use anyhow::Result;
 use serde_json::json;
 
-use crate::cli::args::Asker;
-use crate::cli::context::{Counter, counts, json_line};
+use crate::cli::args::RequestArgs;
+use crate::cli::context::{DlqContext, counts, json_line};
 use crate::cli::table;
 use redrive_core::case::{Change, State};
 use redrive_ops::dlq::DlqError;
-use redrive_ops::dlq::audit::Action;
-use redrive_ops::dlq::change::{Followers, QUEUED, Response, Wish, tally};
-use redrive_ops::dlq::filter::Terms;
-use redrive_ops::dlq::select::Shelf;
+use redrive_ops::dlq::audit::AuditAction;
+use redrive_ops::dlq::change::{LaterVersions, PreparedRequest, QUEUED, RequestOutcome, tally};
+use redrive_ops::dlq::filter::FilterArgs;
+use redrive_ops::dlq::select::DlqSource;
 use redrive_topology::duration;
 
 /// Maximum number of records listed in text output.
@@ -31,9 +31,9 @@ pub(super) struct ChangeArgs {
     #[arg(long, value_name = "N")]
     claim_version: Option<u32>,
     #[command(flatten)]
-    asker: Asker,
+    request_args: RequestArgs,
     #[command(flatten)]
-    pub(super) terms: Terms,
+    pub(super) terms: FilterArgs,
 }
 
 #[derive(Debug, clap::Args)]
@@ -65,7 +65,7 @@ pub(super) struct CloseArgs {
 }
 
 fn lease(text: &str) -> Result<Duration, &'static str> {
-    Some(duration::read(text).map_err(duration::Flaw::cause)?)
+    Some(duration::read(text).map_err(duration::DurationError::cause)?)
         .filter(|lease| lease.as_secs() > 0)
         .ok_or("expected a duration of at least 1s, like 30m or 2d")
 }
@@ -79,21 +79,29 @@ fn closed(word: &str) -> Result<State, &'static str> {
     state.ok_or("a case is closed as failed, compensated, duplicate, stale, wont-fix or cancelled")
 }
 
-pub(super) fn claim(args: &ClaimArgs, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
-    plain(&Change::Claim(args.lease), &args.change, counter, out)
+pub(super) fn claim(
+    args: &ClaimArgs,
+    context: &DlqContext,
+    out: &mut dyn Write,
+) -> Result<ExitCode> {
+    plain(&Change::Claim(args.lease), &args.change, context, out)
 }
 
-pub(super) fn close(args: &CloseArgs, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
+pub(super) fn close(
+    args: &CloseArgs,
+    context: &DlqContext,
+    out: &mut dyn Write,
+) -> Result<ExitCode> {
     let followers = match (args.skip_version, args.keep_blocked) {
-        (true, _) => Followers::Released,
-        (false, true) => Followers::Blocked,
-        (false, false) => Followers::Unsaid,
+        (true, _) => LaterVersions::Released,
+        (false, true) => LaterVersions::Blocked,
+        (false, false) => LaterVersions::Unspecified,
     };
     change(
         &Change::Close(args.end, args.note.clone()),
         followers,
         &args.change,
-        counter,
+        context,
         out,
     )
 }
@@ -102,28 +110,29 @@ pub(super) fn close(args: &CloseArgs, counter: &Counter, out: &mut dyn Write) ->
 pub(super) fn plain(
     what: &Change,
     args: &ChangeArgs,
-    counter: &Counter,
+    context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    change(what, Followers::Unsaid, args, counter, out)
+    change(what, LaterVersions::Unspecified, args, context, out)
 }
 
 fn change(
     what: &Change,
-    followers: Followers,
+    followers: LaterVersions,
     args: &ChangeArgs,
-    counter: &Counter,
+    context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     let (terms, actor) = (
-        &counter.terms(&Shelf::Own, &args.terms)?,
-        &args.asker.asking()?.0,
+        &context.terms(&DlqSource::Own, &args.terms)?,
+        &args.request_args.requester()?.0,
     );
     needs_filter(terms.is_empty() && !args.all)?;
-    let wishes = counter
-        .office
-        .wishes(terms, what, (args.claim_version, followers), actor)?;
-    let action = Action {
+    let wishes =
+        context
+            .client
+            .prepare_changes(terms, what, (args.claim_version, followers), actor)?;
+    let action = AuditAction {
         actor,
         what: what.word().to_owned(),
         filter: terms.words(),
@@ -131,9 +140,9 @@ fn change(
     ask(
         &action,
         &wishes,
-        args.asker.yes(),
+        args.request_args.yes(),
         "dlq groups --state any",
-        counter,
+        context,
         out,
     )
 }
@@ -152,29 +161,29 @@ pub(in crate::cli) fn needs_filter(is_missing: bool) -> Result<(), DlqError> {
 /// Sends the requests, or prints a dry run without `yes`. `status_command` is the command that shows the
 /// current state. The exit code is 0 if all requests were applied.
 pub(in crate::cli) fn ask(
-    action: &Action<'_>,
-    wishes: &[Wish],
+    action: &AuditAction<'_>,
+    wishes: &[PreparedRequest],
     yes: bool,
     status_command: &str,
-    counter: &Counter,
+    context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     if !yes {
         return if wishes.is_empty() {
-            Err(counter.nothing("record", status_command))
+            Err(context.nothing("record", status_command))
         } else {
-            print_dry_run(action, wishes, counter, out)
+            print_dry_run(action, wishes, context, out)
         };
     }
-    let responses = counter.office.ask(action, wishes)?;
-    let (applied, others): (Vec<&Response>, Vec<_>) =
+    let responses = context.client.ask(action, wishes)?;
+    let (applied, others): (Vec<&RequestOutcome>, Vec<_>) =
         responses.iter().partition(|response| response.is_obeyed());
-    if counter.is_json() {
+    if context.is_json() {
         responses
             .iter()
             .try_for_each(|response| json_line(out, response))?;
     } else {
-        let to_row = |response: &&Response| {
+        let to_row = |response: &&RequestOutcome| {
             vec![
                 response.subject.clone(),
                 format!("{}: {}", response.result, response.words),
@@ -192,28 +201,28 @@ pub(in crate::cli) fn ask(
         .map(|response| response.request.clone())
         .collect::<Vec<_>>()
     {
-        ids if ids.is_empty() => counter.next(out, status_command, &[])?,
-        ids => counter.next(out, "answer", &ids)?,
+        ids if ids.is_empty() => context.next(out, status_command, &[])?,
+        ids => context.next(out, "answer", &ids)?,
     }
     Ok(ExitCode::from(u8::from(!others.is_empty())))
 }
 
 fn print_dry_run(
-    action: &Action<'_>,
-    wishes: &[Wish],
-    counter: &Counter,
+    action: &AuditAction<'_>,
+    wishes: &[PreparedRequest],
+    context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    if counter.is_json() {
-        let line = |wish: &Wish| json!({ "subject": wish.subject, "would_ask": action.what, "obstacle": wish.obstacle, "skips_version": wish.skips() });
+    if context.is_json() {
+        let line = |wish: &PreparedRequest| json!({ "subject": wish.subject, "would_ask": action.what, "obstacle": wish.obstacle, "skips_version": wish.skips() });
         wishes
             .iter()
             .try_for_each(|wish| json_line(out, &line(wish)))?;
         return Ok(ExitCode::SUCCESS);
     }
-    let (free, blocked): (Vec<&Wish>, Vec<_>) =
+    let (free, blocked): (Vec<&PreparedRequest>, Vec<_>) =
         wishes.iter().partition(|wish| wish.obstacle.is_none());
-    let to_row = |wish: &&Wish| {
+    let to_row = |wish: &&PreparedRequest| {
         let why = wish
             .obstacle
             .as_ref()
@@ -234,5 +243,5 @@ fn print_dry_run(
         free.len(),
         blocked.len()
     )?;
-    counter.until_yes(out, "--yes")
+    context.finish_dry_run(out, "--yes")
 }

@@ -7,37 +7,37 @@ use std::process::ExitCode;
 use anyhow::Result;
 use serde_json::Value;
 
-use crate::cli::args::Who;
-use crate::cli::context::{Counter, json_line};
+use crate::cli::args::ActorArgs;
+use crate::cli::context::{DlqContext, json_line};
+use crate::cli::print_stderr;
 use crate::cli::table::{self, cut, cut_middle, row};
-use crate::cli::talk;
 use redrive_core::case::State;
 use redrive_core::mask::Mask;
 use redrive_core::position::TopicName;
-use redrive_ops::dlq::audit::Action;
-use redrive_ops::dlq::filter::{AWAITING, Terms};
-use redrive_ops::dlq::foreign::System;
-use redrive_ops::dlq::group::{Group, Kind};
-use redrive_ops::dlq::select::{Page, Shelf};
-use redrive_ops::dlq::view::{Line, Shown, Sight};
+use redrive_ops::dlq::audit::AuditAction;
+use redrive_ops::dlq::filter::{AWAITING, FilterArgs};
+use redrive_ops::dlq::foreign::ForeignSystem;
+use redrive_ops::dlq::group::{Group, GroupKind};
+use redrive_ops::dlq::select::{DlqSource, Page};
+use redrive_ops::dlq::view::{BytesView, DeadLetterView, Redaction};
 
 /// Selects the topic to read dead letters from.
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Another system")]
-pub(in crate::cli) struct ShelfArgs {
+pub(in crate::cli) struct DlqSourceArgs {
     /// Read another system's dead letter topic instead of the pipeline's own
     #[arg(long)]
     topic: Option<String>,
     /// Header format: spring, connect, streams, share-group, karafka or wolverine. Default: detect
     /// it for each record
     #[arg(long = "as", value_name = "SYSTEM", requires = "topic")]
-    system: Option<System>,
+    system: Option<ForeignSystem>,
 }
 
 /// Selects the redaction level.
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Values")]
-pub(in crate::cli) struct SightArgs {
+pub(in crate::cli) struct RedactionArgs {
     /// Show values and headers, except those masked by `dead-letter.mask`
     #[arg(long)]
     show_values: bool,
@@ -45,17 +45,17 @@ pub(in crate::cli) struct SightArgs {
     #[arg(long)]
     unmask: bool,
     #[command(flatten)]
-    who: Who,
+    who: ActorArgs,
 }
 
 #[derive(Debug, clap::Args)]
 pub(super) struct FindArgs {
     #[command(flatten)]
-    pub(super) terms: Terms,
+    pub(super) terms: FilterArgs,
     #[command(flatten)]
-    shelf: ShelfArgs,
+    shelf: DlqSourceArgs,
     #[command(flatten)]
-    sight: SightArgs,
+    sight: RedactionArgs,
 }
 
 #[derive(Debug, clap::Args)]
@@ -73,15 +73,15 @@ pub(super) struct GroupsArgs {
     #[arg(long, value_name = "N", default_value_t = 10)]
     limit: usize,
     #[command(flatten)]
-    pub(super) terms: Terms,
+    pub(super) terms: FilterArgs,
     #[command(flatten)]
-    shelf: ShelfArgs,
+    shelf: DlqSourceArgs,
 }
 
-impl ShelfArgs {
-    pub(super) fn shelf(&self) -> Shelf {
-        self.topic.as_deref().map_or(Shelf::Own, |topic| {
-            Shelf::Foreign(TopicName::new(topic), self.system)
+impl DlqSourceArgs {
+    pub(super) fn shelf(&self) -> DlqSource {
+        self.topic.as_deref().map_or(DlqSource::Own, |topic| {
+            DlqSource::Foreign(TopicName::new(topic), self.system)
         })
     }
 
@@ -104,36 +104,40 @@ impl ShelfArgs {
     }
 }
 
-impl SightArgs {
+impl RedactionArgs {
     /// Returns the redaction level. Unmasking writes an audit entry with `filter`.
-    pub(in crate::cli) fn sight(&self, counter: &Counter, filter: Vec<String>) -> Result<Sight> {
+    pub(in crate::cli) fn sight(
+        &self,
+        context: &DlqContext,
+        filter: Vec<String>,
+    ) -> Result<Redaction> {
         if !self.unmask {
             return Ok(if self.show_values {
-                Sight::Masked
+                Redaction::Masked
             } else {
-                Sight::Hidden
+                Redaction::Hidden
             });
         }
-        let action = Action {
-            actor: &self.who.asking()?.0,
+        let action = AuditAction {
+            actor: &self.who.requester()?.0,
             what: "unmask".to_owned(),
             filter,
         };
-        counter.office.audit(&action, "", Value::Null)?;
-        Ok(Sight::Plain)
+        context.client.audit(&action, "", Value::Null)?;
+        Ok(Redaction::Plain)
     }
 }
 
-pub(super) fn list(args: &ListArgs, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
+pub(super) fn list(args: &ListArgs, context: &DlqContext, out: &mut dyn Write) -> Result<ExitCode> {
     let (
         FindArgs {
             terms,
             shelf,
             sight,
         },
-        office,
-    ) = (&args.find, &counter.office);
-    let terms = &counter.terms(&shelf.shelf(), terms)?;
+        client,
+    ) = (&args.find, &context.client);
+    let terms = &context.terms(&shelf.shelf(), terms)?;
     let is_usual = terms.is_empty() && shelf.topic.is_none();
     let since = if is_usual {
         Some("24h".to_owned())
@@ -146,33 +150,33 @@ pub(super) fn list(args: &ListArgs, counter: &Counter, out: &mut dyn Write) -> R
     } else {
         AWAITING
     };
-    let filter = Terms {
+    let filter = FilterArgs {
         since,
         ..terms.clone()
     }
-    .read(states, office.now())?;
+    .read(states, client.now())?;
     let (sight, rows) = (
-        sight.sight(counter, terms.words())?,
+        sight.sight(context, terms.words())?,
         usize::from(args.limit),
     );
     let Page {
         letters,
         mut more,
         unread,
-    } = office.newest(&shelf.shelf(), &filter, rows, None)?;
-    let mut lines: Vec<Line> = letters
+    } = client.newest(&shelf.shelf(), &filter, rows, None)?;
+    let mut lines: Vec<DeadLetterView> = letters
         .iter()
-        .map(|letter| office.line(letter, sight))
+        .map(|letter| client.line(letter, sight))
         .collect();
     if shelf.topic.is_none() && lines.len() < rows {
-        let lost = office.lost_lines(&filter)?;
+        let lost = client.lost_lines(&filter)?;
         more += u64::try_from(lost.len().saturating_sub(rows - lines.len())).unwrap_or(u64::MAX);
         lines.extend(lost.into_iter().take(rows - lines.len()));
     }
     if lines.is_empty() && !is_usual {
-        return Err(counter.no_case(terms, "is open"));
+        return Err(context.no_case(terms, "is open"));
     }
-    if counter.is_json() {
+    if context.is_json() {
         lines.iter().try_for_each(|line| json_line(out, line))?;
     } else if lines.is_empty() {
         writeln!(out, "no open cases in the last 24 hours")?;
@@ -182,7 +186,7 @@ pub(super) fn list(args: &ListArgs, counter: &Counter, out: &mut dyn Write) -> R
             out,
             [head]
                 .into_iter()
-                .chain(lines.iter().map(|line| listed(line, sight, counter))),
+                .chain(lines.iter().map(|line| listed(line, sight, context))),
         )?;
     }
     let rest = match (more, unread) {
@@ -193,20 +197,20 @@ pub(super) fn list(args: &ListArgs, counter: &Counter, out: &mut dyn Write) -> R
         )),
     };
     match rest {
-        Some(rest) if counter.is_json() => {
-            talk(format_args!("{rest}: `redrive dlq export` prints all"))
+        Some(rest) if context.is_json() => {
+            print_stderr(format_args!("{rest}: `redrive dlq export` prints all"))
         }
         Some(rest) => writeln!(out, "{rest}: `redrive dlq groups` counts all")?,
         None => {}
     }
     match lines.first() {
-        Some(line) => counter.next(out, "dlq show", &shelf.with(&line.case))?,
-        None => counter.next(out, "dlq groups", &[])?,
+        Some(line) => context.next(out, "dlq show", &shelf.with(&line.case))?,
+        None => context.next(out, "dlq groups", &[])?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn listed(line: &Line, sight: Sight, counter: &Counter) -> Vec<String> {
+fn listed(line: &DeadLetterView, sight: Redaction, context: &DlqContext) -> Vec<String> {
     let owner = line
         .owner
         .as_ref()
@@ -219,15 +223,15 @@ fn listed(line: &Line, sight: Sight, counter: &Counter) -> Vec<String> {
     };
     let case = vec![
         line.case.clone(),
-        counter.age(line.at),
+        context.age(line.at),
         format!("{}{owner}{lost}", line.state),
     ];
     [case, record_cells(line, sight)].concat()
 }
 
 /// The headings of [`record_cells`].
-pub(in crate::cli) fn record_head(sight: Sight) -> Vec<String> {
-    let value: &[&str] = if sight == Sight::Hidden {
+pub(in crate::cli) fn record_head(sight: Redaction) -> Vec<String> {
+    let value: &[&str] = if sight == Redaction::Hidden {
         &[]
     } else {
         &["VALUE"]
@@ -236,12 +240,12 @@ pub(in crate::cli) fn record_head(sight: Sight) -> Vec<String> {
 }
 
 /// The columns that lists of dead letters and of waiting records share.
-pub(in crate::cli) fn record_cells(line: &Line, sight: Sight) -> Vec<String> {
-    let key = Shown::in_words(line.decoded_key.as_ref().or(line.key.as_ref()));
+pub(in crate::cli) fn record_cells(line: &DeadLetterView, sight: Redaction) -> Vec<String> {
+    let key = BytesView::display(line.decoded_key.as_ref().or(line.key.as_ref()));
     let mut cells = vec![line.class.clone(), line.full_reason(), cut(&key, 36)];
-    if sight != Sight::Hidden {
+    if sight != Redaction::Hidden {
         cells.push(cut(
-            &Shown::in_words(line.decoded_value.as_ref().or(line.value.as_ref())),
+            &BytesView::display(line.decoded_value.as_ref().or(line.value.as_ref())),
             80,
         ));
     }
@@ -252,7 +256,7 @@ pub(in crate::cli) fn record_cells(line: &Line, sight: Sight) -> Vec<String> {
 
 pub(super) fn groups(
     args: &GroupsArgs,
-    counter: &Counter,
+    context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     let GroupsArgs {
@@ -260,15 +264,15 @@ pub(super) fn groups(
         terms,
         shelf,
     } = args;
-    let terms = &counter.terms(&shelf.shelf(), terms)?;
-    let groups = counter
-        .office
-        .groups(&shelf.shelf(), &terms.read(AWAITING, counter.office.now())?)?;
+    let terms = &context.terms(&shelf.shelf(), terms)?;
+    let groups = context
+        .client
+        .groups(&shelf.shelf(), &terms.read(AWAITING, context.client.now())?)?;
     if groups.total == 0 && !terms.is_empty() {
-        return Err(counter.no_case(terms, "is unresolved"));
+        return Err(context.no_case(terms, "is unresolved"));
     }
-    if counter.is_json() {
-        counter.json_result(out, &groups)?;
+    if context.is_json() {
+        context.json_result(out, &groups)?;
         return Ok(ExitCode::SUCCESS);
     }
     let which = if terms.is_empty() {
@@ -288,15 +292,15 @@ pub(super) fn groups(
         let id = id.clone().unwrap_or_default();
         vec![
             count.to_string(),
-            counter.age(*first),
-            counter.age(*last),
+            context.age(*first),
+            context.age(*last),
             example.clone(),
             id,
             name.clone(),
         ]
     };
-    for (kind, all) in Kind::ALL
-        .map(Kind::as_str)
+    for (kind, all) in GroupKind::ALL
+        .map(GroupKind::as_str)
         .into_iter()
         .filter_map(|kind| Some((kind, groups.by.get(kind).filter(|all| !all.is_empty())?)))
     {
@@ -325,24 +329,28 @@ pub(super) fn groups(
         writeln!(
             out,
             "\nto select a group: {}",
-            counter.command("dlq ls", &words)
+            context.command("dlq ls", &words)
         )?;
     }
     match largest {
-        Some(largest) => counter.next(out, "dlq show", &shelf.with(&largest.example))?,
-        None => counter.next(out, "dlq groups --state any", &[])?,
+        Some(largest) => context.next(out, "dlq show", &shelf.with(&largest.example))?,
+        None => context.next(out, "dlq groups --state any", &[])?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-pub(super) fn export(args: &FindArgs, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
-    let (office, mut out) = (&counter.office, BufWriter::new(out));
-    let terms = counter.terms(&args.shelf.shelf(), &args.terms)?;
-    let filter = terms.read(AWAITING, office.now())?;
-    let sight = args.sight.sight(counter, terms.words())?;
+pub(super) fn export(
+    args: &FindArgs,
+    context: &DlqContext,
+    out: &mut dyn Write,
+) -> Result<ExitCode> {
+    let (client, mut out) = (&context.client, BufWriter::new(out));
+    let terms = context.terms(&args.shelf.shelf(), &args.terms)?;
+    let filter = terms.read(AWAITING, client.now())?;
+    let sight = args.sight.sight(context, terms.words())?;
     let (mut written, mut all, mut partial) = (Ok(()), 0_u64, 0_u64);
-    office.scan(&args.shelf.shelf(), &filter, |letter| {
-        let line = office.line(&letter, sight);
+    client.scan(&args.shelf.shelf(), &filter, |letter| {
+        let line = client.line(&letter, sight);
         (all, partial) = (all + 1, partial + u64::from(!line.is_whole()));
         written = json_line(&mut out, &line);
         if written.is_ok() {
@@ -353,16 +361,16 @@ pub(super) fn export(args: &FindArgs, counter: &Counter, out: &mut dyn Write) ->
     })?;
     written.and_then(|()| out.flush())?;
     if all == 0 {
-        return Err(counter.no_case(&terms, "is unresolved"));
+        return Err(context.no_case(&terms, "is unresolved"));
     }
-    talk(format_args!("{all} dead letters"));
+    print_stderr(format_args!("{all} dead letters"));
     if partial > 0 {
-        let flag = if office.pipeline().policy.dead_letters.mask == Mask::default() {
+        let flag = if client.pipeline().policy.dead_letters.mask == Mask::default() {
             "--show-values"
         } else {
             "--unmask"
         };
-        talk(format_args!(
+        print_stderr(format_args!(
             "warning: {partial} of them are redacted, so `import` will reject them\nhint: {flag}"
         ));
     }

@@ -8,18 +8,18 @@ use std::process::ExitCode;
 use anyhow::Result;
 use bytes::Bytes;
 
-use crate::cli::args::Asker;
-use crate::cli::context::{Counter, counts, json_line};
-use crate::cli::dlq::show::facts;
-use crate::cli::talk;
+use crate::cli::args::RequestArgs;
+use crate::cli::context::{DlqContext, counts, json_line};
+use crate::cli::dlq::show::print_fields;
+use crate::cli::print_stderr;
 use redrive_core::position::TopicName;
 use redrive_ops::dlq::DlqError;
-use redrive_ops::dlq::audit::Action;
-use redrive_ops::dlq::filter::{AWAITING, Terms};
-use redrive_ops::dlq::foreign::System;
+use redrive_ops::dlq::audit::AuditAction;
+use redrive_ops::dlq::filter::{AWAITING, FilterArgs};
+use redrive_ops::dlq::foreign::ForeignSystem;
 use redrive_ops::dlq::import::{Source, file};
-use redrive_ops::dlq::replay::plan::why_in_words;
-use redrive_ops::dlq::select::Shelf;
+use redrive_ops::dlq::replay::plan::describe_skip_reason;
+use redrive_ops::dlq::select::DlqSource;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct ImportArgs {
@@ -27,7 +27,7 @@ pub(super) struct ImportArgs {
     #[arg(value_name = "NDJSON")]
     lines: PathBuf,
     #[command(flatten)]
-    asker: Asker,
+    request_args: RequestArgs,
 }
 
 #[derive(Debug, clap::Args)]
@@ -37,16 +37,16 @@ pub(super) struct ImportFromArgs {
     /// Header format: spring, connect, streams, share-group, karafka or wolverine. Default: detect
     /// it for each record
     #[arg(long = "as", value_name = "SYSTEM")]
-    system: Option<System>,
+    system: Option<ForeignSystem>,
     #[command(flatten)]
-    asker: Asker,
+    request_args: RequestArgs,
     #[command(flatten)]
-    terms: Terms,
+    terms: FilterArgs,
 }
 
 pub(super) fn from_file(
     args: &ImportArgs,
-    counter: &Counter,
+    context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     let path = &args.lines;
@@ -69,8 +69,8 @@ pub(super) fn from_file(
     import(
         &Source::File(&open),
         (format!("import {}", path.display()), Vec::new()),
-        &args.asker,
-        counter,
+        &args.request_args,
+        context,
         out,
     )
 }
@@ -90,20 +90,20 @@ fn buffer_stream(reader: impl BufRead) -> Result<Bytes, DlqError> {
 
 pub(super) fn from_topic(
     args: &ImportFromArgs,
-    counter: &Counter,
+    context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let filter = args.terms.read(AWAITING, counter.office.now())?;
+    let filter = args.terms.read(AWAITING, context.client.now())?;
     let source = Source::Topic(
-        Shelf::Foreign(TopicName::new(&args.topic), args.system),
+        DlqSource::Foreign(TopicName::new(&args.topic), args.system),
         Box::new(filter),
     );
     let what = format!("import-from {}", args.topic);
     import(
         &source,
         (what, args.terms.words()),
-        &args.asker,
-        counter,
+        &args.request_args,
+        context,
         out,
     )
 }
@@ -111,53 +111,58 @@ pub(super) fn from_topic(
 fn import(
     source: &Source<'_>,
     (what, filter): (String, Vec<String>),
-    asker: &Asker,
-    counter: &Counter,
+    request_args: &RequestArgs,
+    context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let (office, action) = (
-        &counter.office,
-        Action {
-            actor: &asker.asking()?.0,
+    let (client, action) = (
+        &context.client,
+        AuditAction {
+            actor: &request_args.requester()?.0,
             what,
             filter,
         },
     );
-    let done = if asker.yes() {
-        office.import(source, &action)?
+    let done = if request_args.yes() {
+        client.import(source, &action)?
     } else {
-        office.preview_import(source)?
+        client.preview_import(source)?
     };
     if done.read == 0 {
         return Err(
             DlqError::NotFound("nothing matches: no dead letter was read".to_owned()).into(),
         );
     }
-    if counter.is_json() {
+    if context.is_json() {
         json_line(out, &done)?;
     } else {
-        let sent = if asker.yes() { "sent" } else { "to send" };
+        let sent = if request_args.yes() {
+            "sent"
+        } else {
+            "to send"
+        };
         let mut all = vec![
             ("read", Some(done.read.to_string())),
             (sent, Some(done.sent.to_string())),
         ];
-        all.extend(
-            done.left_out
-                .iter()
-                .map(|(why, count)| ("left out", Some(format!("{count}: {}", why_in_words(why))))),
-        );
-        all.push(("results", asker.yes().then(|| counts(&done.results))));
-        facts(out, all)?;
+        all.extend(done.left_out.iter().map(|(why, count)| {
+            (
+                "left out",
+                Some(format!("{count}: {}", describe_skip_reason(why))),
+            )
+        }));
+        all.push(("results", request_args.yes().then(|| counts(&done.results))));
+        print_fields(out, all)?;
     }
-    if !asker.yes() {
-        return counter.until_yes(out, "--yes");
+    if !request_args.yes() {
+        return context.finish_dry_run(out, "--yes");
     }
     if done.results.contains_key("queued") {
-        talk(format_args!(
+        print_stderr(format_args!(
             "queued: no worker is running; the next worker to start completes the import"
         ));
     }
-    counter.next(out, "dlq groups", &[])?;
+    context.next(out, "dlq groups", &[])?;
     Ok(ExitCode::from(u8::from(
         done.results.contains_key("queued") || done.results.contains_key("failed"),
     )))

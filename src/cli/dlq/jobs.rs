@@ -6,14 +6,14 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::Subcommand;
 
-use crate::cli::args::Who;
-use crate::cli::context::{Counter, counts, json_line, pipeline_name, time};
-use crate::cli::dlq::show::facts;
+use crate::cli::args::ActorArgs;
+use crate::cli::context::{DlqContext, counts, json_line, pipeline_name, time};
+use crate::cli::dlq::show::print_fields;
 use crate::cli::table::{self, row};
 use redrive_core::replay::ReplayId;
 use redrive_ops::dlq::DlqError;
-use redrive_ops::dlq::replay::job::{Job, JobState, Steer};
-use redrive_ops::dlq::replay::plan::why_in_words;
+use redrive_ops::dlq::replay::job::{Job, JobCommand, JobState};
+use redrive_ops::dlq::replay::plan::describe_skip_reason;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum JobsCommand {
@@ -32,26 +32,26 @@ pub(super) enum JobsCommand {
         id: ReplayId,
     },
     /// Pause a job. Takes effect without --yes
-    Pause(SteerArgs),
+    Pause(JobControlArgs),
     /// Resume a paused job. Takes effect without --yes
-    Resume(SteerArgs),
+    Resume(JobControlArgs),
     /// Cancel a job permanently. Records already sent are not recalled. Takes effect without --yes
-    Cancel(SteerArgs),
+    Cancel(JobControlArgs),
     /// Change a job's rate. Takes effect without --yes
     Rate {
         #[command(flatten)]
-        job: SteerArgs,
+        job: JobControlArgs,
         /// New rate, e.g. 20/s or 100/5m
         rate: String,
     },
 }
 
 #[derive(Debug, clap::Args)]
-pub(super) struct SteerArgs {
+pub(super) struct JobControlArgs {
     /// Job ID
     id: ReplayId,
     #[command(flatten)]
-    who: Who,
+    who: ActorArgs,
     /// Ignored. Accepted so that a habitual --yes does not fail an urgent command
     #[arg(long = "yes", hide = true)]
     _yes: bool,
@@ -59,41 +59,41 @@ pub(super) struct SteerArgs {
 
 pub(super) fn run(
     command: &JobsCommand,
-    counter: &Counter,
+    context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     let (args, steer) = match command {
-        JobsCommand::Ls { limit, .. } => return list(*limit, counter, out),
+        JobsCommand::Ls { limit, .. } => return list(*limit, context, out),
         JobsCommand::Show { id } => {
             let missing = || {
                 DlqError::NotFound(format!(
                     "there is no job `{id}`\nhint: {}",
-                    counter.command("dlq jobs ls", &[])
+                    context.command("dlq jobs ls", &[])
                 ))
             };
-            let job = counter.office.job(id)?.ok_or_else(missing)?;
-            report(&job, counter, out)?;
+            let job = context.client.job(id)?.ok_or_else(missing)?;
+            report(&job, context, out)?;
             return Ok(ExitCode::from(u8::from(
                 job.state.has_ended() && !job.is_success(),
             )));
         }
-        JobsCommand::Pause(args) => (args, Steer::Pause),
-        JobsCommand::Resume(args) => (args, Steer::Resume),
-        JobsCommand::Cancel(args) => (args, Steer::Cancel),
-        JobsCommand::Rate { job, rate } => (job, Steer::Rate(rate.clone())),
+        JobsCommand::Pause(args) => (args, JobCommand::Pause),
+        JobsCommand::Resume(args) => (args, JobCommand::Resume),
+        JobsCommand::Cancel(args) => (args, JobCommand::Cancel),
+        JobsCommand::Rate { job, rate } => (job, JobCommand::Rate(rate.clone())),
     };
     report(
-        &counter
-            .office
-            .steer(&args.id, &steer, &args.who.asking()?.0)?,
-        counter,
+        &context
+            .client
+            .control_job(&args.id, &steer, &args.who.requester()?.0)?,
+        context,
         out,
     )?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn list(limit: usize, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
-    let jobs = counter.office.jobs()?;
+fn list(limit: usize, context: &DlqContext, out: &mut dyn Write) -> Result<ExitCode> {
+    let jobs = context.client.jobs()?;
     let listed = |job: &Job| {
         let (state, ticket) = (
             job.state.as_str().to_owned(),
@@ -103,14 +103,14 @@ fn list(limit: usize, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode
         vec![
             job.id.clone(),
             state,
-            counter.age(job.started),
+            context.age(job.started),
             job.by.clone(),
             ticket,
             sent,
             counts(&job.results),
         ]
     };
-    if counter.is_json() {
+    if context.is_json() {
         jobs.iter()
             .take(limit)
             .try_for_each(|job| json_line(out, job))?;
@@ -125,17 +125,17 @@ fn list(limit: usize, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode
         if jobs.len() > limit {
             writeln!(out, "{} more", jobs.len() - limit)?;
         }
-        counter.next(out, "dlq jobs show", std::slice::from_ref(&newest.id))?;
+        context.next(out, "dlq jobs show", std::slice::from_ref(&newest.id))?;
     } else {
         writeln!(out, "there is no job")?;
-        counter.next(out, "dlq groups", &[])?;
+        context.next(out, "dlq groups", &[])?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
 /// Prints a job's progress and results.
-pub(super) fn report(job: &Job, counter: &Counter, out: &mut dyn Write) -> io::Result<()> {
-    if counter.is_json() {
+pub(super) fn report(job: &Job, context: &DlqContext, out: &mut dyn Write) -> io::Result<()> {
+    if context.is_json() {
         return json_line(out, job);
     }
     let Job {
@@ -169,7 +169,7 @@ pub(super) fn report(job: &Job, counter: &Counter, out: &mut dyn Write) -> io::R
         (
             "last heard",
             (!state.has_ended() && job.written > 0)
-                .then(|| format!("from its process {} ago", counter.age(job.written))),
+                .then(|| format!("from its process {} ago", context.age(job.written))),
         ),
         ("filter", Some(filter.unwrap_or_else(|| "--all".to_owned()))),
         ("rate", (!state.has_ended()).then(|| rate(job.rate))),
@@ -192,11 +192,12 @@ pub(super) fn report(job: &Job, counter: &Counter, out: &mut dyn Write) -> io::R
             }),
         ),
     ];
-    all.extend(
-        job.left_out
-            .iter()
-            .map(|(why, count)| ("left out", Some(format!("{count}: {}", why_in_words(why))))),
-    );
+    all.extend(job.left_out.iter().map(|(why, count)| {
+        (
+            "left out",
+            Some(format!("{count}: {}", describe_skip_reason(why))),
+        )
+    }));
     all.extend(
         job.troubles
             .iter()
@@ -217,14 +218,14 @@ pub(super) fn report(job: &Job, counter: &Counter, out: &mut dyn Write) -> io::R
             .filter(|_| is_as_expected)
             .map(|expect| format!("{expect}: met")),
     ));
-    facts(out, all)?;
+    print_fields(out, all)?;
     let next = match state {
         JobState::Interrupted => format!("dlq replay --replay-id {id} --yes"),
         JobState::Paused => format!("dlq jobs resume {id}"),
         JobState::Running => format!("dlq jobs show {id}"),
         JobState::Done | JobState::Stopped | JobState::Cancelled => "dlq groups".to_owned(),
     };
-    counter.next(out, &next, &[])
+    context.next(out, &next, &[])
 }
 
 /// Formats a rate given in records per second.

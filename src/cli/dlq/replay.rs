@@ -12,24 +12,24 @@ use anyhow::{Context, Result};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
-use crate::cli::args::Who;
+use crate::cli::args::ActorArgs;
 use crate::cli::check::Output;
-use crate::cli::context::{Counter, counts, pipeline_name};
+use crate::cli::context::{DlqContext, counts, pipeline_name};
 use crate::cli::dlq::jobs;
-use crate::cli::dlq::show::facts;
+use crate::cli::dlq::show::print_fields;
 use crate::cli::file_flag::FileFlag;
-use crate::cli::talk;
+use crate::cli::print_stderr;
 use redrive_core::replay::ReplayId;
 use redrive_core::time::lasting;
-use redrive_kafka::ops::control_client::{Actor, PATIENCE};
+use redrive_kafka::ops::control_client::{Actor, RESPONSE_TIMEOUT};
 use redrive_ops::dlq::DlqError;
-use redrive_ops::dlq::audit::Action;
-use redrive_ops::dlq::filter::Terms;
+use redrive_ops::dlq::audit::AuditAction;
+use redrive_ops::dlq::filter::FilterArgs;
 use redrive_ops::dlq::replay::job::Job;
-use redrive_ops::dlq::replay::plan::{Preview, why_in_words};
+use redrive_ops::dlq::replay::plan::{Preview, describe_skip_reason};
 use redrive_ops::dlq::replay::run::refusal;
-use redrive_ops::dlq::replay::{Kind, Options, Order, draw_id};
-use redrive_ops::dlq::select::Shelf;
+use redrive_ops::dlq::replay::{ReplayMode, ReplayOptions, ReplaySpec, generate_id};
+use redrive_ops::dlq::select::DlqSource;
 use redrive_topology::model::Topology;
 
 /// The value of `--yes` that `--force-version` requires.
@@ -39,12 +39,12 @@ const FORCED: &str = "force-version";
 #[derive(Debug, clap::Args)]
 struct JobArgs {
     #[command(flatten)]
-    options: Options,
+    options: ReplayOptions,
     /// Job ID. An existing job with this ID resumes where it stopped
     #[arg(long, value_name = "ID")]
     replay_id: Option<ReplayId>,
     #[command(flatten)]
-    who: Who,
+    who: ActorArgs,
     /// Run the job (the default is a dry run). A new job requires --ticket
     #[arg(long, value_name = "WHAT", num_args = 0..=1, require_equals = true, default_missing_value = "it",
         value_parser = ["it", FORCED], hide_possible_values = true)]
@@ -54,7 +54,7 @@ struct JobArgs {
 #[derive(Debug, clap::Args)]
 pub(super) struct ReplayArgs {
     #[command(flatten)]
-    pub(super) terms: Terms,
+    pub(super) terms: FilterArgs,
     #[command(flatten)]
     job: JobArgs,
 }
@@ -112,20 +112,20 @@ pub(crate) struct ResendArgs {
 
 pub(super) fn replay(
     args: &ReplayArgs,
-    counter: &Counter,
+    context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     args.job.execute(
-        Order {
-            filter: counter.terms(&Shelf::Own, &args.terms)?,
-            ..Order::default()
+        ReplaySpec {
+            filter: context.terms(&DlqSource::Own, &args.terms)?,
+            ..ReplaySpec::default()
         },
-        counter,
+        context,
         out,
     )
 }
 
-pub(super) fn edit(args: &EditArgs, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
+pub(super) fn edit(args: &EditArgs, context: &DlqContext, out: &mut dyn Write) -> Result<ExitCode> {
     let unreadable = |error| {
         DlqError::Input(format!(
             "`{}` cannot be read: {error}",
@@ -133,19 +133,19 @@ pub(super) fn edit(args: &EditArgs, counter: &Counter, out: &mut dyn Write) -> R
         ))
     };
     let value = Some(std::fs::read(&args.value).map_err(unreadable)?.into());
-    let filter = Terms {
+    let filter = FilterArgs {
         cases: vec![args.case.clone()],
-        ..Terms::default()
+        ..FilterArgs::default()
     };
-    let filter = counter.office.with_case_numbers(&Shelf::Own, &filter)?;
+    let filter = context.client.with_case_numbers(&DlqSource::Own, &filter)?;
     args.job.execute(
-        Order {
-            kind: Kind::Edit,
+        ReplaySpec {
+            kind: ReplayMode::Edit,
             filter,
             value,
-            ..Order::default()
+            ..ReplaySpec::default()
         },
-        counter,
+        context,
         out,
     )
 }
@@ -156,7 +156,7 @@ pub(crate) fn resend(
     file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let counter = Counter::open(
+    let context = DlqContext::open(
         topology,
         (
             args.pipeline.as_deref().or(args.pipeline_flag.as_deref()),
@@ -165,43 +165,48 @@ pub(crate) fn resend(
         file,
     )?;
     let (origin, since, until) = (args.origin.clone(), args.since.clone(), args.until.clone());
-    let filter = Terms {
+    let filter = FilterArgs {
         origin,
         since,
         until,
         key: args.key.clone(),
         header: args.header.clone(),
-        ..Terms::default()
+        ..FilterArgs::default()
     };
     let done = args.job.execute(
-        Order {
-            kind: Kind::Resend,
+        ReplaySpec {
+            kind: ReplayMode::Resend,
             filter,
-            ..Order::default()
+            ..ReplaySpec::default()
         },
-        &counter,
+        &context,
         out,
     );
-    counter.warn();
+    context.warn();
     done
 }
 
 impl JobArgs {
-    fn execute(&self, order: Order, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
-        let (office, actor) = (&counter.office, &self.who.asking()?.0);
-        let order = Order {
+    fn execute(
+        &self,
+        order: ReplaySpec,
+        context: &DlqContext,
+        out: &mut dyn Write,
+    ) -> Result<ExitCode> {
+        let (client, actor) = (&context.client, &self.who.requester()?.0);
+        let order = ReplaySpec {
             options: self.options.clone(),
             ..order
         };
         let Some(yes) = &self.yes else {
-            return self.dry_run(&order, actor, counter, out);
+            return self.dry_run(&order, actor, context, out);
         };
         let id = self
             .replay_id
             .clone()
-            .unwrap_or_else(|| draw_id(order.kind.as_str(), office.now()));
+            .unwrap_or_else(|| generate_id(order.kind.as_str(), client.now()));
         if order.options.force_version && yes != FORCED {
-            let action = Action {
+            let action = AuditAction {
                 actor,
                 what: format!("{} {id}", order.kind.as_str()),
                 filter: order.filter.words(),
@@ -209,46 +214,48 @@ impl JobArgs {
             let why = format!(
                 "--force-version lets old records overwrite newer state\nhint: --yes={FORCED} confirms this"
             );
-            return Err(office.refuse(&action, &why).into());
+            return Err(client.refuse(&action, &why).into());
         }
-        let runner = office.begin(&id, &order, actor)?;
-        counter.warn();
+        let runner = client.begin(&id, &order, actor)?;
+        context.warn();
         let Job { planned, sent, .. } = runner.job();
-        talk(format_args!(
+        print_stderr(format_args!(
             "job {id}: {} to send",
             planned.saturating_sub(*sent)
         ));
-        let resume_command = counter.command(&format!("dlq replay --replay-id {id} --yes"), &[]);
-        let job = runner.run(progress_callback(counter)?);
+        let resume_command = context.command(&format!("dlq replay --replay-id {id} --yes"), &[]);
+        let job = runner.run(progress_callback(context)?);
         let job = job.with_context(|| {
             format!("job `{id}` did not finish\nhint: resume it with `{resume_command}`; nothing is lost or sent twice")
         })?;
-        jobs::report(&job, counter, out)?;
+        jobs::report(&job, context, out)?;
         Ok(ExitCode::from(u8::from(!job.is_success())))
     }
 
     fn dry_run(
         &self,
-        order: &Order,
+        order: &ReplaySpec,
         actor: &Actor,
-        counter: &Counter,
+        context: &DlqContext,
         out: &mut dyn Write,
     ) -> Result<ExitCode> {
         if let Some(id) = &self.replay_id
-            && let Some(job) = counter.office.job(id)?
+            && let Some(job) = context.client.job(id)?
         {
             if let Some(why) = refusal(id, Some(&job), order, actor) {
                 return Err(DlqError::Refused(why).into());
             }
-            jobs::report(&job, counter, out)?;
+            jobs::report(&job, context, out)?;
             return Ok(ExitCode::SUCCESS);
         }
-        let preview = counter.office.plan(order, &actor.by)?.preview;
-        if counter.is_json() {
-            counter.json_result(out, &preview)?;
+        let preview = context.client.plan(order, &actor.by)?.preview;
+        if context.is_json() {
+            context.json_result(out, &preview)?;
         } else if preview.matched > 0 {
             print_preview(&preview, out)?;
-            if order.kind == Kind::Resend && !counter.office.pipeline().policy.order.is_guarded() {
+            if order.kind == ReplayMode::Resend
+                && !context.client.pipeline().policy.order.is_guarded()
+            {
                 writeln!(
                     out,
                     "the pipeline has no guard: every record is handled again, even if it already succeeded"
@@ -268,7 +275,7 @@ impl JobArgs {
         } else {
             String::new()
         };
-        counter.until_yes(out, &format!("{ticket}--yes{forced}"))
+        context.finish_dry_run(out, &format!("{ticket}--yes{forced}"))
     }
 }
 
@@ -299,7 +306,10 @@ fn print_preview(preview: &Preview, out: &mut dyn Write) -> io::Result<()> {
     ));
     all.push(("replayed before", Some(replayed_before.to_string())));
     for (why, count) in left_out {
-        all.push(("left out", Some(format!("{count}: {}", why_in_words(why)))));
+        all.push((
+            "left out",
+            Some(format!("{count}: {}", describe_skip_reason(why))),
+        ));
         all.extend(
             left_out_first
                 .iter()
@@ -314,22 +324,22 @@ fn print_preview(preview: &Preview, out: &mut dyn Write) -> io::Result<()> {
         .map(|takes| format!(", so it takes {}", lasting(takes)))
         .unwrap_or_default();
     all.push(("rate", Some(format!("{}{takes}", jobs::rate(preview.rate)))));
-    facts(out, all)
+    print_fields(out, all)
 }
 
 /// Returns a callback that prints progress periodically and stops the job on SIGINT or SIGTERM. A
 /// second signal exits immediately.
-fn progress_callback(counter: &Counter) -> io::Result<impl FnMut(&Job) -> ControlFlow<()>> {
+fn progress_callback(context: &DlqContext) -> io::Result<impl FnMut(&Job) -> ControlFlow<()>> {
     let stop_requested = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
         flag::register_conditional_shutdown(signal, 1, Arc::clone(&stop_requested))?;
         flag::register(signal, Arc::clone(&stop_requested))?;
     }
     let every = Duration::from_secs(if io::stderr().is_terminal() { 1 } else { 5 });
-    let (mut last_printed, mut words) = (counter.office.now(), String::new());
+    let (mut last_printed, mut words) = (context.client.now(), String::new());
     let mut changed = last_printed;
     Ok(move |job: &Job| {
-        let now = counter.office.now();
+        let now = context.client.now();
         if now.since(last_printed) >= every {
             let Job {
                 state,
@@ -345,12 +355,12 @@ fn progress_callback(counter: &Counter) -> io::Result<impl FnMut(&Job) -> Contro
                 counts(results)
             );
             if line != words {
-                talk(format_args!("{line}"));
+                print_stderr(format_args!("{line}"));
                 (words, changed) = (line, now);
             } else if job.under_way() > 0
-                && (PATIENCE..PATIENCE + every).contains(&now.since(changed))
+                && (RESPONSE_TIMEOUT..RESPONSE_TIMEOUT + every).contains(&now.since(changed))
             {
-                talk(format_args!(
+                print_stderr(format_args!(
                     "no new results: the records are waiting in a tier, have no worker, or were deleted; check `redrive lag`"
                 ));
             }

@@ -5,12 +5,12 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 
-use crate::cli::context::{Counter, pipeline_name, time};
-use crate::cli::dlq::find::{ShelfArgs, SightArgs};
+use crate::cli::context::{DlqContext, pipeline_name, time};
+use crate::cli::dlq::find::{DlqSourceArgs, RedactionArgs};
 use crate::cli::table;
 use redrive_core::headers::PREFIX;
-use redrive_ops::dlq::details::{Dossier, Moment};
-use redrive_ops::dlq::view::{Line, Shown, Sight};
+use redrive_ops::dlq::details::{CaseDetails, TimelineEntry};
+use redrive_ops::dlq::view::{BytesView, DeadLetterView, Redaction};
 
 #[derive(Debug, clap::Args)]
 #[command(allow_missing_positional = true)]
@@ -21,24 +21,24 @@ pub(super) struct ShowArgs {
     /// Case ID, e.g. 'orders/3/17#1', or orders/3/17 if that record has only one case
     case: String,
     #[command(flatten)]
-    shelf: ShelfArgs,
+    shelf: DlqSourceArgs,
     #[command(flatten)]
-    sight: SightArgs,
+    sight: RedactionArgs,
 }
 
 /// A label and its value, if known.
 pub(in crate::cli) type Fact = (&'static str, Option<String>);
 
-pub(super) fn run(args: &ShowArgs, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
-    let sight = args.sight.sight(counter, vec![args.case.clone()])?;
-    let dossier = counter
-        .office
-        .dossier(&args.shelf.shelf(), &args.case, sight)?;
-    if counter.is_json() {
-        counter.json_result(out, &dossier)?;
+pub(super) fn run(args: &ShowArgs, context: &DlqContext, out: &mut dyn Write) -> Result<ExitCode> {
+    let sight = args.sight.sight(context, vec![args.case.clone()])?;
+    let dossier = context
+        .client
+        .case_details(&args.shelf.shelf(), &args.case, sight)?;
+    if context.is_json() {
+        context.json_result(out, &dossier)?;
         return Ok(ExitCode::SUCCESS);
     }
-    let Dossier {
+    let CaseDetails {
         case,
         state,
         claim_version,
@@ -60,49 +60,49 @@ pub(super) fn run(args: &ShowArgs, counter: &Counter, out: &mut dyn Write) -> Re
     all.extend(
         letter
             .iter()
-            .flat_map(|line| of_record(line, applied_version)),
+            .flat_map(|line| record_fields(line, applied_version)),
     );
     let is_hidden = letter.as_ref().is_some_and(|line| {
         matches!(
             line.decoded_value.as_ref().or(line.value.as_ref()),
-            Some(Shown::Hidden { .. })
+            Some(BytesView::Hidden { .. })
         )
     });
-    let hint = if sight == Sight::Hidden {
+    let hint = if sight == Redaction::Hidden {
         "--show-values shows the value"
     } else {
         "the value cannot be read, so its masked fields cannot be found; --unmask shows it"
     };
     all.push(("hint", is_hidden.then(|| hint.to_owned())));
-    facts(out, all)?;
+    print_fields(out, all)?;
     writeln!(out)?;
-    moments(out, &timeline)?;
+    print_timeline(out, &timeline)?;
     let (topic, letter) = (args.shelf.foreign(), letter.as_ref());
     match (
         topic,
         letter.map(|line| (line.state.as_str(), &line.replay_id)),
     ) {
-        (Some(topic), _) => counter.next(out, "dlq import-from", &[topic.to_owned()])?,
+        (Some(topic), _) => context.next(out, "dlq import-from", &[topic.to_owned()])?,
         (None, _) if state == "evidence-lost" => {
-            counter.next(out, "dlq close --as failed --note NOTE", &[case])?
+            context.next(out, "dlq close --as failed --note NOTE", &[case])?
         }
-        (None, Some(("open" | "claimed", _))) => counter.next(out, "dlq replay", &[case])?,
+        (None, Some(("open" | "claimed", _))) => context.next(out, "dlq replay", &[case])?,
         (None, Some(("failed", Some(_)))) => {
             let origin = case
                 .rsplit_once('#')
                 .map(|(origin, _)| format!("--origin={origin}"));
-            counter.next(out, "dlq ls --state any", origin.as_slice())?
+            context.next(out, "dlq ls --state any", origin.as_slice())?
         }
         (None, Some((_, Some(replay)))) => {
-            counter.next(out, "dlq jobs show", std::slice::from_ref(replay))?
+            context.next(out, "dlq jobs show", std::slice::from_ref(replay))?
         }
-        (None, _) => counter.next(out, "dlq groups", &[])?,
+        (None, _) => context.next(out, "dlq groups", &[])?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
 /// The fields of a record. `applied` is its key's current version.
-pub(in crate::cli) fn of_record(line: &Line, applied: Option<i64>) -> Vec<Fact> {
+pub(in crate::cli) fn record_fields(line: &DeadLetterView, applied: Option<i64>) -> Vec<Fact> {
     let applied = applied
         .map(|version| format!("; {version} is applied now"))
         .unwrap_or_default();
@@ -131,7 +131,7 @@ pub(in crate::cli) fn of_record(line: &Line, applied: Option<i64>) -> Vec<Fact> 
         ),
         (
             "key",
-            Some(Shown::in_words(
+            Some(BytesView::display(
                 line.decoded_key.as_ref().or(line.key.as_ref()),
             )),
         ),
@@ -139,7 +139,7 @@ pub(in crate::cli) fn of_record(line: &Line, applied: Option<i64>) -> Vec<Fact> 
             Some(source) => ("value", Some(format!("only in the source, at {source}"))),
             None => (
                 "value",
-                Some(Shown::in_words(
+                Some(BytesView::display(
                     line.decoded_value.as_ref().or(line.value.as_ref()),
                 )),
             ),
@@ -156,14 +156,14 @@ pub(in crate::cli) fn of_record(line: &Line, applied: Option<i64>) -> Vec<Fact> 
     facts.extend(foreign.map(|(name, value)| {
         (
             "header",
-            Some(format!("{name}: {}", Shown::in_words(value.as_ref()))),
+            Some(format!("{name}: {}", BytesView::display(value.as_ref()))),
         )
     }));
     facts
 }
 
 /// Prints the fields that have a value.
-pub(in crate::cli) fn facts(
+pub(in crate::cli) fn print_fields(
     out: &mut dyn Write,
     facts: impl IntoIterator<Item = Fact>,
 ) -> io::Result<()> {
@@ -175,11 +175,14 @@ pub(in crate::cli) fn facts(
     )
 }
 
-pub(in crate::cli) fn moments(out: &mut dyn Write, moments: &[Moment]) -> io::Result<()> {
+pub(in crate::cli) fn print_timeline(
+    out: &mut dyn Write,
+    moments: &[TimelineEntry],
+) -> io::Result<()> {
     table::print(
         out,
         moments
             .iter()
-            .map(|Moment { at, place, what }| vec![time(*at), place.clone(), what.clone()]),
+            .map(|TimelineEntry { at, place, what }| vec![time(*at), place.clone(), what.clone()]),
     )
 }

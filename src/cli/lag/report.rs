@@ -15,7 +15,7 @@ use crate::cli::file_flag::FileFlag;
 use crate::cli::pipeline_of;
 use crate::runtime::clock::Clock;
 use redrive_core::time::Timestamp;
-use redrive_ops::lag::cache::Board;
+use redrive_ops::lag::cache::HeartbeatCache;
 use redrive_ops::lag::collector::{Collector, Detail};
 use redrive_ops::lag::report::{Incident, Lag, PipelineLag, RecentFailure};
 use redrive_ops::lag::state::{State, span};
@@ -23,7 +23,7 @@ use redrive_topology::model::{Pipeline, Topology};
 
 /// Flags shared by `lag` and `status`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct SurveyArgs {
+pub(crate) struct ReportArgs {
     /// Pipeline name. Default: all pipelines
     #[arg(value_name = "PIPELINE")]
     pub(crate) pipeline: Option<String>,
@@ -54,7 +54,7 @@ pub(crate) fn reports(
     let mut collector = Collector::open(
         topology,
         pipelines,
-        Board::default(),
+        HeartbeatCache::default(),
         Arc::new(move || clock.now()),
     )?;
     Ok(iter::from_fn(move || {
@@ -64,7 +64,7 @@ pub(crate) fn reports(
 
 /// Prints the state of each pipeline, and its `lines` below.
 pub(crate) fn show(
-    args: &SurveyArgs,
+    args: &ReportArgs,
     topology: &Topology,
     file: FileFlag<'_>,
     out: &mut dyn Write,

@@ -3,7 +3,7 @@
 use crate::cli::context::counts;
 use crate::cli::lag::report::labelled;
 use redrive_core::forecast::approximate;
-use redrive_ops::lag::report::{Forecast, Numbers, PipelineLag};
+use redrive_ops::lag::report::{Forecast, LagNumbers, PipelineLag};
 use redrive_ops::lag::state::span;
 
 const HEAD: [&str; 9] = [
@@ -105,7 +105,7 @@ pub(in crate::cli) fn lines(lag: &PipelineLag, shown: Rows) -> Vec<String> {
     lines
 }
 
-fn row(name: String, it: &Numbers, note: Option<String>) -> [String; HEAD.len()] {
+fn row(name: String, it: &LagNumbers, note: Option<String>) -> [String; HEAD.len()] {
     // Shorter stalls are normal.
     let lasts = |what: &str, seconds: f64| {
         (seconds >= 10.0).then(|| format!("{what} for {}", span(seconds)))
@@ -160,11 +160,11 @@ mod tests {
 
     #[test]
     fn only_lagging_partitions_get_a_row_and_unknown_values_are_not_zero() {
-        let numbers = Numbers {
+        let numbers = LagNumbers {
             due: 1200,
             classic: 1200,
             stalled_seconds: 70.0,
-            ..Numbers::default()
+            ..LagNumbers::default()
         };
         let behind = PartitionLag {
             partition: 1,

@@ -25,9 +25,9 @@ use redrive_core::repartition::{
     Layout, PLACED, PLACED_KEY, Partitioner, Put, STAGE_KEY, Stage, StateSnapshot,
 };
 use redrive_kafka::admin;
-use redrive_kafka::admin::group_info::{Group, until_answered};
+use redrive_kafka::admin::group_info::{GroupInfo, retry_request};
 use redrive_kafka::admin::plan::{Change, Plan, Verdict};
-use redrive_kafka::admin::repartition::Mover;
+use redrive_kafka::admin::repartition::RepartitionWriter;
 use redrive_kafka::ops::state_log::StateLog;
 use redrive_topology::model::{Kafka, Pipeline, Topology};
 
@@ -83,7 +83,7 @@ struct Repartitioning<'a> {
     kafka: &'a Kafka,
     pipeline: &'a Pipeline,
     plan: Plan,
-    group: Group<'a>,
+    group: GroupInfo<'a>,
     layout: Layout,
 }
 
@@ -132,7 +132,7 @@ pub(super) fn run(
         kafka,
         pipeline,
         plan,
-        group: Group::open(kafka, pipeline)?,
+        group: GroupInfo::open(kafka, pipeline)?,
         layout,
     };
     let mut report = repartitioning.check(&snapshot)?;
@@ -215,9 +215,9 @@ impl Repartitioning<'_> {
                 stage.map(|stage| stage.to_bytes().into()),
             )
         };
-        let mover = Mover::open(kafka, pipeline)?;
+        let mover = RepartitionWriter::open(kafka, pipeline)?;
         let settled = || {
-            until_answered(|| StateLog::open(kafka, pipeline)?.check_settled(kafka))?;
+            retry_request(|| StateLog::open(kafka, pipeline)?.check_settled(kafka))?;
             snapshot(kafka, pipeline)
         };
         let is_begun = settled()?.unfinished().is_some();

@@ -8,11 +8,11 @@ use redrive_core::guard::Version;
 use redrive_core::position::{Origin, Partition};
 use redrive_core::state::{Applied, BadStateEntry, Blockers, Held, StateEntry, TaskClock};
 use redrive_core::time::Timestamp;
-use redrive_kafka::ops::state_log::Logged;
+use redrive_kafka::ops::state_log::StateRecord;
 
 /// Selects the state to collect.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Wanted {
+pub(super) enum KeySelection {
     /// The full state of these keys.
     Keys(BTreeSet<Vec<u8>>),
     /// Only the held and waiting records, for all keys.
@@ -21,10 +21,10 @@ pub(super) enum Wanted {
 
 /// The state collected so far.
 #[derive(Debug)]
-pub(super) struct Gathered {
-    wanted: Wanted,
+pub(super) struct StateCollector {
+    wanted: KeySelection,
     /// By order key and task.
-    pub(super) keys: BTreeMap<(Vec<u8>, Partition), OfKey>,
+    pub(super) keys: BTreeMap<(Vec<u8>, Partition), CollectedKey>,
     /// Each task's last recorded processing time.
     pub(super) clocks: BTreeMap<Partition, Duration>,
     /// The decoded form of keys that have a schema.
@@ -33,10 +33,10 @@ pub(super) struct Gathered {
 
 /// The state of one key in one task.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct OfKey {
+pub(super) struct CollectedKey {
     pub(super) applied: Option<AppliedVersion>,
     /// By position in the key's queue.
-    pub(super) held: BTreeMap<i64, HeldAt>,
+    pub(super) held: BTreeMap<i64, HeldEntry>,
     pub(super) blockers: Blockers,
     /// When the blockers last changed.
     pub(super) blocked_since: Option<Timestamp>,
@@ -55,7 +55,7 @@ pub(super) struct AppliedVersion {
 
 /// One held record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct HeldAt {
+pub(super) struct HeldEntry {
     /// When its entry was written.
     pub(super) since: Timestamp,
     /// The earliest time at which its gap times out, on the task's clock.
@@ -64,7 +64,7 @@ pub(super) struct HeldAt {
     pub(super) origin: Option<Origin>,
 }
 
-impl OfKey {
+impl CollectedKey {
     fn is_empty(&self) -> bool {
         self.applied.is_none()
             && self.held.is_empty()
@@ -98,8 +98,8 @@ impl OfKey {
     }
 }
 
-impl Gathered {
-    pub(super) fn new(wanted: Wanted) -> Self {
+impl StateCollector {
+    pub(super) fn new(wanted: KeySelection) -> Self {
         Self {
             wanted,
             keys: BTreeMap::new(),
@@ -114,7 +114,7 @@ impl Gathered {
     }
 
     /// Applies one state topic record.
-    pub(super) fn take(&mut self, logged: &Logged<'_>) {
+    pub(super) fn take(&mut self, logged: &StateRecord<'_>) {
         let (entry_key, partition) = (logged.key.unwrap_or_default(), logged.partition);
         let entry = StateEntry::read(logged.key, logged.value);
         if let Ok(StateEntry::Clock(clock)) = entry {
@@ -126,9 +126,9 @@ impl Gathered {
         }
         let Some(key) = key_of(&entry) else { return };
         let whole = match &self.wanted {
-            Wanted::Keys(wanted) if !wanted.contains(key) => return,
-            Wanted::Keys(_) => true,
-            Wanted::Held => false,
+            KeySelection::Keys(wanted) if !wanted.contains(key) => return,
+            KeySelection::Keys(_) => true,
+            KeySelection::Held => false,
         };
         if !whole && matches!(entry, Ok(StateEntry::Applied { .. }) | Err(_)) {
             return;
@@ -214,7 +214,7 @@ fn applied_version(applied: &Applied<'_>) -> AppliedVersion {
     }
 }
 
-fn held_at(held: &Held<'_>, logged: &Logged<'_>, whole: bool) -> Result<HeldAt, String> {
+fn held_at(held: &Held<'_>, logged: &StateRecord<'_>, whole: bool) -> Result<HeldEntry, String> {
     let origin = match whole {
         true => Some(
             held.envelope((logged.headers)())
@@ -223,7 +223,7 @@ fn held_at(held: &Held<'_>, logged: &Logged<'_>, whole: bool) -> Result<HeldAt, 
         ),
         false => None,
     };
-    Ok(HeldAt {
+    Ok(HeldEntry {
         since: logged.at,
         due: held.due,
         origin,

@@ -15,7 +15,7 @@ use redrive_core::state::{
     clock_key, held_key,
 };
 use redrive_core::time::Timestamp;
-use redrive_kafka::ops::state_log::Logged;
+use redrive_kafka::ops::state_log::StateRecord;
 
 /// 2023-11-14T22:13:20Z.
 pub(super) const AT: i64 = 1_700_000_000_000;
@@ -152,7 +152,7 @@ impl Log {
     }
 
     /// Passes each record to `each` in order.
-    pub(super) fn read(&self, mut each: impl FnMut(&Logged<'_>)) {
+    pub(super) fn read(&self, mut each: impl FnMut(&StateRecord<'_>)) {
         for (
             offset,
             Entry {
@@ -163,7 +163,7 @@ impl Log {
             },
         ) in (0i64..).zip(&self.0)
         {
-            each(&Logged {
+            each(&StateRecord {
                 partition: Partition(*partition),
                 offset: Offset(offset),
                 at: Timestamp::from_millis(AT + offset * 1_000),

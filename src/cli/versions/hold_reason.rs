@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::cli::versions::collect::{HeldAt, OfKey};
+use crate::cli::versions::collect::{CollectedKey, HeldEntry};
 use redrive_core::guard::Version;
 use redrive_core::policy::{Contiguous, First, Guard, OrderPolicy};
 use redrive_core::state::{Blocker, DeadPredecessor};
@@ -11,7 +11,7 @@ use redrive_core::state::{Blocker, DeadPredecessor};
 const MAX_RANGES_SHOWN: usize = 3;
 
 /// Explains why the record at `place` is held. With the contiguous guard, `place` is its version.
-pub(super) fn held(order: &OrderPolicy, of_key: &OfKey, place: i64) -> String {
+pub(super) fn held(order: &OrderPolicy, of_key: &CollectedKey, place: i64) -> String {
     match &order.guard {
         Guard::None | Guard::Latest(_)
             if !order.holds()
@@ -29,7 +29,7 @@ pub(super) fn held(order: &OrderPolicy, of_key: &OfKey, place: i64) -> String {
 
 /// The version to skip to in order to release the key's first held record. `None` if that record is
 /// already next, or if a possibly missing version is waiting in a tier.
-pub(super) fn skips_to(order: &OrderPolicy, of_key: &OfKey) -> Option<Version> {
+pub(super) fn skips_to(order: &OrderPolicy, of_key: &CollectedKey) -> Option<Version> {
     let Guard::Contiguous(rules) = &order.guard else {
         return None;
     };
@@ -48,7 +48,7 @@ pub(super) fn skips_to(order: &OrderPolicy, of_key: &OfKey) -> Option<Version> {
 }
 
 /// The next expected version. `None` if the key's sequence has not started.
-fn next(rules: &Contiguous, of_key: &OfKey) -> Option<Version> {
+fn next(rules: &Contiguous, of_key: &CollectedKey) -> Option<Version> {
     match (&of_key.applied, rules.first) {
         (Some(applied), _) => applied.version.next(),
         (None, First::At(first)) => Some(first),
@@ -56,7 +56,7 @@ fn next(rules: &Contiguous, of_key: &OfKey) -> Option<Version> {
     }
 }
 
-fn contiguous_reason(rules: &Contiguous, of_key: &OfKey, place: i64) -> String {
+fn contiguous_reason(rules: &Contiguous, of_key: &CollectedKey, place: i64) -> String {
     let Some(Version(next)) = next(rules, of_key) else {
         return "the key's first version is not known".to_owned();
     };
@@ -128,7 +128,7 @@ fn contiguous_reason(rules: &Contiguous, of_key: &OfKey, place: i64) -> String {
 }
 
 /// The ranges of versions in `next..place` that are not held.
-fn missing(held: &BTreeMap<i64, HeldAt>, next: i64, place: i64) -> Vec<(i64, i64)> {
+fn missing(held: &BTreeMap<i64, HeldEntry>, next: i64, place: i64) -> Vec<(i64, i64)> {
     let mut runs = Vec::new();
     let mut from = next;
     for there in held
@@ -152,7 +152,7 @@ pub(super) fn format_range((first, last): (i64, i64)) -> String {
     }
 }
 
-fn parked(of_key: &OfKey, place: i64) -> String {
+fn parked(of_key: &CollectedKey, place: i64) -> String {
     let dead = of_key.blockers.dead.as_ref();
     if let Some(dead) = dead.filter(|dead| dead.followed_to.is_some_and(|last| place <= last)) {
         return format!("it follows the dead letter {}#1", dead.origin);
@@ -199,7 +199,7 @@ mod tests {
         }
     }
 
-    fn key(applied: Option<i64>, held: &[i64]) -> OfKey {
+    fn key(applied: Option<i64>, held: &[i64]) -> CollectedKey {
         let at = Timestamp::from_millis(0);
         let applied = applied.map(|version| AppliedVersion {
             version: Version(version),
@@ -210,17 +210,17 @@ mod tests {
         let record = |place: &i64| {
             (
                 *place,
-                HeldAt {
+                HeldEntry {
                     since: at,
                     due: Duration::ZERO,
                     origin: None,
                 },
             )
         };
-        OfKey {
+        CollectedKey {
             applied,
             held: held.iter().map(record).collect(),
-            ..OfKey::default()
+            ..CollectedKey::default()
         }
     }
 

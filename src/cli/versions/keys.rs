@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use anyhow::{Result, bail};
 use bytes::Bytes;
 
-use super::Common;
-use super::collect::{Gathered, key_of};
+use super::VersionsCommonArgs;
+use super::collect::{StateCollector, key_of};
 use redrive_codec::{Codec, DecodedKey};
 use redrive_core::policy::OrderKey;
 use redrive_core::state::StateEntry;
@@ -29,7 +29,7 @@ impl KeyDecoder {
     }
 
     /// Whether keys are typed in their decoded form.
-    pub(super) const fn applies(&self, common: &Common) -> bool {
+    pub(super) const fn applies(&self, common: &VersionsCommonArgs) -> bool {
         self.0.is_some() && !common.base64
     }
 
@@ -38,7 +38,7 @@ impl KeyDecoder {
     pub(super) fn resolve(
         &mut self,
         texts: &[String],
-        common: &Common,
+        common: &VersionsCommonArgs,
         log: &StateLog,
     ) -> Result<BTreeSet<Vec<u8>>> {
         let typed = texts
@@ -76,7 +76,7 @@ impl KeyDecoder {
 
     /// Adds the decoded form of the gathered keys. While the registry is unavailable, keys are
     /// shown as bytes.
-    pub(super) fn add_decoded(&mut self, gathered: &mut Gathered) {
+    pub(super) fn add_decoded(&mut self, gathered: &mut StateCollector) {
         for (key, _) in gathered.keys.keys() {
             match self.decode(key) {
                 Ok(decoded) => gathered

@@ -7,10 +7,10 @@ use std::time::Duration;
 use anyhow::Result;
 use serde::Serialize;
 
-use super::collect::{Gathered, OfKey, Wanted};
+use super::collect::{CollectedKey, KeySelection, StateCollector};
 use super::keys::KeyDecoder;
 use super::show::{clock_of, millis};
-use super::{Common, key_format};
+use super::{VersionsCommonArgs, key_format};
 use crate::cli::check::Output;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::{BadInput, pipeline_of};
@@ -38,7 +38,7 @@ pub(super) struct ListArgs {
 /// Prints the list. The exit code is 0 even if it is empty.
 pub(super) fn run(
     args: &ListArgs,
-    common: &Common,
+    common: &VersionsCommonArgs,
     topology: &Topology,
     file: FileFlag<'_>,
     out: &mut dyn Write,
@@ -48,7 +48,7 @@ pub(super) fn run(
     }
     // Accept any pipeline: an earlier `order` setting may have held records.
     let pipeline = pipeline_of(topology, common.pipeline.as_deref())?;
-    let mut gathered = Gathered::new(Wanted::Held);
+    let mut gathered = StateCollector::new(KeySelection::Held);
     super::warn_of_open_transactions(topology, pipeline);
     StateLog::open(&topology.kafka, pipeline)?.read(|logged| gathered.take(logged))?;
     KeyDecoder::open(topology, pipeline)?.add_decoded(&mut gathered);
@@ -90,7 +90,7 @@ struct HeldKeyRow {
 }
 
 impl HeldKeyList {
-    fn of(pipeline: &str, order: &OrderPolicy, gathered: &Gathered, limit: usize) -> Self {
+    fn of(pipeline: &str, order: &OrderPolicy, gathered: &StateCollector, limit: usize) -> Self {
         let keys = gathered.keys.iter().filter(|(_, of_key)| of_key.holds());
         let mut keys: Vec<_> = keys
             .map(|(at, of_key)| (of_key.since(), at, of_key))
@@ -100,7 +100,7 @@ impl HeldKeyList {
         let line = |(since, (key, partition), of_key): &(
             Option<Timestamp>,
             &(Vec<u8>, Partition),
-            &OfKey,
+            &CollectedKey,
         )| {
             let clock = clock_of(&gathered.clocks, *partition);
             let due = of_key

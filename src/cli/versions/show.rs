@@ -8,9 +8,9 @@ use std::time::Duration;
 use anyhow::Result;
 use serde::Serialize;
 
-use super::collect::{AppliedVersion, Gathered, HeldAt, OfKey, Wanted};
+use super::collect::{AppliedVersion, CollectedKey, HeldEntry, KeySelection, StateCollector};
 use super::keys::KeyDecoder;
-use super::{Common, hold_reason, key_format};
+use super::{VersionsCommonArgs, hold_reason, key_format};
 use crate::cli::check::Output;
 use crate::cli::file_flag::FileFlag;
 use redrive_core::guard::Version;
@@ -28,7 +28,7 @@ const MAX_HELD_SHOWN: usize = 20;
 /// Prints the state of the keys. The exit code is 1 if any key has no state.
 pub(super) fn run(
     keys: &[String],
-    common: &Common,
+    common: &VersionsCommonArgs,
     topology: &Topology,
     file: FileFlag<'_>,
     out: &mut dyn Write,
@@ -39,7 +39,7 @@ pub(super) fn run(
         KeyDecoder::open(topology, pipeline)?,
     );
     let wanted = decoder.resolve(keys, common, &log)?;
-    let mut gathered = Gathered::new(Wanted::Keys(wanted.clone()));
+    let mut gathered = StateCollector::new(KeySelection::Keys(wanted.clone()));
     super::warn_of_open_transactions(topology, pipeline);
     log.read(|logged| gathered.take(logged))?;
     decoder.add_decoded(&mut gathered);
@@ -132,7 +132,7 @@ impl KeysReport {
         pipeline: &str,
         order: &OrderPolicy,
         wanted: &BTreeSet<Vec<u8>>,
-        gathered: &Gathered,
+        gathered: &StateCollector,
     ) -> Self {
         let known: BTreeSet<&Vec<u8>> = gathered.keys.keys().map(|(key, _)| key).collect();
         let unknown = wanted.iter().filter(|key| !known.contains(key));
@@ -188,8 +188,8 @@ impl KeyReport {
     fn of(
         order: &OrderPolicy,
         (key, partition): (&[u8], Partition),
-        of_key: &OfKey,
-        gathered: &Gathered,
+        of_key: &CollectedKey,
+        gathered: &StateCollector,
     ) -> Self {
         let clock = clock_of(&gathered.clocks, partition);
         let origin =
@@ -388,8 +388,8 @@ impl AppliedReport {
 impl HeldReport {
     fn of(
         order: &OrderPolicy,
-        of_key: &OfKey,
-        (place, held): (i64, &HeldAt),
+        of_key: &CollectedKey,
+        (place, held): (i64, &HeldEntry),
         clock: Duration,
     ) -> Self {
         let counts = matches!(order.guard, Guard::Contiguous(_));

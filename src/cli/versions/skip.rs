@@ -9,11 +9,11 @@ use anyhow::Result;
 use bytes::Bytes;
 use serde_json::json;
 
-use super::collect::{Gathered, OfKey, Wanted};
+use super::collect::{CollectedKey, KeySelection, StateCollector};
 use super::keys::KeyDecoder;
-use super::{Common, key_format};
+use super::{VersionsCommonArgs, key_format};
 use crate::cli::BadInput;
-use crate::cli::args::Asker;
+use crate::cli::args::RequestArgs;
 use crate::cli::check::Output;
 use crate::cli::file_flag::FileFlag;
 use redrive_core::control::Command;
@@ -37,13 +37,13 @@ pub(super) struct SkipArgs {
     #[arg(long, value_name = "P")]
     partition: Option<i32>,
     #[command(flatten)]
-    asker: Asker,
+    request_args: RequestArgs,
 }
 
 /// Sends the request to the key's task. The exit code is 0 if it was applied.
 pub(super) fn run(
     args: &SkipArgs,
-    common: &Common,
+    common: &VersionsCommonArgs,
     topology: &Topology,
     file: FileFlag<'_>,
     out: &mut dyn Write,
@@ -55,12 +55,12 @@ pub(super) fn run(
         }
         .into());
     }
-    let (asking, to) = (args.asker.asking()?, Version(args.to));
+    let (requester, to) = (args.request_args.requester()?, Version(args.to));
     let (log, mut decoder) = (
         StateLog::open(&topology.kafka, pipeline)?,
         KeyDecoder::open(topology, pipeline)?,
     );
-    let mut gathered = Gathered::new(Wanted::Keys(decoder.resolve(
+    let mut gathered = StateCollector::new(KeySelection::Keys(decoder.resolve(
         slice::from_ref(&args.key),
         common,
         &log,
@@ -78,7 +78,7 @@ pub(super) fn run(
         key: Bytes::from(key.clone()),
         to,
     };
-    if !args.asker.yes() {
+    if !args.request_args.yes() {
         let next = format!(
             "redrive versions skip {} --to {to} --pipeline {}{}{}{file} --yes",
             key_format::argument(&key),
@@ -86,12 +86,12 @@ pub(super) fn run(
             args.partition
                 .map(|partition| format!(" --partition {partition}"))
                 .unwrap_or_default(),
-            asking.flags()
+            requester.flags()
         );
         let asked = SkipPreview {
             partition,
             command,
-            by: asking.by(),
+            by: requester.by(),
             known,
             to,
             next,
@@ -99,7 +99,7 @@ pub(super) fn run(
         asked.print(common.output, &pipeline.name, out)?;
         return Ok(ExitCode::SUCCESS);
     }
-    asking.ask(
+    requester.ask(
         (topology, pipeline),
         file,
         [(partition, command)],
@@ -109,7 +109,7 @@ pub(super) fn run(
 }
 
 /// The only stored key that decodes to `typed`.
-fn only_key(gathered: &Gathered, typed: &str) -> Result<Vec<u8>, BadInput> {
+fn only_key(gathered: &StateCollector, typed: &str) -> Result<Vec<u8>, BadInput> {
     let keys: BTreeSet<&Vec<u8>> = gathered.keys.keys().map(|(key, _)| key).collect();
     keys.first().filter(|_| keys.len() == 1).map(|&key| key.clone()).ok_or_else(|| BadInput::WhichTask {
         what: format!("{} stored keys decode to `{typed}`", keys.len()),
@@ -119,7 +119,7 @@ fn only_key(gathered: &Gathered, typed: &str) -> Result<Vec<u8>, BadInput> {
 
 /// Finds the task that owns a key.
 fn task_of(
-    gathered: &Gathered,
+    gathered: &StateCollector,
     key: &[u8],
     named: Option<Partition>,
 ) -> Result<Partition, BadInput> {
@@ -161,7 +161,7 @@ struct SkipPreview<'a> {
     partition: Partition,
     command: Command,
     by: &'a str,
-    known: Option<&'a OfKey>,
+    known: Option<&'a CollectedKey>,
     to: Version,
     next: String,
 }
@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     fn task(log: &Log, named: Option<i32>) -> Result<Partition, String> {
-        let mut gathered = Gathered::new(Wanted::Keys(BTreeSet::from([b"k".to_vec()])));
+        let mut gathered = StateCollector::new(KeySelection::Keys(BTreeSet::from([b"k".to_vec()])));
         log.read(|logged| gathered.take(logged));
         task_of(&gathered, b"k", named.map(Partition)).map_err(|error| error.to_string())
     }
@@ -261,7 +261,7 @@ mod tests {
             .held(3, "k", 6, 1)
             .held(3, "k", 8, 1)
             .held(3, "k", 9, 1);
-        let mut gathered = Gathered::new(Wanted::Keys(BTreeSet::from([b"k".to_vec()])));
+        let mut gathered = StateCollector::new(KeySelection::Keys(BTreeSet::from([b"k".to_vec()])));
         log.read(|logged| gathered.take(logged));
         let command = Command::SkipVersions {
             key: Bytes::from_static(b"k"),

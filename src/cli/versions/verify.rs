@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use serde_json::json;
 
-use super::{Common, key_format};
+use super::{VersionsCommonArgs, key_format};
 use crate::cli::check::Output;
 use redrive_core::guard::{KeyHash, KeyHasher};
 use redrive_core::position::{Offset, Partition};
@@ -34,7 +34,7 @@ pub(super) struct VerifyArgs {
 /// Prints the problems. The exit code is 1 if there are any.
 pub(super) fn run(
     args: &VerifyArgs,
-    common: &Common,
+    common: &VersionsCommonArgs,
     topology: &Topology,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
@@ -59,7 +59,7 @@ pub(super) fn run(
 }
 
 fn print(
-    (args, common): (&VerifyArgs, &Common),
+    (args, common): (&VerifyArgs, &VersionsCommonArgs),
     pipeline: &Pipeline,
     keys: usize,
     flaws: &[StateProblem],

@@ -1,14 +1,14 @@
 //! Executes the actions that the engine emits.
 
-use crate::runtime::worker::fetch_requests::Demand;
-use crate::runtime::worker::{Step, UnderWay, Worker, WorkerError};
+use crate::runtime::worker::fetch_requests::FetchRequest;
+use crate::runtime::worker::{LoopControl, PendingTransaction, Worker, WorkerError};
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::{AbortCause, Action, Delivery, Event, Transaction, TransactionResult};
 use redrive_core::outcome::{Outcome, VerifyResult};
 use redrive_core::position::{Epoch, Lane, Offset, Partition};
 use redrive_kafka::consumer::reader::LaneId;
 use redrive_kafka::fail_point;
-use redrive_kafka::restore::case_loader::Wanted;
+use redrive_kafka::restore::case_loader::LoadRequest;
 
 impl Worker {
     /// Executes one action. Immediate results are queued as events.
@@ -18,7 +18,7 @@ impl Worker {
     /// 1. Records of a task are queued for the engine.
     /// 2. The task is lost, and the worker closes it.
     /// 3. The engine sees the records before the loss, and asks to handle them and to fetch more.
-    pub(super) fn carry_out(&mut self, action: Action) -> Result<Step, WorkerError> {
+    pub(super) fn execute_action(&mut self, action: Action) -> Result<LoopControl, WorkerError> {
         match action {
             Action::Restore { partition, epoch } => {
                 self.epochs.set(partition, epoch);
@@ -37,7 +37,7 @@ impl Worker {
             } => {
                 if self.epochs.is_current(partition, epoch) {
                     let id = LaneId { partition, lane };
-                    self.reading.demands.add(id, Demand { epoch, most });
+                    self.reading.requests.add(id, FetchRequest { epoch, most });
                     let met = self.reading.woke(id);
                     self.met(id, met);
                 }
@@ -56,19 +56,19 @@ impl Worker {
                 epoch,
                 offsets,
             } => {
-                if let Some(recaller) = &self.recaller {
-                    recaller.recall(partition, epoch, offsets);
+                if let Some(held_reader) = &self.held_reader {
+                    held_reader.recall(partition, epoch, offsets);
                 }
             }
             Action::ReadCases { partition, epoch } => {
-                self.archivist.read(Wanted::Cases(partition, epoch))
+                self.case_loader.read(LoadRequest::Cases(partition, epoch))
             }
             Action::Seek {
                 partition,
                 epoch,
                 lane,
                 offset,
-            } => self.archivist.read(Wanted::Record(DeliveryId {
+            } => self.case_loader.read(LoadRequest::Record(DeliveryId {
                 partition,
                 epoch,
                 lane,
@@ -80,16 +80,16 @@ impl Worker {
                 missing,
             } => {
                 if self.epochs.is_current(partition, epoch) {
-                    self.account.held_missing(partition, missing);
-                    self.misplaced.insert(LaneId {
+                    self.reporter.held_missing(partition, missing);
+                    self.lanes_to_restart.insert(LaneId {
                         partition,
                         lane: Lane::Held,
                     });
                 }
             }
             Action::Sweep(sweep) => {
-                if let Some(sweeper) = &self.sweeper {
-                    sweeper.sweep(*sweep);
+                if let Some(expiry_scanner) = &self.expiry_scanner {
+                    expiry_scanner.sweep(*sweep);
                 }
             }
             Action::Handle(delivery) => {
@@ -117,24 +117,24 @@ impl Worker {
                 partition,
                 epoch: _,
             } => self.give_back(partition)?,
-            Action::Report(report) => self.account.reported(report),
-            Action::Stop(reason) => return Ok(Step::Stop(reason)),
+            Action::Report(report) => self.reporter.reported(report),
+            Action::Stop(reason) => return Ok(LoopControl::Stop(reason)),
         }
-        Ok(Step::On)
+        Ok(LoopControl::On)
     }
 
     fn handle(&mut self, mut delivery: Delivery) {
         match self.reading.decoder.prepare(&mut delivery) {
-            Ok(epilogue) => self
+            Ok(encoder) => self
                 .outcomes
-                .extend(self.deliveries.begin(delivery, epilogue)),
+                .extend(self.deliveries.begin(delivery, encoder)),
             Err(failure) => self.outcomes.push((delivery.id, Outcome::Failed(failure))),
         }
     }
 
     fn verify(&mut self, mut delivery: Delivery) {
         match self.reading.decoder.prepare(&mut delivery) {
-            Ok(epilogue) => self.deliveries.verify(delivery, epilogue),
+            Ok(encoder) => self.deliveries.verify(delivery, encoder),
             Err(failure) => {
                 self.due.push_back(Event::Verified {
                     delivery: delivery.id,
@@ -155,7 +155,7 @@ impl Worker {
             self.reading
                 .open(&self.settings.transactor.pipeline, partition, lanes)?;
             fail_point!(AfterOpen);
-            self.account.opened(partition);
+            self.reporter.opened(partition);
         }
         Ok(())
     }
@@ -165,7 +165,7 @@ impl Worker {
     fn transact(&mut self, transaction: Box<Transaction>) {
         let (id, records) = (transaction.id, transaction.records);
         let since = self.clock.mono();
-        self.under_way = Some(UnderWay { id, records, since });
+        self.under_way = Some(PendingTransaction { id, records, since });
         self.begun(since);
         if let Some(group) = self.reading.source.metadata() {
             fail_point!(Formed);

@@ -10,51 +10,51 @@ use tokio::task::AbortHandle;
 
 use crate::runtime::clock::Clock;
 use crate::runtime::panic::AbortOnPanic;
-use crate::runtime::worker::mailbox::Note;
-use redrive_codec::Epilogue;
+use crate::runtime::worker::mailbox::WorkerMessage;
+use redrive_codec::OutputEncoder;
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::Delivery;
 use redrive_core::outcome::{Outcome, VerifyResult};
 use redrive_core::position::Partition;
 use redrive_core::trace;
-use redrive_handler::{AnyHandler, Begun, Caller};
+use redrive_handler::{AnyHandler, Caller, StartedCall};
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::event::{ExecutionEnded, ExecutionStarted};
 use redrive_telemetry::span::{Call, Span, Tracer};
 
 /// A worker's handler and its calls in flight.
 #[derive(Debug)]
-pub(crate) struct Deliveries {
+pub(crate) struct HandlerCalls {
     handler: AnyHandler,
     caller: Caller,
     tracer: Option<Arc<Tracer>>,
     outcomes: UnboundedSender<(DeliveryId, Outcome)>,
     runtime: Handle,
-    notes: Sender<Note>,
+    messages: Sender<WorkerMessage>,
     telemetry: Arc<Telemetry>,
     clock: Clock,
     running: BTreeMap<DeliveryId, AbortHandle>,
 }
 
-impl Deliveries {
+impl HandlerCalls {
     /// Calls that do not complete immediately run on `runtime` and report through `notes`.
     pub(crate) fn new(
         handler: AnyHandler,
         tracer: Option<Arc<Tracer>>,
         runtime: Handle,
-        notes: Sender<Note>,
+        messages: Sender<WorkerMessage>,
         telemetry: Arc<Telemetry>,
         clock: Clock,
     ) -> Self {
         let (outcomes, ended) = unbounded_channel();
-        runtime.spawn(gather(ended, notes.clone()));
+        runtime.spawn(gather(ended, messages.clone()));
         Self {
             caller: handler.caller(),
             tracer,
             outcomes,
             handler,
             runtime,
-            notes,
+            messages,
             telemetry,
             clock,
             running: BTreeMap::new(),
@@ -66,7 +66,7 @@ impl Deliveries {
     pub(crate) fn begin(
         &mut self,
         mut delivery: Delivery,
-        epilogue: Option<Box<Epilogue>>,
+        encoder: Option<Box<OutputEncoder>>,
     ) -> Option<(DeliveryId, Outcome)> {
         let (id, clock) = (delivery.id, self.clock);
         let span = self.span(Call::Execution, &mut delivery);
@@ -75,11 +75,11 @@ impl Deliveries {
             delivery: &delivery,
         });
         let work = match self.caller.begin(delivery.clone()) {
-            Begun::Runs(work) => work,
-            Begun::Ended(mut outcome) => {
-                epilogue
+            StartedCall::Runs(work) => work,
+            StartedCall::Ended(mut outcome) => {
+                encoder
                     .iter()
-                    .for_each(|epilogue| epilogue.handled(&mut outcome));
+                    .for_each(|encoder| encoder.handled(&mut outcome));
                 let took = clock.mono().since(began);
                 self.telemetry.emit(ExecutionEnded {
                     delivery: &delivery,
@@ -93,9 +93,9 @@ impl Deliveries {
         let task = self.runtime.spawn(async move {
             let _abort = AbortOnPanic;
             let mut outcome = work.await;
-            epilogue
+            encoder
                 .iter()
-                .for_each(|epilogue| epilogue.handled(&mut outcome));
+                .for_each(|encoder| encoder.handled(&mut outcome));
             let took = clock.mono().since(began);
             telemetry.emit(ExecutionEnded {
                 delivery: &delivery,
@@ -110,16 +110,16 @@ impl Deliveries {
     }
 
     /// Starts a verification.
-    pub(crate) fn verify(&mut self, mut delivery: Delivery, epilogue: Option<Box<Epilogue>>) {
-        let (id, notes) = (delivery.id, self.notes.clone());
+    pub(crate) fn verify(&mut self, mut delivery: Delivery, encoder: Option<Box<OutputEncoder>>) {
+        let (id, messages) = (delivery.id, self.messages.clone());
         let span = self.span(Call::Verification, &mut delivery);
         let work = self.handler.verify(delivery.clone());
         let task = self.runtime.spawn(async move {
             let _abort = AbortOnPanic;
             let mut finding = work.await;
-            epilogue
+            encoder
                 .iter()
-                .for_each(|epilogue| epilogue.verified(&mut finding));
+                .for_each(|encoder| encoder.verified(&mut finding));
             if let Some(span) = span {
                 span.verified(&finding);
             }
@@ -127,7 +127,7 @@ impl Deliveries {
                 trace::pass_on(&delivery.envelope.foreign, outcome);
             }
             // Fails only if the worker has stopped.
-            let _ = notes.send(Note::Verified(id, finding));
+            let _ = messages.send(WorkerMessage::Verified(id, finding));
         });
         self.running.insert(id, task.abort_handle());
     }
@@ -163,18 +163,21 @@ fn traced(mut outcome: Outcome, delivery: &Delivery, span: Option<Box<Span>>) ->
 }
 
 /// Batches outcomes, so that calls which finish together wake the worker once.
-async fn gather(mut ended: UnboundedReceiver<(DeliveryId, Outcome)>, notes: Sender<Note>) {
+async fn gather(
+    mut ended: UnboundedReceiver<(DeliveryId, Outcome)>,
+    messages: Sender<WorkerMessage>,
+) {
     while let Some(first) = ended.recv().await {
         tokio::task::yield_now().await;
         let mut outcomes = Vec::with_capacity(ended.len() + 1);
         outcomes.push(first);
         outcomes.extend(std::iter::from_fn(|| ended.try_recv().ok()));
         // Fails only if the worker has stopped.
-        let _ = notes.send(Note::Handled(outcomes));
+        let _ = messages.send(WorkerMessage::Handled(outcomes));
     }
 }
 
-impl Drop for Deliveries {
+impl Drop for HandlerCalls {
     fn drop(&mut self) {
         for work in self.running.values() {
             work.abort();

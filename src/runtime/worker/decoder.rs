@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use redrive_codec::{Awaited, Codec, Epilogue};
+use redrive_codec::{Awaited, Codec, OutputEncoder};
 use redrive_core::event::Delivery;
 use redrive_core::outcome::Failure;
 use redrive_core::position::Partition;
@@ -60,7 +60,7 @@ impl Decoder {
     pub(crate) fn prepare(
         &mut self,
         delivery: &mut Delivery,
-    ) -> Result<Option<Box<Epilogue>>, Failure> {
+    ) -> Result<Option<Box<OutputEncoder>>, Failure> {
         let mut awaited = Awaited::default();
         let prepared = self.codec.prepare(delivery, &mut awaited);
         if !awaited.is_empty() {
@@ -74,7 +74,7 @@ impl Decoder {
 
     /// The tasks that the registry blocks, each with the error message.
     pub(crate) fn hindered(&mut self) -> BTreeMap<Partition, String> {
-        self.calls.retain(|_, awaited| awaited.keep_open());
+        self.calls.retain(|_, awaited| awaited.retain_pending());
         let lanes = self
             .withheld
             .iter()

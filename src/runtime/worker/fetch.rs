@@ -1,7 +1,7 @@
 //! Fetches and decodes the records that the engine requests, across all consumers of a worker.
 
 use crate::runtime::worker::decoder::Decoder;
-use crate::runtime::worker::fetch_requests::{Demand, Demands};
+use crate::runtime::worker::fetch_requests::{FetchRequest, FetchRequests};
 use redrive_codec::Codec;
 use redrive_core::position::{Epoch, Lane, Offset, Partition, TopicName};
 use redrive_core::record::Record;
@@ -14,15 +14,15 @@ use redrive_topology::model::Pipeline;
 
 /// The consumers and the engine's pending fetch requests.
 #[derive(Debug)]
-pub(crate) struct Reading {
+pub(crate) struct Fetcher {
     pub(crate) source: Source,
     pub(crate) tiers: Lanes,
     pub(crate) decoder: Decoder,
-    pub(crate) demands: Demands,
+    pub(crate) requests: FetchRequests,
 }
 
 #[derive(Debug)]
-pub(crate) enum Met {
+pub(crate) enum FetchResult {
     /// The request is complete.
     Records { epoch: Epoch, records: Vec<Record> },
     /// No records are available, or no request is pending.
@@ -35,13 +35,13 @@ pub(crate) enum Met {
     },
 }
 
-impl Reading {
+impl Fetcher {
     pub(crate) fn new(source: Source, tiers: Lanes, codec: Codec) -> Self {
         Self {
             source,
             tiers,
             decoder: Decoder::new(codec),
-            demands: Demands::default(),
+            requests: FetchRequests::default(),
         }
     }
 
@@ -71,19 +71,19 @@ impl Reading {
 
     /// Handles a lane that may have records. The control lane is read immediately, and others are
     /// queued.
-    pub(crate) fn woke(&mut self, id: LaneId) -> Met {
+    pub(crate) fn woke(&mut self, id: LaneId) -> FetchResult {
         if id.lane == Lane::Control {
-            self.demands.stir(id);
-            return self.try_meet(id);
+            self.requests.mark_polled(id);
+            return self.try_fetch(id);
         }
-        self.demands.line_up(id);
-        Met::Nothing
+        self.requests.enqueue(id);
+        FetchResult::Nothing
     }
 
     /// Tries to complete the lane's pending request, if any.
-    pub(crate) fn try_meet(&mut self, id: LaneId) -> Met {
-        let Some(Demand { epoch, most }) = self.demands.of(id) else {
-            return Met::Nothing;
+    pub(crate) fn try_fetch(&mut self, id: LaneId) -> FetchResult {
+        let Some(FetchRequest { epoch, most }) = self.requests.of(id) else {
+            return FetchResult::Nothing;
         };
         if let Some(records) = self.decoder.release(id, most) {
             return self.complete(id, epoch, records);
@@ -97,31 +97,31 @@ impl Reading {
                 let records = self.decoder.admit(id, records);
                 self.complete(id, epoch, records)
             }
-            Fetch::Empty => Met::Nothing,
+            Fetch::Empty => FetchResult::Nothing,
             Fetch::OutOfRange { next } => match self.position(id) {
-                Some((topic, _)) => Met::OutOfRange {
+                Some((topic, _)) => FetchResult::OutOfRange {
                     epoch,
                     topic: topic.clone(),
                     next,
                 },
-                None => Met::Nothing,
+                None => FetchResult::Nothing,
             },
         }
     }
 
-    fn complete(&mut self, id: LaneId, epoch: Epoch, records: Vec<Record>) -> Met {
+    fn complete(&mut self, id: LaneId, epoch: Epoch, records: Vec<Record>) -> FetchResult {
         if records.is_empty() {
-            return Met::Nothing;
+            return FetchResult::Nothing;
         }
-        self.demands.met(id);
-        Met::Records { epoch, records }
+        self.requests.met(id);
+        FetchResult::Records { epoch, records }
     }
 
     /// Queues the lanes that were waiting for the registry.
-    pub(crate) fn schemas_came(&mut self) {
+    pub(crate) fn on_schemas_fetched(&mut self) {
         self.decoder
             .answered()
-            .for_each(|id| self.demands.line_up(id));
+            .for_each(|id| self.requests.enqueue(id));
     }
 
     /// Returns the positions of lanes whose last fetch was empty.
@@ -135,8 +135,8 @@ impl Reading {
             idle.partition(|id| id.lane == Lane::Source);
         let mut passed = self.source.passed(&source)?;
         passed.extend(self.tiers.passed(&tiers)?);
-        let demands = &self.demands;
-        let with_epoch = |(id, next)| demands.of(id).map(|demand| (id, demand.epoch, next));
+        let requests = &self.requests;
+        let with_epoch = |(id, next)| requests.of(id).map(|demand| (id, demand.epoch, next));
         Ok(passed.into_iter().filter_map(with_epoch).collect())
     }
 
@@ -161,7 +161,7 @@ impl Reading {
     /// Stops reading a task. Its tiers are unassigned, but its source partition stays assigned in
     /// the group.
     pub(crate) fn give_up(&mut self, partition: Partition) -> Result<(), ClientError> {
-        self.demands.give_up(partition);
+        self.requests.give_up(partition);
         self.decoder.give_up(partition);
         self.source.give_up(partition);
         self.tiers.end(|id| id.partition == partition)

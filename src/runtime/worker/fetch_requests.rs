@@ -7,7 +7,7 @@ use redrive_kafka::consumer::reader::LaneId;
 
 /// A request for up to `most` records of a lane.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Demand {
+pub(crate) struct FetchRequest {
     pub(crate) epoch: Epoch,
     pub(crate) most: usize,
 }
@@ -25,8 +25,8 @@ enum LaneState {
 /// Pending fetch requests. Lanes are read one at a time, so that the worker takes no more from the
 /// client than it can process.
 #[derive(Debug, Default)]
-pub(crate) struct Demands {
-    open: BTreeMap<LaneId, (Demand, LaneState)>,
+pub(crate) struct FetchRequests {
+    open: BTreeMap<LaneId, (FetchRequest, LaneState)>,
     /// One queue for the source and one for the tiers. They alternate, so that due retries do not
     /// wait for the backlog of all partitions.
     queues: [LaneQueue; 2],
@@ -35,12 +35,12 @@ pub(crate) struct Demands {
     next_quiet: usize,
 }
 
-impl Demands {
-    pub(crate) fn add(&mut self, id: LaneId, demand: Demand) {
+impl FetchRequests {
+    pub(crate) fn add(&mut self, id: LaneId, demand: FetchRequest) {
         self.open.insert(id, (demand, LaneState::Quiet));
     }
 
-    pub(crate) fn of(&self, id: LaneId) -> Option<Demand> {
+    pub(crate) fn of(&self, id: LaneId) -> Option<FetchRequest> {
         self.open.get(&id).map(|(demand, _)| *demand)
     }
 
@@ -49,7 +49,7 @@ impl Demands {
     }
 
     /// Queues a lane that may have records.
-    pub(crate) fn line_up(&mut self, id: LaneId) {
+    pub(crate) fn enqueue(&mut self, id: LaneId) {
         if let Some((_, attention)) = self.open.get_mut(&id)
             && std::mem::replace(attention, LaneState::Queued) != LaneState::Queued
         {
@@ -62,11 +62,11 @@ impl Demands {
         }
     }
 
-    pub(crate) fn has_line(&self) -> bool {
+    pub(crate) fn has_queued(&self) -> bool {
         self.queues.iter().any(|line| !line.waiting.is_empty())
     }
 
-    pub(crate) fn next_in_line(&mut self) -> Option<LaneId> {
+    pub(crate) fn dequeue(&mut self) -> Option<LaneId> {
         let [source, tiers] = &mut self.queues;
         let (first, second) = if self.tiers_next {
             (tiers, source)
@@ -77,11 +77,11 @@ impl Demands {
         first
             .next()
             .or_else(|| second.next())
-            .inspect(|id| self.stir(*id))
+            .inspect(|id| self.mark_polled(*id))
     }
 
     /// Marks a lane that is not queued as just read.
-    pub(crate) fn stir(&mut self, id: LaneId) {
+    pub(crate) fn mark_polled(&mut self, id: LaneId) {
         self.open
             .entry(id)
             .and_modify(|(_, attention)| *attention = LaneState::JustPolled);
@@ -162,71 +162,71 @@ mod tests {
         }
     }
 
-    fn of_five_lanes() -> Demands {
-        let mut demands = Demands::default();
+    fn of_five_lanes() -> FetchRequests {
+        let mut requests = FetchRequests::default();
         (0..5).for_each(|partition| {
-            demands.add(
+            requests.add(
                 lane(partition),
-                Demand {
+                FetchRequest {
                     epoch: Epoch(1),
                     most: 1,
                 },
             )
         });
-        demands
+        requests
     }
 
     #[test]
     fn requested_lanes_are_read_once_in_wake_order() {
-        let mut demands = of_five_lanes();
+        let mut requests = of_five_lanes();
         [3, 1, 3, 7, 2, 0]
             .into_iter()
-            .for_each(|partition| demands.line_up(lane(partition)));
-        demands.give_up(Partition(2));
-        assert_eq!(demands.idle(9), [lane(4)], "queued lanes are not idle");
+            .for_each(|partition| requests.enqueue(lane(partition)));
+        requests.give_up(Partition(2));
+        assert_eq!(requests.idle(9), [lane(4)], "queued lanes are not idle");
         assert_eq!(
-            Vec::from_iter(std::iter::from_fn(|| demands.next_in_line())),
+            Vec::from_iter(std::iter::from_fn(|| requests.dequeue())),
             [3, 1, 0].map(lane)
         );
     }
 
     #[test]
     fn lanes_with_a_backlog_are_read_several_times_in_a_row_and_a_tier_in_between() {
-        let (mut demands, tier) = (
+        let (mut requests, tier) = (
             of_five_lanes(),
             LaneId {
                 lane: Lane::Tier(TierIndex(0)),
                 ..lane(0)
             },
         );
-        demands.add(
+        requests.add(
             tier,
-            Demand {
+            FetchRequest {
                 epoch: Epoch(1),
                 most: 1,
             },
         );
         [lane(0), lane(1), tier]
             .into_iter()
-            .for_each(|id| demands.line_up(id));
+            .for_each(|id| requests.enqueue(id));
         for wanted in [0, 1, 0]
             .into_iter()
             .flat_map(|partition| [lane(partition), tier].repeat(MAX_CONSECUTIVE_READS))
         {
-            assert_eq!(demands.next_in_line(), Some(wanted));
-            demands.line_up(wanted);
+            assert_eq!(requests.dequeue(), Some(wanted));
+            requests.enqueue(wanted);
         }
     }
 
     #[test]
     fn idle_returns_just_polled_lanes_and_rotates_through_quiet_ones() {
-        let mut demands = of_five_lanes();
-        demands.line_up(lane(4));
-        demands.next_in_line();
-        assert_eq!(demands.idle(2), [0, 1, 4].map(lane));
-        assert_eq!(demands.idle(2), [2, 3].map(lane));
-        assert_eq!(demands.idle(2), [lane(4)]);
-        assert_eq!(demands.idle(2), [0, 1].map(lane));
-        assert_eq!(demands.idle(usize::MAX).len(), 5);
+        let mut requests = of_five_lanes();
+        requests.enqueue(lane(4));
+        requests.dequeue();
+        assert_eq!(requests.idle(2), [0, 1, 4].map(lane));
+        assert_eq!(requests.idle(2), [2, 3].map(lane));
+        assert_eq!(requests.idle(2), [lane(4)]);
+        assert_eq!(requests.idle(2), [0, 1].map(lane));
+        assert_eq!(requests.idle(usize::MAX).len(), 5);
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::runtime::worker::reporter::Account;
+use crate::runtime::worker::reporter::Reporter;
 use redrive_core::case::Tally;
 use redrive_core::forecast::approximate;
 use redrive_core::limits::Share;
@@ -13,34 +13,34 @@ use redrive_core::state::Pause;
 use redrive_core::status::{Head, KeyStatus, TaskStatus};
 use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_engine::processor::Processor;
-use redrive_kafka::ops::heartbeat::Publisher;
-use redrive_ops::lag::cache::Board;
+use redrive_kafka::ops::heartbeat::HeartbeatProducer;
+use redrive_ops::lag::cache::HeartbeatCache;
 use redrive_ops::lag::heartbeat::{
-    Bulletin, CaseNews, HeadNews, KeyNews, PauseNews, Progress, TaskNews,
+    CaseSummary, HeadSummary, Heartbeat, KeySummary, PauseSummary, Progress, TaskHeartbeat,
 };
-use redrive_ops::lag::report::{Calls, Used};
+use redrive_ops::lag::report::{Calls, ShareUsage};
 use redrive_telemetry::Telemetry;
-use redrive_telemetry::event::Published;
+use redrive_telemetry::event::HeartbeatEvent;
 
 /// Publishes a worker's status to this process and all others, and a tombstone when dropped.
 #[derive(Debug)]
-pub(crate) struct Herald {
+pub(crate) struct HeartbeatPublisher {
     key: String,
     writer: WriterId,
-    board: Board,
-    publisher: Arc<Publisher>,
-    last: Option<(Monotonic, Arc<Bulletin>)>,
+    board: HeartbeatCache,
+    publisher: Arc<HeartbeatProducer>,
+    last: Option<(Monotonic, Arc<Heartbeat>)>,
     /// The value of [`Telemetry::lateness`] at the last heartbeat.
     lateness: BTreeMap<String, (u64, f64)>,
     is_failing: bool,
 }
 
-impl Herald {
+impl HeartbeatPublisher {
     pub(crate) const fn new(
         key: String,
         writer: WriterId,
-        board: Board,
-        publisher: Arc<Publisher>,
+        board: HeartbeatCache,
+        publisher: Arc<HeartbeatProducer>,
     ) -> Self {
         Self {
             key,
@@ -53,18 +53,18 @@ impl Herald {
         }
     }
 
-    pub(crate) fn tell(&mut self, processor: &Processor, account: &Account, now: Now) {
-        let (status, telemetry) = (processor.worker_status(now), account.telemetry());
+    pub(crate) fn tell(&mut self, processor: &Processor, reporter: &Reporter, now: Now) {
+        let (status, telemetry) = (processor.worker_status(now), reporter.telemetry());
         let used = |share: Share| {
             (
                 share.as_str().to_owned(),
-                Used {
+                ShareUsage {
                     calls: *status.calls.of(share),
                     per_second: *status.recent.of(share),
                 },
             )
         };
-        let mut bulletin = Bulletin {
+        let mut bulletin = Heartbeat {
             at: now.wall.as_millis(),
             writer: self.writer.0,
             breaker: status.breaker.as_str().to_owned(),
@@ -86,7 +86,7 @@ impl Herald {
                 .map(|(task, status)| (task.0, task_heartbeat(status, &telemetry)))
                 .collect(),
         };
-        account.complete(&mut bulletin);
+        reporter.complete(&mut bulletin);
         if let Some((then, last)) = &self.last {
             bulletin.follow(last, now.mono.since(*then));
         }
@@ -97,9 +97,9 @@ impl Herald {
             std::mem::replace(&mut self.is_failing, published.is_err()),
             published,
         ) {
-            (false, Err(detail)) => telemetry.emit(Published::Failing(&detail)),
-            (true, Ok(_)) => telemetry.emit(Published::Again),
-            (false, Ok(Some(skew))) => telemetry.emit(Published::Skew(skew)),
+            (false, Err(detail)) => telemetry.emit(HeartbeatEvent::Failing(&detail)),
+            (true, Ok(_)) => telemetry.emit(HeartbeatEvent::Again),
+            (false, Ok(Some(skew))) => telemetry.emit(HeartbeatEvent::Skew(skew)),
             (true, Err(_)) | (false, Ok(None)) => {}
         }
         let (_, bulletin) = self.last.insert((now.mono, Arc::new(bulletin)));
@@ -128,7 +128,7 @@ impl Herald {
     }
 }
 
-impl Drop for Herald {
+impl Drop for HeartbeatPublisher {
     fn drop(&mut self) {
         if let Some((_, last)) = &self.last {
             // If this fails, the missing heartbeats show that the worker has stopped.
@@ -139,7 +139,7 @@ impl Drop for Herald {
     }
 }
 
-fn task_heartbeat(status: TaskStatus, telemetry: &Telemetry) -> TaskNews {
+fn task_heartbeat(status: TaskStatus, telemetry: &Telemetry) -> TaskHeartbeat {
     let (offset, taken) = status.source.map_or((0, 0), |(offset, taken)| {
         (offset.0, u64::try_from(taken).unwrap_or(u64::MAX))
     });
@@ -152,7 +152,7 @@ fn task_heartbeat(status: TaskStatus, telemetry: &Telemetry) -> TaskNews {
             queued,
         },
     )| {
-        let summary = HeadNews {
+        let summary = HeadSummary {
             offset: offset.0,
             stamp: stamp.as_millis(),
             due: due.as_millis(),
@@ -161,7 +161,7 @@ fn task_heartbeat(status: TaskStatus, telemetry: &Telemetry) -> TaskNews {
         };
         (telemetry.lane_label(lane).to_owned(), summary)
     };
-    TaskNews {
+    TaskHeartbeat {
         progress: Progress {
             offset,
             taken,
@@ -170,7 +170,7 @@ fn task_heartbeat(status: TaskStatus, telemetry: &Telemetry) -> TaskNews {
         },
         restoring: status.restoring,
         on_trial: status.on_trial,
-        pause: status.pause.map(|Pause { by, at, ticket }| PauseNews {
+        pause: status.pause.map(|Pause { by, at, ticket }| PauseSummary {
             at: at.map(Timestamp::as_millis),
             by,
             ticket,
@@ -181,28 +181,32 @@ fn task_heartbeat(status: TaskStatus, telemetry: &Telemetry) -> TaskNews {
                  versions,
                  held,
                  oldest_held,
-             }| KeyNews {
+             }| KeySummary {
                 versions,
                 held,
                 oldest_held: oldest_held.map(Timestamp::as_millis),
             },
         ),
-        cases: status.cases.map(|Tally { states, references }| CaseNews {
-            states: states
-                .into_iter()
-                .map(|(state, count)| {
-                    (
-                        state.as_str().to_owned(),
-                        (count.cases, count.oldest.as_millis()),
-                    )
-                })
-                .collect(),
-            references: references
-                .into_iter()
-                .take(CaseNews::MOST_REFERENCES)
-                .map(|((born, state), cases)| (born.as_millis(), state.as_str().to_owned(), cases))
-                .collect(),
-        }),
-        ..TaskNews::default()
+        cases: status
+            .cases
+            .map(|Tally { states, references }| CaseSummary {
+                states: states
+                    .into_iter()
+                    .map(|(state, count)| {
+                        (
+                            state.as_str().to_owned(),
+                            (count.cases, count.oldest.as_millis()),
+                        )
+                    })
+                    .collect(),
+                references: references
+                    .into_iter()
+                    .take(CaseSummary::MOST_REFERENCES)
+                    .map(|((born, state), cases)| {
+                        (born.as_millis(), state.as_str().to_owned(), cases)
+                    })
+                    .collect(),
+            }),
+        ..TaskHeartbeat::default()
     }
 }

@@ -14,13 +14,13 @@ static ISOLATION_LOCK: LazyLock<Mutex<IsolationLock>> = LazyLock::new(Mutex::def
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
-pub(crate) struct Seat {
+pub(crate) struct IsolationHandle {
     worker: WriterId,
     grant: IsolationGrant,
     ask_at: Monotonic,
 }
 
-impl Seat {
+impl IsolationHandle {
     pub(crate) fn new(worker: WriterId) -> Self {
         Self {
             worker,
@@ -44,7 +44,7 @@ impl Seat {
     }
 }
 
-impl Drop for Seat {
+impl Drop for IsolationHandle {
     fn drop(&mut self) {
         isolation_lock().leaves(self.worker);
     }

@@ -11,12 +11,12 @@ impl Worker {
     pub(super) fn vanished(&mut self, lane: Lane) {
         let policy = &self.settings.transactor.pipeline.policy;
         let keeps_state = policy.order.keeps_state();
-        self.account.vanished(lane, unread(policy, lane));
+        self.reporter.vanished(lane, unread(policy, lane));
         self.due.push_back(Event::Absent { lane });
         if keeps_state {
             // Its settled records could block others with the same key, or be committed long after
             // them if the topic returns.
-            self.misplace(lane);
+            self.schedule_restart(lane);
         }
     }
 
@@ -24,18 +24,18 @@ impl Worker {
     pub(super) fn back(&mut self, lane: Lane) {
         let policy = &self.settings.transactor.pipeline.policy;
         let needed = policy.needs(lane);
-        self.account.back(lane, unread(policy, lane));
+        self.reporter.back(lane, unread(policy, lane));
         self.due.push_back(Event::Present { lane });
         if !needed {
             // Tasks restored while it was missing have no position in it.
-            self.misplace(lane);
+            self.schedule_restart(lane);
         }
     }
 
     /// Schedules a restart of all tasks because of this lane.
-    pub(super) fn misplace(&mut self, lane: Lane) {
+    pub(super) fn schedule_restart(&mut self, lane: Lane) {
         let tasks: Vec<_> = self.processor.tasks().collect();
-        self.misplaced.extend(
+        self.lanes_to_restart.extend(
             tasks
                 .into_iter()
                 .map(|partition| LaneId { partition, lane }),

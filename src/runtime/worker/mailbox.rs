@@ -9,19 +9,19 @@ use redrive_core::envelope::DeliveryId;
 use redrive_core::limits::{Limits, PartitionCounts};
 use redrive_core::outcome::{Outcome, VerifyResult};
 use redrive_kafka::consumer::reader::{LaneId, Wake};
-use redrive_kafka::restore::restorer::Found;
-use redrive_kafka::transaction::Answer;
+use redrive_kafka::restore::restorer::BackgroundResult;
+use redrive_kafka::transaction::TransactorEvent;
 
 #[derive(Debug)]
-pub(crate) enum Note {
+pub(crate) enum WorkerMessage {
     /// A consumer needs polling; see [`Wakes`].
     Wake,
     /// Asynchronous handler calls have finished.
     Handled(Vec<(DeliveryId, Outcome)>),
     Verified(DeliveryId, VerifyResult),
-    Transactor(Answer),
+    Transactor(TransactorEvent),
     /// A result from a background reader.
-    Looked(Found),
+    Looked(BackgroundResult),
     /// New limits and partition counts.
     Allotted(Box<Limits>, PartitionCounts),
     /// The schema registry has responded.
@@ -41,21 +41,21 @@ pub(crate) struct Wakes {
     is_pending: AtomicBool,
     consumer: AtomicBool,
     lanes: Mutex<BTreeSet<LaneId>>,
-    notes: Sender<Note>,
+    messages: Sender<WorkerMessage>,
 }
 
 impl Wakes {
-    pub(crate) fn new(notes: Sender<Note>) -> Arc<Self> {
+    pub(crate) fn new(messages: Sender<WorkerMessage>) -> Arc<Self> {
         let (is_pending, consumer) = (AtomicBool::new(false), AtomicBool::new(false));
         Arc::new(Self {
             is_pending,
             consumer,
             lanes: Mutex::new(BTreeSet::new()),
-            notes,
+            messages,
         })
     }
 
-    /// Takes the lanes woken since the last call. Call this on [`Note::Wake`].
+    /// Takes the lanes woken since the last call. Call this on [`WorkerMessage::Wake`].
     pub(crate) fn take_lanes(&self) -> BTreeSet<LaneId> {
         self.is_pending.store(false, Ordering::SeqCst);
         std::mem::take(&mut *self.lanes.lock().unwrap_or_else(PoisonError::into_inner))
@@ -69,7 +69,7 @@ impl Wakes {
     fn send(&self) {
         if !self.is_pending.swap(true, Ordering::SeqCst) {
             // Fails only if the worker has stopped.
-            let _ = self.notes.send(Note::Wake);
+            let _ = self.messages.send(WorkerMessage::Wake);
         }
     }
 }
@@ -94,19 +94,19 @@ impl Wake for Wakes {
 /// This is the standard library's channel because crossbeam's yields the CPU four times before it
 /// reports that it is empty, even with a zero timeout. A worker checks between batches, and would
 /// lose four time slices each time on a busy machine.
-pub(crate) type Inbox = Receiver<Note>;
+pub(crate) type Mailbox = Receiver<WorkerMessage>;
 
 /// Needs no bound: there is at most one message per running call, and one of each other kind.
 #[derive(Debug)]
 pub(crate) struct Channel {
-    pub(crate) notes: Sender<Note>,
-    pub(crate) inbox: Inbox,
+    pub(crate) messages: Sender<WorkerMessage>,
+    pub(crate) inbox: Mailbox,
 }
 
 impl Channel {
     pub(crate) fn new() -> Self {
-        let (notes, inbox) = channel();
-        Self { notes, inbox }
+        let (messages, inbox) = channel();
+        Self { messages, inbox }
     }
 }
 
@@ -126,12 +126,12 @@ mod tests {
 
     #[test]
     fn wakes_are_coalesced_into_one_message() {
-        let (notes, inbox) = channel();
-        let wakes = Wakes::new(notes);
+        let (messages, inbox) = channel();
+        let wakes = Wakes::new(messages);
         wakes.lane(LANE);
         wakes.lane(OTHER);
         wakes.consumer();
-        assert!(matches!(inbox.try_recv(), Ok(Note::Wake)));
+        assert!(matches!(inbox.try_recv(), Ok(WorkerMessage::Wake)));
         assert!(inbox.try_recv().is_err());
         assert_eq!(wakes.take_lanes(), BTreeSet::from([LANE, OTHER]));
         assert!(wakes.take_consumer());
@@ -140,13 +140,13 @@ mod tests {
 
     #[test]
     fn a_wake_after_the_message_was_taken_sends_another() {
-        let (notes, inbox) = channel();
-        let wakes = Wakes::new(notes);
+        let (messages, inbox) = channel();
+        let wakes = Wakes::new(messages);
         wakes.lane(LANE);
-        assert!(matches!(inbox.try_recv(), Ok(Note::Wake)));
+        assert!(matches!(inbox.try_recv(), Ok(WorkerMessage::Wake)));
         wakes.take_lanes();
         wakes.lane(LANE);
-        assert!(matches!(inbox.try_recv(), Ok(Note::Wake)));
+        assert!(matches!(inbox.try_recv(), Ok(WorkerMessage::Wake)));
         assert_eq!(wakes.take_lanes(), BTreeSet::from([LANE]));
     }
 }

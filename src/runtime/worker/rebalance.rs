@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::runtime::worker::fetch::Met;
-use crate::runtime::worker::{Reach, Revoked, SERVE_EVERY, Worker, WorkerError};
+use crate::runtime::worker::fetch::FetchResult;
+use crate::runtime::worker::{BrokerReachability, Revoked, SERVE_EVERY, Worker, WorkerError};
 use redrive_core::event::Event;
 use redrive_core::position::Partition;
 use redrive_kafka::GroupChange;
@@ -22,13 +22,13 @@ impl Worker {
             return Ok(());
         }
         self.served = now;
-        self.meet_demands(QUIET_LANES)?;
+        self.poll_idle_lanes(QUIET_LANES)?;
         self.reading.tiers.serve()?;
         for change in self.reading.source.serve()? {
             self.changed(change)?;
         }
         if self.reading.source.rebalance_if_incomplete()? {
-            self.account.telemetry().emit(PartitionsUnassigned);
+            self.reporter.telemetry().emit(PartitionsUnassigned);
         }
         for sample in self
             .reading
@@ -36,10 +36,10 @@ impl Worker {
             .take_samples()
             .chain(self.reading.source.take_sample())
         {
-            self.account.telemetry().emit(sample);
+            self.reporter.telemetry().emit(sample);
         }
         if let Some(taken) = self.reading.source.take_name_taken() {
-            self.account.name_taken(&taken);
+            self.reporter.name_taken(&taken);
         }
         for detail in [
             self.reading.source.take_refusals(),
@@ -47,34 +47,35 @@ impl Worker {
         ]
         .concat()
         {
-            self.account.access_refused(&detail);
+            self.reporter.access_refused(&detail);
         }
         // Unassigning a partition acknowledges any pending revocation, so wait until there is none.
         while self.revoked.is_none()
-            && let Some(lane) = self.misplaced.pop_first()
+            && let Some(lane) = self.lanes_to_restart.pop_first()
         {
             self.begin_anew(lane)?;
         }
         self.look_for_brokers();
-        self.account.awaits_schemas(self.reading.decoder.hindered());
+        self.reporter
+            .awaits_schemas(self.reading.decoder.hindered());
         let corrupt = self
             .reading
             .source
             .corrupt()
             .chain(self.reading.tiers.corrupt());
-        self.account
+        self.reporter
             .corrupt_batches(corrupt.map(|(id, batch)| (id, batch.to_string())).collect());
         Ok(())
     }
 
     /// Fetches from recently read lanes and from up to `quiet` others, and reports the positions of
     /// those without records.
-    pub(super) fn meet_demands(&mut self, quiet: usize) -> Result<(), WorkerError> {
+    pub(super) fn poll_idle_lanes(&mut self, quiet: usize) -> Result<(), WorkerError> {
         let mut idle = Vec::new();
         // A client queue that was not emptied sends no wake-up. This picks up those records.
-        for lane in self.reading.demands.idle(quiet) {
-            let met = self.reading.try_meet(lane);
-            if matches!(met, Met::Nothing) {
+        for lane in self.reading.requests.idle(quiet) {
+            let met = self.reading.try_fetch(lane);
+            if matches!(met, FetchResult::Nothing) {
                 idle.push(lane);
             }
             self.met(lane, met);
@@ -100,9 +101,9 @@ impl Worker {
         .into_iter()
         .flatten()
         .next();
-        if let (Some(detail), Reach::Found) = (outage, self.reach) {
-            self.reach = Reach::Lost;
-            self.account.broker_lost(&detail);
+        if let (Some(detail), BrokerReachability::Found) = (outage, self.reach) {
+            self.reach = BrokerReachability::Lost;
+            self.reporter.broker_lost(&detail);
             self.lookup.reach();
         }
     }
@@ -111,12 +112,12 @@ impl Worker {
         match change {
             GroupChange::Assigned(partitions) => {
                 fail_point!(Assigned);
-                self.account.assigned(&partitions);
+                self.reporter.assigned(&partitions);
                 self.due.push_back(Event::Assigned(partitions));
             }
             GroupChange::Revoked(partitions) => {
                 fail_point!(Revoked);
-                self.account.revoked(&partitions);
+                self.reporter.revoked(&partitions);
                 let all: BTreeSet<_> = partitions.iter().copied().collect();
                 self.revoked = Some(Revoked {
                     open: all.clone(),
@@ -127,7 +128,7 @@ impl Worker {
             }
             GroupChange::Lost(partitions) => {
                 fail_point!(Lost);
-                self.account.lost(&partitions);
+                self.reporter.lost(&partitions);
                 for partition in &partitions {
                     self.close(*partition)?;
                 }
@@ -164,7 +165,7 @@ impl Worker {
         }
         self.close(partition)?;
         self.reading.source.answer(&BTreeSet::from([partition]))?;
-        self.account.taken_anew(partition);
+        self.reporter.restarted(partition);
         self.due.extend([
             Event::Lost(vec![partition]),
             Event::Assigned(vec![partition]),
@@ -198,8 +199,8 @@ impl Worker {
         self.lookup.forget(partition);
         self.deliveries.give_up(partition);
         self.reading.give_up(partition)?;
-        self.account.closed(partition);
-        self.herald.left(partition);
+        self.reporter.closed(partition);
+        self.heartbeat_publisher.left(partition);
         Ok(())
     }
 }

@@ -14,31 +14,32 @@ use redrive_core::time::{Monotonic, Now};
 use redrive_kafka::consumer::reader::LaneId;
 use redrive_kafka::consumer::source::NameTaken;
 use redrive_kafka::restore::restorer::{Loss, Progress};
-use redrive_ops::http::health::{Transacting, WorkerHealth};
+use redrive_ops::http::health::{ActiveTransaction, WorkerHealth};
 use redrive_ops::lag::calls::CallHistory;
 use redrive_ops::lag::heartbeat;
-use redrive_ops::lag::heartbeat::Bulletin;
+use redrive_ops::lag::heartbeat::Heartbeat;
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::blocked::BlockedBy;
 use redrive_telemetry::event::{
-    APPLY, AccessRefused, BrokerFound, BrokerLost, CorruptBatch, FatalError, HeldMissing, LaneBack,
-    LaneBehindEnd, LaneRemade, LaneVanished, MemberNameGiven, MemberNameTaken, PartitionsFollowed,
-    Rebalance, RebalanceSeen, RecordsFetched, RecordsLost, Reported, SchemasAwaited,
-    SchemasSettled, StateUnusable, StateUsable, SweepFailed, TaskLeft, TaskRestored, TaskRestores,
-    TaskState, TaskWaits, TasksCounted, TimePassed, TooFewPartitions, TransactionEnded,
-    TransactionLate, VersionsUnknown, WorkerSampled, WorkerStarted, WorkerStopped,
+    APPLY, AccessRefused, BrokerReachable, BrokersUnreachable, CorruptBatch, EngineReported,
+    ExpiryScanFailed, FatalError, HeldMissing, InstanceIdAcquired, InstanceIdInUse, LanePastLogEnd,
+    LaneTopicAvailable, LaneTopicDeleted, LaneTopicRecreated, PartitionsAdded, Rebalance,
+    RebalanceSeen, RecordsFetched, RecordsLost, SchemasAwaited, SchemasResolved, StateUnusable,
+    StateUsable, TaskLeft, TaskRestoreProgress, TaskRestoreStalled, TaskRestored, TaskState,
+    TasksCounted, TimePassed, TooFewPartitions, TransactionEnded, TransactionLate, VersionsUnknown,
+    WorkerSampled, WorkerStarted, WorkerStopped,
 };
 use redrive_telemetry::failure_log::FailureLog;
 
 mod blocked;
 
-use blocked::{BlockedTasks, Stop};
+use blocked::{BlockedScope, BlockedTasks};
 
 /// How often blocked time is counted and the worker's status is sampled.
 const PASS_EVERY: Duration = heartbeat::EVERY;
 
 #[derive(Debug)]
-pub(crate) struct Account {
+pub(crate) struct Reporter {
     telemetry: Arc<Telemetry>,
     health: WorkerHealth,
     clock: Clock,
@@ -66,7 +67,7 @@ struct Taken {
     since: Monotonic,
 }
 
-impl Account {
+impl Reporter {
     pub(crate) fn new(telemetry: Arc<Telemetry>, health: WorkerHealth, clock: Clock) -> Self {
         let passed = clock.mono();
         let (tasks, blocked) = (BTreeMap::new(), BlockedTasks::new(health.clone()));
@@ -138,10 +139,10 @@ impl Account {
 
     /// Adds what the engine does not know to a heartbeat: recent calls and the causes of blocking.
     /// Removes tasks that have just closed.
-    pub(crate) fn complete(&self, bulletin: &mut Bulletin) {
+    pub(crate) fn complete(&self, bulletin: &mut Heartbeat) {
         bulletin.recent = Some(
             self.calls
-                .news(self.telemetry.handler_url(), self.clock.mono()),
+                .summary(self.telemetry.handler_url(), self.clock.mono()),
         );
         let (blocked, mut asks) = self.health.hindrances();
         let of_all = blocked.into_iter().filter(|by| !self.blocked.has(*by));
@@ -187,7 +188,7 @@ impl Account {
     }
 
     /// A stopped task is restarting.
-    pub(crate) fn taken_anew(&mut self, partition: Partition) {
+    pub(crate) fn restarted(&mut self, partition: Partition) {
         let since = self.clock.mono();
         self.tasks.insert(
             partition,
@@ -253,13 +254,13 @@ impl Account {
         }
         self.telemetry.emit(TaskLeft { partition });
         self.health.restored(partition);
-        let parts = Part::ALL.map(Stop::Part);
+        let parts = Part::ALL.map(BlockedScope::Part);
         for stop in parts.into_iter().chain([
-            Stop::Positions,
-            Stop::Partitions,
-            Stop::Source,
-            Stop::State,
-            Stop::Schemas,
+            BlockedScope::Positions,
+            BlockedScope::Partitions,
+            BlockedScope::Source,
+            BlockedScope::State,
+            BlockedScope::Schemas,
         ]) {
             self.blocked.unblock(stop, &[partition]);
         }
@@ -314,7 +315,7 @@ impl Account {
             .get(&partition)
             .is_some_and(|task| task.state == TaskState::Restoring)
         {
-            self.telemetry.emit(TaskRestores {
+            self.telemetry.emit(TaskRestoreProgress {
                 partition,
                 next,
                 end,
@@ -325,7 +326,8 @@ impl Account {
 
     /// A task is waiting for information that it needs to continue.
     pub(crate) fn waits(&self, partition: Partition, detail: &str) {
-        self.telemetry.emit(TaskWaits { partition, detail });
+        self.telemetry
+            .emit(TaskRestoreStalled { partition, detail });
     }
 
     /// The internal topics lack a task's partition. The task waits until it is added.
@@ -337,8 +339,11 @@ impl Account {
                 detail,
                 now,
             });
-            self.blocked
-                .block(Stop::Partitions, BlockedBy::Partitions, &[partition]);
+            self.blocked.block(
+                BlockedScope::Partitions,
+                BlockedBy::Partitions,
+                &[partition],
+            );
             self.health.asks(partition, APPLY.to_owned());
         }
     }
@@ -350,11 +355,11 @@ impl Account {
             .causes(partition)
             .any(|by| by == BlockedBy::Partitions)
         {
-            self.telemetry.emit(PartitionsFollowed {
+            self.telemetry.emit(PartitionsAdded {
                 partition,
                 now: self.clock.mono(),
             });
-            self.blocked.unblock(Stop::Partitions, &[partition]);
+            self.blocked.unblock(BlockedScope::Partitions, &[partition]);
         }
     }
 
@@ -367,7 +372,7 @@ impl Account {
                 now: self.clock.mono(),
             });
             self.blocked
-                .block(Stop::State, BlockedBy::StateUnusable, &[partition]);
+                .block(BlockedScope::State, BlockedBy::StateUnusable, &[partition]);
             self.health.asks(partition, detail);
         }
     }
@@ -377,24 +382,26 @@ impl Account {
             partition,
             now: self.clock.mono(),
         });
-        self.blocked.unblock(Stop::State, &[partition]);
+        self.blocked.unblock(BlockedScope::State, &[partition]);
     }
 
     /// Replaces the set of tasks that wait for the schema registry.
     pub(crate) fn awaits_schemas(&mut self, mut hindered: BTreeMap<Partition, String>) {
         hindered.retain(|partition, _| self.tasks.contains_key(partition));
-        let before = self.blocked.tasks(BlockedBy::Registry, Stop::Schemas);
+        let before = self
+            .blocked
+            .tasks(BlockedBy::Registry, BlockedScope::Schemas);
         let free: Vec<_> = before
             .iter()
             .copied()
             .filter(|task| !hindered.contains_key(task))
             .collect();
         if !free.is_empty() {
-            self.telemetry.emit(SchemasSettled {
+            self.telemetry.emit(SchemasResolved {
                 partitions: &free,
                 now: self.clock.mono(),
             });
-            self.blocked.unblock(Stop::Schemas, &free);
+            self.blocked.unblock(BlockedScope::Schemas, &free);
         }
         let new: Vec<_> = hindered
             .keys()
@@ -407,7 +414,8 @@ impl Account {
                 detail,
                 now: self.clock.mono(),
             });
-            self.blocked.block(Stop::Schemas, BlockedBy::Registry, &new);
+            self.blocked
+                .block(BlockedScope::Schemas, BlockedBy::Registry, &new);
         }
         hindered
             .into_iter()
@@ -438,10 +446,12 @@ impl Account {
                 now: self.clock.mono(),
             });
             if let Some(detail) = detail {
-                self.blocked.block(Stop::Corrupt(lane), by, &[partition]);
+                self.blocked
+                    .block(BlockedScope::Corrupt(lane), by, &[partition]);
                 self.health.asks(partition, detail.to_owned());
             } else {
-                self.blocked.unblock(Stop::Corrupt(lane), &[partition]);
+                self.blocked
+                    .unblock(BlockedScope::Corrupt(lane), &[partition]);
             }
         }
     }
@@ -458,7 +468,7 @@ impl Account {
 
     /// A scan for expired keys failed.
     pub(crate) fn sweep_failed(&self, partition: Partition, detail: &str) {
-        self.telemetry.emit(SweepFailed { partition, detail });
+        self.telemetry.emit(ExpiryScanFailed { partition, detail });
     }
 
     /// A held record is missing from the offset at which it was written.
@@ -469,7 +479,7 @@ impl Account {
     /// A lane's position is beyond the log end offset.
     pub(crate) fn behind_end(&self, id: LaneId, next: Offset, end: Offset) {
         let LaneId { partition, lane } = id;
-        self.telemetry.emit(LaneBehindEnd {
+        self.telemetry.emit(LanePastLogEnd {
             partition,
             lane,
             next,
@@ -480,7 +490,7 @@ impl Account {
     /// A lane's topic was deleted. The work that depends on it waits until it exists again.
     pub(crate) fn vanished(&self, lane: Lane, blocks: Option<BlockedBy>) {
         blocks.into_iter().for_each(|by| self.health.blocked(by));
-        self.telemetry.emit(LaneVanished {
+        self.telemetry.emit(LaneTopicDeleted {
             lane,
             blocks,
             now: self.clock.mono(),
@@ -490,7 +500,7 @@ impl Account {
     /// A lane's topic exists again.
     pub(crate) fn back(&self, lane: Lane, blocked: Option<BlockedBy>) {
         blocked.into_iter().for_each(|by| self.health.unblocked(by));
-        self.telemetry.emit(LaneBack {
+        self.telemetry.emit(LaneTopicAvailable {
             lane,
             blocked,
             now: self.clock.mono(),
@@ -500,7 +510,7 @@ impl Account {
     /// A lane restarts at the beginning of a recreated topic.
     pub(crate) fn remade(&self, id: LaneId, left: Offset) {
         let LaneId { partition, lane } = id;
-        self.telemetry.emit(LaneRemade {
+        self.telemetry.emit(LaneTopicRecreated {
             partition,
             lane,
             left,
@@ -516,7 +526,7 @@ impl Account {
     }
 
     /// Updates the transaction in flight for the health probes.
-    pub(crate) fn transacting(&self, at: Option<Transacting>) {
+    pub(crate) fn transacting(&self, at: Option<ActiveTransaction>) {
         self.health.transacting(at);
     }
 
@@ -538,7 +548,7 @@ impl Account {
         {
             return;
         }
-        self.telemetry.emit(Reported {
+        self.telemetry.emit(EngineReported {
             report: &report,
             now: self.clock.mono(),
         });
@@ -550,27 +560,30 @@ impl Account {
                 ..
             } => {
                 // Only one topic blocks a part at a time, so this cause replaces the previous one.
-                self.blocked.unblock(Stop::Part(*part), partitions);
+                self.blocked.unblock(BlockedScope::Part(*part), partitions);
                 self.blocked
-                    .block(Stop::Part(*part), (*target).into(), partitions);
+                    .block(BlockedScope::Part(*part), (*target).into(), partitions);
             }
             Report::Stale { partition, ranges } => {
-                self.blocked
-                    .block(Stop::Positions, BlockedBy::PositionsStale, &[*partition]);
+                self.blocked.block(
+                    BlockedScope::Positions,
+                    BlockedBy::PositionsStale,
+                    &[*partition],
+                );
                 self.health
                     .asks(*partition, self.telemetry.resume_command(ranges));
             }
             Report::RepeatsAccepted { partition } => {
-                self.blocked.unblock(Stop::Positions, &[*partition])
+                self.blocked.unblock(BlockedScope::Positions, &[*partition])
             }
             Report::Unblocked {
                 part, partitions, ..
-            } => self.blocked.unblock(Stop::Part(*part), partitions),
+            } => self.blocked.unblock(BlockedScope::Part(*part), partitions),
             Report::Full { partition } => {
                 self.blocked
-                    .block(Stop::Source, BlockedBy::Held, &[*partition])
+                    .block(BlockedScope::Source, BlockedBy::Held, &[*partition])
             }
-            Report::Room { partition } => self.blocked.unblock(Stop::Source, &[*partition]),
+            Report::Room { partition } => self.blocked.unblock(BlockedScope::Source, &[*partition]),
             Report::CopiesGone { .. }
             | Report::HeldLost { .. }
             | Report::Answered { .. }
@@ -601,7 +614,7 @@ impl Account {
             within,
             detail,
         } = taken;
-        self.telemetry.emit(MemberNameTaken {
+        self.telemetry.emit(InstanceIdInUse {
             name,
             within: *within,
             detail,
@@ -615,7 +628,7 @@ impl Account {
             Name::Ours => {}
             Name::Taken => {
                 self.health.unblocked(BlockedBy::MemberName);
-                self.telemetry.emit(MemberNameGiven {
+                self.telemetry.emit(InstanceIdAcquired {
                     now: self.clock.mono(),
                 });
             }
@@ -625,7 +638,7 @@ impl Account {
     /// All brokers are unreachable.
     pub(crate) fn broker_lost(&self, detail: &str) {
         self.health.blocked(BlockedBy::Broker);
-        self.telemetry.emit(BrokerLost {
+        self.telemetry.emit(BrokersUnreachable {
             detail,
             now: self.clock.mono(),
         });
@@ -634,7 +647,7 @@ impl Account {
     /// A broker is reachable again.
     pub(crate) fn broker_found(&self) {
         self.health.unblocked(BlockedBy::Broker);
-        self.telemetry.emit(BrokerFound {
+        self.telemetry.emit(BrokerReachable {
             now: self.clock.mono(),
         });
     }

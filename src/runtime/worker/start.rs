@@ -5,37 +5,39 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use crate::runtime::clock::Clock;
-use crate::runtime::limits::Allotment;
+use crate::runtime::limits::LimitDistributor;
 use crate::runtime::panic::AbortOnPanic;
-use crate::runtime::startup::Starting;
-use crate::runtime::worker::calls::Deliveries;
-use crate::runtime::worker::fetch::Reading;
-use crate::runtime::worker::heartbeat::Herald;
-use crate::runtime::worker::isolation::Seat;
-use crate::runtime::worker::mailbox::{Channel, Note, Wakes};
-use crate::runtime::worker::reporter::Account;
-use crate::runtime::worker::{Reach, Watch, Worker, WorkerError, WorkerSettings};
+use crate::runtime::startup::CoordinatorWait;
+use crate::runtime::worker::calls::HandlerCalls;
+use crate::runtime::worker::fetch::Fetcher;
+use crate::runtime::worker::heartbeat::HeartbeatPublisher;
+use crate::runtime::worker::isolation::IsolationHandle;
+use crate::runtime::worker::mailbox::{Channel, Wakes, WorkerMessage};
+use crate::runtime::worker::reporter::Reporter;
+use crate::runtime::worker::{
+    BrokerReachability, TransactionWatchdog, Worker, WorkerError, WorkerSettings,
+};
 use redrive_codec::Codec;
 use redrive_core::guard::KeyHasher;
 use redrive_core::options::Options;
 use redrive_engine::processor::Processor;
 use redrive_handler::AnyHandler;
-use redrive_kafka::consumer::epochs::{Epochs, Owned};
+use redrive_kafka::consumer::epochs::{Epochs, OwnedEpochs};
 use redrive_kafka::consumer::lanes::Lanes;
 use redrive_kafka::consumer::reader::Wake;
 use redrive_kafka::consumer::source::Source;
 use redrive_kafka::fail_point;
-use redrive_kafka::restore::case_loader::Archivist;
-use redrive_kafka::restore::expiry_scanner::Sweeper;
-use redrive_kafka::restore::held_reader::Recaller;
-use redrive_kafka::restore::restorer::Lookup;
+use redrive_kafka::restore::case_loader::CaseLoader;
+use redrive_kafka::restore::expiry_scanner::ExpiryScanner;
+use redrive_kafka::restore::held_reader::HeldReader;
+use redrive_kafka::restore::restorer::Restorer;
 use redrive_kafka::transaction::Transactor;
 use redrive_telemetry::span::Tracer;
 use redrive_topology::model::Start;
 
 /// A worker's dependencies.
 #[derive(Debug)]
-pub(crate) struct Parts {
+pub(crate) struct WorkerDependencies {
     pub(crate) handler: AnyHandler,
     /// Engine settings that are not part of the policy.
     pub(crate) options: Options,
@@ -45,10 +47,10 @@ pub(crate) struct Parts {
     /// Runs handler calls that do not complete immediately.
     pub(crate) runtime: tokio::runtime::Handle,
     pub(crate) clock: Clock,
-    pub(crate) account: Account,
-    pub(crate) herald: Herald,
+    pub(crate) reporter: Reporter,
+    pub(crate) heartbeat_publisher: HeartbeatPublisher,
     /// Receives the source's partition count.
-    pub(crate) allotment: Allotment,
+    pub(crate) distributor: LimitDistributor,
     pub(crate) channel: Channel,
     /// Set on shutdown. Needed because nothing reads the channel until the event loop runs.
     pub(crate) ending: Arc<AtomicBool>,
@@ -57,25 +59,28 @@ pub(crate) struct Parts {
 impl Worker {
     /// Creates the clients. Blocks until the brokers have ended the previous instance's open
     /// transactions, or until shutdown. Subscribes to the source only after that.
-    pub(crate) fn start(settings: WorkerSettings, parts: Parts) -> Result<Self, WorkerError> {
-        let Parts {
+    pub(crate) fn start(
+        settings: WorkerSettings,
+        parts: WorkerDependencies,
+    ) -> Result<Self, WorkerError> {
+        let WorkerDependencies {
             handler,
             options,
             codec,
             tracer,
             runtime,
             clock,
-            mut account,
-            herald,
-            allotment,
-            channel: Channel { notes, inbox },
+            mut reporter,
+            heartbeat_publisher,
+            distributor,
+            channel: Channel { messages, inbox },
             ending,
         } = parts;
         let (kafka, pipeline) = (&settings.transactor.kafka, &settings.transactor.pipeline);
         let epochs = Arc::new(Epochs::default());
-        let (answers, abort) = (notes.clone(), AbortOnPanic);
-        let (settled, telemetry) = (settings.transactor.clone(), account.telemetry());
-        let mut starting = Starting::begin(&mut account, clock, ending);
+        let (answers, abort) = (messages.clone(), AbortOnPanic);
+        let (settled, telemetry) = (settings.transactor.clone(), reporter.telemetry());
+        let mut starting = CoordinatorWait::begin(&mut reporter, clock, ending);
         let mut waits = |detail: &str| starting.goes_on(detail);
         let transactor = Transactor::start(
             settled,
@@ -87,19 +92,19 @@ impl Worker {
                 // abort, the worker would wait forever.
                 let _ = &abort;
                 // Fails only if the worker has stopped.
-                let _ = answers.send(Note::Transactor(answer));
+                let _ = answers.send(WorkerMessage::Transactor(answer));
             },
         )?;
         starting.over();
         let result_sink = || {
-            let (answers, abort) = (notes.clone(), AbortOnPanic);
+            let (answers, abort) = (messages.clone(), AbortOnPanic);
             move |found| {
                 // As above.
                 let _ = &abort;
-                let _ = answers.send(Note::Looked(found));
+                let _ = answers.send(WorkerMessage::Looked(found));
             }
         };
-        let lookup = Lookup::start(
+        let lookup = Restorer::start(
             kafka,
             pipeline,
             KeyHasher::new(settings.seed),
@@ -107,23 +112,29 @@ impl Worker {
         )?;
         // Every other start resolves to a later offset if it is resolved again.
         if pipeline.start != Start::Earliest {
-            account.await_start_offsets();
+            reporter.await_start_offsets();
             lookup.await_start_offsets();
         }
-        let archivist = Archivist::start(kafka, pipeline, Arc::clone(&epochs), result_sink())?;
-        let recaller = || Recaller::start(kafka, pipeline, Arc::clone(&epochs), result_sink());
-        let recaller = pipeline.policy.order.holds().then(recaller).transpose()?;
-        let sweeper = |_| Sweeper::start(kafka, pipeline, Arc::clone(&epochs), result_sink());
-        let sweeper = pipeline
+        let case_loader = CaseLoader::start(kafka, pipeline, Arc::clone(&epochs), result_sink())?;
+        let held_reader = || HeldReader::start(kafka, pipeline, Arc::clone(&epochs), result_sink());
+        let held_reader = pipeline
+            .policy
+            .order
+            .holds()
+            .then(held_reader)
+            .transpose()?;
+        let expiry_scanner =
+            |_| ExpiryScanner::start(kafka, pipeline, Arc::clone(&epochs), result_sink());
+        let expiry_scanner = pipeline
             .policy
             .order
             .forget_after
-            .map(sweeper)
+            .map(expiry_scanner)
             .transpose()?;
-        let schema_sender = notes.clone();
+        let schema_sender = messages.clone();
         // Sending fails only if the worker has stopped.
-        codec.watch(move || drop(schema_sender.send(Note::Schemas)));
-        let wakes = Wakes::new(notes.clone());
+        codec.watch(move || drop(schema_sender.send(WorkerMessage::Schemas)));
+        let wakes = Wakes::new(messages.clone());
         let wake = || -> Arc<dyn Wake> { wakes.clone() };
         let tiers = Lanes::new(kafka, pipeline, settings.partitions, wake())?;
         fail_point!(BeforeSubscribe);
@@ -134,41 +145,41 @@ impl Worker {
             settings.partitions,
             wake(),
         )?;
-        account.started(&settings.transactor.transactional_id);
+        reporter.started(&settings.transactor.transactional_id);
         let policy = Arc::new(pipeline.policy.clone());
         Ok(Self {
             processor: Processor::with_options(policy, options, settings.writer, settings.seed),
             due: VecDeque::new(),
             outcomes: Vec::new(),
-            deliveries: Deliveries::new(
+            deliveries: HandlerCalls::new(
                 handler,
                 tracer,
                 runtime,
-                notes,
-                account.telemetry(),
+                messages,
+                reporter.telemetry(),
                 clock,
             ),
-            seat: Seat::new(settings.writer),
+            isolation_handle: IsolationHandle::new(settings.writer),
             lookup,
-            archivist,
-            recaller,
-            sweeper,
+            case_loader,
+            held_reader,
+            expiry_scanner,
             transactor,
-            reading: Reading::new(source, tiers, codec),
-            epochs: Owned::new(epochs),
+            reading: Fetcher::new(source, tiers, codec),
+            epochs: OwnedEpochs::new(epochs),
             revoked: None,
-            misplaced: BTreeSet::new(),
+            lanes_to_restart: BTreeSet::new(),
             served: clock.mono(),
             clock,
             inbox,
             wakes,
             settings,
-            account,
-            herald,
-            allotment,
+            reporter,
+            heartbeat_publisher,
+            distributor,
             under_way: None,
-            watch: Watch::default(),
-            reach: Reach::Found,
+            watch: TransactionWatchdog::default(),
+            reach: BrokerReachability::Found,
         })
     }
 }

@@ -5,12 +5,12 @@
 
 use crate::runtime::worker::Worker;
 use redrive_core::time::Monotonic;
-use redrive_ops::http::health::Transacting;
+use redrive_ops::http::health::ActiveTransaction;
 
 /// Tracks the transaction in flight until its result is known.
 #[derive(Debug)]
-pub(super) struct Watch {
-    at: Option<Transacting>,
+pub(super) struct TransactionWatchdog {
+    at: Option<ActiveTransaction>,
     reported: SlowReported,
 }
 
@@ -23,14 +23,14 @@ enum SlowReported {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ended {
+pub(super) enum TransactionEnd {
     /// The brokers confirmed the result.
     Answered,
     /// The transaction was aborted or fenced.
     GivenUp,
 }
 
-impl Default for Watch {
+impl Default for TransactionWatchdog {
     fn default() -> Self {
         Self {
             at: None,
@@ -49,7 +49,7 @@ impl Worker {
             .policy
             .flow
             .transaction_timeout;
-        self.note_transaction(Some(Transacting {
+        self.note_transaction(Some(ActiveTransaction {
             since,
             heard: since,
             timeout,
@@ -59,14 +59,14 @@ impl Worker {
     /// The transactor reported that it is still working.
     pub(super) fn goes_on(&mut self) {
         let heard = self.clock.mono();
-        self.note_transaction(self.watch.at.map(|at| Transacting { heard, ..at }));
+        self.note_transaction(self.watch.at.map(|at| ActiveTransaction { heard, ..at }));
     }
 
-    pub(super) fn ended(&mut self, ended: Ended) {
+    pub(super) fn ended(&mut self, ended: TransactionEnd) {
         self.note_transaction(None);
         match ended {
-            Ended::Answered => self.watch.reported = SlowReported::No,
-            Ended::GivenUp => {}
+            TransactionEnd::Answered => self.watch.reported = SlowReported::No,
+            TransactionEnd::GivenUp => {}
         }
     }
 
@@ -78,12 +78,12 @@ impl Worker {
         let age = self.clock.mono().since(transacting.since);
         if age > transacting.late_after() {
             self.watch.reported = SlowReported::Yes;
-            self.account.transaction_late(age);
+            self.reporter.transaction_late(age);
         }
     }
 
-    fn note_transaction(&mut self, at: Option<Transacting>) {
+    fn note_transaction(&mut self, at: Option<ActiveTransaction>) {
         self.watch.at = at;
-        self.account.transacting(at);
+        self.reporter.transacting(at);
     }
 }

@@ -148,8 +148,7 @@ fn canaries_come_through_a_tier_leave_no_lag_and_call_no_handler() {
 fn a_canary_without_brokers_says_in_time_how_far_it_has_come() {
     let topology = Draft::new(Kafka::shared(), 1).text_for("localhost:1");
     let release = Release::of(&topology, &[], json!({ "canary": { "timeoutSeconds": 2 } }));
-    release.test().is(
-        1,
-        "did not reach this step within 2 s: topics exist",
-    );
+    release
+        .test()
+        .is(1, "did not reach this step within 2 s: topics exist");
 }

@@ -25,10 +25,7 @@ fn no_fault_makes_a_record_poison_and_none_is_remembered() {
         let mut lab = Lab::new(AVRO, &[&registry.url], AT_ONCE);
         let words = lab.hindered(record(framed(7, &[])));
         assert!(
-            words.starts_with(&format!(
-                "cannot fetch schema `7`: {}",
-                registry.url
-            )),
+            words.starts_with(&format!("cannot fetch schema `7`: {}", registry.url)),
             "{words}"
         );
         until("it is asked again", || {

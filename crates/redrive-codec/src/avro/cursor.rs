@@ -1,15 +1,15 @@
 //! A cursor over one encoded value, with limits on depth and work.
 
 use super::decimal::MOST_BYTES;
-use super::{Field, Meaning, Schema, Type, TypeId};
+use super::{Field, LogicalType, Schema, Type, TypeId};
 
 /// The nesting limit for records, arrays and maps. Each level takes a stack frame.
-pub(super) const DEEPEST: usize = 512;
+pub(super) const MAX_DEPTH: usize = 512;
 /// Some values take no bytes, so a short input can encode any number of them. The limit is this
 /// many values, plus [`VALUES_PER_BYTE`] per byte.
 const FREE_VALUES: usize = 100_000;
 const VALUES_PER_BYTE: usize = 4;
-/// The number of field offsets in an [`Outline`].
+/// The number of field offsets in an [`FieldOffsets`].
 const RECORDED_FIELDS: usize = 32;
 
 const TEXT: &str = "a length, and so many bytes of UTF-8";
@@ -37,7 +37,7 @@ pub(super) enum Item<'a> {
     },
     Float(f32),
     Double(f64),
-    Bytes(&'a [u8], Meaning),
+    Bytes(&'a [u8], LogicalType),
     /// Borrowed from the value.
     Text(&'a str),
     /// Borrowed from the schema.
@@ -61,9 +61,9 @@ pub(super) struct Cursor<'a> {
 /// The offsets of a top-level record's first fields. Validation records them, so that lookups can
 /// skip ahead.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Outline([usize; RECORDED_FIELDS]);
+pub(crate) struct FieldOffsets([usize; RECORDED_FIELDS]);
 
-impl Outline {
+impl FieldOffsets {
     /// The index and byte offset of the last recorded field at or before `field`.
     pub(super) fn nearest(&self, field: usize) -> Option<(usize, usize)> {
         let noted = field.min(RECORDED_FIELDS - 1);
@@ -82,7 +82,7 @@ impl Schema {
     }
 
     /// Like [`Self::check`], but also returns the field offsets.
-    pub(crate) fn outline(&self, bytes: &[u8]) -> Result<Outline, NotAvro> {
+    pub(crate) fn outline(&self, bytes: &[u8]) -> Result<FieldOffsets, NotAvro> {
         let (mut cursor, mut starts) = (Cursor::new(self, bytes), [0; RECORDED_FIELDS]);
         let root = cursor.begin(self.root, 0)?;
         if let Type::Record { fields, .. } = root {
@@ -96,7 +96,7 @@ impl Schema {
         } else {
             cursor.skip_begun(root, 0)?;
         }
-        cursor.end().map(|()| Outline(starts))
+        cursor.end().map(|()| FieldOffsets(starts))
     }
 }
 
@@ -151,7 +151,7 @@ impl<'a> Cursor<'a> {
             .values_left
             .checked_sub(1)
             .ok_or_else(|| self.flaw("the end: it has far more values than bytes"))?;
-        if depth > DEEPEST {
+        if depth > MAX_DEPTH {
             return Err(self.flaw("a value nested at most 512 levels deep"));
         }
         let mut of = self.schema.type_of(of);
@@ -271,7 +271,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Advances to byte offset `at`. `None` if that is before the current position or past the end.
-    pub(super) fn leap_to(&mut self, at: usize) -> Option<()> {
+    pub(super) fn skip_to(&mut self, at: usize) -> Option<()> {
         self.rest.split_off(..at.checked_sub(self.at())?).map(drop)
     }
 
@@ -297,13 +297,13 @@ impl<'a> Cursor<'a> {
 
     fn bytes(
         &mut self,
-        meaning: Meaning,
+        meaning: LogicalType,
         expected: &'static str,
         read: impl FnOnce(&mut &'a [u8]) -> Option<&'a [u8]>,
     ) -> Result<Item<'a>, NotAvro> {
         let too_long = self.flaw("a decimal of no more than 512 bytes");
         let bytes = self.take(expected, read)?;
-        if matches!(meaning, Meaning::Decimal { .. }) && bytes.len() > MOST_BYTES {
+        if matches!(meaning, LogicalType::Decimal { .. }) && bytes.len() > MOST_BYTES {
             return Err(too_long);
         }
         Ok(Item::Bytes(bytes, meaning))

@@ -4,10 +4,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
-use super::cursor::{Block, Cursor, Item, Outline};
-use super::{Meaning, Schema, TypeId};
+use super::cursor::{Block, Cursor, FieldOffsets, Item};
+use super::{LogicalType, Schema, TypeId};
 use crate::frame::Uuid;
-use crate::plan::Typed;
+use crate::plan::TypedField;
 use redrive_core::pointer::{Pointer, Step};
 
 /// Writers may use different scales for one amount, so its digits cannot be compared for equality
@@ -17,7 +17,12 @@ const DECIMAL: &str = "a decimal (its digits depend on the scale of its schema)"
 impl Schema {
     /// `value` must have been validated. Returns `None` for a missing value and for null, which is
     /// how Avro omits one.
-    pub(crate) fn find(&self, value: &Bytes, outline: &Outline, place: &Pointer) -> Option<Typed> {
+    pub(crate) fn find(
+        &self,
+        value: &Bytes,
+        outline: &FieldOffsets,
+        place: &Pointer,
+    ) -> Option<TypedField> {
         let mut cursor = Cursor::new(self, value);
         let mut outline = Some(outline);
         let of = place.steps().iter().try_fold(self.root, |of, step| {
@@ -25,29 +30,29 @@ impl Schema {
         })?;
         Some(match cursor.item(of, 0).ok()? {
             Item::Null => return None,
-            Item::Whole { number, per_milli } => Typed::Whole {
+            Item::Whole { number, per_milli } => TypedField::Whole {
                 digits: number.into(),
                 version: Some(number.div_euclid(per_milli)),
             },
-            Item::Text(text) => Typed::Text(value.slice_ref(text.as_bytes())),
-            Item::Symbol(symbol) => Typed::Text(Bytes::copy_from_slice(symbol.as_bytes())),
-            Item::Bytes(_, Meaning::Decimal { .. }) => Typed::Unfit(DECIMAL),
-            Item::Bytes(bytes, meaning) => Typed::Text(in_letters(bytes, meaning).into()),
-            Item::Boolean(_) => Typed::Unfit("a boolean"),
-            Item::Float(_) | Item::Double(_) => Typed::Unfit("a floating-point number"),
-            Item::Array(_) => Typed::Unfit("an array"),
-            Item::Map(_) => Typed::Unfit("a map"),
-            Item::Record(_) => Typed::Unfit("a record"),
+            Item::Text(text) => TypedField::Text(value.slice_ref(text.as_bytes())),
+            Item::Symbol(symbol) => TypedField::Text(Bytes::copy_from_slice(symbol.as_bytes())),
+            Item::Bytes(_, LogicalType::Decimal { .. }) => TypedField::Unfit(DECIMAL),
+            Item::Bytes(bytes, meaning) => TypedField::Text(format_bytes(bytes, meaning).into()),
+            Item::Boolean(_) => TypedField::Unfit("a boolean"),
+            Item::Float(_) | Item::Double(_) => TypedField::Unfit("a floating-point number"),
+            Item::Array(_) => TypedField::Unfit("an array"),
+            Item::Map(_) => TypedField::Unfit("a map"),
+            Item::Record(_) => TypedField::Unfit("a record"),
         })
     }
 }
 
 /// Formats bytes for JSON and for IDs.
-pub(super) fn in_letters(bytes: &[u8], meaning: Meaning) -> String {
+pub(super) fn format_bytes(bytes: &[u8], meaning: LogicalType) -> String {
     match (meaning, bytes.try_into()) {
-        (Meaning::Uuid, Ok(uuid)) => Uuid(u128::from_be_bytes(uuid)).to_string(),
-        (Meaning::Decimal { scale, .. }, _) => super::decimal::digits(bytes, scale),
-        (Meaning::None | Meaning::Uuid, _) => STANDARD.encode(bytes),
+        (LogicalType::Uuid, Ok(uuid)) => Uuid(u128::from_be_bytes(uuid)).to_string(),
+        (LogicalType::Decimal { scale, .. }, _) => super::decimal::digits(bytes, scale),
+        (LogicalType::None | LogicalType::Uuid, _) => STANDARD.encode(bytes),
     }
 }
 
@@ -56,7 +61,7 @@ fn enter(
     cursor: &mut Cursor<'_>,
     of: TypeId,
     step: &Step,
-    outline: Option<&Outline>,
+    outline: Option<&FieldOffsets>,
 ) -> Option<TypeId> {
     let (item, mut block) = (cursor.item(of, 0).ok()?, Block::default());
     if let Item::Record(fields) = item {
@@ -65,7 +70,7 @@ fn enter(
             named.or_else(|| fields.iter().position(|field| field.is_called(&step.name)))?;
         let mut from = 0;
         if let Some((nearest, start)) = outline.and_then(|outline| outline.nearest(meant)) {
-            cursor.leap_to(start)?;
+            cursor.skip_to(start)?;
             from = nearest;
         }
         cursor.skip_fields(fields.get(from..meant)?, 0).ok()?;

@@ -11,7 +11,7 @@ use apache_avro::{AvroResult, validator};
 use serde_json::{Value, json};
 
 use super::decimal::MOST_DIGITS;
-use super::{Field, Meaning, Schema, Type, TypeId};
+use super::{Field, LogicalType, Schema, Type, TypeId};
 use crate::schema::parse_json;
 
 /// The attribute that holds a field's default during parsing. The library rejects a default that
@@ -132,7 +132,7 @@ impl Graph {
             Parsed::Float => Type::Float,
             Parsed::Double => Type::Double,
             Parsed::Bytes | Parsed::BigDecimal | Parsed::Uuid(UuidSchema::Bytes) => {
-                Type::Bytes(Meaning::None)
+                Type::Bytes(LogicalType::None)
             }
             Parsed::String | Parsed::Uuid(UuidSchema::String) => Type::String,
             Parsed::Array(array) => Type::Array(self.add(&array.items)?),
@@ -156,8 +156,10 @@ impl Graph {
                 name: self.name(id, &all.name, &all.aliases),
                 symbols: all.symbols.as_slice().into(),
             },
-            Parsed::Fixed(fixed) | Parsed::Duration(fixed) => self.fixed(id, fixed, Meaning::None),
-            Parsed::Uuid(UuidSchema::Fixed(fixed)) => self.fixed(id, fixed, Meaning::Uuid),
+            Parsed::Fixed(fixed) | Parsed::Duration(fixed) => {
+                self.fixed(id, fixed, LogicalType::None)
+            }
+            Parsed::Uuid(UuidSchema::Fixed(fixed)) => self.fixed(id, fixed, LogicalType::Uuid),
             Parsed::Decimal(DecimalSchema {
                 precision,
                 scale,
@@ -166,9 +168,9 @@ impl Graph {
                 let (precision, scale) = (*precision, *scale);
                 // The specification says to ignore an invalid logical type.
                 let meaning = if scale <= MOST_DIGITS {
-                    Meaning::Decimal { precision, scale }
+                    LogicalType::Decimal { precision, scale }
                 } else {
-                    Meaning::None
+                    LogicalType::None
                 };
                 match inner {
                     InnerDecimalSchema::Bytes => Type::Bytes(meaning),
@@ -192,7 +194,7 @@ impl Graph {
         name.fullname(None)
     }
 
-    fn fixed(&mut self, id: TypeId, fixed: &FixedSchema, meaning: Meaning) -> Type {
+    fn fixed(&mut self, id: TypeId, fixed: &FixedSchema, meaning: LogicalType) -> Type {
         Type::Fixed {
             name: self.name(id, &fixed.name, &fixed.aliases),
             size: fixed.size,

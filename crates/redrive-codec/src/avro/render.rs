@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::cursor::{Block, Cursor, Item, NotAvro};
-use super::find::in_letters;
+use super::find::format_bytes;
 use super::{Schema, TypeId};
 
 /// The size limit of the JSON, which repeats field names and so can be far larger than the input.
@@ -42,7 +42,7 @@ impl Render<'_> {
             Item::Double(number) if number.is_finite() => self.scalar(&number),
             Item::Float(number) => self.scalar(non_finite(number.into())),
             Item::Double(number) => self.scalar(non_finite(number)),
-            Item::Bytes(bytes, meaning) => self.scalar(&in_letters(bytes, meaning)),
+            Item::Bytes(bytes, meaning) => self.scalar(&format_bytes(bytes, meaning)),
             Item::Text(text) | Item::Symbol(text) => self.scalar(text),
             Item::Array(items) => self.blocks(*b"[]", items, depth)?,
             Item::Map(values) => self.blocks(*b"{}", values, depth)?,

@@ -5,8 +5,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value};
 
-use super::cursor::{DEEPEST, most_values};
-use super::{Field, LARGEST_JSON, Meaning, Schema, Type, TypeId, decimal};
+use super::cursor::{MAX_DEPTH, most_values};
+use super::{Field, LARGEST_JSON, LogicalType, Schema, Type, TypeId, decimal};
 
 /// A non-integer JSON number is parsed as a double, which preserves this many digits.
 const DIGITS_OF_DOUBLE: usize = 15;
@@ -72,7 +72,7 @@ impl Write<'_> {
         let left = self
             .values_left
             .checked_sub(1)
-            .filter(|_| depth <= DEEPEST && self.avro.len() <= LARGEST_JSON);
+            .filter(|_| depth <= MAX_DEPTH && self.avro.len() <= LARGEST_JSON);
         self.values_left =
             left.ok_or_else(|| unfit("simpler: it takes too many tries, levels or bytes"))?;
         let of = self.schema.type_of(of);
@@ -265,7 +265,7 @@ fn double(json: &Value) -> Option<f64> {
 
 fn bytes(
     json: &Value,
-    meaning: Meaning,
+    meaning: LogicalType,
     size: Option<usize>,
     encoding: BytesEncoding,
 ) -> Option<Vec<u8>> {
@@ -275,7 +275,7 @@ fn bytes(
             .chars()
             .map(|letter| letter.try_into().ok())
             .collect(),
-        (Meaning::Decimal { precision, scale }, Value::Number(number)) => {
+        (LogicalType::Decimal { precision, scale }, Value::Number(number)) => {
             let precision = if number.is_f64() {
                 precision.min(DIGITS_OF_DOUBLE)
             } else {
@@ -283,10 +283,10 @@ fn bytes(
             };
             decimal::bytes(&number.to_string(), (precision, scale), size)
         }
-        (Meaning::Decimal { precision, scale }, _) => {
+        (LogicalType::Decimal { precision, scale }, _) => {
             decimal::bytes(json.as_str()?, (precision, scale), size)
         }
-        (Meaning::Uuid, _) => {
+        (LogicalType::Uuid, _) => {
             let digits = json.as_str()?.replace('-', "");
             let is_whole =
                 digits.len() == 32 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
@@ -298,7 +298,7 @@ fn bytes(
                     .to_vec(),
             )
         }
-        (Meaning::None, _) => STANDARD.decode(json.as_str()?).ok(),
+        (LogicalType::None, _) => STANDARD.decode(json.as_str()?).ok(),
     }
 }
 
@@ -313,9 +313,9 @@ fn describe_type(of: &Type) -> String {
         Type::Array(_) => "a list",
         Type::Map(_) | Type::Record { .. } | Type::Union(_) => "an object",
         Type::Enum { name, .. } => return format!("a symbol of `{name}`"),
-        Type::Bytes(Meaning::Decimal { precision, scale })
+        Type::Bytes(LogicalType::Decimal { precision, scale })
         | Type::Fixed {
-            meaning: Meaning::Decimal { precision, scale },
+            meaning: LogicalType::Decimal { precision, scale },
             ..
         } => {
             return format!(
@@ -323,7 +323,7 @@ fn describe_type(of: &Type) -> String {
             );
         }
         Type::Fixed {
-            meaning: Meaning::Uuid,
+            meaning: LogicalType::Uuid,
             ..
         } => "a UUID",
         Type::Fixed { size, .. } => return format!("{size} bytes in base64"),

@@ -12,18 +12,18 @@ use prost_reflect::{FileDescriptor, Kind, MessageDescriptor};
 use protox::file::{File, FileResolver};
 
 use super::{Schema, known};
-use crate::schema::Referred;
+use crate::schema::ReferencedSchema;
 
 /// The name of the schema's own file.
 const OWN: &str = "schema-of-the-record.proto";
 /// The nesting limit. The parser recurses for every bracket; `protoc` allows 32 nested messages.
-const DEEPEST: i32 = 100;
+const MAX_DEPTH: i32 = 100;
 
 /// The registered files by their names. One that cannot be parsed matters only if it is imported.
 struct Files(BTreeMap<String, Result<FileDescriptorProto, String>>);
 
 impl Schema {
-    pub(crate) fn parse(text: &str, referred: &[Referred]) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str, referred: &[ReferencedSchema]) -> Result<Self, String> {
         let (mut files, mut generated_entries) = (BTreeMap::new(), BTreeSet::new());
         let texts = referred
             .iter()
@@ -80,7 +80,9 @@ fn from_base64(name: &str, text: &str) -> Option<FileDescriptorProto> {
 
 fn from_text(name: &str, text: &str) -> Result<FileDescriptorProto, String> {
     if is_too_deep(text) {
-        return Err(format!("it exceeds the nesting limit of {DEEPEST} levels"));
+        return Err(format!(
+            "it exceeds the nesting limit of {MAX_DEPTH} levels"
+        ));
     }
     File::from_source(name, text)
         .map(Into::into)
@@ -206,7 +208,7 @@ fn is_too_deep(text: &str) -> bool {
         }
         rest = rest.get(end.len()..).unwrap_or_default();
         depth = (depth + i32::from(b"{<".contains(byte)) - i32::from(b"}>".contains(byte))).max(0);
-        if depth > DEEPEST {
+        if depth > MAX_DEPTH {
             return true;
         }
     }

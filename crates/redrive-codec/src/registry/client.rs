@@ -7,11 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::Wanted;
+use super::LookupKey;
 use super::request::{self, Reference, Registered};
 use crate::frame::SchemaName;
-use crate::schema::{Kind, LARGEST, Referred, Schema};
-use redrive_tls;
+use crate::schema::{Kind, LARGEST, ReferencedSchema, Schema};
 use redrive_tls::Trust;
 use redrive_topology::model::{Auth, Format, OutputSchema, SchemaRegistry, Token};
 
@@ -27,9 +26,9 @@ const MOST_REFERENCES: usize = 1_000;
 
 /// Why an attempt failed.
 #[derive(Debug)]
-pub(super) enum Miss {
+pub(super) enum FetchError {
     NotFound(String),
-    Away(String),
+    Unavailable(String),
 }
 
 pub(super) struct Client {
@@ -63,25 +62,27 @@ impl Client {
         })
     }
 
-    pub(super) async fn fetch(&self, wanted: &Wanted) -> Result<Schema, Miss> {
+    pub(super) async fn fetch(&self, wanted: &LookupKey) -> Result<Schema, FetchError> {
         let (what, fetched) = match wanted {
-            Wanted::Named(name, subject) => {
+            LookupKey::Named(name, subject) => {
                 (format!("schema `{name}`"), self.named(*name, subject).await)
             }
-            Wanted::Output(schema, subject) => (
+            LookupKey::Output(schema, subject) => (
                 "the schema of the output".to_owned(),
                 self.of_output(schema, subject).await,
             ),
         };
         fetched.map_err(|miss| match miss {
-            Miss::NotFound(message) => {
-                Miss::NotFound(format!("the registry does not have {what}: {message}"))
+            FetchError::NotFound(message) => {
+                FetchError::NotFound(format!("the registry does not have {what}: {message}"))
             }
-            Miss::Away(message) => Miss::Away(format!("cannot fetch {what}: {message}")),
+            FetchError::Unavailable(message) => {
+                FetchError::Unavailable(format!("cannot fetch {what}: {message}"))
+            }
         })
     }
 
-    async fn named(&self, name: SchemaName, subject: &str) -> Result<Schema, Miss> {
+    async fn named(&self, name: SchemaName, subject: &str) -> Result<Schema, FetchError> {
         let kind = if name.id().is_some() { "ids" } else { "guids" };
         let path = format!("/schemas/{kind}/{name}?deleted=true");
         let query = name.id().map(|_| format!("&subject={}", escaped(subject)));
@@ -93,7 +94,7 @@ impl Client {
             .await
         {
             // Producers may use another subject name strategy, and a registry may treat the subject as a filter.
-            Err(Miss::NotFound(_)) if query.is_some() && context(subject).is_none() => {
+            Err(FetchError::NotFound(_)) if query.is_some() && context(subject).is_none() => {
                 self.call(&path, None).await
             }
             found => found,
@@ -101,7 +102,11 @@ impl Client {
         self.parse_with_references(name.id(), found?, subject).await
     }
 
-    async fn of_output(&self, wanted: &OutputSchema, topic_subject: &str) -> Result<Schema, Miss> {
+    async fn of_output(
+        &self,
+        wanted: &OutputSchema,
+        topic_subject: &str,
+    ) -> Result<Schema, FetchError> {
         let (subject, found) = match wanted {
             OutputSchema::Id(id) => {
                 return usable(self.named(SchemaName::Id(*id), topic_subject).await?);
@@ -122,7 +127,7 @@ impl Client {
                     .call(&format!("{path}?deleted=false"), Some(&body))
                     .await
                 {
-                    Err(Miss::NotFound(_)) if self.settings.auto_register => {
+                    Err(FetchError::NotFound(_)) if self.settings.auto_register => {
                         self.call(&format!("{path}/versions"), Some(&body)).await
                     }
                     found => found,
@@ -131,14 +136,14 @@ impl Client {
             }
         };
         let found = found.map_err(|miss| match miss {
-            Miss::NotFound(message) => {
-                Miss::NotFound(format!("register it under subject `{subject}`; {message}"))
+            FetchError::NotFound(message) => {
+                FetchError::NotFound(format!("register it under subject `{subject}`; {message}"))
             }
-            away @ Miss::Away(_) => away,
+            away @ FetchError::Unavailable(_) => away,
         })?;
         let id = found
             .id
-            .ok_or_else(|| Miss::Away("the response has no `id`".to_owned()))?;
+            .ok_or_else(|| FetchError::Unavailable("the response has no `id`".to_owned()))?;
         usable(
             self.named(
                 SchemaName::Id(id),
@@ -154,7 +159,7 @@ impl Client {
         id: Option<u32>,
         raw: Registered,
         subject: &str,
-    ) -> Result<Schema, Miss> {
+    ) -> Result<Schema, FetchError> {
         let kind = raw.schema_type.clone().unwrap_or_else(|| "AVRO".to_owned());
         let (text, references) = parts(raw, subject)?;
         let (mut size, mut seen, mut referred) = (text.len(), BTreeSet::new(), Vec::new());
@@ -189,7 +194,10 @@ impl Client {
             );
             let (text, references) = parts(self.call(&path, None).await?, &subject)?;
             size = size.saturating_add(text.len());
-            open.push((Some(Referred { name, text }), references.into_iter()));
+            open.push((
+                Some(ReferencedSchema { name, text }),
+                references.into_iter(),
+            ));
         }
         // Otherwise a schema that makes a parser panic would leave the lookup pending forever.
         std::panic::catch_unwind(|| Schema::parse(id, &kind, &text, &referred)).or_else(|_| {
@@ -202,9 +210,13 @@ impl Client {
     }
 
     /// Tries each URL in turn until one succeeds. A request with a body is a POST.
-    async fn call(&self, path: &str, body: Option<&str>) -> Result<Registered, Miss> {
+    async fn call(&self, path: &str, body: Option<&str>) -> Result<Registered, FetchError> {
         let SchemaRegistry { urls, auth, .. } = &self.settings;
-        let secret = auth.as_ref().map(secret).transpose().map_err(Miss::Away)?;
+        let secret = auth
+            .as_ref()
+            .map(secret)
+            .transpose()
+            .map_err(FetchError::Unavailable)?;
         let (mut away, mut not_found) = (Vec::new(), String::new());
         for (place, url) in urls
             .iter()
@@ -232,14 +244,14 @@ impl Client {
                     self.first.store(place, Ordering::Relaxed);
                     return Ok(raw);
                 }
-                Err(Miss::Away(message)) => away.push(message),
-                Err(Miss::NotFound(message)) => not_found = message,
+                Err(FetchError::Unavailable(message)) => away.push(message),
+                Err(FetchError::NotFound(message)) => not_found = message,
             }
         }
         Err(if away.is_empty() {
-            Miss::NotFound(not_found)
+            FetchError::NotFound(not_found)
         } else {
-            Miss::Away(away.join("; "))
+            FetchError::Unavailable(away.join("; "))
         })
     }
 }
@@ -259,10 +271,10 @@ fn secret(auth: &Auth) -> Result<String, String> {
 }
 
 /// The text and the references of a schema. A reference without a context is in the context of the schema's subject.
-fn parts(raw: Registered, requested_subject: &str) -> Result<(String, Vec<Reference>), Miss> {
+fn parts(raw: Registered, requested_subject: &str) -> Result<(String, Vec<Reference>), FetchError> {
     let text = raw
         .schema
-        .ok_or_else(|| Miss::Away("the response has no `schema`".to_owned()))?;
+        .ok_or_else(|| FetchError::Unavailable("the response has no `schema`".to_owned()))?;
     let mut references = raw.references.unwrap_or_default();
     if let Some(name) = raw
         .subject
@@ -289,9 +301,11 @@ fn context(subject: &str) -> Option<&str> {
 }
 
 /// An unusable output schema is not the fault of any record, so records wait instead of failing.
-fn usable(schema: Schema) -> Result<Schema, Miss> {
+fn usable(schema: Schema) -> Result<Schema, FetchError> {
     schema.flaw(Format::Avro).map_or(Ok(schema), |why| {
-        Err(Miss::Away(format!("the registered schema {why}")))
+        Err(FetchError::Unavailable(format!(
+            "the registered schema {why}"
+        )))
     })
 }
 

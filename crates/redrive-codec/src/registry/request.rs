@@ -9,7 +9,7 @@ use reqwest::header::{ACCEPT, CONTENT_TYPE};
 use reqwest::{Client, RequestBuilder, Response, StatusCode};
 use serde::Deserialize;
 
-use super::client::Miss;
+use super::client::FetchError;
 use crate::schema::{LARGEST, short};
 
 /// The `error_code` values for a missing subject, version and schema.
@@ -56,7 +56,7 @@ pub(super) fn build(http: &Client, url: String, body: Option<&str>) -> RequestBu
 }
 
 /// Sends a request to the registry whose base URL is `url`.
-pub(super) async fn send(url: &str, request: RequestBuilder) -> Result<Registered, Miss> {
+pub(super) async fn send(url: &str, request: RequestBuilder) -> Result<Registered, FetchError> {
     let response = request
         .send()
         .await
@@ -83,19 +83,19 @@ pub(super) async fn send(url: &str, request: RequestBuilder) -> Result<Registere
         StatusCode::NOT_FOUND
             if error.is_some_and(|error| NOT_FOUND.contains(&error.error_code)) =>
         {
-            Miss::NotFound(words)
+            FetchError::NotFound(words)
         }
-        StatusCode::NOT_FOUND => Miss::Away(format!(
+        StatusCode::NOT_FOUND => FetchError::Unavailable(format!(
             "{words} without a registry's not-found code; check the base URL, and that the registry supports GUIDs if records use them"
         )),
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-            Miss::Away(format!("{words}; look at `schema-registry.auth`"))
+            FetchError::Unavailable(format!("{words}; look at `schema-registry.auth`"))
         }
-        _ => Miss::Away(words),
+        _ => FetchError::Unavailable(words),
     })
 }
 
-async fn read_body(url: &str, mut response: Response) -> Result<Vec<u8>, Miss> {
+async fn read_body(url: &str, mut response: Response) -> Result<Vec<u8>, FetchError> {
     let mut body = Vec::new();
     while let Some(chunk) = response
         .chunk()
@@ -103,7 +103,7 @@ async fn read_body(url: &str, mut response: Response) -> Result<Vec<u8>, Miss> {
         .map_err(|error| incomplete(url, &error))?
     {
         if body.len().saturating_add(chunk.len()) > LARGEST_RESPONSE {
-            return Err(Miss::Away(format!(
+            return Err(FetchError::Unavailable(format!(
                 "the response of {url} exceeds the limit of {} MiB; check that this is the registry's base URL",
                 LARGEST_RESPONSE >> 20
             )));
@@ -113,10 +113,10 @@ async fn read_body(url: &str, mut response: Response) -> Result<Vec<u8>, Miss> {
     Ok(body)
 }
 
-fn incomplete(url: &str, error: &dyn Error) -> Miss {
+fn incomplete(url: &str, error: &dyn Error) -> FetchError {
     let cause = std::iter::successors(error.source(), |&cause| cause.source()).last();
     let cause = cause.map_or_else(|| error.to_string(), ToString::to_string);
-    Miss::Away(format!(
+    FetchError::Unavailable(format!(
         "no complete response from {url}: {}",
         short(&cause)
     ))

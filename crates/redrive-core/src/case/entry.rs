@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::{Case, CaseId, Holder, State};
 use crate::replay::{ReplayId, ReplayResult};
-use crate::state::{Rest, key_of, put_part};
+use crate::state::{PartReader, key_of, put_part};
 use crate::time::Timestamp;
 
 const STEP: &[u8] = b"c";
@@ -131,7 +131,7 @@ impl Step {
     /// Parses a record of the cases topic. Returns `None` if it is not a case change. An unreadable
     /// value yields a case in the `Replaying` state.
     pub fn read(key: &[u8], value: Option<&Bytes>) -> Option<Self> {
-        let mut rest = Rest(key);
+        let mut rest = PartReader(key);
         rest.part().filter(|kind| *kind == STEP)?;
         let id = str::from_utf8(rest.part()?).ok()?.parse().ok()?;
         let (version, value) = (u32::from_be_bytes(rest.part()?.try_into().ok()?), value?);
@@ -160,7 +160,7 @@ impl Step {
 }
 
 fn case_in(value: &[u8], version: u32) -> Option<(Case, &[u8])> {
-    let mut rest = Rest(value);
+    let mut rest = PartReader(value);
     let [FORMAT, state, by_reference] = rest.array()? else {
         return None;
     };
@@ -223,7 +223,7 @@ impl Receipt {
 
     /// Parses a record of the cases topic. Returns `None` if it is not a receipt of `replay`.
     pub fn read(replay: &ReplayId, key: &[u8], value: Option<&[u8]>) -> Option<Self> {
-        let mut rest = Rest(key);
+        let mut rest = PartReader(key);
         rest.part().filter(|kind| *kind == RECEIPT)?;
         rest.part().filter(|id| *id == replay.as_str().as_bytes())?;
         let subject = str::from_utf8(rest.part()?).ok()?.to_owned();

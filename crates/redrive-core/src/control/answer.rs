@@ -6,7 +6,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use serde_json::{Value, json};
 
-use super::{Refusal, RequestId, shown};
+use super::{Refusal, RequestId, sanitize};
 use crate::position::WriterId;
 use crate::state::key_of;
 use crate::time::Timestamp;
@@ -71,7 +71,7 @@ impl Answer {
         };
         Self {
             compliance,
-            words: shown(&words, LONGEST_WORDS),
+            words: sanitize(&words, LONGEST_WORDS),
             at,
             writer,
         }

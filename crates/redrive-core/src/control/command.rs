@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use super::{LONGEST_NAME, Refusal, shown};
+use super::{LONGEST_NAME, Refusal, sanitize};
 use crate::case::{CaseId, Change, State};
 use crate::class::UnknownWord;
 use crate::guard::Version;
@@ -149,15 +149,15 @@ impl Command {
                     .ok()
                     .filter(|state: &State| state.is_closed());
                 let closed = closed.ok_or_else(|| bad("`as` is not a closed state".to_owned()))?;
-                of_case(Change::Close(closed, shown(text("note")?, LONGEST_NOTE)))
+                of_case(Change::Close(closed, sanitize(text("note")?, LONGEST_NOTE)))
             }
             "reopen" => of_case(Change::Reopen),
             "expedite" => Ok(Self::Expedite {
-                lane: shown(text("lane")?, LONGEST_NAME),
+                lane: sanitize(text("lane")?, LONGEST_NAME),
                 offset: Offset(number("offset")?),
             }),
             "cancel" => Ok(Self::Cancel {
-                lane: shown(text("lane")?, LONGEST_NAME),
+                lane: sanitize(text("lane")?, LONGEST_NAME),
                 offset: Offset(number("offset")?),
             }),
             "pause" => Ok(Self::Pause),
@@ -180,7 +180,7 @@ impl Command {
                         .as_str()
                         .ok_or_else(|| bad("a range is not a string".to_owned()))?;
                     text.parse::<OffsetRange>()
-                        .map_err(|error| bad(shown(&error.to_string(), LONGEST_NAME)))
+                        .map_err(|error| bad(sanitize(&error.to_string(), LONGEST_NAME)))
                 };
                 Ok(Self::AcceptRepeats(
                     ranges.iter().map(range).collect::<Result<_, _>>()?,
@@ -198,7 +198,7 @@ impl Command {
                 })
             }
             _ => Err(Refusal::UnknownCommand {
-                command: shown(word, LONGEST_NAME),
+                command: sanitize(word, LONGEST_NAME),
             }),
         }
     }

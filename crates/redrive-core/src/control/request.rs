@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 
-use super::{Command, shown};
+use super::{Command, sanitize};
 use crate::position::Partition;
 use crate::record::Record;
 use crate::time::Timestamp;
@@ -86,7 +86,7 @@ impl FromStr for RequestId {
             Ok(Self(Arc::from(text)))
         } else {
             Err(BadRequestId {
-                text: shown(text, LONGEST_ID),
+                text: sanitize(text, LONGEST_ID),
             })
         }
     }
@@ -204,7 +204,7 @@ pub fn read(record: &Record) -> (Head, Result<Command, Refusal>) {
     let name = |name: &str| {
         text(name)
             .filter(|text| !text.is_empty())
-            .map(|text| shown(text, LONGEST_NAME))
+            .map(|text| sanitize(text, LONGEST_NAME))
     };
     head.by = name("by");
     head.ticket = name("ticket");
@@ -215,7 +215,7 @@ pub fn read(record: &Record) -> (Head, Result<Command, Refusal>) {
     head.command = name("command");
     let command = command_of(&head, &object);
     if let Ok(command) = &command {
-        head.command = Some(shown(&command.to_string(), LONGEST_COMMAND));
+        head.command = Some(sanitize(&command.to_string(), LONGEST_COMMAND));
     }
     (head, command)
 }

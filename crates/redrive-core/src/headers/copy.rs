@@ -1,8 +1,8 @@
 //! Control headers of the replay lane and of replayed records.
 
 use super::read::{
-    Control, LONGEST_WAIT, Problem, decimal, id, last_failure, life, natural, origin, parsed,
-    read_held, time, topic,
+    ControlHeaders, HeaderProblem, LONGEST_WAIT, decimal, id, last_failure, natural, origin,
+    parsed, read_held, read_retry_state, time, topic,
 };
 use super::{BadControlHeader, NoOperationId, from_source, name};
 use crate::case::CaseId;
@@ -35,7 +35,7 @@ pub struct Copied {
 ///
 /// Returns the first invalid control header.
 pub fn read_copy(record: &Record, policy: &Policy) -> Result<Copied, BadControlHeader> {
-    let control = Control {
+    let control = ControlHeaders {
         headers: &record.headers,
     };
     let errand = control
@@ -52,7 +52,7 @@ pub fn read_copy(record: &Record, policy: &Policy) -> Result<Copied, BadControlH
     }
     let replay = replay(&control)?.ok_or(BadControlHeader {
         name: name::REPLAY_ID,
-        problem: Problem::Missing,
+        problem: HeaderProblem::Missing,
     })?;
     let count = |name| {
         Ok(control
@@ -60,7 +60,7 @@ pub fn read_copy(record: &Record, policy: &Policy) -> Result<Copied, BadControlH
             .filter(|_| errand == ReplayKind::Import)
             .unwrap_or(0))
     };
-    let life = life(&control, count(&name::ATTEMPT)?, count(&name::EXECUTIONS)?)?;
+    let life = read_retry_state(&control, count(&name::ATTEMPT)?, count(&name::EXECUTIONS)?)?;
     let life = RetryState {
         replay: Some(
             Replay {
@@ -75,7 +75,7 @@ pub fn read_copy(record: &Record, policy: &Policy) -> Result<Copied, BadControlH
     if due.is_some_and(|due| due.since(record.timestamp) > LONGEST_WAIT) {
         return Err(BadControlHeader {
             name: name::DUE,
-            problem: Problem::OutOfBounds,
+            problem: HeaderProblem::OutOfBounds,
         });
     }
     let decoded = record
@@ -137,7 +137,7 @@ pub fn with_errand(mut headers: Vec<Header>, errand: &ReplayKind) -> Vec<Header>
 }
 
 /// The replay that a record belongs to, if any.
-pub(super) fn replay(control: &Control<'_>) -> Result<Option<Replay>, BadControlHeader> {
+pub(super) fn replay(control: &ControlHeaders<'_>) -> Result<Option<Replay>, BadControlHeader> {
     let Some(id) = control.optional(&name::REPLAY_ID, parsed)? else {
         return Ok(None);
     };

@@ -42,12 +42,12 @@ pub struct BadControlHeader {
     /// The header name.
     pub name: HeaderName,
     /// What is wrong with it.
-    pub problem: Problem,
+    pub problem: HeaderProblem,
 }
 
 /// What is wrong with a control header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Problem {
+pub enum HeaderProblem {
     /// A required header is absent.
     #[error("is missing")]
     Missing,
@@ -76,7 +76,7 @@ pub fn read_waiting(
     source: &TopicName,
     longest: Duration,
 ) -> Result<Waiting, BadControlHeader> {
-    let control = Control {
+    let control = ControlHeaders {
         headers: &record.headers,
     };
     let envelope = read(record, |name| {
@@ -107,7 +107,7 @@ pub fn read_waiting(
     if due > latest {
         return Err(BadControlHeader {
             name: name::DUE,
-            problem: Problem::OutOfBounds,
+            problem: HeaderProblem::OutOfBounds,
         });
     }
     Ok(Waiting { envelope, due })
@@ -134,9 +134,9 @@ pub fn due_of(
     };
     let due = time(value)
         .or_else(|| Timestamp::from_rfc3339(value))
-        .ok_or_else(|| bad(Problem::Malformed))?;
+        .ok_or_else(|| bad(HeaderProblem::Malformed))?;
     if due.since(now) > LONGEST_WAIT {
-        Err(bad(Problem::OutOfBounds))
+        Err(bad(HeaderProblem::OutOfBounds))
     } else {
         Ok(Some(due))
     }
@@ -155,7 +155,7 @@ fn read(
     record: &Record,
     topic: impl Fn(&Bytes) -> Option<TopicName>,
 ) -> Result<Envelope, BadControlHeader> {
-    let control = Control {
+    let control = ControlHeaders {
         headers: &record.headers,
     };
     let identity = Identity {
@@ -170,12 +170,12 @@ fn read(
     let gap_due = control
         .optional(&name::GAP_DUE, natural)?
         .map(Duration::from_millis);
-    let life = life(&control, attempt, executions)?;
+    let life = read_retry_state(&control, attempt, executions)?;
 
     if attempt > MOST_ATTEMPTS || attempt > executions {
         return Err(BadControlHeader {
             name: name::ATTEMPT,
-            problem: Problem::OutOfBounds,
+            problem: HeaderProblem::OutOfBounds,
         });
     }
     Ok(Envelope {
@@ -198,8 +198,8 @@ fn read(
     })
 }
 
-pub(super) fn life(
-    control: &Control<'_>,
+pub(super) fn read_retry_state(
+    control: &ControlHeaders<'_>,
     attempt: u32,
     executions: u32,
 ) -> Result<RetryState, BadControlHeader> {
@@ -238,7 +238,10 @@ pub(super) fn life(
     Ok(life)
 }
 
-fn first_failure(control: &Control<'_>, at: Timestamp) -> Result<FirstFailure, BadControlHeader> {
+fn first_failure(
+    control: &ControlHeaders<'_>,
+    at: Timestamp,
+) -> Result<FirstFailure, BadControlHeader> {
     Ok(FirstFailure {
         at,
         class: control.required(&name::FIRST_CLASS, parsed)?,
@@ -247,7 +250,7 @@ fn first_failure(control: &Control<'_>, at: Timestamp) -> Result<FirstFailure, B
     })
 }
 
-pub(super) fn last_failure(control: &Control<'_>) -> Result<LastFailure, BadControlHeader> {
+pub(super) fn last_failure(control: &ControlHeaders<'_>) -> Result<LastFailure, BadControlHeader> {
     let detail = control.optional(&name::DETAIL, text)?.unwrap_or_default();
     let class: Class = control.required(&name::CLASS, parsed)?;
     let reason: Reason = control.required(&name::REASON, parsed)?;
@@ -259,7 +262,7 @@ pub(super) fn last_failure(control: &Control<'_>) -> Result<LastFailure, BadCont
 }
 
 pub(super) fn origin(
-    control: &Control<'_>,
+    control: &ControlHeaders<'_>,
     topic: impl Fn(&Bytes) -> Option<TopicName>,
 ) -> Result<Origin, BadControlHeader> {
     Ok(Origin {
@@ -272,7 +275,7 @@ pub(super) fn origin(
 /// Salvages a record with invalid control headers. Keeps its identity and origin if they can be
 /// parsed. Otherwise the origin is `here`, the record's current position.
 pub fn lenient(record: Record, here: Origin) -> Envelope {
-    let control = Control {
+    let control = ControlHeaders {
         headers: &record.headers,
     };
     let identity = Identity {
@@ -321,11 +324,11 @@ pub fn lenient(record: Record, here: Origin) -> Envelope {
 }
 
 /// Looks up control headers in a record's headers.
-pub(super) struct Control<'a> {
+pub(super) struct ControlHeaders<'a> {
     pub(super) headers: &'a [Header],
 }
 
-impl Control<'_> {
+impl ControlHeaders<'_> {
     pub(super) fn optional<T>(
         &self,
         name: &HeaderName,
@@ -341,10 +344,10 @@ impl Control<'_> {
             return Ok(None);
         };
         if found.next().is_some() {
-            return Err(bad(Problem::Repeated));
+            return Err(bad(HeaderProblem::Repeated));
         }
         let value = header.value.as_ref().and_then(read);
-        value.map(Some).ok_or_else(|| bad(Problem::Malformed))
+        value.map(Some).ok_or_else(|| bad(HeaderProblem::Malformed))
     }
 
     pub(super) fn required<T>(
@@ -355,7 +358,7 @@ impl Control<'_> {
         let found = self.optional(name, read)?;
         found.ok_or_else(|| BadControlHeader {
             name: name.clone(),
-            problem: Problem::Missing,
+            problem: HeaderProblem::Missing,
         })
     }
 }

@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::read::Problem;
+use super::read::HeaderProblem;
 use super::*;
 use crate::class::{Class, Reason};
 use crate::envelope::{FirstFailure, LastFailure};
@@ -171,7 +171,7 @@ fn a_missing_repeated_or_malformed_control_header_is_an_error() {
             read_back(&missing, DAY),
             Err(BadControlHeader {
                 name,
-                problem: Problem::Missing
+                problem: HeaderProblem::Missing
             })
         );
     }
@@ -183,7 +183,7 @@ fn a_missing_repeated_or_malformed_control_header_is_an_error() {
             read_back(&repeated, DAY),
             Err(BadControlHeader {
                 name,
-                problem: Problem::Repeated
+                problem: HeaderProblem::Repeated
             })
         );
     }
@@ -193,19 +193,19 @@ fn a_missing_repeated_or_malformed_control_header_is_an_error() {
 fn values_that_are_malformed_or_out_of_bounds_are_poison() {
     let good = waiting(&failed(record(Vec::new())));
     let bad = [
-        (name::ATTEMPT, &b"-1"[..], Problem::Malformed),
-        (name::ATTEMPT, b"+1", Problem::Malformed),
-        (name::ATTEMPT, b" 1", Problem::Malformed),
-        (name::ATTEMPT, b"", Problem::Malformed),
-        (name::ATTEMPT, b"1000001", Problem::OutOfBounds),
-        (name::ATTEMPT, b"99999999999", Problem::Malformed),
-        (name::ORIGIN_PARTITION, b"-7", Problem::Malformed),
-        (name::DUE, b"99999999999999", Problem::OutOfBounds),
-        (name::DUE, b"soon", Problem::Malformed),
-        (name::CLASS, b"bad", Problem::Malformed),
-        (name::REASON, b"Not A Word", Problem::Malformed),
-        (name::EVENT_ID, b"\xff", Problem::Malformed),
-        (name::HISTORY, b"source", Problem::Malformed),
+        (name::ATTEMPT, &b"-1"[..], HeaderProblem::Malformed),
+        (name::ATTEMPT, b"+1", HeaderProblem::Malformed),
+        (name::ATTEMPT, b" 1", HeaderProblem::Malformed),
+        (name::ATTEMPT, b"", HeaderProblem::Malformed),
+        (name::ATTEMPT, b"1000001", HeaderProblem::OutOfBounds),
+        (name::ATTEMPT, b"99999999999", HeaderProblem::Malformed),
+        (name::ORIGIN_PARTITION, b"-7", HeaderProblem::Malformed),
+        (name::DUE, b"99999999999999", HeaderProblem::OutOfBounds),
+        (name::DUE, b"soon", HeaderProblem::Malformed),
+        (name::CLASS, b"bad", HeaderProblem::Malformed),
+        (name::REASON, b"Not A Word", HeaderProblem::Malformed),
+        (name::EVENT_ID, b"\xff", HeaderProblem::Malformed),
+        (name::HISTORY, b"source", HeaderProblem::Malformed),
     ];
     for (name, value, problem) in bad {
         let mut forged = good.clone();

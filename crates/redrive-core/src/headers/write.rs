@@ -70,7 +70,7 @@ impl Packer {
             event_id.as_ref(),
             operation_id.as_ref().or(event_id.as_ref()),
         ];
-        envelope.origin.spelled(|origin| {
+        envelope.origin.with_text_parts(|origin| {
             for (name, id) in [name::EVENT_ID, name::OPERATION_ID].iter().zip(ids) {
                 match id {
                     Some(id) => self.add(name, id),

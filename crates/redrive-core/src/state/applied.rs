@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::{Rest, put_part};
+use super::{PartReader, put_part};
 use crate::guard::Version;
 use crate::position::{Offset, Origin, Partition, TopicName};
 use crate::time::Timestamp;
@@ -86,7 +86,7 @@ impl<'a> Applied<'a> {
     }
 
     pub(crate) fn read(value: &'a [u8]) -> Option<Self> {
-        let mut rest = Rest(value);
+        let mut rest = PartReader(value);
         let [format @ (APPLIED_FORMAT | KEYED_FORMAT)] = rest.array()? else {
             return None;
         };

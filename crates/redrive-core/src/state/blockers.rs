@@ -4,7 +4,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use rangemap::RangeInclusiveSet;
 
-use super::{Rest, put_part};
+use super::{PartReader, put_part};
 use crate::guard::Version;
 use crate::position::{Offset, Origin, Partition, TopicName};
 
@@ -107,7 +107,7 @@ impl Blockers {
     }
 
     pub(crate) fn read(value: &[u8]) -> Option<Self> {
-        let mut rest = Rest(value);
+        let mut rest = PartReader(value);
         let [format @ (PLAIN | WITH_ASIDE)] = rest.array()? else {
             return None;
         };
@@ -153,7 +153,7 @@ fn put_origin(to: &mut BytesMut, origin: &Origin) {
     to.put_i64(origin.offset.0);
 }
 
-fn read_origin(rest: &mut Rest<'_>) -> Option<Origin> {
+fn read_origin(rest: &mut PartReader<'_>) -> Option<Origin> {
     Some(Origin {
         topic: TopicName::new(str::from_utf8(rest.part()?).ok()?),
         partition: Partition(i32::from_be_bytes(rest.array()?)),
@@ -168,7 +168,7 @@ fn put_number(to: &mut BytesMut, number: Option<i64>) {
     }
 }
 
-fn number(rest: &mut Rest<'_>) -> Option<Option<i64>> {
+fn number(rest: &mut PartReader<'_>) -> Option<Option<i64>> {
     match rest.array()? {
         [0] => Some(None),
         [1] => Some(Some(i64::from_be_bytes(rest.array()?))),

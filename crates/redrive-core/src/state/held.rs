@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::{Rest, put_part};
+use super::{PartReader, put_part};
 use crate::envelope::Envelope;
 use crate::guard::Version;
 use crate::headers::{self, BadControlHeader};
@@ -54,7 +54,7 @@ pub fn held_key(order_key: &[u8], place: i64) -> Bytes {
 
 /// Returns whether an entry key has the kind of a held record.
 pub fn is_held_key(key: &[u8]) -> bool {
-    Rest(key).part() == Some(HELD)
+    PartReader(key).part() == Some(HELD)
 }
 
 /// The key of the entry of a task's clock.
@@ -91,7 +91,7 @@ impl<'a> Held<'a> {
     }
 
     pub(crate) fn read(value: &'a [u8]) -> Option<Self> {
-        let mut rest = Rest(value);
+        let mut rest = PartReader(value);
         let [HELD_FORMAT] = rest.array()? else {
             return None;
         };
@@ -152,7 +152,7 @@ impl TaskClock {
     }
 
     pub(super) fn read(value: &[u8]) -> Option<Self> {
-        let mut rest = Rest(value);
+        let mut rest = PartReader(value);
         let [CLOCK_FORMAT] = rest.array()? else {
             return None;
         };
@@ -165,12 +165,12 @@ fn put_millis(to: &mut BytesMut, time: Duration) {
     to.put_u64(u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
 }
 
-fn millis(rest: &mut Rest<'_>) -> Option<Duration> {
+fn millis(rest: &mut PartReader<'_>) -> Option<Duration> {
     Some(Duration::from_millis(u64::from_be_bytes(rest.array()?)))
 }
 
 /// Reads a presence flag followed by a length-prefixed part.
-fn optional<'a>(rest: &mut Rest<'a>) -> Option<Option<&'a [u8]>> {
+fn optional<'a>(rest: &mut PartReader<'a>) -> Option<Option<&'a [u8]>> {
     match (rest.array()?, rest.part()?) {
         ([0], []) => Some(None),
         ([1], part) => Some(Some(part)),

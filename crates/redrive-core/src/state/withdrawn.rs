@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::{Rest, key_of};
+use super::{PartReader, key_of};
 use crate::position::{Offset, Origin};
 
 const WITHDRAWN: &[u8] = b"x";
@@ -46,7 +46,7 @@ impl Withdrawn {
 }
 
 fn place_in(key: &[u8]) -> Option<(String, Offset)> {
-    let mut rest = Rest(key);
+    let mut rest = PartReader(key);
     rest.part().filter(|kind| *kind == WITHDRAWN)?;
     let lane = str::from_utf8(rest.part()?).ok()?.to_owned();
     Some((

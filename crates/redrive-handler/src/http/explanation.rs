@@ -3,7 +3,7 @@
 use hyper::header::{CONTENT_TYPE, LOCATION};
 use serde_json::Value;
 
-use crate::http::response::Whole;
+use crate::http::response::FullResponse;
 use crate::http::without_bom;
 
 /// How much of a message is kept, in characters.
@@ -24,7 +24,7 @@ const MESSAGE_FIELDS: [&str; 7] = [
 ];
 
 /// The error message of a non-2xx response, if it has one.
-pub(super) fn of(response: &Whole) -> Option<String> {
+pub(super) fn of(response: &FullResponse) -> Option<String> {
     let header = |name| {
         response
             .headers

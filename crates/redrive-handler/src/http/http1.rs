@@ -21,8 +21,8 @@ use tower::{BoxError, ServiceExt};
 
 use crate::http::client::{IDLE, Request};
 use crate::http::connection::{Connector, Evidence, expiry};
-use crate::http::response::{Body, Whole};
-use crate::http::{Bounds, broken, not_sent};
+use crate::http::response::{Body, FullResponse};
+use crate::http::{CallLimits, not_sent, transport_failure};
 use redrive_core::class::{Class, ReasonName};
 use redrive_core::outcome::{Cause, Failure};
 
@@ -80,21 +80,22 @@ impl Http1 {
     pub(super) async fn call(
         &self,
         request: impl Fn() -> Request,
-        bounds: Bounds,
-    ) -> Result<Whole, Failure> {
+        bounds: CallLimits,
+    ) -> Result<FullResponse, Failure> {
         loop {
             let mut request = request();
             let connection =
                 timeout_at(bounds.deadline, self.acquire(request.uri(), bounds.timeout)).await;
             let connection = connection
                 .map_err(|_| not_sent(format!("no connection within {:?}", bounds.timeout)))?;
-            let mut connection = connection.map_err(|error| broken(Cause::NotSent, &*error))?;
+            let mut connection =
+                connection.map_err(|error| transport_failure(Cause::NotSent, &*error))?;
             to_origin_form(&mut request);
             connection.evidence.begin_request();
             let failure =
                 match timeout_at(bounds.deadline, connection.sender.send_request(request)).await {
                     Ok(Ok(response)) => return self.finish(connection, response, bounds).await,
-                    Ok(Err(error)) => broken(Cause::Cut, &error),
+                    Ok(Err(error)) => transport_failure(Cause::Cut, &error),
                     Err(_) => bounds.timed_out(),
                 };
             if let Some(detail) = connection.evidence.refused_handshake() {
@@ -133,11 +134,11 @@ impl Http1 {
         &self,
         mut connection: Connection,
         response: Response<Incoming>,
-        bounds: Bounds,
-    ) -> Result<Whole, Failure> {
+        bounds: CallLimits,
+    ) -> Result<FullResponse, Failure> {
         connection.opening = None;
         let status = response.status();
-        let whole = Whole::read(response, bounds).await;
+        let whole = FullResponse::read(response, bounds).await;
         if status.is_success() && whole.is_ok() {
             // A handler may acknowledge first and read afterwards.
             timeout_at(bounds.deadline, connection.evidence.written())
@@ -150,7 +151,7 @@ impl Http1 {
                 Ok(whole)
             }
             // A server that refuses a request unread resets the connection, which can cut its response.
-            (Err(_), true) if !status.is_success() => Ok(Whole {
+            (Err(_), true) if !status.is_success() => Ok(FullResponse {
                 status,
                 headers: HeaderMap::new(),
                 body: Body::Whole(Bytes::new()),

@@ -17,8 +17,8 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::http::client::{Pool, Request, pool};
 use crate::http::connection::{Connector, Evidence, expiry};
-use crate::http::response::Whole;
-use crate::http::{Bounds, broken, chain, not_sent};
+use crate::http::response::FullResponse;
+use crate::http::{CallLimits, chain, not_sent, transport_failure};
 use redrive_core::outcome::{Cause, Failure};
 
 /// The most attempts for a request that is refused unprocessed. The second one uses a new
@@ -74,10 +74,10 @@ impl Http2 {
     pub(super) async fn call(
         &self,
         request: impl Fn() -> Request,
-        bounds: Bounds,
-    ) -> Result<Whole, Failure> {
+        bounds: CallLimits,
+    ) -> Result<FullResponse, Failure> {
         let response = timeout_at(bounds.deadline, self.send(request, bounds.timeout / 2)).await;
-        Whole::read(response.map_err(|_| bounds.timed_out())??, bounds).await
+        FullResponse::read(response.map_err(|_| bounds.timed_out())??, bounds).await
     }
 
     /// Sends a request and waits for the response headers. Calls wait for each other's connection
@@ -111,13 +111,13 @@ impl Http2 {
                 Ok(response) => return Ok(response),
                 Err((Some(detail), _)) => return Err(not_sent(detail)),
                 Err((_, error)) if error.is_connect() || !had_connection() => {
-                    return Err(broken(Cause::NotSent, &error));
+                    return Err(transport_failure(Cause::NotSent, &error));
                 }
                 Err((_, error)) if !is_unprocessed(&error) => {
-                    return Err(broken(Cause::Cut, &error));
+                    return Err(transport_failure(Cause::Cut, &error));
                 }
                 Err((_, error)) if tries.next().is_none() => {
-                    return Err(broken(Cause::NotSent, &error));
+                    return Err(transport_failure(Cause::NotSent, &error));
                 }
                 Err(_) => {}
             }

@@ -17,24 +17,24 @@ use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HeaderValue};
 use tokio::time::{Instant, timeout_at};
 
-use crate::http::answer::Reader;
 use crate::http::client::{Client, Request};
-use crate::http::request::Form;
-use crate::http::response::Whole;
+use crate::http::outcome::ResponseReader;
+use crate::http::request::RequestTemplate;
+use crate::http::response::FullResponse;
 use crate::http::token::{Renewal, Token};
 use crate::http::verify::Verifier;
-use crate::passthrough::Answer;
+use crate::passthrough::OutputMode;
 use crate::{BuildHandlerError, Handler};
 use redrive_core::event::Delivery;
 use redrive_core::outcome::{Cause, Failure, Outcome, VerifyResult};
 use redrive_topology::model::{HttpHandler, HttpOptions, Pipeline};
 
-mod answer;
 pub mod client;
 mod connection;
 mod explanation;
 mod http1;
 mod http2;
+mod outcome;
 mod payload_headers;
 mod request;
 mod response;
@@ -47,17 +47,17 @@ mod verify;
 #[derive(Debug)]
 pub(super) struct Http {
     client: Client,
-    form: Form,
+    form: RequestTemplate,
     token: Option<Token>,
     timeout: Duration,
     max_response_size: usize,
-    reader: Reader,
+    reader: ResponseReader,
     verifier: Option<Verifier>,
 }
 
 /// The limits of one call.
 #[derive(Clone, Copy, Debug)]
-struct Bounds {
+struct CallLimits {
     timeout: Duration,
     deadline: Instant,
     max_response_size: usize,
@@ -70,10 +70,10 @@ impl Http {
         pipeline: &Pipeline,
         spec: &HttpHandler,
         options: HttpOptions,
-        answer: Answer,
+        answer: OutputMode,
     ) -> Result<Self, BuildHandlerError> {
         let (form, max_age) = (
-            Form::new(app, pipeline, spec, options.cloudevents)?,
+            RequestTemplate::new(app, pipeline, spec, options.cloudevents)?,
             options.max_connection_age,
         );
         Ok(Self {
@@ -84,7 +84,12 @@ impl Http {
             max_response_size: options
                 .max_response_size
                 .unwrap_or(HttpOptions::MAX_RESPONSE_SIZE),
-            reader: Reader::new(pipeline, spec.code.clone(), answer, options.output_headers),
+            reader: ResponseReader::new(
+                pipeline,
+                spec.code.clone(),
+                answer,
+                options.output_headers,
+            ),
             verifier: spec
                 .verify
                 .as_ref()
@@ -99,8 +104,8 @@ impl Http {
         client: &Client,
         timeout: Duration,
         request: impl Fn() -> Request,
-    ) -> Result<Whole, Failure> {
-        let bounds = Bounds {
+    ) -> Result<FullResponse, Failure> {
+        let bounds = CallLimits {
             timeout,
             deadline: Instant::now() + timeout,
             max_response_size: self.max_response_size,
@@ -131,8 +136,8 @@ impl Http {
         client: &Client,
         request: &impl Fn() -> Request,
         bearer: Option<HeaderValue>,
-        bounds: Bounds,
-    ) -> Result<Whole, Failure> {
+        bounds: CallLimits,
+    ) -> Result<FullResponse, Failure> {
         let request = || {
             let mut request = request();
             if let Some(bearer) = &bearer {
@@ -175,7 +180,7 @@ impl Handler for Http {
     }
 }
 
-impl Bounds {
+impl CallLimits {
     fn timed_out(self) -> Failure {
         Failure {
             cause: Cause::TimedOut,
@@ -205,7 +210,7 @@ fn chain<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn 
 
 /// The failure for a call without a complete response. The client's error omits the URL, which may
 /// contain secrets.
-fn broken(cause: Cause, error: &(dyn Error + 'static)) -> Failure {
+fn transport_failure(cause: Cause, error: &(dyn Error + 'static)) -> Failure {
     // The OS has its own timeouts, for keep-alive and for unacknowledged data.
     let mut of_system = chain(error).filter_map(|error| {
         error
@@ -216,13 +221,13 @@ fn broken(cause: Cause, error: &(dyn Error + 'static)) -> Failure {
         && of_system.any(|error: &io::Error| error.kind() == io::ErrorKind::TimedOut);
     Failure {
         cause: if timed_out { Cause::TimedOut } else { cause },
-        detail: in_words(error),
+        detail: format_error_chain(error),
         retry_after: None,
     }
 }
 
 /// An error and its causes on one line.
-pub fn in_words(error: &(dyn Error + 'static)) -> String {
+pub fn format_error_chain(error: &(dyn Error + 'static)) -> String {
     chain(error)
         .map(ToString::to_string)
         .collect::<Vec<_>>()
@@ -237,7 +242,7 @@ mod tests {
     fn a_time_limit_of_the_system_is_a_timeout_once_the_request_was_sent() {
         let cause = |cause, kind| {
             let error = anyhow::Error::new(io::Error::from(kind)).context("connection error");
-            broken(cause, error.as_ref()).cause
+            transport_failure(cause, error.as_ref()).cause
         };
         assert_eq!(cause(Cause::Cut, io::ErrorKind::TimedOut), Cause::TimedOut);
         assert_eq!(

@@ -51,7 +51,7 @@ const AGENT: HeaderValue = HeaderValue::from_static(concat!("redrive/", env!("CA
 
 /// The parts of a request that are the same for every call.
 #[derive(Debug)]
-pub(super) struct Form {
+pub(super) struct RequestTemplate {
     url: Url,
     uri: Uri,
     headers: HeaderMap,
@@ -65,7 +65,7 @@ pub(super) struct Form {
     trace_context: bool,
 }
 
-impl Form {
+impl RequestTemplate {
     /// Checks the URL and every header that the topology names.
     pub(super) fn new(
         app: &str,
@@ -149,7 +149,12 @@ impl Form {
     }
 
     /// Builds the request for a verification: the same headers as an execution, and no body.
-    pub(super) fn question(&self, method: VerifyMethod, url: Uri, delivery: &Delivery) -> Request {
+    pub(super) fn verify_request(
+        &self,
+        method: VerifyMethod,
+        url: Uri,
+        delivery: &Delivery,
+    ) -> Request {
         let mut request = self.head(Method::GET, url, delivery);
         // A 404 is cacheable by default (RFC 9110, section 15.1).
         request.headers_mut().append(

@@ -11,11 +11,11 @@ use hyper::{Response, StatusCode, Version};
 use tokio::time::timeout_at;
 use tower::BoxError;
 
-use crate::http::{Bounds, broken};
+use crate::http::{CallLimits, transport_failure};
 use redrive_core::outcome::{Cause, Failure};
 
 /// A complete response.
-pub(super) struct Whole {
+pub(super) struct FullResponse {
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
     pub(super) body: Body,
@@ -29,11 +29,11 @@ pub(super) enum Body {
     Undecodable(String),
 }
 
-impl Whole {
+impl FullResponse {
     /// If the body ends early the outcome is unknown, whatever the status said.
     pub(super) async fn read(
         response: Response<Incoming>,
-        bounds: Bounds,
+        bounds: CallLimits,
     ) -> Result<Self, Failure> {
         let (head, incoming) = response.into_parts();
         let body = timeout_at(
@@ -43,7 +43,7 @@ impl Whole {
         .await;
         let body = body
             .map_err(|_| bounds.timed_out())?
-            .map_err(|error| broken(Cause::Cut, &*error))?;
+            .map_err(|error| transport_failure(Cause::Cut, &*error))?;
         Ok(Self {
             status: head.status,
             headers: head.headers,

@@ -65,7 +65,10 @@ impl Verifier {
             detail: "with this operation id the path of `verify.url` would lead elsewhere: put `{operation-id}` into its query".to_owned(),
             retry_after: None,
         })?;
-        let question = || http.form.question(self.spec.method, url.clone(), delivery);
+        let question = || {
+            http.form
+                .verify_request(self.spec.method, url.clone(), delivery)
+        };
         let whole = http.send(&self.client, self.spec.timeout, question).await?;
         let failure = http.reader.failure(&whole);
         match self

@@ -16,10 +16,10 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::{ClientContext, Offset, TopicPartitionList};
 
 use crate::admin::AdminError;
-use crate::admin::plan::{Found, MAX_MESSAGE_BYTES, New, Raise};
+use crate::admin::plan::{MAX_MESSAGE_BYTES, NewTopicSpec, Raise, TopicDescription};
 use crate::client::config;
 use crate::client::raw::configs::{self, Request, Resource, Response};
-use crate::client::rebootstrap::Moored;
+use crate::client::rebootstrap::WatchedClient;
 use crate::client::stopwatch::Stopwatch;
 use redrive_core::position::TopicName;
 use redrive_topology::model::{Kafka, Pipeline, Topology};
@@ -31,32 +31,32 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(100);
 
 enum DescribeOutcome {
-    Complete(Found),
+    Complete(TopicDescription),
     /// The topic exists, but its metadata has not reached every broker. Holds the broker's error.
     Creating(String),
 }
 
 /// Whether the brokers only validate a request, without applying it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Trial {
+pub(super) enum ValidateOnly {
     Yes,
     No,
 }
 
 pub(super) struct Brokers {
-    client: Moored<AdminClient<Refusals>>,
+    client: WatchedClient<AdminClient<ErrorContext>>,
     /// Sends the first request and receives connection errors. An admin client's error queue is
     /// never polled.
-    listener: Moored<BaseConsumer<Refusals>>,
+    listener: WatchedClient<BaseConsumer<ErrorContext>>,
 }
 
 impl Brokers {
     pub(super) fn connect(topology: &Topology) -> Result<Self, AdminError> {
         let config = config::admin(&topology.kafka, &topology.app);
-        let client = config::create(&config, Refusals::default(), &topology.kafka)?;
+        let client = config::create(&config, ErrorContext::default(), &topology.kafka)?;
         Ok(Self {
             client,
-            listener: config::create(&config, Refusals::default(), &topology.kafka)?,
+            listener: config::create(&config, ErrorContext::default(), &topology.kafka)?,
         })
     }
 
@@ -74,7 +74,7 @@ impl Brokers {
     }
 
     /// Waits until a broker responds. Fails immediately on an authentication error.
-    pub(super) fn greet(&self, topic: Option<&TopicName>) -> Result<(), AdminError> {
+    pub(super) fn wait_until_reachable(&self, topic: Option<&TopicName>) -> Result<(), AdminError> {
         let clock = Stopwatch::start();
         loop {
             // The timeout grows, to allow for high-latency brokers.
@@ -88,7 +88,7 @@ impl Brokers {
     }
 
     /// Describes a topic. Waits if the topic is still being created.
-    pub(super) fn look(&self, topic: &TopicName) -> Result<Found, AdminError> {
+    pub(super) fn look(&self, topic: &TopicName) -> Result<TopicDescription, AdminError> {
         let clock = Stopwatch::start();
         loop {
             match self.describe_once(topic)? {
@@ -96,7 +96,9 @@ impl Brokers {
                 DescribeOutcome::Creating(_) if clock.left_of(REQUEST_TIMEOUT).is_some() => {
                     thread::sleep(PAUSE)
                 }
-                DescribeOutcome::Creating(detail) => return Ok(Found::Hidden { detail }),
+                DescribeOutcome::Creating(detail) => {
+                    return Ok(TopicDescription::Hidden { detail });
+                }
             }
         }
     }
@@ -111,18 +113,18 @@ impl Brokers {
             .iter()
             .find(|found| found.name() == topic.as_str())
         else {
-            return Ok(DescribeOutcome::Complete(Found::Missing));
+            return Ok(DescribeOutcome::Complete(TopicDescription::Missing));
         };
         match found.error().map(RDKafkaErrorCode::from) {
             None => {}
             Some(RDKafkaErrorCode::UnknownTopicOrPartition | RDKafkaErrorCode::UnknownTopic) => {
-                return Ok(DescribeOutcome::Complete(Found::Missing));
+                return Ok(DescribeOutcome::Complete(TopicDescription::Missing));
             }
             Some(making @ RDKafkaErrorCode::LeaderNotAvailable) => {
                 return Ok(DescribeOutcome::Creating(making.to_string()));
             }
             Some(other) => {
-                return Ok(DescribeOutcome::Complete(Found::Hidden {
+                return Ok(DescribeOutcome::Complete(TopicDescription::Hidden {
                     detail: other.to_string(),
                 }));
             }
@@ -135,7 +137,7 @@ impl Brokers {
             .min()
             .unwrap_or(0);
         Ok(match self.describe(Resource::Topic(topic.as_str()))? {
-            Ok(config) => DescribeOutcome::Complete(Found::Present {
+            Ok(config) => DescribeOutcome::Complete(TopicDescription::Present {
                 partitions,
                 replicas,
                 config,
@@ -144,7 +146,7 @@ impl Brokers {
             Err(making @ RDKafkaErrorCode::UnknownTopicOrPartition) => {
                 DescribeOutcome::Creating(making.to_string())
             }
-            Err(code) => DescribeOutcome::Complete(Found::ConfigHidden {
+            Err(code) => DescribeOutcome::Complete(TopicDescription::ConfigHidden {
                 partitions,
                 detail: code.to_string(),
             }),
@@ -172,9 +174,9 @@ impl Brokers {
         topic: &str,
         partitions: usize,
     ) -> Result<u64, AdminError> {
-        let config = config::impatient_consumer(kafka, pipeline);
-        let group: Moored<BaseConsumer<Refusals>> =
-            config::create(&config, Refusals::default(), kafka)?;
+        let config = config::uncommitted_consumer(kafka, pipeline);
+        let group: WatchedClient<BaseConsumer<ErrorContext>> =
+            config::create(&config, ErrorContext::default(), kafka)?;
         let unreachable = |error| self.unreachable(error);
         let mut list = TopicPartitionList::with_capacity(partitions);
         for partition in (0..).take(partitions) {
@@ -208,7 +210,12 @@ impl Brokers {
 
     /// Creates a topic. `TopicAlreadyExists` counts as success, since the caller describes it
     /// again.
-    pub(super) fn create(&self, topic: &str, new: &New, trial: Trial) -> Result<(), AdminError> {
+    pub(super) fn create(
+        &self,
+        topic: &str,
+        new: &NewTopicSpec,
+        trial: ValidateOnly,
+    ) -> Result<(), AdminError> {
         let partitions = i32::try_from(new.partitions).unwrap_or(i32::MAX);
         // -1: the broker's default.
         let replication = TopicReplication::Fixed(new.replication.map_or(-1, i32::from));
@@ -220,7 +227,12 @@ impl Brokers {
         self.check_results(topic, answer, &[RDKafkaErrorCode::TopicAlreadyExists])
     }
 
-    pub(super) fn grow(&self, topic: &str, to: usize, trial: Trial) -> Result<(), AdminError> {
+    pub(super) fn grow(
+        &self,
+        topic: &str,
+        to: usize,
+        trial: ValidateOnly,
+    ) -> Result<(), AdminError> {
         let answer = block_on(
             self.client
                 .create_partitions([&NewPartitions::new(topic, to)], &options(trial)),
@@ -232,9 +244,9 @@ impl Brokers {
     pub(super) fn raise(
         &self,
         Raise { topic, to, .. }: &Raise,
-        trial: Trial,
+        trial: ValidateOnly,
     ) -> Result<(), AdminError> {
-        let (value, validate_only) = (to.to_string(), trial == Trial::Yes);
+        let (value, validate_only) = (to.to_string(), trial == ValidateOnly::Yes);
         let request = Request::Set {
             name: MAX_MESSAGE_BYTES,
             value: &value,
@@ -321,7 +333,10 @@ impl Brokers {
 }
 
 /// Explains a failed request, using the connection errors that the client has recorded.
-pub(crate) fn unreachable(listener: &BaseConsumer<Refusals>, source: &KafkaError) -> AdminError {
+pub(crate) fn unreachable(
+    listener: &BaseConsumer<ErrorContext>,
+    source: &KafkaError,
+) -> AdminError {
     // Polling passes queued errors to the context.
     while listener.poll(Duration::from_millis(10)).is_some() {}
     let ConnectionErrors {
@@ -339,13 +354,13 @@ pub(crate) fn unreachable(listener: &BaseConsumer<Refusals>, source: &KafkaError
     }
 }
 
-fn options(trial: Trial) -> AdminOptions {
+fn options(trial: ValidateOnly) -> AdminOptions {
     let options = AdminOptions::new()
         .request_timeout(Some(REQUEST_TIMEOUT))
         .operation_timeout(Some(REQUEST_TIMEOUT));
     match trial {
-        Trial::Yes => options.validate_only(true),
-        Trial::No => options,
+        ValidateOnly::Yes => options.validate_only(true),
+        ValidateOnly::No => options,
     }
 }
 
@@ -371,7 +386,7 @@ pub(crate) fn block_on<F: Future>(future: F) -> F::Output {
 
 /// Records authentication and connection errors. The failed calls themselves only report a timeout.
 #[derive(Debug, Default)]
-pub(crate) struct Refusals(Mutex<ConnectionErrors>);
+pub(crate) struct ErrorContext(Mutex<ConnectionErrors>);
 
 #[derive(Clone, Debug, Default)]
 struct ConnectionErrors {
@@ -381,7 +396,7 @@ struct ConnectionErrors {
     last: Option<String>,
 }
 
-impl Refusals {
+impl ErrorContext {
     fn errors(&self) -> ConnectionErrors {
         self.0
             .lock()
@@ -390,9 +405,9 @@ impl Refusals {
     }
 }
 
-impl ConsumerContext for Refusals {}
+impl ConsumerContext for ErrorContext {}
 
-impl ClientContext for Refusals {
+impl ClientContext for ErrorContext {
     fn log(&self, _: RDKafkaLogLevel, facility: &str, text: &str) {
         tracing::debug!(client = "admin", facility, "{text}");
     }

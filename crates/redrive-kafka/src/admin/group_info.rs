@@ -8,9 +8,9 @@ use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::error::{KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
-use crate::admin::{AdminError, Refusals, unreachable};
+use crate::admin::{AdminError, ErrorContext, unreachable};
 use crate::client::config;
-use crate::client::rebootstrap::Moored;
+use crate::client::rebootstrap::WatchedClient;
 use crate::client::stopwatch::Stopwatch;
 use redrive_core::position::{Offset, Partition, TopicName};
 use redrive_topology::model::{Kafka, Pipeline};
@@ -19,17 +19,17 @@ use redrive_topology::model::{Kafka, Pipeline};
 pub(crate) const WITHIN: Duration = Duration::from_secs(60);
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 /// A client that inspects a pipeline's consumer group without joining it.
-pub struct Group<'a> {
+pub struct GroupInfo<'a> {
     pipeline: &'a Pipeline,
-    consumer: Moored<BaseConsumer<Refusals>>,
+    consumer: WatchedClient<BaseConsumer<ErrorContext>>,
 }
 
-impl<'a> Group<'a> {
+impl<'a> GroupInfo<'a> {
     pub fn open(kafka: &Kafka, pipeline: &'a Pipeline) -> Result<Self, AdminError> {
         let config = config::lane_consumer(kafka, pipeline);
         Ok(Self {
             pipeline,
-            consumer: config::create(&config, Refusals::default(), kafka)?,
+            consumer: config::create(&config, ErrorContext::default(), kafka)?,
         })
     }
 
@@ -74,12 +74,12 @@ impl<'a> Group<'a> {
 
     /// Retries, since the coordinator may be moving or loading.
     fn with_retries<T>(&self, ask: impl Fn() -> KafkaResult<T>) -> Result<T, AdminError> {
-        until_answered(ask).map_err(|error| unreachable(&self.consumer, &error))
+        retry_request(ask).map_err(|error| unreachable(&self.consumer, &error))
     }
 }
 
 /// Retries `ask` for up to a minute.
-pub fn until_answered<T, E>(ask: impl Fn() -> Result<T, E>) -> Result<T, E> {
+pub fn retry_request<T, E>(ask: impl Fn() -> Result<T, E>) -> Result<T, E> {
     let clock = Stopwatch::start();
     loop {
         match ask() {

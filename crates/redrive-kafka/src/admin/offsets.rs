@@ -12,19 +12,19 @@ use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use crate::admin::drained::Drained;
 use crate::admin::group_info::PAUSE;
-use crate::admin::{AdminError, Refusals, unreachable};
+use crate::admin::{AdminError, ErrorContext, unreachable};
 use crate::client::config;
 use crate::client::config::SettingsError;
 use crate::client::raw;
-use crate::client::rebootstrap::Moored;
+use crate::client::rebootstrap::WatchedClient;
 use crate::client::stopwatch::Stopwatch;
 use crate::consumer::reader::LaneId;
 use redrive_core::position::{CommitMark, Lane, Offset, Partition};
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Kafka, Pipeline};
 
+mod batches;
 mod peek;
-mod portions;
 mod retention;
 
 pub use peek::{Isolation, Peek, Peeked};
@@ -40,7 +40,7 @@ const RETENTION_REFRESH: Duration = Duration::from_secs(60);
 /// response, so the cost is quadratic.
 const OFFSET_FETCH_BATCH: usize = 1_000;
 
-type Client = Moored<BaseConsumer<Refusals>>;
+type Client = WatchedClient<BaseConsumer<ErrorContext>>;
 
 /// The log offsets and the committed offset of one lane partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +59,7 @@ pub struct Offsets {
 
 /// A snapshot of the offsets of all lanes.
 #[derive(Clone, Debug, Default)]
-pub struct Reading {
+pub struct OffsetSnapshot {
     /// The partition count of each lane whose topic exists.
     pub partitions: BTreeMap<Lane, usize>,
     /// Only partitions that have a leader.
@@ -68,7 +68,7 @@ pub struct Reading {
     pub retention: BTreeMap<Lane, Retention>,
 }
 
-impl Reading {
+impl OffsetSnapshot {
     /// Returns one task per source partition.
     pub fn tasks(&self) -> impl Iterator<Item = Partition> + use<> {
         (0..)
@@ -78,12 +78,12 @@ impl Reading {
 }
 
 /// Fetches the offsets of one pipeline.
-pub struct Gauge {
+pub struct OffsetFetcher {
     kafka: Kafka,
     pipeline: Pipeline,
     stable: Client,
     /// Uses `read_uncommitted`, so it does not wait for open transactions.
-    impatient: Client,
+    uncommitted: Client,
     /// The leaders at the last snapshot.
     leaders: BTreeMap<Lane, raw::Leaders>,
     retention: BTreeMap<Lane, Retention>,
@@ -93,11 +93,11 @@ pub struct Gauge {
     is_failing: bool,
 }
 
-impl Gauge {
+impl OffsetFetcher {
     pub fn open(kafka: &Kafka, pipeline: &Pipeline) -> Result<Self, SettingsError> {
         Ok(Self {
             stable: client(kafka, pipeline, Isolation::Committed)?,
-            impatient: client(kafka, pipeline, Isolation::Uncommitted)?,
+            uncommitted: client(kafka, pipeline, Isolation::Uncommitted)?,
             kafka: kafka.clone(),
             pipeline: pipeline.clone(),
             leaders: BTreeMap::new(),
@@ -121,11 +121,14 @@ impl Gauge {
 
     /// Fetches the group's offsets, then sends four concurrent `ListOffsets` requests to each
     /// leader. Calls `now` between the two steps.
-    pub fn read(&mut self, mut now: impl FnMut() -> Timestamp) -> Result<Reading, AdminError> {
+    pub fn read(
+        &mut self,
+        mut now: impl FnMut() -> Timestamp,
+    ) -> Result<OffsetSnapshot, AdminError> {
         let clock = Stopwatch::start();
         loop {
             polls().for_each(|()| {
-                drop([&self.stable, &self.impatient].map(|client| client.poll(Duration::ZERO)))
+                drop([&self.stable, &self.uncommitted].map(|client| client.poll(Duration::ZERO)))
             });
             let read = self.attempt(&mut now);
             self.is_failing = read.is_err();
@@ -135,17 +138,17 @@ impl Gauge {
                 Err(_) if clock.left_of(WITHIN).is_some() => {
                     thread::sleep(clock.elapsed().clamp(PAUSE, WITHIN / 5))
                 }
-                Err(error) => return Err(unreachable(&self.impatient, &error)),
+                Err(error) => return Err(unreachable(&self.uncommitted, &error)),
             }
         }
     }
 
-    fn attempt(&mut self, now: &mut impl FnMut() -> Timestamp) -> KafkaResult<Reading> {
+    fn attempt(&mut self, now: &mut impl FnMut() -> Timestamp) -> KafkaResult<OffsetSnapshot> {
         if self.is_failing {
             // librdkafka reconnects without backoff while a `DescribeTopics` waits for a broker. A
             // metadata request keeps the backoff.
             let source = Some(self.pipeline.source.as_str());
-            [&self.impatient, &self.stable]
+            [&self.uncommitted, &self.stable]
                 .into_iter()
                 .try_for_each(|client| client.fetch_metadata(source, WITHIN).map(drop))?;
         }
@@ -153,7 +156,7 @@ impl Gauge {
             .described
             .is_none_or(|since| since.elapsed() >= RETENTION_REFRESH);
         if describes && self.looks_for_tiers {
-            let all = self.impatient.fetch_metadata(None, WITHIN)?;
+            let all = self.uncommitted.fetch_metadata(None, WITHIN)?;
             let names: BTreeSet<_> = all
                 .topics()
                 .iter()
@@ -183,10 +186,10 @@ impl Gauge {
             })
         };
         let ids: Vec<LaneId> = partitions.iter().flat_map(of_lane).collect();
-        let mut reading = Reading {
+        let mut reading = OffsetSnapshot {
             partitions,
             retention: self.retention.clone(),
-            ..Reading::default()
+            ..OffsetSnapshot::default()
         };
         if ids.is_empty() {
             return Ok(reading);
@@ -210,9 +213,9 @@ impl Gauge {
         let all = |client, at| this.list_offsets(client, ids.iter().map(|id| (*id, at)));
         let [start, stable, high, waiting] = thread::scope(|scope| {
             [
-                scope.spawn(|| all(&this.impatient, ClientOffset::Beginning)),
+                scope.spawn(|| all(&this.uncommitted, ClientOffset::Beginning)),
                 scope.spawn(|| all(&this.stable, ClientOffset::End)),
-                scope.spawn(|| all(&this.impatient, ClientOffset::End)),
+                scope.spawn(|| all(&this.uncommitted, ClientOffset::End)),
                 scope.spawn(|| this.by_due(&ids, now)),
             ]
             .map(|asked| asked.join().unwrap_or_else(|bug| panic::resume_unwind(bug)))
@@ -252,7 +255,7 @@ impl Gauge {
             )
         };
         self.list_offsets(
-            &self.impatient,
+            &self.uncommitted,
             ids.iter()
                 .filter_map(|id| Some((*id, ClientOffset::Offset(written(id)?)))),
         )
@@ -262,7 +265,7 @@ impl Gauge {
     fn leaders(&self) -> KafkaResult<BTreeMap<Lane, raw::Leaders>> {
         let lanes = || self.pipeline.policy.lanes();
         let names: Vec<_> = lanes().map(|lane| self.pipeline.lane_topic(lane)).collect();
-        let found = raw::leaders(&self.impatient, &names, WITHIN)?;
+        let found = raw::leaders(&self.uncommitted, &names, WITHIN)?;
         raw::topics(&self.stable, &names, WITHIN)?;
         Ok(lanes()
             .zip(found)
@@ -276,7 +279,7 @@ impl Gauge {
         marks: &mut BTreeMap<Partition, CommitMark>,
     ) -> KafkaResult<BTreeMap<LaneId, Offset>> {
         let list = self.listed(ids.iter().map(|id| (*id, ClientOffset::Invalid)))?;
-        let list = self.impatient.committed_offsets(list, WITHIN)?;
+        let list = self.uncommitted.committed_offsets(list, WITHIN)?;
         for found in list.elements() {
             found.error()?;
             if found.topic() == self.pipeline.source.as_str()
@@ -296,7 +299,7 @@ impl Gauge {
         let leader = |id: LaneId| *self.leaders.get(&id.lane)?.get(&id.partition)?;
         // librdkafka fails a request in which no partition has a leader.
         let led = at.filter_map(|asked| Some((leader(asked.0)?, asked)));
-        let answers = run_concurrently(portions::of(led), |portion| {
+        let answers = run_concurrently(batches::of(led), |portion| {
             let list = client.offsets_for_times(self.listed(portion.into_iter())?, WITHIN)?;
             // After an internal retry, librdkafka reports success with the errors of the first
             // attempt.
@@ -381,8 +384,8 @@ fn client(
     isolation: Isolation,
 ) -> Result<Client, SettingsError> {
     config::create(
-        &config::gauge_consumer(kafka, pipeline, isolation),
-        Refusals::default(),
+        &config::lag_consumer(kafka, pipeline, isolation),
+        ErrorContext::default(),
         kafka,
     )
 }

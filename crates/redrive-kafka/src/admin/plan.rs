@@ -6,7 +6,7 @@ use std::num::NonZeroU32;
 use serde::Serialize;
 
 use crate::admin::drained::Drained;
-use crate::admin::wanted::{self, Kind, Wanted};
+use crate::admin::wanted::{self, Kind, TopicSpec};
 use redrive_core::position::TopicName;
 use redrive_topology::model::{Cleanup, Topology};
 
@@ -20,7 +20,7 @@ pub const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
 
 /// A topic as the brokers describe it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Found {
+pub(crate) enum TopicDescription {
     Missing,
     Present {
         partitions: usize,
@@ -41,7 +41,7 @@ pub(crate) enum Found {
     },
 }
 
-impl Found {
+impl TopicDescription {
     /// Returns the partition count, or 0 if the topic is not visible.
     pub(super) fn partitions(&self) -> usize {
         match self {
@@ -100,7 +100,7 @@ pub enum Change {
         waiting: Option<u64>,
     },
     /// The topic is missing.
-    Create(New),
+    Create(NewTopicSpec),
     /// The topic has too few partitions.
     Grow { from: usize, to: usize },
     /// The topic has too few partitions but is not grown. The keys of a guarded pipeline may have
@@ -112,7 +112,7 @@ pub enum Change {
 
 /// The specification of a topic to create.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct New {
+pub struct NewTopicSpec {
     pub(crate) partitions: usize,
     /// The replication factor. `None` uses the broker's default.
     pub(crate) replication: Option<u16>,
@@ -152,7 +152,7 @@ impl Plan {
     pub(super) fn of(
         topology: &Topology,
         drained: &Drained,
-        found: &BTreeMap<TopicName, Found>,
+        found: &BTreeMap<TopicName, TopicDescription>,
     ) -> Self {
         let mut plan = Self {
             steps: Vec::new(),
@@ -160,7 +160,7 @@ impl Plan {
             warnings: Vec::new(),
         };
         for wanted in wanted::topics(topology, drained) {
-            let missing = Found::Missing;
+            let missing = TopicDescription::Missing;
             let here = found.get(&wanted.topic).unwrap_or(&missing);
             let change = match &wanted.kind {
                 Kind::Foreign => foreign(&wanted, here),
@@ -298,26 +298,27 @@ impl Plan {
         });
     }
 
-    fn warn(&mut self, wanted: &Wanted, here: &Found, change: &Change) {
+    fn warn(&mut self, wanted: &TopicSpec, here: &TopicDescription, change: &Change) {
         if let (
             Kind::Own {
                 cleanup: Cleanup::Compact,
                 ..
             },
-            Found::Present { config, .. },
+            TopicDescription::Present { config, .. },
         ) = (&wanted.kind, here)
         {
             existing::slow_compaction(config)
                 .for_each(|text| self.add_warning(wanted.topic.as_str(), text));
         }
-        if let (Kind::Foreign, Found::ConfigHidden { detail, .. }) = (&wanted.kind, here) {
+        if let (Kind::Foreign, TopicDescription::ConfigHidden { detail, .. }) = (&wanted.kind, here)
+        {
             self.add_warning(wanted.topic.as_str(), unknown_limit(detail));
         }
         let replicas = match (change, here) {
             (Change::Create(new), _) => new.replication.map(usize::from),
             (
                 Change::Keep { .. } | Change::Grow { .. } | Change::Hold { .. },
-                Found::Present { replicas, .. },
+                TopicDescription::Present { replicas, .. },
             ) => Some(*replicas),
             (
                 Change::Keep { .. }
@@ -358,7 +359,7 @@ impl Step {
             } => {
                 format!(
                     "drain {topic} ({role}): {}",
-                    drained_in_words(*partitions, *waiting)
+                    format_drained(*partitions, *waiting)
                 )
             }
             Change::Create(new) => format!("create {topic} ({role}): {}", new.in_words()),
@@ -368,7 +369,7 @@ impl Step {
             Change::Hold { from, to } => {
                 format!(
                     "hold {topic} ({role}): {}; {HOLD_HINT}",
-                    held_in_words(*from, *to)
+                    format_held(*from, *to)
                 )
             }
             Change::Refuse(problems) => {
@@ -382,7 +383,7 @@ impl Step {
     }
 }
 
-impl New {
+impl NewTopicSpec {
     /// Formats the partition count and settings.
     pub fn in_words(&self) -> String {
         let mut text = format!("{} partitions", self.partitions);
@@ -401,7 +402,7 @@ pub const HOLD_HINT: &str =
     "stop the workers, then `redrive topics grow` with the `--partitioner` of the producers";
 
 /// Describes a guarded pipeline's topic that has fewer partitions than its source.
-pub fn held_in_words(from: usize, to: usize) -> String {
+pub fn format_held(from: usize, to: usize) -> String {
     format!(
         "has {from} partitions, its source {to}: keys may have moved to other partitions, where the guard does not know \
          their versions"
@@ -409,7 +410,7 @@ pub fn held_in_words(from: usize, to: usize) -> String {
 }
 
 /// Describes a tier that is being drained.
-pub fn drained_in_words(partitions: usize, waiting: Option<u64>) -> String {
+pub fn format_drained(partitions: usize, waiting: Option<u64>) -> String {
     let waits = match waiting {
         None => String::new(),
         Some(0) => ", no pending records: it can be deleted".to_owned(),
@@ -425,9 +426,10 @@ pub(super) fn unknown_limit(detail: &str) -> String {
     )
 }
 
-fn drain(here: &Found, source: &Found) -> Change {
+fn drain(here: &TopicDescription, source: &TopicDescription) -> Change {
     match here {
-        Found::Present { partitions, .. } | Found::ConfigHidden { partitions, .. } => {
+        TopicDescription::Present { partitions, .. }
+        | TopicDescription::ConfigHidden { partitions, .. } => {
             if *partitions < source.partitions() {
                 Change::Grow {
                     from: *partitions,
@@ -441,28 +443,27 @@ fn drain(here: &Found, source: &Found) -> Change {
             }
         }
         // The topic was deleted after it was listed.
-        Found::Missing => Change::Drain {
+        TopicDescription::Missing => Change::Drain {
             partitions: 0,
             waiting: Some(0),
         },
-        Found::Hidden { detail } => Change::Refuse(vec![hidden(detail)]),
+        TopicDescription::Hidden { detail } => Change::Refuse(vec![hidden(detail)]),
     }
 }
 
-fn foreign(wanted: &Wanted, here: &Found) -> Change {
+fn foreign(wanted: &TopicSpec, here: &TopicDescription) -> Change {
     match here {
-        Found::Present { partitions, .. } | Found::ConfigHidden { partitions, .. } => {
-            Change::Keep {
-                partitions: *partitions,
-            }
-        }
-        Found::Missing => Change::Refuse(vec![Problem {
+        TopicDescription::Present { partitions, .. }
+        | TopicDescription::ConfigHidden { partitions, .. } => Change::Keep {
+            partitions: *partitions,
+        },
+        TopicDescription::Missing => Change::Refuse(vec![Problem {
             text: format!("the {} topic does not exist", wanted.role),
             hint: Some(
                 "redrive creates only its own topics; create it, or correct its name".to_owned(),
             ),
         }]),
-        Found::Hidden { detail } => Change::Refuse(vec![hidden(detail)]),
+        TopicDescription::Hidden { detail } => Change::Refuse(vec![hidden(detail)]),
     }
 }
 

@@ -7,7 +7,7 @@ use crate::admin::AdminError;
 use crate::admin::group_info::{PAUSE, WITHIN};
 use crate::client::config;
 use crate::fail_point;
-use crate::transaction::producer::{InitError, Producer, SendError, Trouble};
+use crate::transaction::producer::{InitError, Producer, SendError, TransactionCallError};
 use redrive_core::event::Target;
 use redrive_core::event::Write;
 use redrive_core::repartition::Put;
@@ -20,12 +20,12 @@ const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(300);
 const BATCH_BYTES: usize = 64 * 1024;
 
 /// Writes the state topic while no task has an owner.
-pub struct Mover<'a> {
+pub struct RepartitionWriter<'a> {
     topic: &'a str,
     producer: Producer,
 }
 
-impl<'a> Mover<'a> {
+impl<'a> RepartitionWriter<'a> {
     /// Fences any other repartitioning of the pipeline and ends its open transaction.
     pub fn open(kafka: &Kafka, pipeline: &'a Pipeline) -> Result<Self, AdminError> {
         let id = format!("{}.grow", pipeline.group);
@@ -55,7 +55,7 @@ impl<'a> Mover<'a> {
 
     /// Writes all entries atomically. The writer is unusable after an error.
     pub fn write(&self, puts: impl IntoIterator<Item = Put>) -> Result<(), AdminError> {
-        let trouble = |trouble: Trouble| self.refused(trouble.into_detail());
+        let trouble = |trouble: TransactionCallError| self.refused(trouble.into_detail());
         self.producer.begin().map_err(trouble)?;
         fail_point!(AfterBegin);
         for (

@@ -8,7 +8,7 @@ use crate::fixture;
 use redrive_testkit::kafka::{Kafka, PATIENCE};
 
 fn verify(topology: &Topology) -> Result<Verified, VerifyError> {
-    Inquiry::of(topology)?.attempt(PATIENCE)
+    StartupCheck::of(topology)?.attempt(PATIENCE)
 }
 
 /// Creates only the source and output topics of a new pipeline.
@@ -130,7 +130,11 @@ fn topics_follow_a_source_that_grew() {
     apply(&topology, &plan(&topology).unwrap()).unwrap();
     let brokers = Brokers::connect(&topology).unwrap();
     brokers
-        .grow(topology.pipelines[0].source.as_str(), 6, brokers::Trial::No)
+        .grow(
+            topology.pipelines[0].source.as_str(),
+            6,
+            brokers::ValidateOnly::No,
+        )
         .unwrap();
 
     let grown = until_changed(&topology);

@@ -9,11 +9,11 @@ pub(super) const ROOM_FOR_HEADERS: usize = 64 * 1024;
 /// The maximum record size in bytes for the topics of requests, responses and audit records.
 pub(super) const SMALL_RECORD: usize = 1 << 20;
 /// The broker's default `message.max.bytes`.
-pub(super) const BROKERS_OWN_MAX_MESSAGE_BYTES: usize = 1_048_588;
+pub(super) const DEFAULT_MAX_MESSAGE_BYTES: usize = 1_048_588;
 
 /// One topic of one pipeline.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Wanted {
+pub(super) struct TopicSpec {
     pub(super) topic: TopicName,
     pub(super) pipeline: String,
     /// The topic's role: `source`, `output`, `stale-output`, `retry.5s`, `dlq`, `state`, `control`,
@@ -63,7 +63,7 @@ impl Shape {
 
 /// Lists all topics of a topology by pipeline, including drained tiers. A topic may occur more than
 /// once.
-pub(super) fn topics(topology: &Topology, drained: &Drained) -> Vec<Wanted> {
+pub(super) fn topics(topology: &Topology, drained: &Drained) -> Vec<TopicSpec> {
     let settings = topology.pipelines.first().map(|pipeline| pipeline.topics);
     let shared = [
         (&topology.audit, "audit", Shape::Single),
@@ -71,7 +71,7 @@ pub(super) fn topics(topology: &Topology, drained: &Drained) -> Vec<Wanted> {
         (&topology.jobs, "jobs", Shape::Single),
     ];
     let shared = shared.into_iter().filter_map(|(topic, role, shape)| {
-        Some(Wanted {
+        Some(TopicSpec {
             topic: topic.name.clone(),
             pipeline: String::new(),
             role: role.to_owned(),
@@ -100,8 +100,8 @@ pub(super) fn written(pipeline: &Pipeline) -> impl Iterator<Item = &TopicName> {
         .chain(pipeline.policy.order.stale_output())
 }
 
-fn of_pipeline(pipeline: &Pipeline, drained: &Drained) -> Vec<Wanted> {
-    let wanted = |topic: &TopicName, role: &str, kind| Wanted {
+fn of_pipeline(pipeline: &Pipeline, drained: &Drained) -> Vec<TopicSpec> {
+    let wanted = |topic: &TopicName, role: &str, kind| TopicSpec {
         topic: topic.clone(),
         pipeline: pipeline.name.clone(),
         role: role.to_owned(),

@@ -15,10 +15,10 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// A thread handle. Dropping it closes the command channel and waits for the thread, with a
 /// timeout.
 #[derive(Debug)]
-pub(crate) struct SideThread<Order> {
+pub(crate) struct BackgroundThread<Order> {
     name: String,
     orders: Option<Sender<Order>>,
-    ending: Ending,
+    ending: CancelFlag,
     /// Carries no messages. It disconnects when the thread exits.
     ended: Receiver<()>,
     join_timeout: Duration,
@@ -26,25 +26,25 @@ pub(crate) struct SideThread<Order> {
 
 /// Signals long-running work that its thread's handle was dropped.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Ending(Arc<AtomicBool>);
+pub(crate) struct CancelFlag(Arc<AtomicBool>);
 
-impl Ending {
-    pub(crate) fn has_begun(&self) -> bool {
+impl CancelFlag {
+    pub(crate) fn is_cancelled(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-impl<Order: Send + 'static> SideThread<Order> {
+impl<Order: Send + 'static> BackgroundThread<Order> {
     /// Spawns the thread. `work` receives commands until the handle is dropped.
     pub(crate) fn start(
         name: String,
-        work: impl FnOnce(Receiver<Order>, Ending) + Send + 'static,
+        work: impl FnOnce(Receiver<Order>, CancelFlag) + Send + 'static,
     ) -> io::Result<Self> {
         let ((orders, inbox), (ends, ended)) = (
             crossbeam_channel::unbounded(),
             crossbeam_channel::bounded(0),
         );
-        let ending = Ending::default();
+        let ending = CancelFlag::default();
         let told = ending.clone();
         thread::Builder::new().name(name.clone()).spawn(move || {
             work(inbox, told);
@@ -66,7 +66,7 @@ impl<Order: Send + 'static> SideThread<Order> {
     }
 }
 
-impl<Order> Drop for SideThread<Order> {
+impl<Order> Drop for BackgroundThread<Order> {
     fn drop(&mut self) {
         self.ending.0.store(true, Ordering::Relaxed);
         self.orders = None;
@@ -86,12 +86,13 @@ mod tests {
     #[test]
     fn queued_commands_finish_before_drop_returns() {
         let (done, told) = crossbeam_channel::unbounded();
-        let thread = SideThread::start("test".to_owned(), move |orders: Receiver<u8>, ending| {
-            let all: Vec<_> = orders.iter().collect();
-            thread::sleep(Duration::from_millis(50));
-            done.send((all, ending.has_begun())).unwrap();
-        })
-        .unwrap();
+        let thread =
+            BackgroundThread::start("test".to_owned(), move |orders: Receiver<u8>, ending| {
+                let all: Vec<_> = orders.iter().collect();
+                thread::sleep(Duration::from_millis(50));
+                done.send((all, ending.is_cancelled())).unwrap();
+            })
+            .unwrap();
         thread.order(1);
         thread.order(2);
         drop(thread);
@@ -101,7 +102,7 @@ mod tests {
     #[test]
     fn a_blocked_thread_is_abandoned() {
         let (frees, stands) = crossbeam_channel::bounded(0);
-        let mut thread = SideThread::<()>::start("test".to_owned(), move |_, _| {
+        let mut thread = BackgroundThread::<()>::start("test".to_owned(), move |_, _| {
             let _ = stands.recv_timeout(Duration::from_secs(60));
         })
         .unwrap();

@@ -10,8 +10,8 @@ use rdkafka::config::FromClientConfigAndContext;
 use rdkafka::error::KafkaError;
 
 use crate::admin::offsets::Isolation;
-use crate::client::rebootstrap::{AnyClient, Moored};
-use crate::ops::control_client::WRITTEN_WITHIN;
+use crate::client::rebootstrap::{AnyClient, WatchedClient};
+use crate::ops::control_client::DELIVERY_TIMEOUT;
 use redrive_core::position::TopicName;
 use redrive_topology::model::{Kafka, Membership, Pipeline, Protocol, Shown};
 
@@ -116,12 +116,12 @@ pub(crate) fn source_consumer(
 
 /// A consumer that has the pipeline's group id but never subscribes.
 pub(crate) fn lane_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
-    let config = calm_lane_consumer(kafka, pipeline, 1);
+    let config = idle_lane_consumer(kafka, pipeline, 1);
     with_role(config, kafka, pipeline, "offset-consumer")
 }
 
 /// Like [`lane_consumer`], tuned for the mostly idle lanes of `partitions` partitions.
-pub(crate) fn calm_lane_consumer(
+pub(crate) fn idle_lane_consumer(
     kafka: &Kafka,
     pipeline: &Pipeline,
     partitions: usize,
@@ -145,7 +145,7 @@ pub(crate) fn calm_lane_consumer(
 }
 
 /// Like [`lane_consumer`], tuned for lanes with a backlog.
-pub(crate) fn busy_lane_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
+pub(crate) fn backlog_lane_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
     Layers::of(kafka, &pipeline.group, "backlog-lane-consumer")
         .consumer_defaults(kafka)
         .default("fetch.wait.max.ms", "10")
@@ -174,7 +174,7 @@ pub(crate) fn state_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig
 
 /// Like [`state_consumer`], for offset ranges of any topic. Skips records that retention deletes
 /// during the read.
-pub(crate) fn browsing_consumer(
+pub(crate) fn range_consumer(
     kafka: &Kafka,
     pipeline: &Pipeline,
     isolation: Isolation,
@@ -193,7 +193,7 @@ pub(crate) fn browsing_consumer(
 
 /// Like [`state_consumer`], for entries that are known to be committed. Does not wait for earlier
 /// open transactions.
-pub(crate) fn recall_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
+pub(crate) fn held_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
     let mut config = state_consumer(kafka, pipeline);
     // Anything prefetched after the last entry is wasted.
     config
@@ -204,21 +204,21 @@ pub(crate) fn recall_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfi
 
 /// Like [`lane_consumer`], with `read_uncommitted`. Its offset requests do not wait for open
 /// transactions.
-pub(crate) fn impatient_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
+pub(crate) fn uncommitted_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
     let mut config = lane_consumer(kafka, pipeline);
     config.set("isolation.level", "read_uncommitted");
     with_role(config, kafka, pipeline, "uncommitted-consumer")
 }
 
 /// The consumer that measures lag. It fetches single records and offsets over the same connection.
-pub(crate) fn gauge_consumer(
+pub(crate) fn lag_consumer(
     kafka: &Kafka,
     pipeline: &Pipeline,
     isolation: Isolation,
 ) -> ClientConfig {
     let mut config = match isolation {
         Isolation::Committed => lane_consumer(kafka, pipeline),
-        Isolation::Uncommitted => impatient_consumer(kafka, pipeline),
+        Isolation::Uncommitted => uncommitted_consumer(kafka, pipeline),
     };
     config
         .set("enable.partition.eof", "true")
@@ -231,7 +231,7 @@ pub(crate) fn gauge_consumer(
 }
 
 /// Reads only new heartbeats. librdkafka requires a group id; any pipeline's will do.
-pub(crate) fn bulletin_consumer(kafka: &Kafka, group: &str) -> ClientConfig {
+pub(crate) fn heartbeat_consumer(kafka: &Kafka, group: &str) -> ClientConfig {
     Layers::of(kafka, group, "heartbeat-consumer")
         .user(kafka)
         .consumer(group)
@@ -241,7 +241,7 @@ pub(crate) fn bulletin_consumer(kafka: &Kafka, group: &str) -> ClientConfig {
 }
 
 /// Writes heartbeats. A late heartbeat is useless, and the next one replaces it.
-pub(crate) fn bulletin_producer(kafka: &Kafka, app: &str) -> ClientConfig {
+pub(crate) fn heartbeat_producer(kafka: &Kafka, app: &str) -> ClientConfig {
     Layers::of(kafka, app, "heartbeat-producer")
         .user(kafka)
         .enforce("enable.idempotence", "false")
@@ -356,7 +356,7 @@ pub(crate) fn request_producer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConf
         .enforce("enable.idempotence", "true")
         .enforce("acks", "all")
         .enforce("linger.ms", "0")
-        .enforce("message.timeout.ms", &millis(WRITTEN_WITHIN))
+        .enforce("message.timeout.ms", &millis(DELIVERY_TIMEOUT))
         .enforce("topic.metadata.propagation.max.ms", "2000")
         .done(kafka)
 }
@@ -407,7 +407,7 @@ pub(crate) fn create<X: ClientContext, C: FromClientConfigAndContext<X> + AnyCli
     config: &ClientConfig,
     context: X,
     kafka: &Kafka,
-) -> Result<Moored<C>, SettingsError> {
+) -> Result<WatchedClient<C>, SettingsError> {
     create_with(config, context, kafka, |_| {})
 }
 
@@ -417,7 +417,7 @@ pub(crate) fn create_with<X: ClientContext, C: FromClientConfigAndContext<X> + A
     context: X,
     kafka: &Kafka,
     prepare: impl FnOnce(&mut C),
-) -> Result<Moored<C>, SettingsError> {
+) -> Result<WatchedClient<C>, SettingsError> {
     let mut client = config.create_with_context(context).map_err(|error| {
         if let KafkaError::ClientConfig(_, detail, property, _) = error {
             SettingsError::Property {
@@ -431,7 +431,7 @@ pub(crate) fn create_with<X: ClientContext, C: FromClientConfigAndContext<X> + A
         }
     })?;
     prepare(&mut client);
-    Moored::new(client, &kafka.bootstrap).map_err(|error| SettingsError::Together {
+    WatchedClient::new(client, &kafka.bootstrap).map_err(|error| SettingsError::Together {
         detail: error.to_string(),
     })
 }

@@ -33,7 +33,7 @@ const MAX_BACKOFF_CHECKS: u32 = 32;
 static CLIENTS: Mutex<Option<Vec<Watched>>> = Mutex::new(None);
 
 /// A client that is watched until this is dropped. The watcher thread never destroys the client.
-pub(crate) struct Moored<C>(Arc<C>);
+pub(crate) struct WatchedClient<C>(Arc<C>);
 
 struct Watched {
     client: Arc<dyn AnyClient>,
@@ -42,7 +42,7 @@ struct Watched {
     missed_checks: u32,
 }
 
-impl<C: AnyClient> Moored<C> {
+impl<C: AnyClient> WatchedClient<C> {
     pub(crate) fn new(client: C, bootstrap: &[String]) -> io::Result<Self> {
         let (client, bootstrap) = (Arc::new(client), CString::new(bootstrap.join(","))?);
         let mut clients = clients();
@@ -60,7 +60,7 @@ impl<C: AnyClient> Moored<C> {
     }
 }
 
-impl<C> Deref for Moored<C> {
+impl<C> Deref for WatchedClient<C> {
     type Target = Arc<C>;
 
     fn deref(&self) -> &Arc<C> {
@@ -68,7 +68,7 @@ impl<C> Deref for Moored<C> {
     }
 }
 
-impl<C> Drop for Moored<C> {
+impl<C> Drop for WatchedClient<C> {
     fn drop(&mut self) {
         if let Some(clients) = clients().as_mut() {
             clients.retain(|watched| {

@@ -42,12 +42,12 @@ impl Epochs {
 /// The worker's handle to its [`Epochs`]. The worker is the only writer, so it reads a local copy
 /// and takes no lock per record.
 #[derive(Debug)]
-pub struct Owned {
+pub struct OwnedEpochs {
     valid: BTreeMap<Partition, Epoch>,
     shared: Arc<Epochs>,
 }
 
-impl Owned {
+impl OwnedEpochs {
     pub const fn new(shared: Arc<Epochs>) -> Self {
         Self {
             valid: BTreeMap::new(),

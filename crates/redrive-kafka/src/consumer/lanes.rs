@@ -48,7 +48,7 @@ impl Lanes {
         Ok(Self {
             calm: Reader::new(
                 "lanes",
-                &config::calm_lane_consumer(kafka, pipeline, partitions),
+                &config::idle_lane_consumer(kafka, pipeline, partitions),
                 kafka,
                 &pipeline.policy,
                 Arc::clone(&wake),
@@ -160,7 +160,7 @@ impl Lanes {
             wake,
             ..
         } = self;
-        let (client, config) = ("busy-lanes", config::busy_lane_consumer(kafka, pipeline));
+        let (client, config) = ("busy-lanes", config::backlog_lane_consumer(kafka, pipeline));
         let made = Reader::new(client, &config, kafka, &pipeline.policy, Arc::clone(wake));
         let reader = made
             .inspect_err(|error| tracing::warn!(client, "{error}"))
@@ -170,7 +170,7 @@ impl Lanes {
             .tiers
             .iter()
             .chain([&pipeline.policy.replay])
-            .for_each(|tier| reader.introduce(tier));
+            .for_each(|tier| reader.prefetch_metadata(tier));
         Some(reader)
     }
 

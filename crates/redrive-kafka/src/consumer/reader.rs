@@ -20,7 +20,7 @@ use crate::client::context::Context;
 use crate::client::convert::Converter;
 use crate::client::error::{ClientError, is_corrupt};
 use crate::client::raw;
-use crate::client::rebootstrap::Moored;
+use crate::client::rebootstrap::WatchedClient;
 use crate::client::stopwatch::Stopwatch;
 use redrive_core::policy::Policy;
 use redrive_core::position::{Lane, Offset, Partition, TopicName};
@@ -114,7 +114,7 @@ pub(crate) struct Reader {
     corrupt: BTreeMap<LaneId, Corrupt>,
     outage: Option<String>,
     refusals: Vec<String>,
-    consumer: Moored<BaseConsumer<Context>>,
+    consumer: WatchedClient<BaseConsumer<Context>>,
 }
 
 struct OpenLane {
@@ -180,7 +180,7 @@ impl Reader {
     }
 
     /// Makes librdkafka look up a topic's leaders in advance, which can take a second.
-    pub(crate) fn introduce(&self, topic: &TopicName) {
+    pub(crate) fn prefetch_metadata(&self, topic: &TopicName) {
         self.consumer.split_partition_queue(topic.as_str(), 0);
     }
 
@@ -430,7 +430,7 @@ impl Reader {
     /// Polls the consumer's main queue. Must be called at least every few hundred milliseconds.
     pub(crate) fn serve(&mut self) -> Result<(), ClientError> {
         self.listen()?;
-        self.bring_back()
+        self.reopen_pending()
     }
 
     /// Like [`Self::serve`], but reopens no lanes, since reopening one would acknowledge a pending
@@ -493,7 +493,7 @@ impl Reader {
 
     /// Fetches lanes again from their position: those with a record on the main queue, and those at
     /// a corrupt batch.
-    pub(crate) fn bring_back(&mut self) -> Result<(), ClientError> {
+    pub(crate) fn reopen_pending(&mut self) -> Result<(), ClientError> {
         self.corrupt.retain(|id, batch| {
             let open = self
                 .open

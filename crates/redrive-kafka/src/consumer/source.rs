@@ -249,7 +249,7 @@ impl Source {
             changes.push(change);
         }
         if self.pending_revocation == PendingRevocation::Nothing {
-            self.reader.bring_back()?;
+            self.reader.reopen_pending()?;
         }
         Ok(changes)
     }
@@ -418,7 +418,7 @@ impl Source {
 
     /// Leaves the group and closes the consumer within about `patience`. Everything must be
     /// committed already, since remaining revocations are acknowledged immediately.
-    pub fn leave(mut self, patience: Duration) -> Result<(), ClientError> {
+    pub fn leave(mut self, timeout: Duration) -> Result<(), ClientError> {
         self.reader.end(|_| true)?;
         self.reader.consumer().context().end();
         self.reader.consumer().unsubscribe();
@@ -427,7 +427,7 @@ impl Source {
         // not leave once it is closing.
         let (consumer, begun) = (self.reader.consumer(), Stopwatch::start());
         while matches!(raw::membership(consumer), Membership::Member(_))
-            && begun.elapsed() < patience
+            && begun.elapsed() < timeout
         {
             let _ = consumer.poll(LEAVE_POLL_INTERVAL);
         }

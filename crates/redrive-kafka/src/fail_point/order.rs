@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// An invalid fail point rule. It would never trigger, and a test would wait for it forever.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BadOrder {
+pub enum FailPointRuleError {
     /// Not `POINT[:N]=ACTION`.
     #[error(
         "`{VARIABLE}`: `{order}` is not a valid rule\nhint: POINT[:N]=ACTION, such as after-begin:3=kill"
@@ -79,7 +79,7 @@ struct Order {
 static ORDERS: OnceLock<Vec<Order>> = OnceLock::new();
 
 /// Loads the rules from the environment. Must be called before any worker starts.
-pub fn arm() -> Result<(), BadOrder> {
+pub fn arm() -> Result<(), FailPointRuleError> {
     #[expect(
         clippy::disallowed_methods,
         reason = "a test-only variable, not part of the topology or the CLI"
@@ -134,7 +134,7 @@ fn signal(number: i32) {
     }
 }
 
-fn parsed(text: &str) -> Result<Vec<Order>, BadOrder> {
+fn parsed(text: &str) -> Result<Vec<Order>, FailPointRuleError> {
     text.split(',')
         .map(str::trim)
         .filter(|order| !order.is_empty())
@@ -142,8 +142,8 @@ fn parsed(text: &str) -> Result<Vec<Order>, BadOrder> {
         .collect()
 }
 
-fn order(text: &str) -> Result<Order, BadOrder> {
-    let bad = || BadOrder::Form {
+fn order(text: &str) -> Result<Order, FailPointRuleError> {
+    let bad = || FailPointRuleError::Form {
         order: text.to_owned(),
     };
     let (place, action) = text.split_once('=').ok_or_else(bad)?;
@@ -155,7 +155,7 @@ fn order(text: &str) -> Result<Order, BadOrder> {
         .iter()
         .copied()
         .find(|point| point.name() == name);
-    let point = point.ok_or_else(|| BadOrder::Point {
+    let point = point.ok_or_else(|| FailPointRuleError::Point {
         name: name.to_owned(),
     })?;
     Ok(Order {
@@ -166,7 +166,7 @@ fn order(text: &str) -> Result<Order, BadOrder> {
     })
 }
 
-fn action_of(text: &str) -> Result<Action, BadOrder> {
+fn action_of(text: &str) -> Result<Action, FailPointRuleError> {
     let file = text
         .strip_prefix("park(")
         .and_then(|rest| rest.strip_suffix(')'));
@@ -175,7 +175,7 @@ fn action_of(text: &str) -> Result<Action, BadOrder> {
         ("stop", _) => Ok(Action::Stop),
         ("panic", _) => Ok(Action::Panic),
         (_, Some(file)) if !file.is_empty() => Ok(Action::Park(PathBuf::from(file))),
-        (_, Some(_) | None) => Err(BadOrder::Action {
+        (_, Some(_) | None) => Err(FailPointRuleError::Action {
             action: text.to_owned(),
         }),
     }
@@ -209,10 +209,10 @@ mod tests {
 
     #[test]
     fn invalid_rules_are_rejected() {
-        let form = |order: &str| BadOrder::Form {
+        let form = |order: &str| FailPointRuleError::Form {
             order: order.to_owned(),
         };
-        let action = |action: &str| BadOrder::Action {
+        let action = |action: &str| FailPointRuleError::Action {
             action: action.to_owned(),
         };
         for (text, error) in [
@@ -221,13 +221,13 @@ mod tests {
             ("after-begin:x=kill", form("after-begin:x=kill")),
             (
                 "after-beginn=kill",
-                BadOrder::Point {
+                FailPointRuleError::Point {
                     name: "after-beginn".to_owned(),
                 },
             ),
             (
                 "lost=stop,=kill",
-                BadOrder::Point {
+                FailPointRuleError::Point {
                     name: String::new(),
                 },
             ),

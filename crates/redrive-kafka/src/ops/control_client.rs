@@ -15,7 +15,7 @@ use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 use crate::admin::AdminError;
 use crate::client::config;
 use crate::client::context::Context;
-use crate::client::rebootstrap::Moored;
+use crate::client::rebootstrap::WatchedClient;
 use crate::client::stopwatch::Stopwatch;
 use crate::restore::start;
 use crate::transaction::producer::{Producer, SendError, TopicState};
@@ -29,7 +29,7 @@ use redrive_topology::model::{Kafka, Pipeline};
 /// Timeout of one broker request. The first request also has to connect.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// The delivery timeout of a request.
-pub(crate) const WRITTEN_WITHIN: Duration = Duration::from_secs(10);
+pub(crate) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Extra time to wait for a delivery report.
 pub(crate) const REPORT: Duration = Duration::from_secs(5);
 /// The maximum assumed clock skew between the requester and the worker.
@@ -40,7 +40,7 @@ pub type Answers = BTreeMap<RequestId, Result<Answer, BadAnswer>>;
 
 /// An operator tool failed to read from or write to Kafka.
 #[derive(Debug, thiserror::Error)]
-pub enum DeskError {
+pub enum OpsError {
     #[error(transparent)]
     Admin(#[from] AdminError),
     /// A topic is missing or not accessible.
@@ -73,7 +73,7 @@ pub enum DeskError {
 }
 
 /// A running worker responds well within this time.
-pub const PATIENCE: Duration = Duration::from_secs(10);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The operator and ticket of a request, as workers accept them and the audit topic records them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,13 +114,13 @@ impl Tasks {
 }
 
 /// Sends control requests to one pipeline.
-pub struct Desk<'a> {
+pub struct ControlClient<'a> {
     pipeline: &'a Pipeline,
     producer: Producer,
-    reader: Moored<BaseConsumer<Context>>,
+    reader: WatchedClient<BaseConsumer<Context>>,
 }
 
-impl fmt::Debug for Desk<'_> {
+impl fmt::Debug for ControlClient<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Desk")
             .field("pipeline", &self.pipeline.name)
@@ -128,9 +128,9 @@ impl fmt::Debug for Desk<'_> {
     }
 }
 
-impl<'a> Desk<'a> {
+impl<'a> ControlClient<'a> {
     /// Creates the clients without sending a request.
-    pub fn open(kafka: &Kafka, pipeline: &'a Pipeline) -> Result<Self, DeskError> {
+    pub fn open(kafka: &Kafka, pipeline: &'a Pipeline) -> Result<Self, OpsError> {
         let config = config::request_producer(kafka, pipeline);
         let producer = Producer::make(&config, kafka).map_err(AdminError::from)?;
         let mut config = config::lane_consumer(kafka, pipeline);
@@ -146,10 +146,10 @@ impl<'a> Desk<'a> {
     }
 
     /// Fetches the current task counts.
-    pub fn tasks(&self) -> Result<Tasks, DeskError> {
+    pub fn tasks(&self) -> Result<Tasks, OpsError> {
         let count = |topic: &TopicName| match self.state(topic)? {
             TopicState::Known(partitions) => Ok(partitions.len()),
-            TopicState::Refused(detail) => Err(DeskError::Topic {
+            TopicState::Refused(detail) => Err(OpsError::Topic {
                 topic: topic.clone(),
                 detail,
             }),
@@ -173,8 +173,8 @@ impl<'a> Desk<'a> {
         Actor { by, ticket }: &Actor,
         at: Timestamp,
         commands: impl IntoIterator<Item = (Partition, Command)>,
-        patience: Duration,
-    ) -> Result<(Vec<RequestId>, Answers), DeskError> {
+        timeout: Duration,
+    ) -> Result<(Vec<RequestId>, Answers), OpsError> {
         let request = |(partition, command)| {
             let id = draw(partition, at);
             (
@@ -210,12 +210,12 @@ impl<'a> Desk<'a> {
             .iter()
             .map(|(_, request)| request.id.clone())
             .collect();
-        let answers = self.read(&starts, ids.iter(), patience)?;
+        let answers = self.read(&starts, ids.iter(), timeout)?;
         Ok((ids, answers))
     }
 
     /// Waits up to `patience` for the responses to earlier requests.
-    pub fn ask_again(&self, ids: &[RequestId], patience: Duration) -> Result<Answers, DeskError> {
+    pub fn ask_again(&self, ids: &[RequestId], timeout: Duration) -> Result<Answers, OpsError> {
         let mut starts: BTreeMap<Partition, i64> = BTreeMap::new();
         for (partition, at) in ids.iter().filter_map(RequestId::asked) {
             self.look(&self.pipeline.cases.name, [partition])?;
@@ -225,12 +225,12 @@ impl<'a> Desk<'a> {
                 .and_modify(|known| *known = start.min(*known))
                 .or_insert(start);
         }
-        self.read(&starts, ids.iter(), patience)
+        self.read(&starts, ids.iter(), timeout)
     }
 
-    fn write(&self, requests: &[(Partition, Request)]) -> Result<(), DeskError> {
+    fn write(&self, requests: &[(Partition, Request)]) -> Result<(), OpsError> {
         let topic = &self.pipeline.control.name;
-        let not_written = |id: &RequestId, detail: String| DeskError::NotWritten {
+        let not_written = |id: &RequestId, detail: String| OpsError::NotWritten {
             id: id.clone(),
             topic: topic.clone(),
             detail,
@@ -257,7 +257,7 @@ impl<'a> Desk<'a> {
         }
         let delivered = self
             .producer
-            .wait_for_deliveries(WRITTEN_WITHIN.saturating_add(REPORT));
+            .wait_for_deliveries(DELIVERY_TIMEOUT.saturating_add(REPORT));
         let failure = self.producer.delivery_failure();
         let failed = failure
             .and_then(|failure| Some((requests.get(failure.index)?, failure.code.to_string())));
@@ -277,8 +277,8 @@ impl<'a> Desk<'a> {
         &self,
         starts: &BTreeMap<Partition, i64>,
         ids: impl Iterator<Item = &'i RequestId>,
-        patience: Duration,
-    ) -> Result<Answers, DeskError> {
+        timeout: Duration,
+    ) -> Result<Answers, OpsError> {
         let topic = &self.pipeline.cases.name;
         let mut open: Vec<&RequestId> = ids.collect();
         let mut list = TopicPartitionList::with_capacity(starts.len());
@@ -295,7 +295,7 @@ impl<'a> Desk<'a> {
             .map_err(|error| self.unreachable(&error))?;
         drop(list);
         let (clock, mut answers) = (Stopwatch::start(), Answers::new());
-        while let Some(left) = clock.left_of(patience).filter(|_| !open.is_empty()) {
+        while let Some(left) = clock.left_of(timeout).filter(|_| !open.is_empty()) {
             match self.reader.poll(left.min(Duration::from_millis(200))) {
                 Some(Ok(found)) => {
                     let read = found
@@ -310,13 +310,13 @@ impl<'a> Desk<'a> {
                 None => {}
             }
             if let Some((code, detail)) = self.reader.client().fatal_error() {
-                return Err(DeskError::Fatal { code, detail });
+                return Err(OpsError::Fatal { code, detail });
             }
         }
         Ok(answers)
     }
 
-    fn state(&self, topic: &TopicName) -> Result<TopicState, DeskError> {
+    fn state(&self, topic: &TopicName) -> Result<TopicState, OpsError> {
         self.producer
             .topic_state(topic.as_str(), REQUEST_TIMEOUT)
             .map_err(|error| self.unreachable(&error))
@@ -327,21 +327,21 @@ impl<'a> Desk<'a> {
         &self,
         topic: &TopicName,
         partitions: impl IntoIterator<Item = Partition>,
-    ) -> Result<(), DeskError> {
+    ) -> Result<(), OpsError> {
         let state = self.state(topic)?;
         match partitions
             .into_iter()
             .find_map(|partition| state.obstacle(Some(partition)))
         {
             None => Ok(()),
-            Some(detail) => Err(DeskError::Topic {
+            Some(detail) => Err(OpsError::Topic {
                 topic: topic.clone(),
                 detail,
             }),
         }
     }
 
-    fn watermarks(&self, partition: Partition) -> Result<(i64, i64), DeskError> {
+    fn watermarks(&self, partition: Partition) -> Result<(i64, i64), OpsError> {
         let topic = self.pipeline.cases.name.as_str();
         let found = self
             .reader
@@ -350,7 +350,7 @@ impl<'a> Desk<'a> {
     }
 
     /// Returns the earliest offset that can hold a response to a request sent at `at`.
-    fn first_since(&self, partition: Partition, at: Timestamp) -> Result<i64, DeskError> {
+    fn first_since(&self, partition: Partition, at: Timestamp) -> Result<i64, OpsError> {
         let since = Timestamp::from_millis(at.as_millis().saturating_sub(SKEW_MILLIS).max(0));
         let topic = &self.pipeline.cases.name;
         let found = start::first_since(&self.reader, topic, partition, since, REQUEST_TIMEOUT);
@@ -361,7 +361,7 @@ impl<'a> Desk<'a> {
         }
     }
 
-    fn unreachable(&self, error: &KafkaError) -> DeskError {
+    fn unreachable(&self, error: &KafkaError) -> OpsError {
         match self.producer.authentication_failure() {
             Some(detail) => AdminError::Authentication { detail },
             None => AdminError::Unreachable {

@@ -12,11 +12,11 @@ use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::producer::{BaseProducer, BaseRecord, DeliveryResult, Producer, ProducerContext};
 use rdkafka::{ClientContext, Message, Offset, TopicPartitionList};
 
-use crate::admin::Refusals;
+use crate::admin::ErrorContext;
 use crate::admin::offsets::{WITHIN, polls};
 use crate::client::config;
 use crate::client::config::SettingsError;
-use crate::client::rebootstrap::Moored;
+use crate::client::rebootstrap::WatchedClient;
 use redrive_core::position::TopicName;
 use redrive_core::time::Timestamp;
 use redrive_topology::model::Topology;
@@ -30,14 +30,14 @@ const SKEW_SAMPLES: usize = 10;
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Writes the heartbeats of a process.
-pub struct Publisher {
+pub struct HeartbeatProducer {
     topic: TopicName,
-    producer: Moored<BaseProducer<HeartbeatContext>>,
+    producer: WatchedClient<BaseProducer<HeartbeatContext>>,
 }
 
-impl Publisher {
+impl HeartbeatProducer {
     pub fn open(topology: &Topology) -> Result<Self, SettingsError> {
-        let config = config::bulletin_producer(&topology.kafka, &topology.app);
+        let config = config::heartbeat_producer(&topology.kafka, &topology.app);
         let producer = config::create(&config, HeartbeatContext::default(), &topology.kafka)?;
         Ok(Self {
             topic: topology.bulletins.name.clone(),
@@ -76,7 +76,7 @@ impl Publisher {
     }
 }
 
-impl fmt::Debug for Publisher {
+impl fmt::Debug for HeartbeatProducer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Publisher")
             .field("topic", &self.topic)
@@ -84,7 +84,7 @@ impl fmt::Debug for Publisher {
     }
 }
 
-impl Drop for Publisher {
+impl Drop for HeartbeatProducer {
     fn drop(&mut self) {
         let _ = self.producer.flush(FLUSH_TIMEOUT);
     }
@@ -131,9 +131,9 @@ impl ProducerContext for HeartbeatContext {
 }
 
 /// Reads only new heartbeats, so that freshness does not depend on a clock.
-pub struct Subscriber {
+pub struct HeartbeatConsumer {
     topic: TopicName,
-    consumer: Moored<BaseConsumer<Refusals>>,
+    consumer: WatchedClient<BaseConsumer<ErrorContext>>,
     /// The next offset to read. `None` until the partition is assigned.
     next: Option<i64>,
     /// Whether the end offset differed from `next` at the last [`Self::begin`], with no record
@@ -146,14 +146,14 @@ pub struct Subscriber {
     trouble: Option<KafkaError>,
 }
 
-impl Subscriber {
+impl HeartbeatConsumer {
     pub fn open(topology: &Topology) -> Result<Self, SettingsError> {
         let group = topology
             .pipelines
             .first()
             .map_or(&topology.app, |pipeline| &pipeline.group);
-        let config = config::bulletin_consumer(&topology.kafka, group);
-        let consumer = config::create(&config, Refusals::default(), &topology.kafka)?;
+        let config = config::heartbeat_consumer(&topology.kafka, group);
+        let consumer = config::create(&config, ErrorContext::default(), &topology.kafka)?;
         Ok(Self {
             topic: topology.bulletins.name.clone(),
             consumer,

@@ -7,8 +7,10 @@ use rdkafka::error::RDKafkaErrorCode;
 use crate::admin::AdminError;
 use crate::admin::group_info::{PAUSE, WITHIN};
 use crate::client::config;
-use crate::ops::control_client::{DeskError, REPORT, WRITTEN_WITHIN};
-use crate::transaction::producer::{InitError, Producer, SendError, Trouble, flaw_of};
+use crate::ops::control_client::{DELIVERY_TIMEOUT, OpsError, REPORT};
+use crate::transaction::producer::{
+    InitError, Producer, SendError, TransactionCallError, record_defect,
+};
 use redrive_core::event::{Target, Write};
 use redrive_core::position::{Partition, TopicName};
 use redrive_core::record::Record;
@@ -26,7 +28,7 @@ const SEQUENCE_GAP: [RDKafkaErrorCode; 3] = [
 ];
 
 /// A record and its destination. The record's offset is ignored.
-pub type Line<'a> = (&'a TopicName, Partition, Record);
+pub type OutgoingRecord<'a> = (&'a TopicName, Partition, Record);
 
 /// Why records were not written.
 #[derive(Debug)]
@@ -35,10 +37,10 @@ pub enum WriteError {
     /// is still usable.
     Refused { topic: TopicName, detail: String },
     /// The outcome is unknown, and the producer is unusable.
-    Failed(DeskError),
+    Failed(OpsError),
 }
 
-impl From<WriteError> for DeskError {
+impl From<WriteError> for OpsError {
     fn from(error: WriteError) -> Self {
         match error {
             WriteError::Refused { topic, detail } => Self::Topic { topic, detail },
@@ -48,15 +50,15 @@ impl From<WriteError> for DeskError {
 }
 
 /// A blocking producer, optionally transactional.
-pub struct Scribe {
+pub struct OpsProducer {
     producer: Producer,
     /// The transactional id.
     id: Option<String>,
 }
 
-impl Scribe {
+impl OpsProducer {
     /// Creates a non-transactional producer.
-    pub fn plain(kafka: &Kafka, pipeline: &Pipeline) -> Result<Self, DeskError> {
+    pub fn plain(kafka: &Kafka, pipeline: &Pipeline) -> Result<Self, OpsError> {
         let producer = Producer::make(&config::request_producer(kafka, pipeline), kafka)
             .map_err(AdminError::from)?;
         Ok(Self { producer, id: None })
@@ -64,11 +66,7 @@ impl Scribe {
 
     /// Creates a transactional producer. Fences other producers with this id and ends their open
     /// transaction.
-    pub fn transactional(
-        kafka: &Kafka,
-        pipeline: &Pipeline,
-        id: String,
-    ) -> Result<Self, DeskError> {
+    pub fn transactional(kafka: &Kafka, pipeline: &Pipeline, id: String) -> Result<Self, OpsError> {
         let config = config::transactional_producer(kafka, pipeline, &id, BATCH_BYTES);
         let config = config::with_role(config, kafka, pipeline, "ops-producer");
         let producer = Producer::make(&config, kafka).map_err(AdminError::from)?;
@@ -77,7 +75,7 @@ impl Scribe {
             InitError::Unanswered(detail) | InitError::Again(detail) => {
                 AdminError::Unreachable { detail }.into()
             }
-            InitError::Never(detail) => DeskError::Transaction {
+            InitError::Never(detail) => OpsError::Transaction {
                 id: id.clone(),
                 detail,
             },
@@ -90,21 +88,21 @@ impl Scribe {
 
     /// Writes records, atomically if the producer is transactional. After an error, the outcome is
     /// unknown and the producer is unusable.
-    pub fn write(&self, lines: Vec<Line<'_>>) -> Result<(), DeskError> {
+    pub fn write(&self, lines: Vec<OutgoingRecord<'_>>) -> Result<(), OpsError> {
         Ok(self.try_write(&lines)?)
     }
 
     /// As [`Self::write`], for a caller that continues without a refused record.
-    pub fn try_write(&self, lines: &[Line<'_>]) -> Result<(), WriteError> {
+    pub fn try_write(&self, lines: &[OutgoingRecord<'_>]) -> Result<(), WriteError> {
         let Some(id) = &self.id else {
             return self.send(lines).map_err(Undelivered::into_error);
         };
         let failed = |trouble| {
             WriteError::Failed(match trouble {
-                Trouble::Fenced(_) => DeskError::Fenced { id: id.clone() },
-                Trouble::Again(detail)
-                | Trouble::Abort { detail, .. }
-                | Trouble::Broken(detail) => DeskError::Transaction {
+                TransactionCallError::Fenced(_) => OpsError::Fenced { id: id.clone() },
+                TransactionCallError::Again(detail)
+                | TransactionCallError::Abort { detail, .. }
+                | TransactionCallError::Broken(detail) => OpsError::Transaction {
                     id: id.clone(),
                     detail,
                 },
@@ -130,13 +128,13 @@ impl Scribe {
             match self.producer.abort(bound) {
                 Ok(()) if has_gap && !is_retry => is_retry = true,
                 Ok(()) => return Err(undelivered.into_error()),
-                Err(fenced @ Trouble::Fenced(_)) => return Err(failed(fenced)),
+                Err(fenced @ TransactionCallError::Fenced(_)) => return Err(failed(fenced)),
                 Err(_) => return Err(WriteError::Failed(undelivered.into_error().into())),
             }
         }
     }
 
-    fn send<'a>(&self, lines: &[Line<'a>]) -> Result<(), Undelivered<'a>> {
+    fn send<'a>(&self, lines: &[OutgoingRecord<'a>]) -> Result<(), Undelivered<'a>> {
         for (index, (topic, partition, record)) in lines.iter().enumerate() {
             let Record {
                 timestamp,
@@ -164,7 +162,7 @@ impl Scribe {
                 }
             }
         }
-        let delivered = self.producer.wait_for_deliveries(WRITTEN_WITHIN + REPORT);
+        let delivered = self.producer.wait_for_deliveries(DELIVERY_TIMEOUT + REPORT);
         let failure = self.producer.delivery_failure();
         if let Some((failure, (topic, ..))) =
             failure.and_then(|failure| Some((failure, lines.get(failure.index)?)))
@@ -185,11 +183,11 @@ enum Undelivered<'a> {
 impl Undelivered<'_> {
     fn into_error(self) -> WriteError {
         match self {
-            Self::Record(topic, code) if flaw_of(code).is_some() => WriteError::Refused {
+            Self::Record(topic, code) if record_defect(code).is_some() => WriteError::Refused {
                 topic: topic.clone(),
                 detail: code.to_string(),
             },
-            Self::Record(topic, code) => WriteError::Failed(DeskError::Topic {
+            Self::Record(topic, code) => WriteError::Failed(OpsError::Topic {
                 topic: topic.clone(),
                 detail: code.to_string(),
             }),
@@ -201,7 +199,7 @@ impl Undelivered<'_> {
     }
 }
 
-impl fmt::Debug for Scribe {
+impl fmt::Debug for OpsProducer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Scribe")
             .field("id", &self.id)

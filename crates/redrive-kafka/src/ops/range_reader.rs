@@ -15,16 +15,16 @@ use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use crate::admin::group_info::found;
 use crate::admin::offsets::{Isolation, WITHIN};
-use crate::admin::{AdminError, Refusals, unreachable};
-use crate::client::background::Ending;
+use crate::admin::{AdminError, ErrorContext, unreachable};
+use crate::client::background::CancelFlag;
 use crate::client::config;
 use crate::client::convert::Converter;
 use crate::client::error::read_failure;
 use crate::client::raw;
 use crate::client::raw::Topic;
-use crate::client::rebootstrap::Moored;
+use crate::client::rebootstrap::WatchedClient;
 use crate::client::stopwatch::Stopwatch;
-use crate::ops::control_client::DeskError;
+use crate::ops::control_client::OpsError;
 use crate::ops::state_log::is_refusal;
 use crate::restore::restorer::ends_reading;
 use redrive_core::position::{CommitMark, Offset, OffsetRange, Partition, TopicName};
@@ -44,10 +44,10 @@ const COMMITTED_WITHIN: Duration = Duration::from_secs(1);
 /// The polling interval.
 const PAUSE: Duration = Duration::from_millis(20);
 
-type Client = Moored<BaseConsumer<Refusals>>;
+type Client = WatchedClient<BaseConsumer<ErrorContext>>;
 
 /// A reader for the topics of a pipeline, and any other of its cluster.
-pub struct Logs {
+pub struct RangeReader {
     consumer: Client,
     /// A `read_uncommitted` client for high watermarks, created on demand.
     uncommitted: OnceCell<Client>,
@@ -56,18 +56,18 @@ pub struct Logs {
     kafka: Kafka,
     pipeline: Pipeline,
     /// Timeout of one request. The first request also has to connect.
-    patience: Duration,
-    ending: Ending,
+    timeout: Duration,
+    ending: CancelFlag,
 }
 
-impl Logs {
+impl RangeReader {
     /// Creates the client without sending a request.
     pub fn open(
         kafka: &Kafka,
         pipeline: &Pipeline,
         isolation: Isolation,
-    ) -> Result<Self, DeskError> {
-        let (consumer, patience) = (client(kafka, pipeline, isolation)?, WITHIN * 3);
+    ) -> Result<Self, OpsError> {
+        let (consumer, timeout) = (client(kafka, pipeline, isolation)?, WITHIN * 3);
         let (kafka, pipeline) = (kafka.clone(), pipeline.clone());
         Ok(Self {
             consumer,
@@ -75,23 +75,23 @@ impl Logs {
             hidden: RefCell::default(),
             kafka,
             pipeline,
-            patience,
-            ending: Ending::default(),
+            timeout,
+            ending: CancelFlag::default(),
         })
     }
 
     /// Limits every call to `patience` once `ending` is set.
-    pub(crate) fn until(self, ending: Ending, patience: Duration) -> Self {
+    pub(crate) fn until(self, ending: CancelFlag, timeout: Duration) -> Self {
         Self {
             ending,
-            patience,
+            timeout,
             ..self
         }
     }
 
     /// Returns a topic's partition count, or `None` if the topic does not exist.
-    pub fn partitions(&self, topic: &TopicName) -> Result<Option<usize>, DeskError> {
-        let found = raw::topics(&self.consumer, &[topic], self.patience)
+    pub fn partitions(&self, topic: &TopicName) -> Result<Option<usize>, OpsError> {
+        let found = raw::topics(&self.consumer, &[topic], self.timeout)
             .map_err(|error| self.failed(topic, &error))?;
         Ok(match found.first() {
             Some(Topic::There { partitions, .. }) => Some(*partitions),
@@ -101,13 +101,13 @@ impl Logs {
 
     /// Returns the readable range of each partition, in order. Waits briefly for open transactions,
     /// and adds the offsets that remain blocked to [`Self::hidden`].
-    pub fn ranges(&self, topic: &TopicName) -> Result<Vec<OffsetRange>, DeskError> {
+    pub fn ranges(&self, topic: &TopicName) -> Result<Vec<OffsetRange>, OpsError> {
         self.committed_ranges(topic, &self.all_partitions(topic)?)
     }
 
     /// The log start offset and last stable offset of each partition, without waiting and without
     /// adding to [`Self::hidden`].
-    pub fn bounds(&self, topic: &TopicName) -> Result<Vec<OffsetRange>, DeskError> {
+    pub fn bounds(&self, topic: &TopicName) -> Result<Vec<OffsetRange>, OpsError> {
         self.ranges_of(topic, &self.all_partitions(topic)?)
     }
 
@@ -132,7 +132,7 @@ impl Logs {
         &self,
         topic: &TopicName,
         partitions: &[Partition],
-    ) -> Result<Vec<OffsetRange>, DeskError> {
+    ) -> Result<Vec<OffsetRange>, OpsError> {
         let (ranges, hidden) = self.await_transactions(topic, partitions, SETTLED_WITHIN)?;
         let Some(open) = hidden.first() else {
             return Ok(ranges);
@@ -141,7 +141,7 @@ impl Logs {
             "a transaction that writes partition `{}` stays open",
             open.partition
         );
-        Err(DeskError::Topic {
+        Err(OpsError::Topic {
             topic: topic.clone(),
             detail,
         })
@@ -153,7 +153,7 @@ impl Logs {
         &self,
         mut ranges: Vec<OffsetRange>,
         time: impl Fn(Partition) -> Timestamp,
-    ) -> Result<Vec<OffsetRange>, DeskError> {
+    ) -> Result<Vec<OffsetRange>, OpsError> {
         let Some(topic) = ranges.first().map(|range| range.topic.clone()) else {
             return Ok(ranges);
         };
@@ -178,14 +178,14 @@ impl Logs {
         &self,
         topic: &TopicName,
         partitions: impl Iterator<Item = Partition>,
-    ) -> Result<BTreeMap<Partition, (Offset, Option<CommitMark>)>, DeskError> {
+    ) -> Result<BTreeMap<Partition, (Offset, Option<CommitMark>)>, OpsError> {
         let ask = |client: &Client| {
             let list = client.committed_offsets(
                 listed(
                     topic,
                     partitions.map(|partition| (partition, ClientOffset::Invalid)),
                 )?,
-                self.patience,
+                self.timeout,
             )?;
             let marks: BTreeMap<_, _> = list
                 .elements()
@@ -209,7 +209,7 @@ impl Logs {
         &self,
         ranges: &[OffsetRange],
         mut each: impl FnMut(Partition, Record) -> ControlFlow<()>,
-    ) -> Result<(), DeskError> {
+    ) -> Result<(), OpsError> {
         let mut open: BTreeMap<Partition, &OffsetRange> = ranges
             .iter()
             .filter(|range| range.from < range.to)
@@ -253,7 +253,7 @@ impl Logs {
                 let _ = listed(topic, [(partition, ClientOffset::Invalid)].into_iter())
                     .map(|list| self.consumer.incremental_unassign(&list));
             }
-            if self.ending.has_begun()
+            if self.ending.is_cancelled()
                 || silent.is_some_and(|since: Stopwatch| since.left_of(RECORD_TIMEOUT).is_none())
             {
                 break Err(self.failed(
@@ -272,7 +272,7 @@ impl Logs {
         topic: &TopicName,
         partition: Partition,
         offset: Offset,
-    ) -> Result<Option<Record>, DeskError> {
+    ) -> Result<Option<Record>, OpsError> {
         let mut ranges = self.ranges_of(topic, &[partition])?;
         if ranges.iter().any(|range| range.to <= offset) {
             ranges = self.committed_ranges(topic, &[partition])?;
@@ -293,7 +293,7 @@ impl Logs {
         &self,
         topic: &TopicName,
         from: impl Iterator<Item = (Partition, Offset)>,
-    ) -> Result<(), DeskError> {
+    ) -> Result<(), OpsError> {
         let list = listed(
             topic,
             from.map(|(partition, offset)| (partition, ClientOffset::Offset(offset.0))),
@@ -309,7 +309,7 @@ impl Logs {
         topic: &TopicName,
         mut wait: Duration,
         mut each: impl FnMut(Record),
-    ) -> Result<(), DeskError> {
+    ) -> Result<(), OpsError> {
         let (mut converter, clock) = (Converter::default(), Stopwatch::start());
         // Return to the caller even if records keep arriving.
         while clock.left_of(wait + PAUSE * 5).is_some() {
@@ -333,7 +333,7 @@ impl Logs {
         topic: &TopicName,
         converter: &mut Converter,
         wait: Duration,
-    ) -> Result<Polled, DeskError> {
+    ) -> Result<Polled, OpsError> {
         match self.consumer.poll(wait) {
             Some(Ok(found)) if found.topic() == topic.as_str() => {
                 return Ok(Polled::Record(
@@ -346,7 +346,7 @@ impl Logs {
             }
             Some(Err(error)) if ends_reading(&error) || is_refusal(&error) => {
                 let detail = read_failure(&self.consumer, &error);
-                return Err(DeskError::Topic {
+                return Err(OpsError::Topic {
                     topic: topic.clone(),
                     detail,
                 });
@@ -358,12 +358,12 @@ impl Logs {
             .client()
             .fatal_error()
             .map_or(Ok(Polled::Nothing), |(code, detail)| {
-                Err(DeskError::Fatal { code, detail })
+                Err(OpsError::Fatal { code, detail })
             })
     }
 
-    fn all_partitions(&self, topic: &TopicName) -> Result<Vec<Partition>, DeskError> {
-        let missing = || DeskError::Topic {
+    fn all_partitions(&self, topic: &TopicName) -> Result<Vec<Partition>, OpsError> {
+        let missing = || OpsError::Topic {
             topic: topic.clone(),
             detail: "the topic does not exist".to_owned(),
         };
@@ -377,7 +377,7 @@ impl Logs {
         &self,
         topic: &TopicName,
         partitions: &[Partition],
-    ) -> Result<Vec<OffsetRange>, DeskError> {
+    ) -> Result<Vec<OffsetRange>, OpsError> {
         let is_known = partitions
             .iter()
             .any(|partition| self.is_hidden(topic, *partition));
@@ -401,7 +401,7 @@ impl Logs {
         topic: &TopicName,
         partitions: &[Partition],
         wait: Duration,
-    ) -> Result<(Vec<OffsetRange>, Vec<OffsetRange>), DeskError> {
+    ) -> Result<(Vec<OffsetRange>, Vec<OffsetRange>), OpsError> {
         let ends = partitions
             .iter()
             .map(|partition| (*partition, ClientOffset::End));
@@ -431,7 +431,7 @@ impl Logs {
         &self,
         topic: &TopicName,
         partitions: &[Partition],
-    ) -> Result<Vec<OffsetRange>, DeskError> {
+    ) -> Result<Vec<OffsetRange>, OpsError> {
         let all = |at| {
             self.offsets(
                 &self.consumer,
@@ -444,7 +444,7 @@ impl Logs {
             let (from, to) = starts
                 .get(partition)
                 .zip(ends.get(partition))
-                .ok_or_else(|| DeskError::Topic {
+                .ok_or_else(|| OpsError::Topic {
                     topic: topic.clone(),
                     detail: format!("partition `{partition}` returned no offsets"),
                 })?;
@@ -464,14 +464,14 @@ impl Logs {
         client: &Client,
         topic: &TopicName,
         at: impl Iterator<Item = (Partition, ClientOffset)>,
-    ) -> Result<BTreeMap<Partition, Offset>, DeskError> {
+    ) -> Result<BTreeMap<Partition, Offset>, OpsError> {
         let (at, clock): (Vec<_>, _) = (at.collect(), Stopwatch::start());
         while !at.is_empty() {
             match listed(topic, at.iter().copied())
-                .and_then(|list| found(&client.offsets_for_times(list, self.patience)?))
+                .and_then(|list| found(&client.offsets_for_times(list, self.timeout)?))
             {
                 Ok(offsets) => return Ok(offsets),
-                Err(error) if is_refusal(&error) || self.is_over(clock, self.patience) => {
+                Err(error) if is_refusal(&error) || self.is_over(clock, self.timeout) => {
                     return Err(self.failed(topic, &error));
                 }
                 Err(_) => thread::sleep(PAUSE * 5),
@@ -480,7 +480,7 @@ impl Logs {
         Ok(BTreeMap::new())
     }
 
-    fn uncommitted(&self) -> Result<&Client, DeskError> {
+    fn uncommitted(&self) -> Result<&Client, OpsError> {
         if let Some(client) = self.uncommitted.get() {
             // Serves log events.
             let _ = client.poll(Duration::ZERO);
@@ -491,12 +491,12 @@ impl Logs {
     }
 
     fn is_over(&self, since: Stopwatch, bound: Duration) -> bool {
-        self.ending.has_begun() || since.left_of(bound).is_none()
+        self.ending.is_cancelled() || since.left_of(bound).is_none()
     }
 
-    fn failed(&self, topic: &TopicName, error: &KafkaError) -> DeskError {
+    fn failed(&self, topic: &TopicName, error: &KafkaError) -> OpsError {
         if is_refusal(error) {
-            return DeskError::Topic {
+            return OpsError::Topic {
                 topic: topic.clone(),
                 detail: error.to_string(),
             };
@@ -505,7 +505,7 @@ impl Logs {
     }
 }
 
-impl fmt::Debug for Logs {
+impl fmt::Debug for RangeReader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Logs")
             .field("pipeline", &self.pipeline.name)
@@ -522,8 +522,8 @@ enum Polled {
 
 fn client(kafka: &Kafka, pipeline: &Pipeline, isolation: Isolation) -> Result<Client, AdminError> {
     Ok(config::create(
-        &config::browsing_consumer(kafka, pipeline, isolation),
-        Refusals::default(),
+        &config::range_consumer(kafka, pipeline, isolation),
+        ErrorContext::default(),
         kafka,
     )?)
 }

@@ -11,13 +11,13 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{BorrowedMessage, Message};
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
-use crate::admin::{AdminError, Refusals, unreachable};
+use crate::admin::{AdminError, ErrorContext, unreachable};
 use crate::client::config;
 use crate::client::convert::Converter;
 use crate::client::error::read_failure;
-use crate::client::rebootstrap::Moored;
+use crate::client::rebootstrap::WatchedClient;
 use crate::client::stopwatch::Stopwatch;
-use crate::ops::control_client::DeskError;
+use crate::ops::control_client::OpsError;
 use crate::restore::restorer::ends_reading;
 use redrive_core::position::{Offset, Partition, TopicName};
 use redrive_core::record::Header;
@@ -30,7 +30,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const RECORD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One record of the state topic.
-pub struct Logged<'a> {
+pub struct StateRecord<'a> {
     pub partition: Partition,
     pub offset: Offset,
     pub at: Timestamp,
@@ -40,7 +40,7 @@ pub struct Logged<'a> {
     pub headers: &'a dyn Fn() -> Vec<Header>,
 }
 
-impl fmt::Debug for Logged<'_> {
+impl fmt::Debug for StateRecord<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Logged")
             .field("partition", &self.partition)
@@ -53,7 +53,7 @@ impl fmt::Debug for Logged<'_> {
 pub struct StateLog<'a> {
     pipeline: &'a Pipeline,
     topic: &'a TopicName,
-    consumer: Moored<BaseConsumer<Refusals>>,
+    consumer: WatchedClient<BaseConsumer<ErrorContext>>,
 }
 
 impl fmt::Debug for StateLog<'_> {
@@ -66,7 +66,7 @@ impl fmt::Debug for StateLog<'_> {
 
 impl<'a> StateLog<'a> {
     /// Creates the client without sending a request.
-    pub fn open(kafka: &Kafka, pipeline: &'a Pipeline) -> Result<Self, DeskError> {
+    pub fn open(kafka: &Kafka, pipeline: &'a Pipeline) -> Result<Self, OpsError> {
         Self::of(kafka, pipeline, &pipeline.state.name)
     }
 
@@ -75,10 +75,10 @@ impl<'a> StateLog<'a> {
         kafka: &Kafka,
         pipeline: &'a Pipeline,
         topic: &'a TopicName,
-    ) -> Result<Self, DeskError> {
+    ) -> Result<Self, OpsError> {
         let config = config::state_consumer(kafka, pipeline);
         let consumer =
-            config::create(&config, Refusals::default(), kafka).map_err(AdminError::from)?;
+            config::create(&config, ErrorContext::default(), kafka).map_err(AdminError::from)?;
         Ok(Self {
             pipeline,
             topic,
@@ -91,15 +91,15 @@ impl<'a> StateLog<'a> {
     ///
     /// # Errors
     /// Fails if a partition cannot be read to its end.
-    pub fn read(&self, each: impl FnMut(&Logged<'_>)) -> Result<(), DeskError> {
+    pub fn read(&self, each: impl FnMut(&StateRecord<'_>)) -> Result<(), OpsError> {
         self.read_from(|_| None, each)
     }
 
     /// Fails while an open transaction hides the end of a partition.
-    pub fn check_settled(&self, kafka: &Kafka) -> Result<(), DeskError> {
-        let config = config::impatient_consumer(kafka, self.pipeline);
+    pub fn check_settled(&self, kafka: &Kafka) -> Result<(), OpsError> {
+        let config = config::uncommitted_consumer(kafka, self.pipeline);
         let consumer =
-            config::create(&config, Refusals::default(), kafka).map_err(AdminError::from)?;
+            config::create(&config, ErrorContext::default(), kafka).map_err(AdminError::from)?;
         let is_settled = Self { consumer, ..*self }.ends()? == self.ends()?;
         is_settled
             .then_some(())
@@ -110,8 +110,8 @@ impl<'a> StateLog<'a> {
     pub fn read_from(
         &self,
         from: impl Fn(Partition) -> Option<Offset>,
-        mut each: impl FnMut(&Logged<'_>),
-    ) -> Result<(), DeskError> {
+        mut each: impl FnMut(&StateRecord<'_>),
+    ) -> Result<(), OpsError> {
         let topic = self.topic.as_str();
         let mut ends = self.ends()?;
         let mut list = TopicPartitionList::with_capacity(ends.len());
@@ -129,7 +129,7 @@ impl<'a> StateLog<'a> {
         while !ends.is_empty() {
             let polled = self.consumer.poll(Duration::from_millis(200));
             if let Some((code, detail)) = self.consumer.client().fatal_error() {
-                return Err(DeskError::Fatal { code, detail });
+                return Err(OpsError::Fatal { code, detail });
             }
             match polled {
                 Some(Ok(found)) => {
@@ -167,7 +167,7 @@ impl<'a> StateLog<'a> {
     }
 
     /// Returns the log start offset and last stable offset of each non-empty partition.
-    fn ends(&self) -> Result<BTreeMap<Partition, (Offset, Offset)>, DeskError> {
+    fn ends(&self) -> Result<BTreeMap<Partition, (Offset, Offset)>, OpsError> {
         let topic = self.topic.as_str();
         let metadata = self.consumer.fetch_metadata(Some(topic), REQUEST_TIMEOUT);
         let metadata = metadata.map_err(|error| self.unreachable(&error))?;
@@ -189,21 +189,21 @@ impl<'a> StateLog<'a> {
         Ok(ends)
     }
 
-    fn cannot(&self, detail: String) -> DeskError {
-        DeskError::Topic {
+    fn cannot(&self, detail: String) -> OpsError {
+        OpsError::Topic {
             topic: self.topic.clone(),
             detail,
         }
     }
 
-    fn unreachable(&self, error: &KafkaError) -> DeskError {
+    fn unreachable(&self, error: &KafkaError) -> OpsError {
         unreachable(&self.consumer, error).into()
     }
 }
 
-fn hand_over(found: &BorrowedMessage<'_>, each: &mut impl FnMut(&Logged<'_>)) {
+fn hand_over(found: &BorrowedMessage<'_>, each: &mut impl FnMut(&StateRecord<'_>)) {
     let at = Timestamp::from_millis(found.timestamp().to_millis().unwrap_or_default());
-    each(&Logged {
+    each(&StateRecord {
         partition: Partition(found.partition()),
         offset: Offset(found.offset()),
         at,

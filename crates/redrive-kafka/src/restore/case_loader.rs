@@ -11,13 +11,13 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 
 use crate::admin::offsets::Isolation;
-use crate::client::background::{Ending, SideThread};
+use crate::client::background::{BackgroundThread, CancelFlag};
 use crate::client::error::ClientError;
 use crate::client::stopwatch::Stopwatch;
 use crate::consumer::epochs::Epochs;
-use crate::ops::control_client::DeskError;
-use crate::ops::range_reader::Logs;
-use crate::restore::restorer::{Found, LONG, TRY};
+use crate::ops::control_client::OpsError;
+use crate::ops::range_reader::RangeReader;
+use crate::restore::restorer::{BackgroundResult, LONG, TRY};
 use redrive_core::case::{CaseIndex, Step};
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::Event;
@@ -29,39 +29,39 @@ const IDLE: Duration = Duration::from_secs(1);
 
 /// The handle of the loader thread.
 #[derive(Debug)]
-pub struct Archivist(SideThread<Wanted>);
+pub struct CaseLoader(BackgroundThread<LoadRequest>);
 
 /// A load request. It is dropped when its epoch is no longer current.
 #[derive(Clone, Copy, Debug)]
-pub enum Wanted {
+pub enum LoadRequest {
     /// Answered by [`Event::Cases`].
     Cases(Partition, Epoch),
     /// Answered by [`Event::Sought`].
     Record(DeliveryId),
 }
 
-struct Work {
+struct CaseLoaderLoop {
     kafka: Kafka,
     pipeline: Arc<Pipeline>,
     epochs: Arc<Epochs>,
-    ending: Ending,
-    logs: Option<Logs>,
+    ending: CancelFlag,
+    logs: Option<RangeReader>,
     cases: BTreeMap<Partition, Epoch>,
     records: Vec<DeliveryId>,
 }
 
-impl Archivist {
+impl CaseLoader {
     /// Starts the thread; `answer` is called from it.
     pub fn start(
         kafka: &Kafka,
         pipeline: &Arc<Pipeline>,
         epochs: Arc<Epochs>,
-        answer: impl Fn(Found) + Send + 'static,
+        answer: impl Fn(BackgroundResult) + Send + 'static,
     ) -> Result<Self, ClientError> {
         let (kafka, pipeline) = (kafka.clone(), Arc::clone(pipeline));
         let started =
-            SideThread::start(format!("{}-cases", pipeline.name), move |inbox, ending| {
-                let work = Work {
+            BackgroundThread::start(format!("{}-cases", pipeline.name), move |inbox, ending| {
+                let work = CaseLoaderLoop {
                     kafka,
                     pipeline,
                     epochs,
@@ -79,13 +79,13 @@ impl Archivist {
     }
 
     /// Queues a load request.
-    pub fn read(&self, wanted: Wanted) {
+    pub fn read(&self, wanted: LoadRequest) {
         self.0.order(wanted);
     }
 }
 
-impl Work {
-    fn run(mut self, inbox: &Receiver<Wanted>, answer: &impl Fn(Found)) {
+impl CaseLoaderLoop {
+    fn run(mut self, inbox: &Receiver<LoadRequest>, answer: &impl Fn(BackgroundResult)) {
         let mut failing: Option<Stopwatch> = None;
         loop {
             let first = match inbox.recv_timeout(if failing.is_some() { TRY } else { IDLE }) {
@@ -94,8 +94,10 @@ impl Work {
             };
             for wanted in first.into_iter().chain(inbox.try_iter()) {
                 match wanted {
-                    Wanted::Cases(partition, epoch) => drop(self.cases.insert(partition, epoch)),
-                    Wanted::Record(at) => self.records.push(at),
+                    LoadRequest::Cases(partition, epoch) => {
+                        self.cases.insert(partition, epoch);
+                    }
+                    LoadRequest::Record(at) => self.records.push(at),
                 }
             }
             self.cases
@@ -123,7 +125,7 @@ impl Work {
                     "cannot load cases; dead letters, replays and their requests are delayed: {error}"
                 );
                 waiting.into_iter().for_each(|partition| {
-                    answer(Found::Waits {
+                    answer(BackgroundResult::Waits {
                         partition,
                         detail: detail.clone(),
                     })
@@ -132,11 +134,11 @@ impl Work {
         }
     }
 
-    fn attempt(&mut self, answer: &impl Fn(Found)) -> Result<(), DeskError> {
+    fn attempt(&mut self, answer: &impl Fn(BackgroundResult)) -> Result<(), OpsError> {
         let logs = match &mut self.logs {
             Some(logs) => logs,
             none => none.insert(
-                Logs::open(&self.kafka, &self.pipeline, Isolation::Committed)?
+                RangeReader::open(&self.kafka, &self.pipeline, Isolation::Committed)?
                     .until(self.ending.clone(), TRY * 4),
             ),
         };
@@ -147,7 +149,7 @@ impl Work {
             } else {
                 None
             };
-            answer(Found::Read(Event::Sought {
+            answer(BackgroundResult::Read(Event::Sought {
                 at,
                 record: record.map(Box::new),
             }));
@@ -174,7 +176,7 @@ impl Work {
             })?;
         }
         for (partition, epoch) in std::mem::take(&mut self.cases) {
-            answer(Found::Read(Event::Cases {
+            answer(BackgroundResult::Read(Event::Cases {
                 partition,
                 epoch,
                 docket: dockets.remove(&partition).unwrap_or_default(),

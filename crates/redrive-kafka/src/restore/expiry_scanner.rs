@@ -12,12 +12,12 @@ use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::message::{BorrowedMessage, Message};
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
-use crate::client::background::SideThread;
+use crate::client::background::BackgroundThread;
 use crate::client::config;
 use crate::client::error::ClientError;
 use crate::client::stopwatch::Stopwatch;
 use crate::consumer::epochs::Epochs;
-use crate::restore::restorer::{Client, Found, TRY, ends_reading};
+use crate::restore::restorer::{BackgroundResult, Client, TRY, ends_reading};
 use redrive_core::expiry::{ExpiryFilter, ExpiryScan, ExpiryScanResult};
 use redrive_core::position::{Offset, TopicName};
 use redrive_core::time::Timestamp;
@@ -32,27 +32,27 @@ const RECORD_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The handle of the scanner thread.
 #[derive(Debug)]
-pub struct Sweeper(SideThread<ExpiryScan>);
+pub struct ExpiryScanner(BackgroundThread<ExpiryScan>);
 
-impl Sweeper {
+impl ExpiryScanner {
     /// Starts the thread; `answer` is called from it.
     pub fn start(
         kafka: &Kafka,
         pipeline: &Arc<Pipeline>,
         epochs: Arc<Epochs>,
-        answer: impl Fn(Found) + Send + 'static,
+        answer: impl Fn(BackgroundResult) + Send + 'static,
     ) -> Result<Self, ClientError> {
         let (kafka, pipeline) = (kafka.clone(), Arc::clone(pipeline));
         let started =
-            SideThread::start(format!("{}-sweep", pipeline.name), move |inbox, ending| {
+            BackgroundThread::start(format!("{}-sweep", pipeline.name), move |inbox, ending| {
                 for sweep in inbox {
                     let ExpiryScan {
                         partition, epoch, ..
                     } = sweep;
-                    let wanted = || !ending.has_begun() && epochs.is_current(partition, epoch);
+                    let wanted = || !ending.is_cancelled() && epochs.is_current(partition, epoch);
                     let found = wanted().then(|| Pass::run(&kafka, &pipeline, &sweep, &wanted));
                     if let Some(found) = found.filter(|_| wanted()) {
-                        answer(Found::Swept {
+                        answer(BackgroundResult::Swept {
                             partition,
                             epoch,
                             found,
@@ -66,7 +66,7 @@ impl Sweeper {
         })
     }
 
-    /// Queues one pass, which runs while its epoch is current. The result is [`Found::Swept`].
+    /// Queues one pass, which runs while its epoch is current. The result is [`BackgroundResult::Swept`].
     pub fn sweep(&self, sweep: ExpiryScan) {
         self.0.order(sweep);
     }
@@ -94,7 +94,7 @@ impl<'a> Pass<'a> {
         );
         let pass = Self {
             reader,
-            uncommitted: client(config::impatient_consumer(kafka, pipeline))?,
+            uncommitted: client(config::uncommitted_consumer(kafka, pipeline))?,
             partition,
             wanted,
         };

@@ -13,13 +13,13 @@ use rdkafka::error::KafkaError;
 use rdkafka::message::Message;
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
-use crate::client::background::SideThread;
+use crate::client::background::BackgroundThread;
 use crate::client::config;
 use crate::client::convert::Converter;
 use crate::client::error::{ClientError, is_corrupt};
 use crate::client::stopwatch::Stopwatch;
 use crate::consumer::epochs::Epochs;
-use crate::restore::restorer::{Client, Found, LONG, TRY, ends_reading};
+use crate::restore::restorer::{BackgroundResult, Client, LONG, TRY, ends_reading};
 use redrive_core::position::{Epoch, Offset, Partition};
 use redrive_core::record::Record;
 use redrive_topology::model::{Kafka, Pipeline};
@@ -36,7 +36,7 @@ const FAR_BYTES: usize = 1 << 20;
 
 /// The handle of the reader thread.
 #[derive(Debug)]
-pub struct Recaller(SideThread<Job>);
+pub struct HeldReader(BackgroundThread<Job>);
 
 #[derive(Debug)]
 struct Job {
@@ -48,26 +48,27 @@ struct Job {
     unreported: Option<Stopwatch>,
 }
 
-impl Recaller {
+impl HeldReader {
     /// Starts the thread; `answer` is called from it.
     pub fn start(
         kafka: &Kafka,
         pipeline: &Arc<Pipeline>,
         epochs: Arc<Epochs>,
-        answer: impl Fn(Found) + Send + 'static,
+        answer: impl Fn(BackgroundResult) + Send + 'static,
     ) -> Result<Self, ClientError> {
         let (kafka, pipeline) = (kafka.clone(), Arc::clone(pipeline));
-        let started = SideThread::start(format!("{}-recall", pipeline.name), move |inbox, _| {
-            let mut work = Work {
-                kafka,
-                pipeline,
-                epochs,
-                inbox,
-                jobs: VecDeque::new(),
-            };
-            work.run(&answer)
-                .unwrap_or_else(|error| answer(Found::Failed(error)));
-        });
+        let started =
+            BackgroundThread::start(format!("{}-recall", pipeline.name), move |inbox, _| {
+                let mut work = HeldReaderLoop {
+                    kafka,
+                    pipeline,
+                    epochs,
+                    inbox,
+                    jobs: VecDeque::new(),
+                };
+                work.run(&answer)
+                    .unwrap_or_else(|error| answer(BackgroundResult::Failed(error)));
+            });
         started.map(Self).map_err(|source| ClientError::Thread {
             client: "recall",
             source,
@@ -75,7 +76,7 @@ impl Recaller {
     }
 
     /// Queues a read of these ascending offsets, which runs while the epoch is current. The result
-    /// is [`Found::Entries`].
+    /// is [`BackgroundResult::Entries`].
     pub fn recall(&self, partition: Partition, epoch: Epoch, offsets: Vec<Offset>) {
         let job = Job {
             partition,
@@ -88,7 +89,7 @@ impl Recaller {
     }
 }
 
-struct Work {
+struct HeldReaderLoop {
     kafka: Kafka,
     pipeline: Arc<Pipeline>,
     epochs: Arc<Epochs>,
@@ -96,8 +97,8 @@ struct Work {
     jobs: VecDeque<Job>,
 }
 
-impl Work {
-    fn run(&mut self, answer: &impl Fn(Found)) -> Result<(), ClientError> {
+impl HeldReaderLoop {
+    fn run(&mut self, answer: &impl Fn(BackgroundResult)) -> Result<(), ClientError> {
         let mut kept = None;
         let mut pause = Duration::ZERO;
         while self.receive_job(if self.jobs.is_empty() {
@@ -112,7 +113,7 @@ impl Work {
             };
             let make = || {
                 Client::new(
-                    &config::recall_consumer(&self.kafka, &self.pipeline),
+                    &config::held_consumer(&self.kafka, &self.pipeline),
                     &self.kafka,
                 )
             };
@@ -134,12 +135,12 @@ impl Work {
                         let detail = format!(
                             "held records cannot be read from `{topic}/{partition}`: {error}"
                         );
-                        answer(Found::Waits { partition, detail });
+                        answer(BackgroundResult::Waits { partition, detail });
                     }
                 }
             }
             if job.left.is_empty() {
-                answer(Found::Entries {
+                answer(BackgroundResult::Entries {
                     partition,
                     epoch: job.epoch,
                     entries: job.entries,
@@ -246,7 +247,7 @@ mod tests {
         let (epochs, (answers, inbox)) =
             (Arc::new(Epochs::default()), crossbeam_channel::unbounded());
         epochs.set(Partition(0), Epoch(1));
-        let recaller = Recaller::start(&topology.kafka, &pipeline, epochs, move |found| {
+        let recaller = HeldReader::start(&topology.kafka, &pipeline, epochs, move |found| {
             answers.send(found).unwrap()
         })
         .unwrap();
@@ -258,7 +259,9 @@ mod tests {
         ] {
             let (offsets, clock) = (offsets.map(Offset), Stopwatch::start());
             recaller.recall(Partition(0), Epoch(1), offsets.to_vec());
-            let Ok(Found::Entries { entries, .. }) = inbox.recv_timeout(broker::PATIENCE) else {
+            let Ok(BackgroundResult::Entries { entries, .. }) =
+                inbox.recv_timeout(broker::PATIENCE)
+            else {
                 panic!("{offsets:?}")
             };
             println!("{offsets:?} in {:?}", clock.elapsed());

@@ -14,11 +14,11 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, TryRecvError};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
 
-use crate::client::background::SideThread;
+use crate::client::background::BackgroundThread;
 use crate::client::config;
 use crate::client::context::Context;
 use crate::client::error::ClientError;
-use crate::client::rebootstrap::Moored;
+use crate::client::rebootstrap::WatchedClient;
 use crate::client::stopwatch::Stopwatch;
 use crate::consumer::reader::LaneId;
 use crate::restore::start;
@@ -27,17 +27,17 @@ use redrive_core::guard::KeyHasher;
 use redrive_core::position::{Epoch, InitialPartitionCount, Offset, Partition, TopicName};
 use redrive_topology::model::{Kafka, Pipeline};
 
+mod entries;
 mod found;
-mod noted;
 mod restore;
 mod states;
 mod topic;
 
-pub use found::{Found, Loss};
+pub use found::{BackgroundResult, Loss};
 pub use states::Progress;
 pub(crate) use states::{Client, ends_reading};
-use states::{States, TELL_EVERY};
-use topic::Watched;
+use states::{PROGRESS_INTERVAL, StateReader};
+use topic::TopicWatcher;
 
 /// How long one attempt may block other requests.
 pub(crate) const TRY: Duration = Duration::from_millis(500);
@@ -51,7 +51,7 @@ pub(crate) const LONG: Duration = Duration::from_secs(30);
 
 /// The handle of the restorer thread.
 #[derive(Debug)]
-pub struct Lookup(SideThread<Order>);
+pub struct Restorer(BackgroundThread<Order>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum RestoreRequest {
@@ -100,37 +100,39 @@ impl RequestKey {
     }
 
     /// Builds the report for a slow request. Outages are reported separately.
-    fn waits(self, detail: String) -> Option<Found> {
+    fn waits(self, detail: String) -> Option<BackgroundResult> {
         match self {
             Self::Broker | Self::StartOffsets => None,
             Self::Task(partition)
             | Self::End(LaneId { partition, .. })
-            | Self::Lane(LaneId { partition, .. }) => Some(Found::Waits { partition, detail }),
+            | Self::Lane(LaneId { partition, .. }) => {
+                Some(BackgroundResult::Waits { partition, detail })
+            }
         }
     }
 }
 
-impl Lookup {
+impl Restorer {
     /// Starts the thread; `answer` is called from it.
     pub fn start(
         kafka: &Kafka,
         pipeline: &Pipeline,
         hasher: KeyHasher,
-        answer: impl Fn(Found) + Send + 'static,
+        answer: impl Fn(BackgroundResult) + Send + 'static,
     ) -> Result<Self, ClientError> {
         let config = config::lane_consumer(kafka, pipeline);
         let consumer = config::create(&config, Context::new("lookup"), kafka)?;
-        let asker = Asker {
+        let asker = RestoreLoop {
             consumer,
             kafka: kafka.clone(),
             pipeline: pipeline.clone(),
             hasher,
             founding: Cell::new(None),
-            impatient: RefCell::new(None),
+            uncommitted: RefCell::new(None),
             states: RefCell::default(),
-            watched: RefCell::new(Watched::new()),
+            watched: RefCell::new(TopicWatcher::new()),
         };
-        SideThread::start(format!("{}-lookup", pipeline.name), move |inbox, _| {
+        BackgroundThread::start(format!("{}-lookup", pipeline.name), move |inbox, _| {
             asker.run(&inbox, &answer)
         })
         .map(Self)
@@ -178,19 +180,19 @@ impl Lookup {
     }
 }
 
-struct Asker {
-    consumer: Moored<BaseConsumer<Context>>,
+struct RestoreLoop {
+    consumer: WatchedClient<BaseConsumer<Context>>,
     kafka: Kafka,
     pipeline: Pipeline,
     /// Hashes the keys whose versions are restored.
     hasher: KeyHasher,
     founding: Cell<Option<InitialPartitionCount>>,
     /// A `read_uncommitted` client for high watermarks, created on demand.
-    impatient: RefCell<Option<Client>>,
+    uncommitted: RefCell<Option<Client>>,
     /// The state partitions that are being read.
-    states: RefCell<States>,
+    states: RefCell<StateReader>,
     /// The lane topics as of the last check.
-    watched: RefCell<Watched>,
+    watched: RefCell<TopicWatcher>,
 }
 
 type Open = BTreeMap<RequestKey, PendingRequest>;
@@ -201,19 +203,19 @@ struct PendingRequest {
     /// The time since the task's state was found unusable.
     unusable_since: Option<Stopwatch>,
     /// The last reported reason for the delay.
-    reported: Option<(Discriminant<Found>, Option<String>)>,
+    reported: Option<(Discriminant<BackgroundResult>, Option<String>)>,
 }
 
-enum Tried {
-    Answered(Found),
+enum AttemptOutcome {
+    Answered(BackgroundResult),
     /// The request stays pending, and the reason must be reported.
-    Stuck(Found),
+    Stuck(BackgroundResult),
     /// The request stays pending. Holds the client's error.
     NotYet(String),
 }
 
-impl Asker {
-    fn run(self, inbox: &Receiver<Order>, answer: &impl Fn(Found)) {
+impl RestoreLoop {
+    fn run(self, inbox: &Receiver<Order>, answer: &impl Fn(BackgroundResult)) {
         let mut open = Open::new();
         'asking: loop {
             if open.is_empty() {
@@ -226,7 +228,7 @@ impl Asker {
             self.watch(answer);
             // Serves log events. This consumer receives no records.
             let _ = self.consumer.poll(Duration::ZERO);
-            let _ = self.impatient.borrow().as_ref().map(Client::serve);
+            let _ = self.uncommitted.borrow().as_ref().map(Client::serve);
             self.read_states(answer);
             let round: Vec<RequestKey> = open.keys().copied().collect();
             let mut answered = 0_usize;
@@ -256,13 +258,13 @@ impl Asker {
     }
 
     /// Continues reading the state topic and reports the progress of slow restores.
-    fn read_states(&self, answer: &impl Fn(Found)) {
+    fn read_states(&self, answer: &impl Fn(BackgroundResult)) {
         let mut states = self.states.borrow_mut();
-        states.read_on(self.pipeline.state.name.as_str());
+        states.poll_states(self.pipeline.state.name.as_str());
         states
-            .progress(TELL_EVERY)
+            .progress(PROGRESS_INTERVAL)
             .into_iter()
-            .for_each(|progress| answer(Found::Restores(progress)));
+            .for_each(|progress| answer(BackgroundResult::Restores(progress)));
     }
 
     fn take(&self, open: &mut Open, order: Order) {
@@ -304,7 +306,7 @@ impl Asker {
         &self,
         about: RequestKey,
         mut asked: PendingRequest,
-        answer: &impl Fn(Found),
+        answer: &impl Fn(BackgroundResult),
     ) -> Option<PendingRequest> {
         if asked
             .unusable_since
@@ -313,23 +315,24 @@ impl Asker {
             return Some(asked);
         }
         let why = match self.attempt(&asked.request) {
-            Ok(Tried::Answered(found)) => {
+            Ok(AttemptOutcome::Answered(found)) => {
                 answer(found);
                 return None;
             }
-            Ok(Tried::Stuck(found)) => Some(found),
-            Ok(Tried::NotYet(detail))
+            Ok(AttemptOutcome::Stuck(found)) => Some(found),
+            Ok(AttemptOutcome::NotYet(detail))
                 if asked.reported.is_none() && asked.since.elapsed() >= LONG =>
             {
                 about.waits(detail)
             }
-            Ok(Tried::NotYet(_)) => None,
+            Ok(AttemptOutcome::NotYet(_)) => None,
             Err(error) => {
-                answer(Found::Failed(error));
+                answer(BackgroundResult::Failed(error));
                 return None;
             }
         };
-        asked.unusable_since = matches!(why, Some(Found::Unusable { .. })).then(Stopwatch::start);
+        asked.unusable_since =
+            matches!(why, Some(BackgroundResult::Unusable { .. })).then(Stopwatch::start);
         if let Some(why) = why.filter(|why| asked.reported != Some(report_key(why))) {
             asked.reported = Some(report_key(&why));
             answer(why);
@@ -337,7 +340,7 @@ impl Asker {
         Some(asked)
     }
 
-    fn attempt(&self, request: &RestoreRequest) -> Result<Tried, ClientError> {
+    fn attempt(&self, request: &RestoreRequest) -> Result<AttemptOutcome, ClientError> {
         match request {
             RestoreRequest::Task { partition, epoch } => self.task(*partition, *epoch),
             RestoreRequest::Position {
@@ -346,7 +349,7 @@ impl Asker {
                 next,
                 epoch,
             } => Ok(match self.log(topic, id.partition) {
-                Ok(log) if *next > log.end => Tried::Stuck(Found::BehindEnd {
+                Ok(log) if *next > log.end => AttemptOutcome::Stuck(BackgroundResult::BehindEnd {
                     id: *id,
                     next: *next,
                     end: log.end,
@@ -357,7 +360,7 @@ impl Asker {
                         from: *next,
                         to: log.start.max(*next),
                     };
-                    Tried::Answered(Found::Position {
+                    AttemptOutcome::Answered(BackgroundResult::Position {
                         epoch: *epoch,
                         loss,
                     })
@@ -366,7 +369,7 @@ impl Asker {
             }),
             RestoreRequest::End { id, epoch } => self.with_uncommitted(|client| {
                 let end = client.end(self.pipeline.lane_topic(id.lane).as_str(), id.partition)?;
-                Ok(Tried::Answered(Found::End {
+                Ok(AttemptOutcome::Answered(BackgroundResult::End {
                     id: *id,
                     epoch: *epoch,
                     end,
@@ -374,9 +377,9 @@ impl Asker {
             }),
             RestoreRequest::StartOffsets => self.with_uncommitted(|Client(client)| {
                 Ok(if start::is_committed(client, &self.pipeline, TRY)? {
-                    Tried::Answered(Found::StartOffsets)
+                    AttemptOutcome::Answered(BackgroundResult::StartOffsets)
                 } else {
-                    Tried::NotYet("a start offset is not committed".to_owned())
+                    AttemptOutcome::NotYet("a start offset is not committed".to_owned())
                 })
             }),
             RestoreRequest::Reach => Ok(
@@ -384,7 +387,7 @@ impl Asker {
                     .consumer
                     .fetch_metadata(Some(self.pipeline.source.as_str()), TRY)
                 {
-                    Ok(_) => Tried::Answered(Found::Broker),
+                    Ok(_) => AttemptOutcome::Answered(BackgroundResult::Broker),
                     Err(error) => not_yet(&error),
                 },
             ),
@@ -394,17 +397,17 @@ impl Asker {
     /// Runs `ask` with the `read_uncommitted` client.
     fn with_uncommitted(
         &self,
-        ask: impl FnOnce(&Client) -> Result<Tried, KafkaError>,
-    ) -> Result<Tried, ClientError> {
-        let mut slot = self.impatient.borrow_mut();
-        let impatient = match &mut *slot {
-            Some(impatient) => impatient,
+        ask: impl FnOnce(&Client) -> Result<AttemptOutcome, KafkaError>,
+    ) -> Result<AttemptOutcome, ClientError> {
+        let mut slot = self.uncommitted.borrow_mut();
+        let uncommitted = match &mut *slot {
+            Some(uncommitted) => uncommitted,
             none => {
-                let config = config::impatient_consumer(&self.kafka, &self.pipeline);
+                let config = config::uncommitted_consumer(&self.kafka, &self.pipeline);
                 none.insert(Client::new(&config, &self.kafka)?)
             }
         };
-        Ok(ask(impatient).unwrap_or_else(|error| not_yet(&error)))
+        Ok(ask(uncommitted).unwrap_or_else(|error| not_yet(&error)))
     }
 
     /// Cached, since the value never changes while the group has offsets. Partitions that appear
@@ -430,7 +433,7 @@ impl Asker {
             kafka,
             pipeline,
             founding,
-            patience: TRY,
+            timeout: TRY,
         }
     }
 
@@ -446,8 +449,8 @@ impl Asker {
 }
 
 /// Returns the key that deduplicates reports about a pending request.
-fn report_key(why: &Found) -> (Discriminant<Found>, Option<String>) {
-    let detail = if let Found::Unusable { detail, .. } = why {
+fn report_key(why: &BackgroundResult) -> (Discriminant<BackgroundResult>, Option<String>) {
+    let detail = if let BackgroundResult::Unusable { detail, .. } = why {
         Some(detail.clone())
     } else {
         None
@@ -455,7 +458,7 @@ fn report_key(why: &Found) -> (Discriminant<Found>, Option<String>) {
     (discriminant(why), detail)
 }
 
-fn not_yet(error: &KafkaError) -> Tried {
+fn not_yet(error: &KafkaError) -> AttemptOutcome {
     tracing::debug!(%error, "request incomplete, retrying");
-    Tried::NotYet(error.to_string())
+    AttemptOutcome::NotYet(error.to_string())
 }

@@ -9,7 +9,7 @@ use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 use crate::client::config;
 use crate::client::context::Context;
 use crate::client::error::ClientError;
-use crate::client::rebootstrap::Moored;
+use crate::client::rebootstrap::WatchedClient;
 use redrive_core::position::{CommitMark, InitialPartitionCount, Offset, Partition, TopicName};
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Kafka, Pipeline, Start};
@@ -29,7 +29,7 @@ pub(crate) struct Resolver<'a> {
     pub(crate) kafka: &'a Kafka,
     pub(crate) pipeline: &'a Pipeline,
     pub(crate) founding: InitialPartitionCount,
-    pub(crate) patience: Duration,
+    pub(crate) timeout: Duration,
 }
 
 impl Resolver<'_> {
@@ -60,7 +60,7 @@ impl Resolver<'_> {
         log: LogRange,
     ) -> Result<Offset, ClientError> {
         let topic = &self.pipeline.source;
-        let found = first_since(self.consumer, topic, partition, time, self.patience);
+        let found = first_since(self.consumer, topic, partition, time, self.timeout);
         // If all records are older, start at the end.
         found
             .map(|offset| offset.unwrap_or(log.end))
@@ -75,12 +75,12 @@ impl Resolver<'_> {
     ) -> Result<Offset, ClientError> {
         let mut config = config::lane_consumer(self.kafka, self.pipeline);
         config.set("group.id", group);
-        let other: Moored<BaseConsumer<Context>> =
+        let other: WatchedClient<BaseConsumer<Context>> =
             config::create(&config, Context::new("lookup"), self.kafka)?;
         let mut list = TopicPartitionList::with_capacity(1);
         list.add_partition(self.pipeline.source.as_str(), partition.0);
         let found = other
-            .committed_offsets(list, self.patience)
+            .committed_offsets(list, self.timeout)
             .and_then(|found| first(&found));
         match found.map_err(|source| refused("fetch another group's offset", source))? {
             ClientOffset::Offset(offset) => Ok(Offset(offset)),
@@ -100,12 +100,12 @@ impl Resolver<'_> {
 pub(crate) fn founding(
     kafka: &Kafka,
     pipeline: &Pipeline,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<InitialPartitionCount, ClientError> {
-    let config = config::impatient_consumer(kafka, pipeline);
-    let consumer: Moored<BaseConsumer<Context>> =
+    let config = config::uncommitted_consumer(kafka, pipeline);
+    let consumer: WatchedClient<BaseConsumer<Context>> =
         config::create(&config, Context::new("lookup"), kafka)?;
-    let found = group_offsets(&consumer, pipeline, patience);
+    let found = group_offsets(&consumer, pipeline, timeout);
     found
         .map(|found| found.founding)
         .map_err(|source| refused("fetch the group's offsets", source))
@@ -117,9 +117,9 @@ pub(crate) fn founding(
 pub(crate) fn is_committed(
     consumer: &BaseConsumer<Context>,
     pipeline: &Pipeline,
-    patience: Duration,
+    timeout: Duration,
 ) -> KafkaResult<bool> {
-    let GroupOffsets { founding, missing } = group_offsets(consumer, pipeline, patience)?;
+    let GroupOffsets { founding, missing } = group_offsets(consumer, pipeline, timeout)?;
     Ok(!missing
         .into_iter()
         .any(|partition| founding.includes(partition)))
@@ -134,10 +134,10 @@ struct GroupOffsets {
 fn group_offsets(
     consumer: &BaseConsumer<Context>,
     pipeline: &Pipeline,
-    patience: Duration,
+    timeout: Duration,
 ) -> KafkaResult<GroupOffsets> {
     let topic = pipeline.source.as_str();
-    let metadata = consumer.fetch_metadata(Some(topic), patience)?;
+    let metadata = consumer.fetch_metadata(Some(topic), timeout)?;
     let partitions: usize = metadata
         .topics()
         .iter()
@@ -147,7 +147,7 @@ fn group_offsets(
     for partition in (0..).take(partitions) {
         list.add_partition(topic, partition);
     }
-    let committed = consumer.committed_offsets(list, patience)?;
+    let committed = consumer.committed_offsets(list, timeout)?;
     let (mut missing, mut founded) = (Vec::new(), None);
     for element in committed.elements() {
         element.error()?;
@@ -175,7 +175,7 @@ pub(crate) fn first_since(
     topic: &TopicName,
     partition: Partition,
     time: Timestamp,
-    patience: Duration,
+    timeout: Duration,
 ) -> KafkaResult<Option<Offset>> {
     let mut list = TopicPartitionList::with_capacity(1);
     list.add_partition_offset(
@@ -183,7 +183,7 @@ pub(crate) fn first_since(
         partition.0,
         ClientOffset::Offset(time.as_millis()),
     )?;
-    let found = consumer.offsets_for_times(list, patience)?;
+    let found = consumer.offsets_for_times(list, timeout)?;
     Ok(match first(&found)? {
         ClientOffset::Offset(offset) => Some(Offset(offset)),
         ClientOffset::Beginning

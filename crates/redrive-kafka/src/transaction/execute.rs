@@ -13,16 +13,16 @@ use crate::client::config;
 use crate::client::stopwatch::Stopwatch;
 use crate::consumer::group::GroupMetadata;
 use crate::fail_point;
-use crate::transaction::fault::{self, Blame, Fault, Wear};
-use crate::transaction::producer::{Producer, SendError, Trouble};
-use crate::transaction::producer_pair::HealError;
-use crate::transaction::{Answer, Fatal, Work};
+use crate::transaction::fault::{self, ErrorScope, Fault, ProducerHealth};
+use crate::transaction::producer::{Producer, SendError, TransactionCallError};
+use crate::transaction::producer_pair::ReinitError;
+use crate::transaction::{Fatal, TransactorEvent, TransactorLoop};
 use redrive_core::event::{
     AbortCause, Generation, RecordDefect, Slot, Suspects, Target, Transaction, TransactionResult,
     Write,
 };
 use redrive_core::position::{Lane, LaneMark, Partition, TopicName};
-use redrive_telemetry::event::RemakeCause;
+use redrive_telemetry::event::RecreateCause;
 
 /// Timeout of one coordinator call. The call is retried while the transaction has time left.
 const CALL: Duration = Duration::from_secs(5);
@@ -31,20 +31,20 @@ const LOOK: Duration = Duration::from_secs(5);
 /// Extra time to wait for the delivery reports of timed-out records.
 const REPORT: Duration = Duration::from_secs(5);
 
-impl Work {
+impl TransactorLoop {
     /// Executes one transaction. Blocks until it is committed, aborted or known to be in doubt.
-    pub(super) fn carry_out(
+    pub(super) fn execute(
         &mut self,
         transaction: &Transaction,
         group: &GroupMetadata,
-        answer: &dyn Fn(Answer),
+        answer: &dyn Fn(TransactorEvent),
     ) -> Result<TransactionResult, Fatal> {
-        match self.slots.heal(&self.ending) {
+        match self.slots.reinit(&self.ending) {
             Ok(()) => {}
-            Err(HealError::Again(detail)) => return Ok(passing(detail)),
-            Err(HealError::Never(detail)) => return Err(Fatal(detail)),
+            Err(ReinitError::Again(detail)) => return Ok(passing(detail)),
+            Err(ReinitError::Never(detail)) => return Err(Fatal(detail)),
         }
-        let slot = self.slots.take_turn();
+        let slot = self.slots.next_slot();
         let clock = Stopwatch::start();
         let Some(producer) = self.slots.producer(slot) else {
             return Ok(passing("the producer was discarded".to_owned()));
@@ -60,7 +60,7 @@ impl Work {
             Ok(()) => {
                 let offsets = producer.take_stored();
                 if !offsets.is_empty() {
-                    answer(Answer::Stored {
+                    answer(TransactorEvent::Stored {
                         transaction: transaction.id,
                         offsets,
                     });
@@ -89,7 +89,10 @@ impl Work {
                     "task `{}` is no longer assigned to this worker",
                     task.partition
                 );
-                return Err(Fault::Abort(AbortCause::Passing { detail }, Wear::Sound));
+                return Err(Fault::Abort(
+                    AbortCause::Passing { detail },
+                    ProducerHealth::Sound,
+                ));
             }
         }
         let offsets = self.offsets(transaction)?;
@@ -98,7 +101,7 @@ impl Work {
         loop {
             match producer.send_offsets(&offsets, group, CALL) {
                 Ok(()) => break,
-                Err(Trouble::Again(_)) if self.may_wait(clock, bound) => {}
+                Err(TransactionCallError::Again(_)) if self.may_wait(clock, bound) => {}
                 Err(trouble) => return Err(trouble.into()),
             }
         }
@@ -124,7 +127,7 @@ impl Work {
                             self.settle(producer, transaction, bound)?;
                         }
                         let cause = self.cause(producer, transaction, (index, write), code);
-                        return Err(Fault::Abort(cause, Wear::Sound));
+                        return Err(Fault::Abort(cause, ProducerHealth::Sound));
                     }
                 }
             }
@@ -153,9 +156,11 @@ impl Work {
             return Ok(());
         };
         let abort_code = match producer.transaction_error() {
-            Some(dead @ (Trouble::Fenced(_) | Trouble::Broken(_))) => return Err(dead.into()),
-            Some(Trouble::Abort { code, .. }) => Some(code),
-            Some(Trouble::Again(_)) | None => None,
+            Some(dead @ (TransactionCallError::Fenced(_) | TransactionCallError::Broken(_))) => {
+                return Err(dead.into());
+            }
+            Some(TransactionCallError::Abort { code, .. }) => Some(code),
+            Some(TransactionCallError::Again(_)) | None => None,
         };
         let cause = match (transaction.writes.get(failure.index), abort_code) {
             // The coordinator rejected one partition and therefore the whole request. The other
@@ -183,7 +188,7 @@ impl Work {
                 detail: failure.code.to_string(),
             },
         };
-        Err(Fault::Abort(cause, Wear::Worn))
+        Err(Fault::Abort(cause, ProducerHealth::Worn))
     }
 
     /// Determines the abort cause from a record's error.
@@ -196,7 +201,7 @@ impl Work {
     ) -> AbortCause {
         let (target, detail) = (write.target, code.to_string());
         match fault::blame(code) {
-            Blame::Record(flaw) => {
+            ErrorScope::Record(flaw) => {
                 let mut places = producer.refused(code);
                 // Handle one topic at a time. Other topics will reject their records again.
                 places.retain(|place| {
@@ -218,8 +223,8 @@ impl Work {
                     detail,
                 }
             }
-            Blame::Topic => AbortCause::Unwritable { target, detail },
-            Blame::Unanswered => {
+            ErrorScope::Topic => AbortCause::Unwritable { target, detail },
+            ErrorScope::Unanswered => {
                 let state = self
                     .topic(target)
                     .ok()
@@ -237,7 +242,7 @@ impl Work {
                     None => AbortCause::Passing { detail },
                 }
             }
-            Blame::Nobody => AbortCause::Passing { detail },
+            ErrorScope::Nobody => AbortCause::Passing { detail },
         }
     }
 
@@ -329,7 +334,7 @@ impl Work {
                     fail_point!(AfterCommit);
                     return TransactionResult::Committed;
                 }
-                Err(Trouble::Again(_)) if self.may_wait(clock, bound) => {
+                Err(TransactionCallError::Again(_)) if self.may_wait(clock, bound) => {
                     fail_point!(Unanswered);
                 }
                 Err(trouble) => break Some(trouble),
@@ -337,8 +342,10 @@ impl Work {
         };
         // Discard the producer. The epoch is not bumped per transaction, so a late request could
         // end a later transaction.
-        let detail = trouble.map(Trouble::into_detail).unwrap_or_default();
-        self.slots.discard(slot, RemakeCause::Unknown, detail);
+        let detail = trouble
+            .map(TransactionCallError::into_detail)
+            .unwrap_or_default();
+        self.slots.discard(slot, RecreateCause::Unknown, detail);
         fail_point!(InDoubt);
         TransactionResult::Unknown
     }
@@ -352,7 +359,7 @@ impl Work {
         generation: Generation,
     ) -> TransactionResult {
         let fenced = |detail| {
-            let worn = (RemakeCause::Fenced, detail);
+            let worn = (RecreateCause::Fenced, detail);
             (
                 TransactionResult::Fenced {
                     slot,
@@ -364,44 +371,47 @@ impl Work {
         };
         let (result, worn) = match fault {
             Fault::Abort(cause, wear) => match (self.abort(slot), wear) {
-                (Ok(()), Wear::Sound) => (TransactionResult::Aborted(cause), None),
-                (Ok(()), Wear::Worn) => {
-                    let worn = (RemakeCause::Error, cause.detail().to_owned());
+                (Ok(()), ProducerHealth::Sound) => (TransactionResult::Aborted(cause), None),
+                (Ok(()), ProducerHealth::Worn) => {
+                    let worn = (RecreateCause::Error, cause.detail().to_owned());
                     (TransactionResult::Aborted(cause), Some(worn))
                 }
-                (Err(Trouble::Fenced(detail)), _) => fenced(detail),
+                (Err(TransactionCallError::Fenced(detail)), _) => fenced(detail),
                 (
                     Err(
-                        Trouble::Again(detail)
-                        | Trouble::Abort { detail, .. }
-                        | Trouble::Broken(detail),
+                        TransactionCallError::Again(detail)
+                        | TransactionCallError::Abort { detail, .. }
+                        | TransactionCallError::Broken(detail),
                     ),
                     _,
                 ) => (
                     TransactionResult::Aborted(cause),
-                    Some((RemakeCause::Error, detail)),
+                    Some((RecreateCause::Error, detail)),
                 ),
             },
             Fault::Fenced(detail) => fenced(detail),
-            Fault::Broken(detail) => (passing(detail.clone()), Some((RemakeCause::Error, detail))),
+            Fault::Broken(detail) => (
+                passing(detail.clone()),
+                Some((RecreateCause::Error, detail)),
+            ),
         };
         if let Some((cause, detail)) = worn {
             self.slots.discard(slot, cause, detail);
-            if cause == RemakeCause::Fenced {
+            if cause == RecreateCause::Fenced {
                 // The other producer or the broker has ended the open transaction. The id is
                 // reclaimed only if work continues.
                 return result;
             }
             // Recreate the producer now, because its open transaction blocks all readers. A failure
             // is retried before the next transaction.
-            if let Err(error) = self.slots.heal(&self.ending) {
+            if let Err(error) = self.slots.reinit(&self.ending) {
                 tracing::debug!(?error, "cannot recreate a producer yet");
             }
         }
         result
     }
 
-    fn abort(&self, slot: Slot) -> Result<(), Trouble> {
+    fn abort(&self, slot: Slot) -> Result<(), TransactionCallError> {
         let bound = self.settings.pipeline.policy.flow.transaction_timeout;
         let clock = Stopwatch::start();
         fail_point!(BeforeAbort);
@@ -412,10 +422,13 @@ impl Work {
                     // Purged records also get delivery reports, which must not count towards the
                     // next transaction.
                     return producer.wait_for_deliveries(REPORT).map_err(|left| {
-                        Trouble::Broken(format!("`{}` records without a report", left.0))
+                        TransactionCallError::Broken(format!(
+                            "`{}` records without a report",
+                            left.0
+                        ))
                     });
                 }
-                Err(Trouble::Again(_)) if self.may_wait(clock, bound) => {}
+                Err(TransactionCallError::Again(_)) if self.may_wait(clock, bound) => {}
                 Err(trouble) => return Err(trouble),
             }
         }
@@ -425,7 +438,7 @@ impl Work {
     /// Returns whether a call may be retried. After shutdown it may not, and the successor ends the
     /// open transaction.
     fn may_wait(&self, clock: Stopwatch, bound: Duration) -> bool {
-        clock.left_of(bound).is_some() && !self.ending.has_begun()
+        clock.left_of(bound).is_some() && !self.ending.is_cancelled()
     }
 
     fn topic(&self, target: Target) -> Result<&TopicName, Fault> {
@@ -502,11 +515,11 @@ fn bytes_of(write: &Write) -> usize {
 }
 
 fn refuses_a_topic(abort_code: RDKafkaErrorCode) -> bool {
-    fault::blame(abort_code) == Blame::Topic
+    fault::blame(abort_code) == ErrorScope::Topic
 }
 
 fn ran_out_of_time(code: RDKafkaErrorCode) -> bool {
-    fault::blame(code) == Blame::Unanswered
+    fault::blame(code) == ErrorScope::Unanswered
 }
 
 fn passing(detail: String) -> TransactionResult {

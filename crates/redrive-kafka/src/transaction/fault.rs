@@ -2,13 +2,13 @@
 
 use rdkafka::error::RDKafkaErrorCode;
 
-use crate::transaction::producer::{Trouble, flaw_of};
+use crate::transaction::producer::{TransactionCallError, record_defect};
 use redrive_core::event::{AbortCause, RecordDefect};
 
 /// A failure before the commit was sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
-    Abort(AbortCause, Wear),
+    Abort(AbortCause, ProducerHealth),
     Fenced(String),
     /// The producer has failed or is in an unknown state.
     Broken(String),
@@ -16,7 +16,7 @@ pub(super) enum Fault {
 
 /// The state of a producer after an abort.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wear {
+pub(super) enum ProducerHealth {
     /// The producer is reusable.
     Sound,
     /// The sequence numbers have a gap, so the next transaction on that partition would also fail.
@@ -25,7 +25,7 @@ pub(super) enum Wear {
 
 /// What a delivery error is attributed to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Blame {
+pub(super) enum ErrorScope {
     /// The broker rejected this record or another one in its batch.
     Record(RecordDefect),
     /// The topic cannot be written.
@@ -36,23 +36,25 @@ pub(super) enum Blame {
     Nobody,
 }
 
-impl From<Trouble> for Fault {
-    fn from(trouble: Trouble) -> Self {
+impl From<TransactionCallError> for Fault {
+    fn from(trouble: TransactionCallError) -> Self {
         match trouble {
-            Trouble::Again(detail) => Self::Abort(AbortCause::Passing { detail }, Wear::Worn),
-            Trouble::Abort { detail, .. } => {
-                Self::Abort(AbortCause::Passing { detail }, Wear::Sound)
+            TransactionCallError::Again(detail) => {
+                Self::Abort(AbortCause::Passing { detail }, ProducerHealth::Worn)
             }
-            Trouble::Fenced(detail) => Self::Fenced(detail),
-            Trouble::Broken(detail) => Self::Broken(detail),
+            TransactionCallError::Abort { detail, .. } => {
+                Self::Abort(AbortCause::Passing { detail }, ProducerHealth::Sound)
+            }
+            TransactionCallError::Fenced(detail) => Self::Fenced(detail),
+            TransactionCallError::Broken(detail) => Self::Broken(detail),
         }
     }
 }
 
 /// Classifies a delivery error.
-pub(super) fn blame(code: RDKafkaErrorCode) -> Blame {
-    if let Some(flaw) = flaw_of(code) {
-        return Blame::Record(flaw);
+pub(super) fn blame(code: RDKafkaErrorCode) -> ErrorScope {
+    if let Some(flaw) = record_defect(code) {
+        return ErrorScope::Record(flaw);
     }
     #[expect(
         clippy::wildcard_enum_match_arm,
@@ -68,10 +70,10 @@ pub(super) fn blame(code: RDKafkaErrorCode) -> Blame {
         | RDKafkaErrorCode::NotEnoughReplicas
         | RDKafkaErrorCode::NotEnoughReplicasAfterAppend
         | RDKafkaErrorCode::PolicyViolation
-        | RDKafkaErrorCode::UnsupportedForMessageFormat => Blame::Topic,
+        | RDKafkaErrorCode::UnsupportedForMessageFormat => ErrorScope::Topic,
         RDKafkaErrorCode::MessageTimedOut
         | RDKafkaErrorCode::PurgeQueue
-        | RDKafkaErrorCode::PurgeInflight => Blame::Unanswered,
-        _ => Blame::Nobody,
+        | RDKafkaErrorCode::PurgeInflight => ErrorScope::Unanswered,
+        _ => ErrorScope::Nobody,
     }
 }

@@ -21,7 +21,7 @@ use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 
 use super::*;
 use crate::client::config;
-use crate::client::rebootstrap::Moored;
+use crate::client::rebootstrap::WatchedClient;
 use crate::fixture;
 use redrive_core::event::{AbortCause, Generation, Target, TaskCommit, Write};
 use redrive_core::position::{
@@ -53,14 +53,14 @@ struct Rig {
     pipeline: Arc<Pipeline>,
     epochs: Arc<Epochs>,
     /// Owns the mock cluster. Has the group id but is not a member.
-    outsider: Moored<BaseConsumer<DefaultConsumerContext>>,
+    outsider: WatchedClient<BaseConsumer<DefaultConsumerContext>>,
     metrics: Metrics,
 }
 
 /// A transactor and its results.
 struct Running {
     transactor: Transactor,
-    answers: Receiver<Answer>,
+    answers: Receiver<TransactorEvent>,
 }
 
 impl Rig {
@@ -76,7 +76,7 @@ impl Rig {
         let unused = fixture::kafka("127.0.0.1:1");
         let mut config = config::lane_consumer(&unused, &pipeline);
         config.set("test.mock.num.brokers", count.to_string());
-        let outsider: Moored<BaseConsumer<_>> =
+        let outsider: WatchedClient<BaseConsumer<_>> =
             config::create(&config, DefaultConsumerContext, &unused).unwrap();
         let cluster = outsider.client().mock_cluster().unwrap();
         let output = pipeline.output.as_ref().unwrap();
@@ -119,7 +119,7 @@ impl Rig {
             settings,
             Arc::clone(&self.epochs),
             telemetry,
-            &mut |_| Patience::TryAgain,
+            &mut |_| RetryDecision::TryAgain,
             move |answer| {
                 let _ = sender.send(answer);
             },
@@ -181,7 +181,7 @@ impl Rig {
         count
     }
 
-    fn transact(&self, running: &Running, number: u64, values: &[&[u8]]) -> Answer {
+    fn transact(&self, running: &Running, number: u64, values: &[&[u8]]) -> TransactorEvent {
         let group = GroupMetadata {
             snapshot: self.outsider.group_metadata().unwrap(),
             generation: Generation(1),
@@ -279,15 +279,15 @@ fn ending(rig: &Rig, row: &Row) -> Ends {
     }
     let answer = rig.transact(&running, 1, written);
     let ends = match (answer, occasion) {
-        (Answer::Transacted { .. }, Occasion::Remake) if times == FOR_EVER => {
+        (TransactorEvent::Transacted { .. }, Occasion::Remake) if times == FOR_EVER => {
             let answer = rig.transact(&running, 1, written);
             assert!(
-                matches!(answer, Answer::Fatal { .. }),
+                matches!(answer, TransactorEvent::Fatal { .. }),
                 "{row:?}: {answer:?}"
             );
             return Ends::Fatal;
         }
-        (Answer::Transacted { result, .. }, _) => ends(rig, &running, result, request),
+        (TransactorEvent::Transacted { result, .. }, _) => ends(rig, &running, result, request),
         (other, _) => panic!("{row:?}: {other:?}"),
     };
     assert_eq!(
@@ -300,7 +300,7 @@ fn ending(rig: &Rig, row: &Row) -> Ends {
     // Both producers must still work.
     for number in 2..=3 {
         let answer = rig.transact(&running, number, written);
-        let Answer::Transacted {
+        let TransactorEvent::Transacted {
             result: TransactionResult::Committed,
             ..
         } = answer
@@ -346,7 +346,10 @@ fn ends(rig: &Rig, running: &Running, result: TransactionResult, request: RDKafk
             rig.heal(request);
             running.transactor.read_back(TransactionId(1), vec![TASK]);
             let answer = running.answers.recv_timeout(PATIENCE).unwrap();
-            assert!(matches!(answer, Answer::ReadBack { .. }), "{answer:?}");
+            assert!(
+                matches!(answer, TransactorEvent::ReadBack { .. }),
+                "{answer:?}"
+            );
             assert_eq!(rig.remade(), 1, "before its marks are read");
             Ends::UnknownAndReadBack
         }

@@ -9,7 +9,7 @@ use rdkafka::topic_partition_list::Offset as ClientOffset;
 
 use crate::client::config;
 use crate::client::config::SettingsError;
-use crate::client::rebootstrap::Moored;
+use crate::client::rebootstrap::WatchedClient;
 use crate::fail_point;
 use crate::transaction::TransactorSettings;
 use redrive_core::position::{CommitMark, Partition, TopicName};
@@ -18,22 +18,22 @@ use redrive_core::position::{CommitMark, Partition, TopicName};
 const FETCH_WITHIN: Duration = Duration::from_secs(10);
 
 /// Reads the group's committed offsets without being a member.
-pub(super) struct Marks {
-    consumer: Moored<BaseConsumer<DefaultConsumerContext>>,
+pub(super) struct OffsetReader {
+    consumer: WatchedClient<BaseConsumer<DefaultConsumerContext>>,
     source: TopicName,
     group: String,
 }
 
 /// The marks could not be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum MarksError {
+pub(super) enum OffsetReadError {
     /// A transient error.
     Again(String),
     /// The offset metadata is not redrive's, so another application commits for this group.
     Foreign(String),
 }
 
-impl Marks {
+impl OffsetReader {
     pub(super) fn new(settings: &TransactorSettings) -> Result<Self, SettingsError> {
         let TransactorSettings {
             kafka, pipeline, ..
@@ -51,7 +51,7 @@ impl Marks {
     pub(super) fn committed(
         &self,
         partitions: &[Partition],
-    ) -> Result<Vec<(Partition, Option<CommitMark>)>, MarksError> {
+    ) -> Result<Vec<(Partition, Option<CommitMark>)>, OffsetReadError> {
         let mut wanted = TopicPartitionList::with_capacity(partitions.len());
         for partition in partitions {
             wanted.add_partition(self.source.as_str(), partition.0);
@@ -60,14 +60,14 @@ impl Marks {
         let found = self
             .consumer
             .committed_offsets(wanted, FETCH_WITHIN)
-            .map_err(|error| MarksError::Again(error.to_string()))?;
+            .map_err(|error| OffsetReadError::Again(error.to_string()))?;
         fail_point!(AfterMarks);
         found
             .elements()
             .iter()
             .map(|element| {
                 let partition = Partition(element.partition());
-                element.error().map_err(|error| MarksError::Again(error.to_string()))?;
+                element.error().map_err(|error| OffsetReadError::Again(error.to_string()))?;
                 match element.offset() {
                     ClientOffset::Offset(_) => {}
                     ClientOffset::Invalid
@@ -77,7 +77,7 @@ impl Marks {
                     | ClientOffset::OffsetTail(_) => return Ok((partition, None)),
                 }
                 let mark = element.metadata().parse::<CommitMark>().map_err(|error| {
-                    MarksError::Foreign(format!(
+                    OffsetReadError::Foreign(format!(
                         "the offset of group `{}` for `{}/{partition}` was committed by another application: {error}",
                         self.group, self.source
                     ))

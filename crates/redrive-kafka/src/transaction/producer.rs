@@ -12,7 +12,7 @@ use rdkafka::producer::{BaseRecord, Producer as _, ThreadedProducer};
 use crate::client::config;
 use crate::client::config::SettingsError;
 use crate::client::raw;
-use crate::client::rebootstrap::Moored;
+use crate::client::rebootstrap::WatchedClient;
 use crate::consumer::group::GroupMetadata;
 use redrive_core::event::Write;
 use redrive_core::position::{Offset, Partition};
@@ -22,19 +22,19 @@ use redrive_topology::model::{Kafka, Pipeline};
 mod delivery_reports;
 mod topic;
 
-use delivery_reports::Ledger;
-pub(crate) use delivery_reports::{DeliveryFailure, flaw_of};
+use delivery_reports::DeliveryReports;
+pub(crate) use delivery_reports::{DeliveryFailure, record_defect};
 pub(crate) use topic::TopicState;
 
 /// A transactional or plain producer. If it is dropped with an open transaction, the next producer
 /// with the same id ends that transaction.
 pub(crate) struct Producer {
-    client: Moored<ThreadedProducer<Ledger>>,
+    client: WatchedClient<ThreadedProducer<DeliveryReports>>,
 }
 
 /// The error of a transactional call, classified by the required reaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Trouble {
+pub(crate) enum TransactionCallError {
     /// The call can be retried on this producer.
     Again(String),
     /// The transaction must be aborted. The producer stays usable.
@@ -48,7 +48,7 @@ pub(crate) enum Trouble {
     Broken(String),
 }
 
-impl Trouble {
+impl TransactionCallError {
     pub(crate) fn into_detail(self) -> String {
         match self {
             Self::Again(detail)
@@ -89,7 +89,7 @@ impl Producer {
     /// Creates a producer. It must be initialised before its first transaction.
     pub(crate) fn make(config: &ClientConfig, kafka: &Kafka) -> Result<Self, SettingsError> {
         Ok(Self {
-            client: config::create(config, Ledger::default(), kafka)?,
+            client: config::create(config, DeliveryReports::default(), kafka)?,
         })
     }
 
@@ -133,7 +133,7 @@ impl Producer {
     }
 
     /// Begins a transaction and clears the previous delivery reports.
-    pub(crate) fn begin(&self) -> Result<(), Trouble> {
+    pub(crate) fn begin(&self) -> Result<(), TransactionCallError> {
         self.client.context().reset();
         self.classify(self.client.begin_transaction())
     }
@@ -211,15 +211,20 @@ impl Producer {
     }
 
     /// Returns the producer's fatal or abortable error. A delivery report often lacks the cause.
-    pub(crate) fn transaction_error(&self) -> Option<Trouble> {
+    pub(crate) fn transaction_error(&self) -> Option<TransactionCallError> {
         if let Some(dead) = self.fatal_error() {
             return Some(dead);
         }
         // During a transaction, `begin_transaction` fails with the abortable error if there is one,
         // and with a state error otherwise.
         match self.classify(self.client.begin_transaction()) {
-            Err(abort @ Trouble::Abort { .. }) => Some(abort),
-            Ok(()) | Err(Trouble::Again(_) | Trouble::Fenced(_) | Trouble::Broken(_)) => None,
+            Err(abort @ TransactionCallError::Abort { .. }) => Some(abort),
+            Ok(())
+            | Err(
+                TransactionCallError::Again(_)
+                | TransactionCallError::Fenced(_)
+                | TransactionCallError::Broken(_),
+            ) => None,
         }
     }
 
@@ -229,20 +234,20 @@ impl Producer {
         offsets: &TopicPartitionList,
         group: &GroupMetadata,
         bound: Duration,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), TransactionCallError> {
         self.classify(
             self.client
                 .send_offsets_to_transaction(offsets, &group.snapshot, bound),
         )
     }
 
-    /// Commits. After any error except [`Trouble::Again`], the outcome is unknown.
-    pub(crate) fn commit(&self, bound: Duration) -> Result<(), Trouble> {
+    /// Commits. After any error except [`TransactionCallError::Again`], the outcome is unknown.
+    pub(crate) fn commit(&self, bound: Duration) -> Result<(), TransactionCallError> {
         self.classify(self.client.commit_transaction(bound))
     }
 
     /// Aborts, dropping what is still queued.
-    pub(crate) fn abort(&self, bound: Duration) -> Result<(), Trouble> {
+    pub(crate) fn abort(&self, bound: Duration) -> Result<(), TransactionCallError> {
         self.classify(self.client.abort_transaction(bound))
     }
 
@@ -255,7 +260,7 @@ impl Producer {
         topic::state(self.client.client(), topic, bound)
     }
 
-    fn fatal_error(&self) -> Option<Trouble> {
+    fn fatal_error(&self) -> Option<TransactionCallError> {
         self.client
             .client()
             .fatal_error()
@@ -266,7 +271,7 @@ impl Producer {
         clippy::wildcard_enum_match_arm,
         reason = "librdkafka adds error codes over time"
     )]
-    fn classify(&self, result: Result<(), KafkaError>) -> Result<(), Trouble> {
+    fn classify(&self, result: Result<(), KafkaError>) -> Result<(), TransactionCallError> {
         let error = match result {
             Ok(()) => return Ok(()),
             Err(error) => error,
@@ -277,19 +282,23 @@ impl Producer {
         let detail = error.to_string();
         Err(match error {
             // The flush before a commit ran out of time; nothing was sent.
-            KafkaError::Flush(RDKafkaErrorCode::OperationTimedOut) => Trouble::Again(detail),
+            KafkaError::Flush(RDKafkaErrorCode::OperationTimedOut) => {
+                TransactionCallError::Again(detail)
+            }
             KafkaError::Transaction(error) if error.is_fatal() => dead(error.code(), detail),
-            KafkaError::Transaction(error) if error.txn_requires_abort() => Trouble::Abort {
-                code: error.code(),
-                detail,
-            },
+            KafkaError::Transaction(error) if error.txn_requires_abort() => {
+                TransactionCallError::Abort {
+                    code: error.code(),
+                    detail,
+                }
+            }
             KafkaError::Transaction(error)
                 if error.is_retriable() || error.code() == RDKafkaErrorCode::OperationTimedOut =>
             {
-                Trouble::Again(detail)
+                TransactionCallError::Again(detail)
             }
             // librdkafka recommends treating errors without a flag as fatal.
-            _ => Trouble::Broken(detail),
+            _ => TransactionCallError::Broken(detail),
         })
     }
 }
@@ -298,11 +307,11 @@ impl Producer {
     clippy::wildcard_enum_match_arm,
     reason = "librdkafka adds error codes over time"
 )]
-fn dead(code: RDKafkaErrorCode, detail: String) -> Trouble {
+fn dead(code: RDKafkaErrorCode, detail: String) -> TransactionCallError {
     match code {
         RDKafkaErrorCode::Fenced
         | RDKafkaErrorCode::ProducerFenced
-        | RDKafkaErrorCode::InvalidProducerEpoch => Trouble::Fenced(detail),
-        _ => Trouble::Broken(detail),
+        | RDKafkaErrorCode::InvalidProducerEpoch => TransactionCallError::Fenced(detail),
+        _ => TransactionCallError::Broken(detail),
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use crate::client::background::Ending;
+use crate::client::background::CancelFlag;
 use crate::client::config as client_settings;
 use crate::client::stopwatch::Stopwatch;
 use crate::fail_point;
@@ -12,7 +12,7 @@ use crate::transaction::producer::{InitError, Producer};
 use crate::transaction::{TransactorError, TransactorSettings};
 use redrive_core::event::Slot;
 use redrive_telemetry::Telemetry;
-use redrive_telemetry::event::{ProducerRemade, RemakeCause};
+use redrive_telemetry::event::{ProducerRecreated, RecreateCause};
 
 /// Timeout for recreating a producer. The worker waits for the result and retries.
 const REINIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -24,14 +24,14 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// Whether to keep trying to initialise a producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Patience {
+pub enum RetryDecision {
     TryAgain,
     GiveUp,
 }
 
 /// A producer could not be recreated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum HealError {
+pub(super) enum ReinitError {
     /// A transient error.
     Again(String),
     /// A permanent error.
@@ -40,7 +40,7 @@ pub(super) enum HealError {
 
 /// Two producers that are used alternately. A discarded producer is recreated before either one
 /// begins a transaction, because its open transaction would block all readers.
-pub(super) struct Slots {
+pub(super) struct ProducerPair {
     settings: Arc<TransactorSettings>,
     telemetry: Arc<Telemetry>,
     first: SlotState,
@@ -52,16 +52,16 @@ enum SlotState {
     Active(Producer),
     /// The producer was discarded.
     Empty {
-        cause: RemakeCause,
+        cause: RecreateCause,
         detail: String,
     },
 }
 
-impl Slots {
+impl ProducerPair {
     pub(super) fn start(
         settings: Arc<TransactorSettings>,
         telemetry: Arc<Telemetry>,
-        waits: &mut dyn FnMut(&str) -> Patience,
+        waits: &mut dyn FnMut(&str) -> RetryDecision,
     ) -> Result<Self, TransactorError> {
         let first = SlotState::Active(make(&settings, &telemetry, Slot::First, waits)?);
         fail_point!(BetweenSlots);
@@ -76,7 +76,7 @@ impl Slots {
     }
 
     /// Returns the slot to use and switches to the other one.
-    pub(super) fn take_turn(&mut self) -> Slot {
+    pub(super) fn next_slot(&mut self) -> Slot {
         let turn = self.turn;
         self.turn = match turn {
             Slot::First => Slot::Second,
@@ -98,12 +98,12 @@ impl Slots {
     }
 
     /// Discards a producer whose state is unknown.
-    pub(super) fn discard(&mut self, slot: Slot, cause: RemakeCause, detail: String) {
+    pub(super) fn discard(&mut self, slot: Slot, cause: RecreateCause, detail: String) {
         *self.place(slot) = SlotState::Empty { cause, detail };
     }
 
     /// Recreates discarded producers, which ends their open transactions.
-    pub(super) fn heal(&mut self, ending: &Ending) -> Result<(), HealError> {
+    pub(super) fn reinit(&mut self, ending: &CancelFlag) -> Result<(), ReinitError> {
         for slot in [Slot::First, Slot::Second] {
             if self.producer(slot).is_some() {
                 continue;
@@ -111,23 +111,23 @@ impl Slots {
             fail_point!(BeforeRemake);
             let clock = Stopwatch::start();
             let mut waits = |_: &str| match clock.left_of(REINIT_TIMEOUT) {
-                Some(_) if !ending.has_begun() => Patience::TryAgain,
-                Some(_) | None => Patience::GiveUp,
+                Some(_) if !ending.is_cancelled() => RetryDecision::TryAgain,
+                Some(_) | None => RetryDecision::GiveUp,
             };
             let made = make(&self.settings, &self.telemetry, slot, &mut waits).map_err(
                 |error| match error {
                     TransactorError::Unreachable { .. } | TransactorError::Thread { .. } => {
-                        HealError::Again(error.to_string())
+                        ReinitError::Again(error.to_string())
                     }
                     TransactorError::Settings(_)
                     | TransactorError::Authentication { .. }
-                    | TransactorError::Refused { .. } => HealError::Never(error.to_string()),
+                    | TransactorError::Refused { .. } => ReinitError::Never(error.to_string()),
                 },
             )?;
             fail_point!(AfterRemake);
             match std::mem::replace(self.place(slot), SlotState::Active(made)) {
                 SlotState::Empty { cause, detail } => {
-                    self.telemetry.emit(ProducerRemade {
+                    self.telemetry.emit(ProducerRecreated {
                         cause,
                         detail: &detail,
                     });
@@ -152,7 +152,7 @@ fn make(
     settings: &TransactorSettings,
     telemetry: &Arc<Telemetry>,
     slot: Slot,
-    waits: &mut dyn FnMut(&str) -> Patience,
+    waits: &mut dyn FnMut(&str) -> RetryDecision,
 ) -> Result<Producer, TransactorError> {
     let TransactorSettings {
         kafka,
@@ -190,8 +190,8 @@ fn make(
             }
         };
         match waits(&detail) {
-            Patience::TryAgain => {}
-            Patience::GiveUp => {
+            RetryDecision::TryAgain => {}
+            RetryDecision::GiveUp => {
                 let seconds = clock.elapsed().as_secs();
                 return Err(TransactorError::Unreachable {
                     id,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rdkafka::consumer::{BaseConsumer, Consumer, DefaultConsumerContext};
 
-use super::{Answer, Patience, Transactor, TransactorSettings};
+use super::{RetryDecision, Transactor, TransactorEvent, TransactorSettings};
 use crate::client::config;
 use crate::consumer::epochs::Epochs;
 use crate::consumer::group::GroupMetadata;
@@ -46,7 +46,7 @@ struct Rig {
     member: BaseConsumer<DefaultConsumerContext>,
     metrics: Metrics,
     transactor: Transactor,
-    answers: Receiver<Answer>,
+    answers: Receiver<TransactorEvent>,
 }
 
 impl Rig {
@@ -156,14 +156,14 @@ fn start(
     pipeline: &Arc<Pipeline>,
     epochs: &Arc<Epochs>,
     metrics: &Metrics,
-) -> (Transactor, Receiver<Answer>) {
+) -> (Transactor, Receiver<TransactorEvent>) {
     let (sender, answers) = channel();
     let (settings, telemetry) = (settings_of(kafka, pipeline), telemetry(metrics, pipeline));
     let transactor = Transactor::start(
         settings,
         Arc::clone(epochs),
         telemetry,
-        &mut |_| Patience::TryAgain,
+        &mut |_| RetryDecision::TryAgain,
         move |answer| {
             let _ = sender.send(answer);
         },
@@ -185,17 +185,17 @@ fn settings_of(kafka: &Kafka, pipeline: &Arc<Pipeline>) -> TransactorSettings {
     }
 }
 
-fn result(answers: &Receiver<Answer>) -> TransactionResult {
+fn result(answers: &Receiver<TransactorEvent>) -> TransactionResult {
     let answer = answers.recv_timeout(PATIENCE).unwrap();
-    let Answer::Transacted { result, .. } = answer else {
+    let TransactorEvent::Transacted { result, .. } = answer else {
         panic!("{answer:?}")
     };
     result
 }
 
-fn marks(answers: &Receiver<Answer>) -> Vec<(Partition, Option<CommitMark>)> {
+fn marks(answers: &Receiver<TransactorEvent>) -> Vec<(Partition, Option<CommitMark>)> {
     let answer = answers.recv_timeout(PATIENCE).unwrap();
-    let Answer::ReadBack { marks, .. } = answer else {
+    let TransactorEvent::ReadBack { marks, .. } = answer else {
         panic!("{answer:?}")
     };
     marks

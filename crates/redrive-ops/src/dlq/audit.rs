@@ -4,16 +4,16 @@
 use serde_json::{Value, json};
 
 use crate::dlq::dead_letter::record;
-use crate::dlq::{DlqError, Office};
+use crate::dlq::{DlqClient, DlqError};
 use redrive_core::control::RequestStatus;
 use redrive_core::mask::MASKED;
 use redrive_core::position::Partition;
 use redrive_kafka::ops::control_client::Actor;
-use redrive_kafka::ops::producer::{Line, Scribe};
+use redrive_kafka::ops::producer::{OpsProducer, OutgoingRecord};
 
 /// An operator action, performed or attempted.
 #[derive(Clone, Debug)]
-pub struct Action<'a> {
+pub struct AuditAction<'a> {
     pub actor: &'a Actor,
     /// The verb and its subject.
     pub what: String,
@@ -21,14 +21,19 @@ pub struct Action<'a> {
     pub filter: Vec<String>,
 }
 
-impl Office {
+impl DlqClient {
     /// Audits a completed action with its counts.
-    pub fn audit(&self, action: &Action<'_>, words: &str, counts: Value) -> Result<(), DlqError> {
+    pub fn audit(
+        &self,
+        action: &AuditAction<'_>,
+        words: &str,
+        counts: Value,
+    ) -> Result<(), DlqError> {
         self.write_audit(self.audited(action, RequestStatus::Obeyed, words, counts))
     }
 
     /// Audits a refusal and returns it as an error. The error also reports a failed audit write.
-    pub fn refuse(&self, action: &Action<'_>, why: &str) -> DlqError {
+    pub fn refuse(&self, action: &AuditAction<'_>, why: &str) -> DlqError {
         let (words, _) = why.split_once('\n').unwrap_or((why, ""));
         match self.write_audit(self.audited(action, RequestStatus::Refused, words, Value::Null)) {
             Ok(()) => DlqError::Refused(why.to_owned()),
@@ -41,13 +46,13 @@ impl Office {
     /// Builds the audit record, for callers that write it together with other records.
     pub(super) fn audited(
         &self,
-        action: &Action<'_>,
+        action: &AuditAction<'_>,
         result: RequestStatus,
         words: &str,
         counts: Value,
-    ) -> Line<'_> {
+    ) -> OutgoingRecord<'_> {
         let (
-            Action {
+            AuditAction {
                 actor,
                 what,
                 filter,
@@ -79,7 +84,7 @@ impl Office {
         filter.iter().map(redact_filter).collect()
     }
 
-    fn write_audit(&self, line: Line<'_>) -> Result<(), DlqError> {
-        Ok(Scribe::plain(&self.topology.kafka, &self.pipeline)?.write(vec![line])?)
+    fn write_audit(&self, line: OutgoingRecord<'_>) -> Result<(), DlqError> {
+        Ok(OpsProducer::plain(&self.topology.kafka, &self.pipeline)?.write(vec![line])?)
     }
 }

@@ -7,17 +7,17 @@ use std::time::Duration;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::dlq::audit::Action;
+use crate::dlq::audit::AuditAction;
 use crate::dlq::digest::Digest;
-use crate::dlq::filter::Terms;
-use crate::dlq::select::Shelf;
+use crate::dlq::filter::FilterArgs;
+use crate::dlq::select::DlqSource;
 use crate::dlq::versions::Versions;
-use crate::dlq::{DlqError, Office};
+use crate::dlq::{DlqClient, DlqError};
 use redrive_core::case::{Case, CaseId, Change, State};
 use redrive_core::control::{Command, RequestStatus};
 use redrive_core::policy::{First, Guard};
 use redrive_core::position::Partition;
-use redrive_kafka::ops::control_client::{Actor, Desk, PATIENCE};
+use redrive_kafka::ops::control_client::{Actor, ControlClient, RESPONSE_TIMEOUT};
 
 /// The number of requests written before waiting for their responses.
 const REQUEST_BATCH: usize = 500;
@@ -27,10 +27,10 @@ pub const QUEUED: &str = "queued";
 /// What closing a case does under the contiguous guard, where later versions of the key wait for
 /// it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Followers {
+pub enum LaterVersions {
     /// The operator made no choice.
     #[default]
-    Unsaid,
+    Unspecified,
     /// The version of the case counts as applied.
     Released,
     /// Later versions keep waiting.
@@ -39,7 +39,7 @@ pub enum Followers {
 
 /// A control request that is ready to be sent.
 #[derive(Clone, Debug)]
-pub struct Wish {
+pub struct PreparedRequest {
     /// The case id, or the name of the pending record.
     pub subject: String,
     /// Why the task owner is expected to refuse the request.
@@ -51,8 +51,8 @@ pub struct Wish {
 }
 
 /// Covers each case, its claim version and whether it has an obstacle, in any order of `wishes`.
-pub(crate) fn digest(wishes: &[Wish]) -> Digest {
-    let version = |prepared: &Wish| {
+pub(crate) fn digest(wishes: &[PreparedRequest]) -> Digest {
+    let version = |prepared: &PreparedRequest| {
         if let Command::Case { seen, .. } = prepared.command {
             Some(seen)
         } else {
@@ -74,7 +74,7 @@ pub(crate) fn digest(wishes: &[Wish]) -> Digest {
 
 /// The outcome of one control request.
 #[derive(Clone, Debug, Serialize)]
-pub struct Response {
+pub struct RequestOutcome {
     pub subject: String,
     /// `obeyed`, `refused`, `queued` or `unreadable`. `not-skipped` reports a version skip that was
     /// not sent because the close is still queued.
@@ -84,16 +84,16 @@ pub struct Response {
     pub request: String,
 }
 
-impl Office {
+impl DlqClient {
     /// Prepares a request for each matching case. It carries the claim version `seen`, or else the
     /// current one.
-    pub fn wishes(
+    pub fn prepare_changes(
         &self,
-        terms: &Terms,
+        terms: &FilterArgs,
         change: &Change,
-        (seen, followers): (Option<u32>, Followers),
+        (seen, followers): (Option<u32>, LaterVersions),
         actor: &Actor,
-    ) -> Result<Vec<Wish>, DlqError> {
+    ) -> Result<Vec<PreparedRequest>, DlqError> {
         let default_states: &[State] = match change {
             Change::Claim(_) => &[State::Open],
             Change::Release => &[State::Claimed],
@@ -102,7 +102,7 @@ impl Office {
         };
         let (now, policy) = (self.now(), &self.pipeline.policy);
         let filter = terms.read(default_states, now)?;
-        let prepared = |task, id: &CaseId, case: &Case| Wish {
+        let prepared = |task, id: &CaseId, case: &Case| PreparedRequest {
             subject: id.to_string(),
             obstacle: change.of(case, &actor.by, policy.deadline, now).err(),
             task,
@@ -126,7 +126,7 @@ impl Office {
             self.no_versions()
         };
         let mut wishes = Vec::new();
-        self.scan(&Shelf::Own, &filter, |letter| {
+        self.scan(&DlqSource::Own, &filter, |letter| {
             let task = letter.place.partition;
             let missing =
                 counts
@@ -140,7 +140,7 @@ impl Office {
                         })?;
                         Some(Command::SkipVersions { key, to })
                     });
-            wishes.push(Wish {
+            wishes.push(PreparedRequest {
                 then: missing,
                 ..prepared(task, &letter.id, &letter.case)
             });
@@ -165,35 +165,39 @@ impl Office {
             .filter(|prepared| prepared.then.is_some())
             .count();
         match followers {
-            Followers::Unsaid if blocking > 0 => Err(DlqError::Input(format!(
+            LaterVersions::Unspecified if blocking > 0 => Err(DlqError::Input(format!(
                 "later versions of the same key wait for {blocking} of these cases\n\
                  hint: pass --skip-version to unblock them, or --keep-blocked to leave them waiting"
             ))),
-            Followers::Unsaid | Followers::Blocked => Ok(wishes
+            LaterVersions::Unspecified | LaterVersions::Blocked => Ok(wishes
                 .into_iter()
-                .map(|prepared| Wish {
+                .map(|prepared| PreparedRequest {
                     then: None,
                     ..prepared
                 })
                 .collect()),
-            Followers::Released => check_no_gaps(&wishes, &versions, first).map(|()| wishes),
+            LaterVersions::Released => check_no_gaps(&wishes, &versions, first).map(|()| wishes),
         }
     }
 
     /// Sends the requests and waits for as long as responses keep arriving. Refuses an empty list.
-    pub fn ask(&self, action: &Action<'_>, wishes: &[Wish]) -> Result<Vec<Response>, DlqError> {
+    pub fn ask(
+        &self,
+        action: &AuditAction<'_>,
+        wishes: &[PreparedRequest],
+    ) -> Result<Vec<RequestOutcome>, DlqError> {
         if wishes.is_empty() {
             return Err(self.refuse(action, "nothing matches in a state that allows this action"));
         }
-        let control_client = Desk::open(&self.topology.kafka, &self.pipeline)?;
+        let control_client = ControlClient::open(&self.topology.kafka, &self.pipeline)?;
         let mut responses = self.send_batches(&control_client, action.actor, wishes)?;
         let obeyed = wishes
             .iter()
             .zip(&responses)
             .filter(|(_, response)| response.is_obeyed());
-        let mut next: Vec<Wish> = obeyed
+        let mut next: Vec<PreparedRequest> = obeyed
             .filter_map(|(prepared, _)| {
-                Some(Wish {
+                Some(PreparedRequest {
                     command: prepared.then.clone()?,
                     ..prepared.clone()
                 })
@@ -211,7 +215,7 @@ impl Office {
             .iter()
             .zip(&responses)
             .filter(|(prepared, response)| prepared.skips() && response.result == QUEUED);
-        let not_skipped = |(prepared, _): (&Wish, _)| Response {
+        let not_skipped = |(prepared, _): (&PreparedRequest, _)| RequestOutcome {
             subject: prepared.subject.clone(),
             result: "not-skipped",
             words: "later versions keep waiting; once the case is closed, \
@@ -219,7 +223,7 @@ impl Office {
                 .to_owned(),
             request: String::new(),
         };
-        let not_skipped: Vec<Response> = queued.map(not_skipped).collect();
+        let not_skipped: Vec<RequestOutcome> = queued.map(not_skipped).collect();
         responses.extend(
             self.send_batches(&control_client, action.actor, &next)?
                 .into_iter()
@@ -238,11 +242,11 @@ impl Office {
 
     fn send_batches(
         &self,
-        control_client: &Desk<'_>,
+        control_client: &ControlClient<'_>,
         actor: &Actor,
-        wishes: &[Wish],
-    ) -> Result<Vec<Response>, DlqError> {
-        let (mut responses, mut timeout) = (Vec::with_capacity(wishes.len()), PATIENCE);
+        wishes: &[PreparedRequest],
+    ) -> Result<Vec<RequestOutcome>, DlqError> {
+        let (mut responses, mut timeout) = (Vec::with_capacity(wishes.len()), RESPONSE_TIMEOUT);
         for wishes in wishes.chunks(REQUEST_BATCH) {
             let (ids, mut answers) = control_client.ask(
                 actor,
@@ -261,7 +265,7 @@ impl Office {
                     Some(Err(bad)) => ("unreadable", bad.to_string()),
                     None => (QUEUED, "no worker is running".to_owned()),
                 };
-                Response {
+                RequestOutcome {
                     subject: prepared.subject.clone(),
                     result,
                     words,
@@ -274,7 +278,7 @@ impl Office {
 }
 
 /// Counts the responses by result.
-pub fn tally(responses: &[Response]) -> BTreeMap<&'static str, u64> {
+pub fn tally(responses: &[RequestOutcome]) -> BTreeMap<&'static str, u64> {
     let mut results = BTreeMap::new();
     responses
         .iter()
@@ -285,7 +289,7 @@ pub fn tally(responses: &[Response]) -> BTreeMap<&'static str, u64> {
 /// A skip covers all versions up to the given one. Fails unless the versions in between are closed
 /// too, because they would silently become stale.
 fn check_no_gaps(
-    wishes: &[Wish],
+    wishes: &[PreparedRequest],
     versions: &Versions<'_>,
     first: Option<First>,
 ) -> Result<(), DlqError> {
@@ -312,14 +316,14 @@ fn check_no_gaps(
     Ok(())
 }
 
-impl Wish {
+impl PreparedRequest {
     /// Whether the request also marks the version of the case as applied.
     pub const fn skips(&self) -> bool {
         self.then.is_some()
     }
 }
 
-impl Response {
+impl RequestOutcome {
     pub fn is_obeyed(&self) -> bool {
         self.result == RequestStatus::Obeyed.as_str()
     }

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 
-use crate::dlq::foreign::System;
+use crate::dlq::foreign::ForeignSystem;
 use redrive_core::case::{Case, CaseId, State};
 use redrive_core::class::Reason;
 use redrive_core::headers::{self, name};
@@ -16,7 +16,7 @@ use redrive_core::time::Timestamp;
 
 /// A record with redrive's headers, any of which may be missing.
 #[derive(Clone, Debug)]
-pub struct Letter {
+pub struct DeadLetter {
     /// The position of the record. In the dead letter topic the partition is the task.
     pub(crate) place: Origin,
     pub(crate) record: Record,
@@ -29,7 +29,7 @@ pub struct Letter {
     pub(crate) is_history_lost: bool,
 }
 
-impl Letter {
+impl DeadLetter {
     /// Starts with an open case. A record without origin headers is its own origin.
     pub(super) fn new(topic: &TopicName, partition: Partition, record: Record) -> Self {
         let place = Origin {
@@ -84,11 +84,11 @@ impl Letter {
         topic: &TopicName,
         partition: Partition,
         record: Record,
-        system: Option<System>,
+        system: Option<ForeignSystem>,
     ) -> Self {
         let Some(system) = system
             .filter(|named| named.has_marker_header(&record))
-            .or_else(|| System::of(&record))
+            .or_else(|| ForeignSystem::of(&record))
             .or(system)
         else {
             return Self::outside(topic, partition, record);

@@ -5,37 +5,37 @@ use std::ops::ControlFlow;
 
 use serde::Serialize;
 
-use crate::dlq::dead_letter::Letter;
-use crate::dlq::filter::Terms;
-use crate::dlq::select::Shelf;
-use crate::dlq::view::{Line, Sight};
-use crate::dlq::{DlqError, Office};
+use crate::dlq::dead_letter::DeadLetter;
+use crate::dlq::filter::FilterArgs;
+use crate::dlq::select::DlqSource;
+use crate::dlq::view::{DeadLetterView, Redaction};
+use crate::dlq::{DlqClient, DlqError};
 use redrive_core::case::{CaseChangeInfo, State, Step};
 use redrive_core::class::Reason;
 use redrive_core::headers::name;
 use redrive_core::history::{Entry, History};
 
 #[derive(Debug, Serialize)]
-pub struct Dossier {
+pub struct CaseDetails {
     pub case: String,
     /// The state and its owner as text. `evidence-lost` if the case needs attention and its dead
     /// letter or referenced source record is deleted.
     pub state: String,
     pub claim_version: u32,
     /// `None` if retention has deleted it.
-    pub letter: Option<Line>,
+    pub letter: Option<DeadLetterView>,
     /// The applied version of the key, if the pipeline has a guard.
     pub applied_version: Option<i64>,
     /// `dead-letter.owner`.
     pub team: Option<String>,
     pub runbook: Option<String>,
     /// Oldest first. Includes the other cases of the same origin.
-    pub timeline: Vec<Moment>,
+    pub timeline: Vec<TimelineEntry>,
 }
 
 /// One timeline entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Moment {
+pub struct TimelineEntry {
     /// Epoch milliseconds.
     pub at: i64,
     /// A lane, a topic, or a case.
@@ -43,16 +43,16 @@ pub struct Moment {
     pub what: String,
 }
 
-impl Office {
-    pub fn dossier(
+impl DlqClient {
+    pub fn case_details(
         &self,
-        dlq_source: &Shelf,
+        dlq_source: &DlqSource,
         id: &str,
-        redaction: Sight,
-    ) -> Result<Dossier, DlqError> {
-        let terms = Terms {
+        redaction: Redaction,
+    ) -> Result<CaseDetails, DlqError> {
+        let terms = FilterArgs {
             cases: vec![id.to_owned()],
-            ..Terms::default()
+            ..FilterArgs::default()
         };
         let filter = self
             .with_case_numbers(dlq_source, &terms)?
@@ -84,7 +84,7 @@ impl Office {
         };
         let is_lost =
             letter.as_ref().is_none_or(|letter| letter.is_lost) && case.state.awaits_person();
-        let mut timeline = vec![Moment {
+        let mut timeline = vec![TimelineEntry {
             at: case.born.as_millis(),
             place: id.origin.to_string(),
             what: "written to the source".to_owned(),
@@ -108,7 +108,7 @@ impl Office {
                 .and_then(|(key, _)| versions.applied(&key, letter.place.partition))
         });
         let policy = &self.pipeline.policy.dead_letters;
-        Ok(Dossier {
+        Ok(CaseDetails {
             case: id.to_string(),
             state: if is_lost {
                 State::EvidenceLost.to_string()
@@ -132,7 +132,7 @@ impl Office {
     pub(super) fn moments<'a>(
         &self,
         steps: impl Iterator<Item = &'a Step> + Clone,
-    ) -> Result<Vec<Moment>, DlqError> {
+    ) -> Result<Vec<TimelineEntry>, DlqError> {
         let is_replayed = steps.clone().any(|step| step.case.replay().is_some());
         let jobs = if is_replayed {
             self.jobs()?
@@ -162,7 +162,7 @@ impl Office {
             let replay = case.replay().map(|id| format!(" {id}")).unwrap_or_default();
             let note = note.map(|note| format!(": {note}")).unwrap_or_default();
             let what = format!("{what}{replay}{by}{ticket} → {}{note}", case.state);
-            Moment {
+            TimelineEntry {
                 at: case.changed.as_millis(),
                 place: format!("case #{}", step.id.number),
                 what,
@@ -173,7 +173,7 @@ impl Office {
 }
 
 /// The failures since the last replay, from the history header.
-fn failures(letter: &Letter) -> Vec<Moment> {
+fn failures(letter: &DeadLetter) -> Vec<TimelineEntry> {
     let history: History = letter.parsed(&name::HISTORY).unwrap_or_default();
     let moment = |Entry {
                       lane,
@@ -187,7 +187,7 @@ fn failures(letter: &Letter) -> Vec<Moment> {
         } else {
             String::new()
         };
-        Moment {
+        TimelineEntry {
             at: first.as_millis(),
             place: lane.clone(),
             what: if verdict.reason == Reason::Cancelled {

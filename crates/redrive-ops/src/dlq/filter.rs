@@ -10,8 +10,8 @@ use regex_lite::Regex;
 use serde::{Deserialize, Serialize};
 
 use crate::dlq::DlqError;
-use crate::dlq::dead_letter::Letter;
-use crate::dlq::group::{GroupId, Kind};
+use crate::dlq::dead_letter::DeadLetter;
+use crate::dlq::group::{GroupId, GroupKind};
 use redrive_core::case::{Case, CaseId, State};
 use redrive_core::class::{Class, UnknownWord};
 use redrive_core::headers::name;
@@ -26,7 +26,7 @@ use redrive_topology::timestamp;
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 #[command(next_help_heading = "Filter")]
-pub struct Terms {
+pub struct FilterArgs {
     /// These cases in any state, like 'orders/3/17#1', or orders/3/17 if that record has one case.
     /// A pipeline name selects the pipeline
     #[arg(value_name = "CASE")]
@@ -114,7 +114,7 @@ pub struct Filter {
     attempts: Option<RangeInclusive<u32>>,
     headers: Vec<(String, String)>,
     detail: Option<Regex>,
-    terms: Terms,
+    terms: FilterArgs,
     pub(super) now: Timestamp,
 }
 
@@ -126,7 +126,7 @@ pub(super) struct Origins {
     pub(super) offsets: Option<Range<Offset>>,
 }
 
-impl Terms {
+impl FilterArgs {
     /// Whether no condition is set.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -193,7 +193,9 @@ impl Terms {
                 .concat(),
             None if self.owner.is_some() => vec![State::Claimed],
             None if !self.cases.is_empty() || self.replayed_by.is_some() => State::ALL.to_vec(),
-            None if groups.iter().any(|group| group.kind == Kind::State) => State::ALL.to_vec(),
+            None if groups.iter().any(|group| group.kind == GroupKind::State) => {
+                State::ALL.to_vec()
+            }
             None => default_states.to_vec(),
         };
         let key = |text: &String| match text.strip_prefix("base64:") {
@@ -253,12 +255,12 @@ impl Filter {
     /// `is_decoded_key` is called if the wanted key differs from the record's bytes.
     pub(super) fn matches_record(
         &self,
-        letter: &Letter,
+        letter: &DeadLetter,
         mask: &Mask,
         is_decoded_key: impl FnOnce(&[u8]) -> bool,
     ) -> bool {
         let (
-            Terms {
+            FilterArgs {
                 reason,
                 event_id,
                 operation_id,
@@ -318,7 +320,7 @@ impl Filter {
                 .as_ref()
                 .is_none_or(|detail| detail.is_match(&letter.detail(mask)))
             && self.is_in_groups(|group| {
-                group.kind == Kind::State || group.contains(letter, mask, self.now)
+                group.kind == GroupKind::State || group.contains(letter, mask, self.now)
             })
     }
 
@@ -352,7 +354,7 @@ impl Filter {
         };
         (self.states.contains(&case.state_at(self.now))
             || is_lost && self.states.contains(&State::EvidenceLost))
-            && self.is_in_groups(|group| group.kind != Kind::State || group == group_of(shown))
+            && self.is_in_groups(|group| group.kind != GroupKind::State || group == group_of(shown))
             && self
                 .terms
                 .owner
@@ -367,7 +369,7 @@ impl Filter {
 
     /// Whether any condition needs the dead letter record itself.
     pub(super) fn needs_record(&self) -> bool {
-        let Terms {
+        let FilterArgs {
             cases,
             group,
             origin,
@@ -379,7 +381,7 @@ impl Filter {
             ..
         } = self.terms.clone();
         self.terms
-            != Terms {
+            != FilterArgs {
                 cases,
                 group,
                 origin,
@@ -388,7 +390,7 @@ impl Filter {
                 state,
                 owner,
                 replayed_by,
-                ..Terms::default()
+                ..FilterArgs::default()
             }
             || self
                 .groups
@@ -408,7 +410,7 @@ impl Filter {
 
     /// Terms that match no dead letter written after this filter was read, and whose times are not
     /// relative.
-    pub(crate) fn pinned(&self) -> Terms {
+    pub(crate) fn pinned(&self) -> FilterArgs {
         if !self.cases.is_empty() && self.since.or(self.until).is_none() {
             return self.terms.clone();
         }
@@ -417,7 +419,7 @@ impl Filter {
             self.since.map(text),
             Some(text(self.until.unwrap_or(self.now))),
         );
-        Terms {
+        FilterArgs {
             since,
             until,
             ..self.terms.clone()
@@ -448,7 +450,7 @@ pub fn time_of(flag: &str, text: &str, now: Timestamp) -> Result<Timestamp, DlqE
 }
 
 fn group_of(state: State) -> GroupId {
-    GroupId::of(Kind::State, state.as_str())
+    GroupId::of(GroupKind::State, state.as_str())
 }
 
 /// The words of a comma-separated list, in lower case.

@@ -1,6 +1,6 @@
 //! Parses the headers of other systems' dead letters.
 //!
-//! Holds the header names and encodings of each [`System`] and maps them to a class and a reason.
+//! Holds the header names and encodings of each [`ForeignSystem`] and maps them to a class and a reason.
 //! Does no I/O. The headers are untrusted and may hold any bytes; unreadable values are ignored.
 
 mod apache;
@@ -19,7 +19,7 @@ use redrive_core::time::Timestamp;
 
 /// A system whose dead letters can be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum System {
+pub enum ForeignSystem {
     /// Spring for Apache Kafka, with or without its retry topics.
     Spring,
     /// A sink of Kafka Connect.
@@ -34,7 +34,7 @@ pub enum System {
     Wolverine,
 }
 
-impl System {
+impl ForeignSystem {
     /// Every system, in the order of the documentation.
     pub(crate) const ALL: [Self; 6] = [
         Self::Spring,
@@ -81,7 +81,7 @@ impl System {
     }
 
     /// Reads a record as a dead letter of this system, whether it is one or not.
-    pub(crate) fn read(self, record: &Record) -> Account {
+    pub(crate) fn read(self, record: &Record) -> ForeignMetadata {
         match self {
             Self::Spring => spring::read(record),
             Self::Connect => apache::read_connect(record),
@@ -116,7 +116,7 @@ impl System {
     }
 }
 
-impl FromStr for System {
+impl FromStr for ForeignSystem {
     type Err = UnknownWord;
 
     fn from_str(word: &str) -> Result<Self, UnknownWord> {
@@ -131,7 +131,7 @@ impl FromStr for System {
 
 /// The metadata of a foreign dead letter, in redrive's terms.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Account {
+pub(crate) struct ForeignMetadata {
     /// Where the record first failed.
     pub(crate) origin: Option<Origin>,
     /// The timestamp of the original record.

@@ -1,6 +1,6 @@
 //! Groups and counts dead letters.
 //!
-//! Counting and the `--group` filter both use `Kind::name_of`, so an id selects exactly the dead
+//! Counting and the `--group` filter both use `GroupKind::name_of`, so an id selects exactly the dead
 //! letters counted under it.
 
 use std::borrow::Cow;
@@ -12,10 +12,10 @@ use std::ops::ControlFlow;
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::dlq::dead_letter::{Letter, http_status};
+use crate::dlq::dead_letter::{DeadLetter, http_status};
 use crate::dlq::filter::Filter;
-use crate::dlq::select::Shelf;
-use crate::dlq::{DlqError, Office};
+use crate::dlq::select::DlqSource;
+use crate::dlq::{DlqClient, DlqError};
 use redrive_core::case::{CaseId, State};
 use redrive_core::mask::Mask;
 use redrive_core::time::Timestamp;
@@ -29,7 +29,7 @@ const LONGEST_FINGERPRINT: usize = 160;
 
 /// What dead letters are grouped by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Kind {
+pub enum GroupKind {
     State,
     Class,
     Reason,
@@ -44,14 +44,14 @@ pub enum Kind {
 /// the hash must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct GroupId {
-    pub(super) kind: Kind,
+    pub(super) kind: GroupKind,
     hash: u64,
 }
 
 #[derive(Debug, Default, Serialize)]
 pub struct Groups {
     pub total: u64,
-    /// Keyed by [`Kind`], largest first.
+    /// Keyed by [`GroupKind`], largest first.
     pub by: BTreeMap<&'static str, Vec<Group>>,
 }
 
@@ -73,20 +73,25 @@ pub struct Group {
 #[derive(Default)]
 struct Counts {
     total: u64,
-    by: HashMap<Kind, HashMap<Option<GroupId>, Group>>,
+    by: HashMap<GroupKind, HashMap<Option<GroupId>, Group>>,
 }
 
-impl Office {
+impl DlqClient {
     /// Counts all dead letters that match.
-    pub fn groups(&self, dlq_source: &Shelf, filter: &Filter) -> Result<Groups, DlqError> {
+    pub fn groups(&self, dlq_source: &DlqSource, filter: &Filter) -> Result<Groups, DlqError> {
         let mut counts = Counts::default();
         self.scan(dlq_source, filter, |letter| {
             counts.add(&letter, &self.pipeline.policy.dead_letters.mask, filter.now);
             ControlFlow::Continue(())
         })?;
-        if matches!(dlq_source, Shelf::Own) && filter.states.contains(&State::EvidenceLost) {
+        if matches!(dlq_source, DlqSource::Own) && filter.states.contains(&State::EvidenceLost) {
             for (_, id, case) in self.without_evidence(filter)? {
-                counts.add_to(Kind::State, State::EvidenceLost.as_str(), &id, case.opened);
+                counts.add_to(
+                    GroupKind::State,
+                    State::EvidenceLost.as_str(),
+                    &id,
+                    case.opened,
+                );
                 counts.total += 1;
             }
         }
@@ -94,7 +99,7 @@ impl Office {
     }
 }
 
-impl Kind {
+impl GroupKind {
     /// In the order in which they are printed.
     pub const ALL: [Self; 7] = [
         Self::State,
@@ -119,7 +124,12 @@ impl Kind {
     }
 
     /// The name of the group of this kind that a dead letter belongs to, if any.
-    fn name_of<'a>(self, letter: &'a Letter, mask: &Mask, now: Timestamp) -> Option<Cow<'a, str>> {
+    fn name_of<'a>(
+        self,
+        letter: &'a DeadLetter,
+        mask: &Mask,
+        now: Timestamp,
+    ) -> Option<Cow<'a, str>> {
         Some(match self {
             Self::State => letter.state_at(now).as_str().into(),
             Self::Class => letter.class().into(),
@@ -146,7 +156,7 @@ impl Kind {
 }
 
 impl GroupId {
-    pub(super) fn of(kind: Kind, name: &str) -> Self {
+    pub(super) fn of(kind: GroupKind, name: &str) -> Self {
         Self {
             kind,
             hash: xxh3_64(name.as_bytes()),
@@ -155,7 +165,7 @@ impl GroupId {
 
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (kind, hash) = text.rsplit_once('-').filter(|(_, hash)| hash.len() == 16)?;
-        let kind = Kind::ALL
+        let kind = GroupKind::ALL
             .into_iter()
             .find(|known| known.as_str().eq_ignore_ascii_case(kind))?;
         Some(Self {
@@ -164,7 +174,7 @@ impl GroupId {
         })
     }
 
-    pub(super) fn contains(self, letter: &Letter, mask: &Mask, now: Timestamp) -> bool {
+    pub(super) fn contains(self, letter: &DeadLetter, mask: &Mask, now: Timestamp) -> bool {
         self.kind
             .name_of(letter, mask, now)
             .is_some_and(|name| Self::of(self.kind, &name) == self)
@@ -178,16 +188,16 @@ impl fmt::Display for GroupId {
 }
 
 impl Counts {
-    fn add(&mut self, letter: &Letter, mask: &Mask, now: Timestamp) {
+    fn add(&mut self, letter: &DeadLetter, mask: &Mask, now: Timestamp) {
         self.total += 1;
-        for kind in Kind::ALL {
+        for kind in GroupKind::ALL {
             if let Some(name) = kind.name_of(letter, mask, now) {
                 self.add_to(kind, &name, &letter.id, letter.record.timestamp);
             }
         }
     }
 
-    fn add_to(&mut self, kind: Kind, name: &str, case: &CaseId, at: Timestamp) {
+    fn add_to(&mut self, kind: GroupKind, name: &str, case: &CaseId, at: Timestamp) {
         let (groups, at) = (self.by.entry(kind).or_default(), at.as_millis());
         let id = Some(GroupId::of(kind, name))
             .filter(|id| groups.len() < MOST_GROUPS || groups.contains_key(&Some(*id)));
@@ -204,7 +214,7 @@ impl Counts {
     }
 
     fn sorted(mut self) -> Groups {
-        let sorted = |kind: Kind| {
+        let sorted = |kind: GroupKind| {
             let mut groups: Vec<Group> = self
                 .by
                 .remove(&kind)
@@ -215,7 +225,7 @@ impl Counts {
             (kind.as_str(), groups)
         };
         Groups {
-            by: Kind::ALL.into_iter().map(sorted).collect(),
+            by: GroupKind::ALL.into_iter().map(sorted).collect(),
             total: self.total,
         }
     }

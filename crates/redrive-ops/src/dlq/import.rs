@@ -12,14 +12,14 @@ use std::time::Duration;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::dlq::audit::Action;
-use crate::dlq::dead_letter::{Letter, header, origin_headers, record};
-use crate::dlq::filter::{Filter, Terms};
-use crate::dlq::replay::results::Results;
-use crate::dlq::replay::{BATCH_BYTES, draw_id, weight};
-use crate::dlq::select::Shelf;
+use crate::dlq::audit::AuditAction;
+use crate::dlq::dead_letter::{DeadLetter, header, origin_headers, record};
+use crate::dlq::filter::{Filter, FilterArgs};
+use crate::dlq::replay::results::ReplayResults;
+use crate::dlq::replay::{BATCH_BYTES, generate_id, weight};
+use crate::dlq::select::DlqSource;
 use crate::dlq::versions::Versions;
-use crate::dlq::{DlqError, Office};
+use crate::dlq::{DlqClient, DlqError};
 use redrive_core::case::{CaseIndex, State};
 use redrive_core::class::{Class, Reason};
 use redrive_core::control::RequestStatus;
@@ -28,8 +28,8 @@ use redrive_core::position::Partition;
 use redrive_core::repartition::Partitioner;
 use redrive_core::replay::{ReplayId, ReplayKind, ReplayResult};
 use redrive_kafka::admin::max_message_bytes;
-use redrive_kafka::ops::control_client::{DeskError, PATIENCE};
-use redrive_kafka::ops::producer::{Line, Scribe};
+use redrive_kafka::ops::control_client::{OpsError, RESPONSE_TIMEOUT};
+use redrive_kafka::ops::producer::{OpsProducer, OutgoingRecord};
 
 pub mod file;
 mod fit;
@@ -44,12 +44,12 @@ pub enum Source<'a> {
     /// NDJSON in the format of `export`. The file is reopened for each pass.
     File(&'a dyn Fn() -> std::io::Result<Box<dyn BufRead>>),
     /// The matching records of a foreign topic.
-    Topic(Shelf, Box<Filter>),
+    Topic(DlqSource, Box<Filter>),
 }
 
 /// The counts of an import or of its dry run.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Imported {
+pub struct ImportSummary {
     pub read: u64,
     /// The number of records sent to task owners.
     pub sent: u64,
@@ -61,22 +61,22 @@ pub struct Imported {
 }
 
 /// Assigns dead letters to tasks and detects duplicates.
-struct Sorter<'a> {
-    client: &'a Office,
+struct TaskAssigner<'a> {
+    client: &'a DlqClient,
     tasks: NonZeroU32,
     versions: Versions<'a>,
     indexes: BTreeMap<Partition, CaseIndex>,
-    counts: Imported,
+    counts: ImportSummary,
 }
 
-impl Office {
+impl DlqClient {
     /// The dry run. Fails at the first dead letter that is incomplete or too large for the replay
     /// topic.
-    pub fn preview_import(&self, source: &Source<'_>) -> Result<Imported, DlqError> {
+    pub fn preview_import(&self, source: &Source<'_>) -> Result<ImportSummary, DlqError> {
         self.preview_within(source, self.replay_topic_limit()?)
     }
 
-    fn replay_topic_limit(&self) -> Result<Option<usize>, DeskError> {
+    fn replay_topic_limit(&self) -> Result<Option<usize>, OpsError> {
         Ok(max_message_bytes(
             &self.topology,
             &self.pipeline.replay.name,
@@ -87,8 +87,8 @@ impl Office {
         &self,
         source: &Source<'_>,
         limit: Option<usize>,
-    ) -> Result<Imported, DlqError> {
-        let id = draw_id("import", self.now());
+    ) -> Result<ImportSummary, DlqError> {
+        let id = generate_id("import", self.now());
         self.sort(source, |location, task, letter| {
             let Some(limit) = limit else { return Ok(()) };
             let (topic, _, record) = self.copy_to_import(&id, task, letter);
@@ -102,20 +102,24 @@ impl Office {
     }
 
     /// Imports, then waits for as long as results keep arriving.
-    pub fn import(&self, source: &Source<'_>, action: &Action<'_>) -> Result<Imported, DlqError> {
+    pub fn import(
+        &self,
+        source: &Source<'_>,
+        action: &AuditAction<'_>,
+    ) -> Result<ImportSummary, DlqError> {
         // Validate the whole file before sending anything.
         let limit = self.replay_topic_limit()?;
         let preview = self.preview_within(source, limit)?;
         if preview.read == 0 {
             return Err(self.refuse(action, "nothing matches"));
         }
-        let id = draw_id("import", self.now());
-        let producer = Scribe::transactional(
+        let id = generate_id("import", self.now());
+        let producer = OpsProducer::transactional(
             &self.topology.kafka,
             &self.pipeline,
             self.transactional_id(&id),
         )?;
-        let mut results = Results::follow(self, &id, &self.case_ends()?, None)?;
+        let mut results = ReplayResults::follow(self, &id, &self.case_ends()?, None)?;
         let (mut batch, mut bytes) = (
             vec![self.audited(action, RequestStatus::Obeyed, id.as_str(), json!(preview))],
             0,
@@ -129,7 +133,7 @@ impl Office {
                     producer.write(std::mem::take(&mut batch))?;
                 }
                 let mut written = producer.write(vec![line]);
-                if let Err(DeskError::Topic { detail, .. }) = &mut written {
+                if let Err(OpsError::Topic { detail, .. }) = &mut written {
                     *detail = format!("{location} was not written: {detail}");
                 }
                 return Ok(written?);
@@ -146,7 +150,8 @@ impl Office {
             producer.write(batch)?;
         }
         let mut last_progress = (self.clocks)().mono;
-        while results.ended() < counts.sent && (self.clocks)().mono.since(last_progress) < PATIENCE
+        while results.ended() < counts.sent
+            && (self.clocks)().mono.since(last_progress) < RESPONSE_TIMEOUT
         {
             if results.poll_receipts(Duration::from_millis(100))? {
                 last_progress = (self.clocks)().mono;
@@ -168,19 +173,19 @@ impl Office {
     fn sort(
         &self,
         source: &Source<'_>,
-        mut send: impl FnMut(&str, Partition, Letter) -> Result<(), DlqError>,
-    ) -> Result<Imported, DlqError> {
-        let cases = self.case_ranges(&Shelf::Own)?;
+        mut send: impl FnMut(&str, Partition, DeadLetter) -> Result<(), DlqError>,
+    ) -> Result<ImportSummary, DlqError> {
+        let cases = self.case_ranges(&DlqSource::Own)?;
         let tasks = u32::try_from(cases.len())
             .ok()
             .and_then(NonZeroU32::new)
             .unwrap_or(NonZeroU32::MIN);
-        let mut assigner = Sorter {
+        let mut assigner = TaskAssigner {
             client: self,
             tasks,
             versions: self.versions()?,
             indexes: BTreeMap::new(),
-            counts: Imported::default(),
+            counts: ImportSummary::default(),
         };
         self.steps(&cases, |task, step| {
             assigner
@@ -191,9 +196,9 @@ impl Office {
         })?;
         // The cases topic has no entry for dead letters that predate cases.
         self.scan(
-            &Shelf::Own,
-            &Terms::default().read(&[State::Open], self.now())?,
-            |Letter {
+            &DlqSource::Own,
+            &FilterArgs::default().read(&[State::Open], self.now())?,
+            |DeadLetter {
                  place, id, case, ..
              }| {
                 assigner
@@ -204,7 +209,7 @@ impl Office {
                 ControlFlow::Continue(())
             },
         )?;
-        let mut take = |location: &str, mut letter: Letter| {
+        let mut take = |location: &str, mut letter: DeadLetter| {
             let task = assigner.task_of(&mut letter);
             assigner.versions.check_decoded()?;
             task.map_or(Ok(()), |task| send(location, task, letter))
@@ -234,7 +239,12 @@ impl Office {
         Ok(assigner.counts)
     }
 
-    fn copy_to_import(&self, id: &ReplayId, task: Partition, letter: Letter) -> Line<'_> {
+    fn copy_to_import(
+        &self,
+        id: &ReplayId,
+        task: Partition,
+        letter: DeadLetter,
+    ) -> OutgoingRecord<'_> {
         let (replays, attempts) = (
             letter.replays(),
             letter.parsed::<u32>(&name::ATTEMPT).unwrap_or(0),
@@ -290,10 +300,10 @@ impl Office {
     }
 }
 
-impl Sorter<'_> {
+impl TaskAssigner<'_> {
     /// The task for a dead letter, or `None` if it is skipped. A case number that is in use is
     /// replaced by the next free one.
-    fn task_of(&mut self, letter: &mut Letter) -> Option<Partition> {
+    fn task_of(&mut self, letter: &mut DeadLetter) -> Option<Partition> {
         let task = self.place(letter);
         let index = self.indexes.entry(task).or_default();
         let why = if letter.case.state.is_finished() {
@@ -322,7 +332,7 @@ impl Sorter<'_> {
 
     /// The task whose guard knows the key. Otherwise the source partition of the record, or the
     /// partition of its key.
-    fn place(&mut self, letter: &Letter) -> Partition {
+    fn place(&mut self, letter: &DeadLetter) -> Partition {
         let origin = &letter.id.origin;
         let kept = Partition((origin.partition.0.unsigned_abs() % self.tasks).cast_signed());
         let by_key = letter

@@ -1,18 +1,18 @@
 //! Matches `--key` against keys that have a schema (`decode-key`).
 
-use crate::dlq::Office;
-use crate::dlq::dead_letter::Letter;
+use crate::dlq::DlqClient;
+use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::Filter;
 
-impl Office {
+impl DlqClient {
     /// [`Filter::matches_record`] with this pipeline's mask and key schemas.
-    pub(super) fn matches_record(&self, filter: &Filter, letter: &Letter) -> bool {
+    pub(super) fn matches_record(&self, filter: &Filter, letter: &DeadLetter) -> bool {
         let mask = &self.pipeline.policy.dead_letters.mask;
         filter.matches_record(letter, mask, |typed| self.has_decoded_key(letter, typed))
     }
 
     /// A key whose schema cannot be fetched does not match, and the result gets a warning.
-    fn has_decoded_key(&self, letter: &Letter, typed: &[u8]) -> bool {
+    fn has_decoded_key(&self, letter: &DeadLetter, typed: &[u8]) -> bool {
         let Some(key) = &letter.record.key else {
             return false;
         };

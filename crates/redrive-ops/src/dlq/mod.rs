@@ -13,8 +13,8 @@ use redrive_codec::Codec;
 use redrive_core::position::Partition;
 use redrive_core::time::{Now, Timestamp};
 use redrive_kafka::admin::offsets::Isolation;
-use redrive_kafka::ops::control_client::DeskError;
-use redrive_kafka::ops::range_reader::Logs;
+use redrive_kafka::ops::control_client::OpsError;
+use redrive_kafka::ops::range_reader::RangeReader;
 use redrive_topology::model::{Pipeline, Topology};
 
 pub mod audit;
@@ -27,8 +27,8 @@ pub mod foreign;
 pub mod group;
 pub mod import;
 mod key;
+mod payload_ref;
 pub mod pending;
-mod referred;
 pub mod replay;
 pub mod select;
 pub(crate) mod trace;
@@ -40,10 +40,10 @@ pub mod warning;
 pub(crate) type Clocks = Arc<dyn Fn() -> Now + Send + Sync>;
 
 /// The dead letter client of one pipeline. Every call blocks. Reuse it to keep its connections.
-pub struct Office {
+pub struct DlqClient {
     topology: Topology,
     pipeline: Pipeline,
-    logs: Logs,
+    logs: RangeReader,
     codec: Mutex<Codec>,
     clocks: Clocks,
     /// By task, the time of the newest dead letter that was found without the history of its case.
@@ -66,17 +66,17 @@ pub enum DlqError {
     NotFound(String),
     /// Kafka could not be read or written.
     #[error(transparent)]
-    Kafka(#[from] DeskError),
+    Kafka(#[from] OpsError),
 }
 
-impl Office {
+impl DlqClient {
     /// Creates the client without contacting the brokers.
     pub fn open(
         topology: &Topology,
         pipeline: &Pipeline,
         clocks: Clocks,
     ) -> Result<Self, DlqError> {
-        let logs = Logs::open(&topology.kafka, pipeline, Isolation::Committed)?;
+        let logs = RangeReader::open(&topology.kafka, pipeline, Isolation::Committed)?;
         let codec = Codec::for_operators(topology, pipeline);
         let codec = Mutex::new(codec.map_err(|error| DlqError::Input(error.to_string()))?);
         Ok(Self {
@@ -103,12 +103,12 @@ impl Office {
     }
 
     /// A second reader, to follow a topic while the main one is in use.
-    fn reader(&self, isolation: Isolation) -> Result<Logs, DeskError> {
-        Logs::open(&self.topology.kafka, &self.pipeline, isolation)
+    fn reader(&self, isolation: Isolation) -> Result<RangeReader, OpsError> {
+        RangeReader::open(&self.topology.kafka, &self.pipeline, isolation)
     }
 }
 
-impl fmt::Debug for Office {
+impl fmt::Debug for DlqClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("DlqClient")
             .field("pipeline", &self.pipeline.name)

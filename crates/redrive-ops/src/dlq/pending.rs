@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::ControlFlow;
 
-use crate::dlq::change::Wish;
-use crate::dlq::dead_letter::Letter;
+use crate::dlq::change::PreparedRequest;
+use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::Filter;
-use crate::dlq::{DlqError, Office};
+use crate::dlq::{DlqClient, DlqError};
 use redrive_core::control::Command;
 use redrive_core::headers::name;
 use redrive_core::position::{Offset, Origin, Partition};
@@ -21,17 +21,17 @@ pub struct Pending {
     pub(crate) lane: String,
     /// The earliest time of the next attempt.
     pub due: Timestamp,
-    pub letter: Letter,
+    pub letter: DeadLetter,
 }
 
 /// An operator action on a pending record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Intent {
+pub enum PendingAction {
     Expedite,
     Cancel,
 }
 
-impl Office {
+impl DlqClient {
     /// Calls `each` for the matching pending records, restricted to `names` and `lane` if given.
     pub fn pending(
         &self,
@@ -93,7 +93,7 @@ impl Office {
             }
             self.logs.read(&ranges, |task, record| {
                 let (offset, lane_due) = (record.offset, record.timestamp.plus(tier.delay));
-                let letter = Letter::new(topic, task, record);
+                let letter = DeadLetter::new(topic, task, record);
                 let is_gone = withdrawn.get(&task).is_some_and(|notes| {
                     notes.0.get(&(tier.label.clone(), offset)) == Some(&letter.id.origin)
                 });
@@ -143,9 +143,9 @@ impl Office {
     }
 }
 
-impl Intent {
+impl PendingAction {
     /// The request for the named record, or `None` if the name is invalid.
-    pub fn wish(self, name: &str) -> Option<Wish> {
+    pub fn to_request(self, name: &str) -> Option<PreparedRequest> {
         let Origin {
             topic,
             partition,
@@ -161,7 +161,7 @@ impl Intent {
                 offset,
             },
         };
-        Some(Wish {
+        Some(PreparedRequest {
             subject: name.to_owned(),
             obstacle: None,
             task: partition,

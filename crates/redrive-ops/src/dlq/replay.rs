@@ -1,6 +1,6 @@
 //! Replays send records back into their pipeline at a limited rate and track the results.
 //!
-//! An [`Order`] describes the replay. Its [`plan`] is what the dry run shows and the [`job`] sends.
+//! An [`ReplaySpec`] describes the replay. Its [`plan`] is what the dry run shows and the [`job`] sends.
 //! Each batch of copies is written in one transaction with the progress of the job. The results
 //! decide whether the job continues.
 
@@ -11,8 +11,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::dlq::digest::Digest;
-use crate::dlq::filter::Terms;
-use crate::dlq::{DlqError, Office};
+use crate::dlq::filter::FilterArgs;
+use crate::dlq::{DlqClient, DlqError};
 use redrive_core::limits::Share;
 use redrive_core::record::Record;
 use redrive_core::replay::{ReplayId, ReplayResult};
@@ -35,10 +35,10 @@ pub(super) const BATCH_BYTES: usize = 8 << 20;
 /// Which records to send again, and how.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Order {
-    pub kind: Kind,
-    pub filter: Terms,
-    pub options: Options,
+pub struct ReplaySpec {
+    pub kind: ReplayMode,
+    pub filter: FilterArgs,
+    pub options: ReplayOptions,
     /// The corrected value of an edit. It is not stored in the job, so only the starting process
     /// has it.
     #[serde(skip)]
@@ -51,7 +51,7 @@ pub struct Order {
 /// The origin of the records to send.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Kind {
+pub enum ReplayMode {
     /// Dead letters.
     #[default]
     Replay,
@@ -65,7 +65,7 @@ pub enum Kind {
 #[derive(Clone, Debug, Default, PartialEq, clap::Args, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 #[command(next_help_heading = "Replay")]
-pub struct Options {
+pub struct ReplayOptions {
     /// Select all records; required if there is no filter
     #[arg(long)]
     pub(crate) all: bool,
@@ -113,7 +113,7 @@ pub struct Options {
 
 /// Parsed replay options.
 #[derive(Clone, Debug)]
-struct Rules {
+struct ParsedOptions {
     expect: BTreeMap<ReplayResult, u64>,
     /// Records per second.
     rate: Option<f64>,
@@ -124,7 +124,7 @@ struct Rules {
     wait: Option<Duration>,
 }
 
-impl Kind {
+impl ReplayMode {
     /// The name used in ids and audit records.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -135,12 +135,12 @@ impl Kind {
     }
 }
 
-impl Options {
+impl ReplayOptions {
     const fn has_threshold(&self) -> bool {
         self.stop_after_failures.is_some() || self.stop_at_failure_rate.is_some()
     }
 
-    fn read(&self, pipeline: &Pipeline) -> Result<Rules, DlqError> {
+    fn read(&self, pipeline: &Pipeline) -> Result<ParsedOptions, DlqError> {
         let bad = |flag: &str, text: &str, wanted: &str| {
             DlqError::Input(format!("`--{flag}`: `{text}` is not {wanted}"))
         };
@@ -199,7 +199,7 @@ impl Options {
                 .map(|tier| tier.delay);
             found.ok_or_else(|| bad("to", text, &format!("a tier\nhint: there are `{known}`")))
         };
-        Ok(Rules {
+        Ok(ParsedOptions {
             expect: self
                 .expect
                 .as_ref()
@@ -225,7 +225,7 @@ impl Options {
     }
 }
 
-impl Office {
+impl DlqClient {
     /// The `transactional.id` of a job. It fences any other process that runs the job.
     pub(super) fn transactional_id(&self, id: &ReplayId) -> String {
         format!("{}.replay.{id}", self.topology.app)
@@ -237,7 +237,7 @@ impl Office {
     clippy::expect_used,
     reason = "the id consists of a word, digits and hyphens"
 )]
-pub fn draw_id(what: &'static str, now: Timestamp) -> ReplayId {
+pub fn generate_id(what: &'static str, now: Timestamp) -> ReplayId {
     let digits: Vec<char> = now
         .to_rfc3339()
         .chars()

@@ -9,11 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::ControlFlow;
 
-use crate::dlq::dead_letter::Letter;
-use crate::dlq::filter::{Filter, Terms};
-use crate::dlq::foreign::System;
-use crate::dlq::referred::Referred;
-use crate::dlq::{DlqError, Office};
+use crate::dlq::dead_letter::DeadLetter;
+use crate::dlq::filter::{Filter, FilterArgs};
+use crate::dlq::foreign::ForeignSystem;
+use crate::dlq::payload_ref::PayloadRefChecker;
+use crate::dlq::{DlqClient, DlqError};
 use redrive_core::case::{Case, CaseId, CaseIndex, State, Step};
 use redrive_core::position::{Offset, OffsetRange, Origin, Partition, TopicName};
 use redrive_core::time::Timestamp;
@@ -27,20 +27,20 @@ const LOOK_BACK: u64 = 10_000;
 
 /// The topic to read dead letters from.
 #[derive(Clone, Debug, Default)]
-pub enum Shelf {
+pub enum DlqSource {
     /// The pipeline's own dead letter topic.
     #[default]
     Own,
     /// Another system's topic. The system is detected from the headers if it is not given. These
     /// dead letters have no cases.
-    Foreign(TopicName, Option<System>),
+    Foreign(TopicName, Option<ForeignSystem>),
 }
 
 /// The newest dead letters that match a filter.
 #[derive(Debug, Default)]
 pub struct Page {
     /// Newest first.
-    pub letters: Vec<Letter>,
+    pub letters: Vec<DeadLetter>,
     /// The number of older matches found.
     pub more: u64,
     /// The number of older offsets not read. Each may be another match.
@@ -53,20 +53,20 @@ pub struct Cursor(Timestamp, Offset, Partition);
 
 /// What was read from the cases topic, by task.
 #[derive(Debug, Default)]
-struct Changed {
+struct CaseChanges {
     /// The cases that changed after they were opened.
     indexes: BTreeMap<Partition, CaseIndex>,
     /// The time of the oldest first step. The first step of an older dead letter is missing.
     oldest: BTreeMap<Partition, Timestamp>,
 }
 
-impl Office {
+impl DlqClient {
     /// Calls `each` for every matching dead letter, in offset order within a task.
     pub fn scan(
         &self,
-        dlq_source: &Shelf,
+        dlq_source: &DlqSource,
         filter: &Filter,
-        each: impl FnMut(Letter) -> ControlFlow<()>,
+        each: impl FnMut(DeadLetter) -> ControlFlow<()>,
     ) -> Result<(), DlqError> {
         self.scan_in(
             dlq_source,
@@ -78,7 +78,11 @@ impl Office {
 
     /// The same terms with full case ids: a source record like `orders/3/17` stands for its only
     /// case.
-    pub fn with_case_numbers(&self, dlq_source: &Shelf, terms: &Terms) -> Result<Terms, DlqError> {
+    pub fn with_case_numbers(
+        &self,
+        dlq_source: &DlqSource,
+        terms: &FilterArgs,
+    ) -> Result<FilterArgs, DlqError> {
         let first = |text: &String| {
             Some(CaseId {
                 origin: Origin::read(text)?,
@@ -86,7 +90,7 @@ impl Office {
             })
         };
         let short: Vec<CaseId> = terms.cases.iter().filter_map(first).collect();
-        let is_needed = !short.is_empty() && matches!(dlq_source, Shelf::Own);
+        let is_needed = !short.is_empty() && matches!(dlq_source, DlqSource::Own);
         let steps = if is_needed {
             self.history(&short.iter().collect())?
         } else {
@@ -115,7 +119,7 @@ impl Office {
                 ))),
             }
         };
-        Ok(Terms {
+        Ok(FilterArgs {
             cases: terms.cases.iter().map(full).collect::<Result<_, _>>()?,
             ..terms.clone()
         })
@@ -124,15 +128,18 @@ impl Office {
     /// The newest `rows` dead letters that match, of those that are listed `after` a cursor.
     pub fn newest(
         &self,
-        dlq_source: &Shelf,
+        dlq_source: &DlqSource,
         filter: &Filter,
         rows: usize,
         after: Option<Cursor>,
     ) -> Result<Page, DlqError> {
         let mut left = self.candidate_ranges(dlq_source, filter)?;
-        let (mut changed, mut cases_left) = (Changed::default(), self.case_ranges(dlq_source)?);
-        let (mut page, mut reached, mut referred) =
-            (Page::default(), BTreeMap::new(), Referred::new(self));
+        let (mut changed, mut cases_left) = (CaseChanges::default(), self.case_ranges(dlq_source)?);
+        let (mut page, mut reached, mut referred) = (
+            Page::default(),
+            BTreeMap::new(),
+            PayloadRefChecker::new(self),
+        );
         let mut step = u64::try_from(rows)
             .unwrap_or(LOOK_BACK)
             .clamp(64, LOOK_BACK);
@@ -203,7 +210,7 @@ impl Office {
         let cases = if ranges.is_empty() {
             Vec::new()
         } else {
-            self.case_ranges(&Shelf::Own)?
+            self.case_ranges(&DlqSource::Own)?
         };
         for range in &ranges {
             let (task, mut first, mut index) = (range.partition, None, CaseIndex::default());
@@ -234,10 +241,10 @@ impl Office {
     /// As [`Self::scan`], in these ranges.
     pub(super) fn scan_in(
         &self,
-        dlq_source: &Shelf,
+        dlq_source: &DlqSource,
         mut ranges: Vec<OffsetRange>,
         filter: &Filter,
-        mut each: impl FnMut(Letter) -> ControlFlow<()>,
+        mut each: impl FnMut(DeadLetter) -> ControlFlow<()>,
     ) -> Result<(), DlqError> {
         ranges.retain(|range| length(range) > 0);
         let mut cases = self.case_ranges(dlq_source)?;
@@ -251,7 +258,7 @@ impl Office {
         let (mut rest, mut flow, mut referred) = (
             ranges.as_slice(),
             ControlFlow::Continue(()),
-            Referred::new(self),
+            PayloadRefChecker::new(self),
         );
         while !rest.is_empty() && flow.is_continue() {
             let mut steps = 0;
@@ -260,7 +267,7 @@ impl Office {
                 steps <= STEPS_AT_ONCE
             };
             let (together, later) = rest.split_at(rest.iter().take_while(fits).count().max(1));
-            let mut changed = Changed::default();
+            let mut changed = CaseChanges::default();
             let of_them: Vec<OffsetRange> = together
                 .iter()
                 .filter_map(|range| cases.get(&range.partition).cloned())
@@ -286,7 +293,7 @@ impl Office {
     /// The offset ranges that can contain matching dead letters.
     pub(super) fn candidate_ranges(
         &self,
-        dlq_source: &Shelf,
+        dlq_source: &DlqSource,
         filter: &Filter,
     ) -> Result<Vec<OffsetRange>, DlqError> {
         self.candidate_ranges_with(
@@ -299,10 +306,10 @@ impl Office {
     /// The [history](Self::history) of the cases that a filter names.
     pub(super) fn history_of_named(
         &self,
-        dlq_source: &Shelf,
+        dlq_source: &DlqSource,
         filter: &Filter,
     ) -> Result<Vec<(Partition, Step)>, DlqError> {
-        if filter.cases.is_empty() || !matches!(dlq_source, Shelf::Own) {
+        if filter.cases.is_empty() || !matches!(dlq_source, DlqSource::Own) {
             return Ok(Vec::new());
         }
         self.history(&filter.cases.iter().collect())
@@ -311,13 +318,13 @@ impl Office {
     /// Like [`Self::candidate_ranges`], for callers that have already read the history.
     pub(super) fn candidate_ranges_with(
         &self,
-        dlq_source: &Shelf,
+        dlq_source: &DlqSource,
         filter: &Filter,
         history: &[(Partition, Step)],
     ) -> Result<Vec<OffsetRange>, DlqError> {
         let topic = match dlq_source {
-            Shelf::Own => &self.pipeline.dead_letter.name,
-            Shelf::Foreign(topic, _) => topic,
+            DlqSource::Own => &self.pipeline.dead_letter.name,
+            DlqSource::Foreign(topic, _) => topic,
         };
         let mut ranges = self.logs.ranges(topic)?;
         if let Some(since) = filter.since {
@@ -362,7 +369,7 @@ impl Office {
                 .any(|origin| origin.partition == range.partition)
         };
         let (likely, others): (Vec<_>, Vec<_>) = self
-            .case_ranges(&Shelf::Own)?
+            .case_ranges(&DlqSource::Own)?
             .into_iter()
             .partition(is_likely);
         let mut found: Vec<(Partition, Step)> = Vec::new();
@@ -394,8 +401,8 @@ impl Office {
     }
 
     /// Fetch these after the dead letter ranges, so that they cover the case of every dead letter.
-    pub(super) fn case_ranges(&self, dlq_source: &Shelf) -> Result<Vec<OffsetRange>, DlqError> {
-        Ok(if matches!(dlq_source, Shelf::Own) {
+    pub(super) fn case_ranges(&self, dlq_source: &DlqSource) -> Result<Vec<OffsetRange>, DlqError> {
+        Ok(if matches!(dlq_source, DlqSource::Own) {
             self.logs.ranges(&self.pipeline.cases.name)?
         } else {
             Vec::new()
@@ -404,14 +411,18 @@ impl Office {
 
     fn letters(
         &self,
-        dlq_source: &Shelf,
+        dlq_source: &DlqSource,
         ranges: &[OffsetRange],
-        mut each: impl FnMut(Letter) -> ControlFlow<()>,
+        mut each: impl FnMut(DeadLetter) -> ControlFlow<()>,
     ) -> Result<(), DlqError> {
         Ok(self.logs.read(ranges, |partition, record| {
             each(match dlq_source {
-                Shelf::Own => Letter::new(&self.pipeline.dead_letter.name, partition, record),
-                Shelf::Foreign(topic, system) => Letter::foreign(topic, partition, record, *system),
+                DlqSource::Own => {
+                    DeadLetter::new(&self.pipeline.dead_letter.name, partition, record)
+                }
+                DlqSource::Foreign(topic, system) => {
+                    DeadLetter::foreign(topic, partition, record, *system)
+                }
             })
         })?)
     }
@@ -420,7 +431,7 @@ impl Office {
     /// ranges.
     fn read_back(
         &self,
-        changed: &mut Changed,
+        changed: &mut CaseChanges,
         left: &mut [OffsetRange],
         to: &BTreeMap<Partition, Timestamp>,
     ) -> Result<(), DlqError> {
@@ -445,12 +456,12 @@ impl Office {
     /// Attaches the case to a dead letter. `None` if the case does not match the filter.
     fn with_matching_case(
         &self,
-        dlq_source: &Shelf,
-        changed: &Changed,
-        mut letter: Letter,
+        dlq_source: &DlqSource,
+        changed: &CaseChanges,
+        mut letter: DeadLetter,
         filter: &Filter,
-        referred: &mut Referred<'_>,
-    ) -> Option<Letter> {
+        referred: &mut PayloadRefChecker<'_>,
+    ) -> Option<DeadLetter> {
         let (task, written) = (letter.place.partition, letter.record.timestamp);
         if let Some(case) = changed
             .indexes
@@ -469,7 +480,7 @@ impl Office {
         if !filter.matches_case(&letter.case, letter.is_lost) {
             return None;
         }
-        letter.is_history_lost = matches!(dlq_source, Shelf::Own)
+        letter.is_history_lost = matches!(dlq_source, DlqSource::Own)
             && letter.case.state.awaits_person()
             && match changed.oldest.get(&task) {
                 Some(oldest) => written < *oldest,
@@ -508,7 +519,7 @@ impl Cursor {
         ))
     }
 
-    const fn of(letter: &Letter) -> Self {
+    const fn of(letter: &DeadLetter) -> Self {
         Self(
             letter.record.timestamp,
             letter.place.offset,
@@ -523,7 +534,7 @@ impl fmt::Display for Cursor {
     }
 }
 
-impl Changed {
+impl CaseChanges {
     /// Accepts steps in any order.
     fn take(&mut self, task: Partition, Step { id, case, .. }: &Step) {
         if case.version == 1 {

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use crate::dlq::dead_letter::Letter;
-use crate::dlq::details::Moment;
-use crate::dlq::{DlqError, Office};
+use crate::dlq::dead_letter::DeadLetter;
+use crate::dlq::details::TimelineEntry;
+use crate::dlq::{DlqClient, DlqError};
 use redrive_core::headers::name;
 use redrive_core::options::DefaultId;
 use redrive_core::position::{Origin, Partition, TopicName};
@@ -14,31 +14,35 @@ use redrive_core::state::is_held_key;
 use redrive_core::time::Timestamp;
 use redrive_core::unique_id;
 
-impl Office {
+impl DlqClient {
     /// Every record that has this event id and every step of its cases, the oldest first. Reads all
     /// topics, from `since` on.
-    pub fn trace(&self, event_id: &str, since: Option<Timestamp>) -> Result<Vec<Moment>, DlqError> {
+    pub fn trace(
+        &self,
+        event_id: &str,
+        since: Option<Timestamp>,
+    ) -> Result<Vec<TimelineEntry>, DlqError> {
         let pipeline = &self.pipeline;
         let tiers = pipeline
             .tiers
             .iter()
-            .map(|tier| (&tier.topic.name, Stop::Tier));
+            .map(|tier| (&tier.topic.name, TopicRole::Tier));
         let outputs = pipeline
             .output
             .iter()
             .chain(pipeline.outputs.values())
-            .map(|topic| (topic, Stop::Output));
+            .map(|topic| (topic, TopicRole::Output));
         let topics = tiers
             .chain(
                 pipeline
                     .policy
                     .order
                     .holds()
-                    .then_some((&pipeline.state.name, Stop::Held)),
+                    .then_some((&pipeline.state.name, TopicRole::Held)),
             )
             .chain([
-                (&pipeline.dead_letter.name, Stop::Dead),
-                (&pipeline.replay.name, Stop::Replay),
+                (&pipeline.dead_letter.name, TopicRole::Dead),
+                (&pipeline.replay.name, TopicRole::Replay),
             ])
             .chain(outputs)
             .chain(
@@ -46,7 +50,7 @@ impl Office {
                     .policy
                     .order
                     .stale_output()
-                    .map(|topic| (topic, Stop::Stale)),
+                    .map(|topic| (topic, TopicRole::Stale)),
             );
         let (mut moments, mut cases, mut origins) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
         for (topic, role) in topics {
@@ -57,12 +61,12 @@ impl Office {
                         && id().is_some_and(|id| unique_id::is_named_by(id, event_id))
                 };
                 if record.headers.iter().any(is_it)
-                    && (role != Stop::Held || record.key.as_deref().is_some_and(is_held_key))
+                    && (role != TopicRole::Held || record.key.as_deref().is_some_and(is_held_key))
                 {
-                    let letter = Letter::new(topic, partition, record);
+                    let letter = DeadLetter::new(topic, partition, record);
                     moments.push(moment(&letter, role.describe(&letter)));
-                    origins.extend((role != Stop::Output).then(|| letter.id.origin.clone()));
-                    cases.extend((role == Stop::Dead).then_some(letter.id));
+                    origins.extend((role != TopicRole::Output).then(|| letter.id.origin.clone()));
+                    cases.extend((role == TopicRole::Dead).then_some(letter.id));
                 }
             })?;
         }
@@ -86,7 +90,7 @@ impl Office {
         event_id: &str,
         mut origins: BTreeSet<Origin>,
         since: Option<Timestamp>,
-    ) -> Result<Vec<Moment>, DlqError> {
+    ) -> Result<Vec<TimelineEntry>, DlqError> {
         let source = &self.pipeline.source;
         let partitions = self.logs.partitions(source)?.unwrap_or(0);
         origins.extend(unique_id::origin_in(event_id));
@@ -97,7 +101,7 @@ impl Office {
         let (mut moments, mut versions) = (Vec::new(), self.no_versions());
         let default_id = self.topology.settings(&self.pipeline).engine.default_id;
         let mut look = |partition, record| {
-            let letter = Letter::outside(source, partition, record);
+            let letter = DeadLetter::outside(source, partition, record);
             moments.extend(
                 (versions.event_id(&letter, &default_id) == event_id
                     // The id may predate a change of `default-id`.
@@ -139,7 +143,7 @@ impl Office {
 
 /// The role of a topic in the pipeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stop {
+enum TopicRole {
     Tier,
     Held,
     Dead,
@@ -148,8 +152,8 @@ enum Stop {
     Stale,
 }
 
-impl Stop {
-    fn describe(self, letter: &Letter) -> String {
+impl TopicRole {
+    fn describe(self, letter: &DeadLetter) -> String {
         let attempt = letter
             .parsed::<u32>(&name::ATTEMPT)
             .filter(|attempt| *attempt > 0);
@@ -187,8 +191,8 @@ impl Stop {
     }
 }
 
-fn moment(letter: &Letter, what: String) -> Moment {
-    Moment {
+fn moment(letter: &DeadLetter, what: String) -> TimelineEntry {
+    TimelineEntry {
         at: letter.record.timestamp.as_millis(),
         place: letter.place.to_string(),
         what,

@@ -5,8 +5,8 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use crate::dlq::dead_letter::Letter;
-use crate::dlq::{DlqError, Office};
+use crate::dlq::dead_letter::DeadLetter;
+use crate::dlq::{DlqClient, DlqError};
 use redrive_codec::{Awaited, Codec};
 use redrive_core::decoded::Decoded;
 use redrive_core::envelope::Envelope;
@@ -32,7 +32,7 @@ pub(super) struct Versions<'a> {
     hasher: KeyHasher,
 }
 
-impl Office {
+impl DlqClient {
     /// Reads the state topic if the pipeline has a guard.
     pub(super) fn versions(&self) -> Result<Versions<'_>, DlqError> {
         let (order, mut versions) = (&self.pipeline.policy.order, self.no_versions());
@@ -78,7 +78,7 @@ impl Versions<'_> {
     }
 
     /// The event id that a worker would give a record of the source.
-    pub(super) fn event_id(&mut self, letter: &Letter, default_id: &DefaultId) -> Bytes {
+    pub(super) fn event_id(&mut self, letter: &DeadLetter, default_id: &DefaultId) -> Bytes {
         let source = self.pipeline.policy.identity.event_id.as_ref();
         let envelope = self.envelope(
             letter,
@@ -93,7 +93,7 @@ impl Versions<'_> {
 
     /// The envelope that a worker would build. A version header takes precedence. The value is
     /// decoded as for the lane `read_as`.
-    fn envelope(&mut self, letter: &Letter, read_as: Option<Lane>) -> Envelope {
+    fn envelope(&mut self, letter: &DeadLetter, read_as: Option<Lane>) -> Envelope {
         let (policy, mut records) = (&self.pipeline.policy, [letter.record.clone()]);
         let mut awaited = Awaited::one_try();
         if let Some(lane) = read_as.filter(|_| self.registry_error.is_none())
@@ -120,7 +120,7 @@ impl Versions<'_> {
     }
 
     /// The ordering key and the version, if the pipeline has a guard.
-    pub(super) fn key_of(&mut self, letter: &Letter) -> Option<(Bytes, Option<Version>)> {
+    pub(super) fn key_of(&mut self, letter: &DeadLetter) -> Option<(Bytes, Option<Version>)> {
         let order = &self.pipeline.policy.order;
         let needs_value = matches!(order.key, OrderKey::Value(_))
             || letter.text(&name::VERSION).is_none() && order.versions().iter().any(is_in_value);

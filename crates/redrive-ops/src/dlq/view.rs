@@ -5,9 +5,9 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::dlq::dead_letter::{Letter, record};
+use crate::dlq::dead_letter::{DeadLetter, record};
 use crate::dlq::filter::Filter;
-use crate::dlq::{DlqError, Office};
+use crate::dlq::{DlqClient, DlqError};
 use redrive_codec::Rendered;
 use redrive_core::case::{Case, CaseId, State};
 use redrive_core::headers::{PREFIX, name};
@@ -18,7 +18,7 @@ use redrive_core::time::Timestamp;
 
 /// How much of a record is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sight {
+pub enum Redaction {
     /// Hides the value and the values of user headers.
     Hidden,
     /// Shows everything except what `dead-letter.mask` names.
@@ -27,10 +27,10 @@ pub enum Sight {
     Plain,
 }
 
-/// Bytes in JSON. A Kafka null is `null` instead of a `Shown`, and empty bytes are `""`.
+/// Bytes in JSON. A Kafka null is `null` instead of a `BytesView`, and empty bytes are `""`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
-pub enum Shown {
+pub enum BytesView {
     /// Valid UTF-8.
     Text(String),
     /// Any other bytes.
@@ -45,7 +45,7 @@ pub enum Shown {
 /// informational.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Line {
+pub struct DeadLetterView {
     pub case: String,
     pub state: String,
     pub(crate) claim_version: u32,
@@ -73,66 +73,66 @@ pub struct Line {
     pub version: Option<i64>,
     pub schema_id: Option<u32>,
     pub payload_ref: Option<String>,
-    pub key: Option<Shown>,
-    pub value: Option<Shown>,
+    pub key: Option<BytesView>,
+    pub value: Option<BytesView>,
     /// The key as JSON text, if it has a schema.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub decoded_key: Option<Shown>,
+    pub decoded_key: Option<BytesView>,
     /// The value as JSON text, if it has a schema and values are shown.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub decoded_value: Option<Shown>,
+    pub decoded_value: Option<BytesView>,
     /// Why the key or value could not be decoded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub not_decoded: Option<String>,
     /// All headers, in order.
-    pub headers: Vec<(String, Option<Shown>)>,
+    pub headers: Vec<(String, Option<BytesView>)>,
 }
 
-impl Office {
+impl DlqClient {
     /// Renders a dead letter at a redaction level.
-    pub fn line(&self, letter: &Letter, redaction: Sight) -> Line {
+    pub fn line(&self, letter: &DeadLetter, redaction: Redaction) -> DeadLetterView {
         let mask = &self.pipeline.policy.dead_letters.mask;
         // Masked fields of the value are scrubbed from all other fields, so a mask needs the value.
-        let is_needed = redaction != Sight::Hidden || !mask.is_empty();
+        let is_needed = redaction != Redaction::Hidden || !mask.is_empty();
         let rendered = if is_needed {
             self.codec().render(&letter.record)
         } else {
             self.codec().render_key(&letter.record)
         };
-        Line::of(letter, &rendered, mask, redaction, self.now())
+        DeadLetterView::of(letter, &rendered, mask, redaction, self.now())
     }
 
     /// The matching cases whose dead letters are deleted, newest first. Empty unless the filter
     /// includes `evidence-lost`.
-    pub fn lost_lines(&self, filter: &Filter) -> Result<Vec<Line>, DlqError> {
+    pub fn lost_lines(&self, filter: &Filter) -> Result<Vec<DeadLetterView>, DlqError> {
         let lost = if filter.states.contains(&State::EvidenceLost) {
             self.without_evidence(filter)?
         } else {
             Vec::new()
         };
-        let line = |(_, id, case): (_, CaseId, Case)| Line {
+        let line = |(_, id, case): (_, CaseId, Case)| DeadLetterView {
             case: id.to_string(),
             state: State::EvidenceLost.as_str().to_owned(),
             claim_version: case.version,
             at: case.opened.as_millis(),
-            ..Line::default()
+            ..DeadLetterView::default()
         };
-        let mut lines: Vec<Line> = lost.into_iter().map(line).collect();
+        let mut lines: Vec<DeadLetterView> = lost.into_iter().map(line).collect();
         lines.sort_by_key(|line| std::cmp::Reverse(line.at));
         Ok(lines)
     }
 }
 
-impl Line {
+impl DeadLetterView {
     fn of(
-        letter: &Letter,
+        letter: &DeadLetter,
         rendered: &Rendered,
         mask: &Mask,
-        redaction: Sight,
+        redaction: Redaction,
         now: Timestamp,
     ) -> Self {
         let (
-            Letter {
+            DeadLetter {
                 id,
                 case,
                 record,
@@ -141,7 +141,7 @@ impl Line {
             },
             none,
         ) = (letter, Mask::default());
-        let mask = if redaction == Sight::Plain {
+        let mask = if redaction == Redaction::Plain {
             &none
         } else {
             mask
@@ -155,7 +155,8 @@ impl Line {
         // Without decoding, the masked fields are unknown, and the key or the ids may repeat them.
         let is_blind = why_not.is_some() && !mask.is_empty();
         let hides_key = is_blind || key_json.as_deref().is_some_and(|key| secrets.are_in(key));
-        let decoded = |json: &Option<Bytes>| json.clone().filter(|_| redaction != Sight::Hidden);
+        let decoded =
+            |json: &Option<Bytes>| json.clone().filter(|_| redaction != Redaction::Hidden);
         let has_masked_fields = is_blind
             || json.as_deref().is_some_and(|json| {
                 !mask.pointers.is_empty() || mask.value(json, &secrets).as_deref() != Some(json)
@@ -173,31 +174,33 @@ impl Line {
         let detail = secrets.scrub_cut(letter.text(&name::DETAIL).unwrap_or_default().to_owned());
         let header = |Header { name, value }: &Header| {
             let shown = value.as_deref().map(|value| match redaction {
-                _ if mask.hides(name.as_str()) => Shown::Masked {
+                _ if mask.hides(name.as_str()) => BytesView::Masked {
                     masked: MASKED.to_owned(),
                 },
                 _ if *name == name::DETAIL && str::from_utf8(value).is_ok() => {
-                    Shown::detail(value, &secrets)
+                    BytesView::detail(value, &secrets)
                 }
                 // These headers hold only numbers and redrive's own constants.
                 _ if name.as_str().starts_with(PREFIX) && !FROM_THE_RECORD.contains(name) => {
-                    Shown::of(value)
+                    BytesView::of(value)
                 }
-                Sight::Hidden if !name.as_str().starts_with(PREFIX) => Shown::hidden(value),
-                _ if is_blind => Shown::hidden(value),
-                Sight::Hidden | Sight::Masked | Sight::Plain => Shown::scrubbed(value, &secrets),
+                Redaction::Hidden if !name.as_str().starts_with(PREFIX) => BytesView::hidden(value),
+                _ if is_blind => BytesView::hidden(value),
+                Redaction::Hidden | Redaction::Masked | Redaction::Plain => {
+                    BytesView::scrubbed(value, &secrets)
+                }
             });
             (name.as_str().to_owned(), shown)
         };
-        let value = |value: &[u8]| match (redaction != Sight::Hidden)
+        let value = |value: &[u8]| match (redaction != Redaction::Hidden)
             .then(|| mask.value(value, &secrets))
             .flatten()
         {
-            Some(shown) if shown == value => Shown::of(value),
-            Some(shown) => Shown::Masked {
+            Some(shown) if shown == value => BytesView::of(value),
+            Some(shown) => BytesView::Masked {
                 masked: String::from_utf8_lossy(&shown).into_owned(),
             },
-            None => Shown::hidden(value),
+            None => BytesView::hidden(value),
         };
         Self {
             case: id.to_string(),
@@ -225,21 +228,21 @@ impl Line {
             payload_ref: letter.text(&name::PAYLOAD_REF).map(str::to_owned),
             key: record.key.as_deref().map(|key| {
                 if hides_key {
-                    Shown::hidden(key)
+                    BytesView::hidden(key)
                 } else {
-                    Shown::scrubbed(key, &secrets)
+                    BytesView::scrubbed(key, &secrets)
                 }
             }),
             decoded_key: key_json
                 .as_ref()
-                .filter(|_| !is_blind && (redaction != Sight::Hidden || !hides_key))
-                .map(|key| Shown::scrubbed(key, &secrets)),
+                .filter(|_| !is_blind && (redaction != Redaction::Hidden || !hides_key))
+                .map(|key| BytesView::scrubbed(key, &secrets)),
             decoded_value: decoded(json).as_deref().map(value),
-            not_decoded: why_not.clone().filter(|_| redaction != Sight::Hidden),
+            not_decoded: why_not.clone().filter(|_| redaction != Redaction::Hidden),
             // The encoded bytes may happen to be JSON with nothing at the masked paths.
             value: record.value.as_deref().map(|bytes| {
                 if has_masked_fields {
-                    Shown::hidden(bytes)
+                    BytesView::hidden(bytes)
                 } else {
                     value(bytes)
                 }
@@ -263,12 +266,12 @@ impl Line {
             .chain(self.headers.iter().map(|(_, value)| value));
         parts
             .flatten()
-            .all(|shown| matches!(shown, Shown::Text(_) | Shown::Binary { .. }))
+            .all(|shown| matches!(shown, BytesView::Text(_) | BytesView::Binary { .. }))
     }
 
     /// Converts back to a dead letter. Fails if anything is hidden, masked or missing.
-    pub(super) fn letter(self) -> Result<Letter, &'static str> {
-        let bytes = |shown: Option<Shown>| shown.map(Shown::into_bytes).transpose();
+    pub(super) fn letter(self) -> Result<DeadLetter, &'static str> {
+        let bytes = |shown: Option<BytesView>| shown.map(BytesView::into_bytes).transpose();
         let header = |(name, value): (String, _)| {
             Ok(Header {
                 name: HeaderName::new(&name),
@@ -287,7 +290,7 @@ impl Line {
             headers,
         );
         let place = Origin::read(&self.place).ok_or("`place` is missing or invalid")?;
-        let mut letter = Letter::new(
+        let mut letter = DeadLetter::new(
             &place.topic,
             place.partition,
             Record {
@@ -311,9 +314,9 @@ const FROM_THE_RECORD: [HeaderName; 4] = [
     name::VERSION,
 ];
 
-impl Shown {
+impl BytesView {
     /// Formats a value for display.
-    pub fn in_words(shown: Option<&Self>) -> String {
+    pub fn display(shown: Option<&Self>) -> String {
         match shown {
             None => "null".to_owned(),
             Some(Self::Text(text)) if text.is_empty() => "\"\"".to_owned(),

@@ -6,7 +6,7 @@ use std::fmt;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::dlq::Office;
+use crate::dlq::DlqClient;
 use redrive_core::position::OffsetRange;
 use redrive_core::time::Timestamp;
 
@@ -35,7 +35,7 @@ pub enum Warning {
     KeysNotDecoded { error: String },
 }
 
-impl Office {
+impl DlqClient {
     /// The warnings since the last call of [`Self::clear_warnings`].
     pub fn warnings(&self) -> Vec<Warning> {
         let mut warnings: Vec<Warning> =

@@ -19,14 +19,14 @@ pub struct Health(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    workers: Vec<Notes>,
+    workers: Vec<WorkerState>,
     fatal: OnceLock<String>,
 }
 
 /// The state of one worker. `begun` and `membership` are stored after the fields that they describe
 /// and loaded before them. The other fields are independent.
 #[derive(Debug)]
-struct Notes {
+struct WorkerState {
     name: String,
     begun: AtomicBool,
     beat: AtomicU64,
@@ -38,7 +38,7 @@ struct Notes {
     blocked: AtomicU32,
     name_until: AtomicU64,
     /// Locked only to copy, once per transaction.
-    transacting: Mutex<Option<Transacting>>,
+    transacting: Mutex<Option<ActiveTransaction>>,
     /// The commands that tasks need an operator to run. Rarely written, and locked only to copy.
     asks: Mutex<BTreeMap<Partition, String>>,
     /// The progress of slow state restores. Written every few seconds.
@@ -55,7 +55,7 @@ pub struct WorkerHealth {
 impl Health {
     /// Tracks the workers with these display names, like `payments/0`. Their startup begins `now`.
     pub fn new(workers: impl IntoIterator<Item = String>, now: Monotonic) -> Self {
-        let state = |name| Notes {
+        let state = |name| WorkerState {
             name,
             begun: AtomicBool::new(false),
             beat: AtomicU64::new(millis(now)),
@@ -102,7 +102,7 @@ impl Health {
 
     /// A copy of the current state.
     pub fn snapshot(&self) -> Snapshot {
-        let workers = self.0.workers.iter().map(Notes::read).collect();
+        let workers = self.0.workers.iter().map(WorkerState::read).collect();
         Snapshot {
             workers,
             fatal: self.0.fatal.get().cloned(),
@@ -183,7 +183,7 @@ impl WorkerHealth {
     }
 
     /// Records the transaction in progress, if any.
-    pub fn transacting(&self, at: Option<Transacting>) {
+    pub fn transacting(&self, at: Option<ActiveTransaction>) {
         self.note(|state| {
             *state
                 .transacting
@@ -225,14 +225,14 @@ impl WorkerHealth {
             .unwrap_or_default()
     }
 
-    fn note(&self, write: impl FnOnce(&Notes)) {
+    fn note(&self, write: impl FnOnce(&WorkerState)) {
         if let Some(state) = self.shared.workers.get(self.index) {
             write(state);
         }
     }
 }
 
-impl Notes {
+impl WorkerState {
     fn blocked(&self) -> Vec<BlockedBy> {
         let blocked = self.blocked.load(Ordering::Relaxed);
         BlockedBy::ALL
@@ -255,9 +255,9 @@ impl Notes {
         Worker {
             name: self.name.clone(),
             pulse: if begun {
-                Pulse::Turning { last: beat }
+                LoopStatus::Turning { last: beat }
             } else {
-                Pulse::Starting { last: beat }
+                LoopStatus::Starting { last: beat }
             },
             producers_ready: self.producers.load(Ordering::Relaxed),
             membership: match self.membership.load(Ordering::Acquire) {
@@ -312,7 +312,7 @@ pub struct Worker {
     /// The display name, like `payments/0`.
     pub name: String,
     /// The progress of the worker's loop.
-    pub pulse: Pulse,
+    pub pulse: LoopStatus,
     /// Whether both producers are initialised.
     pub producers_ready: bool,
     /// The consumer group membership.
@@ -322,7 +322,7 @@ pub struct Worker {
     /// The end of the wait for the group member name, if that blocks the worker.
     pub name_until: Monotonic,
     /// The transaction in progress.
-    pub transacting: Option<Transacting>,
+    pub transacting: Option<ActiveTransaction>,
     /// The operator commands that its tasks wait for.
     pub asks: Vec<String>,
     /// Slow restores: the task, the next offset of the state topic, and the end offset.
@@ -331,7 +331,7 @@ pub struct Worker {
 
 /// A worker's transaction in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Transacting {
+pub struct ActiveTransaction {
     /// When the transaction began.
     pub since: Monotonic,
     /// When the transactor last reported that its Kafka client calls return.
@@ -340,7 +340,7 @@ pub struct Transacting {
     pub timeout: Duration,
 }
 
-impl Transacting {
+impl ActiveTransaction {
     /// The age at which a transaction is reported as late. The broker has timed it out long before.
     pub const fn late_after(&self) -> Duration {
         self.timeout.saturating_mul(2)
@@ -349,7 +349,7 @@ impl Transacting {
 
 /// The progress of a worker's loop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Pulse {
+pub enum LoopStatus {
     /// The loop has not started. Clients are being created, and the brokers are ending transactions
     /// left open by the previous run.
     Starting {

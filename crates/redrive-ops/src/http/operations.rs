@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use crate::dlq::Clocks;
 use crate::http::{Listener, page, serve};
 use crate::lag::Feed;
-use redrive_telemetry::event::Operated;
+use redrive_telemetry::event::AdminEvent;
 use redrive_topology::model::{AdminListen, Topology};
 
 mod auth;
@@ -32,11 +32,11 @@ mod replays;
 mod response;
 pub mod tokens;
 
-use auth::Gate;
-use call::{Call, Verb};
-use executor::Clerk;
-use response::{Answer, Problem};
-use tokens::{Person, Role, Tokens, TokensError};
+use auth::Auth;
+use call::{ApiRequest, Verb};
+use executor::Executor;
+use response::{ApiError, ApiResponse};
+use tokens::{Role, Tokens, TokensError, User};
 
 /// The body limit in bytes. It fits a filter with a thousand cases.
 const LONGEST_BODY: usize = 64 << 10;
@@ -83,8 +83,8 @@ pub enum OpenError {
 
 #[derive(Debug)]
 struct Shared {
-    auth: Gate,
-    executor: Arc<Clerk>,
+    auth: Auth,
+    executor: Arc<Executor>,
 }
 
 impl Operations {
@@ -105,8 +105,8 @@ impl Operations {
             return Err(OpenError::NeedsTokens(address));
         }
         let (auth, executor) = (
-            Gate::new(&topology.app, tokens),
-            Arc::new(Clerk::new(topology, clocks)),
+            Auth::new(&topology.app, tokens),
+            Arc::new(Executor::new(topology, clocks)),
         );
         let shared = Arc::new(Shared { auth, executor });
         match serve(
@@ -116,11 +116,11 @@ impl Operations {
             routes(&shared, lag),
         ) {
             Ok(listener) => {
-                Operated::Listening(listener.address()).tell();
+                AdminEvent::Listening(listener.address()).tell();
                 Ok(Some(Self { listener, shared }))
             }
             Err(error) if wanted == AdminListen::IfFree(address) => {
-                Operated::Yielded(address, &error).tell();
+                AdminEvent::Yielded(address, &error).tell();
                 Ok(None)
             }
             Err(source) => Err(OpenError::Listen { address, source }),
@@ -179,11 +179,17 @@ async fn add_security_headers(mut response: Response) -> Response {
     response
 }
 
-async fn session(State(shared): State<Arc<Shared>>, request: Request) -> Result<Answer, Problem> {
+async fn session(
+    State(shared): State<Arc<Shared>>,
+    request: Request,
+) -> Result<ApiResponse, ApiError> {
     Ok(shared.session_info(&shared.auth.admit(request.method(), request.headers())?))
 }
 
-async fn sign_in(State(shared): State<Arc<Shared>>, request: Request) -> Result<Response, Problem> {
+async fn sign_in(
+    State(shared): State<Arc<Shared>>,
+    request: Request,
+) -> Result<Response, ApiError> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct SignIn {
@@ -201,15 +207,18 @@ async fn sign_in(State(shared): State<Arc<Shared>>, request: Request) -> Result<
 async fn sign_out(
     State(shared): State<Arc<Shared>>,
     request: Request,
-) -> Result<(HeaderMap, Answer), Problem> {
+) -> Result<(HeaderMap, ApiResponse), ApiError> {
     shared.auth.check(request.method(), request.headers())?;
     Ok((
         shared.auth.cookie(None, request.headers()),
-        Answer::ok(&Value::Null),
+        ApiResponse::ok(&Value::Null),
     ))
 }
 
-async fn operate(State(shared): State<Arc<Shared>>, request: Request) -> Result<Answer, Problem> {
+async fn operate(
+    State(shared): State<Arc<Shared>>,
+    request: Request,
+) -> Result<ApiResponse, ApiError> {
     let ((head, body), Shared { auth, executor }) = (request.into_parts(), &*shared);
     let (user, asked) = (
         auth.admit(&head.method, &head.headers),
@@ -218,7 +227,7 @@ async fn operate(State(shared): State<Arc<Shared>>, request: Request) -> Result<
     let is_edit = matches!(
         (&user, &asked),
         (
-            Ok(Person {
+            Ok(User {
                 role: Role::Admin,
                 ..
             }),
@@ -232,7 +241,7 @@ async fn operate(State(shared): State<Arc<Shared>>, request: Request) -> Result<
     match (user, asked) {
         (Ok(user), Ok((pool, verb))) => {
             executor
-                .execute(pool, user, Call::read(verb, &body?)?)
+                .execute(pool, user, ApiRequest::read(verb, &body?)?)
                 .await
         }
         (Err(problem), Ok((pool, verb))) => {
@@ -244,22 +253,22 @@ async fn operate(State(shared): State<Arc<Shared>>, request: Request) -> Result<
 }
 
 impl Shared {
-    fn session_info(&self, Person { name, role }: &Person) -> Answer {
+    fn session_info(&self, User { name, role }: &User) -> ApiResponse {
         let (tokens, pipelines) = (self.auth.has_tokens(), self.executor.pipelines());
-        Answer::ok(
+        ApiResponse::ok(
             &json!({ "name": name, "role": role.as_str(), "tokens": tokens, "pipelines": pipelines }),
         )
     }
 }
 
-async fn read(body: Body, most: usize) -> Result<Bytes, Problem> {
+async fn read(body: Body, most: usize) -> Result<Bytes, ApiError> {
     match tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, most)).await {
         Ok(Ok(bytes)) => Ok(bytes),
-        Ok(Err(_)) => Err(Problem::new(
+        Ok(Err(_)) => Err(ApiError::new(
             StatusCode::PAYLOAD_TOO_LARGE,
             format!("the body is truncated or longer than {most} bytes"),
         )),
-        Err(_) => Err(Problem::new(
+        Err(_) => Err(ApiError::new(
             StatusCode::REQUEST_TIMEOUT,
             "timed out reading the request body",
         )),

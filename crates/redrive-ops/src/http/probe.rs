@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use crate::http::health::{Health, Membership, Pulse, Snapshot, Transacting, Worker};
+use crate::http::health::{ActiveTransaction, Health, LoopStatus, Membership, Snapshot, Worker};
 use redrive_core::time::{Monotonic, in_words};
 use redrive_telemetry::blocked::BlockedBy;
 
@@ -67,7 +67,7 @@ pub fn live(snapshot: &Snapshot, now: Monotonic) -> Verdict {
         ..
     } in &snapshot.workers
     {
-        if let Some(Transacting { heard, timeout, .. }) = transacting
+        if let Some(ActiveTransaction { heard, timeout, .. }) = transacting
             && now.since(*heard) > timeout.saturating_mul(STUCK).max(LEAST_STUCK)
         {
             let seconds = now.since(*heard).as_secs();
@@ -77,19 +77,19 @@ pub fn live(snapshot: &Snapshot, now: Monotonic) -> Verdict {
             verdict.against.push(what);
         }
         match pulse {
-            Pulse::Starting { last } if now.since(*last) > LONGEST_START => {
+            LoopStatus::Starting { last } if now.since(*last) > LONGEST_START => {
                 let seconds = now.since(*last).as_secs();
                 let what =
                     format!("worker `{name}` has reported no startup progress for {seconds} s");
                 verdict.against.push(what);
             }
-            Pulse::Turning { last } if now.since(*last) > LONGEST_TURN => {
+            LoopStatus::Turning { last } if now.since(*last) > LONGEST_TURN => {
                 let seconds = now.since(*last).as_secs();
                 let what =
                     format!("worker `{name}` has not finished a loop iteration for {seconds} s");
                 verdict.against.push(what);
             }
-            Pulse::Starting { .. } | Pulse::Turning { .. } => {}
+            LoopStatus::Starting { .. } | LoopStatus::Turning { .. } => {}
         }
     }
     verdict

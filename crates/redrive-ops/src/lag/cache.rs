@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::lag::heartbeat::Bulletin;
+use crate::lag::heartbeat::Heartbeat;
 use redrive_core::position::Partition;
 use redrive_core::time::Monotonic;
 
@@ -14,25 +14,25 @@ pub(super) const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Heartbeats by record key. Clones share the cache.
 #[derive(Clone, Debug, Default)]
-pub struct Board {
-    posted: Arc<Mutex<BTreeMap<String, Posted>>>,
-    /// The value of [`Bulletin::saw_growth`] for this process's workers, by pipeline.
+pub struct HeartbeatCache {
+    posted: Arc<Mutex<BTreeMap<String, CachedHeartbeat>>>,
+    /// The value of [`Heartbeat::saw_growth`] for this process's workers, by pipeline.
     growth: Arc<Mutex<BTreeMap<String, bool>>>,
 }
 
 #[derive(Clone, Debug)]
-struct Posted {
-    heartbeat: Arc<Bulletin>,
+struct CachedHeartbeat {
+    heartbeat: Arc<Heartbeat>,
     heard: Monotonic,
     is_own: bool,
 }
 
-impl Board {
+impl HeartbeatCache {
     /// Stores the heartbeat of a worker of this process.
-    pub fn post(&self, key: &str, heartbeat: Arc<Bulletin>, now: Monotonic) {
+    pub fn post(&self, key: &str, heartbeat: Arc<Heartbeat>, now: Monotonic) {
         self.lock().insert(
             key.to_owned(),
-            Posted {
+            CachedHeartbeat {
                 heartbeat,
                 heard: now,
                 is_own: true,
@@ -71,7 +71,7 @@ impl Board {
             None => drop(self.lock().remove(key)),
             Some(Ok(heartbeat)) => drop(self.lock().insert(
                 key.to_owned(),
-                Posted {
+                CachedHeartbeat {
                     heartbeat: Arc::new(heartbeat),
                     heard: now,
                     is_own: false,
@@ -82,7 +82,7 @@ impl Board {
     }
 
     /// The live workers of a pipeline with their names, the most recent heartbeat last.
-    pub(super) fn live(&self, pipeline: &str, now: Monotonic) -> Vec<(String, Arc<Bulletin>)> {
+    pub(super) fn live(&self, pipeline: &str, now: Monotonic) -> Vec<(String, Arc<Heartbeat>)> {
         let mut board = self.lock();
         board.retain(|_, posted| now.since(posted.heard) <= HEARTBEAT_TIMEOUT);
         let mut live: Vec<_> = of(&board, pipeline).collect();
@@ -100,15 +100,15 @@ impl Board {
             .collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Posted>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, CachedHeartbeat>> {
         self.posted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 fn of<'a>(
-    board: &'a BTreeMap<String, Posted>,
+    board: &'a BTreeMap<String, CachedHeartbeat>,
     pipeline: &str,
-) -> impl Iterator<Item = (&'a str, &'a Posted)> {
+) -> impl Iterator<Item = (&'a str, &'a CachedHeartbeat)> {
     board.iter().filter_map(move |(key, posted)| {
         Some((key.strip_prefix(pipeline)?.strip_prefix('/')?, posted))
     })

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use crate::lag::heartbeat::{CallNews, FailureNews};
+use crate::lag::heartbeat::{CallSummary, FailureSummary};
 use crate::lag::report::{RecentCalls, RecentFailure};
 use redrive_core::calls::{CallCounts, FailureKind, Failures};
 use redrive_core::time::Monotonic;
@@ -72,7 +72,7 @@ impl CallHistory {
     }
 
     /// The part of a heartbeat that reports calls. `url` must be redacted.
-    pub fn news(&self, url: Option<&str>, now: Monotonic) -> CallNews {
+    pub fn summary(&self, url: Option<&str>, now: Monotonic) -> CallSummary {
         let age = |at| u64::try_from(now.since(at).as_millis()).unwrap_or(u64::MAX);
         let mut kinds = BTreeMap::new();
         for (at, failed) in self.failures.iter().rev() {
@@ -86,7 +86,7 @@ impl CallHistory {
         let failures = kinds
             .into_iter()
             .take(MAX_KINDS)
-            .map(|(kind, (count, at, detail))| FailureNews {
+            .map(|(kind, (count, at, detail))| FailureSummary {
                 class: kind.class.as_str().to_owned(),
                 reason: kind.reason.to_string(),
                 status: kind.status,
@@ -97,7 +97,7 @@ impl CallHistory {
                     .filter(|_| cause::is_from_handler(&kind.reason))
                     .map(str::to_owned),
             });
-        CallNews {
+        CallSummary {
             succeeded: sum(self.samples.iter().map(|sample| sample.succeeded)),
             failed: sum(self.samples.iter().map(|sample| sample.failed)),
             consecutive_failures: self.consecutive_failures,
@@ -108,14 +108,14 @@ impl CallHistory {
 }
 
 /// The calls of all workers; `None` if no worker reports any, as with workers of an older version.
-pub(super) fn total(workers: &[&CallNews]) -> Option<RecentCalls> {
+pub(super) fn total(workers: &[&CallSummary]) -> Option<RecentCalls> {
     let active = latest(
         workers
             .iter()
             .filter_map(|news| Some((news.age?, *news)))
             .collect(),
     );
-    let of = |count: fn(&CallNews) -> u64| sum(active.iter().map(|(_, news)| count(news)));
+    let of = |count: fn(&CallSummary) -> u64| sum(active.iter().map(|(_, news)| count(news)));
     let all_fail = active.iter().all(|(_, news)| news.consecutive_failures > 0);
     (!workers.is_empty()).then(|| RecentCalls {
         succeeded: of(|news| news.succeeded),
@@ -132,7 +132,7 @@ pub(super) fn total(workers: &[&CallNews]) -> Option<RecentCalls> {
 }
 
 /// The most frequent kind among the latest failures of all workers.
-pub(super) fn most_frequent(workers: &[&CallNews]) -> Option<RecentFailure> {
+pub(super) fn most_frequent(workers: &[&CallSummary]) -> Option<RecentFailure> {
     let all = workers.iter().flat_map(|news| &news.failures);
     let mut kinds = BTreeMap::new();
     for (_, failure) in latest(all.map(|failure| (failure.age, failure)).collect()) {

@@ -2,20 +2,20 @@
 
 use std::borrow::Cow;
 
-use crate::lag::heartbeat::CaseNews;
+use crate::lag::heartbeat::CaseSummary;
 use crate::lag::report::Cases;
-use crate::lag::workers::Crew;
+use crate::lag::workers::LiveWorkers;
 use redrive_core::case::State;
 use redrive_core::position::Lane;
 use redrive_core::time::Timestamp;
-use redrive_kafka::admin::offsets::{Reading, Retention};
+use redrive_kafka::admin::offsets::{OffsetSnapshot, Retention};
 use redrive_topology::model::Pipeline;
 
 /// `None` unless all tasks have reported, because a partial sum would look like progress.
 pub(super) fn of(
-    live_workers: &Crew<'_>,
+    live_workers: &LiveWorkers<'_>,
     pipeline: &Pipeline,
-    reading: &Reading,
+    reading: &OffsetSnapshot,
     now: Timestamp,
 ) -> Option<Cases> {
     let news: Vec<_> = reading
@@ -34,7 +34,7 @@ pub(super) fn of(
     // one.
     let full = news
         .iter()
-        .filter(|news| news.references.len() >= CaseNews::MOST_REFERENCES);
+        .filter(|news| news.references.len() >= CaseSummary::MOST_REFERENCES);
     let unlisted = full
         .filter_map(|news| left_of(news.references.last()?.0))
         .reduce(f64::min);
@@ -83,7 +83,7 @@ pub(super) fn of(
 }
 
 /// Reclassifies as `evidence-lost` the cases that need attention and whose source record `is_gone`.
-fn without_source(news: &CaseNews, is_gone: impl Fn(i64) -> bool) -> Cow<'_, CaseNews> {
+fn without_source(news: &CaseSummary, is_gone: impl Fn(i64) -> bool) -> Cow<'_, CaseSummary> {
     let is_lost = |(born, state, _): &(i64, String, u64)| {
         is_gone(*born) && state != State::Replaying.as_str()
     };
@@ -106,5 +106,5 @@ fn without_source(news: &CaseNews, is_gone: impl Fn(i64) -> bool) -> Cow<'_, Cas
             .or_insert((0, opened));
         (*sum, *oldest) = (sum.saturating_add(cases), opened.min(*oldest));
     }
-    Cow::Owned(CaseNews { states, references })
+    Cow::Owned(CaseSummary { states, references })
 }

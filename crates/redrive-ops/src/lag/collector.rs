@@ -6,15 +6,15 @@ use std::{panic, thread};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 
-use crate::lag::cache::Board;
+use crate::lag::cache::HeartbeatCache;
 use crate::lag::heartbeat;
 use crate::lag::report::{Lag, PipelineLag, Upcoming};
 use crate::lag::tracker::{Sample, Tracker};
-use crate::lag::workers::Crew;
+use crate::lag::workers::LiveWorkers;
 use redrive_core::time::{Now, Timestamp};
 use redrive_kafka::admin::AdminError;
-use redrive_kafka::admin::offsets::Gauge;
-use redrive_kafka::ops::heartbeat::Subscriber;
+use redrive_kafka::admin::offsets::OffsetFetcher;
+use redrive_kafka::ops::heartbeat::HeartbeatConsumer;
 use redrive_topology::model::{Pipeline, Topology};
 
 /// The refresh interval spans at least two heartbeats and at most a typical scrape interval.
@@ -46,9 +46,9 @@ pub enum Detail {
 /// Produces periodic lag reports for the pipelines of one app.
 pub struct Collector {
     app: String,
-    pipelines: Vec<(Gauge, Tracker)>,
-    subscriber: Subscriber,
-    board: Board,
+    pipelines: Vec<(OffsetFetcher, Tracker)>,
+    subscriber: HeartbeatConsumer,
+    board: HeartbeatCache,
     clocks: Clocks,
     /// The delay until the next refresh. `None` before the first.
     pause: Option<Duration>,
@@ -59,10 +59,15 @@ impl Collector {
     pub fn open(
         topology: &Topology,
         pipelines: &[Pipeline],
-        board: Board,
+        board: HeartbeatCache,
         clocks: Clocks,
     ) -> Result<Self, AdminError> {
-        let open = |pipeline| Ok((Gauge::open(&topology.kafka, pipeline)?, Tracker::default()));
+        let open = |pipeline| {
+            Ok((
+                OffsetFetcher::open(&topology.kafka, pipeline)?,
+                Tracker::default(),
+            ))
+        };
         let pipelines = pipelines
             .iter()
             .map(open)
@@ -70,7 +75,7 @@ impl Collector {
         Ok(Self {
             app: topology.app.clone(),
             pipelines,
-            subscriber: Subscriber::open(topology)?,
+            subscriber: HeartbeatConsumer::open(topology)?,
             board,
             clocks,
             pause: None,
@@ -114,7 +119,7 @@ impl Collector {
 
     /// Refreshes the pipelines in parallel, so that broker timeouts do not add up.
     fn refresh(&mut self, detail: Detail) -> Lag {
-        let look = Look {
+        let look = Refresh {
             board: &self.board,
             clocks: &self.clocks,
             subscriber_error: self.subscriber.trouble(),
@@ -166,15 +171,15 @@ fn is_conclusive(lag: &PipelineLag) -> bool {
 }
 
 /// One refresh.
-struct Look<'a> {
-    board: &'a Board,
+struct Refresh<'a> {
+    board: &'a HeartbeatCache,
     clocks: &'a Clocks,
     subscriber_error: Option<String>,
     detail: Detail,
 }
 
-impl Look<'_> {
-    fn at(&self, gauge: &mut Gauge, tracker: &mut Tracker) -> PipelineLag {
+impl Refresh<'_> {
+    fn at(&self, gauge: &mut OffsetFetcher, tracker: &mut Tracker) -> PipelineLag {
         let began = (self.clocks)();
         // Read heartbeats before offsets. A later head could be past records that the offsets still
         // count.
@@ -194,7 +199,7 @@ impl Look<'_> {
             pipeline: gauge.pipeline(),
             now,
             reading: &read.unwrap_or_default(),
-            live_workers: Crew::of(&live),
+            live_workers: LiveWorkers::of(&live),
             trouble,
         };
         let mut lag = tracker.assess(&sample, |wanted| {
@@ -215,7 +220,7 @@ impl Look<'_> {
     }
 }
 
-fn timeline(gauge: &Gauge, tracker: &Tracker, now: Timestamp) -> Option<Vec<Upcoming>> {
+fn timeline(gauge: &OffsetFetcher, tracker: &Tracker, now: Timestamp) -> Option<Vec<Upcoming>> {
     let mut waiting: Vec<_> = tracker.waiting().collect();
     let upcoming = |within_seconds| {
         let until = now.plus(Duration::from_secs(within_seconds));

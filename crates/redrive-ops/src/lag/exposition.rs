@@ -7,16 +7,16 @@
 use std::borrow::Borrow;
 use std::fmt;
 
-use crate::lag::cache::Board;
+use crate::lag::cache::HeartbeatCache;
 use crate::lag::incident::IncidentKind;
-use crate::lag::report::{Cases, Held, Lag, Numbers, PipelineLag};
+use crate::lag::report::{Cases, Held, Lag, LagNumbers, PipelineLag};
 use crate::lag::state::State;
 use redrive_core::forecast::approximate;
 
 /// A gauge: its name, help text and value function.
 type Family<T> = (&'static str, &'static str, fn(&T) -> Option<f64>);
 
-const OF_PARTITION: [Family<Numbers>; 8] = [
+const OF_PARTITION: [Family<LagNumbers>; 8] = [
     (
         "redrive_due_records",
         "Offsets that are due and have no fate.",
@@ -60,7 +60,7 @@ const OF_PARTITION: [Family<Numbers>; 8] = [
 ];
 
 /// The names that kafka-lag-exporter uses.
-const COMPAT: [Family<Numbers>; 2] = [
+const COMPAT: [Family<LagNumbers>; 2] = [
     (
         "kafka_consumergroup_group_lag",
         "As redrive_due_records.",
@@ -185,7 +185,7 @@ const OF_CASES: [Family<(u64, Option<f64>)>; 2] = [
 pub(super) struct Exposition<'a> {
     pub(super) lag: &'a Lag,
     /// If set, only the partitions of this process get series.
-    pub(super) own: Option<&'a Board>,
+    pub(super) own: Option<&'a HeartbeatCache>,
     pub(super) compat: bool,
 }
 

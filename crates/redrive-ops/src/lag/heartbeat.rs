@@ -17,7 +17,7 @@ pub const EVERY: Duration = Duration::from_secs(1);
 /// The status of one worker.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Bulletin {
+pub struct Heartbeat {
     pub at: i64,
     /// Changes on restart, when the counters reset.
     pub writer: u64,
@@ -30,7 +30,7 @@ pub struct Bulletin {
     #[serde(skip_serializing_if = "is_default")]
     pub concurrency_limit: Option<usize>,
     /// Older workers do not report it.
-    pub recent: Option<CallNews>,
+    pub recent: Option<CallSummary>,
     /// Whether the process has seen the backlog grow for five minutes. A one-off reader cannot
     /// observe that.
     pub saw_growth: bool,
@@ -38,13 +38,13 @@ pub struct Bulletin {
     pub blocked: Vec<String>,
     /// The mean lateness since the last heartbeat, in seconds by lane.
     pub lateness: BTreeMap<String, f64>,
-    pub tasks: BTreeMap<i32, TaskNews>,
+    pub tasks: BTreeMap<i32, TaskHeartbeat>,
 }
 
 /// The recent calls of a worker; see [`crate::lag::calls::CallHistory`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct CallNews {
+pub struct CallSummary {
     pub(crate) succeeded: u64,
     pub(crate) failed: u64,
     /// Failures since the last success.
@@ -53,13 +53,13 @@ pub struct CallNews {
     pub(crate) age: Option<u64>,
     /// The most frequent kinds among the latest failures.
     #[serde(skip_serializing_if = "is_default")]
-    pub(crate) failures: Vec<FailureNews>,
+    pub(crate) failures: Vec<FailureSummary>,
 }
 
 /// One kind of failure.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct FailureNews {
+pub(crate) struct FailureSummary {
     pub(crate) class: String,
     pub(crate) reason: String,
     pub(crate) status: Option<u16>,
@@ -75,7 +75,7 @@ pub(crate) struct FailureNews {
 /// The status of one task; see [`redrive_core::status::TaskStatus`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct TaskNews {
+pub struct TaskHeartbeat {
     pub progress: Progress,
     /// Milliseconds for which `progress` has not changed without a known cause.
     pub stood: u64,
@@ -84,7 +84,7 @@ pub struct TaskNews {
     #[serde(skip_serializing_if = "is_default")]
     pub on_trial: bool,
     #[serde(skip_serializing_if = "is_default")]
-    pub pause: Option<PauseNews>,
+    pub pause: Option<PauseSummary>,
     #[serde(skip_serializing_if = "is_default")]
     pub blocked: Vec<String>,
     /// The command that an operator must run to unblock the task.
@@ -92,11 +92,11 @@ pub struct TaskNews {
     pub asks: Option<String>,
     /// By lane.
     #[serde(skip_serializing_if = "is_default")]
-    pub heads: BTreeMap<String, HeadNews>,
+    pub heads: BTreeMap<String, HeadSummary>,
     #[serde(skip_serializing_if = "is_default")]
-    pub keys: Option<KeyNews>,
+    pub keys: Option<KeySummary>,
     /// `None` until the cases are loaded.
-    pub cases: Option<CaseNews>,
+    pub cases: Option<CaseSummary>,
 }
 
 /// What a task has committed since it was assigned.
@@ -112,7 +112,7 @@ pub struct Progress {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct PauseNews {
+pub struct PauseSummary {
     pub at: Option<i64>,
     pub by: Option<String>,
     pub ticket: Option<String>,
@@ -121,7 +121,7 @@ pub struct PauseNews {
 /// See [`redrive_core::status::Head`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct HeadNews {
+pub struct HeadSummary {
     pub offset: i64,
     pub stamp: i64,
     pub due: i64,
@@ -133,7 +133,7 @@ pub struct HeadNews {
 /// See [`redrive_core::case::Tally`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct CaseNews {
+pub struct CaseSummary {
     /// By state name: the count, and when the oldest case was opened.
     #[serde(skip_serializing_if = "is_default")]
     pub states: BTreeMap<String, (u64, i64)>,
@@ -142,7 +142,7 @@ pub struct CaseNews {
     pub references: Vec<(i64, String, u64)>,
 }
 
-impl CaseNews {
+impl CaseSummary {
     /// Keeps a heartbeat small, since it covers all tasks of a worker.
     pub const MOST_REFERENCES: usize = 16;
 }
@@ -150,15 +150,15 @@ impl CaseNews {
 /// See [`redrive_core::status::KeyStatus`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct KeyNews {
+pub struct KeySummary {
     pub versions: usize,
     pub held: usize,
     pub oldest_held: Option<i64>,
 }
 
-impl Bulletin {
+impl Heartbeat {
     /// Whether the task is neither paused, blocked nor stopped by the circuit breaker.
-    pub(crate) fn works_on(&self, task: &TaskNews) -> bool {
+    pub(crate) fn works_on(&self, task: &TaskHeartbeat) -> bool {
         !self.open && self.blocked.is_empty() && task.blocked.is_empty() && task.pause.is_none()
     }
 

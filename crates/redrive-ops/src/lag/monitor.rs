@@ -10,7 +10,7 @@ use std::{io, thread};
 use crossbeam_channel::{Receiver, Sender};
 use tokio::sync::watch;
 
-use crate::lag::cache::Board;
+use crate::lag::cache::HeartbeatCache;
 use crate::lag::collector::{Collector, Detail};
 use crate::lag::exposition::Exposition;
 use crate::lag::report::Lag;
@@ -25,12 +25,12 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Feed {
     latest: watch::Sender<Option<Arc<Lag>>>,
     /// Set if the process has workers. Only their partitions then get series.
-    own: Option<Board>,
+    own: Option<HeartbeatCache>,
     compat: bool,
 }
 
 impl Feed {
-    pub fn new(http: &Http, own: Option<Board>) -> Self {
+    pub fn new(http: &Http, own: Option<HeartbeatCache>) -> Self {
         Self {
             own,
             compat: http.compat,

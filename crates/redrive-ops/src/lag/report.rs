@@ -79,7 +79,7 @@ pub struct PipelineLag {
     /// The number of source partitions.
     pub tasks: usize,
     /// The sum over all lanes. `None` if the broker requests failed; `lanes` is then empty.
-    pub total: Option<Numbers>,
+    pub total: Option<LagNumbers>,
     /// The source, the tiers by their delay, the replay lane, the control lane.
     pub lanes: Vec<LaneLag>,
     pub held: Vec<Held>,
@@ -192,7 +192,7 @@ pub struct RecentFailure {
 /// The lag of one partition of a lane. An aggregate has the sum of the counts and the worst of the
 /// other values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
-pub struct Numbers {
+pub struct LagNumbers {
     pub due: u64,
     pub waiting: u64,
     /// The offsets beyond the last stable offset.
@@ -227,7 +227,7 @@ pub struct LaneLag {
     /// Handler start − due time: the mean over the last second, for the worst worker.
     pub lateness_seconds: Option<f64>,
     #[serde(flatten)]
-    pub numbers: Numbers,
+    pub numbers: LagNumbers,
     pub partitions: Vec<PartitionLag>,
 }
 
@@ -240,7 +240,7 @@ pub struct PartitionLag {
     pub last_stable: i64,
     pub high_watermark: i64,
     #[serde(flatten)]
-    pub numbers: Numbers,
+    pub numbers: LagNumbers,
 }
 
 /// The per-key state of a task.
@@ -342,12 +342,12 @@ pub struct Calls {
     pub rate: Option<f64>,
     pub tokens: Option<f64>,
     /// By `new`, `retry`, `replay`.
-    pub shares: BTreeMap<String, Used>,
+    pub shares: BTreeMap<String, ShareUsage>,
 }
 
 /// The calls of one share.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub struct Used {
+pub struct ShareUsage {
     pub calls: u64,
     pub per_second: f64,
 }

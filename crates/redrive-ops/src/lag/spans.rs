@@ -1,6 +1,6 @@
 //! Computes the lag counts of a partition from its offsets, and sums partitions.
 
-use crate::lag::report::Numbers;
+use crate::lag::report::LagNumbers;
 use redrive_core::position::Offset;
 use redrive_kafka::admin::offsets::Offsets;
 
@@ -37,20 +37,20 @@ impl Spans {
     }
 
     /// The counts. Offsets give no times, so those keep their defaults.
-    pub(super) fn numbers(&self) -> Numbers {
-        Numbers {
+    pub(super) fn numbers(&self) -> LagNumbers {
+        LagNumbers {
             due: self.due_end.since(self.next),
             waiting: self.stable.since(self.due_end),
             uncommitted: self.high.since(self.stable),
             lost: self.start.since(self.committed),
             classic: self.high.since(self.committed),
             retention_margin: self.committed.0.saturating_sub(self.start.0),
-            ..Numbers::default()
+            ..LagNumbers::default()
         }
     }
 }
 
-impl Numbers {
+impl LagNumbers {
     /// Aggregates two partitions or lanes.
     pub(super) fn and(self, other: Self) -> Self {
         let least = |one: Option<f64>, other| one.into_iter().chain(other).reduce(f64::min);
@@ -80,7 +80,7 @@ mod tests {
 
     use super::*;
 
-    fn numbers([start, committed, first_waiting, stable, high]: [i64; 5]) -> (Spans, Numbers) {
+    fn numbers([start, committed, first_waiting, stable, high]: [i64; 5]) -> (Spans, LagNumbers) {
         let [start, stable, high] = [start, stable, high].map(Offset);
         let [committed, first_waiting] =
             [committed, first_waiting].map(|offset| Some(Offset(offset)));

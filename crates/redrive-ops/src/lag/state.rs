@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::lag::incident;
-use crate::lag::report::{Finding, Numbers, PipelineLag};
+use crate::lag::report::{Finding, LagNumbers, PipelineLag};
 use crate::lag::task_list::named;
 use crate::lag::workers::NO_WORKER;
 use redrive_core::breaker::{BreakerState, Trip};
@@ -91,7 +91,7 @@ impl From<State> for &str {
 
 /// Inputs to the state that the report itself does not hold.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Circumstances {
+pub(super) struct StateInputs {
     /// Why offsets or heartbeats are missing.
     pub(super) unknown: Option<String>,
     /// Whether the backlog has grown for five minutes.
@@ -105,7 +105,7 @@ pub(super) struct Circumstances {
 }
 
 /// Sets the findings of a report and the fields derived from the first.
-pub(super) fn judge(lag: &mut PipelineLag, inputs: &Circumstances) {
+pub(super) fn judge(lag: &mut PipelineLag, inputs: &StateInputs) {
     let look = format!("lag {} --partitions", lag.pipeline);
     let found = |state: State, reason: Option<String>| Some(state.found(reason?, &look));
     let caveat = if inputs.lacks_retention {
@@ -174,7 +174,7 @@ fn lost(lag: &PipelineLag) -> Option<Finding> {
     Some(State::Lost.found(reason, &next))
 }
 
-fn unattended(lag: &PipelineLag, inputs: &Circumstances) -> Option<Finding> {
+fn unattended(lag: &PipelineLag, inputs: &StateInputs) -> Option<Finding> {
     let Some(why) = &inputs.unknown else {
         let is_asked = lag
             .lanes
@@ -201,7 +201,7 @@ fn unattended(lag: &PipelineLag, inputs: &Circumstances) -> Option<Finding> {
     (!is_told && !all_are_heard).then(|| State::Unknown.found(why.clone(), "topics plan"))
 }
 
-fn blocked(lag: &PipelineLag, inputs: &Circumstances) -> Option<Finding> {
+fn blocked(lag: &PipelineLag, inputs: &StateInputs) -> Option<Finding> {
     let mut certain = lag
         .blocked
         .iter()
@@ -308,9 +308,9 @@ fn stalled(lag: &PipelineLag) -> Option<String> {
     ))
 }
 
-fn at_risk(lag: &PipelineLag, inputs: &Circumstances) -> Option<String> {
+fn at_risk(lag: &PipelineLag, inputs: &StateInputs) -> Option<String> {
     let drain = lag.forecast.and_then(|forecast| forecast.drain_seconds);
-    let needed = |it: &Numbers| match drain {
+    let needed = |it: &LagNumbers| match drain {
         Some(drain) => approximate(drain) + SAFETY,
         // The resume time is unknown, so warn while half of the retention is left.
         None if inputs.is_halted => it.due_lag_seconds.unwrap_or_default().max(SAFETY),
@@ -351,7 +351,7 @@ fn behind(lag: &PipelineLag) -> Option<String> {
 }
 
 fn healthy(lag: &PipelineLag) -> Finding {
-    let Numbers {
+    let LagNumbers {
         due,
         waiting,
         next_due_seconds,
@@ -400,7 +400,7 @@ fn outlook(lag: &PipelineLag) -> String {
 }
 
 /// The highest value of `measure` over the partitions, and its location.
-fn worst(lag: &PipelineLag, measure: impl Fn(&Numbers) -> Option<f64>) -> Option<(f64, String)> {
+fn worst(lag: &PipelineLag, measure: impl Fn(&LagNumbers) -> Option<f64>) -> Option<(f64, String)> {
     let all = lag
         .lanes
         .iter()

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::cache::Board;
+use super::cache::HeartbeatCache;
 use super::exposition::Exposition;
-use super::heartbeat::{Bulletin, TaskNews};
-use super::report::{Forecast, Lag, Numbers};
-use super::state::{Circumstances, State, judge};
+use super::heartbeat::{Heartbeat, TaskHeartbeat};
+use super::report::{Forecast, Lag, LagNumbers};
+use super::state::{State, StateInputs, judge};
 use redrive_core::position::Partition;
 use redrive_core::time::Monotonic;
 
@@ -125,12 +125,12 @@ fn retention_risk_matches_the_test_vectors() {
         let [late, age, kept] =
             ["due_lag_s", "oldest_age_s", "retention_s"].map(|name| case[name].as_f64().unwrap());
         let (due, waiting) = (u64::from(late > 0.0), case["waiting"].as_u64().unwrap_or(0));
-        let numbers = Numbers {
+        let numbers = LagNumbers {
             due,
             waiting,
             due_lag_seconds: Some(late),
             expires_in_seconds: Some(kept - age),
-            ..Numbers::default()
+            ..LagNumbers::default()
         };
         let mut lag = after("wait 2").lag;
         (lag.total, lag.lanes[0].partitions[0].numbers) = (Some(numbers), numbers);
@@ -140,10 +140,10 @@ fn retention_risk_matches_the_test_vectors() {
         });
         judge(
             &mut lag,
-            &Circumstances {
+            &StateInputs {
                 has_grown: case["growing"] == true,
                 can_expire: true,
-                ..Circumstances::default()
+                ..StateInputs::default()
             },
         );
         assert_eq!(case["state"], lag.state.as_str(), "{case}");
@@ -157,12 +157,15 @@ fn a_revoked_task_loses_its_series_before_the_next_refresh() {
         refresh_seconds: 2.0,
         pipelines: vec![after("stop, write source 7 0, wait 2").lag],
     };
-    let (board, tasks) = (Board::default(), [(0, TaskNews::default())].into());
+    let (board, tasks) = (
+        HeartbeatCache::default(),
+        [(0, TaskHeartbeat::default())].into(),
+    );
     board.post(
         "pay/0/0",
-        Arc::new(Bulletin {
+        Arc::new(Heartbeat {
             tasks,
-            ..Bulletin::default()
+            ..Heartbeat::default()
         }),
         Monotonic::default(),
     );
@@ -193,7 +196,7 @@ fn a_revoked_task_loses_its_series_before_the_next_refresh() {
 
 #[test]
 fn heartbeats_of_other_versions_are_read_and_invalid_ones_are_ignored() {
-    let (board, now) = (Board::default(), Monotonic::default());
+    let (board, now) = (HeartbeatCache::default(), Monotonic::default());
     board.ingest(
         b"pay/7/0",
         Some(br#"{"later":1,"tasks":{"3":{"restoring":true,"later":[]}}}"#),

@@ -8,15 +8,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::lag::cache::HEARTBEAT_TIMEOUT;
-use crate::lag::heartbeat::HeadNews;
-use crate::lag::report::{LaneLag, Loss, Numbers, PartitionLag, PipelineLag};
+use crate::lag::heartbeat::HeadSummary;
+use crate::lag::report::{LagNumbers, LaneLag, Loss, PartitionLag, PipelineLag};
 use crate::lag::spans::Spans;
-use crate::lag::state::{self, Circumstances};
+use crate::lag::state::{self, StateInputs};
 use crate::lag::trend::{TaskBacklog, Trend};
-use crate::lag::workers::Crew;
+use crate::lag::workers::LiveWorkers;
 use redrive_core::position::{Lane, Offset, Partition, Sequence};
 use redrive_core::time::{Monotonic, Now, Timestamp};
-use redrive_kafka::admin::offsets::{Isolation, Offsets, Peek, Peeked, Reading, Retention};
+use redrive_kafka::admin::offsets::{Isolation, OffsetSnapshot, Offsets, Peek, Peeked, Retention};
 use redrive_kafka::consumer::reader::LaneId;
 use redrive_topology::model::{Pipeline, Start};
 
@@ -32,8 +32,8 @@ pub(super) struct Sample<'a> {
     pub(super) pipeline: &'a Pipeline,
     pub(super) now: Now,
     /// Empty if the broker requests failed.
-    pub(super) reading: &'a Reading,
-    pub(super) live_workers: Crew<'a>,
+    pub(super) reading: &'a OffsetSnapshot,
+    pub(super) live_workers: LiveWorkers<'a>,
     /// Why the requests failed, or why heartbeats of live workers may be missing.
     pub(super) trouble: Option<String>,
 }
@@ -41,7 +41,7 @@ pub(super) struct Sample<'a> {
 /// The state of a pipeline that is kept between refreshes.
 #[derive(Debug, Default)]
 pub(super) struct Tracker {
-    lanes: BTreeMap<LaneId, Followed>,
+    lanes: BTreeMap<LaneId, TrackedPartition>,
     /// The commit sequence of tasks without a known owner.
     unowned: BTreeMap<Partition, Sequence>,
     /// When one of those tasks last committed.
@@ -57,7 +57,7 @@ pub(super) struct Tracker {
 
 /// One partition of a lane.
 #[derive(Clone, Copy, Debug)]
-struct Followed {
+struct TrackedPartition {
     spans: Spans,
     /// Whether any record that was due at the previous refresh remains.
     is_behind: bool,
@@ -70,14 +70,14 @@ struct Followed {
     /// The end of the records seen to be due, and when they were seen. Kept until the lane reaches
     /// that offset.
     seen_due: Option<(Offset, Monotonic)>,
-    pin: Option<Pin>,
+    pin: Option<OpenTransaction>,
     /// When its first record is due.
     first_due: Option<Timestamp>,
 }
 
 /// An open transaction at the last stable offset.
 #[derive(Clone, Copy, Debug)]
-struct Pin {
+struct OpenTransaction {
     seen: Monotonic,
     /// The age at `seen`. For a transaction already open at the first sample, only its first record
     /// gives the age.
@@ -85,7 +85,7 @@ struct Pin {
 }
 
 /// The first record of a partition that has no fate.
-struct First {
+struct FirstRecord {
     stamp: Timestamp,
     due: Timestamp,
     /// When the record was known to be the first.
@@ -110,9 +110,9 @@ impl Tracker {
         let mut lag = live_workers.report(pipeline, reading, now.wall);
         (lag.pipeline, lag.group) = (pipeline.name.clone(), pipeline.group.clone());
         (lag.at, lag.tasks) = (now.wall.as_millis(), reading.tasks().count());
-        let mut inputs = Circumstances {
+        let mut inputs = StateInputs {
             unknown: self.trouble(sample),
-            ..Circumstances::default()
+            ..StateInputs::default()
         };
         if lag.tasks > 0 {
             self.follow(sample);
@@ -138,7 +138,7 @@ impl Tracker {
                 .lanes
                 .iter()
                 .map(|lane| lane.numbers)
-                .reduce(Numbers::and);
+                .reduce(LagNumbers::and);
             let lost = reading.marks.iter().filter_map(|(task, mark)| {
                 Some((task.0, mark.lost.filter(|lost| lost.is_shown(now.wall))?))
             });
@@ -193,11 +193,11 @@ impl Tracker {
                 before.spans.next == spans.next && spans.next < before.spans.stable
             });
             let same_end = before.filter(|before| before.spans.stable == spans.stable);
-            let new_pin = Pin {
+            let new_pin = OpenTransaction {
                 seen: sample.now.mono,
                 age: before.map(|_| Duration::ZERO),
             };
-            let followed = Followed {
+            let followed = TrackedPartition {
                 spans,
                 is_behind: before.is_some_and(|before| spans.next < before.spans.due_end),
                 has_stayed: stayed.is_some(),
@@ -221,7 +221,7 @@ impl Tracker {
         let mut wanted = Vec::new();
         for (
             &id,
-            Followed {
+            TrackedPartition {
                 spans,
                 is_behind,
                 has_stayed,
@@ -278,7 +278,7 @@ impl Tracker {
                     let began = peeked
                         .map(|(_, stamp)| stamp)
                         .filter(|stamp| is_set(*stamp));
-                    lane.pin = Some(Pin {
+                    lane.pin = Some(OpenTransaction {
                         seen: now.mono,
                         age: Some(now.wall.since(began.unwrap_or(now.wall))),
                     });
@@ -334,7 +334,7 @@ impl Tracker {
             numbers: partitions
                 .iter()
                 .map(|partition| partition.numbers)
-                .reduce(Numbers::and)
+                .reduce(LagNumbers::and)
                 .unwrap_or_default(),
             partitions,
         }
@@ -384,8 +384,8 @@ impl Tracker {
     }
 }
 
-impl Followed {
-    fn numbers(&mut self, sample: &Sample<'_>, id: LaneId) -> Numbers {
+impl TrackedPartition {
+    fn numbers(&mut self, sample: &Sample<'_>, id: LaneId) -> LagNumbers {
         let (now, head, first) = (sample.now, sample.head(id), self.first(sample, id));
         self.first_due = first.as_ref().map(|first| first.due);
         // Only transaction markers and aborted records can precede a waiting record. They count as
@@ -428,7 +428,7 @@ impl Followed {
         });
         numbers.pinned_seconds = pinned.unwrap_or_default().as_secs_f64();
         numbers.due_lag_seconds = (!has_due || works && !self.is_behind).then_some(0.0);
-        if let Some(First { stamp, due, as_of }) = first {
+        if let Some(FirstRecord { stamp, due, as_of }) = first {
             numbers.due_lag_seconds = Some(if has_due {
                 as_of.since(due).as_secs_f64()
             } else {
@@ -455,7 +455,7 @@ impl Followed {
         numbers
     }
 
-    fn first(&self, sample: &Sample<'_>, id: LaneId) -> Option<First> {
+    fn first(&self, sample: &Sample<'_>, id: LaneId) -> Option<FirstRecord> {
         let now = sample.now.wall;
         let first = match sample.head(id) {
             Some((reported, head)) => {
@@ -472,7 +472,7 @@ impl Followed {
                 } else {
                     Duration::ZERO
                 };
-                First {
+                FirstRecord {
                     stamp: Timestamp::from_millis(head.stamp),
                     due: Timestamp::from_millis(head.due).minus(ahead),
                     as_of,
@@ -480,7 +480,7 @@ impl Followed {
             }
             None => {
                 let (_, stamp) = self.first??;
-                First {
+                FirstRecord {
                     stamp,
                     due: stamp.plus(
                         sample
@@ -499,7 +499,7 @@ impl Followed {
 
 impl Sample<'_> {
     /// The time of the owner's heartbeat, and the head that it reports for a lane.
-    fn head(&self, id: LaneId) -> Option<(Timestamp, HeadNews)> {
+    fn head(&self, id: LaneId) -> Option<(Timestamp, HeadSummary)> {
         let (worker, task) = self.live_workers.owner(id.partition)?;
         Some((
             Timestamp::from_millis(worker.at),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::lag::heartbeat::Progress;
 use crate::lag::report::Forecast;
-use crate::lag::workers::Crew;
+use crate::lag::workers::LiveWorkers;
 use redrive_core::forecast::{self, Backlog, approximate, per_second};
 use redrive_core::position::{Offset, Partition};
 use redrive_core::time::{Monotonic, Timestamp};
@@ -56,7 +56,7 @@ impl Trend {
         &mut self,
         now: Monotonic,
         tasks: BTreeMap<Partition, TaskBacklog>,
-        live_workers: &Crew<'_>,
+        live_workers: &LiveWorkers<'_>,
         rate: Option<f64>,
     ) -> Option<Forecast> {
         // Collect first, so that every task is sampled even if an earlier one is unknown.
@@ -94,7 +94,7 @@ impl Trend {
         now: Monotonic,
         task: Partition,
         due: &TaskBacklog,
-        live_workers: &Crew<'_>,
+        live_workers: &LiveWorkers<'_>,
     ) -> Option<(Backlog, f64)> {
         let (worker, news) = live_workers
             .owner(task)

@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::lag::heartbeat::{Bulletin, PauseNews, TaskNews};
+use crate::lag::heartbeat::{Heartbeat, PauseSummary, TaskHeartbeat};
 use crate::lag::report::{Blocked, Calls, Held, Paused, PipelineLag, Worker};
 use crate::lag::task_list::grouped;
 use crate::lag::{calls, cases};
 use redrive_core::breaker::BreakerState;
 use redrive_core::position::{Lane, Partition, ResumeState};
 use redrive_core::time::Timestamp;
-use redrive_kafka::admin::offsets::Reading;
+use redrive_kafka::admin::offsets::OffsetSnapshot;
 use redrive_kafka::consumer::reader::LaneId;
 use redrive_telemetry::blocked::{BlockedBy, unread};
 use redrive_topology::model::Pipeline;
@@ -21,14 +21,14 @@ pub(super) const NO_WORKER: &str = "no-worker";
 
 /// Workers by name, and the owner of each task.
 #[derive(Debug)]
-pub(super) struct Crew<'a> {
-    workers: BTreeMap<&'a str, &'a Bulletin>,
+pub(super) struct LiveWorkers<'a> {
+    workers: BTreeMap<&'a str, &'a Heartbeat>,
     owners: BTreeMap<i32, &'a str>,
 }
 
-impl<'a> Crew<'a> {
+impl<'a> LiveWorkers<'a> {
     /// If two workers report a task, the one with the later heartbeat owns it.
-    pub(super) fn of(live: &'a [(String, Arc<Bulletin>)]) -> Self {
+    pub(super) fn of(live: &'a [(String, Arc<Heartbeat>)]) -> Self {
         let named = live
             .iter()
             .map(|(name, heartbeat)| (name.as_str(), &**heartbeat));
@@ -41,7 +41,7 @@ impl<'a> Crew<'a> {
         }
     }
 
-    pub(super) fn owner(&self, task: Partition) -> Option<(&'a Bulletin, &'a TaskNews)> {
+    pub(super) fn owner(&self, task: Partition) -> Option<(&'a Heartbeat, &'a TaskHeartbeat)> {
         let heartbeat = self.workers.get(self.owners.get(&task.0)?)?;
         Some((heartbeat, heartbeat.tasks.get(&task.0)?))
     }
@@ -82,7 +82,7 @@ impl<'a> Crew<'a> {
     pub(super) fn report(
         &self,
         pipeline: &Pipeline,
-        reading: &Reading,
+        reading: &OffsetSnapshot,
         now: Timestamp,
     ) -> PipelineLag {
         let owned = || {
@@ -90,7 +90,7 @@ impl<'a> Crew<'a> {
                 .keys()
                 .filter_map(|task| Some((*task, self.owner(Partition(*task))?.1)))
         };
-        let those = |is: fn(&TaskNews) -> bool| {
+        let those = |is: fn(&TaskHeartbeat) -> bool| {
             owned()
                 .filter(|(_, news)| is(news))
                 .map(|(task, _)| task)
@@ -98,7 +98,7 @@ impl<'a> Crew<'a> {
         };
         let pause = |task| match self.owner(task).filter(|(_, news)| !news.restoring) {
             Some((_, news)) => news.pause.clone(),
-            None => reading.marks.get(&task)?.paused.then(PauseNews::default),
+            None => reading.marks.get(&task)?.paused.then(PauseSummary::default),
         };
         let paused = grouped(
             reading
@@ -106,7 +106,7 @@ impl<'a> Crew<'a> {
                 .filter_map(|task| Some((task.0, pause(task)?))),
         );
         let mut tasks = grouped(self.owners.clone());
-        let worker = |(name, heartbeat): (&&'a str, &&Bulletin)| Worker {
+        let worker = |(name, heartbeat): (&&'a str, &&Heartbeat)| Worker {
             name: (*name).to_owned(),
             tasks: tasks.remove(name).unwrap_or_default(),
             breaker: heartbeat.breaker.clone(),
@@ -132,7 +132,7 @@ impl<'a> Crew<'a> {
             held: keeping.map(|task| self.held(task, reading, now)).collect(),
             paused: paused
                 .into_iter()
-                .map(|(PauseNews { at, by, ticket }, tasks)| Paused {
+                .map(|(PauseSummary { at, by, ticket }, tasks)| Paused {
                     tasks,
                     by,
                     at,
@@ -153,7 +153,7 @@ impl<'a> Crew<'a> {
         }
     }
 
-    fn held(&self, task: Partition, reading: &Reading, now: Timestamp) -> Held {
+    fn held(&self, task: Partition, reading: &OffsetSnapshot, now: Timestamp) -> Held {
         let keys = self.owner(task).and_then(|(_, news)| news.keys);
         let committed = match reading.marks.get(&task).map(|mark| mark.going) {
             Some(ResumeState::Holding(records)) => records,
@@ -170,7 +170,7 @@ impl<'a> Crew<'a> {
         }
     }
 
-    fn blocked(&self, pipeline: &Pipeline, reading: &Reading) -> Vec<Blocked> {
+    fn blocked(&self, pipeline: &Pipeline, reading: &OffsetSnapshot) -> Vec<Blocked> {
         let seen = |task| {
             let (by, why) = pipeline.policy.lanes().find_map(|lane| {
                 Self::obstacle(
@@ -240,7 +240,11 @@ impl<'a> Crew<'a> {
     }
 
     /// A problem with a lane that is visible in the broker's metadata and offsets.
-    fn obstacle(pipeline: &Pipeline, reading: &Reading, id: LaneId) -> Option<(BlockedBy, String)> {
+    fn obstacle(
+        pipeline: &Pipeline,
+        reading: &OffsetSnapshot,
+        id: LaneId,
+    ) -> Option<(BlockedBy, String)> {
         let (topic, tasks) = (
             pipeline.lane_topic(id.lane),
             reading.partitions.get(&Lane::Source)?,

@@ -30,7 +30,7 @@ impl TelemetryEvent for CorruptBatch<'_> {
             detail,
             now,
         } = self;
-        t.pass(now);
+        t.advance(now);
         let (pipeline, worker, part, lane) =
             (&t.pipeline, t.worker, Part::of(lane), t.lane_label(lane));
         if let Some(detail) = detail {

@@ -11,7 +11,7 @@ use redrive_core::time::Monotonic;
 
 /// The topic of a lane was deleted.
 #[derive(Clone, Copy, Debug)]
-pub struct LaneVanished {
+pub struct LaneTopicDeleted {
     /// The affected lane.
     pub lane: Lane,
     /// The cause to report if the missing topic blocks tasks.
@@ -20,9 +20,9 @@ pub struct LaneVanished {
     pub now: Monotonic,
 }
 
-impl TelemetryEvent for LaneVanished {
+impl TelemetryEvent for LaneTopicDeleted {
     fn tell(self, t: &Telemetry) {
-        t.pass(self.now);
+        t.advance(self.now);
         let (pipeline, worker, lane) = (&t.pipeline, t.worker, t.lane_label(self.lane));
         let Some(by) = self.blocks else {
             info!(
@@ -31,7 +31,7 @@ impl TelemetryEvent for LaneVanished {
             );
             return;
         };
-        t.blocked_clock().block_whole(by);
+        t.blocked_clock().block_worker(by);
         error!(
             pipeline,
             worker,
@@ -44,7 +44,7 @@ impl TelemetryEvent for LaneVanished {
 
 /// The topic of a lane exists again.
 #[derive(Clone, Copy, Debug)]
-pub struct LaneBack {
+pub struct LaneTopicAvailable {
     /// The affected lane.
     pub lane: Lane,
     /// The cause that was reported if the missing topic blocked tasks.
@@ -53,11 +53,11 @@ pub struct LaneBack {
     pub now: Monotonic,
 }
 
-impl TelemetryEvent for LaneBack {
+impl TelemetryEvent for LaneTopicAvailable {
     fn tell(self, t: &Telemetry) {
-        t.pass(self.now);
+        t.advance(self.now);
         if let Some(by) = self.blocked {
-            t.blocked_clock().unblock_whole(by);
+            t.blocked_clock().unblock_worker(by);
         }
         info!(
             pipeline = t.pipeline,
@@ -70,7 +70,7 @@ impl TelemetryEvent for LaneBack {
 
 /// A lane's topic was recreated, so the lane restarts from the earliest offset.
 #[derive(Clone, Copy, Debug)]
-pub struct LaneRemade {
+pub struct LaneTopicRecreated {
     /// The task's partition.
     pub partition: Partition,
     /// The affected lane.
@@ -79,7 +79,7 @@ pub struct LaneRemade {
     pub left: Offset,
 }
 
-impl TelemetryEvent for LaneRemade {
+impl TelemetryEvent for LaneTopicRecreated {
     fn tell(self, t: &Telemetry) {
         let Self {
             partition,

@@ -31,7 +31,7 @@ impl TelemetryEvent for TooFewPartitions<'_> {
             detail,
             now,
         } = self;
-        t.pass(now);
+        t.advance(now);
         t.blocked_clock()
             .block(Part::Records, BlockedBy::Partitions, &[partition]);
         error!(
@@ -48,16 +48,16 @@ impl TelemetryEvent for TooFewPartitions<'_> {
 
 /// The internal topics now have enough partitions, and the task resumes.
 #[derive(Clone, Copy, Debug)]
-pub struct PartitionsFollowed {
+pub struct PartitionsAdded {
     /// The task's partition.
     pub partition: Partition,
     /// The time of the event.
     pub now: Monotonic,
 }
 
-impl TelemetryEvent for PartitionsFollowed {
+impl TelemetryEvent for PartitionsAdded {
     fn tell(self, t: &Telemetry) {
-        t.pass(self.now);
+        t.advance(self.now);
         t.blocked_clock()
             .unblock(Part::Records, BlockedBy::Partitions, &[self.partition]);
         let (pipeline, worker, partition) = (&t.pipeline, t.worker, self.partition);

@@ -11,12 +11,12 @@ use crate::metrics::Metrics;
 
 /// A readiness probe ran.
 #[derive(Clone, Copy, Debug)]
-pub struct Probed {
+pub struct ReadinessProbed {
     /// Whether the process is ready.
     pub ready: bool,
 }
 
-impl Probed {
+impl ReadinessProbed {
     /// Updates the readiness gauge.
     pub fn tell(self, metrics: &Metrics) {
         metrics
@@ -47,7 +47,7 @@ impl TopicWarning<'_> {
 
 /// An event of the admin listener. Operator actions are recorded in the audit topic instead.
 #[derive(Clone, Copy, Debug)]
-pub enum Operated<'a> {
+pub enum AdminEvent<'a> {
     /// The listener is bound to this address.
     Listening(SocketAddr),
     /// The listener is disabled: no address is configured, and the default address is unavailable.
@@ -63,7 +63,7 @@ pub enum Operated<'a> {
     },
 }
 
-impl Operated<'_> {
+impl AdminEvent<'_> {
     /// Logs the event.
     pub fn tell(self) {
         match self {
@@ -91,7 +91,7 @@ impl Operated<'_> {
 
 /// An event of a worker's heartbeat publisher.
 #[derive(Clone, Copy, Debug)]
-pub enum Published<'a> {
+pub enum HeartbeatEvent<'a> {
     /// The local clock is this many milliseconds ahead of the broker's timestamps.
     Skew(i64),
     /// Heartbeats cannot be published. Contains the Kafka client's error.
@@ -100,7 +100,7 @@ pub enum Published<'a> {
     Again,
 }
 
-impl TelemetryEvent for Published<'_> {
+impl TelemetryEvent for HeartbeatEvent<'_> {
     fn tell(self, t: &Telemetry) {
         match self {
             Self::Skew(millis) => {

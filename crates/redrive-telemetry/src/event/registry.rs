@@ -27,7 +27,7 @@ impl TelemetryEvent for SchemasAwaited<'_> {
             detail,
             now,
         } = self;
-        t.pass(now);
+        t.advance(now);
         t.blocked_clock()
             .block(Part::Records, BlockedBy::Registry, partitions);
         let (pipeline, worker, partitions) = (&t.pipeline, t.worker, super::Partitions(partitions));
@@ -37,16 +37,16 @@ impl TelemetryEvent for SchemasAwaited<'_> {
 
 /// Tasks are no longer waiting for the registry.
 #[derive(Clone, Copy, Debug)]
-pub struct SchemasSettled<'a> {
+pub struct SchemasResolved<'a> {
     /// The tasks' partitions.
     pub partitions: &'a [Partition],
     /// The time of the event.
     pub now: Monotonic,
 }
 
-impl TelemetryEvent for SchemasSettled<'_> {
+impl TelemetryEvent for SchemasResolved<'_> {
     fn tell(self, t: &Telemetry) {
-        t.pass(self.now);
+        t.advance(self.now);
         t.blocked_clock()
             .unblock(Part::Records, BlockedBy::Registry, self.partitions);
         let (pipeline, worker, partitions) =

@@ -4,7 +4,7 @@ use tracing::error;
 use tracing::{debug, info, warn};
 
 use crate::Telemetry;
-use crate::blocked::{BlockedBy, Repeated};
+use crate::blocked::{BlockedBy, RecurringWarning};
 use crate::event::{Partitions, TelemetryEvent};
 use redrive_core::breaker::{BreakerState, Trip};
 use redrive_core::class::Reason;
@@ -20,14 +20,14 @@ const MAX_LISTED_RECORDS: usize = 20;
 
 /// The engine emitted a report.
 #[derive(Clone, Copy, Debug)]
-pub struct Reported<'a> {
+pub struct EngineReported<'a> {
     /// The report to log and count.
     pub report: &'a Report,
     /// The time of the event.
     pub now: Monotonic,
 }
 
-impl TelemetryEvent for Reported<'_> {
+impl TelemetryEvent for EngineReported<'_> {
     fn tell(self, t: &Telemetry) {
         match self.report {
             Report::Blocked {
@@ -36,7 +36,7 @@ impl TelemetryEvent for Reported<'_> {
                 target,
                 detail,
             } => {
-                t.pass(self.now);
+                t.advance(self.now);
                 t.blocked_clock().block(*part, (*target).into(), partitions);
                 let what = match part {
                     Part::Records => {
@@ -62,7 +62,7 @@ impl TelemetryEvent for Reported<'_> {
                 partitions,
                 target,
             } => {
-                t.pass(self.now);
+                t.advance(self.now);
                 t.blocked_clock()
                     .unblock(*part, (*target).into(), partitions);
                 let what = match part {
@@ -78,7 +78,7 @@ impl TelemetryEvent for Reported<'_> {
                 );
             }
             Report::Stale { partition, ranges } => {
-                t.pass(self.now);
+                t.advance(self.now);
                 t.blocked_clock()
                     .block(Part::Records, BlockedBy::PositionsStale, &[*partition]);
                 error!(
@@ -92,7 +92,7 @@ impl TelemetryEvent for Reported<'_> {
                 );
             }
             Report::RepeatsAccepted { partition } => {
-                t.pass(self.now);
+                t.advance(self.now);
                 t.blocked_clock()
                     .unblock(Part::Records, BlockedBy::PositionsStale, &[*partition]);
                 info!(pipeline = t.pipeline, worker = t.worker, %partition, "repeats accepted: task resumed");
@@ -132,11 +132,11 @@ impl TelemetryEvent for Reported<'_> {
                 );
             }
             Report::Full { partition } => {
-                t.pass(self.now);
+                t.advance(self.now);
                 t.blocked_clock()
                     .block(Part::Records, BlockedBy::Held, &[*partition]);
                 if t.blocked_clock()
-                    .may_repeat(*partition, Repeated::Full, self.now)
+                    .should_warn(*partition, RecurringWarning::Full, self.now)
                 {
                     warn!(
                         pipeline = t.pipeline,
@@ -148,7 +148,7 @@ impl TelemetryEvent for Reported<'_> {
                 }
             }
             Report::Room { partition } => {
-                t.pass(self.now);
+                t.advance(self.now);
                 t.blocked_clock()
                     .unblock(Part::Records, BlockedBy::Held, &[*partition]);
             }
@@ -352,7 +352,7 @@ fn dead_letters(t: &Telemetry, fate: &Fate, verdict: &Verdict, now: Monotonic) {
         .inc_by(fate.count);
     if verdict.reason == Reason::VersionGap
         && t.blocked_clock()
-            .may_repeat(fate.partition, Repeated::Gap, now)
+            .should_warn(fate.partition, RecurringWarning::Gap, now)
     {
         warn!(
             pipeline = t.pipeline,

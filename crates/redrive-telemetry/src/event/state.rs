@@ -12,14 +12,14 @@ use redrive_core::time::Monotonic;
 
 /// A scan for expired keys failed.
 #[derive(Clone, Copy, Debug)]
-pub struct SweepFailed<'a> {
+pub struct ExpiryScanFailed<'a> {
     /// The task's partition.
     pub partition: Partition,
     /// The error message.
     pub detail: &'a str,
 }
 
-impl TelemetryEvent for SweepFailed<'_> {
+impl TelemetryEvent for ExpiryScanFailed<'_> {
     fn tell(self, t: &Telemetry) {
         let Self { partition, detail } = self;
         warn!(pipeline = t.pipeline, worker = t.worker, %partition, detail, "key expiry scan failed: expired keys remain until the next scan");
@@ -69,7 +69,7 @@ impl TelemetryEvent for StateUnusable<'_> {
             detail,
             now,
         } = self;
-        t.pass(now);
+        t.advance(now);
         t.blocked_clock()
             .block(Part::Records, BlockedBy::StateUnusable, &[partition]);
         error!(pipeline = t.pipeline, worker = t.worker, %partition, detail, "a task waits: its state is unusable");
@@ -87,7 +87,7 @@ pub struct StateUsable {
 
 impl TelemetryEvent for StateUsable {
     fn tell(self, t: &Telemetry) {
-        t.pass(self.now);
+        t.advance(self.now);
         t.blocked_clock()
             .unblock(Part::Records, BlockedBy::StateUnusable, &[self.partition]);
     }

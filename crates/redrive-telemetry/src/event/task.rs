@@ -85,7 +85,7 @@ impl TelemetryEvent for TaskRestored {
 
 /// Progress of a slow state restore.
 #[derive(Clone, Copy, Debug)]
-pub struct TaskRestores {
+pub struct TaskRestoreProgress {
     /// The task's partition.
     pub partition: Partition,
     /// The next offset to read from the state topic.
@@ -94,7 +94,7 @@ pub struct TaskRestores {
     pub end: Offset,
 }
 
-impl TelemetryEvent for TaskRestores {
+impl TelemetryEvent for TaskRestoreProgress {
     fn tell(self, t: &Telemetry) {
         let Self {
             partition,
@@ -133,14 +133,14 @@ impl TelemetryEvent for VersionsUnknown {
 
 /// A task has been waiting a long time for the start offsets of its lanes.
 #[derive(Clone, Copy, Debug)]
-pub struct TaskWaits<'a> {
+pub struct TaskRestoreStalled<'a> {
     /// The task's partition.
     pub partition: Partition,
     /// The Kafka client's error message.
     pub detail: &'a str,
 }
 
-impl TelemetryEvent for TaskWaits<'_> {
+impl TelemetryEvent for TaskRestoreStalled<'_> {
     fn tell(self, t: &Telemetry) {
         let Self { partition, detail } = self;
         warn!(
@@ -264,7 +264,7 @@ impl TelemetryEvent for RecordsLost {
 
 /// A lane's position is past the log end offset, because the topic was recreated or truncated.
 #[derive(Clone, Copy, Debug)]
-pub struct LaneBehindEnd {
+pub struct LanePastLogEnd {
     /// The task's partition.
     pub partition: Partition,
     /// The affected lane.
@@ -275,7 +275,7 @@ pub struct LaneBehindEnd {
     pub end: Offset,
 }
 
-impl TelemetryEvent for LaneBehindEnd {
+impl TelemetryEvent for LanePastLogEnd {
     fn tell(self, t: &Telemetry) {
         let Self {
             partition,

@@ -99,7 +99,7 @@ impl TelemetryEvent for TransactionLate {
 
 /// The reason why a producer was recreated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RemakeCause {
+pub enum RecreateCause {
     /// The broker fenced the producer.
     Fenced,
     /// The outcome of a commit was unknown.
@@ -108,7 +108,7 @@ pub enum RemakeCause {
     Error,
 }
 
-impl RemakeCause {
+impl RecreateCause {
     /// All variants.
     pub const ALL: [Self; 3] = [Self::Fenced, Self::Unknown, Self::Error];
 
@@ -124,14 +124,14 @@ impl RemakeCause {
 
 /// A producer was recreated with the same transactional id.
 #[derive(Clone, Copy, Debug)]
-pub struct ProducerRemade<'a> {
+pub struct ProducerRecreated<'a> {
     /// Why the producer was recreated.
-    pub cause: RemakeCause,
+    pub cause: RecreateCause,
     /// The Kafka client's error message.
     pub detail: &'a str,
 }
 
-impl TelemetryEvent for ProducerRemade<'_> {
+impl TelemetryEvent for ProducerRecreated<'_> {
     fn tell(self, t: &Telemetry) {
         let cause = self.cause.as_str();
         t.metrics

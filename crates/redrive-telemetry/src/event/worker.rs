@@ -104,7 +104,7 @@ impl TelemetryEvent for AccessRefused<'_> {
 
 /// The worker cannot join the group because its `group.instance.id` is in use.
 #[derive(Clone, Copy, Debug)]
-pub struct MemberNameTaken<'a> {
+pub struct InstanceIdInUse<'a> {
     /// The group instance id.
     pub name: &'a str,
     /// How long the worker keeps retrying.
@@ -115,10 +115,10 @@ pub struct MemberNameTaken<'a> {
     pub now: Monotonic,
 }
 
-impl TelemetryEvent for MemberNameTaken<'_> {
+impl TelemetryEvent for InstanceIdInUse<'_> {
     fn tell(self, t: &Telemetry) {
-        t.pass(self.now);
-        t.blocked_clock().block_whole(BlockedBy::MemberName);
+        t.advance(self.now);
+        t.blocked_clock().block_worker(BlockedBy::MemberName);
         warn!(
             pipeline = t.pipeline,
             worker = t.worker,
@@ -134,15 +134,15 @@ impl TelemetryEvent for MemberNameTaken<'_> {
 
 /// The worker joined the group with its `group.instance.id`.
 #[derive(Clone, Copy, Debug)]
-pub struct MemberNameGiven {
+pub struct InstanceIdAcquired {
     /// The time of the event.
     pub now: Monotonic,
 }
 
-impl TelemetryEvent for MemberNameGiven {
+impl TelemetryEvent for InstanceIdAcquired {
     fn tell(self, t: &Telemetry) {
-        t.pass(self.now);
-        t.blocked_clock().unblock_whole(BlockedBy::MemberName);
+        t.advance(self.now);
+        t.blocked_clock().unblock_worker(BlockedBy::MemberName);
         info!(
             pipeline = t.pipeline,
             worker = t.worker,
@@ -153,17 +153,17 @@ impl TelemetryEvent for MemberNameGiven {
 
 /// All brokers are unreachable.
 #[derive(Clone, Copy, Debug)]
-pub struct BrokerLost<'a> {
+pub struct BrokersUnreachable<'a> {
     /// The Kafka client's error message.
     pub detail: &'a str,
     /// The time of the event.
     pub now: Monotonic,
 }
 
-impl TelemetryEvent for BrokerLost<'_> {
+impl TelemetryEvent for BrokersUnreachable<'_> {
     fn tell(self, t: &Telemetry) {
-        t.pass(self.now);
-        t.blocked_clock().block_whole(BlockedBy::Broker);
+        t.advance(self.now);
+        t.blocked_clock().block_worker(BlockedBy::Broker);
         error!(
             pipeline = t.pipeline,
             worker = t.worker,
@@ -175,15 +175,15 @@ impl TelemetryEvent for BrokerLost<'_> {
 
 /// A broker is reachable again.
 #[derive(Clone, Copy, Debug)]
-pub struct BrokerFound {
+pub struct BrokerReachable {
     /// The time of the event.
     pub now: Monotonic,
 }
 
-impl TelemetryEvent for BrokerFound {
+impl TelemetryEvent for BrokerReachable {
     fn tell(self, t: &Telemetry) {
-        t.pass(self.now);
-        t.blocked_clock().unblock_whole(BlockedBy::Broker);
+        t.advance(self.now);
+        t.blocked_clock().unblock_worker(BlockedBy::Broker);
         info!(
             pipeline = t.pipeline,
             worker = t.worker,
@@ -201,7 +201,7 @@ pub struct TimePassed {
 
 impl TelemetryEvent for TimePassed {
     fn tell(self, t: &Telemetry) {
-        t.pass(self.now);
+        t.advance(self.now);
     }
 }
 

@@ -20,7 +20,7 @@ use crate::span::Tracer;
 use redrive_topology::model::{Pipeline, Tracing};
 
 /// The maximum number of queued spans, at about 2 KB each.
-pub(super) const ROOM: usize = 8_192;
+pub(super) const QUEUE_CAPACITY: usize = 8_192;
 /// The default of the OpenTelemetry specification.
 const BATCH: usize = 512;
 /// How long a partial batch waits. It is short so that a killed process loses few spans.
@@ -32,13 +32,13 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The span exporter of a process. Dropping it flushes the queue.
 #[derive(Debug)]
-pub struct Export {
+pub struct SpanExport {
     queue: Arc<Queue>,
     spec: Tracing,
     now: fn() -> SystemTime,
 }
 
-impl Export {
+impl SpanExport {
     /// Starts the thread that calls `exporter`.
     pub fn start(
         exporter: impl SpanExporter + 'static,
@@ -62,7 +62,7 @@ impl Export {
             warned_at: Mutex::default(),
             reported_lost: 0.into(),
         };
-        let config = BatchConfigBuilder::default().with_max_queue_size(ROOM);
+        let config = BatchConfigBuilder::default().with_max_queue_size(QUEUE_CAPACITY);
         let config = config
             .with_max_export_batch_size(BATCH)
             .with_scheduled_delay(DELAY)
@@ -86,7 +86,7 @@ impl Export {
     }
 }
 
-impl Drop for Export {
+impl Drop for SpanExport {
     fn drop(&mut self) {
         let timeout = if self.queue.stats.failing.load(Relaxed) {
             Duration::ZERO
@@ -113,7 +113,7 @@ impl Queue {
             .stats
             .waiting
             .fetch_update(Relaxed, Relaxed, |waiting| {
-                (waiting < ROOM).then_some(waiting + 1)
+                (waiting < QUEUE_CAPACITY).then_some(waiting + 1)
             }) {
             Ok(_) => self.batches.on_end(span()),
             Err(_) => self.stats.dropped.inc(),

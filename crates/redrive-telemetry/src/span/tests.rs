@@ -27,7 +27,7 @@ struct Rig {
     tracer: Arc<Tracer>,
     metrics: Metrics,
     spans: Receiver<SpanData>,
-    export: Export,
+    export: SpanExport,
 }
 
 fn rig(keys: &str, (sender, spans): (Sender<SpanData>, Receiver<SpanData>)) -> Rig {
@@ -39,7 +39,7 @@ fn rig(keys: &str, (sender, spans): (Sender<SpanData>, Receiver<SpanData>)) -> R
     let (metrics, now) = (Metrics::new("shop"), || {
         UNIX_EPOCH + Duration::from_secs(1_700_000_000)
     });
-    let export = Export::start(
+    let export = SpanExport::start(
         ChannelExporter(sender),
         &topology.tracing.unwrap(),
         &metrics,
@@ -155,7 +155,7 @@ fn an_abandoned_call_has_a_span_that_is_flushed_on_shutdown() {
 #[test]
 fn a_hung_exporter_does_not_block_and_dropped_spans_are_counted() {
     let rig = rig("", bounded(0));
-    for _ in 0..export::ROOM + 5 {
+    for _ in 0..export::QUEUE_CAPACITY + 5 {
         drop(rig.tracer.begin(Call::Execution, &mut delivery(0, None)));
     }
     drop(rig.export);

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::slice;
 
 use crate::code::Code;
-use crate::failure::{Placed, Rules};
+use crate::failure::{PlacedRule, Rules};
 use crate::model::{HandlerSpec, Pipeline};
-use crate::parser::Reading;
+use crate::parser::Parser;
 use redrive_core::class::{Class, Reason};
 use redrive_core::classify::Classified;
 use redrive_core::outcome::{Cause, Verdict};
@@ -23,7 +23,7 @@ type Sample = (Stage, Option<Cause>);
 
 impl Rules {
     /// Reports each rule that is ineffective in `pipeline`.
-    pub(crate) fn check(&self, reading: &Reading<'_>, pipeline: &Pipeline) {
+    pub(crate) fn check(&self, parser: &Parser<'_>, pipeline: &Pipeline) {
         for (place, placed) in self.list.iter().enumerate() {
             let has_no_code =
                 matches!(&pipeline.handler, HandlerSpec::Http(http) if http.code.is_none());
@@ -33,21 +33,21 @@ impl Rules {
                     pipeline.name
                 );
                 let hint = "add a JSON pointer like `code = \"/error/code\"` to `handler.http`";
-                reading.report_with_hint(Code::NeedsCode, &placed.at, message, hint);
+                parser.report_with_hint(Code::NeedsCode, &placed.at, message, hint);
             } else if let Some((why, hint)) =
-                self.never_matches(reading, pipeline, place, &placed.rule)
+                self.never_matches(parser, pipeline, place, &placed.rule)
             {
                 let message = format!("this rule never matches: {why}");
-                reading.report_with_hint(Code::RuleNeverMatches, &placed.at, message, hint);
+                parser.report_with_hint(Code::RuleNeverMatches, &placed.at, message, hint);
             }
-            self.check_tiers(reading, &pipeline.policy, place, placed);
+            self.check_tiers(parser, &pipeline.policy, place, placed);
         }
     }
 
     /// Returns the reason and a hint if no failure can reach this rule.
     fn never_matches(
         &self,
-        reading: &Reading<'_>,
+        parser: &Parser<'_>,
         pipeline: &Pipeline,
         place: usize,
         rule: &Rule,
@@ -66,7 +66,7 @@ impl Rules {
         if !lines.is_empty() {
             let lines: Vec<_> = lines
                 .into_iter()
-                .map(|at| reading.line(&(at..at)).to_string())
+                .map(|at| parser.line(&(at..at)).to_string())
                 .collect();
             let why = format!(
                 "all its failures are matched by earlier rules, at line {}",
@@ -89,10 +89,10 @@ impl Rules {
 
     fn check_tiers(
         &self,
-        reading: &Reading<'_>,
+        parser: &Parser<'_>,
         policy: &Policy,
         place: usize,
-        Placed { rule, at }: &Placed,
+        PlacedRule { rule, at }: &PlacedRule,
     ) {
         let Some(first) = rule
             .tiers
@@ -122,7 +122,7 @@ impl Rules {
                     policy.name
                 );
                 let hint = "no record would ever wait: lengthen the deadline, or give the rule a shorter tier";
-                reading.report_with_hint(Code::DeadlineTooShort, at, message, hint);
+                parser.report_with_hint(Code::DeadlineTooShort, at, message, hint);
             }
             Step::DeadLetter(_) if rule.class == Class::Unknown && self.inherited => {}
             Step::DeadLetter(_) => {
@@ -131,7 +131,7 @@ impl Rules {
                     rule.class
                 );
                 let hint = "remove `tiers`: they are for `transient`, `throttled`, and `unknown` with `verify` or `unknown = \"retry\"`";
-                reading.report_with_hint(Code::TiersUnused, at, message, hint);
+                parser.report_with_hint(Code::TiersUnused, at, message, hint);
             }
         }
     }

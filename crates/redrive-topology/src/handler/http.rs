@@ -12,7 +12,7 @@ use crate::model::{
     CloudEvents, FRAMING_HEADERS, HttpHandler, HttpOptions, HttpProtocol, IDENTITY_HEADERS,
     OutputHeaders, Text, Token,
 };
-use crate::parser::{Place, Read, Reading};
+use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::section::{Field, Section};
 use crate::source::any_pointer;
 use crate::value::or;
@@ -24,23 +24,23 @@ pub(crate) const TIMEOUTS: RangeInclusive<Duration> =
 /// The final response statuses (RFC 9110, section 15).
 pub(crate) const STATUSES: RangeInclusive<u64> = 200..=599;
 
-pub(super) fn read(reading: &Reading<'_>, handler: &Section<'_>) -> Read<HttpHandler> {
-    let section = handler.section(reading, "http", keys::HANDLER_HTTP);
+pub(super) fn read(parser: &Parser<'_>, handler: &Section<'_>) -> ParseResult<HttpHandler> {
+    let section = handler.section(parser, "http", keys::HANDLER_HTTP);
     let url = section
-        .required(reading, "url", "url = \"http://localhost:8080/orders\"")
-        .and_then(|field| field.told(reading))
-        .and_then(|told| address::url(reading, &told));
+        .required(parser, "url", "url = \"http://localhost:8080/orders\"")
+        .and_then(|field| field.resolved(parser))
+        .and_then(|resolved| address::url(parser, &resolved));
     let timeout = or(
         section.field("timeout"),
-        reading.edition.defaults().timeout,
-        |field| field.duration(reading, &TIMEOUTS),
+        parser.edition.defaults().timeout,
+        |field| field.duration(parser, &TIMEOUTS),
     );
     let concurrency = or(section.field("concurrency"), 64, |field| {
-        field.number(reading, &(1..=10_000))
+        field.number(parser, &(1..=10_000))
     });
     let protocol = or(section.field("protocol"), HttpProtocol::Http1, |field| {
         field.word(
-            reading,
+            parser,
             &[
                 ("http1", HttpProtocol::Http1),
                 ("http2", HttpProtocol::Http2),
@@ -48,31 +48,31 @@ pub(super) fn read(reading: &Reading<'_>, handler: &Section<'_>) -> Read<HttpHan
         )
     });
     let ca_file = or(section.field("ca-file"), None, |field| {
-        ca_file(reading, &field).map(Some)
+        ca_file(parser, &field).map(Some)
     });
     let forwarded = or(section.field("forward-headers"), Vec::new(), |field| {
-        forwarded(reading, &field)
+        forwarded(parser, &field)
     });
-    let named = section.open_section(reading, "headers").fields();
-    check_once(reading, section.field("token").as_ref(), &named, &forwarded);
+    let named = section.open_section(parser, "headers").fields();
+    check_once(parser, section.field("token").as_ref(), &named, &forwarded);
     let headers = named
         .iter()
-        .filter_map(|field| header(reading, field, protocol).ok())
+        .filter_map(|field| header(parser, field, protocol).ok())
         .collect();
     let token = or(section.field("token"), None, |field| {
-        token(reading, &field).map(Some)
+        token(parser, &field).map(Some)
     });
     let forward_headers = forwarded.into_iter().map(|(name, _)| name).collect();
     let trace_context = or(section.field("trace-context"), true, |field| {
-        field.switch(reading, false, true)
+        field.switch(parser, false, true)
     });
     let code = section
         .field("code")
-        .map(|field| any_pointer(reading, &field, &field.told(reading)?))
+        .map(|field| any_pointer(parser, &field, &field.resolved(parser)?))
         .transpose();
-    let verify = section.section_unless_off(reading, "verify", keys::VERIFY);
+    let verify = section.section_unless_off(parser, "verify", keys::VERIFY);
     let verify = verify
-        .map(|section| verify::read(reading, &section, timeout))
+        .map(|section| verify::read(parser, &section, timeout))
         .transpose()?;
     Ok(HttpHandler {
         url: url?,
@@ -91,20 +91,20 @@ pub(super) fn read(reading: &Reading<'_>, handler: &Section<'_>) -> Read<HttpHan
 
 /// Reads the keys that [`HttpHandler`] has no field for: its options, and whether concurrency
 /// adapts.
-pub(crate) fn options(reading: &Reading<'_>, pipeline: &Section<'_>) -> (HttpOptions, bool) {
+pub(crate) fn options(parser: &Parser<'_>, pipeline: &Section<'_>) -> (HttpOptions, bool) {
     /// Below the `message.max.bytes` of redrive's producers.
     const MAX_RESPONSE_SIZE: u64 = 95 << 20;
     let section = pipeline
-        .open_section(reading, "handler")
-        .open_section(reading, "http");
-    let defaults = reading.edition.defaults();
+        .open_section(parser, "handler")
+        .open_section(parser, "http");
+    let defaults = parser.edition.defaults();
     let options = HttpOptions {
         cloudevents: or(
             section.field("cloudevents"),
             defaults.cloudevents,
             |field| {
                 field.word(
-                    reading,
+                    parser,
                     &[
                         ("wrap", CloudEvents::Wrap),
                         ("forward", CloudEvents::Forward),
@@ -117,7 +117,7 @@ pub(crate) fn options(reading: &Reading<'_>, pipeline: &Section<'_>) -> (HttpOpt
             defaults.output_headers,
             |field| {
                 field.word(
-                    reading,
+                    parser,
                     &[
                         ("copy", OutputHeaders::Copy),
                         ("describe-response", OutputHeaders::DescribeResponse),
@@ -130,29 +130,29 @@ pub(crate) fn options(reading: &Reading<'_>, pipeline: &Section<'_>) -> (HttpOpt
             Some(HttpOptions::MAX_CONNECTION_AGE),
             |field| {
                 (!field.is_off())
-                    .then(|| field.duration(reading, &TIMEOUTS))
+                    .then(|| field.duration(parser, &TIMEOUTS))
                     .transpose()
             },
         ),
         max_response_size: or(section.field("max-response-size"), None, |field| {
             field
-                .size(reading, &(1..=MAX_RESPONSE_SIZE))
+                .size(parser, &(1..=MAX_RESPONSE_SIZE))
                 .map(|size| usize::try_from(size).ok())
         }),
     };
     (
         options,
         or(section.field("adaptive-concurrency"), true, |field| {
-            field.switch(reading, false, true)
+            field.switch(parser, false, true)
         }),
     )
 }
 
 pub(crate) fn header(
-    reading: &Reading<'_>,
+    parser: &Parser<'_>,
     field: &Field<'_>,
     protocol: HttpProtocol,
-) -> Read<(String, Text)> {
+) -> ParseResult<(String, Text)> {
     // Gateways route by a `Host` header that differs from the URL's host.
     let is_host = field.name.eq_ignore_ascii_case("host");
     if is_host && protocol == HttpProtocol::Http2 {
@@ -162,46 +162,46 @@ pub(crate) fn header(
             field.name
         );
         let hint = "HTTP/2 names the host of `url`: put it there, or leave `protocol` out";
-        return Err(reading.report_with_hint(Code::BadHeader, &field.key_at, message, hint));
+        return Err(parser.report_with_hint(Code::BadHeader, &field.key_at, message, hint));
     }
     let name = if is_host {
         Ok(())
     } else {
-        check_name(reading, &field.key_at, field.name)
+        check_name(parser, &field.key_at, field.name)
     };
-    let value = field.text(reading)?;
+    let value = field.text(parser)?;
     name?;
-    check_value(reading, field, &value)?;
+    check_value(parser, field, &value)?;
     Ok((field.name.to_owned(), value))
 }
 
 /// Checks that `name` is a valid HTTP header name.
-pub(crate) fn check_token(reading: &Reading<'_>, at: &Place, name: &str) -> Read<()> {
+pub(crate) fn check_token(parser: &Parser<'_>, at: &ByteRange, name: &str) -> ParseResult<()> {
     // RFC 9110, section 5.6.2: token.
     let token = |c: char| c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~".contains(c);
     if name.is_empty() || !name.chars().all(token) {
         let message = format!("`{name}` cannot be the name of a header in HTTP");
-        return Err(reading.report(Code::BadHeader, at, message));
+        return Err(parser.report(Code::BadHeader, at, message));
     }
     Ok(())
 }
 
 /// Checks that `name` is a valid header name and is not reserved.
-fn check_name(reading: &Reading<'_>, at: &Place, name: &str) -> Read<()> {
-    check_token(reading, at, name)?;
+fn check_name(parser: &Parser<'_>, at: &ByteRange, name: &str) -> ParseResult<()> {
+    check_token(parser, at, name)?;
     let lower = name.to_ascii_lowercase();
     if lower.starts_with("redrive-")
         || IDENTITY_HEADERS.contains(&lower.as_str())
         || FRAMING_HEADERS.contains(&lower.as_str())
     {
         let message = format!("header `{name}` is set by redrive itself");
-        return Err(reading.report(Code::ReservedHeader, at, message));
+        return Err(parser.report(Code::ReservedHeader, at, message));
     }
     Ok(())
 }
 
 /// Allows visible ASCII, spaces and tabs, which all servers accept (RFC 9110, section 5.5).
-fn check_value(reading: &Reading<'_>, field: &Field<'_>, value: &Text) -> Read<()> {
+fn check_value(parser: &Parser<'_>, field: &Field<'_>, value: &Text) -> ParseResult<()> {
     if value
         .plain
         .chars()
@@ -214,26 +214,26 @@ fn check_value(reading: &Reading<'_>, field: &Field<'_>, value: &Text) -> Read<(
         field.path
     );
     let hint = "letters, digits and signs of ASCII, spaces and tabs";
-    Err(reading.report_with_hint(Code::BadHeader, &field.at, message, hint))
+    Err(parser.report_with_hint(Code::BadHeader, &field.at, message, hint))
 }
 
-pub(crate) fn token(reading: &Reading<'_>, field: &Field<'_>) -> Read<Token> {
-    let text = field.text(reading)?;
-    check_value(reading, field, &text)?;
+pub(crate) fn token(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Token> {
+    let text = field.text(parser)?;
+    check_value(parser, field, &text)?;
     if text.plain.trim().is_empty() {
         let message = format!("`{}` is empty", field.path);
-        return Err(reading.report(Code::BadHeader, &field.at, message));
+        return Err(parser.report(Code::BadHeader, &field.at, message));
     }
     Ok(field
         .file()
         .map_or(Token::Fixed(text), |path| Token::File(PathBuf::from(path))))
 }
 
-pub(crate) fn ca_file(reading: &Reading<'_>, field: &Field<'_>) -> Read<PathBuf> {
-    let path = PathBuf::from(field.string(reading)?);
+pub(crate) fn ca_file(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<PathBuf> {
+    let path = PathBuf::from(field.string(parser)?);
     // RFC 7468, section 5.1.
     if field
-        .content(reading, &path)?
+        .content(parser, &path)?
         .contains("-----BEGIN CERTIFICATE-----")
     {
         return Ok(path);
@@ -243,25 +243,25 @@ pub(crate) fn ca_file(reading: &Reading<'_>, field: &Field<'_>) -> Read<PathBuf>
         field.path,
         path.display()
     );
-    Err(reading.report(Code::FileUnreadable, &field.at, message))
+    Err(parser.report(Code::FileUnreadable, &field.at, message))
 }
 
-fn forwarded(reading: &Reading<'_>, field: &Field<'_>) -> Read<Vec<(HeaderName, Place)>> {
+fn forwarded(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Vec<(HeaderName, ByteRange)>> {
     let header = |field: &Field<'_>| {
-        let name = field.string(reading)?;
-        check_name(reading, &field.at, &name).map(|()| (HeaderName::new(&name), field.at.clone()))
+        let name = field.string(parser)?;
+        check_name(parser, &field.at, &name).map(|()| (HeaderName::new(&name), field.at.clone()))
     };
-    let headers: Vec<Read<(HeaderName, Place)>> =
-        field.items(reading)?.iter().map(header).collect();
+    let headers: Vec<ParseResult<(HeaderName, ByteRange)>> =
+        field.items(parser)?.iter().map(header).collect();
     headers.into_iter().collect()
 }
 
 /// Checks that each header has only one source: `token`, `headers` or the record.
 fn check_once(
-    reading: &Reading<'_>,
+    parser: &Parser<'_>,
     token: Option<&Field<'_>>,
     named: &[Field<'_>],
-    forwarded: &[(HeaderName, Place)],
+    forwarded: &[(HeaderName, ByteRange)],
 ) {
     let token = token.map(|field| ("authorization", &field.key_at, "`token`"));
     let named = named
@@ -276,7 +276,7 @@ fn check_once(
         let mut before = all.iter().take(index);
         if let Some((_, _, first)) = before.find(|(other, _, _)| other.eq_ignore_ascii_case(name)) {
             let message = format!("header `{name}` is given by {by} and already by {first}");
-            reading.report_with_hint(Code::HeaderTwice, at, message, "keep one of them");
+            parser.report_with_hint(Code::HeaderTwice, at, message, "keep one of them");
         }
     }
 }

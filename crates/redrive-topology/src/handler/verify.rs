@@ -7,7 +7,7 @@ use crate::address;
 use crate::code::Code;
 use crate::handler::http::{STATUSES, TIMEOUTS};
 use crate::model::{Verify, VerifyMethod};
-use crate::parser::{Place, Read, Reading};
+use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::section::{Field, Section};
 use crate::value::or;
 
@@ -15,29 +15,29 @@ const EXAMPLE: &str = "url = \"http://localhost:8080/orders/{operation-id}\"";
 
 /// Parses the table. `timeout` is the handler's timeout, used as the default.
 pub(super) fn read(
-    reading: &Reading<'_>,
+    parser: &Parser<'_>,
     section: &Section<'_>,
     timeout: Duration,
-) -> Read<Verify> {
+) -> ParseResult<Verify> {
     let url = section
-        .required(reading, "url", EXAMPLE)
-        .and_then(|field| url(reading, &field));
+        .required(parser, "url", EXAMPLE)
+        .and_then(|field| url(parser, &field));
     let method = or(section.field("method"), VerifyMethod::Get, |field| {
         field.word(
-            reading,
+            parser,
             &[VerifyMethod::Get, VerifyMethod::Post].map(|method| (method.as_str(), method)),
         )
     });
     let timeout = or(section.field("timeout"), timeout, |field| {
-        field.duration(reading, &TIMEOUTS)
+        field.duration(parser, &TIMEOUTS)
     });
     let lists = [
         ("applied", [200, 204].as_slice()),
         ("not-applied", &[404]),
         ("pending", &[202]),
     ]
-    .map(|(list, default)| statuses(reading, section, list, default));
-    check_disjoint(reading, lists.iter().flatten().collect());
+    .map(|(list, default)| statuses(parser, section, list, default));
+    check_disjoint(parser, lists.iter().flatten().collect());
     let [applied, not_applied, pending] =
         lists.map(|list| list.iter().map(|listed| listed.status).collect());
     Ok(Verify {
@@ -50,8 +50,8 @@ pub(super) fn read(
     })
 }
 
-fn url(reading: &Reading<'_>, field: &Field<'_>) -> Read<String> {
-    let url = address::url(reading, &field.told(reading)?)?;
+fn url(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<String> {
+    let url = address::url(parser, &field.resolved(parser)?)?;
     let wrong = if !url.contains(Verify::PLACEHOLDER) {
         "has no `{operation-id}`: every record would get the same answer"
     } else if url.replace(Verify::PLACEHOLDER, "").contains(['{', '}']) {
@@ -60,7 +60,7 @@ fn url(reading: &Reading<'_>, field: &Field<'_>) -> Read<String> {
         return Ok(url);
     };
     let message = format!("`{}` {wrong}", field.path);
-    Err(reading.report_with_hint(
+    Err(parser.report_with_hint(
         Code::BadUrl,
         &field.at,
         message,
@@ -73,11 +73,11 @@ struct ListedStatus {
     list: &'static str,
     status: u16,
     /// `None` for a default value.
-    at: Option<Place>,
+    at: Option<ByteRange>,
 }
 
 fn statuses(
-    reading: &Reading<'_>,
+    parser: &Parser<'_>,
     section: &Section<'_>,
     list: &'static str,
     default: &[u16],
@@ -92,10 +92,10 @@ fn statuses(
             })
             .collect();
     };
-    let items = field.one_or_more(reading);
+    let items = field.one_or_more(parser);
     if items.is_empty() && list != "pending" {
         let message = format!("`{}` is empty: no response could match it", field.path);
-        reading.report_with_hint(
+        parser.report_with_hint(
             Code::OutOfRange,
             &field.at,
             message,
@@ -105,14 +105,14 @@ fn statuses(
     let listed = |item: Field<'_>| {
         Some(ListedStatus {
             list,
-            status: item.number(reading, &STATUSES).ok()?,
+            status: item.number(parser, &STATUSES).ok()?,
             at: Some(item.at),
         })
     };
     items.into_iter().filter_map(listed).collect()
 }
 
-fn check_disjoint(reading: &Reading<'_>, mut all: Vec<&ListedStatus>) {
+fn check_disjoint(parser: &Parser<'_>, mut all: Vec<&ListedStatus>) {
     all.sort_by_key(|listed| listed.at.as_ref().map(|at| at.start));
     for ListedStatus { list, status, at } in &all {
         let first = all
@@ -130,7 +130,7 @@ fn check_disjoint(reading: &Reading<'_>, mut all: Vec<&ListedStatus>) {
                 "a status has one meaning: write `{list}` or `{}` without it",
                 first.list
             );
-            reading.report_with_hint(Code::StatusTwice, at, message, hint);
+            parser.report_with_hint(Code::StatusTwice, at, message, hint);
         }
     }
 }

@@ -110,7 +110,7 @@ pub(super) fn matches(pattern: &str, name: &str) -> bool {
 }
 
 /// Returns the message and the hint if librdkafka does not know `name`.
-pub(super) fn refusal(name: &str) -> Option<(String, String)> {
+pub(super) fn unknown_property_error(name: &str) -> Option<(String, String)> {
     if KNOWN.lines().any(|known| known == name) {
         return None;
     }

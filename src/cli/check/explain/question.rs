@@ -13,7 +13,7 @@ const PARTS: &str = "like 'status=429 retry-after=90'; the parts are status=, co
 
 /// A call result and the record's retry progress.
 #[derive(Clone, Debug)]
-pub(crate) struct Question {
+pub(crate) struct ExplainQuery {
     pub(super) call: Call,
     /// The attempt that the call belongs to, from 1.
     pub(super) attempt: u32,
@@ -38,7 +38,7 @@ pub(crate) struct ParseExplainError {
     hint: &'static str,
 }
 
-impl FromStr for Question {
+impl FromStr for ExplainQuery {
     type Err = ParseExplainError;
 
     fn from_str(text: &str) -> Result<Self, ParseExplainError> {

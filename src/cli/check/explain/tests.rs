@@ -152,7 +152,7 @@ fn parts_that_describe_no_call_are_refused() {
         ("class=transient", "needs a `code`"),
         ("status=400 code=\"a b", "not closed"),
     ] {
-        let printed = question.parse::<Question>().unwrap_err().to_string();
+        let printed = question.parse::<ExplainQuery>().unwrap_err().to_string();
         assert!(printed.contains(expected), "{question}\n{printed}");
     }
 }

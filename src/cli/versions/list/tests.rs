@@ -5,7 +5,7 @@ use super::*;
 use redrive_core::policy::First;
 
 fn list(log: &Log, limit: usize) -> HeldKeyList {
-    let mut gathered = Gathered::new(Wanted::Held);
+    let mut gathered = StateCollector::new(KeySelection::Held);
     log.read(|logged| gathered.take(logged));
     HeldKeyList::of("payments", &counting(First::Any), &gathered, limit)
 }

@@ -6,7 +6,7 @@ use redrive_core::policy::{First, OnExhausted, WhileRetrying};
 
 fn shown(order: &OrderPolicy, keys: &[&str], log: &Log) -> KeysReport {
     let wanted: BTreeSet<Vec<u8>> = keys.iter().map(|key| key.as_bytes().to_vec()).collect();
-    let mut gathered = Gathered::new(Wanted::Keys(wanted.clone()));
+    let mut gathered = StateCollector::new(KeySelection::Keys(wanted.clone()));
     log.read(|logged| gathered.take(logged));
     KeysReport::of("payments", order, &wanted, &gathered)
 }

@@ -11,7 +11,7 @@ use redrive_core::policy::{Contiguous, First, Guard, OrderKey, OrderPolicy};
 use redrive_core::position::{Offset, Partition};
 use redrive_core::repartition::STAGE_KEY;
 use redrive_core::state::{BadStateEntry, StateEntry};
-use redrive_kafka::ops::state_log::Logged;
+use redrive_kafka::ops::state_log::StateRecord;
 
 /// The position of a record in the state topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -187,8 +187,8 @@ impl StateVerifier {
     }
 
     /// Applies one state topic record.
-    pub(super) fn take(&mut self, logged: &Logged<'_>) {
-        let Logged {
+    pub(super) fn take(&mut self, logged: &StateRecord<'_>) {
+        let StateRecord {
             partition,
             offset,
             key,
@@ -255,7 +255,7 @@ impl StateVerifier {
             .extend(flaw.map(|flaw| (of_entry, (here, flaw))));
     }
 
-    fn known(&mut self, key: &[u8], logged: &Logged<'_>, is_write: bool) -> &mut KeySummary {
+    fn known(&mut self, key: &[u8], logged: &StateRecord<'_>, is_write: bool) -> &mut KeySummary {
         let (hash, partition) = (self.hasher.hash(key), logged.partition);
         let none = KeySummary {
             partition,
@@ -388,7 +388,7 @@ impl KeyNames {
     }
 
     /// Applies one state topic record.
-    pub(super) fn take(&mut self, logged: &Logged<'_>) {
+    pub(super) fn take(&mut self, logged: &StateRecord<'_>) {
         let entry = StateEntry::read(logged.key, logged.value);
         let Some(key) = key_of(&entry) else { return };
         if let Some(name @ None) = self.names.get_mut(&self.hasher.hash(key)) {

@@ -10,13 +10,13 @@ use redrive_telemetry::blocked::BlockedBy;
 /// The blocked tasks. Keeps the worker's health up to date with them.
 #[derive(Debug)]
 pub(super) struct BlockedTasks {
-    tasks: BTreeMap<(BlockedBy, Stop), BTreeSet<Partition>>,
+    tasks: BTreeMap<(BlockedBy, BlockedScope), BTreeSet<Partition>>,
     health: WorkerHealth,
 }
 
 /// The blocked part of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Stop {
+pub(super) enum BlockedScope {
     /// This part, until a topic is writable.
     Part(Part),
     /// Everything except control responses, until an operator accepts duplicates.
@@ -41,15 +41,19 @@ impl BlockedTasks {
         }
     }
 
-    pub(super) fn block(&mut self, stop: Stop, by: BlockedBy, partitions: &[Partition]) {
+    pub(super) fn block(&mut self, stop: BlockedScope, by: BlockedBy, partitions: &[Partition]) {
         self.tasks.entry((by, stop)).or_default().extend(partitions);
         self.health.blocked(by);
     }
 
-    pub(super) fn unblock(&mut self, stop: Stop, partitions: &[Partition]) {
+    pub(super) fn unblock(&mut self, stop: BlockedScope, partitions: &[Partition]) {
         if matches!(
             stop,
-            Stop::Positions | Stop::Partitions | Stop::State | Stop::Schemas | Stop::Corrupt(_)
+            BlockedScope::Positions
+                | BlockedScope::Partitions
+                | BlockedScope::State
+                | BlockedScope::Schemas
+                | BlockedScope::Corrupt(_)
         ) {
             partitions
                 .iter()
@@ -80,7 +84,7 @@ impl BlockedTasks {
             .map(|((by, _), _)| *by)
     }
 
-    pub(super) fn tasks(&self, by: BlockedBy, stop: Stop) -> BTreeSet<Partition> {
+    pub(super) fn tasks(&self, by: BlockedBy, stop: BlockedScope) -> BTreeSet<Partition> {
         self.tasks.get(&(by, stop)).cloned().unwrap_or_default()
     }
 }

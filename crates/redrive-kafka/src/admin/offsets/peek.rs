@@ -8,7 +8,7 @@ use rdkafka::consumer::Consumer;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Message, Offset as ClientOffset};
 
-use super::{Client, Gauge, client};
+use super::{Client, OffsetFetcher, client};
 use crate::client::stopwatch::Stopwatch;
 use crate::consumer::reader::LaneId;
 use redrive_core::position::Offset;
@@ -41,7 +41,7 @@ pub struct Peek {
 /// follow.
 pub type Peeked = Option<(Offset, Timestamp)>;
 
-impl Gauge {
+impl OffsetFetcher {
     /// Returns the results that arrive in time. `tasks` is the pipeline's partition count.
     pub fn peek(&self, mut wanted: Vec<Peek>, tasks: usize) -> BTreeMap<Peek, Peeked> {
         let (clock, mut found) = (Stopwatch::start(), BTreeMap::new());
@@ -57,7 +57,7 @@ impl Gauge {
                 .flatten();
             let client = passing.as_ref().unwrap_or(match first.isolation {
                 Isolation::Committed => &self.stable,
-                Isolation::Uncommitted => &self.impatient,
+                Isolation::Uncommitted => &self.uncommitted,
             });
             let topic = self.pipeline.lane_topic(first.id.lane).as_str();
             if let Err(error) = self

@@ -5,9 +5,9 @@ use std::time::Duration;
 use rdkafka::admin::{AdminClient, AdminOptions, ConfigResource, ResourceSpecifier};
 
 use super::WITHIN;
-use crate::admin::{Refusals, block_on};
+use crate::admin::{ErrorContext, block_on};
 use crate::client::config;
-use crate::client::rebootstrap::Moored;
+use crate::client::rebootstrap::WatchedClient;
 use redrive_core::position::Lane;
 use redrive_topology::model::{Kafka, Pipeline};
 
@@ -26,10 +26,10 @@ pub(super) fn of(kafka: &Kafka, pipeline: &Pipeline) -> Vec<(Lane, Retention)> {
     // The admin client is temporary, because it runs a polling thread.
     let made = config::create(
         &config::admin(kafka, &pipeline.group),
-        Refusals::default(),
+        ErrorContext::default(),
         kafka,
     );
-    let Ok::<Moored<AdminClient<_>>, _>(admin) = made else {
+    let Ok::<WatchedClient<AdminClient<_>>, _>(admin) = made else {
         return Vec::new();
     };
     let topics: Vec<_> = pipeline

@@ -2,18 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use crate::admin::plan::{Change, Found, MAX_MESSAGE_BYTES, New, Problem, Raise, hidden};
-use crate::admin::wanted::{BROKERS_OWN_MAX_MESSAGE_BYTES, ROOM_FOR_HEADERS, SMALL_RECORD, Shape};
+use crate::admin::plan::{
+    Change, MAX_MESSAGE_BYTES, NewTopicSpec, Problem, Raise, TopicDescription, hidden,
+};
+use crate::admin::wanted::{DEFAULT_MAX_MESSAGE_BYTES, ROOM_FOR_HEADERS, SMALL_RECORD, Shape};
 use redrive_core::position::TopicName;
 use redrive_topology::model::{Cleanup, TopicSettings};
 
 /// Plans the change for one of redrive's own topics, given the source that it follows.
 pub(super) fn own(
     shape: &Shape,
-    source: Option<(&TopicName, &Found)>,
+    source: Option<(&TopicName, &TopicDescription)>,
     cleanup: Cleanup,
     settings: TopicSettings,
-    here: &Found,
+    here: &TopicDescription,
 ) -> Change {
     let fleeting = *shape == Shape::Fleeting;
     let needed = match source {
@@ -22,14 +24,16 @@ pub(super) fn own(
             cleanup,
             fleeting,
         },
-        Some((_, Found::Present { partitions, .. } | Found::ConfigHidden { partitions, .. })) => {
-            Needed {
-                partitions: *partitions,
-                cleanup,
-                fleeting,
-            }
-        }
-        Some((source, Found::Missing | Found::Hidden { .. })) => {
+        Some((
+            _,
+            TopicDescription::Present { partitions, .. }
+            | TopicDescription::ConfigHidden { partitions, .. },
+        )) => Needed {
+            partitions: *partitions,
+            cleanup,
+            fleeting,
+        },
+        Some((source, TopicDescription::Missing | TopicDescription::Hidden { .. })) => {
             return Change::Refuse(vec![Problem {
                 text: format!(
                     "needs the partition count of its source `{source}`, which is missing or not accessible"
@@ -39,16 +43,16 @@ pub(super) fn own(
         }
     };
     match here {
-        Found::Missing => match required_bytes(shape, source) {
+        TopicDescription::Missing => match required_bytes(shape, source) {
             Ok(bytes) => Change::Create(needed.new_topic(bytes, settings)),
             Err(problem) => Change::Refuse(vec![problem]),
         },
-        Found::ConfigHidden { detail, .. } => Change::Refuse(vec![Problem {
+        TopicDescription::ConfigHidden { detail, .. } => Change::Refuse(vec![Problem {
             text: format!("cannot read its settings without the ACL DESCRIBE_CONFIGS: {detail}"),
             hint: Some("grant DESCRIBE_CONFIGS on the topic".to_owned()),
         }]),
-        Found::Hidden { detail } => Change::Refuse(vec![hidden(detail)]),
-        Found::Present {
+        TopicDescription::Hidden { detail } => Change::Refuse(vec![hidden(detail)]),
+        TopicDescription::Present {
             partitions, config, ..
         } => {
             let mut problems = needed.problems(config);
@@ -81,8 +85,8 @@ pub(super) fn own(
 pub(super) fn raise(
     topic: &TopicName,
     shape: &Shape,
-    source: Option<(&TopicName, &Found)>,
-    here: &Found,
+    source: Option<(&TopicName, &TopicDescription)>,
+    here: &TopicDescription,
 ) -> Option<Raise> {
     let (from, to) = (
         here.max_message_bytes()?,
@@ -96,10 +100,13 @@ pub(super) fn raise(
 }
 
 /// The lowest `max.message.bytes` with which every record fits.
-fn required_bytes(shape: &Shape, source: Option<(&TopicName, &Found)>) -> Result<usize, Problem> {
+fn required_bytes(
+    shape: &Shape,
+    source: Option<(&TopicName, &TopicDescription)>,
+) -> Result<usize, Problem> {
     match source.filter(|_| matches!(shape, Shape::AsSource(_))) {
         None => Ok(SMALL_RECORD),
-        Some((source, Found::ConfigHidden { detail, .. })) => Err(Problem {
+        Some((source, TopicDescription::ConfigHidden { detail, .. })) => Err(Problem {
             text: format!(
                 "its size limit follows the source `{source}`, whose settings cannot be read without the ACL \
                  DESCRIBE_CONFIGS: {detail}"
@@ -109,7 +116,7 @@ fn required_bytes(shape: &Shape, source: Option<(&TopicName, &Found)>) -> Result
         Some((_, source)) => {
             let bytes = source
                 .max_message_bytes()
-                .unwrap_or(BROKERS_OWN_MAX_MESSAGE_BYTES);
+                .unwrap_or(DEFAULT_MAX_MESSAGE_BYTES);
             Ok(bytes
                 .saturating_add(ROOM_FOR_HEADERS)
                 .min(HIGHEST_MAX_MESSAGE_BYTES))
@@ -156,7 +163,7 @@ impl Needed {
         }
     }
 
-    fn new_topic(&self, bytes: usize, settings: TopicSettings) -> New {
+    fn new_topic(&self, bytes: usize, settings: TopicSettings) -> NewTopicSpec {
         let mut config = BTreeMap::from([
             (MAX_MESSAGE_BYTES, bytes.to_string()),
             ("message.timestamp.type", self.stamps().0.to_owned()),
@@ -190,7 +197,7 @@ impl Needed {
             .into_iter()
             .map(|(name, value)| (name.to_owned(), value))
             .collect();
-        New {
+        NewTopicSpec {
             partitions: self.partitions,
             replication: settings.replication,
             config,

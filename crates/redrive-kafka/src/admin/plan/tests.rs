@@ -10,8 +10,8 @@ fn config(settings: &[(&str, &str)]) -> BTreeMap<String, String> {
         .collect()
 }
 
-fn foreign_topic(partitions: usize) -> Found {
-    Found::Present {
+fn foreign_topic(partitions: usize) -> TopicDescription {
+    TopicDescription::Present {
         partitions,
         replicas: 3,
         config: config(&[("max.message.bytes", "1000")]),
@@ -19,19 +19,19 @@ fn foreign_topic(partitions: usize) -> Found {
 }
 
 /// The fixture's topics as redrive would create them for a source with three partitions.
-fn as_planned() -> BTreeMap<TopicName, Found> {
+fn as_planned() -> BTreeMap<TopicName, TopicDescription> {
     let mut found = BTreeMap::from([
         (TopicName::new("p.in"), foreign_topic(3)),
         (TopicName::new("p.out"), foreign_topic(12)),
     ]);
     for step in plan(&found).steps {
-        if let Change::Create(New {
+        if let Change::Create(NewTopicSpec {
             partitions, config, ..
         }) = step.change
         {
             found.insert(
                 TopicName::new(&step.topic),
-                Found::Present {
+                TopicDescription::Present {
                     partitions,
                     replicas: 3,
                     config,
@@ -42,7 +42,7 @@ fn as_planned() -> BTreeMap<TopicName, Found> {
     found
 }
 
-fn plan(found: &BTreeMap<TopicName, Found>) -> Plan {
+fn plan(found: &BTreeMap<TopicName, TopicDescription>) -> Plan {
     Plan::of(
         &fixture::topology("unused", fixture::pipeline("p")),
         &Drained::default(),
@@ -50,7 +50,7 @@ fn plan(found: &BTreeMap<TopicName, Found>) -> Plan {
     )
 }
 
-fn change_of(topic: &str, found: &BTreeMap<TopicName, Found>) -> Change {
+fn change_of(topic: &str, found: &BTreeMap<TopicName, TopicDescription>) -> Change {
     plan(found)
         .steps
         .into_iter()
@@ -62,7 +62,8 @@ fn change_of(topic: &str, found: &BTreeMap<TopicName, Found>) -> Change {
 /// Returns the problems that are reported after one setting of a topic is changed.
 fn problems_with(topic: &str, name: &str, value: &str) -> Vec<String> {
     let mut found = as_planned();
-    let Some(Found::Present { config, .. }) = found.get_mut(&TopicName::new(topic)) else {
+    let Some(TopicDescription::Present { config, .. }) = found.get_mut(&TopicName::new(topic))
+    else {
         panic!("{topic} is not planned");
     };
     config.insert(name.to_owned(), value.to_owned());
@@ -117,7 +118,7 @@ fn topics_created_by_redrive_are_kept() {
 #[test]
 fn a_missing_source_or_output_is_refused_and_nothing_is_made_for_a_missing_source() {
     let mut found = as_planned();
-    found.insert(TopicName::new("p.out"), Found::Missing);
+    found.insert(TopicName::new("p.out"), TopicDescription::Missing);
     assert!(matches!(change_of("p.out", &found), Change::Refuse(_)));
 
     let nothing = BTreeMap::new();
@@ -138,7 +139,7 @@ fn a_missing_stale_output_is_refused_and_one_that_is_there_is_kept() {
     });
     let topology = fixture::topology("unused", pipeline);
     let mut found = as_planned();
-    let change = |found: &BTreeMap<TopicName, Found>| {
+    let change = |found: &BTreeMap<TopicName, TopicDescription>| {
         let steps = Plan::of(&topology, &Drained::default(), found).steps;
         steps
             .into_iter()
@@ -197,7 +198,7 @@ fn a_higher_limit_of_the_source_raises_the_topics_that_hold_its_records() {
     let config = config(&[("max.message.bytes", "1001")]);
     found.insert(
         TopicName::new("p.in"),
-        Found::Present {
+        TopicDescription::Present {
             partitions: 3,
             replicas: 3,
             config,
@@ -247,7 +248,9 @@ fn settings_that_keep_more_than_needed_are_kept() {
 #[test]
 fn fewer_than_three_replicas_are_warned_of() {
     let mut found = as_planned();
-    let Some(Found::Present { replicas, .. }) = found.get_mut(&TopicName::new("t.p.dlq")) else {
+    let Some(TopicDescription::Present { replicas, .. }) =
+        found.get_mut(&TopicName::new("t.p.dlq"))
+    else {
         panic!()
     };
     *replicas = 2;
@@ -267,7 +270,7 @@ fn an_unauthorized_topic_is_refused() {
     let mut found = as_planned();
     found.insert(
         TopicName::new("t.p.dlq"),
-        Found::Hidden {
+        TopicDescription::Hidden {
             detail: "not allowed".to_owned(),
         },
     );
@@ -282,7 +285,8 @@ fn a_state_topic_that_is_compacted_late_is_warned_of() {
     let mut found = as_planned();
     assert_eq!(plan(&found).warnings, []);
     for topic in ["t.p.state", "t.p.dlq"] {
-        let Some(Found::Present { config, .. }) = found.get_mut(&TopicName::new(topic)) else {
+        let Some(TopicDescription::Present { config, .. }) = found.get_mut(&TopicName::new(topic))
+        else {
             panic!()
         };
         config.insert("segment.ms".to_owned(), "604800000".to_owned());

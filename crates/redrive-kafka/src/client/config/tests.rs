@@ -33,7 +33,7 @@ fn librdkafka_accepts_each_configuration() {
         source_consumer(&kafka, &pipeline, "t.p.0.0", 1),
         lane_consumer(&kafka, &pipeline),
     ] {
-        let made: Result<Moored<BaseConsumer<_>>, _> =
+        let made: Result<WatchedClient<BaseConsumer<_>>, _> =
             create(&config, DefaultConsumerContext, &kafka);
         assert_eq!(made.err(), None);
     }
@@ -41,7 +41,7 @@ fn librdkafka_accepts_each_configuration() {
         transactional_producer(&kafka, &pipeline, "id", 1_000_000),
         admin(&kafka, "admin"),
     ] {
-        let made: Result<Moored<BaseProducer<_>>, _> =
+        let made: Result<WatchedClient<BaseProducer<_>>, _> =
             create(&config, DefaultProducerContext, &kafka);
         assert_eq!(made.err(), None);
     }
@@ -52,7 +52,7 @@ fn the_receive_limit_yields_to_a_higher_fetch_size() {
     for property in ["fetch.max.bytes", "message.max.bytes"] {
         let kafka = with(property, "900000000", Shown::Plain);
         let config = lane_consumer(&kafka, &fixture::pipeline("p"));
-        let made: Result<Moored<BaseConsumer<_>>, _> =
+        let made: Result<WatchedClient<BaseConsumer<_>>, _> =
             create(&config, DefaultConsumerContext, &kafka);
         assert_eq!(made.err(), None);
     }
@@ -96,11 +96,11 @@ fn every_client(kafka: &Kafka) -> Vec<(ClientConfig, &'static str)> {
             "redrive.t.p-source-consumer",
         ),
         (
-            calm_lane_consumer(kafka, pipeline, 1),
+            idle_lane_consumer(kafka, pipeline, 1),
             "redrive.t.p-idle-lane-consumer",
         ),
         (
-            busy_lane_consumer(kafka, pipeline),
+            backlog_lane_consumer(kafka, pipeline),
             "redrive.t.p-backlog-lane-consumer",
         ),
         (
@@ -108,31 +108,28 @@ fn every_client(kafka: &Kafka) -> Vec<(ClientConfig, &'static str)> {
             "redrive.t.p-offset-consumer",
         ),
         (
-            impatient_consumer(kafka, pipeline),
+            uncommitted_consumer(kafka, pipeline),
             "redrive.t.p-uncommitted-consumer",
         ),
         (
             state_consumer(kafka, pipeline),
             "redrive.t.p-state-consumer",
         ),
+        (held_consumer(kafka, pipeline), "redrive.t.p-held-consumer"),
         (
-            recall_consumer(kafka, pipeline),
-            "redrive.t.p-held-consumer",
-        ),
-        (
-            browsing_consumer(kafka, pipeline, Isolation::Committed),
+            range_consumer(kafka, pipeline, Isolation::Committed),
             "redrive.t.p-range-consumer",
         ),
         (
-            gauge_consumer(kafka, pipeline, Isolation::Uncommitted),
+            lag_consumer(kafka, pipeline, Isolation::Uncommitted),
             "redrive.t.p-lag-consumer",
         ),
         (
-            bulletin_consumer(kafka, "t.p"),
+            heartbeat_consumer(kafka, "t.p"),
             "redrive.t.p-heartbeat-consumer",
         ),
         (
-            bulletin_producer(kafka, "t"),
+            heartbeat_producer(kafka, "t"),
             "redrive.t-heartbeat-producer",
         ),
         (
@@ -188,7 +185,7 @@ fn an_alias_cannot_override_an_enforced_property() {
 fn an_unknown_property_is_named_and_a_secret_is_hidden() {
     let pipeline = fixture::pipeline("p");
     let kafka = with("no.such.property", "1", Shown::Plain);
-    let made: Result<Moored<BaseConsumer<_>>, _> = create(
+    let made: Result<WatchedClient<BaseConsumer<_>>, _> = create(
         &source_consumer(&kafka, &pipeline, "t.p.0.0", 1),
         DefaultConsumerContext,
         &kafka,
@@ -197,7 +194,7 @@ fn an_unknown_property_is_named_and_a_secret_is_hidden() {
     assert!(text.contains("`no.such.property`"), "{text}");
 
     let kafka = with("security.protocol", "hunter2", Shown::Masked);
-    let made: Result<Moored<BaseConsumer<_>>, _> = create(
+    let made: Result<WatchedClient<BaseConsumer<_>>, _> = create(
         &source_consumer(&kafka, &pipeline, "t.p.0.0", 1),
         DefaultConsumerContext,
         &kafka,
@@ -222,7 +219,7 @@ fn the_message_timeout_is_below_the_configured_transaction_timeout() {
 fn librdkafka_accepts_the_longest_session_timeout() {
     let (kafka, mut pipeline) = (fixture::kafka("127.0.0.1:1"), fixture::pipeline("p"));
     pipeline.workers.session_timeout = Duration::from_secs(30 * 60);
-    let made: Result<Moored<BaseConsumer<_>>, _> = create(
+    let made: Result<WatchedClient<BaseConsumer<_>>, _> = create(
         &source_consumer(&kafka, &pipeline, "t.p.0.0", 1),
         DefaultConsumerContext,
         &kafka,
@@ -237,7 +234,7 @@ fn librdkafka_accepts_every_protocol_and_membership() {
             let (mut kafka, mut pipeline) = (fixture::kafka("127.0.0.1:1"), fixture::pipeline("p"));
             (kafka.protocol, pipeline.workers.membership) = (protocol, membership);
             let config = source_consumer(&kafka, &pipeline, "t.p.0.0", 1);
-            let made: Result<Moored<BaseConsumer<_>>, _> =
+            let made: Result<WatchedClient<BaseConsumer<_>>, _> =
                 create(&config, DefaultConsumerContext, &kafka);
             assert_eq!(made.err(), None, "{protocol:?} {membership:?}");
             let name = (membership == Membership::Static).then_some("t.p.0.0");
@@ -252,7 +249,7 @@ fn sending_offsets_recovers_from_failed_coordinator_lookups() {
     pipeline.policy.flow.transaction_timeout = Duration::from_millis(2_500);
     let mut config = lane_consumer(&unused, &pipeline);
     config.set("test.mock.num.brokers", "1");
-    let consumer: Moored<BaseConsumer<_>> =
+    let consumer: WatchedClient<BaseConsumer<_>> =
         create(&config, DefaultConsumerContext, &unused).unwrap();
     let cluster = consumer.client().mock_cluster().unwrap();
     cluster.create_topic("mock.in", 1, 1).unwrap();
@@ -266,7 +263,7 @@ fn sending_offsets_recovers_from_failed_coordinator_lookups() {
         .unwrap();
     let kafka = fixture::kafka(&cluster.bootstrap_servers());
     let config = transactional_producer(&kafka, &pipeline, "id", 1_000_000);
-    let producer: Moored<ThreadedProducer<_>> =
+    let producer: WatchedClient<ThreadedProducer<_>> =
         create(&config, DefaultProducerContext, &kafka).unwrap();
     producer.init_transactions(PATIENCE).unwrap();
     producer.begin_transaction().unwrap();

@@ -19,7 +19,7 @@ use bytes::Buf;
 use crossbeam_channel::RecvTimeoutError;
 use rdkafka::consumer::Consumer;
 
-use crate::client::background::SideThread;
+use crate::client::background::BackgroundThread;
 use crate::client::config;
 use crate::client::error::ClientError;
 use crate::client::stopwatch::Stopwatch;
@@ -37,7 +37,7 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(3_600);
 #[derive(Debug)]
 pub(super) struct AssignmentCheck {
     incomplete: Arc<AtomicBool>,
-    _thread: SideThread<Infallible>,
+    _thread: BackgroundThread<Infallible>,
 }
 
 impl AssignmentCheck {
@@ -53,7 +53,7 @@ impl AssignmentCheck {
         let revocation = flow.drain.max(flow.revoke) + flow.transaction_timeout;
         let incomplete = Arc::new(AtomicBool::new(false));
         let found = Arc::clone(&incomplete);
-        let thread = SideThread::start(
+        let thread = BackgroundThread::start(
             format!("{}-assignment", pipeline.name),
             move |dropped, _| {
                 let (mut described, mut unassigned_since) = (Stopwatch::start(), None);

@@ -10,7 +10,7 @@ use redrive_core::record::Record;
 
 /// A result or report from a background thread.
 #[derive(Debug)]
-pub enum Found {
+pub enum BackgroundResult {
     /// An expiry scan has finished.
     Swept {
         partition: Partition,
@@ -18,7 +18,7 @@ pub enum Found {
         /// The expired keys, or the error.
         found: Result<ExpiryScanResult, String>,
     },
-    /// Answer to [`super::Lookup::restore`].
+    /// Answer to [`super::Restorer::restore`].
     Task {
         partition: Partition,
         epoch: Epoch,
@@ -29,26 +29,26 @@ pub enum Found {
         /// Lanes whose topics were recreated, with the last position in the old topic.
         remade: Vec<(LaneId, Offset)>,
     },
-    /// Answer to [`super::Lookup::lost_position`]. The lane resumes at `loss.to`.
+    /// Answer to [`super::Restorer::lost_position`]. The lane resumes at `loss.to`.
     Position {
         epoch: Epoch,
         /// The deleted range. Empty if `from` equals `to`.
         loss: Loss,
     },
-    /// Answer to [`super::Lookup::find_end`].
+    /// Answer to [`super::Restorer::find_end`].
     End {
         id: LaneId,
         epoch: Epoch,
         end: Offset,
     },
-    /// Answer to [`crate::restore::held_reader::Recaller::recall`].
+    /// Answer to [`crate::restore::held_reader::HeldReader::recall`].
     Entries {
         partition: Partition,
         epoch: Epoch,
         /// The entries before the first missing one.
         entries: Vec<Record>,
     },
-    /// An event for the core from the [`crate::restore::case_loader::Archivist`].
+    /// An event for the core from the [`crate::restore::case_loader::CaseLoader`].
     Read(Event),
     /// The task cannot start, because redrive's own topics have fewer partitions than the source.
     /// Reported once; the request stays pending.
@@ -87,9 +87,9 @@ pub enum Found {
         partition: Partition,
         detail: String,
     },
-    /// Answer to [`super::Lookup::reach`]: a broker answers.
+    /// Answer to [`super::Restorer::reach`]: a broker answers.
     Broker,
-    /// Answer to [`super::Lookup::await_start_offsets`]: they are committed.
+    /// Answer to [`super::Restorer::await_start_offsets`]: they are committed.
     StartOffsets,
     /// The background thread has failed permanently.
     Failed(ClientError),

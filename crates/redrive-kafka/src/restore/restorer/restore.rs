@@ -12,8 +12,8 @@ use crate::client::error::ClientError;
 use crate::client::raw::Topic;
 use crate::consumer::reader::LaneId;
 use crate::fail_point;
-use crate::restore::restorer::noted::{NotRead, State};
-use crate::restore::restorer::{Asker, Found, Loss, TRY, Tried, not_yet};
+use crate::restore::restorer::entries::{NotRead, State};
+use crate::restore::restorer::{AttemptOutcome, BackgroundResult, Loss, RestoreLoop, TRY, not_yet};
 use crate::restore::start::LogRange;
 use redrive_core::event::{LaneStart, Restored};
 use redrive_core::position::{
@@ -38,28 +38,35 @@ enum PositionOrigin {
     Noted(Standing),
 }
 
-impl Asker {
-    pub(super) fn task(&self, partition: Partition, epoch: Epoch) -> Result<Tried, ClientError> {
+impl RestoreLoop {
+    pub(super) fn task(
+        &self,
+        partition: Partition,
+        epoch: Epoch,
+    ) -> Result<AttemptOutcome, ClientError> {
         match self.restored(partition, epoch) {
             Ok(tried) => Ok(tried),
             Err(NotRead::Yet(detail)) => {
                 tracing::debug!(%partition, detail, "request incomplete, retrying");
-                Ok(Tried::NotYet(detail))
+                Ok(AttemptOutcome::NotYet(detail))
             }
             Err(NotRead::Unusable(detail)) => {
-                Ok(Tried::Stuck(Found::Unusable { partition, detail }))
+                Ok(AttemptOutcome::Stuck(BackgroundResult::Unusable {
+                    partition,
+                    detail,
+                }))
             }
             Err(NotRead::Never(ClientError::Call { source, .. })) => Ok(not_yet(&source)),
             Err(NotRead::Never(error)) => Err(error),
         }
     }
 
-    fn restored(&self, partition: Partition, epoch: Epoch) -> Result<Tried, NotRead> {
+    fn restored(&self, partition: Partition, epoch: Epoch) -> Result<AttemptOutcome, NotRead> {
         let state_topic = self.pipeline.state.name.as_str();
         if let Some(detail) = self
             .states
             .borrow()
-            .goes_on(state_topic, (partition, epoch))
+            .progress_message(state_topic, (partition, epoch))
         {
             return Err(NotRead::Yet(detail));
         }
@@ -80,7 +87,10 @@ impl Asker {
                     "the source has grown, and {detail}; {HOLD_HINT}"
                 )));
             }
-            return Ok(Tried::Stuck(Found::TooFewPartitions { partition, detail }));
+            return Ok(AttemptOutcome::Stuck(BackgroundResult::TooFewPartitions {
+                partition,
+                detail,
+            }));
         }
         let State {
             positions: notes,
@@ -176,7 +186,7 @@ impl Asker {
                 continue;
             }
             if stood.offset > log.end {
-                return Ok(Tried::Stuck(Found::BehindEnd {
+                return Ok(AttemptOutcome::Stuck(BackgroundResult::BehindEnd {
                     id: at,
                     next: stood.offset,
                     end: log.end,
@@ -199,7 +209,7 @@ impl Asker {
             .chain(remade.iter().map(|_| 0));
         task.deleted = counts.reduce(u64::saturating_add);
         self.watched.borrow_mut().begin(topics);
-        Ok(Tried::Answered(Found::Task {
+        Ok(AttemptOutcome::Answered(BackgroundResult::Task {
             partition,
             epoch,
             found: Box::new(task),

@@ -18,10 +18,10 @@ use rdkafka::{ClientConfig, Offset as ClientOffset, TopicPartitionList};
 use crate::client::config;
 use crate::client::context::Context;
 use crate::client::error::{ClientError, is_corrupt};
-use crate::client::rebootstrap::Moored;
+use crate::client::rebootstrap::WatchedClient;
 use crate::client::stopwatch::Stopwatch;
 use crate::restore::restorer::TRY;
-use crate::restore::restorer::noted::{Entries, NotRead, State};
+use crate::restore::restorer::entries::{Entries, NotRead, State};
 use redrive_core::guard::KeyHasher;
 use redrive_core::policy::OrderPolicy;
 use redrive_core::position::{Epoch, Offset, Partition};
@@ -30,13 +30,13 @@ use redrive_topology::model::{Kafka, Pipeline};
 /// Exceeds the time that a pending transaction stays open.
 const LONGEST_END: Duration = Duration::from_secs(60);
 /// The interval between progress reports.
-pub(super) const TELL_EVERY: Duration = Duration::from_secs(5);
+pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The partitions of the state topic that are being read.
 #[derive(Default)]
-pub(super) struct States {
+pub(super) struct StateReader {
     clients: Option<Clients>,
-    readings: BTreeMap<Partition, Reading>,
+    readings: BTreeMap<Partition, PartitionRestore>,
     /// Whether the client has reported a corrupt batch. It does not name the partition, so they are
     /// then read one at a time.
     saw_corruption: bool,
@@ -54,7 +54,7 @@ pub struct Progress {
 
 struct Clients {
     /// Fetches high watermarks.
-    impatient: Client,
+    uncommitted: Client,
     reader: Client,
     /// The partitions that `reader` has been assigned. A client never reads a partition twice,
     /// since it may still hold a stale EOF event.
@@ -62,10 +62,10 @@ struct Clients {
 }
 
 /// An auxiliary consumer that is not a group member. It stops logging when dropped.
-pub(crate) struct Client(pub(crate) Moored<BaseConsumer<Context>>);
+pub(crate) struct Client(pub(crate) WatchedClient<BaseConsumer<Context>>);
 
 /// The restore of one partition.
-struct Reading {
+struct PartitionRestore {
     epoch: Epoch,
     begun: Stopwatch,
     end: Offset,
@@ -87,7 +87,7 @@ enum Stage {
     Corrupt,
 }
 
-impl States {
+impl StateReader {
     /// Returns a partition's state once it is fully read, and otherwise schedules the read. Does
     /// not poll.
     pub(super) fn ask(
@@ -106,17 +106,17 @@ impl States {
             self.forget(partition, topic);
             let end = self
                 .clients(kafka, pipeline)?
-                .impatient
+                .uncommitted
                 .end(topic, partition)?;
             self.readings
-                .insert(partition, Reading::new(epoch, end, order));
+                .insert(partition, PartitionRestore::new(epoch, end, order));
         }
         let Some(reading) = self.readings.get(&partition) else {
             return Err(NotRead::Yet(String::new()));
         };
         match reading.stage {
             Stage::Waits => self.begin((kafka, pipeline), partition),
-            Stage::Reads => Err(NotRead::Yet(reading.goes_on(topic, partition))),
+            Stage::Reads => Err(NotRead::Yet(reading.progress_message(topic, partition))),
             Stage::Ended => self.take(pipeline, partition),
             Stage::Corrupt => {
                 let offset = reading.next;
@@ -130,7 +130,7 @@ impl States {
     }
 
     /// Returns a progress message if the task is only waiting for its state to be read.
-    pub(super) fn goes_on(
+    pub(super) fn progress_message(
         &self,
         topic: &str,
         (partition, epoch): (Partition, Epoch),
@@ -139,7 +139,7 @@ impl States {
             .readings
             .get(&partition)
             .filter(|reading| reading.epoch == epoch)?;
-        (reading.stage == Stage::Reads).then(|| reading.goes_on(topic, partition))
+        (reading.stage == Stage::Reads).then(|| reading.progress_message(topic, partition))
     }
 
     /// Whether anything is being read now.
@@ -151,7 +151,7 @@ impl States {
 
     /// Polls for at most one time slice. Returns early once a partition has ended and no record is
     /// ready.
-    pub(super) fn read_on(&mut self, topic: &str) {
+    pub(super) fn poll_states(&mut self, topic: &str) {
         let clock = Stopwatch::start();
         let mut open = self
             .readings
@@ -189,7 +189,7 @@ impl States {
                     tracing::debug!(%error, "the state topic cannot be read");
                     // librdkafka does not name the partition.
                     if ends_reading(&error) {
-                        return self.begin_anew();
+                        return self.restart_reads();
                     }
                 }
                 None if ended > 0 => return,
@@ -200,7 +200,7 @@ impl States {
 
     /// Returns the progress of partitions that have not been reported for `every`.
     pub(super) fn progress(&mut self, every: Duration) -> Vec<Progress> {
-        let due = |(partition, reading): (&Partition, &mut Reading)| {
+        let due = |(partition, reading): (&Partition, &mut PartitionRestore)| {
             let due = reading.stage == Stage::Reads && reading.told.left_of(every).is_none();
             due.then(|| {
                 reading.told = Stopwatch::start();
@@ -218,7 +218,7 @@ impl States {
     pub(super) fn forget(&mut self, partition: Partition, topic: &str) {
         let forgotten = self.readings.remove(&partition);
         if let (
-            Some(Reading {
+            Some(PartitionRestore {
                 stage: Stage::Reads,
                 ..
             }),
@@ -241,10 +241,11 @@ impl States {
         let clients = match self.clients.take() {
             Some(clients) => clients,
             None => {
-                let impatient = Client::new(&config::impatient_consumer(kafka, pipeline), kafka)?;
+                let uncommitted =
+                    Client::new(&config::uncommitted_consumer(kafka, pipeline), kafka)?;
                 let reader = Client::new(&config::state_consumer(kafka, pipeline), kafka)?;
                 Clients {
-                    impatient,
+                    uncommitted,
                     reader,
                     begun: BTreeSet::new(),
                 }
@@ -295,12 +296,12 @@ impl States {
             return Err(NotRead::Yet(String::new()));
         };
         reading.stage = Stage::Reads;
-        Err(NotRead::Yet(reading.goes_on(topic, partition)))
+        Err(NotRead::Yet(reading.progress_message(topic, partition)))
     }
 
     /// Removes a finished read and returns its state.
     fn take(&mut self, pipeline: &Pipeline, partition: Partition) -> Result<State, NotRead> {
-        let Some(Reading {
+        let Some(PartitionRestore {
             entries,
             order: (_, order),
             ..
@@ -322,7 +323,7 @@ impl States {
     /// instead.
     fn locate_corruption(&mut self) {
         if !std::mem::replace(&mut self.saw_corruption, true) {
-            return self.begin_anew();
+            return self.restart_reads();
         }
         for reading in self
             .readings
@@ -334,7 +335,7 @@ impl States {
     }
 
     /// Restarts all unfinished reads.
-    fn begin_anew(&mut self) {
+    fn restart_reads(&mut self) {
         for reading in self
             .readings
             .values_mut()
@@ -347,7 +348,7 @@ impl States {
     }
 }
 
-impl Reading {
+impl PartitionRestore {
     fn new(epoch: Epoch, end: Offset, order: (KeyHasher, OrderPolicy)) -> Self {
         Self {
             epoch,
@@ -361,7 +362,7 @@ impl Reading {
         }
     }
 
-    fn goes_on(&self, topic: &str, partition: Partition) -> String {
+    fn progress_message(&self, topic: &str, partition: Partition) -> String {
         let Self { next, end, .. } = self;
         format!("`{topic}/{partition}` is being read, up to `{next}` of `{end}`")
     }

@@ -14,8 +14,8 @@ use rdkafka::error::KafkaError;
 use crate::client::raw;
 use crate::client::raw::Topic;
 use crate::client::stopwatch::Stopwatch;
-use crate::restore::restorer::noted::Positions;
-use crate::restore::restorer::{Asker, Found, TRY};
+use crate::restore::restorer::entries::Positions;
+use crate::restore::restorer::{BackgroundResult, RestoreLoop, TRY};
 use redrive_core::position::{Lane, Partition, TopicName};
 
 /// The check interval. A recreated topic passes the old position within it only under a high write
@@ -23,7 +23,7 @@ use redrive_core::position::{Lane, Partition, TopicName};
 pub(super) const WATCH_EVERY: Duration = Duration::from_secs(3);
 
 /// The last known state of the lane topics.
-pub(super) struct Watched {
+pub(super) struct TopicWatcher {
     seen: BTreeMap<Lane, Seen>,
     looked: Stopwatch,
 }
@@ -41,7 +41,7 @@ enum Presence {
     Vanished,
 }
 
-impl Watched {
+impl TopicWatcher {
     pub(super) fn new() -> Self {
         Self {
             seen: BTreeMap::new(),
@@ -70,7 +70,7 @@ impl Watched {
     }
 
     /// Returns the changes since the last check.
-    fn changes(&mut self, topics: BTreeMap<Lane, Topic>) -> Vec<Found> {
+    fn changes(&mut self, topics: BTreeMap<Lane, Topic>) -> Vec<BackgroundResult> {
         let mut changes = Vec::new();
         for (lane, topic) in topics {
             let known = self.seen.get(&lane).copied();
@@ -80,7 +80,7 @@ impl Watched {
                         topic,
                         presence: Presence::Vanished,
                     },
-                    Some(Found::Vanished { lane }),
+                    Some(BackgroundResult::Vanished { lane }),
                 ),
                 (None, Topic::There { .. }) => (
                     Seen {
@@ -100,7 +100,7 @@ impl Watched {
                         topic: old,
                         presence: Presence::Vanished,
                     };
-                    (seen, Some(Found::Vanished { lane }))
+                    (seen, Some(BackgroundResult::Vanished { lane }))
                 }
                 (Some(seen), Topic::Missing) => (seen, None),
                 (
@@ -111,11 +111,11 @@ impl Watched {
                     Topic::There { .. },
                 ) => {
                     if presence == Presence::Vanished {
-                        changes.push(Found::Back { lane });
+                        changes.push(BackgroundResult::Back { lane });
                     }
                     let begun_without = old == Topic::Missing && presence == Presence::There;
                     let remade = old != Topic::Missing && old.id() != topic.id() || begun_without;
-                    let change = remade.then_some(Found::Remade { lane });
+                    let change = remade.then_some(BackgroundResult::Remade { lane });
                     (
                         Seen {
                             topic,
@@ -132,9 +132,9 @@ impl Watched {
     }
 }
 
-impl Asker {
+impl RestoreLoop {
     /// Checks the topics of all lanes if a check is due.
-    pub(super) fn watch(&self, answer: &impl Fn(Found)) {
+    pub(super) fn watch(&self, answer: &impl Fn(BackgroundResult)) {
         if !self.watched.borrow().left().is_zero() {
             return;
         }
@@ -143,7 +143,7 @@ impl Asker {
         match self.topics_of(&lanes) {
             Ok(topics) => {
                 if let Some(&Topic::There { partitions, .. }) = topics.get(&Lane::Source) {
-                    answer(Found::Source { partitions });
+                    answer(BackgroundResult::Source { partitions });
                 }
                 self.watched
                     .borrow_mut()
@@ -216,17 +216,20 @@ mod tests {
     use super::*;
     use redrive_core::position::TopicId;
 
-    fn look(watched: &mut Watched, topic: Topic) -> Vec<&'static str> {
+    fn look(watched: &mut TopicWatcher, topic: Topic) -> Vec<&'static str> {
         let changes = watched.changes(BTreeMap::from([(Lane::Source, topic)]));
-        let word = |found: &Found| {
+        let word = |found: &BackgroundResult| {
             let known = [
                 (
-                    matches!(found, Found::Vanished { lane: Lane::Source }),
+                    matches!(found, BackgroundResult::Vanished { lane: Lane::Source }),
                     "vanished",
                 ),
-                (matches!(found, Found::Back { lane: Lane::Source }), "back"),
                 (
-                    matches!(found, Found::Remade { lane: Lane::Source }),
+                    matches!(found, BackgroundResult::Back { lane: Lane::Source }),
+                    "back",
+                ),
+                (
+                    matches!(found, BackgroundResult::Remade { lane: Lane::Source }),
                     "remade",
                 ),
             ];
@@ -249,7 +252,7 @@ mod tests {
 
     #[test]
     fn each_topic_change_is_reported_once() {
-        let mut watched = Watched::new();
+        let mut watched = TopicWatcher::new();
         assert_eq!(look(&mut watched, OLD), [""; 0]);
         assert_eq!(look(&mut watched, Topic::Missing), ["vanished"]);
         assert_eq!(look(&mut watched, Topic::Missing), [""; 0]);
@@ -262,7 +265,7 @@ mod tests {
 
     #[test]
     fn a_briefly_missing_topic_counts_as_recreated_for_a_task_that_started_without_it() {
-        let mut watched = Watched::new();
+        let mut watched = TopicWatcher::new();
         assert_eq!(look(&mut watched, OLD), [""; 0]);
         watched.begin(BTreeMap::from([(Lane::Source, Topic::Missing)]));
         assert_eq!(look(&mut watched, OLD), ["remade"]);
@@ -274,7 +277,7 @@ mod tests {
 
     #[test]
     fn a_new_topic_is_not_reported_as_recreated() {
-        let mut watched = Watched::new();
+        let mut watched = TopicWatcher::new();
         assert_eq!(look(&mut watched, Topic::Missing), ["vanished"]);
         assert_eq!(look(&mut watched, NEW), ["back"]);
         assert_eq!(look(&mut watched, NEW), [""; 0]);

@@ -6,10 +6,10 @@ use rdkafka::types::RDKafkaRespErr::{
 };
 
 use super::*;
-use crate::transaction::producer::{Producer, Trouble};
+use crate::transaction::producer::{Producer, TransactionCallError};
 
-fn result(answer: Answer) -> TransactionResult {
-    let Answer::Transacted { result, .. } = answer else {
+fn result(answer: TransactorEvent) -> TransactionResult {
+    let TransactorEvent::Transacted { result, .. } = answer else {
         panic!("{answer:?}")
     };
     result
@@ -141,7 +141,10 @@ fn a_commit_that_runs_out_of_time_before_it_is_sent_may_be_repeated() {
     let write = transaction(1, &[b"value"]).writes.remove(0);
     producer.send(tier(&rig), Some(TASK), 0, &write).unwrap();
     let early = producer.commit(Duration::from_millis(50));
-    assert!(matches!(early, Err(Trouble::Again(_))), "{early:?}");
+    assert!(
+        matches!(early, Err(TransactionCallError::Again(_))),
+        "{early:?}"
+    );
     assert_eq!(producer.commit(PATIENCE), Ok(()));
 }
 
@@ -153,5 +156,8 @@ fn an_error_without_flags_breaks_the_producer() {
     producer.initialise(PATIENCE).unwrap();
     // There is nothing to commit.
     let found = producer.commit(PATIENCE);
-    assert!(matches!(found, Err(Trouble::Broken(_))), "{found:?}");
+    assert!(
+        matches!(found, Err(TransactionCallError::Broken(_))),
+        "{found:?}"
+    );
 }

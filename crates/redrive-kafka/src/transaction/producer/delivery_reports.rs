@@ -25,7 +25,7 @@ pub(crate) struct DeliveryFailure {
 /// The delivery reports of one producer. librdkafka's thread writes them, and the transactor reads
 /// them.
 #[derive(Debug, Default)]
-pub(super) struct Ledger {
+pub(super) struct DeliveryReports {
     reports: Mutex<Reports>,
     /// Where the client's statistics go, and under which name.
     pub(super) sampled: OnceLock<(Arc<Telemetry>, &'static str)>,
@@ -43,7 +43,7 @@ struct Reports {
     authentication: Option<String>,
 }
 
-impl Ledger {
+impl DeliveryReports {
     pub(super) fn reset(&self) {
         let mut reports = self.lock();
         reports.failure = None;
@@ -102,7 +102,7 @@ impl Ledger {
 )]
 fn weight(code: RDKafkaErrorCode) -> u8 {
     match code {
-        _ if flaw_of(code).is_some() => 3,
+        _ if record_defect(code).is_some() => 3,
         RDKafkaErrorCode::PurgeQueue | RDKafkaErrorCode::PurgeInflight => 0,
         RDKafkaErrorCode::MessageTimedOut => 1,
         _ => 2,
@@ -114,7 +114,7 @@ fn weight(code: RDKafkaErrorCode) -> u8 {
     clippy::wildcard_enum_match_arm,
     reason = "librdkafka adds error codes; only these concern a record"
 )]
-pub(crate) fn flaw_of(code: RDKafkaErrorCode) -> Option<RecordDefect> {
+pub(crate) fn record_defect(code: RDKafkaErrorCode) -> Option<RecordDefect> {
     match code {
         // Protocol errors 10, 18 and 4. librdkafka's local limit also uses the first. The broker
         // checks the batch, so all its records get the same error.
@@ -144,7 +144,7 @@ fn refused_topic<'text>(facility: &str, text: &'text str) -> Option<&'text str> 
     (!why.contains(innocent)).then_some(topic)
 }
 
-impl ClientContext for Ledger {
+impl ClientContext for DeliveryReports {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, text: &str) {
         if let Some(topic) = refused_topic(facility, text) {
             self.lock().not_added.push(topic.to_owned());
@@ -182,7 +182,7 @@ impl ClientContext for Ledger {
     }
 }
 
-impl ProducerContext for Ledger {
+impl ProducerContext for DeliveryReports {
     /// The record's index in its transaction.
     type DeliveryOpaque = usize;
 
@@ -196,7 +196,7 @@ impl ProducerContext for Ledger {
         if let Err((error, _)) = result {
             let code = error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Fail);
             let mut reports = self.lock();
-            if flaw_of(code).is_some() {
+            if record_defect(code).is_some() {
                 reports.refused.push(DeliveryFailure { index, code });
             }
             if reports
@@ -213,13 +213,13 @@ impl ProducerContext for Ledger {
 mod tests {
     use super::*;
 
-    fn hears(ledger: &Ledger, facility: &str, text: &str) {
+    fn hears(ledger: &DeliveryReports, facility: &str, text: &str) {
         ledger.log(RDKafkaLogLevel::Error, facility, text);
     }
 
     #[test]
     fn only_the_topic_that_the_coordinator_rejected_is_recorded() {
-        let ledger = Ledger::default();
+        let ledger = DeliveryReports::default();
         hears(
             &ledger,
             "ADDPARTS",

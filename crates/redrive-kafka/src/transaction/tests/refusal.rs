@@ -190,7 +190,7 @@ fn small_records_go_through_a_topic_that_takes_small_batches_only() {
         settings,
         Arc::clone(&rig.epochs),
         telemetry,
-        &mut |_| Patience::TryAgain,
+        &mut |_| RetryDecision::TryAgain,
         move |answer| {
             let _ = sender.send(answer);
         },

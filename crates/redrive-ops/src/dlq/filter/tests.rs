@@ -11,12 +11,12 @@ use crate::dlq::dead_letter::{header, record};
 
 const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 
-fn terms(terms: &Value) -> Terms {
+fn terms(terms: &Value) -> FilterArgs {
     serde_json::from_value(terms.clone()).unwrap()
 }
 
 /// A dead letter written an hour ago.
-fn letter() -> Letter {
+fn letter() -> DeadLetter {
     let headers = vec![
         header(HeaderName::from_static("tenant"), "a=b"),
         header(name::CASE, "orders/3/17#2"),
@@ -38,7 +38,7 @@ fn letter() -> Letter {
         Some(value),
         headers,
     );
-    Letter::new(&TopicName::new("dlq"), Partition(3), record)
+    DeadLetter::new(&TopicName::new("dlq"), Partition(3), record)
 }
 
 #[test]
@@ -177,7 +177,7 @@ fn pinned_terms_match_the_same_times_later() {
     assert_eq!(pinned(json!({ "cases": ["a/0/1#1"] })), [None, None]);
 }
 
-fn takes(filter: &Value, letter: &Letter) -> bool {
+fn takes(filter: &Value, letter: &DeadLetter) -> bool {
     terms(filter)
         .read(AWAITING, NOW)
         .unwrap()
@@ -187,14 +187,14 @@ fn takes(filter: &Value, letter: &Letter) -> bool {
 #[test]
 fn groups_of_one_kind_add_up_and_groups_of_different_kinds_narrow() {
     let id = |kind, name| GroupId::of(kind, name).to_string();
-    let [its, other] = ["exhausted", "deadline"].map(|reason| id(Kind::Reason, reason));
+    let [its, other] = ["exhausted", "deadline"].map(|reason| id(GroupKind::Reason, reason));
     assert!(takes(&json!({ "group": [other, its] }), &letter()));
     assert!(takes(
-        &json!({ "group": [its, id(Kind::Class, "transient")] }),
+        &json!({ "group": [its, id(GroupKind::Class, "transient")] }),
         &letter()
     ));
     assert!(!takes(
-        &json!({ "group": [its, id(Kind::Class, "poison")] }),
+        &json!({ "group": [its, id(GroupKind::Class, "poison")] }),
         &letter()
     ));
 }

@@ -3,8 +3,8 @@
 //! All headers are text. Connect and Streams append a full set of headers at every hop and keep the
 //! timestamp of the record. The broker writes only its own headers, and uses the write time.
 
-use crate::dlq::foreign::exception::Chain;
-use crate::dlq::foreign::{Account, System, field};
+use crate::dlq::foreign::exception::ExceptionChain;
+use crate::dlq::foreign::{ForeignMetadata, ForeignSystem, field};
 use redrive_core::class::{Class, Reason, ReasonName};
 use redrive_core::record::Record;
 
@@ -15,7 +15,7 @@ pub(super) const STREAMS: &str = "__streams.errors.";
 /// The prefix of `ShareGroupDLQStateManager` (KIP-1191).
 pub(super) const SHARE_GROUP: &str = "__dlq.errors.";
 
-pub(super) fn read_connect(record: &Record) -> Account {
+pub(super) fn read_connect(record: &Record) -> ForeignMetadata {
     let hop = field::since_last(&record.headers, &format!("{CONNECT}stage"));
     let [stage, class, message, trace] = [
         "stage",
@@ -24,7 +24,7 @@ pub(super) fn read_connect(record: &Record) -> Account {
         "exception.stacktrace",
     ]
     .map(|name| field::text(hop, &format!("{CONNECT}{name}")));
-    let chain = Chain::new(class.as_deref(), message.as_deref()).traced(trace.as_deref());
+    let chain = ExceptionChain::new(class.as_deref(), message.as_deref()).traced(trace.as_deref());
     // Connect retries only this exception, until `errors.retry.timeout`.
     let retried = chain.has("RetriableException");
     let converting = stage.is_some_and(|stage| stage.ends_with("_CONVERTER"));
@@ -34,11 +34,13 @@ pub(super) fn read_connect(record: &Record) -> Account {
         (false, true) => chain.class().unwrap_or(Class::Transient),
         (false, false) => chain.class().unwrap_or(Class::Permanent),
     };
-    Account {
+    ForeignMetadata {
         origin: field::decimal_origin(&record.headers, CONNECT),
         origin_timestamp: field::known(record.timestamp),
         class,
-        reason: chain.reason().unwrap_or_else(|| System::Connect.reason()),
+        reason: chain
+            .reason()
+            .unwrap_or_else(|| ForeignSystem::Connect.reason()),
         detail: chain.detail(),
         attempts: None,
         headers: field::own(record, |name| name.starts_with(CONNECT)),
@@ -46,15 +48,17 @@ pub(super) fn read_connect(record: &Record) -> Account {
     }
 }
 
-pub(super) fn read_streams(record: &Record) -> Account {
+pub(super) fn read_streams(record: &Record) -> ForeignMetadata {
     let [class, message, trace] = ["exception", "message", "stacktrace"]
         .map(|name| field::text(&record.headers, &format!("{STREAMS}{name}")));
-    let chain = Chain::new(class.as_deref(), message.as_deref()).traced(trace.as_deref());
-    Account {
+    let chain = ExceptionChain::new(class.as_deref(), message.as_deref()).traced(trace.as_deref());
+    ForeignMetadata {
         origin: field::decimal_origin(&record.headers, STREAMS),
         origin_timestamp: field::known(record.timestamp),
         class: chain.class().unwrap_or(Class::Permanent),
-        reason: chain.reason().unwrap_or_else(|| System::Streams.reason()),
+        reason: chain
+            .reason()
+            .unwrap_or_else(|| ForeignSystem::Streams.reason()),
         detail: chain.detail(),
         attempts: None,
         headers: field::own(record, |name| name.starts_with(STREAMS)),
@@ -62,7 +66,7 @@ pub(super) fn read_streams(record: &Record) -> Account {
     }
 }
 
-pub(super) fn read_share_group(record: &Record) -> Account {
+pub(super) fn read_share_group(record: &Record) -> ForeignMetadata {
     const LIMIT: ReasonName = ReasonName::from_static("delivery-count-exceeded");
     const REJECT: ReasonName = ReasonName::from_static("client-reject");
     let message = field::text(&record.headers, &format!("{SHARE_GROUP}message"));
@@ -72,14 +76,14 @@ pub(super) fn read_share_group(record: &Record) -> Account {
             (Class::Transient, Reason::Named(LIMIT))
         }
         Some("Offset rejected by client.") => (Class::Permanent, Reason::Named(REJECT)),
-        Some(_) | None => (Class::Permanent, System::ShareGroup.reason()),
+        Some(_) | None => (Class::Permanent, ForeignSystem::ShareGroup.reason()),
     };
-    Account {
+    ForeignMetadata {
         origin: field::decimal_origin(&record.headers, SHARE_GROUP),
         origin_timestamp: None,
         class,
         reason,
-        detail: Chain::new(None, message.as_deref()).detail(),
+        detail: ExceptionChain::new(None, message.as_deref()).detail(),
         attempts: field::last(&record.headers, &format!("{SHARE_GROUP}delivery.count"))
             .and_then(field::decimal),
         headers: field::own(record, |name| name.starts_with(SHARE_GROUP)),

@@ -5,7 +5,7 @@ use redrive_core::headers::{LONGEST_DETAIL, cut_detail};
 
 /// An exception and its causes, outermost first. Empty if the headers name none.
 #[derive(Debug)]
-pub(super) struct Chain<'a>(Vec<Exception<'a>>);
+pub(super) struct ExceptionChain<'a>(Vec<Exception<'a>>);
 
 #[derive(Debug)]
 struct Exception<'a> {
@@ -14,7 +14,7 @@ struct Exception<'a> {
     message: &'a str,
 }
 
-impl<'a> Chain<'a> {
+impl<'a> ExceptionChain<'a> {
     /// Starts a chain with the caught exception.
     pub(super) fn new(class: Option<&'a str>, message: Option<&'a str>) -> Self {
         Self(Vec::new()).caused_by(class, message)

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use redrive_core::position::{Offset, Origin, Partition, TopicName};
 use redrive_core::record::{Header, Record};
 use redrive_core::time::Timestamp;
-use redrive_topology::name::flaw_of_topic;
+use redrive_topology::name::topic_name_error;
 
 /// The value of the first header with this name. A null does not fall back to a later header, which
 /// belongs to another hop.
@@ -80,7 +80,7 @@ pub(super) fn decimal_origin(headers: &[Header], prefix: &str) -> Option<Origin>
 /// The origin, if it is a valid Kafka position.
 pub(super) fn origin(topic: &[u8], partition: Partition, offset: Offset) -> Option<Origin> {
     let topic = str::from_utf8(topic).ok()?;
-    let exists = flaw_of_topic(topic).is_none() && partition.0 >= 0 && offset.0 >= 0;
+    let exists = topic_name_error(topic).is_none() && partition.0 >= 0 && offset.0 >= 0;
     exists.then(|| Origin {
         topic: TopicName::new(topic),
         partition,

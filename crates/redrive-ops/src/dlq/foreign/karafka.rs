@@ -3,7 +3,7 @@
 //! All headers are text, named `source_*` since 2.5 and `original_*` before. Every hop overwrites
 //! them. No header names the error.
 
-use crate::dlq::foreign::{Account, System, class_after, field};
+use crate::dlq::foreign::{ForeignMetadata, ForeignSystem, class_after, field};
 use redrive_core::record::Record;
 
 const NEW: &str = "source_";
@@ -20,7 +20,7 @@ pub(super) fn is_marker_header(name: &str, record: &Record) -> bool {
     }
 }
 
-pub(super) fn read(record: &Record) -> Account {
+pub(super) fn read(record: &Record) -> ForeignMetadata {
     let prefix = if field::last(&record.headers, "source_topic").is_some() {
         NEW
     } else {
@@ -35,11 +35,11 @@ pub(super) fn read(record: &Record) -> Account {
         Some(original) => key.unwrap_or_default() != original,
         None => prefix == OLD && key.is_some() && key == part("partition"),
     };
-    Account {
+    ForeignMetadata {
         origin: field::decimal_origin(&record.headers, prefix),
         origin_timestamp: None,
         class: class_after(attempts),
-        reason: System::Karafka.reason(),
+        reason: ForeignSystem::Karafka.reason(),
         detail: String::new(),
         attempts,
         headers: field::own(record, is_added),

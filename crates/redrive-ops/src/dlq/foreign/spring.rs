@@ -6,8 +6,8 @@
 //! first position and appends `retry_topic-*`. Each replaces only the exception of its own header
 //! family, so a record that passed through both has two.
 
-use crate::dlq::foreign::exception::Chain;
-use crate::dlq::foreign::{Account, System, class_after, field};
+use crate::dlq::foreign::exception::ExceptionChain;
+use crate::dlq::foreign::{ForeignMetadata, ForeignSystem, class_after, field};
 use redrive_core::class::Class;
 use redrive_core::position::{Offset, Origin, Partition};
 use redrive_core::record::{Header, Record};
@@ -24,7 +24,7 @@ pub(super) fn is_marker_header(name: &str) -> bool {
     .any(|prefix| name.starts_with(prefix))
 }
 
-pub(super) fn read(record: &Record) -> Account {
+pub(super) fn read(record: &Record) -> ForeignMetadata {
     let headers = record.headers.as_slice();
     let names = || headers.iter().map(|header| header.name.as_str());
     let first_family = names()
@@ -43,12 +43,12 @@ pub(super) fn read(record: &Record) -> Account {
         .map(|name| field::text(hop, &format!("{last_family}{part}exception-{name}")));
     let cause = field::text(hop, &format!("{last_family}exception-cause-fqcn"));
     // The message combines those of the wrapper and the cause.
-    let chain = Chain::new(class.as_deref(), message.as_deref())
+    let chain = ExceptionChain::new(class.as_deref(), message.as_deref())
         .caused_by(cause.as_deref(), cause.as_ref().and(message.as_deref()))
         .traced(trace.as_deref());
 
     let attempts = attempts(headers);
-    Account {
+    ForeignMetadata {
         origin: origin(original),
         origin_timestamp: original("timestamp")
             .and_then(long)
@@ -61,7 +61,9 @@ pub(super) fn read(record: &Record) -> Account {
         } else {
             chain.class().unwrap_or(class_after(attempts))
         },
-        reason: chain.reason().unwrap_or_else(|| System::Spring.reason()),
+        reason: chain
+            .reason()
+            .unwrap_or_else(|| ForeignSystem::Spring.reason()),
         detail: chain.detail(),
         attempts,
         headers: field::own(record, is_added),

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use super::exception::Chain;
+use super::exception::ExceptionChain;
 use super::*;
 use redrive_core::headers::LONGEST_DETAIL;
 use redrive_core::position::Offset;
@@ -42,7 +42,7 @@ fn record(case: &Value) -> Record {
     }
 }
 
-fn system(case: &Value) -> System {
+fn system(case: &Value) -> ForeignSystem {
     case["system"].as_str().unwrap().parse().unwrap()
 }
 
@@ -93,36 +93,36 @@ fn every_test_vector_is_parsed_as_expected() {
 fn every_vector_is_recognised_and_its_own_headers_are_not() {
     for case in cases() {
         assert_eq!(
-            System::of(&record(&case)),
+            ForeignSystem::of(&record(&case)),
             Some(system(&case)),
             "{}",
             case["name"]
         );
         let stripped = record(&json!({"headers": case["expect"]["own_headers"]}));
-        assert_eq!(System::of(&stripped), None, "{}", case["name"]);
+        assert_eq!(ForeignSystem::of(&stripped), None, "{}", case["name"]);
     }
 }
 
 #[test]
 fn every_system_has_vectors_and_no_other_word_is_a_system() {
     assert!(
-        System::ALL
+        ForeignSystem::ALL
             .iter()
             .all(|one| cases().iter().any(|case| system(case) == *one))
     );
-    assert!("Spring".parse::<System>().is_err());
+    assert!("Spring".parse::<ForeignSystem>().is_err());
 }
 
 #[test]
 fn of_two_systems_the_one_that_wrote_last_is_recognised() {
     let (spring, connect) = ("kafka_dlt-original-topic", "__connect.errors.topic");
     assert_eq!(
-        System::of(&with_headers_named(&[spring, connect])),
-        Some(System::Connect)
+        ForeignSystem::of(&with_headers_named(&[spring, connect])),
+        Some(ForeignSystem::Connect)
     );
     assert_eq!(
-        System::of(&with_headers_named(&[connect, spring])),
-        Some(System::Spring)
+        ForeignSystem::of(&with_headers_named(&[connect, spring])),
+        Some(ForeignSystem::Spring)
     );
 }
 
@@ -135,7 +135,7 @@ fn generic_header_names_do_not_identify_a_system() {
         "exception-type",
         "original_offset",
     ];
-    assert_eq!(System::of(&with_headers_named(&names)), None);
+    assert_eq!(ForeignSystem::of(&with_headers_named(&names)), None);
 }
 
 #[test]
@@ -156,7 +156,7 @@ fn a_reason_is_the_simple_name_in_kebab_case_and_never_one_of_redrive() {
         ("a.4x", None),
         ("a.例外", None),
     ] {
-        let found = Chain::new(Some(class), None)
+        let found = ExceptionChain::new(Some(class), None)
             .reason()
             .map(|reason| reason.to_string());
         assert_eq!(found.as_deref(), reason, "{class}");
@@ -167,14 +167,16 @@ fn a_reason_is_the_simple_name_in_kebab_case_and_never_one_of_redrive() {
 fn suppressed_and_circular_exceptions_are_ignored() {
     let trace = "a.A\r\nCaused by: a.B: b\r\n\tSuppressed: a.C\r\n\tCaused by: a.D\r\nCaused by: [CIRCULAR REFERENCE: a.A]";
     assert_eq!(
-        Chain::new(Some("a.A"), None).traced(Some(trace)).detail(),
+        ExceptionChain::new(Some("a.A"), None)
+            .traced(Some(trace))
+            .detail(),
         "a.B: b"
     );
 }
 
 #[test]
 fn a_parser_that_failed_on_a_timeout_leaves_the_outcome_unknown() {
-    let parser = || Chain::new(Some("a.JsonMappingException"), None);
+    let parser = || ExceptionChain::new(Some("a.JsonMappingException"), None);
     assert_eq!(parser().class(), Some(Class::Poison));
     assert_eq!(
         parser()
@@ -186,7 +188,7 @@ fn a_parser_that_failed_on_a_timeout_leaves_the_outcome_unknown() {
 
 #[test]
 fn a_detail_is_one_short_line_without_frames() {
-    let detail = |message: &str| Chain::new(Some("a.A"), Some(message)).detail();
+    let detail = |message: &str| ExceptionChain::new(Some("a.A"), Some(message)).detail();
     assert_eq!(
         detail("one\ntwo\u{1b}\n\tat a.A.b(A.java:1)"),
         "a.A: one two "
@@ -236,8 +238,8 @@ proptest! {
         for (place, value) in changes {
             place.get_mut(&mut record.headers).value = value.map(Bytes::from);
         }
-        let _ = System::of(&record);
-        for system in System::ALL {
+        let _ = ForeignSystem::of(&record);
+        for system in ForeignSystem::ALL {
             let metadata = system.read(&record);
             prop_assert!(matches!(metadata.reason.to_string().parse(), Ok(Reason::Named(_))));
             prop_assert!(metadata.detail.len() <= LONGEST_DETAIL && !metadata.detail.contains(char::is_control));

@@ -5,8 +5,8 @@
 //! `content-type`, …) belongs to the sender and is kept, because Wolverine needs it to find a
 //! handler.
 
-use crate::dlq::foreign::exception::Chain;
-use crate::dlq::foreign::{Account, System, class_after, field};
+use crate::dlq::foreign::exception::ExceptionChain;
+use crate::dlq::foreign::{ForeignMetadata, ForeignSystem, class_after, field};
 use redrive_core::position::{Offset, Origin, Partition};
 use redrive_core::record::{Header, Record};
 use redrive_core::time::Timestamp;
@@ -19,23 +19,25 @@ pub(super) fn is_marker_header(name: &str, record: &Record) -> bool {
             .any(|name| field::last(&record.headers, name).is_some())
 }
 
-pub(super) fn read(record: &Record) -> Account {
+pub(super) fn read(record: &Record) -> ForeignMetadata {
     let headers = record.headers.as_slice();
     // `exception-stack` holds frames only, no inner exception.
     let [class, message] =
         ["exception-type", "exception-message"].map(|name| field::text(headers, name));
-    let chain = Chain::new(class.as_deref(), message.as_deref());
+    let chain = ExceptionChain::new(class.as_deref(), message.as_deref());
     let counts = ["attempts", "wolverine-kafka-retry-attempt"].into_iter();
     // The count is 0 if no handler was reached.
     let attempts = counts
         .filter_map(|name| field::decimal(field::last(headers, name)?))
         .max();
     let attempts = attempts.filter(|attempts| *attempts > 0);
-    Account {
+    ForeignMetadata {
         origin: origin(headers),
         origin_timestamp: sent_at(headers),
         class: chain.class().unwrap_or(class_after(attempts)),
-        reason: chain.reason().unwrap_or_else(|| System::Wolverine.reason()),
+        reason: chain
+            .reason()
+            .unwrap_or_else(|| ForeignSystem::Wolverine.reason()),
         detail: chain.detail(),
         attempts,
         headers: field::own(record, |name| {

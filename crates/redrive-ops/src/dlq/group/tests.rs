@@ -3,20 +3,20 @@ use proptest::sample::select;
 
 use super::*;
 use crate::dlq::dead_letter::{header, record};
-use crate::dlq::filter::{AWAITING, Terms};
+use crate::dlq::filter::{AWAITING, FilterArgs};
 use redrive_core::headers::name;
 use redrive_core::position::{Partition, TopicName};
 use redrive_core::record::HeaderName;
 
 const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 
-fn letter(reason: &str, detail: &str, history: &str) -> Letter {
+fn letter(reason: &str, detail: &str, history: &str) -> DeadLetter {
     let headers = vec![
         header(name::REASON, reason),
         header(name::DETAIL, detail),
         header(name::HISTORY, history),
     ];
-    Letter::new(
+    DeadLetter::new(
         &TopicName::new("dlq"),
         Partition(0),
         record(NOW, None, None, headers),
@@ -25,7 +25,7 @@ fn letter(reason: &str, detail: &str, history: &str) -> Letter {
 
 /// Details are made of few pieces, so that many are equal, or prefixes of each other, or differ
 /// only beyond the fingerprint.
-fn any_letter() -> impl Strategy<Value = Letter> {
+fn any_letter() -> impl Strategy<Value = DeadLetter> {
     let pieces = [
         "500 ",
         "503 ",
@@ -78,15 +78,15 @@ fn any_letter() -> impl Strategy<Value = Letter> {
     )
 }
 
-fn selected<'a>(letters: &'a [Letter], terms: &Terms, mask: &Mask) -> Vec<&'a Letter> {
+fn selected<'a>(letters: &'a [DeadLetter], terms: &FilterArgs, mask: &Mask) -> Vec<&'a DeadLetter> {
     let filter = terms.read(AWAITING, NOW).unwrap();
-    let takes = |it: &&Letter| {
+    let takes = |it: &&DeadLetter| {
         filter.matches_record(it, mask, |_| false) && filter.matches_case(&it.case, it.is_lost)
     };
     letters.iter().filter(takes).collect()
 }
 
-fn counted<'a>(letters: impl IntoIterator<Item = &'a Letter>, mask: &Mask) -> Groups {
+fn counted<'a>(letters: impl IntoIterator<Item = &'a DeadLetter>, mask: &Mask) -> Groups {
     let mut counts = Counts::default();
     letters
         .into_iter()
@@ -105,10 +105,10 @@ proptest! {
     ) {
         let mut mask = Mask::default();
         mask.headers.push(HeaderName::from_static("token"));
-        let terms = Terms { state: state.map(str::to_owned), reason: reason.map(str::to_owned), ..Terms::default() };
+        let terms = FilterArgs { state: state.map(str::to_owned), reason: reason.map(str::to_owned), ..FilterArgs::default() };
         for (kind, groups) in counted(selected(&letters, &terms, &mask), &mask).by {
             for group in groups {
-                let narrowed = Terms { group: vec![group.id.unwrap()], ..terms.clone() };
+                let narrowed = FilterArgs { group: vec![group.id.unwrap()], ..terms.clone() };
                 let again = counted(selected(&letters, &narrowed, &mask), &mask);
                 let found: Vec<_> = again.by[kind].iter().map(|it| (&it.name, it.count)).collect();
                 prop_assert_eq!((again.total, found), (group.count, vec![(&group.name, group.count)]));
@@ -121,7 +121,7 @@ proptest! {
 fn dead_letters_beyond_the_group_limit_are_counted_without_an_id() {
     let (mut counts, case) = (Counts::default(), letter("", "", "").id);
     for name in (0..MOST_GROUPS + 3).chain([0]) {
-        counts.add_to(Kind::Detail, &name.to_string(), &case, NOW);
+        counts.add_to(GroupKind::Detail, &name.to_string(), &case, NOW);
     }
     let groups = counts.sorted().by.remove("detail").unwrap();
     assert_eq!(
@@ -169,9 +169,9 @@ fn records_that_ran_out_of_retries_are_found_and_grouped_by_their_last_failure()
     let found = |reason: &str| {
         selected(
             &letters,
-            &Terms {
+            &FilterArgs {
                 reason: Some(reason.to_owned()),
-                ..Terms::default()
+                ..FilterArgs::default()
             },
             &mask,
         )

@@ -5,8 +5,8 @@ use std::io::BufRead;
 
 use serde::Deserialize;
 
-use crate::dlq::dead_letter::Letter;
-use crate::dlq::view::Shown;
+use crate::dlq::dead_letter::DeadLetter;
+use crate::dlq::view::BytesView;
 use crate::dlq::{DlqError, view};
 use redrive_topology::text_file::{self, TextError};
 
@@ -19,7 +19,7 @@ pub struct Entry {
     pub number: usize,
     /// Includes the line ending.
     pub text: String,
-    pub(super) letter: Letter,
+    pub(super) letter: DeadLetter,
 }
 
 /// The fields that an import uses. The others may hold anything.
@@ -29,9 +29,9 @@ struct Fields {
     state: String,
     at: i64,
     place: String,
-    key: Option<Shown>,
-    value: Option<Shown>,
-    headers: Vec<(String, Option<Shown>)>,
+    key: Option<BytesView>,
+    value: Option<BytesView>,
+    headers: Vec<(String, Option<BytesView>)>,
 }
 
 /// The dead letters of a file. Callers must stop at the first error.
@@ -65,14 +65,14 @@ fn entry(number: usize, line: Result<String, TextError>) -> Result<Option<Entry>
         value,
         headers,
     } = serde_json::from_str(json).map_err(|error| bad(&cause(json, &error)))?;
-    let line = view::Line {
+    let line = view::DeadLetterView {
         state,
         at,
         place,
         key,
         value,
         headers,
-        ..view::Line::default()
+        ..view::DeadLetterView::default()
     };
     let letter = line.letter().map_err(|why| bad(&why))?;
     Ok(Some(Entry {

@@ -1,8 +1,8 @@
 //! Builds the copy of a record for the replay lane.
 
-use crate::dlq::dead_letter::{Letter, header, origin_headers, record};
+use crate::dlq::dead_letter::{DeadLetter, header, origin_headers, record};
 use crate::dlq::replay::job::Job;
-use crate::dlq::replay::{Kind, Rules};
+use crate::dlq::replay::{ParsedOptions, ReplayMode};
 use redrive_core::class::{Class, Reason};
 use redrive_core::headers::{self, name};
 use redrive_core::record::{Header, HeaderName, Record};
@@ -24,9 +24,9 @@ const OF_VALUE: [HeaderName; 2] = [name::VERSION, name::SCHEMA_ID];
 
 /// Copies a dead letter or a source record.
 pub(super) fn of(
-    letter: Letter,
+    letter: DeadLetter,
     Job { id, by, order, .. }: &Job,
-    rules: &Rules,
+    rules: &ParsedOptions,
     now: Timestamp,
 ) -> Record {
     // With these reasons the operation id header holds only the event id as a fallback. The task
@@ -38,7 +38,7 @@ pub(super) fn of(
     let is_kept = |header: &&Header| {
         KEPT.contains(&header.name)
             || is_named && header.name == name::OPERATION_ID
-            || order.kind != Kind::Edit && OF_VALUE.contains(&header.name)
+            || order.kind != ReplayMode::Edit && OF_VALUE.contains(&header.name)
     };
     let in_doubt = letter.parsed(&name::CLASS) == Some(Class::Unknown)
         || letter.parsed(&name::IN_DOUBT) == Some(true);
@@ -55,8 +55,8 @@ pub(super) fn of(
         header(name::REPLAYS, letter.replays().saturating_add(1)),
     ]);
     own.push(header(name::OPERATOR, by));
-    own.extend((order.kind != Kind::Resend).then(|| header(name::CASE, &letter.id)));
-    own.extend((order.kind == Kind::Edit).then(|| header(name::ERRAND, ReplayKind::Edit)));
+    own.extend((order.kind != ReplayMode::Resend).then(|| header(name::CASE, &letter.id)));
+    own.extend((order.kind == ReplayMode::Edit).then(|| header(name::ERRAND, ReplayKind::Edit)));
     own.extend((in_doubt && !order.options.verified).then(|| header(name::IN_DOUBT, true)));
     own.extend(
         order

@@ -6,10 +6,10 @@ use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 
-use crate::dlq::dead_letter::Letter;
+use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::replay::plan::Plan;
-use crate::dlq::replay::{BATCH_BYTES, Kind, weight};
-use crate::dlq::{DlqError, Office};
+use crate::dlq::replay::{BATCH_BYTES, ReplayMode, weight};
+use crate::dlq::{DlqClient, DlqError};
 use redrive_core::headers::{PREFIX, foreign, name};
 use redrive_core::position::{Offset, OffsetRange, Partition, TopicName};
 use redrive_core::record::Record;
@@ -19,18 +19,18 @@ const READ_AHEAD: usize = 8_000;
 
 /// The unsent part of a plan.
 #[derive(Debug)]
-pub(super) struct Feed {
+pub(super) struct PlanReader {
     topic: TopicName,
-    kind: Kind,
+    kind: ReplayMode,
     unread: BTreeMap<Partition, VecDeque<Offset>>,
-    ready: BTreeMap<Partition, VecDeque<Letter>>,
+    ready: BTreeMap<Partition, VecDeque<DeadLetter>>,
     served: Option<Partition>,
     /// The number of records skipped because their referenced payload is deleted.
     pub(super) lost: u64,
 }
 
-impl Feed {
-    pub(super) fn new(Plan { topic, chosen, .. }: Plan, kind: Kind) -> Self {
+impl PlanReader {
+    pub(super) fn new(Plan { topic, chosen, .. }: Plan, kind: ReplayMode) -> Self {
         Self {
             topic,
             kind,
@@ -74,7 +74,11 @@ impl Feed {
     }
 
     /// Up to `most` records with their payloads. Skips records deleted since planning.
-    pub(super) fn take(&mut self, client: &Office, most: u64) -> Result<Vec<Letter>, DlqError> {
+    pub(super) fn take(
+        &mut self,
+        client: &DlqClient,
+        most: u64,
+    ) -> Result<Vec<DeadLetter>, DlqError> {
         if self.ready.is_empty() {
             self.read_ahead(client)?;
         }
@@ -94,7 +98,7 @@ impl Feed {
     }
 
     /// Returns records that were taken and not sent, so that they are taken again first.
-    pub(super) fn put_back(&mut self, letters: Vec<Letter>) {
+    pub(super) fn put_back(&mut self, letters: Vec<DeadLetter>) {
         for letter in letters.into_iter().rev() {
             self.ready
                 .entry(letter.place.partition)
@@ -103,7 +107,7 @@ impl Feed {
         }
     }
 
-    fn next(&mut self) -> Option<Letter> {
+    fn next(&mut self) -> Option<DeadLetter> {
         let behind = (
             self.served.map_or(Bound::Unbounded, Bound::Excluded),
             Bound::Unbounded,
@@ -126,10 +130,10 @@ impl Feed {
     /// Fetches the payload if the dead letter holds only a reference.
     fn with_payload(
         &self,
-        client: &Office,
-        mut letter: Letter,
-    ) -> Result<Option<Letter>, DlqError> {
-        if self.kind != Kind::Replay || letter.text(&name::PAYLOAD_REF).is_none() {
+        client: &DlqClient,
+        mut letter: DeadLetter,
+    ) -> Result<Option<DeadLetter>, DlqError> {
+        if self.kind != ReplayMode::Replay || letter.text(&name::PAYLOAD_REF).is_none() {
             return Ok(Some(letter));
         }
         let origin = &letter.id.origin;
@@ -160,7 +164,7 @@ impl Feed {
         Ok(Some(letter))
     }
 
-    fn read_ahead(&mut self, client: &Office) -> Result<(), DlqError> {
+    fn read_ahead(&mut self, client: &DlqClient) -> Result<(), DlqError> {
         let each = (READ_AHEAD / self.unread.len().max(1)).max(1);
         let range = |(partition, offsets): (&Partition, &VecDeque<Offset>)| {
             let last = offsets.get(each - 1).or(offsets.back())?;
@@ -182,10 +186,10 @@ impl Feed {
                 == Some(record.offset)
             {
                 bytes += weight(&record);
-                let read = if self.kind == Kind::Resend {
-                    Letter::outside
+                let read = if self.kind == ReplayMode::Resend {
+                    DeadLetter::outside
                 } else {
-                    Letter::new
+                    DeadLetter::new
                 };
                 self.ready.entry(task).or_default().push_back(read(
                     &self.topic,

@@ -12,18 +12,18 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::dlq::audit::Action;
+use crate::dlq::audit::AuditAction;
 use crate::dlq::dead_letter::record;
-use crate::dlq::replay::results::Results;
-use crate::dlq::replay::{Order, per_second};
-use crate::dlq::{DlqError, Office};
+use crate::dlq::replay::results::ReplayResults;
+use crate::dlq::replay::{ReplaySpec, per_second};
+use crate::dlq::{DlqClient, DlqError};
 use redrive_core::control::RequestStatus;
 use redrive_core::position::{Offset, OffsetRange, Partition};
 use redrive_core::record::Record;
 use redrive_core::replay::{ReplayId, ReplayResult};
 use redrive_core::time::Timestamp;
 use redrive_kafka::ops::control_client::Actor;
-use redrive_kafka::ops::producer::{Line, Scribe};
+use redrive_kafka::ops::producer::{OpsProducer, OutgoingRecord};
 
 /// A process writes its job at least this often.
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
@@ -39,7 +39,7 @@ pub struct Job {
     pub(crate) pipeline: String,
     pub by: String,
     pub ticket: Option<String>,
-    pub order: Order,
+    pub order: ReplaySpec,
     pub state: JobState,
     /// Why it was stopped or cancelled.
     pub why: Option<String>,
@@ -91,7 +91,7 @@ pub enum JobState {
 
 /// A command to a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Steer {
+pub enum JobCommand {
     Pause,
     Resume,
     Cancel,
@@ -101,7 +101,7 @@ pub enum Steer {
 
 /// The latest value of each key in the jobs topic.
 #[derive(Debug, Default)]
-pub(super) struct Board {
+pub(super) struct JobTable {
     entries: BTreeMap<Bytes, Bytes>,
     /// The next offset to read.
     pub(super) next: Option<Offset>,
@@ -109,7 +109,7 @@ pub(super) struct Board {
 
 /// A stored job command and its author.
 #[derive(Serialize, Deserialize)]
-struct Told {
+struct StoredCommand {
     what: String,
     by: String,
 }
@@ -160,7 +160,7 @@ impl Job {
     }
 
     /// Updates the results, and compares them with `expected` once the job has ended.
-    pub(super) fn note(&mut self, results: &Results, expected: &BTreeMap<ReplayResult, u64>) {
+    pub(super) fn note(&mut self, results: &ReplayResults, expected: &BTreeMap<ReplayResult, u64>) {
         // The stored counts are more complete until the receipts of an earlier process are reread,
         // and after receipts are deleted.
         if results.ended() < self.results.values().sum() {
@@ -189,7 +189,7 @@ impl Job {
     }
 }
 
-impl Office {
+impl DlqClient {
     /// The jobs of this pipeline as their processes last wrote them, the newest first.
     pub fn jobs(&self) -> Result<Vec<Job>, DlqError> {
         let table = self.table_with_warning()?;
@@ -218,25 +218,33 @@ impl Office {
                 .read(&self.pipeline)
                 .map(|rules| rules.expect)
                 .unwrap_or_default();
-            job.note(&Results::read(self, id, &job.receipts_from)?, &expected);
+            job.note(
+                &ReplayResults::read(self, id, &job.receipts_from)?,
+                &expected,
+            );
         }
         Ok(Some(job))
     }
 
     /// Sends a command to a job, running or not, and returns the updated job.
-    pub fn steer(&self, id: &ReplayId, steer: &Steer, actor: &Actor) -> Result<Job, DlqError> {
+    pub fn control_job(
+        &self,
+        id: &ReplayId,
+        steer: &JobCommand,
+        actor: &Actor,
+    ) -> Result<Job, DlqError> {
         let (kind, what) = match steer {
-            Steer::Pause => ("wish", "pause"),
-            Steer::Resume => ("wish", "resume"),
-            Steer::Cancel => ("wish", "cancel"),
-            Steer::Rate(rate) => per_second(rate).map(|_| ("rate", rate.as_str()))?,
+            JobCommand::Pause => ("wish", "pause"),
+            JobCommand::Resume => ("wish", "resume"),
+            JobCommand::Cancel => ("wish", "cancel"),
+            JobCommand::Rate(rate) => per_second(rate).map(|_| ("rate", rate.as_str()))?,
         };
         let word = if kind == "rate" {
             format!("rate {what}")
         } else {
             what.to_owned()
         };
-        let action = Action {
+        let action = AuditAction {
             actor,
             what: format!("job {id} {word}"),
             filter: Vec::new(),
@@ -253,7 +261,7 @@ impl Office {
                     &format!("there is no job `{id}`\nhint: redrive dlq jobs ls"),
                 ));
             }
-            Some(JobState::Cancelled) if *steer == Steer::Cancel => {}
+            Some(JobState::Cancelled) if *steer == JobCommand::Cancel => {}
             Some(state) if state.has_ended() => {
                 return Err(self.refuse(
                     &action,
@@ -268,14 +276,14 @@ impl Office {
         let command = self.entry(
             kind,
             id,
-            &Told {
+            &StoredCommand {
                 what: what.to_owned(),
                 by: actor.by.clone(),
             },
         );
         table.take(command.2.clone());
         // Audit first, so that no command takes effect unaudited.
-        let producer = Scribe::plain(&self.topology.kafka, &self.pipeline)?;
+        let producer = OpsProducer::plain(&self.topology.kafka, &self.pipeline)?;
         producer.write(vec![self.audited(
             &action,
             RequestStatus::Obeyed,
@@ -286,7 +294,7 @@ impl Office {
         Ok(table.job(id.as_str(), self.now()).unwrap_or_default())
     }
 
-    pub(super) fn job_on(&self, table: &Board, id: &ReplayId) -> Result<Option<Job>, DlqError> {
+    pub(super) fn job_on(&self, table: &JobTable, id: &ReplayId) -> Result<Option<Job>, DlqError> {
         match table.job(id.as_str(), self.now()) {
             Some(job) if job.pipeline != self.pipeline.name => Err(DlqError::Input(format!(
                 "job `{id}` belongs to pipeline `{}`\nhint: --pipeline {}",
@@ -301,7 +309,12 @@ impl Office {
         }
     }
 
-    pub(super) fn entry(&self, kind: &str, id: &ReplayId, value: &impl Serialize) -> Line<'_> {
+    pub(super) fn entry(
+        &self,
+        kind: &str,
+        id: &ReplayId,
+        value: &impl Serialize,
+    ) -> OutgoingRecord<'_> {
         let value = serde_json::to_vec(value).unwrap_or_default();
         (
             &self.topology.jobs.name,
@@ -316,7 +329,7 @@ impl Office {
     }
 
     /// Reads everything written before this call.
-    pub(super) fn job_table(&self) -> Result<Board, DlqError> {
+    pub(super) fn job_table(&self) -> Result<JobTable, DlqError> {
         self.read_table(
             &self
                 .logs
@@ -325,19 +338,19 @@ impl Office {
     }
 
     /// Reads without waiting for a transaction that a killed process left open.
-    pub(super) fn table_without_waiting(&self) -> Result<Board, DlqError> {
+    pub(super) fn table_without_waiting(&self) -> Result<JobTable, DlqError> {
         self.read_table(&self.logs.bounds(&self.topology.jobs.name)?)
     }
 
     /// Reads without waiting, and adds a warning if an open transaction hides records.
-    fn table_with_warning(&self) -> Result<Board, DlqError> {
+    fn table_with_warning(&self) -> Result<JobTable, DlqError> {
         self.read_table(&self.logs.ranges(&self.topology.jobs.name)?)
     }
 
-    fn read_table(&self, ranges: &[OffsetRange]) -> Result<Board, DlqError> {
-        let mut table = Board {
+    fn read_table(&self, ranges: &[OffsetRange]) -> Result<JobTable, DlqError> {
+        let mut table = JobTable {
             next: ranges.first().map(|range| range.to),
-            ..Board::default()
+            ..JobTable::default()
         };
         self.logs.read(ranges, |_, record| {
             table.take(record);
@@ -347,7 +360,7 @@ impl Office {
     }
 }
 
-impl Board {
+impl JobTable {
     pub(super) fn take(&mut self, record: Record) {
         // Copy the bytes, or each entry keeps the buffer of its whole fetch alive.
         let (key, value) = (
@@ -370,11 +383,11 @@ impl Board {
             .and_then(|command| per_second(&command.what).ok())
             .or(job.rate);
         (job.state, job.why) = match self.command("wish", &job.id) {
-            Some(Told { what, by }) if what == "cancel" => (
+            Some(StoredCommand { what, by }) if what == "cancel" => (
                 JobState::Cancelled,
                 Some(format!("`{by}` has cancelled it")),
             ),
-            Some(Told { what, by }) if what == "pause" => {
+            Some(StoredCommand { what, by }) if what == "pause" => {
                 (JobState::Paused, Some(format!("`{by}` has paused it")))
             }
             Some(_) | None => (JobState::Running, None),
@@ -391,7 +404,7 @@ impl Board {
         Some(job)
     }
 
-    fn command(&self, kind: &str, id: &str) -> Option<Told> {
+    fn command(&self, kind: &str, id: &str) -> Option<StoredCommand> {
         serde_json::from_slice(self.entries.get(format!("{kind}/{id}").as_bytes())?).ok()
     }
 }

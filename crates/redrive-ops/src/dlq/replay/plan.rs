@@ -6,15 +6,15 @@ use std::ops::ControlFlow;
 
 use serde::Serialize;
 
-use crate::dlq::dead_letter::Letter;
+use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::digest::Digest;
-use crate::dlq::filter::{AWAITING, Filter, Terms};
-use crate::dlq::referred::Referred;
+use crate::dlq::filter::{AWAITING, Filter, FilterArgs};
+use crate::dlq::payload_ref::PayloadRefChecker;
 use crate::dlq::replay::job::Job;
-use crate::dlq::replay::{Kind, Order, Rules};
-use crate::dlq::select::Shelf;
+use crate::dlq::replay::{ParsedOptions, ReplayMode, ReplaySpec};
+use crate::dlq::select::DlqSource;
 use crate::dlq::versions::Versions;
-use crate::dlq::{DlqError, Office};
+use crate::dlq::{DlqClient, DlqError};
 use redrive_core::case::{Case, State};
 use redrive_core::class::{Class, Reason};
 use redrive_core::forecast::approximate;
@@ -59,7 +59,7 @@ pub struct Preview {
     /// succeed.
     pub foreseen: BTreeMap<&'static str, u64>,
     pub replayed_before: u64,
-    /// The number of skipped records, by reason. See [`why_in_words`].
+    /// The number of skipped records, by reason. See [`describe_skip_reason`].
     pub left_out: BTreeMap<&'static str, u64>,
     /// The first skipped records, with their reasons.
     pub left_out_first: Vec<(String, &'static str)>,
@@ -73,7 +73,7 @@ pub struct Preview {
 }
 
 /// Explains a skip reason.
-pub fn why_in_words(why: &str) -> &'static str {
+pub fn describe_skip_reason(why: &str) -> &'static str {
     match why {
         "replaying" => "another replay is sending them",
         "claimed" => {
@@ -113,14 +113,14 @@ struct Candidate {
 }
 
 struct Planner<'a> {
-    client: &'a Office,
-    order: &'a Order,
+    client: &'a DlqClient,
+    order: &'a ReplaySpec,
     by: &'a str,
     now: Timestamp,
     versions: Versions<'a>,
     /// Whether the job is resumed. It then sends nothing that it skipped at the start.
     is_resumed: bool,
-    referred: Referred<'a>,
+    referred: PayloadRefChecker<'a>,
     /// For a resend: the committed source offsets, and the source records that are dead letters.
     committed: Option<BTreeMap<Partition, Offset>>,
     dead: BTreeSet<(Partition, Offset)>,
@@ -130,9 +130,9 @@ struct Planner<'a> {
     preview: Preview,
 }
 
-impl Office {
+impl DlqClient {
     /// Plans a replay for the operator `by`.
-    pub fn plan(&self, order: &Order, by: &str) -> Result<Plan, DlqError> {
+    pub fn plan(&self, order: &ReplaySpec, by: &str) -> Result<Plan, DlqError> {
         check(order)?;
         let mask = &self.pipeline.policy.dead_letters.mask;
         if let Some((name, _)) = order
@@ -152,7 +152,7 @@ impl Office {
     /// Plans as of `at`. A `resumed` job is planned only in its remaining ranges.
     pub(super) fn plan_in(
         &self,
-        order: &Order,
+        order: &ReplaySpec,
         by: &str,
         at: Timestamp,
         resumed: Option<&Job>,
@@ -172,15 +172,18 @@ impl Office {
             dead: BTreeSet::new(),
             failed: Ok(()),
             versions: self.versions()?,
-            referred: Referred::new(self),
+            referred: PayloadRefChecker::new(self),
             committed: None,
             groups: BTreeMap::new(),
             candidates: Vec::new(),
             preview: Preview::default(),
         };
-        if order.kind != Kind::Resend {
-            let ranges = left.map_or_else(|| self.candidate_ranges(&Shelf::Own, &filter), Ok)?;
-            self.scan_in(&Shelf::Own, ranges, &filter, |letter| planner.take(letter))?;
+        if order.kind != ReplayMode::Resend {
+            let ranges =
+                left.map_or_else(|| self.candidate_ranges(&DlqSource::Own, &filter), Ok)?;
+            self.scan_in(&DlqSource::Own, ranges, &filter, |letter| {
+                planner.take(letter)
+            })?;
             return planner.finish(&rules, at, &self.pipeline.dead_letter.name);
         }
         let (topic, source) = (
@@ -189,17 +192,21 @@ impl Office {
         );
         // Resending a dead-lettered record would leave its case open, and a later replay would run
         // it again.
-        let of_source = Terms {
+        let of_source = FilterArgs {
             origin: Some(topic.to_string()),
-            ..Terms::default()
+            ..FilterArgs::default()
         }
         .read(&State::ALL, at)?;
-        self.scan(&Shelf::Own, &of_source, |Letter { id, case, .. }| {
-            if !case.state.is_finished() || planner.has_changed(&case) {
-                planner.dead.insert((id.origin.partition, id.origin.offset));
-            }
-            ControlFlow::Continue(())
-        })?;
+        self.scan(
+            &DlqSource::Own,
+            &of_source,
+            |DeadLetter { id, case, .. }| {
+                if !case.state.is_finished() || planner.has_changed(&case) {
+                    planner.dead.insert((id.origin.partition, id.origin.offset));
+                }
+                ControlFlow::Continue(())
+            },
+        )?;
         let committed = self
             .logs
             .committed(topic, source.iter().map(|range| range.partition))?;
@@ -214,7 +221,7 @@ impl Office {
             None => self.of_source(&filter, source, &mut planner.preview.refusal)?,
         };
         self.logs.read(&ranges, |partition, record| {
-            let letter = Letter::outside(topic, partition, record);
+            let letter = DeadLetter::outside(topic, partition, record);
             if self.matches_record(&filter, &letter) {
                 planner.take(letter)
             } else {
@@ -285,14 +292,14 @@ impl Office {
 
 /// Rejects an order with missing or inapplicable conditions.
 fn check(
-    Order {
+    ReplaySpec {
         kind,
         filter,
         options,
         ..
-    }: &Order,
+    }: &ReplaySpec,
 ) -> Result<(), DlqError> {
-    let Terms {
+    let FilterArgs {
         origin,
         since,
         until,
@@ -304,37 +311,37 @@ fn check(
         .as_ref()
         .is_some_and(|origin| origin.split('/').count() > 2);
     let why = match kind {
-        Kind::Replay if filter.is_empty() && !options.all => {
+        ReplayMode::Replay if filter.is_empty() && !options.all => {
             "there is no filter\nhint: pass a filter, or --all"
         }
-        Kind::Edit if filter.cases.len() != 1 => "an edit needs exactly one case",
-        Kind::Resend
+        ReplayMode::Edit if filter.cases.len() != 1 => "an edit needs exactly one case",
+        ReplayMode::Resend
             if !has_offsets
                 && (since.is_none() || until.is_none())
                 && !(options.all && origin.is_some()) =>
         {
             "no range with a start and an end was given\nhint: --since TIME --until TIME, or --origin TOPIC/PARTITION/FROM-TO; a whole topic or partition needs --all"
         }
-        Kind::Resend
+        ReplayMode::Resend
             if *filter
-                != (Terms {
+                != (FilterArgs {
                     origin,
                     since,
                     until,
                     key,
                     header,
-                    ..Terms::default()
+                    ..FilterArgs::default()
                 }) =>
         {
             "records of the source are chosen by --origin, --since, --until, --key and --header alone"
         }
-        Kind::Replay | Kind::Edit | Kind::Resend => return Ok(()),
+        ReplayMode::Replay | ReplayMode::Edit | ReplayMode::Resend => return Ok(()),
     };
     Err(DlqError::Input(why.to_owned()))
 }
 
 impl Planner<'_> {
-    fn take(&mut self, mut letter: Letter) -> ControlFlow<()> {
+    fn take(&mut self, mut letter: DeadLetter) -> ControlFlow<()> {
         self.preview.matched += 1;
         if let Some(value) = &self.order.value {
             letter.record.value = Some(value.clone());
@@ -348,7 +355,7 @@ impl Planner<'_> {
             .as_ref()
             .and_then(|(key, _)| self.versions.applied(key, task))
             .is_some_and(|(known_to, _)| known_to != task);
-        let is_lost = match (self.order.kind == Kind::Replay)
+        let is_lost = match (self.order.kind == ReplayMode::Replay)
             .then(|| self.referred.is_gone(&letter))
             .transpose()
         {
@@ -403,8 +410,8 @@ impl Planner<'_> {
         self.is_resumed && case.version > 1 && case.changed > self.now
     }
 
-    fn obstacle(&self, letter: &Letter) -> Option<&'static str> {
-        let (case, is_edit) = (&letter.case, self.order.kind == Kind::Edit);
+    fn obstacle(&self, letter: &DeadLetter) -> Option<&'static str> {
+        let (case, is_edit) = (&letter.case, self.order.kind == ReplayMode::Edit);
 
         let obstacles = [
             (
@@ -449,7 +456,12 @@ impl Planner<'_> {
             .map(|(why, _)| why)
     }
 
-    fn finish(self, rules: &Rules, at: Timestamp, topic: &TopicName) -> Result<Plan, DlqError> {
+    fn finish(
+        self,
+        rules: &ParsedOptions,
+        at: Timestamp,
+        topic: &TopicName,
+    ) -> Result<Plan, DlqError> {
         self.versions.check_decoded()?;
         self.failed?;
         let Self {
@@ -518,7 +530,7 @@ impl Planner<'_> {
             rules.rate.map(|rate| approximate(preview.to_send) / rate),
         );
         let refusals = [
-            (order.kind == Kind::Edit && !policy.dead_letters.allow_edit).then(|| {
+            (order.kind == ReplayMode::Edit && !policy.dead_letters.allow_edit).then(|| {
                 format!("pipeline `{}` allows no edits\nhint: `allow-edit = true` under [pipeline.{}.dead-letter]", policy.name, policy.name)
             }),
             preview.refusal.take(),

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use crate::dlq::select::Shelf;
-use crate::dlq::{DlqError, Office};
+use crate::dlq::select::DlqSource;
+use crate::dlq::{DlqClient, DlqError};
 use redrive_core::case::Receipt;
 use redrive_core::position::{Offset, Partition, TopicName};
 use redrive_core::record::Record;
 use redrive_core::replay::{ReplayId, ReplayResult};
 use redrive_kafka::admin::offsets::Isolation;
-use redrive_kafka::ops::range_reader::Logs;
+use redrive_kafka::ops::range_reader::RangeReader;
 
 /// The number of results over which the failure rate is computed.
 const RECENT: usize = 100;
@@ -21,7 +21,7 @@ pub(super) const MAX_LISTED: usize = 10;
 
 /// The receipts read so far.
 #[derive(Debug)]
-pub(crate) struct Results {
+pub(crate) struct ReplayResults {
     id: ReplayId,
     /// The number of finished records, by result.
     pub(crate) counts: BTreeMap<ReplayResult, u64>,
@@ -33,24 +33,24 @@ pub(crate) struct Results {
     pub(super) has_tripped: bool,
     failures_in_100: Option<usize>,
     recent: VecDeque<bool>,
-    followed: Option<(Logs, TopicName)>,
+    followed: Option<(RangeReader, TopicName)>,
 }
 
-impl Office {
+impl DlqClient {
     /// The end offsets of the cases topic, by task. Receipts for records sent later begin there.
     pub(crate) fn case_ends(&self) -> Result<Vec<i64>, DlqError> {
         Ok(self
-            .case_ranges(&Shelf::Own)?
+            .case_ranges(&DlqSource::Own)?
             .iter()
             .map(|range| range.to.0)
             .collect())
     }
 }
 
-impl Results {
+impl ReplayResults {
     /// Reads the existing receipts from these [offsets](Office::case_ends) on.
-    pub(super) fn read(client: &Office, id: &ReplayId, from: &[i64]) -> Result<Self, DlqError> {
-        let mut ranges = client.case_ranges(&Shelf::Own)?;
+    pub(super) fn read(client: &DlqClient, id: &ReplayId, from: &[i64]) -> Result<Self, DlqError> {
+        let mut ranges = client.case_ranges(&DlqSource::Own)?;
         ranges
             .iter_mut()
             .zip(from)
@@ -65,7 +65,7 @@ impl Results {
 
     /// Starts following receipts from these offsets. [`Self::poll_receipts`] reads them.
     pub(crate) fn follow(
-        client: &Office,
+        client: &DlqClient,
         id: &ReplayId,
         from: &[i64],
         failures_in_100: Option<usize>,

@@ -5,23 +5,23 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::dlq::audit::Action;
-use crate::dlq::dead_letter::Letter;
-use crate::dlq::replay::feed::Feed;
-use crate::dlq::replay::job::{Board, HEARTBEAT_INTERVAL, Job, JobState};
+use crate::dlq::audit::AuditAction;
+use crate::dlq::dead_letter::DeadLetter;
+use crate::dlq::replay::feed::PlanReader;
+use crate::dlq::replay::job::{HEARTBEAT_INTERVAL, Job, JobState, JobTable};
 use crate::dlq::replay::plan::{CHANGED, EVIDENCE_LOST};
-use crate::dlq::replay::results::{MAX_LISTED, Results};
-use crate::dlq::replay::throttle::Pace;
-use crate::dlq::replay::{Kind, Options, Order, Rules, copy};
-use crate::dlq::{DlqError, Office};
+use crate::dlq::replay::results::{MAX_LISTED, ReplayResults};
+use crate::dlq::replay::throttle::Throttle;
+use crate::dlq::replay::{ParsedOptions, ReplayMode, ReplayOptions, ReplaySpec, copy};
+use crate::dlq::{DlqClient, DlqError};
 use redrive_core::control::RequestStatus;
 use redrive_core::position::{Offset, Partition};
 use redrive_core::replay::{ReplayId, ReplayResult};
 use redrive_core::time::{Monotonic, Timestamp};
 use redrive_kafka::admin::offsets::Isolation;
-use redrive_kafka::ops::control_client::{Actor, DeskError, PATIENCE};
-use redrive_kafka::ops::producer::{Line, Scribe, WriteError};
-use redrive_kafka::ops::range_reader::Logs;
+use redrive_kafka::ops::control_client::{Actor, OpsError, RESPONSE_TIMEOUT};
+use redrive_kafka::ops::producer::{OpsProducer, OutgoingRecord, WriteError};
+use redrive_kafka::ops::range_reader::RangeReader;
 
 /// The interval for polling results and commands, and the minimum gap between rate-limited batches.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -32,33 +32,33 @@ const REFUSED: &str = "refused";
 /// Runs a job. Only one process does so at a time.
 #[derive(Debug)]
 pub struct Runner<'a> {
-    client: &'a Office,
+    client: &'a DlqClient,
     actor: Actor,
     id: ReplayId,
     job: Job,
-    rules: Rules,
-    feed: Feed,
-    producer: Scribe,
-    results: Results,
-    table: Board,
+    rules: ParsedOptions,
+    feed: PlanReader,
+    producer: OpsProducer,
+    results: ReplayResults,
+    table: JobTable,
     /// Reads commands uncommitted, so that another job's open transaction does not delay them.
-    commands: Logs,
+    commands: RangeReader,
     written: Monotonic,
     /// The most records in a transaction. Halved when the replay topic refuses one, until that
     /// record is sent alone.
     transaction_size: u64,
 }
 
-impl Office {
+impl DlqClient {
     /// Starts a job, or resumes the one with this id and fences its previous process. Sends no
     /// copies yet.
     pub fn begin(
         &self,
         id: &ReplayId,
-        order: &Order,
+        order: &ReplaySpec,
         actor: &Actor,
     ) -> Result<Runner<'_>, DlqError> {
-        let mut action = Action {
+        let mut action = AuditAction {
             actor,
             what: format!("{} {id}", order.kind.as_str()),
             filter: order.filter.words(),
@@ -70,7 +70,7 @@ impl Office {
             return Err(self.refuse(&action, &why));
         }
         // Initialise the producer first. Only then is the progress of the previous process final.
-        let producer = Scribe::transactional(
+        let producer = OpsProducer::transactional(
             &self.topology.kafka,
             &self.pipeline,
             self.transactional_id(id),
@@ -91,7 +91,7 @@ impl Office {
                     Timestamp::from_millis(job.started),
                     Some(&job),
                 )?;
-                let feed = Feed::new(plan, job.order.kind);
+                let feed = PlanReader::new(plan, job.order.kind);
                 (job, feed)
             }
         };
@@ -108,7 +108,7 @@ impl Office {
             &self.topology.jobs.name,
             [(Partition(0), table.next.unwrap_or(Offset(0)))].into_iter(),
         )?;
-        let results = Results::follow(self, id, &job.receipts_from, rules.failures_in_100)?;
+        let results = ReplayResults::follow(self, id, &job.receipts_from, rules.failures_in_100)?;
         let (actor, id, written) = (actor.clone(), id.clone(), (self.clocks)().mono);
         let transaction_size = u64::MAX;
         let mut runner = Runner {
@@ -138,9 +138,9 @@ impl Office {
     fn new_job(
         &self,
         id: &ReplayId,
-        order: &Order,
-        action: &Action<'_>,
-    ) -> Result<(Job, Feed), DlqError> {
+        order: &ReplaySpec,
+        action: &AuditAction<'_>,
+    ) -> Result<(Job, PlanReader), DlqError> {
         let plan = self.plan(order, &action.actor.by)?;
         if let Some(why) = plan
             .digest()
@@ -168,19 +168,24 @@ impl Office {
             matches_last_failure: true,
             ..Job::default()
         };
-        Ok((job, Feed::new(plan, order.kind)))
+        Ok((job, PlanReader::new(plan, order.kind)))
     }
 }
 
 /// Why the job may not be started or resumed.
-pub fn refusal(id: &ReplayId, found: Option<&Job>, order: &Order, actor: &Actor) -> Option<String> {
+pub fn refusal(
+    id: &ReplayId,
+    found: Option<&Job>,
+    order: &ReplaySpec,
+    actor: &Actor,
+) -> Option<String> {
     let Some(job) = found else {
         return actor
             .ticket
             .is_none()
             .then(|| "no ticket given\nhint: --ticket OPS-1234".to_owned());
     };
-    let is_bare = order.filter.is_empty() && order.options == Options::default();
+    let is_bare = order.filter.is_empty() && order.options == ReplayOptions::default();
     if job.state.has_ended() {
         Some(format!(
             "job `{id}` is {}\nhint: `redrive dlq jobs show {id}` has its report; start a new replay for the remaining records",
@@ -193,7 +198,7 @@ pub fn refusal(id: &ReplayId, found: Option<&Job>, order: &Order, actor: &Actor)
         Some(format!(
             "job `{id}` has another filter or other options\nhint: to resume it, pass only --replay-id"
         ))
-    } else if job.order.kind == Kind::Edit && job.sent == 0 && order.value.is_none() {
+    } else if job.order.kind == ReplayMode::Edit && job.sent == 0 && order.value.is_none() {
         Some(format!(
             "job `{id}` has not sent its corrected value, and does not keep it\nhint: edit the case again"
         ))
@@ -209,7 +214,7 @@ impl<'a> Runner<'a> {
 
     /// Runs until the job ends or `turn` breaks. `turn` is called several times a second.
     pub fn run(mut self, mut turn: impl FnMut(&Job) -> ControlFlow<()>) -> Result<Job, DlqError> {
-        let (mut pace, mut sent_at) = (Pace::new(self.now()), None);
+        let (mut pace, mut sent_at) = (Throttle::new(self.now()), None);
         let mut wait = Duration::ZERO;
         loop {
             self.results
@@ -274,14 +279,14 @@ impl<'a> Runner<'a> {
         let (client, now) = (self.client, self.client.now());
         let replay = &client.pipeline.replay.name;
         let letters = self.feed.take(client, most.min(self.transaction_size))?;
-        let copy = |letter: &Letter| {
+        let copy = |letter: &DeadLetter| {
             (
                 replay,
                 letter.place.partition,
                 copy::of(letter.clone(), &self.job, &self.rules, now),
             )
         };
-        let lines: Vec<Line<'_>> = letters.iter().map(copy).collect();
+        let lines: Vec<OutgoingRecord<'_>> = letters.iter().map(copy).collect();
         let count = u64::try_from(lines.len()).unwrap_or(u64::MAX);
         self.job.sent += count;
         let lost = std::mem::take(&mut self.feed.lost);
@@ -309,17 +314,17 @@ impl<'a> Runner<'a> {
                 }
                 Ok(0)
             }
-            Err(error) => Err(DeskError::from(error).into()),
+            Err(error) => Err(OpsError::from(error).into()),
         }
     }
 
     /// Records that the replay topic refuses a record. Its case does not change.
-    fn leave_out(&mut self, letter: &Letter, detail: &str) {
+    fn leave_out(&mut self, letter: &DeadLetter, detail: &str) {
         let (job, topic) = (&mut self.job, &self.client.pipeline.replay.name);
         job.lost += 1;
         *job.left_out.entry(REFUSED.to_owned()).or_default() += 1;
         if job.refused.len() < MAX_LISTED {
-            let name = if job.order.kind == Kind::Resend {
+            let name = if job.order.kind == ReplayMode::Resend {
                 letter.place.to_string()
             } else {
                 letter.id.to_string()
@@ -363,11 +368,11 @@ impl<'a> Runner<'a> {
     /// Waits a limited time for the results of sent records, then writes the final report.
     fn end(mut self) -> Result<Job, DlqError> {
         let began = self.now();
-        while self.results.ended() < self.job.sent && self.now().since(began) < PATIENCE {
+        while self.results.ended() < self.job.sent && self.now().since(began) < RESPONSE_TIMEOUT {
             self.results.poll_receipts(POLL_INTERVAL)?;
         }
         self.job.note(&self.results, &self.rules.expect);
-        let action = Action {
+        let action = AuditAction {
             actor: &self.actor,
             what: format!("end {}", self.id),
             filter: self.job.order.filter.words(),
@@ -387,11 +392,11 @@ impl<'a> Runner<'a> {
     }
 
     /// Writes these records and the updated job in one transaction.
-    fn write(&mut self, lines: Vec<Line<'a>>) -> Result<(), DlqError> {
-        Ok(self.try_write(lines).map_err(DeskError::from)?)
+    fn write(&mut self, lines: Vec<OutgoingRecord<'a>>) -> Result<(), DlqError> {
+        Ok(self.try_write(lines).map_err(OpsError::from)?)
     }
 
-    fn try_write(&mut self, mut lines: Vec<Line<'a>>) -> Result<(), WriteError> {
+    fn try_write(&mut self, mut lines: Vec<OutgoingRecord<'a>>) -> Result<(), WriteError> {
         self.job.written = self.client.now().as_millis();
         lines.push(self.entry());
         self.written = self.now();
@@ -399,7 +404,7 @@ impl<'a> Runner<'a> {
     }
 
     /// The job's record, with the ranges that the feed has not handed out.
-    fn entry(&mut self) -> Line<'a> {
+    fn entry(&mut self) -> OutgoingRecord<'a> {
         let left = if self.job.state == JobState::Done {
             Vec::new()
         } else {

@@ -9,12 +9,12 @@ use redrive_core::time::Monotonic;
 const MAX_CATCH_UP: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct Throttle {
     tokens: f64,
     filled: Monotonic,
 }
 
-impl Pace {
+impl Throttle {
     /// Allows the first record immediately.
     pub(super) const fn new(now: Monotonic) -> Self {
         Self {
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     fn sent(rate: f64, every: Duration, turns: u32) -> u64 {
-        let mut pace = Pace::new(Monotonic::default());
+        let mut pace = Throttle::new(Monotonic::default());
         let turn = |turn| {
             let allowed = pace.allows(Some(rate), u64::MAX, Monotonic::from_start(every * turn));
             pace.took(allowed);

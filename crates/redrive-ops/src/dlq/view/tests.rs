@@ -8,8 +8,8 @@ use redrive_core::position::{Partition, TopicName};
 
 const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 
-fn letter(key: Option<Bytes>, value: Option<Bytes>, headers: Vec<Header>) -> Letter {
-    Letter::new(
+fn letter(key: Option<Bytes>, value: Option<Bytes>, headers: Vec<Header>) -> DeadLetter {
+    DeadLetter::new(
         &TopicName::new("dlq"),
         Partition(0),
         record(NOW, key, value, headers),
@@ -25,7 +25,7 @@ fn part() -> impl Strategy<Value = Option<Bytes>> {
 }
 
 /// Has a card number in its value, key and detail, and a token in a header.
-fn with_secrets(value: &'static str) -> (Letter, Mask) {
+fn with_secrets(value: &'static str) -> (DeadLetter, Mask) {
     let token = HeaderName::from_static("token");
     let headers = vec![
         header(HeaderName::from_static("Token"), "sesame"),
@@ -42,8 +42,8 @@ fn with_secrets(value: &'static str) -> (Letter, Mask) {
     )
 }
 
-fn printed((letter, mask): &(Letter, Mask), redaction: Sight) -> String {
-    serde_json::to_string(&Line::of(
+fn printed((letter, mask): &(DeadLetter, Mask), redaction: Redaction) -> String {
+    serde_json::to_string(&DeadLetterView::of(
         letter,
         &Rendered::default(),
         mask,
@@ -84,13 +84,16 @@ fn masked_fields_stay_hidden_with_or_without_the_schema_registry() {
     ]
     .iter()
     .flat_map(|rendered| {
-        [Sight::Hidden, Sight::Masked, Sight::Plain].map(|redaction| (rendered, redaction))
+        [Redaction::Hidden, Redaction::Masked, Redaction::Plain]
+            .map(|redaction| (rendered, redaction))
     }) {
-        let printed =
-            serde_json::to_string(&Line::of(&letter, rendered, &mask, redaction, NOW)).unwrap();
+        let printed = serde_json::to_string(&DeadLetterView::of(
+            &letter, rendered, &mask, redaction, NOW,
+        ))
+        .unwrap();
         assert_eq!(
             printed.contains("4111"),
-            redaction == Sight::Plain,
+            redaction == Redaction::Plain,
             "{printed}"
         );
     }
@@ -101,7 +104,7 @@ proptest! {
     fn any_record_round_trips_through_its_line(key in part(), value in part(), headers in vec(("[a-cé ]{0,2}", part()), 0..4)) {
         let headers = headers.into_iter().map(|(name, value)| Header { name: HeaderName::new(&name), value });
         let shown = (letter(key, value, headers.collect()), Mask::default());
-        let line: Line = serde_json::from_str(&printed(&shown, Sight::Masked)).unwrap();
+        let line: DeadLetterView = serde_json::from_str(&printed(&shown, Redaction::Masked)).unwrap();
         prop_assert!(line.is_whole());
         let (back, given) = (line.letter().unwrap().record, shown.0.record);
         prop_assert_eq!((back.key, back.value, back.headers), (given.key, given.value, given.headers));
@@ -114,23 +117,23 @@ fn each_redaction_level_shows_only_what_it_allows() {
     let seen = |redaction| {
         ["4111", "sesame", "Ulm", "north"].map(|word| printed(&shown, redaction).contains(word))
     };
-    assert_eq!(seen(Sight::Hidden), [false; 4]);
-    assert_eq!(seen(Sight::Masked), [false, false, true, true]);
-    assert_eq!(seen(Sight::Plain), [true; 4]);
+    assert_eq!(seen(Redaction::Hidden), [false; 4]);
+    assert_eq!(seen(Redaction::Masked), [false, false, true, true]);
+    assert_eq!(seen(Redaction::Plain), [true; 4]);
 }
 
 #[test]
 fn a_value_in_which_masked_fields_cannot_be_found_is_hidden() {
     let (letter, mask) = with_secrets(r#"{"card":"5500"#);
-    let line = Line::of(&letter, &Rendered::default(), &mask, Sight::Masked, NOW);
-    assert_eq!(Shown::in_words(line.value.as_ref()), "<13 bytes text>");
+    let line = DeadLetterView::of(&letter, &Rendered::default(), &mask, Redaction::Masked, NOW);
+    assert_eq!(BytesView::display(line.value.as_ref()), "<13 bytes text>");
 }
 
 #[test]
 fn a_redacted_line_cannot_be_imported() {
     let (letter, mask) = with_secrets(r#"{"card":"4111"}"#);
-    for redaction in [Sight::Hidden, Sight::Masked] {
-        let line = Line::of(&letter, &Rendered::default(), &mask, redaction, NOW);
+    for redaction in [Redaction::Hidden, Redaction::Masked] {
+        let line = DeadLetterView::of(&letter, &Rendered::default(), &mask, redaction, NOW);
         assert!(!line.is_whole() && line.letter().is_err());
     }
 }
@@ -143,7 +146,7 @@ fn a_detail_reveals_neither_a_secret_prefix_nor_parts_of_invalid_json() {
     ] {
         let (mut letter, mask) = with_secrets(value);
         letter.record.headers[1] = header(name::DETAIL, detail);
-        let printed = printed(&(letter, mask), Sight::Masked);
+        let printed = printed(&(letter, mask), Redaction::Masked);
         assert!(
             !printed.contains("5500") && printed.contains("no "),
             "{printed}"
@@ -162,10 +165,10 @@ fn a_field_is_masked_however_it_is_written() {
     for value in values {
         let (mut letter, mask) = with_secrets(value);
         letter.record.headers[1] = header(name::DETAIL, format!("refused: {value}"));
-        let line = Line::of(&letter, &Rendered::default(), &mask, Sight::Masked, NOW);
+        let line = DeadLetterView::of(&letter, &Rendered::default(), &mask, Redaction::Masked, NOW);
         assert!(
             line.detail.contains("Ulm")
-                && !printed(&(letter, mask), Sight::Masked).contains("5500"),
+                && !printed(&(letter, mask), Redaction::Masked).contains("5500"),
             "{line:?}"
         );
     }

@@ -4,21 +4,21 @@ use std::net::IpAddr;
 
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 
-use crate::http::operations::response::Problem;
-use crate::http::operations::tokens::{Person, Role, Tokens};
+use crate::http::operations::response::ApiError;
+use crate::http::operations::tokens::{Role, Tokens, User};
 
 /// The audit name when no tokens are configured. It covers any local user, so it is not an admin.
 const LOCAL: &str = "localhost";
 
 /// Admits callers with a token, or local callers if no tokens are configured.
 #[derive(Debug)]
-pub(super) struct Gate {
+pub(super) struct Auth {
     tokens: Option<Tokens>,
     /// Cookies ignore ports, so two apps on one host need different names.
     cookie: String,
 }
 
-impl Gate {
+impl Auth {
     pub(super) fn new(app: &str, tokens: Option<Tokens>) -> Self {
         Self {
             tokens,
@@ -31,7 +31,7 @@ impl Gate {
     }
 
     /// Authenticates the caller. The `Authorization` header takes precedence over the cookie.
-    pub(super) fn admit(&self, method: &Method, headers: &HeaderMap) -> Result<Person, Problem> {
+    pub(super) fn admit(&self, method: &Method, headers: &HeaderMap) -> Result<User, ApiError> {
         self.check(method, headers)?;
         let bearer = text(headers, "authorization").and_then(|value| value.split_once(' '));
         let bearer = bearer
@@ -52,7 +52,7 @@ impl Gate {
     }
 
     /// Rejects cross-site requests, even with a valid token.
-    pub(super) fn check(&self, method: &Method, headers: &HeaderMap) -> Result<(), Problem> {
+    pub(super) fn check(&self, method: &Method, headers: &HeaderMap) -> Result<(), ApiError> {
         let host = text(headers, "host").unwrap_or_default();
         // Guards against DNS rebinding: another site's name can be made to resolve to 127.0.0.1.
         let is_relayed = ["forwarded", "x-forwarded-for"]
@@ -61,7 +61,7 @@ impl Gate {
         if self.tokens.is_none() && (is_relayed || !is_loopback(host)) {
             let words = "without tokens, only this machine may connect, as `localhost` or by a loopback address\n\
                          hint: set `http.tokens-file` to allow another host name or a proxy";
-            return Err(Problem::new(StatusCode::FORBIDDEN, words));
+            return Err(ApiError::new(StatusCode::FORBIDDEN, words));
         }
         // Browsers send `Sec-Fetch-Site` only over HTTPS and to loopback
         // (https://www.w3.org/TR/fetch-metadata/), and `Origin` with every POST. Other clients send
@@ -76,7 +76,7 @@ impl Gate {
         };
         if !is_own {
             let words = "the request is cross-site\nhint: open the page at this address itself; a proxy must pass `Host` on";
-            return Err(Problem::new(StatusCode::FORBIDDEN, words));
+            return Err(ApiError::new(StatusCode::FORBIDDEN, words));
         }
         // A form cannot send this content type, and a script needs a CORS preflight, which is never
         // granted.
@@ -85,20 +85,20 @@ impl Gate {
             && !kind.is_some_and(|kind| kind.trim().eq_ignore_ascii_case("application/json"))
         {
             let words = "the request is not JSON, and so may be cross-site\nhint: `Content-Type: application/json`";
-            return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, words));
+            return Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, words));
         }
         Ok(())
     }
 
     /// The user that a token belongs to.
-    pub(super) fn holder(&self, token: Option<&str>) -> Result<Person, Problem> {
+    pub(super) fn holder(&self, token: Option<&str>) -> Result<User, ApiError> {
         let Some(tokens) = &self.tokens else {
-            return Ok(Person {
+            return Ok(User {
                 name: LOCAL.to_owned(),
                 role: Role::Operator,
             });
         };
-        let refused = |words| Problem::new(StatusCode::UNAUTHORIZED, words);
+        let refused = |words| ApiError::new(StatusCode::UNAUTHORIZED, words);
         let token = token.ok_or_else(|| {
             refused(
                 "there is no token\nhint: `Authorization: Bearer TOKEN`, or sign in on the page",

@@ -7,14 +7,14 @@ use axum::http::{Method, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::dlq::change::Followers;
+use crate::dlq::change::LaterVersions;
 use crate::dlq::digest::Digest;
-use crate::dlq::filter::Terms;
-use crate::dlq::replay::job::Steer;
-use crate::dlq::replay::{Kind, Options, Order};
+use crate::dlq::filter::FilterArgs;
+use crate::dlq::replay::job::JobCommand;
+use crate::dlq::replay::{ReplayMode, ReplayOptions, ReplaySpec};
 use crate::dlq::select::Cursor;
-use crate::dlq::view::{Shown, Sight};
-use crate::http::operations::response::Problem;
+use crate::dlq::view::{BytesView, Redaction};
+use crate::http::operations::response::ApiError;
 use crate::http::operations::tokens::Role;
 use redrive_core::case::{Change, State};
 use redrive_core::control::{LONGEST_NAME, is_name};
@@ -45,16 +45,16 @@ pub(super) enum Verb {
     Edit,
     Jobs,
     Job(ReplayId),
-    Steer(ReplayId, Steer),
+    Steer(ReplayId, JobCommand),
     Rate(ReplayId),
     GoOn(ReplayId),
 }
 
 /// A parsed request.
 #[derive(Debug)]
-pub(super) struct Call {
+pub(super) struct ApiRequest {
     pub(super) verb: Verb,
-    pub(super) filter: Terms,
+    pub(super) filter: FilterArgs,
     pub(super) ticket: Option<String>,
     /// The digest that the dry run returned.
     pub(super) digest: Option<Digest>,
@@ -64,17 +64,17 @@ pub(super) struct Call {
 /// The operation with its arguments.
 #[derive(Debug)]
 pub(super) enum Work {
-    List(usize, Option<Cursor>, Sight),
+    List(usize, Option<Cursor>, Redaction),
     Groups,
     Select,
-    Export(Sight),
-    Show(String, Sight),
+    Export(Redaction),
+    Show(String, Redaction),
     /// Includes the claim version that the caller saw.
-    Change(Change, (Option<u32>, Followers), Run),
-    Replay(Box<Order>, Run),
+    Change(Change, (Option<u32>, LaterVersions), Run),
+    Replay(Box<ReplaySpec>, Run),
     Jobs,
     Job(ReplayId),
-    Steer(ReplayId, Steer),
+    Steer(ReplayId, JobCommand),
     GoOn(ReplayId),
 }
 
@@ -89,7 +89,7 @@ pub(super) enum Run {
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 struct Body {
-    filter: Terms,
+    filter: FilterArgs,
     rows: Option<usize>,
     after: Option<String>,
     digest: Option<Digest>,
@@ -104,19 +104,19 @@ struct Body {
     note: Option<String>,
     skip_version: bool,
     keep_blocked: bool,
-    options: Options,
-    value: Option<Shown>,
+    options: ReplayOptions,
+    value: Option<BytesView>,
     rate: Option<String>,
 }
 
 impl Verb {
     /// Also returns the pipeline name. Requests with a filter use POST, because URLs get logged.
-    pub(super) fn of<'a>(method: &Method, path: &'a str) -> Result<(&'a str, Self), Problem> {
+    pub(super) fn of<'a>(method: &Method, path: &'a str) -> Result<(&'a str, Self), ApiError> {
         let unknown = || {
             let words = format!(
                 "there is no `{method} {path:.200}`\nhint: like `POST /dlq/PIPELINE/ls`; docs/admin-http.md has all"
             );
-            Problem::new(StatusCode::NOT_FOUND, words)
+            ApiError::new(StatusCode::NOT_FOUND, words)
         };
         let (pipeline, rest) = path
             .strip_prefix("/dlq/")
@@ -124,7 +124,7 @@ impl Verb {
             .ok_or_else(unknown)?;
         let job = |id: &str| {
             id.parse::<ReplayId>()
-                .map_err(|error| Problem::input(error.to_string()))
+                .map_err(|error| ApiError::input(error.to_string()))
         };
         let verb = match (
             method.as_str(),
@@ -143,9 +143,9 @@ impl Verb {
             ("POST", ["edit"]) => Self::Edit,
             ("GET", ["jobs"]) => Self::Jobs,
             ("GET", ["jobs", id]) => Self::Job(job(id)?),
-            ("POST", ["jobs", id, "pause"]) => Self::Steer(job(id)?, Steer::Pause),
-            ("POST", ["jobs", id, "resume"]) => Self::Steer(job(id)?, Steer::Resume),
-            ("POST", ["jobs", id, "cancel"]) => Self::Steer(job(id)?, Steer::Cancel),
+            ("POST", ["jobs", id, "pause"]) => Self::Steer(job(id)?, JobCommand::Pause),
+            ("POST", ["jobs", id, "resume"]) => Self::Steer(job(id)?, JobCommand::Resume),
+            ("POST", ["jobs", id, "cancel"]) => Self::Steer(job(id)?, JobCommand::Cancel),
             ("POST", ["jobs", id, "rate"]) => Self::Rate(job(id)?),
             ("POST", ["jobs", id, "go-on"]) => Self::GoOn(job(id)?),
             _ => return Err(unknown()),
@@ -204,24 +204,24 @@ impl fmt::Display for Verb {
             Self::Edit => f.write_str("edit"),
             Self::Jobs => f.write_str("jobs"),
             Self::Job(id) => write!(f, "job {id}"),
-            Self::Steer(id, Steer::Pause) => write!(f, "job {id} pause"),
-            Self::Steer(id, Steer::Resume) => write!(f, "job {id} resume"),
-            Self::Steer(id, Steer::Cancel) => write!(f, "job {id} cancel"),
-            Self::Steer(id, Steer::Rate(_)) | Self::Rate(id) => write!(f, "job {id} rate"),
+            Self::Steer(id, JobCommand::Pause) => write!(f, "job {id} pause"),
+            Self::Steer(id, JobCommand::Resume) => write!(f, "job {id} resume"),
+            Self::Steer(id, JobCommand::Cancel) => write!(f, "job {id} cancel"),
+            Self::Steer(id, JobCommand::Rate(_)) | Self::Rate(id) => write!(f, "job {id} rate"),
             Self::GoOn(id) => write!(f, "go-on {id}"),
         }
     }
 }
 
-impl Call {
-    pub(super) fn read(verb: Verb, bytes: &[u8]) -> Result<Self, Problem> {
+impl ApiRequest {
+    pub(super) fn read(verb: Verb, bytes: &[u8]) -> Result<Self, ApiError> {
         let bytes = if bytes.is_empty() { b"{}" } else { bytes };
         let given: serde_json::Map<String, serde_json::Value> = parsed(bytes)?;
         if let Some(field) = given
             .keys()
             .find(|field| !verb.fields().contains(&field.as_str()))
         {
-            return Err(Problem::input(format!(
+            return Err(ApiError::input(format!(
                 "`{verb}` takes no `{field:.64}`\nhint: `{}`",
                 verb.fields().join("`, `")
             )));
@@ -229,7 +229,7 @@ impl Call {
         let mut body: Body = parsed(bytes)?;
 
         if !body.ticket.as_deref().is_none_or(is_name) {
-            return Err(Problem::input(format!(
+            return Err(ApiError::input(format!(
                 "a `ticket` has 1 to {LONGEST_NAME} bytes, and no control characters"
             )));
         }
@@ -248,13 +248,13 @@ impl Call {
         let (role, what) = match &self.work {
             Work::List(_, _, redaction) | Work::Export(redaction) | Work::Show(_, redaction) => {
                 match redaction {
-                    Sight::Hidden => (Role::Viewer, "viewing"),
-                    Sight::Masked => (Role::Operator, "seeing values"),
-                    Sight::Plain => (Role::Admin, "unmasking"),
+                    Redaction::Hidden => (Role::Viewer, "viewing"),
+                    Redaction::Masked => (Role::Operator, "seeing values"),
+                    Redaction::Plain => (Role::Admin, "unmasking"),
                 }
             }
             Work::Groups | Work::Select | Work::Jobs | Work::Job(_) => (Role::Viewer, "viewing"),
-            Work::Change(_, (_, Followers::Released), _) => (Role::Admin, "skipping a version"),
+            Work::Change(_, (_, LaterVersions::Released), _) => (Role::Admin, "skipping a version"),
             Work::Change(..) => (Role::Operator, "changing a case"),
             Work::Replay(order, _) => role_to_run(order),
             Work::Steer(..) | Work::GoOn(_) => (Role::Operator, "controlling a replay"),
@@ -273,39 +273,39 @@ impl Call {
 }
 
 impl Body {
-    fn work(&self, verb: &Verb) -> Result<Work, Problem> {
+    fn work(&self, verb: &Verb) -> Result<Work, ApiError> {
         let needed = |name: &str, text: &Option<String>| {
             text.clone()
                 .filter(|text| !text.trim().is_empty())
-                .ok_or_else(|| Problem::input(format!("`{verb}` needs `{name}`")))
+                .ok_or_else(|| ApiError::input(format!("`{verb}` needs `{name}`")))
         };
         let run = if self.yes { Run::Real } else { Run::Dry };
         let redaction = match (self.unmask, self.values) {
-            (true, _) => Sight::Plain,
-            (false, true) => Sight::Masked,
-            (false, false) => Sight::Hidden,
+            (true, _) => Redaction::Plain,
+            (false, true) => Redaction::Masked,
+            (false, false) => Redaction::Hidden,
         };
         let change = |change| {
             let followers = match (self.skip_version, self.keep_blocked) {
                 _ if self.filter.is_empty() => {
-                    return Err(Problem::input(
+                    return Err(ApiError::input(
                         "there is no `filter`\nhint: set `cases`, or `state` to select all cases in a state",
                     ));
                 }
                 (true, true) => {
-                    return Err(Problem::input(
+                    return Err(ApiError::input(
                         "`skip-version` and `keep-blocked` are mutually exclusive",
                     ));
                 }
-                (true, false) => Followers::Released,
-                (false, true) => Followers::Blocked,
-                (false, false) => Followers::Unsaid,
+                (true, false) => LaterVersions::Released,
+                (false, true) => LaterVersions::Blocked,
+                (false, false) => LaterVersions::Unspecified,
             };
             Ok(Work::Change(change, (self.claim_version, followers), run))
         };
         let replay = |kind, value| {
             Work::Replay(
-                Box::new(Order {
+                Box::new(ReplaySpec {
                     kind,
                     filter: self.filter.clone(),
                     options: self.options.clone(),
@@ -317,7 +317,7 @@ impl Body {
         };
         let cursor = |text: &String| {
             Cursor::parse(text).ok_or_else(|| {
-                Problem::input(
+                ApiError::input(
                     "`after` is not a cursor\nhint: pass the `next` of the previous page",
                 )
             })
@@ -329,7 +329,7 @@ impl Body {
                     self.after.as_ref().map(cursor).transpose()?,
                     redaction,
                 )),
-                rows => Err(Problem::input(format!(
+                rows => Err(ApiError::input(format!(
                     "`rows`: `{rows}` is not from 1 to {MOST_ROWS}"
                 ))),
             },
@@ -339,10 +339,10 @@ impl Body {
             Verb::Show => Ok(Work::Show(needed("case", &self.case)?, redaction)),
             Verb::Claim => match self.lease.as_deref().map_or(Ok(LEASE), duration::parse) {
                 Ok(lease) if lease.as_secs() > 0 => change(Change::Claim(lease)),
-                Err(bad) => Err(Problem::input(format!(
+                Err(bad) => Err(ApiError::input(format!(
                     "`lease`: {bad}\nhint: like `30m` or `2h`"
                 ))),
-                Ok(_) => Err(Problem::input(
+                Ok(_) => Err(ApiError::input(
                     "`lease` must be at least one second\nhint: like `30m` or `2h`",
                 )),
             },
@@ -357,7 +357,7 @@ impl Body {
                             .is_some_and(|word| word.eq_ignore_ascii_case(state.as_str()))
                     })
                     .ok_or_else(|| {
-                        Problem::input(format!(
+                        ApiError::input(format!(
                             "`as` is not a closed state\nhint: {}",
                             closed.map(State::as_str).collect::<Vec<_>>().join(", ")
                         ))
@@ -365,20 +365,20 @@ impl Body {
                 change(Change::Close(state, needed("note", &self.note)?))
             }
             Verb::Reopen => change(Change::Reopen),
-            Verb::Replay => Ok(replay(Kind::Replay, None)),
+            Verb::Replay => Ok(replay(ReplayMode::Replay, None)),
             Verb::Edit => {
                 let value = self.value.clone().and_then(|shown| shown.into_bytes().ok());
                 let value = value.ok_or_else(|| {
-                    Problem::input("`edit` needs `value`\nhint: a text, or {\"b64\": \"AP8B\"}")
+                    ApiError::input("`edit` needs `value`\nhint: a text, or {\"b64\": \"AP8B\"}")
                 })?;
-                Ok(replay(Kind::Edit, Some(value)))
+                Ok(replay(ReplayMode::Edit, Some(value)))
             }
             Verb::Jobs => Ok(Work::Jobs),
             Verb::Job(id) => Ok(Work::Job(id.clone())),
             Verb::Steer(id, steer) => Ok(Work::Steer(id.clone(), steer.clone())),
             Verb::Rate(id) => Ok(Work::Steer(
                 id.clone(),
-                Steer::Rate(needed("rate", &self.rate)?),
+                JobCommand::Rate(needed("rate", &self.rate)?),
             )),
             Verb::GoOn(id) => Ok(Work::GoOn(id.clone())),
         }
@@ -386,18 +386,18 @@ impl Body {
 }
 
 /// The minimum role to run a replay, and the action that requires it.
-pub(super) fn role_to_run(order: &Order) -> (Role, &'static str) {
+pub(super) fn role_to_run(order: &ReplaySpec) -> (Role, &'static str) {
     match order.kind {
-        Kind::Edit => (Role::Admin, "editing"),
-        Kind::Replay | Kind::Resend if order.options.force_version => {
+        ReplayMode::Edit => (Role::Admin, "editing"),
+        ReplayMode::Replay | ReplayMode::Resend if order.options.force_version => {
             (Role::Admin, "forcing a version")
         }
-        Kind::Replay | Kind::Resend => (Role::Operator, "replaying"),
+        ReplayMode::Replay | ReplayMode::Resend => (Role::Operator, "replaying"),
     }
 }
 
 /// A filter as arguments, with the values masked that this role may not filter by.
-pub(super) fn filter_for_role(role: Role, filter: &Terms, mask: &Mask) -> Vec<String> {
+pub(super) fn filter_for_role(role: Role, filter: &FilterArgs, mask: &Mask) -> Vec<String> {
     let redact = |word: String| match role_to_filter_by(&word, mask) {
         Some((least, term)) if least > role => format!("--{term}={MASKED}"),
         Some(_) | None => word,
@@ -405,9 +405,9 @@ pub(super) fn filter_for_role(role: Role, filter: &Terms, mask: &Mask) -> Vec<St
     filter.words().into_iter().map(redact).collect()
 }
 
-pub(super) fn parsed<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
+pub(super) fn parsed<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ApiError> {
     serde_json::from_slice(bytes).map_err(|error| {
-        Problem::input(format!(
+        ApiError::input(format!(
             "the body cannot be read: {:.300}",
             error.to_string()
         ))

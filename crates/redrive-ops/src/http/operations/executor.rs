@@ -10,19 +10,21 @@ use axum::http::StatusCode;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
-use crate::dlq::audit::Action;
-use crate::dlq::change::{Response, digest, tally};
-use crate::dlq::filter::{AWAITING, Terms};
+use crate::dlq::audit::AuditAction;
+use crate::dlq::change::{RequestOutcome, digest, tally};
+use crate::dlq::filter::{AWAITING, FilterArgs};
 use crate::dlq::replay::job::Job;
-use crate::dlq::replay::plan::why_in_words;
-use crate::dlq::replay::{Order, draw_id};
-use crate::dlq::select::{Cursor, Shelf};
-use crate::dlq::view::Sight;
-use crate::dlq::{Clocks, DlqError, Office};
-use crate::http::operations::call::{Call, ROWS, Run, Verb, Work, filter_for_role, role_to_run};
+use crate::dlq::replay::plan::describe_skip_reason;
+use crate::dlq::replay::{ReplaySpec, generate_id};
+use crate::dlq::select::{Cursor, DlqSource};
+use crate::dlq::view::Redaction;
+use crate::dlq::{Clocks, DlqClient, DlqError};
+use crate::http::operations::call::{
+    ApiRequest, ROWS, Run, Verb, Work, filter_for_role, role_to_run,
+};
 use crate::http::operations::replays::Replays;
-use crate::http::operations::response::{Answer, Problem};
-use crate::http::operations::tokens::{Person, Role};
+use crate::http::operations::response::{ApiError, ApiResponse};
+use crate::http::operations::tokens::{Role, User};
 use crate::http::run_blocking;
 use redrive_core::control::RequestStatus;
 use redrive_core::invisible;
@@ -50,10 +52,10 @@ const MAX_LISTED: usize = 100;
 const EXPORT_MIB: usize = 32;
 
 /// Runs the operations of all pipelines.
-pub(super) struct Clerk {
+pub(super) struct Executor {
     topology: Topology,
     clocks: Clocks,
-    pools: Vec<Arc<Branch>>,
+    pools: Vec<Arc<ClientPool>>,
     permits: Arc<Semaphore>,
     /// Unauthenticated requests queue separately, so they cannot delay others.
     unauthenticated_permit: Arc<Semaphore>,
@@ -64,23 +66,23 @@ pub(super) struct Clerk {
 
 /// The idle clients of one pipeline.
 #[derive(Debug)]
-pub(super) struct Branch {
+pub(super) struct ClientPool {
     pipeline: Pipeline,
-    idle: Mutex<Vec<Office>>,
+    idle: Mutex<Vec<DlqClient>>,
 }
 
 /// One operation in progress.
-struct Visit<'a> {
-    executor: &'a Clerk,
-    client: &'a Office,
+struct Operation<'a> {
+    executor: &'a Executor,
+    client: &'a DlqClient,
     role: Role,
-    action: Action<'a>,
+    action: AuditAction<'a>,
 }
 
-impl Clerk {
+impl Executor {
     pub(super) fn new(topology: &Topology, clocks: Clocks) -> Self {
         let pool = |pipeline: &Pipeline| {
-            Arc::new(Branch {
+            Arc::new(ClientPool {
                 pipeline: pipeline.clone(),
                 idle: Mutex::default(),
             })
@@ -104,7 +106,7 @@ impl Clerk {
             .collect()
     }
 
-    pub(super) fn pool(&self, pipeline: &str) -> Result<Arc<Branch>, Problem> {
+    pub(super) fn pool(&self, pipeline: &str) -> Result<Arc<ClientPool>, ApiError> {
         self.pools
             .iter()
             .find(|pool| pool.pipeline.name == pipeline)
@@ -114,28 +116,28 @@ impl Clerk {
                     "there is no pipeline `{pipeline:.200}`\nhint: there are `{}`",
                     self.pipelines().join("`, `")
                 );
-                Problem::new(StatusCode::NOT_FOUND, words)
+                ApiError::new(StatusCode::NOT_FOUND, words)
             })
     }
 
     /// A started operation runs to completion even if the caller disconnects.
     pub(super) async fn execute(
         self: &Arc<Self>,
-        pool: Arc<Branch>,
-        user: Person,
-        call: Call,
-    ) -> Result<Answer, Problem> {
+        pool: Arc<ClientPool>,
+        user: User,
+        call: ApiRequest,
+    ) -> Result<ApiResponse, ApiError> {
         self.with_client(&self.permits, pool, move |executor, client| {
             let actor = Actor {
                 by: user.name,
                 ticket: call.ticket.clone(),
             };
-            let action = Action {
+            let action = AuditAction {
                 actor: &actor,
                 what: call.verb.to_string(),
                 filter: call.filter.words(),
             };
-            let operation = Visit {
+            let operation = Operation {
                 executor,
                 client,
                 role: user.role,
@@ -155,13 +157,13 @@ impl Clerk {
     /// Audits a request that failed authentication, and returns the error.
     pub(super) async fn reject_unauthenticated(
         self: &Arc<Self>,
-        pool: Arc<Branch>,
+        pool: Arc<ClientPool>,
         verb: &Verb,
-        problem: Problem,
-    ) -> Problem {
-        let Problem { status, words } = problem;
+        problem: ApiError,
+    ) -> ApiError {
+        let ApiError { status, words } = problem;
         let unaudited = |why: &str| {
-            Problem::new(
+            ApiError::new(
                 status,
                 format!("{words}\nthis refusal was not audited: {why}"),
             )
@@ -177,7 +179,7 @@ impl Clerk {
             };
             Ok(client
                 .refuse(
-                    &Action {
+                    &AuditAction {
                         actor: &actor,
                         what,
                         filter: Vec::new(),
@@ -188,7 +190,7 @@ impl Clerk {
         });
         // Do not reveal broker errors to an unauthenticated caller.
         if noted.await.is_ok_and(|message| message == words) {
-            Problem::new(status, words)
+            ApiError::new(status, words)
         } else {
             unaudited("it cannot be written")
         }
@@ -202,9 +204,9 @@ impl Clerk {
     async fn with_client<T: Send + 'static>(
         self: &Arc<Self>,
         permits: &Arc<Semaphore>,
-        pool: Arc<Branch>,
-        work: impl FnOnce(&Self, &Office) -> Result<T, Problem> + Send + 'static,
-    ) -> Result<T, Problem> {
+        pool: Arc<ClientPool>,
+        work: impl FnOnce(&Self, &DlqClient) -> Result<T, ApiError> + Send + 'static,
+    ) -> Result<T, ApiError> {
         let (executor, permit) = (Arc::clone(self), Arc::clone(permits).acquire_owned().await);
         run_blocking(move || {
             let kept = locked(&pool.idle).pop();
@@ -223,8 +225,8 @@ impl Clerk {
         .await
     }
 
-    fn open(&self, pipeline: &Pipeline) -> Result<Office, DlqError> {
-        Office::open(&self.topology, pipeline, Arc::clone(&self.clocks))
+    fn open(&self, pipeline: &Pipeline) -> Result<DlqClient, DlqError> {
+        DlqClient::open(&self.topology, pipeline, Arc::clone(&self.clocks))
     }
 
     fn may_audit_unauthenticated(&self) -> bool {
@@ -239,7 +241,7 @@ impl Clerk {
     }
 }
 
-impl fmt::Debug for Clerk {
+impl fmt::Debug for Executor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Executor")
             .field("pipelines", &self.pipelines())
@@ -247,8 +249,8 @@ impl fmt::Debug for Clerk {
     }
 }
 
-impl Visit<'_> {
-    fn allow(&self, (least, what): (Role, &str)) -> Result<(), Problem> {
+impl Operation<'_> {
+    fn allow(&self, (least, what): (Role, &str)) -> Result<(), ApiError> {
         if self.role >= least {
             return Ok(());
         }
@@ -256,53 +258,53 @@ impl Visit<'_> {
         let why = format!(
             "{what} requires the role `{least}`, and `{by}` is `{has}`\nhint: roles are given in `http.tokens-file`"
         );
-        Err(Problem::new(
+        Err(ApiError::new(
             StatusCode::FORBIDDEN,
             self.client.refuse(&self.action, &why).to_string(),
         ))
     }
 
-    fn perform(&self, call: &Call) -> Result<Answer, Problem> {
+    fn perform(&self, call: &ApiRequest) -> Result<ApiResponse, ApiError> {
         let (client, actor) = (self.client, self.action.actor);
-        let terms = &client.with_case_numbers(&Shelf::Own, &call.filter)?;
-        let with_terms = |order: &Order| Order {
+        let terms = &client.with_case_numbers(&DlqSource::Own, &call.filter)?;
+        let with_terms = |order: &ReplaySpec| ReplaySpec {
             filter: terms.clone(),
             ..order.clone()
         };
         Ok(match &call.work {
             Work::List(rows, after, redaction) => {
-                Answer::ok(&self.list(terms, *rows, *after, *redaction)?)
+                ApiResponse::ok(&self.list(terms, *rows, *after, *redaction)?)
             }
-            Work::Select => Answer::ok(&self.select(terms)?),
-            Work::Export(redaction) => Answer::ok(&self.export(terms, *redaction)?),
+            Work::Select => ApiResponse::ok(&self.select(terms)?),
+            Work::Export(redaction) => ApiResponse::ok(&self.export(terms, *redaction)?),
             Work::Groups => {
                 let mut groups =
-                    client.groups(&Shelf::Own, &terms.read(AWAITING, client.now())?)?;
+                    client.groups(&DlqSource::Own, &terms.read(AWAITING, client.now())?)?;
                 groups
                     .by
                     .values_mut()
                     .for_each(|groups| groups.truncate(MAX_LISTED));
-                Answer::ok(&groups)
+                ApiResponse::ok(&groups)
             }
             Work::Show(case, redaction) => {
-                let dossier = client.dossier(&Shelf::Own, case, *redaction)?;
+                let dossier = client.case_details(&DlqSource::Own, case, *redaction)?;
                 self.audit_unmasking(*redaction, 1)?;
-                Answer::ok(&dossier)
+                ApiResponse::ok(&dossier)
             }
             Work::Change(change, seen, Run::Dry) => {
-                let mut wishes = client.wishes(terms, change, *seen, actor)?;
+                let mut wishes = client.prepare_changes(terms, change, *seen, actor)?;
                 wishes.sort_by_key(|wish| wish.obstacle.is_none());
                 let refused = wishes.partition_point(|wish| wish.obstacle.is_some());
                 let named = wishes
                     .iter()
                     .take(MAX_LISTED)
                     .map(|wish| json!({ "subject": wish.subject, "obstacle": wish.obstacle }));
-                Answer::ok(&json!({
+                ApiResponse::ok(&json!({
                     "matched": wishes.len(), "refused": refused, "cases": named.collect::<Vec<_>>(), "digest": digest(&wishes),
                 }))
             }
             Work::Change(change, seen, Run::Real) => {
-                let mut wishes = client.wishes(terms, change, *seen, actor)?;
+                let mut wishes = client.prepare_changes(terms, change, *seen, actor)?;
                 if let Some(why) = digest(&wishes).refusal(call.digest.as_ref()) {
                     return Err(client.refuse(&self.action, &why).into());
                 }
@@ -317,19 +319,21 @@ impl Visit<'_> {
                     .preview
                     .left_out
                     .keys()
-                    .map(|why| (*why, why_in_words(why)))
+                    .map(|why| (*why, describe_skip_reason(why)))
                     .collect();
-                Answer::ok(&json!({ "preview": plan.preview, "why": why, "digest": plan.digest() }))
+                ApiResponse::ok(
+                    &json!({ "preview": plan.preview, "why": why, "digest": plan.digest() }),
+                )
             }
             Work::Replay(order, Run::Real) => self.begin(
-                draw_id(order.kind.as_str(), client.now()),
+                generate_id(order.kind.as_str(), client.now()),
                 with_terms(order),
             )?,
             Work::Jobs => {
                 let mut jobs = client.jobs()?;
                 // List unfinished jobs first, so that truncation does not hide them.
                 jobs.sort_by_key(|job| job.state.has_ended());
-                Answer::ok(
+                ApiResponse::ok(
                     &json!({ "jobs": jobs.iter().take(MAX_LISTED).map(|job| self.job_json(job)).collect::<Vec<_>>() }),
                 )
             }
@@ -337,11 +341,13 @@ impl Visit<'_> {
                 let job = client
                     .job(id)?
                     .ok_or_else(|| DlqError::NotFound(format!("there is no job `{id}`")))?;
-                Answer::ok(&self.job_json(&job))
+                ApiResponse::ok(&self.job_json(&job))
             }
-            Work::Steer(id, steer) => Answer::ok(&self.job_json(&client.steer(id, steer, actor)?)),
+            Work::Steer(id, steer) => {
+                ApiResponse::ok(&self.job_json(&client.control_job(id, steer, actor)?))
+            }
             Work::GoOn(id) => {
-                let refuse = |why: String| Problem::from(client.refuse(&self.action, &why));
+                let refuse = |why: String| ApiError::from(client.refuse(&self.action, &why));
                 let job = client
                     .job(id)?
                     .ok_or_else(|| refuse(format!("there is no job `{id}`")))?;
@@ -351,9 +357,9 @@ impl Visit<'_> {
                 }
                 self.begin(
                     id.clone(),
-                    Order {
+                    ReplaySpec {
                         kind: job.order.kind,
-                        ..Order::default()
+                        ..ReplaySpec::default()
                     },
                 )?
             }
@@ -362,13 +368,13 @@ impl Visit<'_> {
 
     fn list(
         &self,
-        terms: &Terms,
+        terms: &FilterArgs,
         rows: usize,
         after: Option<Cursor>,
-        redaction: Sight,
+        redaction: Redaction,
     ) -> Result<Value, DlqError> {
         let (client, filter) = (self.client, terms.read(AWAITING, self.client.now())?);
-        let page = client.newest(&Shelf::Own, &filter, rows, after)?;
+        let page = client.newest(&DlqSource::Own, &filter, rows, after)?;
         // Finding these reads all cases, so do it only on request.
         let asks_for_lost = filter.names_evidence_lost() && after.is_none();
         let lost = if asks_for_lost {
@@ -387,24 +393,24 @@ impl Visit<'_> {
     }
 
     /// What a filter matches now, and a filter that does not match dead letters that arrive later.
-    fn select(&self, terms: &Terms) -> Result<Value, DlqError> {
+    fn select(&self, terms: &FilterArgs) -> Result<Value, DlqError> {
         let client = self.client;
         let pinned = terms.read(AWAITING, client.now())?.pinned();
         let filter = pinned.read(AWAITING, client.now())?;
-        let groups = client.groups(&Shelf::Own, &filter)?;
-        let page = client.newest(&Shelf::Own, &filter, ROWS, None)?;
+        let groups = client.groups(&DlqSource::Own, &filter)?;
+        let page = client.newest(&DlqSource::Own, &filter, ROWS, None)?;
         Ok(json!({
             "filter": pinned,
             "total": groups.total,
             "groups": groups.by.get("detail").into_iter().flatten().take(MAX_LISTED).collect::<Vec<_>>(),
-            "letters": page.letters.iter().map(|letter| client.line(letter, Sight::Hidden)).collect::<Vec<_>>(),
+            "letters": page.letters.iter().map(|letter| client.line(letter, Redaction::Hidden)).collect::<Vec<_>>(),
         }))
     }
 
-    fn export(&self, terms: &Terms, redaction: Sight) -> Result<Value, DlqError> {
+    fn export(&self, terms: &FilterArgs, redaction: Redaction) -> Result<Value, DlqError> {
         let (client, filter) = (self.client, terms.read(AWAITING, self.client.now())?);
         let (mut ndjson, mut exported, mut partial) = (String::new(), 0, 0);
-        client.scan(&Shelf::Own, &filter, |letter| {
+        client.scan(&DlqSource::Own, &filter, |letter| {
             let line = client.line(&letter, redaction);
             (exported, partial) = (exported + 1, partial + usize::from(!line.is_whole()));
             ndjson.push_str(&invisible::escape(
@@ -427,24 +433,24 @@ impl Visit<'_> {
     }
 
     /// Audits access to unmasked data before it is returned.
-    fn audit_unmasking(&self, redaction: Sight, letters: usize) -> Result<(), DlqError> {
+    fn audit_unmasking(&self, redaction: Redaction, letters: usize) -> Result<(), DlqError> {
         match redaction {
-            Sight::Plain => {
+            Redaction::Plain => {
                 self.client
                     .audit(&self.action, "unmasked", json!({ "shown": letters }))
             }
-            Sight::Hidden | Sight::Masked => Ok(()),
+            Redaction::Hidden | Redaction::Masked => Ok(()),
         }
     }
 
-    fn begin(&self, id: ReplayId, order: Order) -> Result<Answer, DlqError> {
+    fn begin(&self, id: ReplayId, order: ReplaySpec) -> Result<ApiResponse, DlqError> {
         let own = self.executor.open(self.client.pipeline())?;
         let begun = self
             .executor
             .replays
             .start(own, id, order, self.action.actor.clone());
         let job = begun.map_err(|why| self.client.refuse(&self.action, &why))??;
-        Ok(Answer::new(StatusCode::ACCEPTED, &self.job_json(&job)))
+        Ok(ApiResponse::new(StatusCode::ACCEPTED, &self.job_json(&job)))
     }
 
     /// A job as this role may see it.
@@ -465,7 +471,7 @@ impl Visit<'_> {
 }
 
 /// Builds the response from the task owners' results, listing requests that were not applied first.
-fn change_response(mut responses: Vec<Response>) -> Answer {
+fn change_response(mut responses: Vec<RequestOutcome>) -> ApiResponse {
     let counts = tally(&responses);
     responses.sort_by_key(|response| {
         (
@@ -481,7 +487,7 @@ fn change_response(mut responses: Vec<Response>) -> Answer {
         Some(first) if !first.is_obeyed() => (StatusCode::ACCEPTED, None),
         Some(_) | None => (StatusCode::OK, None),
     };
-    Answer::new(
+    ApiResponse::new(
         status,
         &json!({ "error": error, "counts": counts, "responses": responses }),
     )

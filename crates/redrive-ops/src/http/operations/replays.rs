@@ -6,12 +6,12 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use crate::dlq::replay::Order;
+use crate::dlq::replay::ReplaySpec;
 use crate::dlq::replay::job::{Job, JobState};
-use crate::dlq::{DlqError, Office};
+use crate::dlq::{DlqClient, DlqError};
 use redrive_core::replay::ReplayId;
 use redrive_kafka::ops::control_client::Actor;
-use redrive_telemetry::event::Operated;
+use redrive_telemetry::event::AdminEvent;
 
 /// Each replay holds four Kafka clients and its plan in memory.
 const MAX_REPLAYS: usize = 8;
@@ -32,16 +32,16 @@ struct Running {
 }
 
 /// Counts as one running replay until dropped.
-struct Seat(Arc<Running>);
+struct ReplaySlot(Arc<Running>);
 
 impl Replays {
     /// Waits until the job has started or failed to start. The outer error means that no start was
     /// attempted, and is not audited yet.
     pub(super) fn start(
         &self,
-        client: Office,
+        client: DlqClient,
         id: ReplayId,
-        order: Order,
+        order: ReplaySpec,
         actor: Actor,
     ) -> Result<Result<Job, DlqError>, String> {
         let slot = self.slot().ok_or_else(|| {
@@ -70,7 +70,7 @@ impl Replays {
                 Ok(_) => return,
                 Err(error) => error.to_string(),
             };
-            Operated::Interrupted {
+            AdminEvent::Interrupted {
                 pipeline: &client.pipeline().name,
                 replay: id.as_str(),
                 detail: &detail,
@@ -99,11 +99,11 @@ impl Replays {
         );
     }
 
-    fn slot(&self) -> Option<Seat> {
+    fn slot(&self) -> Option<ReplaySlot> {
         let mut count = self.0.count();
         (*count < MAX_REPLAYS).then(|| {
             *count += 1;
-            Seat(Arc::clone(&self.0))
+            ReplaySlot(Arc::clone(&self.0))
         })
     }
 }
@@ -114,7 +114,7 @@ impl Running {
     }
 }
 
-impl Drop for Seat {
+impl Drop for ReplaySlot {
     fn drop(&mut self) {
         *self.0.count() -= 1;
         self.0.fewer.notify_all();

@@ -11,17 +11,17 @@ use redrive_core::invisible;
 
 /// A status and a JSON body.
 #[derive(Debug)]
-pub(super) struct Answer(StatusCode, Value);
+pub(super) struct ApiResponse(StatusCode, Value);
 
 /// An error response.
 #[derive(Debug)]
-pub(super) struct Problem {
+pub(super) struct ApiError {
     pub(super) status: StatusCode,
     /// The message. A next step follows on its own line as `hint: …`.
     pub(super) words: String,
 }
 
-impl Answer {
+impl ApiResponse {
     pub(super) fn new(status: StatusCode, body: &impl Serialize) -> Self {
         // All keys are strings, so this cannot fail.
         Self(status, serde_json::to_value(body).unwrap_or_default())
@@ -37,7 +37,7 @@ impl Answer {
     }
 }
 
-impl Problem {
+impl ApiError {
     pub(super) fn new(status: StatusCode, words: impl Into<String>) -> Self {
         Self {
             status,
@@ -63,7 +63,7 @@ impl Problem {
     }
 }
 
-impl From<DlqError> for Problem {
+impl From<DlqError> for ApiError {
     fn from(error: DlqError) -> Self {
         let status = match error {
             DlqError::Input(_) => StatusCode::BAD_REQUEST,
@@ -75,21 +75,21 @@ impl From<DlqError> for Problem {
     }
 }
 
-impl IntoResponse for Answer {
+impl IntoResponse for ApiResponse {
     fn into_response(self) -> Response {
         let body = format!("{}\n", invisible::escape(&self.1.to_string()));
         (self.0, [(header::CONTENT_TYPE, "application/json")], body).into_response()
     }
 }
 
-impl IntoResponse for Problem {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let (hints, error): (Vec<&str>, Vec<&str>) = self
             .words
             .lines()
             .partition(|line| line.starts_with("hint: "));
         let hint = hints.first().and_then(|line| line.strip_prefix("hint: "));
-        let mut response = Answer::new(
+        let mut response = ApiResponse::new(
             self.status,
             &json!({ "error": error.join("; "), "hint": hint }),
         )

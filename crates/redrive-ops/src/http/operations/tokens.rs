@@ -12,7 +12,7 @@ use subtle::ConstantTimeEq;
 use toml::de::{DeTable, DeValue};
 
 use redrive_core::control::{LONGEST_NAME, is_name};
-use redrive_topology::diagnostic::{MOST_SHOWN, pasted_character, shortened};
+use redrive_topology::diagnostic::{MAX_SHOWN, pasted_character, shortened};
 use redrive_topology::text_file::{self, TextError};
 use redrive_topology::toml_size;
 
@@ -39,14 +39,14 @@ pub(super) enum Role {
 
 /// The owner of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Person {
+pub(super) struct User {
     /// The name in audit records.
     pub(super) name: String,
     pub(super) role: Role,
 }
 
 /// The token hashes and their users.
-pub struct Tokens(Vec<(Hash, Person)>);
+pub struct Tokens(Vec<(Hash, User)>);
 
 /// The tokens file is invalid. Lists each problem with its line and a hint.
 #[derive(Debug, thiserror::Error)]
@@ -59,7 +59,7 @@ pub struct TokensError {
 type Hash = [u8; 32];
 
 /// The span, the message and the hint.
-type Mistake = (Range<usize>, String, &'static str);
+type TokensProblem = (Range<usize>, String, &'static str);
 
 impl Role {
     /// The name in the file and in responses.
@@ -88,7 +88,7 @@ impl Tokens {
     }
 
     /// The owner of a token. Takes constant time, whichever entry or prefix matches.
-    pub(super) fn holder(&self, token: &str) -> Option<&Person> {
+    pub(super) fn holder(&self, token: &str) -> Option<&User> {
         let hash = is_token(token).then(|| hash(token))?;
         self.0.iter().fold(None, |found, (known, user)| {
             if known.as_slice().ct_eq(hash.as_slice()).into() {
@@ -101,7 +101,8 @@ impl Tokens {
 
     pub fn read(text: &str) -> Result<Self, String> {
         toml_size::check(text).map_err(|error| format!("cannot be read: {error}"))?;
-        let (mut tokens, mut mistakes) = (BTreeMap::<Hash, Person>::new(), Vec::<Mistake>::new());
+        let (mut tokens, mut mistakes) =
+            (BTreeMap::<Hash, User>::new(), Vec::<TokensProblem>::new());
         match DeTable::parse(text) {
             // The parser's full message would quote the line.
             Err(error) => {
@@ -133,7 +134,7 @@ impl Tokens {
             }
         }
         mistakes.sort_by_key(|(place, ..)| place.start);
-        let report = |(place, what, hint): &Mistake| {
+        let report = |(place, what, hint): &TokensProblem| {
             let line = 1 + text
                 .bytes()
                 .take(place.start)
@@ -141,10 +142,10 @@ impl Tokens {
                 .count();
             format!("\nline {line}: {}\nhint: {hint}", shortened(what))
         };
-        let mut report: String = mistakes.iter().take(MOST_SHOWN).map(report).collect();
-        if mistakes.len() > MOST_SHOWN {
+        let mut report: String = mistakes.iter().take(MAX_SHOWN).map(report).collect();
+        if mistakes.len() > MAX_SHOWN {
             report += &format!(
-                "\nthe first {MOST_SHOWN} of {} problems are shown",
+                "\nthe first {MAX_SHOWN} of {} problems are shown",
                 mistakes.len()
             );
         }
@@ -164,7 +165,11 @@ impl fmt::Debug for Tokens {
     }
 }
 
-fn entry(name: &str, place: Range<usize>, keys: &DeValue<'_>) -> Result<(Hash, Person), Mistake> {
+fn entry(
+    name: &str,
+    place: Range<usize>,
+    keys: &DeValue<'_>,
+) -> Result<(Hash, User), TokensProblem> {
     let Some(keys) = keys.as_table() else {
         return Err((place, "expected a table".to_owned(), FORM));
     };
@@ -213,7 +218,7 @@ fn entry(name: &str, place: Range<usize>, keys: &DeValue<'_>) -> Result<(Hash, P
     match (role, hashes.as_slice()) {
         (Some(role), [hash]) => Ok((
             *hash,
-            Person {
+            User {
                 name: name.to_owned(),
                 role,
             },

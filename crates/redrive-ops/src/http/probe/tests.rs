@@ -176,7 +176,7 @@ fn a_slow_transaction_is_noted_and_a_stuck_one_fails_liveness() {
     second.assigned(0);
     let transacting = |since, heard, timeout| {
         let timeout = Duration::from_secs(timeout);
-        first.transacting(Some(Transacting {
+        first.transacting(Some(ActiveTransaction {
             since: at(since),
             heard: at(heard),
             timeout,

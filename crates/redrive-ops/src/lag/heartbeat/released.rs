@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::Bulletin;
+use super::Heartbeat;
 
 const RECORDS: &str = include_str!("../../../../../tests/compat/baseline/records.jsonl");
 
@@ -26,7 +26,8 @@ fn every_field_of_a_released_heartbeat_is_read() {
     assert!(!heartbeats.is_empty());
     for record in heartbeats {
         let stored = record["value"].as_str().unwrap();
-        let read = serde_json::to_value(serde_json::from_str::<Bulletin>(stored).unwrap()).unwrap();
+        let read =
+            serde_json::to_value(serde_json::from_str::<Heartbeat>(stored).unwrap()).unwrap();
         assert!(
             includes(&read, &serde_json::from_str(stored).unwrap()),
             "{stored}\nwas read as\n{read}"

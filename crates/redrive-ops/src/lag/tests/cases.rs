@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 
 use crate::lag::exposition::Exposition;
 use crate::lag::report::{Cases, Lag, PipelineLag};
-use crate::lag::workers::Crew;
+use crate::lag::workers::LiveWorkers;
 use redrive_core::case::State;
 use redrive_core::position::Lane;
 use redrive_core::time::Timestamp;
-use redrive_kafka::admin::offsets::{Reading, Retention};
+use redrive_kafka::admin::offsets::{OffsetSnapshot, Retention};
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 
@@ -43,7 +43,7 @@ fn referring(age: i64) -> Value {
 }
 
 /// The report for workers with these tasks, given in heartbeat order.
-fn report(workers: &[Value], reading: &Reading) -> PipelineLag {
+fn report(workers: &[Value], reading: &OffsetSnapshot) -> PipelineLag {
     let pipeline = Topology::compile(TOPOLOGY, "f", &Process)
         .unwrap()
         .pipelines
@@ -55,21 +55,21 @@ fn report(workers: &[Value], reading: &Reading) -> PipelineLag {
         .zip(0..)
         .map(|(tasks, n)| (format!("{n}/0"), heartbeat(tasks)))
         .collect();
-    let lag = Crew::of(&live).report(&pipeline, reading, Timestamp::from_millis(NOW));
+    let lag = LiveWorkers::of(&live).report(&pipeline, reading, Timestamp::from_millis(NOW));
     PipelineLag {
         pipeline: pipeline.name,
         ..lag
     }
 }
 
-fn two_tasks(source: Option<Retention>) -> Reading {
-    Reading {
+fn two_tasks(source: Option<Retention>) -> OffsetSnapshot {
+    OffsetSnapshot {
         partitions: [(Lane::Source, 2)].into(),
         retention: source
             .map(|retention| (Lane::Source, retention))
             .into_iter()
             .collect(),
-        ..Reading::default()
+        ..OffsetSnapshot::default()
     }
 }
 
@@ -161,7 +161,7 @@ fn cases_are_reported_only_after_every_task_has_loaded_them() {
     }
     let without_brokers = report(
         &[json!({ "0": reported, "1": reported })],
-        &Reading::default(),
+        &OffsetSnapshot::default(),
     );
     assert_eq!(without_brokers.cases, None);
 }

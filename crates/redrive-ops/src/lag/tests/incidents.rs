@@ -8,15 +8,15 @@ use serde_json::json;
 use super::after;
 use crate::lag::calls::{CallHistory, most_frequent, total};
 use crate::lag::exposition::Exposition;
-use crate::lag::heartbeat::{Bulletin, CallNews};
+use crate::lag::heartbeat::{CallSummary, Heartbeat};
 use crate::lag::incident::IncidentKind;
 use crate::lag::report::{Cases, Lag, PipelineLag};
-use crate::lag::state::{Circumstances, State, judge};
-use crate::lag::workers::Crew;
+use crate::lag::state::{State, StateInputs, judge};
+use crate::lag::workers::LiveWorkers;
 use redrive_core::calls::{CallCounts, FailureKind, Failures};
 use redrive_core::class::{Class, Reason};
 use redrive_core::time::{Monotonic, Timestamp};
-use redrive_kafka::admin::offsets::Reading;
+use redrive_kafka::admin::offsets::OffsetSnapshot;
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 
@@ -40,7 +40,7 @@ const fn idle(seconds: u64) -> Phase {
 }
 
 /// What a worker reports after these phases.
-fn worker(phases: &[Phase]) -> CallNews {
+fn worker(phases: &[Phase]) -> CallSummary {
     let (mut history, mut now) = (CallHistory::default(), Monotonic::default());
     for (seconds, succeeded, count, kind) in phases {
         for _ in 0..*seconds {
@@ -62,18 +62,18 @@ fn worker(phases: &[Phase]) -> CallNews {
             );
         }
     }
-    history.news(Some(URL), now)
+    history.summary(Some(URL), now)
 }
 
 /// The report after the `steps` of a timeline, with these workers and this many open dead letters.
-fn report(steps: &str, workers: &[CallNews], open: u64) -> PipelineLag {
+fn report(steps: &str, workers: &[CallSummary], open: u64) -> PipelineLag {
     let (mut lag, workers) = (after(steps).lag, Vec::from_iter(workers));
     (lag.recent_calls, lag.failure) = (total(&workers), most_frequent(&workers));
     lag.cases = Some(Cases {
         states: [("open", open), ("recovered", 5)].into(),
         ..Cases::default()
     });
-    judge(&mut lag, &Circumstances::default());
+    judge(&mut lag, &StateInputs::default());
     lag
 }
 
@@ -254,11 +254,11 @@ fn a_breaker_is_off_only_if_its_worker_reports_none_and_it_is_closed() {
     let is_off = |heartbeat| {
         let live = [(
             "0/0".to_owned(),
-            Arc::new(serde_json::from_value::<Bulletin>(heartbeat).unwrap()),
+            Arc::new(serde_json::from_value::<Heartbeat>(heartbeat).unwrap()),
         )];
-        let lag = Crew::of(&live).report(
+        let lag = LiveWorkers::of(&live).report(
             &topology.pipelines[0],
-            &Reading::default(),
+            &OffsetSnapshot::default(),
             Timestamp::from_millis(0),
         );
         lag.workers[0].breaker_off

@@ -4,15 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::lag::cache::Board;
-use crate::lag::heartbeat::{Bulletin, EVERY, HeadNews, PauseNews, TaskNews};
+use crate::lag::cache::HeartbeatCache;
+use crate::lag::heartbeat::{EVERY, HeadSummary, Heartbeat, PauseSummary, TaskHeartbeat};
 use crate::lag::report::PipelineLag;
 use crate::lag::tracker::{Sample, Tracker};
-use crate::lag::workers::Crew;
+use crate::lag::workers::LiveWorkers;
 use redrive_core::loss::Lost;
 use redrive_core::position::{CommitMark, Lane, Offset, Partition, ResumeState};
 use redrive_core::time::{Monotonic, Now, Timestamp};
-use redrive_kafka::admin::offsets::{Offsets, Peek, Reading, Retention};
+use redrive_kafka::admin::offsets::{OffsetSnapshot, Offsets, Peek, Retention};
 use redrive_kafka::consumer::reader::LaneId;
 use redrive_topology::environment::Process;
 use redrive_topology::model::{Pipeline, Topology};
@@ -59,8 +59,8 @@ pub(super) struct World {
     arrive: usize,
     handle: usize,
     switches: BTreeSet<String>,
-    worker: Bulletin,
-    board: Board,
+    worker: Heartbeat,
+    board: HeartbeatCache,
     tracker: Tracker,
     pub(super) peeks: usize,
     pub(super) lag: PipelineLag,
@@ -85,11 +85,11 @@ impl World {
             arrive: 0,
             handle: 100,
             switches: BTreeSet::new(),
-            worker: Bulletin {
-                tasks: [0, 1].map(|task| (task, TaskNews::default())).into(),
-                ..Bulletin::default()
+            worker: Heartbeat {
+                tasks: [0, 1].map(|task| (task, TaskHeartbeat::default())).into(),
+                ..Heartbeat::default()
             },
-            board: Board::default(),
+            board: HeartbeatCache::default(),
             tracker: Tracker::default(),
             peeks: 0,
             lag: PipelineLag::default(),
@@ -119,7 +119,7 @@ impl World {
         self.logs.get_mut(&self.lane(word)).unwrap()
     }
 
-    fn task(&mut self, number: &str) -> &mut TaskNews {
+    fn task(&mut self, number: &str) -> &mut TaskHeartbeat {
         self.worker.tasks.get_mut(&number.parse().unwrap()).unwrap()
     }
 
@@ -154,9 +154,9 @@ impl World {
                 ["hold", records] => self.mark.going = ResumeState::Holding(count(records)),
                 ["ack"] => self.mark.lost = None,
                 ["pause", task] => {
-                    self.task(task).pause = Some(PauseNews {
+                    self.task(task).pause = Some(PauseSummary {
                         by: Some("ada".to_owned()),
-                        ..PauseNews::default()
+                        ..PauseSummary::default()
                     })
                 }
                 ["block", by] => self.task("0").blocked = vec![by.to_owned()],
@@ -166,7 +166,7 @@ impl World {
                 ["restore"] => self.task("0").restoring = true,
                 ["revoke"] => drop(self.worker.tasks.remove(&1)),
                 ["go-on"] => {
-                    self.worker = Bulletin {
+                    self.worker = Heartbeat {
                         writer: self.worker.writer + 1,
                         ..Self::new().worker
                     };
@@ -251,7 +251,7 @@ impl World {
                     .lane_delay(*lane)
                     .map_or(stamp.min(now), |delay| stamp.plus(delay));
                 if left == 0 || due > now {
-                    let head = HeadNews {
+                    let head = HeadSummary {
                         offset: at.0,
                         stamp: stamp.as_millis(),
                         due: due.as_millis(),
@@ -273,10 +273,10 @@ impl World {
         }
     }
 
-    fn reading(&self, now: Timestamp) -> Reading {
-        let mut reading = Reading {
+    fn reading(&self, now: Timestamp) -> OffsetSnapshot {
+        let mut reading = OffsetSnapshot {
             marks: [(Partition(0), self.mark)].into(),
-            ..Reading::default()
+            ..OffsetSnapshot::default()
         };
         for (&lane, log) in &self.logs {
             let partitions = if self.is("grown") && lane != Lane::Source {
@@ -318,7 +318,7 @@ impl World {
 
     fn refresh(&mut self, now: Now) {
         let reading = &if self.is("outage") {
-            Reading::default()
+            OffsetSnapshot::default()
         } else {
             self.reading(now.wall)
         };
@@ -331,7 +331,7 @@ impl World {
             pipeline: &self.pipeline,
             now,
             reading,
-            live_workers: Crew::of(&live),
+            live_workers: LiveWorkers::of(&live),
             trouble,
         };
         let fetch = |peek: Peek| {

@@ -3,11 +3,11 @@ use super::*;
 const LONG: Duration = Duration::from_secs(3_600);
 
 /// Two tasks, one of which waits for a transaction.
-fn states() -> States {
-    let reading = |stage, next| Reading {
+fn states() -> StateReader {
+    let reading = |stage, next| PartitionRestore {
         stage,
         next: Offset(next),
-        ..Reading::new(
+        ..PartitionRestore::new(
             Epoch(1),
             Offset(90),
             (KeyHasher::new(1), OrderPolicy::default()),
@@ -18,9 +18,9 @@ fn states() -> States {
         (Partition(4), reading(Stage::Waits, 0)),
     ]
     .into();
-    States {
+    StateReader {
         readings,
-        ..States::default()
+        ..StateReader::default()
     }
 }
 
@@ -41,16 +41,18 @@ fn restore_progress_is_reported_periodically() {
 fn unfinished_reads_restart_after_a_client_error() {
     let mut states = states();
     assert!(states.is_reading());
-    let goes_on = |states: &States, epoch| states.goes_on("state", (Partition(3), Epoch(epoch)));
+    let goes_on = |states: &StateReader, epoch| {
+        states.progress_message("state", (Partition(3), Epoch(epoch)))
+    };
     assert_eq!(
-        goes_on(&states, 1).unwrap(),
+        progress_message(&states, 1).unwrap(),
         "`state/3` is being read, up to `40` of `90`"
     );
-    assert_eq!(goes_on(&states, 2), None, "a different epoch");
+    assert_eq!(progress_message(&states, 2), None, "a different epoch");
 
-    states.begin_anew();
+    states.restart_reads();
     assert!(!states.is_reading());
-    assert_eq!(goes_on(&states, 1), None);
+    assert_eq!(progress_message(&states, 1), None);
     assert!(
         states
             .readings

@@ -1,8 +1,8 @@
 use super::*;
 use redrive_core::record::HeaderName;
 
-fn call(path: &str, body: &str) -> Result<Call, Problem> {
-    Call::read(
+fn call(path: &str, body: &str) -> Result<ApiRequest, ApiError> {
+    ApiRequest::read(
         Verb::of(&Method::POST, &format!("/dlq/orders/{path}"))?.1,
         body.as_bytes(),
     )
@@ -90,9 +90,9 @@ fn each_request_requires_the_highest_role_that_any_part_needs() {
 
 #[test]
 fn the_filter_of_a_job_is_masked_by_role() {
-    let filter = Terms {
+    let filter = FilterArgs {
         header: vec!["tenant=a".to_owned(), "token=b".to_owned()],
-        ..Terms::default()
+        ..FilterArgs::default()
     };
     let shown = |role| filter_for_role(role, &filter, &mask()).join(" ");
     assert_eq!(
@@ -136,7 +136,7 @@ fn invalid_requests_are_rejected_with_a_reason() {
         ("jobs/a/pause/more", "", "there is no `POST"),
     ];
     for (path, body, why) in bodies {
-        let Problem { words, .. } = call(path, body).unwrap_err();
+        let ApiError { words, .. } = call(path, body).unwrap_err();
         assert!(words.contains(why), "{path} {body}: {words}");
     }
     assert!(call("ls", &format!(r#"{{"filter":{}"#, "[".repeat(60_000))).is_err());

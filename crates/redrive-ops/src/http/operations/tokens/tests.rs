@@ -16,7 +16,7 @@ fn a_token_identifies_its_user_whether_stored_plain_or_hashed() {
         let tokens = Tokens::read(&text).unwrap();
         assert_eq!(
             tokens.holder(TOKEN),
-            Some(&Person {
+            Some(&User {
                 name: "ada@shop.example".to_owned(),
                 role: Role::Admin
             })

@@ -7,14 +7,14 @@ use hyper::StatusCode;
 use hyper::header::{HeaderMap, HeaderName};
 use serde_json::Value;
 
-use crate::http::response::{Body, Whole};
+use crate::http::response::{Body, FullResponse};
 use crate::http::{explanation, payload_headers, retry_after, without_bom};
-use crate::passthrough::Answer;
+use crate::passthrough::OutputMode;
 use redrive_core::class::Class;
 use redrive_core::classify::classify;
 use redrive_core::envelope::Envelope;
 use redrive_core::outcome::{
-    ANSWER_TOO_LARGE, Cause, ENCODE_FAILED, Failure, Outcome, Output, OutputName,
+    Cause, ENCODE_FAILED, Failure, Outcome, Output, OutputName, RESPONSE_TOO_LARGE,
 };
 use redrive_core::pointer::Pointer;
 use redrive_core::rule::{Rule, Stage};
@@ -24,13 +24,13 @@ const REDRIVE_REASON: HeaderName = HeaderName::from_static("redrive-reason");
 
 /// Interprets responses according to a pipeline's rules and output settings.
 #[derive(Debug)]
-pub(super) struct Reader {
+pub(super) struct ResponseReader {
     pub(super) rules: Vec<Rule>,
     code: Option<Pointer>,
     /// The headers that rules name.
     named: BTreeSet<String>,
     success: Inspection,
-    answer: Answer,
+    answer: OutputMode,
     output_headers: OutputHeaders,
     /// Whether the body is converted to another format before it is written.
     encodes: bool,
@@ -44,11 +44,11 @@ enum Inspection {
     Body,
 }
 
-impl Reader {
+impl ResponseReader {
     pub(super) fn new(
         pipeline: &Pipeline,
         code: Option<Pointer>,
-        answer: Answer,
+        answer: OutputMode,
         output_headers: OutputHeaders,
     ) -> Self {
         let (rules, encodes) = (
@@ -82,7 +82,7 @@ impl Reader {
     }
 
     /// The outcome of a response whose status means that the work is done.
-    pub(super) fn result(&self, whole: Whole, envelope: &Envelope) -> Outcome {
+    pub(super) fn result(&self, whole: FullResponse, envelope: &Envelope) -> Outcome {
         let status = whole.status;
         if self.success != Inspection::Nothing && status.is_success() {
             let failure = self.failure(&whole);
@@ -91,17 +91,17 @@ impl Reader {
             }
         }
         match (whole.body, self.answer) {
-            (Body::Whole(value), Answer::Written) if status != StatusCode::NO_CONTENT => {
+            (Body::Whole(value), OutputMode::Written) if status != StatusCode::NO_CONTENT => {
                 Outcome::Done(vec![self.output(value, &whole.headers, envelope)])
             }
             (Body::Whole(_), _) => Outcome::done(),
             // The body is not needed, unless a rule could match an error code in it.
-            (_, Answer::Ignored) if self.success != Inspection::Body => Outcome::done(),
+            (_, OutputMode::Ignored) if self.success != Inspection::Body => Outcome::done(),
             (Body::Longer(limit), _) => {
                 let detail = format!(
                     "{status} with a body of more than {limit} bytes: raise `max-response-size` or the output topic's `max.message.bytes`"
                 );
-                Outcome::failed(Class::Permanent, ANSWER_TOO_LARGE, detail)
+                Outcome::failed(Class::Permanent, RESPONSE_TOO_LARGE, detail)
             }
             (Body::Undecodable(why), _) => Outcome::failed(
                 Class::Permanent,
@@ -135,9 +135,9 @@ impl Reader {
     }
 
     /// Extracts the parts of a response that rules match on.
-    pub(super) fn failure(&self, whole: &Whole) -> Failure {
+    pub(super) fn failure(&self, whole: &FullResponse) -> Failure {
         let (
-            Whole {
+            FullResponse {
                 status, headers, ..
             },
             body,

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::client::Miss;
-use super::{Question, Shared, State, Wanted, locked};
+use super::client::FetchError;
+use super::{LookupKey, SchemaLookup, Shared, State, locked};
 use redrive_topology::model::OutputSchema;
 
 /// The initial backoff, doubled after each failure.
@@ -20,8 +20,8 @@ const UNREQUESTED_RETRIES: u32 = 30;
 /// The refresh interval for a subject's latest schema.
 const LATEST_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
-pub(super) async fn pursue(shared: Arc<Shared>, question: Arc<Question>) {
-    let is_output = matches!(question.wanted, Wanted::Output(..));
+pub(super) async fn run_lookup(shared: Arc<Shared>, question: Arc<SchemaLookup>) {
+    let is_output = matches!(question.wanted, LookupKey::Output(..));
     let (mut backoff, mut unwanted, mut is_known) = (FIRST_PAUSE, 0, false);
     // Counts only the time between consecutive "not found" responses, so that outages are excluded.
     let (mut missing_for, mut last_pause) = (Duration::ZERO, Duration::ZERO);
@@ -38,8 +38,8 @@ pub(super) async fn pursue(shared: Arc<Shared>, question: Arc<Question>) {
         let mut pause = backoff;
         let state = match shared.client.fetch(&question.wanted).await {
             Ok(schema) => State::Known(Arc::new(schema)),
-            Err(Miss::Away(message)) => State::Away(message),
-            Err(Miss::NotFound(message)) => {
+            Err(FetchError::Unavailable(message)) => State::Unavailable(message),
+            Err(FetchError::NotFound(message)) => {
                 missing_for = missing_for.saturating_add(last_pause);
                 match shared.unknown_after.saturating_sub(missing_for) {
                     _ if is_output => State::Missing(message),
@@ -51,7 +51,7 @@ pub(super) async fn pursue(shared: Arc<Shared>, question: Arc<Question>) {
                 }
             }
         };
-        let is_away = matches!(state, State::Away(_));
+        let is_away = matches!(state, State::Unavailable(_));
         last_pause = if is_away { Duration::ZERO } else { pause };
         // Keep the permit during the backoff, so that load on a failing registry does not grow with
         // the number of schemas.
@@ -62,13 +62,13 @@ pub(super) async fn pursue(shared: Arc<Shared>, question: Arc<Question>) {
             0
         };
         match (&state, &question.wanted) {
-            (State::Known(_), Wanted::Output(OutputSchema::Latest { .. }, _)) => {
+            (State::Known(_), LookupKey::Output(OutputSchema::Latest { .. }, _)) => {
                 (pause, is_known) = (LATEST_REFRESH_INTERVAL, true);
                 publish(&shared, &question, state);
             }
             (State::Known(schema), wanted) => {
                 let mut book = locked(&shared.book);
-                if let Wanted::Named(name, subject) = wanted {
+                if let LookupKey::Named(name, subject) = wanted {
                     book.known
                         .keep((*name, Arc::clone(subject)), Arc::clone(schema));
                 }
@@ -96,7 +96,7 @@ pub(super) async fn pursue(shared: Arc<Shared>, question: Arc<Question>) {
 }
 
 /// Publishes the state, and wakes the watchers if records can continue.
-fn publish(shared: &Shared, question: &Question, state: State) {
+fn publish(shared: &Shared, question: &SchemaLookup, state: State) {
     let is_answer = matches!(state, State::Known(_) | State::Unknown);
     *locked(&question.state) = state;
     question.changed.notify_all();

@@ -2,21 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use crate::dlq::dead_letter::Letter;
-use crate::dlq::{DlqError, Office};
+use crate::dlq::dead_letter::DeadLetter;
+use crate::dlq::{DlqClient, DlqError};
 use redrive_core::headers::name;
 use redrive_core::position::{Offset, Origin, Partition, TopicName};
 
 /// Caches the log start offsets of source topics. Each is fetched once and lazily, because the
 /// caller may lack the ACLs.
-pub(super) struct Referred<'a> {
-    client: &'a Office,
+pub(super) struct PayloadRefChecker<'a> {
+    client: &'a DlqClient,
     /// `None` if the fetch failed.
     starts: BTreeMap<TopicName, Option<BTreeMap<Partition, Offset>>>,
 }
 
-impl<'a> Referred<'a> {
-    pub(super) const fn new(client: &'a Office) -> Self {
+impl<'a> PayloadRefChecker<'a> {
+    pub(super) const fn new(client: &'a DlqClient) -> Self {
         Self {
             client,
             starts: BTreeMap::new(),
@@ -25,7 +25,7 @@ impl<'a> Referred<'a> {
 
     /// Whether the referenced record is known to be deleted. Fails only once for an inaccessible
     /// topic.
-    pub(super) fn is_gone(&mut self, letter: &Letter) -> Result<bool, DlqError> {
+    pub(super) fn is_gone(&mut self, letter: &DeadLetter) -> Result<bool, DlqError> {
         if letter.text(&name::PAYLOAD_REF).is_none() {
             return Ok(false);
         }
