@@ -16,7 +16,7 @@ cargo_soak = cargo build $(optimised) --bin redrive --example soak --example fuz
 examples = $${CARGO_TARGET_DIR:-target}/debug/examples
 test_full = REDRIVE_TEST_SIZE=full cargo test $(optimised)
 # Broker tests take minutes, so they run only with a filter.
-quick_targets = $(if $(CRATE),--package $(CRATE) --lib,--workspace --features broker-tests $(or $(TARGETS),--lib --test it $(if $(TEST),--test broker)))
+quick_targets = $(if $(CRATE),--package $(CRATE) --lib,--workspace --features broker-tests $(or $(TARGETS),--lib --test it --test compat_offline $(if $(TEST),--test broker)))
 # At full size these hold redrive to times that it cannot keep beside another test on a small machine.
 alone = deployed::restarts lag::backlog lag::cost outages::an_outage_under_load
 
@@ -58,7 +58,7 @@ soak: ## the upgrade from the last release, the chart with Helm 3, the simulatio
 	@scripts/compat check
 	@REDRIVE_HELM=3 $(MAKE) --no-print-directory test-chart
 	$(cargo_soak)
-	REDRIVE_SIM_SEEDS=$${REDRIVE_SIM_SEEDS:-34000} $(test_full) --test sim --test it --test memory --test broker -- $(addprefix --skip ,$(alone))
+	REDRIVE_SIM_SEEDS=$${REDRIVE_SIM_SEEDS:-34000} $(test_full) --test sim --test it --test memory --example fuzz --test broker -- $(addprefix --skip ,$(alone))
 	$(test_full) --test broker -- --test-threads 1 $(alone)
 	$(examples)/fuzz $(FUZZ)
 	$(examples)/soak $(SOAK)

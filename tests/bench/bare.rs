@@ -15,7 +15,7 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
 use crate::probe::Probes;
-use crate::process::{self, Process};
+use crate::process::{self, Measured};
 use crate::stage::Stage;
 pub(crate) use kafka::Loop;
 
@@ -41,13 +41,13 @@ pub(crate) enum Bare {
 }
 
 impl Bare {
-    pub(crate) fn start(self, stage: &Stage) -> Result<Process> {
+    pub(crate) fn start(self, stage: &Stage) -> Result<Measured> {
         let probes = Probes::somewhere();
         let mut command = Command::new(std::env::current_exe().context("finding this program")?);
         command
             .arg("--bare")
             .arg(serde_json::to_string(&(probes.address(), self))?);
-        Process::start(command, probes, &stage.folder)
+        Measured::start(command, probes, &stage.folder)
     }
 }
 

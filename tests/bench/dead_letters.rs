@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::load::{self, Guard};
 use crate::probe::Probes;
-use crate::process::{DEAD, Process, now};
+use crate::process::{DEAD, Measured, now};
 use crate::report::Figure::{PeakRssMb, Seconds};
 use crate::report::Wanted::AtMost;
 use crate::report::{Run, Table};
@@ -54,7 +54,7 @@ pub(crate) fn found(stage: &Stage) -> Result<Table> {
     let (probes, admin) = (Probes::somewhere(), Probes::somewhere());
     let mut command = stage.command(&["page"], &output, probes.address());
     command.env("ADMIN_LISTEN", admin.address());
-    let mut page = Process::start(command, probes, &stage.folder)?;
+    let mut page = Measured::start(command, probes, &stage.folder)?;
     let first_page = || {
         admin
             .call(

@@ -18,27 +18,14 @@ mod scale;
 mod stage;
 mod throughput;
 
-#[allow(dead_code, reason = "a benchmark keeps nothing")]
-#[path = "../demo/broker.rs"]
-mod broker;
-use redrive_testkit::found;
-#[allow(
-    dead_code,
-    clippy::expect_used,
-    reason = "a benchmark asks for metrics only"
-)]
-#[path = "../support/probe.rs"]
-mod probe;
-#[path = "../support/registry.rs"]
-mod registry;
-
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use clap::{Parser, ValueEnum};
+use redrive_testkit::broker::Broker;
+use redrive_testkit::{found, probe, registry};
 
-use crate::broker::Broker;
 use crate::report::Table;
 use crate::stage::Stage;
 

@@ -1,12 +1,13 @@
 //! A process that is measured, redrive or a bare loop alike: by its metrics, and by what Linux tells of it.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, bail, ensure};
+use redrive_testkit::process::{Process, log_tail, read_proc, status_kib};
 
 use crate::probe::Probes;
 use crate::report::{Figure, Run};
@@ -24,8 +25,8 @@ pub(crate) const TRANSACTIONS: Series = ("redrive_transactions_total", "result=\
 pub(crate) const TASKS: Series = ("redrive_tasks", "state=\"running\"");
 
 /// Killed when dropped, if it still runs.
-pub(crate) struct Process {
-    child: Child,
+pub(crate) struct Measured {
+    process: Process,
     probes: Probes,
     log: PathBuf,
 }
@@ -54,17 +55,17 @@ impl Sample {
     }
 }
 
-impl Process {
+impl Measured {
     pub(crate) fn start(mut command: Command, probes: Probes, folder: &Path) -> Result<Self> {
         let log = folder.join("log");
         let told = File::create(&log).context("opening a log")?;
-        let child = command
+        command
             .stdin(Stdio::null())
             .stdout(Stdio::null())
-            .stderr(told)
-            .spawn();
+            .stderr(told);
+        let process = Process::spawn(&mut command);
         Ok(Self {
-            child: child.with_context(|| format!("starting {command:?}"))?,
+            process: process.with_context(|| format!("starting {command:?}"))?,
             probes,
             log,
         })
@@ -72,7 +73,7 @@ impl Process {
 
     /// Fails where it ended by itself.
     pub(crate) fn sample(&mut self) -> Result<Sample> {
-        if let Some(status) = self.child.try_wait().context("looking at a process")? {
+        if let Some(status) = self.process.try_wait()? {
             bail!(
                 "the process ended by itself ({status})\n{}",
                 self.last_words()
@@ -83,7 +84,7 @@ impl Process {
             .ask("/metrics/process")
             .map(|said| said.text)
             .unwrap_or_default();
-        let stat = read(self.child.id(), "stat")?;
+        let stat = read_proc(self.process.id(), "stat")?;
         // The name stands in brackets and may hold anything. Times are in hundredths of a second.
         let fields = stat
             .rsplit(')')
@@ -150,29 +151,14 @@ impl Process {
 
     /// A size in its `status`.
     pub(crate) fn megabytes(&self, name: &str) -> Result<f64> {
-        megabytes(self.child.id(), name)
+        megabytes(self.process.id(), name)
     }
 
     /// Sends SIGTERM and waits.
     pub(crate) fn end(mut self) -> Result<()> {
-        let sent = Command::new("sh")
-            .args(["-c", "kill -TERM \"$0\"", &self.child.id().to_string()])
-            .status();
-        ensure!(
-            sent.context("sending SIGTERM")?.success(),
-            "the process is gone"
-        );
-        let told = now();
-        let status = loop {
-            if let Some(status) = self.child.try_wait().context("waiting for a process")? {
-                break status;
-            }
-            ensure!(
-                told.elapsed() < PATIENCE,
-                "the process does not stop\n{}",
-                self.last_words()
-            );
-            thread::sleep(LOOK);
+        self.process.terminate()?;
+        let Some(status) = self.process.wait_timeout(PATIENCE)? else {
+            bail!("the process does not stop\n{}", self.last_words());
         };
         ensure!(
             status.success(),
@@ -212,33 +198,15 @@ impl Process {
     }
 
     fn last_words(&self) -> String {
-        let log = fs::read_to_string(&self.log).unwrap_or_default();
-        log.lines()
-            .skip(log.lines().count().saturating_sub(15))
-            .collect::<Vec<_>>()
-            .join("\n")
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        log_tail(&self.log, 15).join("\n")
     }
 }
 
 /// A size in the `status` of a process.
 pub(crate) fn megabytes(id: u32, name: &str) -> Result<f64> {
-    let status = read(id, "status")?;
-    let line = status.lines().find_map(|line| line.strip_prefix(name));
-    let kib = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse::<f64>().ok());
-    kib.map(|kib| kib * 1024.0 / 1e6)
+    status_kib(id, name)?
+        .map(|kib| f64::from(kib) * 1024.0 / 1e6)
         .with_context(|| format!("Linux tells no {name}"))
-}
-
-fn read(id: u32, file: &str) -> Result<String> {
-    let path = format!("/proc/{id}/{file}");
-    fs::read_to_string(&path).with_context(|| format!("reading `{path}`, which only Linux has"))
 }
 
 #[expect(clippy::disallowed_methods, reason = "a benchmark measures time")]

@@ -13,7 +13,7 @@ use tokio::runtime::Runtime;
 
 use crate::load::{self, Guard, VERSION};
 use crate::probe::Probes;
-use crate::process::{Process, now};
+use crate::process::{Measured, now};
 use crate::registry::Stub;
 use crate::{Options, found};
 
@@ -239,9 +239,9 @@ workers.threads = {workers}
     }
 
     /// Starts redrive with the topology that was declared for this output.
-    pub(crate) fn redrive(&self, output: &Topic<'_>) -> Result<Process> {
+    pub(crate) fn redrive(&self, output: &Topic<'_>) -> Result<Measured> {
         let probes = Probes::somewhere();
-        Process::start(
+        Measured::start(
             self.command(&["run", "--instance", "0"], output, probes.address()),
             probes,
             &self.folder,

@@ -8,7 +8,7 @@ use crate::bare::{Bare, Loop, ONE, THREE, TWO};
 use crate::check;
 use crate::endpoint::Endpoint;
 use crate::load::Guard;
-use crate::process::Process;
+use crate::process::Measured;
 use crate::report::Figure::{CpuSecondsPerMillion, RecordsPerSecond, RecordsPerTransaction};
 use crate::report::Wanted::{AtLeast, AtMost};
 use crate::report::{Run, Table, percentiles};
@@ -186,7 +186,7 @@ impl<'a> Work<'a> {
             .context(REDRIVE)
     }
 
-    fn by(&self, shape: &Shape, start: impl Fn(&Topic<'_>) -> Result<Process>) -> Result<Run> {
+    fn by(&self, shape: &Shape, start: impl Fn(&Topic<'_>) -> Result<Measured>) -> Result<Run> {
         let output = self.stage.topic(PARTITIONS)?;
         self.stage.declare(&self.source, &output, shape)?;
         let mut process = start(&output)?;

@@ -7,77 +7,22 @@
 )]
 
 use redrive_ledger as ledger;
+use redrive_testkit::{
+    chaos, cluster, found, handler, kafka as support, probe, random, readback, registry, server,
+    size, watching,
+};
 
-use redrive_testkit::found;
-use redrive_testkit::kafka as support;
+use harness::{
+    bank, binary, group, leaders, payments, process, produce, program, proxy, rights, scene,
+    small_disk, stopwatch, topology, watermarks,
+};
 
-#[path = "../support/bank.rs"]
-mod bank;
-#[path = "../support/binary.rs"]
-mod binary;
-#[path = "../soak/chaos/mod.rs"]
-mod chaos;
-#[path = "../support/cluster.rs"]
-mod cluster;
-#[path = "../support/ends.rs"]
-mod ends;
-#[path = "../support/group.rs"]
-mod group;
-#[path = "../support/handler.rs"]
-mod handler;
-#[path = "../support/leaders.rs"]
-mod leaders;
-#[path = "../support/payments.rs"]
-mod payments;
-#[path = "../support/probe.rs"]
-mod probe;
-#[path = "../support/process.rs"]
-mod process;
-#[path = "../support/produce.rs"]
-mod produce;
-#[path = "../support/program.rs"]
-mod program;
-#[path = "../support/proxy.rs"]
-mod proxy;
-#[allow(
-    dead_code,
-    clippy::as_conversions,
-    reason = "made for the simulation, which uses all of it"
-)]
-#[path = "../sim/tests/sim/random.rs"]
-mod random;
-#[path = "../support/readback.rs"]
-mod readback;
-#[path = "../support/registry.rs"]
-mod registry;
-#[path = "../support/rights.rs"]
-mod rights;
-#[path = "../support/scene.rs"]
-mod scene;
-#[allow(
-    dead_code,
-    reason = "made for the tests of the HTTP handler, which use all of it"
-)]
-#[path = "../it/handlers/server.rs"]
-mod server;
-#[path = "../support/size.rs"]
-mod size;
-#[path = "../support/small_disk.rs"]
-mod small_disk;
-#[path = "../support/stopwatch.rs"]
-mod stopwatch;
-#[path = "../support/topology.rs"]
-mod topology;
-#[path = "../support/watching.rs"]
-mod watching;
-#[path = "../support/watermarks.rs"]
-mod watermarks;
+mod harness;
 
 mod bench;
 mod breaker;
 mod bytes_kept;
 mod clocks;
-#[path = "../compat/online.rs"]
 mod compat;
 mod control;
 mod coordinators_move;

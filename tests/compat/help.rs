@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
-use super::facts::Facts;
+use redrive_testkit::compat::facts::Facts;
 
 /// Clap indents an entry by at most this, and its wrapped description by more.
 const ENTRY_INDENT: usize = 6;

@@ -5,37 +5,15 @@
     clippy::indexing_slicing,
     reason = "a test may panic"
 )]
-#![allow(
-    dead_code,
-    reason = "the support modules are shared with other test targets"
-)]
 
 use redrive_ledger as ledger;
+use redrive_testkit::compat::{facts, interface, scenario};
+use redrive_testkit::{kafka as support, readback};
 
-use redrive_testkit::found;
-use redrive_testkit::kafka as support;
-
-#[path = "../support/binary.rs"]
-mod binary;
-#[path = "../support/ends.rs"]
-mod ends;
-#[path = "../support/handler.rs"]
-mod handler;
-#[path = "../support/probe.rs"]
-mod probe;
-#[path = "../support/process.rs"]
-mod process;
-#[path = "../support/readback.rs"]
-mod readback;
-#[path = "../support/size.rs"]
-mod size;
-
-mod facts;
 mod help;
-mod interface;
 mod recording;
+#[allow(dead_code, reason = "shared with offline.rs")]
 mod records;
-mod scenario;
 mod upgrade;
 
 use std::path::Path;

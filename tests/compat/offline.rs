@@ -1,9 +1,13 @@
 //! Compatibility with the last release, as far as it can be checked without a broker. See `docs/compatibility.md`.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    reason = "a test may panic"
+)]
 
 mod api;
 mod decode;
-#[allow(dead_code, reason = "shared with the other compatibility tests")]
-mod facts;
 mod help;
 #[allow(dead_code, reason = "shared with the other compatibility tests")]
 mod records;
@@ -11,7 +15,7 @@ mod records;
 use std::fs::read_to_string;
 use std::path::Path;
 
-use facts::{Facts, assert_kept, baseline};
+use redrive_testkit::compat::facts::{self, Facts, assert_kept, baseline};
 
 #[test]
 fn released_subcommands_and_flags_still_exist() {

@@ -6,9 +6,9 @@ use std::path::Path;
 
 use crate::ledger;
 use crate::ledger::{Order, Role, Seen};
-use crate::process::eventually;
 use crate::readback;
 use crate::scenario::{PARTITIONS, Scenario, Worker};
+use redrive_testkit::wait::eventually;
 
 pub(crate) fn current_version_finishes_the_work_of_the_release(released: &Path, current: &Path) {
     println!("compat: the release writes state");
@@ -17,11 +17,11 @@ pub(crate) fn current_version_finishes_the_work_of_the_release(released: &Path, 
     let worker = scenario.start_worker(0);
     scenario.process_first_records();
     scenario.work_on_cases();
-    scenario.start_unfinished_replay().kill();
+    scenario.start_unfinished_replay().kill().unwrap();
     scenario.leave_records_waiting();
     scenario.run(0, "pause orders --ticket OPS-3 --yes");
     scenario.send_orders(1, "accept", 4..10);
-    assert_eq!(worker.process.end().code(), Some(0));
+    assert_eq!(worker.process.stop().unwrap().code(), Some(0));
     assert_eq!(
         (scenario.outputs("orders"), scenario.outputs("accounts")),
         (6, 3),
@@ -89,11 +89,11 @@ pub(crate) fn both_versions_share_a_consumer_group(released: &Path, current: &Pa
                 .all(|(worker, before)| results(worker) > *before && tasks(worker) > 0.0)
         });
         load.send(&scenario);
-        let leaving = workers.remove(0).process;
+        let mut leaving = workers.remove(0).process;
         if is_crash {
-            leaving.kill();
+            leaving.kill().unwrap();
         } else {
-            assert_eq!(leaving.end().code(), Some(0));
+            assert_eq!(leaving.stop().unwrap().code(), Some(0));
         }
         let all = f64::from(PARTITIONS);
         load.send_until(&scenario, "the other version takes over", || {
@@ -207,7 +207,7 @@ fn drain(scenario: &Scenario, worker: Worker) {
             .unwrap();
     }
     eventually("the worker is up", || worker.public.says("/live", 200, ""));
-    assert_eq!(worker.process.end().code(), Some(0));
+    assert_eq!(worker.process.stop().unwrap().code(), Some(0));
 }
 
 /// Checks a pipeline with the ledger, and returns how many records it has read and how many have an output.

@@ -10,9 +10,9 @@ use tokio::time::Instant;
 
 use crate::found::{self, Isolation};
 use crate::http::HttpHandler;
+use crate::instance::Instance;
 use crate::ledger::Role;
 use crate::load::Load;
-use crate::process::Process;
 use crate::progress::{Progress, grouped};
 use crate::readback;
 use crate::show::Interrupted;
@@ -31,7 +31,7 @@ pub(crate) struct Act<'a> {
     handler: &'a HttpHandler,
     load: Load,
     stage: &'a Stage,
-    processes: Vec<Process>,
+    processes: Vec<Instance>,
     /// A calm run is a measurement: nothing else works beside it.
     watching: Option<&'a Watching>,
     kill: Kill,
@@ -50,7 +50,7 @@ impl<'a> Act<'a> {
         load: Load,
         stage: &'a Stage,
         handler: &'a HttpHandler,
-        processes: Vec<Process>,
+        processes: Vec<Instance>,
         watching: Option<&'a Watching>,
     ) -> Self {
         Self {
@@ -125,7 +125,7 @@ impl<'a> Act<'a> {
 
     /// Tells both processes to stop and waits until they have drained.
     pub(crate) fn stop(&mut self) -> Result<()> {
-        self.processes.iter().try_for_each(Process::tell_to_stop)?;
+        self.processes.iter().try_for_each(Instance::tell_to_stop)?;
         self.processes
             .iter_mut()
             .try_for_each(|process| process.ended(STOPS_WITHIN))

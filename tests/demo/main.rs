@@ -4,28 +4,18 @@
 //! `make demo` runs it. It starts what it needs on free ports in a folder of its own, and stops it again.
 
 mod act;
-mod broker;
 mod handler;
+mod instance;
 mod load;
-mod process;
 mod progress;
 mod show;
 mod stage;
-
-#[path = "../support/ends.rs"]
-mod ends;
-use redrive_testkit::found;
-#[path = "../support/handler.rs"]
-mod http;
-#[path = "../support/readback.rs"]
-mod readback;
-#[path = "../support/watching.rs"]
-mod watching;
 
 use std::process::ExitCode;
 
 use clap::Parser;
 use redrive_ledger as ledger;
+use redrive_testkit::{broker, found, handler as http, readback, watching};
 
 /// Two processes, a flaky handler, a kill, and the ledger of every record.
 #[derive(Parser, Debug)]

@@ -11,9 +11,9 @@ use crate::act::Act;
 use crate::broker::Broker;
 use crate::handler;
 use crate::http::HttpHandler;
+use crate::instance::Instance;
 use crate::ledger::{Role, audit};
 use crate::load::Load;
-use crate::process::Process;
 use crate::progress::{Progress, grouped};
 use crate::readback;
 use crate::stage::Stage;
@@ -75,7 +75,7 @@ fn show(options: &Options, folder: &Path, interrupted: &Interrupted) -> Result<V
         .transpose()?;
     let mut processes = Vec::new();
     for instance in 0..2 {
-        let process = Process::start(
+        let process = Instance::start(
             &stage,
             instance,
             folder.join(format!("process-{instance}.log")),

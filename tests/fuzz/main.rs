@@ -8,22 +8,19 @@
     reason = "a test may panic"
 )]
 
-#[path = "../memory/counted.rs"]
-mod counted;
-#[allow(
-    dead_code,
-    clippy::as_conversions,
-    reason = "made for the simulation, which uses all of it"
-)]
-#[path = "../sim/tests/sim/random.rs"]
-mod random;
 mod target;
+#[cfg(test)]
+mod tests;
 mod text;
 
 use std::fmt::Debug;
 use std::time::{Duration, Instant, SystemTime};
 
 use clap::{Parser, ValueEnum};
+use redrive_testkit::allocator::CountingAllocator;
+
+#[global_allocator]
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 #[derive(Parser, Debug)]
 struct Options {

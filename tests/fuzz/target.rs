@@ -1,20 +1,17 @@
 //! What must hold of any schema with any bytes, and how they are made from those of the corpus.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use redrive_codec::avro::Schema;
 use redrive_codec::json::Finder;
 use serde_json::{Value, json};
 
-use crate::counted::count;
-use crate::random::Random;
+use redrive_testkit::allocator::count;
+use redrive_testkit::avro_limits::{LONGEST, MOST_BYTES};
+use redrive_testkit::random::Random;
 
-/// What one value may take.
-pub(crate) const MOST_BYTES: usize = 64_000_000;
-/// Ten times what it should take: this is no optimised build, and the machine has other work.
-pub(crate) const LONGEST: Duration = Duration::from_secs(1);
 /// So many values are tried with each schema.
 const VALUES: usize = 32;
 

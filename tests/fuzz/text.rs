@@ -8,8 +8,8 @@ use redrive::cli::fuzz;
 use redrive_topology::environment::{Environment, Unreadable};
 use redrive_topology::model::Topology;
 
-use crate::counted::count;
-use crate::random::Random;
+use redrive_testkit::allocator::count;
+use redrive_testkit::random::Random;
 
 /// What docs/limits.md promises.
 const MOST_BYTES: usize = 100_000_000;

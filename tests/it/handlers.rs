@@ -8,9 +8,10 @@ mod messages;
 mod passthrough;
 pub(crate) mod place;
 mod rules;
-mod server;
 mod sharing;
 pub(crate) mod tls;
 mod token;
 mod trace;
 mod verify;
+
+use redrive_testkit::server;

@@ -10,9 +10,6 @@
 mod admin;
 #[cfg(feature = "runtime")]
 mod cli;
-#[cfg(feature = "runtime")]
-#[path = "../compat/offline.rs"]
-mod compat;
 mod fail_points;
 #[cfg(feature = "runtime")]
 mod handlers;

@@ -6,8 +6,6 @@ mod json_schema;
 mod lookup;
 mod outages;
 mod protobuf;
-#[path = "../support/registry.rs"]
-mod registry;
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -18,6 +16,7 @@ use redrive_core::decoded::{Decoded, Found, Undecodable};
 use redrive_core::position::{Lane, Offset};
 use redrive_core::record::Record;
 use redrive_core::time::Timestamp;
+use redrive_testkit::registry;
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 

@@ -5,8 +5,8 @@ use std::time::Instant;
 use redrive_codec::avro::Schema;
 use serde_json::{Value, json};
 
-use crate::counted::count;
-use crate::fuzz::{self, LONGEST, MOST_BYTES};
+use redrive_testkit::allocator::count;
+use redrive_testkit::avro_limits::{LONGEST, MOST_BYTES};
 
 const HUGE: [u8; 10] = [0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01];
 
@@ -142,14 +142,4 @@ fn a_schema_that_is_none_is_told_within_bounds() {
     ] {
         refused(|| Schema::parse(text, &[]));
     }
-}
-
-#[test]
-fn the_corpus_of_the_fuzzer_and_what_is_made_of_it_is_stood() {
-    let (corpus, mut totals) = (fuzz::corpus(), fuzz::Totals::default());
-    (0..2_000).for_each(|seed| fuzz::run(&corpus, seed, &mut totals));
-    assert!(
-        totals.schemas_refused > 100 && totals.values_read > 3_000 && totals.values_refused > 3_000,
-        "{totals:?}"
-    );
 }

@@ -12,7 +12,7 @@ use redrive_core::time::Timestamp;
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 
-use crate::counted::count;
+use redrive_testkit::allocator::count;
 
 /// About 1 KiB, as orders look: half of it short, half of it one text.
 fn document() -> String {

@@ -12,21 +12,11 @@
 mod avro;
 mod counted;
 #[cfg(feature = "runtime")]
-#[path = "../fuzz/target.rs"]
-mod fuzz;
-#[cfg(feature = "broker-tests")]
-#[path = "../fuzz/text.rs"]
-mod fuzz_text;
-#[cfg(feature = "runtime")]
 mod json;
-#[allow(
-    dead_code,
-    clippy::as_conversions,
-    reason = "made for the simulation, which uses all of it"
-)]
-#[path = "../sim/tests/sim/random.rs"]
-mod random;
 mod records;
-#[cfg(feature = "broker-tests")]
-mod text;
 mod versions;
+
+use redrive_testkit::allocator::CountingAllocator;
+
+#[global_allocator]
+static ALLOCATOR: CountingAllocator = CountingAllocator;

@@ -13,7 +13,7 @@ use redrive_engine::processor::Processor;
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 
-use crate::counted::count;
+use redrive_testkit::allocator::count;
 
 const TOPOLOGY: &str = "app = 'shop'\nkafka.bootstrap = ['a:1']\n[pipeline.work]\nsource = 'in'\noutput = 'out'\n\
                         start = 'latest'\nretry.tiers = ['5s']\nhandler.passthrough = {}";

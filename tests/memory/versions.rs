@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use redrive_core::guard::{Entry, KeyHasher, Version, VersionTable};
 
-use crate::counted::count;
+use redrive_testkit::allocator::count;
 
 /// At rest, with everything that the table takes.
 const BYTES_PER_KEY: usize = 56;
@@ -15,7 +15,7 @@ const BYTES_PER_KEY_AT_PEAK: usize = 80;
 fn keys() -> u64 {
     #[expect(
         clippy::disallowed_methods,
-        reason = "it is for the tests alone, as in tests/support/size.rs"
+        reason = "it is for the tests alone, as in tests/kit/src/size.rs"
     )]
     let size = std::env::var("REDRIVE_TEST_SIZE");
     match size.as_deref() {

@@ -3,35 +3,16 @@
 //!
 //! `make soak` runs it. What is done is kept in a folder, so that a run that was ended goes on with its next round.
 
-mod chaos;
 mod goal;
 mod naive_worker;
 mod rounds;
 mod state;
 
-#[path = "../support/cluster.rs"]
-mod cluster;
-#[path = "../support/ends.rs"]
-mod ends;
-use redrive_testkit::found;
-#[path = "../support/handler.rs"]
-mod handler;
-#[allow(
-    dead_code,
-    clippy::as_conversions,
-    clippy::indexing_slicing,
-    reason = "made for tests"
-)]
-#[path = "../sim/tests/sim/random.rs"]
-mod random;
-#[path = "../support/readback.rs"]
-mod readback;
-
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use redrive_ledger as ledger;
+use redrive_testkit::{chaos, cluster, found, handler};
 
 use chaos::naive::Work;
 

@@ -25,11 +25,7 @@ pub struct Found {
     pub headers: Vec<(String, Option<Vec<u8>>)>,
 }
 
-#[allow(
-    dead_code,
-    clippy::expect_used,
-    reason = "every test target takes what it needs, and a test may panic"
-)]
+#[allow(clippy::expect_used, reason = "a test may panic")]
 impl Found {
     /// The text of a header that it has once.
     pub fn text(&self, name: &str) -> String {

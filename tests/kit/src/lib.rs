@@ -1,4 +1,33 @@
-//! Shared code of the tests, the demo, the benchmarks and the soak.
+//! Shared code of the tests, the demo, the benchmarks, the soak test and the fuzzer.
+//!
+//! The unit tests of `redrive-kafka` use this crate, so it depends on no redrive crate above `redrive-core` and
+//! `redrive-topology`. Code that runs the `redrive` binary takes its path from the caller.
 
+pub mod allocator;
+pub mod avro_limits;
+pub mod broker;
+pub mod chaos;
+pub mod cluster;
+pub mod compat;
+pub mod ends;
 pub mod found;
+pub mod handler;
 pub mod kafka;
+pub mod probe;
+pub mod process;
+pub mod random;
+pub mod readback;
+pub mod registry;
+pub mod server;
+pub mod size;
+pub mod wait;
+pub mod watching;
+
+use std::path::{Path, PathBuf};
+
+/// Resolves a path relative to the repository root.
+fn repository_path(relative: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../..")
+        .join(relative)
+}

@@ -41,7 +41,7 @@ fn restore_progress_is_reported_periodically() {
 fn unfinished_reads_restart_after_a_client_error() {
     let mut states = states();
     assert!(states.is_reading());
-    let goes_on = |states: &StateReader, epoch| {
+    let progress_message = |states: &StateReader, epoch| {
         states.progress_message("state", (Partition(3), Epoch(epoch)))
     };
     assert_eq!(

@@ -1,0 +1,19 @@
+//! Compatibility with the last release, as far as it needs a broker. See `docs/compatibility.md`.
+
+use std::path::Path;
+
+use redrive_testkit::compat::scenario::Scenario;
+use redrive_testkit::compat::{facts, interface};
+
+use crate::support::Kafka;
+
+#[test]
+fn released_routes_exit_codes_json_fields_and_metrics_still_exist() {
+    let released = facts::load("interface.json");
+    let binary = Path::new(env!("CARGO_BIN_EXE_redrive"));
+    let scenario = Scenario::new(binary, &Kafka::shared().name("compat"), "1h");
+    facts::assert_kept(
+        &released,
+        &interface::exercise(&scenario, Some(&released), || ()),
+    );
+}

@@ -1,0 +1,17 @@
+//! Support code that only the broker tests use, or that needs the `redrive` library. Shared code is in `tests/kit`.
+
+pub(crate) mod bank;
+pub(crate) mod binary;
+pub(crate) mod group;
+pub(crate) mod leaders;
+pub(crate) mod payments;
+pub(crate) mod process;
+pub(crate) mod produce;
+pub(crate) mod program;
+pub(crate) mod proxy;
+pub(crate) mod rights;
+pub(crate) mod scene;
+pub(crate) mod small_disk;
+pub(crate) mod stopwatch;
+pub(crate) mod topology;
+pub(crate) mod watermarks;

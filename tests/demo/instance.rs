@@ -1,0 +1,111 @@
+//! One `redrive run` process.
+
+use std::net::{SocketAddr, TcpListener};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use redrive_testkit::process::{Process, log_tail};
+
+use crate::stage::Stage;
+
+/// Killed when dropped, if it still runs.
+#[derive(Debug)]
+pub(crate) struct Instance {
+    pub(crate) instance: usize,
+    /// Where its metrics are.
+    pub(crate) listen: SocketAddr,
+    log: PathBuf,
+    process: Option<Process>,
+}
+
+impl Instance {
+    pub(crate) fn start(stage: &Stage, instance: usize, log: PathBuf) -> Result<Self> {
+        // Free now; nobody else takes it in the moment until the process does.
+        let listen = TcpListener::bind("127.0.0.1:0")
+            .and_then(|socket| socket.local_addr())
+            .context("finding a port")?;
+        let mut process = Self {
+            instance,
+            listen,
+            log,
+            process: None,
+        };
+        process.start_again(stage)?;
+        Ok(process)
+    }
+
+    /// With the same identity, port and log.
+    pub(crate) fn start_again(&mut self, stage: &Stage) -> Result<()> {
+        let mut command = stage.redrive(&[
+            "run",
+            "-f",
+            Stage::FILE,
+            "--instance",
+            &self.instance.to_string(),
+        ])?;
+        command.env(Stage::LISTEN, self.listen.to_string());
+        self.process = Some(Process::spawn_detached(&mut command, &self.log)?);
+        Ok(())
+    }
+
+    /// Sends SIGKILL and waits for the exit.
+    pub(crate) fn kill(&mut self) -> Result<()> {
+        self.process
+            .take()
+            .map_or(Ok(()), |mut process| process.kill())
+    }
+
+    /// Fails where it ended by itself.
+    pub(crate) fn check(&mut self) -> Result<()> {
+        let ended = match &mut self.process {
+            Some(process) => process.try_wait()?,
+            None => None,
+        };
+        match ended {
+            Some(status) => {
+                bail!(
+                    "process {} ended by itself ({status})\n{}",
+                    self.instance,
+                    self.last_words()
+                )
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Sends SIGTERM: it finishes what runs, commits, and ends.
+    pub(crate) fn tell_to_stop(&self) -> Result<()> {
+        self.process.as_ref().map_or(Ok(()), Process::terminate)
+    }
+
+    /// Waits for its end. After `bound` it is killed, which is an error.
+    pub(crate) fn ended(&mut self, bound: Duration) -> Result<()> {
+        let Some(process) = &mut self.process else {
+            return Ok(());
+        };
+        let Some(status) = process.wait_timeout(bound)? else {
+            self.kill()?;
+            bail!(
+                "process {} did not stop within {} s of SIGTERM",
+                self.instance,
+                bound.as_secs()
+            );
+        };
+        self.process = None;
+        ensure!(
+            status.success(),
+            "process {} stopped with {status}\n{}",
+            self.instance,
+            self.last_words()
+        );
+        Ok(())
+    }
+
+    fn last_words(&self) -> String {
+        log_tail(&self.log, 15)
+            .iter()
+            .map(|line| format!("  | {line}\n"))
+            .collect()
+    }
+}

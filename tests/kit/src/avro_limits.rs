@@ -1,0 +1,8 @@
+//! The limits on decoding one Avro value, which the memory tests and the fuzzer both check.
+
+use std::time::Duration;
+
+/// Peak memory, in bytes.
+pub const MOST_BYTES: usize = 64_000_000;
+/// Ten times the expected duration, because test builds are not fully optimised and share the machine.
+pub const LONGEST: Duration = Duration::from_secs(1);

@@ -1,0 +1,11 @@
+//! Compatibility checks that run against both the released and the current binary. See `docs/compatibility.md`.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    reason = "a test may panic"
+)]
+
+pub mod facts;
+pub mod interface;
+pub mod scenario;

@@ -1,0 +1,292 @@
+//! Two pipelines on a real Kafka, and the steps that leave every kind of state behind. Any version of the binary can
+//! run them.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use axum::body::Bytes;
+use axum::http::StatusCode;
+use rdkafka::message::{Header, OwnedHeaders};
+use redrive_topology::environment;
+use redrive_topology::model::{Pipeline, Topology};
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+
+use super::facts::{self, Facts};
+use crate::handler::{Answer, HttpHandler, told};
+use crate::kafka::Kafka;
+use crate::probe::Probes;
+use crate::process::Process;
+use crate::wait::eventually;
+
+pub const PARTITIONS: i32 = 2;
+/// The first records of partition 0 of `orders` become dead letters.
+pub const DEAD_LETTERS: usize = 12;
+/// The token of an admin of the HTTP API.
+pub const TOKEN: &str = "compatibility-test-token";
+
+/// Whether the handler accepts the records that it used to reject. A process runs one scenario at a time.
+static HANDLER_FIXED: AtomicBool = AtomicBool::new(false);
+
+pub struct Scenario {
+    pub kafka: &'static Kafka,
+    pub topology: Topology,
+    /// The binary that commands and new workers run.
+    pub binary: PathBuf,
+    pub handler: HttpHandler,
+    /// The JSON fields that each command has printed.
+    pub facts: Mutex<Facts>,
+    pub directory: TempDir,
+    _runtime: Runtime,
+}
+
+pub struct Worker {
+    pub process: Process,
+    pub public: Probes,
+    pub admin: Probes,
+}
+
+impl Scenario {
+    /// Creates the topics. Each pipeline has one retry tier with the delay `tier`.
+    pub fn new(binary: &Path, app: &str, tier: &str) -> Self {
+        HANDLER_FIXED.store(false, Ordering::SeqCst);
+        let (kafka, runtime, directory) = (
+            Kafka::shared(),
+            Runtime::new().unwrap(),
+            TempDir::new().unwrap(),
+        );
+        let text = fs::read_to_string(facts::baseline("topology/scenario.toml")).unwrap();
+        let text = text
+            .replace("shop", app)
+            .replace("\"1h\"", &format!("{tier:?}"));
+        fs::write(directory.path().join("topology.toml"), &text).unwrap();
+        fs::write(
+            directory.path().join("tokens.toml"),
+            format!("[ada]\nrole = \"admin\"\ntoken = {TOKEN:?}"),
+        )
+        .unwrap();
+        let topology = Topology::compile(&text, "topology.toml", &environment::Process)
+            .unwrap_or_else(|it| panic!("{it}"));
+        for pipeline in &topology.pipelines {
+            kafka.create(pipeline.source.as_str(), PARTITIONS, &[]);
+            kafka.create(pipeline.output.as_ref().unwrap().as_str(), PARTITIONS, &[]);
+        }
+        let handler = runtime.block_on(HttpHandler::start("/", answer)).unwrap();
+        let (binary, facts) = (binary.to_owned(), Mutex::default());
+        let scenario = Self {
+            kafka,
+            topology,
+            binary,
+            handler,
+            facts,
+            directory,
+            _runtime: runtime,
+        };
+        scenario.run(1, "topics plan");
+        scenario.run(0, "topics apply");
+        scenario
+    }
+
+    pub fn pipeline(&self, name: &str) -> &Pipeline {
+        self.topology
+            .pipelines
+            .iter()
+            .find(|pipeline| pipeline.name == name)
+            .unwrap()
+    }
+
+    /// Replaces `shop` by the name of this scenario's app, and `@N` by the case of dead letter N.
+    pub fn expand(&self, text: &str) -> String {
+        let case =
+            |text: String, n| text.replace(&format!("@{n}"), &format!("shop-orders/0/{n}#1"));
+        (0..DEAD_LETTERS)
+            .rev()
+            .fold(text.to_owned(), case)
+            .replace("shop", &self.topology.app)
+    }
+
+    pub fn command(&self, line: &str) -> Command {
+        let mut command = Command::new(&self.binary);
+        command
+            .args(self.expand(line).split(' '))
+            .current_dir(&self.directory)
+            .stdin(Stdio::null());
+        command
+            .env("REDRIVE_TOPOLOGY", "topology.toml")
+            .env("USER", "ada");
+        command
+            .env("COMPAT_BOOTSTRAP", self.kafka.bootstrap())
+            .env("COMPAT_HANDLER", &self.handler.url);
+        command
+    }
+
+    /// Runs a command with `--output json`, notes its fields and returns what it printed.
+    #[track_caller]
+    pub fn run(&self, code: i32, line: &str) -> Vec<Value> {
+        let output = self
+            .command(line)
+            .args(["--output", "json"])
+            .output()
+            .unwrap();
+        let stdout = String::from_utf8(output.stdout).unwrap();
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(
+            output.status.code(),
+            Some(code),
+            "exit code of `redrive {line}`\n{stdout}{stderr}"
+        );
+        self.note_json(line, &stdout)
+    }
+
+    pub fn note_json(&self, subject: &str, text: &str) -> Vec<Value> {
+        let text = text.replace(&self.topology.app, "shop");
+        let values: Result<Vec<Value>, _> = serde_json::Deserializer::from_str(&text)
+            .into_iter()
+            .collect();
+        let values = values.unwrap_or_else(|error| panic!("{subject}: {error}\n{text}"));
+        let mut all = self.facts.lock().unwrap();
+        values.iter().for_each(|value| {
+            facts::of_json("$", value, all.entry(subject.to_owned()).or_default())
+        });
+        values
+    }
+
+    pub fn start_worker(&self, instance: u32) -> Worker {
+        let (public, admin) = (Probes::somewhere(), Probes::somewhere());
+        let mut command = self.command(&format!("run --log-level error --instance {instance}"));
+        command
+            .env("COMPAT_LISTEN", public.address())
+            .env("COMPAT_ADMIN_LISTEN", admin.address());
+        Worker {
+            process: Process::spawn(&mut command).unwrap(),
+            public,
+            admin,
+        }
+    }
+
+    /// Sends one record per key. The handler treats it by the first word of `plan`.
+    pub fn send_orders(&self, partition: i32, plan: &str, keys: impl IntoIterator<Item = usize>) {
+        let pairs: Vec<_> = keys
+            .into_iter()
+            .map(|key| (format!("{plan}-{key}"), format!("{plan} {key}")))
+            .collect();
+        let records = pairs.iter().map(|(key, value)| {
+            let headers = OwnedHeaders::new()
+                .insert(Header {
+                    key: "binary",
+                    value: Some(b"\xff\0"),
+                })
+                .insert(Header {
+                    key: "null",
+                    value: None::<&str>,
+                });
+            (Some(key.as_bytes()), Some(value.as_bytes()), headers)
+        });
+        self.kafka.produce_with_headers(
+            self.pipeline("orders").source.as_str(),
+            Some(partition),
+            records,
+        );
+    }
+
+    /// Sends records to the guarded pipeline, each as key, version and plan.
+    pub fn send_versions(&self, versions: &[(&str, u32, &str)]) {
+        let values: Vec<_> = versions
+            .iter()
+            .map(|(key, version, plan)| format!("{plan} {key} {version}"))
+            .collect();
+        let records = versions
+            .iter()
+            .zip(&values)
+            .map(|((key, version, _), value)| {
+                let headers = OwnedHeaders::new().insert(Header {
+                    key: "rev",
+                    value: Some(&version.to_string()),
+                });
+                (Some(key.as_bytes()), Some(value.as_bytes()), headers)
+            });
+        self.kafka
+            .produce_with_headers(self.pipeline("accounts").source.as_str(), None, records);
+    }
+
+    pub fn outputs(&self, pipeline: &str) -> usize {
+        self.kafka
+            .read(self.pipeline(pipeline).output.as_ref().unwrap().as_str())
+            .len()
+    }
+
+    /// Leaves four outputs and the dead letters in `orders`, and guard state with two held records in `accounts`.
+    pub fn process_first_records(&self) {
+        self.send_orders(0, "reject", 0..DEAD_LETTERS);
+        self.send_orders(1, "accept", 0..4);
+        let gap = [
+            ("gap", 1, "accept"),
+            ("gap", 3, "accept"),
+            ("gap", 4, "accept"),
+        ];
+        self.send_versions(&[&gap[..], &[("whole", 1, "accept"), ("whole", 2, "accept")]].concat());
+        eventually("the first records are processed", || {
+            self.kafka
+                .read(self.pipeline("orders").dead_letter.name.as_str())
+                .len()
+                == DEAD_LETTERS
+                && (self.outputs("orders"), self.outputs("accounts")) == (4, 3)
+        });
+        HANDLER_FIXED.store(true, Ordering::SeqCst);
+    }
+
+    /// Claims case 0, closes case 1 and recovers case 2.
+    pub fn work_on_cases(&self) {
+        self.run(0, "dlq claim @0 --pipeline orders --yes");
+        self.run(
+            0,
+            "dlq close @1 --pipeline orders --as wont-fix --note obsolete --yes",
+        );
+        self.run(
+            0,
+            "dlq replay @2 --pipeline orders --replay-id finished --ticket OPS-1 --yes",
+        );
+    }
+
+    /// Starts a replay of cases 3 to 6, and pauses it after its first record. Returns the process that runs it.
+    pub fn start_unfinished_replay(&self) -> Process {
+        let before = self.outputs("orders");
+        let mut command =
+            self.command("dlq replay @3 @4 @5 @6 --pipeline orders --replay-id unfinished --rate 1/1m --ticket OPS-2 --yes");
+        let process = Process::spawn(command.stdout(Stdio::null()).stderr(Stdio::null())).unwrap();
+        eventually("the replay has recovered one record", || {
+            self.outputs("orders") > before
+        });
+        self.run(0, "dlq jobs pause unfinished --pipeline orders --yes");
+        process
+    }
+
+    /// Leaves four records in the tier of `orders`, and one in that of `accounts` with a record held behind it.
+    pub fn leave_records_waiting(&self) {
+        self.send_orders(0, "retry", 0..2);
+        self.send_orders(1, "retry", 2..4);
+        self.send_versions(&[("late", 1, "retry"), ("late", 2, "accept")]);
+        let waiting = |name| {
+            self.kafka
+                .read(self.pipeline(name).tiers[0].topic.name.as_str())
+                .len()
+        };
+        eventually("records wait in the tiers", || {
+            (waiting("orders"), waiting("accounts")) == (4, 1)
+        });
+    }
+}
+
+fn answer(attempt: u32, value: Bytes) -> Answer {
+    if value.starts_with(b"reject") && !HANDLER_FIXED.load(Ordering::SeqCst) {
+        told(StatusCode::UNPROCESSABLE_ENTITY, "invalid order")
+    } else if value.starts_with(b"retry") && attempt == 1 {
+        told(StatusCode::SERVICE_UNAVAILABLE, "try later")
+    } else {
+        told(StatusCode::OK, value)
+    }
+}

@@ -1,0 +1,72 @@
+//! Asks a running redrive as an orchestrator does.
+#![allow(clippy::expect_used, reason = "a test may panic")]
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::time::Duration;
+
+/// Where a redrive answers probes.
+#[derive(Clone, Debug)]
+pub struct Probes(String);
+
+/// What one said.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Said {
+    pub status: u16,
+    pub text: String,
+}
+
+impl Probes {
+    /// At an address that nobody has.
+    pub fn somewhere() -> Self {
+        let free = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        Self::at(free.local_addr().expect("its address"))
+    }
+
+    pub fn at(address: SocketAddr) -> Self {
+        Self(address.to_string())
+    }
+
+    pub fn address(&self) -> &str {
+        &self.0
+    }
+
+    /// `None`: nobody answers.
+    pub fn ask(&self, path: &str) -> Option<Said> {
+        self.call(&format!("GET {path}"), "", "")
+    }
+
+    /// Any request: method and path, whole lines of headers, and a body.
+    pub fn call(&self, what: &str, headers: &str, body: &str) -> Option<Said> {
+        let mut connection = TcpStream::connect(&self.0).ok()?;
+        connection
+            .set_read_timeout(Some(Duration::from_secs(10)))
+            .ok()?;
+        let framing = format!(
+            "Host: {}\r\nConnection: close\r\nContent-Length: {}",
+            self.0,
+            body.len()
+        );
+        let request = format!("{what} HTTP/1.1\r\n{headers}{framing}\r\n\r\n{body}");
+        connection.write_all(request.as_bytes()).ok()?;
+        let mut answer = String::new();
+        connection.read_to_string(&mut answer).ok()?;
+        let (head, text) = answer.split_once("\r\n\r\n")?;
+        let status = head.split(' ').nth(1)?.parse().ok()?;
+        Some(Said {
+            status,
+            text: text.to_owned(),
+        })
+    }
+
+    /// Whether it is alive and says of itself that it is ready.
+    pub fn are_good(&self) -> bool {
+        self.says("/live", 200, "") && self.says("/ready", 200, "")
+    }
+
+    /// Whether an answer has this status and these words in it.
+    pub fn says(&self, path: &str, status: u16, words: &str) -> bool {
+        self.ask(path)
+            .is_some_and(|said| said.status == status && said.text.contains(words))
+    }
+}

@@ -1,0 +1,282 @@
+//! Schema registries for tests: a real one, and a stub that fails as it is told.
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+
+use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::process::{Child, Command, Stdio};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::thread;
+
+use rustls::{ServerConfig, ServerConnection, StreamOwned};
+use serde_json::{Value, json};
+
+/// A value in the wire format.
+pub fn framed(id: u32, body: &[u8]) -> Vec<u8> {
+    [&[0], id.to_be_bytes().as_slice(), body].concat()
+}
+
+/// A `long` of Avro.
+pub fn long(number: i64) -> Vec<u8> {
+    let (mut rest, mut bytes) = (
+        (number << 1).cast_unsigned() ^ (number >> 63).cast_unsigned(),
+        Vec::new(),
+    );
+    while rest > 0 || bytes.is_empty() {
+        bytes.push(u8::try_from(rest & 0x7f).unwrap() | if rest > 0x7f { 0x80 } else { 0 });
+        rest >>= 7;
+    }
+    bytes
+}
+
+/// Its `string` or `bytes`.
+pub fn counted(bytes: impl AsRef<[u8]>) -> Vec<u8> {
+    [
+        long(bytes.as_ref().len().try_into().unwrap()),
+        bytes.as_ref().to_vec(),
+    ]
+    .concat()
+}
+
+/// Apicurio Registry, by Confluent's API. It ends with this process.
+#[derive(Debug)]
+pub struct Real {
+    pub url: String,
+    _script: Child,
+}
+
+impl Real {
+    /// The one that the tests of this process share.
+    pub fn shared() -> &'static Self {
+        static SHARED: OnceLock<Real> = OnceLock::new();
+        SHARED.get_or_init(|| {
+            let mut command = Command::new(crate::repository_path("scripts/registry"));
+            let mut script = command
+                .arg("run")
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped())
+                .spawn()
+                .unwrap();
+            let url = BufReader::new(script.stdout.take().unwrap()).lines().next();
+            Self {
+                url: url
+                    .unwrap_or_else(|| panic!("scripts/registry has not started it"))
+                    .unwrap(),
+                _script: script,
+            }
+        })
+    }
+
+    /// Registers a schema of this type, and tells its id.
+    pub fn register(
+        &self,
+        subject: &str,
+        kind: &str,
+        schema: &str,
+        references: &[(&str, &str)],
+    ) -> u32 {
+        let references = references
+            .iter()
+            .map(|(name, subject)| json!({ "name": name, "subject": subject, "version": 1 }));
+        let body = json!({ "schemaType": kind, "schema": schema, "references": references.collect::<Vec<_>>() });
+        let answer = self.call(
+            "POST",
+            &format!("/subjects/{subject}/versions"),
+            &body.to_string(),
+        );
+        answer
+            .get("id")
+            .and_then(Value::as_u64)
+            .unwrap_or_else(|| panic!("{answer}"))
+            .try_into()
+            .unwrap()
+    }
+
+    pub fn call(&self, method: &str, path: &str, body: &str) -> Value {
+        let (host, base) = self
+            .url
+            .trim_start_matches("http://")
+            .split_once('/')
+            .unwrap();
+        let (mut stream, mut answer) = (TcpStream::connect(host).unwrap(), String::new());
+        let kind = "Content-Type: application/vnd.schemaregistry.v1+json";
+        let head = format!(
+            "{method} /{base}{path} HTTP/1.0\r\nHost: {host}\r\n{kind}\r\nContent-Length: {}",
+            body.len()
+        );
+        stream
+            .write_all(format!("{head}\r\n\r\n{body}").as_bytes())
+            .unwrap();
+        stream.read_to_string(&mut answer).unwrap();
+        answer
+            .split_once("\r\n\r\n")
+            .and_then(|(_, body)| body.parse().ok())
+            .unwrap_or_else(|| panic!("{answer}"))
+    }
+}
+
+/// What a stub does instead of answering.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// With a body as a registry's.
+    Status(u16),
+    /// With a page, as a proxy would.
+    Page(u16),
+    Hangs,
+    CutsBody,
+    Closes,
+}
+
+impl Fault {
+    /// All that say nothing of a schema.
+    pub const OUTAGES: [Self; 11] = [
+        Self::Status(401),
+        Self::Status(403),
+        Self::Status(429),
+        Self::Status(500),
+        Self::Status(503),
+        Self::Page(404),
+        Self::Page(200),
+        Self::Page(302),
+        Self::Hangs,
+        Self::CutsBody,
+        Self::Closes,
+    ];
+}
+
+/// A registry that answers what it was given for a path.
+#[derive(Clone, Debug)]
+pub struct Stub {
+    pub url: String,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    answers: BTreeMap<String, Value>,
+    /// With the number of requests after which it heals.
+    fault: Option<(Fault, usize)>,
+    /// Path and `Authorization`.
+    seen: Vec<(String, Option<String>)>,
+}
+
+impl Stub {
+    pub fn start() -> Self {
+        Self::listen(None)
+    }
+
+    /// By HTTPS, where it is given that.
+    pub fn listen(tls: Option<Arc<ServerConfig>>) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let host = if tls.is_some() {
+            "https://localhost"
+        } else {
+            "http://127.0.0.1"
+        };
+        let stub = Self {
+            url: format!("{host}:{}", listener.local_addr().unwrap().port()),
+            state: Arc::default(),
+        };
+        let serving = stub.clone();
+        thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                let (stub, tls) = (serving.clone(), tls.clone());
+                thread::spawn(move || match tls {
+                    Some(tls) => stub.serve(StreamOwned::new(
+                        ServerConnection::new(tls).unwrap(),
+                        stream,
+                    )),
+                    None => stub.serve(stream),
+                });
+            }
+        });
+        stub
+    }
+
+    /// Has this Avro schema under an id.
+    pub fn has(&self, id: u32, schema: &str) {
+        self.answers(&format!("/schemas/ids/{id}"), json!({ "schema": schema }));
+    }
+
+    /// A path that ends with `?subject=NAME` applies only to requests with that parameter.
+    pub fn answers(&self, path: &str, body: Value) {
+        self.state().answers.insert(path.to_owned(), body);
+    }
+
+    pub fn fails(&self, fault: Fault) {
+        self.fails_for(fault, usize::MAX);
+    }
+
+    pub fn fails_for(&self, fault: Fault, requests: usize) {
+        self.state().fault = Some((fault, requests));
+    }
+
+    pub fn heals(&self) {
+        self.state().fault = None;
+    }
+
+    /// Path and `Authorization` of every request so far.
+    pub fn seen(&self) -> Vec<(String, Option<String>)> {
+        self.state().seen.clone()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap()
+    }
+
+    /// One request without a body.
+    fn serve(&self, stream: impl Read + Write) -> Option<()> {
+        let mut stream = BufReader::new(stream);
+        let head: Vec<String> = (&mut stream)
+            .lines()
+            .map_while(Result::ok)
+            .take_while(|line| !line.is_empty())
+            .collect();
+        let path = head.first()?.split([' ', '?']).nth(1)?;
+        let mut state = self.state();
+        state.seen.push((
+            path.to_owned(),
+            head.iter()
+                .find_map(|line| Some(line.strip_prefix("authorization: ")?.to_owned())),
+        ));
+        let fault = state
+            .fault
+            .filter(|(_, left)| *left > 0)
+            .map(|(fault, _)| fault);
+        state
+            .fault
+            .iter_mut()
+            .for_each(|(_, left)| *left = left.saturating_sub(1));
+        let subject = head
+            .first()?
+            .split([' ', '?', '&'])
+            .find(|part| part.starts_with("subject="));
+        let for_subject =
+            subject.and_then(|subject| state.answers.get(&format!("{path}?{subject}")));
+        let known = for_subject
+            .or_else(|| state.answers.get(path))
+            .map(Value::to_string);
+        drop(state);
+        let error = |code: u32| json!({ "error_code": code, "message": "made up" }).to_string();
+        let (status, body) = match (fault, known) {
+            (Some(Fault::Hangs), _) => return stream.read_to_end(&mut Vec::new()).ok().map(drop),
+            (Some(Fault::Closes), _) => return None,
+            (Some(Fault::Page(status)), _) => (status, "<html>default backend</html>".to_owned()),
+            (Some(Fault::Status(404)), _) | (None | Some(Fault::CutsBody), None) => {
+                (404, error(40403))
+            }
+            (Some(Fault::Status(status)), _) => (status, error(u32::from(status) * 100 + 1)),
+            (None | Some(Fault::CutsBody), Some(body)) => (200, body),
+        };
+        let answer = format!(
+            "HTTP/1.1 {status} Said\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        let sent = answer.len() - if fault == Some(Fault::CutsBody) { 5 } else { 0 };
+        stream
+            .get_mut()
+            .write_all(answer.as_bytes().split_at(sent).0)
+            .and_then(|()| stream.get_mut().flush())
+            .ok()
+    }
+}
