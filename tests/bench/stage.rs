@@ -5,17 +5,18 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, ensure};
-use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
+use anyhow::{Context, Result, ensure};
+use rdkafka::admin::{AdminClient, AdminOptions};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::{Offset, TopicPartitionList};
+use redrive_testkit::setup::{admin, create_topics};
 use tokio::runtime::Runtime;
 
+use crate::Options;
 use crate::load::{self, Guard, VERSION};
 use crate::probe::Probes;
 use crate::process::{Measured, now};
 use crate::registry::Stub;
-use crate::{Options, found};
 
 /// Nothing here stands still for so long.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
@@ -98,9 +99,7 @@ impl Stage {
             } else {
                 r#"kafka.properties."compression.type" = "none""#
             },
-            admin: found::client(bootstrap)
-                .create()
-                .context("creating an admin client")?,
+            admin: admin(bootstrap)?,
             named: Cell::new(0),
         })
     }
@@ -113,13 +112,13 @@ impl Stage {
     pub(crate) fn topic(&self, partitions: i32) -> Result<Topic<'_>> {
         self.named.set(self.named.get() + 1);
         let name = format!("bench-{}-{}", std::process::id(), self.named.get());
-        let topic = NewTopic::new(&name, partitions, TopicReplication::Fixed(1));
-        let made = self
-            .runtime
-            .block_on(self.admin.create_topics([&topic], &patiently()));
-        for made in made.context("creating a topic")? {
-            made.map_err(|(topic, error)| anyhow!("creating topic `{topic}`: {error}"))?;
-        }
+        self.runtime.block_on(create_topics(
+            &self.admin,
+            &[&name],
+            partitions,
+            1,
+            &patiently(),
+        ))?;
         self.until_led(&name, partitions)?;
         Ok(Topic {
             stage: self,

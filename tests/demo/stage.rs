@@ -6,14 +6,14 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
-use rdkafka::client::DefaultClientContext;
+use rdkafka::admin::AdminOptions;
+use redrive_testkit::setup::{DEFAULT_REPLICATION, admin, built_redrive, create_topics};
 use redrive_topology::environment::{Environment, Process, Unreadable};
 use redrive_topology::model::Topology;
 use tokio::runtime::Runtime;
 
 use crate::ledger::{DefaultId, Role, Rules};
-use crate::{found, readback};
+use crate::readback;
 
 const PARTITIONS: i32 = 6;
 
@@ -84,26 +84,16 @@ impl Stage {
 
     /// Source and output belong to the user; the others are made by `redrive topics apply`.
     fn make_topics(&self, bootstrap: &str, runtime: &Runtime) -> Result<()> {
-        let admin: AdminClient<DefaultClientContext> = found::client(bootstrap)
-            .create()
-            .context("creating an admin client")?;
-        // −1: as many replicas as the brokers do by default.
-        let topic = |role| {
-            Ok(NewTopic::new(
-                self.topic(role)?,
-                PARTITIONS,
-                TopicReplication::Fixed(-1),
-            ))
-        };
-        let wanted: Vec<NewTopic<'_>> = [Role::Source, Role::Output]
-            .into_iter()
-            .map(topic)
-            .collect::<Result<_>>()?;
+        let admin = admin(bootstrap)?;
+        let topics = [self.topic(Role::Source)?, self.topic(Role::Output)?];
         let options = AdminOptions::new().operation_timeout(Some(Duration::from_secs(20)));
-        let made = runtime.block_on(admin.create_topics(&wanted, &options));
-        for made in made.context("creating topics")? {
-            made.map_err(|(topic, error)| anyhow!("creating topic `{topic}`: {error}"))?;
-        }
+        runtime.block_on(create_topics(
+            &admin,
+            &topics,
+            PARTITIONS,
+            DEFAULT_REPLICATION,
+            &options,
+        ))?;
         let applied = self
             .redrive(&["topics", "apply", "-f", Self::FILE])?
             .output()
@@ -119,18 +109,7 @@ impl Stage {
 
     /// The redrive that was built beside this program, with the topology's variables.
     pub(crate) fn redrive(&self, arguments: &[&str]) -> Result<Command> {
-        let own = std::env::current_exe().context("finding this program")?;
-        let built = own
-            .ancestors()
-            .nth(2)
-            .context("this program is not where examples are built")?
-            .join("redrive");
-        ensure!(
-            built.exists(),
-            "`{}` is missing; `make demo` builds it",
-            built.display()
-        );
-        let mut command = Command::new(built);
+        let mut command = Command::new(built_redrive("demo")?);
         command
             .args(arguments)
             .envs(&self.variables)

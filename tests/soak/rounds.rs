@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use redrive_testkit::setup::built_redrive;
 use tokio::time::Instant;
 
 use crate::Options;
@@ -117,7 +118,7 @@ impl Soak {
             number,
             size,
             subject,
-            redrive: &redrive()?,
+            redrive: &built_redrive("soak")?,
             folder: &logs,
             enough: &|| self.end.is_near(),
             tell: &|what| say(&format!("{name}: {what}")),
@@ -224,22 +225,6 @@ fn report(state: &State) -> Verdict {
     } else {
         Verdict::Bad
     }
-}
-
-/// The redrive that was built beside this program.
-fn redrive() -> Result<PathBuf> {
-    let own = std::env::current_exe().context("finding this program")?;
-    let built = own
-        .ancestors()
-        .nth(2)
-        .context("this program is not where examples are built")?
-        .join("redrive");
-    ensure!(
-        built.exists(),
-        "`{}` is missing; `make soak` builds it",
-        built.display()
-    );
-    Ok(built)
 }
 
 fn commit() -> String {

@@ -19,6 +19,7 @@ pub mod random;
 pub mod readback;
 pub mod registry;
 pub mod server;
+pub mod setup;
 pub mod size;
 pub mod wait;
 pub mod watching;

@@ -6,8 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
-use rdkafka::client::DefaultClientContext;
+use rdkafka::admin::AdminOptions;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use redrive_topology::environment::Process;
 use redrive_topology::model::{Pipeline, Topology};
@@ -16,6 +15,7 @@ use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
 use crate::found;
+use crate::setup::{DEFAULT_REPLICATION, admin, create_topics};
 
 const PARTITIONS: i32 = 6;
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -85,13 +85,15 @@ impl Stage {
 
     /// Source and output belong to the user; the others are made by `redrive topics apply`.
     fn make_topics(&self, redrive: &Path, runtime: &Runtime) -> Result<()> {
-        // −1: as many replicas as the brokers do by default.
-        let topic = |name| NewTopic::new(name, PARTITIONS, TopicReplication::Fixed(-1));
-        let wanted = [topic(self.source()), topic(self.output()?)];
-        let made = runtime.block_on(self.admin()?.create_topics(&wanted, &options()));
-        for made in made.context("creating topics")? {
-            made.map_err(|(topic, error)| anyhow!("creating topic `{topic}`: {error}"))?;
-        }
+        let topics = [self.source(), self.output()?];
+        let admin = admin(&self.bootstrap)?;
+        runtime.block_on(create_topics(
+            &admin,
+            &topics,
+            PARTITIONS,
+            DEFAULT_REPLICATION,
+            &options(),
+        ))?;
         let until = Instant::now() + PATIENCE;
         loop {
             let mut apply = Command::new(redrive);
@@ -126,17 +128,11 @@ impl Stage {
         let names: Vec<&str> = names
             .filter(|name| own.iter().any(|own| name.starts_with(own)))
             .collect();
-        let removed = runtime.block_on(self.admin()?.delete_topics(&names, &options()));
+        let removed = runtime.block_on(admin(&self.bootstrap)?.delete_topics(&names, &options()));
         for removed in removed.context("deleting topics")? {
             removed.map_err(|(topic, error)| anyhow!("deleting topic `{topic}`: {error}"))?;
         }
         Ok(())
-    }
-
-    fn admin(&self) -> Result<AdminClient<DefaultClientContext>> {
-        found::client(&self.bootstrap)
-            .create()
-            .context("creating an admin client")
     }
 }
 
