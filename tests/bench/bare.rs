@@ -1,4 +1,5 @@
-//! What anybody would write with rdkafka or reqwest alone, each in a process of its own that is measured as redrive is.
+//! Baseline loops that use only rdkafka or reqwest. Each runs in its own process and is measured
+//! like redrive.
 
 mod http;
 mod kafka;
@@ -19,7 +20,7 @@ use crate::process::{self, Measured};
 use crate::stage::Stage;
 pub(crate) use kafka::Loop;
 
-// The names of the loops with so many producers in turn.
+// The row names of the loops, by the number of alternating producers.
 pub(crate) const ONE: &str = "(a) one producer";
 pub(crate) const TWO: &str = "(b) two in turn";
 pub(crate) const THREE: &str = "three in turn";
@@ -32,7 +33,7 @@ static TRANSACTIONS: AtomicU32 = AtomicU32::new(0);
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Bare {
     Kafka(Loop),
-    /// Calls without any Kafka.
+    /// HTTP calls without Kafka.
     Http {
         url: String,
         source: String,
@@ -51,7 +52,7 @@ impl Bare {
     }
 }
 
-/// The process of a loop, until SIGTERM.
+/// Runs a loop in this process until SIGTERM.
 pub(crate) fn run(order: &str) -> Result<()> {
     let (listen, bare): (String, Bare) = serde_json::from_str(order)?;
     signal_hook::flag::register_conditional_shutdown(
@@ -71,7 +72,7 @@ pub(crate) fn run(order: &str) -> Result<()> {
     }
 }
 
-/// Answers with the counts, under redrive's names.
+/// Serves the loop's counters under redrive's metric names.
 fn tell_counts(listener: &TcpListener) {
     let counts = [
         (process::EMITTED, &EMITTED),

@@ -1,4 +1,4 @@
-//! What a run has committed is what it should have: each record once, with its value and the same headers whoever wrote it.
+//! Checks a run's committed output: each record occurs once, with the expected value and headers.
 
 use anyhow::{Context, Result, ensure};
 use rdkafka::error::KafkaError;
@@ -9,7 +9,7 @@ use crate::found::{self, Isolation};
 use crate::load::{self, VALUE, VERSION};
 use crate::stage::{PATIENCE, Stage, Topic};
 
-/// Checks the results of so many records; when each was written, by its number.
+/// Checks the output of `records` records. Returns their timestamps, indexed by record number.
 pub(crate) fn results(stage: &Stage, output: &Topic<'_>, records: u32) -> Result<Vec<Option<i64>>> {
     each_once(
         stage,
@@ -20,7 +20,7 @@ pub(crate) fn results(stage: &Stage, output: &Topic<'_>, records: u32) -> Result
     )
 }
 
-/// Checks the copies of the records that failed; the milliseconds from when each was due until its result was written.
+/// Checks the retry copies. Returns the milliseconds from each copy's due time to its output.
 pub(crate) fn copies(
     stage: &Stage,
     tier: &str,
@@ -57,7 +57,7 @@ fn each_once(
     let mut open = found::partitions(&reader, topic)?;
     let (mut times, mut count) = (vec![None; usize::try_from(records)?], 0);
     let wanted = load::beginning_with(prefix, records);
-    // The marker of the last commit may be on its way when the end is first reached.
+    // The last commit marker may still be in flight at the first EOF.
     while !open.is_empty() || count < wanted {
         let polled = reader.poll(PATIENCE / 4);
         let record = match polled

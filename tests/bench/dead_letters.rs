@@ -1,4 +1,4 @@
-//! How long it takes to find one's way among many dead letters.
+//! Measures `redrive dlq` queries on many dead letters.
 
 use std::process::{Command, Stdio};
 use std::thread;
@@ -90,7 +90,8 @@ pub(crate) fn found(stage: &Stage) -> Result<Table> {
     Ok(table)
 }
 
-/// Runs one `redrive dlq` to its end; Linux tells of its memory only while it lives.
+/// Runs one `redrive dlq` command. Samples its memory while it runs, because Linux reports none
+/// after the exit.
 fn timed(stage: &Stage, output: &Topic<'_>, what: &str) -> Result<(Run, String)> {
     let printed = stage.folder.join("printed");
     let mut command: Command =

@@ -1,4 +1,4 @@
-//! An HTTP handler on loopback that answers with what it is sent.
+//! An HTTP echo handler on loopback.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, mpsc};
@@ -11,10 +11,10 @@ use tokio::net::TcpListener;
 use crate::process::wall;
 use crate::stage::Stage;
 
-/// Serves for as long as its stage lives.
+/// A running handler. It stops with the stage's runtime.
 pub(crate) struct Endpoint {
     pub(crate) url: String,
-    /// Of each call that says when it was due: how many milliseconds later it came.
+    /// For each call with a due time, the milliseconds by which it arrived late.
     pub(crate) lateness: mpsc::Receiver<f64>,
     calls: Arc<AtomicU32>,
 }
@@ -51,7 +51,7 @@ impl Endpoint {
         })
     }
 
-    /// Checks that it had so many calls since this was last asked.
+    /// Checks that there were `wanted` calls since the last check.
     pub(crate) fn had(&self, wanted: u32) -> Result<()> {
         let calls = self.calls.swap(0, Ordering::Relaxed);
         ensure!(

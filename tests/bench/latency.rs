@@ -1,4 +1,5 @@
-//! W5: from the sending of a record until a reader of what is committed has its result, at 1,000 records a second.
+//! W5: the latency from producing a record to reading its output with `read_committed`, at 1,000
+//! records per second.
 
 use std::ops::Range;
 use std::thread;
@@ -21,7 +22,7 @@ use crate::report::{Run, Table, percentiles};
 use crate::stage::{PARTITIONS, PATIENCE, Shape, Stage};
 use crate::throughput::REDRIVE;
 
-/// So many records go first and are not counted: they wait for the process to start.
+/// The number of warm-up records. They wait for the process to start and are not counted.
 const FIRST: u32 = 500;
 
 const APART: Duration = Duration::from_millis(1);
@@ -68,7 +69,8 @@ fn run(stage: &Stage, producers: Option<u32>) -> Result<Run> {
     Ok(run)
 }
 
-/// Milliseconds of each record, from when it was to be sent: a sender that is held up hides nothing.
+/// Each record's latency in milliseconds, measured from its scheduled send time to avoid
+/// coordinated omission.
 fn time(
     sender: &Sender,
     source: &str,

@@ -1,4 +1,5 @@
-//! How long after it is due a waiting record reaches an HTTP handler, while many wait and 1,000 a second come due.
+//! The delay from a retry's due time to its HTTP call, with many records waiting and 1,000 due per
+//! second.
 
 use anyhow::{Context, Result, ensure};
 use rdkafka::producer::BaseRecord;
@@ -12,10 +13,11 @@ use crate::stage::{PARTITIONS, PATIENCE, Shape, Stage};
 use crate::throughput::REDRIVE;
 use crate::{check, found};
 
-/// Of the tier, in milliseconds.
+/// The tier's delay, in milliseconds.
 const DELAY: i64 = 3_600_000;
 
-/// Until the first is due: time to start, and a millisecond more for so many records that are written to the tier before.
+/// The time until the first record is due: `LEAD` milliseconds for startup, plus one for every
+/// `WRITTEN_A_MILLISECOND` preloaded records.
 const LEAD: i64 = 5_000;
 const WRITTEN_A_MILLISECOND: u32 = 10;
 
@@ -41,7 +43,8 @@ fn run(stage: &Stage, endpoint: &Endpoint, due: u32, waiting: u32) -> Result<Run
     };
     stage.declare(&source, &output, &shape)?;
     let bulk = Sender::new(found::client(&stage.bootstrap).set("linger.ms", "50"))?;
-    // Batches as small as those of a redrive that fails 1,000 a second: large ones would all be fetched before the first is due.
+    // Use batches as small as redrive writes at 1,000 failures per second. Large batches would all
+    // be fetched before the first record is due.
     let (sender, tier) = (
         Sender::new(found::client(&stage.bootstrap).set("batch.num.messages", "20"))?,
         output.tier("1h"),

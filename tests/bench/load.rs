@@ -1,4 +1,4 @@
-//! The records that are read: keys of 16 bytes, no two alike, and values of 200.
+//! The source records: unique 16-byte keys and 200-byte values.
 
 use std::thread;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::stage::PATIENCE;
 /// The header with the version.
 pub(crate) const VERSION: &str = "rev";
 
-// What so many of the keys begin with.
+// Key prefixes that match all, a tenth and a thousandth of the records.
 pub(crate) const ALL: &str = "";
 pub(crate) const TENTH: &str = "0";
 pub(crate) const THOUSANDTH: &str = "000";
@@ -31,7 +31,7 @@ pub(crate) const SCHEMA: &str = r#"{"type":"record","name":"Order","fields":[
     {"name":"buyer","type":{"type":"record","name":"Buyer","fields":[{"name":"id","type":"string"}]}},
     {"name":"at","type":{"type":"long","logicalType":"timestamp-millis"}}]}"#;
 
-/// The value of this key in Avro: 200 bytes too, with key and version behind all else.
+/// The Avro value for a key. It also has 200 bytes, and the key and version are its last fields.
 pub(crate) fn avro(key: &[u8]) -> Vec<u8> {
     let items = [
         counted("A-12345678"),
@@ -55,7 +55,7 @@ pub(crate) fn avro(key: &[u8]) -> Vec<u8> {
     )
 }
 
-/// The digits of a record's number, the last one first.
+/// The digits of a record's number in reverse order.
 pub(crate) fn key(number: u32) -> Vec<u8> {
     format!("{number:016}").bytes().rev().collect()
 }
@@ -69,23 +69,23 @@ pub(crate) fn number(key: &[u8]) -> Option<usize> {
     key.iter().rev().try_fold(0, digit)
 }
 
-/// How many of so many records have a key that begins like this.
+/// How many of the first `records` keys start with `prefix`.
 pub(crate) fn beginning_with(prefix: &str, records: u32) -> u32 {
     prefix
         .bytes()
         .fold(records, |records, _| records.div_ceil(10))
 }
 
-/// Whether records have a version, and a guard goes by it.
+/// Whether the records have a version that a guard checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Guard {
     Latest,
-    /// By key and version in values of Avro. Records have the header too.
+    /// The key and version come from the Avro value. The records also have the header.
     InAvro,
     Without,
 }
 
-/// Writes so many records in a transaction that is left open: nobody reads one before [`Sender::commit`].
+/// Produces records in a transaction that stays open. They become visible at [`Sender::commit`].
 pub(crate) fn prepare(bootstrap: &str, topic: &str, records: u32, guard: Guard) -> Result<Sender> {
     let sender = Sender::transactional(found::client(bootstrap).set("linger.ms", "100"), topic)?;
     sender.0.begin_transaction().context("beginning")?;
@@ -109,7 +109,7 @@ pub(crate) fn prepare(bootstrap: &str, topic: &str, records: u32, guard: Guard) 
     Ok(sender)
 }
 
-/// A producer that places keys as redrive does.
+/// A producer with the same partitioner as redrive.
 pub(crate) struct Sender(pub(crate) ThreadedProducer<DefaultProducerContext>);
 
 impl Sender {
@@ -129,7 +129,7 @@ impl Sender {
         Ok(sender)
     }
 
-    /// Has it find a topic now, and not up to a second behind its first record.
+    /// Fetches the topic's metadata now. Otherwise the first record may wait up to a second for it.
     pub(crate) fn find(&self, topic: &str) -> Result<()> {
         self.0
             .client()
@@ -150,7 +150,7 @@ impl Sender {
         Ok(())
     }
 
-    /// Until nothing is in flight. The client's own flush looks only every 100 ms.
+    /// Waits until nothing is in flight. The client's own flush polls only every 100 ms.
     pub(crate) fn wait(&self) {
         while self.0.in_flight_count() > 0 {
             thread::sleep(Duration::from_micros(200));

@@ -1,7 +1,8 @@
-//! redrive beside what bounds it: bare loops on the same broker, in one run.
+//! Benchmarks redrive against baseline loops on the same broker, in one run.
 //!
-//! `make bench` and `make bench-quick` run it; docs/performance.md says what is measured, and how. It starts a Kafka of its
-//! own, unless it is told of one. A wrong result fails the run; a goal that is missed is told and does not.
+//! `make bench` and `make bench-quick` run it, and docs/performance.md describes the method. It
+//! starts its own Kafka unless `--bootstrap` is given. A wrong result fails the run; a missed goal
+//! is only reported.
 
 mod bare;
 mod capacity;

@@ -1,4 +1,4 @@
-//! A process that is measured, redrive or a bare loop alike: by its metrics, and by what Linux tells of it.
+//! Measures a redrive process or a baseline loop through its metrics and `/proc`.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -13,10 +13,10 @@ use crate::probe::Probes;
 use crate::report::{Figure, Run};
 use crate::stage::PATIENCE;
 
-/// Between two looks at the metrics, which cost the process something, too.
+/// The interval between scrapes. Each scrape costs the process CPU time.
 const LOOK: Duration = Duration::from_millis(40);
 
-/// Metrics by their name and a part of their labels.
+/// Selects series by metric name and a substring of the labels.
 pub(crate) type Series = (&'static str, &'static str);
 pub(crate) const EMITTED: Series = ("redrive_records_total", "fate=\"emit\"");
 pub(crate) const RETRIED: Series = ("redrive_records_total", "fate=\"retry\"");
@@ -24,17 +24,17 @@ pub(crate) const DEAD: Series = ("redrive_records_total", "fate=\"dead-letter\""
 pub(crate) const TRANSACTIONS: Series = ("redrive_transactions_total", "result=\"committed\"");
 pub(crate) const TASKS: Series = ("redrive_tasks", "state=\"running\"");
 
-/// Killed when dropped, if it still runs.
+/// A process under measurement. It is killed on drop.
 pub(crate) struct Measured {
     process: Process,
     probes: Probes,
     log: PathBuf,
 }
 
-/// What a process has done until some moment.
+/// The counters of a process at one moment.
 pub(crate) struct Sample {
     pub(crate) at: Instant,
-    /// Seconds of a processor.
+    /// CPU time in seconds.
     pub(crate) cpu: f64,
     metrics: String,
 }
@@ -71,7 +71,7 @@ impl Measured {
         })
     }
 
-    /// Fails where it ended by itself.
+    /// Takes a sample. Fails if the process has exited.
     pub(crate) fn sample(&mut self) -> Result<Sample> {
         if let Some(status) = self.process.try_wait()? {
             bail!(
@@ -85,7 +85,8 @@ impl Measured {
             .map(|said| said.text)
             .unwrap_or_default();
         let stat = read_proc(self.process.id(), "stat")?;
-        // The name stands in brackets and may hold anything. Times are in hundredths of a second.
+        // The name is in parentheses and may contain any character. Times are in hundredths of a
+        // second.
         let fields = stat
             .rsplit(')')
             .next()
@@ -112,21 +113,22 @@ impl Measured {
             .with_context(|| format!("waiting for `{count}` of {series:?}"))
     }
 
-    /// Takes a sample at this moment.
+    /// Sleeps until `moment` and takes a sample.
     pub(crate) fn at(&mut self, moment: Instant) -> Result<Sample> {
         thread::sleep(moment.saturating_duration_since(now()));
         self.sample()
     }
 
-    /// Watches it until so many records are done. Time counts from the last look before its first record is committed, so
-    /// neither joining a group nor finding topics does; processor time counts from its start.
+    /// Measures until `records` records are emitted. Wall time starts at the last sample before the
+    /// first commit, which excludes the group join and topic discovery. CPU time counts from the
+    /// start of the process.
     pub(crate) fn work(&mut self, records: u32) -> Result<Run> {
         let (first, _) = self.watch(|sample| sample.fates() > 0.0)?;
         let last = self.until(EMITTED, records)?;
         self.between(&Sample { cpu: 0.0, ..first }, &last)
     }
 
-    /// The figures of what it did between two moments.
+    /// The figures for the interval between two samples.
     pub(crate) fn between(&self, first: &Sample, last: &Sample) -> Result<Run> {
         let seconds = (last.at - first.at).as_secs_f64();
         let [records, transactions] =
@@ -149,7 +151,7 @@ impl Measured {
         Ok(run)
     }
 
-    /// A size in its `status`.
+    /// A size from `/proc/<id>/status`, in megabytes.
     pub(crate) fn megabytes(&self, name: &str) -> Result<f64> {
         megabytes(self.process.id(), name)
     }
@@ -168,7 +170,7 @@ impl Measured {
         Ok(())
     }
 
-    /// The looks just before and after something came to hold.
+    /// Returns the samples just before and after `holds` became true.
     fn watch(&mut self, holds: impl Fn(&Sample) -> bool) -> Result<(Sample, Sample)> {
         let (mut before, mut moved) = (
             Sample {
@@ -202,7 +204,7 @@ impl Measured {
     }
 }
 
-/// A size in the `status` of a process.
+/// A size from `/proc/<id>/status`, in megabytes.
 pub(crate) fn megabytes(id: u32, name: &str) -> Result<f64> {
     status_kib(id, name)?
         .map(|kib| f64::from(kib) * 1024.0 / 1e6)
@@ -214,12 +216,12 @@ pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// The time since 1970.
+/// The time since the Unix epoch.
 pub(crate) fn wall() -> Duration {
     SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
-/// As Kafka counts it.
+/// The current time as a Kafka timestamp.
 pub(crate) fn wall_millis() -> i64 {
     i64::try_from(wall().as_millis()).unwrap_or(i64::MAX)
 }

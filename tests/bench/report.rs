@@ -1,4 +1,4 @@
-//! Figures of runs, their medians and ratios, and whether they meet their goals.
+//! Collects the figures of runs, computes medians and ratios, and compares them with goals.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -6,7 +6,7 @@ use std::fmt;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// What is measured; named in JSON with its unit.
+/// A measured quantity. Its JSON name includes the unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Figure {
@@ -25,7 +25,7 @@ pub(crate) enum Figure {
 }
 
 impl Figure {
-    /// For people, with its decimals.
+    /// The column heading and the number of decimals.
     const fn heading(self) -> (&'static str, usize) {
         match self {
             Self::Seconds => ("seconds", 2),
@@ -47,7 +47,7 @@ impl Figure {
 /// The figures of one run.
 pub(crate) type Run = BTreeMap<Figure, f64>;
 
-/// The middle, the 99th hundredth and the largest of times in milliseconds.
+/// The median, 99th percentile and maximum of times in milliseconds.
 pub(crate) fn percentiles(mut times: Vec<f64>) -> Run {
     times.sort_unstable_by(f64::total_cmp);
     let at = |(figure, percent): (Figure, usize)| {
@@ -66,7 +66,7 @@ pub(crate) fn percentiles(mut times: Vec<f64>) -> Run {
     .collect()
 }
 
-/// What a figure should be.
+/// The goal for a figure.
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Wanted {
@@ -74,7 +74,7 @@ pub(crate) enum Wanted {
     AtMost(f64),
 }
 
-/// Runs that belong together, by row and round.
+/// Related runs, by row and round.
 pub(crate) struct Table {
     title: String,
     rows: Vec<Row>,
@@ -84,7 +84,7 @@ pub(crate) struct Table {
 struct Row {
     name: String,
     runs: Vec<Run>,
-    /// Of a row that is made of two others.
+    /// Set for a row that is derived from two others.
     decimals: Option<usize>,
 }
 
@@ -108,7 +108,7 @@ impl Table {
         }
     }
 
-    /// The next round of a row.
+    /// Adds a round to a row.
     pub(crate) fn add(&mut self, name: &str, run: Run) {
         let told = run.iter().map(|(figure, value)| {
             let (heading, decimals) = figure.heading();
@@ -125,17 +125,17 @@ impl Table {
         }
     }
 
-    /// A row of one over another, round by round, with its goals.
+    /// Adds a row with the per-round ratio of two rows, and its goals.
     pub(crate) fn ratio(&mut self, one: &str, other: &str, goals: &[(Figure, Wanted)]) {
         self.derive([one, "/", other], |one, other| one / other, goals);
     }
 
-    /// A row of one less another.
+    /// Adds a row with the difference of two rows.
     pub(crate) fn difference(&mut self, one: &str, other: &str, goals: &[(Figure, Wanted)]) {
         self.derive([one, "−", other], |one, other| one - other, goals);
     }
 
-    /// Holds the medians of a row against goals. What was not measured meets none.
+    /// Compares a row's medians with goals. A missing figure misses its goal.
     pub(crate) fn want(&mut self, row: &str, goals: &[(Figure, Wanted)]) {
         for (figure, wanted) in goals.iter().copied() {
             let found = medians(self.runs(row))
@@ -191,7 +191,7 @@ impl Table {
     }
 }
 
-/// As Markdown.
+/// Formats the table as Markdown.
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let figures: BTreeSet<_> = self

@@ -1,4 +1,4 @@
-//! How long a process that starts takes until it runs all its tasks.
+//! Measures the time from the start of a process until all its tasks are restored and running.
 
 use anyhow::Result;
 

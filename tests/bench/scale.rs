@@ -1,4 +1,4 @@
-//! What a record costs, and what a process costs that has nothing to do, along one axis at a time.
+//! Measures the cost per record and the idle cost, varying one dimension at a time.
 
 use std::thread;
 use std::time::Duration;
@@ -13,9 +13,9 @@ use crate::report::{Run, Table};
 use crate::stage::{PARTITIONS, Shape, Stage, Topic};
 use crate::{Part, check};
 
-/// From when all tasks run until what follows a start is over.
+/// The wait for startup work to end after all tasks are running.
 const SETTLE: Duration = Duration::from_secs(1);
-/// How long an idle process is watched.
+/// The duration of the idle measurement.
 const IDLE: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy)]
@@ -23,7 +23,7 @@ struct Point {
     partitions: i32,
     workers: u32,
     tiers: u32,
-    /// The records with such keys wait in the first tier.
+    /// Records with this key prefix wait in the first tier.
     waiting: Option<&'static str>,
 }
 
@@ -87,7 +87,8 @@ pub(crate) fn along(stage: &Stage, axes: &[Part]) -> Result<Table> {
         );
     }
     if axes.contains(&Part::Partitions) {
-        // Last: the broker is busy for a while with deleting so many. The lanes are source, control, replay and a tier.
+        // This runs last, because deleting so many partitions keeps the broker busy. The lanes are
+        // source, control, replay and one tier.
         let (beside, widest) = ("base, in turn with 600", "600 partitions × 4 lanes");
         measure(
             stage,
@@ -112,7 +113,7 @@ pub(crate) fn along(stage: &Stage, axes: &[Part]) -> Result<Table> {
     Ok(table)
 }
 
-/// The points take turns, since a machine is not equally fast for minutes.
+/// Measures the points in alternation, because the machine's speed drifts over minutes.
 fn measure(stage: &Stage, table: &mut Table, points: &[(&str, Point)]) -> Result<()> {
     let set = |(name, point): &(&str, Point)| set_up(stage, *point).context(name.to_string());
     let topics: Vec<_> = points.iter().map(set).collect::<Result<_>>()?;
@@ -165,7 +166,7 @@ fn set_up(stage: &Stage, point: Point) -> Result<(Topic<'_>, Topic<'_>)> {
     Ok((source, output))
 }
 
-/// A process that has its tasks and is idle gets all records at once.
+/// Starts a process, waits until it is idle, then commits all records at once.
 fn run(stage: &Stage, source: &Topic<'_>, output: &Topic<'_>) -> Result<Run> {
     let (begun, mut process) = (now(), stage.redrive(output)?);
     let start = process.until(TASKS, source.partitions)?.at - begun;

@@ -1,4 +1,4 @@
-//! The brokers, with topics and topologies that last as long as one measurement.
+//! Creates the topics and topologies of a measurement.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -18,16 +18,16 @@ use crate::probe::Probes;
 use crate::process::{Measured, now};
 use crate::registry::Stub;
 
-/// Nothing here stands still for so long.
+/// The timeout for any step that makes no progress.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Of every topic, but where that is what varies.
+/// The partition count, unless a benchmark varies it.
 pub(crate) const PARTITIONS: i32 = 6;
 
-/// Why records fail.
+/// The reason of planned failures.
 pub(crate) const REASON: &str = "flaky";
 
-/// The brokers, the sizes, and a folder for what is written to files.
+/// The broker address, the benchmark sizes and a working directory.
 pub(crate) struct Stage {
     pub(crate) bootstrap: String,
     pub(crate) records: u32,
@@ -35,28 +35,28 @@ pub(crate) struct Stage {
     pub(crate) folder: PathBuf,
     pub(crate) runtime: Runtime,
     redrive: PathBuf,
-    /// A line of every topology.
+    /// The compression setting, as a line of the topology.
     compression: &'static str,
     admin: AdminClient<DefaultClientContext>,
     named: Cell<u32>,
 }
 
-/// A topic with a name of its own. It is deleted when dropped, with all topics that are named after it.
+/// A uniquely named topic. Dropping it deletes the topic and all topics named after it.
 pub(crate) struct Topic<'a> {
     stage: &'a Stage,
     pub(crate) name: String,
     pub(crate) partitions: i32,
 }
 
-/// What a topology says; everything else is left at its default.
+/// The topology settings that benchmarks vary. All others keep their defaults.
 #[derive(Clone, Debug)]
 pub(crate) struct Shape {
-    /// Of an HTTP handler; else the value is passed through.
+    /// The URL of an HTTP handler. `None` selects the passthrough handler.
     pub(crate) url: Option<String>,
-    /// Of its calls.
+    /// The timeout of HTTP calls.
     pub(crate) timeout: Option<&'static str>,
     pub(crate) edition: u32,
-    /// Keys that begin like this fail their first attempt.
+    /// Keys with this prefix fail their first attempt.
     pub(crate) failing: Option<&'static str>,
     pub(crate) tiers: Vec<String>,
     pub(crate) guard: Guard,
@@ -104,7 +104,7 @@ impl Stage {
         })
     }
 
-    /// How many records a run takes that gets 1,000 a second.
+    /// The number of records for a run at 1,000 records per second.
     pub(crate) fn timed_records(&self) -> u32 {
         (self.records / 125).max(500)
     }
@@ -127,14 +127,15 @@ impl Stage {
         })
     }
 
-    /// A topic with so many records.
+    /// Creates a topic with `records` records.
     pub(crate) fn source(&self, records: u32, guard: Guard) -> Result<Topic<'_>> {
         let source = self.topic(PARTITIONS)?;
         load::prepare(&self.bootstrap, &source.name, records, guard)?.commit()?;
         Ok(source)
     }
 
-    /// Writes the topology of a pipeline, whose app is named after its output, and makes its topics.
+    /// Writes a pipeline's topology and creates its topics. The app is named after the output
+    /// topic.
     pub(crate) fn declare(
         &self,
         source: &Topic<'_>,
@@ -174,7 +175,8 @@ impl Stage {
             }
             Guard::Without => String::new(),
         };
-        // Workers learn of each other five times a session: they must have their parts before the records come.
+        // Workers discover each other five times per session timeout. They need their shares of the
+        // limits before records arrive.
         let session = if *workers > 1 {
             "workers.session-timeout = \"5s\""
         } else {
@@ -219,7 +221,7 @@ workers.threads = {workers}
         std::fs::write(self.folder.join(app), text).context("writing a topology")?;
         let mut apply = self.command(&["topics", "apply"], output, "127.0.0.1:0");
         let (begun, mut applied) = (now(), apply.output().context("running redrive")?);
-        // A slow broker takes longer for thousands of logs than the command waits.
+        // A slow broker needs longer for thousands of partitions than the command waits.
         while String::from_utf8_lossy(&applied.stderr).contains("hint: try again")
             && begun.elapsed() < PATIENCE
         {
@@ -257,7 +259,8 @@ workers.threads = {workers}
         command
     }
 
-    /// The controller has made a topic; the broker makes its logs a moment later.
+    /// Waits until every partition has a leader. The broker creates the logs shortly after the
+    /// controller creates the topic.
     fn until_led(&self, topic: &str, partitions: i32) -> Result<()> {
         let (client, begun) = (self.admin.inner(), now());
         let answers = |partition| {
@@ -278,12 +281,12 @@ workers.threads = {workers}
 }
 
 impl Topic<'_> {
-    /// A tier of the pipeline that has this output.
+    /// The name of a tier topic of the pipeline with this output.
     pub(crate) fn tier(&self, delay: &str) -> String {
         format!("{}.work.retry.{delay}", self.name)
     }
 
-    /// Its state topic.
+    /// The name of that pipeline's state topic.
     pub(crate) fn state(&self) -> String {
         format!("{}.work.state", self.name)
     }

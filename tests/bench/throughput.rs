@@ -1,4 +1,5 @@
-//! W1 to W4 and the guard: a source that is loaded before, worked off by redrive and by bare loops in turn.
+//! W1 to W4 and the guard benchmark: redrive and the baseline loops take turns processing a
+//! preloaded source.
 
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ const INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) fn none_fails(stage: &Stage) -> Result<Table> {
     let mut table = Table::new(format!("W1: none fails, {} records", stage.records));
     let work = Work::load(stage, stage.records, Shape::default())?;
-    // Not counted: the broker compiles its code first.
+    // A warm-up run for the broker's JIT compiler.
     work.by_redrive(&work.shape)?;
     for _ in 0..stage.rounds {
         work.round(&mut table, &[ONE, TWO, THREE])?;
@@ -144,7 +145,7 @@ pub(crate) fn of_avro(stage: &Stage) -> Result<Table> {
     Ok(table)
 }
 
-/// A loaded source, and what is to be done with it.
+/// A preloaded source and the workload to run on it.
 struct Work<'a> {
     stage: &'a Stage,
     source: Topic<'a>,
@@ -162,7 +163,7 @@ impl<'a> Work<'a> {
         })
     }
 
-    /// redrive, and then the loops with transactions as large as its own were.
+    /// Runs redrive, then the baseline loops with the transaction size that redrive reached.
     fn round(&self, table: &mut Table, loops: &[&str]) -> Result<()> {
         let run = self.by_redrive(&self.shape)?;
         let batch = *run

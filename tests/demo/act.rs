@@ -1,4 +1,4 @@
-//! The part of the demo in which records flow: counts fates as they become visible, kills one process, starts it again.
+//! The processing phase of the demo: counts committed fates, kills one process and restarts it.
 
 use std::time::Duration;
 
@@ -19,25 +19,25 @@ use crate::show::Interrupted;
 use crate::stage::Stage;
 use crate::watching::Watching;
 
-/// From the start of the processes on; on two idle cores it takes a third of this.
+/// The timeout, from the start of the processes. Two idle cores need a third of it.
 const BOUND: Duration = Duration::from_secs(150);
-/// From SIGTERM on: the drain of the topology, the leave, and some patience.
+/// The time allowed after SIGTERM: draining, leaving the group, and a margin.
 const STOPS_WITHIN: Duration = Duration::from_secs(55);
-/// How often the show looks around.
+/// The polling interval.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// The part in which records flow.
+/// The state of the processing phase.
 pub(crate) struct Act<'a> {
     handler: &'a HttpHandler,
     load: Load,
     stage: &'a Stage,
     processes: Vec<Instance>,
-    /// A calm run is a measurement: nothing else works beside it.
+    /// `None` with `--calm`, where a watch would disturb the measurement.
     watching: Option<&'a Watching>,
     kill: Kill,
 }
 
-/// Where the kill of one process stands.
+/// The progress of the kill and restart.
 #[derive(Clone, Copy)]
 enum Kill {
     Ahead,
@@ -63,7 +63,7 @@ impl<'a> Act<'a> {
         }
     }
 
-    /// Until every record has its fate; says how long that took from the first call on.
+    /// Runs until every record has a fate. Returns the time since the first handler call.
     pub(crate) fn play(
         &mut self,
         bootstrap: &str,
@@ -123,7 +123,7 @@ impl<'a> Act<'a> {
         Ok(took)
     }
 
-    /// Tells both processes to stop and waits until they have drained.
+    /// Sends SIGTERM to both processes and waits until they have drained.
     pub(crate) fn stop(&mut self) -> Result<()> {
         self.processes.iter().try_for_each(Instance::tell_to_stop)?;
         self.processes
@@ -131,7 +131,7 @@ impl<'a> Act<'a> {
             .try_for_each(|process| process.ended(STOPS_WITHIN))
     }
 
-    /// At how many cuts the ledger was right so far; the first at which it was not ends the run.
+    /// The number of cuts that the ledger has verified. Fails at the first finding.
     fn proved(&self) -> Result<u32> {
         let found = self.watching.map(Watching::found).unwrap_or_default();
         found
@@ -140,7 +140,7 @@ impl<'a> Act<'a> {
             .map_or(Ok(found.cuts), |finding| bail!("while it ran: {finding}"))
     }
 
-    /// Takes what became visible since the last look, and waits for it a little.
+    /// Counts newly committed fates, waiting briefly for them.
     fn count_fates(&self, fates: &BaseConsumer, output: &mut u64, dead: &mut u64) -> Result<()> {
         let until = Instant::now() + LOOK;
         while let Some(left) = until.checked_duration_since(Instant::now()) {

@@ -1,4 +1,4 @@
-//! What the flaky handler answers: it fails as each record's own plan says.
+//! The flaky handler's responses. Each record contains its planned failures.
 
 use axum::body::Bytes;
 use axum::http::StatusCode;
@@ -7,9 +7,10 @@ use axum::http::header::CONTENT_TYPE;
 use crate::http::{Answer, told};
 use crate::load::Plan;
 
-/// Answers 200 with the order itself, 500 while it is to fail, 422 where it is broken.
+/// Responds with 200 and the order, 500 for a planned failure, or 422 for an invalid order.
 ///
-/// Not 503: that reports an outage of the whole handler, and the circuit breaker would wait for it to end.
+/// A 503 would report an outage of the whole handler, and the circuit breaker would wait for it to
+/// end.
 pub(crate) fn answer(attempt: u32, order: Bytes) -> Answer {
     match Plan::of_value(&order) {
         None => told(StatusCode::BAD_REQUEST, "not an order"),

@@ -1,4 +1,4 @@
-//! One `redrive run` process.
+//! One redrive instance, which can be killed and restarted.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
@@ -9,11 +9,11 @@ use redrive_testkit::process::{Process, log_tail};
 
 use crate::stage::Stage;
 
-/// Killed when dropped, if it still runs.
+/// A `redrive run` instance. Its process is killed on drop.
 #[derive(Debug)]
 pub(crate) struct Instance {
     pub(crate) instance: usize,
-    /// Where its metrics are.
+    /// The address of its metrics endpoint.
     pub(crate) listen: SocketAddr,
     log: PathBuf,
     process: Option<Process>,
@@ -21,7 +21,7 @@ pub(crate) struct Instance {
 
 impl Instance {
     pub(crate) fn start(stage: &Stage, instance: usize, log: PathBuf) -> Result<Self> {
-        // Free now; nobody else takes it in the moment until the process does.
+        // Assumes that nothing else takes the port before the process binds it.
         let listen = TcpListener::bind("127.0.0.1:0")
             .and_then(|socket| socket.local_addr())
             .context("finding a port")?;
@@ -35,7 +35,7 @@ impl Instance {
         Ok(process)
     }
 
-    /// With the same identity, port and log.
+    /// Starts a process with the same instance id, port and log.
     pub(crate) fn start_again(&mut self, stage: &Stage) -> Result<()> {
         let mut command = stage.redrive(&[
             "run",
@@ -56,7 +56,7 @@ impl Instance {
             .map_or(Ok(()), |mut process| process.kill())
     }
 
-    /// Fails where it ended by itself.
+    /// Fails if the process has exited by itself.
     pub(crate) fn check(&mut self) -> Result<()> {
         let ended = match &mut self.process {
             Some(process) => process.try_wait()?,
@@ -74,12 +74,12 @@ impl Instance {
         }
     }
 
-    /// Sends SIGTERM: it finishes what runs, commits, and ends.
+    /// Sends SIGTERM to start a graceful shutdown.
     pub(crate) fn tell_to_stop(&self) -> Result<()> {
         self.process.as_ref().map_or(Ok(()), Process::terminate)
     }
 
-    /// Waits for its end. After `bound` it is killed, which is an error.
+    /// Waits for a successful exit. After `bound`, kills the process and fails.
     pub(crate) fn ended(&mut self, bound: Duration) -> Result<()> {
         let Some(process) = &mut self.process else {
             return Ok(());

@@ -1,4 +1,4 @@
-//! The records of the demo: who orders what, and how the handler will take it.
+//! Generates and produces the demo's orders, each with its planned failures.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,7 +14,7 @@ use crate::ledger::Report;
 use crate::progress::grouped;
 use crate::stage::Stage;
 
-/// How the handler takes an order.
+/// The handler's planned behaviour for an order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Plan {
     Succeeds,
@@ -24,7 +24,7 @@ pub(crate) enum Plan {
 }
 
 impl Plan {
-    /// Of 100 orders 5 fail once, 3 twice, 1 for ever, and 1 is broken.
+    /// Of 100 orders, 5 fail once, 3 fail twice, 1 always fails, and 1 is invalid.
     fn of(order: u32) -> Self {
         match order % 100 {
             10..15 => Self::Fails { times: 1 },
@@ -45,7 +45,7 @@ impl Plan {
         }
     }
 
-    /// Reads it back from an order.
+    /// Parses the plan from an order.
     pub(crate) fn of_value(value: &[u8]) -> Option<Self> {
         let order: serde_json::Value = serde_json::from_slice(value).ok()?;
         let word = order.get("plan")?.as_str()?;
@@ -127,7 +127,7 @@ impl Load {
         producer.flush(Duration::from_secs(30)).context("sending")
     }
 
-    /// Where the ledger's counts are not those that were planned.
+    /// Describes each count in the ledger's report that differs from the plan.
     pub(crate) fn differences(self, report: &Report) -> Vec<String> {
         let broken = self.count(|plan| plan == Plan::Broken);
         let for_ever = self.count(|plan| plan == Plan::FailsForEver);

@@ -1,7 +1,9 @@
-//! The demo: two redrive processes on the shipped `topology/orders.toml`, a flaky handler, a real Kafka, one SIGKILL in
-//! the middle, and at the end a ledger that was read back from Kafka and finds every record exactly once.
+//! The demo: two redrive processes run `topology/orders.toml` with a flaky handler on a real Kafka,
+//! and one is killed with SIGKILL. The ledger then reads Kafka back and checks that every record
+//! has exactly one fate.
 //!
-//! `make demo` runs it. It starts what it needs on free ports in a folder of its own, and stops it again.
+//! `make demo` runs it. It uses free ports and its own directory, and stops everything that it
+//! starts.
 
 mod act;
 mod handler;

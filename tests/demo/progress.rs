@@ -1,4 +1,4 @@
-//! What the demo says while it runs: a bar on a terminal, plain lines elsewhere; always on stderr.
+//! Progress output on stderr: a bar on a terminal, and plain lines elsewhere.
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -6,10 +6,10 @@ use std::time::Duration;
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::time::Instant;
 
-/// Between two plain lines.
+/// The interval between plain lines.
 const EVERY: Duration = Duration::from_secs(2);
 
-/// The one place that writes to the terminal while records flow.
+/// The only writer to the terminal while records are processed.
 #[derive(Debug)]
 pub(crate) struct Progress {
     begun: Instant,
@@ -34,7 +34,7 @@ impl Progress {
         }
     }
 
-    /// Something happened.
+    /// Prints a message.
     pub(crate) fn tell(&self, text: &str) {
         let line = format!("{:>3} s  {text}", self.begun.elapsed().as_secs());
         match &self.bar {
@@ -43,7 +43,7 @@ impl Progress {
         }
     }
 
-    /// So many records have their fate.
+    /// Reports that `done` records have a fate.
     pub(crate) fn show(&mut self, done: u64, text: &str) {
         if let Some(bar) = &self.bar {
             bar.set_position(done);
@@ -62,7 +62,7 @@ impl Progress {
     }
 }
 
-/// `20,000`
+/// Formats a number with thousands separators, such as `20,000`.
 pub(crate) fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();

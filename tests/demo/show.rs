@@ -1,4 +1,4 @@
-//! The course of the demo, from an empty folder to the ledger.
+//! Runs the demo from setup to the ledger's report.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,12 +19,12 @@ use crate::readback;
 use crate::stage::Stage;
 use crate::watching::Watching;
 
-/// How it ended.
+/// The result of the demo.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// All zeros are zero, all counts as planned.
+    /// The ledger found nothing, and all counts match the plan.
     Good,
-    /// They are not.
+    /// The ledger has findings, or a count differs from the plan.
     Bad,
 }
 
@@ -158,7 +158,7 @@ fn say_where_to_look(options: &Options, broker: &Broker, stage: &Stage) -> Resul
     Ok(())
 }
 
-/// Set by SIGINT and SIGTERM; whoever waits looks at it.
+/// A flag that SIGINT and SIGTERM set, and that wait loops check.
 pub(crate) struct Interrupted(Arc<AtomicBool>);
 
 impl Interrupted {

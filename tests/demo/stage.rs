@@ -1,4 +1,5 @@
-//! What the shipped topology makes of the demo's addresses: topics, group, and the rules of the ledger.
+//! Compiles the shipped topology with the demo's addresses, and derives the topics, group and
+//! ledger rules.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,7 +18,7 @@ use crate::readback;
 
 const PARTITIONS: i32 = 6;
 
-/// The topology with everything that it needs in Kafka.
+/// A topology whose topics exist.
 #[derive(Debug)]
 pub(crate) struct Stage {
     pub(crate) rules: Rules,
@@ -27,12 +28,12 @@ pub(crate) struct Stage {
 }
 
 impl Stage {
-    /// The shipped topology, from the project's root.
+    /// The shipped topology, relative to the repository root.
     pub(crate) const FILE: &str = "topology/orders.toml";
-    /// The variable of the topology that says where probes and metrics listen.
+    /// The topology's variable for the listen address of probes and metrics.
     pub(crate) const LISTEN: &str = "HTTP_LISTEN";
 
-    /// Compiles the topology and makes the topics.
+    /// Compiles the topology and creates the topics.
     pub(crate) fn set(bootstrap: &str, handler: &str, runtime: &Runtime) -> Result<Self> {
         let variables = BTreeMap::from([
             ("KAFKA_BOOTSTRAP", bootstrap.to_owned()),
@@ -82,7 +83,8 @@ impl Stage {
         &self.rules.source
     }
 
-    /// Source and output belong to the user; the others are made by `redrive topics apply`.
+    /// Creates the source and output as a user would. `redrive topics apply` creates the other
+    /// topics.
     fn make_topics(&self, bootstrap: &str, runtime: &Runtime) -> Result<()> {
         let admin = admin(bootstrap)?;
         let topics = [self.topic(Role::Source)?, self.topic(Role::Output)?];
@@ -107,7 +109,7 @@ impl Stage {
         Ok(())
     }
 
-    /// The redrive that was built beside this program, with the topology's variables.
+    /// Builds a command for the `redrive` binary of this build, with the topology's variables.
     pub(crate) fn redrive(&self, arguments: &[&str]) -> Result<Command> {
         let mut command = Command::new(built_redrive("demo")?);
         command
@@ -117,7 +119,7 @@ impl Stage {
         Ok(command)
     }
 
-    /// A command line that people can type.
+    /// Formats a command line that the user can copy.
     pub(crate) fn typed(&self, arguments: &str) -> String {
         let variables: Vec<String> = self
             .variables
@@ -132,7 +134,7 @@ impl Stage {
     }
 }
 
-/// The variables of the demo, then those of its own environment.
+/// The demo's variables, with the process environment as a fallback.
 struct Variables<'a>(&'a BTreeMap<&'static str, String>);
 
 impl Environment for Variables<'_> {

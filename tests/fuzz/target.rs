@@ -1,4 +1,5 @@
-//! What must hold of any schema with any bytes, and how they are made from those of the corpus.
+//! The Avro fuzz target: mutates the schemas and values of the corpus, and checks the codec's
+//! invariants.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Instant;
@@ -12,10 +13,10 @@ use redrive_testkit::allocator::count;
 use redrive_testkit::avro_limits::{LONGEST, MOST_BYTES};
 use redrive_testkit::random::Random;
 
-/// So many values are tried with each schema.
+/// The number of values tried per schema.
 const VALUES: usize = 32;
 
-/// Numbers at the edges of what lengths, counts and indexes can be, and bytes that are no UTF-8.
+/// Boundary values for lengths, counts and indexes, and invalid UTF-8.
 const NASTY: [&[u8]; 8] = [
     &[0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01],
     &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01],
@@ -29,7 +30,7 @@ const NASTY: [&[u8]; 8] = [
     &[0x02, 0x02, 0x02, 0x02],
 ];
 
-/// A schema, those that it refers to, and bytes.
+/// A schema, its referenced schemas, and an encoded value.
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     schema: Value,
@@ -44,7 +45,7 @@ pub(crate) struct Totals {
     pub(crate) values_refused: u64,
 }
 
-/// What another implementation has written, and what is made to hurt.
+/// Values written by another Avro implementation, and malicious ones.
 pub(crate) fn corpus() -> Vec<Entry> {
     let files = [
         include_str!("../cases/avro.json"),
@@ -68,7 +69,7 @@ pub(crate) fn corpus() -> Vec<Entry> {
     all.map(entry).collect()
 }
 
-/// The first seeds begin with the entries of the corpus as they are.
+/// Runs one seed. The first seeds start from the unchanged corpus entries.
 pub(crate) fn run(corpus: &[Entry], seed: u64, totals: &mut Totals) {
     let mut random = Random::new(seed);
     let own = corpus.get(usize::try_from(seed).unwrap());
@@ -116,7 +117,8 @@ pub(crate) fn run(corpus: &[Entry], seed: u64, totals: &mut Totals) {
     }
 }
 
-/// Whether the bytes are a value. One that is has JSON, and that JSON is written as a value again or refused.
+/// Returns whether the bytes decode. A decoded value must convert to JSON, which must encode again
+/// or be rejected.
 fn holds(schema: &Schema, bytes: &[u8]) -> bool {
     let (checked, json) = (schema.check(bytes), schema.to_json(bytes));
     let Ok(json) = json.inspect_err(|not| {
@@ -154,7 +156,7 @@ fn stands<T>(entry: &Entry, bytes: &[u8], work: impl FnOnce() -> T) -> T {
     })
 }
 
-/// Any part of a document.
+/// Picks a random node of a JSON document.
 fn part<'a>(json: &'a mut Value, random: &mut Random) -> &'a mut Value {
     let inner = json
         .as_array()

@@ -1,4 +1,5 @@
-//! What must hold of the topology, tokens and import parsers with any input, and how inputs are made from samples.
+//! The fuzz targets for the topology, tokens and import parsers: mutates samples and checks each
+//! parser's invariants.
 
 use std::panic::catch_unwind;
 use std::path::Path;
@@ -11,14 +12,14 @@ use redrive_topology::model::Topology;
 use redrive_testkit::allocator::count;
 use redrive_testkit::random::Random;
 
-/// What docs/limits.md promises.
+/// The memory limit in docs/limits.md.
 const MOST_BYTES: usize = 100_000_000;
-/// This is no optimised build, and the machine has other work.
+/// Generous, because test builds are not fully optimised and share the machine.
 const LONGEST: Duration = Duration::from_secs(10);
-/// No message is wider, and no refusal has more lines.
+/// The maximum width and line count of an error message.
 const WIDEST: usize = 500;
 const MOST_LINES: usize = 200;
-/// Stands in the samples as a token and as a record's value, which no refusal may repeat.
+/// A token and record value in the samples. No error message may contain it.
 const SECRET: &str = "s3cret-s3cret-s3cret";
 
 const TOKENS: &str = r#"["ada@shop.example"]
@@ -33,7 +34,7 @@ const IMPORT: &str = r#"{"case":"in/3/17#1","state":"open","at":1798293806000,"p
 {"state":"wont-fix","at":-1,"place":"t/0/9223372036854775807","key":null,"value":{"b64":"AP8B"},"headers":[["a",{"b64":""}]]}
 "#;
 
-/// Values at the edges of what the parsers take, separated by `|`.
+/// Boundary values for the parsers, separated by `|`.
 const VALUES: &str = r#"0|-1|1e400|nan|true|""|[]|{}|[[]]|[{}]|null|0xffffffffffffffffff|9223372036854775807|9999-12-31T23:59:60Z|
 2026-12-26|"2026-12-26 14:03:26 UTC"|"0000-01-01 00:00 +2359"|"9999/12/31 23:59:60.9-25:59"|"1798293806000"|"1h30m"|"1.5 days"|
 "PT0.001S"|"18446744073709551615ms"|"175307616.9w"|"1,5s"|"10 MiB"|"99999999999EiB"|"2.5/min"|"0.000000001/7304484d"|"4294967295/1ms"|
@@ -56,7 +57,7 @@ pub(crate) struct Totals {
     pub(crate) refused: u64,
 }
 
-/// A variable or a file holds its own name, and one without a name does not exist.
+/// An environment in which each variable and file contains its own name. Empty names do not exist.
 struct Echo;
 
 impl Environment for Echo {
@@ -82,7 +83,8 @@ impl Parser {
     pub(crate) fn samples(self) -> Vec<Vec<u8>> {
         match self {
             Self::Topology => {
-                // The bad files have every key between them; the good ones let a change get further.
+                // The invalid files together cover every key. The valid ones let a mutation reach
+                // later checks.
                 let root = Path::new(env!("CARGO_MANIFEST_DIR"));
                 let folders = ["topology"; 30]
                     .into_iter()
@@ -104,7 +106,8 @@ impl Parser {
         }
     }
 
-    /// Tries one input. Panics, with the seed, where the parser panics, takes too much, or gives an unreadable refusal.
+    /// Tries one input. Panics with the seed if the parser panics, exceeds a limit or returns an
+    /// unreadable error.
     #[expect(
         clippy::disallowed_methods,
         reason = "the bound of what an input may take"
@@ -150,7 +153,7 @@ impl Parser {
         }
     }
 
-    /// It names a place, fits a terminal, and repeats no secret.
+    /// Whether the error names a location, fits a terminal and contains no secret.
     fn is_readable(self, refusal: &str) -> bool {
         let fits = |line: &str| {
             line.chars().count() <= WIDEST && !line.contains(|c: char| c.is_control() && c != '\t')
@@ -160,7 +163,7 @@ impl Parser {
         } else {
             "line "
         };
-        // A change may make a token the name of a person, which is shown in backticks.
+        // A mutation may turn a token into a user name, which is shown in backticks.
         let shows_secret = refusal
             .split('`')
             .step_by(2)

@@ -1,4 +1,5 @@
-//! Avro that is made to hurt: an error, within bounds of memory and time. And what it takes to read Avro that is not.
+//! Malicious Avro must fail within memory and time limits. Also measures the cost of decoding valid
+//! Avro.
 
 use std::time::Instant;
 
@@ -22,7 +23,7 @@ fn array(items: Value) -> Value {
     json!({ "type": "array", "items": items })
 }
 
-/// A schema, bytes, and what they should have been.
+/// Each case has a schema, malformed bytes and the expected error text.
 fn malformed() -> Vec<(Value, Vec<u8>, &'static str)> {
     let doubling = (1..25).fold(record("R0", &[]), |inner, level| {
         record(
@@ -84,7 +85,7 @@ fn malformed() -> Vec<(Value, Vec<u8>, &'static str)> {
     ]
 }
 
-/// The words of the error, and the most bytes that were allocated at a time.
+/// Returns the error message and the peak allocation in bytes.
 #[expect(
     clippy::disallowed_methods,
     reason = "the bound of what a value may take"

@@ -1,4 +1,5 @@
-//! Values that are JSON: nothing is allocated to read a document, and one thing for what is found in it.
+//! JSON values: scanning a document allocates nothing, and the extracted fields take one
+//! allocation.
 
 use std::hint::black_box;
 use std::time::Instant;
@@ -14,7 +15,7 @@ use redrive_topology::model::Topology;
 
 use redrive_testkit::allocator::count;
 
-/// About 1 KiB, as orders look: half of it short, half of it one text.
+/// An order of about 1 KiB: half short fields, half one long string.
 fn document() -> String {
     let item = r#"{"sku":"A-1234","quantity":3,"price":12.50,"tags":["x","y"]}"#;
     let items = [item; 8].join(",");
@@ -47,7 +48,7 @@ decode = "json"
 identity.operation-id = { json = "/operation/id" }
 order = { guard = "latest", version = { json = "/version" }, key = { json = "/customer/id" }, co-partitioned = true }
 "#;
-    // As records come: each value a part of what the whole record was copied to.
+    // As in a consumed record, the value is a slice of one buffer for the whole record.
     let whole = Bytes::from([b"key", document().as_bytes()].concat());
     let (key, value) = (whole.slice(..3), whole.slice(3..));
     for (keys, each) in [(keys, 1), ("", 0)] {

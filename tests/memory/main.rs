@@ -1,6 +1,6 @@
-//! How many bytes things take that there are millions of, counted where they are allocated.
+//! Measures the memory of structures that exist by the million, with a counting allocator.
 //!
-//! A target of its own: the counting allocator would slow down all others.
+//! This is a separate target because the allocator would slow down the other tests.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

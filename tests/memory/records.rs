@@ -1,4 +1,4 @@
-//! What the core allocates for a record that is done at its first attempt.
+//! Measures the engine's allocations for a record that succeeds on its first attempt.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The version table: 56 bytes a key at rest, 80 at the peak of growth, none for a lookup.
+//! The version table takes 56 bytes per key at rest and 80 while it grows. A lookup allocates
+//! nothing.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -7,9 +8,9 @@ use redrive_core::guard::{Entry, KeyHasher, Version, VersionTable};
 
 use redrive_testkit::allocator::count;
 
-/// At rest, with everything that the table takes.
+/// The limit at rest, including all overhead.
 const BYTES_PER_KEY: usize = 56;
-/// While it grows.
+/// The limit while the table grows.
 const BYTES_PER_KEY_AT_PEAK: usize = 80;
 
 fn keys() -> u64 {
@@ -25,7 +26,7 @@ fn keys() -> u64 {
     }
 }
 
-/// As a key of orders looks.
+/// A typical order key.
 fn key(number: u64) -> [u8; 24] {
     let mut key = *b"order-000000000000000000";
     let digits = key[6..].iter_mut().rev();
@@ -47,7 +48,7 @@ fn table() -> VersionTable {
     VersionTable::new(KeyHasher::new(0x5eed))
 }
 
-/// The most bytes a key, and at how many keys.
+/// The highest bytes per key, and the key count at which it occurred.
 #[derive(Clone, Copy, Debug, Default, PartialEq, PartialOrd)]
 struct Worst {
     bytes: f64,
@@ -113,7 +114,7 @@ fn nothing_is_allocated_for_a_lookup_or_another_version_of_a_known_key() {
     assert_eq!((count().allocations, found), (before, 100_000));
 }
 
-/// Figures, and a ceiling that only a mistake of its kind reaches, such as a search through all keys.
+/// Prints timings. The limit catches only a wrong complexity, such as a scan of all keys.
 #[test]
 fn keys_are_set_and_looked_up_in_no_time() {
     let mut table = table();
@@ -122,7 +123,7 @@ fn keys_are_set_and_looked_up_in_no_time() {
             table.set(table.hash(&key(number)), entry(number));
         }
     });
-    // 7,919 is a prime that no number of keys here shares a factor with: every key once, none beside the one before.
+    // 7,919 is coprime to every key count here, so each key is visited once, in scattered order.
     let known = timed("looked up, known", || {
         for number in 0..keys() {
             assert!(black_box(table.get(table.hash(&key(number * 7_919 % keys())))).is_some());
@@ -142,7 +143,7 @@ fn keys_are_set_and_looked_up_in_no_time() {
     }
 }
 
-/// How long it takes for each key.
+/// Returns the time per key.
 fn timed(what: &str, run: impl FnOnce()) -> Duration {
     #[expect(clippy::disallowed_methods, reason = "time is what is measured")]
     let from = Instant::now();
@@ -156,7 +157,7 @@ fn timed(what: &str, run: impl FnOnce()) -> Duration {
     took / keys
 }
 
-/// As Linux tells it.
+/// The resident memory that Linux reports.
 fn resident() -> Option<usize> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status

@@ -1,8 +1,8 @@
-//! How much a whole run is to do, and what share of it a round has.
+//! The totals that a soak run must reach, and each round's share of them.
 
 use crate::chaos::{Done, Size};
 
-/// A whole run.
+/// The totals of a complete run.
 pub(crate) const GOAL: Done = Done {
     records: 1_000_000,
     kills: 100,
@@ -12,13 +12,13 @@ pub(crate) const GOAL: Done = Done {
     rolls: 6,
 };
 
-/// With so many records a round has its share of faults: six SIGKILLs, and most of the others once.
+/// A round of this many records has six SIGKILLs and one of most other faults.
 const SHARE: usize = 50_000;
 
-/// What the round of this number holds.
+/// The records and faults of round `number`.
 pub(crate) fn size(number: usize, records: usize) -> Size {
     let of = |faults: usize| (faults * records).div_ceil(SHARE);
-    // Those that are not in every round.
+    // Some faults occur only in every second round.
     let every_second = |odd: bool| if (number % 2 == 1) == odd { of(1) } else { 0 };
     Size {
         records,
@@ -30,7 +30,7 @@ pub(crate) fn size(number: usize, records: usize) -> Size {
     }
 }
 
-/// What is done of what, with a name for each.
+/// The name, progress and goal of each total.
 pub(crate) fn compared(done: &Done) -> [(&'static str, usize, usize); 6] {
     [
         ("records", done.records, GOAL.records),

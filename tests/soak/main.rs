@@ -1,7 +1,9 @@
-//! The soak: rounds of chaos on three Kafka nodes until a million records went through a hundred SIGKILLs, and the ledger
-//! of every one of them; then the same schedule on a naive worker, which must fail.
+//! The soak test: runs audited chaos rounds on three Kafka nodes until a million records have
+//! passed through a hundred SIGKILLs. A control run applies the same schedule to a naive worker,
+//! which must fail the audit.
 //!
-//! `make soak` runs it. What is done is kept in a folder, so that a run that was ended goes on with its next round.
+//! `make soak` runs it. Progress is saved in a directory, so an interrupted run resumes with its
+//! next round.
 
 mod goal;
 mod naive_worker;

@@ -1,5 +1,6 @@
-//! The naive worker: an ordinary loop of consumer, handler and transactional producer, which commits its offsets apart from
-//! its transactions, as consumers do by themselves. Whoever kills it doubles records: the soak's ledger must find them.
+//! The naive worker: a consumer, an HTTP call and a transactional producer, with offsets
+//! auto-committed outside the transactions. Killing it duplicates records, which the ledger must
+//! detect.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,15 +17,15 @@ use tokio::time::Instant;
 use crate::chaos::naive::Work;
 use crate::found;
 
-/// Records of a transaction.
+/// The number of records per transaction.
 const BATCH: usize = 200;
 /// How long a batch may fill.
 const FILLS_WITHIN: Duration = Duration::from_millis(50);
-/// As many as the ladder of the round's pipeline has.
+/// The number of attempts in the retry schedule of the round's pipeline.
 const MOST_ATTEMPTS: u32 = 4;
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A record with its place.
+/// A consumed record with its position.
 #[derive(Clone, Debug)]
 struct Taken {
     partition: i32,
@@ -33,19 +34,19 @@ struct Taken {
     value: Vec<u8>,
 }
 
-/// What became of a record.
+/// The outcome of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Done,
     Dead { reason: &'static str, attempt: u32 },
 }
 
-/// Works until it is told to end; ends with an error as soon as anything goes wrong.
+/// Runs until SIGTERM, or until the first error.
 pub(crate) fn run(work: &Work) -> Result<()> {
     let end = Arc::new(AtomicBool::new(false));
     signal_hook::flag::register(signal_hook::consts::SIGTERM, Arc::clone(&end))
         .context("listening")?;
-    // reqwest wants one even for plain HTTP.
+    // reqwest needs a crypto provider even for plain HTTP.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let client = Client::builder()
         .no_proxy()
@@ -73,7 +74,8 @@ pub(crate) fn run(work: &Work) -> Result<()> {
         .set("group.id", &work.group)
         .set("auto.offset.reset", "earliest")
         .set("session.timeout.ms", "6000")
-        // Here is the fault: what was worked off is committed by a timer (of 5 s, the client's default), in no transaction.
+        // This is the deliberate bug: offsets are committed on a timer (5 s by default), outside
+        // the transaction.
         .set("enable.auto.commit", "true")
         .set("enable.auto.offset.store", "false")
         .create()
@@ -102,7 +104,7 @@ fn take(consumer: &BaseConsumer) -> Result<Vec<Taken>> {
     {
         match consumer.poll(left) {
             Some(Ok(record)) => batch.push(taken(&record)),
-            // A node may be away.
+            // A node may be unavailable.
             Some(Err(error)) => eprintln!("{error}"),
             None => {}
         }
@@ -119,7 +121,7 @@ fn taken(record: &BorrowedMessage<'_>) -> Taken {
     }
 }
 
-/// Tries again at once, as often as the ladder would.
+/// Calls the handler, and retries without delay up to `MOST_ATTEMPTS`.
 async fn handle(work: &Work, client: &Client, taken: &Taken) -> Result<Fate> {
     let id = id(work, taken);
     for attempt in 1..=MOST_ATTEMPTS {

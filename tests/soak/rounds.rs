@@ -1,4 +1,4 @@
-//! Round after round until the goal is reached or the time is up, and what came of it.
+//! Runs rounds until the goal or the time limit is reached, and reports the result.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -17,15 +17,15 @@ use crate::goal::{self, compared};
 use crate::handler;
 use crate::state::{Found, State};
 
-/// How it ended.
+/// The result of the soak test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// All zeros are zero, and the control run's are not.
+    /// The ledger found nothing for redrive, and had findings in the control run.
     Good,
     Bad,
 }
 
-/// The first round's schedule, which the control run has too.
+/// The round whose schedule the control run also uses.
 const FIRST: usize = 1;
 
 pub(crate) fn run(options: &Options) -> Result<Verdict> {
@@ -71,7 +71,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
     Ok(report(&state))
 }
 
-/// A run that is complete is not gone on with.
+/// Resumes the saved run, or starts a new one. A complete run is not resumed.
 fn begin_or_go_on(options: &Options, folder: &Path) -> Result<State> {
     let kept = if options.fresh {
         None
@@ -97,7 +97,7 @@ fn begin_or_go_on(options: &Options, folder: &Path) -> Result<State> {
     }
 }
 
-/// What all rounds share.
+/// The state that all rounds share.
 struct Soak {
     cluster: Arc<Cluster>,
     folder: PathBuf,
@@ -254,7 +254,7 @@ fn say(text: &str) {
     eprintln!("soak: {text}");
 }
 
-/// When nothing new is begun: after the minutes that were given, or at SIGINT or SIGTERM.
+/// The stop condition: the time limit, SIGINT or SIGTERM.
 struct End {
     at: Option<Instant>,
     interrupted: Arc<AtomicBool>,

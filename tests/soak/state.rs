@@ -1,4 +1,4 @@
-//! What a run has done so far, in a file, so that another one can go on from there.
+//! Saves the progress of a soak run in a file, so that it can be resumed.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -8,33 +8,33 @@ use serde::{Deserialize, Serialize};
 
 use crate::chaos::{Done, Outcome};
 
-/// A run up to its last round.
+/// The progress of a run up to its last completed round.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct State {
     pub(crate) seed: u64,
-    /// Rounds that are over.
+    /// The number of completed rounds.
     pub(crate) rounds: usize,
     pub(crate) done: Done,
     pub(crate) found: Found,
-    /// While records flowed.
+    /// The time spent processing records.
     pub(crate) seconds: u64,
-    /// What the naive worker did on the schedule of the first round.
+    /// The findings for the naive worker on the first round's schedule.
     pub(crate) control: Option<Found>,
 }
 
-/// What the ledger found.
+/// The ledger's findings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Found {
     pub(crate) lost: usize,
     pub(crate) doubled: usize,
     pub(crate) early: usize,
-    /// Of every other kind, and counts that are not as planned.
+    /// Findings of other kinds, and counts that differ from the plan.
     pub(crate) others: usize,
-    /// Calls that the handler had seen before.
+    /// Repeated handler calls.
     pub(crate) repeated: usize,
-    /// What must not happen, apart from what the ledger finds.
+    /// Failures other than the ledger's findings.
     pub(crate) surprises: usize,
-    /// Processes that ended with an error that they told, and were started again.
+    /// Processes that exited with a reported error and were restarted.
     pub(crate) gave_up: usize,
 }
 
@@ -80,7 +80,7 @@ impl State {
         }
     }
 
-    /// `None`: nothing is kept there.
+    /// Returns `None` if the directory has no saved run.
     pub(crate) fn load(folder: &Path) -> Result<Option<Self>> {
         let file = file(folder);
         if !file.exists() {
@@ -93,7 +93,7 @@ impl State {
             .with_context(|| format!("reading `{}`; --fresh begins anew", file.display()))
     }
 
-    /// Whole or not at all.
+    /// Saves the state atomically.
     pub(crate) fn save(&self, folder: &Path) -> Result<()> {
         let file = file(folder);
         let new = file.with_extension("new");
@@ -102,7 +102,7 @@ impl State {
         std::fs::rename(&new, &file).with_context(|| format!("writing `{}`", file.display()))
     }
 
-    /// A round is over.
+    /// Adds a completed round.
     pub(crate) fn add(&mut self, outcome: &Outcome) {
         self.rounds += 1;
         self.done += outcome.done;

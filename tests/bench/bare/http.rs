@@ -1,4 +1,4 @@
-//! Calls with redrive's headers and as many at a time as it makes. Nothing is read from Kafka, or written.
+//! The HTTP baseline: calls with redrive's headers and concurrency, without Kafka.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[tokio::main]
 pub(super) async fn run(url: &str, source: &str, records: u32) -> Result<()> {
-    // reqwest wants one even for plain HTTP.
+    // reqwest needs a crypto provider even for plain HTTP.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let client = Client::builder().no_proxy().timeout(TIMEOUT).build()?;
     let mut callers = JoinSet::new();

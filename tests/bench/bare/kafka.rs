@@ -1,6 +1,8 @@
-//! A loop that reads, writes what redrive would, and commits that with its offsets, with one producer or several in turn.
+//! The Kafka baseline: a transactional consume-produce loop that writes the same records as
+//! redrive, with one or several alternating producers.
 //!
-//! It avoids the known traps of the client: a full queue is refilled at once, and nothing is in flight at a commit.
+//! It avoids known slow paths of the client: a full queue is refilled at once, and nothing is in
+//! flight at a commit.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -20,13 +22,14 @@ use crate::load::{Guard, Sender};
 use crate::process::{now, wall_millis};
 use crate::stage::{PARTITIONS, PATIENCE, Shape, Stage, Topic};
 
-/// Of the tier, in milliseconds.
+/// The tier's delay, in milliseconds.
 const DELAY: i64 = 1_000;
 
-/// The longest wait for the source while the tier is not looked at. The client spins through a shorter one.
+/// The longest poll of the source before the tier is checked. The client busy-waits on shorter
+/// timeouts.
 const GLANCE: Duration = Duration::from_millis(5);
 
-/// What a loop does.
+/// The configuration of a loop.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Loop {
     bootstrap: String,
@@ -36,9 +39,9 @@ pub(crate) struct Loop {
     state: Option<String>,
     failing: Option<String>,
     producers: u32,
-    /// A transaction is committed with so many records,
+    /// A transaction is committed when it has this many records.
     pub(crate) batch: f64,
-    /// or when a poll gives nothing and it is this old.
+    /// A transaction is also committed when a poll returns nothing and the transaction is this old.
     pub(crate) interval: Duration,
 }
 
@@ -53,7 +56,7 @@ struct Open<'a> {
 }
 
 impl Loop {
-    /// One that does the work of a topology, on its topics, and commits after every poll.
+    /// A loop that does the work of a topology on its topics, and commits after every poll.
     pub(crate) fn like(
         stage: &Stage,
         [source, output]: [&Topic<'_>; 2],

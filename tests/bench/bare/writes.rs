@@ -1,4 +1,4 @@
-//! The records that redrive writes, made by hand.
+//! Builds the records that redrive would write, for the baseline loops.
 
 use std::io::Write;
 
@@ -41,7 +41,7 @@ pub(crate) const COPY: [&str; 19] = [
     DUE,
 ];
 
-/// The headers of the result of a source record or of a copy. `text` is room to write in.
+/// The output headers for a source record or a retry copy. `text` is a scratch buffer.
 pub(super) fn of_result(record: &BorrowedMessage<'_>, text: &mut Vec<u8>) -> Result<OwnedHeaders> {
     let mut headers = OwnedHeaders::new_with_capacity(3);
     text.clear();
@@ -69,7 +69,7 @@ pub(super) fn of_result(record: &BorrowedMessage<'_>, text: &mut Vec<u8>) -> Res
     }))
 }
 
-/// The headers of the copy of a record that failed its first attempt `at` this time.
+/// The headers of the retry copy of a record whose first attempt failed at `at`.
 pub(crate) fn of_copy(
     (topic, partition, offset): (&str, i32, i64),
     at: i64,
@@ -97,7 +97,7 @@ pub(crate) fn of_copy(
     )
 }
 
-/// The value of the entry that says that a record's version is applied.
+/// The state entry that marks a record's version as applied.
 pub(super) fn applied(record: &BorrowedMessage<'_>) -> Result<bytes::Bytes> {
     let applied = Applied {
         record_key: None,
@@ -112,7 +112,7 @@ pub(super) fn applied(record: &BorrowedMessage<'_>) -> Result<bytes::Bytes> {
     Ok(applied.to_bytes())
 }
 
-/// When a copy is due.
+/// The due time of a retry copy.
 pub(crate) fn due(record: &BorrowedMessage<'_>) -> Option<i64> {
     str::from_utf8(header(record, DUE)?).ok()?.parse().ok()
 }

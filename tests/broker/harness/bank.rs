@@ -1,5 +1,5 @@
-//! A service behind HTTP that is not idempotent: every payment that it takes is an effect. It can be asked about an operation,
-//! it can be away in several ways, and it mistreats a payment as the payment's value says.
+//! A non-idempotent HTTP payment service: every accepted payment has an effect. It supports verify
+//! requests and several kinds of outage. A payment's value selects how the service misbehaves.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,28 +17,29 @@ use crate::server::{Seen, bytes, request};
 
 /// The payment is applied and answered with its value.
 pub(crate) const SOUND: &str = "sound";
-/// It is applied and never answered.
+/// The payment is applied and gets no response.
 pub(crate) const HANGS: &str = "hangs";
-/// It is applied, and the connection reset.
+/// The payment is applied and the connection is reset.
 pub(crate) const RESETS: &str = "resets";
-/// It is applied, and the answer ends within its body.
+/// The payment is applied and the response body is truncated.
 pub(crate) const CUTS: &str = "cuts";
-/// At its first attempt the connection is reset, and nothing is applied.
+/// The first attempt gets a connection reset and is not applied.
 pub(crate) const DROPS: &str = "drops";
-/// Its first attempt is answered with 409.
+/// The first attempt gets a 409 response.
 pub(crate) const CONFLICTS: &str = "conflicts";
 
-/// "Not applied" must be final. So a verify waits until the bank's one thread has read what lay in other connections.
+/// "Not applied" must be final, so a verify request waits until the service's only thread has read
+/// its other connections.
 const SETTLE: Duration = Duration::from_millis(20);
 
-/// How the bank is away.
+/// A kind of outage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outage {
-    /// Its connections are closed, and new ones refused.
+    /// Open connections are closed and new ones are refused.
     Refused,
-    /// Everything is answered with 503.
+    /// Every request gets a 503 response.
     Unavailable,
-    /// Payments are applied, and nothing is answered.
+    /// Payments are applied, but no request gets a response.
     Silent,
 }
 
@@ -48,26 +49,26 @@ pub(crate) struct Call {
     /// Milliseconds since the epoch.
     pub(crate) at: i64,
     pub(crate) operation: String,
-    /// `None`: it is a verify.
+    /// `None` for a verify request.
     pub(crate) attempt: Option<u32>,
 }
 
-/// What the bank knows.
+/// The service's records of calls and payments.
 #[derive(Debug, Default)]
 pub(crate) struct Books {
     pub(crate) calls: Vec<Call>,
-    /// By operation: the value of each payment that was applied.
+    /// The values of the applied payments, by operation id.
     pub(crate) effects: BTreeMap<String, Vec<String>>,
-    /// The value of each payment that a verify was told of.
+    /// The values of the payments that a verify response confirmed.
     pub(crate) confirmed: Vec<String>,
     outage: Option<Outage>,
 }
 
-/// A running bank, until it is dropped.
+/// A running service. It stops on drop.
 #[derive(Debug)]
 pub(crate) struct Bank {
     books: Arc<Mutex<Books>>,
-    /// Never listens: it keeps the port while connections are refused.
+    /// A socket that never listens. It reserves the port while connections are refused.
     port: TcpSocket,
     listening: Option<JoinHandle<()>>,
     runtime: Runtime,
@@ -95,7 +96,7 @@ impl Bank {
         format!("http://{}/pay", self.port.local_addr().unwrap())
     }
 
-    /// The handler's key `verify` for it.
+    /// The `verify` setting for a handler that calls this service.
     pub(crate) fn verify(&self) -> String {
         format!("verify = {{ url = \"{}/{{operation-id}}\" }}", self.url())
     }
@@ -116,7 +117,7 @@ impl Bank {
                 .expect("listen");
             let books = Arc::clone(&self.books);
             tokio::spawn(async move {
-                // They end with this task.
+                // The connections are aborted with this task.
                 let mut connections = JoinSet::new();
                 loop {
                     let (stream, _) = listener.accept().await.expect("a connection");
@@ -135,7 +136,7 @@ impl Bank {
         self.look(|books| books.effects.len())
     }
 
-    /// So many operations have had an effect, and none has had two.
+    /// Asserts that `count` operations were applied, each exactly once.
     #[track_caller]
     pub(crate) fn assert_applied_once(&self, count: usize) {
         let mut effects = self.look(|books| books.effects.clone());
@@ -149,7 +150,8 @@ impl Bank {
         );
     }
 
-    /// For each call from `since` on: when it came, and how many came within `span` milliseconds from then.
+    /// For each call from `since` on, its time and the number of calls in the following `span`
+    /// milliseconds.
     pub(crate) fn windows(&self, since: i64, span: i64) -> Vec<(i64, usize)> {
         let times: Vec<i64> = self.look(|books| {
             books

@@ -1,4 +1,4 @@
-//! The binary, run as users run it.
+//! Runs the `redrive` binary of this build. Failures panic.
 
 use std::io::Write;
 use std::os::unix::process::ExitStatusExt;
@@ -12,7 +12,7 @@ use crate::process::eventually;
 
 const SIGKILL: i32 = 9;
 
-/// A running `redrive run`. Dropped, it is killed.
+/// A running process, usually `redrive run`. It is killed on drop.
 #[derive(Debug)]
 pub(crate) struct Binary {
     process: Process,
@@ -20,7 +20,7 @@ pub(crate) struct Binary {
 }
 
 impl Binary {
-    /// Starts it on the text of a topology on which it cannot work: its exit code, and what it says.
+    /// Runs a topology that must fail, and returns the exit code and stderr.
     pub(crate) fn fails(topology: &str) -> (Option<i32>, String) {
         let words = NamedTempFile::new().expect("a file");
         let mut process = Self::run_with(
@@ -36,27 +36,27 @@ impl Binary {
         )
     }
 
-    /// Starts it on the text of a topology.
+    /// Starts `redrive run` with the topology text.
     pub(crate) fn run(topology: &str, instance: u32) -> Self {
         Self::run_with(topology, instance, &[], Stdio::inherit())
     }
 
-    /// As [`Self::run`], with orders at fail points.
+    /// Like [`Self::run`], with fail-point actions.
     pub(crate) fn run_to(topology: &str, instance: u32, orders: &str) -> Self {
         Self::run_with(topology, instance, &[(VARIABLE, orders)], Stdio::inherit())
     }
 
-    /// Starts it on the text of a topology, and keeps what it says.
+    /// Like [`Self::run`], and captures stderr.
     pub(crate) fn heard(topology: &str, instance: u32) -> (Self, Words) {
         Self::heard_with(topology, instance, "warn", &[])
     }
 
-    /// As [`Self::heard`], with orders at fail points; it says more.
+    /// Like [`Self::heard`], with fail-point actions and log level `info`.
     pub(crate) fn heard_to(topology: &str, instance: u32, orders: &str) -> (Self, Words) {
         Self::heard_with(topology, instance, "info", &[(VARIABLE, orders)])
     }
 
-    /// As [`Self::heard`], at this level and with these variables.
+    /// Like [`Self::heard`], with this log level and these environment variables.
     pub(crate) fn heard_with(
         topology: &str,
         instance: u32,
@@ -70,7 +70,7 @@ impl Binary {
         )
     }
 
-    /// Starts it on the text of a topology, with a calendar that is `skew` milliseconds ahead.
+    /// Like [`Self::run`], with the wall clock `skew` milliseconds ahead.
     pub(crate) fn run_ahead(topology: &str, instance: u32, skew: i64) -> Self {
         Self::run_with(
             topology,
@@ -80,7 +80,7 @@ impl Binary {
         )
     }
 
-    /// Whether it has ended, and how.
+    /// The exit status, or `None` if the process is still running.
     pub(crate) fn ended(&mut self) -> Option<ExitStatus> {
         self.process.try_wait().expect("look at the process")
     }
@@ -106,7 +106,7 @@ impl Binary {
         Self::start(&arguments, topology, variables, stderr)
     }
 
-    /// Starts `redrive page` on the text of a topology.
+    /// Starts `redrive page` with the topology text.
     pub(crate) fn page(topology: &str, listen: &str) -> Self {
         Self::start(
             &["page", "--listen", listen],
@@ -134,7 +134,7 @@ impl Binary {
         Self::spawn(command.stdin(Stdio::null()).stderr(stderr), Some(file))
     }
 
-    /// Starts any program; the file stays as long as that does.
+    /// Starts any command, and keeps the topology file until the process is dropped.
     pub(crate) fn spawn(command: &mut Command, topology: Option<NamedTempFile>) -> Self {
         Self {
             process: Process::spawn(command).expect("start the process"),
@@ -147,12 +147,13 @@ impl Binary {
         self.process.id()
     }
 
-    /// The memory it holds, in bytes, as Linux counts it; 0 before it is known.
+    /// The resident memory in bytes, or 0 if Linux does not report it yet.
     pub(crate) fn memory(&self) -> u64 {
         self.bytes("VmRSS:")
     }
 
-    /// The same without its code, whose size depends on the build.
+    /// The resident anonymous memory in bytes. It excludes the code, whose size depends on the
+    /// build.
     pub(crate) fn allocated(&self) -> u64 {
         self.bytes("RssAnon:")
     }
@@ -162,50 +163,50 @@ impl Binary {
         u64::from(kib.unwrap_or(0)) << 10
     }
 
-    /// Ends it by SIGKILL.
+    /// Sends SIGKILL and waits for the exit.
     pub(crate) fn kill(mut self) {
         self.process.kill().expect("kill");
     }
 
-    /// Stops it where it is, as if all its threads were never scheduled.
+    /// Sends SIGSTOP.
     pub(crate) fn freeze(&self) {
         self.process.suspend().expect("send SIGSTOP");
     }
 
-    /// Lets it go on after [`Self::freeze`].
+    /// Sends SIGCONT.
     pub(crate) fn thaw(&self) {
         self.process.resume().expect("send SIGCONT");
     }
 
-    /// Puts this text into its topology file, and tells it so.
+    /// Replaces the topology file and sends SIGHUP.
     pub(crate) fn reload(&self, topology: &str) {
         std::fs::write(self.topology.as_ref().expect("it has a file"), topology)
             .expect("write the topology");
         self.process.reload().expect("send SIGHUP");
     }
 
-    /// Tells it to end and does not wait.
+    /// Sends SIGTERM without waiting.
     pub(crate) fn tell_to_end(&self) {
         self.process.terminate().expect("send SIGTERM");
     }
 
-    /// Tells it to end and waits.
+    /// Sends SIGTERM and waits for the exit.
     pub(crate) fn end(mut self) -> ExitStatus {
         self.tell_to_end();
         self.wait()
     }
 
-    /// Waits until it ends, and says whether SIGKILL did that.
+    /// Waits for the exit and returns whether SIGKILL caused it.
     pub(crate) fn was_killed(&mut self) -> bool {
         self.wait().signal() == Some(SIGKILL)
     }
 
-    /// Whether it runs.
+    /// Whether the process is still running.
     pub(crate) fn runs(&mut self) -> bool {
         self.ended().is_none()
     }
 
-    /// Waits until it ends.
+    /// Waits for the exit.
     pub(crate) fn wait(&mut self) -> ExitStatus {
         self.process
             .wait()
@@ -213,25 +214,25 @@ impl Binary {
     }
 }
 
-/// What a process says.
+/// The captured stderr of a process.
 #[derive(Debug)]
 pub(crate) struct Words(NamedTempFile);
 
 impl Words {
-    /// None yet, and where a process is to say them.
+    /// Creates an empty capture and the `Stdio` that writes to it.
     pub(crate) fn kept() -> (Self, Stdio) {
         let words = NamedTempFile::new().expect("a file");
         let stderr = words.reopen().expect("the same file").into();
         (Self(words), stderr)
     }
 
-    /// What it has said so far.
+    /// The output so far.
     pub(crate) fn said(&self) -> String {
         std::fs::read_to_string(self.0.path()).expect("what it said")
     }
 }
 
-/// A test that fails shows the end of the log, also if it only timed out.
+/// Prints the end of the log when a test fails or times out.
 impl Drop for Words {
     fn drop(&mut self) {
         if std::thread::panicking() {
@@ -242,7 +243,7 @@ impl Drop for Words {
     }
 }
 
-/// Waits, within bounds, until a child has ended.
+/// Waits for a child to exit. Panics after a timeout.
 pub(crate) fn ended(child: &mut Child) -> ExitStatus {
     let mut status = None;
     eventually("the process ends", || {

@@ -1,4 +1,4 @@
-//! What a consumer group looks like from outside, and expelling a member of it.
+//! Inspects a consumer group and removes members from it.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -24,10 +24,10 @@ pub(crate) fn members(kafka: &Kafka, group: &str) -> Vec<String> {
         .collect()
 }
 
-/// The ids of the group's members once all of them know what they have been given.
+/// The ids of the group's members, or `None` until all have their assignments.
 pub(crate) fn settled_members(kafka: &Kafka, group: &str) -> Option<Vec<String>> {
     let client: BaseConsumer = kafka.config().create().expect("make a client");
-    // While the group's coordinator is being found the answer is an error.
+    // The request fails during coordinator discovery.
     let groups = client.fetch_group_list(Some(group), PATIENCE).ok()?;
     let group = groups
         .groups()
@@ -42,10 +42,10 @@ pub(crate) fn settled_members(kafka: &Kafka, group: &str) -> Option<Vec<String>>
     )
 }
 
-/// Whether so many members have been given equally many partitions.
+/// Whether the group has `count` members with equally many partitions.
 pub(crate) fn share(kafka: &Kafka, group: &str, count: usize) -> bool {
     let client: BaseConsumer = kafka.config().create().expect("make a client");
-    // On a broker that has just begun the coordinator may still load.
+    // The coordinator of a freshly started broker may still be loading.
     let Ok(groups) = client.fetch_group_list(Some(group), PATIENCE) else {
         return false;
     };
@@ -63,13 +63,13 @@ pub(crate) fn share(kafka: &Kafka, group: &str, count: usize) -> bool {
     })
 }
 
-/// Which workers have last committed the partitions of a topic: each names itself in what it commits.
+/// The workers that last committed the topic's partitions, according to the offset metadata.
 pub(crate) fn writers(kafka: &Kafka, group: &str, topic: &str, partitions: i32) -> BTreeSet<u64> {
     let marks = marks(kafka, group, topic, partitions).expect("the group's offsets");
     marks.into_iter().map(|mark| mark.writer.0).collect()
 }
 
-/// What the last commits of the partitions of a topic say about themselves; `None` while the group's coordinator is being found.
+/// The offset metadata of the topic's partitions, or `None` during coordinator discovery.
 pub(crate) fn marks(
     kafka: &Kafka,
     group: &str,
@@ -93,21 +93,22 @@ pub(crate) fn marks(
     )
 }
 
-/// How many partitions of its one topic an assignment holds.
+/// The number of partitions in a single-topic assignment.
 fn given(assignment: &[u8]) -> i32 {
     let number = |at: usize| {
         assignment
             .get(at..at + 4)
             .map(|bytes| i32::from_be_bytes(bytes.try_into().unwrap()))
     };
-    // Version, topics, the topic's name; then the partitions.
+    // Skip the version, topic count and topic name to reach the partition count.
     let name = assignment
         .get(6..8)
         .map(|bytes| usize::from(u16::from_be_bytes(bytes.try_into().unwrap())));
     name.and_then(|length| number(8 + length)).unwrap_or(0)
 }
 
-/// Has the broker believe that a member left: what it holds goes to others without its being asked.
+/// Sends LeaveGroup on behalf of a member, which loses its partitions without being asked to revoke
+/// them.
 pub(crate) fn expel(kafka: &Kafka, group: &str, member: &str) {
     let mut body = Vec::new();
     body.extend(13_i16.to_be_bytes()); // LeaveGroup

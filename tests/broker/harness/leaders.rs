@@ -1,5 +1,5 @@
-//! Moves what leads a partition to another node while all nodes run, by two requests that the client has no call for, each
-//! written byte by byte.
+//! Moves a partition's leadership while all nodes are up. The client lacks the two requests needed,
+//! so they are encoded by hand.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -12,18 +12,18 @@ use crate::cluster::{Cluster, Node, wait};
 use crate::found::{self, Isolation};
 
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How long the nodes may take over one request, in milliseconds.
+/// The broker-side request timeout, in milliseconds.
 const TAKES: i32 = 30_000;
 
 const ELECT_LEADERS: i16 = 43;
 const ALTER_REASSIGNMENTS: i16 = 45;
-/// The leader that is wanted leads already.
+/// The error code for a preferred replica that is already the leader.
 const ELECTION_NOT_NEEDED: i16 = 84;
 
-/// Which partition of one of Kafka's own topics a name belongs to.
+/// The partition of an internal topic that a group id or transactional id maps to.
 pub(crate) fn partition_of(cluster: &Cluster, topic: &str, name: &str) -> Result<i32> {
     let count = i32::try_from(found::partitions(&client(cluster)?, topic)?.len())?;
-    // As Java hashes text of plain letters.
+    // Java's `String.hashCode`, for ASCII.
     let hash = name.bytes().fold(0_i32, |hash, byte| {
         hash.wrapping_mul(31).wrapping_add(i32::from(byte))
     });
@@ -31,7 +31,7 @@ pub(crate) fn partition_of(cluster: &Cluster, topic: &str, name: &str) -> Result
     Ok(hash.checked_abs().unwrap_or(0) % count)
 }
 
-/// The nodes that keep a partition, the one that leads it apart.
+/// The leader and the followers of a partition.
 pub(crate) fn leader(cluster: &Cluster, topic: &str, partition: i32) -> Result<(Node, Vec<Node>)> {
     let metadata = client(cluster)?
         .fetch_metadata(Some(topic), PATIENCE)
@@ -60,11 +60,11 @@ pub(crate) fn leader(cluster: &Cluster, topic: &str, partition: i32) -> Result<(
     ))
 }
 
-/// The end of a partition, open transactions included.
+/// The high watermark of a partition.
 pub(crate) fn end(cluster: &Cluster, topic: &str, partition: i32) -> Result<i64> {
     let reader = found::reader(cluster.bootstrap(), &[], Isolation::Uncommitted)?;
     let mut end = None;
-    // A leader that is new may not know it yet.
+    // A new leader may not know the offset yet.
     wait("a leader tells the end of its partition", || {
         end = reader
             .fetch_watermarks(topic, partition, PATIENCE)
@@ -75,7 +75,7 @@ pub(crate) fn end(cluster: &Cluster, topic: &str, partition: i32) -> Result<i64>
     end.context("the end")
 }
 
-/// Has another node lead a partition, and waits until all say so.
+/// Moves the leadership to another node and waits until the metadata shows it.
 pub(crate) fn move_leader(cluster: &Cluster, topic: &str, partition: i32) -> Result<(Node, Node)> {
     let (from, others) = leader(cluster, topic, partition)?;
     let to = *others.first().context("another node")?;
@@ -84,7 +84,8 @@ pub(crate) fn move_leader(cluster: &Cluster, topic: &str, partition: i32) -> Res
     order.push(from);
     let mut last = None;
     let waited = wait("it is led by another node", || {
-        // On a busy machine the node may be out of step for a while, or the partition without a leader.
+        // On a busy machine the node may be out of sync for a while, or the partition may have no
+        // leader.
         let led = led_by(cluster, topic, partition, &order);
         last = led.as_ref().err().map(|error| format!("{error:#}"));
         Ok(led.is_ok_and(|leader| leader == to))
@@ -93,7 +94,7 @@ pub(crate) fn move_leader(cluster: &Cluster, topic: &str, partition: i32) -> Res
     Ok((from, to))
 }
 
-/// Has the first of them lead; says who does.
+/// Tries to elect the first node in `order`, and returns the current leader.
 fn led_by(cluster: &Cluster, topic: &str, partition: i32, order: &[Node]) -> Result<Node> {
     reassign(cluster, topic, partition, order)?;
     elect(cluster, topic, partition)?;
@@ -106,7 +107,7 @@ fn client(cluster: &Cluster) -> Result<BaseConsumer> {
         .context("creating a client for metadata")
 }
 
-/// Names the nodes of a partition in the order in which they are to lead it.
+/// Reassigns a partition's replicas, which sets the order of preferred leaders.
 fn reassign(cluster: &Cluster, topic: &str, partition: i32, order: &[Node]) -> Result<()> {
     let mut body = vec![0]; // no tagged fields in the head
     body.extend(TAKES.to_be_bytes());
@@ -133,7 +134,7 @@ fn reassign(cluster: &Cluster, topic: &str, partition: i32, order: &[Node]) -> R
     Ok(())
 }
 
-/// Has the first of a partition's nodes lead it.
+/// Triggers a preferred leader election.
 fn elect(cluster: &Cluster, topic: &str, partition: i32) -> Result<()> {
     let mut body = Vec::new();
     body.extend(1_i32.to_be_bytes());
@@ -153,7 +154,8 @@ fn elect(cluster: &Cluster, topic: &str, partition: i32) -> Result<()> {
     Ok(())
 }
 
-/// Sends a request in its first version to the first node, and gives what follows the correlation id of the answer.
+/// Sends version 0 of a request to the first node, and returns the response after its correlation
+/// id.
 fn ask(cluster: &Cluster, api: i16, body: &[u8]) -> Result<Vec<u8>> {
     let mut request = Vec::new();
     request.extend(api.to_be_bytes());

@@ -1,4 +1,4 @@
-//! A pipeline with any handler, and records that each have a key of their own, so that none waits for another.
+//! A pipeline with any handler. Every record has a unique key, so no record waits for another.
 
 use redrive_topology::model::Pipeline;
 
@@ -9,7 +9,7 @@ use crate::readback;
 use crate::support::{Found, Kafka};
 use crate::topology::Draft;
 
-/// A pipeline on the shared broker, and how much was sent to it.
+/// A pipeline on the shared broker, and the number of records sent to it.
 #[derive(Debug)]
 pub(crate) struct Payments {
     pub(crate) pipeline: Pipeline,
@@ -18,7 +18,7 @@ pub(crate) struct Payments {
 }
 
 impl Payments {
-    /// Makes its topics.
+    /// Creates the pipeline's topics.
     pub(crate) fn of(draft: &Draft) -> Self {
         let kafka = Kafka::shared();
         Self {
@@ -28,7 +28,7 @@ impl Payments {
         }
     }
 
-    /// Writes records whose key and value are a word and their number.
+    /// Produces records whose key and value consist of a word and the record's number.
     pub(crate) fn send(&mut self, count: usize, word: impl Fn(usize) -> &'static str) {
         let texts: Vec<_> = (self.sent..)
             .take(count)
@@ -46,7 +46,7 @@ impl Payments {
         Binary::run(&self.text, instance)
     }
 
-    /// Everything that was written to a tier.
+    /// All records written to a tier.
     pub(crate) fn copies(&self, tier: usize) -> Vec<Found> {
         Kafka::shared().read(self.pipeline.tiers[tier].topic.name.as_str())
     }
@@ -55,7 +55,7 @@ impl Payments {
         Kafka::shared().read(self.pipeline.dead_letter.name.as_str())
     }
 
-    /// How many outputs and dead letters there are.
+    /// The number of outputs and dead letters.
     pub(crate) fn fates(&self) -> usize {
         Kafka::shared()
             .read(self.pipeline.output.as_ref().unwrap().as_str())
@@ -67,7 +67,7 @@ impl Payments {
         eventually("every record has its fate", || self.fates() >= self.sent);
     }
 
-    /// Ends the processes, and proves that every record is in exactly one place.
+    /// Stops the processes and asserts that every record has exactly one fate.
     pub(crate) fn close(&self, processes: impl IntoIterator<Item = Binary>) -> Report {
         for process in processes {
             assert_eq!(process.end().code(), Some(0));
@@ -85,7 +85,8 @@ impl Payments {
         };
         let mut report = audit(&rules, &history.expect("read everything back"));
         if self.pipeline.policy.limits.breaker.is_some() && report.waiting == 0 {
-            // While the breaker is open a record that fails again keeps its attempt. A copy too many would have two fates by now.
+            // A record that fails while the circuit breaker is open keeps its attempt number. A
+            // real duplicate would have two fates by now.
             report
                 .findings
                 .retain(|finding| !finding.to_string().contains("has two copies"));

@@ -1,4 +1,4 @@
-//! redrive running in a thread of the test, and waiting for what it does.
+//! Runs redrive as a library, on a thread of the test process.
 
 use std::thread::{self, JoinHandle};
 
@@ -16,14 +16,15 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts one.
+    /// Starts redrive.
     pub(crate) fn start(topology: &Topology, instance: &str) -> Self {
         Self::start_with(topology, instance, Handlers::new())
     }
 
-    /// Starts one with handlers written in Rust.
+    /// Starts redrive with handlers written in Rust.
     pub(crate) fn start_with(topology: &Topology, instance: &str, handlers: Handlers) -> Self {
-        // Shown where the test fails. Another test of the same process may have done it.
+        // The log is shown if the test fails. Another test may have installed the subscriber
+        // already.
         let _ = tracing_subscriber::fmt()
             .with_test_writer()
             .with_max_level(tracing::Level::INFO)
@@ -34,18 +35,18 @@ impl Process {
         Self { shutdown, thread }
     }
 
-    /// Tells it to end and waits.
+    /// Shuts down gracefully and waits.
     pub(crate) fn end(self) -> Result<(), RunError> {
         self.shutdown.drain();
         self.thread.join().expect("no panic")
     }
 
-    /// Whether it has ended.
+    /// Whether the thread has finished.
     pub(crate) fn has_ended(&self) -> bool {
         self.thread.is_finished()
     }
 
-    /// Waits until it ends by itself.
+    /// Waits until redrive stops by itself.
     pub(crate) fn wait(self) -> Result<(), RunError> {
         eventually("the process ends", || self.has_ended());
         self.thread.join().expect("no panic")

@@ -1,12 +1,12 @@
-//! One Produce request, written byte by byte: the one way to send what no client lets through, such as header names that
-//! are not UTF-8.
+//! A hand-encoded Produce request, for data that clients reject, such as header names that are not
+//! UTF-8.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use crate::support::Kafka;
 
-/// A record with nothing held back.
+/// A record whose fields are arbitrary bytes.
 #[derive(Clone, Debug)]
 pub(crate) struct RawRecord {
     pub(crate) timestamp: i64,
@@ -15,7 +15,7 @@ pub(crate) struct RawRecord {
     pub(crate) headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
 }
 
-/// Writes one record to a partition and gives its offset.
+/// Produces one record to a partition and returns its offset.
 pub(crate) fn produce_raw(kafka: &Kafka, topic: &str, partition: i32, record: &RawRecord) -> i64 {
     let batch = batch(record);
     let mut body = Vec::new();
@@ -54,7 +54,7 @@ fn text(to: &mut Vec<u8>, text: &str) {
     to.extend(text.as_bytes());
 }
 
-/// A batch of one record, format 2.
+/// Encodes a batch of one record in message format v2.
 fn batch(record: &RawRecord) -> Vec<u8> {
     let mut content = vec![0]; // attributes
     varint(&mut content, 0); // timestamp delta
@@ -102,7 +102,7 @@ fn bytes(to: &mut Vec<u8>, part: Option<&[u8]>) {
     }
 }
 
-/// Zigzag, seven bits at a time.
+/// Appends a zigzag varint.
 fn varint(to: &mut Vec<u8>, number: i64) {
     let mut rest = number.wrapping_shl(1).cast_unsigned() ^ (number >> 63).cast_unsigned();
     while rest >= 0x80 {

@@ -1,4 +1,4 @@
-//! The running test once more, in a process of its own: a program that may die.
+//! Runs the current test again in a child process, so that its handler can crash.
 
 use std::process::{Command, Stdio};
 use std::{env, thread};
@@ -10,12 +10,13 @@ use redrive_topology::model::Topology;
 
 use crate::binary::{Binary, Words};
 
-/// The name by which a topology asks for the program's handler.
+/// The name of the child's handler in the topology.
 pub(crate) const HANDLER: &str = "test";
-/// The text of the child's topology; what has it is the child.
+/// The environment variable with the topology text. It is set only in the child.
 const TOPOLOGY: &str = "REDRIVE_TEST_TOPOLOGY";
 
-/// Runs the test that calls this on its own thread, which bears its name. An abort leaves no core file.
+/// Builds a command that runs the calling test, whose name is the thread's name. Core dumps are
+/// disabled.
 pub(crate) fn this_test() -> Command {
     let mut command = Command::new("sh");
     command
@@ -30,7 +31,7 @@ pub(crate) fn this_test() -> Command {
     command
 }
 
-/// Starts the child of a test that begins with [`work_if_child`], and keeps what it says.
+/// Starts the child and captures its stderr. The test must begin with [`work_if_child`].
 pub(crate) fn start(topology: &str) -> (Binary, Words) {
     let (words, stderr) = Words::kept();
     (
@@ -39,7 +40,7 @@ pub(crate) fn start(topology: &str) -> (Binary, Words) {
     )
 }
 
-/// In the child: works as a program with a handler of its own does, and ends the process.
+/// In the child, runs redrive with `handler` and then exits. In the parent, returns at once.
 pub(crate) fn work_if_child(handler: impl Handler) {
     let Some(text) = env::var_os(TOPOLOGY) else {
         return;

@@ -1,8 +1,8 @@
-//! A broker that its clients reach through a proxy, which can lose or hold what the coordinator of a transaction is told
-//! and answers.
+//! A broker behind a proxy that can drop or delay EndTxn requests and responses.
 //!
-//! The broker advertises the proxy's address, so that every client comes through it, wherever it bootstraps. Of what
-//! passes, but for metadata, only the heads are read: a request's api, correlation id and client id, an answer's correlation id.
+//! The broker advertises the proxy's address, so all clients connect through it. Except for
+//! metadata, the proxy parses only headers: a request's API key, correlation id and client id, and
+//! a response's correlation id.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -16,20 +16,22 @@ use crate::support::Kafka;
 const END_TXN: i16 = 26;
 const METADATA: i16 = 3;
 
-/// What happens to the end of a transaction.
+/// A fault that the proxy injects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// The broker never hears of it.
+    /// Drops the EndTxn request.
     LoseRequest,
-    /// The broker does it, and the client never hears.
+    /// Forwards the EndTxn request and drops the response.
     LoseAnswer,
-    /// The broker does it, and the client hears when the fault is over.
+    /// Forwards the EndTxn request and delays the response until the fault ends.
     HoldAnswer,
-    /// Nothing; but metadata name no broker and no controller, as those of a broker that was just fenced do.
+    /// Removes all brokers and the controller from metadata responses, as a freshly fenced broker
+    /// does.
     NoBrokers,
 }
 
-/// A fault for the clients of one pipeline. Dropped, it is over: what was lost stays lost, what was held goes on.
+/// An active fault for the clients of one pipeline. Dropping it ends the fault and forwards the
+/// delayed responses.
 #[derive(Debug)]
 pub(crate) struct Faulted {
     rules: Arc<Rules>,
@@ -46,7 +48,7 @@ struct Rules {
 struct State {
     last: u64,
     open: BTreeMap<u64, Rule>,
-    /// By client id: the api keys of its requests, in order.
+    /// The API keys of the requests in order, by client id.
     asked: BTreeMap<String, Vec<i16>>,
 }
 
@@ -55,7 +57,7 @@ struct Rule {
     /// Part of the client id.
     client: String,
     fault: Fault,
-    /// How many requests the broker did not hear, or answers the client did not.
+    /// The number of affected requests or responses.
     met: usize,
 }
 
@@ -67,7 +69,7 @@ pub(crate) struct Proxy {
 }
 
 impl Proxy {
-    /// The one that the tests of this process share; a fault is for one pipeline only.
+    /// The proxy that the tests of this process share. Each fault affects only one pipeline.
     pub(crate) fn shared() -> &'static Self {
         static SHARED: OnceLock<Proxy> = OnceLock::new();
         SHARED.get_or_init(Self::start)
@@ -76,11 +78,11 @@ impl Proxy {
     fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port for the proxy");
         let address = listener.local_addr().expect("its address");
-        // The controller's address is not for clients and stays what it listens on.
+        // Clients do not use the controller listener, so its address is unchanged.
         let kafka = Kafka::start_with(&[&format!("advertised.listeners=CLIENT://{address}")]);
         let (rules, broker) = (Arc::new(Rules::default()), kafka.bootstrap().to_owned());
         let theirs = Arc::clone(&rules);
-        // Ends with the process, as the broker does.
+        // The thread runs until the process exits, like the broker.
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 if let Ok(broker) = TcpStream::connect(&broker) {
@@ -91,7 +93,7 @@ impl Proxy {
         Self { kafka, rules }
     }
 
-    /// From now on until it is dropped: this happens to the end of every transaction of clients with this in their id.
+    /// Injects a fault for clients whose id contains `client`, until the result is dropped.
     pub(crate) fn fault(&self, client: &str, fault: Fault) -> Faulted {
         let mut state = self.rules.lock();
         state.last += 1;
@@ -110,7 +112,7 @@ impl Proxy {
         }
     }
 
-    /// The api keys of all that clients with this id have asked so far, in order.
+    /// The API keys of the requests that these clients have sent, in order.
     pub(crate) fn asked(&self, client: &str) -> Vec<i16> {
         self.rules
             .lock()
@@ -122,7 +124,7 @@ impl Proxy {
 }
 
 impl Faulted {
-    /// How often it happened.
+    /// How often the fault was applied.
     pub(crate) fn met(&self) -> usize {
         self.rules
             .lock()
@@ -168,7 +170,7 @@ impl Rules {
     }
 }
 
-/// What of the answers on one connection is lost or held, by correlation id.
+/// The responses to drop or delay on one connection, by correlation id.
 type Awaited = Mutex<BTreeMap<i32, (u64, Fault)>>;
 
 fn connect(rules: &Arc<Rules>, client: TcpStream, broker: TcpStream) -> io::Result<()> {
@@ -194,7 +196,7 @@ fn connect(rules: &Arc<Rules>, client: TcpStream, broker: TcpStream) -> io::Resu
     Ok(())
 }
 
-/// One side has gone: so does the other.
+/// Closes both sides after either has closed.
 fn close(client: &TcpStream, broker: &TcpStream, _ended: io::Result<()>) {
     let _gone = client.shutdown(Shutdown::Both);
     let _gone = broker.shutdown(Shutdown::Both);
@@ -270,7 +272,7 @@ fn answers(
                 let (rules, client) = (Arc::clone(rules), Arc::clone(client));
                 thread::spawn(move || {
                     rules.wait_until_over(number);
-                    // A client that has gone meanwhile needs no answer.
+                    // The client may have disconnected.
                     let _gone = write(&mut *client.lock().expect("nobody panics with it"), &frame);
                 });
             }
@@ -278,13 +280,14 @@ fn answers(
     }
 }
 
-/// Metadata in their compact form that named one broker, at `127.0.0.1` and without a rack.
+/// Removes the broker from a compact metadata response. It must list one broker, at `127.0.0.1` and
+/// without a rack.
 fn without_brokers(answer: &[u8]) -> Vec<u8> {
     let (head, cluster_id, topics) = (&answer[..9], &answer[30..53], &answer[57..]);
     [head, &[1], cluster_id, &(-1_i32).to_be_bytes(), topics].concat()
 }
 
-/// What one size announces.
+/// Reads one length-prefixed frame.
 fn frame(from: &mut impl Read) -> io::Result<Vec<u8>> {
     let mut size = [0; 4];
     from.read_exact(&mut size)?;
@@ -306,7 +309,7 @@ fn i32_at(frame: &[u8], at: usize) -> Option<i32> {
     Some(i32::from_be_bytes(frame.get(at..at + 4)?.try_into().ok()?))
 }
 
-/// Behind api, version and correlation id.
+/// The client id, which follows the API key, version and correlation id.
 fn client_id(request: &[u8]) -> String {
     let length = i16_at(request, 8)
         .and_then(|length| usize::try_from(length).ok())

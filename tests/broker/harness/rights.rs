@@ -1,5 +1,4 @@
-//! Takes a right from every client of a broker and gives it back. The broker must have an authorizer that allows what no
-//! rule speaks of.
+//! Creates and deletes ACLs. The broker's authorizer must allow access to resources without an ACL.
 #![expect(unsafe_code, reason = "the safe interface has no access rules")]
 
 use std::ffi::CString;
@@ -18,13 +17,13 @@ use rdkafka::types::RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR;
 
 use crate::support::{Kafka, PATIENCE};
 
-/// What a broker with rules is started with.
+/// The broker properties that enable ACLs.
 pub(crate) const RULES: [&str; 2] = [
     "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "allow.everyone.if.no.acl.found=true",
 ];
 
-/// What may be taken away.
+/// An operation on a resource type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Right {
     ReadTopic,
@@ -66,10 +65,10 @@ impl Right {
     }
 }
 
-/// From now on nobody has this right on what is named.
+/// Denies everyone this operation on the named resource.
 pub(crate) fn take(kafka: &Kafka, right: Right, name: &str) {
     let (resource, operation) = right.parts();
-    // Where one rule speaks of a resource, nothing else is allowed by itself.
+    // Once a resource has any ACL, other operations need an explicit allow.
     rule(
         kafka,
         resource,
@@ -86,7 +85,7 @@ pub(crate) fn take(kafka: &Kafka, right: Right, name: &str) {
     );
 }
 
-/// From now on nobody has any right on what is named but this one, and Describe, which it includes.
+/// Allows only this operation, and the implied Describe, on the named resource.
 pub(crate) fn leave_only(kafka: &Kafka, right: Right, name: &str) {
     let (resource, operation) = right.parts();
     rule(
@@ -98,7 +97,7 @@ pub(crate) fn leave_only(kafka: &Kafka, right: Right, name: &str) {
     );
 }
 
-/// From now on one user may do this to whatever begins with a prefix.
+/// Allows one user an operation on all resources with a prefix.
 pub(crate) fn grant(
     admin: &ClientConfig,
     user: &str,
@@ -178,7 +177,7 @@ fn bind(
     }
 }
 
-/// Everybody has every right on it again.
+/// Removes the restrictions from the named resource.
 pub(crate) fn give_back(kafka: &Kafka, right: Right, name: &str) {
     let client: BaseConsumer = kafka.config().create().expect("a client");
     let name = CString::new(name).expect("a name");

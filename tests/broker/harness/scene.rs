@@ -1,4 +1,4 @@
-//! A pipeline behind an HTTP handler of the test's own, with records whose every step the ledger follows.
+//! A pipeline with an in-process HTTP handler, whose records the ledger audits.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -23,17 +23,17 @@ use crate::support::Kafka;
 use crate::topology::Draft;
 use crate::watching::Watching;
 
-/// Enough for tasks that differ, few enough for many records of each key.
+/// Enough for several tasks, and few enough for many records per key.
 const PARTITIONS: i32 = 4;
-/// Many records each, and fewer than there may be calls at once.
+/// Each key has many records, and there are fewer keys than concurrent calls.
 pub(crate) const KEYS: usize = 40;
-/// Makes a transaction take its time.
+/// Padding that makes transactions take measurable time.
 const FILLER: usize = 500;
 
-/// Longer than what is kept of it.
+/// The length of the handler's error text. It exceeds what redrive stores.
 const EXPLANATION: usize = 2_000;
 
-/// What the handler answers for a record.
+/// The handler's planned response to a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Plan {
     Succeeds,
@@ -42,7 +42,7 @@ pub(crate) enum Plan {
 }
 
 impl Plan {
-    /// Of 20 records 3 fail once and 1 for ever, spread over all keys.
+    /// Of 20 records, 3 fail once and 1 always fails, spread over all keys.
     pub(crate) fn mixed(number: usize) -> Self {
         match (number / KEYS + number) % 20 {
             3 | 9 | 14 => Self::FailsOnce,
@@ -60,14 +60,14 @@ impl Plan {
     }
 }
 
-/// A pipeline, its handler, and what was sent to it.
+/// A pipeline, its handler, and the records sent to it.
 pub(crate) struct Scene {
     pub(crate) kafka: &'static Kafka,
     pub(crate) pipeline: Pipeline,
     pub(crate) handler: HttpHandler,
     text: String,
     sent: usize,
-    /// The handler's.
+    /// Runs the handler.
     _runtime: Runtime,
 }
 
@@ -78,17 +78,17 @@ impl fmt::Debug for Scene {
 }
 
 impl Scene {
-    /// A pipeline with one tier of this delay, without any process.
+    /// Creates a pipeline with one tier of this delay. Starts no process.
     pub(crate) fn set(delay: &str) -> Self {
         Self::with(|draft| draft.tiers(&[delay]))
     }
 
-    /// A pipeline with what is added to its draft, without any process.
+    /// Creates a pipeline whose draft `add` modifies. Starts no process.
     pub(crate) fn with(add: impl FnOnce(Draft) -> Draft) -> Self {
         Self::on(Kafka::shared(), add)
     }
 
-    /// As [`Self::with`], on other brokers than the shared one.
+    /// Like [`Self::with`], on the given broker.
     pub(crate) fn on(kafka: &'static Kafka, add: impl FnOnce(Draft) -> Draft) -> Self {
         let runtime = Runtime::new().expect("a runtime");
         let handler = runtime
@@ -113,7 +113,7 @@ impl Scene {
         }
     }
 
-    /// Writes records to the source, many of each key.
+    /// Produces records to the source, with many per key.
     pub(crate) fn send(&mut self, count: usize, plan: impl Fn(usize) -> Plan) {
         let numbers = self.sent..self.sent + count;
         let filler = "x".repeat(FILLER);
@@ -144,22 +144,22 @@ impl Scene {
         Binary::run(&self.text, instance)
     }
 
-    /// Starts a process with orders at fail points.
+    /// Starts a process with fail-point actions.
     pub(crate) fn run_to(&self, instance: u32, orders: &str) -> Binary {
         Binary::run_to(&self.text, instance, orders)
     }
 
-    /// Starts a process whose calendar is `skew` milliseconds ahead.
+    /// Starts a process whose wall clock is `skew` milliseconds ahead.
     pub(crate) fn run_ahead(&self, instance: u32, skew: i64) -> Binary {
         Binary::run_ahead(&self.text, instance, skew)
     }
 
-    /// Starts a process, and keeps what it says.
+    /// Starts a process and captures its stderr.
     pub(crate) fn run_heard(&self, instance: u32) -> (Binary, Words) {
         Binary::heard(&self.text, instance)
     }
 
-    /// As [`Self::run_heard`], with orders at fail points.
+    /// Like [`Self::run_heard`], with fail-point actions.
     pub(crate) fn run_heard_to(&self, instance: u32, orders: &str) -> (Binary, Words) {
         Binary::heard_to(&self.text, instance, orders)
     }
@@ -186,7 +186,7 @@ impl Scene {
         )
     }
 
-    /// How many transactions there were, at least.
+    /// A lower bound on the number of transactions.
     pub(crate) fn transactions(&self) -> u64 {
         let marks = marks(
             self.kafka,
@@ -216,7 +216,8 @@ impl Scene {
             .unwrap_or_else(|error| panic!("{error:#}"));
     }
 
-    /// Waits for something that is so only while there is work, and sends more where all is done before it was seen.
+    /// Waits for a condition that holds only under load. Sends more records whenever the pipeline
+    /// drains first.
     pub(crate) fn at_work(&mut self, what: &str, mut is: impl FnMut(&Self) -> bool) {
         eventually(what, || {
             let so = is(self);
@@ -227,7 +228,7 @@ impl Scene {
         });
     }
 
-    /// Waits, at work, until a further output can be read.
+    /// Waits under load until another output is committed.
     pub(crate) fn next_commit(&mut self) {
         let before = self.kafka.read(self.output()).len();
         let reader = found::reader(
@@ -252,10 +253,10 @@ impl Scene {
         });
     }
 
-    /// Stops a process, at work, while it has a transaction open on `outputs`.
+    /// Suspends a process under load while it has an open transaction on `outputs`.
     pub(crate) fn freeze_within_a_transaction(&mut self, process: &Binary, outputs: &Watermarks) {
         self.at_work("a transaction is open in a process that is stopped", |_| {
-            // Looked for first: a process that is stopped at any moment is rarely in the middle of one.
+            // Wait for an open transaction first, because a random moment rarely falls within one.
             if !(0..100).any(|_| outputs.is_open()) {
                 return false;
             }
@@ -268,7 +269,7 @@ impl Scene {
         });
     }
 
-    /// Watches from now on what the processes do.
+    /// Starts a ledger watch.
     pub(crate) fn watch(&self) -> Watching {
         let topics = readback::topics(&self.pipeline).unwrap();
         let rules = readback::rules(&self.pipeline);
@@ -276,7 +277,7 @@ impl Scene {
             .expect("a watch")
     }
 
-    /// As [`Self::audit`], with what a watch of the run saw.
+    /// Like [`Self::audit`], and includes the findings of a watch.
     pub(crate) fn audit_watched(&self, watching: Watching) -> Report {
         let mut report = self.audit();
         let watched = watching
@@ -286,7 +287,7 @@ impl Scene {
         report
     }
 
-    /// Everything read back, after the last process has ended.
+    /// Reads all topics back and audits them. Call this after the last process has exited.
     pub(crate) fn audit(&self) -> Report {
         let topics = readback::topics(&self.pipeline).unwrap();
         let starts = Some(self.handler.starts());

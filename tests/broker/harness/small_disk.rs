@@ -1,14 +1,14 @@
-//! A file system of a few megabytes that only what is started inside it sees. Needs Linux with user namespaces, but no root:
-//! where they are missing or forbidden, the test fails and says so.
+//! A file system of a few megabytes in a private mount namespace. It needs Linux user namespaces,
+//! but not root. Without them the test fails with an explanation.
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// Mounted as long as this lives; it is gone with this process in any case.
+/// A mount that exists until this value is dropped or the process exits.
 #[derive(Debug)]
 pub(crate) struct SmallDisk {
-    /// Keeps the mount; ends with its standard input.
+    /// Keeps the mount alive, and exits when its stdin closes.
     holder: Child,
     folder: tempfile::TempDir,
 }
@@ -58,7 +58,7 @@ impl SmallDisk {
         self.folder.path()
     }
 
-    /// What a program is started with to see it.
+    /// The command prefix that runs a program in the namespace.
     pub(crate) fn prefix(&self) -> Vec<String> {
         let holder = self.holder.id().to_string();
         [
@@ -74,13 +74,13 @@ impl SmallDisk {
         .to_vec()
     }
 
-    /// Fills it until only so many kilobytes are left.
+    /// Fills the file system until `kilobytes` are left.
     pub(crate) fn fill_up_to(&self, kilobytes: u32) {
         let fill = "fallocate --length $(($(df --output=avail --block-size=1K \"$1\" | tail -n 1) - $2))KiB \"$1/filler\"";
         self.run(fill, &kilobytes.to_string());
     }
 
-    /// Takes away what filled it.
+    /// Deletes the filler.
     pub(crate) fn make_room(&self) {
         self.run("rm \"$1/filler\"", "");
     }

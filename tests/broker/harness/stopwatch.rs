@@ -1,8 +1,8 @@
-//! How long something took, for bounds far above what is expected and for figures that are printed.
+//! Measures elapsed time, for generous bounds and for printed figures.
 
 use std::time::Instant;
 
-/// Runs from the moment it is made.
+/// Measures the time since its creation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stopwatch(Instant);
 

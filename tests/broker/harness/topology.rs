@@ -1,4 +1,4 @@
-//! A topology of one pipeline for tests, with its topics.
+//! Builds a single-pipeline topology for a test and creates its topics.
 
 use std::io::Write as _;
 use std::process::{Command, Output};
@@ -8,7 +8,7 @@ use redrive_topology::model::Topology;
 
 use crate::support::Kafka;
 
-/// A pipeline under construction; what is not said is small and quick.
+/// A pipeline builder with small, fast defaults.
 #[derive(Clone, Debug)]
 pub(crate) struct Draft {
     name: String,
@@ -27,14 +27,14 @@ pub(crate) struct Draft {
     registry: String,
     drain: &'static str,
     protocol: &'static str,
-    /// Further keys of `workers`, which may replace the session of the draft's own.
+    /// Additional keys of `workers`. They may override the default session timeout.
     workers: Vec<String>,
     listen: String,
     partitions: i32,
 }
 
 impl Draft {
-    /// A pipeline with a name of its own, whose handler passes everything through.
+    /// A uniquely named pipeline with the passthrough handler.
     pub(crate) fn new(kafka: &Kafka, partitions: i32) -> Self {
         let start = "\"earliest\"".to_owned();
         Self {
@@ -63,7 +63,8 @@ impl Draft {
         self
     }
 
-    /// Records whose key begins with `key` fail by this class up to and including attempt `attempts`, or always.
+    /// Records whose key starts with `key` fail with `class` through attempt `attempts`, or always
+    /// if that is `None`.
     pub(crate) fn fail(mut self, key: &str, attempts: Option<u32>, class: &str) -> Self {
         let attempts =
             attempts.map_or_else(String::new, |attempts| format!("attempts = {attempts}, "));
@@ -99,7 +100,8 @@ impl Draft {
         self
     }
 
-    /// No transaction counts a start: for tests that find one with records by its number.
+    /// Disables the transaction that counts a start, for tests that identify a transaction by its
+    /// number.
     pub(crate) fn uncounted(self) -> Self {
         self.retry("crash-limit", "\"off\"")
     }
@@ -128,7 +130,8 @@ impl Draft {
         self
     }
 
-    /// How its group agrees. With `consumer` the session is the brokers', and transactions are shorter than the scripts'.
+    /// Sets the group protocol. With `consumer`, the broker sets the session timeout, so the
+    /// transaction timeout defaults to a lower value, 4 s.
     pub(crate) const fn protocol(mut self, protocol: &'static str) -> Self {
         self.protocol = protocol;
         self
@@ -140,38 +143,38 @@ impl Draft {
         self
     }
 
-    /// How long it may finish what runs when it is told to end.
+    /// Sets the drain timeout of a graceful shutdown.
     pub(crate) const fn drain(mut self, drain: &'static str) -> Self {
         self.drain = drain;
         self
     }
 
-    /// Where it answers probes.
+    /// Sets the listen address for probes.
     pub(crate) fn listen(mut self, address: &str) -> Self {
         address.clone_into(&mut self.listen);
         self
     }
 
-    /// Where it starts, as TOML.
+    /// Sets the start position, as TOML.
     pub(crate) fn start(mut self, start: &str) -> Self {
         start.clone_into(&mut self.start);
         self
     }
 
-    /// Reads a topic that is there already.
+    /// Uses an existing topic as the source.
     pub(crate) fn source(mut self, topic: &str) -> Self {
         self.source = Some(topic.to_owned());
         self
     }
 
-    /// The topic that it reads.
+    /// The name of the source topic.
     pub(crate) fn source_topic(&self) -> String {
         self.source
             .clone()
             .unwrap_or_else(|| format!("{}.in", self.name))
     }
 
-    /// The topic that its results go to.
+    /// The name of the output topic.
     pub(crate) fn output_topic(&self) -> String {
         format!("{}.out", self.name)
     }
@@ -181,7 +184,7 @@ impl Draft {
         self.text_for(kafka.bootstrap())
     }
 
-    /// The text of the topology for other brokers than those it was made on.
+    /// The text of the topology with another bootstrap address.
     pub(crate) fn text_for(&self, bootstrap: &str) -> String {
         let Self {
             name,
@@ -248,13 +251,13 @@ drain = "{drain}"
         )
     }
 
-    /// Makes its topics in Kafka and hands the topology over.
+    /// Creates the topics and returns the compiled topology.
     pub(crate) fn made(&self, kafka: &Kafka) -> Topology {
         let topology = Topology::compile(&self.text(kafka), "test.toml", &Process);
         let topology = topology.unwrap_or_else(|diagnostics| panic!("{diagnostics}"));
         for pipeline in &topology.pipelines {
             if self.source.is_none() {
-                // Records of any age stay.
+                // Keep records of any age.
                 kafka.create(
                     pipeline.source.as_str(),
                     self.partitions,
@@ -269,7 +272,7 @@ drain = "{drain}"
         topology
     }
 
-    /// Makes or grows the topics that redrive owns, as a user does.
+    /// Runs `redrive topics apply` to create or grow the topics that redrive owns.
     pub(crate) fn apply(&self, kafka: &Kafka) {
         let applied = self.topics("apply", kafka);
         let told = [applied.stdout, applied.stderr].concat();

@@ -1,4 +1,4 @@
-//! Where the partitions of a topic end for either kind of reader.
+//! Detects open transactions by comparing a topic's high watermarks with its last stable offsets.
 
 use rdkafka::consumer::{BaseConsumer, Consumer};
 
@@ -6,7 +6,7 @@ use crate::found::reader;
 use crate::found::{Isolation, partitions};
 use crate::support::{Kafka, PATIENCE};
 
-/// Looks at the end of one topic.
+/// Fetches the end offsets of one topic.
 pub(crate) struct Watermarks {
     topic: String,
     partitions: Vec<i32>,
@@ -16,7 +16,7 @@ pub(crate) struct Watermarks {
 
 impl Watermarks {
     pub(crate) fn of(kafka: &Kafka, topic: &str) -> Self {
-        // Without topics: they only ask, and never fetch.
+        // These clients fetch only offsets, so they need no assignment.
         let client = |isolation| reader(kafka.bootstrap(), &[], isolation).expect("make a client");
         let (committed, uncommitted) =
             (client(Isolation::Committed), client(Isolation::Uncommitted));
@@ -29,16 +29,18 @@ impl Watermarks {
         }
     }
 
-    /// Whether something lies behind a last stable offset, that is, in an open transaction.
+    /// Whether any partition has records in an open transaction.
     pub(crate) fn is_open(&self) -> bool {
-        // The stable one is asked for last: what lies behind it lay there all the while.
+        // Fetch the last stable offset last, so that a gap proves a transaction that was open
+        // during both requests.
         self.partitions.iter().any(|partition| {
             let end = self.end(&self.uncommitted, *partition);
             end > self.end(&self.committed, *partition)
         })
     }
 
-    /// Whether that is so for a second: a commit that a frozen process had sent has arrived by then.
+    /// Whether a transaction stays open for a second. A commit that a suspended process had already
+    /// sent arrives within that time.
     pub(crate) fn stays_open(&self) -> bool {
         (0..10).all(|_| {
             std::thread::sleep(std::time::Duration::from_millis(100));

@@ -1,4 +1,4 @@
-//! The allocator of this target: the system's, which counts for each thread.
+//! The system allocator with per-thread allocation counters.
 
 #![expect(unsafe_code, reason = "an allocator cannot be written without")]
 
@@ -9,25 +9,26 @@ use std::cell::Cell;
 #[derive(Debug)]
 pub struct CountingAllocator;
 
-/// Where a thread begins to count: it may free what another one allocated, such as its own name.
+/// The initial byte count. It is not zero because a thread may free memory that another thread
+/// allocated, such as its own name.
 const START: usize = 1 << 40;
 
 thread_local! {
     static NOW: Cell<Count> = const { Cell::new(Count { bytes: START, peak: START, allocations: 0 }) };
 }
 
-/// What this thread has allocated: only the difference of two of them says anything.
+/// The allocation counters of a thread. Only the difference between two readings is meaningful.
 #[derive(Clone, Copy, Debug)]
 pub struct Count {
     /// Bytes allocated and not freed.
     pub bytes: usize,
-    /// The most of them at a time, since [`count`] was last asked.
+    /// The highest value of `bytes` since the last call of [`count`].
     pub peak: usize,
-    /// How often memory was asked for.
+    /// The number of allocations.
     pub allocations: usize,
 }
 
-/// What this thread has allocated; begins another peak.
+/// Returns the counters of the current thread and resets the peak.
 pub fn count() -> Count {
     let count = NOW.get();
     NOW.set(Count {
@@ -73,5 +74,6 @@ unsafe impl GlobalAlloc for CountingAllocator {
         // SAFETY: as above.
         unsafe { System.dealloc(memory, layout) }
     }
-    // `realloc` and `alloc_zeroed` are made of these two by default: old and new are counted together, as they may exist together.
+    // The default `realloc` and `alloc_zeroed` call these two. `realloc` counts both blocks,
+    // because both may exist at once.
 }

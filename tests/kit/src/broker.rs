@@ -1,11 +1,13 @@
-//! Kafka for the demo, started and stopped by `scripts/kafka`.
+//! A Kafka broker for the demo and the benchmarks, managed by `scripts/kafka`. Failures are errors,
+//! not panics.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
-/// A broker in a folder of its own; wiped when dropped, unless it is to be kept.
+/// A broker with its own data directory. Dropping it stops the broker and deletes the data, unless
+/// `keep` is set.
 #[derive(Debug)]
 pub struct Broker {
     pub bootstrap: String,
@@ -15,7 +17,7 @@ pub struct Broker {
 
 impl Broker {
     pub fn start(folder: PathBuf, keep: bool) -> Result<Self> {
-        // Made before anything runs: an interrupted start is wiped too.
+        // Constructed first, so that `Drop` also cleans up after an interrupted start.
         let mut broker = Self {
             bootstrap: String::new(),
             folder,
@@ -23,7 +25,7 @@ impl Broker {
         };
         let mut command = broker.script("start");
         if !keep {
-            // Where the demo is killed, the script's own watch takes over.
+            // The script's watchdog cleans up if this process is killed.
             command.args(["--owner", &std::process::id().to_string(), "--wipe"]);
         }
         let output = command

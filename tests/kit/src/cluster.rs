@@ -1,5 +1,5 @@
-//! Three Kafka nodes, of which one at a time may be killed, stopped and started again: what is committed stays, and work
-//! goes on.
+//! A Kafka cluster of three nodes. It stays available and loses no committed data while one node is
+//! down.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -10,34 +10,36 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 
 use crate::found::{self, Isolation};
 
-/// One of the nodes, by its number in `scripts/kafka`.
+/// A node, identified by its number in `scripts/kafka`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Node(pub usize);
 
-/// Running nodes. Dropped, they are killed and their folder removed; so it is, too, when this process ends in any other way.
+/// A running cluster. The nodes are killed and their data is deleted on drop, or when this process
+/// exits.
 #[derive(Debug)]
 pub struct Cluster {
     folder: PathBuf,
     bootstrap: String,
 }
 
-/// A partition with something behind its last stable offset: a transaction is open there.
+/// A partition with an open transaction: its high watermark is above its last stable offset.
 pub type Open = (String, i32);
 
-/// A node that was killed is back in step within this, on a machine that is busy.
+/// The time a killed node may take to rejoin the ISR on a busy machine.
 const BACK_WITHIN: Duration = Duration::from_secs(120);
-/// Between two looks.
+/// The polling interval.
 const LOOK: Duration = Duration::from_millis(100);
-/// A single question to the nodes, of which one may be down.
+/// The timeout of one request. One node may be down.
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 
 impl Cluster {
-    /// All of them.
+    /// All nodes.
     pub const NODES: [Node; 3] = [Node(1), Node(2), Node(3)];
 
-    /// Starts three nodes whose data is in this folder; topics have three replicas there, of which two must be in step.
+    /// Starts three nodes with their data in `folder`. Topics default to three replicas and
+    /// `min.insync.replicas=2`.
     pub fn start(folder: PathBuf) -> Result<Self> {
-        // Made before anything runs: an interrupted start is wiped too.
+        // Constructed first, so that `Drop` also cleans up after an interrupted start.
         let mut cluster = Self {
             folder,
             bootstrap: String::new(),
@@ -48,17 +50,17 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// The addresses of all nodes, apart by commas.
+    /// The comma-separated addresses of all nodes.
     pub fn bootstrap(&self) -> &str {
         &self.bootstrap
     }
 
-    /// Ends a node by SIGKILL; data and port are kept.
+    /// Kills a node with SIGKILL. It keeps its data and port.
     pub fn kill(&self, node: Node) -> Result<()> {
         self.script("kill", &[&node.0.to_string()]).map(drop)
     }
 
-    /// Ends a node in order: others lead its partitions before it goes. Data and port are kept.
+    /// Shuts a node down gracefully, which moves its leaderships first. It keeps its data and port.
     pub fn stop(&self, node: Node) -> Result<()> {
         self.script("stop", &[&node.0.to_string()]).map(drop)
     }
@@ -68,8 +70,8 @@ impl Cluster {
         self.script("restart", &[&node.0.to_string()]).map(drop)
     }
 
-    /// Waits until every partition is led as it was at first, and all its replicas are in step: until then no further node
-    /// may go, and leaders still move.
+    /// Waits until every partition has its preferred leader and a full ISR. Before that, leaders
+    /// still move and no other node may be stopped.
     pub fn wait_until_whole(&self) -> Result<()> {
         let client: BaseConsumer = found::client(&self.bootstrap)
             .create()
@@ -79,7 +81,7 @@ impl Cluster {
         })
     }
 
-    /// Partitions of any topic, Kafka's own included, in which a transaction is still open.
+    /// The partitions with an open transaction, including those of internal topics.
     pub fn open_transactions(&self) -> Result<Vec<Open>> {
         let client = |isolation| found::reader(&self.bootstrap, &[], isolation);
         let (committed, uncommitted) = (
@@ -93,7 +95,8 @@ impl Cluster {
         };
         let mut open = Vec::new();
         for place in partitions(&committed)? {
-            // The stable one is asked for last: what lies behind it lay there all the while.
+            // Fetch the last stable offset last, so that a gap proves a transaction that was open
+            // during both requests.
             let all = end(&uncommitted, &place)?;
             if all > end(&committed, &place)? {
                 open.push(place);
@@ -102,11 +105,11 @@ impl Cluster {
         Ok(open)
     }
 
-    /// Waits until no transaction is open anywhere; those that somebody left are ended by Kafka after their timeout.
+    /// Waits until no transaction is open. Kafka aborts abandoned transactions after their timeout.
     pub fn wait_until_stable(&self) -> Result<()> {
         let mut open = Vec::new();
         let waited = wait("no transaction is open", || {
-            // A leader may move meanwhile; then it is asked again.
+            // Retry on errors, because a leader may be moving.
             let Ok(now) = self.open_transactions() else {
                 return Ok(false);
             };
@@ -178,7 +181,7 @@ fn partitions(client: &BaseConsumer) -> Result<Vec<Open>> {
     Ok(metadata.topics().iter().flat_map(of).collect())
 }
 
-/// Looks again and again until it is so.
+/// Polls `is` until it returns true or the wait times out.
 #[expect(clippy::disallowed_methods, reason = "the bound of a wait")]
 pub fn wait(what: &str, mut is: impl FnMut() -> Result<bool>) -> Result<()> {
     let begun = Instant::now();

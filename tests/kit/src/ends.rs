@@ -1,4 +1,5 @@
-//! What stands outside the records of a pipeline's topics: where the partitions end, and what the group has committed.
+//! Fetches the end offsets of a pipeline's partitions and the committed offsets of its consumer
+//! group.
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -11,10 +12,10 @@ use crate::found::reader;
 use crate::found::{Isolation, client, partitions};
 use redrive_ledger::{Commit, Ends, Role};
 
-/// One answer of a broker comes within this.
+/// The timeout of one broker request.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Asks, and never fetches a record.
+/// A client that fetches offsets and never fetches records.
 pub struct Asker {
     topics: Vec<(Role, String)>,
     stable: BaseConsumer,
@@ -33,7 +34,8 @@ impl fmt::Debug for Asker {
 impl Asker {
     pub fn new(bootstrap: &str, group: &str, topics: &[(Role, String)]) -> Result<Self> {
         let mut group = client(bootstrap).set("group.id", group).clone();
-        // With the other isolation the answer would wait for transactions that are open: here it is what is committed.
+        // With `read_committed`, the offset fetch would wait for open transactions. This client
+        // returns the committed offsets at once.
         group
             .set("isolation.level", Isolation::Uncommitted.as_str())
             .set("enable.auto.commit", "false");
@@ -45,13 +47,13 @@ impl Asker {
         })
     }
 
-    /// The ends of every partition as they are now.
+    /// The current end offsets of every partition.
     pub fn ends(&self) -> Result<Vec<Ends>> {
         let mut found = Vec::new();
         for (role, topic) in &self.topics {
             for partition in partitions(&self.all, topic)? {
                 let watermarks = |client: &BaseConsumer| watermarks(client, topic, partition);
-                // The stable one is asked for first, so it is never ahead of the end.
+                // Fetch the last stable offset first, so that it never exceeds the high watermark.
                 let (_, stable) = watermarks(&self.stable)?;
                 let (start, end) = watermarks(&self.all)?;
                 found.push(Ends {
@@ -66,7 +68,7 @@ impl Asker {
         Ok(found)
     }
 
-    /// What the group has committed in its lanes.
+    /// The group's committed offsets in its lanes.
     pub fn commits(&self) -> Result<Vec<Commit>> {
         let lanes = || self.topics.iter().filter(|(role, _)| role.is_lane());
         let mut list = TopicPartitionList::new();
@@ -81,7 +83,7 @@ impl Asker {
             .context("fetching a group's offsets")?;
         let mut found = Vec::new();
         for element in committed.elements() {
-            // Else no answer would look like no offset.
+            // Without this check, a failed fetch would look like a missing offset.
             element
                 .error()
                 .with_context(|| format!("fetching the offset in `{}`", element.topic()))?;
@@ -100,7 +102,7 @@ impl Asker {
     }
 }
 
-/// Where a partition begins and ends. Its leader may move meanwhile: then it is asked again.
+/// The low and high watermarks of a partition. Retries on errors, because the leader may be moving.
 fn watermarks(client: &BaseConsumer, topic: &str, partition: i32) -> Result<(i64, i64)> {
     let until = now() + PATIENCE;
     loop {

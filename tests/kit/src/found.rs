@@ -1,4 +1,4 @@
-//! Reads a topic to its end, as a consumer of either isolation sees it.
+//! Reads a topic to its end at either isolation level.
 
 use std::time::{Duration, Instant};
 
@@ -9,10 +9,10 @@ use rdkafka::error::KafkaError;
 use rdkafka::message::{BorrowedMessage, Headers, Message};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
-/// The next record or the end of a partition comes within this.
+/// The longest wait for the next record or the end of a partition.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A record as it lies in a topic.
+/// A record read from a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
     pub partition: i32,
@@ -21,13 +21,13 @@ pub struct Found {
     pub timestamp: Option<i64>,
     pub key: Option<Vec<u8>>,
     pub value: Option<Vec<u8>>,
-    /// In order; a null value is not an empty one.
+    /// The headers in order. A null value differs from an empty one.
     pub headers: Vec<(String, Option<Vec<u8>>)>,
 }
 
 #[allow(clippy::expect_used, reason = "a test may panic")]
 impl Found {
-    /// The text of a header that it has once.
+    /// The value of a header as text. Panics unless the header occurs exactly once.
     pub fn text(&self, name: &str) -> String {
         let mut values = self
             .headers
@@ -41,17 +41,17 @@ impl Found {
         String::from_utf8(value.clone().expect("a value")).expect("text")
     }
 
-    /// The number in a header that it has once.
+    /// The value of a header as a number. Panics unless the header occurs exactly once.
     pub fn number(&self, name: &str) -> i64 {
         self.text(name).parse().expect("a number")
     }
 }
 
-/// What a reader sees of transactions.
+/// A consumer's `isolation.level`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
     Committed,
-    /// Also what is not yet committed, and what was aborted.
+    /// Includes the records of open and aborted transactions.
     Uncommitted,
 }
 
@@ -64,7 +64,7 @@ impl Isolation {
     }
 }
 
-/// The settings that every client here shares.
+/// The configuration that all test clients share.
 pub fn client(bootstrap: &str) -> ClientConfig {
     let mut config = ClientConfig::new();
     config
@@ -73,10 +73,10 @@ pub fn client(bootstrap: &str) -> ClientConfig {
     config
 }
 
-/// A consumer of no group's offsets, at the beginning of these topics.
+/// Creates a consumer that reads these topics from the beginning and ignores committed offsets.
 pub fn reader(bootstrap: &str, topics: &[&str], isolation: Isolation) -> Result<BaseConsumer> {
     let reader: BaseConsumer = client(bootstrap)
-        // librdkafka wants a group's name; nothing is ever committed in it.
+        // librdkafka requires a group id. Nothing is committed to this group.
         .set("group.id", "redrive-test-reader")
         .set("enable.auto.commit", "false")
         .set("auto.offset.reset", "error")

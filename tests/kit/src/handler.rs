@@ -1,4 +1,5 @@
-//! A handler behind HTTP inside the test: it answers as it is told, keeps its own log of calls, and can hold its answers.
+//! An in-process HTTP handler. It responds as the test configures, logs every call, and can delay
+//! its responses.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,7 +15,7 @@ use tokio::sync::watch;
 
 use redrive_ledger::Start;
 
-/// A running handler; ends with the runtime.
+/// A running handler. It stops with its Tokio runtime.
 #[derive(Debug)]
 pub struct HttpHandler {
     pub url: String,
@@ -24,7 +25,7 @@ pub struct HttpHandler {
 /// Status, content type and body.
 pub type Answer = (StatusCode, [(HeaderName, &'static str); 1], Bytes);
 
-/// What is answered to an attempt, by its number, for a record of this value.
+/// Computes the response from the attempt number and the record's value.
 pub type Answers = fn(u32, Bytes) -> Answer;
 
 #[derive(Clone, Debug)]
@@ -42,7 +43,7 @@ enum Gate {
 }
 
 impl HttpHandler {
-    /// Starts one at this path, in the runtime of the caller.
+    /// Starts a handler on the caller's runtime. Its URL ends with `path`.
     pub async fn start(path: &str, answers: Answers) -> Result<Self> {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
             .await
@@ -81,17 +82,17 @@ impl HttpHandler {
             .clone()
     }
 
-    /// Calls that came and have no answer yet, and whose caller still waits.
+    /// The number of calls whose client is still waiting for a response.
     pub fn unanswered(&self) -> usize {
         self.shared.unanswered.load(Ordering::SeqCst)
     }
 
-    /// From now on no call is answered.
+    /// Delays all responses until [`Self::release`].
     pub fn hold(&self) {
         self.shared.gate.send_replace(Gate::Closed);
     }
 
-    /// Answers what was held and what comes.
+    /// Sends the delayed responses and stops delaying new ones.
     pub fn release(&self) {
         self.shared.gate.send_replace(Gate::Open);
     }
@@ -109,7 +110,7 @@ async fn handle(State(shared): State<Shared>, headers: HeaderMap, body: Bytes) -
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
         .push(start);
-    // It is closed only with the handler, whose answers nobody waits for then.
+    // The channel closes only when the handler is dropped, so the error can be ignored.
     let _ = shared
         .gate
         .subscribe()
@@ -118,7 +119,7 @@ async fn handle(State(shared): State<Shared>, headers: HeaderMap, body: Bytes) -
     (shared.answers)(attempt, body)
 }
 
-/// An answer with a text for people.
+/// A plain-text response.
 pub fn told(status: StatusCode, why: impl Into<Bytes>) -> Answer {
     (
         status,
@@ -142,7 +143,7 @@ fn start(headers: &HeaderMap, at: i64) -> Option<Start> {
     })
 }
 
-/// Counts a call until it is answered or its caller is gone.
+/// Counts a call until it gets a response or its client disconnects.
 struct Unanswered(Arc<AtomicUsize>);
 
 impl Unanswered {

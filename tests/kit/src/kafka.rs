@@ -1,4 +1,5 @@
-//! A real Kafka for tests, started by the test run and ended with it, and plain ways to write and read it.
+//! A Kafka broker that the test run starts and stops, with helpers to produce and consume. Failures
+//! panic.
 
 #![allow(
     clippy::expect_used,
@@ -21,17 +22,17 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 pub use crate::found::Found;
 use crate::found::{self, Isolation};
 
-/// No call to a local broker takes longer, a restart included.
+/// The timeout of any call to a local broker, including a restart.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
 static NEXT: AtomicU64 = AtomicU64::new(0);
 
-/// A running broker. Dropped, it is killed and its folder removed; so it is, too, when this process ends in any other way.
+/// A running broker. It is killed and its data is deleted on drop, or when this process exits.
 #[derive(Debug)]
 pub struct Kafka {
     folder: PathBuf,
     bootstrap: String,
-    /// What the script is run by; nothing where it runs by itself.
+    /// The command prefix that runs the script. Empty if the script runs directly.
     within: Vec<String>,
 }
 
@@ -46,17 +47,17 @@ impl Kafka {
         SHARED.get_or_init(Self::start)
     }
 
-    /// A broker of one's own.
+    /// Starts a dedicated broker.
     pub fn start() -> Self {
         Self::start_with(&[])
     }
 
-    /// A broker of one's own with further properties, `key=value`.
+    /// Starts a dedicated broker with additional `key=value` properties.
     pub fn start_with(properties: &[&str]) -> Self {
         Self::start_within(Vec::new(), properties)
     }
 
-    /// As [`Self::start_with`], started by a program that gives it its surroundings.
+    /// Like [`Self::start_with`], but runs the broker under the command prefix `within`.
     pub fn start_within(within: Vec<String>, properties: &[&str]) -> Self {
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let folder = env::temp_dir().join(format!("redrive-kafka-{}-{number}", id()));
@@ -71,7 +72,7 @@ impl Kafka {
         }
     }
 
-    /// A broker of one's own that lives as long as this process, unless it is killed.
+    /// Starts a dedicated broker that runs until it is killed or this process exits.
     pub fn leaked(properties: &[&str]) -> &'static Self {
         Box::leak(Box::new(Self::start_with(properties)))
     }
@@ -81,36 +82,36 @@ impl Kafka {
         &self.bootstrap
     }
 
-    /// Ends it by SIGKILL; data and port are kept.
+    /// Kills the broker with SIGKILL. It keeps its data and port.
     pub fn kill(&self) {
         script(&self.within, "kill", &self.folder, &[]);
     }
 
-    /// Ends it in order; data and port are kept.
+    /// Shuts the broker down gracefully. It keeps its data and port.
     pub fn stop(&self) {
         script(&self.within, "stop", &self.folder, &[]);
     }
 
-    /// Starts it again after [`Self::kill`] or [`Self::stop`], or ends it in order and starts it again.
+    /// Starts the broker again. A running broker is first shut down gracefully.
     pub fn restart(&self) {
         script(&self.within, "restart", &self.folder, &[]);
     }
 
-    /// What it has logged, up to now and since it was started first.
+    /// The broker's log since its first start.
     pub fn log(&self) -> String {
         let read = |name| std::fs::read_to_string(self.folder.join("node-1").join(name));
-        // There is none before it is started again.
+        // This file exists only after a restart.
         let before = read("log.before").unwrap_or_default();
         before + &read("log").expect("the broker's log")
     }
 
-    /// The file that holds the first records of a partition.
+    /// The path of a partition's first log segment.
     pub fn first_segment(&self, topic: &str, partition: i32) -> PathBuf {
         self.folder
             .join(format!("node-1/data/{topic}-{partition}/{:020}.log", 0))
     }
 
-    /// Makes a topic with a name of its own that begins with `prefix`.
+    /// Creates a topic with a unique name that starts with `prefix`.
     pub fn topic(&self, prefix: &str, partitions: i32) -> String {
         let name = self.name(prefix);
         self.create(&name, partitions, &[]);
@@ -122,7 +123,7 @@ impl Kafka {
         format!("{prefix}-{}-{}", id(), NEXT.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Makes a topic.
+    /// Creates a topic.
     pub fn create(&self, name: &str, partitions: i32, config: &[(&str, &str)]) {
         let mut topic = NewTopic::new(name, partitions, TopicReplication::Fixed(1));
         topic.config.extend(config);
@@ -135,7 +136,8 @@ impl Kafka {
         self.until_known(name, partitions);
     }
 
-    /// The controller makes and removes a topic; the broker that others ask learns of it a moment later.
+    /// Waits until the broker's metadata shows a created or deleted topic. It lags behind the
+    /// controller.
     fn until_known(&self, name: &str, partitions: i32) {
         for _ in 0..PATIENCE.as_millis() / 10 {
             if self.knows(name, partitions) {
@@ -160,7 +162,7 @@ impl Kafka {
         i32::try_from(led.count()) == Ok(partitions)
     }
 
-    /// Removes a topic.
+    /// Deletes a topic.
     pub fn delete(&self, name: &str) {
         let deleted =
             block_on(self.admin().delete_topics(&[name], &options())).expect("delete the topic");
@@ -171,7 +173,7 @@ impl Kafka {
         self.until_known(name, 0);
     }
 
-    /// Writes records without a transaction, to the given partition or where the key belongs.
+    /// Produces records without a transaction, to `partition` or else partitioned by key.
     pub fn produce(&self, topic: &str, partition: Option<i32>, records: &[KeyValue<'_>]) {
         let plain = records
             .iter()
@@ -216,12 +218,13 @@ impl Kafka {
         producer.flush(PATIENCE).expect("flush");
     }
 
-    /// Everything committed in a topic up to its last stable offset, by partition and offset.
+    /// The committed records of a topic up to its last stable offset, sorted by partition and
+    /// offset.
     pub fn read(&self, topic: &str) -> Vec<Found> {
         self.read_by(topic, Isolation::Committed)
     }
 
-    /// As [`Self::read`], with what was never committed or was aborted.
+    /// Like [`Self::read`], but includes the records of open and aborted transactions.
     pub fn read_uncommitted(&self, topic: &str) -> Vec<Found> {
         self.read_by(topic, Isolation::Uncommitted)
     }
@@ -231,7 +234,7 @@ impl Kafka {
             .unwrap_or_else(|error| panic!("{error:#}"))
     }
 
-    /// Settings of a client of this broker.
+    /// A client configuration for this broker.
     pub fn config(&self) -> ClientConfig {
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", &self.bootstrap);
@@ -245,7 +248,7 @@ impl Kafka {
 
 impl Drop for Kafka {
     fn drop(&mut self) {
-        // The watchdog does it where this fails.
+        // If this fails, the script's watchdog cleans up.
         let _ = command(&[], "wipe", &self.folder, &[]).status();
     }
 }
@@ -263,7 +266,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
         .block_on(future)
 }
 
-/// A call of `scripts/kafka`, run `within` a program or by itself.
+/// Builds a `scripts/kafka` command, with the optional command prefix `within`.
 pub fn command(within: &[String], name: &str, folder: &Path, arguments: &[&str]) -> Command {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/kafka").to_owned();
     let mut words = within.iter().cloned().chain([script]);
@@ -277,7 +280,7 @@ pub fn command(within: &[String], name: &str, folder: &Path, arguments: &[&str])
     command
 }
 
-/// The last line that the script prints.
+/// Runs `scripts/kafka` and returns the last line of its output.
 fn script(within: &[String], name: &str, folder: &Path, arguments: &[&str]) -> String {
     let output = command(within, name, folder, arguments)
         .output()

@@ -1,15 +1,15 @@
-//! Asks a running redrive as an orchestrator does.
+//! A minimal HTTP client for the probes, metrics and admin routes of a running redrive.
 #![allow(clippy::expect_used, reason = "a test may panic")]
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
-/// Where a redrive answers probes.
+/// The address of one of redrive's HTTP listeners.
 #[derive(Clone, Debug)]
 pub struct Probes(String);
 
-/// What one said.
+/// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Said {
     pub status: u16,
@@ -17,7 +17,7 @@ pub struct Said {
 }
 
 impl Probes {
-    /// At an address that nobody has.
+    /// Picks a free local port.
     pub fn somewhere() -> Self {
         let free = TcpListener::bind("127.0.0.1:0").expect("a free port");
         Self::at(free.local_addr().expect("its address"))
@@ -31,12 +31,12 @@ impl Probes {
         &self.0
     }
 
-    /// `None`: nobody answers.
+    /// Sends a GET request. Returns `None` if there is no response.
     pub fn ask(&self, path: &str) -> Option<Said> {
         self.call(&format!("GET {path}"), "", "")
     }
 
-    /// Any request: method and path, whole lines of headers, and a body.
+    /// Sends a request. `what` is the method and path, and `headers` holds complete header lines.
     pub fn call(&self, what: &str, headers: &str, body: &str) -> Option<Said> {
         let mut connection = TcpStream::connect(&self.0).ok()?;
         connection
@@ -59,12 +59,12 @@ impl Probes {
         })
     }
 
-    /// Whether it is alive and says of itself that it is ready.
+    /// Whether both the liveness and the readiness probe pass.
     pub fn are_good(&self) -> bool {
         self.says("/live", 200, "") && self.says("/ready", 200, "")
     }
 
-    /// Whether an answer has this status and these words in it.
+    /// Whether the response has this status and its body contains `words`.
     pub fn says(&self, path: &str, status: u16, words: &str) -> bool {
         self.ask(path)
             .is_some_and(|said| said.status == status && said.text.contains(words))

@@ -1,4 +1,5 @@
-//! Randomness that a seed determines: splitmix64.
+//! A seeded splitmix64 generator. The simulation has its own copy, so that it does not depend on
+//! this crate.
 #![allow(
     clippy::as_conversions,
     clippy::indexing_slicing,
@@ -55,7 +56,7 @@ impl Random {
         self.below(100) < percent
     }
 
-    /// A time between two times, in microseconds.
+    /// A duration in `low..=high`, with microsecond resolution.
     pub fn time(&mut self, low: Duration, high: Duration) -> Duration {
         let micros = self.between(low.as_micros() as u64, high.as_micros() as u64);
         Duration::from_micros(micros)

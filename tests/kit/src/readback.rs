@@ -1,4 +1,5 @@
-//! Reads a finished run back from Kafka, as any consumer with `read_committed` sees it, for the [ledger](crate::ledger).
+//! Reads a finished run back from Kafka with `read_committed`, as input for the
+//! [ledger](redrive_ledger).
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -16,10 +17,10 @@ use redrive_ledger::{
 };
 
 const PATIENCE: Duration = Duration::from_secs(60);
-/// What a loaded broker takes to end a transaction that timed out.
+/// The time a busy broker may take to abort a transaction that timed out.
 const NOTICED_WITHIN: Duration = Duration::from_secs(20);
 
-/// The topics of a pipeline by their roles; `None` where it has no output.
+/// The topics of a pipeline with their roles. Returns `None` if the pipeline has no output.
 pub fn topics(pipeline: &Pipeline) -> Option<Vec<(Role, String)>> {
     let mut topics = vec![(Role::Source, pipeline.source.to_string())];
     let tiers = pipeline
@@ -36,7 +37,7 @@ pub fn topics(pipeline: &Pipeline) -> Option<Vec<(Role, String)>> {
     Some(topics)
 }
 
-/// What a pipeline promises whose handler gives back what it got, once nothing is left to do.
+/// The ledger rules for a fully drained pipeline whose handler echoes its input.
 pub fn rules(pipeline: &Pipeline) -> Rules {
     let policy = &pipeline.policy;
     let in_header = |source: &Source| match source {
@@ -58,8 +59,9 @@ pub fn rules(pipeline: &Pipeline) -> Rules {
     }
 }
 
-/// Waits until the group has committed its lanes to their ends, once nothing is left to do: an idle worker commits past the
-/// markers of the last transactions by itself. To be asked before the processes are told to end.
+/// Waits until the group has committed the end offsets of all its lanes. An idle worker commits
+/// past the last transaction markers by itself. Call this after all records are processed and
+/// before stopping the processes.
 pub fn committed_to_the_ends(
     bootstrap: &str,
     group: &str,
@@ -73,7 +75,7 @@ pub fn committed_to_the_ends(
     let asker = Asker::new(bootstrap, group, &lanes)?;
     let until = now() + PATIENCE;
     loop {
-        // A coordinator may move meanwhile: then it is asked again.
+        // Retry on errors, because the coordinator may be moving.
         match asker
             .ends()
             .and_then(|ends| Ok(behind(&ends, &asker.commits()?)))
@@ -94,7 +96,7 @@ pub fn committed_to_the_ends(
     }
 }
 
-/// The lanes that are not committed to their ends, and by how much.
+/// The lanes that are not committed to their ends, with their lag.
 fn behind(ends: &[Ends], commits: &[Commit]) -> Vec<String> {
     let lag = |ends: &Ends| {
         let own = commits
@@ -111,7 +113,7 @@ fn behind(ends: &[Ends], commits: &[Commit]) -> Vec<String> {
     ends.iter().filter_map(lag).collect()
 }
 
-/// Everything that lies in the topics, and what the group has committed of it, once all transactions have ended.
+/// Waits for open transactions to end, then reads all records and the group's committed offsets.
 pub fn history(
     bootstrap: &str,
     group: &str,
@@ -133,8 +135,8 @@ pub fn history(
     })
 }
 
-/// Waits until no transaction is open; what a killed process left open ends in time. What stays open is the ledger's to
-/// judge.
+/// Waits for open transactions to end; those of a killed process time out. The ledger reports any
+/// that stay open.
 fn settled(asker: &Asker) -> Result<()> {
     let until = now() + PATIENCE;
     let open = |ends: Vec<Ends>| ends.iter().any(|ends| ends.stable < ends.end);
@@ -149,7 +151,7 @@ pub fn commits(bootstrap: &str, group: &str, topic: &str, role: Role) -> Result<
     Asker::new(bootstrap, group, &[(role, topic.to_owned())])?.commits()
 }
 
-/// Whether the topic is there.
+/// Whether the topic exists.
 pub fn exists(bootstrap: &str, topic: &str) -> Result<bool> {
     let consumer: BaseConsumer = client(bootstrap).create().context("creating a consumer")?;
     let metadata = consumer

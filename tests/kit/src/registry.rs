@@ -1,4 +1,4 @@
-//! Schema registries for tests: a real one, and a stub that fails as it is told.
+//! Schema registries for tests: a real one, and a stub with injectable faults.
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::collections::BTreeMap;
@@ -11,12 +11,12 @@ use std::thread;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use serde_json::{Value, json};
 
-/// A value in the wire format.
+/// Encodes a value in the Confluent wire format.
 pub fn framed(id: u32, body: &[u8]) -> Vec<u8> {
     [&[0], id.to_be_bytes().as_slice(), body].concat()
 }
 
-/// A `long` of Avro.
+/// Encodes an Avro `long`.
 pub fn long(number: i64) -> Vec<u8> {
     let (mut rest, mut bytes) = (
         (number << 1).cast_unsigned() ^ (number >> 63).cast_unsigned(),
@@ -29,7 +29,7 @@ pub fn long(number: i64) -> Vec<u8> {
     bytes
 }
 
-/// Its `string` or `bytes`.
+/// Encodes an Avro `string` or `bytes`.
 pub fn counted(bytes: impl AsRef<[u8]>) -> Vec<u8> {
     [
         long(bytes.as_ref().len().try_into().unwrap()),
@@ -38,7 +38,7 @@ pub fn counted(bytes: impl AsRef<[u8]>) -> Vec<u8> {
     .concat()
 }
 
-/// Apicurio Registry, by Confluent's API. It ends with this process.
+/// Apicurio Registry, used through its Confluent-compatible API. It exits with this process.
 #[derive(Debug)]
 pub struct Real {
     pub url: String,
@@ -46,7 +46,7 @@ pub struct Real {
 }
 
 impl Real {
-    /// The one that the tests of this process share.
+    /// The registry that the tests of this process share.
     pub fn shared() -> &'static Self {
         static SHARED: OnceLock<Real> = OnceLock::new();
         SHARED.get_or_init(|| {
@@ -67,7 +67,7 @@ impl Real {
         })
     }
 
-    /// Registers a schema of this type, and tells its id.
+    /// Registers a schema and returns its id.
     pub fn register(
         &self,
         subject: &str,
@@ -115,12 +115,12 @@ impl Real {
     }
 }
 
-/// What a stub does instead of answering.
+/// A fault that replaces the stub's normal response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// With a body as a registry's.
+    /// This status with a registry's error body.
     Status(u16),
-    /// With a page, as a proxy would.
+    /// This status with a proxy's error page.
     Page(u16),
     Hangs,
     CutsBody,
@@ -128,7 +128,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// All that say nothing of a schema.
+    /// The faults that indicate an outage, not a problem with a schema.
     pub const OUTAGES: [Self; 11] = [
         Self::Status(401),
         Self::Status(403),
@@ -144,7 +144,7 @@ impl Fault {
     ];
 }
 
-/// A registry that answers what it was given for a path.
+/// A registry that serves a configured response for each path.
 #[derive(Clone, Debug)]
 pub struct Stub {
     pub url: String,
@@ -154,7 +154,7 @@ pub struct Stub {
 #[derive(Debug, Default)]
 struct State {
     answers: BTreeMap<String, Value>,
-    /// With the number of requests after which it heals.
+    /// The current fault, and the number of requests until it ends.
     fault: Option<(Fault, usize)>,
     /// Path and `Authorization`.
     seen: Vec<(String, Option<String>)>,
@@ -165,7 +165,7 @@ impl Stub {
         Self::listen(None)
     }
 
-    /// By HTTPS, where it is given that.
+    /// Starts the stub. It serves HTTPS if `tls` is given.
     pub fn listen(tls: Option<Arc<ServerConfig>>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let host = if tls.is_some() {
@@ -193,7 +193,7 @@ impl Stub {
         stub
     }
 
-    /// Has this Avro schema under an id.
+    /// Serves an Avro schema under `id`.
     pub fn has(&self, id: u32, schema: &str) {
         self.answers(&format!("/schemas/ids/{id}"), json!({ "schema": schema }));
     }
@@ -224,7 +224,7 @@ impl Stub {
         self.state.lock().unwrap()
     }
 
-    /// One request without a body.
+    /// Serves one request that has no body.
     fn serve(&self, stream: impl Read + Write) -> Option<()> {
         let mut stream = BufReader::new(stream);
         let head: Vec<String> = (&mut stream)

@@ -1,4 +1,4 @@
-//! An HTTP server that does exactly what a test says, byte by byte.
+//! An HTTP server whose responses a test controls byte by byte.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -12,14 +12,14 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
-/// One request as it came over the wire.
+/// A request as it was received.
 #[derive(Clone, Debug)]
 pub struct Seen {
-    /// On which connection, from 0.
+    /// The index of its connection, from 0.
     pub connection: usize,
     /// `POST /path HTTP/1.1`.
     pub line: String,
-    /// Names in lower case, values as they came.
+    /// Lower-case names with unchanged values.
     pub headers: Vec<(String, Vec<u8>)>,
     pub body: Vec<u8>,
 }
@@ -34,7 +34,7 @@ impl Seen {
             .collect()
     }
 
-    /// The value of a header that must be there at most once.
+    /// The value of a header. Panics if the header occurs more than once.
     pub fn header(&self, name: &str) -> Option<&str> {
         let values = self.all(name);
         assert!(values.len() <= 1, "`{name}` came {} times", values.len());
@@ -50,16 +50,16 @@ pub enum Reply {
     Send(Vec<u8>),
     /// Writes these bytes and closes.
     SendAndClose(Vec<u8>),
-    /// Writes these bytes and never anything more.
+    /// Writes these bytes and keeps the connection open without writing more.
     SendAndHang(Vec<u8>),
 }
 
-/// A whole answer.
+/// A complete response.
 pub fn answer(status: u16, headers: &[&str], body: &[u8]) -> Reply {
     Reply::Send(bytes(status, headers, body))
 }
 
-/// The bytes of a whole answer.
+/// The bytes of a complete response.
 pub fn bytes(status: u16, headers: &[&str], body: &[u8]) -> Vec<u8> {
     let mut all = format!(
         "HTTP/1.1 {status} Said\r\ncontent-length: {}\r\n",
@@ -77,13 +77,13 @@ pub fn bytes(status: u16, headers: &[&str], body: &[u8]) -> Vec<u8> {
     all
 }
 
-/// What happened so far.
+/// The received requests and closed connections.
 struct Log {
     seen: Mutex<Vec<Seen>>,
     closed: Semaphore,
 }
 
-/// A server on a free port of this machine, until it is dropped.
+/// A server on a free local port. It stops accepting connections on drop.
 pub struct Server {
     pub url: String,
     log: Arc<Log>,
@@ -91,7 +91,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Answers each request with what `reply` makes of it.
+    /// Starts a server that responds with the result of `reply`.
     pub async fn start<F, R>(reply: F) -> Self
     where
         F: Fn(Seen) -> R + Send + Sync + 'static,
@@ -122,7 +122,7 @@ impl Server {
         }
     }
 
-    /// Answers every request with the same bytes.
+    /// Starts a server that responds to every request with the same bytes.
     pub async fn saying(bytes: Vec<u8>) -> Self {
         Self::start(move |_| std::future::ready(Reply::Send(bytes.clone()))).await
     }
@@ -177,7 +177,7 @@ where
     }
 }
 
-/// Reads one request with its whole body; `None` where the connection ended.
+/// Reads one request with its whole body. Returns `None` if the connection closed.
 pub async fn request(
     stream: &mut TcpStream,
     buffer: &mut Vec<u8>,

@@ -1,12 +1,12 @@
-//! How large the tests on a real Kafka are: small in the gate, full with `REDRIVE_TEST_SIZE=full`.
+//! The size of the broker tests: small by default, full with `REDRIVE_TEST_SIZE=full`.
 
 use std::time::Duration;
 
 use crate::kafka::PATIENCE;
 
-/// How many times as many records a full run has.
+/// A full run has this many times the records of a small run.
 const FACTOR: usize = 10;
-/// How often a full run does what a small one does once.
+/// A full run repeats each fault this many times.
 const TIMES: usize = 3;
 
 /// The size of this run.
@@ -29,7 +29,7 @@ fn size() -> Size {
     }
 }
 
-/// So many records where a small run has `small`.
+/// Scales the record count of a small run to this run.
 pub fn records(small: usize) -> usize {
     match size() {
         Size::Small => small,
@@ -37,7 +37,7 @@ pub fn records(small: usize) -> usize {
     }
 }
 
-/// How often what a fault is planted in is repeated.
+/// How often a test repeats its fault.
 pub fn repetitions() -> usize {
     match size() {
         Size::Small => 1,
@@ -45,7 +45,7 @@ pub fn repetitions() -> usize {
     }
 }
 
-/// How long something is away.
+/// The duration of a simulated outage.
 pub fn outage() -> Duration {
     match size() {
         Size::Small => Duration::from_secs(8),
@@ -53,17 +53,17 @@ pub fn outage() -> Duration {
     }
 }
 
-/// Whether what takes minutes is waited for.
+/// Whether this is a full run, which includes waits of several minutes.
 pub fn is_full() -> bool {
     size() == Size::Full
 }
 
-/// The one for the size of this run.
+/// Selects a value by the size of this run.
 pub fn either<T>(small: T, full: T) -> T {
     if is_full() { full } else { small }
 }
 
-/// How long a wait may take that depends on how many records there are.
+/// The timeout for waits that depend on the number of records.
 pub fn patience() -> Duration {
     match size() {
         Size::Small => PATIENCE,

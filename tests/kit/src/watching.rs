@@ -1,4 +1,5 @@
-//! The ledger's [watch](redrive_ledger::Watch) of a real Kafka: a thread that samples every second while workers run and die.
+//! Runs the ledger's [watch](redrive_ledger::Watch) on a real Kafka. A thread takes a sample every
+//! second while workers run and crash.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,22 +17,22 @@ use crate::found::{self, Isolation, partitions};
 use crate::readback::seen;
 use redrive_ledger::{Finding, Next, Report, Role, Rules, Start, Watch};
 
-/// Between two cuts.
+/// The pause between two cuts.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Between two looks at a transaction that has to end first.
+/// The polling interval while a cut waits for an open transaction.
 const SHORT_PAUSE: Duration = Duration::from_millis(100);
-/// Brokers that are away come back within this.
+/// The longest broker outage that the watch tolerates.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// What a watch has found so far.
+/// The results of a watch so far.
 #[derive(Clone, Debug, Default)]
 pub struct Found {
-    /// Cuts that are proved.
+    /// The number of verified cuts.
     pub cuts: u32,
     pub findings: Vec<Finding>,
 }
 
-/// A watch that goes on until it is told to finish.
+/// A watch that runs until [`Self::finish`].
 #[derive(Debug)]
 pub struct Watching {
     told: Arc<AtomicBool>,
@@ -40,7 +41,7 @@ pub struct Watching {
 }
 
 impl Watching {
-    /// Begins; the topics are there.
+    /// Starts the watch. The topics must exist.
     pub fn start(
         bootstrap: &str,
         group: &str,
@@ -67,7 +68,7 @@ impl Watching {
         })
     }
 
-    /// While it goes on.
+    /// The results so far.
     pub fn found(&self) -> Found {
         self.found
             .lock()
@@ -75,7 +76,7 @@ impl Watching {
             .clone()
     }
 
-    /// After the last process has ended: takes a last cut, and judges the whole run.
+    /// Takes a last cut and audits the whole run. Call this after the last process has exited.
     pub fn finish(self, starts: Option<&[Start]>) -> Result<Report> {
         self.told.store(true, Ordering::SeqCst);
         self.thread.thread().unpark();
@@ -98,7 +99,8 @@ impl Watcher {
     fn run(&mut self, told: &AtomicBool, tell: &Mutex<Found>) -> Result<()> {
         let mut heard = now();
         let mut cuts = 0;
-        // After the word to finish one cut may be proved that began before it, and then one that began after it.
+        // The first cut verified after the request to finish may have started before it, so wait
+        // for a second one.
         let mut last = None;
         loop {
             if told.load(Ordering::SeqCst) && last.is_none() {
@@ -135,7 +137,7 @@ impl Watcher {
         }
     }
 
-    /// One sample; where it completes a cut, how many are proved.
+    /// Takes one sample. If it completes a cut, returns the number of verified cuts.
     fn look(&mut self) -> Result<Option<u32>> {
         let commits = self.asker.commits()?;
         let ends = self.asker.ends()?;
@@ -155,7 +157,7 @@ impl Watcher {
     }
 }
 
-/// Reads one topic on.
+/// Reads one topic incrementally.
 struct Reader {
     role: Role,
     topic: String,
@@ -165,10 +167,10 @@ struct Reader {
 impl Reader {
     fn new(bootstrap: &str, role: Role, topic: &str) -> Result<Self> {
         let consumer = found::client(bootstrap)
-            // librdkafka wants a group's name; nothing is ever committed in it.
+            // librdkafka requires a group id. Nothing is committed to this group.
             .set("group.id", "redrive-test-watch")
             .set("enable.auto.commit", "false")
-            // What retention deleted is the ledger's to judge.
+            // The ledger reports records that retention deleted.
             .set("auto.offset.reset", "earliest")
             .set("isolation.level", Isolation::Committed.as_str())
             .set("enable.partition.eof", "true")
@@ -184,7 +186,8 @@ impl Reader {
         })
     }
 
-    /// To the stable end of each partition. An assignment anew is told that end even where nothing came since.
+    /// Reads each partition to its last stable offset. A new assignment gets an EOF event even if
+    /// there are no new records.
     fn read_on(&self, watch: &mut Watch) -> Result<()> {
         let mut list = TopicPartitionList::new();
         let mut open = BTreeSet::new();
@@ -207,7 +210,7 @@ impl Reader {
                 Some(Err(KafkaError::PartitionEOF(partition))) => {
                     open.remove(&partition);
                 }
-                // A broker that is away: it is asked again.
+                // Retry, because a broker may be unavailable.
                 Some(Err(_)) | None => {
                     let silent = heard.elapsed();
                     ensure!(

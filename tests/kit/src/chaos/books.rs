@@ -1,4 +1,4 @@
-//! The books of a round: what the ledger finds in the topics once nothing is left to do. The only place that asks it.
+//! Audits a drained round with the ledger. No other chaos module calls the ledger.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::handler::HttpHandler;
 use crate::readback;
 use redrive_ledger::{Kind, Report, audit};
 
-/// What the ledger says of a round.
+/// The ledger's results for a round.
 #[derive(Clone, Debug)]
 pub struct Books {
     pub lost: usize,
@@ -18,16 +18,16 @@ pub struct Books {
     pub early: usize,
     /// Findings of every other kind.
     pub others: usize,
-    /// Calls that the handler had seen before, after a crash.
+    /// Handler calls that were repeated after a crash.
     pub repeated: usize,
-    /// Counts that are not as the records' own plans have them.
+    /// Counts that differ from the planned outcomes.
     pub differences: Vec<String>,
-    /// The whole report, for people.
+    /// The full report as text.
     pub text: String,
 }
 
 impl Books {
-    /// Reads all topics back; `sent` records were sent, and `group` has worked on them.
+    /// Reads all topics back and audits them. `sent` is the number of source records.
     pub fn close(stage: &Stage, group: &str, handler: &HttpHandler, sent: usize) -> Result<Self> {
         let topics = readback::topics(&stage.pipeline).context("the pipeline has an output")?;
         let starts = Some(handler.starts());

@@ -1,4 +1,4 @@
-//! Counts the fates of a round as they become visible.
+//! Counts a round's outputs and dead letters as they are committed.
 
 use std::time::Duration;
 
@@ -10,10 +10,11 @@ use tokio::time::Instant;
 use super::stage::Stage;
 use crate::found::{self, Isolation};
 
-/// Where a record may have two fates, their number says nothing: all is done when none came for this long.
+/// If records are duplicated, the count does not show completion. The round is then complete after
+/// this long without a new fate.
 const QUIET: Duration = Duration::from_secs(5);
 
-/// A reader of the output and the dead letters.
+/// A consumer of the output and dead-letter topics.
 pub struct Fates {
     reader: BaseConsumer,
     seen: usize,
@@ -37,7 +38,7 @@ impl Fates {
         self.seen
     }
 
-    /// Takes what became visible, and waits for it this long.
+    /// Counts newly committed records, waiting up to `wait` for them.
     pub fn count(&mut self, wait: Duration) -> Result<()> {
         let until = Instant::now() + wait;
         while let Some(left) = until.checked_duration_since(Instant::now()) {
@@ -47,19 +48,19 @@ impl Fates {
                     self.at = Instant::now();
                 }
                 Some(Err(KafkaError::PartitionEOF(_))) | None => {}
-                // A node is away, or was: the reader goes on by itself.
+                // A node is or was unavailable. The consumer recovers by itself.
                 Some(Err(error)) => self.error = Some(error),
             }
         }
         Ok(())
     }
 
-    /// Whether there are as many as records were sent; more only once no further ones come.
+    /// Whether every sent record has a fate. A higher count is accepted only after `QUIET`.
     pub fn are_all(&self, sent: usize) -> bool {
         self.seen == sent || (self.seen > sent && self.at.elapsed() > QUIET)
     }
 
-    /// What went wrong last, for people.
+    /// Describes the last consumer error.
     pub fn last_words(&self) -> String {
         self.error
             .as_ref()

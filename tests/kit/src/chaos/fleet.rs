@@ -1,4 +1,4 @@
-//! All processes under test: which run, which are away and until when, and which are being ended in order.
+//! The processes under test: kills, suspends and restarts them, and tracks their state.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -16,12 +16,12 @@ pub type Program = Box<dyn Fn(usize) -> Command>;
 
 /// A process installs its signal handlers within this time. An earlier SIGTERM would kill it.
 const SIGNAL_HANDLERS_READY: Duration = Duration::from_secs(1);
-/// From SIGTERM on: the drain, the leave, and patience with a busy machine.
+/// The time allowed after SIGTERM: draining, leaving the group, and a margin for a busy machine.
 const ENDS_WITHIN: Duration = Duration::from_secs(Stage::DRAIN.as_secs() + 40);
-/// Until a process that ended by itself is started again, as whoever runs it would do.
+/// The delay before restarting a process that exited by itself, as a supervisor would.
 const BACK_OFF: Duration = Duration::from_secs(1);
 
-/// The exit codes of redrive for an error that it told: it needs a person, or its client is dead.
+/// redrive's exit codes for reported errors: one that needs an operator, and a fatal client error.
 const FAILED: i32 = 1;
 const FATAL: i32 = 3;
 
@@ -30,17 +30,17 @@ pub struct Fleet {
     program: Program,
     folder: PathBuf,
     members: Vec<Member>,
-    /// Still to be ended in order and started again.
+    /// The instances that the rolling restart has not reached yet.
     rolling: VecDeque<usize>,
     unplanned: Unplanned,
 }
 
-/// What happened to processes without our doing.
+/// Process exits that the schedule did not cause.
 #[derive(Debug, Default)]
 pub struct Unplanned {
-    /// They hung, crashed, or did not end in order.
+    /// Hangs, crashes and failed graceful shutdowns.
     pub surprises: Vec<String>,
-    /// They ended with an error that they told.
+    /// Exits with a reported error.
     pub gave_up: Vec<String>,
 }
 
@@ -51,7 +51,7 @@ enum Member {
         process: Process,
         until: Instant,
     },
-    /// Told to end, and starts again when it has.
+    /// Received SIGTERM, and is restarted after it exits.
     Rolls {
         process: Process,
         since: Instant,
@@ -62,7 +62,7 @@ enum Member {
 }
 
 impl Fleet {
-    /// Starts all; their logs go to `folder`.
+    /// Starts `count` processes that log to `folder`.
     pub fn start(program: Program, count: usize, folder: &Path) -> Result<Self> {
         let away = (0..count)
             .map(|_| Member::Away {
@@ -82,7 +82,8 @@ impl Fleet {
         Ok(fleet)
     }
 
-    /// Ends one by SIGKILL; says which. `None`: only one runs, and it is left.
+    /// Kills a process with SIGKILL and returns its number. Returns `None` if it is the only one
+    /// running.
     pub fn kill(&mut self, pick: usize, away: Duration) -> Result<Option<usize>> {
         self.with_one(pick, |mut process| {
             process.kill()?;
@@ -92,7 +93,8 @@ impl Fleet {
         })
     }
 
-    /// Stops one where it is; says which. `None`: only one runs, and it is left.
+    /// Suspends a process with SIGSTOP and returns its number. Returns `None` if it is the only one
+    /// running.
     pub fn freeze(&mut self, pick: usize, away: Duration) -> Result<Option<usize>> {
         self.with_one(pick, |process| {
             process.suspend()?;
@@ -103,7 +105,7 @@ impl Fleet {
         })
     }
 
-    /// Ends all in order, one after another. False: that is still under way.
+    /// Starts a rolling restart. Returns false if one is already in progress.
     pub fn roll(&mut self) -> bool {
         let idle = self.rolling.is_empty();
         if idle {
@@ -112,7 +114,7 @@ impl Fleet {
         idle
     }
 
-    /// Whether all run and none is to be ended.
+    /// Whether all processes are running and no restart is pending.
     pub fn is_whole(&self) -> bool {
         self.rolling.is_empty()
             && self
@@ -121,7 +123,7 @@ impl Fleet {
                 .all(|member| matches!(member, Member::Runs(_)))
     }
 
-    /// Does what is due: thaws, starts again, goes on with ending in order.
+    /// Resumes and restarts the processes that are due, and advances a rolling restart.
     pub fn look(&mut self) -> Result<()> {
         let now = Instant::now();
         for (number, member) in self.members.iter_mut().enumerate() {
@@ -192,7 +194,7 @@ impl Fleet {
         Ok(())
     }
 
-    /// Ends all in order and waits.
+    /// Shuts all processes down gracefully and waits for them.
     pub fn end(mut self) -> Result<Unplanned> {
         let mut running = Vec::new();
         for (number, member) in self.members.drain(..).enumerate() {
@@ -247,7 +249,7 @@ impl Fleet {
 }
 
 impl Unplanned {
-    /// A process ended that was not told to.
+    /// Records an unrequested exit.
     fn ended(&mut self, number: usize, status: ExitStatus) {
         let what = format!("process {number} ended by itself ({status})");
         match status.code() {
@@ -257,7 +259,8 @@ impl Unplanned {
     }
 }
 
-/// In between it is away; after an error it stays so, and the run ends.
+/// Replaces a member by the result of `change`. After an error the member stays down, and the run
+/// ends.
 fn replace(member: &mut Member, change: impl FnOnce(Member) -> Result<Member>) -> Result<()> {
     let taken = std::mem::replace(
         member,
@@ -269,7 +272,7 @@ fn replace(member: &mut Member, change: impl FnOnce(Member) -> Result<Member>) -
     Ok(())
 }
 
-/// How it ended after it was told to; where it does not within the bound, it is killed.
+/// Checks whether a process has exited after SIGTERM, and kills it after `ENDS_WITHIN`.
 fn end(process: &mut Process, since: Instant) -> Result<Option<How>> {
     if let Some(status) = process.try_wait()? {
         return Ok(Some(How::ByItself(status)));
@@ -281,7 +284,7 @@ fn end(process: &mut Process, since: Instant) -> Result<Option<How>> {
     Ok(Some(How::Killed))
 }
 
-/// How a process ended that was told to.
+/// The result of a requested shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum How {
     ByItself(ExitStatus),

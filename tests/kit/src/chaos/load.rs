@@ -1,4 +1,4 @@
-//! The records of a round, how the handler takes each of them, and their way into the source.
+//! Generates and produces a round's records, and defines the handler's response to each.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,14 +14,14 @@ use crate::found;
 use crate::handler::{Answer, told};
 use crate::random::mix;
 
-/// Many records each, and far more than there may be calls at once.
+/// Each key has many records, and there are far more keys than concurrent calls.
 const KEYS: usize = 997;
-/// Makes records as long as small orders are.
+/// Pads a record to the size of a small order.
 const FILLER: &str = "....................................................................................................";
-/// A broker may be down meanwhile, and another in the next moment.
+/// The delivery timeout. It covers consecutive broker outages.
 const SENT_WITHIN: Duration = Duration::from_secs(120);
 
-/// How the handler takes a record.
+/// The handler's planned behaviour for a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Plan {
     Succeeds,
@@ -40,7 +40,7 @@ impl Plan {
         Self::Broken,
     ];
 
-    /// Of 100 records 30 fail: 20 once, 7 twice, 3 for ever; and 2 are broken.
+    /// Of 100 records, 20 fail once, 7 fail twice, 3 always fail, and 2 are invalid.
     fn of(number: usize) -> Self {
         match mix(u64::try_from(number).unwrap_or(u64::MAX)) % 100 {
             0..20 => Self::FailsOnce,
@@ -62,7 +62,7 @@ impl Plan {
     }
 }
 
-/// Answers 200 with the value itself, 503 while it is to fail, 422 where it is broken.
+/// Responds with 200 and the value, 503 for a planned failure, or 422 for an invalid record.
 pub fn answer(attempt: u32, value: Bytes) -> Answer {
     let later = || told(StatusCode::SERVICE_UNAVAILABLE, "try later");
     match Plan::ALL
@@ -80,7 +80,8 @@ pub fn answer(attempt: u32, value: Bytes) -> Answer {
     }
 }
 
-/// How many of the first `records` end how: the reasons of dead letters, and `None` for the output.
+/// The expected outcomes of the first `records` records, counted by dead-letter reason. `None`
+/// counts outputs.
 pub fn ends(records: usize) -> BTreeMap<Option<&'static str>, usize> {
     let mut ends = BTreeMap::new();
     for plan in (0..records).map(Plan::of) {
@@ -94,7 +95,7 @@ pub fn ends(records: usize) -> BTreeMap<Option<&'static str>, usize> {
     ends
 }
 
-/// Writes one record after another.
+/// Produces the records in order.
 pub struct Sender {
     producer: ThreadedProducer<DefaultProducerContext>,
     source: String,
@@ -105,7 +106,7 @@ impl Sender {
     pub fn to(bootstrap: &str, source: &str) -> Result<Self> {
         let producer = found::client(bootstrap)
             .set("partitioner", "murmur2_random")
-            // Whatever happens to the brokers, each is there once.
+            // Retries during broker failures must not duplicate source records.
             .set("enable.idempotence", "true")
             .set("message.timeout.ms", SENT_WITHIN.as_millis().to_string())
             .set("linger.ms", "20")
@@ -122,7 +123,7 @@ impl Sender {
         self.sent
     }
 
-    /// Sends until so many are on their way in all, or the client takes no more for now.
+    /// Sends records until `until` have been sent in total, or the producer's queue is full.
     pub fn send(&mut self, until: usize) -> Result<()> {
         while self.sent < until {
             let number = self.sent;
@@ -142,7 +143,7 @@ impl Sender {
         Ok(())
     }
 
-    /// Waits until all are there.
+    /// Waits until all records are delivered.
     pub fn finish(&self) -> Result<()> {
         self.producer.flush(SENT_WITHIN).context("sending")?;
         ensure!(

@@ -1,7 +1,8 @@
-//! Chaos with books: several processes on three Kafka nodes, faults as a seed plans them, and the ledger of every record.
+//! Chaos testing: several processes on three Kafka nodes, a seeded fault schedule, and a ledger
+//! audit of every record.
 //!
-//! Two drivers play it: a test in the gate, small, and the soak, large. It owns everything but the nodes, which they start
-//! once for many rounds.
+//! A broker test runs small rounds and the soak test runs large ones. The caller starts the cluster
+//! and reuses it across rounds.
 
 pub mod books;
 pub mod fates;

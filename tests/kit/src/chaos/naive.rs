@@ -1,4 +1,4 @@
-//! What a naive worker is told to do; the soak's own program becomes one when it is started with this.
+//! The command line of a naive worker. The soak program runs as one when it gets these arguments.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,4 +1,5 @@
-//! What is done to the nodes of Kafka: one at a time is away, and the next goes only when all replicas are in step again.
+//! Injects Kafka node outages. Only one node is down at a time, and the next outage waits for full
+//! ISRs.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -8,7 +9,7 @@ use anyhow::{Result, anyhow};
 
 use crate::cluster::{Cluster, Node};
 
-/// The nodes, and the absence that is under way.
+/// The cluster and its current outage.
 pub(super) struct Nodes {
     cluster: Arc<Cluster>,
     absence: Option<JoinHandle<Result<()>>>,
@@ -22,7 +23,8 @@ impl Nodes {
         }
     }
 
-    /// Ends one by `end`, and starts it again after this time; says which. `None`: another one is away.
+    /// Stops a node with `end`, schedules its restart, and returns it. Returns `None` during
+    /// another outage.
     pub(super) fn send_away(
         &mut self,
         pick: usize,
@@ -46,7 +48,7 @@ impl Nodes {
         Some(node.0)
     }
 
-    /// Whether all are there and in step. An error is one that the last absence ended with.
+    /// Whether all nodes are up and in sync. Returns the error of the last outage, if any.
     pub(super) fn are_whole(&mut self) -> Result<bool> {
         match self.absence.take() {
             None => Ok(true),

@@ -1,4 +1,5 @@
-//! One round: records flow through several processes, faults come as planned, and the books are closed.
+//! One round: sends records through several processes, injects the scheduled faults, and audits the
+//! result.
 
 use std::collections::VecDeque;
 use std::ops::AddAssign;
@@ -23,15 +24,15 @@ use crate::cluster::Cluster;
 use crate::handler::HttpHandler;
 use crate::readback;
 
-/// Between two looks around.
+/// The polling interval.
 const LOOK: Duration = Duration::from_millis(100);
-/// Between two lines of how far it is.
+/// The interval between progress lines.
 const EVERY: Duration = Duration::from_secs(10);
-/// Without a new fate for this long, all is over: whatever is missing then is for the books.
+/// The round ends after this long without a new fate. The audit then reports the missing records.
 const STALLED: Duration = Duration::from_secs(150);
 const PROCESSES: usize = 3;
 
-/// A round before it is played.
+/// The configuration of a round.
 #[derive(Clone, Copy)]
 pub struct Round<'a> {
     pub cluster: &'a Arc<Cluster>,
@@ -39,17 +40,17 @@ pub struct Round<'a> {
     pub number: usize,
     pub size: Size,
     pub subject: &'a Subject,
-    /// The built `redrive`.
+    /// The path of the `redrive` binary.
     pub redrive: &'a Path,
-    /// Where the processes' logs go.
+    /// The directory for the process logs.
     pub folder: &'a Path,
-    /// Whether nothing new is to be begun: what was sent is worked off, and the books are closed.
+    /// Returns true to end early. The round then drains and audits the records already sent.
     pub enough: &'a dyn Fn() -> bool,
-    /// Told what happens.
+    /// Receives progress messages.
     pub tell: &'a dyn Fn(&str),
 }
 
-/// What has been done so far.
+/// Counts of sent records and injected faults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Done {
     pub records: usize,
@@ -71,21 +72,22 @@ impl AddAssign for Done {
     }
 }
 
-/// How a round went.
+/// The result of a round.
 #[derive(Debug)]
 pub struct Outcome {
     pub done: Done,
     pub books: Books,
-    /// What must not happen, apart from what the books tell.
+    /// Failures other than the ledger's findings.
     pub surprises: Vec<String>,
-    /// Processes that ended with an error that they told, and were started again, as a supervisor does.
+    /// Processes that exited with a reported error and were restarted.
     pub gave_up: Vec<String>,
-    /// Without making the topics and closing the books.
+    /// The duration, excluding topic creation and the audit.
     pub took: Duration,
 }
 
 impl Outcome {
-    /// Nothing is lost, doubled, early or otherwise wrong, no process hung or crashed, and no transaction hangs.
+    /// Whether the audit found nothing, no process hung or crashed, and no transaction is left
+    /// open.
     pub fn is_clean(&self) -> bool {
         self.books.are_clean() && self.surprises.is_empty()
     }
@@ -153,7 +155,7 @@ fn to_the_ends(stage: &Stage, group: &str) -> Result<()> {
     readback::committed_to_the_ends(&stage.bootstrap, group, &topics)
 }
 
-/// A round while records flow.
+/// The state of a running round.
 struct Flow {
     sender: Sender,
     fates: Fates,
@@ -165,7 +167,7 @@ struct Flow {
 }
 
 impl Flow {
-    /// Until every record that was sent has its fate and nothing is away.
+    /// Runs until every sent record has a fate and all processes and nodes are up.
     fn go(&mut self, round: &Round<'_>, handler: &HttpHandler) -> Result<()> {
         let (begun, mut next_line) = (Instant::now(), Instant::now() + EVERY);
         let whole = self.planned.len();
@@ -209,7 +211,7 @@ impl Flow {
         }
     }
 
-    /// The first fault whose place is reached and that can be.
+    /// Injects the first fault that is due and currently possible.
     fn strike(&mut self, round: &Round<'_>) -> Result<()> {
         for index in 0..self.planned.len() {
             let Some(planned) = self.planned.get(index).copied() else {
@@ -227,7 +229,7 @@ impl Flow {
         Ok(())
     }
 
-    /// What was done; `None`: not at present.
+    /// Injects a fault and describes it. Returns `None` if the fault is not possible now.
     fn inject(&mut self, fault: Fault) -> Result<Option<String>> {
         let done = &mut self.done;
         let (count, what, whom) = match fault {

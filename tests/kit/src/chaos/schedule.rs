@@ -1,26 +1,26 @@
-//! Which fault comes when: determined by a seed, in equal parts of a round's records.
+//! A seeded fault schedule, spread evenly over a round's records.
 
 use std::time::Duration;
 
 use crate::random::Random;
 
-/// How much a round holds.
+/// The number of records and faults in a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Size {
     pub records: usize,
-    /// Processes by SIGKILL.
+    /// Processes killed with SIGKILL.
     pub kills: usize,
-    /// Processes by SIGSTOP, until long after their session has ended.
+    /// Processes suspended with SIGSTOP for well over the session timeout.
     pub freezes: usize,
-    /// Nodes of Kafka by SIGKILL.
+    /// Kafka nodes killed with SIGKILL.
     pub node_kills: usize,
-    /// Nodes of Kafka in order.
+    /// Kafka nodes shut down gracefully.
     pub node_stops: usize,
-    /// All processes in order, one after another.
+    /// Rolling restarts of all processes.
     pub rolls: usize,
 }
 
-/// What is done to a process or a node; the number chooses which, the time is how long it is away.
+/// A fault of a process or node. `pick` selects the target, and `away` is the duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     Kill { pick: usize, away: Duration },
@@ -30,14 +30,14 @@ pub(super) enum Fault {
     Roll,
 }
 
-/// A fault with its place: it comes when so many records have their fate.
+/// A fault that is injected once `after` records have a fate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Planned {
     pub after: usize,
     pub fault: Fault,
 }
 
-/// The faults of a round in their order. `session` is how long Kafka waits for a process before it gives it up.
+/// The faults of a round in order. `session` is the consumer session timeout.
 pub(super) fn schedule(seed: u64, round: usize, size: &Size, session: Duration) -> Vec<Planned> {
     let mut random = Random::new(seed ^ u64::try_from(round).unwrap_or(u64::MAX).rotate_left(32));
     let mut pick =
@@ -61,7 +61,7 @@ pub(super) fn schedule(seed: u64, round: usize, size: &Size, session: Duration) 
         faults.push(Fault::StopNode { pick, away });
     }
     faults.extend(std::iter::repeat_n(Fault::Roll, size.rolls));
-    // Fisher and Yates.
+    // Fisher-Yates shuffle.
     for last in (1..faults.len()).rev() {
         faults.swap(last, random.index(last + 1));
     }
@@ -78,12 +78,13 @@ impl Size {
         self.kills + self.freezes + self.node_kills + self.node_stops + self.rolls
     }
 
-    /// Each fault has a part of the records to itself, and the first part and half of the last have none.
+    /// The number of records per fault. The first part and half of the last have no fault.
     fn part(&self) -> usize {
         self.records / (self.faults() + 2)
     }
 
-    /// How many records may be sent when so many faults are done: what a fault is to meet is not worked off before it.
+    /// How many records may be sent after `faults` faults. Holding the rest back ensures that every
+    /// fault hits work in progress.
     pub fn sent_after(&self, faults: usize) -> usize {
         if faults >= self.faults() {
             self.records

@@ -1,4 +1,4 @@
-//! The pipeline of a round with its topics, which are made before it and removed after it.
+//! Creates and deletes the pipeline and topics of a round.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -20,7 +20,7 @@ use crate::setup::{DEFAULT_REPLICATION, admin, create_topics};
 const PARTITIONS: i32 = 6;
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A pipeline with everything that it needs in Kafka.
+/// A pipeline whose topics exist.
 #[derive(Debug)]
 pub struct Stage {
     pub pipeline: Pipeline,
@@ -29,12 +29,12 @@ pub struct Stage {
 }
 
 impl Stage {
-    /// How long Kafka waits for a process before it gives it up.
+    /// The consumer session timeout.
     pub const SESSION: Duration = Duration::from_secs(6);
-    /// How long a process may finish what runs when it is told to end.
+    /// The drain timeout of a graceful shutdown.
     pub const DRAIN: Duration = Duration::from_secs(20);
 
-    /// Makes the topics of a pipeline with this name, which no other has had on these brokers.
+    /// Creates the topics of a pipeline. `name` must not have been used on this cluster.
     pub fn set(
         name: &str,
         bootstrap: &str,
@@ -83,7 +83,8 @@ impl Stage {
         self.pipeline.dead_letter.name.as_str()
     }
 
-    /// Source and output belong to the user; the others are made by `redrive topics apply`.
+    /// Creates the source and output as a user would. `redrive topics apply` creates the other
+    /// topics.
     fn make_topics(&self, redrive: &Path, runtime: &Runtime) -> Result<()> {
         let topics = [self.source(), self.output()?];
         let admin = admin(&self.bootstrap)?;
@@ -102,7 +103,7 @@ impl Stage {
             if applied.status.success() {
                 return Ok(());
             }
-            // The node that is asked may not know the new topics yet.
+            // Retry, because the node's metadata may not have the new topics yet.
             let told = [applied.stdout, applied.stderr].concat();
             let told = String::from_utf8_lossy(&told);
             ensure!(
@@ -114,7 +115,7 @@ impl Stage {
         }
     }
 
-    /// Removes all its topics, so that a long run needs no more room than a short one.
+    /// Deletes the round's topics, so that disk usage does not grow during a long run.
     pub fn strike(self, runtime: &Runtime) -> Result<()> {
         let name = self.pipeline.name.as_str();
         let own = [format!("{name}."), format!("{APP}.{name}.")];

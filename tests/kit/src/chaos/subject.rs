@@ -1,4 +1,4 @@
-//! What a round is about: redrive, or the naive worker that must fail where redrive must not.
+//! The program under test: redrive, or a naive worker that must fail the same audit.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,18 +9,18 @@ use super::fleet::Program;
 use super::naive::Work;
 use super::stage::Stage;
 
-/// Whose processes work on the records.
+/// The program that processes a round's records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Subject {
     Redrive,
-    /// The soak's own program knows how to be one.
+    /// The soak program, run as a naive worker.
     Naive {
         soak: PathBuf,
     },
 }
 
 impl Subject {
-    /// Begins the names of its topics.
+    /// The prefix of the round's topic names.
     pub const fn word(&self) -> &'static str {
         match self {
             Self::Redrive => "round",
@@ -28,7 +28,7 @@ impl Subject {
         }
     }
 
-    /// The consumer group whose commits count.
+    /// The consumer group whose offsets are audited.
     pub fn group(&self, stage: &Stage) -> String {
         match self {
             Self::Redrive => stage.pipeline.group.clone(),
