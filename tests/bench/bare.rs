@@ -61,7 +61,7 @@ pub(crate) fn run(order: &str) -> Result<()> {
         Arc::new(true.into()),
     )?;
     let listener = TcpListener::bind(listen).context("listening")?;
-    thread::spawn(move || tell_counts(&listener));
+    thread::spawn(move || serve_metrics(&listener));
     match bare {
         Bare::Kafka(turns) => turns.run(),
         Bare::Http {
@@ -73,7 +73,7 @@ pub(crate) fn run(order: &str) -> Result<()> {
 }
 
 /// Serves the loop's counters under redrive's metric names.
-fn tell_counts(listener: &TcpListener) {
+fn serve_metrics(listener: &TcpListener) {
     let counts = [
         (process::EMITTED, &EMITTED),
         (process::RETRIED, &RETRIED),

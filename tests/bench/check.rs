@@ -7,7 +7,7 @@ use rdkafka::message::{BorrowedMessage, Headers, Message};
 use crate::bare::writes::{self, COPY, RESULT};
 use crate::found::{self, Isolation};
 use crate::load::{self, VALUE, VERSION};
-use crate::stage::{PATIENCE, Stage, Topic};
+use crate::stage::{Stage, TIMEOUT, Topic};
 
 /// Checks the output of `records` records. Returns their timestamps, indexed by record number.
 pub(crate) fn results(stage: &Stage, output: &Topic<'_>, records: u32) -> Result<Vec<Option<i64>>> {
@@ -59,7 +59,7 @@ fn each_once(
     let wanted = load::beginning_with(prefix, records);
     // The last commit marker may still be in flight at the first EOF.
     while !open.is_empty() || count < wanted {
-        let polled = reader.poll(PATIENCE / 4);
+        let polled = reader.poll(TIMEOUT / 4);
         let record = match polled
             .with_context(|| format!("`{topic}` holds `{count}` of `{wanted}` records"))?
         {

@@ -19,7 +19,7 @@ use crate::process::{EMITTED, now};
 use crate::report::Figure::{P50Ms, P99Ms};
 use crate::report::Wanted::AtMost;
 use crate::report::{Run, Table, percentiles};
-use crate::stage::{PARTITIONS, PATIENCE, Shape, Stage};
+use crate::stage::{PARTITIONS, Shape, Stage, TIMEOUT};
 use crate::throughput::REDRIVE;
 
 /// The number of warm-up records. They wait for the process to start and are not counted.
@@ -91,7 +91,7 @@ fn time(
         let sending = scope.spawn(|| numbers.clone().try_for_each(send));
         let mut times = Vec::new();
         while times.len() < numbers.len() {
-            let record = match reader.poll(PATIENCE).context("no more results come")? {
+            let record = match reader.poll(TIMEOUT).context("no more results come")? {
                 Err(KafkaError::PartitionEOF(_)) => continue,
                 record => record.context("reading results")?,
             };

@@ -9,7 +9,7 @@ use crate::endpoint::Endpoint;
 use crate::load::{self, Sender, VALUE};
 use crate::process::{EMITTED, TASKS, wall_millis};
 use crate::report::{Figure, Run, Table, Wanted, percentiles};
-use crate::stage::{PARTITIONS, PATIENCE, Shape, Stage};
+use crate::stage::{PARTITIONS, Shape, Stage, TIMEOUT};
 use crate::throughput::REDRIVE;
 use crate::{check, found};
 
@@ -77,7 +77,7 @@ fn run(stage: &Stage, endpoint: &Endpoint, due: u32, waiting: u32) -> Result<Run
         wall_millis() < begun + lead,
         "records were due before redrive ran: that would count as its lateness"
     );
-    let times = (0..due).map(|_| endpoint.lateness.recv_timeout(PATIENCE));
+    let times = (0..due).map(|_| endpoint.lateness.recv_timeout(TIMEOUT));
     let times = times
         .collect::<Result<Vec<f64>, _>>()
         .context("waiting for calls")?;

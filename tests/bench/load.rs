@@ -11,7 +11,7 @@ use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedPr
 
 use crate::found;
 use crate::registry::{counted, framed, long};
-use crate::stage::PATIENCE;
+use crate::stage::TIMEOUT;
 
 /// The header with the version.
 pub(crate) const VERSION: &str = "rev";
@@ -124,7 +124,7 @@ impl Sender {
         let sender = Self::new(config.set("transactional.id", id))?;
         sender
             .0
-            .init_transactions(PATIENCE)
+            .init_transactions(TIMEOUT)
             .context("initialising")?;
         Ok(sender)
     }
@@ -133,7 +133,7 @@ impl Sender {
     pub(crate) fn find(&self, topic: &str) -> Result<()> {
         self.0
             .client()
-            .fetch_metadata(Some(topic), PATIENCE)
+            .fetch_metadata(Some(topic), TIMEOUT)
             .map(drop)
             .context("asking for metadata")
     }
@@ -158,6 +158,6 @@ impl Sender {
     }
 
     pub(crate) fn commit(&self) -> Result<()> {
-        self.0.commit_transaction(PATIENCE).context("committing")
+        self.0.commit_transaction(TIMEOUT).context("committing")
     }
 }

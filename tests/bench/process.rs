@@ -11,10 +11,10 @@ use redrive_testkit::process::{Process, log_tail, read_proc, status_kib};
 
 use crate::probe::Probes;
 use crate::report::{Figure, Run};
-use crate::stage::PATIENCE;
+use crate::stage::TIMEOUT;
 
 /// The interval between scrapes. Each scrape costs the process CPU time.
-const LOOK: Duration = Duration::from_millis(40);
+const POLL_INTERVAL: Duration = Duration::from_millis(40);
 
 /// Selects series by metric name and a substring of the labels.
 pub(crate) type Series = (&'static str, &'static str);
@@ -76,7 +76,7 @@ impl Measured {
         if let Some(status) = self.process.try_wait()? {
             bail!(
                 "the process ended by itself ({status})\n{}",
-                self.last_words()
+                self.last_log_lines()
             );
         }
         let metrics = self
@@ -159,13 +159,13 @@ impl Measured {
     /// Sends SIGTERM and waits.
     pub(crate) fn end(mut self) -> Result<()> {
         self.process.terminate()?;
-        let Some(status) = self.process.wait_timeout(PATIENCE)? else {
-            bail!("the process does not stop\n{}", self.last_words());
+        let Some(status) = self.process.wait_timeout(TIMEOUT)? else {
+            bail!("the process does not stop\n{}", self.last_log_lines());
         };
         ensure!(
             status.success(),
             "the process stopped with {status}\n{}",
-            self.last_words()
+            self.last_log_lines()
         );
         Ok(())
     }
@@ -189,17 +189,17 @@ impl Measured {
                 moved = after.at;
             }
             ensure!(
-                moved.elapsed() < PATIENCE,
+                moved.elapsed() < TIMEOUT,
                 "it stands at `{}` fates\n{}",
                 after.fates(),
-                self.last_words()
+                self.last_log_lines()
             );
             before = after;
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
-    fn last_words(&self) -> String {
+    fn last_log_lines(&self) -> String {
         log_tail(&self.log, 15).join("\n")
     }
 }

@@ -19,7 +19,7 @@ use crate::process::{Measured, now};
 use crate::registry::Stub;
 
 /// The timeout for any step that makes no progress.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The partition count, unless a benchmark varies it.
 pub(crate) const PARTITIONS: i32 = 6;
@@ -117,9 +117,9 @@ impl Stage {
             &[&name],
             partitions,
             1,
-            &patiently(),
+            &admin_options(),
         ))?;
-        self.until_led(&name, partitions)?;
+        self.wait_for_leaders(&name, partitions)?;
         Ok(Topic {
             stage: self,
             name,
@@ -223,7 +223,7 @@ workers.threads = {workers}
         let (begun, mut applied) = (now(), apply.output().context("running redrive")?);
         // A slow broker needs longer for thousands of partitions than the command waits.
         while String::from_utf8_lossy(&applied.stderr).contains("hint: try again")
-            && begun.elapsed() < PATIENCE
+            && begun.elapsed() < TIMEOUT
         {
             applied = apply.output().context("running redrive")?;
         }
@@ -236,7 +236,7 @@ workers.threads = {workers}
         );
         tiers
             .iter()
-            .try_for_each(|delay| self.until_led(&output.tier(delay), output.partitions))
+            .try_for_each(|delay| self.wait_for_leaders(&output.tier(delay), output.partitions))
     }
 
     /// Starts redrive with the topology that was declared for this output.
@@ -261,7 +261,7 @@ workers.threads = {workers}
 
     /// Waits until every partition has a leader. The broker creates the logs shortly after the
     /// controller creates the topic.
-    fn until_led(&self, topic: &str, partitions: i32) -> Result<()> {
+    fn wait_for_leaders(&self, topic: &str, partitions: i32) -> Result<()> {
         let (client, begun) = (self.admin.inner(), now());
         let answers = |partition| {
             client
@@ -269,11 +269,11 @@ workers.threads = {workers}
                 .is_ok()
         };
         let is_known = || {
-            let found = client.fetch_metadata(Some(topic), PATIENCE);
+            let found = client.fetch_metadata(Some(topic), TIMEOUT);
             found.is_ok_and(|found| found.topics().iter().all(|topic| topic.error().is_none()))
         };
         while !(is_known() && (0..partitions).all(answers)) {
-            ensure!(begun.elapsed() < PATIENCE, "topic `{topic}` has no leader");
+            ensure!(begun.elapsed() < TIMEOUT, "topic `{topic}` has no leader");
             std::thread::sleep(Duration::from_millis(20));
         }
         Ok(())
@@ -298,20 +298,20 @@ impl Topic<'_> {
         ends.set_all_offsets(Offset::End)?;
         let Stage { runtime, admin, .. } = self.stage;
         runtime
-            .block_on(admin.delete_records(&ends, &patiently()))
+            .block_on(admin.delete_records(&ends, &admin_options()))
             .map(drop)
             .context("deleting records")
     }
 
     fn delete(&self) -> Result<()> {
         let Stage { runtime, admin, .. } = self.stage;
-        let all = admin.inner().fetch_metadata(None, PATIENCE)?;
+        let all = admin.inner().fetch_metadata(None, TIMEOUT)?;
         let names = all.topics().iter().map(|topic| topic.name());
         let names: Vec<_> = names
             .filter(|name| name.split('.').next() == Some(&self.name))
             .collect();
         Ok(runtime
-            .block_on(admin.delete_topics(&names, &patiently()))
+            .block_on(admin.delete_topics(&names, &admin_options()))
             .map(drop)?)
     }
 }
@@ -324,6 +324,6 @@ impl Drop for Topic<'_> {
     }
 }
 
-fn patiently() -> AdminOptions {
-    AdminOptions::new().operation_timeout(Some(PATIENCE))
+fn admin_options() -> AdminOptions {
+    AdminOptions::new().operation_timeout(Some(TIMEOUT))
 }

@@ -67,7 +67,7 @@ impl Instance {
                 bail!(
                     "process {} ended by itself ({status})\n{}",
                     self.instance,
-                    self.last_words()
+                    self.last_log_lines()
                 )
             }
             None => Ok(()),
@@ -75,7 +75,7 @@ impl Instance {
     }
 
     /// Sends SIGTERM to start a graceful shutdown.
-    pub(crate) fn tell_to_stop(&self) -> Result<()> {
+    pub(crate) fn terminate(&self) -> Result<()> {
         self.process.as_ref().map_or(Ok(()), Process::terminate)
     }
 
@@ -97,12 +97,12 @@ impl Instance {
             status.success(),
             "process {} stopped with {status}\n{}",
             self.instance,
-            self.last_words()
+            self.last_log_lines()
         );
         Ok(())
     }
 
-    fn last_words(&self) -> String {
+    fn last_log_lines(&self) -> String {
         log_tail(&self.log, 15)
             .iter()
             .map(|line| format!("  | {line}\n"))

@@ -5,12 +5,12 @@
 //! `make demo` runs it. It uses free ports and its own directory, and stops everything that it
 //! starts.
 
-mod act;
 mod handler;
 mod instance;
 mod load;
+mod processing;
 mod progress;
-mod show;
+mod run;
 mod stage;
 
 use std::process::ExitCode;
@@ -34,9 +34,9 @@ struct Options {
 }
 
 fn main() -> ExitCode {
-    match show::run(&Options::parse()) {
-        Ok(show::Verdict::Good) => ExitCode::SUCCESS,
-        Ok(show::Verdict::Bad) => ExitCode::FAILURE,
+    match run::run(&Options::parse()) {
+        Ok(run::Verdict::Good) => ExitCode::SUCCESS,
+        Ok(run::Verdict::Bad) => ExitCode::FAILURE,
         Err(error) => {
             eprintln!("demo: {error:#}");
             ExitCode::FAILURE

@@ -47,7 +47,7 @@ impl Stage {
                 "topic `{topic}` exists on these brokers; the demo needs its own"
             );
         }
-        stage.make_topics(bootstrap, runtime)?;
+        stage.set_up_topics(bootstrap, runtime)?;
         Ok(stage)
     }
 
@@ -85,7 +85,7 @@ impl Stage {
 
     /// Creates the source and output as a user would. `redrive topics apply` creates the other
     /// topics.
-    fn make_topics(&self, bootstrap: &str, runtime: &Runtime) -> Result<()> {
+    fn set_up_topics(&self, bootstrap: &str, runtime: &Runtime) -> Result<()> {
         let admin = admin(bootstrap)?;
         let topics = [self.topic(Role::Source)?, self.topic(Role::Output)?];
         let options = AdminOptions::new().operation_timeout(Some(Duration::from_secs(20)));

@@ -10,14 +10,14 @@ use redrive_codec::json::Finder;
 use serde_json::{Value, json};
 
 use redrive_testkit::allocator::count;
-use redrive_testkit::avro_limits::{LONGEST, MOST_BYTES};
+use redrive_testkit::avro_limits::{MAX_BYTES, MAX_DURATION};
 use redrive_testkit::random::Random;
 
 /// The number of values tried per schema.
 const VALUES: usize = 32;
 
 /// Boundary values for lengths, counts and indexes, and invalid UTF-8.
-const NASTY: [&[u8]; 8] = [
+const EDGE_CASES: [&[u8]; 8] = [
     &[0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01],
     &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01],
     &[
@@ -149,7 +149,7 @@ fn stands<T>(entry: &Entry, bytes: &[u8], work: impl FnOnce() -> T) -> T {
     let (before, begun) = (count(), Instant::now());
     let ended = catch_unwind(AssertUnwindSafe(work));
     let (memory, took) = (count().peak - before.bytes, begun.elapsed());
-    ended.ok().filter(|_| memory <= MOST_BYTES && took <= LONGEST).unwrap_or_else(|| {
+    ended.ok().filter(|_| memory <= MAX_BYTES && took <= MAX_DURATION).unwrap_or_else(|| {
         let references: Vec<Value> = entry.references.iter().map(|text| text.parse().unwrap()).collect();
         let entry = json!({ "schema": entry.schema, "references": references, "avro": BASE64_STANDARD.encode(bytes) });
         panic!("after {took:?} and {memory} bytes: {entry}")
@@ -184,7 +184,7 @@ fn change(bytes: &mut Vec<u8>, random: &mut Random) {
     let to = (at + random.index(4)).min(bytes.len());
     let new = match random.index(6) {
         0 => return bytes.truncate(at),
-        1 => NASTY[random.index(NASTY.len())].to_vec(),
+        1 => EDGE_CASES[random.index(EDGE_CASES.len())].to_vec(),
         2 => bytes[at..to].repeat(random.index(700)),
         3 => Vec::new(),
         _ => (at..to)

@@ -13,12 +13,12 @@ use redrive_testkit::allocator::count;
 use redrive_testkit::random::Random;
 
 /// The memory limit in docs/limits.md.
-const MOST_BYTES: usize = 100_000_000;
+const MAX_BYTES: usize = 100_000_000;
 /// Generous, because test builds are not fully optimised and share the machine.
-const LONGEST: Duration = Duration::from_secs(10);
+const MAX_DURATION: Duration = Duration::from_secs(10);
 /// The maximum width and line count of an error message.
-const WIDEST: usize = 500;
-const MOST_LINES: usize = 200;
+const MAX_WIDTH: usize = 500;
+const MAX_LINES: usize = 200;
 /// A token and record value in the samples. No error message may contain it.
 const SECRET: &str = "s3cret-s3cret-s3cret";
 
@@ -131,7 +131,7 @@ impl Parser {
         let (memory, took) = (count().peak - before.bytes, begun.elapsed());
         let fail =
             |why: &str| -> ! { panic!("{self:?}, seed {seed}: {why}\n{}", input.escape_ascii()) };
-        if memory > MOST_BYTES || took > LONGEST {
+        if memory > MAX_BYTES || took > MAX_DURATION {
             fail(&format!("{took:?} and {memory} bytes"));
         }
         match ended {
@@ -156,7 +156,8 @@ impl Parser {
     /// Whether the error names a location, fits a terminal and contains no secret.
     fn is_readable(self, refusal: &str) -> bool {
         let fits = |line: &str| {
-            line.chars().count() <= WIDEST && !line.contains(|c: char| c.is_control() && c != '\t')
+            line.chars().count() <= MAX_WIDTH
+                && !line.contains(|c: char| c.is_control() && c != '\t')
         };
         let place = if matches!(self, Self::Topology) {
             "--> f:"
@@ -169,7 +170,7 @@ impl Parser {
             .step_by(2)
             .any(|part| part.contains(SECRET));
         (refusal.contains(place) || refusal.contains("the limit of"))
-            && refusal.lines().count() <= MOST_LINES
+            && refusal.lines().count() <= MAX_LINES
             && refusal.lines().all(fits)
             && !shows_secret
     }

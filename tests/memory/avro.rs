@@ -7,7 +7,7 @@ use redrive_codec::avro::Schema;
 use serde_json::{Value, json};
 
 use redrive_testkit::allocator::count;
-use redrive_testkit::avro_limits::{LONGEST, MOST_BYTES};
+use redrive_testkit::avro_limits::{MAX_BYTES, MAX_DURATION};
 
 const HUGE: [u8; 10] = [0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01];
 
@@ -95,7 +95,7 @@ fn refused<T, E: ToString>(work: impl FnOnce() -> Result<T, E>) -> (String, usiz
     let error = work().err().expect("it is refused");
     let (memory, took) = (count().peak - before.bytes, begun.elapsed());
     println!("{took:>12?} {memory:>9} bytes: {}", error.to_string());
-    assert!(memory <= MOST_BYTES && took <= LONGEST);
+    assert!(memory <= MAX_BYTES && took <= MAX_DURATION);
     (error.to_string(), memory)
 }
 

@@ -22,7 +22,7 @@ const BATCH: usize = 200;
 /// How long a batch may fill.
 const FILLS_WITHIN: Duration = Duration::from_millis(50);
 /// The number of attempts in the retry schedule of the round's pipeline.
-const MOST_ATTEMPTS: u32 = 4;
+const MAX_ATTEMPTS: u32 = 4;
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// A consumed record with its position.
@@ -121,10 +121,10 @@ fn taken(record: &BorrowedMessage<'_>) -> Taken {
     }
 }
 
-/// Calls the handler, and retries without delay up to `MOST_ATTEMPTS`.
+/// Calls the handler, and retries without delay up to `MAX_ATTEMPTS`.
 async fn handle(work: &Work, client: &Client, taken: &Taken) -> Result<Fate> {
     let id = id(work, taken);
-    for attempt in 1..=MOST_ATTEMPTS {
+    for attempt in 1..=MAX_ATTEMPTS {
         let call = client
             .post(&work.url)
             .header("ce-id", &id)
@@ -147,7 +147,7 @@ async fn handle(work: &Work, client: &Client, taken: &Taken) -> Result<Fate> {
     }
     Ok(Fate::Dead {
         reason: "exhausted",
-        attempt: MOST_ATTEMPTS,
+        attempt: MAX_ATTEMPTS,
     })
 }
 

@@ -35,7 +35,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
         .folder
         .canonicalize()
         .context("finding the folder")?;
-    let mut state = begin_or_go_on(options, &folder)?;
+    let mut state = start_or_resume(options, &folder)?;
     say(&format!(
         "seed {}, commit {}, round {} is next; kept in `{}`",
         state.seed,
@@ -72,7 +72,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
 }
 
 /// Resumes the saved run, or starts a new one. A complete run is not resumed.
-fn begin_or_go_on(options: &Options, folder: &Path) -> Result<State> {
+fn start_or_resume(options: &Options, folder: &Path) -> Result<State> {
     let kept = if options.fresh {
         None
     } else {

@@ -20,14 +20,14 @@ use super::{EMITTED, RETRIED, TRANSACTIONS, writes};
 use crate::found;
 use crate::load::{Guard, Sender};
 use crate::process::{now, wall_millis};
-use crate::stage::{PARTITIONS, PATIENCE, Shape, Stage, Topic};
+use crate::stage::{PARTITIONS, Shape, Stage, TIMEOUT, Topic};
 
 /// The tier's delay, in milliseconds.
 const DELAY: i64 = 1_000;
 
 /// The longest poll of the source before the tier is checked. The client busy-waits on shorter
 /// timeouts.
-const GLANCE: Duration = Duration::from_millis(5);
+const SOURCE_POLL_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// The configuration of a loop.
 #[derive(Serialize, Deserialize)]
@@ -104,8 +104,8 @@ impl Loop {
                     continue;
                 }
                 let wait = match open.since {
-                    None if tier.is_none() => PATIENCE,
-                    Some(_) | None => GLANCE.min(self.interval),
+                    None if tier.is_none() => TIMEOUT,
+                    Some(_) | None => SOURCE_POLL_TIMEOUT.min(self.interval),
                 };
                 match source.poll(wait).transpose().context("reading")? {
                     Some(record) => self.write(sender, &mut open, &self.source, &record)?,
@@ -215,7 +215,7 @@ fn commit(sender: &Sender, source: &BaseConsumer, open: &Open<'_>) -> Result<()>
     sender.wait();
     sender
         .0
-        .send_offsets_to_transaction(&offsets, &group, PATIENCE)
+        .send_offsets_to_transaction(&offsets, &group, TIMEOUT)
         .context("sending offsets")?;
     sender.commit()?;
     for (count, more) in [

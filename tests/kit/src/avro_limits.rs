@@ -3,6 +3,6 @@
 use std::time::Duration;
 
 /// Peak memory, in bytes.
-pub const MOST_BYTES: usize = 64_000_000;
+pub const MAX_BYTES: usize = 64_000_000;
 /// Ten times the expected duration, because test builds are not fully optimised and share the machine.
-pub const LONGEST: Duration = Duration::from_secs(1);
+pub const MAX_DURATION: Duration = Duration::from_secs(1);

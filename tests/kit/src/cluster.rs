@@ -28,7 +28,7 @@ pub type Open = (String, i32);
 /// The time a killed node may take to rejoin the ISR on a busy machine.
 const BACK_WITHIN: Duration = Duration::from_secs(120);
 /// The polling interval.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The timeout of one request. One node may be down.
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 
@@ -189,7 +189,7 @@ pub fn wait(what: &str, mut is: impl FnMut() -> Result<bool>) -> Result<()> {
         if begun.elapsed() > BACK_WITHIN {
             bail!("not within {} s: {what}", BACK_WITHIN.as_secs());
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }

@@ -13,25 +13,25 @@ use crate::found::{Isolation, client, partitions};
 use redrive_ledger::{Commit, Ends, Role};
 
 /// The timeout of one broker request.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A client that fetches offsets and never fetches records.
-pub struct Asker {
+pub struct OffsetFetcher {
     topics: Vec<(Role, String)>,
     stable: BaseConsumer,
     all: BaseConsumer,
     group: BaseConsumer,
 }
 
-impl fmt::Debug for Asker {
+impl fmt::Debug for OffsetFetcher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Asker")
+        f.debug_struct("OffsetFetcher")
             .field("topics", &self.topics)
             .finish_non_exhaustive()
     }
 }
 
-impl Asker {
+impl OffsetFetcher {
     pub fn new(bootstrap: &str, group: &str, topics: &[(Role, String)]) -> Result<Self> {
         let mut group = client(bootstrap).set("group.id", group).clone();
         // With `read_committed`, the offset fetch would wait for open transactions. This client
@@ -79,7 +79,7 @@ impl Asker {
         }
         let committed = self
             .group
-            .committed_offsets(list, PATIENCE)
+            .committed_offsets(list, TIMEOUT)
             .context("fetching a group's offsets")?;
         let mut found = Vec::new();
         for element in committed.elements() {
@@ -104,9 +104,9 @@ impl Asker {
 
 /// The low and high watermarks of a partition. Retries on errors, because the leader may be moving.
 fn watermarks(client: &BaseConsumer, topic: &str, partition: i32) -> Result<(i64, i64)> {
-    let until = now() + PATIENCE;
+    let until = now() + TIMEOUT;
     loop {
-        match client.fetch_watermarks(topic, partition, PATIENCE) {
+        match client.fetch_watermarks(topic, partition, TIMEOUT) {
             Ok(watermarks) => return Ok(watermarks),
             Err(_) if now() < until => std::thread::sleep(Duration::from_millis(100)),
             Err(error) => {

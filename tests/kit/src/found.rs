@@ -10,7 +10,7 @@ use rdkafka::message::{BorrowedMessage, Headers, Message};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
 /// The longest wait for the next record or the end of a partition.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A record read from a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,7 +110,7 @@ pub fn records(bootstrap: &str, topic: &str, isolation: Isolation) -> Result<Vec
             None => {
                 let silent = heard.elapsed();
                 ensure!(
-                    silent < PATIENCE,
+                    silent < TIMEOUT,
                     "`{topic}` gave nothing for {silent:?}, and its end was not reached"
                 );
                 continue;
@@ -125,7 +125,7 @@ pub fn records(bootstrap: &str, topic: &str, isolation: Isolation) -> Result<Vec
 /// The partitions of a topic.
 pub fn partitions(consumer: &BaseConsumer, topic: &str) -> Result<Vec<i32>> {
     let metadata = consumer
-        .fetch_metadata(Some(topic), PATIENCE)
+        .fetch_metadata(Some(topic), TIMEOUT)
         .context("asking for metadata")?;
     let found: Vec<i32> = metadata
         .topics()

@@ -10,7 +10,7 @@ use rdkafka::error::RDKafkaErrorCode;
 use redrive_core::policy::Source;
 use redrive_topology::model::Pipeline;
 
-use crate::ends::Asker;
+use crate::ends::OffsetFetcher;
 use crate::found::{self, Found, Isolation, client};
 use redrive_ledger::{
     Commit, Cut, DefaultId, Ends, History, Offsets, Order, OutputValue, Role, Rules, Seen, Start,
@@ -72,13 +72,13 @@ pub fn committed_to_the_ends(
         .filter(|(role, _)| role.is_lane())
         .cloned()
         .collect();
-    let asker = Asker::new(bootstrap, group, &lanes)?;
+    let fetcher = OffsetFetcher::new(bootstrap, group, &lanes)?;
     let until = now() + PATIENCE;
     loop {
         // Retry on errors, because the coordinator may be moving.
-        match asker
+        match fetcher
             .ends()
-            .and_then(|ends| Ok(behind(&ends, &asker.commits()?)))
+            .and_then(|ends| Ok(behind(&ends, &fetcher.commits()?)))
         {
             Ok(behind) if behind.is_empty() => return Ok(()),
             Ok(_) | Err(_) if now() < until => thread::sleep(Duration::from_millis(100)),
@@ -120,8 +120,8 @@ pub fn history(
     topics: &[(Role, String)],
     starts: Option<Vec<Start>>,
 ) -> Result<History> {
-    let asker = Asker::new(bootstrap, group, topics)?;
-    settled(&asker)?;
+    let fetcher = OffsetFetcher::new(bootstrap, group, topics)?;
+    settled(&fetcher)?;
     let mut records = Vec::new();
     for (role, topic) in topics.iter().filter(|(role, _)| *role != Role::State) {
         let found = found::records(bootstrap, topic, Isolation::Committed)?;
@@ -129,18 +129,18 @@ pub fn history(
     }
     Ok(History {
         records,
-        commits: asker.commits()?,
-        ends: asker.ends()?,
+        commits: fetcher.commits()?,
+        ends: fetcher.ends()?,
         starts,
     })
 }
 
 /// Waits for open transactions to end; those of a killed process time out. The ledger reports any
 /// that stay open.
-fn settled(asker: &Asker) -> Result<()> {
+fn settled(fetcher: &OffsetFetcher) -> Result<()> {
     let until = now() + PATIENCE;
     let open = |ends: Vec<Ends>| ends.iter().any(|ends| ends.stable < ends.end);
-    while open(asker.ends()?) && now() < until {
+    while open(fetcher.ends()?) && now() < until {
         thread::sleep(Duration::from_millis(100));
     }
     Ok(())
@@ -148,7 +148,7 @@ fn settled(asker: &Asker) -> Result<()> {
 
 /// The committed offsets of a group in a topic.
 pub fn commits(bootstrap: &str, group: &str, topic: &str, role: Role) -> Result<Vec<Commit>> {
-    Asker::new(bootstrap, group, &[(role, topic.to_owned())])?.commits()
+    OffsetFetcher::new(bootstrap, group, &[(role, topic.to_owned())])?.commits()
 }
 
 /// Whether the topic exists.

@@ -12,7 +12,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
-use crate::ends::Asker;
+use crate::ends::OffsetFetcher;
 use crate::found::{self, Isolation, partitions};
 use crate::readback::seen;
 use redrive_ledger::{Finding, Next, Report, Role, Rules, Start, Watch};
@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// The polling interval while a cut waits for an open transaction.
 const SHORT_PAUSE: Duration = Duration::from_millis(100);
 /// The longest broker outage that the watch tolerates.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The results of a watch so far.
 #[derive(Clone, Debug, Default)]
@@ -51,7 +51,7 @@ impl Watching {
         let told = Arc::new(AtomicBool::new(false));
         let read = topics.iter().filter(|(role, _)| *role != Role::State);
         let mut watcher = Watcher {
-            asker: Asker::new(bootstrap, group, topics)?,
+            fetcher: OffsetFetcher::new(bootstrap, group, topics)?,
             readers: read
                 .map(|(role, topic)| Reader::new(bootstrap, *role, topic))
                 .collect::<Result<_>>()?,
@@ -89,7 +89,7 @@ impl Watching {
 }
 
 struct Watcher {
-    asker: Asker,
+    fetcher: OffsetFetcher,
     readers: Vec<Reader>,
     watch: Watch,
     began: Instant,
@@ -121,10 +121,10 @@ impl Watcher {
                 return Ok(());
             }
             let silent = heard.elapsed();
-            if silent > PATIENCE {
+            if silent > TIMEOUT {
                 looked?;
                 ensure!(
-                    silent <= PATIENCE,
+                    silent <= TIMEOUT,
                     "no cut was proved for {silent:?}: a transaction is open"
                 );
             }
@@ -139,13 +139,13 @@ impl Watcher {
 
     /// Takes one sample. If it completes a cut, returns the number of verified cuts.
     fn look(&mut self) -> Result<Option<u32>> {
-        let commits = self.asker.commits()?;
-        let ends = self.asker.ends()?;
+        let commits = self.fetcher.commits()?;
+        let ends = self.fetcher.ends()?;
         match self.watch.sample(self.millis(), &commits, &ends) {
             Next::Sample => Ok(None),
             Next::Read => {
                 for reader in &self.readers {
-                    reader.read_on(&mut self.watch)?;
+                    reader.catch_up(&mut self.watch)?;
                 }
                 Ok(Some(self.watch.prove(self.millis())))
             }
@@ -188,7 +188,7 @@ impl Reader {
 
     /// Reads each partition to its last stable offset. A new assignment gets an EOF event even if
     /// there are no new records.
-    fn read_on(&self, watch: &mut Watch) -> Result<()> {
+    fn catch_up(&self, watch: &mut Watch) -> Result<()> {
         let mut list = TopicPartitionList::new();
         let mut open = BTreeSet::new();
         for partition in partitions(&self.consumer, &self.topic)? {
@@ -214,7 +214,7 @@ impl Reader {
                 Some(Err(_)) | None => {
                     let silent = heard.elapsed();
                     ensure!(
-                        silent < PATIENCE / 4,
+                        silent < TIMEOUT / 4,
                         "`{}` gave nothing for {silent:?}",
                         self.topic
                     );

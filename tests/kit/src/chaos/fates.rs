@@ -61,7 +61,7 @@ impl Fates {
     }
 
     /// Describes the last consumer error.
-    pub fn last_words(&self) -> String {
+    pub fn last_error(&self) -> String {
         self.error
             .as_ref()
             .map_or_else(|| "the reader saw no error".to_owned(), ToString::to_string)

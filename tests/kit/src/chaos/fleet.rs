@@ -52,7 +52,7 @@ enum Member {
         until: Instant,
     },
     /// Received SIGTERM, and is restarted after it exits.
-    Rolls {
+    Restarting {
         process: Process,
         since: Instant,
     },
@@ -106,7 +106,7 @@ impl Fleet {
     }
 
     /// Starts a rolling restart. Returns false if one is already in progress.
-    pub fn roll(&mut self) -> bool {
+    pub fn start_rolling_restart(&mut self) -> bool {
         let idle = self.rolling.is_empty();
         if idle {
             self.rolling = (0..self.members.len()).collect();
@@ -115,7 +115,7 @@ impl Fleet {
     }
 
     /// Whether all processes are running and no restart is pending.
-    pub fn is_whole(&self) -> bool {
+    pub fn is_healthy(&self) -> bool {
         self.rolling.is_empty()
             && self
                 .members
@@ -148,12 +148,12 @@ impl Fleet {
                             process.resume()?;
                             Ok(Member::Runs(process))
                         }
-                        other @ (Member::Runs(_) | Member::Rolls { .. } | Member::Away { .. }) => {
-                            Ok(other)
-                        }
+                        other @ (Member::Runs(_)
+                        | Member::Restarting { .. }
+                        | Member::Away { .. }) => Ok(other),
                     })?;
                 }
-                Member::Rolls { process, since } => {
+                Member::Restarting { process, since } => {
                     if let Some(how) = end(process, *since)? {
                         self.unplanned.surprises.extend(surprise(number, how));
                         *member = Member::Away { until: now };
@@ -168,7 +168,7 @@ impl Fleet {
         let settled = self
             .members
             .iter()
-            .all(|member| !matches!(member, Member::Rolls { .. }));
+            .all(|member| !matches!(member, Member::Restarting { .. }));
         let Some(next) = self.rolling.front().copied().filter(|_| settled) else {
             return Ok(());
         };
@@ -181,14 +181,14 @@ impl Fleet {
             replace(member, |member| match member {
                 Member::Runs(process) => {
                     terminate(&process)?;
-                    Ok(Member::Rolls {
+                    Ok(Member::Restarting {
                         process,
                         since: Instant::now(),
                     })
                 }
-                other @ (Member::Frozen { .. } | Member::Rolls { .. } | Member::Away { .. }) => {
-                    Ok(other)
-                }
+                other @ (Member::Frozen { .. }
+                | Member::Restarting { .. }
+                | Member::Away { .. }) => Ok(other),
             })?;
         }
         Ok(())
@@ -208,7 +208,7 @@ impl Fleet {
                     terminate(&process)?;
                     running.push((number, process));
                 }
-                Member::Rolls { process, .. } => running.push((number, process)),
+                Member::Restarting { process, .. } => running.push((number, process)),
                 Member::Away { .. } => {}
             }
         }
@@ -240,7 +240,7 @@ impl Fleet {
         let (number, member) = running.swap_remove(pick % running.len());
         replace(member, |member| match member {
             Member::Runs(process) => change(process),
-            other @ (Member::Frozen { .. } | Member::Rolls { .. } | Member::Away { .. }) => {
+            other @ (Member::Frozen { .. } | Member::Restarting { .. } | Member::Away { .. }) => {
                 Ok(other)
             }
         })?;

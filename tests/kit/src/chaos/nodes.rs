@@ -25,7 +25,7 @@ impl Nodes {
 
     /// Stops a node with `end`, schedules its restart, and returns it. Returns `None` during
     /// another outage.
-    pub(super) fn send_away(
+    pub(super) fn start_outage(
         &mut self,
         pick: usize,
         away: Duration,
@@ -49,7 +49,7 @@ impl Nodes {
     }
 
     /// Whether all nodes are up and in sync. Returns the error of the last outage, if any.
-    pub(super) fn are_whole(&mut self) -> Result<bool> {
+    pub(super) fn are_healthy(&mut self) -> Result<bool> {
         match self.absence.take() {
             None => Ok(true),
             Some(absence) if absence.is_finished() => {

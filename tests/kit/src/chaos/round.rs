@@ -25,7 +25,7 @@ use crate::handler::HttpHandler;
 use crate::readback;
 
 /// The polling interval.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval between progress lines.
 const EVERY: Duration = Duration::from_secs(10);
 /// The round ends after this long without a new fate. The audit then reports the missing records.
@@ -107,7 +107,7 @@ impl Round<'_> {
         )?;
         let begun = Instant::now();
         let program = self.subject.program(&stage, self.redrive, &handler.url)?;
-        let mut flow = Flow {
+        let mut flow = RunningRound {
             sender: Sender::to(&stage.bootstrap, stage.source())?,
             fates: Fates::of(&stage)?,
             fleet: Fleet::start(program, PROCESSES, self.folder)?,
@@ -118,7 +118,7 @@ impl Round<'_> {
         };
         flow.go(self, &handler)?;
         let took = begun.elapsed();
-        let Flow {
+        let RunningRound {
             sender,
             fleet,
             mut done,
@@ -139,7 +139,7 @@ impl Round<'_> {
         (self.tell)("reading everything back");
         done.records = sender.sent();
         let books = Books::close(&stage, &group, &handler, done.records)?;
-        stage.strike(&runtime)?;
+        stage.delete_topics(&runtime)?;
         Ok(Outcome {
             done,
             books,
@@ -156,7 +156,7 @@ fn to_the_ends(stage: &Stage, group: &str) -> Result<()> {
 }
 
 /// The state of a running round.
-struct Flow {
+struct RunningRound {
     sender: Sender,
     fates: Fates,
     fleet: Fleet,
@@ -166,7 +166,7 @@ struct Flow {
     surprises: Vec<String>,
 }
 
-impl Flow {
+impl RunningRound {
     /// Runs until every sent record has a fate and all processes and nodes are up.
     fn go(&mut self, round: &Round<'_>, handler: &HttpHandler) -> Result<()> {
         let (begun, mut next_line) = (Instant::now(), Instant::now() + EVERY);
@@ -175,28 +175,28 @@ impl Flow {
         loop {
             let enough = (round.enough)();
             self.fleet.look()?;
-            let nodes_are_whole = self.nodes.are_whole()?;
+            let nodes_are_whole = self.nodes.are_healthy()?;
             if enough {
                 self.planned.clear();
             } else {
                 self.sender
                     .send(round.size.sent_after(whole - self.planned.len()))?;
-                self.strike(round)?;
+                self.inject_due_fault(round)?;
             }
-            self.fates.count(LOOK)?;
+            self.fates.count(POLL_INTERVAL)?;
             if self.fates.seen() > fated {
                 (fated, last) = (self.fates.seen(), Instant::now());
             }
             let sent = self.sender.sent();
             let all = self.planned.is_empty() && (enough || sent == round.size.records);
-            if all && nodes_are_whole && self.fleet.is_whole() && self.fates.are_all(sent) {
+            if all && nodes_are_whole && self.fleet.is_healthy() && self.fates.are_all(sent) {
                 return self.sender.finish();
             }
             if last.elapsed() > STALLED {
                 let silent = STALLED.as_secs();
                 self.surprises.push(format!(
                     "`{fated}` of `{sent}` records had a fate, and for {silent} s none had; {}",
-                    self.fates.last_words()
+                    self.fates.last_error()
                 ));
                 return Ok(());
             }
@@ -212,7 +212,7 @@ impl Flow {
     }
 
     /// Injects the first fault that is due and currently possible.
-    fn strike(&mut self, round: &Round<'_>) -> Result<()> {
+    fn inject_due_fault(&mut self, round: &Round<'_>) -> Result<()> {
         for index in 0..self.planned.len() {
             let Some(planned) = self.planned.get(index).copied() else {
                 break;
@@ -246,17 +246,17 @@ impl Flow {
             Fault::KillNode { pick, away } => (
                 &mut done.node_kills,
                 "SIGKILL of node",
-                self.nodes.send_away(pick, away, Cluster::kill),
+                self.nodes.start_outage(pick, away, Cluster::kill),
             ),
             Fault::StopNode { pick, away } => (
                 &mut done.node_stops,
                 "orderly stop of node",
-                self.nodes.send_away(pick, away, Cluster::stop),
+                self.nodes.start_outage(pick, away, Cluster::stop),
             ),
             Fault::Roll => (
                 &mut done.rolls,
                 "rolling restart of all processes, from",
-                self.fleet.roll().then_some(0),
+                self.fleet.start_rolling_restart().then_some(0),
             ),
         };
         Ok(whom.map(|whom| {

@@ -18,7 +18,7 @@ use crate::found;
 use crate::setup::{DEFAULT_REPLICATION, admin, create_topics};
 
 const PARTITIONS: i32 = 6;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A pipeline whose topics exist.
 #[derive(Debug)]
@@ -58,7 +58,7 @@ impl Stage {
             bootstrap: bootstrap.to_owned(),
             file,
         };
-        stage.make_topics(redrive, runtime)?;
+        stage.set_up_topics(redrive, runtime)?;
         Ok(stage)
     }
 
@@ -85,7 +85,7 @@ impl Stage {
 
     /// Creates the source and output as a user would. `redrive topics apply` creates the other
     /// topics.
-    fn make_topics(&self, redrive: &Path, runtime: &Runtime) -> Result<()> {
+    fn set_up_topics(&self, redrive: &Path, runtime: &Runtime) -> Result<()> {
         let topics = [self.source(), self.output()?];
         let admin = admin(&self.bootstrap)?;
         runtime.block_on(create_topics(
@@ -95,7 +95,7 @@ impl Stage {
             DEFAULT_REPLICATION,
             &options(),
         ))?;
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         loop {
             let mut apply = Command::new(redrive);
             apply.args(["topics", "apply", "-f"]).arg(self.file());
@@ -116,14 +116,14 @@ impl Stage {
     }
 
     /// Deletes the round's topics, so that disk usage does not grow during a long run.
-    pub fn strike(self, runtime: &Runtime) -> Result<()> {
+    pub fn delete_topics(self, runtime: &Runtime) -> Result<()> {
         let name = self.pipeline.name.as_str();
         let own = [format!("{name}."), format!("{APP}.{name}.")];
         let client: BaseConsumer = found::client(&self.bootstrap)
             .create()
             .context("creating a client for metadata")?;
         let metadata = client
-            .fetch_metadata(None, PATIENCE)
+            .fetch_metadata(None, TIMEOUT)
             .context("asking for all topics")?;
         let names = metadata.topics().iter().map(|topic| topic.name());
         let names: Vec<&str> = names
@@ -139,8 +139,8 @@ impl Stage {
 
 fn options() -> AdminOptions {
     AdminOptions::new()
-        .operation_timeout(Some(PATIENCE))
-        .request_timeout(Some(PATIENCE))
+        .operation_timeout(Some(TIMEOUT))
+        .request_timeout(Some(TIMEOUT))
 }
 
 const APP: &str = "soak";

@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::{Context, Result, ensure};
 
 use crate::Options;
-use crate::act::Act;
 use crate::broker::Broker;
 use crate::handler;
 use crate::http::HttpHandler;
 use crate::instance::Instance;
 use crate::ledger::{Role, audit};
 use crate::load::Load;
+use crate::processing::Processing;
 use crate::progress::{Progress, grouped};
 use crate::readback;
 use crate::stage::Stage;
@@ -86,10 +86,10 @@ fn show(options: &Options, folder: &Path, interrupted: &Interrupted) -> Result<V
         ));
         processes.push(process);
     }
-    let mut act = Act::new(load, &stage, &handler, processes, watching.as_ref());
-    let played = act.play(&broker.bootstrap, &mut progress, interrupted);
+    let mut processing = Processing::new(load, &stage, &handler, processes, watching.as_ref());
+    let played = processing.run(&broker.bootstrap, &mut progress, interrupted);
     interrupted.check()?;
-    let stopped = act.stop();
+    let stopped = processing.stop();
     progress.tell("both processes are stopped; reading everything back");
     progress.finish();
 

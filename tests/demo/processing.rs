@@ -15,7 +15,7 @@ use crate::ledger::Role;
 use crate::load::Load;
 use crate::progress::{Progress, grouped};
 use crate::readback;
-use crate::show::Interrupted;
+use crate::run::Interrupted;
 use crate::stage::Stage;
 use crate::watching::Watching;
 
@@ -24,10 +24,10 @@ const BOUND: Duration = Duration::from_secs(150);
 /// The time allowed after SIGTERM: draining, leaving the group, and a margin.
 const STOPS_WITHIN: Duration = Duration::from_secs(55);
 /// The polling interval.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The state of the processing phase.
-pub(crate) struct Act<'a> {
+pub(crate) struct Processing<'a> {
     handler: &'a HttpHandler,
     load: Load,
     stage: &'a Stage,
@@ -45,7 +45,7 @@ enum Kill {
     StartedAgain,
 }
 
-impl<'a> Act<'a> {
+impl<'a> Processing<'a> {
     pub(crate) fn new(
         load: Load,
         stage: &'a Stage,
@@ -64,7 +64,7 @@ impl<'a> Act<'a> {
     }
 
     /// Runs until every record has a fate. Returns the time since the first handler call.
-    pub(crate) fn play(
+    pub(crate) fn run(
         &mut self,
         bootstrap: &str,
         progress: &mut Progress,
@@ -125,7 +125,7 @@ impl<'a> Act<'a> {
 
     /// Sends SIGTERM to both processes and waits until they have drained.
     pub(crate) fn stop(&mut self) -> Result<()> {
-        self.processes.iter().try_for_each(Instance::tell_to_stop)?;
+        self.processes.iter().try_for_each(Instance::terminate)?;
         self.processes
             .iter_mut()
             .try_for_each(|process| process.ended(STOPS_WITHIN))
@@ -142,7 +142,7 @@ impl<'a> Act<'a> {
 
     /// Counts newly committed fates, waiting briefly for them.
     fn count_fates(&self, fates: &BaseConsumer, output: &mut u64, dead: &mut u64) -> Result<()> {
-        let until = Instant::now() + LOOK;
+        let until = Instant::now() + POLL_INTERVAL;
         while let Some(left) = until.checked_duration_since(Instant::now()) {
             match fates.poll(left) {
                 Some(Ok(record)) if record.topic() == self.stage.topic(Role::Output)? => {
