@@ -1,4 +1,4 @@
-//! The log of a command that keeps running: its form, and a level that can change.
+//! Sets up logging for the long-running commands.
 
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
@@ -8,13 +8,13 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, fmt, reload};
 
 use crate::cli::escaped::Escaped;
-use crate::cli::{BadInput, code, format_error};
+use crate::cli::{BadInput, code, format_error, log_targets};
 use redrive_topology::model::{LogLevel, Topology};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct LogArgs {
-    /// What is logged, to stderr: error, warn, info, debug or trace, for parts also as in `info,redrive::kafka=debug`. Holds
-    /// while the topology has no `log.level`
+    /// Log level: error, warn, info, debug or trace, or a filter such as
+    /// `info,redrive::kafka=debug`. `log.level` in the topology takes precedence
     #[arg(
         long,
         value_name = "LEVEL",
@@ -22,7 +22,7 @@ pub(super) struct LogArgs {
         default_value = "info"
     )]
     log_level: String,
-    /// The form of log lines
+    /// Log format
     #[arg(
         long,
         value_name = "FORMAT",
@@ -39,14 +39,14 @@ enum Format {
 }
 
 impl LogArgs {
-    /// Starts the log of this process. What is returned sets its level by a newer topology.
+    /// Starts logging to stderr. The returned function applies the level of a reloaded topology.
     pub(super) fn start(
         &self,
         topology: &Topology,
     ) -> Result<impl Fn(&Topology) + Send + use<>, BadInput> {
-        let given = self.log_level.clone();
+        let given = log_targets::translate(&self.log_level);
         EnvFilter::try_new(&given).map_err(|error| BadInput::LogLevel {
-            filter: given.clone(),
+            filter: self.log_level.clone(),
             why: error.to_string(),
         })?;
         let filter = move |topology: &Topology| {
@@ -55,7 +55,7 @@ impl LogArgs {
                 Some(LogLevel::Error) => "error",
                 Some(LogLevel::Warn) => "warn",
                 Some(LogLevel::Info) => "info",
-                // Libraries would tell of every frame that they send.
+                // Libraries would log every frame that they send.
                 Some(LogLevel::Debug) => "info,redrive=debug",
                 Some(LogLevel::Trace) => "info,redrive=trace",
             })
@@ -72,11 +72,11 @@ impl LogArgs {
                 .with(lines.json().flatten_event(true).with_target(false))
                 .init(),
         }
-        // It fails only where the log is gone, and that stays as long as the process.
+        // Reloading fails only after the subscriber is dropped, which never happens.
         Ok(move |newer: &Topology| drop(handle.reload(filter(newer))))
     }
 
-    /// Keeps the error that ends the process in the form of the log.
+    /// Logs the error that ends the process as JSON, if that is the log format.
     pub(super) fn end_with(&self, error: anyhow::Error) -> anyhow::Result<ExitCode> {
         match self.log_format {
             Format::Json if tracing::enabled!(tracing::Level::ERROR) => {

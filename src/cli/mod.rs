@@ -34,6 +34,7 @@ mod file_flag;
 pub mod fuzz;
 mod lag;
 mod log;
+mod log_targets;
 mod page;
 mod pause;
 mod pending;

@@ -17,6 +17,27 @@ use std::path::Path;
 
 use redrive_testkit::compat::facts::{self, Facts, assert_kept, baseline};
 
+/// Replaces the names of renamed types in `Debug` output with their released names.
+fn with_released_names(text: &str) -> String {
+    let words: Vec<_> = include_str!("../../src/compat.rs")
+        .split(|c: char| !c.is_alphanumeric())
+        .collect();
+    let released = |name: &str| {
+        words
+            .windows(3)
+            .find(|alias| alias[..2] == [name, "as"])
+            .map(|alias| alias[2])
+    };
+    let parts = text.split_inclusive(|c: char| !c.is_alphanumeric());
+    parts
+        .map(|part| {
+            let name = part.trim_end_matches(|c: char| !c.is_alphanumeric());
+            let alias = released(name).filter(|_| name.starts_with(char::is_uppercase));
+            part.replacen(name, alias.unwrap_or(name), 1)
+        })
+        .collect()
+}
+
 #[test]
 fn released_subcommands_and_flags_still_exist() {
     let current = help::command_line(Path::new(env!("CARGO_BIN_EXE_redrive")));
@@ -25,10 +46,11 @@ fn released_subcommands_and_flags_still_exist() {
 
 #[test]
 fn released_topologies_compile_to_the_same_settings() {
-    assert_kept(
-        &facts::load("settings.json"),
-        &decode::settings(&baseline("")),
-    );
+    let mut current = decode::settings(&baseline(""));
+    for lines in current.values_mut() {
+        *lines = lines.iter().map(|line| with_released_names(line)).collect();
+    }
+    assert_kept(&facts::load("settings.json"), &current);
 }
 
 #[test]
@@ -36,7 +58,7 @@ fn records_written_by_the_release_are_read_with_the_same_values() {
     let released = read_to_string(baseline("decoded.txt")).unwrap();
     let current = decode::decoded(&baseline(""));
     for (released, current) in released.lines().zip(&current) {
-        assert_eq!(current, released);
+        assert_eq!(with_released_names(current), released);
     }
     assert_eq!(current.len(), released.lines().count());
 }
