@@ -52,7 +52,7 @@ fn fetch(listener: &Listener, path: &str) -> (u16, String) {
 }
 
 #[test]
-fn probes_tell_what_the_workers_noted() {
+fn probes_report_the_state_of_the_workers() {
     let seconds = Arc::new(AtomicU64::new(100));
     let clock = Arc::clone(&seconds);
     let health = Health::new(["payments/0".to_owned()], at(100));
@@ -95,7 +95,7 @@ fn probes_tell_what_the_workers_noted() {
 }
 
 #[test]
-fn an_address_that_is_taken_is_told_and_free_again_afterwards() {
+fn an_address_in_use_is_reported_and_is_released_afterwards() {
     let sources = || Sources {
         lag: Default::default(),
         health: Health::new([], at(0)),
@@ -114,7 +114,7 @@ fn an_address_that_is_taken_is_told_and_free_again_afterwards() {
     assert_eq!(listen(address, sources()).unwrap().address(), address);
 }
 
-/// The value of a series, its labels in any order; `None` where there is no such series.
+/// The value of a series, with its labels in any order, or `None` if the series does not exist.
 fn value(text: &str, series: &str) -> Option<f64> {
     let parts = |series: &str| {
         let (name, labels) = series.trim_end_matches('}').split_once('{').unwrap();
@@ -328,7 +328,7 @@ fn calls_and_transactions_are_counted_and_timed() {
 }
 
 #[test]
-fn what_belongs_to_a_partition_goes_with_it() {
+fn partition_metrics_are_removed_with_the_partition() {
     let metrics = Metrics::new("shop");
     let telemetry = telemetry(&metrics);
     let lost = |partition| RecordsLost {
@@ -381,7 +381,7 @@ fn tasks_are_counted_over_all_workers_and_without_those_that_ended() {
 }
 
 #[test]
-fn the_life_of_tasks_and_what_blocks_them_is_counted() {
+fn task_lifecycle_events_and_blocks_are_counted() {
     let metrics = Metrics::new("shop");
     let telemetry = telemetry(&metrics);
     let partitions = vec![Partition(3)];

@@ -1,4 +1,4 @@
-//! The command line as scripts see it: exit codes, what goes to stdout, what to stderr.
+//! The command line as scripts see it: exit codes, stdout and stderr.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ name = "payments"
 tiers = ["5s"]
 "#;
 
-/// Orders at fail points, where the build has any.
+/// Configures fail points, if the build has them.
 const FAIL_POINT: &str = "REDRIVE_FAIL_POINT";
 
 fn redrive(arguments: &[&str]) -> Command {
@@ -61,7 +61,7 @@ fn file(text: &str) -> (TempDir, PathBuf) {
 }
 
 #[test]
-fn what_cannot_be_parsed_ends_with_2_and_says_nothing_on_stdout() {
+fn a_usage_error_exits_with_2_and_prints_nothing_on_stdout() {
     for arguments in [
         &[][..],
         &["frobnicate"],
@@ -100,7 +100,7 @@ fn a_failure_is_explained_for_every_pipeline_or_the_one_that_is_named() {
 }
 
 #[test]
-fn help_is_data() {
+fn help_goes_to_stdout() {
     for arguments in [
         &["--help"][..],
         &["run", "--help"],
@@ -113,7 +113,7 @@ fn help_is_data() {
 }
 
 #[test]
-fn version_tells_what_the_kafka_client_can_do() {
+fn version_lists_the_kafka_client_features() {
     let (code, stdout, _) = ended(&mut redrive(&["version"]));
     assert_eq!(
         (code, stdout),
@@ -151,7 +151,7 @@ fn a_command_needs_a_topology_file() {
 }
 
 #[test]
-fn the_file_may_stand_before_or_behind_the_command_or_in_the_environment() {
+fn the_file_may_be_given_before_or_after_the_command_or_in_the_environment() {
     let (_folder, path) = file(TOPOLOGY);
     let path = path.to_str().unwrap();
     let ways = [
@@ -166,7 +166,7 @@ fn the_file_may_stand_before_or_behind_the_command_or_in_the_environment() {
 }
 
 #[test]
-fn a_bad_file_ends_every_command_with_2_and_its_problems_on_stderr() {
+fn an_invalid_file_makes_every_command_exit_with_2_and_print_diagnostics() {
     let (_folder, path) = file(&TOPOLOGY.replace("start =", "strat ="));
     let path = path.to_str().unwrap();
     for command in [&["check"][..], &["run"], &["topics", "plan"]] {
@@ -180,7 +180,7 @@ fn a_bad_file_ends_every_command_with_2_and_its_problems_on_stderr() {
 }
 
 #[test]
-fn run_refuses_what_it_cannot_run_before_it_connects() {
+fn run_rejects_an_unusable_configuration_before_it_connects() {
     let (_folder, path) = file(TOPOLOGY);
     let path = path.to_str().unwrap();
     let (code, stdout, stderr) = ended(&mut redrive(&["run", "-f", path]));
@@ -223,7 +223,7 @@ fn a_log_in_json_ends_with_its_error_in_json() {
 }
 
 #[test]
-fn a_reader_that_has_seen_enough_is_no_failure() {
+fn a_closed_stdout_pipe_is_not_an_error() {
     let mut child = redrive(&["version", "--features"])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -238,7 +238,7 @@ fn a_reader_that_has_seen_enough_is_no_failure() {
 }
 
 #[test]
-fn an_order_at_a_fail_point_that_is_none_is_refused_and_without_fail_points_nobody_reads_it() {
+fn an_invalid_fail_point_is_rejected_only_in_builds_with_fail_points() {
     let (_folder, path) = file(TOPOLOGY);
     let mut command = redrive(&["run", "-f"]);
     let (code, _, stderr) = ended(command.arg(path).env(FAIL_POINT, "after-beginn:3=kill"));
@@ -250,7 +250,7 @@ fn an_order_at_a_fail_point_that_is_none_is_refused_and_without_fail_points_nobo
 }
 
 #[test]
-fn what_resume_cannot_ask_ends_with_2_and_says_why() {
+fn an_invalid_resume_request_exits_with_2_and_a_reason() {
     let (_folder, path) = file(TOPOLOGY);
     let path = path.to_str().unwrap();
     for (arguments, why) in [
@@ -297,7 +297,7 @@ fn what_resume_cannot_ask_ends_with_2_and_says_why() {
 }
 
 #[test]
-fn resume_says_what_it_would_ask_and_touches_no_broker_until_it_is_told_yes() {
+fn resume_without_yes_is_a_dry_run_that_contacts_no_broker() {
     let (_folder, path) = file(TOPOLOGY);
     let ranges = [
         "--accept-repeats",
@@ -340,7 +340,7 @@ fn the_dry_run_of_pause_and_resume_ends_with_the_whole_command() {
 }
 
 #[test]
-fn an_id_that_no_request_has_is_bad_input() {
+fn an_invalid_request_id_is_bad_input() {
     let (_folder, path) = file(TOPOLOGY);
     for id in ["x", "1-2", "1-zz-3", "../1-2-3", "-1-2-3"] {
         let (code, _, stderr) = ended(&mut redrive(&[
@@ -357,11 +357,11 @@ fn an_id_that_no_request_has_is_bad_input() {
     }
 }
 
-/// With an order, so that there is something to know of keys.
+/// A guard, so that keys have state to look up.
 const COUNTING: &str = "[pipeline.payments.order]\nguard = \"contiguous\"\nversion = { header = \"rev\" }\ngap-timeout = \"1m\"\n";
 
 #[test]
-fn what_versions_cannot_look_for_ends_with_2_and_says_why() {
+fn an_invalid_versions_query_exits_with_2_and_a_reason() {
     let (_folder, plain) = file(TOPOLOGY);
     let (_other_folder, counting) = file(&format!("{TOPOLOGY}{COUNTING}"));
     let order = "[pipeline.payments.order]\nguard = \"latest\"\nversion = { header = \"rev\" }\n";
@@ -431,7 +431,7 @@ fn a_time_without_a_zone_is_noted_as_utc() {
 }
 
 #[test]
-fn a_value_out_of_a_list_may_have_any_letter_case() {
+fn enumerated_values_are_case_insensitive() {
     let (code, out, _) = ended(&mut redrive(&[
         "check",
         "-f",

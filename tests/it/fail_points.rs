@@ -1,11 +1,12 @@
-//! What is shipped has no fail points: the macro expands to nothing, and no default feature switches them on.
+//! Shipped builds have no fail points: the macro expands to nothing, and no default feature enables
+//! them.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
 
-/// Compiles a crate that has redrive's own macro and passes a point that does not exist.
+/// Compiles a crate that uses redrive's macro with a fail point that does not exist.
 fn compiled(arguments: &[&str]) -> (Output, Option<Vec<u8>>) {
     let folder = tempfile::tempdir().unwrap();
     let module =
@@ -55,13 +56,14 @@ fn without_the_feature_a_fail_point_expands_to_nothing() {
         assert!(!found, "`{trace}` is in what was built");
     }
 
-    // The control: with the feature its modules are part of it, and this crate does not have them.
+    // The control case: with the feature, the macro refers to modules that this crate does not
+    // have.
     let (output, _) = compiled(&["--cfg", "feature=\"fail-points\""]);
     assert!(!output.status.success());
     assert!(String::from_utf8_lossy(&output.stderr).contains("mod order"));
 }
 
-/// A feature with all that it switches on.
+/// Collects a feature and all features that it enables.
 fn closure(features: &toml::Table, feature: &str, found: &mut BTreeSet<String>) {
     if found.insert(feature.to_owned()) {
         let more = features
@@ -75,7 +77,7 @@ fn closure(features: &toml::Table, feature: &str, found: &mut BTreeSet<String>) 
 }
 
 #[test]
-fn no_feature_that_is_shipped_switches_fail_points_on_and_that_of_the_tests_does() {
+fn only_the_test_feature_enables_fail_points() {
     let text =
         fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("Cargo.toml")).unwrap();
     let manifest: toml::Table = text.parse().unwrap();

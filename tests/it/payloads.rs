@@ -1,4 +1,4 @@
-//! Payloads with schemas, through the codec alone, against a registry that does as it is told.
+//! Payloads with schemas, tested through the codec against a mock schema registry.
 
 mod avro;
 mod formats;
@@ -20,7 +20,7 @@ use redrive_testkit::registry;
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 
-/// A codec with records that it has not read yet.
+/// A codec and the records that it has not decoded yet.
 struct Lab {
     codec: Codec,
     records: Vec<Record>,
@@ -28,7 +28,8 @@ struct Lab {
 }
 
 impl Lab {
-    /// Of a pipeline with these keys, and a registry with those.
+    /// Builds the codec of a pipeline with the topology keys `keys` and the registry keys
+    /// `of_registry`.
     fn new(keys: &str, urls: &[&str], of_registry: &str) -> Self {
         let registry =
             format!("[schema-registry]\nurls = {urls:?}\ntimeout = \"1s\"\n{of_registry}");
@@ -52,7 +53,7 @@ impl Lab {
         }
     }
 
-    /// What becomes of the records that can be read now.
+    /// The results for the records that can be decoded now.
     fn turn(&mut self) -> Vec<Option<Result<Decoded, Undecodable>>> {
         let ready = self
             .codec
@@ -66,7 +67,7 @@ impl Lab {
             .collect()
     }
 
-    /// What becomes of all records.
+    /// The results for all records.
     fn finish(&mut self) -> Vec<Result<Decoded, Undecodable>> {
         let mut all = Vec::new();
         until("all are read", || {
@@ -81,7 +82,7 @@ impl Lab {
         self.finish().remove(0)
     }
 
-    /// The words of the registry, once it holds a record up.
+    /// The error message once the registry blocks a record.
     fn hindered(&mut self, record: Record) -> String {
         self.records.push(record);
         until("it is held up", || {

@@ -1,4 +1,5 @@
-//! The topology compiler on whole files: shipped examples, bad files with their diagnostics, and any text at all.
+//! The topology compiler on whole files: shipped examples, invalid files with their diagnostics,
+//! and arbitrary text.
 
 mod compiled;
 mod editions;
@@ -16,7 +17,7 @@ use redrive_topology::diagnostic::Diagnostics;
 use redrive_topology::environment::{Environment, Unreadable};
 use redrive_topology::model::Topology;
 
-/// What the bad files find outside themselves.
+/// The environment variables that the invalid files use.
 const VARIABLES: [(&str, &str); 6] = [
     ("BROKERS", "kafka-1:9092,kafka-2"),
     ("EMPTY", ""),
@@ -105,7 +106,7 @@ fn the_example_of_payloads_compiles() {
 }
 
 #[test]
-fn each_bad_file_is_told_as_recorded() {
+fn each_bad_file_has_its_recorded_diagnostics() {
     let made = Path::new(env!("CARGO_TARGET_TMPDIR")).join("topologies");
     fs::create_dir_all(&made).unwrap();
     let mut differing = Vec::new();
@@ -127,7 +128,7 @@ fn each_bad_file_is_told_as_recorded() {
 }
 
 #[test]
-fn each_record_of_a_bad_file_has_its_file() {
+fn each_recorded_diagnostic_has_a_bad_file() {
     for record in files("tests/it/topologies/bad", "txt") {
         assert!(
             record.with_extension("toml").exists(),
@@ -138,7 +139,7 @@ fn each_record_of_a_bad_file_has_its_file() {
 }
 
 #[test]
-fn each_code_is_told_of_some_bad_file() {
+fn each_diagnostic_code_occurs_in_a_bad_file() {
     let told: BTreeSet<Code> = bad_files()
         .iter()
         .flat_map(|path| diagnostics(path).iter().map(|d| d.code).collect::<Vec<_>>())
@@ -151,7 +152,7 @@ fn each_code_is_told_of_some_bad_file() {
 }
 
 #[test]
-fn diagnostics_are_sorted_by_place_and_told_once() {
+fn diagnostics_are_sorted_by_position_and_deduplicated() {
     for path in bad_files() {
         let diagnostics = diagnostics(&path);
         let places: Vec<_> = diagnostics
@@ -178,7 +179,7 @@ fn no_secret_is_shown_in_any_diagnostic() {
 }
 
 #[test]
-fn a_file_that_cannot_be_read_is_told_as_a_diagnostic() {
+fn an_unreadable_file_is_reported_as_a_diagnostic() {
     let told = Topology::load(Path::new("no/such.toml"), &Given).unwrap_err();
     let codes: Vec<_> = told.iter().map(|diagnostic| diagnostic.code).collect();
     assert_eq!(codes, [Code::FileUnreadable]);
@@ -189,7 +190,7 @@ fn a_file_that_cannot_be_read_is_told_as_a_diagnostic() {
     );
 }
 
-/// Every file there is, to be broken.
+/// All topology files, as input for mutation.
 static MATERIAL: LazyLock<Vec<String>> = LazyLock::new(|| {
     let paths = bad_files().into_iter().chain(files("topology", "toml"));
     paths
@@ -214,12 +215,12 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(2_000) })]
 
     #[test]
-    fn any_bytes_compile_or_are_told(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn any_bytes_compile_or_give_diagnostics(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         compiles_or_is_told(&String::from_utf8_lossy(&bytes));
     }
 
     #[test]
-    fn a_broken_file_compiles_or_is_told(
+    fn a_corrupted_file_compiles_or_gives_diagnostics(
         file in any::<prop::sample::Index>(),
         cut in any::<prop::sample::Index>(),
         length in 0usize..12,
@@ -233,7 +234,7 @@ proptest! {
     }
 
     #[test]
-    fn a_file_with_another_value_compiles_or_is_told(
+    fn a_file_with_a_changed_value_compiles_or_gives_diagnostics(
         file in any::<prop::sample::Index>(),
         line in any::<prop::sample::Index>(),
         value in prop_oneof![

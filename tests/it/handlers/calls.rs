@@ -1,4 +1,4 @@
-//! What a call sends, and what a good answer becomes.
+//! The request that a call sends, and the output of a successful response.
 
 use bytes::Bytes;
 use redrive_core::class::{Class, ReasonName};
@@ -86,7 +86,7 @@ async fn the_value_goes_out_and_comes_back_byte_for_byte() {
 }
 
 #[tokio::test]
-async fn a_tombstone_is_told_from_an_empty_value() {
+async fn a_tombstone_is_distinguished_from_an_empty_value() {
     let server = Server::saying(bytes(204, &[], b"")).await;
     let handler = writing(http(&server.url));
     for value in [None, Some(&b""[..])] {
@@ -107,7 +107,7 @@ async fn a_tombstone_is_told_from_an_empty_value() {
 }
 
 #[tokio::test]
-async fn a_null_key_is_told_from_an_empty_one() {
+async fn a_null_key_is_distinguished_from_an_empty_key() {
     let server = Server::saying(bytes(204, &[], b"")).await;
     let handler = writing(http(&server.url));
     for key in [None, Some(Bytes::new())] {
@@ -123,7 +123,7 @@ async fn a_null_key_is_told_from_an_empty_one() {
 }
 
 #[tokio::test]
-async fn ids_that_are_no_header_values_are_percent_encoded() {
+async fn ids_that_are_invalid_header_values_are_percent_encoded() {
     let server = Server::saying(bytes(204, &[], b"")).await;
     let mut envelope = envelope(Some(b""));
     envelope.identity.event_id = Some(Bytes::from_static(b"a b\r\nx: y"));
@@ -138,7 +138,7 @@ async fn ids_that_are_no_header_values_are_percent_encoded() {
 }
 
 #[tokio::test]
-async fn foreign_headers_are_forwarded_only_by_name_and_where_http_can_carry_them() {
+async fn user_headers_are_forwarded_only_if_listed_and_valid_in_http() {
     let server = Server::saying(bytes(204, &[], b"")).await;
     let mut envelope = envelope(Some(b""));
     envelope.foreign = vec![
@@ -248,7 +248,7 @@ fn urls_that_cannot_be_called_are_refused() {
 }
 
 #[tokio::test]
-async fn an_answer_other_than_204_is_the_output_even_where_it_is_empty() {
+async fn a_response_other_than_204_is_the_output_even_if_empty() {
     let server = Server::start(|seen| async move {
         match seen.body.as_slice() {
             b"empty" => answer(202, &[], b""),
@@ -283,7 +283,7 @@ async fn without_an_output_the_body_is_ignored() {
 }
 
 #[tokio::test]
-async fn an_answer_too_large_for_a_record_is_a_permanent_failure() {
+async fn a_response_too_large_for_a_record_is_a_permanent_failure() {
     let (limit, too_large) = (1024 * 1024, ReasonName::from_static("answer-too-large"));
     let chunked = |size: usize| {
         let mut all = format!("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n{size:x}\r\n")

@@ -1,4 +1,4 @@
-//! The life of connections, and requests that provably did not reach the handler whole.
+//! Connection lifetime, and requests that provably did not reach the handler in full.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -106,7 +106,7 @@ async fn a_handler_that_acknowledges_before_it_reads_gets_the_whole_request() {
 }
 
 #[tokio::test]
-async fn a_refusal_that_is_cut_by_a_reset_amid_the_request_keeps_its_status() {
+async fn an_error_response_followed_by_a_reset_mid_request_keeps_its_status() {
     let url = interrupting(
         b"HTTP/1.1 413 Too Large\r\ncontent-length: 9\r\n\r\ntoo",
         drop,
@@ -115,7 +115,7 @@ async fn a_refusal_that_is_cut_by_a_reset_amid_the_request_keeps_its_status() {
 }
 
 #[tokio::test]
-async fn a_server_that_requires_a_client_certificate_was_sent_nothing() {
+async fn a_missing_client_certificate_counts_as_not_sent() {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut roots = RootCertStore::empty();
     roots

@@ -1,4 +1,4 @@
-//! What a call that fails is reported as: what was sent decides.
+//! How a failed call is reported, which depends on what was sent.
 
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ async fn every_status_but_2xx_is_reported_as_it_is_and_never_followed() {
 }
 
 #[tokio::test]
-async fn an_answer_may_name_a_reason_and_a_wait() {
+async fn a_response_may_give_a_reason_and_a_retry_delay() {
     let server = Server::saying(bytes(
         503,
         &["redrive-reason: no-stock", "retry-after: 7"],
@@ -66,13 +66,13 @@ async fn an_answer_may_name_a_reason_and_a_wait() {
 }
 
 #[tokio::test]
-async fn a_reason_that_is_no_name_is_passed_over() {
+async fn an_invalid_reason_name_is_ignored() {
     let server = Server::saying(bytes(400, &["redrive-reason: Not A Name"], b"")).await;
     assert_eq!(cause(&writing(http(&server.url))).await, status(400));
 }
 
 #[tokio::test]
-async fn only_text_for_people_is_told() {
+async fn only_human_readable_bodies_appear_in_the_detail() {
     let plain = bytes(422, &["content-type: text/plain"], b"no stock");
     let json = bytes(422, &["content-type: application/json"], b"{\"card\":4111}");
     for (answer, detail) in [
@@ -85,7 +85,7 @@ async fn only_text_for_people_is_told() {
 }
 
 #[tokio::test]
-async fn where_nobody_listens_nothing_was_sent() {
+async fn a_refused_connection_counts_as_not_sent() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/", listener.local_addr().unwrap());
     drop(listener);
@@ -95,17 +95,17 @@ async fn where_nobody_listens_nothing_was_sent() {
 }
 
 #[tokio::test]
-async fn a_name_that_does_not_resolve_was_sent_nothing() {
+async fn a_dns_failure_counts_as_not_sent() {
     assert_eq!(
         cause(&writing(http("http://nobody.invalid/"))).await,
         Cause::NotSent
     );
 }
 
-/// A listener whose queue is full drops what asks to connect, as a host that is gone does.
+/// A listener with a full backlog drops connection attempts, like an unreachable host.
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn a_host_that_never_answers_was_sent_nothing() {
+async fn a_connect_timeout_counts_as_not_sent() {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let listener = socket.listen(0).unwrap();
@@ -124,7 +124,7 @@ async fn a_host_that_never_answers_was_sent_nothing() {
 }
 
 #[tokio::test]
-async fn no_answer_in_time_is_a_timeout() {
+async fn a_late_response_is_a_timeout() {
     let server = Server::start(|_| async { Reply::SendAndHang(Vec::new()) }).await;
     let spec = HttpHandler {
         timeout: SHORT,
@@ -135,7 +135,7 @@ async fn no_answer_in_time_is_a_timeout() {
 }
 
 #[tokio::test]
-async fn half_an_answer_in_time_is_a_timeout() {
+async fn an_incomplete_response_at_the_deadline_is_a_timeout() {
     let half = b"HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf".to_vec();
     let server = Server::start(move |_| std::future::ready(Reply::SendAndHang(half.clone()))).await;
     let spec = || HttpHandler {
@@ -147,19 +147,19 @@ async fn half_an_answer_in_time_is_a_timeout() {
 }
 
 #[tokio::test]
-async fn an_end_after_the_request_is_a_cut_and_is_not_repeated() {
+async fn a_close_after_the_request_is_a_cut_connection_and_is_not_resent() {
     let server = Server::start(|_| async { Reply::SendAndClose(Vec::new()) }).await;
     assert_eq!(cause(&writing(http(&server.url))).await, Cause::Cut);
     assert_eq!(server.seen().len(), 1);
 }
 
 #[tokio::test]
-async fn a_reset_amid_the_request_is_a_cut() {
+async fn a_reset_mid_request_is_a_cut_connection() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/", listener.local_addr().unwrap());
     let reset = tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
-        // What is left unread makes the end a reset.
+        // Closing with unread data causes a reset.
         stream.read_u8().await.unwrap();
     });
     assert_eq!(cause(&writing(http(&url))).await, Cause::Cut);
@@ -167,7 +167,7 @@ async fn a_reset_amid_the_request_is_a_cut() {
 }
 
 #[tokio::test]
-async fn a_cut_body_is_a_cut_whatever_the_head_said() {
+async fn a_truncated_body_is_a_cut_connection_whatever_the_status() {
     let heads = ["200 OK", "201 Created", "400 No", "500 Broken"];
     let bodies = [
         "content-length: 10\r\n\r\nhalf",
@@ -195,7 +195,7 @@ async fn a_cut_body_is_a_cut_whatever_the_head_said() {
 }
 
 #[tokio::test]
-async fn what_is_no_http_is_a_cut() {
+async fn a_non_http_response_is_a_cut_connection() {
     let server =
         Server::start(|_| async { Reply::SendAndClose(b"SSH-2.0-OpenSSH_9.9\r\n".into()) }).await;
     assert_eq!(cause(&writing(http(&server.url))).await, Cause::Cut);

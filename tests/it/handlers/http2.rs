@@ -1,4 +1,4 @@
-//! Calls over HTTP/2: what is sent again, and what never is.
+//! Calls over HTTP/2: which requests are resent, and which never are.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -16,25 +16,26 @@ use tokio::task::JoinSet;
 
 use super::place::{cause, declared, deliver, delivery, envelope, http, writing};
 
-/// What a server does with a request.
+/// How the server treats a request.
 #[derive(Clone, Copy)]
 enum Does {
     Echo,
-    /// And ends the connection in order.
+    /// Responds, then closes the connection gracefully.
     EchoAndGoAway,
     Reset(Reason),
     /// Resets the stream without an error in the middle of a 200.
     HalfAnAnswer,
-    /// Says that this is the last request that it may have processed, and closes without an answer.
+    /// Sends GOAWAY with this request as the last that it may have processed, and closes without a
+    /// response.
     GoAwayAndClose,
-    /// Reads and writes nothing more.
+    /// Stops reading and writing.
     Freeze,
 }
 
-/// Of each request the number of its connection.
+/// The connection number of each request.
 type Seen = Arc<Mutex<Vec<usize>>>;
 
-/// A server that goes by the number of each request, from 1.
+/// A server whose behaviour depends on the number of the request, counted from 1.
 async fn server(does: fn(usize) -> Does) -> (String, Seen) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (url, seen) = (
@@ -86,7 +87,7 @@ async fn serve(mut socket: TcpStream, number: usize, does: fn(usize) -> Does, se
             Does::Freeze => std::future::pending().await,
         }
     }
-    // Closed with something unread, it would be reset, and the last answers lost.
+    // Closing with unread data would cause a reset and lose the last responses.
     drop(connection);
     let _ = tokio::io::copy(&mut socket, &mut tokio::io::sink()).await;
 }
@@ -110,7 +111,7 @@ fn handler(url: &str) -> AnyHandler {
     declared(url, "output = 'out'\nhandler.http.protocol = 'http2'")
 }
 
-/// Callers side by side, each with so many calls, which must all get their own answer.
+/// Runs concurrent callers and asserts that every call gets its own response.
 async fn all_are_done(handler: &AnyHandler, callers: usize, calls: usize) {
     let caller = |caller| {
         let handler = handler.clone();
@@ -131,14 +132,14 @@ async fn all_are_done(handler: &AnyHandler, callers: usize, calls: usize) {
 }
 
 #[tokio::test]
-async fn calls_side_by_side_share_one_connection() {
+async fn concurrent_calls_share_one_connection() {
     let (url, seen) = server(|_| Does::Echo).await;
     all_are_done(&handler(&url), 64, 1).await;
     assert_eq!(*seen.lock().unwrap(), [0; 64]);
 }
 
 #[tokio::test]
-async fn a_large_head_has_a_connection_of_its_own() {
+async fn a_request_with_large_headers_gets_its_own_connection() {
     let (url, seen) = server(|_| Does::Echo).await;
     let (handler, mut large) = (handler(&url), envelope(None));
     large.key = Some(vec![b'k'; 7_000].into());
@@ -152,7 +153,7 @@ async fn a_large_head_has_a_connection_of_its_own() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn connections_that_end_in_order_under_load_fail_no_call_and_double_none() {
+async fn graceful_closes_under_load_neither_fail_nor_duplicate_calls() {
     let (url, seen) = server(|count| {
         if count % 200 == 0 {
             Does::EchoAndGoAway
@@ -166,7 +167,7 @@ async fn connections_that_end_in_order_under_load_fail_no_call_and_double_none()
 }
 
 #[tokio::test]
-async fn a_refused_stream_is_sent_again_and_at_last_counts_as_not_sent() {
+async fn a_refused_stream_is_resent_and_finally_counts_as_not_sent() {
     let (url, seen) = server(|count| {
         if count == 2 {
             Does::Echo
@@ -195,7 +196,7 @@ async fn a_request_that_may_have_been_processed_is_never_sent_again() {
 }
 
 #[tokio::test]
-async fn a_connection_that_has_gone_silent_is_given_up() {
+async fn an_unresponsive_connection_is_dropped() {
     let (url, _) = server(|count| if count == 1 { Does::Freeze } else { Does::Echo }).await;
     let timeout = Duration::from_millis(300);
     let handler = writing(HttpHandler {

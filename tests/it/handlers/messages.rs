@@ -70,7 +70,7 @@ fn gzip(plain: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn the_content_type_is_the_configured_one_then_the_records_then_found_from_the_value() {
+async fn the_content_type_comes_from_the_topology_then_the_record_then_the_value() {
     let configured = "handler.http.headers.Content-Type = 'text/csv'";
     let cases: [(&str, &[u8], Headers<'_>, &str); 8] = [
         (

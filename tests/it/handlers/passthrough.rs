@@ -53,7 +53,7 @@ fn reason(pipeline: &Pipeline, key: Option<&'static [u8]>, attempt: u32) -> Opti
 }
 
 #[test]
-fn the_value_is_handed_on_with_key_and_foreign_headers() {
+fn the_value_is_passed_through_with_key_and_user_headers() {
     for value in [None, Some(&b""[..]), Some(b"value")] {
         let envelope = envelope(value);
         let output = Output {

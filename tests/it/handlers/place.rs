@@ -1,4 +1,4 @@
-//! Small builders: a pipeline around a handler, and a record that is delivered to it.
+//! Builders for a pipeline around a handler and for a delivery.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use redrive_topology::model::{
     TopicSettings, Topology, Workers,
 };
 
-/// Longer than anything here takes, so that a test that waits for it fails.
+/// Longer than any test takes, so that a test that waits for it fails.
 const LONG: Duration = Duration::from_secs(20);
 
 pub(crate) fn pipeline(handler: HandlerSpec) -> Pipeline {
@@ -160,7 +160,7 @@ pub(crate) fn built(pipeline: &Pipeline) -> AnyHandler {
     build("shop", pipeline, &Handlers::new()).unwrap()
 }
 
-/// Why the handler is not built.
+/// The error from building the handler.
 pub(crate) fn refused(spec: HttpHandler) -> String {
     build(
         "shop",
@@ -230,7 +230,7 @@ pub(crate) async fn failure(handler: &AnyHandler) -> Failure {
     }
 }
 
-/// The cause of a failure of a delivery that must fail.
+/// The failure cause of a delivery that must fail.
 pub(crate) async fn cause(handler: &AnyHandler) -> Cause {
     failure(handler).await.cause
 }

@@ -1,4 +1,5 @@
-//! What of an answer reaches the failure rules, and which 2xx answers they make failures.
+//! Which parts of a response the failure rules see, and which 2xx responses they turn into
+//! failures.
 
 use std::time::Duration;
 
@@ -71,7 +72,7 @@ async fn only_the_headers_that_rules_name_are_kept_with_all_their_values() {
 }
 
 #[tokio::test]
-async fn a_2xx_answer_is_a_failure_only_where_a_rule_matches_what_it_says() {
+async fn a_2xx_response_is_a_failure_only_if_a_rule_matches_its_content() {
     let server = echoing(200).await;
     let handler = ruled(
         &server,
@@ -88,7 +89,7 @@ async fn a_2xx_answer_is_a_failure_only_where_a_rule_matches_what_it_says() {
 }
 
 #[tokio::test]
-async fn a_2xx_answer_too_long_to_show_its_code_is_no_success() {
+async fn a_2xx_response_too_long_to_read_its_code_is_not_a_success() {
     let server =
         Server::saying(b"HTTP/1.1 200 OK\r\ncontent-length: 2000000\r\n\r\n".to_vec()).await;
     let told = failure(&ruled(&server, "{ code = 51, class = 'permanent' }")).await;
@@ -98,7 +99,7 @@ async fn a_2xx_answer_too_long_to_show_its_code_is_no_success() {
 }
 
 #[tokio::test]
-async fn a_wait_may_be_asked_for_by_a_date() {
+async fn retry_after_may_be_a_date() {
     let headers = [
         "date: Wed, 21 Oct 2015 07:28:00 GMT",
         "retry-after: Wed, 21 Oct 2015 07:29:30 GMT",

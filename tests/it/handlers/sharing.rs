@@ -1,4 +1,4 @@
-//! Connections that calls share.
+//! Connection reuse.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -42,7 +42,7 @@ async fn a_connection_that_the_server_closed_while_idle_is_not_used_again() {
 }
 
 #[tokio::test]
-async fn an_end_on_a_used_connection_is_a_cut_and_is_not_repeated() {
+async fn a_close_on_a_reused_connection_is_a_cut_connection_and_is_not_resent() {
     let calls = AtomicUsize::new(0);
     let server = Server::start(move |_| {
         let first = calls.fetch_add(1, Ordering::SeqCst) == 0;

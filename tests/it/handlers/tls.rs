@@ -15,7 +15,8 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 use super::place::{cause, declared, deliver, delivery, envelope, failure, http, refused, writing};
 
-/// The authority and the server's certificate for `localhost` hold until 2126. The authority's key is gone.
+/// The CA and the server's certificate for `localhost` are valid until 2126. The CA's key was
+/// discarded.
 pub(crate) fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/it/fixtures/tls")
@@ -33,7 +34,8 @@ pub(crate) fn server_config() -> ServerConfig {
         .unwrap()
 }
 
-/// Serves one connection: 204 to each of `calls` requests. Tells how many it answered.
+/// Serves one connection and responds with 204 to `calls` requests. The handle returns the number
+/// of responses.
 fn serve(calls: usize) -> (String, JoinHandle<usize>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!(
@@ -65,7 +67,7 @@ fn serve(calls: usize) -> (String, JoinHandle<usize>) {
 }
 
 #[tokio::test]
-async fn a_private_authority_is_trusted_where_the_topology_names_it() {
+async fn a_private_ca_is_trusted_if_the_topology_names_it() {
     let (url, serving) = serve(3);
     let handler = writing(HttpHandler {
         ca_file: Some(fixture("ca.pem")),
@@ -78,7 +80,7 @@ async fn a_private_authority_is_trusted_where_the_topology_names_it() {
 }
 
 #[tokio::test]
-async fn a_name_that_is_not_in_the_certificate_was_sent_nothing() {
+async fn a_hostname_mismatch_counts_as_not_sent() {
     let (url, serving) = serve(1);
     let url = url.replace("localhost", "127.0.0.1");
     let handler = writing(HttpHandler {
@@ -92,7 +94,7 @@ async fn a_name_that_is_not_in_the_certificate_was_sent_nothing() {
 }
 
 #[tokio::test]
-async fn a_server_that_never_greets_was_sent_nothing() {
+async fn a_handshake_timeout_counts_as_not_sent() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!(
         "https://localhost:{}/",
@@ -107,7 +109,7 @@ async fn a_server_that_never_greets_was_sent_nothing() {
 }
 
 #[test]
-fn an_authority_that_cannot_be_read_is_refused_at_start() {
+fn an_unreadable_ca_file_is_rejected_at_startup() {
     for (name, why) in [
         ("none.pem", "No such file"),
         ("server.key", "no certificate"),
@@ -125,7 +127,7 @@ fn an_authority_that_cannot_be_read_is_refused_at_start() {
 }
 
 #[tokio::test]
-async fn a_question_trusts_the_private_authority_though_executions_are_plain() {
+async fn verification_trusts_the_private_ca_even_if_executions_use_plain_http() {
     let (url, serving) = serve(1);
     let keys = format!(
         "handler.http.ca-file = {:?}\nhandler.http.verify.url = '{url}/{{operation-id}}'",
@@ -139,7 +141,7 @@ async fn a_question_trusts_the_private_authority_though_executions_are_plain() {
 }
 
 #[tokio::test]
-async fn calls_that_wait_for_one_handshake_that_never_ends_were_all_sent_nothing() {
+async fn all_calls_waiting_for_a_stalled_handshake_count_as_not_sent() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("https://localhost:{}/", silent.local_addr().unwrap().port());
     let (protocol, timeout) = (HttpProtocol::Http2, Duration::from_secs(2));

@@ -1,4 +1,4 @@
-//! The bearer token, and what follows when it is refused.
+//! The bearer token, and what happens when the server rejects it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use super::place::{cause, deliver, http, refused, status, writing};
 use super::server::Server;
 use super::server::answer;
 
-/// Takes only this token.
+/// A server that accepts only this token.
 async fn taking(token: &'static str) -> Server {
     Server::start(move |seen| async move {
         let good = seen.header("authorization") == Some(&format!("Bearer {token}"));
@@ -27,7 +27,7 @@ fn with_file(url: &str, path: PathBuf) -> HttpHandler {
     }
 }
 
-/// A folder with a file that holds this token.
+/// A temporary directory with a file that contains this token.
 fn file(token: &str) -> (tempfile::TempDir, PathBuf) {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("token");
@@ -113,7 +113,7 @@ async fn a_token_that_has_not_changed_is_not_tried_again() {
 }
 
 #[tokio::test]
-async fn many_calls_that_are_refused_at_once_all_go_on_with_the_newer_token() {
+async fn concurrent_rejected_calls_all_retry_with_the_newer_token() {
     const CALLS: usize = 8;
     let all_there = Arc::new(Barrier::new(CALLS));
     let server = Server::start(move |seen| {
@@ -143,7 +143,7 @@ async fn many_calls_that_are_refused_at_once_all_go_on_with_the_newer_token() {
 }
 
 #[tokio::test]
-async fn a_token_file_that_is_gone_is_not_the_records_fault() {
+async fn a_deleted_token_file_is_not_blamed_on_the_record() {
     let server = taking("new").await;
     let (folder, path) = file("old");
     let handler = writing(with_file(&server.url, path));

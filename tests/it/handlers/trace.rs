@@ -42,7 +42,7 @@ async fn calls_carry_one_well_formed_context_or_none_whether_it_is_forwarded_by_
 }
 
 #[tokio::test]
-async fn the_context_can_be_kept_from_an_endpoint() {
+async fn trace_propagation_can_be_disabled_for_an_endpoint() {
     sends(
         "handler.http.trace-context = false",
         &[PARENT],

@@ -1,4 +1,4 @@
-//! The question whether work was done: what is sent, and what each answer is taken for.
+//! Verification calls: the request, and the meaning of each response.
 
 use bytes::Bytes;
 use redrive_core::outcome::{Cause, Outcome, VerifyResult};
@@ -32,7 +32,7 @@ async fn unanswered(handler: &AnyHandler, id: &str) -> Cause {
     failure.cause
 }
 
-/// Answers with the status that the operation id spells.
+/// A server that responds with the status given in the operation id.
 async fn by_id(body: &'static str) -> Server {
     Server::start(move |seen| async move {
         let status = seen.line["GET /ops/".len()..][..3].parse().unwrap();
@@ -50,7 +50,7 @@ fn applied(body: &'static str) -> VerifyResult {
 }
 
 #[tokio::test]
-async fn each_status_has_its_finding_and_any_other_is_no_answer() {
+async fn known_statuses_map_to_a_result_and_others_are_inconclusive() {
     let server = by_id("receipt").await;
     let handler = asking(&server, PATH, "");
     assert_eq!(ask(&handler, "200").await, applied("receipt"));
@@ -79,7 +79,7 @@ async fn the_topology_may_give_statuses_other_meanings() {
 }
 
 #[tokio::test]
-async fn an_applied_answer_is_judged_as_that_of_its_execution_would_have_been() {
+async fn an_applied_response_is_classified_like_an_execution_response() {
     let server = by_id("51").await;
     let handler = asking(
         &server,
@@ -114,7 +114,7 @@ async fn only_a_rule_that_looks_beyond_the_status_overrules_it() {
 }
 
 #[tokio::test]
-async fn a_question_has_the_encoded_id_and_the_headers_of_an_execution_but_no_value() {
+async fn verification_sends_the_encoded_id_and_execution_headers_but_no_value() {
     let server = Server::saying(bytes(404, &[], b"")).await;
     let more = "handler.http.headers.x-tenant = 'shop'\nhandler.http.forward-headers = ['trace']";
     let _ = ask(
@@ -134,7 +134,7 @@ async fn a_question_has_the_encoded_id_and_the_headers_of_an_execution_but_no_va
 }
 
 #[tokio::test]
-async fn a_question_by_post_does_not_use_up_the_idempotency_key() {
+async fn verification_by_post_does_not_use_up_the_idempotency_key() {
     let server = Server::saying(bytes(404, &[], b"")).await;
     let _ = ask(
         &asking(&server, PATH, "handler.http.verify.method = 'POST'"),
@@ -153,7 +153,7 @@ async fn a_question_by_post_does_not_use_up_the_idempotency_key() {
 }
 
 #[tokio::test]
-async fn an_id_that_would_lead_elsewhere_is_never_asked_for_in_a_path() {
+async fn an_id_that_would_change_the_path_is_never_requested() {
     let server = Server::saying(bytes(404, &[], b"")).await;
     let handler = asking(&server, PATH, "");
     for id in ["..", ".", "a/../b", "..\\b", ""] {
@@ -170,7 +170,7 @@ async fn an_id_that_would_lead_elsewhere_is_never_asked_for_in_a_path() {
 }
 
 #[tokio::test]
-async fn half_an_answer_is_none_whatever_its_head_said() {
+async fn a_truncated_response_is_inconclusive_whatever_its_status() {
     for status in [200, 404] {
         let half = format!("HTTP/1.1 {status} Said\r\ncontent-length: 10\r\n\r\nhalf").into_bytes();
         let server =
@@ -183,7 +183,7 @@ async fn half_an_answer_is_none_whatever_its_head_said() {
 }
 
 #[tokio::test]
-async fn a_question_has_its_own_time_limit() {
+async fn verification_has_its_own_timeout() {
     let server = Server::start(|_| async { Reply::SendAndHang(Vec::new()) }).await;
     let handler = asking(&server, PATH, "handler.http.verify.timeout = '2s'");
     let VerifyResult::NoAnswer(failure) = ask(&handler, "a").await else {
@@ -196,7 +196,7 @@ async fn a_question_has_its_own_time_limit() {
 }
 
 #[tokio::test]
-async fn a_refused_token_is_renewed_for_a_question_too() {
+async fn a_rejected_token_is_reloaded_for_verification_too() {
     let server = Server::start(|seen| async move {
         answer(
             if seen.header("authorization") == Some("Bearer new") {

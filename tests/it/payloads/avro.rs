@@ -1,4 +1,4 @@
-//! Avro: as another implementation has it, and what is found in it.
+//! Avro: compatibility with another implementation, and field lookup.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use redrive_codec::avro::Schema;
@@ -10,7 +10,7 @@ use super::registry::{Stub, counted, framed, long};
 use super::{Lab, record, text, told};
 
 #[test]
-fn what_fastavro_has_written_is_read_and_written_alike() {
+fn fastavro_data_is_decoded_and_encoded_identically() {
     let pairs: Vec<Value> = serde_json::from_str(include_str!("../../cases/avro.json")).unwrap();
     assert!(pairs.len() >= 200);
     for pair in pairs {
@@ -39,7 +39,7 @@ fn what_fastavro_has_written_is_read_and_written_alike() {
         schema
             .write(pair["json"].to_string().as_bytes(), &mut written)
             .unwrap_or_else(|unfit| panic!("{unfit}: {pair}"));
-        // fastavro spends a byte more than it must on some decimals.
+        // fastavro uses one byte more than necessary for some decimals.
         assert!(
             written == avro
                 || pair.to_string().contains("decimal") && read(&written) == pair["json"],
@@ -56,14 +56,14 @@ fn what_fastavro_has_written_is_read_and_written_alike() {
 }
 
 #[test]
-fn what_registries_take_and_the_specification_does_not_is_read() {
+fn nonstandard_schemas_that_registries_accept_are_supported() {
     let schema = json!({ "type": "error", "name": "Größe", "namespace": "my-company.com", "fields": [
         { "name": "a-b", "type": "string", "default": null },
         { "name": "c", "type": { "type": "enum", "name": "E", "symbols": ["in-use"], "default": "gone" } },
         { "name": "d", "type": { "type": "long", "logicalType": 7 }, "default": "" },
         { "name": "e", "type": { "type": "array", "items": "Größe" }, "default": [{}] },
     ] });
-    // The array is one block with its size, which is empty.
+    // The array is one empty block with a size prefix.
     let json = Schema::parse(&schema.to_string(), &[])
         .unwrap()
         .to_json(&[2, b'x', 0, 14, 1, 8, 0, 0, 0, 0, 0])
@@ -110,7 +110,7 @@ fn order(changed: Option<i64>) -> Vec<u8> {
     .concat()
 }
 
-/// What is found at a path as an id, and at those as a version.
+/// Decodes with `id` as the path of the id and `versions` as the paths of the version.
 fn found(id: &str, versions: &[&str], changed: Option<i64>) -> Decoded {
     let registry = Stub::start();
     registry.has(7, ORDER);
@@ -179,7 +179,7 @@ fn each_field_of_a_wide_record_is_found_also_in_a_union() {
 }
 
 #[test]
-fn a_timestamp_is_a_version_in_milliseconds_a_null_is_none_and_a_decimal_says_why_it_is_none() {
+fn a_timestamp_is_a_version_in_milliseconds_but_null_and_decimal_are_not() {
     let version = |paths: &[&str], changed| found("state", paths, changed).version.unwrap();
     assert_eq!(
         version(&["changed", "made"], Some(1_999_999)),
@@ -237,7 +237,7 @@ fn written(json: &str) -> Result<Value, String> {
 }
 
 #[test]
-fn what_json_leaves_out_is_the_default_or_null_and_a_union_takes_a_value_as_it_is() {
+fn missing_json_fields_get_the_default_or_null_and_unions_take_plain_values() {
     assert_eq!(
         written(r#"{"key":1}"#),
         Ok(json!({ "id": 1, "note": null, "sum": "2.55", "parts": null }))
@@ -250,7 +250,7 @@ fn what_json_leaves_out_is_the_default_or_null_and_a_union_takes_a_value_as_it_i
 }
 
 #[test]
-fn json_that_would_lose_something_is_refused_by_its_place_and_without_its_values() {
+fn lossy_json_is_rejected_with_its_path_and_without_its_values() {
     for (json, expected) in [
         ("secret", "it should be JSON"),
         ("{}", "`id` should be present"),

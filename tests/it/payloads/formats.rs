@@ -1,4 +1,4 @@
-//! How records name their schemas; keys, Protobuf and JSON Schema.
+//! How records identify their schemas; keys, Protobuf and JSON Schema.
 
 use std::num::NonZeroU32;
 
@@ -26,7 +26,7 @@ fn named_in_header(name: &[u8], value: Vec<u8>) -> Record {
 }
 
 #[test]
-fn a_header_names_a_schema_by_id_or_by_guid_before_the_bytes_do() {
+fn a_schema_id_or_guid_in_a_header_takes_precedence_over_the_payload() {
     let registry = Stub::start();
     registry.has(7, r#""string""#);
     registry.answers(
@@ -49,7 +49,7 @@ fn a_header_names_a_schema_by_id_or_by_guid_before_the_bytes_do() {
 }
 
 #[test]
-fn bytes_that_name_no_schema_are_poison_and_a_tombstone_is_none_and_neither_asks_the_registry() {
+fn a_missing_schema_id_is_poison_a_tombstone_is_not_and_neither_queries_the_registry() {
     let registry = Stub::start();
     let mut lab = Lab::new(
         "decode = \"avro\"\ndecode-key = \"avro\"",
@@ -79,7 +79,7 @@ fn bytes_that_name_no_schema_are_poison_and_a_tombstone_is_none_and_neither_asks
 }
 
 #[test]
-fn a_schema_that_cannot_be_used_is_poison_at_once_and_is_asked_for_once() {
+fn an_unusable_schema_is_poison_immediately_and_is_fetched_once() {
     let registry = Stub::start();
     registry.has(1, r#"{"type":"record"}"#);
     registry.answers(
@@ -232,7 +232,7 @@ fn json_is_checked_by_its_schema_which_reads_no_file() {
 }
 
 #[test]
-fn keys_are_placed_where_the_client_for_java_places_them() {
+fn keys_are_partitioned_like_the_java_client() {
     let all: Vec<Value> =
         serde_json::from_str(include_str!("../../cases/partitions.json")).unwrap();
     assert_eq!(all.len(), 1_000);

@@ -1,4 +1,5 @@
-//! A registry that is away makes records wait, and only one that says so for long makes them poison.
+//! Records wait while the registry is unreachable. They become poison only if the registry keeps
+//! reporting their schema as unknown.
 
 use std::path::Path;
 use std::thread;
@@ -18,7 +19,7 @@ fn with_schema() -> Stub {
 }
 
 #[test]
-fn no_fault_makes_a_record_poison_and_none_is_remembered() {
+fn registry_faults_never_make_a_record_poison_and_are_not_cached() {
     let holds_up = |fault| {
         let registry = with_schema();
         registry.fails(fault);
@@ -42,7 +43,7 @@ fn no_fault_makes_a_record_poison_and_none_is_remembered() {
 }
 
 #[test]
-fn a_schema_is_asked_for_once_at_a_time_whoever_needs_it_and_once_it_is_known_never() {
+fn concurrent_lookups_share_one_request_and_the_schema_is_cached() {
     let registry = with_schema();
     registry.fails_for(Fault::Hangs, 1);
     let first = Lab::new(AVRO, &[&registry.url], "");
@@ -64,7 +65,7 @@ fn a_schema_is_asked_for_once_at_a_time_whoever_needs_it_and_once_it_is_known_ne
 }
 
 #[test]
-fn tries_in_vain_come_ever_more_slowly_and_end_when_nobody_waits() {
+fn failed_lookups_back_off_and_stop_when_no_record_waits() {
     let registry = with_schema();
     registry.fails(Fault::Status(429));
     let mut lab = Lab::new(AVRO, &[&registry.url], "");
@@ -81,7 +82,7 @@ fn tries_in_vain_come_ever_more_slowly_and_end_when_nobody_waits() {
 }
 
 #[test]
-fn records_behind_one_that_waits_wait_too_and_those_before_it_do_not() {
+fn a_waiting_record_blocks_only_later_records() {
     let registry = with_schema();
     let mut lab = Lab::new(AVRO, &[&registry.url], "");
     lab.read(record(framed(7, &[]))).unwrap();
@@ -139,7 +140,7 @@ fn the_time_of_an_outage_does_not_count_for_an_unknown_id() {
 }
 
 #[test]
-fn any_address_may_give_a_schema_and_only_all_together_deny_it() {
+fn a_schema_is_unknown_only_if_every_registry_url_says_so() {
     let (down, behind, ahead) = (with_schema(), Stub::start(), with_schema());
     down.fails(Fault::Status(503));
     let mut lab = Lab::new(AVRO, &[&down.url, &behind.url, &ahead.url], AT_ONCE);
@@ -160,7 +161,7 @@ fn any_address_may_give_a_schema_and_only_all_together_deny_it() {
 }
 
 #[test]
-fn a_password_or_a_token_is_sent_and_read_anew_from_its_file() {
+fn a_password_or_token_is_sent_and_reloaded_from_its_file() {
     for (auth, expected) in [
         ("user = \"me\", password", "Basic bWU6bmV3"),
         ("token", "Bearer new"),
@@ -185,7 +186,7 @@ fn a_password_or_a_token_is_sent_and_read_anew_from_its_file() {
 }
 
 #[test]
-fn a_registry_behind_tls_is_believed_by_its_authority_only() {
+fn a_tls_registry_is_trusted_only_with_its_ca() {
     let registry = Stub::listen(Some(server_config().into()));
     registry.has(7, r#""null""#);
     let trusting = |path: &Path| Lab::new(AVRO, &[&registry.url], &format!("ca-file = {path:?}"));

@@ -1,4 +1,4 @@
-//! What a topology file compiles to: start values, layers, names, masks.
+//! What a topology file compiles to: defaults, layering, names and masking.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ fn http(pipeline: &Pipeline) -> &HttpHandler {
 }
 
 #[test]
-fn what_is_left_out_has_the_documented_start_value() {
+fn omitted_keys_have_the_documented_defaults() {
     let pipeline =
         pipeline("handler.http.url = \"http://localhost/\"\nretry.tiers = [\"5s\", \"60s\"]");
     let policy = &pipeline.policy;
@@ -109,7 +109,7 @@ fn a_short_session_shortens_transactions_that_are_not_set() {
 }
 
 #[test]
-fn the_session_of_protocol_consumer_is_the_brokers() {
+fn the_consumer_protocol_uses_the_brokers_session_timeout() {
     let pipeline = "[pipeline.p]\nsource = \"s\"\nstart = \"latest\"\nhandler.passthrough = {}\nretry.tiers = []\n\
                     workers.static-membership = true";
     let of = |protocol: &str| compiled(&format!("kafka.protocol = \"{protocol}\"\n{pipeline}"));
@@ -198,7 +198,7 @@ fn own_topics_are_named_after_app_pipeline_and_lane() {
 }
 
 #[test]
-fn defaults_are_start_values_key_by_key() {
+fn defaults_apply_key_by_key() {
     let topology = compiled(
         "[defaults.retry]\ntiers = [\"5s\"]\ndeadline = \"1h\"\nin-place = { executions = 3, base = \"10ms\" }\n\
          [defaults.handler.http]\nurl = \"http://localhost/all\"\ntimeout = \"1s\"\nheaders = { X-A = \"a\", X-B = \"b\" }\n\
@@ -287,7 +287,7 @@ fn secrets_from_outside_are_masked() {
 }
 
 #[test]
-fn a_start_is_a_word_a_moment_or_a_group() {
+fn a_start_position_is_a_keyword_a_timestamp_or_a_group() {
     let start = |value: &str| {
         compiled(&format!(
             "[pipeline.orders]\nsource = \"orders\"\nstart = {value}\nhandler.passthrough = {{}}\nretry.tiers = []"
@@ -346,7 +346,7 @@ fn at(place: &str) -> Source {
 }
 
 #[test]
-fn places_in_json_are_read_where_values_are_json() {
+fn json_paths_are_accepted_if_values_are_json() {
     let pipeline = pipeline(
         "handler.passthrough = {}\nretry.tiers = []\ndecode = \"json\"\n\
          identity = { event-id = { header = \"ce-id\" }, operation-id = { json = \"/operation/a~1b\" } }\n\
@@ -364,7 +364,7 @@ fn places_in_json_are_read_where_values_are_json() {
 }
 
 #[test]
-fn values_are_bytes_where_nothing_else_is_said_and_may_be_json_without_a_place() {
+fn values_default_to_bytes_and_may_be_json_without_a_path() {
     let decode = |line: &str| {
         pipeline(&format!(
             "handler.passthrough = {{}}\nretry.tiers = []\n{line}"
@@ -388,7 +388,7 @@ fn header(name: &str) -> Source {
 }
 
 #[test]
-fn a_guard_that_says_only_where_versions_stand_has_the_documented_start_values() {
+fn a_guard_with_only_a_version_source_has_the_documented_defaults() {
     let pipeline = guarded("version = { header = \"rev\" }");
     let latest = Latest {
         version: vec![header("rev")],
@@ -407,7 +407,7 @@ fn a_guard_that_says_only_where_versions_stand_has_the_documented_start_values()
 }
 
 #[test]
-fn a_guard_is_read_with_all_that_it_goes_by() {
+fn all_guard_settings_are_read() {
     let pipeline = guarded(
         "key = \"partition\", version = [{ header = \"rev\" }, { header = \"updated-at\" }], equal = \"drop\", \
          tombstone-without-version = \"next\", stale-output = \"orders.stale\"",

@@ -65,7 +65,7 @@ fn each_edition_equals_the_other_with_its_defaults_spelled_out() {
         effective(&compiled("", &two)),
         effective(&compiled("edition = 2", ""))
     );
-    // What a breaker counts is kept while it is off, since SIGHUP can turn it on.
+    // The circuit breaker's settings are kept while it is off, since SIGHUP can turn it on.
     let turned_back = effective(&compiled("edition = 2", &one)).replace("Outages", "Failures");
     assert_eq!(turned_back, effective(&compiled("", "")));
 }

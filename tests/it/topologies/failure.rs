@@ -1,4 +1,4 @@
-//! What the keys of the failure policy compile to, by themselves and through `defaults`.
+//! What the failure policy's keys compile to, directly and through `defaults`.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ fn with_defaults(own: &str) -> Policy {
 }
 
 #[test]
-fn only_the_crash_limit_is_on_where_nothing_is_said() {
+fn only_the_crash_limit_is_enabled_by_default() {
     let policy = pipeline("handler.passthrough = {}\nretry.tiers = []").policy;
     assert_eq!(
         policy.failure,
@@ -96,7 +96,7 @@ fn limits_are_taken_key_by_key() {
 }
 
 #[test]
-fn a_pipeline_can_take_back_what_defaults_turn_on() {
+fn a_pipeline_can_disable_settings_that_defaults_enable() {
     let policy = with_defaults(
         "failure = []\ndue = 'off'\nexpires-after = 'off'\nretry.crash-limit = 'off'\nhandler.http.verify = 'off'\n\
          limits = { rate = 'off', group = 'off', shares.new = 70, breaker = 'off', flood = 'off' }",

@@ -42,7 +42,7 @@ fn text(lines: &str) -> String {
     kept.collect::<Vec<_>>().join("\n") + &lines
 }
 
-/// All that a file means.
+/// The effective configuration of a file.
 fn meaning(text: &str) -> String {
     let it = Topology::compile(text, "f", &Echo).unwrap_or_else(|told| panic!("{told}"));
     format!(
@@ -217,7 +217,7 @@ fn a_file_in_utf_16_or_with_a_byte_order_mark_means_the_same() {
 }
 
 #[test]
-fn what_is_beyond_a_limit_is_refused_with_the_limit() {
+fn exceeding_a_limit_is_an_error_that_names_the_limit() {
     let huge = tempfile::NamedTempFile::new().unwrap();
     huge.as_file().set_len(100 << 20).unwrap();
     let told = Topology::load(huge.path(), &Process)
@@ -248,7 +248,7 @@ fn what_is_beyond_a_limit_is_refused_with_the_limit() {
 }
 
 #[test]
-fn diagnostics_are_cut_in_number_and_width() {
+fn diagnostics_are_limited_in_number_and_width() {
     let many = refusal(&text(
         &(0..2_000)
             .map(|n| format!("key{n} = 1\n"))

@@ -1,4 +1,4 @@
-//! How faults strike, and how a process begins and ends.
+//! Fault injection, and the start and end of a process.
 
 use std::time::Duration;
 
@@ -6,21 +6,21 @@ use redrive_core::event::{AbortCause, Event};
 use redrive_core::limits::PartitionCounts;
 use redrive_core::position::WriterId;
 
-use super::cluster::group::Shuffle;
-use super::machine::Machine;
-use super::plan::{Fault, Micro, SESSION, Strike};
-use super::planted::Bug;
+use super::cluster::group::AssignmentStrategy;
+use super::coverage::{Situation, word};
+use super::engine::SimEngine;
+use super::plan::{Fault, MicroStep, SESSION_TIMEOUT, WorkerFault};
+use super::planted_bugs::Bug;
 use super::random::mix;
-use super::reached::{Situation, word};
-use super::source::Mood;
-use super::transactor::Stage;
+use super::source::HandlerHealth;
+use super::transactor::TxnStage;
 use super::world::{Faults, Step, WorkerStep, World};
 
-/// Whether the step that a fault struck goes on.
+/// Whether a step continues after a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Struck {
+pub(crate) enum AfterFault {
     GoesOn,
-    /// Goes on after this.
+    /// Continues after this delay.
     Later(Duration),
     Dead,
 }
@@ -34,7 +34,7 @@ impl World {
         let writer = WriterId(mix(self.plan.seed
             ^ ((slot as u64) << 32)
             ^ u64::from(life)));
-        let mut machine = Machine::new(
+        let mut machine = SimEngine::new(
             self.plan.seed,
             self.plan.policy_at(self.now),
             writer,
@@ -56,7 +56,7 @@ impl World {
         worker.life = life;
         worker.born = self.now;
         worker.machine = Some(machine);
-        self.say(format_args!("w{slot} starts, life {life}"));
+        self.log_line(format_args!("w{slot} starts, incarnation {life}"));
         for turn in 0..2 {
             self.fence(slot, turn);
         }
@@ -78,20 +78,20 @@ impl World {
         self.worker_after(slot, wait, step);
     }
 
-    /// The process ends; the group notices when its session is over, unless it has left.
+    /// Ends the process. Unless it has left the group, the group notices when its session expires.
     pub(crate) fn end_process(&mut self, slot: usize) {
         if let Some(membership) = self.slots[slot].membership {
-            self.after(SESSION, Step::SessionCheck(membership.member));
+            self.after(SESSION_TIMEOUT, Step::SessionCheck(membership.member));
         }
         let process = self.slots[slot].process();
         self.checker.process_ends(process, self.now);
         self.slots[slot].die();
     }
 
-    pub(crate) fn strike_fault(&mut self, fault: Fault) {
-        self.say(format_args!("fault: {fault:?}"));
+    pub(crate) fn inject_fault(&mut self, fault: Fault) {
+        self.log_line(format_args!("fault: {fault:?}"));
         match fault {
-            // These count when they strike.
+            // These are counted when they fire.
             Fault::Now { .. } | Fault::At { .. } | Fault::Drain { .. } => {}
             Fault::Rebalance
             | Fault::Unwritable { .. }
@@ -112,7 +112,7 @@ impl World {
             } => self.slots[slot].armed.push((micro, strike)),
             Fault::Drain { slot, restart } => self.drain(slot, restart),
             Fault::Rebalance => {
-                self.shuffle = Shuffle::Anew;
+                self.shuffle = AssignmentStrategy::Anew;
                 self.begin_rebalance();
             }
             Fault::Unwritable { target, lasts } => {
@@ -131,12 +131,12 @@ impl World {
                 let at = self.now;
                 self.slots[slot].skews.push((at, skew));
             }
-            Fault::HandlerDown { lasts } => self.handler_mood(Mood::Down, lasts),
-            Fault::HandlerHangs { lasts } => self.handler_mood(Mood::Hanging, lasts),
+            Fault::HandlerDown { lasts } => self.set_handler_health(HandlerHealth::Down, lasts),
+            Fault::HandlerHangs { lasts } => self.set_handler_health(HandlerHealth::Hanging, lasts),
         }
     }
 
-    fn handler_mood(&mut self, mood: Mood, lasts: Duration) {
+    fn set_handler_health(&mut self, mood: HandlerHealth, lasts: Duration) {
         self.mood = (mood, self.now + lasts);
         self.after(lasts, Step::Mood);
     }
@@ -155,109 +155,110 @@ impl World {
         );
     }
 
-    /// Takes what is armed for this micro-step and lets it strike. True where the step does not go on now; it comes
-    /// again if the process lives.
+    /// Fires the fault that is armed for this micro-step. Returns true if the step does not
+    /// continue now. The step runs again if the process survives.
     pub(crate) fn holds(
         &mut self,
         slot: usize,
-        micro: Micro,
+        micro: MicroStep,
         again: impl FnOnce() -> WorkerStep,
     ) -> bool {
         match self.struck(slot, micro) {
-            Struck::GoesOn => false,
-            Struck::Later(wait) => {
+            AfterFault::GoesOn => false,
+            AfterFault::Later(wait) => {
                 self.worker_after(slot, wait, again());
                 true
             }
-            Struck::Dead => true,
+            AfterFault::Dead => true,
         }
     }
 
-    pub(crate) fn struck(&mut self, slot: usize, micro: Micro) -> Struck {
+    pub(crate) fn struck(&mut self, slot: usize, micro: MicroStep) -> AfterFault {
         let armed = &mut self.slots[slot].armed;
         let Some(index) = armed.iter().position(|(at, _)| *at == micro) else {
-            return Struck::GoesOn;
+            return AfterFault::GoesOn;
         };
         let (_, strike) = armed.remove(index);
-        self.say(format_args!(
-            "w{slot} is struck before {micro:?}: {strike:?}"
+        self.log_line(format_args!(
+            "w{slot} gets a fault before {micro:?}: {strike:?}"
         ));
         self.reached.insert(Situation::Struck(micro, word(strike)));
         self.strike(slot, strike)
     }
 
-    fn strike(&mut self, slot: usize, strike: Strike) -> Struck {
+    fn strike(&mut self, slot: usize, strike: WorkerFault) -> AfterFault {
         if self.slots[slot].machine.is_none() {
-            return Struck::GoesOn;
+            return AfterFault::GoesOn;
         }
         self.counts.faults += 1;
         match strike {
-            Strike::Crash(restart) => {
+            WorkerFault::Crash(restart) => {
                 self.end_process(slot);
                 self.after(restart, Step::Start(slot));
-                return Struck::Dead;
+                return AfterFault::Dead;
             }
-            Strike::Pause(lasts) => {
+            WorkerFault::Pause(lasts) => {
                 let until = self.now + lasts;
                 let worker = &mut self.slots[slot];
                 worker.paused_until = worker.paused_until.max(until);
                 worker.silent_since = Some(self.now);
                 if let Some(membership) = worker.membership {
-                    self.after(SESSION, Step::SessionCheck(membership.member));
+                    self.after(SESSION_TIMEOUT, Step::SessionCheck(membership.member));
                 }
-                return Struck::Later(Duration::ZERO);
+                return AfterFault::Later(Duration::ZERO);
             }
-            Strike::Delay(lasts) => return Struck::Later(lasts),
-            Strike::Expel(notice) => {
+            WorkerFault::Delay(lasts) => return AfterFault::Later(lasts),
+            WorkerFault::Expel(notice) => {
                 if let Some(membership) = self.slots[slot].membership {
-                    self.expel(membership.member, notice);
+                    self.evict(membership.member, notice);
                 }
                 return self.lag_behind(notice);
             }
-            Strike::SelfLoss(notice) => {
+            WorkerFault::SelfLoss(notice) => {
                 if let Some(membership) = self.slots[slot].membership {
                     self.lose_all(slot);
                     self.after(notice, Step::LeaveArrives(membership.member));
                 }
                 return self.lag_behind(notice / 8);
             }
-            Strike::Twin => {
+            WorkerFault::Twin => {
                 for turn in 0..2 {
-                    // The twin's epochs are not ours: ours are fenced from now on.
+                    // The duplicate instance holds the new epochs, so this worker's producers are
+                    // fenced.
                     let ours = self.slots[slot].producers[turn];
                     self.fence(slot, turn);
                     self.slots[slot].producers[turn] = ours;
                 }
             }
-            Strike::Verdict(lost) => self.slots[slot].lose_verdict = Some(lost),
-            Strike::Passing => {
+            WorkerFault::Verdict(lost) => self.slots[slot].lose_verdict = Some(lost),
+            WorkerFault::Passing => {
                 let detail = "a broker moved".to_owned();
                 let job = self.slots[slot].job.as_mut();
                 if let Some(job) =
-                    job.filter(|job| !matches!(job.stage, Stage::Abort(_) | Stage::Sent))
+                    job.filter(|job| !matches!(job.stage, TxnStage::Abort(_) | TxnStage::Sent))
                 {
-                    job.stage = Stage::Abort(AbortCause::Passing { detail });
+                    job.stage = TxnStage::Abort(AbortCause::Passing { detail });
                 }
             }
         }
-        Struck::GoesOn
+        AfterFault::GoesOn
     }
 
-    /// The struck step may lag until the news of the strike has come, or go on at once.
-    fn lag_behind(&mut self, notice: Duration) -> Struck {
+    /// The step either waits until the worker has noticed the fault, or continues immediately.
+    fn lag_behind(&mut self, notice: Duration) -> AfterFault {
         if self.random.chance(50) {
-            Struck::Later(notice + self.random.millis(0, 1_500))
+            AfterFault::Later(notice + self.random.millis(0, 1_500))
         } else {
-            Struck::GoesOn
+            AfterFault::GoesOn
         }
     }
 
-    /// From here on nothing goes wrong any more.
+    /// Stops injecting faults.
     pub(crate) fn end_faults(&mut self) {
-        self.say(format_args!("faults end"));
+        self.log_line(format_args!("faults end"));
         self.faults = Faults::Over;
         self.stalled_until = self.now;
-        self.mood = (Mood::Well, self.now);
+        self.mood = (HandlerHealth::Well, self.now);
         self.unwritable.clear();
         self.refused.clear();
         for slot in 0..self.slots.len() {

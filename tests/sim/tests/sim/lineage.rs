@@ -1,4 +1,4 @@
-//! How a copy, a dead letter or an output leads back to its source record, read from the bytes alone.
+//! Traces a copy, a dead letter or an output back to its source record, from the bytes alone.
 
 use std::fmt;
 
@@ -6,24 +6,24 @@ use bytes::Bytes;
 use redrive_core::position::{Lane, TierIndex};
 use redrive_core::record::{Header, Record};
 
-use super::cluster::{Place, Topic};
+use super::cluster::{Topic, TopicPartition};
 
 /// The source topic of every simulated pipeline.
 const SOURCE_TOPIC: &str = "orders";
 /// The control lane of every simulated pipeline.
 const CONTROL_TOPIC: &str = "control";
-/// What the names of the tiers' topics begin with.
+/// The prefix of the tier topics' names.
 const TIER_TOPIC: &str = "shop.orders.retry.";
 
-/// The record that a copy, a dead letter or an output leads back to: a source record, or one that somebody else wrote
-/// into a tier.
+/// The original of a copy, a dead letter or an output: a source record, or a record that an
+/// external producer wrote to a tier.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Root {
-    pub(crate) place: Place,
+pub(crate) struct RecordOrigin {
+    pub(crate) place: TopicPartition,
     pub(crate) offset: i64,
 }
 
-impl fmt::Display for Root {
+impl fmt::Display for RecordOrigin {
     /// The text form of an origin.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
@@ -36,21 +36,21 @@ impl fmt::Display for Root {
     }
 }
 
-impl fmt::Debug for Root {
+impl fmt::Debug for RecordOrigin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
 }
 
-impl Root {
+impl RecordOrigin {
     pub(crate) fn source(partition: i32, offset: i64) -> Self {
         Self {
-            place: Place::lane(Lane::Source, partition),
+            place: TopicPartition::lane(Lane::Source, partition),
             offset,
         }
     }
 
-    /// The record that these parts of an origin name.
+    /// The record that these origin fields identify.
     pub(crate) fn new(topic: &str, partition: i64, offset: i64) -> Option<Self> {
         let topic = match topic.strip_prefix(TIER_TOPIC) {
             Some(tier) => Topic::Tier(TierIndex(tier.parse().ok()?)),
@@ -59,7 +59,7 @@ impl Root {
             None => return None,
         };
         Some(Self {
-            place: Place {
+            place: TopicPartition {
                 topic,
                 partition: i32::try_from(partition).ok()?,
             },
@@ -84,23 +84,23 @@ pub(crate) fn topic_name(topic: Topic) -> String {
     }
 }
 
-/// The record that a record of redrive's own topics or of the output leads back to.
-pub(crate) fn origin_of(record: &Record) -> Option<Root> {
+/// The original of an output or of a record in one of redrive's own topics.
+pub(crate) fn origin_of(record: &Record) -> Option<RecordOrigin> {
     origin_of_write(&record.headers, record.value.as_ref())
 }
 
-/// As [`origin_of`], of a record that is not written yet.
-pub(crate) fn origin_of_write(headers: &[Header], value: Option<&Bytes>) -> Option<Root> {
+/// Like [`origin_of`], for a record that is not written yet.
+pub(crate) fn origin_of_write(headers: &[Header], value: Option<&Bytes>) -> Option<RecordOrigin> {
     if let (Some(topic), Some(partition), Some(offset)) = (
         text(headers, "redrive-origin-topic"),
         number(headers, "redrive-origin-partition"),
         number(headers, "redrive-origin-offset"),
     ) {
-        return Root::new(topic, partition, offset);
+        return RecordOrigin::new(topic, partition, offset);
     }
     // The simulated handler writes the origin into its output's value: `out orders/1/17 0`.
     let value = std::str::from_utf8(value?).ok()?;
-    // An audit names the request: `… "asked-in":"control/1/17" …`.
+    // An audit record names the request: `… "asked-in":"control/1/17" …`.
     let origin = match value.split_once(r#""asked-in":""#) {
         Some((_, rest)) => rest.split('"').next(),
         None => value.strip_prefix("out ")?.split(' ').next(),
@@ -108,10 +108,10 @@ pub(crate) fn origin_of_write(headers: &[Header], value: Option<&Bytes>) -> Opti
     let mut parts = origin?.rsplit('/');
     let offset = parts.next()?.parse().ok()?;
     let partition = parts.next()?.parse().ok()?;
-    Root::new(parts.next()?, partition, offset)
+    RecordOrigin::new(parts.next()?, partition, offset)
 }
 
-/// The value of a header that stands exactly once.
+/// The value of a header that occurs exactly once.
 pub(crate) fn text<'a>(headers: &'a [Header], name: &str) -> Option<&'a str> {
     let mut found = headers.iter().filter(|header| header.name.as_str() == name);
     let value = found.next()?.value.as_ref()?;
@@ -121,12 +121,12 @@ pub(crate) fn text<'a>(headers: &'a [Header], name: &str) -> Option<&'a str> {
     }
 }
 
-/// The number in a header that stands exactly once.
+/// The number in a header that occurs exactly once.
 pub(crate) fn number(headers: &[Header], name: &str) -> Option<i64> {
     text(headers, name)?.parse().ok()
 }
 
-/// Headers that are not redrive's own, in order.
+/// The user headers, in order.
 pub(crate) fn foreign(headers: &[Header]) -> impl Iterator<Item = &Header> {
     headers
         .iter()

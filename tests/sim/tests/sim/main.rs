@@ -1,8 +1,8 @@
-//! A whole cluster of workers in virtual time: an in-memory Kafka, simulated shells around the real core, faults that a
-//! seed determines, and every invariant checked after every step.
+//! Simulates a cluster of workers in virtual time: an in-memory Kafka, a simulated runtime around
+//! the real engine, and faults that a seed determines. Every invariant is checked after every step.
 //!
-//! `REDRIVE_SIM_SEEDS` says how many seeds run, `REDRIVE_SIM_FROM` from which on; `REDRIVE_SIM_SEED` runs one alone and
-//! shows its whole trace where it fails.
+//! `REDRIVE_SIM_SEEDS` sets the number of seeds and `REDRIVE_SIM_FROM` the first seed.
+//! `REDRIVE_SIM_SEED` runs one seed and prints its whole trace if it fails.
 
 #![allow(
     clippy::unwrap_used,
@@ -10,54 +10,57 @@
     clippy::indexing_slicing,
     clippy::as_conversions,
     clippy::wildcard_enum_match_arm,
-    reason = "a model in a test: where it is wrong it must fail at once"
+    reason = "test model: a violated assumption must panic"
 )]
 
 use std::io::Write as _;
 
-mod asking;
 mod checker;
 mod cluster;
-mod dependency;
+mod control_requests;
+mod coverage;
+mod downstream;
+mod duplicate_instance;
+mod engine;
+mod failure_policy;
 mod faults;
-mod handling;
+mod fetch;
+mod handlers;
 mod hashes;
-mod holding;
-mod limited;
+mod held_records;
 mod lineage;
-mod machine;
 mod membership;
-mod operating;
+mod operators;
 mod order;
 mod plan;
-mod planted;
+mod planted_bugs;
+mod producers;
 mod props;
 mod random;
-mod reached;
 mod read_back;
-mod reading;
-mod refusal;
 mod regressions;
-mod renewal;
+mod rejection;
 mod run;
 mod slot;
 mod source;
 mod trace;
 mod transactor;
-mod twins;
 mod versions;
 mod world;
 
-use self::planted::Bug;
-use self::run::{Kind, run, run_many};
+use self::planted_bugs::Bug;
+use self::run::{FailureKind, run, run_many};
 
-/// Every seed has at least so many faults that struck.
-const FAULTS: u64 = 20;
-/// Seeds of an ordinary test run: three of five have a guard. A third as many run with a failure policy, and
-/// as many with operators.
+/// The minimum number of faults that fire in every seed.
+const MIN_FAULTS: u64 = 20;
+/// The number of seeds in a normal test run. Three in five have a guard. Another third as many run
+/// with a failure policy, and as many again with operators.
 const SEEDS: u64 = 900;
 
-#[expect(clippy::disallowed_methods, reason = "the test's own switches")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "environment variables configure the test"
+)]
 fn number_from(name: &str) -> Option<u64> {
     std::env::var(name)
         .ok()
@@ -68,12 +71,15 @@ fn number_from(name: &str) -> Option<u64> {
 fn every_invariant_holds_under_every_seed() {
     if let Some(seed) = number_from("REDRIVE_SIM_SEED") {
         match run(seed, None, Some(usize::MAX)) {
-            Ok(passed) => println!("seed {seed} holds: {passed:?}"),
+            Ok(passed) => println!("seed {seed} passed: {passed:?}"),
             Err(failure) => panic!("{failure}"),
         }
         return;
     }
-    #[expect(clippy::disallowed_methods, reason = "the summary tells the speed")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the summary reports the throughput"
+    )]
     let started = std::time::Instant::now();
     let seeds = number_from("REDRIVE_SIM_SEEDS").unwrap_or(SEEDS);
     let from = number_from("REDRIVE_SIM_FROM").unwrap_or(1);
@@ -87,7 +93,7 @@ fn every_invariant_holds_under_every_seed() {
         reached,
         hashes,
     } = totals;
-    // Past the test runner, which keeps what a passing test prints to itself.
+    // Writes to stderr directly, because the test runner captures the output of passing tests.
     let _ = writeln!(
         std::io::stderr(),
         "simulation: {seeds} seeds, {steps} steps, {} faults (at least {fewest_faults} each), {} transactions committed and {} aborted, {} records, \
@@ -100,11 +106,11 @@ fn every_invariant_holds_under_every_seed() {
         counts.records as f64 / took,
     );
     if failure.is_none() && seeds >= SEEDS {
-        let missing: Vec<_> = reached::expected().difference(&reached).copied().collect();
-        assert!(missing.is_empty(), "no seed leads to {missing:?}");
+        let missing: Vec<_> = coverage::expected().difference(&reached).copied().collect();
+        assert!(missing.is_empty(), "no seed reaches {missing:?}");
     }
     assert!(
-        failure.is_some() || fewest_faults >= FAULTS,
+        failure.is_some() || fewest_faults >= MIN_FAULTS,
         "a seed has only {fewest_faults} faults"
     );
     if let Some(failure) = failure {
@@ -117,7 +123,7 @@ fn every_invariant_holds_under_every_seed() {
 fn a_failure_policy_holds_under_every_seed() {
     let seeds = number_from("REDRIVE_SIM_SEEDS").unwrap_or(SEEDS) / 3;
     let (totals, failure) = run_many(
-        limited::FIRST - 1 + number_from("REDRIVE_SIM_FROM").unwrap_or(1),
+        failure_policy::FIRST_SEED - 1 + number_from("REDRIVE_SIM_FROM").unwrap_or(1),
         seeds,
         None,
     );
@@ -137,31 +143,34 @@ fn a_failure_policy_holds_under_every_seed() {
     } = counts;
     let _ = writeln!(
         std::io::stderr(),
-        "simulation with a failure policy: {seeds} seeds, {steps} steps, {lethal} lethal records found; of the innocent, faults \
+        "simulation with a failure policy: {seeds} seeds, {steps} steps, {lethal} poison pills found; of the healthy records, faults \
          left {accused} behind as suspects, and {condemned} twice",
     );
     if let Some(failure) = failure {
         panic!("{failure}");
     }
     hashes::assert_unchanged("failure-policy", &hashes);
-    let missing: Vec<_> = reached::expected_under_limits()
+    let missing: Vec<_> = coverage::expected_with_failure_policy()
         .difference(&reached)
         .copied()
         .collect();
     assert!(
         seeds < SEEDS / 3 || missing.is_empty(),
-        "no seed leads to {missing:?}"
+        "no seed reaches {missing:?}"
     );
 }
 
 #[test]
-fn cases_agree_with_the_topics_whatever_operators_do() {
+fn cases_match_the_topics_under_any_operator_actions() {
     let seeds = number_from("REDRIVE_SIM_SEEDS").unwrap_or(SEEDS) / 6;
-    let from = operating::FIRST - 1 + number_from("REDRIVE_SIM_FROM").unwrap_or(1);
-    let mut missing = reached::expected_with_operators();
+    let from = operators::FIRST_SEED - 1 + number_from("REDRIVE_SIM_FROM").unwrap_or(1);
+    let mut missing = coverage::expected_with_operators();
     for (name, first) in [
         ("operators", from),
-        ("operators-failure-policy", from + limited::FIRST - 1),
+        (
+            "operators-failure-policy",
+            from + failure_policy::FIRST_SEED - 1,
+        ),
     ] {
         let (totals, failure) = run_many(first, seeds, None);
         if let Some(failure) = failure {
@@ -172,12 +181,12 @@ fn cases_agree_with_the_topics_whatever_operators_do() {
     }
     assert!(
         seeds < SEEDS / 6 || missing.is_empty(),
-        "no seed leads to {missing:?}"
+        "no seed reaches {missing:?}"
     );
 }
 
 #[test]
-fn five_hundred_seeds_of_a_test_run_have_a_guard_and_twenty_thousand_of_a_soak() {
+fn enough_seeds_have_a_guard() {
     for (seeds, least) in [(SEEDS, 500), (34_000, 20_000)] {
         let guarded = (1..=seeds)
             .filter(|seed| plan::Plan::new(*seed).policy.order.is_guarded())
@@ -187,7 +196,7 @@ fn five_hundred_seeds_of_a_test_run_have_a_guard_and_twenty_thousand_of_a_soak()
 }
 
 #[test]
-fn seeds_that_once_failed_hold() {
+fn regression_seeds_pass() {
     for seed in regressions::SEEDS {
         if let Err(failure) = run(*seed, None, None) {
             panic!("{failure}");
@@ -221,9 +230,11 @@ fn every_planted_bug_is_found_and_named() {
                     failure.seed, failure.kind
                 );
                 let is_named = match expected {
-                    // Only that nothing happens shows it.
-                    [] => failure.kind == Kind::Stalled,
-                    some => some.iter().any(|id| failure.kind == Kind::Broken(*id)),
+                    // Only a stall reveals this bug.
+                    [] => failure.kind == FailureKind::Stalled,
+                    some => some
+                        .iter()
+                        .any(|id| failure.kind == FailureKind::Broken(*id)),
                 };
                 if !is_named {
                     missed.push(format!(

@@ -1,14 +1,14 @@
-//! Group membership in time: joining, rebalances, giving back, losing, leaving.
+//! Group membership over time: joins, rebalances, revocations, lost partitions and leaves.
 
 use std::time::Duration;
 
 use redrive_core::event::Event;
 use redrive_core::position::{Epoch, Partition};
 
-use super::cluster::group::{MemberId, Membership, Phase, Shuffle};
-use super::plan::{REBALANCE, SESSION};
-use super::planted::Bug;
-use super::reached::Situation;
+use super::cluster::group::{AssignmentStrategy, MemberId, Membership, Phase};
+use super::coverage::Situation;
+use super::plan::{REBALANCE_TIMEOUT, SESSION_TIMEOUT};
+use super::planted_bugs::Bug;
 use super::world::{Step, WorkerStep, World};
 
 impl World {
@@ -25,21 +25,21 @@ impl World {
             member,
             generation: 0,
         });
-        self.say(format_args!("w{slot} enters the group as {member:?}"));
+        self.log_line(format_args!("w{slot} enters the group as {member:?}"));
         self.begin_rebalance();
         self.join_group(slot, member);
     }
 
-    /// Begins a rebalance and tells the members, who notice with their next heartbeat.
+    /// Starts a rebalance. Members notice it with their next heartbeat.
     pub(crate) fn begin_rebalance(&mut self) {
         if !self.cluster.group.prepare() {
             return self.complete_if_joined();
         }
         let generation = self.cluster.group.generation();
-        self.say(format_args!(
+        self.log_line(format_args!(
             "group rebalances after generation {generation}"
         ));
-        self.after(REBALANCE, Step::RebalanceTimeout(generation));
+        self.after(REBALANCE_TIMEOUT, Step::RebalanceTimeout(generation));
         let members: Vec<_> = self.cluster.group.members().collect();
         for (member, process) in members {
             let wait = self.random.millis(1, 400);
@@ -80,7 +80,7 @@ impl World {
         if self.cluster.group.phase() != Phase::Preparing || !self.cluster.group.all_joined() {
             return;
         }
-        let shuffle = std::mem::replace(&mut self.shuffle, Shuffle::Sticky);
+        let shuffle = std::mem::replace(&mut self.shuffle, AssignmentStrategy::Sticky);
         self.cluster.group.complete(&mut self.random, shuffle);
         let generation = self.cluster.group.generation();
         let wait = self.random.millis(1, 100);
@@ -109,19 +109,19 @@ impl World {
         }
     }
 
-    pub(crate) fn hear_news(&mut self, slot: usize, member: MemberId) {
+    pub(crate) fn receive_assignment(&mut self, slot: usize, member: MemberId) {
         let is_me = self.slots[slot]
             .membership
             .is_some_and(|membership| membership.member == member);
         if !is_me || !self.slots[slot].awaits_news {
             return;
         }
-        let Some(news) = self.cluster.group.news(member) else {
+        let Some(news) = self.cluster.group.assignment_change(member) else {
             return;
         };
         let generation = news.generation;
-        self.say(format_args!(
-            "w{slot} hears generation {generation}: -{:?} +{:?}",
+        self.log_line(format_args!(
+            "w{slot} receives generation {generation}: -{:?} +{:?}",
             news.revoked, news.added
         ));
         let worker = &mut self.slots[slot];
@@ -130,7 +130,7 @@ impl World {
         worker.assigned.extend(&news.added);
         let held = news.revoked;
         if self.bug == Some(Bug::NoWaitForGiveBack) && !held.is_empty() {
-            // Told, but not waited for.
+            // The engine is notified, but the runtime does not wait for it.
             self.slots[slot]
                 .assigned
                 .retain(|partition| !held.contains(partition));
@@ -155,11 +155,11 @@ impl World {
 
     pub(crate) fn give_back(&mut self, slot: usize, partition: Partition, epoch: Epoch) {
         let worker = &mut self.slots[slot];
-        // A task that was given back before is answered for once more, with whatever epoch.
+        // A task that was already released may be released again, with any epoch.
         let known = worker.epochs.remove(&partition.0);
         assert!(
             known.is_none_or(|known| known == epoch),
-            "an epoch is given back that is not current"
+            "the released epoch is not current"
         );
         worker.readers.retain(|(known, _), _| *known != partition.0);
         let in_hand = worker.job.iter().flat_map(|job| &job.transaction.tasks);
@@ -187,7 +187,8 @@ impl World {
         }
     }
 
-    /// What was revoked is back: tell what is new, and let the group deal out the rest.
+    /// Runs when all revoked tasks are released: assigns the added partitions and lets the group
+    /// assign the rest.
     fn all_given_back(&mut self, slot: usize) {
         let Some(membership) = self.slots[slot].membership else {
             return;
@@ -198,14 +199,14 @@ impl World {
             let event = Event::Assigned(added.into_iter().map(Partition).collect());
             self.worker_after(slot, Duration::ZERO, WorkerStep::Deliver(Box::new(event)));
         }
-        if self.cluster.group.gave_back(member) {
+        if self.cluster.group.release_revoked(member) {
             self.begin_rebalance();
         }
         let wait = self.random.millis(0, 20);
         self.worker_after(slot, wait, WorkerStep::Join(member));
     }
 
-    /// The next heartbeat tells the client that the group does not know it any more.
+    /// The client learns from a heartbeat that the group no longer knows it.
     pub(crate) fn heartbeat(&mut self, slot: usize, member: MemberId) {
         let is_me = self.slots[slot]
             .membership
@@ -215,13 +216,13 @@ impl World {
         }
     }
 
-    /// The client gives up its membership: epochs are made invalid first, then the core is told.
+    /// The client loses its membership. Epochs are invalidated before the engine is notified.
     pub(crate) fn lose_all(&mut self, slot: usize) {
         let worker = &mut self.slots[slot];
         worker.membership = None;
         worker.awaits_news = false;
         worker.revoking.clear();
-        // What was not told yet the core never hears of.
+        // The engine never learns of assignments that were still pending.
         let untold = std::mem::take(&mut worker.adding);
         let told = std::mem::take(&mut worker.assigned);
         let lost: Vec<Partition> = told
@@ -231,7 +232,7 @@ impl World {
             .collect();
         worker.epochs.clear();
         worker.readers.clear();
-        self.say(format_args!("w{slot} has lost its membership"));
+        self.log_line(format_args!("w{slot} has lost its membership"));
         if !lost.is_empty() {
             self.worker_after(
                 slot,
@@ -243,8 +244,8 @@ impl World {
         self.worker_after(slot, wait, WorkerStep::Enter);
     }
 
-    /// The group takes a member out; its client hears of it after a while.
-    pub(crate) fn expel(&mut self, member: MemberId, notice: Duration) {
+    /// Evicts a member. Its client notices after `notice`.
+    pub(crate) fn evict(&mut self, member: MemberId, notice: Duration) {
         let found = self.cluster.group.members().find(|(id, _)| *id == member);
         let Some((_, process)) = found else { return };
         let (slot, life) = (process.slot, process.life);
@@ -261,12 +262,12 @@ impl World {
 
     pub(crate) fn remove_member(&mut self, member: MemberId, how: &str) {
         if self.cluster.group.remove(member) {
-            self.say(format_args!("{member:?} {how}"));
+            self.log_line(format_args!("{member:?} {how}"));
             self.begin_rebalance();
         }
     }
 
-    /// The member's heartbeats may have been missing for a whole session.
+    /// Checks whether the member's session has expired.
     pub(crate) fn session_check(&mut self, member: MemberId) {
         let found = self.cluster.group.members().find(|(id, _)| *id == member);
         let Some((_, process)) = found else { return };
@@ -274,11 +275,11 @@ impl World {
         let is_dead = worker.life != process.life || worker.machine.is_none();
         let is_silent = worker
             .silent_since
-            .is_some_and(|since| self.now >= since + SESSION)
+            .is_some_and(|since| self.now >= since + SESSION_TIMEOUT)
             && worker.paused_until > self.now;
         if is_dead || is_silent {
             let notice = self.random.millis(1, 1_000);
-            self.expel(member, notice);
+            self.evict(member, notice);
         }
     }
 
@@ -289,7 +290,7 @@ impl World {
         }
         for member in group.missing() {
             let notice = self.random.millis(1, 1_000);
-            self.expel(member, notice);
+            self.evict(member, notice);
         }
     }
 }

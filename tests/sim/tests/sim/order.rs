@@ -1,8 +1,9 @@
-//! Properties of an order over any course of events: arrivals, failures, duplicates, aborts, restarts, replays.
+//! Property tests of the guards over any sequence of arrivals, failures, duplicates, aborts,
+//! restarts and replays.
 
 #![allow(
     clippy::as_conversions,
-    reason = "a model in a test: where it is wrong it must fail at once"
+    reason = "test model: a violated assumption must panic"
 )]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,18 +23,18 @@ use redrive_core::record::HeaderName;
 
 mod cluster;
 
-use cluster::{Answer, Cluster, Ending, History, Told, VERSION};
+use cluster::{Cluster, HandlerResponse, History, RecordInfo, TxnEnd, VERSION};
 
 const KEYS: u8 = 20;
 const PARTITIONS: i32 = 2;
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// What happens next.
+/// One event of a generated scenario.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Arrives { key: u8, version: i64, value: u8 },
-    Answers(usize, Answer),
-    Ends(Ending),
+    Answers(usize, HandlerResponse),
+    Ends(TxnEnd),
     Restarts,
     Loses(i32),
     Waits(u64),
@@ -41,14 +42,14 @@ enum Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let answer = prop_oneof![4 => Just(Answer::Done), 3 => Just(Answer::Transient), 1 => Just(Answer::Permanent)];
+    let answer = prop_oneof![4 => Just(HandlerResponse::Done), 3 => Just(HandlerResponse::Transient), 1 => Just(HandlerResponse::Permanent)];
     let ending = prop_oneof![
-        6 => Just(Ending::Committed),
-        2 => Just(Ending::Aborted),
-        1 => Just(Ending::Unheard),
-        1 => Just(Ending::Unsent),
+        6 => Just(TxnEnd::Committed),
+        2 => Just(TxnEnd::Aborted),
+        1 => Just(TxnEnd::Unheard),
+        1 => Just(TxnEnd::Unsent),
     ];
-    // Few keys are busy, and few values differ, so that there are duplicates and conflicts.
+    // Few keys and few values, so that duplicates and conflicts occur.
     let key = prop_oneof![3 => 0..3u8, 1 => 0..KEYS];
     let value = prop_oneof![4 => Just(0u8), 1 => 0..3u8];
     prop_oneof![
@@ -62,7 +63,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What became of all records once everything went well in the end.
+/// Runs the steps, lets all remaining work succeed, and returns the fates of all records.
 fn run(policy: Policy, steps: &[Step]) -> History {
     let mut cluster = Cluster::new(policy, PARTITIONS);
     for step in steps {
@@ -174,15 +175,15 @@ fn park(on_exhausted: OnExhausted, per_key: usize) -> OrderPolicy {
     }
 }
 
-/// How often each event is among them.
-fn counted<'a>(told: impl Iterator<Item = &'a Told>) -> BTreeMap<&'a str, usize> {
-    told.fold(BTreeMap::new(), |mut counts, told| {
-        *counts.entry(told.event.as_str()).or_default() += 1;
+/// Counts the records of each event id.
+fn counted<'a>(info: impl Iterator<Item = &'a RecordInfo>) -> BTreeMap<&'a str, usize> {
+    info.fold(BTreeMap::new(), |mut counts, info| {
+        *counts.entry(info.event.as_str()).or_default() += 1;
         counts
     })
 }
 
-/// Every arrival and every replay has one fate: no record is lost, and none is there twice.
+/// Checks that every arrival and every replay has one fate: no record is lost or duplicated.
 fn each_has_one_fate(history: &History) -> Result<(), TestCaseError> {
     let History {
         arrived,
@@ -191,33 +192,33 @@ fn each_has_one_fate(history: &History) -> Result<(), TestCaseError> {
         aside,
         silent,
     } = history;
-    let dead = dead.iter().map(|(told, _)| told);
-    let silent = silent.iter().map(|(told, _)| told);
+    let dead = dead.iter().map(|(info, _)| info);
+    let silent = silent.iter().map(|(info, _)| info);
     let fates = counted(outputs.iter().chain(dead).chain(aside).chain(silent));
     prop_assert_eq!(counted(arrived.iter()), fates);
     Ok(())
 }
 
 /// The versions of each key's outputs, in the order of commits.
-fn versions_of(outputs: &[Told]) -> BTreeMap<&[u8], Vec<i64>> {
+fn versions_of(outputs: &[RecordInfo]) -> BTreeMap<&[u8], Vec<i64>> {
     outputs.iter().fold(
         BTreeMap::new(),
-        |mut versions: BTreeMap<&[u8], Vec<i64>>, told| {
-            versions.entry(&told.key).or_default().push(told.version);
+        |mut versions: BTreeMap<&[u8], Vec<i64>>, info| {
+            versions.entry(&info.key).or_default().push(info.version);
             versions
         },
     )
 }
 
-/// Whether something of a key is a dead letter.
+/// Whether a key has a dead letter.
 fn was_dead(history: &History, key: &[u8]) -> bool {
     history.dead.iter().any(|(dead, _)| dead.key == key)
 }
 
-/// Whether a version of a key is among these, with a value of which this holds.
-fn is_among(outputs: &[Told], told: &Told, value: impl Fn(&[u8]) -> bool) -> bool {
+/// Whether `outputs` has the record's key and version with a value that satisfies `value`.
+fn is_among(outputs: &[RecordInfo], info: &RecordInfo, value: impl Fn(&[u8]) -> bool) -> bool {
     outputs.iter().any(|output| {
-        output.key == told.key && output.version == told.version && value(&output.value)
+        output.key == info.key && output.version == info.version && value(&output.value)
     })
 }
 
@@ -225,7 +226,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn under_latest_versions_rise_and_every_record_has_one_fate_for_a_reason(
+    fn latest_guard_emits_rising_versions_and_justifies_every_fate(
         steps in vec(step(), 1..160),
         equal in prop_oneof![Just(Equal::Conflict), Just(Equal::Drop)],
         window in prop_oneof![Just(2usize), Just(8), Just(64)],
@@ -236,33 +237,35 @@ proptest! {
         for (key, versions) in versions_of(outputs) {
             prop_assert!(versions.is_sorted_by(|one, next| one < next), "{key:?}: {versions:?}");
         }
-        // What is applied of a key is the newest that had an effect, so nothing is stale but for a newer one.
-        for told in &history.aside {
-            let newer = outputs.iter().any(|output| output.key == told.key && output.version > told.version);
-            prop_assert!(newer, "{told:?} is stale behind nothing");
+        // The applied version of a key is the newest that had an effect, so a record is stale only
+        // if a newer one exists.
+        for info in &history.aside {
+            let newer = outputs.iter().any(|output| output.key == info.key && output.version > info.version);
+            prop_assert!(newer, "{info:?} is stale, but no newer version was emitted");
         }
-        // Never its own duplicate: an effect of the same version was committed, no later than the record ended.
-        for (told, outputs_then) in &history.silent {
-            let same = |value: &[u8]| value == told.value || equal == Equal::Drop;
-            prop_assert!(is_among(&outputs[..*outputs_then], told, same), "{told:?} is a duplicate of nothing");
+        // A record is never its own duplicate: an effect of the same version was committed no later
+        // than the record ended.
+        for (info, outputs_then) in &history.silent {
+            let same = |value: &[u8]| value == info.value || equal == Equal::Drop;
+            prop_assert!(is_among(&outputs[..*outputs_then], info, same), "{info:?} is a duplicate of nothing");
         }
-        for (told, reason) in &history.dead {
+        for (info, reason) in &history.dead {
             if reason == "version-conflict" {
-                let other = |value: &[u8]| value != told.value;
-                prop_assert!(equal == Equal::Conflict, "{told:?}");
-                prop_assert!(is_among(outputs, told, other), "{told:?} is in conflict with nothing");
+                let other = |value: &[u8]| value != info.value;
+                prop_assert!(equal == Equal::Conflict, "{info:?}");
+                prop_assert!(is_among(outputs, info, other), "{info:?} is in conflict with nothing");
             }
         }
-        // The newest of a key is applied, unless it failed for good.
-        for told in &history.arrived {
-            let ended = history.dead.iter().any(|(dead, _)| dead.event == told.event);
-            let newest = outputs.iter().filter(|output| output.key == told.key).map(|output| output.version).max();
-            prop_assert!(ended || newest >= Some(told.version), "{told:?} has no effect, and none is newer");
+        // The newest version of a key is applied, unless it failed permanently.
+        for info in &history.arrived {
+            let ended = history.dead.iter().any(|(dead, _)| dead.event == info.event);
+            let newest = outputs.iter().filter(|output| output.key == info.key).map(|output| output.version).max();
+            prop_assert!(ended || newest >= Some(info.version), "{info:?} has no effect, and none is newer");
         }
     }
 
     #[test]
-    fn under_contiguous_versions_follow_each_other_and_every_record_has_one_fate_for_a_reason(
+    fn contiguous_guard_emits_consecutive_versions_and_justifies_every_fate(
         steps in vec(step(), 1..160),
         first in prop_oneof![Just(First::Any), Just(First::At(Version(1)))],
         gap in prop_oneof![Just(50u64), Just(3_000), Just(60_000)],
@@ -278,18 +281,18 @@ proptest! {
             prop_assert!(follow, "{key:?}: {versions:?}");
             prop_assert!(first == First::Any || versions[0] == 1 || was_dead(&history, key), "{versions:?}");
         }
-        for (told, reason) in &history.dead {
-            // A gap is over only for what was never applied before it ended.
-            let applied = outputs.get(&told.key[..]).is_some_and(|versions| versions.contains(&told.version));
+        for (info, reason) in &history.dead {
+            // A gap times out only for a version that was not applied before.
+            let applied = outputs.get(&info.key[..]).is_some_and(|versions| versions.contains(&info.version));
             let replayed = history.arrived.iter().filter(|other| {
-                other.key == told.key && other.version == told.version
+                other.key == info.key && other.version == info.version
             }).count() > 1;
-            prop_assert!(reason != "version-gap" || !applied || replayed, "{told:?} was applied");
+            prop_assert!(reason != "version-gap" || !applied || replayed, "{info:?} was applied");
         }
     }
 
     #[test]
-    fn under_park_the_output_of_a_key_is_its_input_less_the_dead(
+    fn park_guard_emits_the_input_of_a_key_except_dead_letters(
         steps in vec(step().prop_filter("a replay joins the end", |step| !matches!(step, Step::Replays(_))), 1..160),
         on_exhausted in prop_oneof![Just(OnExhausted::Continue), Just(OnExhausted::Follow)],
         per_key in prop_oneof![Just(1usize), Just(3), Just(10_000)],
@@ -298,12 +301,12 @@ proptest! {
         let history = run(policy(park(on_exhausted, per_key), window), &steps);
         each_has_one_fate(&history)?;
         prop_assert!(history.silent.is_empty() && history.aside.is_empty());
-        let dead: BTreeSet<&str> = history.dead.iter().map(|(told, _)| told.event.as_str()).collect();
-        let by_key = |told: &[Told]| {
-            told.iter().filter(|told| !dead.contains(told.event.as_str())).fold(
+        let dead: BTreeSet<&str> = history.dead.iter().map(|(info, _)| info.event.as_str()).collect();
+        let by_key = |info: &[RecordInfo]| {
+            info.iter().filter(|info| !dead.contains(info.event.as_str())).fold(
                 BTreeMap::new(),
-                |mut events: BTreeMap<Vec<u8>, Vec<String>>, told| {
-                    events.entry(told.key.clone()).or_default().push(told.event.clone());
+                |mut events: BTreeMap<Vec<u8>, Vec<String>>, info| {
+                    events.entry(info.key.clone()).or_default().push(info.event.clone());
                     events
                 },
             )
@@ -314,7 +317,7 @@ proptest! {
     }
 
     #[test]
-    fn under_park_a_replay_has_one_fate_too(
+    fn park_guard_gives_a_replay_one_fate(
         steps in vec(step(), 1..160),
         on_exhausted in prop_oneof![Just(OnExhausted::Continue), Just(OnExhausted::Follow)],
         per_key in prop_oneof![Just(1usize), Just(3), Just(10_000)],
@@ -333,26 +336,26 @@ proptest! {
     }
 }
 
-/// The control: without a guard the same course of events takes a key back.
+/// The control case: without a guard, the same events make a key's version decrease.
 #[test]
-fn a_late_retry_goes_back_without_a_guard_and_not_with_one() {
+fn a_late_retry_lowers_the_version_only_without_a_guard() {
     let arrives = |version| Step::Arrives {
         key: 1,
         version,
         value: 0,
     };
-    let committed = [Step::Waits(10), Step::Ends(Ending::Committed)];
+    let committed = [Step::Waits(10), Step::Ends(TxnEnd::Committed)];
     let steps = [
-        // The start of each task.
+        // The start position of each task.
         committed[1],
         committed[0],
         committed[1],
         arrives(1),
-        Step::Answers(0, Answer::Transient),
+        Step::Answers(0, HandlerResponse::Transient),
         committed[0],
         committed[1],
         arrives(2),
-        Step::Answers(0, Answer::Done),
+        Step::Answers(0, HandlerResponse::Done),
         committed[0],
         committed[1],
     ];

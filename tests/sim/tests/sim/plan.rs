@@ -1,4 +1,5 @@
-//! What a seed decides before the first step: the pipeline, its source records, and every fault with its time.
+//! The plan that a seed determines before the first step: the pipeline, its source records, and
+//! every fault with its time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,14 +21,15 @@ pub(crate) const EVENT_ID: &str = "ce-id";
 /// The header with the operation id, where a plan configures one.
 pub(crate) const OPERATION_ID: &str = "op-id";
 
-/// A member whose heartbeats stop is taken out after this.
-pub(crate) const SESSION: Duration = Duration::from_secs(15);
-/// A member that does not join a rebalance is taken out after this.
-pub(crate) const REBALANCE: Duration = Duration::from_secs(60);
+/// The session timeout: a member whose heartbeats stop is evicted after this.
+pub(crate) const SESSION_TIMEOUT: Duration = Duration::from_secs(15);
+/// The rebalance timeout: a member that does not join is evicted after this.
+pub(crate) const REBALANCE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// One micro-step of the shell at which a fault can be armed: it strikes right before the step.
+/// A micro-step of the runtime at which a fault can be armed. The fault fires right before the
+/// step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Micro {
+pub(crate) enum MicroStep {
     Begin,
     Produce,
     Check,
@@ -43,7 +45,7 @@ pub(crate) enum Micro {
     Event,
 }
 
-impl Micro {
+impl MicroStep {
     pub(crate) const ALL: [Self; 13] = [
         Self::Begin,
         Self::Produce,
@@ -60,7 +62,7 @@ impl Micro {
         Self::Event,
     ];
 
-    /// Those inside a transaction.
+    /// The micro-steps of a transaction.
     pub(crate) const TRANSACT: [Self; 7] = [
         Self::Begin,
         Self::Produce,
@@ -72,81 +74,81 @@ impl Micro {
     ];
 }
 
-/// What becomes of a commit whose verdict the client never sees.
+/// What happens to a commit whose response the client does not receive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LostVerdict {
+pub(crate) enum LostResponse {
     /// The request never arrives.
     RequestLost,
-    /// It arrives, the answer is lost.
+    /// The request arrives, but the response is lost.
     ReplyLost,
-    /// It arrives this much later than the client gave up.
+    /// The request arrives this long after the client gave up.
     RequestLate(Duration),
-    /// The answer is lost; the same producer sends it once more after this, and hears.
+    /// The response is lost. The same producer resends the request after this delay and gets a
+    /// response.
     Repeated(Duration),
 }
 
-/// What strikes a worker.
+/// A fault that affects one worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Strike {
-    /// SIGKILL; started again after this.
+pub(crate) enum WorkerFault {
+    /// SIGKILL, and a restart after this delay.
     Crash(Duration),
-    /// The whole process stands still.
+    /// The whole process freezes.
     Pause(Duration),
-    /// The transactor alone stands still.
+    /// Only the transactor freezes.
     Delay(Duration),
-    /// The group takes it out; it learns that after this.
+    /// The group evicts the worker, which notices after this delay.
     Expel(Duration),
-    /// It gives up its membership by itself; the group learns that after this.
+    /// The client drops its membership, and the group notices after this delay.
     SelfLoss(Duration),
-    /// Another process initialises its transactional ids and goes away.
+    /// Another process initialises the worker's transactional ids and exits.
     Twin,
-    /// The commit that is sent next gets no verdict.
-    Verdict(LostVerdict),
-    /// The transaction fails with an error that names nothing.
+    /// The next commit gets no response.
+    Verdict(LostResponse),
+    /// The transaction fails with a transient error that names no record.
     Passing,
 }
 
-/// One fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// Strikes now.
+    /// Fires immediately.
     Now {
         slot: usize,
-        strike: Strike,
+        strike: WorkerFault,
     },
-    /// Strikes before the next micro-step of this kind.
+    /// Fires before the next micro-step of this kind.
     At {
         slot: usize,
-        micro: Micro,
-        strike: Strike,
+        micro: MicroStep,
+        strike: WorkerFault,
     },
-    /// Told to stop; started again this long after it ended.
+    /// A graceful shutdown, and a restart this long after the process exits.
     Drain {
         slot: usize,
         restart: Duration,
     },
-    /// The group deals out all partitions anew.
+    /// The group reassigns all partitions.
     Rebalance,
     /// A topic cannot be written for a while.
     Unwritable {
         target: Target,
         lasts: Duration,
     },
-    /// Records for a topic are refused as they are for a while.
+    /// The broker rejects the records for a topic as invalid for a while.
     Refuse {
         target: Target,
         lasts: Duration,
     },
-    /// The broker answers nothing for a while.
+    /// The broker does not respond for a while.
     Stall {
         lasts: Duration,
     },
-    /// A worker's calendar jumps by this many milliseconds.
+    /// A worker's wall clock jumps by this many milliseconds.
     ClockJump {
         slot: usize,
         millis: i64,
     },
-    /// The handler fails every call, or answers none within its time limit.
+    /// The handler fails every call, or every call times out.
     HandlerDown {
         lasts: Duration,
     },
@@ -155,7 +157,7 @@ pub(crate) enum Fault {
     },
 }
 
-/// A rolling update of the topology: processes that start from then on have the other ladder.
+/// A rolling update of the topology. Processes that start afterwards have the other retry schedule.
 #[derive(Clone, Debug)]
 pub(crate) struct Update {
     pub(crate) at: Duration,
@@ -192,9 +194,9 @@ impl Update {
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) seed: u64,
-    /// With every tier that there ever is.
+    /// Includes every tier that exists at any time of the run.
     pub(crate) policy: Arc<Policy>,
-    /// The last tier is taken out of the topology or comes into it.
+    /// Removes or adds the last tier.
     pub(crate) update: Option<Update>,
     pub(crate) workers: usize,
     pub(crate) partitions: i32,
@@ -202,26 +204,25 @@ pub(crate) struct Plan {
     pub(crate) records: usize,
     /// Keys per partition.
     pub(crate) keys: u64,
-    /// When the source is written, and when the faults end.
+    /// The time until which the source is written and faults are injected.
     pub(crate) faults_end: Duration,
     pub(crate) faults: Vec<(Duration, Fault)>,
     /// Percent of handler calls that are slow.
     pub(crate) slow: u64,
-    /// The group has offsets of the source from before.
+    /// The group already has committed source offsets.
     pub(crate) has_history: bool,
-    /// Records that somebody else writes into the tiers.
-    pub(crate) strangers: u64,
-    /// Who has an identity of its own.
+    /// The number of records that an external producer writes to the tiers.
+    pub(crate) external_records: u64,
     pub(crate) identities: Identities,
-    /// What operators ask, when, of which task.
+    /// Operator requests, each with its time and partition.
     pub(crate) requests: Vec<(Duration, i32, Record)>,
 }
 
-/// Who has an identity of its own.
+/// Whether the workers have distinct transactional ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Identities {
     Each,
-    /// Two workers have the same.
+    /// Two workers share their transactional ids.
     Twins,
 }
 
@@ -235,7 +236,8 @@ impl Plan {
             order: super::versions::order(seed),
             ..policy(&mut random, tiers)
         };
-        // Not drawn, and for none of the seeds that once failed without it.
+        // Derived from the seed rather than drawn, and off for the regression seeds that were found
+        // without it.
         policy.flow.batch = match seed % 10 {
             1 => 3,
             5 | 7 => 5_000,
@@ -263,11 +265,11 @@ impl Plan {
             });
             faults.extend(replaced);
         }
-        faults.extend(super::asking::faults(seed, faults_end));
+        faults.extend(super::control_requests::faults(seed, faults_end));
         faults.extend(super::versions::faults(seed, &policy.order, faults_end));
-        faults.extend(super::operating::faults(seed, faults_end));
+        faults.extend(super::operators::faults(seed, faults_end));
         faults.sort_by_key(|(at, _)| *at);
-        super::limited::add(Self {
+        super::failure_policy::add(Self {
             seed,
             update,
             policy: Arc::new(policy),
@@ -279,8 +281,8 @@ impl Plan {
             faults,
             slow: *random.pick(&[0, 5, 30]),
             has_history: random.chance(20),
-            requests: super::asking::requests(seed, partitions, faults_end),
-            strangers: if random.chance(20) {
+            requests: super::control_requests::requests(seed, partitions, faults_end),
+            external_records: if random.chance(20) {
                 random.between(1, 4)
             } else {
                 0
@@ -290,7 +292,7 @@ impl Plan {
     }
 
     /// Whether it has a failure policy.
-    pub(crate) fn is_limited(&self) -> bool {
+    pub(crate) fn has_failure_policy(&self) -> bool {
         self.policy.failure.crash_limit.is_some()
     }
 
@@ -304,10 +306,12 @@ impl Plan {
         Arc::clone(policy)
     }
 
-    /// Two workers with one identity and plenty to do, and every fault that does not end a process.
+    /// A plan for two busy workers with the same transactional ids, with every fault that does not
+    /// end a process.
     pub(crate) fn twins(seed: u64) -> Self {
         let mut plan = Self::new(seed);
-        let lives = |strike: &Strike| !matches!(strike, Strike::Crash(_) | Strike::Twin);
+        let lives =
+            |strike: &WorkerFault| !matches!(strike, WorkerFault::Crash(_) | WorkerFault::Twin);
         plan.faults.retain(|(_, fault)| match fault {
             Fault::Now { slot, strike } | Fault::At { slot, strike, .. } => {
                 *slot < 2 && lives(strike)
@@ -330,7 +334,7 @@ impl Plan {
         }
     }
 
-    /// By how many milliseconds clocks jump.
+    /// The clock jumps, in milliseconds.
     pub(crate) fn clock_jumps(&self) -> impl Iterator<Item = i64> {
         self.faults.iter().filter_map(|(_, fault)| {
             if let Fault::ClockJump { millis, .. } = fault {
@@ -341,16 +345,16 @@ impl Plan {
         })
     }
 
-    /// After the faults every record must have its fate within this time.
-    pub(crate) fn patience(&self) -> Duration {
+    /// The time after the last fault within which every record must have its fate.
+    pub(crate) fn settle_timeout(&self) -> Duration {
         let ladder = &self.policy.ladder;
         let longest = ladder.delays.last().copied().unwrap_or_default();
         let one = (longest * ladder.most_attempts()).max(self.policy.deadline)
             + Duration::from_secs(1200);
-        // Records of a key that parks go through the ladder one after another.
+        // Records of a parked key go through the retry schedule one after another.
         let behind = if self.policy.order.holds() { 10 } else { 1 };
-        // Probes and deaths take their time.
-        one * behind * if self.is_limited() { 10 } else { 1 }
+        // Probes and crashes take extra time.
+        one * behind * if self.has_failure_policy() { 10 } else { 1 }
     }
 }
 
@@ -424,22 +428,22 @@ fn target(random: &mut Random, tiers: usize) -> Target {
     }
 }
 
-fn strike(random: &mut Random) -> Strike {
+fn strike(random: &mut Random) -> WorkerFault {
     match random.below(16) {
-        0..=3 => Strike::Crash(random.millis(10, 5_000)),
-        4 => Strike::Pause(random.millis(100, 9_000)),
-        5 => Strike::Pause(random.millis(15_500, 25_000)),
-        6 => Strike::Delay(random.millis(50, 12_000)),
-        7..=9 => Strike::Expel(random.millis(1, 3_000)),
-        10 => Strike::SelfLoss(random.millis(1, 3_000)),
-        11 => Strike::Twin,
-        12..=14 => Strike::Verdict(match random.below(4) {
-            0 => LostVerdict::RequestLost,
-            1 => LostVerdict::ReplyLost,
-            2 => LostVerdict::Repeated(random.millis(100, 4_000)),
-            _ => LostVerdict::RequestLate(random.millis(0, 3_000)),
+        0..=3 => WorkerFault::Crash(random.millis(10, 5_000)),
+        4 => WorkerFault::Pause(random.millis(100, 9_000)),
+        5 => WorkerFault::Pause(random.millis(15_500, 25_000)),
+        6 => WorkerFault::Delay(random.millis(50, 12_000)),
+        7..=9 => WorkerFault::Expel(random.millis(1, 3_000)),
+        10 => WorkerFault::SelfLoss(random.millis(1, 3_000)),
+        11 => WorkerFault::Twin,
+        12..=14 => WorkerFault::Verdict(match random.below(4) {
+            0 => LostResponse::RequestLost,
+            1 => LostResponse::ReplyLost,
+            2 => LostResponse::Repeated(random.millis(100, 4_000)),
+            _ => LostResponse::RequestLate(random.millis(0, 3_000)),
         }),
-        _ => Strike::Passing,
+        _ => WorkerFault::Passing,
     }
 }
 
@@ -452,12 +456,12 @@ fn fault(random: &mut Random, workers: usize, tiers: usize) -> Fault {
         },
         4..=10 => Fault::At {
             slot,
-            micro: *random.pick(&Micro::TRANSACT),
+            micro: *random.pick(&MicroStep::TRANSACT),
             strike: strike(random),
         },
         11..=12 => Fault::At {
             slot,
-            micro: *random.pick(&Micro::ALL),
+            micro: *random.pick(&MicroStep::ALL),
             strike: strike(random),
         },
         13..=14 => Fault::Drain {

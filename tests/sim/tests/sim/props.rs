@@ -1,5 +1,5 @@
-//! Properties of the core's parts over arbitrary input: what is written is read back, what comes from outside is bounded,
-//! and every ladder ends.
+//! Property tests of the core types: formats round-trip, external input is bounded, and every retry
+//! schedule ends.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ use redrive_core::route::{Step, after_attempt, hop};
 use redrive_core::state::{LanePosition, Standing, StateEntry, position_key};
 use redrive_core::time::Timestamp;
 
-/// Some day in 2023: later than any wait is long.
+/// A time in 2023, larger than any delay.
 const NOW: i64 = 1_700_000_000_000;
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -81,7 +81,7 @@ fn verdict() -> impl Strategy<Value = Verdict> {
     })
 }
 
-/// What has happened to a record that failed at least once.
+/// The retry state of a record that failed at least once.
 fn life() -> impl Strategy<Value = RetryState> {
     let failures = vec((verdict(), 0i64..NOW, 0u8..4), 1..60);
     (failures, ".{0,2000}", 1u32..1000, 0u32..1000).prop_map(|(failures, detail, attempt, more)| {
@@ -232,12 +232,12 @@ proptest! {
     }
 
     #[test]
-    fn no_text_of_an_operator_panics(text in ".{0,40}") {
+    fn parsing_operator_input_never_panics(text in ".{0,40}") {
         let _ = text.parse::<OffsetRange>();
     }
 
     #[test]
-    fn no_bytes_of_the_state_topic_panic(
+    fn decoding_the_state_topic_never_panics(
         key in prop_oneof![vec(any::<u8>(), 0..30), Just(position_key("source").to_vec())],
         value in option::of(vec(any::<u8>(), 0..80)),
         cut in 0usize..60,
@@ -250,7 +250,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_on_the_control_lane_are_read_or_refused_and_told_in_few_bytes(
+    fn any_control_record_is_parsed_or_rejected_with_a_short_message(
         key in option::of(vec(any::<u8>(), 0..70)),
         place in 0usize..200,
         bytes in vec(any::<u8>(), 0..6),
@@ -283,7 +283,7 @@ proptest! {
     }
 
     #[test]
-    fn what_a_tier_record_says_is_read_back(envelope in envelope(), wait in 0u64..86_400_000) {
+    fn the_headers_of_a_tier_record_round_trip(envelope in envelope(), wait in 0u64..86_400_000) {
         let written = Timestamp::from_millis(NOW);
         let due = written.plus(Duration::from_millis(wait));
         let headers = Packer::default().of_waiting(&envelope, due).to_vec();
@@ -293,7 +293,7 @@ proptest! {
             .map(|header| header.name.as_str().len() + header.value.as_ref().map_or(0, Bytes::len)).sum();
         prop_assert!(size <= 4096, "control headers of {} bytes", size);
         own.sort_unstable();
-        prop_assert!(own.windows(2).all(|pair| pair[0] != pair[1]), "each stands once: {:?}", own);
+        prop_assert!(own.windows(2).all(|pair| pair[0] != pair[1]), "each header must occur once: {:?}", own);
         let (key, value) = (envelope.key.clone(), envelope.value.clone());
         let copy = Record { offset: Offset(0), timestamp: written, key, value, headers, unnamed_headers: 0, decoded: None };
         let read = read_waiting(&copy, &TopicName::new("orders"), DAY).unwrap();
@@ -304,7 +304,7 @@ proptest! {
     }
 
     #[test]
-    fn foreign_bytes_are_kept_and_foreign_control_headers_are_not(record in record()) {
+    fn user_bytes_are_kept_and_user_supplied_control_headers_are_dropped(record in record()) {
         let (envelope, _) = from_source(record.clone(), None, origin(), &IdentityPolicy::default());
         let expected: Vec<Header> =
             record.headers.into_iter().filter(|header| !header.name.as_str().starts_with(PREFIX)).collect();
@@ -314,7 +314,7 @@ proptest! {
     }
 
     #[test]
-    fn one_changed_control_header_is_believed_within_bounds_or_not_at_all(
+    fn a_corrupted_control_header_is_bounded_or_rejected(
         envelope in envelope(),
         place in any::<prop::sample::Index>(),
         value in prop_oneof![payload(), any::<i64>().prop_map(|number| Some(Bytes::from(number.to_string())))],
@@ -347,14 +347,14 @@ proptest! {
     }
 
     #[test]
-    fn a_detail_is_cut_on_a_character_border(text in ".{0,3000}") {
+    fn a_detail_is_truncated_at_a_character_boundary(text in ".{0,3000}") {
         let cut = cut_detail(text.clone());
         prop_assert!(cut.len() <= LONGEST_DETAIL && text.starts_with(&cut));
         prop_assert!(cut.len() == text.len() || cut.len() > LONGEST_DETAIL - 4);
     }
 
     #[test]
-    fn every_ladder_ends_after_the_attempts_that_it_promises(
+    fn every_retry_schedule_ends_after_its_declared_attempts(
         ladder in ladder(),
         waits in vec(option::of(0u64..100_000_000), 32),
     ) {
@@ -367,7 +367,7 @@ proptest! {
                 Step::Tier { tier, wait } => {
                     prop_assert!(attempt < most);
                     prop_assert!(wait >= policy.ladder.delay(tier).unwrap(), "due before its lane is");
-                    prop_assert!(asked.is_none_or(|asked| wait >= asked), "sooner than it was asked for");
+                    prop_assert!(asked.is_none_or(|asked| wait >= asked), "earlier than requested");
                 }
                 Step::DeadLetter(reason) => {
                     prop_assert_eq!(reason, Reason::Exhausted);

@@ -1,20 +1,21 @@
-//! The simulated read-back: a new producer first, then the stable marks of the tasks of the transaction in doubt.
+//! The simulated read-back of a commit with an unknown result: reinitialises the producer, then
+//! reads the stable marks of the transaction's tasks.
 
 use std::time::Duration;
 
 use redrive_core::event::Event;
 use redrive_core::position::{CommitMark, Lane, Partition, Sequence};
 
-use super::cluster::Place;
-use super::plan::Micro;
-use super::planted::Bug;
-use super::reached::Situation;
-use super::slot::Doubt;
+use super::cluster::TopicPartition;
+use super::coverage::Situation;
+use super::plan::MicroStep;
+use super::planted_bugs::Bug;
+use super::slot::ReadBackJob;
 use super::world::{WorkerStep, World};
 
 impl World {
-    pub(crate) fn read_back(&mut self, slot: usize, doubt: Doubt) {
-        if self.holds(slot, Micro::ReadBack, || {
+    pub(crate) fn read_back(&mut self, slot: usize, doubt: ReadBackJob) {
+        if self.holds(slot, MicroStep::ReadBack, || {
             WorkerStep::ReadBack(doubt.clone())
         }) {
             return;
@@ -37,13 +38,13 @@ impl World {
         self.worker_after(slot, wait, WorkerStep::ReadMarks(doubt));
     }
 
-    pub(crate) fn read_marks(&mut self, slot: usize, doubt: Doubt) {
+    pub(crate) fn read_marks(&mut self, slot: usize, doubt: ReadBackJob) {
         let settled = self.slots[slot].doubtful.is_none_or(|turn| {
             let id = self.slots[slot].id(turn);
             self.cluster.transactions.is_settled(id)
         });
         let is_pending = doubt.partitions.iter().any(|partition| {
-            let place = Place::lane(Lane::Source, *partition);
+            let place = TopicPartition::lane(Lane::Source, *partition);
             self.cluster.has_pending_offsets(place)
         });
         if !settled || is_pending || self.stalled_until > self.now {
@@ -54,7 +55,7 @@ impl World {
         self.answer_marks(slot, &doubt);
     }
 
-    fn answer_marks(&mut self, slot: usize, doubt: &Doubt) {
+    fn answer_marks(&mut self, slot: usize, doubt: &ReadBackJob) {
         let first = doubt
             .partitions
             .first()
@@ -92,7 +93,7 @@ impl World {
     /// The mark at the committed source offset of a task.
     pub(crate) fn mark(&self, partition: i32) -> Option<CommitMark> {
         self.cluster
-            .committed(Place::lane(Lane::Source, partition))?
+            .committed(TopicPartition::lane(Lane::Source, partition))?
             .metadata
             .parse()
             .ok()

@@ -1,4 +1,4 @@
-//! One seed from start to end, and many seeds on two threads.
+//! Runs one seed, or many seeds on two threads.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -8,28 +8,28 @@ use std::time::Duration;
 
 use redrive_core::invariant::InvariantId;
 
+use super::coverage::Reached;
 use super::plan::Plan;
-use super::planted::Bug;
-use super::reached::Reached;
-use super::world::{Behind, World};
+use super::planted_bugs::Bug;
+use super::world::{LagUnit, World};
 
-/// No seed takes as many steps.
-const MOST_STEPS: u64 = 3_000_000;
+/// An upper bound on the steps of any seed.
+const MAX_STEPS: u64 = 3_000_000;
 
-/// How a run that does not hold ended.
+/// How a run failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum FailureKind {
     Broken(InvariantId),
-    /// Not every record got its fate, or the workers did not end in order.
+    /// A record did not get its fate, or the workers did not shut down gracefully.
     Stalled,
     Panicked,
 }
 
-/// A run that does not hold.
+/// A failed run.
 #[derive(Clone, Debug)]
 pub(crate) struct Failure {
     pub(crate) seed: u64,
-    pub(crate) kind: Kind,
+    pub(crate) kind: FailureKind,
     pub(crate) detail: String,
     pub(crate) trace: String,
 }
@@ -51,7 +51,7 @@ impl fmt::Display for Failure {
     }
 }
 
-/// Numbers of one run.
+/// The statistics of one run.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counts {
     pub(crate) faults: u64,
@@ -59,20 +59,21 @@ pub(crate) struct Counts {
     pub(crate) aborts: u64,
     pub(crate) handled: u64,
     pub(crate) records: u64,
-    /// Lethal records that were found; innocent ones that were left behind as suspects; and those of them that were twice.
+    /// Poison pills found, healthy records left behind as suspects, and healthy records left behind
+    /// twice.
     pub(crate) lethal: usize,
     pub(crate) accused: usize,
     pub(crate) condemned: usize,
 }
 
-/// A run that holds.
+/// A successful run.
 #[derive(Clone, Debug)]
 pub(crate) struct Passed {
     pub(crate) hash: u64,
     pub(crate) steps: u64,
     pub(crate) counts: Counts,
     pub(crate) reached: Reached,
-    pub(crate) twins_ended: usize,
+    pub(crate) duplicates_exited: usize,
 }
 
 /// Runs one seed. `lines` is how much of its trace a failure shows.
@@ -98,17 +99,17 @@ pub(crate) fn drive_plan(
                 world.counts.accused += usize::from(!is_lethal);
                 world.counts.condemned += usize::from(!is_lethal && times > 1);
             }
-            let twins_ended = world.twins_ended;
+            let duplicates_exited = world.duplicates_exited;
             return Ok(Passed {
                 hash,
                 steps,
                 counts: world.counts,
                 reached: world.reached,
-                twins_ended,
+                duplicates_exited,
             });
         }
         Ok(Err((kind, detail))) => (kind, detail),
-        Err(panic) => (Kind::Panicked, panic_text(panic.as_ref())),
+        Err(panic) => (FailureKind::Panicked, panic_text(panic.as_ref())),
     };
     Err(Failure {
         seed,
@@ -124,19 +125,19 @@ fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
         .unwrap_or_default()
 }
 
-type End = (Kind, String);
+type End = (FailureKind, String);
 
 fn drive(world: &mut World) -> Result<(), End> {
-    let patience = world.plan.faults_end + world.plan.patience();
+    let patience = world.plan.faults_end + world.plan.settle_timeout();
     advance(world, patience, World::is_quiet)?;
-    // Everything has its fate: now nothing but answers can be written.
-    world.besiege();
+    // Every record has its fate. Next, only responses can be written.
+    world.block_all_tasks();
     let patience = world.now + Duration::from_secs(600);
     advance(world, patience, World::is_answered)?;
-    world.relieve();
-    let patience = world.now + world.plan.patience();
+    world.unblock_all_tasks();
+    let patience = world.now + world.plan.settle_timeout();
     advance(world, patience, World::is_quiet)?;
-    // Now all workers stop in order.
+    // Shut down all workers gracefully.
     world.close();
     let patience = world.now + Duration::from_secs(120);
     advance(world, patience, World::is_closed)
@@ -146,18 +147,18 @@ fn advance(world: &mut World, until: Duration, done: fn(&World) -> bool) -> Resu
     while !done(world) {
         let goes_on = world.step();
         if let Some(breach) = world.breach.take() {
-            return Err((Kind::Broken(breach.id), breach.to_string()));
+            return Err((FailureKind::Broken(breach.id), breach.to_string()));
         }
-        if !goes_on || world.now > until || world.trace.steps() > MOST_STEPS {
+        if !goes_on || world.now > until || world.trace.steps() > MAX_STEPS {
             let why = if goes_on {
                 "too much time or too many steps"
             } else {
-                "nothing left to happen"
+                "no steps are scheduled"
             };
             let open = world.checker.unfinished();
-            let lag = world.lag(Behind::Offsets);
+            let lag = world.lag(LagUnit::Offsets);
             return Err((
-                Kind::Stalled,
+                FailureKind::Stalled,
                 format!("{why}, lag {lag}, without a fate: {open:?}"),
             ));
         }
@@ -165,7 +166,7 @@ fn advance(world: &mut World, until: Duration, done: fn(&World) -> bool) -> Resu
     Ok(())
 }
 
-/// The numbers of many runs.
+/// The statistics of many runs.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Totals {
     pub(crate) seeds: u64,
@@ -224,12 +225,12 @@ pub(crate) fn run_many(first: u64, count: u64, bug: Option<Bug>) -> (Totals, Opt
                     let result = run(seed, bug, None);
                     let mut state = state
                         .lock()
-                        .expect("no thread panics while it holds the numbers");
+                        .expect("no thread panics while it holds the totals");
                     match result {
                         Ok(passed) => state.0.add(seed, &passed),
                         Err(failure) => {
                             next.store(first + count, Ordering::Relaxed);
-                            // Of two failures at a time the smaller seed is told.
+                            // If two seeds fail at the same time, the smaller one is reported.
                             if state
                                 .1
                                 .as_ref()
@@ -245,5 +246,5 @@ pub(crate) fn run_many(first: u64, count: u64, bug: Option<Bug>) -> (Totals, Opt
     });
     state
         .into_inner()
-        .expect("no thread panics while it holds the numbers")
+        .expect("no thread panics while it holds the totals")
 }

@@ -1,4 +1,4 @@
-//! One worker's place in the simulation: the process that runs there now, and what its shell knows.
+//! One worker's slot in the simulation: its current process and the state of its runtime.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -10,49 +10,49 @@ use redrive_core::time::{Monotonic, Now, Timestamp};
 
 use super::cluster::group::{Membership, Process};
 use super::cluster::transactions::{ProducerEpoch, TransactionalId};
-use super::machine::Machine;
-use super::plan::{LostVerdict, Micro, Strike};
-use super::transactor::Stage;
+use super::engine::SimEngine;
+use super::plan::{LostResponse, MicroStep, WorkerFault};
+use super::transactor::TxnStage;
 
-/// The calendar at the start of every simulation.
-const CALENDAR: i64 = 1_700_000_000_000;
+/// The wall-clock time at the start of every simulation.
+const START_TIME: i64 = 1_700_000_000_000;
 
-/// How a lane of an open task is read.
+/// The fetch state of one lane of an open task.
 #[derive(Debug)]
 pub(crate) struct Reader {
     pub(crate) epoch: Epoch,
     pub(crate) position: i64,
-    /// The most records the core waits for.
+    /// The maximum number of records that the engine requested.
     pub(crate) asked: Option<usize>,
-    /// The answer is under way.
+    /// The response is in flight.
     pub(crate) answering: bool,
-    /// It is looked at soon, whether it gives nothing more.
+    /// A check for an idle lane is scheduled.
     pub(crate) watched: bool,
 }
 
-/// The transaction in the transactor's hands.
+/// The transaction that the transactor is executing.
 #[derive(Debug)]
 pub(crate) struct Job {
     pub(crate) transaction: Box<Transaction>,
     pub(crate) turn: usize,
-    /// Taken when the batch was formed.
+    /// Captured when the batch was built.
     pub(crate) membership: Option<Membership>,
     pub(crate) begun: Duration,
-    pub(crate) stage: Stage,
-    /// An epoch was old when the shell was to check.
+    pub(crate) stage: TxnStage,
+    /// An epoch was stale at the runtime's epoch check.
     pub(crate) stale: bool,
-    /// Where it has written held records.
+    /// The write indexes and offsets of the held records that it wrote.
     pub(crate) stored: Vec<(usize, redrive_core::position::Offset)>,
-    /// The broker took its offsets.
+    /// The broker accepted its offsets.
     pub(crate) offsets_taken: bool,
 }
 
-/// A read-back in the transactor's hands.
+/// The read-back that the transactor is executing.
 #[derive(Clone, Debug)]
-pub(crate) struct Doubt {
+pub(crate) struct ReadBackJob {
     pub(crate) transaction: TransactionId,
     pub(crate) partitions: Vec<i32>,
-    /// What the mark of the first of them is if it was committed.
+    /// The mark of the first task if the transaction was committed.
     pub(crate) mark: Option<CommitMark>,
 }
 
@@ -60,48 +60,49 @@ pub(crate) struct Doubt {
 #[derive(Debug)]
 pub(crate) struct Slot {
     pub(crate) index: usize,
-    /// Whose transactional ids it has: its own, or by mistake those of another one.
+    /// The worker whose transactional ids it uses: itself, or another worker if misconfigured.
     pub(crate) identity: usize,
-    /// Which process, counted from 1; what an older one left on the agenda is void.
+    /// The incarnation of the process, counted from 1. Steps that an earlier one scheduled are
+    /// ignored.
     pub(crate) life: u32,
-    /// The process runs while it has a core.
-    pub(crate) machine: Option<Machine>,
+    /// The process is running while this is set.
+    pub(crate) machine: Option<SimEngine>,
     pub(crate) born: Duration,
-    /// How far its calendar is ahead of true time, with the time from which that held.
+    /// The skews of its wall clock from true time, each with the time at which it began.
     pub(crate) skews: Vec<(Duration, i64)>,
     pub(crate) paused_until: Duration,
-    /// Since when its heartbeats have stopped.
+    /// When its heartbeats stopped.
     pub(crate) silent_since: Option<Duration>,
     pub(crate) membership: Option<Membership>,
     /// What the client believes is assigned to it.
     pub(crate) assigned: BTreeSet<i32>,
-    /// A rebalance's news is on its way.
+    /// The result of a rebalance is in flight.
     pub(crate) awaits_news: bool,
     pub(crate) revoking: BTreeSet<i32>,
-    /// New partitions that are told once the revoked ones are back.
+    /// Added partitions, which the engine receives once the revoked ones are released.
     pub(crate) adding: Vec<i32>,
-    /// Epochs that the transactor takes for valid.
+    /// The epochs that the transactor considers valid.
     pub(crate) epochs: BTreeMap<i32, Epoch>,
     pub(crate) readers: BTreeMap<(i32, Lane), Reader>,
-    /// The versions of each task as they were first read; only a planted bug goes by them.
+    /// The versions of each task as they were first read. Only a planted bug uses them.
     pub(crate) kept: BTreeMap<i32, Box<Keys>>,
-    /// Events that the worker's thread has not taken; the first is being taken or is held.
+    /// Events that the worker's thread has not processed. The first is in progress or delayed.
     pub(crate) inbox: VecDeque<Event>,
     pub(crate) producers: [ProducerEpoch; 2],
-    /// Those that were fenced and have not been made anew.
+    /// The producers that were fenced and not yet reinitialised.
     pub(crate) discarded: [bool; 2],
     pub(crate) turn: usize,
     pub(crate) job: Option<Job>,
     /// The producer of the transaction in doubt.
     pub(crate) doubtful: Option<usize>,
-    /// The mark that tells whether it was committed.
+    /// The mark that shows whether that transaction was committed.
     pub(crate) doubtful_mark: Option<CommitMark>,
     pub(crate) tick: u64,
-    /// The next commit gets no verdict.
-    pub(crate) lose_verdict: Option<LostVerdict>,
-    pub(crate) armed: Vec<(Micro, Strike)>,
+    /// The next commit gets no response.
+    pub(crate) lose_verdict: Option<LostResponse>,
+    pub(crate) armed: Vec<(MicroStep, WorkerFault)>,
     pub(crate) draining: bool,
-    /// When it starts again after its end.
+    /// The delay before it restarts.
     pub(crate) restart: Duration,
 }
 
@@ -139,7 +140,7 @@ impl Slot {
         }
     }
 
-    /// The process is gone, and with it all that it knew.
+    /// Discards the process and all its state.
     pub(crate) fn die(&mut self) {
         let fresh = Self::new(self.index);
         let old = std::mem::replace(self, fresh);
@@ -181,7 +182,7 @@ impl Slot {
     }
 
     pub(crate) fn wall(&self, now: Duration) -> Timestamp {
-        Timestamp::from_millis(CALENDAR + now.as_millis() as i64 + self.skew())
+        Timestamp::from_millis(START_TIME + now.as_millis() as i64 + self.skew())
     }
 
     pub(crate) fn clocks(&self, now: Duration) -> Now {
@@ -193,7 +194,7 @@ impl Slot {
     }
 }
 
-/// A calendar time of a clock with this skew, as true time in milliseconds.
+/// Converts a wall-clock time with this skew to true time in milliseconds.
 pub(crate) fn true_millis(wall: i64, skew: i64) -> i64 {
-    wall - CALENDAR - skew
+    wall - START_TIME - skew
 }

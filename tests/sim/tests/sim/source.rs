@@ -1,4 +1,5 @@
-//! The source records of a plan, with every kind of bytes that Kafka carries, and what the handler makes of them.
+//! Generates source records with every kind of bytes that Kafka carries, and the handler's
+//! responses to them.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use redrive_core::position::Offset;
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::time::Timestamp;
 
-use super::lineage::Root;
+use super::lineage::RecordOrigin;
 use super::plan::{EVENT_ID, OPERATION_ID, Plan};
 use super::random::{Random, mix};
 use super::versions;
@@ -44,7 +45,7 @@ pub(crate) fn record(plan: &Plan, random: &mut Random, timestamp: Timestamp) -> 
         })
         .collect();
     if random.chance(8) {
-        // Control headers on a foreign topic mean nothing and are dropped.
+        // Control headers on a topic that redrive does not own have no meaning and are dropped.
         let name = *random.pick(&[
             "redrive-attempt",
             "redrive-due",
@@ -73,7 +74,7 @@ pub(crate) fn record(plan: &Plan, random: &mut Random, timestamp: Timestamp) -> 
         });
     }
     let now = timestamp;
-    // Whoever writes the source may stamp it as they like.
+    // The source's producer may set any timestamp.
     let timestamp = match random.below(20) {
         0 => Timestamp::from_millis(-1),
         1 => Timestamp::from_millis(0),
@@ -97,7 +98,7 @@ pub(crate) fn record(plan: &Plan, random: &mut Random, timestamp: Timestamp) -> 
 }
 
 /// How many output records the handler makes of a source record.
-pub(crate) fn outputs_of(seed: u64, source: Root) -> usize {
+pub(crate) fn outputs_of(seed: u64, source: RecordOrigin) -> usize {
     match temper(seed, source, 1) % 20 {
         0 => 0,
         1 => 2,
@@ -105,36 +106,36 @@ pub(crate) fn outputs_of(seed: u64, source: Root) -> usize {
     }
 }
 
-/// Whether the process dies when a record is executed. None of a siege does.
-pub(crate) fn is_lethal(plan: &Plan, source: Root) -> bool {
-    plan.is_limited()
+/// Whether executing a record crashes the process. Records written to block the tasks never do.
+pub(crate) fn is_lethal(plan: &Plan, source: RecordOrigin) -> bool {
+    plan.has_failure_policy()
         && plan.seed.is_multiple_of(2)
         && source.offset < plan.records as i64
         && temper(plan.seed, source, 9).is_multiple_of(50)
 }
 
-pub(crate) fn temper(seed: u64, source: Root, salt: u64) -> u64 {
+pub(crate) fn temper(seed: u64, source: RecordOrigin, salt: u64) -> u64 {
     mix(seed ^ mix(source.place.partition as u64 ^ mix(source.offset as u64 ^ (salt << 48))))
 }
 
-/// How the handler is at the moment.
+/// The current health of the handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mood {
+pub(crate) enum HandlerHealth {
     Well,
     Down,
     Hanging,
 }
 
-/// What the handler answers, and after how long. What becomes of a record depends on the seed, the record and how
-/// often it was tried, not on who tries it.
+/// The handler's response and its latency. The outcome depends on the seed, the record and the
+/// attempt, not on the worker.
 pub(crate) fn answer(
     plan: &Plan,
-    mood: Mood,
+    mood: HandlerHealth,
     delivery: &Delivery,
     random: &mut Random,
 ) -> (Outcome, Duration) {
     let origin = &delivery.envelope.origin;
-    let source = Root::source(origin.partition.0, origin.offset.0);
+    let source = RecordOrigin::source(origin.partition.0, origin.offset.0);
     let limit = plan.policy.handler_timeout;
     let timeout = if limit.is_zero() {
         Duration::from_secs(4)
@@ -147,9 +148,9 @@ pub(crate) fn answer(
         random.time(Duration::ZERO, timeout / 50)
     };
     match mood {
-        Mood::Well => {}
-        Mood::Down => return (failed(Cause::NotSent, None), quick),
-        Mood::Hanging => return (failed(Cause::TimedOut, None), timeout),
+        HandlerHealth::Well => {}
+        HandlerHealth::Down => return (failed(Cause::NotSent, None), quick),
+        HandlerHealth::Hanging => return (failed(Cause::TimedOut, None), timeout),
     }
     let attempt = delivery.attempt;
     let tries = (attempt - 1) * 2 + delivery.execution;
@@ -161,7 +162,7 @@ pub(crate) fn answer(
         .last()
         .copied()
         .unwrap_or_default();
-    // Something was mended before a replay, or not.
+    // The cause of a failure may or may not be fixed before a replay.
     let replays = delivery
         .envelope
         .life
@@ -206,7 +207,7 @@ fn failed(cause: Cause, retry_after: Option<Duration>) -> Outcome {
     })
 }
 
-pub(crate) fn done(seed: u64, source: Root, delivery: &Delivery) -> Outcome {
+pub(crate) fn done(seed: u64, source: RecordOrigin, delivery: &Delivery) -> Outcome {
     let outputs = (0..outputs_of(seed, source))
         .map(|index| Output {
             to: OutputName::Main,

@@ -1,13 +1,12 @@
-//! What happened, step by step: a hash of every line, and the last lines to read.
+//! The trace of a run: a hash of all lines, and the last lines for failure reports.
 
 use std::collections::VecDeque;
 use std::fmt::{self, Write as _};
 use std::time::Duration;
 
-/// As many lines as a failure shows.
-const SHOWN: usize = 60;
+/// The number of lines that a failure shows.
+const SHOWN_LINES: usize = 60;
 
-/// The log of one run.
 #[derive(Debug)]
 pub(crate) struct Trace {
     hash: u64,
@@ -17,18 +16,18 @@ pub(crate) struct Trace {
 }
 
 impl Trace {
-    /// A log that keeps its last lines, or more of them where `REDRIVE_SIM_SEED` asks for one seed.
+    /// Creates a trace that keeps its last `lines` lines. `REDRIVE_SIM_SEED` raises the default.
     pub(crate) fn new(lines: Option<usize>) -> Self {
         Self {
             hash: 0xcbf2_9ce4_8422_2325,
             steps: 0,
             lines: VecDeque::new(),
-            shown: lines.unwrap_or(SHOWN),
+            shown: lines.unwrap_or(SHOWN_LINES),
         }
     }
 
     /// Writes one line.
-    pub(crate) fn say(&mut self, now: Duration, text: fmt::Arguments<'_>) {
+    pub(crate) fn log_line(&mut self, now: Duration, text: fmt::Arguments<'_>) {
         let mut line = if self.lines.len() < self.shown {
             String::new()
         } else {

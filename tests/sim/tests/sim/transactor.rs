@@ -1,4 +1,5 @@
-//! The simulated transactor: carries out one transaction in micro-steps, between any two of which a fault may strike.
+//! The simulated transactor. It executes a transaction in micro-steps, and a fault may fire between
+//! any two.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,46 +11,46 @@ use redrive_core::policy::Policy;
 use redrive_core::position::{Epoch, Lane, Offset};
 use redrive_core::record::{Header, Record};
 
-use super::checker::Author;
+use super::checker::CommitAuthor;
 use super::cluster::group::Process;
-use super::cluster::transactions::{Ending, ProducerEpoch, Refusal, Serial};
-use super::cluster::{Place, Topic};
-use super::plan::{Identities, LostVerdict, Micro};
-use super::planted::Bug;
+use super::cluster::transactions::{ProducerEpoch, Refusal, TxnEnd, TxnNumber};
+use super::cluster::{Topic, TopicPartition};
+use super::coverage::of_result;
+use super::plan::{Identities, LostResponse, MicroStep};
+use super::planted_bugs::Bug;
 use super::random::mix;
-use super::reached::of_result;
 use super::slot::Job;
 use super::versions::rules;
 use super::world::{Step, WorkerStep, World};
 
 /// The next micro-step of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
+pub(crate) enum TxnStage {
     Begin,
     Produce(usize),
     Check,
     Offsets,
     Commit,
     Abort(AbortCause),
-    /// The commit is on its way; this becomes of its verdict.
+    /// The commit is in flight.
     Sent,
 }
 
-impl Stage {
-    const fn micro(&self) -> Micro {
+impl TxnStage {
+    const fn micro(&self) -> MicroStep {
         match self {
-            Self::Begin => Micro::Begin,
-            Self::Produce(_) => Micro::Produce,
-            Self::Check => Micro::Check,
-            Self::Offsets => Micro::Offsets,
-            Self::Commit => Micro::Commit,
-            Self::Abort(_) => Micro::Abort,
-            Self::Sent => Micro::Verdict,
+            Self::Begin => MicroStep::Begin,
+            Self::Produce(_) => MicroStep::Produce,
+            Self::Check => MicroStep::Check,
+            Self::Offsets => MicroStep::Offsets,
+            Self::Commit => MicroStep::Commit,
+            Self::Abort(_) => MicroStep::Abort,
+            Self::Sent => MicroStep::Verdict,
         }
     }
 }
 
-/// A commit on its way to the broker; it arrives whether its sender lives or not.
+/// A commit in flight to the broker. It arrives even if its sender has died.
 #[derive(Clone, Debug)]
 pub(crate) struct SentCommit {
     process: Process,
@@ -58,11 +59,11 @@ pub(crate) struct SentCommit {
     reply: Reply,
     /// The tasks it is for.
     tasks: Vec<(i32, Epoch)>,
-    /// What its sender goes by.
+    /// The sender's policy.
     policy: Arc<Policy>,
 }
 
-/// Whether the client hears how its commit ended.
+/// Whether the client receives the result of its commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reply {
     Heard,
@@ -93,15 +94,15 @@ impl World {
             turn,
             membership: worker.membership,
             begun: self.now,
-            stage: Stage::Begin,
+            stage: TxnStage::Begin,
             stale: false,
             stored: Vec::new(),
             offsets_taken: false,
         });
-        self.next_stage(slot, Stage::Begin);
+        self.next_stage(slot, TxnStage::Begin);
     }
 
-    pub(crate) fn next_stage(&mut self, slot: usize, stage: Stage) {
+    pub(crate) fn next_stage(&mut self, slot: usize, stage: TxnStage) {
         if let Some(job) = &mut self.slots[slot].job {
             job.stage = stage;
         }
@@ -117,7 +118,7 @@ impl World {
         if self.holds(slot, stage.micro(), || WorkerStep::Transactor) {
             return;
         }
-        // A strike may have turned the transaction towards its abort.
+        // A fault may have switched the transaction to aborting.
         let Some(job) = &self.slots[slot].job else {
             return;
         };
@@ -127,16 +128,16 @@ impl World {
             return;
         }
         match stage {
-            Stage::Begin => self.begin(slot),
-            Stage::Produce(index) => self.produce(slot, index),
-            Stage::Check => self.check_epochs(slot),
-            Stage::Offsets => self.send_offsets(slot),
-            Stage::Commit => {
+            TxnStage::Begin => self.begin(slot),
+            TxnStage::Produce(index) => self.produce(slot, index),
+            TxnStage::Check => self.check_epochs(slot),
+            TxnStage::Offsets => self.send_offsets(slot),
+            TxnStage::Commit => {
                 let lost = self.slots[slot].lose_verdict.take();
                 self.send_commit(slot, lost);
             }
-            Stage::Abort(cause) => self.abort(slot, cause),
-            Stage::Sent => {}
+            TxnStage::Abort(cause) => self.abort(slot, cause),
+            TxnStage::Sent => {}
         }
     }
 
@@ -144,7 +145,7 @@ impl World {
         self.slots[slot]
             .job
             .as_ref()
-            .expect("a transaction in hand")
+            .expect("a transaction is in progress")
     }
 
     fn begin(&mut self, slot: usize) {
@@ -168,15 +169,15 @@ impl World {
             let detail = "still away".to_owned();
             return self.next_stage(
                 slot,
-                Stage::Abort(AbortCause::Unwritable { target, detail }),
+                TxnStage::Abort(AbortCause::Unwritable { target, detail }),
             );
         }
         if let Some(job) = &mut self.slots[slot].job {
             job.begun = self.now;
         }
         let first = match self.bug {
-            Some(Bug::CommitBeforeProduce) => Stage::Check,
-            Some(_) | None => Stage::Produce(0),
+            Some(Bug::CommitBeforeProduce) => TxnStage::Check,
+            Some(_) | None => TxnStage::Produce(0),
         };
         self.next_stage(slot, first);
     }
@@ -184,7 +185,7 @@ impl World {
     fn produce(&mut self, slot: usize, index: usize) {
         let job = self.job(slot);
         let Some(write) = job.transaction.writes.get(index).cloned() else {
-            return self.next_stage(slot, Stage::Check);
+            return self.next_stage(slot, TxnStage::Check);
         };
         let turn = job.turn;
         let (place, record) = self.to_send(slot, &write);
@@ -199,27 +200,28 @@ impl World {
         };
         if let Some(cause) = failed {
             if self.bug == Some(Bug::SendErrorSwallowed) {
-                return self.next_stage(slot, Stage::Produce(index + 1));
+                return self.next_stage(slot, TxnStage::Produce(index + 1));
             }
-            return self.next_stage(slot, Stage::Abort(cause));
+            return self.next_stage(slot, TxnStage::Abort(cause));
         }
         if self.bug.is_some_and(|bug| bug.puts_outside(&write)) {
             self.cluster.append_plain(place, record);
-            return self.next_stage(slot, Stage::Produce(index + 1));
+            return self.next_stage(slot, TxnStage::Produce(index + 1));
         }
         let producer = self.producer(slot, turn);
         match self.cluster.append(producer, place, record) {
             Ok(serial) => {
                 self.note_stored(slot, index, place);
                 self.broker_began(slot, serial);
-                self.next_stage(slot, Stage::Produce(index + 1));
+                self.next_stage(slot, TxnStage::Produce(index + 1));
             }
-            // The client itself says Ok to sends of a fenced producer; the end will tell.
+            // The client accepts sends of a fenced producer. The error appears when the transaction
+            // ends.
             Err(refusal) => self.refused(slot, refusal),
         }
     }
 
-    pub(crate) fn to_send(&self, slot: usize, write: &Write) -> (Place, Record) {
+    pub(crate) fn to_send(&self, slot: usize, write: &Write) -> (TopicPartition, Record) {
         let partition = match write.target {
             Target::Output | Target::Named(_) | Target::StaleOutput => {
                 let word = write.key.iter().flat_map(|key| key.iter());
@@ -253,7 +255,7 @@ impl World {
             decoded: None,
         };
         (
-            Place {
+            TopicPartition {
                 topic: Topic::from(write.target),
                 partition,
             },
@@ -261,15 +263,15 @@ impl World {
         )
     }
 
-    /// The broker knows of the transaction since now or before: it will give it up when it gets too old.
-    fn broker_began(&mut self, slot: usize, serial: Serial) {
+    /// Notes that the broker knows the transaction, and will abort it when it times out.
+    fn broker_began(&mut self, slot: usize, serial: TxnNumber) {
         let txn = self.cluster.transactions.of(serial);
         if txn.writes.len() + usize::from(!txn.offsets.is_empty()) == 1 {
             let check = self.random.millis(0, 500);
             let wait = self.plan.policy.flow.transaction_timeout + check;
             self.after(wait, Step::TransactionTimeout(serial));
             let open = self.cluster.transactions.open_of(slot);
-            // Of two workers with one identity each may have one open.
+            // Two workers with the same transactional ids may each have one open.
             if self.plan.identities == Identities::Each {
                 let checked = self.checker.transaction_begun(slot, open);
                 self.check(checked);
@@ -288,9 +290,9 @@ impl World {
             job.stale = stale;
         }
         if stale && self.bug != Some(Bug::EpochUnchecked) {
-            return self.next_stage(slot, Stage::Abort(passing("a task was lost meanwhile")));
+            return self.next_stage(slot, TxnStage::Abort(passing("a task was lost meanwhile")));
         }
-        self.next_stage(slot, Stage::Offsets);
+        self.next_stage(slot, TxnStage::Offsets);
     }
 
     fn send_offsets(&mut self, slot: usize) {
@@ -301,7 +303,7 @@ impl World {
             Some(_) | None => job.membership,
         };
         if membership.is_none() && self.bug != Some(Bug::LaneMetadata) {
-            return self.next_stage(slot, Stage::Abort(passing("no member of the group")));
+            return self.next_stage(slot, TxnStage::Abort(passing("no member of the group")));
         }
         let mut offsets = Vec::new();
         for task in &job.transaction.tasks {
@@ -311,7 +313,11 @@ impl World {
                 } else {
                     String::new()
                 };
-                offsets.push((Place::lane(*lane, task.partition.0), offset.0, metadata));
+                offsets.push((
+                    TopicPartition::lane(*lane, task.partition.0),
+                    offset.0,
+                    metadata,
+                ));
             }
         }
         let (turn, stale) = (job.turn, job.stale);
@@ -321,7 +327,8 @@ impl World {
             .iter()
             .map(|task| task.partition.0)
             .collect();
-        // A task that was lost after the check may still be taken; one that has a new epoch since may not.
+        // The broker may still accept a task that was lost after the check, but not one that has a
+        // new epoch since then.
         let epochs = &self.slots[slot].epochs;
         let is_newer = |task: &TaskCommit| {
             epochs
@@ -339,7 +346,7 @@ impl World {
                 if let Some(job) = &mut self.slots[slot].job {
                     job.offsets_taken = true;
                 }
-                self.next_stage(slot, Stage::Commit);
+                self.next_stage(slot, TxnStage::Commit);
             }
             Err(refusal) => self.refused(slot, refusal),
         }
@@ -359,7 +366,7 @@ impl World {
         Ok(())
     }
 
-    /// The broker refused a step before the commit.
+    /// Handles the broker's rejection of a step before the commit.
     fn refused(&mut self, slot: usize, refusal: Refusal) {
         match refusal {
             Refusal::Fenced => self.fenced(slot),
@@ -367,23 +374,23 @@ impl World {
                 self.worker_after(slot, Duration::from_millis(20), WorkerStep::Transactor);
             }
             Refusal::Group(reason) => {
-                self.next_stage(slot, Stage::Abort(passing(&format!("{reason:?}"))));
+                self.next_stage(slot, TxnStage::Abort(passing(&format!("{reason:?}"))));
             }
         }
     }
 
-    /// Sends the commit. Its verdict arrives on its own, or never.
-    pub(crate) fn send_commit(&mut self, slot: usize, lost: Option<LostVerdict>) {
+    /// Sends the commit. Its response arrives as a separate step, or never.
+    pub(crate) fn send_commit(&mut self, slot: usize, lost: Option<LostResponse>) {
         let turn = self.job(slot).turn;
         let process = self.slots[slot].process();
         let (_, epoch) = self.producer(slot, turn);
         let way = self.latency();
         let sent = match lost {
             None => vec![(way, Reply::Heard)],
-            Some(LostVerdict::ReplyLost) => vec![(way, Reply::Lost)],
-            Some(LostVerdict::RequestLost) => Vec::new(),
-            Some(LostVerdict::RequestLate(late)) => vec![(way + late, Reply::Lost)],
-            Some(LostVerdict::Repeated(later)) => {
+            Some(LostResponse::ReplyLost) => vec![(way, Reply::Lost)],
+            Some(LostResponse::RequestLost) => Vec::new(),
+            Some(LostResponse::RequestLate(late)) => vec![(way + late, Reply::Lost)],
+            Some(LostResponse::Repeated(later)) => {
                 vec![(way, Reply::Lost), (way + later, Reply::Heard)]
             }
         };
@@ -401,9 +408,9 @@ impl World {
             .map(|machine| Arc::clone(machine.policy()));
         let policy = policy.unwrap_or_else(|| Arc::clone(&self.plan.policy));
         if let Some(job) = &mut self.slots[slot].job {
-            job.stage = Stage::Sent;
+            job.stage = TxnStage::Sent;
         }
-        self.say(format_args!("w{slot} sends its commit, {lost:?}"));
+        self.log_line(format_args!("w{slot} sends its commit, {lost:?}"));
         for (wait, reply) in sent {
             let (tasks, policy) = (tasks.clone(), Arc::clone(&policy));
             let commit = SentCommit {
@@ -441,14 +448,14 @@ impl World {
             ref policy,
         } = commit;
         let id = self.slots[slot].id(turn);
-        let ended = self.cluster.end((id, epoch), Ending::Committed);
+        let ended = self.cluster.end((id, epoch), TxnEnd::Committed);
         let back = self.latency();
         match ended {
             Ok(Some(serial)) => {
-                self.ended(serial, Ending::Committed);
+                self.ended(serial, TxnEnd::Committed);
                 self.counts.commits += 1;
                 let skew = self.slots[slot].largest_skew(Duration::ZERO);
-                let by = Author {
+                let by = CommitAuthor {
                     now: self.now,
                     process: commit.process,
                     tasks,
@@ -457,15 +464,15 @@ impl World {
                 };
                 let checked = self.checker.committed(&self.cluster, serial, &by);
                 self.check(checked);
-                self.notice_letters(serial);
+                self.react_to_dead_letters(serial);
                 if reply == Reply::Heard {
                     let step = WorkerStep::Verdict(Some(serial));
                     self.after(back, Step::Worker { slot, life, step });
                 }
             }
             Ok(None) => {
-                // Sent again after it was carried out: the broker says the same once more.
-                self.say(format_args!("commit of w{slot} is repeated"));
+                // The commit was resent after it took effect, so the broker repeats its response.
+                self.log_line(format_args!("commit of w{slot} is repeated"));
                 if reply == Reply::Heard {
                     self.after(
                         back,
@@ -478,7 +485,7 @@ impl World {
                 }
             }
             Err(refusal) => {
-                self.say(format_args!("commit of w{slot} is refused, {refusal:?}"));
+                self.log_line(format_args!("commit of w{slot} is refused, {refusal:?}"));
                 if reply == Reply::Heard {
                     self.after(
                         back,
@@ -493,23 +500,23 @@ impl World {
         }
     }
 
-    /// A transaction was decided: its markers follow one by one.
-    pub(crate) fn ended(&mut self, serial: Serial, ending: Ending) {
-        if ending == Ending::Aborted {
+    /// Schedules the markers of a decided transaction, one by one.
+    pub(crate) fn ended(&mut self, serial: TxnNumber, ending: TxnEnd) {
+        if ending == TxnEnd::Aborted {
             self.counts.aborts += 1;
             if self.bug == Some(Bug::AbortedVisible) {
                 self.cluster.reveal(serial);
             }
-            let checked = self.checker.cut(&self.cluster);
+            let checked = self.checker.check_conservation(&self.cluster);
             self.check(checked);
         }
-        self.say(format_args!("{serial:?} is {ending:?}"));
+        self.log_line(format_args!("{serial:?} is {ending:?}"));
         let (places, has_offsets) = self.cluster.unmarked(serial);
         let slowest = if self.random.chance(5) { 300 } else { 3 };
         for place in places {
             let mut wait = self.random.millis(0, slowest);
             if place.topic == Topic::State && rules(&self.plan.policy.order).is_some() {
-                // Whoever takes a task over meets what it is to wait for.
+                // Slow markers make a task's new owner run into the pending transaction.
                 wait *= 30;
             }
             self.after(wait, Step::Marker(serial, place));
@@ -520,18 +527,18 @@ impl World {
         }
     }
 
-    pub(crate) fn time_out(&mut self, serial: Serial) {
+    pub(crate) fn time_out(&mut self, serial: TxnNumber) {
         if self.cluster.time_out(serial) {
-            self.say(format_args!("{serial:?} is given up by the broker"));
-            self.ended(serial, Ending::Aborted);
+            self.log_line(format_args!("{serial:?} times out at the broker"));
+            self.ended(serial, TxnEnd::Aborted);
         }
     }
 
-    pub(crate) fn hear_verdict(&mut self, slot: usize, serial: Option<Serial>) {
+    pub(crate) fn receive_commit_result(&mut self, slot: usize, serial: Option<TxnNumber>) {
         if self.slots[slot].job.is_none() {
             return;
         }
-        if self.holds(slot, Micro::Verdict, || WorkerStep::Verdict(serial)) {
+        if self.holds(slot, MicroStep::Verdict, || WorkerStep::Verdict(serial)) {
             return;
         }
         let wait = self.random.millis(0, 1);
@@ -541,10 +548,10 @@ impl World {
     fn abort(&mut self, slot: usize, cause: AbortCause) {
         let turn = self.job(slot).turn;
         let producer = self.producer(slot, turn);
-        match self.cluster.end(producer, Ending::Aborted) {
+        match self.cluster.end(producer, TxnEnd::Aborted) {
             Ok(serial) => {
                 if let Some(serial) = serial {
-                    self.ended(serial, Ending::Aborted);
+                    self.ended(serial, TxnEnd::Aborted);
                 }
                 let wait = self.latency();
                 let result = TransactionResult::Aborted(cause);
@@ -558,7 +565,9 @@ impl World {
         if self.slots[slot].job.is_none() {
             return;
         }
-        if self.holds(slot, Micro::Answer, || WorkerStep::Answer(result.clone())) {
+        if self.holds(slot, MicroStep::Answer, || {
+            WorkerStep::Answer(result.clone())
+        }) {
             return;
         }
         let Some(job) = self.slots[slot].job.take() else {

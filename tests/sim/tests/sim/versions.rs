@@ -1,4 +1,5 @@
-//! Pipelines with a guard: which plans have one, what versions their source has, and what a worker finds of them.
+//! Guarded pipelines: which plans have a guard, the versions of their source records, and the
+//! versions that a worker restores.
 
 use std::time::Duration;
 
@@ -12,18 +13,18 @@ use redrive_core::state::{Applied, Keys, StateEntry};
 use redrive_core::time::Timestamp;
 
 use super::cluster::log::Isolation;
-use super::cluster::{Place, Topic};
-use super::holding::{holding, spoil};
+use super::cluster::{Topic, TopicPartition};
+use super::held_records::{apply_bug, holding};
 use super::lineage;
 use super::plan::Fault;
-use super::planted::Bug;
+use super::planted_bugs::Bug;
 use super::random::{Random, mix};
 use super::world::World;
 
 /// The header with the version.
 pub(crate) const VERSION: &str = "rev";
 
-/// The order of a seed's pipeline. Drawn apart, so that whatever else a seed decides stays.
+/// The order policy of a seed. Uses its own random stream, so the rest of the plan does not change.
 pub(crate) fn order(seed: u64) -> OrderPolicy {
     let mut random = Random::new(mix(seed ^ 0x7e57));
     if !random.chance(40) {
@@ -52,7 +53,7 @@ pub(crate) fn order(seed: u64) -> OrderPolicy {
     )
 }
 
-/// Times in which no stale record can be put aside. Drawn apart, as the order is.
+/// Periods in which the stale topic is unwritable. Uses its own random stream.
 pub(crate) fn faults(seed: u64, order: &OrderPolicy, until: Duration) -> Vec<(Duration, Fault)> {
     let mut random = Random::new(mix(seed ^ 0x7e58));
     if order.stale_output().is_none() {
@@ -70,7 +71,7 @@ pub(crate) fn faults(seed: u64, order: &OrderPolicy, until: Duration) -> Vec<(Du
         .collect()
 }
 
-/// The key of a record's order; `None` where it has none.
+/// The ordering key of a record, if it has one.
 pub(crate) fn order_key(order: &OrderPolicy, record: &Record) -> Option<Vec<u8>> {
     match order.key {
         OrderKey::Record => record.key.as_ref().map(|key| key.to_vec()),
@@ -79,7 +80,7 @@ pub(crate) fn order_key(order: &OrderPolicy, record: &Record) -> Option<Vec<u8>>
     }
 }
 
-/// The rules of a guarded pipeline.
+/// The settings of a guarded pipeline.
 pub(crate) fn rules(order: &OrderPolicy) -> Option<&Latest> {
     match &order.guard {
         Guard::Latest(rules) => Some(rules),
@@ -87,7 +88,8 @@ pub(crate) fn rules(order: &OrderPolicy) -> Option<&Latest> {
     }
 }
 
-/// Gives a source record a version: rising, but some come late, some twice, with the same value or another, some have none.
+/// Gives a source record a version. Versions rise, but some come late, some come twice with the
+/// same or another value, and some records have none.
 pub(crate) fn add(record: &mut Record, random: &mut Random, now: Timestamp) {
     let version = now.as_millis() / 400 + random.below(6) as i64;
     if random.chance(30) && record.value.is_some() {
@@ -104,7 +106,7 @@ pub(crate) fn add(record: &mut Record, random: &mut Random, now: Timestamp) {
     });
 }
 
-/// The version that a source record says it has.
+/// The version that a source record declares.
 pub(crate) fn version_of(record: &Record) -> Option<i64> {
     let header = record
         .headers
@@ -117,12 +119,12 @@ pub(crate) fn version_of(record: &Record) -> Option<i64> {
         .ok()
 }
 
-/// The version of a copy: what was settled when it was admitted, else what it says itself.
+/// The version of a copy: the one fixed at admission, or else the one it declares.
 pub(crate) fn version_of_copy(record: &Record) -> Option<i64> {
     lineage::number(&record.headers, "redrive-version").or_else(|| version_of(record))
 }
 
-/// What a record of the state topic says of a key.
+/// Decodes the applied version of a key from a state entry.
 pub(crate) fn applied_in(record: &Record) -> Option<(Vec<u8>, Option<Applied<'_>>)> {
     match StateEntry::read(record.key.as_deref(), record.value.as_deref()) {
         Ok(StateEntry::Applied { key, applied }) => Some((key.to_vec(), applied)),
@@ -132,13 +134,13 @@ pub(crate) fn applied_in(record: &Record) -> Option<(Vec<u8>, Option<Applied<'_>
 }
 
 impl World {
-    /// Takes what waits in the tiers of a task for applied.
-    fn take_for_applied(&self, partition: i32, versions: &mut VersionTable) {
+    /// Treats the records that wait in a task's tiers as applied.
+    fn treat_waiting_as_applied(&self, partition: i32, versions: &mut VersionTable) {
         let tiers = self
             .cluster
             .lanes()
             .filter(|lane| matches!(lane, Lane::Tier(_)));
-        for place in tiers.map(|lane| Place::lane(lane, partition)) {
+        for place in tiers.map(|lane| TopicPartition::lane(lane, partition)) {
             let from = self
                 .cluster
                 .committed(place)
@@ -169,14 +171,14 @@ impl World {
 
     /// Whether the state of a task can be read to its end now.
     pub(crate) fn state_is_stable(&self, partition: i32) -> bool {
-        let log = self.cluster.log(Place {
+        let log = self.cluster.log(TopicPartition {
             topic: Topic::State,
             partition,
         });
         log.last_stable() == log.end() || self.bug == Some(Bug::StateReadToLastStable)
     }
 
-    /// What a task's new owner reads of its keys.
+    /// The key state that a task's new owner restores.
     pub(crate) fn keys(&mut self, slot: usize, partition: i32) -> Option<Box<Keys>> {
         let order = &self.plan.policy.order;
         if !order.keeps_state() {
@@ -193,7 +195,7 @@ impl World {
         };
         let mut keys = Keys::new(KeyHasher::new(self.plan.seed), order);
         for record in self.cluster.read(
-            Place {
+            TopicPartition {
                 topic: Topic::State,
                 partition,
             },
@@ -210,9 +212,9 @@ impl World {
             assert!(taken.is_ok() && keys.unreadable().is_none(), "{record:?}");
         }
         if self.bug == Some(Bug::FailedVersions) {
-            self.take_for_applied(partition, &mut keys.versions);
+            self.treat_waiting_as_applied(partition, &mut keys.versions);
         }
-        spoil(&mut keys, self.bug);
+        apply_bug(&mut keys, self.bug);
         let keys = Box::new(keys);
         self.slots[slot].kept.insert(partition, keys.clone());
         Some(keys)

@@ -1,4 +1,4 @@
-//! The simulated world: one agenda in virtual time, the cluster, the workers, the checks after every step.
+//! The simulated world: an event queue in virtual time, the cluster, the workers and the checker.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,26 +12,26 @@ use redrive_core::record::Record;
 use redrive_core::time::Timestamp;
 
 use super::checker::Checker;
-use super::cluster::group::{MemberId, Shuffle};
+use super::cluster::group::{AssignmentStrategy, MemberId};
 use super::cluster::log::Isolation;
-use super::cluster::transactions::{Ending, ProducerEpoch, Serial, TransactionalId};
-use super::cluster::{Cluster, Place};
-use super::dependency::Dependency;
-use super::holding::Counters;
-use super::machine::describe;
-use super::operating::Aim;
-use super::plan::{Fault, Identities, Micro, Plan};
-use super::planted::Bug;
+use super::cluster::transactions::{ProducerEpoch, TransactionalId, TxnEnd, TxnNumber};
+use super::cluster::{Cluster, TopicPartition};
+use super::coverage::{Reached, Situation};
+use super::downstream::Downstream;
+use super::engine::describe;
+use super::held_records::Counters;
+use super::operators::OperatorTarget;
+use super::plan::{Fault, Identities, MicroStep, Plan};
+use super::planted_bugs::Bug;
 use super::random::{Random, mix};
-use super::reached::{Reached, Situation};
 use super::run::Counts;
-use super::slot::{Doubt, Slot};
+use super::slot::{ReadBackJob, Slot};
 use super::source;
-use super::source::Mood;
+use super::source::HandlerHealth;
 use super::trace::Trace;
 use super::transactor::SentCommit;
 
-/// What is going to happen.
+/// A scheduled step.
 #[derive(Debug)]
 pub(crate) enum Step {
     Fault(Fault),
@@ -39,13 +39,13 @@ pub(crate) enum Step {
     Writable(Target),
     Accepted(Target),
     Mood,
-    SourceRecord(Place, Box<Record>),
-    Request(Place, Box<Record>),
-    Operate(Aim),
-    ForeignEnds(Serial, Ending),
-    Marker(Serial, Place),
-    SettleOffsets(Serial),
-    TransactionTimeout(Serial),
+    SourceRecord(TopicPartition, Box<Record>),
+    Request(TopicPartition, Box<Record>),
+    Operate(OperatorTarget),
+    ForeignEnds(TxnNumber, TxnEnd),
+    Marker(TxnNumber, TopicPartition),
+    SettleOffsets(TxnNumber),
+    TransactionTimeout(TxnNumber),
     EndArrives(SentCommit),
     SessionCheck(MemberId),
     RebalanceTimeout(u32),
@@ -59,7 +59,7 @@ pub(crate) enum Step {
     },
 }
 
-/// What is going to happen inside one process; void once that is dead.
+/// A scheduled step of one process. It is ignored if that process has died.
 #[derive(Debug)]
 pub(crate) enum WorkerStep {
     Initialised,
@@ -71,12 +71,12 @@ pub(crate) enum WorkerStep {
     Work,
     Tick(u64),
     Transactor,
-    Verdict(Option<Serial>),
+    Verdict(Option<TxnNumber>),
     FencedAfterSend,
     Answer(TransactionResult),
     Renewed(usize),
-    ReadBack(Doubt),
-    ReadMarks(Doubt),
+    ReadBack(ReadBackJob),
+    ReadMarks(ReadBackJob),
     Restore(i32, Epoch),
     ReadCases(Partition, Epoch),
     FetchReady(i32, Epoch, Lane),
@@ -84,23 +84,24 @@ pub(crate) enum WorkerStep {
     HandlerEnds(DeliveryId, Box<Outcome>),
 }
 
-/// What is counted behind the committed offsets.
+/// What the lag counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Behind {
-    /// All offsets, ends of transactions included, as Kafka's own tools count.
+pub(crate) enum LagUnit {
+    /// All offsets, including transaction markers, as Kafka's own tools count.
     Offsets,
-    /// Records that a reader could still read. Whoever was thrown out of the group may leave ends of transactions behind it.
+    /// Only records that a consumer could read. An evicted worker may leave transaction markers
+    /// behind.
     Records,
 }
 
-/// Whether anything still goes wrong.
+/// Whether faults are still injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Faults {
     Strike,
     Over,
 }
 
-/// Everything there is.
+/// The whole state of a simulation.
 pub(crate) struct World {
     pub(crate) now: Duration,
     order: u64,
@@ -111,24 +112,24 @@ pub(crate) struct World {
     pub(crate) cluster: Cluster,
     pub(crate) slots: Vec<Slot>,
     pub(crate) checker: Checker,
-    pub(crate) dependency: Dependency,
+    pub(crate) dependency: Downstream,
     pub(crate) trace: Trace,
     pub(crate) counts: Counts,
     pub(crate) reached: Reached,
     pub(crate) stalled_until: Duration,
     pub(crate) unwritable: BTreeMap<Target, Duration>,
     pub(crate) refused: BTreeMap<Target, Duration>,
-    pub(crate) mood: (Mood, Duration),
-    /// The versions of counted keys, and what draws them.
+    pub(crate) mood: (HandlerHealth, Duration),
+    /// The version counters of the keys, and their random stream.
     pub(crate) counters: (Counters, Random),
-    /// The next assignment deals everything out anew.
-    pub(crate) shuffle: Shuffle,
+    /// How the next rebalance assigns partitions.
+    pub(crate) shuffle: AssignmentStrategy,
     pub(crate) faults: Faults,
     pub(crate) closing: bool,
-    /// Workers that ended since another one has their identity.
-    pub(crate) twins_ended: usize,
-    /// Since when every task that can answer has been asked, with nothing else of it going on.
-    pub(crate) besieged: Option<Duration>,
+    /// The number of workers that exited because of a duplicate instance.
+    pub(crate) duplicates_exited: usize,
+    /// When the tasks were blocked in order to test that they still respond to requests.
+    pub(crate) blocked_since: Option<Duration>,
     seen_version: u64,
     pub(crate) breach: Option<Breach>,
 }
@@ -145,20 +146,20 @@ impl World {
             cluster: Cluster::new(plan.partitions, tiers),
             slots: (0..plan.workers).map(Slot::new).collect(),
             checker: Checker::new(&plan),
-            dependency: Dependency::default(),
+            dependency: Downstream::default(),
             trace: Trace::new(lines),
             counts: Counts::default(),
             reached: Reached::new(),
             stalled_until: Duration::ZERO,
             unwritable: BTreeMap::new(),
             refused: BTreeMap::new(),
-            mood: (Mood::Well, Duration::ZERO),
+            mood: (HandlerHealth::Well, Duration::ZERO),
             counters: (Counters::default(), Random::new(mix(plan.seed ^ 0xc0))),
-            shuffle: Shuffle::Sticky,
+            shuffle: AssignmentStrategy::Sticky,
             faults: Faults::Strike,
             closing: false,
-            twins_ended: 0,
-            besieged: None,
+            duplicates_exited: 0,
+            blocked_since: None,
             seen_version: 0,
             breach: None,
             plan,
@@ -166,18 +167,18 @@ impl World {
         if world.plan.identities == Identities::Twins {
             world.slots.iter_mut().for_each(|slot| slot.identity = 0);
         }
-        world.open_agenda();
-        world.call_operators();
+        world.schedule_plan();
+        world.schedule_operators();
         world
     }
 
-    fn open_agenda(&mut self) {
+    fn schedule_plan(&mut self) {
         for slot in 0..self.slots.len() {
             let at = self.random.millis(0, 2_000);
             self.schedule(at, Step::Start(slot));
         }
         if self.plan.has_history {
-            // Another program has committed offsets of the source with this group.
+            // Another application has committed source offsets with this group.
             (0..self.plan.partitions).for_each(|partition| self.cluster.commit_before(partition));
         }
         for (at, fault) in self.plan.faults.clone() {
@@ -185,7 +186,7 @@ impl World {
         }
         let end = self.plan.faults_end;
         self.schedule(end, Step::FaultsEnd);
-        // Twins must have something to do when nothing strikes any more, too.
+        // Duplicate instances must still have work after the last fault.
         let last = match self.plan.identities {
             Identities::Each => end,
             Identities::Twins => end + Duration::from_secs(60),
@@ -195,21 +196,24 @@ impl World {
                 let at = self.random.time(Duration::ZERO, last);
                 let timestamp = Slot::new(0).wall(at);
                 let record = source::record(&self.plan, &mut self.random, timestamp);
-                let place = Place::lane(Lane::Source, partition);
+                let place = TopicPartition::lane(Lane::Source, partition);
                 self.schedule(at, Step::SourceRecord(place, Box::new(record)));
             }
         }
         for (at, partition, record) in self.plan.requests.clone() {
             self.schedule(
                 at,
-                Step::Request(Place::lane(Lane::Control, partition), Box::new(record)),
+                Step::Request(
+                    TopicPartition::lane(Lane::Control, partition),
+                    Box::new(record),
+                ),
             );
         }
-        for _ in 0..self.plan.strangers {
+        for _ in 0..self.plan.external_records {
             let lane = Lane::Tier(TierIndex::at(
                 self.random.index(self.plan.policy.ladder.delays.len()),
             ));
-            let place = Place::lane(
+            let place = TopicPartition::lane(
                 lane,
                 self.random.index(self.plan.partitions as usize) as i32,
             );
@@ -229,24 +233,24 @@ impl World {
         self.schedule(self.now + wait, step);
     }
 
-    /// Something in this worker's process, after a while.
+    /// Schedules a step in this worker's process.
     pub(crate) fn worker_after(&mut self, slot: usize, wait: Duration, step: WorkerStep) {
         let life = self.slots[slot].life;
         self.after(wait, Step::Worker { slot, life, step });
     }
 
-    pub(crate) fn say(&mut self, text: std::fmt::Arguments<'_>) {
-        self.trace.say(self.now, text);
+    pub(crate) fn log_line(&mut self, text: std::fmt::Arguments<'_>) {
+        self.trace.log_line(self.now, text);
     }
 
-    /// Keeps the first breach.
+    /// Keeps the first violation.
     pub(crate) fn check(&mut self, result: Result<(), Breach>) {
         if let Err(breach) = result {
             self.breach.get_or_insert(breach);
         }
     }
 
-    /// Takes the next step; false where there is none.
+    /// Runs the next step. Returns false if there is none.
     pub(crate) fn step(&mut self) -> bool {
         let Some(((at, _), step)) = self.agenda.pop_first() else {
             return false;
@@ -254,7 +258,7 @@ impl World {
         self.now = at;
         match step {
             Step::Worker { slot, life, step } => self.worker_step(slot, life, step),
-            Step::Fault(fault) => self.strike_fault(fault),
+            Step::Fault(fault) => self.inject_fault(fault),
             Step::FaultsEnd => self.end_faults(),
             Step::Writable(target) => {
                 self.unwritable
@@ -265,7 +269,7 @@ impl World {
                 .retain(|known, until| *known != target || *until > at),
             Step::Mood => {
                 if self.mood.1 <= at {
-                    self.mood = (Mood::Well, at);
+                    self.mood = (HandlerHealth::Well, at);
                 }
             }
             Step::SourceRecord(place, record) => self.write_source(place, *record),
@@ -300,7 +304,7 @@ impl World {
             WorkerStep::Initialised => self.initialised(slot),
             WorkerStep::Enter => self.enter_group(slot),
             WorkerStep::Join(member) => self.join_group(slot, member),
-            WorkerStep::News(member) => self.hear_news(slot, member),
+            WorkerStep::News(member) => self.receive_assignment(slot, member),
             WorkerStep::Heartbeat(member) => self.heartbeat(slot, member),
             WorkerStep::Deliver(event) => self.feed(slot, *event),
             WorkerStep::Work => self.work(slot),
@@ -310,7 +314,7 @@ impl World {
                 }
             }
             WorkerStep::Transactor => self.transactor_step(slot),
-            WorkerStep::Verdict(serial) => self.hear_verdict(slot, serial),
+            WorkerStep::Verdict(serial) => self.receive_commit_result(slot, serial),
             WorkerStep::FencedAfterSend => self.finish_job(slot, TransactionResult::Unknown),
             WorkerStep::Answer(result) => self.finish_job(slot, result),
             WorkerStep::Renewed(turn) => self.renewed(slot, turn),
@@ -330,7 +334,7 @@ impl World {
         }
     }
 
-    /// Hands an event to the worker's thread, which takes one after another.
+    /// Queues an event for the worker's thread.
     pub(crate) fn feed(&mut self, slot: usize, event: Event) {
         let worker = &mut self.slots[slot];
         worker.inbox.push_back(event);
@@ -339,10 +343,10 @@ impl World {
         }
     }
 
-    /// Takes events from the inbox until it is empty or the thread is held.
+    /// Processes events until the inbox is empty or the thread is delayed.
     fn work(&mut self, slot: usize) {
         while !self.slots[slot].inbox.is_empty() {
-            if self.holds(slot, Micro::Event, || WorkerStep::Work) {
+            if self.holds(slot, MicroStep::Event, || WorkerStep::Work) {
                 return;
             }
             let Some(event) = self.slots[slot].inbox.front().cloned() else {
@@ -356,7 +360,7 @@ impl World {
         }
     }
 
-    /// Lets the worker's core take in an event and carries out what it asks for.
+    /// Passes an event to the worker's engine and executes the resulting actions.
     fn take(&mut self, slot: usize, event: Event) {
         if let Event::Fetched {
             partition,
@@ -371,7 +375,7 @@ impl World {
             self.checker
                 .records_seen(holding, *lane, offsets, (self.now, worker.skew()));
         }
-        self.say(format_args!("w{slot} <- {}", describe::event(&event)));
+        self.log_line(format_args!("w{slot} <- {}", describe::event(&event)));
         let clocks = self.slots[slot].clocks(self.now);
         if let Some(machine) = &mut self.slots[slot].machine {
             machine.handle(event, clocks);
@@ -385,9 +389,9 @@ impl World {
             else {
                 break;
             };
-            self.say(format_args!("w{slot} -> {}", describe::action(&action)));
+            self.log_line(format_args!("w{slot} -> {}", describe::action(&action)));
             self.act(slot, action);
-            let _ = self.struck(slot, Micro::Action);
+            let _ = self.struck(slot, MicroStep::Action);
             if self.slots[slot].life != life || self.breach.is_some() {
                 return;
             }
@@ -430,7 +434,7 @@ impl World {
                 epoch,
                 lane,
             } => self.find_end(slot, partition, epoch, lane),
-            Action::Sweep(_) => unreachable!("no order here forgets keys"),
+            Action::Sweep(_) => unreachable!("no simulated guard expires keys"),
             Action::Verify(delivery) => self.verify(slot, &delivery),
             Action::Recall {
                 partition,
@@ -454,7 +458,7 @@ impl World {
                     },
                 );
             }
-            Action::BeginAnew { .. } => self.nothing_is_lost(&action),
+            Action::BeginAnew { .. } => self.fail_on_reported_loss(&action),
             Action::Handle(delivery) => self.handle(slot, delivery),
             Action::Transact(transaction) => self.begin_job(slot, transaction),
             Action::ReadBack {
@@ -466,7 +470,7 @@ impl World {
                     .map(|partition| partition.0)
                     .collect();
                 let mark = self.slots[slot].doubtful_mark;
-                let doubt = Doubt {
+                let doubt = ReadBackJob {
                     transaction,
                     partitions,
                     mark,
@@ -482,11 +486,12 @@ impl World {
 
     fn stop(&mut self, slot: usize, reason: StopReason) {
         let after = match reason {
-            // What is cut off is cut off like a crash: the next process ends what is open.
+            // A drain that is cut off acts like a crash: the next process ends the open
+            // transaction.
             StopReason::Drained | StopReason::CutOff { .. } => self.slots[slot].restart,
             StopReason::TwinProcess { .. } => {
                 self.reached.insert(Situation::Twin);
-                self.twins_ended += 1;
+                self.duplicates_exited += 1;
                 Duration::from_secs(1)
             }
         };
@@ -502,7 +507,7 @@ impl World {
 
     /// Whether nothing is left to do: every record has its fate, nothing lags, no transaction is open.
     pub(crate) fn is_quiet(&self) -> bool {
-        self.is_done() && self.lag(Behind::Offsets) == 0
+        self.is_done() && self.lag(LagUnit::Offsets) == 0
     }
 
     fn is_done(&self) -> bool {
@@ -511,9 +516,9 @@ impl World {
             && !self.cluster.transactions.any_open()
     }
 
-    /// All workers are told to stop and stay down.
+    /// Shuts down all workers without restarting them.
     pub(crate) fn close(&mut self) {
-        self.say(format_args!("all workers are told to stop"));
+        self.log_line(format_args!("all workers shut down"));
         self.closing = true;
         for slot in 0..self.slots.len() {
             self.drain(slot, Duration::ZERO);
@@ -521,14 +526,15 @@ impl World {
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        let unread = self.lag(Behind::Records);
+        let unread = self.lag(LagUnit::Records);
         self.slots.iter().all(|slot| slot.machine.is_none()) && self.is_done() && unread == 0
     }
 
-    /// What lies behind the committed offsets.
-    pub(crate) fn lag(&self, what: Behind) -> i64 {
+    /// The lag behind the committed offsets.
+    pub(crate) fn lag(&self, what: LagUnit) -> i64 {
         let lanes = self.cluster.lanes().flat_map(|lane| {
-            (0..self.cluster.partitions()).map(move |partition| Place::lane(lane, partition))
+            (0..self.cluster.partitions())
+                .map(move |partition| TopicPartition::lane(lane, partition))
         });
         lanes
             .map(|place| {
@@ -537,8 +543,8 @@ impl World {
                     .committed(place)
                     .map_or(0, |committed| committed.offset);
                 match what {
-                    Behind::Offsets => self.cluster.log(place).end() - from,
-                    Behind::Records => self
+                    LagUnit::Offsets => self.cluster.log(place).end() - from,
+                    LagUnit::Records => self
                         .cluster
                         .read(place, from, usize::MAX, Isolation::Committed)
                         .len() as i64,
@@ -557,7 +563,7 @@ impl World {
         }
     }
 
-    /// The time now by this worker's calendar.
+    /// The current time on this worker's wall clock.
     pub(crate) fn wall(&self, slot: usize) -> Timestamp {
         self.slots[slot].wall(self.now)
     }
@@ -567,7 +573,7 @@ impl World {
         (worker.id(turn), worker.producers[turn])
     }
 
-    /// How long one step of the shell takes.
+    /// The duration of one runtime step.
     pub(crate) fn latency(&mut self) -> Duration {
         let base = Duration::from_micros(self.random.between(50, 1_500));
         let stalled = self.stalled_until.saturating_sub(self.now);

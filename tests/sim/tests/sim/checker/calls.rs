@@ -1,4 +1,5 @@
-//! The handler's calls: R3 (never early), R4 (attempts), R6 (results kept), R7 (bytes), R9 (one per key).
+//! Checks handler calls: R3 (never early), R4 (attempts), R6 (results kept), R7 (bytes), R9 (one
+//! per key).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,12 +12,12 @@ use redrive_core::position::{Epoch, Lane};
 
 use super::super::cluster::group::Process;
 use super::super::cluster::log::Stored;
-use super::super::cluster::{Cluster, Place, Topic};
-use super::super::holding::count;
-use super::super::lineage::{self, Root};
+use super::super::cluster::{Cluster, Topic, TopicPartition};
+use super::super::held_records::count;
+use super::super::lineage::{self, RecordOrigin};
 use super::super::slot::{Slot, true_millis};
 use super::copies::same_bytes;
-use super::{Author, Checker, Holding, broken};
+use super::{Checker, CommitAuthor, Ownership, broken};
 
 /// One delivery of one process.
 pub(super) type CallKey = (Process, i32, Lane, i64, Epoch);
@@ -26,20 +27,20 @@ pub(super) type CallKey = (Process, i32, Lane, i64, Epoch);
 pub(super) struct Call {
     executions: u32,
     pub(super) is_running: bool,
-    pub(super) answer: Option<Answer>,
+    pub(super) answer: Option<HandlerResponse>,
     key: Option<Vec<u8>>,
 }
 
-/// What the handler said last.
+/// The handler's latest response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum HandlerResponse {
     Done,
     Failed,
-    /// It failed to connect.
+    /// The connection failed.
     NotSent,
-    /// With a time before which it is of no use.
+    /// A failure with an earliest retry time.
     FailedUntil,
-    /// Asked, it said that it is not decided yet.
+    /// Verification reported that the result is still pending.
     Pending,
 }
 
@@ -60,7 +61,7 @@ impl Checker {
         let holding = (process, id.partition.0, id.epoch);
         self.calling.insert(holding);
         let origin = &delivery.envelope.origin;
-        let root = Root::new(
+        let root = RecordOrigin::new(
             origin.topic.as_str(),
             origin.partition.0.into(),
             origin.offset.0,
@@ -75,7 +76,7 @@ impl Checker {
             }
             (Lane::Held, None) => None,
             _ => {
-                let place = Place::lane(id.lane, id.partition.0);
+                let place = TopicPartition::lane(id.lane, id.partition.0);
                 let stored = cluster
                     .log(place)
                     .at(id.offset.0)
@@ -89,7 +90,7 @@ impl Checker {
         let Some(stored) = found else {
             return broken(
                 InvariantId::R1,
-                format!("handled a record that is none: {id:?}"),
+                format!("handled a record that does not exist: {id:?}"),
             );
         };
         let stored = &stored;
@@ -110,16 +111,16 @@ impl Checker {
         let envelope = &delivery.envelope;
         same_bytes(stored, &envelope.key, &envelope.value, &envelope.foreign)?;
         self.once(holding, process, delivery)?;
-        self.by_one_replay(holding, stored)?;
+        self.check_single_replay(holding, stored)?;
         self.one_per_key(holding, delivery)
     }
 
     fn never_early(
         &self,
         slot: &Slot,
-        holding: Holding,
+        holding: Ownership,
         lane: Lane,
-        place: Place,
+        place: TopicPartition,
         stored: &Stored,
         now: Duration,
     ) -> Result<(), Breach> {
@@ -130,10 +131,11 @@ impl Checker {
         let Some((seen_at, skew)) = self.seen.get(&(holding, lane, offset)).copied() else {
             return broken(
                 InvariantId::R1,
-                format!("handled a record that was not handed over: {place:?} {offset}"),
+                format!("handled a record that was never fetched: {place:?} {offset}"),
             );
         };
-        // All in true milliseconds, by the clock of the reader when it saw the record.
+        // All values are milliseconds of true time, converted with the reader's clock skew at the
+        // time it saw the record.
         let delay = delay.as_millis() as i64;
         let written = true_millis(stored.record.timestamp.as_millis(), skew);
         let lane_due = written.min(seen_at.as_millis() as i64) + delay;
@@ -161,13 +163,14 @@ impl Checker {
 
     fn once(
         &mut self,
-        holding: Holding,
+        holding: Ownership,
         process: Process,
         delivery: &Delivery,
     ) -> Result<(), Breach> {
         let id = delivery.id;
         let formed = self.formed.get(&(holding, id.lane)).copied().unwrap_or(0);
-        // One that a guard dropped for an output that was refused may be handled after all.
+        // A record that the guard dropped because of an output that the broker then rejected may
+        // still be handled.
         let first = self.policy.order.keeps_state()
             && self
                 .calls
@@ -176,7 +179,7 @@ impl Checker {
         if id.offset.0 < formed && first {
             self.formed.insert((holding, id.lane), id.offset.0);
         } else if id.offset.0 < formed {
-            let detail = format!("{id:?} is handled again after its transaction was formed");
+            let detail = format!("{id:?} is handled again after its transaction was built");
             return broken(InvariantId::R6, detail);
         }
         let call = self.calls.entry(key_of(process, id)).or_default();
@@ -185,9 +188,12 @@ impl Checker {
             .order
             .key_of(&delivery.envelope)
             .map(<[u8]>::to_vec);
-        // What fails behind a flood does not count.
+        // A failure during a flood does not count.
         if self.policy.limits.flood.is_some()
-            && matches!(call.answer, Some(Answer::Failed | Answer::NotSent))
+            && matches!(
+                call.answer,
+                Some(HandlerResponse::Failed | HandlerResponse::NotSent)
+            )
             && delivery.execution == call.executions
         {
             call.executions -= 1;
@@ -195,17 +201,18 @@ impl Checker {
                 (*of, *lane, *offset) != (holding, id.lane, id.offset.0)
             });
         }
-        // Where versions are counted, one that was handled is handled again behind another record of the version before it, whose
-        // first one is dead: its output was refused.
-        let again =
-            call.answer == Some(Answer::Done) && delivery.execution == 1 && !call.is_running;
+        // With contiguous versions, a handled record is handled again if the output of the
+        // preceding version was rejected and another record with that version replaces it.
+        let again = call.answer == Some(HandlerResponse::Done)
+            && delivery.execution == 1
+            && !call.is_running;
         if again && count(&self.policy.order).is_some() {
             (call.executions, call.answer) = (0, None);
         }
         if call.is_running {
             return broken(InvariantId::R9, format!("{id:?}: two executions at a time"));
         }
-        if delivery.execution != call.executions + 1 || call.answer == Some(Answer::Done) {
+        if delivery.execution != call.executions + 1 || call.answer == Some(HandlerResponse::Done) {
             let detail = format!("{id:?}: execution {} follows {call:?}", delivery.execution);
             return broken(InvariantId::R6, detail);
         }
@@ -221,7 +228,7 @@ impl Checker {
         Ok(())
     }
 
-    fn one_per_key(&mut self, holding: Holding, delivery: &Delivery) -> Result<(), Breach> {
+    fn one_per_key(&mut self, holding: Ownership, delivery: &Delivery) -> Result<(), Breach> {
         let policy = Arc::clone(&self.policy);
         let Some(key) = policy.order.key_of(&delivery.envelope) else {
             return Ok(());
@@ -238,7 +245,8 @@ impl Checker {
             let last = self
                 .last_started
                 .insert((holding, id.lane, key.to_vec()), (id.offset.0, version));
-            // An older version may be handled late that was dropped for an output that was refused.
+            // An older version may be handled late if it was dropped because of an output that the
+            // broker then rejected.
             if last.is_some_and(|(last, newer)| {
                 last >= id.offset.0 && (version.is_none() || newer < version)
             }) {
@@ -251,13 +259,22 @@ impl Checker {
         Ok(())
     }
 
-    pub(crate) fn handler_answers(&mut self, process: Process, id: DeliveryId, outcome: &Outcome) {
+    pub(crate) fn on_handler_response(
+        &mut self,
+        process: Process,
+        id: DeliveryId,
+        outcome: &Outcome,
+    ) {
         if let Some(call) = self.calls.get_mut(&key_of(process, id)) {
             call.answer = Some(match outcome {
-                Outcome::Done(_) => Answer::Done,
-                Outcome::Failed(failure) if failure.retry_after.is_some() => Answer::FailedUntil,
-                Outcome::Failed(failure) if failure.cause == Cause::NotSent => Answer::NotSent,
-                Outcome::Failed(_) => Answer::Failed,
+                Outcome::Done(_) => HandlerResponse::Done,
+                Outcome::Failed(failure) if failure.retry_after.is_some() => {
+                    HandlerResponse::FailedUntil
+                }
+                Outcome::Failed(failure) if failure.cause == Cause::NotSent => {
+                    HandlerResponse::NotSent
+                }
+                Outcome::Failed(_) => HandlerResponse::Failed,
             });
         }
     }
@@ -266,7 +283,7 @@ impl Checker {
         &mut self,
         process: Process,
         delivery: &Delivery,
-        root: Root,
+        root: RecordOrigin,
         finding: &VerifyResult,
     ) {
         let id = delivery.id;
@@ -277,11 +294,13 @@ impl Checker {
             );
         }
         let answer = match finding {
-            VerifyResult::Applied(_) => Answer::Done,
+            VerifyResult::Applied(_) => HandlerResponse::Done,
             VerifyResult::NotApplied => return,
-            VerifyResult::Pending => Answer::Pending,
-            VerifyResult::NoAnswer(failure) if failure.cause == Cause::NotSent => Answer::NotSent,
-            VerifyResult::NoAnswer(_) => Answer::Failed,
+            VerifyResult::Pending => HandlerResponse::Pending,
+            VerifyResult::NoAnswer(failure) if failure.cause == Cause::NotSent => {
+                HandlerResponse::NotSent
+            }
+            VerifyResult::NoAnswer(_) => HandlerResponse::Failed,
         };
         self.calls.entry(key_of(process, id)).or_default().answer = Some(answer);
     }
@@ -297,14 +316,15 @@ impl Checker {
         }
     }
 
-    /// What the handler said last to the author of a transaction of the record at this place.
+    /// The handler's latest response for the record at this offset, as seen by the transaction's
+    /// author.
     pub(super) fn answer_of(
         &self,
-        by: &Author<'_>,
-        place: Place,
+        by: &CommitAuthor<'_>,
+        place: TopicPartition,
         offset: i64,
-        root: Root,
-    ) -> Option<Answer> {
+        root: RecordOrigin,
+    ) -> Option<HandlerResponse> {
         let (_, epoch) = by
             .tasks
             .iter()

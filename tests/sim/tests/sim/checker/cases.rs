@@ -1,5 +1,5 @@
-//! R15: every dead letter has one case, a case changes step by step, one replay has its record, and what cases and receipts
-//! say is what the topics do.
+//! Checks R15: every dead letter has one case, a case changes one step at a time, only one replay
+//! owns its record, and cases and receipts agree with the topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -11,33 +11,34 @@ use redrive_core::position::Lane;
 use redrive_core::replay::{ReplayId, ReplayResult};
 
 use super::super::cluster::log::Stored;
-use super::super::cluster::transactions::Serial;
-use super::super::cluster::{Cluster, Place, Topic};
-use super::super::lineage::{self, Root};
+use super::super::cluster::transactions::TxnNumber;
+use super::super::cluster::{Cluster, Topic, TopicPartition};
+use super::super::lineage::{self, RecordOrigin};
 use super::copies::Consumed;
 use super::withdrawn::is_cancelled;
-use super::{Checker, Holding, State, broken};
+use super::{Checker, Ownership, State, broken};
 
-/// What the logs say of cases.
+/// The state of all cases, read from the logs.
 #[derive(Debug, Default)]
 pub(super) struct Cases {
     known: BTreeMap<CaseId, Case>,
-    /// Where the replay lane ended when each was last closed or being replayed: copies before that may have met it so.
+    /// The end offset of the replay lane when each case was last closed or being replayed. Copies
+    /// before that offset may have seen the case in that state.
     taken_until: BTreeMap<CaseId, i64>,
     reopened: BTreeSet<CaseId>,
     /// The replay for which an owner has called the handler.
-    runs: BTreeMap<(Holding, CaseId), ReplayId>,
-    /// The requests that this transaction answers.
-    pub(super) requests: Vec<Root>,
-    /// The copies that it drops, with their offsets.
+    runs: BTreeMap<(Ownership, CaseId), ReplayId>,
+    /// The requests that the current transaction responds to.
+    pub(super) requests: Vec<RecordOrigin>,
+    /// The copies that the current transaction drops, with their offsets.
     dropped: Vec<(ReplayId, CaseId, i64)>,
 }
 
-/// A step by its case, what was done, the state that it leads to and who has it then.
-type Told = (CaseId, String, case::State, Option<String>);
+/// A case step: the case, the action, the resulting state and the resulting owner.
+type CaseStepSummary = (CaseId, String, case::State, Option<String>);
 
-/// Whether a record of the cases is a step or a receipt.
-pub(super) fn is_filed(stored: &Stored) -> bool {
+/// Whether a record of the cases topic is a step or a receipt.
+pub(super) fn is_case_record(stored: &Stored) -> bool {
     matches!(
         stored.record.key.as_deref(),
         Some([0, 0, 0, 1, b'c' | b'r', ..])
@@ -45,21 +46,22 @@ pub(super) fn is_filed(stored: &Stored) -> bool {
 }
 
 impl Checker {
-    /// A case as it is committed.
+    /// The committed state of a case.
     pub(crate) fn case(&self, id: &CaseId) -> Option<&Case> {
         self.cases.known.get(id)
     }
 
-    /// Whether a copy that an operator has sent is taken, by its receipt: its record then begins another life.
+    /// Whether the receipt shows that an operator's copy was accepted. Its record then starts a new
+    /// retry history.
     pub(super) fn takes_copy(
         &mut self,
         cluster: &Cluster,
-        serial: Serial,
-        place: Place,
+        serial: TxnNumber,
+        place: TopicPartition,
         copy: &Stored,
     ) -> Result<bool, Breach> {
         let ((replay, id), offset) = (
-            replay_of(copy).expect("it was sent so"),
+            replay_of(copy).expect("a replay has its headers"),
             copy.record.offset.0,
         );
         if receipts(cluster, serial, &replay).any(|receipt| receipt.result == ReplayResult::Dropped)
@@ -67,27 +69,28 @@ impl Checker {
             self.cases.dropped.push((replay, id, offset));
             return Ok(false);
         }
-        let root = copy.origin.expect("a copy leads back");
-        let tale = self.tales.get_mut(&root).expect("it has a dead letter");
-        if !matches!(tale.state, State::Dead | State::Dropped)
-            || tale.ends.dead != id.number as usize
+        let root = copy.origin.expect("a copy has an origin");
+        let history = self.histories.get_mut(&root).expect("it has a dead letter");
+        if !matches!(history.state, State::Dead | State::Dropped)
+            || history.ends.dead != id.number as usize
         {
             return broken(
                 InvariantId::R15,
-                format!("`{replay}` takes `{id}`, whose record is {tale:?}"),
+                format!("`{replay}` takes `{id}`, whose record is {history:?}"),
             );
         }
-        (tale.state, tale.earlier) = (State::Waiting(place, offset), tale.ends);
-        (tale.attempt, tale.deadline_at, tale.due) = (0, None, 0);
+        (history.state, history.earlier) = (State::Waiting(place, offset), history.ends);
+        (history.attempt, history.deadline_at, history.due) = (0, None, 0);
         self.unfinished += 1;
         self.holds.forget(root);
         Ok(true)
     }
 
-    /// An owner calls the handler for one replay of a case, unless a person has reopened that; never for what is cancelled.
-    pub(super) fn by_one_replay(
+    /// Checks that an owner calls the handler for only one replay of a case, unless an operator
+    /// reopened the case, and never for a cancelled record.
+    pub(super) fn check_single_replay(
         &mut self,
-        holding: Holding,
+        holding: Ownership,
         stored: &Stored,
     ) -> Result<(), Breach> {
         if is_cancelled(stored) {
@@ -112,9 +115,13 @@ impl Checker {
         }
     }
 
-    /// The commands that a transaction says are obeyed, with their tasks.
-    pub(super) fn commands_obeyed(&self, cluster: &Cluster, serial: Serial) -> Vec<(i32, Command)> {
-        let obeyed = |root: &Root| {
+    /// The commands that a transaction reports as applied, with their partitions.
+    pub(super) fn applied_commands(
+        &self,
+        cluster: &Cluster,
+        serial: TxnNumber,
+    ) -> Vec<(i32, Command)> {
+        let obeyed = |root: &RecordOrigin| {
             let (head, command) = control::read(&cluster.log(root.place).at(root.offset)?.record);
             let (_, answer) = cluster
                 .written(serial, Topic::Cases)
@@ -129,16 +136,17 @@ impl Checker {
         self.cases.requests.iter().filter_map(obeyed).collect()
     }
 
-    /// A transaction writes the steps and receipts that its dead letters, requests and replayed records ask for, and no others.
-    pub(super) fn filed(
+    /// Checks that a transaction writes exactly the steps and receipts that its dead letters,
+    /// requests and replayed records require.
+    pub(super) fn check_case_writes(
         &mut self,
         cluster: &Cluster,
-        serial: Serial,
+        serial: TxnNumber,
         consumed: &[Consumed],
     ) -> Result<(), Breach> {
         let mut expected = self.opened_by(cluster, serial)?;
         let mut seen = Vec::new();
-        for (_, command) in self.commands_obeyed(cluster, serial) {
+        for (_, command) in self.applied_commands(cluster, serial) {
             let Command::Case {
                 id,
                 seen: version,
@@ -162,9 +170,9 @@ impl Checker {
         let mut entries = 0;
         for (place, _, stored) in cluster
             .written(serial, Topic::Cases)
-            .filter(|(.., stored)| is_filed(stored))
+            .filter(|(.., stored)| is_case_record(stored))
         {
-            let key = stored.record.key.as_ref().expect("it is filed by that");
+            let key = stored.record.key.as_ref().expect("a case record has a key");
             let Some(step) = Step::read(key, stored.record.value.as_ref()) else {
                 entries += 1;
                 continue;
@@ -174,7 +182,7 @@ impl Checker {
                 &step,
                 &what,
                 cluster
-                    .log(Place::lane(Lane::Replay, place.partition))
+                    .log(TopicPartition::lane(Lane::Replay, place.partition))
                     .end(),
             )?;
             asked.extend(
@@ -220,13 +228,17 @@ impl Checker {
         same("receipts", told.collect(), results)
     }
 
-    /// The first steps of the cases of a transaction's dead letters.
-    fn opened_by(&self, cluster: &Cluster, serial: Serial) -> Result<Vec<Told>, Breach> {
-        let opened = |(.., letter): (Place, i64, &Stored)| {
+    /// The opening case steps for a transaction's dead letters.
+    fn opened_by(
+        &self,
+        cluster: &Cluster,
+        serial: TxnNumber,
+    ) -> Result<Vec<CaseStepSummary>, Breach> {
+        let opened = |(.., letter): (TopicPartition, i64, &Stored)| {
             let (root, text) = (letter.origin.expect("it is judged"), |name| {
                 lineage::text(&letter.record.headers, name)
             });
-            let id = format!("{root}#{}", self.tales[&root].ends.dead);
+            let id = format!("{root}#{}", self.histories[&root].ends.dead);
             if text("redrive-case") != Some(&id) {
                 return broken(
                     InvariantId::R15,
@@ -252,25 +264,27 @@ impl Checker {
             .collect()
     }
 
-    /// The receipts that the fates of replayed records ask for; adds their steps. What the guard drops counts as a duplicate.
+    /// Returns the receipts that the fates of replayed records require, and adds their steps. A
+    /// record that the guard drops counts as a duplicate.
     fn results(
         &self,
         cluster: &Cluster,
         consumed: &[Consumed],
-        steps: &mut Vec<Told>,
+        steps: &mut Vec<CaseStepSummary>,
     ) -> Vec<(ReplayId, String, ReplayResult, bool)> {
         let mut results = Vec::new();
         for record in consumed
             .iter()
-            .filter(|record| self.tales[&record.source].is_replayed())
+            .filter(|record| self.histories[&record.source].is_replayed())
         {
             let stored = cluster
                 .log(record.place)
                 .at(record.offset)
                 .expect("it was consumed");
-            let (replay, id) = replay_of(stored).expect("it keeps its replay on its way");
+            let (replay, id) =
+                replay_of(stored).expect("a replayed record keeps its replay headers");
             let is_first = stored.by.is_none();
-            let (result, state) = match self.tales[&record.source].state {
+            let (result, state) = match self.histories[&record.source].state {
                 State::Emitted => (ReplayResult::Recovered, case::State::Recovered),
                 State::Dropped => (ReplayResult::Duplicate, case::State::Duplicate),
                 State::Dead => (ReplayResult::Failed, case::State::Failed),
@@ -288,12 +302,12 @@ impl Checker {
         results
     }
 
-    /// A step follows the one before it, as the life of a case allows.
+    /// Checks that a step is a valid transition from the previous one.
     fn take_step(&mut self, step: &Step, what: &str, replay_end: i64) -> Result<(), Breach> {
         let Step { id, case, .. } = step;
         let before = self.cases.known.insert(id.clone(), case.clone());
         let follows = before.as_ref().map_or(case.version == 1, |before| {
-            // Owners keep times in seconds.
+            // Workers store these times in whole seconds.
             let has_ended = before
                 .lease_end()
                 .is_none_or(|end| end.as_millis() - 1_000 < case.changed.as_millis());
@@ -336,7 +350,7 @@ fn is_free(case: &Case) -> bool {
     matches!(case.state, case::State::Open | case::State::Claimed)
 }
 
-/// The replay that a record belongs to, and the case that it is from.
+/// The replay that a record belongs to, and the case that it comes from.
 fn replay_of(stored: &Stored) -> Option<(ReplayId, CaseId)> {
     let text = |name| lineage::text(&stored.record.headers, name);
     Some((
@@ -347,7 +361,7 @@ fn replay_of(stored: &Stored) -> Option<(ReplayId, CaseId)> {
 
 fn receipts<'a>(
     cluster: &'a Cluster,
-    serial: Serial,
+    serial: TxnNumber,
     replay: &'a ReplayId,
 ) -> impl Iterator<Item = Receipt> {
     let written = cluster

@@ -1,6 +1,7 @@
-//! What a retry copy or a dead letter carries: R4 (attempts), R7 (bytes, lineage), R3 (the due time it names).
+//! Checks the contents of retry copies and dead letters: R4 (attempts), R7 (bytes, lineage), R3
+//! (due time).
 
-use crate::limited::options;
+use crate::failure_policy::options;
 use bytes::Bytes;
 use redrive_core::invariant::{Breach, InvariantId};
 use redrive_core::options::BreakerCounts;
@@ -8,12 +9,12 @@ use redrive_core::position::TierIndex;
 use redrive_core::record::Header;
 
 use super::super::cluster::log::Stored;
-use super::super::cluster::{Cluster, Place, Topic};
-use super::super::lineage::{self, Root, topic_name};
-use super::calls::Answer;
-use super::{Author, Checker, broken};
+use super::super::cluster::{Cluster, Topic, TopicPartition};
+use super::super::lineage::{self, RecordOrigin, topic_name};
+use super::calls::HandlerResponse;
+use super::{Checker, CommitAuthor, broken};
 
-/// R7: key, value and foreign headers are those of `original`.
+/// R7: the key, value and user headers equal those of `original`.
 pub(super) fn same_bytes(
     original: &Stored,
     key: &Option<Bytes>,
@@ -39,28 +40,31 @@ pub(super) fn same_bytes(
     )
 }
 
-/// One consumed record, where it stood, and what its handler said to whoever gave it its fate.
+/// A consumed record, its position, and the handler's response to the worker that decided its fate.
 pub(super) struct Consumed {
-    pub(super) source: Root,
-    pub(super) place: Place,
+    pub(super) source: RecordOrigin,
+    pub(super) place: TopicPartition,
     pub(super) offset: i64,
-    pub(super) answer: Option<Answer>,
+    pub(super) answer: Option<HandlerResponse>,
 }
 
 impl Checker {
-    /// Whether a write keeps what it must keep of its source record.
+    /// Checks that a write preserves the required parts of its source record.
     pub(super) fn kept(
         &self,
         cluster: &Cluster,
-        source: Root,
-        place: Place,
+        source: RecordOrigin,
+        place: TopicPartition,
         copy: &Stored,
     ) -> Result<(), Breach> {
         let Some(original) = cluster.log(source.place).at(source.offset) else {
-            return broken(InvariantId::R7, format!("{source:?} is no source record"));
+            return broken(
+                InvariantId::R7,
+                format!("{source:?} is not a source record"),
+            );
         };
         let headers = &copy.record.headers;
-        self.not_less(source, original, place, copy)?;
+        self.check_bytes_kept(source, original, place, copy)?;
         let leads = lineage::text(headers, "redrive-origin-topic")
             == Some(&topic_name(source.place.topic))
             && lineage::number(headers, "redrive-origin-timestamp")
@@ -79,13 +83,13 @@ impl Checker {
         if names.contains(&"redrive-x") || names.windows(2).any(|pair| pair[0] == pair[1]) {
             return broken(
                 InvariantId::R7,
-                format!("a foreign control header of {source:?} lives on: {names:?}"),
+                format!("a user-supplied control header of {source:?} was kept: {names:?}"),
             );
         }
-        let tale = &self.tales[&source];
+        let history = &self.histories[&source];
         for (name, known) in [
-            ("redrive-first-attempt-at", tale.first_attempt_at),
-            ("redrive-deadline-at", tale.deadline_at),
+            ("redrive-first-attempt-at", history.first_attempt_at),
+            ("redrive-deadline-at", history.deadline_at),
         ] {
             let now = lineage::number(headers, name);
             if known.is_some() && now != known {
@@ -98,16 +102,17 @@ impl Checker {
         Ok(())
     }
 
-    /// How many attempts a write counts, which is the same as before or one more.
+    /// The attempt count of a write, which is either unchanged or one higher.
     fn attempt_of(
         &self,
         consumed: &Consumed,
         copy: &Stored,
-    ) -> Result<(i64, Option<Answer>), Breach> {
+    ) -> Result<(i64, Option<HandlerResponse>), Breach> {
         let source = consumed.source;
-        let before = self.tales[&source].attempt;
+        let before = self.histories[&source].attempt;
         let attempt = lineage::number(&copy.record.headers, "redrive-attempt").unwrap_or(0);
-        // A success behind a version whose output was refused is taken back, and is no attempt: the record is deferred instead.
+        // A success is undone if the output of the preceding version was rejected. It is not an
+        // attempt: the record is deferred instead.
         let headers = &copy.record.headers;
         let is_deferred = lineage::text(headers, "redrive-gap-due")
             .or(lineage::text(headers, "redrive-case"))
@@ -116,12 +121,14 @@ impl Checker {
             self.policy.order.gap_timeout().is_some() && is_deferred && attempt == before;
         let answer = consumed
             .answer
-            .filter(|answer| !(taken_back && *answer == Answer::Done));
-        let expected = before + i64::from(answer.is_some_and(|answer| answer != Answer::Pending));
-        // Behind an open breaker a record keeps its rung; one that ends at the gate may not have been executed.
+            .filter(|answer| !(taken_back && *answer == HandlerResponse::Done));
+        let expected =
+            before + i64::from(answer.is_some_and(|answer| answer != HandlerResponse::Pending));
+        // While the circuit breaker is open, a record keeps its position in the retry schedule. A
+        // record that ends at the limiter may not have been executed.
         let counts_outages = options(&self.policy).breaker_counts == BreakerCounts::Outages;
         let is_spared = self.policy.limits.breaker.is_some() && before > 0
-            || counts_outages && answer == Some(Answer::NotSent)
+            || counts_outages && answer == Some(HandlerResponse::NotSent)
             || matches!(
                 lineage::text(headers, "redrive-reason"),
                 Some("expired" | "lethal")
@@ -141,8 +148,8 @@ impl Checker {
         cluster: &Cluster,
         consumed: &Consumed,
         tier: TierIndex,
-        (place, offset): (Place, i64),
-        by: &Author<'_>,
+        (place, offset): (TopicPartition, i64),
+        by: &CommitAuthor<'_>,
     ) -> Result<(), Breach> {
         let (source, skew) = (consumed.source, by.skew);
         let Some(copy) = cluster.log(place).at(offset) else {
@@ -151,7 +158,7 @@ impl Checker {
         self.kept(cluster, source, place, copy)?;
         let (attempt, answer) = self.attempt_of(consumed, copy)?;
         let headers = &copy.record.headers;
-        self.tells_why(source, answer, place, headers)?;
+        self.check_rejection_reason(source, answer, place, headers)?;
         let asked = self
             .policy
             .due
@@ -167,15 +174,15 @@ impl Checker {
                 format!("{source:?} is due before {scheduled:?}"),
             );
         }
-        // A replay may ask for a tier to begin with.
-        let begins = self.tales[&source].is_replayed() && answer.is_none() && attempt == 0;
+        // A replay may request a starting tier.
+        let begins = self.histories[&source].is_replayed() && answer.is_none() && attempt == 0;
         if scheduled.is_some() || begins || self.is_put_aside(answer, copy) {
             let due = lineage::number(headers, "redrive-due").unwrap_or_default();
             self.due_skews.insert((place, offset), skew);
             self.put_aside(source, by.now);
-            if let Some(tale) = self.tales.get_mut(&source) {
-                tale.state = super::State::Waiting(place, offset);
-                tale.due = due;
+            if let Some(history) = self.histories.get_mut(&source) {
+                history.state = super::State::Waiting(place, offset);
+                history.due = due;
             }
             return Ok(());
         }
@@ -192,9 +199,9 @@ impl Checker {
         };
         let ladder = &by.policy.ladder;
         let delays = ladder.delays.len() as i64;
-        let known = self.tales[&source].clone();
+        let known = self.histories[&source].clone();
         let due_skew = match (answer, known.state) {
-            (Some(Answer::Failed | Answer::NotSent), _)
+            (Some(HandlerResponse::Failed | HandlerResponse::NotSent), _)
                 if i64::from(tier.0) != attempt.max(1).min(delays) - 1 =>
             {
                 let detail = format!(
@@ -203,13 +210,21 @@ impl Checker {
                 );
                 return broken(InvariantId::R4, detail);
             }
-            (Some(Answer::Done), _) => {
+            (Some(HandlerResponse::Done), _) => {
                 return broken(
                     InvariantId::R1,
                     format!("{source:?} was handled and is retried"),
                 );
             }
-            (Some(Answer::Failed | Answer::NotSent | Answer::FailedUntil | Answer::Pending), _) => {
+            (
+                Some(
+                    HandlerResponse::Failed
+                    | HandlerResponse::NotSent
+                    | HandlerResponse::FailedUntil
+                    | HandlerResponse::Pending,
+                ),
+                _,
+            ) => {
                 self.holds.aside.remove(&source);
                 skew
             }
@@ -220,7 +235,8 @@ impl Checker {
                 let delay = ladder.delay(tier).unwrap_or_default();
                 let lane_due = copy.record.timestamp.plus(delay).as_millis();
                 let written_by = self.due_skews.get(&(from, at)).copied().unwrap_or(0);
-                // What remains is taken over by the clock of whoever hops it, which may differ from the writer's.
+                // A hop computes the remaining delay with the hopping worker's clock, which may
+                // differ from the writer's.
                 let latest = known.due.max(lane_due);
                 let earliest = latest - self.widest_skew;
                 if !(earliest..=latest).contains(&due) {
@@ -240,12 +256,12 @@ impl Checker {
             }
         };
         self.due_skews.insert((place, offset), due_skew);
-        if let Some(tale) = self.tales.get_mut(&source) {
-            tale.state = super::State::Waiting(place, offset);
-            tale.attempt = attempt;
-            tale.first_attempt_at = Some(first);
-            tale.deadline_at = Some(deadline);
-            tale.due = due;
+        if let Some(history) = self.histories.get_mut(&source) {
+            history.state = super::State::Waiting(place, offset);
+            history.attempt = attempt;
+            history.first_attempt_at = Some(first);
+            history.deadline_at = Some(deadline);
+            history.due = due;
         }
         Ok(())
     }
@@ -254,8 +270,8 @@ impl Checker {
         &mut self,
         cluster: &Cluster,
         consumed: &Consumed,
-        (place, offset): (Place, i64),
-        by: &Author<'_>,
+        (place, offset): (TopicPartition, i64),
+        by: &CommitAuthor<'_>,
     ) -> Result<(), Breach> {
         debug_assert_eq!(place.topic, Topic::DeadLetter);
         let source = consumed.source;
@@ -267,7 +283,7 @@ impl Checker {
         let headers = &copy.record.headers;
         let reason = lineage::text(headers, "redrive-reason");
         let mut most = i64::from(by.policy.ladder.most_attempts());
-        if answer == Some(Answer::FailedUntil) && !by.policy.failure.rules.is_empty() {
+        if answer == Some(HandlerResponse::FailedUntil) && !by.policy.failure.rules.is_empty() {
             most = 1 + i64::from(by.policy.ladder.last_tier_repeats);
         }
         let is_spent = lineage::number(headers, "redrive-executions")
@@ -286,7 +302,7 @@ impl Checker {
                 ),
             );
         }
-        self.tells_why(source, answer, place, headers)?;
+        self.check_rejection_reason(source, answer, place, headers)?;
         if reason == Some("exhausted")
             && attempt < most
             && !(by.policy.verifies() && answer.is_none() && is_spent)
@@ -297,20 +313,20 @@ impl Checker {
         if reason.is_none() || lineage::text(headers, "redrive-class").is_none() {
             return broken(
                 InvariantId::R7,
-                format!("the dead letter of {source:?} does not say why"),
+                format!("the dead letter of {source:?} has no reason"),
             );
         }
         self.quarantined(cluster, consumed, reason.unwrap_or_default(), by.now)?;
-        self.tales
+        self.histories
             .entry(source)
-            .and_modify(|tale| tale.ends.dead += 1);
+            .and_modify(|history| history.ends.dead += 1);
         self.finish(source, super::State::Dead);
         Ok(())
     }
 
-    pub(super) fn finish(&mut self, source: Root, state: super::State) {
-        if let Some(tale) = self.tales.get_mut(&source) {
-            tale.state = state;
+    pub(super) fn finish(&mut self, source: RecordOrigin, state: super::State) {
+        if let Some(history) = self.histories.get_mut(&source) {
+            history.state = state;
             self.unfinished -= 1;
         }
     }

@@ -1,5 +1,5 @@
-//! Records that are held behind their key: R1 and R7 (they stand whole and have their fate once), R9 (they leave in order), R5 (counted
-//! versions without a gap).
+//! Checks held records: R1 and R7 (stored intact, exactly one fate), R9 (released in order), R5
+//! (contiguous versions have no gap).
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,54 +11,57 @@ use redrive_core::position::Epoch;
 
 use super::super::cluster::group::Process;
 use super::super::cluster::log::Stored;
-use super::super::cluster::transactions::Serial;
-use super::super::cluster::{Cluster, Place, Topic};
-use super::super::holding::{self, count, held_in};
-use super::super::lineage::{self, Root};
+use super::super::cluster::transactions::TxnNumber;
+use super::super::cluster::{Cluster, Topic, TopicPartition};
+use super::super::held_records::{self, count, held_in};
+use super::super::lineage::{self, RecordOrigin};
 use super::super::versions::{applied_in, order_key, version_of_copy};
-use super::calls::{Answer, CallKey};
+use super::calls::{CallKey, HandlerResponse};
 use super::copies::Consumed;
-use super::{Author, Checker, State, broken};
+use super::{Checker, CommitAuthor, State, broken};
 
-/// A key of a task.
-type KeyOf = (i32, Vec<u8>);
+/// A partition and a key.
+type TaskKey = (i32, Vec<u8>);
 
-/// So long may a hold that is decided wait for its commit, while the clock of its task runs.
-const UNCOMMITTED: Duration = Duration::from_secs(45);
+/// How long a decided hold may wait for its commit while the task's clock runs.
+const MAX_COMMIT_DELAY: Duration = Duration::from_secs(45);
 
-/// What the logs say of held records.
+/// The state of held records, read from the logs.
 #[derive(Debug, Default)]
-pub(super) struct Holds {
-    /// Those that stand in the state topic: what they are of, and where the entry is.
-    standing: BTreeMap<(KeyOf, i64), (Root, i64)>,
-    /// How far each partition of the state topic was searched, and where it speaks of held records: most entries do not.
+pub(super) struct HeldRecords {
+    /// The records held in the state topic, each with its source record and the offset of its
+    /// entry.
+    standing: BTreeMap<(TaskKey, i64), (RecordOrigin, i64)>,
+    /// For each state partition: how far it was scanned, and the offsets of entries about held
+    /// records. Most entries are about something else.
     entries: RefCell<BTreeMap<i32, (i64, Vec<i64>)>>,
-    /// How long the task had been open when each was first held, or put aside.
-    since: BTreeMap<Root, Duration>,
-    /// The newest delivery of each from there.
-    pub(super) calls: BTreeMap<(Process, i32, Epoch, Root), CallKey>,
-    /// What waits in a tier since there was no room to hold it.
-    pub(super) aside: BTreeSet<Root>,
-    /// What has left the state topic with this transaction.
-    left: BTreeSet<(KeyOf, i64)>,
-    /// What this transaction applies.
-    applies: BTreeMap<KeyOf, i64>,
-    /// What this transaction consumes.
-    pub(super) consumed: BTreeSet<Root>,
-    /// What this transaction has follow a dead record.
-    pub(super) followers: Vec<Root>,
-    /// What is applied of each key that is counted, and the first version of the count.
-    counted: BTreeMap<KeyOf, (i64, i64)>,
+    /// How long the task had been open when each record was first held or deferred.
+    since: BTreeMap<RecordOrigin, Duration>,
+    /// The latest delivery of each held record.
+    pub(super) calls: BTreeMap<(Process, i32, Epoch, RecordOrigin), CallKey>,
+    /// Records that wait in a tier because the held-record limit was reached.
+    pub(super) aside: BTreeSet<RecordOrigin>,
+    /// The held records that the current transaction removes from the state topic.
+    left: BTreeSet<(TaskKey, i64)>,
+    /// The versions that the current transaction applies.
+    applies: BTreeMap<TaskKey, i64>,
+    /// The records that the current transaction consumes.
+    pub(super) consumed: BTreeSet<RecordOrigin>,
+    /// The records that the current transaction dead-letters because they follow a dead letter.
+    pub(super) followers: Vec<RecordOrigin>,
+    /// For each key with contiguous versions: the applied version and the first version.
+    counted: BTreeMap<TaskKey, (i64, i64)>,
     /// The last output of each key.
-    emitted: BTreeMap<KeyOf, Root>,
-    /// Who has each task open, since when, and how long it was open before.
+    emitted: BTreeMap<TaskKey, RecordOrigin>,
+    /// For each task: the processes that have it open, since when, and for how long it was open
+    /// before.
     open: BTreeMap<i32, (BTreeSet<Process>, Duration)>,
     was_open: BTreeMap<i32, Duration>,
 }
 
-impl Holds {
+impl HeldRecords {
     pub(super) fn opened(&mut self, partition: i32, process: Process, now: Duration) {
-        // One that has lost the task may open it after its owner has.
+        // A worker that lost the task may open it after the new owner did.
         self.open
             .entry(partition)
             .or_insert((BTreeSet::new(), now))
@@ -82,8 +85,8 @@ impl Holds {
         }
     }
 
-    /// A record begins another life.
-    pub(super) fn forget(&mut self, root: Root) {
+    /// Resets a record that starts a new retry history.
+    pub(super) fn forget(&mut self, root: RecordOrigin) {
         self.since.remove(&root);
         self.aside.remove(&root);
         self.calls.retain(|(.., of), _| *of != root);
@@ -95,7 +98,7 @@ impl Holds {
         }
     }
 
-    /// For how long a task has been open by now.
+    /// The total time for which a task has been open.
     fn open_time(&self, partition: i32, now: Duration) -> Duration {
         let open = self
             .open
@@ -106,14 +109,14 @@ impl Holds {
 }
 
 impl Checker {
-    /// The held record that a task hands to its handler.
+    /// The held record that a task passes to its handler.
     pub(super) fn held_record(
         &self,
         cluster: &Cluster,
         partition: i32,
-        root: Root,
+        root: RecordOrigin,
     ) -> Option<Stored> {
-        let place = Place {
+        let place = TopicPartition {
             topic: Topic::State,
             partition,
         };
@@ -126,16 +129,17 @@ impl Checker {
         let last = offsets
             .into_iter()
             .rev()
-            .find_map(|offset| holding::stored(cluster, place, offset))?;
+            .find_map(|offset| held_records::stored(cluster, place, offset))?;
         Some(last.into_owned())
     }
 
-    /// The held records whose entries a transaction deletes: they are consumed by that.
+    /// The held records whose entries a transaction deletes. Deleting the entry consumes the
+    /// record.
     pub(super) fn released(
         &mut self,
         cluster: &Cluster,
-        serial: Serial,
-        by: &Author<'_>,
+        serial: TxnNumber,
+        by: &CommitAuthor<'_>,
     ) -> Result<Vec<Consumed>, Breach> {
         let mut consumed = Vec::new();
         self.holds.left.clear();
@@ -169,20 +173,20 @@ impl Checker {
         Ok(consumed)
     }
 
-    /// A record is held.
+    /// Checks and tracks a newly held record.
     pub(super) fn held(
         &mut self,
         cluster: &Cluster,
         consumed: &Consumed,
-        (place, offset): (Place, i64),
+        (place, offset): (TopicPartition, i64),
         now: Duration,
     ) -> Result<(), Breach> {
         let source = consumed.source;
-        let Some(copy) = holding::stored(cluster, place, offset) else {
+        let Some(copy) = held_records::stored(cluster, place, offset) else {
             return Ok(());
         };
         self.kept(cluster, source, place, &copy)?;
-        let before = self.tales[&source].attempt;
+        let before = self.histories[&source].attempt;
         let attempt = lineage::number(&copy.record.headers, "redrive-attempt");
         if attempt != Some(before) {
             let detail = format!("{source:?} is held with {attempt:?} attempts after {before}");
@@ -200,7 +204,7 @@ impl Checker {
         }
         let open = self.holds.open_time(place.partition, now);
         self.holds.since.entry(source).or_insert(open);
-        // What was said of it before it was held once more was of another stay.
+        // Earlier calls belong to a previous time that the record was held.
         self.holds.calls.retain(|(.., of), _| *of != source);
         if self
             .holds
@@ -213,30 +217,31 @@ impl Checker {
                 format!("{source:?} takes the place of another held record"),
             );
         }
-        if let Some(tale) = self.tales.get_mut(&source) {
-            tale.state = State::Waiting(place, offset);
+        if let Some(history) = self.histories.get_mut(&source) {
+            history.state = State::Waiting(place, offset);
         }
         Ok(())
     }
 
-    /// A record for which there is no room behind its key waits in the first tier, without an attempt. Whether it is one of those.
-    pub(super) fn is_put_aside(&self, answer: Option<Answer>, copy: &Stored) -> bool {
+    /// Whether a record was deferred to the first tier, without an attempt, because there was no
+    /// room to hold it.
+    pub(super) fn is_put_aside(&self, answer: Option<HandlerResponse>, copy: &Stored) -> bool {
         let never = lineage::number(&copy.record.headers, "redrive-attempt") == Some(0);
         self.policy.order.holds() && answer.is_none() && never
     }
 
-    /// A record waits in the first tier, and its gap goes on.
-    pub(super) fn put_aside(&mut self, source: Root, now: Duration) {
+    /// Tracks a record that waits in the first tier while its gap timer keeps running.
+    pub(super) fn put_aside(&mut self, source: RecordOrigin, now: Duration) {
         let open = self.holds.open_time(source.place.partition, now);
         self.holds.since.entry(source).or_insert(open);
         self.holds.aside.insert(source);
     }
 
-    /// How many of the records that were read stand in the state topic now, by what they are of: counted anew.
-    pub(super) fn standing_in_logs(&self, cluster: &Cluster) -> BTreeMap<Root, usize> {
-        let mut standing: BTreeMap<(i32, Vec<u8>, i64), Root> = BTreeMap::new();
+    /// Recounts the consumed records that are currently held in the state topic, by source record.
+    pub(super) fn held_in_logs(&self, cluster: &Cluster) -> BTreeMap<RecordOrigin, usize> {
+        let mut standing: BTreeMap<(i32, Vec<u8>, i64), RecordOrigin> = BTreeMap::new();
         for partition in 0..cluster.partitions() {
-            let log = cluster.log(Place {
+            let log = cluster.log(TopicPartition {
                 topic: Topic::State,
                 partition,
             });
@@ -268,20 +273,21 @@ impl Checker {
         found
     }
 
-    /// Where a key parks: who reads its output sees its records as they stood in the source, and what follows a dead record does.
+    /// Checks the `park` guard: the output of a key is in source order, and records behind a dead
+    /// letter follow it.
     pub(super) fn parked_in_order(
         &mut self,
         cluster: &Cluster,
-        serial: Serial,
+        serial: TxnNumber,
     ) -> Result<(), Breach> {
         if self.policy.order.parks().is_none() {
             return Ok(());
         }
         for follower in std::mem::take(&mut self.holds.followers) {
-            if !self.follows_a_dead_one(cluster, follower) {
+            if !self.check_follows_dead_letter(cluster, follower) {
                 return broken(
                     InvariantId::R1,
-                    format!("{follower:?} follows no dead record"),
+                    format!("{follower:?} follows no dead letter"),
                 );
             }
         }
@@ -289,7 +295,7 @@ impl Checker {
             .written(serial, Topic::Output)
             .filter_map(|(.., stored)| stored.origin);
         for root in outputs.filter(|root| root.place.topic == Topic::Source) {
-            if self.is_scheduled(cluster, root) || self.tales[&root].is_replayed() {
+            if self.is_scheduled(cluster, root) || self.histories[&root].is_replayed() {
                 continue;
             }
             let Some(original) = cluster.log(root.place).at(root.offset) else {
@@ -309,8 +315,8 @@ impl Checker {
         Ok(())
     }
 
-    /// Whether a record says when it is due: it takes its place among those of its key then.
-    fn is_scheduled(&self, cluster: &Cluster, root: Root) -> bool {
+    /// Whether a record has its own due time. It joins the order of its key at that time.
+    fn is_scheduled(&self, cluster: &Cluster, root: RecordOrigin) -> bool {
         let (original, due) = (
             cluster.log(root.place).at(root.offset),
             self.policy.due.as_ref(),
@@ -320,31 +326,31 @@ impl Checker {
         })
     }
 
-    /// R1 of a dead letter that follows another: there is one before it.
-    fn follows_a_dead_one(&self, cluster: &Cluster, follower: Root) -> bool {
-        let key = |root: Root| {
+    /// R1 for a dead letter that follows another: an earlier dead letter exists.
+    fn check_follows_dead_letter(&self, cluster: &Cluster, follower: RecordOrigin) -> bool {
+        let key = |root: RecordOrigin| {
             let original = cluster.log(root.place).at(root.offset)?;
             order_key(&self.policy.order, &original.record)
         };
         let own = key(follower);
-        self.tales.iter().any(|(root, tale)| {
+        self.histories.iter().any(|(root, history)| {
             *root != follower
                 && (root.place != follower.place
                     || root.offset < follower.offset
                     || self.is_scheduled(cluster, follower)
-                    || self.tales[&follower].is_replayed()
-                    || tale.is_replayed())
+                    || self.histories[&follower].is_replayed()
+                    || history.is_replayed())
                 && root.place.partition == follower.place.partition
-                && tale.ends.dead > 0
+                && history.ends.dead > 0
                 && key(*root) == own
         })
     }
 
-    /// R5 and R1 where versions are counted: a transaction was decided to be committed.
+    /// Checks R5 and R1 for contiguous versions when a transaction commits.
     pub(super) fn counts(
         &mut self,
         cluster: &Cluster,
-        serial: Serial,
+        serial: TxnNumber,
         consumed: &[Consumed],
     ) -> Result<(), Breach> {
         let policy = self.policy.clone();
@@ -353,14 +359,14 @@ impl Checker {
         };
         let before = self.holds.counted.clone();
         self.take_counts(cluster, serial)?;
-        let mut emitted: BTreeMap<KeyOf, BTreeSet<i64>> = BTreeMap::new();
+        let mut emitted: BTreeMap<TaskKey, BTreeSet<i64>> = BTreeMap::new();
         for record in consumed {
             let Some((key, version)) = self.counted_of(cluster, record) else {
                 continue;
             };
             let applied = self.holds.counted.get(&key).copied();
             let source = record.source;
-            let wrong = match self.tales[&source].state {
+            let wrong = match self.histories[&source].state {
                 State::Emitted => !emitted.entry(key).or_default().insert(version),
                 State::Dropped => {
                     let known = applied.is_some_and(|(applied, _)| version <= applied);
@@ -398,8 +404,8 @@ impl Checker {
         Ok(())
     }
 
-    /// Takes in what a transaction says of counts.
-    fn take_counts(&mut self, cluster: &Cluster, serial: Serial) -> Result<(), Breach> {
+    /// Tracks the contiguous versions that a transaction writes.
+    fn take_counts(&mut self, cluster: &Cluster, serial: TxnNumber) -> Result<(), Breach> {
         let mut written = BTreeSet::new();
         for (place, _, stored) in cluster.written(serial, Topic::State) {
             let Some((key, applied)) = applied_in(&stored.record) else {
@@ -425,8 +431,8 @@ impl Checker {
         Ok(())
     }
 
-    fn counted_of(&self, cluster: &Cluster, record: &Consumed) -> Option<(KeyOf, i64)> {
-        let stored = holding::stored(cluster, record.place, record.offset)?;
+    fn counted_of(&self, cluster: &Cluster, record: &Consumed) -> Option<(TaskKey, i64)> {
+        let stored = held_records::stored(cluster, record.place, record.offset)?;
         let key = order_key(&self.policy.order, &stored.record)?;
         Some((
             (record.place.partition, key),
@@ -434,8 +440,9 @@ impl Checker {
         ))
     }
 
-    /// R1 of a dead letter for a gap: there is one, nothing that could fill it waits, and its time is over.
-    pub(super) fn gap_is_over(
+    /// R1 for a dead letter caused by a gap: the gap exists, no waiting record could fill it, and
+    /// its timeout has expired.
+    pub(super) fn check_gap_expired(
         &self,
         cluster: &Cluster,
         consumed: &Consumed,
@@ -446,13 +453,14 @@ impl Checker {
             return false;
         };
         let applied = self.holds.counted.get(&key).map(|(applied, _)| *applied);
-        // What waits fills nothing where another record of its version is applied just now.
+        // A waiting record fills no gap if this transaction applies another record with its
+        // version.
         let newest = self.holds.applies.get(&key).copied().or(applied);
-        let filler = self.tales.iter().any(|(root, tale)| {
-            let State::Waiting(place, _) = tale.state else {
+        let filler = self.histories.iter().any(|(root, history)| {
+            let State::Waiting(place, _) = history.state else {
                 return false;
             };
-            let attempted = tale.attempt > 0
+            let attempted = history.attempt > 0
                 && matches!(place.topic, Topic::Tier(_))
                 && !self.holds.aside.contains(root);
             let waits = Consumed {
@@ -472,11 +480,11 @@ impl Checker {
         });
         let since = self.holds.since.get(&consumed.source).copied();
         let open = self.holds.open_time(consumed.place.partition, now);
-        // A slow rate keeps back the records before it, and so its commit.
+        // A low rate limit delays the preceding records, and therefore this commit.
         let uncommitted = if self.policy.limits.rate.is_some() {
-            UNCOMMITTED * 2
+            MAX_COMMIT_DELAY * 2
         } else {
-            UNCOMMITTED
+            MAX_COMMIT_DELAY
         };
         let waited = since.is_none_or(|since| open - since + uncommitted >= rules.gap_timeout);
         applied.is_none_or(|applied| applied + 1 < version) && !filler && waited

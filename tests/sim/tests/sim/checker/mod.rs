@@ -1,16 +1,16 @@
-//! Checks the invariants after every step, from the cluster's logs and from what the handlers were called with.
+//! Checks the invariants after every step.
 //!
-//! It knows nothing of how a worker decides; whatever it holds it has read from the logs, the group's offsets or the
-//! calls themselves.
+//! The checker knows nothing about a worker's internals. It reads only the logs, the group's
+//! offsets and the handler calls.
 
 mod calls;
 mod cases;
+mod conservation;
 mod copies;
-mod cut;
+mod fates;
 mod held;
-mod ledger;
-mod lesser;
-mod notes;
+mod positions;
+mod rejections;
 mod requests;
 mod versions;
 mod withdrawn;
@@ -29,19 +29,19 @@ use redrive_core::state::LanePosition;
 
 use self::calls::{Call, CallKey};
 use self::cases::Cases;
-use self::held::Holds;
-use self::lesser::Refused;
-use self::requests::Asked;
+use self::held::HeldRecords;
+use self::rejections::RejectedForm;
+use self::requests::TrackedRequest;
 use self::versions::Versions;
 use super::cluster::group::Process;
-use super::cluster::{Cluster, Place};
-use super::lineage::Root;
+use super::cluster::{Cluster, TopicPartition};
+use super::lineage::RecordOrigin;
 use super::plan::Plan;
 use super::source::outputs_of;
 
-/// What a run's logs say of one record.
+/// The history of one record, read from the logs.
 #[derive(Clone, Debug)]
-struct Tale {
+struct RecordHistory {
     state: State,
     attempt: i64,
     first_attempt_at: Option<i64>,
@@ -49,20 +49,20 @@ struct Tale {
     due: i64,
     /// How many output records its handler makes.
     outputs: usize,
-    /// All that was written at the ends of its lives.
-    ends: Ends,
-    /// What of that was before a replay began this life.
-    earlier: Ends,
+    /// The terminal records written so far, across all replays.
+    ends: TerminalCounts,
+    /// The part of `ends` that was written before the current replay.
+    earlier: TerminalCounts,
 }
 
 /// How many dead letters and stale copies a record has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Ends {
+struct TerminalCounts {
     dead: usize,
     stale: usize,
 }
 
-impl Tale {
+impl RecordHistory {
     fn is_replayed(&self) -> bool {
         self.earlier.dead > 0
     }
@@ -72,16 +72,16 @@ impl Tale {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Unread,
-    Waiting(Place, i64),
+    Waiting(TopicPartition, i64),
     Emitted,
-    /// Without any effect, since it was not newer than what is applied.
+    /// Dropped without effect, because it was not newer than the applied version.
     Dropped,
     Dead,
 }
 
-/// Who sent a commit, for which tasks, how far its calendar may have been ahead, and what it goes by.
+/// The sender of a commit: its process, its tasks, its largest clock skew and its policy.
 #[derive(Debug)]
-pub(crate) struct Author<'a> {
+pub(crate) struct CommitAuthor<'a> {
     pub(crate) now: Duration,
     pub(crate) process: Process,
     pub(crate) tasks: &'a [(i32, Epoch)],
@@ -92,51 +92,51 @@ pub(crate) struct Author<'a> {
 /// The offset and the version of a record whose handling began.
 type Started = (i64, Option<Version>);
 
-/// One task as one process had it at one time.
-pub(crate) type Holding = (Process, i32, Epoch);
+/// One assignment of a task to a process.
+pub(crate) type Ownership = (Process, i32, Epoch);
 
-/// When a record was handed to a worker, and how far its calendar was ahead then.
-pub(crate) type Seen = (Duration, i64);
+/// When a record was passed to a worker, and that worker's clock skew at the time.
+pub(crate) type SeenAt = (Duration, i64);
 
-/// The checks and what they have read so far.
+/// The state that the checks have accumulated.
 #[derive(Debug)]
 pub(crate) struct Checker {
     policy: Arc<Policy>,
-    tales: BTreeMap<Root, Tale>,
+    histories: BTreeMap<RecordOrigin, RecordHistory>,
     unfinished: usize,
-    requests: BTreeMap<Root, Asked>,
-    /// The committed offsets as the decided transactions say.
-    committed: BTreeMap<Place, i64>,
-    /// What the state topic says of each lane.
-    noted: BTreeMap<Place, LanePosition>,
+    requests: BTreeMap<RecordOrigin, TrackedRequest>,
+    /// The committed offsets according to the decided transactions.
+    committed: BTreeMap<TopicPartition, i64>,
+    /// The position of each lane according to the state topic.
+    noted: BTreeMap<TopicPartition, LanePosition>,
     /// When a task's offsets were last committed without any change.
     recommitted: BTreeMap<i32, Duration>,
-    /// When a task was restored: its offsets are committed again by the time since then.
-    pub(crate) restored: BTreeMap<Holding, Duration>,
+    /// When each task was restored. The interval for recommitting its offsets starts then.
+    pub(crate) restored: BTreeMap<Ownership, Duration>,
     /// When the lanes of a task were opened.
-    opened: BTreeMap<Holding, Duration>,
+    opened: BTreeMap<Ownership, Duration>,
     calls: BTreeMap<CallKey, Call>,
-    running_keys: BTreeSet<(Holding, Vec<u8>)>,
-    last_started: BTreeMap<(Holding, Lane, Vec<u8>), Started>,
-    /// Records before this offset got their fate in a transaction that was formed.
-    formed: BTreeMap<(Holding, Lane), i64>,
-    seen: BTreeMap<(Holding, Lane, i64), Seen>,
-    /// How far the calendar was ahead of whoever wrote a due time.
-    due_skews: BTreeMap<(Place, i64), i64>,
-    /// How records were refused, of which no batch-mate was to blame.
-    refusals: BTreeMap<Root, BTreeSet<Refused>>,
-    /// What is applied of each key.
+    running_keys: BTreeSet<(Ownership, Vec<u8>)>,
+    last_started: BTreeMap<(Ownership, Lane, Vec<u8>), Started>,
+    /// Records before this offset have their fate in a transaction that was built.
+    formed: BTreeMap<(Ownership, Lane), i64>,
+    seen: BTreeMap<(Ownership, Lane, i64), SeenAt>,
+    /// The clock skew of the worker that wrote each due time.
+    due_skews: BTreeMap<(TopicPartition, i64), i64>,
+    /// The rejections of each record, excluding those that another record of the batch caused.
+    refusals: BTreeMap<RecordOrigin, BTreeSet<RejectedForm>>,
+    /// The applied version of each key.
     versions: Versions,
-    holds: Holds,
+    holds: HeldRecords,
     cases: Cases,
-    /// Where records stand that were taken out of their tiers.
-    withdrawn: BTreeSet<(Place, i64)>,
+    /// The positions of records that operators withdrew from their tiers.
+    withdrawn: BTreeSet<(TopicPartition, i64)>,
     /// Owners that have executed a record.
-    calling: BTreeSet<Holding>,
-    /// The marks with a suspect that each owner has formed.
-    named: BTreeSet<(Holding, String)>,
-    /// Those that an owner has left behind.
-    suspects: BTreeMap<Root, BTreeSet<String>>,
+    calling: BTreeSet<Ownership>,
+    /// The commit marks naming a suspect that each owner has built.
+    named: BTreeSet<(Ownership, String)>,
+    /// The marks that an owner left behind, by suspect.
+    suspects: BTreeMap<RecordOrigin, BTreeSet<String>>,
     /// The most that two clocks can differ, in milliseconds.
     widest_skew: i64,
 }
@@ -149,7 +149,7 @@ impl Checker {
     pub(crate) fn new(plan: &Plan) -> Self {
         Self {
             policy: Arc::clone(&plan.policy),
-            tales: BTreeMap::new(),
+            histories: BTreeMap::new(),
             unfinished: 0,
             requests: BTreeMap::new(),
             committed: BTreeMap::new(),
@@ -168,26 +168,26 @@ impl Checker {
             named: BTreeSet::new(),
             suspects: BTreeMap::new(),
             calling: BTreeSet::new(),
-            holds: Holds::default(),
+            holds: HeldRecords::default(),
             cases: Cases::default(),
             withdrawn: BTreeSet::new(),
             widest_skew: plan.clock_jumps().map(i64::abs).sum(),
         }
     }
 
-    /// A record that will count was written to the source, or by somebody else to a tier.
-    pub(crate) fn root_written(&mut self, root: Root, plan: &Plan) {
-        let tale = Tale {
+    /// Registers a record that was written to the source, or to a tier by an external producer.
+    pub(crate) fn root_written(&mut self, root: RecordOrigin, plan: &Plan) {
+        let history = RecordHistory {
             state: State::Unread,
             attempt: 0,
             first_attempt_at: None,
             deadline_at: None,
             due: 0,
             outputs: outputs_of(plan.seed, root),
-            ends: Ends::default(),
-            earlier: Ends::default(),
+            ends: TerminalCounts::default(),
+            earlier: TerminalCounts::default(),
         };
-        self.tales.insert(root, tale);
+        self.histories.insert(root, history);
         self.unfinished += 1;
     }
 
@@ -195,16 +195,18 @@ impl Checker {
         self.unfinished == 0 && self.has_answered()
     }
 
-    /// The records that have no final fate, with where they are.
+    /// The records that have no final fate, with their current state.
     pub(crate) fn unfinished(&self) -> Vec<String> {
-        let open = self.tales.iter().filter(|(_, tale)| {
-            !matches!(tale.state, State::Emitted | State::Dropped | State::Dead)
+        let open = self.histories.iter().filter(|(_, history)| {
+            !matches!(history.state, State::Emitted | State::Dropped | State::Dead)
         });
-        open.map(|(source, tale)| format!("{source:?} {:?} attempt {}", tale.state, tale.attempt))
-            .collect()
+        open.map(|(source, history)| {
+            format!("{source:?} {:?} attempt {}", history.state, history.attempt)
+        })
+        .collect()
     }
 
-    /// R6 and R8 as far as a transaction's form tells.
+    /// Checks the parts of R6 and R8 that a transaction's contents show.
     pub(crate) fn transaction_formed(
         &mut self,
         cluster: &Cluster,
@@ -216,10 +218,10 @@ impl Checker {
         if has_another {
             return broken(
                 InvariantId::R8,
-                format!("{process:?} forms a transaction while one is open"),
+                format!("{process:?} builds a transaction while one is open"),
             );
         }
-        // A probe whose record is being judged anew has nothing to write, and ends the block.
+        // A probe whose record is being re-evaluated has nothing to write, and ends the backoff.
         let mut changes = !transaction.writes.is_empty() || transaction.probe.is_some();
         for task in &transaction.tasks {
             let holding = (process, task.partition.0, task.epoch);
@@ -229,17 +231,19 @@ impl Checker {
                     format!("task {} without a source offset", task.partition),
                 );
             }
-            let source = cluster.committed(Place::lane(Lane::Source, task.partition.0));
+            let source = cluster.committed(TopicPartition::lane(Lane::Source, task.partition.0));
             let mark = source.and_then(|known| known.metadata.parse::<CommitMark>().ok());
             changes |= mark.is_some_and(|mark| {
                 (mark.going, mark.custody) != (task.mark.going, task.mark.custody)
             });
-            // An owner commits before its first call, even what the one before it has; and a mark may still be on its way.
+            // An owner commits before its first call, even if nothing changed since the previous
+            // owner. A mark may also still be in flight.
             changes |=
                 task.mark.custody != RecoveryInfo::default() && !self.calling.contains(&holding);
             changes |= self.policy.failure.crash_limit.is_some()
-                && cluster.has_pending_offsets(Place::lane(Lane::Source, task.partition.0));
-            // With `verify`, again before a call that comes long after the last commit.
+                && cluster
+                    .has_pending_offsets(TopicPartition::lane(Lane::Source, task.partition.0));
+            // With `verify`, it also commits before a call that comes long after the last commit.
             changes |= task.mark.custody.doubt > 0;
             self.named.extend(
                 task.mark
@@ -250,8 +254,8 @@ impl Checker {
             for (lane, offset) in &task.offsets {
                 let formed = self.formed.entry((holding, *lane)).or_insert(0);
                 *formed = offset.0.max(*formed);
-                let place = Place::lane(*lane, task.partition.0);
-                // One that has lost the task may not know what is committed.
+                let place = TopicPartition::lane(*lane, task.partition.0);
+                // A worker that lost the task may not know the committed offsets.
                 changes |= cluster.group.owner(task.partition.0) != Some(process);
                 changes |= cluster
                     .committed(place)
@@ -261,14 +265,15 @@ impl Checker {
         if changes {
             return Ok(());
         }
-        // Offsets of idle lanes are committed again, but not sooner than the policy says.
+        // Offsets of idle lanes are recommitted, but no sooner than the policy allows.
         for task in &transaction.tasks {
             let holding = (process, task.partition.0, task.epoch);
-            // A start is committed before the lanes are opened.
+            // The start position is committed before the lanes are opened.
             let Some(first) = self.opened.get(&holding).copied() else {
                 continue;
             };
-            // Nor may one that has it again, and has not heard yet that another had it in between.
+            // A worker that regained the task may not know yet that another worker owned it in
+            // between.
             if self
                 .opened
                 .iter()
@@ -293,11 +298,11 @@ impl Checker {
         Ok(())
     }
 
-    pub(crate) fn has_formed(&self, holding: Holding, mark: &CommitMark) -> bool {
+    pub(crate) fn has_formed(&self, holding: Ownership, mark: &CommitMark) -> bool {
         mark.custody.suspect.is_some() && self.named.contains(&(holding, mark.to_string()))
     }
 
-    pub(crate) fn left_as_suspect(&mut self, root: Root, mark: &CommitMark) {
+    pub(crate) fn left_as_suspect(&mut self, root: RecordOrigin, mark: &CommitMark) {
         self.suspects
             .entry(root)
             .or_default()
@@ -305,13 +310,13 @@ impl Checker {
     }
 
     /// How often each record was left behind as a suspect.
-    pub(crate) fn suspects(&self) -> impl Iterator<Item = (Root, usize)> {
+    pub(crate) fn suspects(&self) -> impl Iterator<Item = (RecordOrigin, usize)> {
         self.suspects
             .iter()
             .map(|(root, marks)| (*root, marks.len()))
     }
 
-    /// The lanes of a task are read from now on.
+    /// Notes that a worker starts to read the lanes of a task.
     pub(crate) fn task_opened(
         &mut self,
         process: Process,
@@ -334,7 +339,7 @@ impl Checker {
         Ok(())
     }
 
-    /// R2: the broker took offsets of a task.
+    /// Checks R2 when the broker accepts the offsets of a task.
     pub(crate) fn offsets_accepted(
         &self,
         partition: i32,
@@ -344,20 +349,20 @@ impl Checker {
     ) -> Result<(), Breach> {
         if owner != Some(process) {
             let detail = format!(
-                "offsets of task {partition} taken from {process:?}, its owner is {owner:?}"
+                "offsets of task {partition} accepted from {process:?}, its owner is {owner:?}"
             );
             return broken(InvariantId::R2, detail);
         }
         if stale {
             return broken(
                 InvariantId::R2,
-                format!("offsets of task {partition} taken for an old epoch"),
+                format!("offsets of task {partition} accepted for an old epoch"),
             );
         }
         Ok(())
     }
 
-    /// R2: a task goes back.
+    /// Checks R2 when a worker releases a revoked task.
     pub(crate) fn given_back(
         &mut self,
         partition: i32,
@@ -367,8 +372,9 @@ impl Checker {
     ) -> Result<(), Breach> {
         self.holds.closed(partition, process, now);
         if in_transaction {
-            let detail =
-                format!("task {partition} is given back while a transaction that holds it is open");
+            let detail = format!(
+                "task {partition} is released while a transaction that includes it is open"
+            );
             return broken(InvariantId::R2, detail);
         }
         Ok(())
@@ -381,20 +387,21 @@ impl Checker {
             .any(|(holding, _)| *holding == (process, partition.0, epoch))
     }
 
-    /// Records were handed to a core.
+    /// Notes that records were passed to an engine.
     pub(crate) fn records_seen(
         &mut self,
-        holding: Holding,
+        holding: Ownership,
         lane: Lane,
         offsets: impl Iterator<Item = Offset>,
-        seen: Seen,
+        seen: SeenAt,
     ) {
         for offset in offsets {
             self.seen.insert((holding, lane, offset.0), seen);
         }
     }
 
-    /// What a dead process had in hand vanishes. Its answers stay: a commit that it sent may still arrive.
+    /// Discards the in-flight work of a dead process. Its handler responses stay, because a commit
+    /// that it sent may still arrive.
     pub(crate) fn process_ends(&mut self, process: Process, now: Duration) {
         self.holds.process_ends(process, now);
         self.running_keys

@@ -1,4 +1,5 @@
-//! Requests of operators: each has one answer and one line in the audit, written by the transaction that moves its lane.
+//! Checks operator requests: each has one response and one audit record, written by the transaction
+//! that consumes the request.
 
 use std::collections::BTreeMap;
 
@@ -6,63 +7,75 @@ use bytes::Bytes;
 use redrive_core::control::{Answer, RequestId};
 use redrive_core::invariant::{Breach, InvariantId};
 
-use super::super::cluster::transactions::Serial;
-use super::super::cluster::{Cluster, Place, Topic};
-use super::super::lineage::Root;
-use super::cases::is_filed;
+use super::super::cluster::transactions::TxnNumber;
+use super::super::cluster::{Cluster, Topic, TopicPartition};
+use super::super::lineage::RecordOrigin;
+use super::cases::is_case_record;
 use super::{Checker, broken};
 
 /// One record of the control lane.
 #[derive(Clone, Debug)]
-pub(super) struct Asked {
-    /// The key of its answer; none where nobody can wait for one.
+pub(super) struct TrackedRequest {
+    /// The key of the response, or `None` if no client can wait for one.
     answer: Option<Bytes>,
     is_answered: bool,
 }
 
 impl Checker {
-    pub(crate) fn request_written(&mut self, place: Place, offset: i64, key: Option<Bytes>) {
+    pub(crate) fn request_written(
+        &mut self,
+        place: TopicPartition,
+        offset: i64,
+        key: Option<Bytes>,
+    ) {
         let id = key.and_then(|key| std::str::from_utf8(&key).ok()?.parse::<RequestId>().ok());
-        let asked = Asked {
+        let asked = TrackedRequest {
             answer: id.map(|id| Answer::key(&id)),
             is_answered: false,
         };
-        self.requests.insert(Root { place, offset }, asked);
+        self.requests.insert(RecordOrigin { place, offset }, asked);
     }
 
     pub(crate) fn has_answered(&self) -> bool {
         self.requests.values().all(|asked| asked.is_answered)
     }
 
-    /// R1: a transaction answers what it consumes of the control lane, in order, and nothing else.
-    pub(super) fn obeyed(&mut self, cluster: &Cluster, serial: Serial) -> Result<(), Breach> {
+    /// R1: a transaction responds to exactly the requests that it consumes, in order.
+    pub(super) fn check_responses(
+        &mut self,
+        cluster: &Cluster,
+        serial: TxnNumber,
+    ) -> Result<(), Breach> {
         let transaction = cluster.transactions.of(serial);
         let mut unexplained = cluster.written(serial, Topic::Audit).count();
         unexplained += cluster
             .written(serial, Topic::Cases)
-            .filter(|(.., stored)| !is_filed(stored))
+            .filter(|(.., stored)| !is_case_record(stored))
             .count();
         for (place, new, _) in &transaction.offsets {
             if place.topic != Topic::Control {
                 continue;
             }
             let old = self.committed.get(place).copied().unwrap_or(0);
-            let consumed: Vec<Root> = cluster
+            let consumed: Vec<RecordOrigin> = cluster
                 .log(*place)
                 .data(old, *new)
-                .map(|(offset, _)| Root {
+                .map(|(offset, _)| RecordOrigin {
                     place: *place,
                     offset,
                 })
                 .collect();
-            let audited: Vec<Root> = written(cluster, serial, Topic::Audit, 0)
+            let audited: Vec<RecordOrigin> = written(cluster, serial, Topic::Audit, 0)
                 .filter_map(|(place, at)| cluster.log(place).at(at)?.origin)
                 .filter(|root| root.place == *place)
                 .collect();
             let answered: Vec<Option<Bytes>> =
                 written(cluster, serial, Topic::Cases, place.partition)
                     .filter_map(|(place, at)| {
-                        cluster.log(place).at(at).filter(|stored| !is_filed(stored))
+                        cluster
+                            .log(place)
+                            .at(at)
+                            .filter(|stored| !is_case_record(stored))
                     })
                     .map(|stored| stored.record.key.clone())
                     .collect();
@@ -94,20 +107,21 @@ impl Checker {
         Ok(())
     }
 
-    /// R10 for requests: what is consumed is answered and audited once, what is not, never.
-    pub(super) fn cut_of_requests(&self, cluster: &Cluster) -> Result<(), Breach> {
+    /// R10 for requests: a consumed request has one response and one audit record, and any other
+    /// request has none.
+    pub(super) fn check_request_totals(&self, cluster: &Cluster) -> Result<(), Breach> {
         let mut answers: BTreeMap<(i32, Bytes), usize> = BTreeMap::new();
-        let mut audits: BTreeMap<Root, usize> = BTreeMap::new();
+        let mut audits: BTreeMap<RecordOrigin, usize> = BTreeMap::new();
         for partition in 0..cluster.partitions() {
             for (topic, partition) in [(Topic::Cases, partition), (Topic::Audit, partition)] {
-                let log = cluster.log(Place { topic, partition });
+                let log = cluster.log(TopicPartition { topic, partition });
                 for (_, stored) in log
                     .data(0, log.end())
                     .filter(|(_, stored)| cluster.counts(stored.by))
                 {
                     match (topic, stored.origin, &stored.record.key) {
                         (Topic::Audit, Some(root), _) => *audits.entry(root).or_default() += 1,
-                        (Topic::Cases, ..) if is_filed(stored) => {}
+                        (Topic::Cases, ..) if is_case_record(stored) => {}
                         (_, _, Some(key)) => {
                             *answers.entry((partition, key.clone())).or_default() += 1
                         }
@@ -137,15 +151,15 @@ impl Checker {
     }
 }
 
-/// What a transaction wrote to a partition of a topic, in order.
+/// The records that a transaction wrote to one partition, in order.
 fn written(
     cluster: &Cluster,
-    serial: Serial,
+    serial: TxnNumber,
     topic: Topic,
     partition: i32,
-) -> impl Iterator<Item = (Place, i64)> {
+) -> impl Iterator<Item = (TopicPartition, i64)> {
     let writes = cluster.transactions.of(serial).writes.iter();
     writes
-        .filter(move |(place, _)| *place == Place { topic, partition })
+        .filter(move |(place, _)| *place == TopicPartition { topic, partition })
         .copied()
 }

@@ -1,4 +1,5 @@
-//! The guard, from the logs alone: R5 (no key goes back), and what may be dropped or quarantined for it (R1).
+//! Checks the guard from the logs alone: R5 (no key's version decreases), and which records may be
+//! dropped or quarantined (R1).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,54 +8,55 @@ use redrive_core::guard::{Version, fingerprint};
 use redrive_core::invariant::{Breach, InvariantId};
 use redrive_core::policy::{Equal, OnExhausted, TombstoneVersion};
 
-use super::super::cluster::transactions::Serial;
-use super::super::cluster::{Cluster, Place, Topic};
-use super::super::holding::{self, count};
-use super::super::lineage::{self, Root};
+use super::super::cluster::transactions::TxnNumber;
+use super::super::cluster::{Cluster, Topic, TopicPartition};
+use super::super::held_records::{self, count};
+use super::super::lineage::{self, RecordOrigin};
 use super::super::versions::{applied_in, order_key, rules, version_of_copy};
 use super::copies::{Consumed, same_bytes};
 use super::withdrawn::is_cancelled;
 use super::{Checker, State, broken};
 
-/// A key of a task.
-type KeyOf = (i32, Vec<u8>);
+/// A partition and a key.
+type TaskKey = (i32, Vec<u8>);
 
-/// What the logs say is applied of each key.
+/// The applied versions of each key, read from the logs.
 #[derive(Debug, Default)]
 pub(super) struct Versions {
-    /// By the state topic.
-    newest: BTreeMap<KeyOf, Newest>,
-    /// By what was emitted: the fingerprints of each version's values.
-    applied: BTreeMap<KeyOf, BTreeMap<i64, BTreeSet<u64>>>,
-    /// Between which two versions tombstones were emitted that were given one and of which no log tells it.
-    counted_on: BTreeMap<KeyOf, Vec<(i64, i64)>>,
-    /// The last output of each key: its version, and of what.
-    emitted: BTreeMap<KeyOf, (i64, Root)>,
-    /// What this transaction quarantines as a conflict, and what it puts aside as stale.
-    conflicts: BTreeSet<Root>,
-    aside: BTreeSet<Root>,
+    /// According to the state topic.
+    newest: BTreeMap<TaskKey, AppliedVersion>,
+    /// According to the output: the fingerprints of each version's values.
+    applied: BTreeMap<TaskKey, BTreeMap<i64, BTreeSet<u64>>>,
+    /// Version ranges that contain emitted tombstones whose assigned version is in no log.
+    counted_on: BTreeMap<TaskKey, Vec<(i64, i64)>>,
+    /// The last output of each key: its version and its source record.
+    emitted: BTreeMap<TaskKey, (i64, RecordOrigin)>,
+    /// The records that the current transaction quarantines as conflicts, and those that it diverts
+    /// as stale.
+    conflicts: BTreeSet<RecordOrigin>,
+    aside: BTreeSet<RecordOrigin>,
 }
 
-/// What is applied of a key.
+/// The applied version of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Newest {
+struct AppliedVersion {
     version: i64,
     fingerprint: u64,
     /// The record that was applied.
-    origin: Root,
+    origin: RecordOrigin,
 }
 
-/// What a consumed record says of itself.
-struct Known {
-    key: KeyOf,
+/// The ordering data of a consumed record.
+struct OrderingInfo {
+    key: TaskKey,
     version: Option<i64>,
     fingerprint: u64,
     is_tombstone: bool,
 }
 
 impl Versions {
-    /// Whether a version was applied with a value of which this holds, as far as is known.
-    fn was_applied(&self, key: &KeyOf, version: i64, value: impl Fn(u64) -> bool) -> bool {
+    /// Whether a version is known to have been applied with a value that satisfies `value`.
+    fn was_applied(&self, key: &TaskKey, version: i64, value: impl Fn(u64) -> bool) -> bool {
         let values = self
             .applied
             .get(key)
@@ -66,11 +68,12 @@ impl Versions {
 }
 
 impl Checker {
-    /// A transaction was decided to be committed, of whose records this says what became; `dropped` had no effect.
+    /// Checks the guard's decisions in a committed transaction. The records in `dropped` had no
+    /// effect.
     pub(super) fn versions(
         &mut self,
         cluster: &Cluster,
-        serial: Serial,
+        serial: TxnNumber,
         consumed: &[Consumed],
     ) -> Result<(), Breach> {
         let policy = self.policy.clone();
@@ -78,18 +81,18 @@ impl Checker {
             return Ok(());
         };
         let before = self.newest_before(cluster, serial)?;
-        self.entries_are_backed(cluster, before.keys(), consumed)?;
+        self.check_entries_have_effects(cluster, before.keys(), consumed)?;
         self.take_emitted(cluster, &before, consumed);
         let conflicts = std::mem::take(&mut self.versions.conflicts);
         let aside = std::mem::take(&mut self.versions.aside);
         for record in consumed {
-            let Known {
+            let OrderingInfo {
                 key,
                 version,
                 fingerprint,
                 is_tombstone,
             } = self.known_of(cluster, record);
-            let state = self.tales[&record.source].state;
+            let state = self.histories[&record.source].state;
             let now = self.versions.newest.get(&key).copied();
             let source = record.source;
             match (state, version) {
@@ -142,23 +145,25 @@ impl Checker {
                             .applied
                             .get(&key)
                             .and_then(|known| known.get(&version));
-                        let detail =
-                            format!("{source:?} is no conflict: version {version} is {applied:?}");
+                        let detail = format!(
+                            "{source:?} is not a conflict: version {version} is {applied:?}"
+                        );
                         return broken(InvariantId::R1, detail);
                     }
                 }
                 (State::Unread | State::Waiting(..) | State::Dead, _) => {}
             }
         }
-        self.outputs_rise(cluster, serial, rules.equal)
+        self.check_output_order(cluster, serial, rules.equal)
     }
 
-    /// Takes in what the transaction says is applied; what was before, of the keys that it names.
+    /// Tracks the versions that the transaction applies, and returns the previous versions of those
+    /// keys.
     fn newest_before(
         &mut self,
         cluster: &Cluster,
-        serial: Serial,
-    ) -> Result<BTreeMap<KeyOf, Option<Newest>>, Breach> {
+        serial: TxnNumber,
+    ) -> Result<BTreeMap<TaskKey, Option<AppliedVersion>>, Breach> {
         let mut before = BTreeMap::new();
         for (place, _, stored) in cluster.written(serial, Topic::State) {
             let Some((key, applied)) = applied_in(&stored.record) else {
@@ -167,19 +172,19 @@ impl Checker {
             let Some(applied) = applied else {
                 return broken(
                     InvariantId::R5,
-                    format!("what is applied of {key:?} is forgotten"),
+                    format!("the applied version of {key:?} is forgotten"),
                 );
             };
             let Version(version) = applied.version;
             let Some(origin) =
-                Root::new(applied.topic, applied.partition.0.into(), applied.offset.0)
+                RecordOrigin::new(applied.topic, applied.partition.0.into(), applied.offset.0)
             else {
                 return broken(
                     InvariantId::R5,
-                    format!("what is applied of {key:?} has no origin"),
+                    format!("the applied version of {key:?} has no origin"),
                 );
             };
-            let newest = Newest {
+            let newest = AppliedVersion {
                 version,
                 fingerprint: applied.fingerprint,
                 origin,
@@ -202,11 +207,11 @@ impl Checker {
         Ok(before)
     }
 
-    /// R5: whatever is said to be applied is so by an effect in the same transaction.
-    fn entries_are_backed<'a>(
+    /// R5: every version stored as applied has an effect in the same transaction.
+    fn check_entries_have_effects<'a>(
         &self,
         cluster: &Cluster,
-        keys: impl Iterator<Item = &'a KeyOf>,
+        keys: impl Iterator<Item = &'a TaskKey>,
         consumed: &[Consumed],
     ) -> Result<(), Breach> {
         for key in keys {
@@ -214,7 +219,7 @@ impl Checker {
             let is_backed = |record: &&Consumed| {
                 let known = self.known_of(cluster, record);
                 (known.key == *key && record.source == entry.origin)
-                    && self.tales[&record.source].state == State::Emitted
+                    && self.histories[&record.source].state == State::Emitted
                     && known.fingerprint == entry.fingerprint
                     && known.version.is_none_or(|version| version == entry.version)
             };
@@ -228,18 +233,18 @@ impl Checker {
         Ok(())
     }
 
-    /// Takes in what the transaction emits.
+    /// Tracks the transaction's outputs.
     fn take_emitted(
         &mut self,
         cluster: &Cluster,
-        before: &BTreeMap<KeyOf, Option<Newest>>,
+        before: &BTreeMap<TaskKey, Option<AppliedVersion>>,
         consumed: &[Consumed],
     ) {
         for record in consumed
             .iter()
-            .filter(|record| self.tales[&record.source].state == State::Emitted)
+            .filter(|record| self.histories[&record.source].state == State::Emitted)
         {
-            let Known {
+            let OrderingInfo {
                 key,
                 version,
                 fingerprint,
@@ -269,14 +274,13 @@ impl Checker {
         }
     }
 
-    /// What a consumed record says of itself.
-    fn known_of(&self, cluster: &Cluster, record: &Consumed) -> Known {
+    fn known_of(&self, cluster: &Cluster, record: &Consumed) -> OrderingInfo {
         let Consumed { place, offset, .. } = record;
-        let stored = &holding::stored(cluster, *place, *offset)
+        let stored = &held_records::stored(cluster, *place, *offset)
             .expect("it was consumed")
             .record;
         let key = order_key(&self.policy.order, stored).unwrap_or_default();
-        Known {
+        OrderingInfo {
             key: (place.partition, key),
             version: version_of_copy(stored),
             fingerprint: fingerprint(stored.value.as_deref()),
@@ -284,11 +288,11 @@ impl Checker {
         }
     }
 
-    /// Who reads the output of a key sees versions that never fall.
-    fn outputs_rise(
+    /// Checks that the versions in the output of a key never decrease.
+    fn check_output_order(
         &mut self,
         cluster: &Cluster,
-        serial: Serial,
+        serial: TxnNumber,
         equal: Equal,
     ) -> Result<(), Breach> {
         for root in cluster
@@ -303,7 +307,8 @@ impl Checker {
             };
             let key = order_key(&self.policy.order, &original.record).unwrap_or_default();
             let key = (root.place.partition, key);
-            let last: Option<(i64, Root)> = self.versions.emitted.insert(key, (version, root));
+            let last: Option<(i64, RecordOrigin)> =
+                self.versions.emitted.insert(key, (version, root));
             let falls = last.is_some_and(|(last, by)| {
                 last > version || last == version && by != root && equal != Equal::Apply
             });
@@ -315,33 +320,36 @@ impl Checker {
         Ok(())
     }
 
-    /// Whether a record may end without any effect, as far as its handler goes.
+    /// Whether the handler's response allows a record to end without effect.
     pub(super) fn may_be_dropped(&self, record: &Consumed) -> bool {
         self.policy.order.is_guarded() && record.answer.is_none()
     }
 
-    /// R7: what is put aside as stale has the bytes of its source record and says what it is.
+    /// R7: a stale copy has the bytes of its source record and is marked as stale.
     pub(super) fn stale_copied(
         &mut self,
         cluster: &Cluster,
         record: &Consumed,
-        (place, offset): (Place, i64),
+        (place, offset): (TopicPartition, i64),
     ) -> Result<(), Breach> {
         let source = record.source;
         self.versions.aside.insert(source);
-        self.tales
+        self.histories
             .entry(source)
-            .and_modify(|tale| tale.ends.stale += 1);
+            .and_modify(|history| history.ends.stale += 1);
         let copy = cluster.log(place).at(offset);
         let (Some(original), Some(copy)) = (cluster.log(source.place).at(source.offset), copy)
         else {
-            return broken(InvariantId::R7, format!("{source:?} is no source record"));
+            return broken(
+                InvariantId::R7,
+                format!("{source:?} is not a source record"),
+            );
         };
         let told = lineage::number(&copy.record.headers, "redrive-version");
         let known = self.known_of(cluster, record);
         if told.is_none() || told != known.version {
             let detail = format!(
-                "{source:?}, version {:?}, is put aside as {told:?}",
+                "{source:?}, version {:?}, is diverted as stale with {told:?}",
                 known.version
             );
             return broken(InvariantId::R7, detail);
@@ -354,7 +362,8 @@ impl Checker {
         )
     }
 
-    /// R1: a dead letter of the guard says what is so. Whether a conflict is one is seen at the end of its transaction.
+    /// R1: the reason on a dead letter of the guard is true. Conflicts are checked at the end of
+    /// the transaction.
     pub(super) fn quarantined(
         &mut self,
         cluster: &Cluster,
@@ -362,13 +371,13 @@ impl Checker {
         reason: &str,
         now: Duration,
     ) -> Result<(), Breach> {
-        let Known {
+        let OrderingInfo {
             version,
             is_tombstone,
             ..
         } = self.known_of(cluster, record);
         let stored =
-            holding::stored(cluster, record.place, record.offset).expect("it was consumed");
+            held_records::stored(cluster, record.place, record.offset).expect("it was consumed");
         let policy = self.policy.clone();
         let rules = rules(&policy.order);
         let holds = match reason {
@@ -379,7 +388,7 @@ impl Checker {
             "version-conflict" if count(&policy.order).is_some() => version.is_some(),
             "cancelled" => is_cancelled(&stored),
             "version-gap" => count(&policy.order)
-                .is_some_and(|rules| self.gap_is_over(cluster, record, rules, now)),
+                .is_some_and(|rules| self.check_gap_expired(cluster, record, rules, now)),
             "predecessor-dead" => {
                 self.holds.followers.push(record.source);
                 policy.order.parks() == Some(OnExhausted::Follow)
@@ -403,7 +412,7 @@ impl Checker {
         broken(
             InvariantId::R1,
             format!(
-                "{:?} {of:?} is no dead letter for `{reason}`",
+                "{:?} {of:?} is not a valid dead letter for `{reason}`",
                 record.source
             ),
         )

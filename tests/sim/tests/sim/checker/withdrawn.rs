@@ -1,4 +1,5 @@
-//! Records that operators take out of their tiers: each moves whole to the replay lane, once, and as it was asked (R1, R7).
+//! Checks records that operators withdraw from their tiers: each moves to the replay lane intact,
+//! once, and as requested (R1, R7).
 
 use redrive_core::control::Command;
 use redrive_core::invariant::{Breach, InvariantId};
@@ -7,22 +8,27 @@ use redrive_core::record::Record;
 use redrive_core::state::withdrawn_key;
 
 use super::super::cluster::log::Stored;
-use super::super::cluster::transactions::Serial;
-use super::super::cluster::{Cluster, Place, Topic};
+use super::super::cluster::transactions::TxnNumber;
+use super::super::cluster::{Cluster, Topic, TopicPartition};
 use super::super::lineage;
 use super::{Checker, State, broken};
 
-/// Whether a record of the replay lane is never to be handled.
+/// Whether a record of the replay lane must never be handled.
 pub(super) fn is_cancelled(stored: &Stored) -> bool {
     lineage::text(&stored.record.headers, "redrive-errand")
         .is_some_and(|errand| errand.starts_with("cancel"))
 }
 
 impl Checker {
-    /// What a transaction copies to the replay lane is what the requests name that it obeys, and waits there from now on.
-    pub(super) fn withdrawals(&mut self, cluster: &Cluster, serial: Serial) -> Result<(), Breach> {
+    /// Checks that a transaction copies to the replay lane exactly the records that its applied
+    /// requests name, and tracks them as waiting there.
+    pub(super) fn withdrawals(
+        &mut self,
+        cluster: &Cluster,
+        serial: TxnNumber,
+    ) -> Result<(), Breach> {
         let mut asked = Vec::new();
-        for (partition, command) in self.commands_obeyed(cluster, serial) {
+        for (partition, command) in self.applied_commands(cluster, serial) {
             if let Command::Expedite { lane, offset } | Command::Cancel { lane, offset } = &command
             {
                 let lane = self
@@ -32,14 +38,14 @@ impl Checker {
                     .expect("a tier");
                 let cancels = matches!(command, Command::Cancel { .. });
                 asked.push((
-                    State::Waiting(Place::lane(lane, partition), offset.0),
+                    State::Waiting(TopicPartition::lane(lane, partition), offset.0),
                     cancels,
                 ));
             }
         }
         for (place, offset, copy) in cluster.written(serial, Topic::Replay) {
-            let root = copy.origin.expect("a copy leads back");
-            let state = self.tales[&root].state;
+            let root = copy.origin.expect("a copy has an origin");
+            let state = self.histories[&root].state;
             let request = asked
                 .iter()
                 .position(|asked| *asked == (state, is_cancelled(copy)));
@@ -52,13 +58,13 @@ impl Checker {
             asked.remove(request);
             self.kept(cluster, root, place, copy)?;
             self.withdrawn.insert((tier, at));
-            let tale = self.tales.get_mut(&root).expect("it waited");
-            (tale.state, tale.due) = (State::Waiting(place, offset), 0);
+            let history = self.histories.get_mut(&root).expect("it waited");
+            (history.state, history.due) = (State::Waiting(place, offset), 0);
         }
         if !asked.is_empty() {
             return broken(
                 InvariantId::R1,
-                format!("{asked:?} are said to be withdrawn, and have no copies"),
+                format!("{asked:?} are reported as withdrawn but have no copies"),
             );
         }
         for (place, _, note) in cluster.written(serial, Topic::State) {
@@ -77,8 +83,12 @@ impl Checker {
         Ok(())
     }
 
-    /// The withdrawn record that a record of the state topic is the note of.
-    pub(super) fn noted_place(&self, state: Place, note: &Record) -> Option<(Place, i64)> {
+    /// The withdrawn record that a state entry refers to.
+    pub(super) fn noted_place(
+        &self,
+        state: TopicPartition,
+        note: &Record,
+    ) -> Option<(TopicPartition, i64)> {
         self.withdrawn.iter().copied().find(|(place, offset)| {
             let Topic::Tier(tier) = place.topic else {
                 return false;

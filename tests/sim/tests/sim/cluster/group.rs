@@ -4,25 +4,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::random::Random;
 
-/// A member of the group, never reused.
+/// A member id. Ids are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct MemberId(pub(crate) u32);
 
-/// What a client says of itself with every offset that it commits.
+/// The group metadata that a client sends with every offset commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Membership {
     pub(crate) member: MemberId,
     pub(crate) generation: u32,
 }
 
-/// Which process a member is: the worker and which of its lives.
+/// The process of a member: the worker and its incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Process {
     pub(crate) slot: usize,
     pub(crate) life: u32,
 }
 
-/// Why the group refuses offsets.
+/// Why the group rejects offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refused {
     UnknownMember,
@@ -36,7 +36,7 @@ pub(crate) enum Phase {
     Stable,
     /// Waits for all members to join.
     Preparing,
-    /// All have joined; the assignment is being made.
+    /// All members have joined; the assignment is being computed.
     Completing,
 }
 
@@ -44,12 +44,11 @@ pub(crate) enum Phase {
 struct Member {
     process: Process,
     joined: bool,
-    /// What it has not given back yet.
+    /// The partitions that it has not released yet.
     holds: BTreeSet<i32>,
     assigned: BTreeSet<i32>,
 }
 
-/// The group.
 #[derive(Debug)]
 pub(crate) struct Group {
     partitions: i32,
@@ -88,7 +87,7 @@ impl Group {
             .map(|(id, member)| (*id, member.process))
     }
 
-    /// The process that may work on a partition: it has been given it and has not given it back.
+    /// The process that was assigned a partition and has not released it.
     pub(crate) fn owner(&self, partition: i32) -> Option<Process> {
         let mut owners = self.members.values().filter(|member| {
             member.holds.contains(&partition) || member.assigned.contains(&partition)
@@ -109,7 +108,7 @@ impl Group {
         }
     }
 
-    /// A new member; it still has to join the rebalance that this begins.
+    /// Adds a member and starts a rebalance, which the member still has to join.
     pub(crate) fn enter(&mut self, process: Process) -> MemberId {
         let id = MemberId(self.next_member);
         self.next_member += 1;
@@ -126,7 +125,7 @@ impl Group {
         id
     }
 
-    /// Takes a member out: it left, its session expired, or it did not join in time.
+    /// Removes a member that left, whose session expired, or that did not join in time.
     pub(crate) fn remove(&mut self, member: MemberId) -> bool {
         self.members.remove(&member).is_some()
     }
@@ -143,8 +142,8 @@ impl Group {
         true
     }
 
-    /// The member has given back what it was told to; true where there was something.
-    pub(crate) fn gave_back(&mut self, member: MemberId) -> bool {
+    /// Notes that a member released its revoked partitions. Returns whether there were any.
+    pub(crate) fn release_revoked(&mut self, member: MemberId) -> bool {
         let Some(member) = self.members.get_mut(&member) else {
             return false;
         };
@@ -171,9 +170,9 @@ impl Group {
             .collect()
     }
 
-    /// All have joined: a new generation, and who gets what. A partition that moves is given to nobody until its
-    /// holder has given it back.
-    pub(crate) fn complete(&mut self, random: &mut Random, shuffle: Shuffle) {
+    /// Starts a new generation and computes the assignment. A partition that moves stays unassigned
+    /// until its owner has released it.
+    pub(crate) fn complete(&mut self, random: &mut Random, shuffle: AssignmentStrategy) {
         self.generation += 1;
         self.phase = Phase::Completing;
         let wanted = self.targets(random, shuffle);
@@ -190,7 +189,7 @@ impl Group {
         }
     }
 
-    fn targets(&self, random: &mut Random, shuffle: Shuffle) -> BTreeMap<i32, MemberId> {
+    fn targets(&self, random: &mut Random, shuffle: AssignmentStrategy) -> BTreeMap<i32, MemberId> {
         let mut ids: Vec<MemberId> = self.members.keys().copied().collect();
         if ids.is_empty() {
             return BTreeMap::new();
@@ -204,7 +203,7 @@ impl Group {
             room.insert(*id, partitions / ids.len() + extra);
         }
         let mut wanted = BTreeMap::new();
-        if shuffle == Shuffle::Sticky {
+        if shuffle == AssignmentStrategy::Sticky {
             for (id, member) in &self.members {
                 for partition in &member.holds {
                     if let Some(left) = room.get_mut(id).filter(|left| **left > 0) {
@@ -225,14 +224,14 @@ impl Group {
         wanted
     }
 
-    /// The assignment is known: offsets are taken again.
+    /// Ends the rebalance. Offset commits are accepted again.
     pub(crate) fn stabilise(&mut self) {
         self.phase = Phase::Stable;
     }
 
-    /// What a member is told: its partitions that move away, and its new ones. What it keeps and what it gains it
-    /// holds from now on.
-    pub(crate) fn news(&mut self, member: MemberId) -> Option<News> {
+    /// The revoked and added partitions of a member. From now on the member holds the partitions
+    /// that it keeps or gains.
+    pub(crate) fn assignment_change(&mut self, member: MemberId) -> Option<AssignmentChange> {
         let generation = self.generation;
         let member = self.members.get_mut(&member)?;
         let revoked: Vec<i32> = member.holds.difference(&member.assigned).copied().collect();
@@ -240,7 +239,7 @@ impl Group {
         if revoked.is_empty() {
             member.holds = member.assigned.clone();
         }
-        Some(News {
+        Some(AssignmentChange {
             generation,
             revoked,
             added,
@@ -248,18 +247,18 @@ impl Group {
     }
 }
 
-/// How partitions are dealt out.
+/// How partitions are assigned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Shuffle {
-    /// Everybody keeps what fits.
+pub(crate) enum AssignmentStrategy {
+    /// Members keep as many partitions as balance allows.
     Sticky,
-    /// Anew.
+    /// All partitions are reassigned.
     Anew,
 }
 
-/// An assignment as one member learns it.
+/// The change of one member's assignment.
 #[derive(Clone, Debug)]
-pub(crate) struct News {
+pub(crate) struct AssignmentChange {
     pub(crate) generation: u32,
     pub(crate) revoked: Vec<i32>,
     pub(crate) added: Vec<i32>,

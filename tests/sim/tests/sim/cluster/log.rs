@@ -1,28 +1,28 @@
-//! One partition's log: data, control markers, and how far a reader of committed records may read.
+//! One partition's log: data, control markers and the last stable offset.
 
 use std::collections::BTreeMap;
 
 use redrive_core::position::Offset;
 use redrive_core::record::Record;
 
-use super::transactions::{Ending, Serial};
-use crate::lineage::{self, Root};
+use super::transactions::{TxnEnd, TxnNumber};
+use crate::lineage::{self, RecordOrigin};
 
-/// A record as the broker keeps it, with what only the simulation knows of its writing.
+/// A stored record, with metadata that only the simulation has.
 #[derive(Clone, Debug)]
 pub(crate) struct Stored {
     pub(crate) record: Record,
-    /// The transaction that wrote it; `None`: written outside of any.
-    pub(crate) by: Option<Serial>,
-    /// The record that it leads back to, where it is a copy or an output.
-    pub(crate) origin: Option<Root>,
+    /// The transaction that wrote it, or `None` for a non-transactional write.
+    pub(crate) by: Option<TxnNumber>,
+    /// The source record of a copy or an output.
+    pub(crate) origin: Option<RecordOrigin>,
 }
 
-/// What stands at an offset.
+/// The entry at an offset.
 #[derive(Clone, Debug)]
 pub(crate) enum Entry {
     Data(Box<Stored>),
-    /// The end of a transaction: takes an offset, is never handed to a reader.
+    /// A transaction marker. It takes an offset, and consumers never see it.
     Marker,
 }
 
@@ -30,7 +30,7 @@ pub(crate) enum Entry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Isolation {
     Committed,
-    /// What the real consumer never asks for; a planted bug does.
+    /// Only a planted bug uses this level.
     Uncommitted,
 }
 
@@ -39,7 +39,7 @@ pub(crate) enum Isolation {
 pub(crate) struct Log {
     entries: Vec<Entry>,
     /// First offset of each transaction whose marker is not written yet.
-    open: BTreeMap<Serial, i64>,
+    open: BTreeMap<TxnNumber, i64>,
 }
 
 impl Log {
@@ -48,7 +48,7 @@ impl Log {
     }
 
     /// Appends a record and returns its offset.
-    pub(crate) fn append(&mut self, mut record: Record, by: Option<Serial>) -> i64 {
+    pub(crate) fn append(&mut self, mut record: Record, by: Option<TxnNumber>) -> i64 {
         let offset = self.end();
         record.offset = Offset(offset);
         let origin = lineage::origin_of(&record);
@@ -61,12 +61,12 @@ impl Log {
     }
 
     /// Writes the marker that ends a transaction here.
-    pub(crate) fn mark(&mut self, serial: Serial) {
+    pub(crate) fn mark(&mut self, serial: TxnNumber) {
         self.open.remove(&serial);
         self.entries.push(Entry::Marker);
     }
 
-    /// Readers of committed records see nothing from here on.
+    /// The last stable offset. `read_committed` consumers see nothing from here on.
     pub(crate) fn last_stable(&self) -> i64 {
         self.open.values().copied().min().unwrap_or(self.end())
     }
@@ -78,18 +78,18 @@ impl Log {
         }
     }
 
-    /// The data from `from` up to `to`, whatever became of its transaction.
+    /// The records from `from` up to `to`, including those of open and aborted transactions.
     pub(crate) fn data(&self, from: i64, to: i64) -> impl Iterator<Item = (i64, &Stored)> {
         (from.max(0)..to.min(self.end())).filter_map(|offset| Some((offset, self.at(offset)?)))
     }
 
-    /// Up to `most` records from `from` that a reader sees.
+    /// Up to `most` visible records, starting at `from`.
     pub(crate) fn read(
         &self,
         from: i64,
         most: usize,
         isolation: Isolation,
-        ending: impl Fn(Serial) -> Ending,
+        ending: impl Fn(TxnNumber) -> TxnEnd,
     ) -> Vec<Record> {
         let end = match isolation {
             Isolation::Committed => self.last_stable(),
@@ -99,7 +99,7 @@ impl Log {
             .data(from, end)
             .filter(|(_, stored)| match (isolation, stored.by) {
                 (Isolation::Uncommitted, _) | (_, None) => true,
-                (Isolation::Committed, Some(serial)) => ending(serial) == Ending::Committed,
+                (Isolation::Committed, Some(serial)) => ending(serial) == TxnEnd::Committed,
             });
         seen.take(most)
             .map(|(_, stored)| stored.record.clone())

@@ -1,7 +1,7 @@
-//! A Kafka cluster in memory: logs, transactions, one consumer group with its offsets.
+//! An in-memory Kafka cluster: logs, transactions, and one consumer group with its offsets.
 //!
-//! It answers requests at once and knows no time beyond what it is told: when a request arrives, when markers are
-//! written and when a session expires is the world's business.
+//! It responds immediately and has no clock. `World` decides when requests arrive, markers are
+//! written and sessions expire.
 
 pub(crate) mod group;
 pub(crate) mod log;
@@ -15,7 +15,7 @@ use redrive_core::record::Record;
 
 use self::group::Group;
 use self::log::{Isolation, Log, Stored};
-use self::transactions::{Ending, Serial, Transactions};
+use self::transactions::{Transactions, TxnEnd, TxnNumber};
 
 /// A topic by its role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,7 +39,7 @@ impl From<Lane> for Topic {
             Lane::Control => Self::Control,
             Lane::Replay => Self::Replay,
             Lane::Tier(tier) => Self::Tier(tier),
-            Lane::Held => panic!("what was held is read from no topic"),
+            Lane::Held => panic!("the held lane has no topic"),
         }
     }
 }
@@ -61,12 +61,12 @@ impl From<Target> for Topic {
 
 /// One partition of one topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Place {
+pub(crate) struct TopicPartition {
     pub(crate) topic: Topic,
     pub(crate) partition: i32,
 }
 
-impl Place {
+impl TopicPartition {
     pub(crate) fn lane(lane: Lane, partition: i32) -> Self {
         Self {
             topic: lane.into(),
@@ -80,11 +80,11 @@ impl Place {
 pub(crate) struct Committed {
     pub(crate) offset: i64,
     pub(crate) metadata: String,
-    /// Place in the offsets topic: of two transactions the one sent later wins, whichever ended last.
+    /// The position in the offsets topic. Of two transactions, the one that sent its offsets later
+    /// wins, regardless of which ended last.
     order: u64,
 }
 
-/// The cluster.
 #[derive(Debug)]
 pub(crate) struct Cluster {
     partitions: i32,
@@ -92,10 +92,10 @@ pub(crate) struct Cluster {
     logs: Vec<Log>,
     pub(crate) transactions: Transactions,
     pub(crate) group: Group,
-    committed: BTreeMap<Place, Committed>,
-    /// How many transactions hold offsets of a place that are neither applied nor dropped.
-    pending: BTreeMap<Place, usize>,
-    /// Raised whenever a reader may see more than before.
+    committed: BTreeMap<TopicPartition, Committed>,
+    /// For each partition, the number of transactions with pending offsets.
+    pending: BTreeMap<TopicPartition, usize>,
+    /// Incremented whenever more records may have become visible.
     readable: u64,
 }
 
@@ -127,7 +127,7 @@ impl Cluster {
             .filter(|lane| *lane != Lane::Held)
     }
 
-    fn slot(&self, place: Place) -> usize {
+    fn slot(&self, place: TopicPartition) -> usize {
         let topic = match place.topic {
             Topic::Source => Lane::Source.index(),
             Topic::Control => Lane::Control.index(),
@@ -143,24 +143,24 @@ impl Cluster {
         topic * self.partitions as usize + place.partition as usize
     }
 
-    pub(crate) fn log(&self, place: Place) -> &Log {
+    pub(crate) fn log(&self, place: TopicPartition) -> &Log {
         &self.logs[self.slot(place)]
     }
 
-    fn log_mut(&mut self, place: Place) -> &mut Log {
+    fn log_mut(&mut self, place: TopicPartition) -> &mut Log {
         let slot = self.slot(place);
         &mut self.logs[slot]
     }
 
     /// Appends outside of any transaction.
-    pub(crate) fn append_plain(&mut self, place: Place, record: Record) -> i64 {
+    pub(crate) fn append_plain(&mut self, place: TopicPartition, record: Record) -> i64 {
         self.readable += 1;
         self.log_mut(place).append(record, None)
     }
 
     pub(crate) fn read(
         &self,
-        place: Place,
+        place: TopicPartition,
         from: i64,
         most: usize,
         isolation: Isolation,
@@ -169,31 +169,31 @@ impl Cluster {
             .read(from, most, isolation, |serial| self.ending(serial))
     }
 
-    /// What a transaction writes to the partitions of a topic, in order.
+    /// The records that a transaction writes to a topic, in order.
     pub(crate) fn written(
         &self,
-        serial: Serial,
+        serial: TxnNumber,
         topic: Topic,
-    ) -> impl Iterator<Item = (Place, i64, &Stored)> {
+    ) -> impl Iterator<Item = (TopicPartition, i64, &Stored)> {
         let writes = self.transactions.of(serial).writes.iter().copied();
         let there = writes.filter(move |(place, _)| place.topic == topic);
         there.filter_map(|(place, offset)| Some((place, offset, self.log(place).at(offset)?)))
     }
 
-    pub(crate) fn ending(&self, serial: Serial) -> Ending {
+    pub(crate) fn ending(&self, serial: TxnNumber) -> TxnEnd {
         self.transactions.of(serial).ending
     }
 
-    /// Whether a stored record counts: written outside of a transaction, or by one that was committed.
-    pub(crate) fn counts(&self, by: Option<Serial>) -> bool {
-        by.is_none_or(|serial| self.ending(serial) == Ending::Committed)
+    /// Whether a stored record is non-transactional or committed.
+    pub(crate) fn counts(&self, by: Option<TxnNumber>) -> bool {
+        by.is_none_or(|serial| self.ending(serial) == TxnEnd::Committed)
     }
 
-    pub(crate) fn committed(&self, place: Place) -> Option<&Committed> {
+    pub(crate) fn committed(&self, place: TopicPartition) -> Option<&Committed> {
         self.committed.get(&place)
     }
 
-    /// The group has an offset of a source partition that redrive did not commit.
+    /// Commits a source offset for the group as another application would.
     pub(crate) fn commit_before(&mut self, partition: i32) {
         let committed = Committed {
             offset: 0,
@@ -201,11 +201,11 @@ impl Cluster {
             order: 0,
         };
         self.committed
-            .insert(Place::lane(Lane::Source, partition), committed);
+            .insert(TopicPartition::lane(Lane::Source, partition), committed);
     }
 
-    /// Whether a stable fetch of this place's offset has to wait.
-    pub(crate) fn has_pending_offsets(&self, place: Place) -> bool {
+    /// Whether a stable offset fetch for this partition has to wait.
+    pub(crate) fn has_pending_offsets(&self, place: TopicPartition) -> bool {
         self.pending.contains_key(&place)
     }
 

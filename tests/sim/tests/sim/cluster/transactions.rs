@@ -5,90 +5,89 @@ use std::collections::{BTreeMap, BTreeSet};
 use redrive_core::record::Record;
 
 use super::group::{Membership, Refused};
-use super::{Cluster, Committed, Place};
+use super::{Cluster, Committed, TopicPartition};
 
-/// The number of a transaction of the whole cluster.
+/// A cluster-wide transaction number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Serial(usize);
+pub(crate) struct TxnNumber(usize);
 
-/// A transactional id: which worker, which of its producers.
+/// A transactional id: a worker and one of its producers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TransactionalId {
     pub(crate) slot: usize,
     pub(crate) turn: usize,
 }
 
-/// A producer's number for the lives of its transactional id; an older one is fenced.
+/// The epoch of a transactional id. Older epochs are fenced.
 pub(crate) type ProducerEpoch = u32;
 
 /// How a transaction ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum TxnEnd {
     Open,
     Committed,
     Aborted,
 }
 
-/// Why the broker refuses a request.
+/// Why the broker rejects a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     /// The transactional id has a newer epoch.
     Fenced,
-    /// The id's last transaction still writes its markers: ask again.
+    /// The id's previous transaction is still writing its markers. The client retries.
     Concurrent,
     /// The group does not know this member or this generation.
     Group(Refused),
 }
 
-/// One transaction.
 #[derive(Clone, Debug)]
 pub(crate) struct Txn {
     pub(crate) id: Option<TransactionalId>,
-    pub(crate) ending: Ending,
-    pub(crate) writes: Vec<(Place, i64)>,
-    pub(crate) offsets: Vec<(Place, i64, String)>,
+    pub(crate) ending: TxnEnd,
+    pub(crate) writes: Vec<(TopicPartition, i64)>,
+    pub(crate) offsets: Vec<(TopicPartition, i64, String)>,
     order: u64,
-    unmarked: BTreeSet<Place>,
+    unmarked: BTreeSet<TopicPartition>,
     offsets_pending: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Id {
+struct ProducerState {
     epoch: ProducerEpoch,
     /// The open transaction, or the ended one that still writes markers.
-    current: Option<Serial>,
+    current: Option<TxnNumber>,
 }
 
 /// All transactions and ids.
 #[derive(Debug, Default)]
 pub(crate) struct Transactions {
     all: Vec<Txn>,
-    ids: BTreeMap<TransactionalId, Id>,
+    ids: BTreeMap<TransactionalId, ProducerState>,
     sent: u64,
 }
 
 impl Transactions {
-    pub(crate) fn of(&self, serial: Serial) -> &Txn {
+    pub(crate) fn of(&self, serial: TxnNumber) -> &Txn {
         &self.all[serial.0]
     }
 
-    fn new_txn(&mut self, id: Option<TransactionalId>) -> Serial {
+    fn new_txn(&mut self, id: Option<TransactionalId>) -> TxnNumber {
         self.all.push(Txn {
             id,
-            ending: Ending::Open,
+            ending: TxnEnd::Open,
             writes: Vec::new(),
             offsets: Vec::new(),
             order: 0,
             unmarked: BTreeSet::new(),
             offsets_pending: false,
         });
-        Serial(self.all.len() - 1)
+        TxnNumber(self.all.len() - 1)
     }
 
     /// The open transaction of an id.
-    pub(crate) fn open(&self, id: TransactionalId) -> Option<Serial> {
+    pub(crate) fn open(&self, id: TransactionalId) -> Option<TxnNumber> {
         let serial = self.ids.get(&id)?.current?;
-        (self.of(serial).ending == Ending::Open).then_some(serial)
+        (self.of(serial).ending == TxnEnd::Open).then_some(serial)
     }
 
     /// How many transactions the producers of one worker have open.
@@ -117,10 +116,10 @@ impl Transactions {
 impl Cluster {
     /// First half of `init_transactions`: fences every older producer of the id and aborts what it left open. The
     /// second half waits until [`Transactions::is_settled`]. Returns the new epoch and the aborted transaction.
-    pub(crate) fn fence(&mut self, id: TransactionalId) -> (ProducerEpoch, Option<Serial>) {
+    pub(crate) fn fence(&mut self, id: TransactionalId) -> (ProducerEpoch, Option<TxnNumber>) {
         let open = self.transactions.open(id);
         if let Some(serial) = open {
-            self.decide(serial, Ending::Aborted);
+            self.decide(serial, TxnEnd::Aborted);
         }
         let known = self.transactions.ids.entry(id).or_default();
         known.epoch += 1;
@@ -132,13 +131,13 @@ impl Cluster {
         &mut self,
         id: TransactionalId,
         epoch: ProducerEpoch,
-    ) -> Result<Serial, Refusal> {
+    ) -> Result<TxnNumber, Refusal> {
         let known = self.transactions.ids.get(&id).copied().unwrap_or_default();
         if known.epoch != epoch {
             return Err(Refusal::Fenced);
         }
         match known.current {
-            Some(serial) if self.ending(serial) == Ending::Open => Ok(serial),
+            Some(serial) if self.ending(serial) == TxnEnd::Open => Ok(serial),
             Some(_) => Err(Refusal::Concurrent),
             None => {
                 let serial = self.transactions.new_txn(Some(id));
@@ -152,15 +151,15 @@ impl Cluster {
     pub(crate) fn append(
         &mut self,
         (id, epoch): (TransactionalId, ProducerEpoch),
-        place: Place,
+        place: TopicPartition,
         record: Record,
-    ) -> Result<Serial, Refusal> {
+    ) -> Result<TxnNumber, Refusal> {
         let serial = self.join_transaction(id, epoch)?;
         self.append_to(serial, place, record);
         Ok(serial)
     }
 
-    fn append_to(&mut self, serial: Serial, place: Place, record: Record) {
+    fn append_to(&mut self, serial: TxnNumber, place: TopicPartition, record: Record) {
         let offset = self.log_mut(place).append(record, Some(serial));
         let txn = &mut self.transactions.all[serial.0];
         txn.writes.push((place, offset));
@@ -168,14 +167,15 @@ impl Cluster {
         self.readable += 1;
     }
 
-    /// Sends offsets into the producer's transaction. As the broker does, this checks the member and the generation,
-    /// not who owns the partitions, and takes offsets without any membership as they come.
+    /// Adds offsets to the producer's transaction. Like the broker, this checks the member and the
+    /// generation but not partition ownership, and accepts offsets without group metadata
+    /// unchecked.
     pub(crate) fn send_offsets(
         &mut self,
         (id, epoch): (TransactionalId, ProducerEpoch),
         membership: Option<Membership>,
-        offsets: Vec<(Place, i64, String)>,
-    ) -> Result<Serial, Refusal> {
+        offsets: Vec<(TopicPartition, i64, String)>,
+    ) -> Result<TxnNumber, Refusal> {
         let serial = self.join_transaction(id, epoch)?;
         if let Some(membership) = membership {
             self.group.check(membership).map_err(Refusal::Group)?;
@@ -192,12 +192,12 @@ impl Cluster {
         Ok(serial)
     }
 
-    /// Ends the producer's transaction; `None` where it had begun nothing at the broker.
+    /// Ends the producer's transaction. Returns `None` if the broker knows of none.
     pub(crate) fn end(
         &mut self,
         (id, epoch): (TransactionalId, ProducerEpoch),
-        ending: Ending,
-    ) -> Result<Option<Serial>, Refusal> {
+        ending: TxnEnd,
+    ) -> Result<Option<TxnNumber>, Refusal> {
         if !self.transactions.is_current(id, epoch) {
             return Err(Refusal::Fenced);
         }
@@ -208,30 +208,30 @@ impl Cluster {
         Ok(open)
     }
 
-    /// The broker gives up a transaction that is too old, and fences its producer.
-    pub(crate) fn time_out(&mut self, serial: Serial) -> bool {
+    /// Aborts a transaction that has timed out, and fences its producer.
+    pub(crate) fn time_out(&mut self, serial: TxnNumber) -> bool {
         let txn = self.transactions.of(serial);
-        let Some(id) = txn.id.filter(|_| txn.ending == Ending::Open) else {
+        let Some(id) = txn.id.filter(|_| txn.ending == TxnEnd::Open) else {
             return false;
         };
-        self.decide(serial, Ending::Aborted);
+        self.decide(serial, TxnEnd::Aborted);
         self.transactions.ids.entry(id).or_default().epoch += 1;
         true
     }
 
-    fn decide(&mut self, serial: Serial, ending: Ending) {
+    fn decide(&mut self, serial: TxnNumber, ending: TxnEnd) {
         self.transactions.all[serial.0].ending = ending;
         self.settle(serial);
     }
 
-    /// Where the end of a transaction still has to be written: its logs, and whether its offsets wait.
-    pub(crate) fn unmarked(&self, serial: Serial) -> (Vec<Place>, bool) {
+    /// The partitions that still need a transaction's marker, and whether its offsets are pending.
+    pub(crate) fn unmarked(&self, serial: TxnNumber) -> (Vec<TopicPartition>, bool) {
         let txn = self.transactions.of(serial);
         (txn.unmarked.iter().copied().collect(), txn.offsets_pending)
     }
 
     /// Writes the marker of an ended transaction into one log.
-    pub(crate) fn write_marker(&mut self, serial: Serial, place: Place) {
+    pub(crate) fn write_marker(&mut self, serial: TxnNumber, place: TopicPartition) {
         if self.transactions.all[serial.0].unmarked.remove(&place) {
             self.log_mut(place).mark(serial);
             self.readable += 1;
@@ -240,7 +240,7 @@ impl Cluster {
     }
 
     /// Applies or drops the offsets of an ended transaction.
-    pub(crate) fn settle_offsets(&mut self, serial: Serial) {
+    pub(crate) fn settle_offsets(&mut self, serial: TxnNumber) {
         let txn = &mut self.transactions.all[serial.0];
         if std::mem::take(&mut txn.offsets_pending) {
             let (ending, order, offsets) = (txn.ending, txn.order, txn.offsets.clone());
@@ -255,7 +255,7 @@ impl Cluster {
                     .committed
                     .get(&place)
                     .is_none_or(|known| known.order < order);
-                if ending == Ending::Committed && is_newer {
+                if ending == TxnEnd::Committed && is_newer {
                     self.committed.insert(
                         place,
                         Committed {
@@ -270,7 +270,7 @@ impl Cluster {
         self.settle(serial);
     }
 
-    fn settle(&mut self, serial: Serial) {
+    fn settle(&mut self, serial: TxnNumber) {
         let txn = self.transactions.of(serial);
         let done = txn.unmarked.is_empty() && !txn.offsets_pending;
         if let Some(id) = txn.id.filter(|_| done) {
@@ -281,8 +281,8 @@ impl Cluster {
         }
     }
 
-    /// What no broker does: makes the records of an aborted transaction readable.
-    pub(crate) fn reveal(&mut self, serial: Serial) {
+    /// Makes the records of an aborted transaction visible, which no real broker does.
+    pub(crate) fn reveal(&mut self, serial: TxnNumber) {
         for (place, offset) in self.transactions.of(serial).writes.clone() {
             if let Some(record) = self
                 .log(place)
@@ -294,8 +294,8 @@ impl Cluster {
         }
     }
 
-    /// A transaction of somebody else who writes the source topic.
-    pub(crate) fn begin_foreign(&mut self, writes: Vec<(Place, Record)>) -> Serial {
+    /// Begins a transaction of an external producer on the source topic.
+    pub(crate) fn begin_foreign(&mut self, writes: Vec<(TopicPartition, Record)>) -> TxnNumber {
         let serial = self.transactions.new_txn(None);
         for (place, record) in writes {
             self.append_to(serial, place, record);
@@ -303,8 +303,7 @@ impl Cluster {
         serial
     }
 
-    /// Ends it.
-    pub(crate) fn end_foreign(&mut self, serial: Serial, ending: Ending) {
+    pub(crate) fn end_foreign(&mut self, serial: TxnNumber, ending: TxnEnd) {
         self.decide(serial, ending);
         for place in self.unmarked(serial).0 {
             self.write_marker(serial, place);

@@ -1,7 +1,8 @@
-//! A cluster of one worker, in memory: the core driven directly, without time that passes by itself, and what Kafka would hold.
+//! An in-memory cluster with one worker. The test drives the engine and the clock directly.
 //!
-//! It knows nothing of how an order is kept: it carries out transactions whole or not at all, gives back of the state topic
-//! the last value of each key, and writes down what was done with every record. What of that is right says the test.
+//! The model knows nothing about ordering. It applies transactions atomically, restores the last
+//! value of each key from the state topic, and records the fate of every record. The tests check
+//! that history.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,14 +28,14 @@ use redrive_engine::processor::Processor;
 
 /// The header with the version.
 pub(crate) const VERSION: &str = "rev";
-/// Some day in 2023.
-const CALENDAR: i64 = 1_700_000_000_000;
-/// No run needs as many turns until nothing is left to do.
-const MOST_TURNS: usize = 20_000;
+/// A time in 2023.
+const START_TIME: i64 = 1_700_000_000_000;
+/// An upper bound on the iterations that a run needs to finish.
+const MAX_ITERATIONS: usize = 20_000;
 
-/// One record of a lane, by what is its own.
+/// The identifying data of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct RecordInfo {
     /// The event id: the same on a record, its copies, its output and its replays.
     pub(crate) event: String,
     pub(crate) key: Vec<u8>,
@@ -42,23 +43,24 @@ pub(crate) struct Told {
     pub(crate) value: Vec<u8>,
 }
 
-/// What became of the records, in the order of commits.
+/// The fates of the records, in commit order.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct History {
     /// Source records and replays.
-    pub(crate) arrived: Vec<Told>,
-    pub(crate) outputs: Vec<Told>,
-    /// With the reasons.
-    pub(crate) dead: Vec<(Told, String)>,
-    /// Put aside as stale.
-    pub(crate) aside: Vec<Told>,
-    /// Consumed, and nothing was written for them; with how many outputs were there at the end of their transaction.
-    pub(crate) silent: Vec<(Told, usize)>,
+    pub(crate) arrived: Vec<RecordInfo>,
+    pub(crate) outputs: Vec<RecordInfo>,
+    /// Dead letters with their reasons.
+    pub(crate) dead: Vec<(RecordInfo, String)>,
+    /// Records diverted as stale.
+    pub(crate) aside: Vec<RecordInfo>,
+    /// Records consumed without any write, each with the number of outputs at the end of its
+    /// transaction.
+    pub(crate) silent: Vec<(RecordInfo, usize)>,
 }
 
-/// How the handler answers.
+/// The handler's response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Answer {
+pub(crate) enum HandlerResponse {
     Done,
     Transient,
     Permanent,
@@ -66,16 +68,16 @@ pub(crate) enum Answer {
 
 /// How a transaction ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum TxnEnd {
     Committed,
     Aborted,
-    /// No verdict comes, and it was committed.
+    /// The commit succeeds, but its response is lost.
     Unheard,
-    /// No verdict comes, and it was not.
+    /// The commit does not happen, and no response arrives.
     Unsent,
 }
 
-/// Everything there is.
+/// The worker, the topics and the history.
 pub(crate) struct Cluster {
     policy: Arc<Policy>,
     partitions: i32,
@@ -87,11 +89,11 @@ pub(crate) struct Cluster {
     marks: BTreeMap<Partition, CommitMark>,
     /// The last entry of each key of the state topic.
     state: BTreeMap<(Partition, Bytes), Record>,
-    /// The offset of the last of them.
+    /// The offset of the last state entry.
     state_offset: Offset,
-    /// The records that stand there.
-    held: BTreeMap<(Partition, Bytes), Told>,
-    /// Where each lane is read, and how many records are asked for.
+    /// The records held in the state topic.
+    held: BTreeMap<(Partition, Bytes), RecordInfo>,
+    /// The read position of each lane, and the number of records requested.
     readers: BTreeMap<(Partition, Lane), (Epoch, Offset, Option<usize>)>,
     running: Vec<Delivery>,
     open: Option<Box<Transaction>>,
@@ -135,13 +137,13 @@ impl Cluster {
         );
         self.append(partition, Lane::Source, Some(key), Some(value), vec![rev]);
         let place = self.logs[&(partition, Lane::Source)].len() - 1;
-        let told = self.told((partition, Lane::Source), place);
+        let told = self.info_at((partition, Lane::Source), place);
         self.history.arrived.push(told);
         self.pump();
     }
 
-    /// Something that arrived before is put into the pipeline again, as a resend does: identity, origin and
-    /// version stay, attempts begin anew.
+    /// Resends an earlier record. Its identity, origin and version stay, and its attempt count
+    /// restarts.
     pub(crate) fn replay(&mut self, which: usize) {
         let sources: Vec<(Partition, usize)> = (0..self.partitions)
             .map(Partition)
@@ -158,7 +160,7 @@ impl Cluster {
         }
         let (partition, place) = sources[which % sources.len()];
         let original = self.logs[&(partition, Lane::Source)][place].clone();
-        let told = self.told((partition, Lane::Source), place);
+        let told = self.info_at((partition, Lane::Source), place);
         let mut headers = original.headers;
         let own = [
             (name::EVENT_ID, told.event.clone()),
@@ -189,16 +191,20 @@ impl Cluster {
         self.pump();
     }
 
-    /// A handler that runs answers; nothing where none does.
-    pub(crate) fn answer(&mut self, which: usize, answer: Answer) {
+    /// Completes a running handler call, if there is one.
+    pub(crate) fn answer(&mut self, which: usize, answer: HandlerResponse) {
         if self.running.is_empty() {
             return;
         }
         let Delivery { id, envelope, .. } = self.running.remove(which % self.running.len());
         let outcome = match answer {
-            Answer::Done => Outcome::output(&envelope, envelope.value.clone()),
-            Answer::Transient => Outcome::failed(Class::Transient, "not-now".parse().unwrap(), ""),
-            Answer::Permanent => Outcome::failed(Class::Permanent, "never".parse().unwrap(), ""),
+            HandlerResponse::Done => Outcome::output(&envelope, envelope.value.clone()),
+            HandlerResponse::Transient => {
+                Outcome::failed(Class::Transient, "not-now".parse().unwrap(), "")
+            }
+            HandlerResponse::Permanent => {
+                Outcome::failed(Class::Permanent, "never".parse().unwrap(), "")
+            }
         };
         self.handle(Event::Handled {
             delivery: id,
@@ -206,18 +212,18 @@ impl Cluster {
         });
     }
 
-    /// The open transaction ends; nothing where none is open.
-    pub(crate) fn end(&mut self, ending: Ending) {
+    /// Ends the open transaction, if there is one.
+    pub(crate) fn end(&mut self, ending: TxnEnd) {
         let Some(open) = self.open.take() else { return };
-        if matches!(ending, Ending::Committed | Ending::Unheard) {
+        if matches!(ending, TxnEnd::Committed | TxnEnd::Unheard) {
             self.commit(&open);
         }
         let result = match ending {
-            Ending::Committed => TransactionResult::Committed,
-            Ending::Aborted => TransactionResult::Aborted(AbortCause::Passing {
+            TxnEnd::Committed => TransactionResult::Committed,
+            TxnEnd::Aborted => TransactionResult::Aborted(AbortCause::Passing {
                 detail: String::new(),
             }),
-            Ending::Unheard | Ending::Unsent => TransactionResult::Unknown,
+            TxnEnd::Unheard | TxnEnd::Unsent => TransactionResult::Unknown,
         };
         self.handle(Event::Transacted {
             transaction: open.id,
@@ -225,7 +231,7 @@ impl Cluster {
         });
     }
 
-    /// The process dies, and another one begins with what was committed.
+    /// Kills the process and starts a new one from the committed state.
     pub(crate) fn restart(&mut self) {
         self.lives += 1;
         self.processor = Processor::new(Arc::clone(&self.policy), WriterId(self.lives), self.lives);
@@ -235,20 +241,20 @@ impl Cluster {
         self.begin();
     }
 
-    /// The group takes a task away without asking and gives it again.
+    /// The group takes a task away without a revocation and assigns it again.
     pub(crate) fn lose(&mut self, partition: i32) {
         let partition = Partition(partition % self.partitions);
         self.readers.retain(|(of, _), _| *of != partition);
         self.running
             .retain(|delivery| delivery.id.partition != partition);
         self.handle(Event::Lost(vec![partition]));
-        // Its transaction is fenced by the group.
+        // The group fences its transaction.
         if self
             .open
             .as_ref()
             .is_some_and(|open| open.tasks.iter().any(|task| task.partition == partition))
         {
-            self.end(Ending::Aborted);
+            self.end(TxnEnd::Aborted);
         }
         self.handle(Event::Assigned(vec![partition]));
     }
@@ -258,24 +264,24 @@ impl Cluster {
         self.handle(Event::Tick);
     }
 
-    /// Everything goes well from now on, until nothing is left to do; what became of all records.
+    /// Lets all remaining work succeed and returns the fates of all records.
     pub(crate) fn finish(mut self) -> History {
-        for _ in 0..MOST_TURNS {
+        for _ in 0..MAX_ITERATIONS {
             if !self.running.is_empty() {
-                self.answer(0, Answer::Done);
+                self.answer(0, HandlerResponse::Done);
             } else if self.open.is_some() {
-                self.end(Ending::Committed);
+                self.end(TxnEnd::Committed);
             } else if self.is_done() {
                 return self.history;
             } else {
                 let wait = self
                     .processor
                     .poll_timeout(self.time())
-                    .expect("something is left to do");
+                    .expect("work remains");
                 self.wait(wait.max(Duration::from_millis(1)));
             }
         }
-        panic!("it never ends: {:?}", self.committed);
+        panic!("the run does not finish: {:?}", self.committed);
     }
 
     fn is_done(&self) -> bool {
@@ -298,7 +304,7 @@ impl Cluster {
     }
 
     fn time(&self) -> Now {
-        let wall = Timestamp::from_millis(CALENDAR).plus(self.now);
+        let wall = Timestamp::from_millis(START_TIME).plus(self.now);
         Now {
             wall,
             mono: Monotonic::from_start(self.now),
@@ -435,12 +441,12 @@ impl Cluster {
             Action::Report(Report::Broken(breach)) => panic!("{breach}"),
             Action::Report(_) => {}
             Action::BeginAnew { .. } | Action::GiveBack { .. } | Action::Stop(_) => {
-                panic!("nobody asked for {action:?}")
+                panic!("unexpected action {action:?}")
             }
         }
     }
 
-    /// Hands over what is asked for and there.
+    /// Delivers the requested records that are available.
     fn pump(&mut self) {
         while let Some((lane, epoch, records)) = self.ready() {
             let reader = self.readers.get_mut(&lane).unwrap();
@@ -476,7 +482,7 @@ impl Cluster {
             .map(|(_, entry)| entry)
     }
 
-    /// What Kafka knows of a task.
+    /// The state of a task as restored from Kafka.
     fn restored(&self, partition: Partition) -> Restored {
         let lane = |lane| match self.committed.get(&(partition, lane)) {
             Some(next) => LaneStart::Committed(*next),
@@ -508,13 +514,13 @@ impl Cluster {
     }
 
     fn commit(&mut self, transaction: &Transaction) {
-        let mut consumed: Vec<Told> = Vec::new();
+        let mut consumed: Vec<RecordInfo> = Vec::new();
         for task in &transaction.tasks {
             for (lane, to) in &task.offsets {
                 let lane = (task.partition, *lane);
                 let from = self.next(lane);
                 assert!(from <= *to, "{lane:?} goes back from {from} to {to}");
-                consumed.extend((from.0..to.0).map(|place| self.told(lane, place as usize)));
+                consumed.extend((from.0..to.0).map(|place| self.info_at(lane, place as usize)));
                 self.committed.insert(lane, *to);
             }
             self.marks.insert(task.partition, task.mark);
@@ -525,7 +531,7 @@ impl Cluster {
                 .iter()
                 .filter(|write| write.target == Target::State)
         };
-        // What leaves the state topic is consumed by that.
+        // Deleting a held record from the state topic consumes it.
         for write in state().filter(|write| write.value.is_none()) {
             consumed.extend(
                 self.held
@@ -558,7 +564,7 @@ impl Cluster {
                 }
                 continue;
             }
-            let told = told_of(
+            let told = record_info(
                 write.key.as_ref(),
                 write.value.as_ref(),
                 &write.headers.to_vec(),
@@ -602,8 +608,8 @@ impl Cluster {
             .extend(silent.into_iter().map(|record| (record, outputs)));
     }
 
-    /// What a record of a lane says.
-    fn told(&self, (partition, lane): (Partition, Lane), place: usize) -> Told {
+    /// The identifying data of a record in a lane.
+    fn info_at(&self, (partition, lane): (Partition, Lane), place: usize) -> RecordInfo {
         let Record {
             key,
             value,
@@ -617,12 +623,12 @@ impl Cluster {
             )),
             Lane::Control | Lane::Held | Lane::Replay | Lane::Tier(_) => None,
         };
-        told_of(key.as_ref(), value.as_ref(), headers, event)
+        record_info(key.as_ref(), value.as_ref(), headers, event)
     }
 }
 
-/// The record that a write to the state topic holds, if it does.
-fn held_by(write: &Write) -> Option<Told> {
+/// The held record in a write to the state topic, if any.
+fn held_by(write: &Write) -> Option<RecordInfo> {
     let read = StateEntry::read(write.key.as_deref(), write.value.as_deref()).unwrap();
     let StateEntry::Held {
         held: Some(held), ..
@@ -631,7 +637,7 @@ fn held_by(write: &Write) -> Option<Told> {
         return None;
     };
     let envelope = held.envelope(write.headers.to_vec()).unwrap();
-    Some(told_of(
+    Some(record_info(
         envelope.key.as_ref(),
         envelope.value.as_ref(),
         &write.headers.to_vec(),
@@ -639,13 +645,13 @@ fn held_by(write: &Write) -> Option<Told> {
     ))
 }
 
-fn told_of(
+fn record_info(
     key: Option<&Bytes>,
     value: Option<&Bytes>,
     headers: &[Header],
     event: Option<String>,
-) -> Told {
-    Told {
+) -> RecordInfo {
+    RecordInfo {
         event: event.or_else(|| text(headers, "redrive-event-id")).unwrap(),
         key: key.unwrap().to_vec(),
         version: text(headers, VERSION).unwrap().parse().unwrap(),

@@ -1,4 +1,4 @@
-//! How a simulated shell takes over a task and reads its lanes.
+//! How the simulated runtime restores a task and fetches from its lanes.
 
 use std::time::Duration;
 
@@ -8,16 +8,16 @@ use redrive_core::event::{Event, LaneStart, Restored};
 use redrive_core::position::{Epoch, InitialPartitionCount, Lane, Offset, Partition};
 
 use super::cluster::log::Isolation;
-use super::cluster::{Place, Topic};
-use super::plan::Micro;
-use super::planted::Bug;
+use super::cluster::{Topic, TopicPartition};
+use super::plan::MicroStep;
+use super::planted_bugs::Bug;
 use super::slot::Reader;
 use super::world::{WorkerStep, World};
 
 impl World {
-    /// Fetches what Kafka knows of a task, once no transaction is pending on it.
+    /// Restores a task once it has no pending transaction.
     pub(crate) fn restore(&mut self, slot: usize, partition: i32, epoch: Epoch) {
-        if self.holds(slot, Micro::Restore, || {
+        if self.holds(slot, MicroStep::Restore, || {
             WorkerStep::Restore(partition, epoch)
         }) {
             return;
@@ -28,9 +28,9 @@ impl World {
         let Some(lanes) = self.lanes_of(slot) else {
             return;
         };
-        let places: Vec<Place> = lanes
+        let places: Vec<TopicPartition> = lanes
             .into_iter()
-            .map(|lane| Place::lane(lane, partition))
+            .map(|lane| TopicPartition::lane(lane, partition))
             .collect();
         let is_pending = places
             .iter()
@@ -62,7 +62,7 @@ impl World {
             ..Restored::default()
         };
         if reads_state && self.bug != Some(Bug::WithdrawnForgotten) {
-            let log = self.cluster.log(Place {
+            let log = self.cluster.log(TopicPartition {
                 topic: Topic::State,
                 partition,
             });
@@ -75,7 +75,7 @@ impl World {
                     .take(stored.record.key.as_deref(), stored.record.value.as_deref());
             }
         }
-        if self.plan.is_limited() {
+        if self.plan.has_failure_policy() {
             self.taken_over(slot, (partition, epoch), &places, &mut found);
         }
         self.checker
@@ -98,7 +98,7 @@ impl World {
 
     /// Reads the cases of a task, once no transaction is open on them.
     pub(crate) fn read_cases(&mut self, slot: usize, partition: Partition, epoch: Epoch) {
-        let place = Place {
+        let place = TopicPartition {
             topic: Topic::Cases,
             partition: partition.0,
         };
@@ -130,9 +130,9 @@ impl World {
         self.worker_after(slot, wait, WorkerStep::Deliver(Box::new(event)));
     }
 
-    /// Reads one record out of its turn.
+    /// Reads a single record by its offset.
     pub(crate) fn seek(&mut self, slot: usize, at: DeliveryId) {
-        let place = Place::lane(at.lane, at.partition.0);
+        let place = TopicPartition::lane(at.lane, at.partition.0);
         let mut found = self
             .cluster
             .read(place, at.offset.0, 1, Isolation::Committed);
@@ -148,7 +148,7 @@ impl World {
         );
     }
 
-    /// How long it takes to read something beside the lanes: at times long.
+    /// The duration of a background read, which is sometimes long.
     fn reading_time(&mut self) -> Duration {
         if self.random.chance(20) {
             self.random.millis(100, 3_000)
@@ -181,9 +181,12 @@ impl World {
         }
     }
 
-    /// The end of a lane, open transactions included.
+    /// Fetches the end offset of a lane, including open transactions.
     pub(crate) fn find_end(&mut self, slot: usize, partition: Partition, epoch: Epoch, lane: Lane) {
-        let end = self.cluster.log(Place::lane(lane, partition.0)).end();
+        let end = self
+            .cluster
+            .log(TopicPartition::lane(lane, partition.0))
+            .end();
         let wait = self.latency();
         let event = Event::End {
             partition,
@@ -194,7 +197,7 @@ impl World {
         self.worker_after(slot, wait, WorkerStep::Deliver(Box::new(event)));
     }
 
-    /// The lanes of the policy that the process of a slot has.
+    /// The lanes in the policy of a slot's process.
     fn lanes_of(&self, slot: usize) -> Option<Vec<Lane>> {
         self.slots[slot]
             .machine
@@ -215,7 +218,7 @@ impl World {
         };
         assert!(reader.epoch == epoch, "fetch of an epoch that is not open");
         assert!(reader.asked.is_none(), "two fetches of one lane");
-        assert!(most > 0, "a fetch of nothing");
+        assert!(most > 0, "a fetch of zero records");
         reader.asked = Some(most);
         self.pump(slot);
     }
@@ -227,7 +230,7 @@ impl World {
         }
     }
 
-    /// Begins to answer every fetch for which there are records.
+    /// Starts to respond to every fetch for which records are available.
     pub(crate) fn pump(&mut self, slot: usize) {
         let isolation = self.isolation();
         let (mut ready, mut idle) = (Vec::new(), Vec::new());
@@ -235,7 +238,7 @@ impl World {
             if reader.asked.is_none() || reader.answering {
                 continue;
             }
-            let place = Place::lane(*lane, *partition);
+            let place = TopicPartition::lane(*lane, *partition);
             if !self
                 .cluster
                 .read(place, reader.position, 1, isolation)
@@ -258,10 +261,10 @@ impl World {
         }
     }
 
-    /// A lane whose records are asked for may have nothing to give but ends of transactions.
+    /// Checks an idle lane, which may contain only transaction markers.
     pub(crate) fn watch(&mut self, slot: usize, partition: Partition, epoch: Epoch, lane: Lane) {
         let isolation = self.isolation();
-        let place = Place::lane(lane, partition.0);
+        let place = TopicPartition::lane(lane, partition.0);
         let Some(reader) = self.slots[slot].readers.get_mut(&(partition.0, lane)) else {
             return;
         };
@@ -271,7 +274,7 @@ impl World {
         reader.watched = false;
         let next = self.cluster.log(place).last_stable();
         if self.bug == Some(Bug::EndAsked) {
-            // The end of the log, whatever the lane has been given.
+            // The planted bug reports the log's end, regardless of the records delivered.
             return self.feed(
                 slot,
                 Event::Passed {
@@ -324,7 +327,7 @@ impl World {
         reader.answering = false;
         let some = self.random.between(1, most.min(32) as u64) as usize;
         let records = self.cluster.read(
-            Place::lane(lane, partition.0),
+            TopicPartition::lane(lane, partition.0),
             reader.position,
             some,
             isolation,

@@ -1,19 +1,19 @@
-//! A planted bug: the control lane of a blocked task is heard only when the task goes on.
+//! A planted bug: the control lane of a blocked task is read only when the task resumes.
 
 use std::collections::BTreeSet;
 
 use redrive_core::event::{Action, Event, Part, Report};
 use redrive_core::position::{Lane, Partition};
 
-/// Which tasks are blocked, and what was not heard of them.
+/// The blocked tasks and the events withheld from them.
 #[derive(Debug, Default)]
-pub(super) struct Deaf {
+pub(super) struct WithheldControl {
     blocked: BTreeSet<Partition>,
     unheard: Vec<Event>,
 }
 
-impl Deaf {
-    /// Sees what the core tells of its tasks.
+impl WithheldControl {
+    /// Tracks which tasks the engine reports as blocked.
     pub(super) fn watch(&mut self, action: &Action) {
         match action {
             Action::Report(Report::Blocked {
@@ -36,7 +36,7 @@ impl Deaf {
         }
     }
 
-    /// What the core hears in place of an event.
+    /// The events that the engine receives instead of `event`.
     pub(super) fn take(&mut self, event: Event) -> Vec<Event> {
         self.unheard.push(event);
         let blocked = &self.blocked;

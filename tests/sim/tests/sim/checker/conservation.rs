@@ -1,17 +1,18 @@
-//! The whole at one cut of committed records: R10 (in = emitted + dropped + dead + waiting, asked = obeyed), counted anew from the logs.
+//! Checks R10 on a snapshot of all committed records, recounted from the logs: in = emitted +
+//! dropped + dead + waiting, and requested = applied.
 
 use std::collections::BTreeMap;
 
 use redrive_core::invariant::{Breach, InvariantId};
 use redrive_core::position::Lane;
 
-use super::super::cluster::{Cluster, Place, Topic};
-use super::super::lineage::Root;
+use super::super::cluster::{Cluster, Topic, TopicPartition};
+use super::super::lineage::RecordOrigin;
 use super::{Checker, State, broken};
 
-/// Where a source record is found.
+/// Where a source record is found in the logs.
 #[derive(Clone, Copy, Debug, Default)]
-struct Found {
+struct Occurrences {
     outputs: usize,
     waiting: usize,
     dead: usize,
@@ -20,8 +21,8 @@ struct Found {
 
 impl Checker {
     /// Counts every log from its start.
-    pub(crate) fn cut(&self, cluster: &Cluster) -> Result<(), Breach> {
-        let mut found: BTreeMap<Root, Found> = BTreeMap::new();
+    pub(crate) fn check_conservation(&self, cluster: &Cluster) -> Result<(), Breach> {
+        let mut found: BTreeMap<RecordOrigin, Occurrences> = BTreeMap::new();
         let tiers = cluster
             .lanes()
             .filter(|lane| matches!(lane, Lane::Replay | Lane::Tier(_)))
@@ -31,11 +32,11 @@ impl Checker {
             .chain(tiers)
         {
             for partition in 0..cluster.partitions() {
-                let place = Place { topic, partition };
+                let place = TopicPartition { topic, partition };
                 let from = self.committed.get(&place).copied().unwrap_or(0);
                 let log = cluster.log(place);
                 let counted = log.data(from, log.end()).filter(|(offset, stored)| {
-                    // What an operator has sent counts once it is taken.
+                    // A record that an operator sent counts once it is accepted.
                     let is_sent = topic == Topic::Replay && stored.by.is_none();
                     cluster.counts(stored.by)
                         && !is_sent
@@ -58,32 +59,32 @@ impl Checker {
             }
         }
         if self.policy.order.holds() {
-            for (root, count) in self.standing_in_logs(cluster) {
+            for (root, count) in self.held_in_logs(cluster) {
                 found.entry(root).or_default().waiting += count;
             }
         }
-        for (source, tale) in &self.tales {
+        for (source, history) in &self.histories {
             let committed = self.committed.get(&source.place);
             let is_in = committed.is_some_and(|committed| source.offset < *committed);
             let mut found = found.get(source).copied().unwrap_or_default();
             (found.dead, found.stale) = (
-                found.dead - tale.earlier.dead,
-                found.stale - tale.earlier.stale,
+                found.dead - history.earlier.dead,
+                found.stale - history.earlier.stale,
             );
-            let aside = found.stale == 0 || found.stale == 1 && tale.state == State::Dropped;
+            let aside = found.stale == 0 || found.stale == 1 && history.state == State::Dropped;
             let holds = aside
                 && match (is_in, found.outputs, found.waiting, found.dead) {
                     (false, 0, 0, 0) | (true, 0, 1, 0) | (true, 0, 0, 1) => true,
-                    (true, 0, 0, 0) if tale.state == State::Dropped => true,
-                    (true, 0, 0, 0) => tale.outputs == 0 && tale.state == State::Emitted,
-                    (true, outputs, 0, 0) => outputs == tale.outputs,
+                    (true, 0, 0, 0) if history.state == State::Dropped => true,
+                    (true, 0, 0, 0) => history.outputs == 0 && history.state == State::Emitted,
+                    (true, outputs, 0, 0) => outputs == history.outputs,
                     _ => false,
                 };
             if !holds {
-                let detail = format!("{source:?} is read: {is_in}, and found as {found:?}");
+                let detail = format!("{source:?} is consumed: {is_in}, and found as {found:?}");
                 return broken(InvariantId::R10, detail);
             }
         }
-        self.cut_of_requests(cluster)
+        self.check_request_totals(cluster)
     }
 }

@@ -1,10 +1,10 @@
-//! The core of one worker as the simulated shell sees it: the real `Processor`, and the bugs that can be planted
-//! between it and the shell.
+//! One worker's engine as the simulated runtime sees it: the real `Processor`, and the bugs that
+//! can be planted between the two.
 
-mod deaf;
+mod blocked_control;
 pub(crate) mod describe;
-mod followers;
-mod refused;
+mod rejection_bugs;
+mod reordering;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -25,57 +25,57 @@ use redrive_core::state::{Standing, StateEntry};
 use redrive_core::time::{Now, Timestamp};
 use redrive_engine::processor::Processor;
 
-use self::deaf::Deaf;
-use self::followers::Followers;
-use super::lineage::{self, Root};
-use super::planted::{Bug, is_answer};
-use refused::{accuse, forgets, leave_behind};
+use self::blocked_control::WithheldControl;
+use self::reordering::Reordering;
+use super::lineage::{self, RecordOrigin};
+use super::planted_bugs::{Bug, is_answer};
+use rejection_bugs::{accuse, forgets, omit_value};
 
-/// The number of a transaction that no core has begun.
+/// The id of a transaction that no engine began.
 const IDLE: TransactionId = TransactionId(u64::MAX);
 
-/// How long an outcome waits for another.
-const GATHER: Duration = Duration::from_millis(3);
+/// How long an outcome waits to be batched with others.
+const BATCH_DELAY: Duration = Duration::from_millis(3);
 
-/// One worker's core.
-pub(crate) struct Machine {
+/// One worker's engine.
+pub(crate) struct SimEngine {
     processor: Processor,
     bug: Option<Bug>,
     policy: Arc<Policy>,
-    /// What a planted bug adds to the core's actions.
+    /// The actions that a planted bug adds.
     added: VecDeque<Action>,
     /// The deliveries since the last commit.
     deliveries: Vec<Delivery>,
     /// The newest attempt of each record that was handled here.
-    attempts: BTreeMap<Root, u32>,
+    attempts: BTreeMap<RecordOrigin, u32>,
     epochs: BTreeMap<Partition, Epoch>,
-    /// Tasks that were given back behind the core's back.
+    /// Tasks that were released without the engine's knowledge.
     gone: Vec<(Partition, Epoch)>,
     open: Option<Box<Transaction>>,
-    /// Answers of a transaction that was aborted.
+    /// The responses in an aborted transaction.
     answers: Vec<Write>,
-    deaf: Deaf,
-    followers: Followers,
-    /// A transaction that nobody needs.
+    deaf: WithheldControl,
+    followers: Reordering,
+    /// A transaction that changes nothing.
     idle: Option<Box<Transaction>>,
     /// Whether the last transaction was aborted.
     aborted: bool,
-    /// Of a shell that tells outcomes together: those that wait for the next other event.
+    /// The outcomes that wait for the next other event, if the runtime batches outcomes.
     gathered: Option<Vec<(DeliveryId, Outcome)>>,
 }
 
-impl std::fmt::Debug for Machine {
+impl std::fmt::Debug for SimEngine {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Machine")
     }
 }
 
-impl Machine {
+impl SimEngine {
     pub(crate) fn new(seed: u64, policy: Arc<Policy>, writer: WriterId, bug: Option<Bug>) -> Self {
         Self {
             processor: Processor::with_options(
                 Arc::clone(&policy),
-                super::limited::options(&policy),
+                super::failure_policy::options(&policy),
                 writer,
                 writer.0,
             ),
@@ -88,8 +88,8 @@ impl Machine {
             gone: Vec::new(),
             open: None,
             answers: Vec::new(),
-            deaf: Deaf::default(),
-            followers: Followers::new(seed),
+            deaf: WithheldControl::default(),
+            followers: Reordering::new(seed),
             aborted: false,
             gathered: (bug.is_none() && matches!(seed % 10, 1 | 5)).then(Vec::new),
             idle: None,
@@ -102,7 +102,7 @@ impl Machine {
 
     pub(crate) fn handle(&mut self, mut event: Event, now: Now) {
         if let Some(bug) = self.bug {
-            self.spoil_event(bug, &mut event);
+            self.corrupt_event(bug, &mut event);
             if matches!(&event, Event::Transacted { transaction, .. } if *transaction == IDLE) {
                 return;
             }
@@ -122,7 +122,7 @@ impl Machine {
             }
         }
         self.processor.handle(event, now);
-        // The only worker of its process.
+        // The worker is the only one in its process.
         if self.processor.stance().wants {
             self.processor
                 .handle(Event::Floor(IsolationGrant::Ours), now);
@@ -147,7 +147,7 @@ impl Machine {
                 continue;
             }
             self.deaf.watch(&action);
-            self.spoil_action(bug, &mut action);
+            self.corrupt_action(bug, &mut action);
             return Some(action);
         }
     }
@@ -160,11 +160,11 @@ impl Machine {
         self.processor
             .poll_timeout(now)
             .into_iter()
-            .chain(waits.then_some(GATHER))
+            .chain(waits.then_some(BATCH_DELAY))
             .min()
     }
 
-    fn spoil_event(&mut self, bug: Bug, event: &mut Event) {
+    fn corrupt_event(&mut self, bug: Bug, event: &mut Event) {
         self.followers.hear(event);
         match event {
             Event::Fetched { lane, records, .. } if bug == Bug::DueFromWrongTier => {
@@ -234,7 +234,7 @@ impl Machine {
         }
     }
 
-    /// Makes every tier's records look as due as the first tier's.
+    /// Makes the records of every tier look as due as those of the first tier.
     fn bring_forward(&self, lane: Lane, records: &mut [Record]) {
         let Lane::Tier(_) = lane else { return };
         let delay = self.policy.lane_delay(lane).unwrap_or_default();
@@ -267,7 +267,7 @@ impl Machine {
         found.next().cloned()
     }
 
-    fn spoil_action(&mut self, bug: Bug, action: &mut Action) {
+    fn corrupt_action(&mut self, bug: Bug, action: &mut Action) {
         match action {
             Action::Restore { partition, epoch } => {
                 self.epochs.insert(*partition, *epoch);
@@ -275,14 +275,14 @@ impl Machine {
             Action::Handle(delivery) => {
                 let origin = &delivery.envelope.origin;
                 self.attempts.insert(
-                    Root::source(origin.partition.0, origin.offset.0),
+                    RecordOrigin::source(origin.partition.0, origin.offset.0),
                     delivery.attempt,
                 );
                 self.deliveries.push(delivery.clone());
                 self.followers.handed(delivery);
             }
             Action::Transact(transaction) => {
-                self.spoil_transaction(bug, transaction);
+                self.corrupt_transaction(bug, transaction);
                 self.open = Some(transaction.clone());
             }
             Action::Open {
@@ -307,7 +307,7 @@ impl Machine {
         }
     }
 
-    fn spoil_transaction(&mut self, bug: Bug, transaction: &mut Transaction) {
+    fn corrupt_transaction(&mut self, bug: Bug, transaction: &mut Transaction) {
         match bug {
             Bug::HoldLostOnAbort if self.aborted => {
                 transaction
@@ -323,7 +323,7 @@ impl Machine {
                     *offset = offset.next();
                 }
             }
-            Bug::FollowerFirst => self.followers.spoil(transaction),
+            Bug::FollowerFirst => self.followers.apply_bug(transaction),
             Bug::OffsetTooLow => {
                 for (lane, offset) in transaction
                     .tasks
@@ -341,7 +341,7 @@ impl Machine {
                     .iter_mut()
                     .filter(|write| write.target == Target::DeadLetter);
                 dead.filter(|write| write.value.is_some())
-                    .for_each(leave_behind);
+                    .for_each(omit_value);
             }
             Bug::WriteDropped => {
                 let fates = transaction
@@ -354,9 +354,9 @@ impl Machine {
                 }
             }
             Bug::NoteKept | Bug::NoteTooHigh => {
-                transaction
-                    .writes
-                    .retain_mut(|write| write.target != Target::State || spoil_note(bug, write));
+                transaction.writes.retain_mut(|write| {
+                    write.target != Target::State || corrupt_position(bug, write)
+                });
             }
             Bug::WriteDoubled => {
                 let first = transaction.writes.first().cloned();
@@ -378,20 +378,20 @@ impl Machine {
             | Bug::OriginChanged
             | Bug::DeadlineMoved => {
                 for write in &mut transaction.writes {
-                    self.spoil_copy(bug, write);
+                    self.corrupt_copy(bug, write);
                 }
             }
             _ => {}
         }
     }
 
-    fn spoil_copy(&self, bug: Bug, write: &mut Write) {
+    fn corrupt_copy(&self, bug: Bug, write: &mut Write) {
         if !matches!(write.target, Target::Tier(_)) {
             return;
         }
         let mut headers = write.headers.to_vec();
         let number = |name| lineage::number(&headers, name).unwrap_or(0);
-        let source = Root::source(
+        let source = RecordOrigin::source(
             number("redrive-origin-partition") as i32,
             number("redrive-origin-offset"),
         );
@@ -408,8 +408,8 @@ impl Machine {
     }
 }
 
-/// Spoils a note; false where it is left out.
-fn spoil_note(bug: Bug, write: &mut Write) -> bool {
+/// Corrupts a lane position. Returns false if the write is dropped.
+fn corrupt_position(bug: Bug, write: &mut Write) -> bool {
     let read = StateEntry::read(write.key.as_deref(), write.value.as_deref());
     let Ok(StateEntry::Position {
         position: Some(mut position),
@@ -425,7 +425,7 @@ fn spoil_note(bug: Bug, write: &mut Write) -> bool {
     bug != Bug::NoteKept || position.standing == Standing::Exact
 }
 
-/// The same tasks once more, without any write.
+/// A transaction for the same tasks, without writes.
 fn again(open: &Transaction) -> Transaction {
     Transaction {
         id: IDLE,
@@ -448,7 +448,7 @@ fn add_to(headers: &mut [redrive_core::record::Header], name: &str, more: i64) {
     }
 }
 
-/// Whether a write holds a record.
+/// Whether a write stores a held record.
 fn holds(write: &Write) -> bool {
     let read = StateEntry::read(write.key.as_deref(), write.value.as_deref());
     matches!(read, Ok(StateEntry::Held { held: Some(_), .. }))

@@ -1,4 +1,4 @@
-//! Bugs that a run can be told to have, so that a test can tell whether the checks see them.
+//! Bugs that can be planted in a run, to test that the checks detect them.
 
 use redrive_core::control::Answer;
 use redrive_core::event::{Target, Write};
@@ -6,42 +6,41 @@ use redrive_core::invariant::InvariantId::{
     self, R1, R2, R3, R4, R5, R6, R7, R8, R9, R10, R11, R12, R13, R14, R15,
 };
 
-/// One planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Bug {
-    /// Offsets go without member and generation, as a consumer that never subscribed would send them.
+    /// Offsets are sent without member and generation, as by a consumer that never subscribed.
     LaneMetadata,
-    /// Member and generation are taken when the offsets are sent, not when the batch is formed.
+    /// Member and generation are read when the offsets are sent, not when the batch is built.
     MetadataRefreshed,
     /// The commit is sent before the records.
     CommitBeforeProduce,
     /// Epochs are not checked before offsets are sent.
     EpochUnchecked,
-    /// A task is taken over without waiting for pending offsets.
+    /// A task is restored without waiting for pending offsets.
     UnstableRestore,
-    /// The read-back looks before it has fenced the producer in doubt.
+    /// The read-back runs before it has fenced the producer in doubt.
     ReadBackBeforeInit,
     /// The read-back reports the mark one too high.
     MarkOffByOne,
-    /// A revoked task goes back at once.
+    /// A revoked task is released immediately.
     NoWaitForGiveBack,
-    /// A foreign header is lost on the way to the broker.
+    /// A user header is lost on the way to the broker.
     HeaderDropped,
     /// The lanes are opened one record too far.
     RecordSkippedAtOpen,
-    /// A failed send is passed over.
+    /// A failed send is ignored.
     SendErrorSwallowed,
     /// The lanes are read without waiting for transactions to end.
     ReadUncommitted,
-    /// A commit without a verdict is taken for aborted.
+    /// A commit without a response is treated as aborted.
     UnknownAsAborted,
-    /// A commit that was sent is taken for committed.
+    /// A commit is treated as successful as soon as it is sent.
     CommittedTooEarly,
-    /// The broker leaves the records of aborted transactions to be read.
+    /// The broker exposes the records of aborted transactions.
     AbortedVisible,
-    /// Output goes out beside the transaction.
+    /// Output is written outside the transaction.
     OutputOutside,
-    /// The handler's answer is reported before the handler has ended.
+    /// The handler's outcome is reported before the handler has finished.
     AnswerBeforeEnd,
     /// Due times are read as if every lane were the first tier.
     DueFromWrongTier,
@@ -57,41 +56,42 @@ pub(crate) enum Bug {
     HopCountsAsAttempt,
     /// A retry does not count as an attempt.
     AttemptNotCounted,
-    /// The sequence number stays where it is.
+    /// The sequence number is not incremented.
     SequenceNotRaised,
     /// The origin's offset is wrong in retry copies.
     OriginChanged,
-    /// The deadline is set anew with every retry.
+    /// The deadline is reset on every retry.
     DeadlineMoved,
-    /// A task is given back while its transaction is open.
+    /// A task is released while its transaction is open.
     GiveBackTooEarly,
     /// Results are forgotten when a transaction is aborted: the handlers run again.
     ResultsForgotten,
-    /// An answer goes out beside the transaction.
+    /// A response is written outside the transaction.
     AnswerOutside,
-    /// After an abort a request is answered once more than it was asked.
+    /// After an abort, a request gets an extra response.
     AnsweredTwice,
     /// The control lane is not read while a task is blocked.
     DeafWhileBlocked,
-    /// A transaction without any change is begun over and over.
+    /// An empty transaction is started repeatedly.
     IdleTransaction,
-    /// An abort that names no record is taken for a refusal of the first.
+    /// An abort that names no record is treated as a rejection of the first record.
     GroupErrorAccuses,
-    /// Another record of the batch is taken for the one that is refused.
+    /// Another record of the batch is blamed for a rejection.
     MateAccused,
-    /// A refused record is handled again.
+    /// A rejected record is handled again.
     RefusedHandledAgain,
-    /// A dead letter leaves a value behind that its topic would take.
+    /// A dead letter omits a value that its topic would accept.
     ValueLeftBehind,
-    /// A worker that ends for a twin has fenced it once more before.
+    /// A worker that exits because of a duplicate instance fences that instance first.
     TwinTakesIdBack,
-    /// An idle lane is said to have passed the end of its log, which was asked for, not what it has given.
+    /// The position of an idle lane is taken from the log's end offset, not from the records that
+    /// were delivered.
     EndAsked,
-    /// Positions in the state topic are not taken back when their lanes go on.
+    /// Positions in the state topic are not cleared when their lanes advance.
     NoteKept,
-    /// What is noted of a lane is one offset too far.
+    /// The stored position of a lane is one offset too high.
     NoteTooHigh,
-    /// A new owner reads the state topic up to what is stable, and does not wait for its end.
+    /// A new owner reads the state topic only up to the last stable offset, not to its end.
     StateReadToLastStable,
     /// A worker that had a task before keeps the versions that it read then.
     VersionsKept,
@@ -103,28 +103,29 @@ pub(crate) enum Bug {
     FollowerFirst,
     /// A new owner forgets which records of its keys wait in tiers.
     BlockerForgotten,
-    /// The clock by which gaps end has run while the task was stopped.
+    /// The gap timer keeps running while the task is stopped.
     ClockWhileStopped,
     /// A hold whose transaction was aborted is not written again.
     HoldLostOnAbort,
-    /// A new owner takes nothing for in flight when the last one died.
+    /// A new owner assumes that no call was in flight when the previous owner died.
     DoubtForgotten,
-    /// Each worker has the whole rate.
+    /// Each worker uses the whole rate limit.
     RateNotSplit,
-    /// A new owner knows of no pause.
+    /// A new owner forgets a pause.
     PauseForgotten,
-    /// A suspect is condemned by the first owner that leaves it behind.
+    /// A suspect is treated as a poison pill after the first owner that leaves it behind.
     CondemnedAtOnce,
     /// The case of a dead letter whose transaction was aborted is not written again.
     CaseLostOnAbort,
-    /// A new owner finds every case as it was opened.
+    /// A new owner sees every case in its initial state.
     ChangesForgotten,
-    /// A new owner does not know what was taken out of its tiers.
+    /// A new owner forgets which records were withdrawn from its tiers.
     WithdrawnForgotten,
 }
 
 impl Bug {
-    /// Each with the invariants of which one must be named; none where only a standstill shows it.
+    /// Each bug with the invariants of which one must be reported. The list is empty if only a
+    /// stall reveals the bug.
     pub(crate) const ALL: [(Self, &'static [InvariantId]); 55] = [
         (Self::LaneMetadata, &[R2]),
         (Self::MetadataRefreshed, &[R2]),
@@ -183,19 +184,19 @@ impl Bug {
         (Self::WithdrawnForgotten, &[R1]),
     ];
 
-    /// Where the seeds begin that can show it.
+    /// The first seed of the range that can reveal the bug.
     pub(crate) const fn first_seed(self) -> u64 {
         match self {
             Self::DoubtForgotten
             | Self::RateNotSplit
             | Self::PauseForgotten
-            | Self::CondemnedAtOnce => super::limited::FIRST,
-            Self::ChangesForgotten | Self::WithdrawnForgotten => super::operating::FIRST,
+            | Self::CondemnedAtOnce => super::failure_policy::FIRST_SEED,
+            Self::ChangesForgotten | Self::WithdrawnForgotten => super::operators::FIRST_SEED,
             _ => 1,
         }
     }
 
-    /// Whether a write goes out beside the transaction.
+    /// Whether the bug sends this write outside the transaction.
     pub(crate) fn puts_outside(self, write: &Write) -> bool {
         match self {
             Self::OutputOutside => write.target == Target::Output,
@@ -205,7 +206,7 @@ impl Bug {
     }
 }
 
-/// Whether a write is the answer to a request.
+/// Whether a write is the response to a request.
 pub(crate) fn is_answer(write: &Write) -> bool {
     let key = write.key.as_ref().filter(|_| write.target == Target::Cases);
     key.is_some_and(|key| Answer::read(key, write.value.as_deref()).is_some())

@@ -1,16 +1,18 @@
-//! The positions in the state topic against the logs: R1 must hold for whoever goes on from them.
+//! Checks the lane positions in the state topic against the logs: R1 must hold for a worker that
+//! resumes from them.
 
 use redrive_core::invariant::{Breach, InvariantId};
 use redrive_core::state::{LanePosition, Standing, StateEntry};
 
-use super::super::cluster::transactions::Serial;
-use super::super::cluster::{Cluster, Place, Topic};
+use super::super::cluster::transactions::TxnNumber;
+use super::super::cluster::{Cluster, Topic, TopicPartition};
 use super::{Checker, broken};
 
 impl Checker {
-    /// Takes in what a committed transaction notes, then looks at all notes: an exact one has no record between it and
-    /// the committed offset, any other is not ahead of it.
-    pub(super) fn notes(&mut self, cluster: &Cluster, serial: Serial) -> Result<(), Breach> {
+    /// Tracks the positions that a committed transaction writes, then checks all positions. No
+    /// record lies between an exact position and the committed offset. Any other position is not
+    /// ahead of the committed offset.
+    pub(super) fn notes(&mut self, cluster: &Cluster, serial: TxnNumber) -> Result<(), Breach> {
         for (place, offset, stored) in cluster.written(serial, Topic::State) {
             let record = &stored.record;
             let read = StateEntry::read(record.key.as_deref(), record.value.as_deref());
@@ -39,17 +41,25 @@ impl Checker {
                 .lanes()
                 .find(|known| self.policy.word(*known) == lane);
             let Some(lane) = lane else {
-                return broken(InvariantId::R1, format!("{place:?} {offset} is of no lane"));
+                return broken(
+                    InvariantId::R1,
+                    format!("{place:?} {offset} belongs to no lane"),
+                );
             };
             self.noted
-                .insert(Place::lane(lane, place.partition), position);
+                .insert(TopicPartition::lane(lane, place.partition), position);
         }
         self.noted
             .iter()
             .try_for_each(|(place, position)| self.note(cluster, *place, position))
     }
 
-    fn note(&self, cluster: &Cluster, place: Place, position: &LanePosition) -> Result<(), Breach> {
+    fn note(
+        &self,
+        cluster: &Cluster,
+        place: TopicPartition,
+        position: &LanePosition,
+    ) -> Result<(), Breach> {
         let committed = self.committed.get(&place).copied().unwrap_or(0);
         let noted = position.offset.0;
         let missed = match position.standing {
@@ -63,7 +73,7 @@ impl Checker {
         };
         if noted > committed || missed.is_some() {
             let detail = format!(
-                "{place:?} is noted as {position:?}, its offset is {committed}, between: {missed:?}"
+                "{place:?} has the stored position {position:?}, its offset is {committed}, between: {missed:?}"
             );
             return broken(InvariantId::R1, detail);
         }

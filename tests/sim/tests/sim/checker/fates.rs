@@ -1,4 +1,4 @@
-//! Every committed transaction against the logs: R1 (one fate for each record it consumes).
+//! Checks every committed transaction against the logs: R1 (one fate for each consumed record).
 
 use std::collections::BTreeMap;
 
@@ -6,40 +6,40 @@ use redrive_core::invariant::{Breach, InvariantId};
 use redrive_core::position::Lane;
 
 use super::super::cluster::log::Stored;
-use super::super::cluster::transactions::{Ending, Serial};
-use super::super::cluster::{Cluster, Place, Topic};
-use super::super::holding::{count, held_in};
-use super::super::lineage::{self, Root};
-use super::calls::Answer;
+use super::super::cluster::transactions::{TxnEnd, TxnNumber};
+use super::super::cluster::{Cluster, Topic, TopicPartition};
+use super::super::held_records::{count, held_in};
+use super::super::lineage::{self, RecordOrigin};
+use super::calls::HandlerResponse;
 use super::copies::Consumed;
-use super::{Author, Checker, State, broken};
+use super::{Checker, CommitAuthor, State, broken};
 
-/// What a transaction writes for one source record.
+/// The writes of a transaction for one source record.
 #[derive(Debug, Default)]
 struct Written {
     outputs: usize,
-    tiers: Vec<(Place, i64)>,
-    dead: Vec<(Place, i64)>,
-    stale: Vec<(Place, i64)>,
-    held: Vec<(Place, i64)>,
+    tiers: Vec<(TopicPartition, i64)>,
+    dead: Vec<(TopicPartition, i64)>,
+    stale: Vec<(TopicPartition, i64)>,
+    held: Vec<(TopicPartition, i64)>,
 }
 
 impl Checker {
-    /// A transaction was decided to be committed.
+    /// Runs the checks for a transaction that the coordinator has decided to commit.
     pub(crate) fn committed(
         &mut self,
         cluster: &Cluster,
-        serial: Serial,
-        by: &Author<'_>,
+        serial: TxnNumber,
+        by: &CommitAuthor<'_>,
     ) -> Result<(), Breach> {
-        self.obeyed(cluster, serial)?;
+        self.check_responses(cluster, serial)?;
         let mut consumed = self.released(cluster, serial, by)?;
         consumed.extend(self.consume(cluster, serial, by)?);
         self.holds.consumed = consumed.iter().map(|record| record.source).collect();
         let mut written = writes(cluster, serial)?;
         for record in &consumed {
             let fate = written.remove(&record.source).unwrap_or_default();
-            self.judge(cluster, record, &fate, by)?;
+            self.check_fate(cluster, record, &fate, by)?;
         }
         if let Some((source, fate)) = written.first_key_value() {
             let detail =
@@ -51,16 +51,16 @@ impl Checker {
         self.counts(cluster, serial, &consumed)?;
         self.parked_in_order(cluster, serial)?;
         self.notes(cluster, serial)?;
-        self.filed(cluster, serial, &consumed)?;
-        self.cut(cluster)
+        self.check_case_writes(cluster, serial, &consumed)?;
+        self.check_conservation(cluster)
     }
 
     /// The records between the old and the new committed offsets.
     fn consume(
         &mut self,
         cluster: &Cluster,
-        serial: Serial,
-        by: &Author<'_>,
+        serial: TxnNumber,
+        by: &CommitAuthor<'_>,
     ) -> Result<Vec<Consumed>, Breach> {
         let mut consumed = Vec::new();
         for (place, new, _) in &cluster.transactions.of(serial).offsets {
@@ -91,17 +91,17 @@ impl Checker {
                 }
             };
             for (offset, stored) in log.data(old, *new) {
-                match stored.by.map_or(Ending::Committed, |by| cluster.ending(by)) {
-                    Ending::Committed => {}
-                    Ending::Aborted => continue,
-                    Ending::Open => {
+                match stored.by.map_or(TxnEnd::Committed, |by| cluster.ending(by)) {
+                    TxnEnd::Committed => {}
+                    TxnEnd::Aborted => continue,
+                    TxnEnd::Open => {
                         let detail = format!(
                             "{place:?} is committed past {offset}, whose transaction is open"
                         );
                         return broken(InvariantId::R1, detail);
                     }
                 }
-                // What an operator has written stands in no transaction.
+                // Operators write outside transactions.
                 let is_sent = lane == Lane::Replay && stored.by.is_none();
                 if self.withdrawn.contains(&(*place, offset))
                     || is_sent && !self.takes_copy(cluster, serial, *place, stored)?
@@ -110,24 +110,24 @@ impl Checker {
                 }
                 let root = match is_sent || stored.by.is_some() && lane != Lane::Source {
                     true => stored.origin,
-                    false => Some(Root {
+                    false => Some(RecordOrigin {
                         place: *place,
                         offset,
                     }),
                 };
-                let Some(root) = root.filter(|root| self.tales.contains_key(root)) else {
+                let Some(root) = root.filter(|root| self.histories.contains_key(root)) else {
                     return broken(
                         InvariantId::R7,
                         format!("{place:?} {offset} leads to no source record"),
                     );
                 };
-                let is_here = match self.tales[&root].state {
+                let is_here = match self.histories[&root].state {
                     State::Unread => root.place == *place && root.offset == offset,
                     State::Waiting(waits, at) => waits == *place && at == offset,
                     State::Emitted | State::Dropped | State::Dead => false,
                 };
                 if !is_here {
-                    let state = self.tales[&root].state;
+                    let state = self.histories[&root].state;
                     let detail =
                         format!("{root:?} is consumed at {place:?} {offset}, but it is {state:?}");
                     return broken(InvariantId::R1, detail);
@@ -144,18 +144,19 @@ impl Checker {
         Ok(consumed)
     }
 
-    /// Exactly one fate, and the one that the handler's answer leads to.
-    fn judge(
+    /// Checks that a record has exactly one fate, and that it matches the handler's response.
+    fn check_fate(
         &mut self,
         cluster: &Cluster,
         consumed: &Consumed,
         fate: &Written,
-        by: &Author<'_>,
+        by: &CommitAuthor<'_>,
     ) -> Result<(), Breach> {
         let source = consumed.source;
-        let expected = self.tales[&source].outputs;
-        // What was handled may be judged anew, since the output of the version before it was refused.
-        let judged = |(place, offset): &(Place, i64)| {
+        let expected = self.histories[&source].outputs;
+        // A handled record may be re-evaluated because the output of the preceding version was
+        // rejected.
+        let judged = |(place, offset): &(TopicPartition, i64)| {
             let stored = cluster.log(*place).at(*offset);
             let reason =
                 stored.and_then(|stored| lineage::text(&stored.record.headers, "redrive-reason"));
@@ -170,7 +171,7 @@ impl Checker {
                 || fate.dead.iter().any(judged));
         let answer = consumed
             .answer
-            .filter(|answer| !is_late || *answer != Answer::Done);
+            .filter(|answer| !is_late || *answer != HandlerResponse::Done);
         let consumed = &Consumed {
             answer,
             ..*consumed
@@ -214,8 +215,9 @@ impl Checker {
             }
             (outputs, [], [], []) if outputs == expected => {
                 let answer = consumed.answer;
-                if answer != Some(Answer::Done) {
-                    let detail = format!("{source:?} is let go though its handler said {answer:?}");
+                if answer != Some(HandlerResponse::Done) {
+                    let detail =
+                        format!("{source:?} is released although its handler returned {answer:?}");
                     return broken(InvariantId::R1, detail);
                 }
                 self.finish(source, State::Emitted);
@@ -223,7 +225,7 @@ impl Checker {
             }
             _ => {
                 let detail = format!(
-                    "{source:?} has not one fate but {fate:?}, {expected} outputs expected"
+                    "{source:?} must have one fate but has {fate:?}, {expected} outputs expected"
                 );
                 broken(InvariantId::R1, detail)
             }
@@ -231,9 +233,9 @@ impl Checker {
     }
 }
 
-/// The writes of a transaction by the source record that each leads back to.
-fn writes(cluster: &Cluster, serial: Serial) -> Result<BTreeMap<Root, Written>, Breach> {
-    let mut written: BTreeMap<Root, Written> = BTreeMap::new();
+/// The writes of a transaction, grouped by source record.
+fn writes(cluster: &Cluster, serial: TxnNumber) -> Result<BTreeMap<RecordOrigin, Written>, Breach> {
+    let mut written: BTreeMap<RecordOrigin, Written> = BTreeMap::new();
     for (place, offset) in &cluster.transactions.of(serial).writes {
         let stored = cluster.log(*place).at(*offset);
         let holds = |stored: &Stored| matches!(held_in(&stored.record), Some((_, _, Some(_))));

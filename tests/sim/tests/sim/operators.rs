@@ -1,4 +1,5 @@
-//! Seeds with operators, who get in each other's way: they replay dead letters, change their cases, and take records out of tiers.
+//! Seeds with competing operators, who replay dead letters, change cases and withdraw records from
+//! tiers.
 
 use std::time::Duration;
 
@@ -9,41 +10,42 @@ use redrive_core::event::Target;
 use redrive_core::position::{Lane, Offset, TierIndex};
 use redrive_core::record::{Header, HeaderName, Record};
 
-use super::asking::asked_by;
 use super::cluster::log::Isolation;
-use super::cluster::transactions::Serial;
-use super::cluster::{Place, Topic};
-use super::limited;
+use super::cluster::transactions::TxnNumber;
+use super::cluster::{Topic, TopicPartition};
+use super::control_requests::asked_by;
+use super::failure_policy;
 use super::lineage;
 use super::plan::Fault;
 use super::random::Random;
 use super::slot::Slot;
 use super::world::{Faults, Step, World};
 
-/// The first of them. So many behind the first with a failure policy they have both.
-pub(crate) const FIRST: u64 = 500_000_001;
+/// The first seed with operators. Seeds at the same distance from the first seed with a failure
+/// policy have both.
+pub(crate) const FIRST_SEED: u64 = 500_000_001;
 
-/// What a record keeps of its dead letter through a replay, beside its foreign headers: the beginnings of the names.
+/// Prefixes of the dead letter headers that a replay keeps in addition to the user headers.
 const KEPT: [&str; 6] = [
     "origin-", "first-", "event-id", "version", "case", "in-doubt",
 ];
 
-/// What an operator sees to.
+/// The target of an operator's action.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Aim {
-    /// Whatever there is in any task.
+pub(crate) enum OperatorTarget {
+    /// Any record of any task.
     Anything,
-    /// The dead letter at this place.
-    Letter(Place, i64),
-    /// The record at this place of a tier.
+    /// The dead letter at this offset.
+    Letter(TopicPartition, i64),
+    /// The record at this offset of a tier.
     Waiting(TierIndex, i32, i64),
 }
 
 fn has_operators(seed: u64) -> bool {
-    seed % (limited::FIRST - 1) >= FIRST
+    seed % (failure_policy::FIRST_SEED - 1) >= FIRST_SEED
 }
 
-/// Times in which nothing can be taken out of a tier.
+/// Periods in which no record can be withdrawn from a tier.
 pub(crate) fn faults(seed: u64, until: Duration) -> Vec<(Duration, Fault)> {
     let mut random = Random::new(seed ^ 0x09e7);
     let count = if has_operators(seed) {
@@ -65,21 +67,21 @@ pub(crate) fn faults(seed: u64, until: Duration) -> Vec<(Duration, Fault)> {
 }
 
 impl World {
-    pub(crate) fn call_operators(&mut self) {
+    pub(crate) fn schedule_operators(&mut self) {
         for _ in 0..if has_operators(self.plan.seed) { 80 } else { 0 } {
             let at = self.random.time(Duration::ZERO, self.plan.faults_end);
-            self.schedule(at, Step::Operate(Aim::Anything));
+            self.schedule(at, Step::Operate(OperatorTarget::Anything));
         }
     }
 
-    /// Some dead letters are seen to before their writer has heard that they are committed.
-    pub(crate) fn notice_letters(&mut self, serial: Serial) {
+    /// Operators act on some dead letters before their writer has learned that they are committed.
+    pub(crate) fn react_to_dead_letters(&mut self, serial: TxnNumber) {
         if !has_operators(self.plan.seed) {
             return;
         }
         let letters = self.cluster.written(serial, Topic::DeadLetter);
         for aim in letters
-            .map(|(place, offset, _)| Aim::Letter(place, offset))
+            .map(|(place, offset, _)| OperatorTarget::Letter(place, offset))
             .collect::<Vec<_>>()
         {
             if self.random.chance(30) {
@@ -88,18 +90,18 @@ impl World {
         }
     }
 
-    /// One operator does one thing, and often another comes for the same soon.
-    pub(crate) fn operate(&mut self, aim: Aim) {
+    /// Performs one operator action. Often a second operator soon acts on the same target.
+    pub(crate) fn operate(&mut self, aim: OperatorTarget) {
         if self.faults == Faults::Over {
             return;
         }
         let again = match aim {
-            Aim::Anything => self.find_aim(),
-            Aim::Letter(place, offset) => {
-                self.see_to_letter(place, offset);
+            OperatorTarget::Anything => self.find_target(),
+            OperatorTarget::Letter(place, offset) => {
+                self.act_on_dead_letter(place, offset);
                 self.random.chance(60).then_some(aim)
             }
-            Aim::Waiting(tier, partition, offset) => {
+            OperatorTarget::Waiting(tier, partition, offset) => {
                 let (lane, offset) = (self.plan.policy.word(Lane::Tier(tier)), Offset(offset));
                 let cancels = self.random.chance(30);
                 let command = if cancels {
@@ -118,7 +120,7 @@ impl World {
         }
     }
 
-    fn find_aim(&mut self) -> Option<Aim> {
+    fn find_target(&mut self) -> Option<OperatorTarget> {
         let partition = self.random.index(self.plan.partitions as usize) as i32;
         let tier = TierIndex::at(self.random.index(self.plan.policy.tiers.len()));
         let topic = if self.random.chance(50) {
@@ -126,7 +128,7 @@ impl World {
         } else {
             Topic::Tier(tier)
         };
-        let place = Place { topic, partition };
+        let place = TopicPartition { topic, partition };
         let from = self
             .cluster
             .committed(place)
@@ -136,12 +138,12 @@ impl World {
             .read(place, from, usize::MAX, Isolation::Committed);
         let offset = records.get(self.random.index(records.len()))?.offset.0;
         Some(match topic {
-            Topic::DeadLetter => Aim::Letter(place, offset),
-            _ => Aim::Waiting(tier, partition, offset),
+            Topic::DeadLetter => OperatorTarget::Letter(place, offset),
+            _ => OperatorTarget::Waiting(tier, partition, offset),
         })
     }
 
-    fn see_to_letter(&mut self, place: Place, offset: i64) {
+    fn act_on_dead_letter(&mut self, place: TopicPartition, offset: i64) {
         let letter = self
             .cluster
             .log(place)
@@ -164,7 +166,8 @@ impl World {
             0..=4 if is_whole => return self.replay(place.partition, letter.record),
             5 => Change::Release,
             6 => Change::Close(State::WontFix, "no".to_owned()),
-            // Whoever takes a replay for lost has its record run twice, and knows that.
+            // An operator who reopens a replay that seems lost accepts that its record may run
+            // twice.
             7 | 8 if case.state != State::Replaying => Change::Reopen,
             _ => Change::Claim(self.random.millis(1_000, 10_000)),
         };
@@ -184,7 +187,7 @@ impl World {
         );
     }
 
-    /// Sends the copy of a dead letter under an id of its own, whatever has become of its case.
+    /// Sends a copy of a dead letter under a new replay id, regardless of the state of its case.
     fn replay(&mut self, partition: i32, mut letter: Record) {
         let replays = lineage::number(&letter.headers, "redrive-replays").unwrap_or(0) + 1;
         let is_named = lineage::text(&letter.headers, "redrive-reason") != Some("no-operation-id");
@@ -198,7 +201,7 @@ impl World {
         letter.timestamp = Slot::new(0).wall(self.now);
         let due = letter.timestamp.plus(self.plan.policy.ladder.delays[0]);
         let id = format!("r{:x}", self.random.next());
-        self.say(format_args!(
+        self.log_line(format_args!(
             "{:?} is sent as {id}",
             lineage::text(&letter.headers, "redrive-case")
         ));
@@ -217,7 +220,7 @@ impl World {
             });
         }
         self.cluster
-            .append_plain(Place::lane(Lane::Replay, partition), letter);
+            .append_plain(TopicPartition::lane(Lane::Replay, partition), letter);
     }
 
     fn ask(&mut self, partition: i32, command: Command) {
@@ -225,9 +228,9 @@ impl World {
             *self.random.pick(&["ada", "bob"]),
             format!("{:x}", self.random.next()),
         );
-        self.say(format_args!("{by} asks task {partition} to {command}"));
+        self.log_line(format_args!("{by} asks task {partition} to {command}"));
         self.write_request(
-            Place::lane(Lane::Control, partition),
+            TopicPartition::lane(Lane::Control, partition),
             asked_by(by, &id, command, self.now),
         );
     }

@@ -1,15 +1,15 @@
-//! The simulated handlers, and whoever writes the records.
+//! The simulated handlers and the producer of the source records.
 
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::{Delivery, Event};
 use redrive_core::outcome::Outcome;
 use redrive_core::record::Record;
 
-use super::cluster::transactions::Ending;
-use super::cluster::{Place, Topic};
-use super::holding;
-use super::lineage::Root;
-use super::planted::Bug;
+use super::cluster::transactions::TxnEnd;
+use super::cluster::{Topic, TopicPartition};
+use super::held_records;
+use super::lineage::RecordOrigin;
+use super::planted_bugs::Bug;
 use super::source;
 use super::world::{Step, WorkerStep, World};
 
@@ -23,7 +23,7 @@ impl World {
         self.check(started);
         let id = delivery.id;
         let (outcome, takes) = source::answer(&self.plan, self.mood.0, &delivery, &mut self.random);
-        if self.plan.is_limited() && !self.survives(slot, &delivery, &outcome) {
+        if self.plan.has_failure_policy() && !self.survives(slot, &delivery, &outcome) {
             self.end_process(slot);
             return self.after(takes, Step::Start(slot));
         }
@@ -32,7 +32,7 @@ impl World {
                 delivery: id,
                 outcome: outcome.clone(),
             };
-            self.checker.handler_answers(process, id, &outcome);
+            self.checker.on_handler_response(process, id, &outcome);
             self.worker_after(slot, takes / 4, WorkerStep::Deliver(Box::new(event)));
         }
         self.worker_after(slot, takes, WorkerStep::HandlerEnds(id, Box::new(outcome)));
@@ -40,15 +40,16 @@ impl World {
 
     pub(crate) fn handler_ends(&mut self, slot: usize, delivery: DeliveryId, outcome: Outcome) {
         let process = self.slots[slot].process();
-        self.checker.handler_answers(process, delivery, &outcome);
+        self.checker
+            .on_handler_response(process, delivery, &outcome);
         self.checker.handler_ends(process, delivery);
         if self.bug != Some(Bug::AnswerBeforeEnd) {
             self.feed(slot, Event::Handled { delivery, outcome });
         }
     }
 
-    pub(crate) fn write_source(&mut self, place: Place, mut record: Record) {
-        if holding::count(&self.plan.policy.order).is_some() {
+    pub(crate) fn write_source(&mut self, place: TopicPartition, mut record: Record) {
+        if held_records::count(&self.plan.policy.order).is_some() {
             self.counters
                 .0
                 .add(place.partition, &mut record, &mut self.counters.1);
@@ -57,21 +58,21 @@ impl World {
         if place.topic == Topic::Source && self.random.chance(15) {
             let serial = self.cluster.begin_foreign(vec![(place, record)]);
             let ending = if self.random.chance(40) {
-                Ending::Aborted
+                TxnEnd::Aborted
             } else {
-                Ending::Committed
+                TxnEnd::Committed
             };
             let wait = self.random.millis(0, 200);
-            if ending == Ending::Committed {
+            if ending == TxnEnd::Committed {
                 let (place, offset) = self.cluster.transactions.of(serial).writes[0];
                 self.checker
-                    .root_written(Root { place, offset }, &self.plan);
+                    .root_written(RecordOrigin { place, offset }, &self.plan);
             }
             self.after(wait, Step::ForeignEnds(serial, ending));
         } else {
             let offset = self.cluster.append_plain(place, record);
             self.checker
-                .root_written(Root { place, offset }, &self.plan);
+                .root_written(RecordOrigin { place, offset }, &self.plan);
         }
         self.counts.records += 1;
     }

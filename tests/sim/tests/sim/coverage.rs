@@ -1,4 +1,4 @@
-//! Which situations the seeds have led to, so that a test can tell what they never tried.
+//! Tracks the situations that the seeds reach, so that a test can detect gaps in coverage.
 
 use std::collections::BTreeSet;
 
@@ -10,13 +10,13 @@ use redrive_core::event::{
 use redrive_core::invariant::Breach;
 use redrive_core::replay::ReplayResult;
 
-use super::plan::{LostVerdict, Micro, Strike};
+use super::plan::{LostResponse, MicroStep, WorkerFault};
 use super::world::World;
 
-/// A situation that an ordinary run must lead to.
+/// A situation that a normal test run must reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Situation {
-    Struck(Micro, &'static str),
+    Struck(MicroStep, &'static str),
     Ended(&'static str),
     ReadBackCommitted,
     ReadBackAborted,
@@ -42,30 +42,30 @@ pub(crate) enum Situation {
     Declined(&'static str),
 }
 
-/// What operators ask of cases and of waiting records.
+/// The operator commands for cases and waiting records.
 const COMMANDS: [&str; 6] = ["claim", "release", "close", "reopen", "expedite", "cancel"];
 
-/// All that were reached.
+/// The situations reached so far.
 pub(crate) type Reached = BTreeSet<Situation>;
 
-/// The word of a strike.
-pub(crate) const fn word(strike: Strike) -> &'static str {
+/// The name of a worker fault.
+pub(crate) const fn word(strike: WorkerFault) -> &'static str {
     match strike {
-        Strike::Crash(_) => "crash",
-        Strike::Pause(_) => "pause",
-        Strike::Delay(_) => "delay",
-        Strike::Expel(_) => "expel",
-        Strike::SelfLoss(_) => "self-loss",
-        Strike::Twin => "twin",
-        Strike::Verdict(LostVerdict::RequestLost) => "request-lost",
-        Strike::Verdict(LostVerdict::ReplyLost) => "reply-lost",
-        Strike::Verdict(LostVerdict::RequestLate(_)) => "request-late",
-        Strike::Verdict(LostVerdict::Repeated(_)) => "repeated",
-        Strike::Passing => "passing",
+        WorkerFault::Crash(_) => "crash",
+        WorkerFault::Pause(_) => "pause",
+        WorkerFault::Delay(_) => "delay",
+        WorkerFault::Expel(_) => "expel",
+        WorkerFault::SelfLoss(_) => "self-loss",
+        WorkerFault::Twin => "twin",
+        WorkerFault::Verdict(LostResponse::RequestLost) => "request-lost",
+        WorkerFault::Verdict(LostResponse::ReplyLost) => "reply-lost",
+        WorkerFault::Verdict(LostResponse::RequestLate(_)) => "request-late",
+        WorkerFault::Verdict(LostResponse::Repeated(_)) => "repeated",
+        WorkerFault::Passing => "passing",
     }
 }
 
-/// The situations behind a report.
+/// The situations that a report indicates.
 fn of_report(report: &Report) -> Vec<Situation> {
     match report {
         Report::Blocked {
@@ -146,7 +146,7 @@ fn of_reply(reply: &Reply) -> Option<Situation> {
     })
 }
 
-/// How a transaction ended.
+/// The situation for a transaction's result.
 pub(crate) const fn of_result(result: &TransactionResult) -> Situation {
     Situation::Ended(match result {
         TransactionResult::Committed => "committed",
@@ -161,20 +161,20 @@ pub(crate) const fn of_result(result: &TransactionResult) -> Situation {
     })
 }
 
-/// What must be among them after an ordinary run.
+/// The situations that the plain seeds must reach.
 pub(crate) fn expected() -> Reached {
     let strikes = ["crash", "pause", "expel", "self-loss", "twin", "delay"];
-    let mut expected: Reached = Micro::TRANSACT
+    let mut expected: Reached = MicroStep::TRANSACT
         .into_iter()
         .flat_map(|micro| strikes.map(|strike| Situation::Struck(micro, strike)))
         .collect();
     let outside = [
-        Micro::Abort,
-        Micro::Renew,
-        Micro::ReadBack,
-        Micro::Restore,
-        Micro::Action,
-        Micro::Event,
+        MicroStep::Abort,
+        MicroStep::Renew,
+        MicroStep::ReadBack,
+        MicroStep::Restore,
+        MicroStep::Action,
+        MicroStep::Event,
     ];
     expected.extend(outside.map(|micro| Situation::Struck(micro, "crash")));
     expected.extend(
@@ -226,8 +226,8 @@ pub(crate) fn expected() -> Reached {
     expected
 }
 
-/// And after one with a failure policy.
-pub(crate) fn expected_under_limits() -> Reached {
+/// The situations that the seeds with a failure policy must reach.
+pub(crate) fn expected_with_failure_policy() -> Reached {
     let mut expected = Reached::from([
         Situation::Paused,
         Situation::Dead("lethal"),
@@ -238,7 +238,7 @@ pub(crate) fn expected_under_limits() -> Reached {
     expected
 }
 
-/// And after one with operators, who import nothing.
+/// The situations that the seeds with operators must reach. Their operators import nothing.
 pub(crate) fn expected_with_operators() -> Reached {
     let results = ReplayResult::ALL
         .into_iter()
@@ -254,16 +254,16 @@ pub(crate) fn expected_with_operators() -> Reached {
 }
 
 impl World {
-    /// Takes in what the core tells people.
+    /// Handles a report from the engine.
     pub(crate) fn report(&mut self, report: &Report) {
         self.reached.extend(of_report(report));
         if let Report::CopiesGone { .. } | Report::HeldLost { .. } = report {
-            self.nothing_is_lost(report);
+            self.fail_on_reported_loss(report);
         }
         if let Report::Broken(breach) = report {
-            // A planted bug must be seen from outside, not by the core itself.
+            // The checker must detect a planted bug, not the engine itself.
             if self.bug.is_none() {
-                let detail = format!("the core reports: {}", breach.detail);
+                let detail = format!("the engine reports: {}", breach.detail);
                 self.check(Err(Breach {
                     id: breach.id,
                     detail,

@@ -1,4 +1,4 @@
-//! Bugs that can be planted where a record is refused.
+//! Planted bugs in the handling of rejected records.
 
 use bytes::Bytes;
 use redrive_core::event::{
@@ -7,9 +7,9 @@ use redrive_core::event::{
 use redrive_core::record::{Header, HeaderName};
 
 use super::super::lineage;
-use super::super::planted::Bug;
+use super::super::planted_bugs::Bug;
 
-/// Has the wrong record accused.
+/// Blames the wrong record.
 pub(super) fn accuse(bug: Bug, result: &mut TransactionResult, open: &Transaction) {
     let TransactionResult::Aborted(cause) = result else {
         return;
@@ -52,8 +52,8 @@ pub(super) fn forgets(bug: Bug, cause: &AbortCause) -> bool {
     }
 }
 
-/// Has a dead letter name the origin instead of its value.
-pub(super) fn leave_behind(write: &mut Write) {
+/// Replaces the value of a dead letter with a reference to its origin.
+pub(super) fn omit_value(write: &mut Write) {
     let headers = write.headers.to_vec();
     let text = |name| lineage::text(&headers, name).unwrap_or_default();
     let (topic, partition) = (

@@ -1,4 +1,4 @@
-//! Records that are held behind their key: which plans hold them, and what the state topic says of them.
+//! Held records: which plans hold records, and how the state topic stores them.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -16,15 +16,16 @@ use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::state::{Held, Keys, StateEntry};
 
 use super::cluster::log::Stored;
-use super::cluster::{Cluster, Place, Topic};
+use super::cluster::{Cluster, Topic, TopicPartition};
+use super::coverage::Situation;
 use super::lineage;
-use super::planted::Bug;
+use super::planted_bugs::Bug;
 use super::random::{Random, mix};
-use super::reached::Situation;
 use super::versions::VERSION;
 use super::world::{WorkerStep, World};
 
-/// Lets some plans hold records. Drawn apart, so that whatever else a seed decides stays.
+/// Makes some plans hold records. Uses its own random stream, so the rest of the plan does not
+/// change.
 pub(crate) fn holding(order: OrderPolicy, seed: u64) -> OrderPolicy {
     let mut random = Random::new(mix(seed ^ 0x4e1d));
     let (bytes, per_worker) = [
@@ -71,7 +72,7 @@ pub(crate) fn holding(order: OrderPolicy, seed: u64) -> OrderPolicy {
     }
 }
 
-/// The rules of a pipeline that counts versions.
+/// The settings of a pipeline with contiguous versions.
 pub(crate) fn count(order: &OrderPolicy) -> Option<&Contiguous> {
     match &order.guard {
         Guard::Contiguous(rules) => Some(rules),
@@ -79,7 +80,7 @@ pub(crate) fn count(order: &OrderPolicy) -> Option<&Contiguous> {
     }
 }
 
-/// The versions that are given to the records of each key.
+/// The version counter of each key.
 #[derive(Debug, Default)]
 pub(crate) struct Counters(BTreeMap<(i32, Bytes), Counter>);
 
@@ -90,7 +91,8 @@ struct Counter {
 }
 
 impl Counters {
-    /// Gives a source record the version after the last of its key; some come too early, some late, some twice, some have none.
+    /// Gives a source record the next version of its key. Some versions come early, late or twice,
+    /// and some records have none.
     pub(crate) fn add(&mut self, partition: i32, record: &mut Record, random: &mut Random) {
         let key = (partition, record.key.clone().unwrap_or_default());
         let counter = self.0.entry(key).or_default();
@@ -123,7 +125,8 @@ impl Counters {
     }
 }
 
-/// What a record of the state topic says of a held one: the key and the place, and the record where it stands there.
+/// Decodes a state entry about a held record: the key, the position, and the record if the entry
+/// contains it.
 pub(crate) fn held_in(record: &Record) -> Option<(Vec<u8>, i64, Option<Held<'_>>)> {
     match StateEntry::read(record.key.as_deref(), record.value.as_deref()) {
         Ok(StateEntry::Held { key, place, held }) => Some((key.to_vec(), place, held)),
@@ -132,8 +135,12 @@ pub(crate) fn held_in(record: &Record) -> Option<(Vec<u8>, i64, Option<Held<'_>>
     }
 }
 
-/// What stands at a place of a log; a held record with its own key and value.
-pub(crate) fn stored(cluster: &Cluster, place: Place, offset: i64) -> Option<Cow<'_, Stored>> {
+/// The record at an offset. A held record is returned with its own key and value.
+pub(crate) fn stored(
+    cluster: &Cluster,
+    place: TopicPartition,
+    offset: i64,
+) -> Option<Cow<'_, Stored>> {
     let stored = cluster.log(place).at(offset)?;
     if place.topic != Topic::State {
         return Some(Cow::Borrowed(stored));
@@ -148,8 +155,8 @@ pub(crate) fn stored(cluster: &Cluster, place: Place, offset: i64) -> Option<Cow
     Some(Cow::Owned(whole))
 }
 
-/// What a planted bug makes of what a new owner of a task reads.
-pub(crate) fn spoil(keys: &mut Keys, bug: Option<Bug>) {
+/// Applies a planted bug to the state that a task's new owner restores.
+pub(crate) fn apply_bug(keys: &mut Keys, bug: Option<Bug>) {
     match bug {
         Some(Bug::BlockerForgotten) => {
             keys.blockers
@@ -163,7 +170,7 @@ pub(crate) fn spoil(keys: &mut Keys, bug: Option<Bug>) {
 
 impl World {
     /// The write at `index` of a slot's transaction has just been appended.
-    pub(crate) fn note_stored(&mut self, slot: usize, index: usize, place: Place) {
+    pub(crate) fn note_stored(&mut self, slot: usize, index: usize, place: TopicPartition) {
         let offset = self.cluster.log(place).end() - 1;
         if place.topic == Topic::State
             && stored(&self.cluster, place, offset).is_some()
@@ -173,7 +180,7 @@ impl World {
         }
     }
 
-    /// Reads entries again, at times slowly. What was aborted is compacted away.
+    /// Re-reads state entries, sometimes slowly. Aborted entries are treated as compacted away.
     pub(crate) fn recall(
         &mut self,
         slot: usize,
@@ -182,7 +189,7 @@ impl World {
         offsets: &[Offset],
     ) {
         self.reached.insert(Situation::Recalled);
-        let log = self.cluster.log(Place {
+        let log = self.cluster.log(TopicPartition {
             topic: Topic::State,
             partition: partition.0,
         });
@@ -208,12 +215,12 @@ impl World {
         self.worker_after(slot, wait, WorkerStep::Deliver(Box::new(event)));
     }
 
-    /// The core takes a record for lost, and this cluster loses none.
-    pub(crate) fn nothing_is_lost(&mut self, said: &dyn std::fmt::Debug) {
+    /// Fails the run if the engine reports a lost record, because this cluster loses none.
+    pub(crate) fn fail_on_reported_loss(&mut self, said: &dyn std::fmt::Debug) {
         if self.bug.is_none() {
             self.check(Err(Breach {
                 id: InvariantId::R10,
-                detail: format!("nothing is lost: {said:?}"),
+                detail: format!("the engine reports a loss, but nothing is lost: {said:?}"),
             }));
         }
     }

@@ -1,4 +1,4 @@
-//! What operators ask of the simulated tasks, and who else writes to the control lane.
+//! Operator requests to the simulated tasks, and other writers of the control lane.
 
 use std::time::Duration;
 
@@ -9,19 +9,20 @@ use redrive_core::position::{Lane, Offset, OffsetRange, Partition, TierIndex, To
 use redrive_core::record::Record;
 use redrive_core::time::Timestamp;
 
-use super::cluster::Place;
+use super::cluster::TopicPartition;
 use super::plan::Fault;
 use super::random::Random;
 use super::slot::Slot;
 use super::source;
 use super::world::{Step, World};
 
-/// Long enough for whatever a task has in hand to meet what cannot be written.
+/// Long enough for every task to run into an unwritable topic and block.
 const UNTIL_BLOCKED: Duration = Duration::from_secs(60);
 /// Longer than any run.
-const FOR_EVER: Duration = Duration::from_secs(1 << 30);
+const FOREVER: Duration = Duration::from_secs(1 << 30);
 
-/// The requests of a seed, with their times and tasks. Drawn apart from everything else that the seed decides.
+/// The requests of a seed, with their times and partitions. They use their own random stream, so
+/// the rest of the plan does not change.
 pub(crate) fn requests(
     seed: u64,
     partitions: i32,
@@ -42,7 +43,7 @@ pub(crate) fn requests(
         .collect()
 }
 
-/// Times in which nothing can be answered.
+/// Periods in which no response can be written.
 pub(crate) fn faults(seed: u64, until: Duration) -> Vec<(Duration, Fault)> {
     let mut random = Random::new(seed ^ 0xa5d);
     let targets = [Target::Cases, Target::Audit];
@@ -58,12 +59,12 @@ pub(crate) fn faults(seed: u64, until: Duration) -> Vec<(Duration, Fault)> {
         .collect()
 }
 
-/// A request that can be read.
+/// A well-formed request.
 pub(crate) fn asked(id: &str, command: Command, at: Duration) -> Record {
     asked_by("ada", id, command, at)
 }
 
-/// The same, of this person.
+/// A well-formed request from the operator `by`.
 pub(crate) fn asked_by(by: &str, id: &str, command: Command, at: Duration) -> Record {
     let at = Slot::new(0).wall(at);
     let request = Request {
@@ -128,11 +129,11 @@ fn record(key: Option<Bytes>, value: Option<Bytes>, timestamp: Timestamp) -> Rec
 }
 
 impl World {
-    /// Nothing but answers and audits can be written, each task gets a record that it cannot get rid of, and after a while is
-    /// asked something.
-    pub(crate) fn besiege(&mut self) {
-        self.say(format_args!("siege"));
-        let until = self.now + FOR_EVER;
+    /// Blocks every task: only responses and audit records stay writable, and each task gets a
+    /// record that it cannot finish. A request to each task follows after a while.
+    pub(crate) fn block_all_tasks(&mut self) {
+        self.log_line(format_args!("siege"));
+        let until = self.now + FOREVER;
         let tiers =
             (0..self.plan.policy.ladder.delays.len()).map(|tier| Target::Tier(TierIndex::at(tier)));
         for target in tiers.chain([Target::Output, Target::DeadLetter]) {
@@ -141,27 +142,27 @@ impl World {
         for partition in 0..self.plan.partitions {
             let timestamp = Slot::new(0).wall(self.now);
             let record = source::record(&self.plan, &mut self.random, timestamp);
-            let place = Place::lane(Lane::Source, partition);
+            let place = TopicPartition::lane(Lane::Source, partition);
             self.after(Duration::ZERO, Step::SourceRecord(place, Box::new(record)));
             let asked = request(&mut self.random, 1_000 + partition as u64, timestamp);
-            let place = Place::lane(Lane::Control, partition);
+            let place = TopicPartition::lane(Lane::Control, partition);
             self.after(UNTIL_BLOCKED, Step::Request(place, Box::new(asked)));
         }
-        self.besieged = Some(self.now + UNTIL_BLOCKED);
+        self.blocked_since = Some(self.now + UNTIL_BLOCKED);
     }
 
-    /// Whether every task has answered though nothing else of it goes on.
+    /// Whether every task has responded although it is blocked.
     pub(crate) fn is_answered(&self) -> bool {
-        self.besieged.is_some_and(|asked| asked < self.now) && self.checker.has_answered()
+        self.blocked_since.is_some_and(|asked| asked < self.now) && self.checker.has_answered()
     }
 
-    /// Everything can be written again.
-    pub(crate) fn relieve(&mut self) {
-        self.say(format_args!("the siege is over"));
+    /// Makes all topics writable again.
+    pub(crate) fn unblock_all_tasks(&mut self) {
+        self.log_line(format_args!("all topics are writable again"));
         self.unwritable.clear();
     }
 
-    pub(crate) fn write_request(&mut self, place: Place, record: Record) {
+    pub(crate) fn write_request(&mut self, place: TopicPartition, record: Record) {
         let key = record.key.clone();
         let offset = self.cluster.append_plain(place, record);
         self.checker.request_written(place, offset, key);

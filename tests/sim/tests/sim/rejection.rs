@@ -1,18 +1,18 @@
-//! Records that the simulated brokers refuse as they are, and whom the client names for it.
+//! Records that the simulated brokers reject as invalid, and which writes the client blames.
 
 use redrive_core::event::{AbortCause, RecordDefect, Suspects, Target, Write};
 use redrive_core::record::{Header, Record};
 
-use super::cluster::Place;
-use super::lineage::{self, Root};
+use super::cluster::TopicPartition;
+use super::lineage::{self, RecordOrigin};
 use super::source::temper;
 use super::world::{Faults, World};
 
-/// What brokers refuse of a record, whenever it is written.
+/// The writes for a record that brokers always reject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Bulk {
+pub(crate) enum RejectedWrites {
     Fits,
-    /// Its copies and its dead letter while they tell of its failures.
+    /// Its copies and its dead letter, while they include failure details.
     Texts,
     /// Its copies.
     Copies,
@@ -20,12 +20,12 @@ pub(crate) enum Bulk {
     Value,
     /// Its output.
     Output,
-    /// Its copies and its dead letter, in any form, for as long as there are faults.
+    /// Its copies and its dead letter, in any form, for as long as faults are injected.
     Everything,
 }
 
-impl Bulk {
-    fn of(seed: u64, root: Root) -> Self {
+impl RejectedWrites {
+    fn of(seed: u64, root: RecordOrigin) -> Self {
         match temper(seed, root, 3) % 100 {
             0..=2 => Self::Texts,
             3..=4 => Self::Copies,
@@ -38,7 +38,9 @@ impl Bulk {
 
     fn refuses(self, target: Target, record: &Record, faults: Faults) -> bool {
         match (self, target) {
-            (Self::Texts, Target::Tier(_) | Target::DeadLetter) => tells(&record.headers),
+            (Self::Texts, Target::Tier(_) | Target::DeadLetter) => {
+                has_failure_details(&record.headers)
+            }
             (Self::Copies | Self::Value, Target::Tier(_) | Target::StaleOutput)
             | (Self::Output, Target::Output) => true,
             (Self::Value, Target::DeadLetter) => record.value.is_some(),
@@ -48,28 +50,30 @@ impl Bulk {
     }
 }
 
-/// Whether brokers take whatever is written for a record, as far as that is due to itself.
-pub(crate) fn is_taken(seed: u64, root: Root) -> bool {
-    Bulk::of(seed, root) == Bulk::Fits
+/// Whether no write for a record is rejected because of the record itself.
+pub(crate) fn is_taken(seed: u64, root: RecordOrigin) -> bool {
+    RejectedWrites::of(seed, root) == RejectedWrites::Fits
 }
 
-/// Whether a copy or dead letter tells of failures in texts.
-pub(crate) fn tells(headers: &[Header]) -> bool {
+/// Whether a copy or dead letter includes failure details.
+pub(crate) fn has_failure_details(headers: &[Header]) -> bool {
     ["redrive-detail", "redrive-history"]
         .iter()
         .any(|name| lineage::text(headers, name).is_some())
 }
 
 impl World {
-    /// Why the `index`-th write of a transaction is refused, if it is.
+    /// Why the `index`-th write of a transaction is rejected, if it is.
     pub(crate) fn refusal(
         &mut self,
         slot: usize,
         (index, write): (usize, &Write),
-        (place, record): (Place, &Record),
+        (place, record): (TopicPartition, &Record),
     ) -> Option<AbortCause> {
         let root = lineage::origin_of(record);
-        let bulk = root.map_or(Bulk::Fits, |root| Bulk::of(self.plan.seed, root));
+        let bulk = root.map_or(RejectedWrites::Fits, |root| {
+            RejectedWrites::of(self.plan.seed, root)
+        });
         let always = self.refused.contains_key(&write.target);
         if !always && !bulk.refuses(write.target, record, self.faults) {
             return None;
@@ -98,7 +102,7 @@ impl World {
     }
 
     /// The writes that were sent in one batch with this one.
-    fn batch_of(&mut self, slot: usize, index: usize, place: Place) -> Vec<usize> {
+    fn batch_of(&mut self, slot: usize, index: usize, place: TopicPartition) -> Vec<usize> {
         let Some(job) = &self.slots[slot].job else {
             return vec![index];
         };

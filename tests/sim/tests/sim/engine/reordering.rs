@@ -1,6 +1,8 @@
-//! A planted bug: a record that follows another of its key, which was read from another lane, is committed before it.
+//! A planted bug: a record is committed before an earlier record of its key that came from another
+//! lane.
 //!
-//! What a lane has in a transaction is left for the next one of its task, where a record of another lane follows it.
+//! If a record of another lane follows a lane's records in a transaction, the bug postpones that
+//! lane's writes to the task's next transaction.
 
 use std::collections::BTreeMap;
 
@@ -11,48 +13,49 @@ use redrive_core::event::{
 use redrive_core::position::{CommitMark, Epoch, Lane, Offset, Partition};
 use redrive_core::state::StateEntry;
 
-use super::super::lineage::{self, Root};
-use super::super::refusal::is_taken;
+use super::super::lineage::{self, RecordOrigin};
+use super::super::rejection::is_taken;
 
-/// What was left of a task.
+/// The postponed part of a task's transaction.
 #[derive(Debug)]
-struct Left {
+struct Postponed {
     partition: Partition,
     epoch: Epoch,
     lane: Lane,
-    /// Up to where its records were read.
+    /// The offset up to which its records were read.
     to: Offset,
     writes: Vec<Write>,
-    stage: Stage,
-    /// Of the transaction that is under way.
+    stage: PostponedStage,
+    /// The mark of the open transaction.
     mark: CommitMark,
 }
 
-/// How far what was left has come.
+/// The progress of the postponed writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
-    /// The transaction that it was left out of is under way.
+enum PostponedStage {
+    /// The transaction that they were removed from is open.
     Leaving,
-    /// That is committed.
+    /// That transaction is committed.
     Left,
-    /// The transaction that it was put into is under way.
+    /// The transaction that they were added to is open.
     Coming,
 }
 
-/// Where the lanes of each task stand, and what was left of one.
+/// The lane positions of each task, and the postponed writes.
 #[derive(Debug)]
-pub(super) struct Followers {
+pub(super) struct Reordering {
     seed: u64,
-    /// Where each lane stands.
+    /// The position of each lane.
     next: BTreeMap<(Partition, Epoch, Lane), Offset>,
-    /// Where each record was read that a handler was given.
-    handed: BTreeMap<(Epoch, Root), (Lane, Offset)>,
-    left: Option<Left>,
-    /// Where the core has the writes of the transaction that is under way, where that is another one than its own.
+    /// The position of each record that was passed to a handler.
+    handed: BTreeMap<(Epoch, RecordOrigin), (Lane, Offset)>,
+    left: Option<Postponed>,
+    /// The engine's index of each write in the open transaction, if the bug changed that
+    /// transaction.
     places: Option<Vec<usize>>,
 }
 
-impl Followers {
+impl Reordering {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             seed,
@@ -63,7 +66,7 @@ impl Followers {
         }
     }
 
-    /// The lanes of a task are opened here.
+    /// Notes the offsets at which the lanes of a task are opened.
     pub(super) fn opened(&mut self, partition: Partition, epoch: Epoch, lanes: &[(Lane, Offset)]) {
         self.next.extend(
             lanes
@@ -72,11 +75,11 @@ impl Followers {
         );
     }
 
-    /// A handler is given a record.
+    /// Notes that a record is passed to a handler.
     pub(super) fn handed(&mut self, delivery: &Delivery) {
         let Delivery { id, envelope, .. } = delivery;
         let origin = &envelope.origin;
-        let root = Root::new(
+        let root = RecordOrigin::new(
             origin.topic.as_str(),
             origin.partition.0.into(),
             origin.offset.0,
@@ -85,7 +88,7 @@ impl Followers {
             .extend(root.map(|root| ((id.epoch, root), (id.lane, id.offset))));
     }
 
-    /// Hears how the last transaction ended.
+    /// Observes the result of the last transaction.
     pub(super) fn hear(&mut self, event: &mut Event) {
         if let Event::Transacted {
             result: TransactionResult::Aborted(cause),
@@ -97,7 +100,7 @@ impl Followers {
         }
         let Some(left) = &mut self.left else { return };
         let is_committed = match event {
-            // Its marks tell.
+            // The read-back of the marks decides.
             Event::Transacted {
                 result: TransactionResult::Unknown,
                 ..
@@ -107,16 +110,17 @@ impl Followers {
             _ => return,
         };
         match (left.stage, is_committed) {
-            (Stage::Leaving, false) | (Stage::Coming, true) => self.left = None,
-            (Stage::Leaving, true) | (Stage::Coming | Stage::Left, false) => {
-                left.stage = Stage::Left
+            (PostponedStage::Leaving, false) | (PostponedStage::Coming, true) => self.left = None,
+            (PostponedStage::Leaving, true)
+            | (PostponedStage::Coming | PostponedStage::Left, false) => {
+                left.stage = PostponedStage::Left
             }
-            (Stage::Left, true) => {}
+            (PostponedStage::Left, true) => {}
         }
     }
 
-    /// Puts in what was left, or leaves something.
-    pub(super) fn spoil(&mut self, transaction: &mut Transaction) {
+    /// Adds the postponed writes to the transaction, or postpones some of its writes.
+    pub(super) fn apply_bug(&mut self, transaction: &mut Transaction) {
         self.places = None;
         match &mut self.left {
             Some(left) => {
@@ -127,7 +131,7 @@ impl Followers {
                     if task.offsets.iter().all(|(lane, _)| *lane != left.lane) {
                         task.offsets.push((left.lane, left.to));
                     }
-                    (left.stage, left.mark) = (Stage::Coming, task.mark);
+                    (left.stage, left.mark) = (PostponedStage::Coming, task.mark);
                     self.places = Some((0..transaction.writes.len()).collect());
                     transaction.writes.extend(left.writes.clone());
                 }
@@ -172,8 +176,8 @@ impl Followers {
                 return;
             };
             let to = std::mem::replace(to, from);
-            let stage = Stage::Leaving;
-            self.left = Some(Left {
+            let stage = PostponedStage::Leaving;
+            self.left = Some(Postponed {
                 partition,
                 epoch,
                 lane,
@@ -186,7 +190,8 @@ impl Followers {
         }
     }
 
-    /// A lane of which a record is followed by one of another lane, where all its writes are known and nobody refuses them.
+    /// Finds a lane with a record that a record of another lane follows. All writes of that lane
+    /// must be known, and the broker must accept them.
     fn followed(&self, task: &TaskCommit, writes: &[Write]) -> Option<Lane> {
         let own: Vec<&Write> = writes
             .iter()
@@ -208,7 +213,8 @@ impl Followers {
                     .any(|(write, of)| write.key == first.key && of != lane)
                     .then_some((first, *lane))
             })?;
-        // What is left is put into another transaction, of which the core would accuse its own.
+        // Postponed writes move to another transaction, where the engine would blame its own writes
+        // for a rejection.
         let mut left = own
             .iter()
             .filter(|write| self.lane_of(task, write) == Some(lane));
@@ -229,7 +235,8 @@ impl Followers {
             from.zip(to)
                 .is_some_and(|(from, to)| (from.0..to.0).contains(&offset))
         };
-        if root == Root::source(task.partition.0, root.offset) && within(Lane::Source, root.offset)
+        if root == RecordOrigin::source(task.partition.0, root.offset)
+            && within(Lane::Source, root.offset)
         {
             return Some(Lane::Source);
         }
@@ -238,7 +245,7 @@ impl Followers {
     }
 }
 
-/// Names the core's own writes, where any of them is refused.
+/// Maps the indexes of rejected writes back to the engine's own.
 fn blame_own(cause: &mut AbortCause, places: &[usize]) {
     let AbortCause::Refused {
         suspects: Suspects::Each(suspects) | Suspects::OneOf(suspects),
@@ -253,13 +260,13 @@ fn blame_own(cause: &mut AbortCause, places: &[usize]) {
         .collect();
     if suspects.is_empty() {
         *cause = AbortCause::Passing {
-            detail: "what was left is refused".to_owned(),
+            detail: "the broker rejected postponed writes".to_owned(),
         };
     }
 }
 
-/// The record that a write comes of.
-fn root_of(write: &Write) -> Option<Root> {
+/// The original record of a write.
+fn root_of(write: &Write) -> Option<RecordOrigin> {
     if write.target == Target::State {
         let read = StateEntry::read(write.key.as_deref(), write.value.as_deref());
         let Ok(StateEntry::Applied {
@@ -269,7 +276,7 @@ fn root_of(write: &Write) -> Option<Root> {
         else {
             return None;
         };
-        return Root::new(applied.topic, applied.partition.0.into(), applied.offset.0);
+        return RecordOrigin::new(applied.topic, applied.partition.0.into(), applied.offset.0);
     }
     lineage::origin_of_write(&write.headers.to_vec(), write.value.as_ref())
 }

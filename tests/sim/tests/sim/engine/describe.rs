@@ -1,4 +1,4 @@
-//! Events and actions in one line each.
+//! Formats events and actions as trace lines.
 
 use std::fmt::{self, Display, Formatter, Write as _};
 
@@ -7,19 +7,17 @@ use redrive_core::event::{Action, Event, Transaction};
 use redrive_core::outcome::Outcome;
 use redrive_core::position::Lane;
 
-/// One line about an event.
 pub(crate) fn event(event: &Event) -> impl Display + '_ {
-    Line(move |f: &mut Formatter<'_>| write_event(f, event))
+    DisplayWith(move |f: &mut Formatter<'_>| write_event(f, event))
 }
 
-/// One line about an action.
 pub(crate) fn action(action: &Action) -> impl Display + '_ {
-    Line(move |f: &mut Formatter<'_>| write_action(f, action))
+    DisplayWith(move |f: &mut Formatter<'_>| write_action(f, action))
 }
 
-struct Line<F>(F);
+struct DisplayWith<F>(F);
 
-impl<F: Fn(&mut Formatter<'_>) -> fmt::Result> Display for Line<F> {
+impl<F: Fn(&mut Formatter<'_>) -> fmt::Result> Display for DisplayWith<F> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         (self.0)(f)
     }

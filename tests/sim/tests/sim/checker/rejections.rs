@@ -1,31 +1,33 @@
-//! What a copy or a dead letter may leave out, and why a record may end though its handler did not say so: R1, R7.
+//! Checks R1 and R7 for records that the broker rejected: what a copy or dead letter may omit, and
+//! when a record may end regardless of the handler's response.
 
 use redrive_core::invariant::{Breach, InvariantId};
 use redrive_core::record::{Header, Record};
 
 use super::super::cluster::log::Stored;
-use super::super::cluster::{Place, Topic};
-use super::super::lineage::{self, Root};
-use super::super::refusal::tells;
-use super::calls::Answer;
+use super::super::cluster::{Topic, TopicPartition};
+use super::super::lineage::{self, RecordOrigin};
+use super::super::rejection::has_failure_details;
+use super::calls::HandlerResponse;
 use super::copies::same_bytes;
 use super::{Checker, broken};
 
-/// One way in which a record was refused.
+/// The form in which a record was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Refused {
+pub(super) struct RejectedForm {
     topic: Topic,
-    /// While it told of failures in texts.
+    /// It included failure details.
     told: bool,
-    /// With its value.
+    /// It included its value.
     carried: bool,
 }
 
 impl Checker {
-    /// A broker refused what was written for this record, through no fault of others.
-    pub(crate) fn note_refused(&mut self, root: Root, topic: Topic, record: &Record) {
-        let told = tells(&record.headers);
-        let refused = Refused {
+    /// Notes that the broker rejected a write for this record, and that no other record of the
+    /// batch caused it.
+    pub(crate) fn note_refused(&mut self, root: RecordOrigin, topic: Topic, record: &Record) {
+        let told = has_failure_details(&record.headers);
+        let refused = RejectedForm {
             topic,
             told,
             carried: record.value.is_some(),
@@ -33,18 +35,18 @@ impl Checker {
         self.refusals.entry(root).or_default().insert(refused);
     }
 
-    fn was_refused(&self, root: Root, how: impl Fn(&Refused) -> bool) -> bool {
+    fn was_refused(&self, root: RecordOrigin, how: impl Fn(&RejectedForm) -> bool) -> bool {
         self.refusals
             .get(&root)
             .is_some_and(|refused| refused.iter().any(how))
     }
 
-    /// R7: the bytes of the original, but for a value that the dead letter topic refused.
-    pub(super) fn not_less(
+    /// R7: the bytes equal the original's, except for a value that the dead letter topic rejected.
+    pub(super) fn check_bytes_kept(
         &self,
-        source: Root,
+        source: RecordOrigin,
         original: &Stored,
-        place: Place,
+        place: TopicPartition,
         copy: &Stored,
     ) -> Result<(), Breach> {
         let Record {
@@ -61,28 +63,29 @@ impl Checker {
         if reference != Some(&source.to_string()) {
             return broken(
                 InvariantId::R7,
-                format!("{reference:?} is not where {source:?} stands"),
+                format!("{reference:?} is not the position of {source:?}"),
             );
         }
         if original.record.unnamed_headers > 0 {
             return Ok(());
         }
-        let dead = |refused: &Refused| {
+        let dead = |refused: &RejectedForm| {
             refused.topic == Topic::DeadLetter && refused.carried && !refused.told
         };
         if place.topic != Topic::DeadLetter || value.is_some() || !self.was_refused(source, dead) {
-            let detail = format!("the value of {source:?} stayed behind and was not refused");
+            let detail = format!("the value of {source:?} was omitted but never rejected");
             return broken(InvariantId::R7, detail);
         }
         same_bytes(original, key, &original.record.value, headers)
     }
 
-    /// R1 and R7: only a record that was refused itself ends for that, or goes on without the texts of its failures.
-    pub(super) fn tells_why(
+    /// R1 and R7: only a record that was itself rejected ends for that reason or loses its failure
+    /// details.
+    pub(super) fn check_rejection_reason(
         &self,
-        source: Root,
-        answer: Option<Answer>,
-        place: Place,
+        source: RecordOrigin,
+        answer: Option<HandlerResponse>,
+        place: TopicPartition,
         headers: &[Header],
     ) -> Result<(), Breach> {
         let blames = matches!(
@@ -92,18 +95,18 @@ impl Checker {
         if blames && !self.was_refused(source, |refused| refused.topic != Topic::DeadLetter) {
             return broken(
                 InvariantId::R7,
-                format!("{source:?} is said to be refused and never was"),
+                format!("{source:?} is marked as rejected but never was"),
             );
         }
         let is_less = self.was_refused(source, |refused| refused.told);
         match answer {
-            Some(Answer::Done) if !blames => broken(
+            Some(HandlerResponse::Done) if !blames => broken(
                 InvariantId::R1,
                 format!("{source:?} was handled and is written to {place:?}"),
             ),
-            Some(_) if !tells(headers) && !is_less => broken(
+            Some(_) if !has_failure_details(headers) && !is_less => broken(
                 InvariantId::R7,
-                format!("{source:?} lost its history and was not refused"),
+                format!("{source:?} lost its history but was never rejected"),
             ),
             Some(_) | None => Ok(()),
         }

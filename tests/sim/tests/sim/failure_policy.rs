@@ -1,4 +1,5 @@
-//! Seeds with a failure policy: rules, verification, limits, pauses, records that are due later, too old, or lethal.
+//! Seeds with a failure policy: rules, verification, limits, pauses, scheduled and expired records,
+//! and poison pills that crash the process.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,16 +13,16 @@ use redrive_core::position::TierIndex;
 use redrive_core::record::HeaderName;
 use redrive_core::rule::{Condition, Rule};
 
-use super::asking::asked;
+use super::control_requests::asked;
 use super::plan::Plan;
 use super::random::Random;
 
-/// The first of them.
-pub(crate) const FIRST: u64 = 1_000_000_001;
+/// The first seed with a failure policy.
+pub(crate) const FIRST_SEED: u64 = 1_000_000_001;
 
-/// A plan with a failure policy, where its seed is one of these.
+/// Adds a failure policy to the plan if its seed is in this range.
 pub(crate) fn add(mut plan: Plan) -> Plan {
-    if plan.seed < FIRST {
+    if plan.seed < FIRST_SEED {
         return plan;
     }
     let mut random = Random::new(plan.seed ^ 0xfa11);
@@ -46,8 +47,8 @@ pub(crate) fn add(mut plan: Plan) -> Plan {
     }
 }
 
-/// The engine options that go with a policy. They follow from values that its seed has drawn, so that workers and the checker
-/// agree on them.
+/// The engine options for a policy. They are derived from the policy's random values, so the
+/// workers and the checker agree on them.
 pub(crate) fn options(policy: &Policy) -> Options {
     let mut options = Options::default();
     options.adaptive_concurrency = !policy.handler_timeout.as_millis().is_multiple_of(3);

@@ -1,4 +1,5 @@
-//! What the handlers work on, under a failure policy: it knows what it has applied, and checks R11 to R14 at every call.
+//! The downstream system that the handlers call under a failure policy. It tracks what it has
+//! applied and checks R11 to R14 on every call.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -10,41 +11,42 @@ use redrive_core::outcome::{Cause, Failure, Outcome, VerifyResult};
 use redrive_core::position::{Epoch, Lane, Offset};
 use redrive_core::recovery::CrashEvidence;
 
-use super::checker::{Holding, broken};
-use super::cluster::Place;
+use super::checker::{Ownership, broken};
+use super::cluster::TopicPartition;
 use super::cluster::log::Isolation;
-use super::lineage::Root;
-use super::planted::Bug;
-use super::reached::Situation;
+use super::coverage::Situation;
+use super::lineage::RecordOrigin;
+use super::planted_bugs::Bug;
 use super::source;
-use super::source::Mood;
+use super::source::HandlerHealth;
 use super::world::{WorkerStep, World};
 
-/// The rate is judged over this time.
-const SPAN: Duration = Duration::from_secs(10);
+/// The window over which the rate is measured.
+const RATE_WINDOW: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
-pub(crate) struct Dependency {
-    applied: BTreeSet<Root>,
-    /// Called for by a worker that has lost their task and does not know: nothing can keep those from being repeated.
-    haunted: BTreeSet<Root>,
-    /// Who has taken each task over last, and where its control lane ended then.
-    owners: BTreeMap<i32, (Holding, i64)>,
+pub(crate) struct Downstream {
+    applied: BTreeSet<RecordOrigin>,
+    /// Records called for by a zombie, a worker that lost their task and does not know yet. Nothing
+    /// can prevent these calls from being repeated.
+    zombie_calls: BTreeSet<RecordOrigin>,
+    /// The latest owner of each task, and the end offset of its control lane when it was assigned.
+    owners: BTreeMap<i32, (Ownership, i64)>,
     calls: VecDeque<Duration>,
 }
 
-fn root_of(delivery: &Delivery) -> Root {
+fn root_of(delivery: &Delivery) -> RecordOrigin {
     let origin = &delivery.envelope.origin;
-    Root::source(origin.partition.0, origin.offset.0)
+    RecordOrigin::source(origin.partition.0, origin.offset.0)
 }
 
 impl World {
-    /// Adds what a failure policy needs to what is found of a task.
+    /// Adds the data that a failure policy needs to a task's restored state.
     pub(crate) fn taken_over(
         &mut self,
         slot: usize,
         (partition, epoch): (i32, Epoch),
-        places: &[Place],
+        places: &[TopicPartition],
         found: &mut Restored,
     ) {
         found.ends = places
@@ -64,7 +66,7 @@ impl World {
         let Some(mark) = &mut found.mark else { return };
         if let Some(suspect) = mark.custody.suspect {
             self.checker
-                .left_as_suspect(Root::source(partition, suspect.0), mark);
+                .left_as_suspect(RecordOrigin::source(partition, suspect.0), mark);
         }
         match self.bug {
             Some(Bug::DoubtForgotten) => mark.custody.doubt = 0,
@@ -76,17 +78,19 @@ impl World {
         }
     }
 
-    /// An execution begins that is going to end like this; false where it ends the process.
+    /// Begins an execution that will have this outcome. Returns false if it crashes the process.
     pub(crate) fn survives(&mut self, slot: usize, delivery: &Delivery, outcome: &Outcome) -> bool {
         let root = root_of(delivery);
         self.called(slot, delivery);
         if source::is_lethal(&self.plan, root) {
             return false;
         }
-        let Dependency {
-            applied, haunted, ..
+        let Downstream {
+            applied,
+            zombie_calls,
+            ..
         } = &self.dependency;
-        if self.plan.policy.verifies() && applied.contains(&root) && !haunted.contains(&root) {
+        if self.plan.policy.verifies() && applied.contains(&root) && !zombie_calls.contains(&root) {
             self.check(broken(
                 InvariantId::R11,
                 format!("{root:?} is executed again, and was applied"),
@@ -111,7 +115,7 @@ impl World {
             retry_after: None,
         };
         let (finding, word) = match self.random.below(10) {
-            draw if draw == 0 || self.mood.0 != Mood::Well => {
+            draw if draw == 0 || self.mood.0 != HandlerHealth::Well => {
                 (VerifyResult::NoAnswer(silent), "no answer")
             }
             1 => (VerifyResult::Pending, "pending"),
@@ -151,7 +155,7 @@ impl World {
                     .and(self.alone(slot, delivery));
                 self.check(checked);
             }
-            None => drop(self.dependency.haunted.insert(root_of(delivery))),
+            None => drop(self.dependency.zombie_calls.insert(root_of(delivery))),
         }
     }
 
@@ -160,23 +164,24 @@ impl World {
             return Ok(());
         };
         let calls = &mut self.dependency.calls;
-        calls.retain(|at| self.now - *at < SPAN);
+        calls.retain(|at| self.now - *at < RATE_WINDOW);
         calls.push_back(self.now);
-        // A bucket holds one token at least, and a probe may owe one.
-        let most =
-            f64::from(rate.count) * SPAN.as_secs_f64() * 1.05 + 2.0 * self.plan.workers as f64;
+        // A token bucket holds at least one token, and a probe may borrow one.
+        let most = f64::from(rate.count) * RATE_WINDOW.as_secs_f64() * 1.05
+            + 2.0 * self.plan.workers as f64;
         if calls.len() as f64 > most {
             return broken(
                 InvariantId::R12,
-                format!("{} calls in {SPAN:?} at {rate}", calls.len()),
+                format!("{} calls in {RATE_WINDOW:?} at {rate}", calls.len()),
             );
         }
         Ok(())
     }
 
-    /// A pause holds once it is answered, or was asked before the task was taken over, until a resume is asked.
+    /// A pause applies once it has a response, or if it was requested before the task was assigned.
+    /// It lasts until a resume is requested.
     fn not_paused(&self, partition: i32, asked_to: i64) -> Result<(), Breach> {
-        let place = Place::lane(Lane::Control, partition);
+        let place = TopicPartition::lane(Lane::Control, partition);
         let known_to = self
             .cluster
             .committed(place)
@@ -194,7 +199,7 @@ impl World {
                     return broken(
                         InvariantId::R13,
                         format!(
-                            "task {partition} calls behind the pause at {}",
+                            "task {partition} calls the handler after the pause at {}",
                             request.offset
                         ),
                     );
@@ -210,7 +215,7 @@ impl World {
         for (partition, epoch) in &worker.epochs {
             if self
                 .cluster
-                .has_pending_offsets(Place::lane(Lane::Source, *partition))
+                .has_pending_offsets(TopicPartition::lane(Lane::Source, *partition))
             {
                 continue;
             }
@@ -220,11 +225,14 @@ impl World {
             });
             let suspect = own
                 .and_then(|mark| mark.custody.suspect)
-                .map(|offset| Root::source(*partition, offset.0));
+                .map(|offset| RecordOrigin::source(*partition, offset.0));
             if suspect.is_some_and(|suspect| suspect != root_of(delivery)) {
                 return broken(
                     InvariantId::R14,
-                    format!("{:?} is handled while {suspect:?} is named", delivery.id),
+                    format!(
+                        "{:?} is handled while {suspect:?} is a suspect",
+                        delivery.id
+                    ),
                 );
             }
         }

@@ -1,0 +1,39 @@
+//! Two running workers with the same transactional ids: exactly one exits, and the other does all
+//! the work.
+
+use super::plan::Plan;
+use super::planted_bugs::Bug;
+use super::run::{FailureKind, drive_plan};
+use super::{SEEDS, number_from};
+
+#[test]
+fn exactly_one_duplicate_instance_exits_and_every_record_has_a_fate() {
+    let seeds = number_from("REDRIVE_SIM_SEEDS")
+        .unwrap_or(SEEDS)
+        .div_ceil(10);
+    let from = number_from("REDRIVE_SIM_FROM").unwrap_or(1);
+    for seed in from..from + seeds {
+        match drive_plan(Plan::twins(seed), None, None) {
+            Ok(passed) => assert_eq!(passed.duplicates_exited, 1, "seed {seed}"),
+            Err(failure) => panic!("{failure}"),
+        }
+    }
+}
+
+#[test]
+fn fencing_the_duplicate_before_exiting_stops_both_workers() {
+    let ended = |seed| drive_plan(Plan::twins(seed), Some(Bug::TwinTakesIdBack), None);
+    let nobody_is_left =
+        |seed| ended(seed).is_err_and(|failure| failure.kind == FailureKind::Stalled);
+    assert!(
+        (1..=SEEDS).any(nobody_is_left),
+        "the planted bug has no effect"
+    );
+}
+
+#[test]
+fn a_suspect_that_is_held_again_is_not_bisected() {
+    if let Err(failure) = drive_plan(Plan::twins(317), None, None) {
+        panic!("{failure}");
+    }
+}
