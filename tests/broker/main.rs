@@ -1,4 +1,4 @@
-//! Proofs that need a real Kafka, which the run starts itself.
+//! Tests that need a real Kafka broker. The test run starts the broker itself.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

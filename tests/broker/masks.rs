@@ -1,4 +1,5 @@
-//! No output has a masked value, for generated secrets and every form of a mask entry, or a character that reorders text.
+//! No output contains a masked value or a bidirectional override character. The secrets are
+//! generated, and every form of mask entry is covered.
 
 use std::io::Write as _;
 

@@ -1,4 +1,5 @@
-//! Metrics, dashboards, alerts and runbooks, held against real processes, a real Prometheus and its `promtool`.
+//! Checks metrics, dashboards, alerts and runbooks against real processes, Prometheus and
+//! `promtool`.
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +12,7 @@ mod scraped;
 
 const RULES: &str = "helm/files/alerts.yaml";
 
-/// A file of the project.
+/// Resolves a path relative to the repository root.
 fn path(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(file)
 }
@@ -20,14 +21,14 @@ fn read(file: &str) -> String {
     std::fs::read_to_string(path(file)).unwrap_or_else(|error| panic!("read {file}: {error}"))
 }
 
-/// Everything in a text that stands between these two.
+/// Every substring between `open` and `close`.
 fn between<'a>(text: &'a str, open: &'a str, close: &'a str) -> impl Iterator<Item = &'a str> {
     text.split(open)
         .skip(1)
         .filter_map(move |rest| Some(rest.split_once(close)?.0))
 }
 
-/// Name and text of each alert of a rule file.
+/// The name and text of each alert in a rule file.
 fn alerts_of(rules: &str) -> impl Iterator<Item = (&str, &str)> {
     rules
         .split("- alert: ")

@@ -18,12 +18,12 @@ use crate::support::Kafka;
 use crate::topology::Draft;
 
 /// A pipeline on the shared broker.
-struct Operated {
+struct Fixture {
     pipeline: Pipeline,
     text: String,
 }
 
-impl Operated {
+impl Fixture {
     fn of(draft: &Draft) -> Self {
         let kafka = Kafka::shared();
         Self {
@@ -32,7 +32,7 @@ impl Operated {
         }
     }
 
-    /// Writes versions of one key, so that one call is under way at a time.
+    /// Produces versions of one key, so that only one call is in flight at a time.
     fn send(&self, versions: Range<usize>) {
         let values: Vec<String> = versions
             .map(|rev| json!({ "rev": rev }).to_string())
@@ -50,18 +50,19 @@ impl Operated {
             .len()
     }
 
-    /// Runs a command until it ends with this code and says these words: a busy worker may answer too late.
-    fn says(&self, arguments: &[&str], code: i32, words: &str) -> String {
-        let mut told = Default::default();
+    /// Repeats a command until it exits with `code` and prints `words`, because a busy worker may
+    /// respond too late.
+    fn run_until(&self, arguments: &[&str], code: i32, words: &str) -> String {
+        let mut result = Default::default();
         eventually(words, || {
-            told = redrive(&self.text, arguments);
-            println!("{}{}", told.1, told.2);
-            told.0 == Some(code) && told.1.contains(words)
+            result = redrive(&self.text, arguments);
+            println!("{}{}", result.1, result.2);
+            result.0 == Some(code) && result.1.contains(words)
         });
-        told.1
+        result.1
     }
 
-    /// Asks for the status until it is so.
+    /// Polls `redrive status` until the predicate holds.
     fn status(&self, what: &str, is: impl Fn(&Value) -> bool) -> Value {
         let mut status = Value::Null;
         eventually(what, || {
@@ -74,39 +75,42 @@ impl Operated {
         status
     }
 
-    /// A worker that has just started has both tasks, knows who paused them, and has let none of these records through.
+    /// Asserts that a newly started worker has both tasks, reports who paused them, and has handled
+    /// none of the `waiting` records.
     fn assert_paused(&self, waiting: usize) {
-        // By its second answer it has had the time for a record.
+        // By the second response, the worker has had time to handle a record.
         for _ in 0..2 {
-            let status = self.status("all answer", |status| {
+            let status = self.status("all workers respond", |status| {
                 status["exit_code"] == 0 && status["restoring"] == json!([])
             });
             let paused = &status["paused"][0];
-            let said = json!([
+            let report = json!([
                 status["state"],
                 paused["tasks"],
                 paused["by"],
                 paused["ticket"]
             ]);
-            assert_eq!(said, json!(["PAUSED", [0, 1], "grace", "OPS-1"]));
+            assert_eq!(report, json!(["PAUSED", [0, 1], "grace", "OPS-1"]));
             assert_eq!(status["together"]["shares"]["new"]["calls"], 0);
             assert_eq!(status["lanes"][0]["due"], waiting);
         }
     }
 
     fn resume_until(&self, outputs: usize, status: &str, process: Binary) {
-        self.says(
+        self.run_until(
             &["resume", "--yes"],
             0,
             "applied by 2 of 2 tasks\nnext: redrive status",
         );
-        eventually("the rest is handled", || self.outputs() >= outputs);
-        self.says(&["status"], 0, &format!("  {status}: "));
+        eventually("the remaining records are handled", || {
+            self.outputs() >= outputs
+        });
+        self.run_until(&["status"], 0, &format!("  {status}: "));
         assert_eq!((process.end().code(), self.outputs()), (Some(0), outputs));
     }
 
-    /// Waits until the workers have these parts of the rate, smallest first.
-    fn rates_are(&self, expected: &[f64]) {
+    /// Waits until the workers report these shares of the rate, in ascending order.
+    fn wait_for_rates(&self, expected: &[f64]) {
         self.status("the workers have their rates", |status| {
             let workers = status["workers"].as_array().unwrap().iter();
             let mut rates: Vec<f64> = workers
@@ -125,36 +129,37 @@ fn draft() -> Draft {
     Draft::new(Kafka::shared(), 2)
 }
 
-fn a_pause_outlives_everything(draft: &Draft) {
-    let it = Operated::of(draft);
-    let process = Binary::run(&it.text, 0);
-    it.send(0..5);
-    eventually("it works", || it.outputs() == 5);
-    it.says(&PAUSE, 0, "applied by 2 of 2 tasks");
-    it.send(5..20);
+fn check_pause_survives(draft: &Draft) {
+    let fixture = Fixture::of(draft);
+    let process = Binary::run(&fixture.text, 0);
+    fixture.send(0..5);
+    eventually("the first records are handled", || fixture.outputs() == 5);
+    fixture.run_until(&PAUSE, 0, "applied by 2 of 2 tasks");
+    fixture.send(5..20);
     process.kill();
-    let process = Binary::run(&it.text, 0);
-    it.assert_paused(15);
+    let process = Binary::run(&fixture.text, 0);
+    fixture.assert_paused(15);
     assert_eq!(process.end().code(), Some(0));
     assert!(
-        it.says(&["status"], 1, "STOPPED")
+        fixture
+            .run_until(&["status"], 1, "STOPPED")
             .contains("paused     tasks 0-1\n")
     );
 
-    delete_group(Kafka::shared(), &it.pipeline);
-    let process = Binary::run(&it.text, 0);
-    it.assert_paused(15);
-    it.resume_until(20, "OK", process);
+    delete_group(Kafka::shared(), &fixture.pipeline);
+    let process = Binary::run(&fixture.text, 0);
+    fixture.assert_paused(15);
+    fixture.resume_until(20, "OK", process);
 }
 
 #[test]
-fn a_pause_outlives_a_kill_and_the_offsets_of_its_group() {
-    a_pause_outlives_everything(&draft());
+fn a_pause_survives_a_kill_and_the_loss_of_group_offsets() {
+    check_pause_survives(&draft());
 }
 
 #[test]
-fn a_pause_outlives_a_kill_and_the_offsets_of_its_group_under_a_guard() {
-    a_pause_outlives_everything(
+fn a_pause_survives_a_kill_and_the_loss_of_group_offsets_with_a_guard() {
+    check_pause_survives(
         &draft()
             .key("decode", "'json'")
             .order("guard = 'latest'\nversion = { json = '/rev' }"),
@@ -162,46 +167,53 @@ fn a_pause_outlives_a_kill_and_the_offsets_of_its_group_under_a_guard() {
 }
 
 #[test]
-fn a_pause_that_is_asked_while_no_worker_runs_lets_no_record_through() {
-    let it = Operated::of(&draft().protocol("consumer"));
-    it.send(0..100);
-    it.says(&PAUSE, 1, "applied by 0 of 2 tasks\ntasks 0-1  queued: ");
-    let process = Binary::run(&it.text, 0);
-    it.assert_paused(100);
-    it.resume_until(100, "OK", process);
+fn a_pause_requested_while_no_worker_runs_lets_no_record_through() {
+    let fixture = Fixture::of(&draft().protocol("consumer"));
+    fixture.send(0..100);
+    fixture.run_until(&PAUSE, 1, "applied by 0 of 2 tasks\ntasks 0-1  queued: ");
+    let process = Binary::run(&fixture.text, 0);
+    fixture.assert_paused(100);
+    fixture.resume_until(100, "OK", process);
 }
 
 #[test]
-fn status_writes_nothing_to_a_stopped_pipeline_and_shows_it_behind_one_that_cannot_be_asked() {
-    let mut it = Operated::of(&draft());
+fn status_writes_nothing_to_a_stopped_pipeline_and_lists_it_after_an_unknown_one() {
+    let mut fixture = Fixture::of(&draft());
     let unmade = "[pipeline.unmade]\nsource = 'unmade'\nstart = 'latest'\nhandler.passthrough = {}\nretry.tiers = []\n[http]";
-    it.text = it.text.replace("[http]", unmade);
-    let said = it.says(&["status"], 1, &format!("{}  STOPPED", it.pipeline.name));
-    assert!(said.starts_with("unmade  UNKNOWN: there is no topic `unmade`"));
+    fixture.text = fixture.text.replace("[http]", unmade);
+    let report = fixture.run_until(
+        &["status"],
+        1,
+        &format!("{}  STOPPED", fixture.pipeline.name),
+    );
+    assert!(report.starts_with("unmade  UNKNOWN: there is no topic `unmade`"));
     assert!(
-        said.lines()
+        report
+            .lines()
             .last()
             .unwrap()
             .starts_with("next: redrive topics plan -f ")
     );
     assert!(
         Kafka::shared()
-            .read(it.pipeline.control.name.as_str())
+            .read(fixture.pipeline.control.name.as_str())
             .is_empty()
     );
 }
 
 #[test]
 fn sighup_changes_the_rate_and_names_what_needs_a_restart() {
-    let it = Operated::of(&draft().key("limits.rate", "'4/s'"));
-    it.send(0..3_000);
-    let (process, words) = Binary::heard(&it.text, 0);
+    let fixture = Fixture::of(&draft().key("limits.rate", "'4/s'"));
+    fixture.send(0..3_000);
+    let (process, words) = Binary::heard(&fixture.text, 0);
     let drain = |status: &Value| status["forecast"]["drain_seconds"].as_u64();
-    assert!(drain(&it.status("there is a forecast", |status| drain(status).is_some())) > Some(300));
+    assert!(
+        drain(&fixture.status("there is a forecast", |status| drain(status).is_some())) > Some(300)
+    );
 
-    let faster = it.text.replace("4/s", "5000/s");
+    let faster = fixture.text.replace("4/s", "5000/s");
     process.reload(&format!("{faster}x = {{ token = 'sesame }}\n"));
-    eventually("the file is refused", || {
+    eventually("the invalid file is rejected", || {
         words.said().contains("file not reloaded")
     });
     assert!(
@@ -209,18 +221,20 @@ fn sighup_changes_the_rate_and_names_what_needs_a_restart() {
         "{}",
         words.said()
     );
-    it.rates_are(&[4.0]);
+    fixture.wait_for_rates(&[4.0]);
 
     process.reload(&faster.replace(".out\"", ".elsewhere\""));
     eventually(
-        "all is in the old output, long before the old rate allows",
-        || it.outputs() == 3_000,
+        "all records reach the old output topic, long before the old rate would allow",
+        || fixture.outputs() == 3_000,
     );
     let named = format!(
         "needs a restart and is not applied key=\"pipeline.{}.output\"",
-        it.pipeline.name
+        fixture.pipeline.name
     );
-    eventually("the change is named", || words.said().contains(&named));
+    eventually("the log names the key that needs a restart", || {
+        words.said().contains(&named)
+    });
     assert_eq!(
         (
             process.end().code(),
@@ -231,21 +245,21 @@ fn sighup_changes_the_rate_and_names_what_needs_a_restart() {
 }
 
 #[test]
-fn a_worker_that_gets_no_new_partition_has_less_of_the_rate_when_the_source_grows() {
+fn a_worker_without_a_new_partition_gets_less_of_the_rate_when_the_source_grows() {
     let draft = draft().key("limits.rate", "'60/s'").workers("threads", "2");
     let draft = draft.property("topic.metadata.refresh.interval.ms", "'1000'");
-    let it = Operated::of(&draft);
-    let _process = Binary::run(&it.text, 0);
-    it.rates_are(&[30.0, 30.0]);
-    grow(Kafka::shared(), it.pipeline.source.as_str(), 3);
-    it.says(&PAUSE, 1, "applied by 2 of 3 tasks\ntask 2  not sent: ");
+    let fixture = Fixture::of(&draft);
+    let _process = Binary::run(&fixture.text, 0);
+    fixture.wait_for_rates(&[30.0, 30.0]);
+    grow(Kafka::shared(), fixture.pipeline.source.as_str(), 3);
+    fixture.run_until(&PAUSE, 1, "applied by 2 of 3 tasks\ntask 2  not sent: ");
     draft.apply(Kafka::shared());
-    it.rates_are(&[20.0, 40.0]);
-    it.says(&["status"], 1, "PAUSED: only partly, 2 of 3 tasks");
+    fixture.wait_for_rates(&[20.0, 40.0]);
+    fixture.run_until(&["status"], 1, "PAUSED: only partly, 2 of 3 tasks");
 }
 
 #[test]
-fn a_flood_stops_after_its_count_says_so_and_is_resumed_after_the_fix() {
+fn a_dead_letter_flood_opens_the_breaker_until_an_operator_resumes() {
     static FIXED: AtomicBool = AtomicBool::new(false);
     let answer = |_, value| {
         told(
@@ -261,42 +275,46 @@ fn a_flood_stops_after_its_count_says_so_and_is_resumed_after_the_fix() {
     let handler = runtime
         .block_on(HttpHandler::start("/work", answer))
         .unwrap();
-    // No probe comes within the test: none adds a dead letter, and only `resume` can close the breaker.
+    // No probe occurs during the test, so none adds a dead letter and only `resume` can close the
+    // circuit breaker.
     let limits =
         "{ flood = '10/1h', breaker = { failing = '50%', over = '30s', probe-every = '10m' } }";
-    let it = Operated::of(
+    let fixture = Fixture::of(
         &draft()
             .http(&handler.url)
             .listen(probes.address())
             .key("limits", limits),
     );
-    let (process, words) = Binary::heard(&it.text, 0);
-    // Its part of the flood goes by the tasks that run.
+    let (process, words) = Binary::heard(&fixture.text, 0);
+    // The worker's share of the flood limit depends on its running tasks.
     it.says(&["status"], 0, "  OK: nothing is due\n");
-    it.send(0..200);
+    fixture.send(0..200);
 
-    let said = it.says(
+    let report = fixture.run_until(
         &["status"],
         1,
         "PAUSED: the breaker of 1 of 1 workers is open: dead-letter-flood",
     );
-    assert!(said.contains(&format!("next: redrive resume {} -f ", it.pipeline.name)));
-    eventually("the log says so", || {
+    assert!(report.contains(&format!(
+        "next: redrive resume {} -f ",
+        fixture.pipeline.name
+    )));
+    eventually("the log reports the flood", || {
         words.said().contains("dead-letter-flood")
     });
     let is_open = |line: &str| line.contains("state=\"dead-letter-flood\"") && line.ends_with(" 1");
-    eventually("the metrics say so", || {
+    eventually("the metrics report the flood", || {
         probes
             .ask("/metrics")
-            .is_some_and(|said| said.text.lines().any(is_open))
+            .is_some_and(|report| report.text.lines().any(is_open))
     });
     assert_eq!(handler.calls(), 11);
 
     FIXED.store(true, Ordering::SeqCst);
-    it.resume_until(189, "DEAD_LETTERS", process);
+    fixture.resume_until(189, "DEAD_LETTERS", process);
     assert_eq!(
         Kafka::shared()
-            .read(it.pipeline.dead_letter.name.as_str())
+            .read(fixture.pipeline.dead_letter.name.as_str())
             .len(),
         11
     );

@@ -1,7 +1,8 @@
-//! What a process does while its brokers are away: it waits, says so, and goes on when they are back.
+//! During a broker outage a process waits and reports the outage. It resumes when the brokers
+//! return.
 #![expect(
     clippy::disallowed_methods,
-    reason = "how long something is away, and bounds of waits"
+    reason = "measures outages and shutdown times"
 )]
 
 use std::thread;
@@ -16,8 +17,8 @@ use crate::small_disk::SmallDisk;
 use crate::support::Kafka;
 use crate::topology::Draft;
 
-/// A passthrough pipeline on a broker that is stopped in order, and where its process answers probes.
-fn away() -> (Kafka, Draft, Probes) {
+/// A passthrough pipeline on a gracefully stopped broker, and the probe address for its process.
+fn stopped_broker() -> (Kafka, Draft, Probes) {
     let kafka = Kafka::start();
     let probes = Probes::somewhere();
     let draft = Draft::new(&kafka, 1).listen(probes.address());
@@ -26,17 +27,17 @@ fn away() -> (Kafka, Draft, Probes) {
     (kafka, draft, probes)
 }
 
-fn lines<'a>(words: &'a str, what: &str) -> Vec<&'a str> {
-    words.lines().filter(|line| line.contains(what)).collect()
+fn lines<'a>(log: &'a str, what: &str) -> Vec<&'a str> {
+    log.lines().filter(|line| line.contains(what)).collect()
 }
 
 #[test]
-fn without_brokers_at_start_it_waits_says_so_once_and_works_when_they_come() {
-    let (kafka, draft, probes) = away();
+fn without_brokers_at_startup_a_process_logs_once_and_waits_for_them() {
+    let (kafka, draft, probes) = stopped_broker();
     let topology = draft.text(&kafka);
-    let (process, words) = Binary::heard(&topology, 0);
-    eventually("it says that no broker answers", || {
-        words.said().contains("no broker answers")
+    let (process, log) = Binary::heard(&topology, 0);
+    eventually("the log reports the outage", || {
+        log.said().contains("no broker answers")
     });
     assert!(probes.says("/live", 200, ""), "{:?}", probes.ask("/live"));
     assert!(
@@ -46,76 +47,86 @@ fn without_brokers_at_start_it_waits_says_so_once_and_works_when_they_come() {
     );
 
     kafka.restart();
-    eventually("it is ready", || probes.are_good());
+    eventually("the process is ready", || probes.are_good());
     kafka.produce(
         &draft.source_topic(),
         None,
         &[(Some(b"key"), Some(b"value"))],
     );
-    eventually("it works", || kafka.read(&draft.output_topic()).len() == 1);
-    assert_eq!(process.end().code(), Some(0));
-    let told = words.said();
-    assert_eq!(lines(&told, "no broker answers").len(), 1, "{told}");
-    assert!(told.contains("Connection refused"), "and why: {told}");
-}
-
-#[test]
-fn told_to_end_while_no_broker_has_ever_answered_it_ends_at_once() {
-    let (kafka, draft, _) = away();
-    let (process, words) = Binary::heard(&draft.text(&kafka), 0);
-    eventually("it says that no broker answers", || {
-        words.said().contains("no broker answers")
+    eventually("the record is handled", || {
+        kafka.read(&draft.output_topic()).len() == 1
     });
-    let told = Instant::now();
-    assert_eq!(process.end().code(), Some(0), "nothing was begun");
-    assert!(told.elapsed().as_secs() < 5, "{:?}", told.elapsed());
+    assert_eq!(process.end().code(), Some(0));
+    let logged = log.said();
+    assert_eq!(lines(&logged, "no broker answers").len(), 1, "{logged}");
+    assert!(
+        logged.contains("Connection refused"),
+        "the log gives the cause: {logged}"
+    );
 }
 
 #[test]
-fn an_outage_under_load_is_waited_out_visibly_and_nothing_is_lost_or_doubled() {
+fn sigterm_before_any_broker_has_responded_exits_at_once() {
+    let (kafka, draft, _) = stopped_broker();
+    let (process, log) = Binary::heard(&draft.text(&kafka), 0);
+    eventually("the log reports the outage", || {
+        log.said().contains("no broker answers")
+    });
+    let signalled = Instant::now();
+    assert_eq!(process.end().code(), Some(0), "no work had started");
+    assert!(
+        signalled.elapsed().as_secs() < 5,
+        "{:?}",
+        signalled.elapsed()
+    );
+}
+
+#[test]
+fn an_outage_under_load_is_reported_and_nothing_is_lost_or_duplicated() {
     let kafka = Kafka::leaked(&[]);
     let probes = Probes::somewhere();
     let mut scene = Scene::on(kafka, |draft| draft.tiers(&["1s"]).listen(probes.address()));
-    let (mut process, words) = scene.run_heard(0);
+    let (mut process, log) = scene.run_heard(0);
     for _ in 0..size::repetitions() {
         scene.send(size::records(2_000), Plan::mixed);
         scene.next_commit();
-        // Not in order: a node that is alone confirms commits as it stops whose markers it never writes (docs/reliability.md).
+        // Not a graceful stop: while a single node shuts down, it acknowledges commits whose
+        // markers it never writes (docs/reliability.md).
         kafka.kill();
-        let away = Instant::now();
-        eventually("it says that it reaches no broker", || {
+        let outage_start = Instant::now();
+        eventually("/ready reports the outage", || {
             probes.says("/ready", 503, "reaches no broker")
         });
-        // How long it is away is what is tried here.
-        thread::sleep(size::outage().saturating_sub(away.elapsed()));
+        // The length of the outage is part of the scenario.
+        thread::sleep(size::outage().saturating_sub(outage_start.elapsed()));
         assert!(probes.says("/live", 200, ""), "{:?}", probes.ask("/live"));
         assert!(
             probes.says("/ready", 503, "reaches no broker"),
             "{:?}",
             probes.ask("/ready")
         );
-        assert!(process.runs(), "{}", words.said());
+        assert!(process.runs(), "{}", log.said());
         kafka.restart();
-        eventually("it is ready", || probes.are_good());
+        eventually("the process is ready", || probes.are_good());
         scene.drain();
     }
     assert_eq!(
-        lines(&words.said(), "no broker answers").len(),
+        lines(&log.said(), "no broker answers").len(),
         size::repetitions(),
         "{}",
-        words.said()
+        log.said()
     );
-    assert_eq!(process.end().code(), Some(0), "{}", words.said());
+    assert_eq!(process.end().code(), Some(0), "{}", log.said());
     let report = scene.audit();
     assert!(report.is_clean(), "{report}");
     kafka.kill();
 }
 
 #[test]
-fn told_to_end_in_an_outage_it_ends_in_time_and_says_that_work_was_left() {
+fn sigterm_during_an_outage_exits_in_time_and_reports_uncommitted_work() {
     let kafka = Kafka::leaked(&[]);
     let mut scene = Scene::on(kafka, |draft| draft.tiers(&["1s"]).drain("2s"));
-    let (process, words) = scene.run_heard(0);
+    let (process, log) = scene.run_heard(0);
     scene.send(400, Plan::mixed);
     scene.next_commit();
     scene.handler.hold();
@@ -125,13 +136,14 @@ fn told_to_end_in_an_outage_it_ends_in_time_and_says_that_work_was_left() {
     scene.handler.release();
     eventually("the calls are answered", || scene.handler.unanswered() == 0);
 
-    let told = Instant::now();
-    assert_eq!(process.end().code(), Some(1), "{}", words.said());
-    let took = told.elapsed();
-    println!("ended {took:?} after it was told");
-    // Drain and transaction timeout are 2 s and 4 s; the calls to the brokers that are under way end after that.
+    let signalled = Instant::now();
+    assert_eq!(process.end().code(), Some(1), "{}", log.said());
+    let took = signalled.elapsed();
+    println!("exited {took:?} after SIGTERM");
+    // The drain timeout is 2 s and the transaction timeout 4 s. Broker requests that are in flight
+    // end after that.
     assert!(took.as_secs() < 60, "{took:?}");
-    assert!(words.said().contains("nothing is lost"), "{}", words.said());
+    assert!(log.said().contains("nothing is lost"), "{}", log.said());
 
     kafka.restart();
     let next = scene.run(0);
@@ -143,7 +155,7 @@ fn told_to_end_in_an_outage_it_ends_in_time_and_says_that_work_was_left() {
 }
 
 #[test]
-fn a_broker_whose_disk_is_full_is_waited_for_until_it_has_room_and_nothing_is_lost_or_doubled() {
+fn a_full_broker_disk_stalls_the_process_and_nothing_is_lost_or_duplicated() {
     let disk = SmallDisk::of_megabytes(256);
     let data = format!("log.dirs={}", disk.path().join("data").display());
     let kafka: &'static Kafka = Box::leak(Box::new(Kafka::start_within(disk.prefix(), &[&data])));
@@ -154,25 +166,25 @@ fn a_broker_whose_disk_is_full_is_waited_for_until_it_has_room_and_nothing_is_lo
             .listen(probes.address())
             .property("compression.type", "'none'")
     });
-    let (mut process, words) = scene.run_heard(0);
+    let (mut process, log) = scene.run_heard(0);
     scene.send(400, Plan::mixed);
     scene.drain();
     scene.handler.hold();
     scene.send(4_000, Plan::mixed);
-    // Less than what becomes of these records.
+    // Too little space for the results of these records.
     disk.fill_up_to(512);
     scene.handler.release();
-    eventually("it says that it reaches no broker", || {
+    eventually("/ready reports the outage", || {
         probes.says("/ready", 503, "reaches no broker")
     });
-    assert!(process.runs(), "{}", words.said());
+    assert!(process.runs(), "{}", log.said());
     assert!(probes.says("/live", 200, ""), "{:?}", probes.ask("/live"));
 
     disk.make_room();
     kafka.restart();
-    eventually("it is ready", || probes.are_good());
+    eventually("the process is ready", || probes.are_good());
     scene.drain();
-    assert_eq!(process.end().code(), Some(0), "{}", words.said());
+    assert_eq!(process.end().code(), Some(0), "{}", log.said());
     let report = scene.audit();
     assert!(report.is_clean(), "{report}");
     kafka.kill();

@@ -1,4 +1,5 @@
-//! The page of real processes in a real browser. How it looks in each state is for `tests/page`, whose fixtures are checked here.
+//! The web UI of real processes in a real browser. `tests/page` covers its appearance in each
+//! state, with fixtures that are checked here.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
@@ -13,7 +14,8 @@ use crate::source_grows::grow;
 use crate::support::Kafka;
 use crate::topology::Draft;
 
-/// Chromium, driven by `tests/page/live.js`, which bounds every wait and ends with its input.
+/// Chromium, driven by `tests/page/live.js`. The script has a timeout for every wait and exits when
+/// its stdin closes.
 pub(crate) struct Browser(Child);
 
 impl Browser {
@@ -28,13 +30,13 @@ impl Browser {
         )
     }
 
-    fn opens(&mut self, probes: &Probes) {
+    fn open(&mut self, probes: &Probes) {
         eventually("the page is served", || probes.says("/", 200, ""));
         self.order("open", &format!("http://{}/", probes.address()));
     }
 
     /// Waits until the text of the page matches, without reloading it.
-    fn sees(&mut self, pattern: &str) {
+    fn wait_for_text(&mut self, pattern: &str) {
         self.order("see", pattern);
     }
 
@@ -50,22 +52,22 @@ impl Browser {
 
     pub(crate) fn order(&mut self, verb: &str, what: &str) {
         let mut answer = String::new();
-        let heard = writeln!(
+        let read = writeln!(
             self.0.stdin.as_mut().unwrap(),
             "{}",
             serde_json::json!([verb, what])
         )
         .and_then(|()| BufReader::new(self.0.stdout.as_mut().unwrap()).read_line(&mut answer));
         assert!(
-            heard.is_ok_and(|bytes| bytes > 0),
-            "the browser has ended; was `scripts/setup test` run?"
+            read.is_ok_and(|bytes| bytes > 0),
+            "the browser has exited; was `scripts/setup test` run?"
         );
         assert_eq!(answer.trim(), "done", "{verb} {what}");
     }
 }
 
 #[test]
-fn the_page_follows_a_real_pipeline_whose_reports_have_the_shape_of_the_fixtures() {
+fn the_web_ui_follows_a_real_pipeline_whose_reports_match_the_fixtures() {
     let (kafka, mut browser) = (Kafka::shared(), Browser::start());
     let draft = Draft::new(kafka, 1)
         .tiers(&["20m"])
@@ -80,32 +82,32 @@ fn the_page_follows_a_real_pipeline_whose_reports_have_the_shape_of_the_fixtures
 
     let probes = Probes::somewhere();
     let worker = Binary::run(&draft.listen(probes.address()).text(kafka), 0);
-    browser.opens(&probes);
-    browser.sees("● Live .* OK .* Due 0 .* Waiting 0 .* breaker off .* limit 50/s");
+    browser.open(&probes);
+    browser.wait_for_text("● Live .* OK .* Due 0 .* Waiting 0 .* breaker off .* limit 50/s");
     send(b"fails", 3);
     browser
-        .sees("FAILING .* recent failure: .* Due 0 .* 2 behind their keys .* [1-9] until 20m .* λ arrivals");
+        .wait_for_text("FAILING .* recent failure: .* Due 0 .* 2 behind their keys .* [1-9] until 20m .* λ arrivals");
     assert_eq!(
         worker.end().code(),
         Some(0),
-        "an open page does not hold it up"
+        "an open page does not delay the shutdown"
     );
-    browser.sees("Connection lost");
+    browser.wait_for_text("Connection lost");
 
     send(b"unread", 7);
     let probes = Probes::somewhere();
     let _page = Binary::page(&text, probes.address());
-    browser.opens(&probes);
-    browser.sees("STOPPED .* Due 7 .* Stuck Everything");
+    browser.open(&probes);
+    browser.wait_for_text("STOPPED .* Due 7 .* Stuck Everything");
 
-    // All troubles at once, so that each kind of entry is in a report.
+    // Cause every problem at once, so that the report has each kind of entry.
     delete_before(kafka, &source, 0, 8);
     let _worker = Binary::run(&text, 0);
-    browser.sees("At risk 5 lost .* Lost · task 0");
-    eventually("it is paused", || {
+    browser.wait_for_text("At risk 5 lost .* Lost · task 0");
+    eventually("the pipeline is paused", || {
         redrive(&text, &["pause", "--ticket", "OPS-1", "--yes"]).0 == Some(0)
     });
     grow(kafka, &source, 2);
-    browser.sees("LOST .* Blocked · task 1 .* Paused · task 0 .* ticket OPS-1");
+    browser.wait_for_text("LOST .* Blocked · task 1 .* Paused · task 0 .* ticket OPS-1");
     browser.finish();
 }

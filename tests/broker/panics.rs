@@ -1,4 +1,4 @@
-//! A panic of a handler is a defect of it: the process ends with an error and never limps on.
+//! A panic in a handler is a bug, so the process exits with an error.
 
 use redrive_core::event::Delivery;
 use redrive_core::outcome::Outcome;
@@ -9,26 +9,26 @@ use crate::program;
 use crate::support::Kafka;
 use crate::topology::Draft;
 
-struct AtOnce;
+struct PanicsAtOnce;
 
-impl Handler for AtOnce {
+impl Handler for PanicsAtOnce {
     async fn handle(&self, _: Delivery) -> Outcome {
         panic!("a defect at the first poll");
     }
 }
 
-struct Later;
+struct PanicsAfterYield;
 
-impl Handler for Later {
+impl Handler for PanicsAfterYield {
     async fn handle(&self, _: Delivery) -> Outcome {
         tokio::task::yield_now().await;
         panic!("a defect after a wait");
     }
 }
 
-struct Sound;
+struct Echo;
 
-impl Handler for Sound {
+impl Handler for Echo {
     async fn handle(&self, delivery: Delivery) -> Outcome {
         Outcome::output(&delivery.envelope, delivery.envelope.value.clone())
     }
@@ -36,16 +36,16 @@ impl Handler for Sound {
 
 #[test]
 fn a_handler_that_panics_on_the_workers_thread_ends_the_process() {
-    ends_the_process(AtOnce, "a defect at the first poll");
+    ends_the_process(PanicsAtOnce, "a defect at the first poll");
 }
 
 #[test]
 fn a_handler_that_panics_on_another_thread_ends_the_process() {
-    ends_the_process(Later, "a defect after a wait");
+    ends_the_process(PanicsAfterYield, "a defect after a wait");
 }
 
-/// Runs this test once more in a process of its own, which works with that handler, and looks at how it ends.
-fn ends_the_process(handler: impl Handler, words: &str) {
+/// Runs this test again in a child process with `handler`, and checks how the child exits.
+fn ends_the_process(handler: impl Handler, message: &str) {
     program::work_if_child(handler);
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 1).handler(program::HANDLER);
@@ -58,22 +58,22 @@ fn ends_the_process(handler: impl Handler, words: &str) {
         &[(Some(b"key"), Some(b"value"))],
     );
 
-    let (mut child, said) = program::start(&draft.text(kafka));
-    let (status, log) = (child.wait(), said.said());
+    let (mut child, stderr) = program::start(&draft.text(kafka));
+    let (status, log) = (child.wait(), stderr.said());
     assert!(!status.success(), "{log}");
     assert!(
-        log.contains(words) && log.contains("a panic ends the process"),
+        log.contains(message) && log.contains("a panic ends the process"),
         "{status}: {log}"
     );
-    assert_eq!(kafka.read(output), [], "nothing is committed for it");
-
-    let process = Process::start_with(
-        &topology,
-        "a",
-        Handlers::new().with(program::HANDLER, Sound),
+    assert_eq!(
+        kafka.read(output),
+        [],
+        "nothing is committed for the record"
     );
-    eventually("a sound handler gets the record", || {
+
+    let process = Process::start_with(&topology, "a", Handlers::new().with(program::HANDLER, Echo));
+    eventually("a working handler gets the record", || {
         kafka.read(output).len() == 1
     });
-    process.end().expect("a clean end");
+    process.end().expect("a graceful shutdown");
 }

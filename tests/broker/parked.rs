@@ -1,4 +1,5 @@
-//! Parked records on a real Kafka at their edges: more than memory takes, a copy that is gone, an order that is changed.
+//! Edge cases of parked records: more than fit in memory, a deleted retry copy, and a changed
+//! `order` setting.
 
 use redrive_core::position::Lane;
 use redrive_topology::model::{Pipeline, Topology};
@@ -16,7 +17,8 @@ use crate::support::Kafka;
 use crate::topology::Draft;
 
 const PARK: &str = "while-retrying = \"park\"\n";
-/// Longer than any test: the key waits until its copy is deleted, or the clock of a process is ahead.
+/// Longer than any test. The key waits until its retry copy is deleted or a process runs with its
+/// clock ahead.
 const TIER: &str = "30m";
 const AHEAD: i64 = 31 * 60_000;
 
@@ -48,12 +50,12 @@ impl Parking {
         parking
     }
 
-    /// With `a` and `b` parked, and no process.
+    /// A pipeline with `a` and `b` parked and no running process.
     fn stopped() -> Self {
         let parking = Self::new(TIER, "");
         parking.send("k", &["a", "b"]);
         let process = Binary::run(&parking.text(), 0);
-        parking.is_read_to(3);
+        parking.wait_for_source_offset(3);
         assert_eq!(process.end().code(), Some(0));
         parking
     }
@@ -75,13 +77,13 @@ impl Parking {
             .produce(self.pipeline().source.as_str(), None, &records);
     }
 
-    fn is_read_to(&self, offset: i64) {
+    fn wait_for_source_offset(&self, offset: i64) {
         eventually("the source is read", || {
             committed_of(self.kafka, self.pipeline(), Lane::Source) >= offset
         });
     }
 
-    /// The outputs, once there are so many.
+    /// Waits for `count` outputs and returns their values.
     fn outputs(&self, count: usize) -> Vec<String> {
         let outputs = || output(self.kafka, &self.topology);
         eventually("the outputs are there", || outputs().len() >= count);
@@ -92,7 +94,7 @@ impl Parking {
     }
 }
 
-/// Each of 50 kB, and like no other.
+/// Distinct values of 50 kB each.
 fn large(count: usize) -> Vec<String> {
     (0..count)
         .map(|number| format!("{number:>10}").repeat(5_000))
@@ -100,10 +102,10 @@ fn large(count: usize) -> Vec<String> {
 }
 
 #[test]
-fn what_memory_has_no_room_for_is_read_again_whole_and_in_order() {
+fn records_evicted_from_memory_are_read_again_intact_and_in_order() {
     let (parking, values) = (Parking::new("10s", "held-bytes = \"1MiB\"\n"), large(200));
     parking.send("k", &values);
-    let (_process, words) = Binary::heard(&parking.text(), 0);
+    let (_process, log) = Binary::heard(&parking.text(), 0);
     assert!(parking.outputs(201)[1..] == values);
     let state = parking.kafka.read(parking.pipeline().state.name.as_str());
     let held: usize = state
@@ -113,22 +115,22 @@ fn what_memory_has_no_room_for_is_read_again_whole_and_in_order() {
         .sum();
     assert!(held > 2 << 20, "only {held} bytes were parked");
     assert!(
-        !words.said().contains("not in the state topic"),
+        !log.said().contains("not in the state topic"),
         "{}",
-        words.said()
+        log.said()
     );
 }
 
 #[test]
-fn parked_records_take_no_memory_beyond_the_bound_nor_when_they_are_restored() {
+fn parked_records_stay_within_the_memory_limit_also_after_a_restore() {
     const COUNT: usize = 6_000;
     let mut parking = Parking::new(TIER, "held-bytes = \"1MiB\"\n");
     parking.draft = parking.draft.workers("window", "64");
     parking.send("k", &large(COUNT));
-    for life in 1..=2 {
+    for run in 1..=2 {
         parking.send("other", &["goes on"]);
         let process = Binary::run(&parking.text(), 0);
-        parking.outputs(life);
+        parking.outputs(run);
         let memory = process.memory() >> 20;
         println!("300 MB parked, {memory} MB resident");
         assert!(memory < 250, "{memory} MB");
@@ -137,7 +139,7 @@ fn parked_records_take_no_memory_beyond_the_bound_nor_when_they_are_restored() {
 }
 
 #[test]
-fn a_task_that_is_full_says_so() {
+fn a_task_reports_that_it_has_reached_the_held_record_limit() {
     let (parking, probes) = (
         Parking::new(TIER, "held-per-key = 2\n"),
         Probes::somewhere(),
@@ -151,7 +153,7 @@ fn a_task_that_is_full_says_so() {
             .text(parking.kafka),
         0,
     );
-    eventually("it is told", || {
+    eventually("/ready reports the limit", || {
         probes.says("/ready", 200, "held-record limit reached")
     });
     let counts = |line: &str| {
@@ -159,15 +161,15 @@ fn a_task_that_is_full_says_so() {
             && line.contains("\"held\"")
             && !line.ends_with(" 0")
     };
-    eventually("it is counted", || {
+    eventually("the blocked time is counted", || {
         probes
             .ask("/metrics")
-            .is_some_and(|said| said.text.lines().any(counts))
+            .is_some_and(|response| response.text.lines().any(counts))
     });
 }
 
 #[test]
-fn a_key_goes_on_whose_copy_was_deleted_from_its_tier() {
+fn a_key_resumes_when_its_retry_copy_was_deleted() {
     let parking = Parking::stopped();
     let tier = parking.pipeline().tiers[0].topic.name.as_str();
     delete_before(
@@ -176,26 +178,24 @@ fn a_key_goes_on_whose_copy_was_deleted_from_its_tier() {
         0,
         parking.kafka.read(tier)[0].offset + 1,
     );
-    let (_process, words) = Binary::heard(&parking.text(), 0);
+    let (_process, log) = Binary::heard(&parking.text(), 0);
     assert_eq!(parking.outputs(2), ["a", "b"]);
     let origin = format!("{}/0/0", parking.pipeline().source);
     assert!(
-        words
-            .said()
+        log.said()
             .lines()
             .any(|line| line.contains("missing from the retry topics") && line.contains(&origin))
     );
 }
 
 #[test]
-fn without_its_order_a_task_does_not_go_past_what_is_held_and_with_it_again_nothing_is_lost() {
+fn removing_order_blocks_a_task_with_held_records_and_restoring_it_loses_nothing() {
     let parking = Parking::stopped();
     parking.send("k", &["c"]);
     let without = parking.draft.clone().order("").text(parking.kafka);
-    let (process, words) = Binary::heard(&without, 0);
-    eventually("it says why it waits", || {
-        words
-            .said()
+    let (process, log) = Binary::heard(&without, 0);
+    eventually("the log reports why the task waits", || {
+        log.said()
             .contains("`2` records are held by another `order`")
     });
     assert_eq!(process.end().code(), Some(0));
@@ -209,7 +209,7 @@ fn without_its_order_a_task_does_not_go_past_what_is_held_and_with_it_again_noth
 }
 
 #[test]
-fn held_records_that_are_gone_with_the_state_topic_are_counted_as_lost() {
+fn held_records_deleted_with_the_state_topic_are_counted_as_lost() {
     let (parking, probes) = (Parking::stopped(), Probes::somewhere());
     let state = parking.pipeline().state.name.as_str();
     parking.kafka.delete(state);
@@ -234,9 +234,9 @@ fn held_records_that_are_gone_with_the_state_topic_are_counted_as_lost() {
             && line.contains("\"held\"")
             && line.ends_with(" 2")
     };
-    eventually("they are counted", || {
+    eventually("the lost records are counted", || {
         probes
             .ask("/metrics")
-            .is_some_and(|said| said.text.lines().any(counts))
+            .is_some_and(|response| response.text.lines().any(counts))
     });
 }

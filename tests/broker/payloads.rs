@@ -1,4 +1,4 @@
-//! Payloads with schemas on a real Kafka: with a real registry, and with one that fails.
+//! Payloads with schemas, tested with a real schema registry and with a failing stub.
 
 mod keys;
 mod outage;
@@ -16,7 +16,7 @@ use crate::process::eventually;
 use crate::support::Kafka;
 use crate::topology::Draft;
 
-/// The records of a topic, once it has so many.
+/// Waits until a topic has at least `count` records and returns them.
 fn at_least(count: usize, topic: &str) -> Vec<Found> {
     let mut found = Vec::new();
     eventually(&format!("`{topic}` has {count} records"), || {
@@ -36,7 +36,7 @@ fn send(draft: &Draft, values: &[Vec<u8>]) {
 }
 
 #[test]
-fn outputs_stand_where_the_client_for_java_would_put_their_keys() {
+fn outputs_are_partitioned_as_by_the_java_client() {
     let vectors: Vec<Value> =
         serde_json::from_str(include_str!("../cases/partitions.json")).unwrap();
     let key = |vector: &Value| {
@@ -56,7 +56,7 @@ fn outputs_stand_where_the_client_for_java_would_put_their_keys() {
         .collect();
     kafka.produce(&draft.source_topic(), Some(0), &records);
     let _process = Binary::run(&draft.text(kafka), 0);
-    // A null key stays null, and may stand anywhere.
+    // A null key stays null and may go to any partition.
     let placed = |found: Found| {
         (
             found.key.clone(),

@@ -1,5 +1,5 @@
-//! Where lanes begin and go on: at the first start, after a stop, in new partitions, behind what retention deleted, and
-//! where a topic was made anew.
+//! The offsets at which lanes start and resume: on the first start, after a stop, in new
+//! partitions, after retention has deleted records, and in a recreated topic.
 
 use crate::source_grows::grow;
 use rdkafka::admin::{AdminClient, AdminOptions};
@@ -42,7 +42,7 @@ fn wait<T>(future: impl Future<Output = T>) -> T {
         .block_on(future)
 }
 
-/// Deletes what lies before an offset of a partition, as retention does.
+/// Deletes a partition's records before `offset`, as retention does.
 pub(crate) fn delete_before(kafka: &Kafka, topic: &str, partition: i32, offset: i64) {
     let mut list = TopicPartitionList::new();
     list.add_partition_offset(topic, partition, Offset::Offset(offset))
@@ -51,7 +51,7 @@ pub(crate) fn delete_before(kafka: &Kafka, topic: &str, partition: i32, offset: 
 }
 
 #[test]
-fn latest_means_the_first_start_only_and_new_partitions_begin_at_their_beginning() {
+fn latest_applies_only_to_the_first_start_and_new_partitions_start_at_earliest() {
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 1).start("\"latest\"");
     let topology = draft.made(kafka);
@@ -65,11 +65,11 @@ fn latest_means_the_first_start_only_and_new_partitions_begin_at_their_beginning
         next += 1;
         !outputs(kafka, pipeline).is_empty()
     });
-    process.end().expect("a clean end");
+    process.end().expect("a graceful shutdown");
     let first = outputs(kafka, pipeline)[0];
     assert!(first >= 100, "{first} was there before the first start");
 
-    // Written while nobody runs, the second half to a partition that nobody has seen.
+    // Produced while no process runs. The second half goes to a new partition.
     write(kafka, pipeline, 0, next..next + 10);
     grow(kafka, pipeline.source.as_str(), 2);
     draft.apply(kafka);
@@ -77,21 +77,21 @@ fn latest_means_the_first_start_only_and_new_partitions_begin_at_their_beginning
 
     let process = Process::start(&topology, "a");
     let expected: Vec<usize> = (first..next + 20).collect();
-    eventually("everything since is handled", || {
+    eventually("all later records are handled", || {
         outputs(kafka, pipeline).len() >= expected.len()
     });
-    process.end().expect("a clean end");
+    process.end().expect("a graceful shutdown");
     assert_eq!(outputs(kafka, pipeline), expected);
 }
 
 #[test]
-fn latest_holds_for_every_partition_of_the_first_start_whoever_commits_it() {
+fn latest_applies_to_every_partition_of_the_first_start_whichever_worker_commits_it() {
     let kafka = Kafka::shared();
     let topology = Draft::new(kafka, 2).start("\"latest\"").made(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     write(kafka, pipeline, 0, 0..100);
     write(kafka, pipeline, 1, 100..200);
-    // Another worker of the first start has committed its partition, and this one was not yet committed by anybody.
+    // Another worker of the first start has committed partition 0. Partition 1 has no commit yet.
     commit(kafka, pipeline, 0, 100, "1 seq=1 by=00000000000000ab of=2");
 
     let process = Process::start(&topology, "a");
@@ -101,12 +101,12 @@ fn latest_holds_for_every_partition_of_the_first_start_whoever_commits_it() {
         next += 1;
         !outputs(kafka, pipeline).is_empty()
     });
-    process.end().expect("a clean end");
+    process.end().expect("a graceful shutdown");
     let first = outputs(kafka, pipeline)[0];
     assert!(first >= 200, "{first} was there before the first start");
 }
 
-/// Commits an offset of the source in the group's name, as a worker does.
+/// Commits a source offset for the group, as a worker does.
 fn commit(kafka: &Kafka, pipeline: &Pipeline, partition: i32, offset: i64, mark: &str) {
     let member: BaseConsumer = ClientConfig::new()
         .set("bootstrap.servers", kafka.bootstrap())
@@ -123,7 +123,7 @@ fn commit(kafka: &Kafka, pipeline: &Pipeline, partition: i32, offset: i64, mark:
 }
 
 #[test]
-fn a_pipeline_starts_where_another_group_stands() {
+fn a_pipeline_starts_at_the_offsets_of_another_group() {
     let kafka = Kafka::shared();
     let old = Draft::new(kafka, 1).made(kafka);
     let old_pipeline = old.pipelines.first().unwrap();
@@ -132,7 +132,7 @@ fn a_pipeline_starts_where_another_group_stands() {
     eventually("the old group reads", || {
         outputs(kafka, old_pipeline).len() == 50
     });
-    process.end().expect("a clean end");
+    process.end().expect("a graceful shutdown");
 
     let new = Draft::new(kafka, 1)
         .source(old_pipeline.source.as_str())
@@ -144,29 +144,29 @@ fn a_pipeline_starts_where_another_group_stands() {
     eventually("the new group reads the rest", || {
         outputs(kafka, pipeline).len() >= 10
     });
-    process.end().expect("a clean end");
+    process.end().expect("a graceful shutdown");
     assert_eq!(outputs(kafka, pipeline), (50..60).collect::<Vec<_>>());
 }
 
 #[test]
-fn a_lane_goes_on_behind_what_retention_deleted_while_it_was_stopped() {
+fn a_lane_resumes_after_records_that_were_deleted_while_it_was_stopped() {
     let kafka = Kafka::shared();
     let topology = Draft::new(kafka, 1).made(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     write(kafka, pipeline, 0, 0..100);
     let process = Process::start(&topology, "a");
-    eventually("the first are handled", || {
+    eventually("the first records are handled", || {
         outputs(kafka, pipeline).len() == 100
     });
-    process.end().expect("a clean end");
+    process.end().expect("a graceful shutdown");
 
     write(kafka, pipeline, 0, 100..150);
     delete_before(kafka, pipeline.source.as_str(), 0, 120);
     let process = Process::start(&topology, "a");
-    eventually("the rest are handled", || {
+    eventually("the remaining records are handled", || {
         outputs(kafka, pipeline).len() >= 130
     });
-    process.end().expect("a clean end");
+    process.end().expect("a graceful shutdown");
     assert_eq!(
         outputs(kafka, pipeline),
         (0..100).chain(120..150).collect::<Vec<_>>()
@@ -174,14 +174,14 @@ fn a_lane_goes_on_behind_what_retention_deleted_while_it_was_stopped() {
 }
 
 #[test]
-fn a_waiting_lane_goes_on_behind_what_retention_deleted_under_it() {
+fn a_waiting_lane_resumes_after_records_that_were_deleted_while_it_ran() {
     let kafka = Kafka::shared();
     let topology = Draft::new(kafka, 1)
         .tiers(&["5s"])
         .fail("", Some(1), "transient")
         .made(kafka);
     let pipeline = topology.pipelines.first().unwrap();
-    // More than the lane's queue takes, so that what is deleted was not fetched.
+    // More than the lane's fetch queue holds, so that the deleted records have not been fetched.
     let filler = "x".repeat(4000);
     let values: Vec<String> = (0..2000)
         .map(|number| format!("{number:05}{filler}"))
@@ -199,13 +199,13 @@ fn a_waiting_lane_goes_on_behind_what_retention_deleted_under_it() {
     let kept = kafka.read(tier)[1900].offset;
     delete_before(kafka, tier, 0, kept);
     let output = pipeline.output.as_ref().unwrap().as_str();
-    eventually("the last is handled", || {
+    eventually("the last record is handled", || {
         kafka
             .read(output)
             .iter()
             .any(|found| found.key == Some(b"01999".to_vec()))
     });
-    process.end().expect("a clean end");
+    process.end().expect("a graceful shutdown");
 
     let handled = kafka.read(output);
     let mut keys: Vec<_> = handled
@@ -215,7 +215,7 @@ fn a_waiting_lane_goes_on_behind_what_retention_deleted_under_it() {
     keys.sort();
     let distinct = keys.len();
     keys.dedup();
-    assert_eq!(keys.len(), distinct, "none twice");
+    assert_eq!(keys.len(), distinct, "no record is duplicated");
     assert!(
         handled.len() < 2000,
         "{} of {last} were deleted, none is missing",
@@ -230,7 +230,7 @@ fn a_waiting_lane_goes_on_behind_what_retention_deleted_under_it() {
 }
 
 #[test]
-fn a_tier_made_anew_under_its_lane_is_read_from_its_beginning() {
+fn a_tier_recreated_while_running_is_read_from_the_beginning() {
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 1)
         .tiers(&["1s"])
@@ -240,20 +240,20 @@ fn a_tier_made_anew_under_its_lane_is_read_from_its_beginning() {
     let tier = pipeline.tiers.first().unwrap().topic.name.as_str();
     write(kafka, pipeline, 0, 0..50);
     let process = Process::start(&topology, "a");
-    eventually("the first went through the tier", || {
+    eventually("the first records have passed through the tier", || {
         outputs(kafka, pipeline).len() == 50
     });
 
-    // Nothing waits there. With the topic the broker forgets the group's offset.
+    // The tier has no pending records. Deleting the topic also deletes the group's offset.
     kafka.delete(tier);
     draft.apply(kafka);
-    // One after the other, until the new log is longer than the lane's old place.
+    // Produce one at a time, until the new log extends past the lane's old offset.
     for number in 50..150 {
         write(kafka, pipeline, 0, number..number + 1);
     }
-    eventually("the last is handled", || {
+    eventually("the last record is handled", || {
         outputs(kafka, pipeline).contains(&149)
     });
-    process.end().expect("a clean end");
+    process.end().expect("a graceful shutdown");
     assert_eq!(outputs(kafka, pipeline), (0..150).collect::<Vec<_>>());
 }

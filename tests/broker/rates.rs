@@ -1,7 +1,8 @@
-//! A rate holds for all processes and all pipelines of a group together, and new records keep their share of it.
+//! A rate limit applies across all processes and all pipelines of a limit group, and new records
+//! keep their share of it.
 //!
-//! The exact figures are asserted at full size. In the gate the machine is busy: redrive may be slow, and the bank may see the
-//! calls of several seconds at once.
+//! The exact figures are asserted at full size. In the gate the machine is busy: redrive may be
+//! slow, and the bank may see several seconds of calls at once.
 
 use std::collections::BTreeSet;
 use std::thread::sleep;
@@ -17,16 +18,16 @@ use crate::size;
 use crate::support::Kafka;
 use crate::topology::Draft;
 
-/// Calls a second.
+/// Calls per second.
 const RATE: usize = 200;
-/// Two processes cannot have equally many.
+/// Odd, so that two processes get different numbers of tasks.
 const PARTITIONS: i32 = 3;
 
 fn draft(bank: &Bank) -> Draft {
     Draft::new(Kafka::shared(), PARTITIONS).http(&bank.url())
 }
 
-/// Calls a second, once so many processes work.
+/// Waits until `processes` processes have tasks, then measures the calls per second.
 fn steady(bank: &Bank, payments: &Payments, processes: usize) -> usize {
     let (group, source) = (&payments.pipeline.group, payments.pipeline.source.as_str());
     eventually("each process has committed for its tasks", || {
@@ -45,7 +46,7 @@ fn steady(bank: &Bank, payments: &Payments, processes: usize) -> usize {
 fn two_processes_with_uneven_tasks_keep_one_rate_while_one_leaves_and_returns() {
     let bank = Bank::open();
     let mut payments = Payments::of(&draft(&bank).key("limits.rate", &format!("\"{RATE}/s\"")));
-    // No partition runs dry.
+    // Enough that no partition runs out of records.
     payments.send(RATE * 200, |_| SOUND);
     let (stays, leaves) = (payments.run(0), payments.run(1));
     let both = steady(&bank, &payments, 2);
@@ -93,7 +94,7 @@ fn new_records_keep_their_share_beside_overdue_retries() {
     eventually("every record has failed", || failed() == overdue);
     assert_eq!(payments.close([process]).waiting, overdue);
     payments.send(20_000, |_| SOUND);
-    // The tier's delay: all of them are due.
+    // Wait for the tier's delay, so that all retries are due.
     sleep(Duration::from_secs(2));
 
     bank.come_back();
@@ -114,7 +115,7 @@ fn new_records_keep_their_share_beside_overdue_retries() {
     });
     payments.close([process]);
 
-    // Nobody wants the share of replays, so the other two have it in their proportion.
+    // The replay share is unused, so the other two split it in proportion.
     let (new, share) = (
         are_new[..measured].iter().filter(|new| **new).count(),
         measured * 70 / 90,
@@ -126,7 +127,7 @@ fn new_records_keep_their_share_beside_overdue_retries() {
 }
 
 #[test]
-fn the_pipelines_of_a_group_share_the_sites_part_of_one_rate() {
+fn the_pipelines_of_a_limit_group_split_the_site_share_of_one_rate() {
     let bank = Bank::open();
     let limits = format!("{{ rate = \"{RATE}/s\", group = \"bank\", site-share = 0.5 }}");
     let [first, second] = [(); 2].map(|()| {
@@ -142,7 +143,7 @@ fn the_pipelines_of_a_group_share_the_sites_part_of_one_rate() {
         RATE * 4
     );
 
-    // 8 s; without either of the two keys it would be 4 s.
+    // This takes 8 s. Without `group` or without `site-share` it would take 4 s.
     let took = bank.look(|books| books.calls.last().unwrap().at - books.calls[0].at);
     println!(
         "{} calls of two pipelines at half of {RATE}/s took {took} ms",

@@ -1,4 +1,4 @@
-//! How a process ends whose brokers refuse it, and what it tells people.
+//! The exit code and error message of a process whose login the brokers reject.
 
 use std::io::Write;
 
@@ -6,7 +6,7 @@ use crate::binary::Binary;
 use crate::support::Kafka;
 use crate::topology::Draft;
 
-/// Has the broker's one listener want a user and a password.
+/// Broker settings that require SASL/PLAIN on the client listener.
 pub(crate) const WANTS_LOGIN: [&str; 4] = [
     "listener.security.protocol.map=CLIENT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
     "sasl.mechanism.inter.broker.protocol=PLAIN",
@@ -16,7 +16,7 @@ pub(crate) const WANTS_LOGIN: [&str; 4] = [
 ];
 
 #[test]
-fn a_refused_login_ends_the_process_as_bad_configuration_and_says_where_to_look() {
+fn a_rejected_login_exits_as_bad_configuration_with_a_hint() {
     let kafka = Kafka::start_with(&WANTS_LOGIN);
     let mut password = tempfile::NamedTempFile::new().unwrap();
     password.write_all(b"hunter2").unwrap();
@@ -28,12 +28,12 @@ fn a_refused_login_ends_the_process_as_bad_configuration_and_says_where_to_look(
             "sasl.password",
             &format!("{{ file = \"{}\" }}", password.path().display()),
         );
-    let (code, words) = Binary::fails(&draft.text(&kafka));
-    assert_eq!(code, Some(2), "{words}");
-    assert!(words.contains("authentication failed"), "{words}");
+    let (code, stderr) = Binary::fails(&draft.text(&kafka));
+    assert_eq!(code, Some(2), "{stderr}");
+    assert!(stderr.contains("authentication failed"), "{stderr}");
     assert!(
-        words.contains("hint: check `sasl.*` and `ssl.*`"),
-        "{words}"
+        stderr.contains("hint: check `sasl.*` and `ssl.*`"),
+        "{stderr}"
     );
-    assert!(!words.contains("hunter2"), "{words}");
+    assert!(!stderr.contains("hunter2"), "{stderr}");
 }

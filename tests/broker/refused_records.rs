@@ -1,4 +1,5 @@
-//! A record that a broker refuses as it is ends as documented, and the hundred behind it on its partition go on.
+//! A record that the broker rejects ends as documented, and the next 100 records of its partition
+//! are handled.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -12,38 +13,39 @@ use crate::process::{Process, eventually};
 use crate::support::{Found, Kafka};
 use crate::topology::Draft;
 
-/// The largest batch that a narrowed topic takes: all small records of a test in one, and not the large one.
-const NARROW: &str = "100000";
-/// The value of the large record.
+/// A `max.message.bytes` that admits all small records of a test in one batch, but not the large
+/// record.
+const SMALL_LIMIT: &str = "100000";
+/// The size of the large record's value.
 const LARGE: usize = 150_000;
-/// Records before the large one, and as many behind it.
-const MATES: usize = 100;
+/// The number of records before the rejected one, and also after it.
+const NEIGHBOURS: usize = 100;
 
-/// What a test is about.
-struct Case {
-    /// The key of the record that is refused; `None` for a null key.
+/// The rejected record and the cause of its rejection.
+struct Rejection {
+    /// The key of the rejected record; `None` for a null key.
     key: Option<&'static str>,
     large: bool,
-    /// The topic of the pipeline that refuses, and its setting.
+    /// The topic that rejects the record, because of `setting`.
     topic: fn(&Pipeline) -> String,
     setting: (&'static str, &'static str),
 }
 
-/// What became of the records of a case.
-struct Ended {
+/// The outputs and dead letters of a run.
+struct Results {
     output: Vec<Found>,
     dead: Vec<Found>,
     source: String,
 }
 
-/// Runs a pipeline of one partition whose topic refuses one record in the middle of many.
-fn run(draft: impl FnOnce(Draft) -> Draft, case: &Case) -> Ended {
+/// Runs a single-partition pipeline in which a topic rejects one record among many.
+fn run(draft: impl FnOnce(Draft) -> Draft, case: &Rejection) -> Results {
     let kafka = Kafka::shared();
     let topology = draft(Draft::new(kafka, 1)).made(kafka);
     let pipeline = topology.pipelines.first().unwrap().clone();
     let process = Process::start(&topology, "a");
-    // After the start, so that its batches are larger than the new limit.
-    eventually("it has started", || {
+    // Alter the topic after the start, so that the producer's batches exceed the new limit.
+    eventually("the process has joined the group", || {
         settled_members(kafka, &pipeline.group).is_some_and(|members| members.len() == 1)
     });
     let (name, value) = case.setting;
@@ -54,7 +56,9 @@ fn run(draft: impl FnOnce(Draft) -> Draft, case: &Case) -> Ended {
     } else {
         b"x".to_vec()
     };
-    let keys: Vec<String> = (0..MATES).map(|number| format!("ok-{number}")).collect();
+    let keys: Vec<String> = (0..NEIGHBOURS)
+        .map(|number| format!("ok-{number}"))
+        .collect();
     let small = || {
         keys.iter()
             .map(|key| (Some(key.as_bytes()), Some(key.as_bytes())))
@@ -66,46 +70,46 @@ fn run(draft: impl FnOnce(Draft) -> Draft, case: &Case) -> Ended {
     let output = pipeline.output.as_ref().unwrap().as_str();
     let dead = pipeline.dead_letter.name.as_str();
     eventually("every record has its fate", || {
-        kafka.read(output).len() + kafka.read(dead).len() > 2 * MATES
+        kafka.read(output).len() + kafka.read(dead).len() > 2 * NEIGHBOURS
     });
-    process.end().expect("a clean end");
-    let ended = Ended {
+    process.end().expect("a graceful shutdown");
+    let results = Results {
         output: kafka.read(output),
         dead: kafka.read(dead),
         source: pipeline.source.to_string(),
     };
-    ended.each_has_one_fate();
-    ended
+    results.assert_one_fate_each();
+    results
 }
 
-impl Ended {
-    fn each_has_one_fate(&self) {
+impl Results {
+    fn assert_one_fate_each(&self) {
         let mut fates: BTreeMap<&str, usize> = BTreeMap::new();
         for found in self.output.iter().chain(&self.dead) {
             *fates
                 .entry(header(found, "redrive-event-id").unwrap())
                 .or_default() += 1;
         }
-        assert_eq!(fates.len(), 2 * MATES + 1, "none is lost");
+        assert_eq!(fates.len(), 2 * NEIGHBOURS + 1, "none is lost");
         assert!(
             fates.values().all(|count| *count == 1),
-            "none is doubled: {fates:?}"
+            "none is duplicated: {fates:?}"
         );
         assert_eq!(
             self.output.len(),
-            2 * MATES,
-            "its mates and all behind it went on"
+            2 * NEIGHBOURS,
+            "all other records have an output"
         );
     }
 
-    /// The one dead letter.
+    /// The only dead letter.
     fn dead(&self) -> &Found {
         let [dead] = self.dead.as_slice() else {
             panic!("{} dead letters", self.dead.len())
         };
         assert_eq!(
             header(dead, "redrive-origin-offset"),
-            Some(MATES.to_string().as_str())
+            Some(NEIGHBOURS.to_string().as_str())
         );
         dead
     }
@@ -116,7 +120,7 @@ fn header<'found>(found: &'found Found, name: &str) -> Option<&'found str> {
     std::str::from_utf8(value.as_deref()?).ok()
 }
 
-/// Bytes that no codec reduces.
+/// Random bytes, which no codec can compress.
 pub(crate) fn incompressible(length: usize) -> Vec<u8> {
     let hasher = RandomState::new();
     (0..length)
@@ -148,18 +152,18 @@ pub(crate) fn alter(kafka: &Kafka, topic: &str, name: &str, value: &str) {
 }
 
 #[test]
-fn a_record_too_large_for_its_tier_is_a_dead_letter_too_large_with_its_value() {
-    let case = Case {
+fn a_record_too_large_for_its_tier_becomes_a_dead_letter_with_its_value() {
+    let case = Rejection {
         key: Some("fails"),
         large: true,
         topic: |pipeline| pipeline.tiers[0].topic.name.to_string(),
-        setting: ("max.message.bytes", NARROW),
+        setting: ("max.message.bytes", SMALL_LIMIT),
     };
-    let ended = run(
+    let results = run(
         |draft| draft.tiers(&["100ms"]).fail("fails", None, "transient"),
         &case,
     );
-    let dead = ended.dead();
+    let dead = results.dead();
     assert_eq!(header(dead, "redrive-reason"), Some("too-large"));
     assert_eq!(header(dead, "redrive-class"), Some("transient"));
     assert_eq!(header(dead, "redrive-attempt"), Some("1"));
@@ -168,24 +172,24 @@ fn a_record_too_large_for_its_tier_is_a_dead_letter_too_large_with_its_value() {
 }
 
 #[test]
-fn a_record_too_large_for_the_dead_letter_topic_names_its_origin_there_instead_of_its_value() {
-    let case = Case {
+fn a_record_too_large_for_the_dead_letter_topic_gets_a_payload_reference() {
+    let case = Rejection {
         key: Some("fails"),
         large: true,
         topic: |pipeline| pipeline.dead_letter.name.to_string(),
-        setting: ("max.message.bytes", NARROW),
+        setting: ("max.message.bytes", SMALL_LIMIT),
     };
-    let ended = run(
+    let results = run(
         |draft| draft.tiers(&[]).fail("fails", None, "permanent"),
         &case,
     );
-    let dead = ended.dead();
+    let dead = results.dead();
     assert_eq!(
         header(dead, "redrive-reason"),
         Some("made-up"),
-        "why it ended stays"
+        "the original reason is kept"
     );
-    let reference = format!("{}/0/{MATES}", ended.source);
+    let reference = format!("{}/0/{NEIGHBOURS}", results.source);
     assert_eq!(
         header(dead, "redrive-payload-ref"),
         Some(reference.as_str())
@@ -197,15 +201,15 @@ fn a_record_too_large_for_the_dead_letter_topic_names_its_origin_there_instead_o
 }
 
 #[test]
-fn a_record_whose_output_is_too_large_is_a_dead_letter_that_says_so() {
-    let case = Case {
+fn a_record_whose_output_is_too_large_becomes_a_too_large_dead_letter() {
+    let case = Rejection {
         key: Some("ok-large"),
         large: true,
         topic: |pipeline| pipeline.output.as_ref().unwrap().to_string(),
-        setting: ("max.message.bytes", NARROW),
+        setting: ("max.message.bytes", SMALL_LIMIT),
     };
-    let ended = run(|draft| draft.tiers(&["100ms"]), &case);
-    let dead = ended.dead();
+    let results = run(|draft| draft.tiers(&["100ms"]), &case);
+    let dead = results.dead();
     assert_eq!(header(dead, "redrive-reason"), Some("too-large"));
     assert_eq!(header(dead, "redrive-class"), Some("permanent"));
     let detail = header(dead, "redrive-detail").unwrap();
@@ -217,16 +221,16 @@ fn a_record_whose_output_is_too_large_is_a_dead_letter_that_says_so() {
 }
 
 #[test]
-fn a_record_whose_output_the_broker_calls_invalid_is_a_dead_letter_refused() {
-    let case = Case {
-        // A compacted topic takes no record without a key.
+fn a_record_whose_output_is_invalid_becomes_a_refused_dead_letter() {
+    let case = Rejection {
+        // A compacted topic rejects records without a key.
         key: None,
         large: false,
         topic: |pipeline| pipeline.output.as_ref().unwrap().to_string(),
         setting: ("cleanup.policy", "compact"),
     };
-    let ended = run(|draft| draft.tiers(&["100ms"]), &case);
-    let dead = ended.dead();
+    let results = run(|draft| draft.tiers(&["100ms"]), &case);
+    let dead = results.dead();
     assert_eq!(header(dead, "redrive-reason"), Some("refused"));
     assert_eq!((&dead.key, dead.value.as_deref()), (&None, Some(&b"x"[..])));
 }

@@ -1,4 +1,4 @@
-//! Topics that are deleted, and made anew, under the pipelines that read them.
+//! Source topics that are deleted and recreated.
 
 use redrive_topology::model::Pipeline;
 
@@ -17,15 +17,15 @@ fn write(kafka: &Kafka, pipeline: &Pipeline, values: std::ops::Range<usize>) {
     kafka.produce(pipeline.source.as_str(), Some(0), &records);
 }
 
-/// Deletes the source and makes it again, as soon as the broker takes that name.
-fn make_source_anew(kafka: &Kafka, pipeline: &Pipeline) {
+/// Deletes the source topic and recreates it as soon as the broker accepts the name.
+fn recreate_source(kafka: &Kafka, pipeline: &Pipeline) {
     let source = pipeline.source.as_str();
     kafka.delete(source);
     kafka.create(source, 1, &[("retention.ms", "-1")]);
 }
 
 #[test]
-fn a_source_made_anew_while_it_is_stopped_is_read_from_its_beginning() {
+fn a_source_recreated_while_stopped_is_read_from_the_beginning() {
     let kafka = Kafka::shared();
     let topology = Draft::new(kafka, 1).start("\"latest\"").made(kafka);
     let pipeline = topology.pipelines.first().unwrap();
@@ -36,19 +36,19 @@ fn a_source_made_anew_while_it_is_stopped_is_read_from_its_beginning() {
         next += 1;
         outputs(kafka, pipeline).len() > 5
     });
-    eventually("all of them are", || {
+    eventually("all records are handled", || {
         outputs(kafka, pipeline).contains(&(next - 1))
     });
-    process.end().expect("a clean end");
+    process.end().expect("a graceful shutdown");
     let before = outputs(kafka, pipeline);
 
-    make_source_anew(kafka, pipeline);
+    recreate_source(kafka, pipeline);
     write(kafka, pipeline, 1_000..1_200);
     let process = Process::start(&topology, "a");
-    eventually("the last is handled", || {
+    eventually("the last record is handled", || {
         outputs(kafka, pipeline).contains(&1_199)
     });
-    process.end().expect("a clean end");
+    process.end().expect("a graceful shutdown");
     assert_eq!(
         outputs(kafka, pipeline),
         before.into_iter().chain(1_000..1_200).collect::<Vec<_>>()
@@ -56,44 +56,48 @@ fn a_source_made_anew_while_it_is_stopped_is_read_from_its_beginning() {
 }
 
 #[test]
-fn a_source_made_anew_under_its_lane_is_read_from_its_beginning() {
+fn a_source_recreated_while_running_is_read_from_the_beginning() {
     let kafka = Kafka::shared();
     let topology = Draft::new(kafka, 1).made(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     write(kafka, pipeline, 0..20);
     let process = Process::start(&topology, "a");
-    eventually("the first are handled", || {
+    eventually("the first records are handled", || {
         outputs(kafka, pipeline).len() == 20
     });
 
-    make_source_anew(kafka, pipeline);
-    // Longer at once than the old one was.
+    recreate_source(kafka, pipeline);
+    // The new log is immediately longer than the old one.
     write(kafka, pipeline, 20..70);
     let all = || {
         let mut all = outputs(kafka, pipeline);
         all.dedup();
         all
     };
-    eventually("all of the new one are handled", || all().len() == 70);
-    process.end().expect("a clean end");
+    eventually("all records of the new topic are handled", || {
+        all().len() == 70
+    });
+    process.end().expect("a graceful shutdown");
     assert_eq!(all(), (0..70).collect::<Vec<_>>());
 }
 
 #[test]
-fn a_source_that_vanishes_is_told_and_read_again_when_it_is_back() {
+fn a_deleted_source_is_reported_and_read_again_once_recreated() {
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 1).property("topic.metadata.refresh.interval.ms", "\"1000\"");
     let topology = draft.made(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     write(kafka, pipeline, 0..20);
-    let (process, words) = Binary::heard(&draft.text(kafka), 0);
-    let said = |what: &str| words.said().contains(what);
-    eventually("the first are handled", || {
+    let (process, log) = Binary::heard(&draft.text(kafka), 0);
+    let logged = |what: &str| log.said().contains(what);
+    eventually("the first records are handled", || {
         outputs(kafka, pipeline).len() == 20
     });
 
     kafka.delete(pipeline.source.as_str());
-    eventually("it says so", || said("lane topic was deleted"));
+    eventually("the log reports the deletion", || {
+        logged("lane topic was deleted")
+    });
     kafka.create(pipeline.source.as_str(), 1, &[("retention.ms", "-1")]);
     write(kafka, pipeline, 20..30);
     eventually("the new ones are handled", || {

@@ -1,4 +1,4 @@
-//! Who may do what with dead letters over HTTP, and what the audit has of it.
+//! Authorization and auditing of dead-letter operations over HTTP.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -21,13 +21,13 @@ use crate::topology::Draft;
 const CARD: &str = "4111-1111";
 const SECRET: &str = "s3cret-header";
 
-/// A pipeline of which every record is a dead letter until it is mended.
+/// A pipeline that dead-letters every record until its handler is fixed.
 struct Shop {
     kafka: &'static Kafka,
     topology: Topology,
-    /// Of the topology, with and without the failure.
+    /// The topology text with and without the failure.
     texts: [String; 2],
-    /// Of the topology, without an admin listener or tokens.
+    /// The topology text without an admin listener or tokens.
     without_admin: String,
     admin: Probes,
     _tokens: NamedTempFile,
@@ -42,7 +42,7 @@ fn with_http(text: &str, keys: &str) -> String {
 }
 
 impl Shop {
-    /// With so many dead letters, and the worker that has made them.
+    /// Creates `letters` dead letters. Also returns the worker that wrote them.
     fn with(letters: usize) -> (Self, Binary) {
         let (kafka, admin, mut tokens) = (
             Kafka::shared(),
@@ -57,17 +57,17 @@ impl Shop {
             )
             .unwrap();
         }
-        let mended = Draft::new(kafka, 1).tiers(&["20m"]).key(
+        let fixed = Draft::new(kafka, 1).tiers(&["20m"]).key(
             "dead-letter",
             "{ mask = ['/card', 'token'], allow-edit = true }",
         );
-        let broken = mended.clone().fail("k", None, "permanent");
+        let broken = fixed.clone().fail("k", None, "permanent");
         let keys = format!(
             "admin-listen = '{}'\ntokens-file = '{}'",
             admin.address(),
             tokens.path().display()
         );
-        let texts = [&broken, &mended].map(|draft| with_http(&draft.text(kafka), &keys));
+        let texts = [&broken, &fixed].map(|draft| with_http(&draft.text(kafka), &keys));
         let shop = Self {
             kafka,
             topology: broken.made(kafka),
@@ -89,7 +89,7 @@ impl Shop {
             (0..letters).map(|_| (Some(&b"k"[..]), Some(value.as_bytes()), headers.clone()));
         kafka.produce_with_headers(&broken.source_topic(), Some(0), records);
         let worker = shop.run(&shop.texts[0]);
-        eventually("they are dead letters", || {
+        eventually("all records are dead letters", || {
             shop.post("vic", "groups", &json!({})).1["total"] == letters
         });
         (shop, worker)
@@ -139,9 +139,10 @@ impl Shop {
         format!("{}/0/{offset}#1", self.topology.pipelines[0].source)
     }
 
-    /// Each line of the audit: who, the first word of what, and the result. None has what is masked.
+    /// The actor, verb and result of each audit record. Asserts that no record contains the masked
+    /// header.
     fn audit(&self) -> Vec<String> {
-        let told = |line: Value| {
+        let summarize = |line: Value| {
             assert!(!line.to_string().contains(SECRET), "{line}");
             let [by, what, result] =
                 ["by", "what", "result"].map(|field| line[field].as_str().unwrap().to_owned());
@@ -149,14 +150,14 @@ impl Shop {
         };
         audits(self.kafka, &self.topology, &self.topology.pipelines[0])
             .into_iter()
-            .map(told)
+            .map(summarize)
             .collect()
     }
 }
 
-/// As [`Probes::call`], with any `Host` and for as long as a broker may take.
+/// Like [`Probes::call`], but with any `Host` header and a timeout long enough for broker requests.
 fn exchange(at: &Probes, what: &str, headers: &str, body: &str) -> (u16, Value) {
-    let (mut connection, mut answer) = (TcpStream::connect(at.address()).unwrap(), String::new());
+    let (mut connection, mut response) = (TcpStream::connect(at.address()).unwrap(), String::new());
     connection
         .set_read_timeout(Some(crate::size::patience()))
         .unwrap();
@@ -165,9 +166,9 @@ fn exchange(at: &Probes, what: &str, headers: &str, body: &str) -> (u16, Value) 
         body.len()
     );
     connection.write_all(request.as_bytes()).unwrap();
-    // A body that is too long is not read, and then the answer is followed by a reset.
-    drop(connection.read_to_string(&mut answer));
-    let (head, body) = answer.split_once("\r\n\r\n").expect("an answer");
+    // The server does not read an oversized body, so a connection reset follows the response.
+    drop(connection.read_to_string(&mut response));
+    let (head, body) = response.split_once("\r\n\r\n").expect("a response");
     (
         head.split(' ').nth(1).unwrap().parse().unwrap(),
         serde_json::from_str(body).expect(body),
@@ -175,7 +176,7 @@ fn exchange(at: &Probes, what: &str, headers: &str, body: &str) -> (u16, Value) 
 }
 
 #[test]
-fn without_tokens_only_loopback_is_served_and_a_file_with_a_mistake_serves_nothing() {
+fn without_tokens_only_loopback_is_served_and_an_invalid_tokens_file_fails_startup() {
     let kafka = Kafka::shared();
     let (text, admin) = (
         Draft::new(kafka, 1).tiers(&["20m"]).text(kafka),
@@ -207,16 +208,16 @@ fn without_tokens_only_loopback_is_served_and_a_file_with_a_mistake_serves_nothi
             "cannot listen",
         ),
     ];
-    for ((code, said), expected, why) in failures {
+    for ((code, stderr), expected, why) in failures {
         assert!(
-            code == Some(expected) && said.contains(why),
-            "{code:?}: {said}"
+            code == Some(expected) && stderr.contains(why),
+            "{code:?}: {stderr}"
         );
     }
-    let (code, _, said) = redrive(&text, &["page", "--admin-listen", "0.0.0.0:0"]);
+    let (code, _, stderr) = redrive(&text, &["page", "--admin-listen", "0.0.0.0:0"]);
     assert!(
-        code == Some(2) && said.contains("anybody could read"),
-        "{code:?}: {said}"
+        code == Some(2) && stderr.contains("anybody could read"),
+        "{code:?}: {stderr}"
     );
 
     let probes = Probes::somewhere();
@@ -228,7 +229,7 @@ fn without_tokens_only_loopback_is_served_and_a_file_with_a_mistake_serves_nothi
         admin.says("/session", 200, r#""role":"operator""#)
     });
     for path in ["/session", "/lag", "/events", "/dlq/p/jobs"] {
-        let (status, answer) = exchange(
+        let (status, response) = exchange(
             &admin,
             &format!("GET {path}"),
             "Host: rebound.example\r\n",
@@ -236,62 +237,64 @@ fn without_tokens_only_loopback_is_served_and_a_file_with_a_mistake_serves_nothi
         );
         assert!(
             status == 403
-                && answer["error"]
+                && response["error"]
                     .as_str()
                     .unwrap()
                     .contains("only this machine"),
-            "{path}: {answer}"
+            "{path}: {response}"
         );
     }
     assert!(
         probes.says("/session", 404, "") && admin.says("/metrics", 404, ""),
-        "the listeners are apart"
+        "the listeners serve different routes"
     );
 }
 
 #[test]
-fn a_process_that_finds_the_usual_address_taken_says_so_and_goes_on() {
-    // Where this fails, another process has it.
+fn a_process_logs_that_the_default_admin_address_is_in_use_and_continues() {
+    // If the bind fails, another process holds the port, which serves equally well.
     let _taken = TcpListener::bind("127.0.0.1:9401");
     let (kafka, probes) = (Kafka::shared(), Probes::somewhere());
     let text = Draft::new(kafka, 1)
         .tiers(&["20m"])
         .listen(probes.address())
         .text_for("127.0.0.1:1");
-    let (mut worker, words) = Binary::heard_with(&text, 0, "info", &[]);
-    eventually("it has tried", || words.said().contains("127.0.0.1:9401"));
+    let (mut worker, log) = Binary::heard_with(&text, 0, "info", &[]);
+    eventually("the log names the address", || {
+        log.said().contains("127.0.0.1:9401")
+    });
     assert!(
         worker.runs() && probes.says("/live", 200, ""),
         "{}",
-        words.said()
+        log.said()
     );
 }
 
 #[test]
-fn each_role_sees_and_does_its_own_and_each_action_or_refusal_is_one_line_of_the_audit() {
+fn roles_limit_access_and_each_action_or_refusal_has_one_audit_record() {
     let (shop, _worker) = Shop::with(2);
     let (case, one) = (shop.case(0), json!({ "cases": [shop.case(0)] }));
-    let sights = [
+    let views = [
         ("vic", "ticket", json!("T"), 0),
         ("olga", "values", json!(true), 2),
         ("ada", "values", json!(true), 2),
         ("ada", "unmask", json!(true), 4),
     ];
-    for (who, flag, value, sees) in sights {
+    for (who, flag, value, visible) in views {
         for (path, body) in [
             ("ls", json!({ flag: value })),
             ("show", json!({ "case": case, flag: value })),
         ] {
-            let (status, answer) = shop.post(who, path, &body);
+            let (status, response) = shop.post(who, path, &body);
             let all = ["teapot", "acme", CARD, SECRET];
             let seen: Vec<_> = all
                 .into_iter()
-                .filter(|text| answer.to_string().contains(text))
+                .filter(|text| response.to_string().contains(text))
                 .collect();
             assert_eq!(
                 (status, seen.as_slice()),
-                (200, &all[..sees]),
-                "{who} {body}: {answer}"
+                (200, &all[..visible]),
+                "{who} {body}: {response}"
             );
         }
     }
@@ -394,10 +397,10 @@ fn each_role_sees_and_does_its_own_and_each_action_or_refusal_is_one_line_of_the
         ),
     ];
     for (who, path, body, wanted, why) in actions {
-        let (status, answer) = shop.post(who, path, &body);
+        let (status, response) = shop.post(who, path, &body);
         assert!(
-            status == wanted && answer["error"].as_str().unwrap_or_default().contains(why),
-            "{who} {path} {body}: {status} {answer}"
+            status == wanted && response["error"].as_str().unwrap_or_default().contains(why),
+            "{who} {path} {body}: {status} {response}"
         );
         expected.push(format!(
             "{who} {path} {}",
@@ -419,15 +422,15 @@ fn each_role_sees_and_does_its_own_and_each_action_or_refusal_is_one_line_of_the
         ),
         (&foreign, 403, "cross-site"),
     ] {
-        let (status, answer) = shop.call("POST", "claim", headers, &claim);
+        let (status, response) = shop.call("POST", "claim", headers, &claim);
         assert!(
-            status == wanted && answer["error"].as_str().unwrap().contains(why),
-            "{headers}: {status} {answer}"
+            status == wanted && response["error"].as_str().unwrap().contains(why),
+            "{headers}: {status} {response}"
         );
         expected.push("(unknown) claim refused".to_owned());
     }
 
-    // Neither a dry run nor what is not understood is an action.
+    // Dry runs and malformed requests are not audited.
     assert_eq!(
         shop.post("olga", "claim", &json!({ "filter": one })).1["matched"],
         1
@@ -451,23 +454,22 @@ fn each_role_sees_and_does_its_own_and_each_action_or_refusal_is_one_line_of_the
         "open"
     );
     assert!(shop.admin.says("/lag", 401, "no token"));
-    eventually("the audit is whole", || {
+    eventually("the audit is complete", || {
         shop.audit().len() >= expected.len()
     });
     assert_eq!(shop.audit(), expected);
 }
 
 #[test]
-fn a_replay_that_is_begun_on_the_page_outlives_its_request_and_its_process_and_recovers_the_cases()
-{
+fn a_replay_started_in_the_web_ui_survives_its_process_and_recovers_the_cases() {
     let mut browser = Browser::start();
     let (shop, worker) = Shop::with(4);
-    let mut does = |orders: &[(&str, &str)]| {
-        orders
+    let mut drive = |steps: &[(&str, &str)]| {
+        steps
             .iter()
             .for_each(|(verb, what)| browser.order(verb, what))
     };
-    does(&[
+    drive(&[
         ("open", &format!("http://{}/", shop.admin.address())),
         ("fill", &format!("Token={}", token("olga"))),
         ("click", "Sign in"),
@@ -485,10 +487,10 @@ fn a_replay_that_is_begun_on_the_page_outlives_its_request_and_its_process_and_r
     ]);
     assert_eq!(worker.end().code(), Some(0));
 
-    // No worker takes what is sent, so the canary is all that is until the process ends.
+    // No worker handles the replay, so only the canary is sent before this process exits.
     let page = Binary::page(&shop.texts[1], "127.0.0.1:0");
     eventually("operations are served", || shop.admin.says("/", 200, ""));
-    does(&[
+    drive(&[
         ("click", "permanent"),
         ("see", "All 4 in this group"),
         ("click", "Replay"),
@@ -506,7 +508,7 @@ fn a_replay_that_is_begun_on_the_page_outlives_its_request_and_its_process_and_r
     assert_eq!(page.end().code(), Some(0));
 
     let _worker = shop.run(&shop.texts[1]);
-    does(&[
+    drive(&[
         ("click", "Resume here"),
         ("see", "done 4 of 4 sent .* 4 recovered"),
         ("click", "Pipelines"),
@@ -536,7 +538,7 @@ fn the_web_ui_pages_through_a_list_and_exports_claims_and_closes_a_selection() {
         probes.address(),
     );
     eventually("the lag page is served", || probes.says("/", 200, ""));
-    let orders = [
+    let steps = [
         ("open", &*format!("http://{}/", probes.address())),
         ("click", "Open the dead letter page"),
         ("click", "permanent"),
@@ -560,7 +562,7 @@ fn the_web_ui_pages_through_a_list_and_exports_claims_and_closes_a_selection() {
         ("click", "Claim 49"),
         ("see", "Claimed 49 cases"),
     ];
-    orders
+    steps
         .iter()
         .for_each(|(verb, what)| browser.order(verb, what));
     browser.close();
@@ -641,13 +643,13 @@ fn a_request_with_a_digest_acts_only_on_the_cases_of_its_preview() {
 }
 
 #[test]
-fn an_edit_is_replayed_and_a_job_is_given_another_rate_and_cancelled() {
+fn an_edit_is_replayed_and_a_job_changes_its_rate_and_is_cancelled() {
     let (shop, worker) = Shop::with(20);
     assert_eq!(worker.end().code(), Some(0));
     let _worker = shop.run(&shop.texts[1]);
-    let job = |answer: (u16, Value)| {
-        assert_eq!(answer.0, 202, "{}", answer.1);
-        format!("jobs/{}", answer.1["id"].as_str().unwrap())
+    let job = |response: (u16, Value)| {
+        assert_eq!(response.0, 202, "{}", response.1);
+        format!("jobs/{}", response.1["id"].as_str().unwrap())
     };
     let outputs = || {
         shop.kafka
@@ -672,19 +674,19 @@ fn an_edit_is_replayed_and_a_job_is_given_another_rate_and_cancelled() {
         .0,
         200
     );
-    eventually("it has that rate", || {
+    eventually("the job has the new rate", || {
         shop.get("vic", &replay)["rate"] == 0.1
     });
     assert_eq!(
         shop.post("olga", &format!("{replay}/cancel"), &json!({})).0,
         200
     );
-    eventually("it is cancelled", || {
+    eventually("the job is cancelled", || {
         shop.get("vic", &replay)["state"] == "cancelled"
     });
     let sent = shop.get("vic", &replay)["sent"].as_u64().unwrap();
     assert!(sent < 19);
-    eventually("what was sent is handled", || {
+    eventually("the sent records are handled", || {
         u64::try_from(outputs().len()) == Ok(1 + sent)
     });
 }

@@ -1,4 +1,5 @@
-//! When a record is handled: at the time that it names, by the ladder of its rule, or never since it is too old.
+//! A record is handled at its due time, on the retry schedule of its failure rule, or never if it
+//! has expired.
 
 use crate::bank::{Bank, CONFLICTS, SOUND};
 use crate::handler::now;
@@ -37,8 +38,8 @@ fn a_record_waits_for_its_due_time_or_in_the_tier_of_its_rule_and_an_old_one_exp
         send(SOUND, now() - 2 * HOUR, vec![]),
         send(CONFLICTS, now(), vec![]),
     );
-    eventually("it is at work", || payments.fates() > 0);
-    // Further away than the longest tier.
+    eventually("the worker has handled a record", || payments.fates() > 0);
+    // Later than the delay of the longest tier.
     let due = now() + 5_000;
     let later = send(
         SOUND,

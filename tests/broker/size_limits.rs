@@ -1,4 +1,5 @@
-//! `max.message.bytes`: records that fit only compressed, limits that change, and limits that redrive may not read.
+//! `max.message.bytes`: records that fit only compressed, limits that change, and limits that
+//! redrive may not read.
 
 use std::os::unix::fs::FileExt;
 
@@ -15,7 +16,7 @@ use crate::support::{Kafka, PATIENCE};
 use crate::topology::Draft;
 use crate::unauthorised::strict;
 
-/// JSON of at least this size that every codec reduces to less than a tenth.
+/// JSON of at least `bytes` bytes that every codec compresses to less than a tenth.
 fn compressible(name: &str, bytes: usize) -> Vec<u8> {
     let text = "a line of an invoice, ".repeat(40);
     let lines =
@@ -101,7 +102,7 @@ fn records_of_ten_times_the_limit_pass_through_tiers_hold_dead_letter_and_replay
 }
 
 #[test]
-fn after_the_source_limit_is_raised_run_warns_and_apply_raises_the_own_topics() {
+fn after_the_source_limit_is_raised_run_warns_and_apply_raises_the_internal_topics() {
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 1).tiers(&["1m"]);
     let (pipeline, text) = (draft.made(kafka).pipelines.remove(0), draft.text(kafka));
@@ -118,7 +119,9 @@ fn after_the_source_limit_is_raised_run_warns_and_apply_raises_the_own_topics() 
         None,
         &[(Some(b"key"), Some(b"value"))],
     );
-    eventually("it runs", || kafka.read(&draft.output_topic()).len() == 1);
+    eventually("the record is handled", || {
+        kafka.read(&draft.output_topic()).len() == 1
+    });
     assert!(
         log.said()
             .contains("`redrive topics apply` raises it to 5065536"),

@@ -1,4 +1,5 @@
-//! A source that gets further partitions before redrive's own topics have them: what can go on does, the rest waits visibly.
+//! The source gains partitions before redrive's internal topics do. Existing tasks continue, and
+//! new tasks report that they are blocked.
 
 use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions};
 use rdkafka::client::DefaultClientContext;
@@ -35,11 +36,11 @@ pub(crate) fn grow(kafka: &Kafka, topic: &str, partitions: usize) {
         .build()
         .expect("a runtime");
     let grown = NewPartitions::new(topic, partitions);
-    let told = runtime
+    let results = runtime
         .block_on(admin.create_partitions([&grown], &AdminOptions::new()))
         .expect("grow");
-    assert!(told.iter().all(Result::is_ok), "{told:?}");
-    eventually("the broker has them", || {
+    assert!(results.iter().all(Result::is_ok), "{results:?}");
+    eventually("the broker has the new partitions", || {
         kafka.knows(topic, i32::try_from(partitions).unwrap())
     });
 }
@@ -53,47 +54,49 @@ fn draft(kafka: &Kafka, probes: &Probes) -> Draft {
         .listen(probes.address())
 }
 
-/// Waits until everybody who looks sees what is missing and what to do.
-fn tells(probes: &Probes, pipeline: &Pipeline, said: impl Fn() -> String) {
+/// Waits until `/ready`, the log and the metrics report the missing partitions.
+fn wait_for_report(probes: &Probes, pipeline: &Pipeline, log_text: impl Fn() -> String) {
     let tier = pipeline.tiers[0].topic.name.as_str();
-    eventually("/ready tells", || {
+    eventually("/ready reports the missing partitions", || {
         probes.says("/ready", 200, "too few partitions")
             && probes.says("/ready", 200, "hint: redrive topics apply")
     });
-    eventually("the log tells", || {
-        said().contains(tier) && said().contains("redrive topics apply")
+    eventually("the log reports the missing partitions", || {
+        log_text().contains(tier) && log_text().contains("redrive topics apply")
     });
-    eventually("the time is counted", || {
-        let told = probes
+    eventually("the blocked time is counted", || {
+        let metrics = probes
             .ask("/metrics")
-            .map(|said| said.text)
+            .map(|response| response.text)
             .unwrap_or_default();
-        let blocked = told.lines().find(|line| line.contains("by=\"partitions\""));
+        let blocked = metrics
+            .lines()
+            .find(|line| line.contains("by=\"partitions\""));
         blocked.is_some_and(|line| !line.ends_with(" 0"))
     });
 }
 
 #[test]
-fn a_source_that_grows_under_its_tasks_waits_for_its_topics_in_the_new_partition_only() {
+fn a_source_that_grows_while_running_blocks_only_the_new_partition() {
     let kafka = Kafka::shared();
     let probes = Probes::somewhere();
     let draft = draft(kafka, &probes);
     let topology = draft.made(kafka);
     let pipeline = topology.pipelines.first().unwrap();
-    let (process, words) = Binary::heard(&draft.text(kafka), 0);
+    let (process, log) = Binary::heard(&draft.text(kafka), 0);
     write(kafka, pipeline, 0, 0..10);
     write(kafka, pipeline, 1, 10..20);
-    eventually("the first are handled", || {
+    eventually("the first records are handled", || {
         outputs(kafka, pipeline).len() == 20
     });
 
     grow(kafka, pipeline.source.as_str(), 3);
     write(kafka, pipeline, 2, 1_000..1_020);
-    tells(&probes, pipeline, || words.said());
+    wait_for_report(&probes, pipeline, || log.said());
     for round in 0..3_usize {
         write(kafka, pipeline, 0, 20 + round * 20..30 + round * 20);
         write(kafka, pipeline, 1, 30 + round * 20..40 + round * 20);
-        eventually("the others go on", || {
+        eventually("the other partitions continue", || {
             outputs(kafka, pipeline).len() == 40 + round * 20
         });
     }
@@ -104,12 +107,14 @@ fn a_source_that_grows_under_its_tasks_waits_for_its_topics_in_the_new_partition
     );
 
     draft.apply(kafka);
-    eventually("it goes on", || outputs(kafka, pipeline).len() >= 100);
+    eventually("the new partition is handled", || {
+        outputs(kafka, pipeline).len() >= 100
+    });
     assert!(
         probes.are_good() && !probes.says("/ready", 200, "partitions"),
-        "nothing waits"
+        "no task is blocked"
     );
-    assert_eq!(process.end().code(), Some(0), "{}", words.said());
+    assert_eq!(process.end().code(), Some(0), "{}", log.said());
     assert_eq!(
         outputs(kafka, pipeline),
         (0..80).chain(1_000..1_020).collect::<Vec<_>>()
@@ -117,7 +122,7 @@ fn a_source_that_grows_under_its_tasks_waits_for_its_topics_in_the_new_partition
 }
 
 #[test]
-fn a_process_starts_on_a_source_that_has_grown_and_does_what_it_can_until_its_topics_follow() {
+fn a_process_starts_on_a_grown_source_and_handles_the_old_partitions_until_apply() {
     let kafka = Kafka::shared();
     let probes = Probes::somewhere();
     let draft = draft(kafka, &probes);
@@ -134,20 +139,23 @@ fn a_process_starts_on_a_source_that_has_grown_and_does_what_it_can_until_its_to
     );
 
     for round in 1..=2_usize {
-        let (process, words) = Binary::heard(&draft.text(kafka), 0);
-        tells(&probes, pipeline, || words.said());
+        let (process, log) = Binary::heard(&draft.text(kafka), 0);
+        wait_for_report(&probes, pipeline, || log.said());
         write(kafka, pipeline, 1, round * 10..round * 10 + 10);
-        eventually("the others go on", || {
+        eventually("the other partitions continue", || {
             outputs(kafka, pipeline).len() == round * 10 + 10
         });
-        assert_eq!(process.end().code(), Some(0), "{}", words.said());
+        assert_eq!(process.end().code(), Some(0), "{}", log.said());
     }
     draft.apply(kafka);
     let process = Binary::run(&draft.text(kafka), 0);
-    eventually("all of it is handled", || {
+    eventually("all records are handled", || {
         outputs(kafka, pipeline).len() >= 50
     });
-    assert!(!probes.says("/ready", 200, "partitions"), "nothing waits");
+    assert!(
+        !probes.says("/ready", 200, "partitions"),
+        "no task is blocked"
+    );
     assert_eq!(process.end().code(), Some(0));
     assert_eq!(
         outputs(kafka, pipeline),

@@ -1,5 +1,5 @@
-//! Tasks whose positions may be old stand still until a person accepts what may be repeated, and then that is repeated and
-//! nothing else.
+//! A task whose positions may be stale blocks until an operator accepts the ranges that may be
+//! repeated. Exactly those ranges are then repeated.
 
 use redrive_core::position::OffsetRange;
 use redrive_topology::model::Pipeline;
@@ -14,7 +14,7 @@ use crate::topology::Draft;
 
 const PARTITIONS: i32 = 2;
 
-/// Writes numbers to every partition; every fourth fails once. In the source each has a place of its own, without gaps.
+/// Produces numbers to every partition. Every fourth fails once. The source offsets have no gaps.
 fn write(kafka: &Kafka, pipeline: &Pipeline, numbers: std::ops::Range<usize>) {
     for partition in 0..PARTITIONS {
         let own = numbers
@@ -38,37 +38,37 @@ fn write(kafka: &Kafka, pipeline: &Pipeline, numbers: std::ops::Range<usize>) {
     }
 }
 
-/// The commands that `/ready` gives to whoever reads it.
-fn asked(probes: &Probes) -> Vec<String> {
-    let said = probes
+/// The commands that `/ready` suggests.
+fn hints(probes: &Probes) -> Vec<String> {
+    let body = probes
         .ask("/ready")
-        .map(|said| said.text)
+        .map(|response| response.text)
         .unwrap_or_default();
-    said.lines()
+    body.lines()
         .filter_map(|line| line.strip_prefix("hint: "))
         .map(str::to_owned)
         .collect()
 }
 
-/// Types a command that redrive has told, on this topology: exit code, stdout, stderr.
-fn typed(text: &str, command: &str) -> (Option<i32>, String, String) {
-    let mut words = command.split(' ');
-    assert_eq!(words.next(), Some("redrive"), "{command}");
-    redrive(text, &words.collect::<Vec<_>>())
+/// Runs a command that redrive has printed. Returns the exit code, stdout and stderr.
+fn run_command(text: &str, command: &str) -> (Option<i32>, String, String) {
+    let mut log = command.split(' ');
+    assert_eq!(log.next(), Some("redrive"), "{command}");
+    redrive(text, &log.collect::<Vec<_>>())
 }
 
 /// The ranges that a command accepts.
 fn ranges(command: &str) -> Vec<OffsetRange> {
     let (_, ranges) = command
         .split_once(" --accept-repeats ")
-        .expect("it accepts something");
+        .expect("the command has ranges");
     ranges
         .split(' ')
         .map(|range| range.parse().expect("a range"))
         .collect()
 }
 
-/// The numbers that lie in a range of a topic.
+/// The values in an offset range of a topic.
 fn within(kafka: &Kafka, range: &OffsetRange) -> Vec<usize> {
     let found = kafka.read(range.topic.as_str());
     let there = |offset| (range.from.0..range.to.0).contains(&offset);
@@ -86,7 +86,7 @@ fn within(kafka: &Kafka, range: &OffsetRange) -> Vec<usize> {
 }
 
 #[test]
-fn stale_tasks_go_on_by_the_command_that_they_print_and_repeat_exactly_what_it_accepts() {
+fn stale_tasks_resume_by_the_command_they_print_and_repeat_only_the_accepted_ranges() {
     let own = own_broker();
     let kafka = own.as_ref().unwrap_or_else(|| Kafka::shared());
     let probes = Probes::somewhere();
@@ -109,22 +109,18 @@ fn stale_tasks_go_on_by_the_command_that_they_print_and_repeat_exactly_what_it_a
     write(kafka, pipeline, 240..260);
     forget_offsets(kafka, pipeline);
 
-    let (process, words) = Binary::heard(&text, 0);
-    eventually("both tasks ask", || asked(&probes).len() == 2);
-    let commands = asked(&probes);
+    let (process, log) = Binary::heard(&text, 0);
+    eventually("both tasks print a command", || hints(&probes).len() == 2);
+    let commands = hints(&probes);
     let next = |command: &String| {
-        assert!(
-            words.said().contains(command),
-            "{command}\n{}",
-            words.said()
-        );
-        let (code, stdout, stderr) = typed(&text, command);
+        assert!(log.said().contains(command), "{command}\n{}", log.said());
+        let (code, stdout, stderr) = run_command(&text, command);
         assert_eq!(code, Some(0), "{stdout}{stderr}");
         let next = stdout
             .lines()
             .find_map(|line| line.strip_prefix("next: "))
-            .expect("what to type next");
-        // Each command here gets a file of its own.
+            .expect("a next command");
+        // Each command in this test gets its own topology file.
         let (command, file) = next.split_once(" -f ").expect("it names the file");
         assert!(file.ends_with(" --yes"), "{next}");
         format!("{command} --yes")
@@ -134,12 +130,12 @@ fn stale_tasks_go_on_by_the_command_that_they_print_and_repeat_exactly_what_it_a
         probes.says("/ready", 200, "positions-stale"),
         "a restart would not help"
     );
-    eventually("the time is counted", || {
-        let told = probes
+    eventually("the blocked time is counted", || {
+        let metrics = probes
             .ask("/metrics")
-            .map(|said| said.text)
+            .map(|response| response.text)
             .unwrap_or_default();
-        let blocked = told
+        let blocked = metrics
             .lines()
             .find(|line| line.contains("by=\"positions-stale\""));
         blocked.is_some_and(|line| !line.ends_with(" 0"))
@@ -157,7 +153,7 @@ fn stale_tasks_go_on_by_the_command_that_they_print_and_repeat_exactly_what_it_a
         ..first[0].clone()
     };
     let wrong = commands[0].replace(&first[0].to_string(), &shorter.to_string());
-    let (code, stdout, stderr) = typed(&text, &format!("{wrong} --yes"));
+    let (code, stdout, stderr) = run_command(&text, &format!("{wrong} --yes"));
     assert_eq!(code, Some(1), "{stdout}{stderr}");
     assert!(
         stdout.contains("refused") && stdout.contains(&commands[0]),
@@ -166,19 +162,21 @@ fn stale_tasks_go_on_by_the_command_that_they_print_and_repeat_exactly_what_it_a
     assert_eq!(
         outputs(kafka, pipeline),
         before,
-        "nothing is repeated unasked"
+        "nothing is repeated before it is accepted"
     );
 
     for (left, command) in [(1, &confirmed[0]), (0, &confirmed[1])] {
-        let (code, stdout, stderr) = typed(&text, command);
+        let (code, stdout, stderr) = run_command(&text, command);
         assert_eq!(code, Some(0), "{stdout}{stderr}");
-        eventually("that task asks no more", || asked(&probes).len() == left);
-        let (code, stdout, _) = typed(&text, command);
-        assert_eq!(code, Some(1), "once is enough: {stdout}");
+        eventually("the task is no longer blocked", || {
+            hints(&probes).len() == left
+        });
+        let (code, stdout, _) = run_command(&text, command);
+        assert_eq!(code, Some(1), "a second run is refused: {stdout}");
     }
     assert!(
         accepted.iter().any(|range| range.topic != pipeline.source),
-        "a tier, too: {accepted:?}"
+        "the ranges include a tier: {accepted:?}"
     );
     let repeated = accepted.iter().flat_map(|range| within(kafka, range));
     let mut expected: Vec<usize> = before.into_iter().chain(repeated).chain(260..280).collect();
@@ -191,13 +189,13 @@ fn stale_tasks_go_on_by_the_command_that_they_print_and_repeat_exactly_what_it_a
     let process = Binary::run(&text, 0);
     write(kafka, pipeline, 280..300);
     expected.extend(280..300);
-    eventually("it goes on by itself", || {
+    eventually("the restarted process resumes without a command", || {
         outputs(kafka, pipeline).contains(&299)
     });
-    eventually("with all of it", || {
+    eventually("all records are handled", || {
         outputs(kafka, pipeline).len() >= expected.len()
     });
-    assert!(asked(&probes).is_empty());
+    assert!(hints(&probes).is_empty());
     assert_eq!(process.end().code(), Some(0));
     assert_eq!(outputs(kafka, pipeline), expected);
     let mut all = expected;

@@ -28,7 +28,7 @@ fn a_record_produced_after_ready_survives_an_immediate_kill() {
     );
 
     std::fs::remove_file(pause).unwrap();
-    eventually("it is ready", || probes.are_good());
+    eventually("the process is ready", || probes.are_good());
     process.kill();
     payments.send(40, |_| "after ready");
 

@@ -1,4 +1,5 @@
-//! `redrive topics grow` on a real Kafka. The real client places the records, so a key that is moved elsewhere shows.
+//! `redrive topics grow` on a real broker. The real client partitions the records, so a key that is
+//! moved to the wrong partition fails the test.
 
 use std::process::Command;
 use std::time::Duration;
@@ -15,15 +16,15 @@ use crate::source_grows::grow;
 use crate::support::Kafka;
 use crate::topology::Draft;
 
-struct Growing {
+struct Repartition {
     text: String,
     topology: Topology,
-    /// Its names to redrive and to the client.
+    /// The partitioner's name in redrive and in librdkafka.
     partitioner: [&'static str; 2],
     keys: usize,
 }
 
-impl Growing {
+impl Repartition {
     fn new(draft: &Draft, partitioner: [&'static str; 2], keys: usize) -> Self {
         Self {
             topology: draft.made(Kafka::shared()),
@@ -68,23 +69,23 @@ impl Growing {
             .count()
     }
 
-    fn work_to(&self, version: &str) {
-        let (process, words) = Binary::heard(&self.text, 0);
+    fn run_until_version(&self, version: &str) {
+        let (process, log) = Binary::heard(&self.text, 0);
         eventually("every key has the version", || {
             self.outputs(version) == self.keys
         });
         assert!(
-            !words.said().contains("held records are lost"),
+            !log.said().contains("held records are lost"),
             "{}",
-            words.said()
+            log.said()
         );
-        self.tells(&[], 2, "has members");
+        self.assert_grow(&[], 2, "has members");
         assert_eq!(process.end().code(), Some(0));
     }
 
-    fn worker_says(&self, what: &str, times: usize) {
-        let (process, words) = Binary::heard(&self.text, 0);
-        eventually(what, || words.said().matches(what).count() >= times);
+    fn run_until_logged(&self, what: &str, times: usize) {
+        let (process, log) = Binary::heard(&self.text, 0);
+        eventually(what, || log.said().matches(what).count() >= times);
         assert_eq!(process.end().code(), Some(0));
     }
 
@@ -95,7 +96,7 @@ impl Growing {
             to,
         );
         let seen = format!("\"source_partitions\": {to}");
-        eventually("it has grown", || {
+        eventually("the command sees the new partitions", || {
             self.run(&["--dry-run", "--output", "json"], None)
                 .1
                 .contains(&seen)
@@ -121,11 +122,11 @@ impl Growing {
     }
 
     #[track_caller]
-    fn tells(&self, args: &[&str], code: i32, what: &str) {
-        let (ended, said) = self.run(args, None);
+    fn assert_grow(&self, args: &[&str], code: i32, what: &str) {
+        let (exit_code, printed) = self.run(args, None);
         assert!(
-            ended == Some(code) && said.contains(what),
-            "{ended:?}: {said}"
+            exit_code == Some(code) && printed.contains(what),
+            "{exit_code:?}: {printed}"
         );
     }
 }
@@ -137,41 +138,41 @@ fn draft(order: &str) -> Draft {
 }
 
 #[test]
-fn a_killed_growth_starts_no_task_and_once_it_is_finished_held_records_are_released() {
+fn an_interrupted_repartition_blocks_all_tasks_and_finishing_it_releases_held_records() {
     let draft = draft("guard = \"contiguous\"\nfirst = 1\ngap-timeout = \"30m\"");
     let draft = draft.workers("session-timeout", "\"30s\"");
-    let scene = Growing::new(&draft, ["java", "murmur2_random"], 2_500);
+    let scene = Repartition::new(&draft, ["java", "murmur2_random"], 2_500);
     scene.send(&["3", "1"]);
-    scene.work_to("1");
+    scene.run_until_version("1");
     scene.grow_source(3);
-    // The first transaction closes the tasks, the second moves some of the keys.
+    // The first transaction closes the tasks. The second moves some of the keys.
     assert_eq!(scene.run(&[], Some("before-commit:3=kill")).0, None);
     assert_eq!(scene.run(&[], Some("after-begin=kill")).0, None);
-    scene.worker_says("a growth is not finished", 3);
+    scene.run_until_logged("a growth is not finished", 3);
     scene.grow_source(5);
-    scene.tells(&[], 1, "still more partitions");
-    scene.tells(&[], 0, "5 partitions");
-    scene.tells(&["--dry-run"], 0, ": 0 of 2500 keys move");
+    scene.assert_grow(&[], 1, "still more partitions");
+    scene.assert_grow(&[], 0, "5 partitions");
+    scene.assert_grow(&["--dry-run"], 0, ": 0 of 2500 keys move");
     scene.send(&["1", "2"]);
-    scene.work_to("3");
+    scene.run_until_version("3");
     assert_eq!([scene.outputs("1"), scene.outputs("2")], [2_500; 2]);
 }
 
 #[test]
-fn a_growth_waits_for_unread_records_and_after_it_old_versions_of_keys_in_values_are_stale() {
+fn a_repartition_requires_a_drained_source_and_keeps_the_versions_of_keys_from_values() {
     let draft = draft("guard = \"latest\"\nkey = { json = \"/id\" }\nco-partitioned = true");
     let draft = draft.protocol("consumer");
-    let mut scene = Growing::new(
+    let mut scene = Repartition::new(
         &draft.key("decode", "\"json\""),
         ["librdkafka", "consistent_random"],
         200,
     );
     scene.send(&["4"]);
-    scene.work_to("4");
+    scene.run_until_version("4");
     scene.send(&["6"]);
     scene.grow_source(3);
-    scene.tells(&[], 2, "records of keys that move are unread");
-    scene.work_to("6");
+    scene.assert_grow(&[], 2, "records of keys that move are unread");
+    scene.run_until_version("6");
     let own = pipeline(&scene.topology);
     for topic in [
         &own.tiers[0].topic,
@@ -183,36 +184,36 @@ fn a_growth_waits_for_unread_records_and_after_it_old_versions_of_keys_in_values
     ] {
         grow(Kafka::shared(), topic.name.as_str(), 3);
     }
-    scene.worker_says("is new, and other tasks have its keys", 1);
+    scene.run_until_logged("is new, and other tasks have its keys", 1);
     scene.send(&["5", "7"]);
-    scene.tells(&[], 0, " 0 copied");
-    scene.work_to("7");
+    scene.assert_grow(&[], 0, " 0 copied");
+    scene.run_until_version("7");
     assert_eq!(scene.outputs("5"), 0);
     Kafka::shared().produce(own.tiers[0].topic.name.as_str(), Some(1), &[(None, None)]);
-    scene.tells(&[], 2, "records wait: `1` in");
+    scene.assert_grow(&[], 2, "records wait: `1` in");
     scene.partitioner[0] = "java";
-    scene.tells(&[], 2, "would not have chosen");
+    scene.assert_grow(&[], 2, "would not have chosen");
 }
 
 #[test]
-fn a_new_partition_is_read_from_its_beginning_though_the_offsets_of_the_group_are_gone() {
+fn a_new_partition_is_read_from_the_beginning_even_without_group_offsets() {
     let (kafka, draft) = (Kafka::shared(), draft("guard = \"latest\""));
-    let mut scene = Growing::new(&draft, ["java", "murmur2_random"], 50);
+    let mut scene = Repartition::new(&draft, ["java", "murmur2_random"], 50);
     scene.send(&["1"]);
-    scene.work_to("1");
+    scene.run_until_version("1");
     scene.grow_source(4);
-    scene.tells(&[], 0, "4 partitions");
+    scene.assert_grow(&[], 0, "4 partitions");
     scene.send(&["2"]);
     delete_group(kafka, pipeline(&scene.topology));
     scene.text = draft.start("\"latest\"").text(kafka);
-    scene.work_to("2");
+    scene.run_until_version("2");
 }
 
 #[test]
-fn retries_of_keys_that_stay_are_in_the_way_of_no_growth() {
+fn retries_of_keys_that_do_not_move_do_not_block_a_repartition() {
     let (kafka, scene) = (
         Kafka::shared(),
-        Growing::new(
+        Repartition::new(
             &draft("guard = \"latest\""),
             ["librdkafka", "consistent_random"],
             0,
@@ -226,9 +227,9 @@ fn retries_of_keys_that_stay_are_in_the_way_of_no_growth() {
         )
     };
     scene.grow_source(4);
-    // By their CRC-32 on partitions 0 and 2 of four.
+    // CRC-32 maps these keys to partitions 0 and 2 of 4.
     waits(b"d");
-    scene.tells(&["--dry-run"], 1, "nothing is written");
+    scene.assert_grow(&["--dry-run"], 1, "nothing is written");
     waits(b"e");
-    scene.tells(&["--dry-run"], 2, "records wait: `1` in");
+    scene.assert_grow(&["--dry-run"], 2, "records wait: `1` in");
 }

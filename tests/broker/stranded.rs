@@ -1,16 +1,18 @@
-//! Clients that were told of a cluster without brokers find it again.
+//! Clients reconnect after receiving metadata that lists no brokers.
 
 use crate::process::eventually;
 use crate::proxy::{Fault, Proxy};
 use crate::scene::{Plan, Scene};
 
-/// Of source, lanes, lookup, lag and transactions, so many at least ask for metadata by themselves.
+/// At least this many clients (source, lanes, lookup, lag and transactions) request metadata on
+/// their own.
 const CLIENTS: usize = 5;
 
 #[test]
-fn a_worker_goes_on_behind_metadata_without_brokers() {
+fn a_worker_recovers_from_metadata_without_brokers() {
     let proxy = Proxy::shared();
-    // Without its own recovery the client is always left as a race leaves it now and then.
+    // Disabling librdkafka's own recovery always strands the client. Otherwise only a rare race
+    // does.
     let mut scene = Scene::on(&proxy.kafka, |draft| {
         draft
             .tiers(&["300ms"])
@@ -21,7 +23,7 @@ fn a_worker_goes_on_behind_metadata_without_brokers() {
     scene.send(100, Plan::mixed);
     scene.drain();
     let faulted = proxy.fault(&scene.pipeline.group, Fault::NoBrokers);
-    eventually("clients are told that there is no broker", || {
+    eventually("the clients receive metadata without brokers", || {
         faulted.met() >= CLIENTS
     });
     drop(faulted);

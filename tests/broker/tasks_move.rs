@@ -1,4 +1,4 @@
-//! Tasks move between processes with the group, and records keep having one fate.
+//! Rebalances move tasks between processes, and every record still has exactly one fate.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -70,7 +70,7 @@ fn output_keys(kafka: &Kafka, output: &str) -> Vec<String> {
     keys
 }
 
-fn by(kafka: &Kafka, output: &str, instance: &str) -> usize {
+fn outputs_by(kafka: &Kafka, output: &str, instance: &str) -> usize {
     kafka
         .read(output)
         .iter()
@@ -92,17 +92,17 @@ fn tasks_go_to_a_second_process_and_come_back_when_it_leaves() {
     write(kafka, source, &mut keys, 200);
     let first = start(&topology, "first");
     eventually("the first handles everything", || {
-        by(kafka, output, "first") == 200
+        outputs_by(kafka, output, "first") == 200
     });
 
     let second = start(&topology, "second");
     eventually("the second handles its share", || {
         write(kafka, source, &mut keys, 40);
-        by(kafka, output, "second") > 0
+        outputs_by(kafka, output, "second") > 0
     });
     assert_eq!(members(kafka, &pipeline.group).len(), 2);
-    second.end().expect("a clean end");
-    eventually("the second is gone", || {
+    second.end().expect("a graceful shutdown");
+    eventually("the second process has left the group", || {
         members(kafka, &pipeline.group).len() == 1
     });
 
@@ -111,11 +111,11 @@ fn tasks_go_to_a_second_process_and_come_back_when_it_leaves() {
     eventually("the first handles the rest", || {
         kafka.read(output).len() >= keys.len()
     });
-    first.end().expect("a clean end");
+    first.end().expect("a graceful shutdown");
     assert_eq!(output_keys(kafka, output), keys);
 }
 
-/// Never answers the first delivery, and counts all.
+/// Counts deliveries and never completes the first.
 struct Stuck(Arc<AtomicUsize>);
 
 impl Handler for Stuck {
@@ -128,7 +128,7 @@ impl Handler for Stuck {
 }
 
 #[test]
-fn a_member_that_was_expelled_drops_its_tasks_and_begins_anew() {
+fn an_expelled_member_drops_its_tasks_and_rejoins() {
     let kafka = Kafka::shared();
     let topology = topology(kafka);
     let pipeline = topology.pipelines.first().unwrap();
@@ -156,6 +156,6 @@ fn a_member_that_was_expelled_drops_its_tasks_and_begins_anew() {
     eventually("everything is handled", || {
         kafka.read(output).len() >= keys.len()
     });
-    process.end().expect("a clean end");
+    process.end().expect("a graceful shutdown");
     assert_eq!(output_keys(kafka, output), keys);
 }

@@ -1,4 +1,4 @@
-//! A tier that is taken out of the topology, or comes into it, while records wait.
+//! Tiers that are removed from or added to the topology while records wait.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use crate::topology::Draft;
 
 const RECORDS: usize = 40;
 
-/// The topology as another version of its file says, on the topics of the first.
-fn version(draft: &Draft, kafka: &Kafka) -> Topology {
+/// Compiles a changed topology without creating its topics.
+fn compile(draft: &Draft, kafka: &Kafka) -> Topology {
     Topology::compile(&draft.text(kafka), "test.toml", &Environment)
-        .unwrap_or_else(|told| panic!("{told}"))
+        .unwrap_or_else(|diagnostics| panic!("{diagnostics}"))
 }
 
 fn output(topology: &Topology) -> &str {
@@ -32,16 +32,18 @@ fn send(kafka: &Kafka, topology: &Topology, prefix: &str) {
     kafka.produce(topology.pipelines[0].source.as_str(), None, &records);
 }
 
-/// Runs until every record that was sent waits in the first tier, then ends in order.
-fn let_them_wait(kafka: &Kafka, topology: &Topology) {
+/// Runs until every produced record is in the first tier, then shuts down gracefully.
+fn fill_first_tier(kafka: &Kafka, topology: &Topology) {
     let tier = topology.pipelines[0].tiers[0].topic.name.as_str();
     let process = Process::start(topology, "a");
-    eventually("all wait", || kafka.read(tier).len() == RECORDS);
-    process.end().expect("a clean end");
+    eventually("all records are in the tier", || {
+        kafka.read(tier).len() == RECORDS
+    });
+    process.end().expect("a graceful shutdown");
     assert!(kafka.read(output(topology)).is_empty(), "none is due yet");
 }
 
-/// When each record of a tier is due, by its value.
+/// The value and due time of each record in a tier.
 fn due(kafka: &Kafka, tier: &str) -> Vec<(Option<Vec<u8>>, i64)> {
     kafka
         .read(tier)
@@ -50,8 +52,8 @@ fn due(kafka: &Kafka, tier: &str) -> Vec<(Option<Vec<u8>>, i64)> {
         .collect()
 }
 
-/// Waits for every record in the output: each once, none before it was due.
-fn all_come_out(kafka: &Kafka, topology: &Topology, due: &[(Option<Vec<u8>>, i64)]) {
+/// Waits for all outputs, and asserts that each occurs once and not before its due time.
+fn assert_all_delivered(kafka: &Kafka, topology: &Topology, due: &[(Option<Vec<u8>>, i64)]) {
     eventually("every record is delivered", || {
         kafka.read(output(topology)).len() >= RECORDS
     });
@@ -63,7 +65,7 @@ fn all_come_out(kafka: &Kafka, topology: &Topology, due: &[(Option<Vec<u8>>, i64
             .filter(|output| output.value == *value)
             .collect::<Vec<_>>()
         else {
-            panic!("{value:?} comes out once")
+            panic!("{value:?} must have exactly one output")
         };
         assert!(output.timestamp.unwrap() >= *due, "{value:?} is early");
     }
@@ -76,7 +78,7 @@ fn plan(draft: &Draft, kafka: &Kafka) -> String {
 }
 
 #[test]
-fn what_waits_in_a_tier_that_was_taken_out_is_delivered_when_due_and_nothing_new_waits_there() {
+fn a_removed_tier_is_drained_when_due_and_gets_no_new_records() {
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 2)
         .tiers(&["6s", "10m"])
@@ -85,29 +87,29 @@ fn what_waits_in_a_tier_that_was_taken_out_is_delivered_when_due_and_nothing_new
     let before = draft.made(kafka);
     let tier = before.pipelines[0].tiers[0].topic.name.clone();
     send(kafka, &before, "old");
-    let_them_wait(kafka, &before);
+    fill_first_tier(kafka, &before);
     let due = due(kafka, tier.as_str());
 
     let draft = draft.tiers(&["10m"]);
-    let after = version(&draft, kafka);
+    let after = compile(&draft, kafka);
     let planned = plan(&draft, kafka);
     assert!(planned.contains(&format!("drain   {tier}")), "{planned}");
     assert!(planned.contains("records wait"), "{planned}");
     let process = Process::start(&after, "a");
     send(kafka, &after, "new");
-    all_come_out(kafka, &after, &due);
-    eventually("the new wait in the tier that is left", || {
+    assert_all_delivered(kafka, &after, &due);
+    eventually("the new records wait in the remaining tier", || {
         kafka
             .read(after.pipelines[0].tiers[0].topic.name.as_str())
             .len()
             == RECORDS
     });
-    process.end().expect("a clean end");
+    process.end().expect("a graceful shutdown");
 
     assert_eq!(
         kafka.read(tier.as_str()).len(),
         RECORDS,
-        "nothing is written to it"
+        "nothing is written to the removed tier"
     );
     assert!(
         kafka
@@ -117,7 +119,7 @@ fn what_waits_in_a_tier_that_was_taken_out_is_delivered_when_due_and_nothing_new
 }
 
 #[test]
-fn what_waits_in_a_tier_is_delivered_when_due_under_a_topology_that_has_a_further_one() {
+fn waiting_records_are_delivered_when_due_after_a_tier_is_added() {
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 2)
         .tiers(&["6s"])
@@ -125,11 +127,11 @@ fn what_waits_in_a_tier_is_delivered_when_due_under_a_topology_that_has_a_furthe
     let before = draft.made(kafka);
     let tier = before.pipelines[0].tiers[0].topic.name.clone();
     send(kafka, &before, "old");
-    let_them_wait(kafka, &before);
+    fill_first_tier(kafka, &before);
     let due = due(kafka, tier.as_str());
 
     let draft = draft.tiers(&["1s", "6s"]);
-    let after = version(&draft, kafka);
+    let after = compile(&draft, kafka);
     let refused = Process::start(&after, "a")
         .wait()
         .expect_err("the tier's topic is missing")
@@ -140,12 +142,12 @@ fn what_waits_in_a_tier_is_delivered_when_due_under_a_topology_that_has_a_furthe
     );
     draft.apply(kafka);
     let process = Process::start(&after, "a");
-    all_come_out(kafka, &after, &due);
-    process.end().expect("a clean end");
+    assert_all_delivered(kafka, &after, &due);
+    process.end().expect("a graceful shutdown");
 }
 
 #[test]
-fn a_tier_that_was_taken_out_can_be_deleted_once_it_is_empty() {
+fn a_removed_tier_can_be_deleted_once_it_is_empty() {
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 2)
         .tiers(&["1s", "10m"])
@@ -157,17 +159,18 @@ fn a_tier_that_was_taken_out_can_be_deleted_once_it_is_empty() {
 
     kafka.delete(tier.as_str());
 
-    let after = version(&draft, kafka);
+    let after = compile(&draft, kafka);
     let process = Process::start(&after, "a");
     send(kafka, &after, "good");
-    all_come_out(kafka, &after, &[]);
-    process.end().expect("a clean end");
+    assert_all_delivered(kafka, &after, &[]);
+    process.end().expect("a graceful shutdown");
     assert!(!plan(&draft, kafka).contains("drain"));
 }
 
-/// A topology whose tasks have all their offsets in nearly every transaction.
-fn soon_idle(draft: &Draft, kafka: &Kafka) -> Topology {
-    let mut topology = version(draft, kafka);
+/// A topology with a short recommit interval, so that nearly every transaction commits all offsets
+/// of a task.
+fn with_short_recommit(draft: &Draft, kafka: &Kafka) -> Topology {
+    let mut topology = compile(draft, kafka);
     topology.pipelines[0].policy.flow.recommit = Duration::from_secs(4);
     topology
 }
@@ -175,7 +178,7 @@ fn soon_idle(draft: &Draft, kafka: &Kafka) -> Topology {
 fn send_and_wait(kafka: &Kafka, topology: &Topology, prefix: &str) {
     let before = kafka.read(output(topology)).len();
     send(kafka, topology, prefix);
-    eventually("what was sent comes out", || {
+    eventually("the produced records have outputs", || {
         kafka.read(output(topology)).len() >= before + RECORDS
     });
     assert_eq!(
@@ -185,8 +188,9 @@ fn send_and_wait(kafka: &Kafka, topology: &Topology, prefix: &str) {
     );
 }
 
-/// Works for longer than offsets are taken for fresh and changes of topics go unseen.
-fn go_on(kafka: &Kafka, topology: &Topology, rounds: &str) {
+/// Keeps handling records for longer than the recommit interval and the time it takes to notice a
+/// topic change.
+fn keep_working(kafka: &Kafka, topology: &Topology, rounds: &str) {
     let last = || {
         kafka
             .read(output(topology))
@@ -203,19 +207,19 @@ fn go_on(kafka: &Kafka, topology: &Topology, rounds: &str) {
     }
 }
 
-/// Two processes work, `topic` is deleted, and one of them takes over what the other had.
-fn goes_on_without(kafka: &Kafka, topology: &Topology, topic: &str) -> Process {
+/// Starts two processes, deletes `topic`, and stops one process so that the other gets its tasks.
+fn run_with_deleted_topic(kafka: &Kafka, topology: &Topology, topic: &str) -> Process {
     let (a, b) = (Process::start(topology, "a"), Process::start(topology, "b"));
     send_and_wait(kafka, topology, "first");
     kafka.delete(topic);
-    go_on(kafka, topology, "gone");
-    b.end().expect("a clean end");
+    keep_working(kafka, topology, "gone");
+    b.end().expect("a graceful shutdown");
     send_and_wait(kafka, topology, "taken-over");
     a
 }
 
 #[test]
-fn a_tier_that_was_taken_out_can_be_deleted_under_processes_that_drain_it() {
+fn a_removed_tier_can_be_deleted_while_processes_drain_it() {
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 2)
         .tiers(&["1s", "10m"])
@@ -223,19 +227,19 @@ fn a_tier_that_was_taken_out_can_be_deleted_under_processes_that_drain_it() {
     let before = draft.made(kafka);
     let tier = before.pipelines[0].tiers[0].topic.name.clone();
     let draft = draft.tiers(&["10m"]);
-    let process = goes_on_without(kafka, &soon_idle(&draft, kafka), tier.as_str());
-    process.end().expect("a clean end");
+    let process = run_with_deleted_topic(kafka, &with_short_recommit(&draft, kafka), tier.as_str());
+    process.end().expect("a graceful shutdown");
 }
 
 #[test]
-fn tasks_go_on_without_their_control_topic_and_when_it_is_back() {
+fn tasks_continue_while_their_control_topic_is_deleted_and_recreated() {
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 2);
     draft.made(kafka);
-    let topology = soon_idle(&draft, kafka);
+    let topology = with_short_recommit(&draft, kafka);
     let control = topology.pipelines[0].policy.control.clone();
-    let process = goes_on_without(kafka, &topology, control.as_str());
+    let process = run_with_deleted_topic(kafka, &topology, control.as_str());
     draft.apply(kafka);
-    go_on(kafka, &topology, "back");
-    process.end().expect("a clean end");
+    keep_working(kafka, &topology, "back");
+    process.end().expect("a graceful shutdown");
 }

@@ -1,4 +1,5 @@
-//! A trace follows its record to the handler, through tiers and processes, into the output, the collector and the log.
+//! A record's trace context reaches the handler, the output, the collector and the log, across
+//! tiers and processes.
 
 use std::future::ready;
 
@@ -64,13 +65,13 @@ fn spans_link_to_the_record_and_to_the_attempt_of_another_process_and_copies_kee
             .count()
     };
     eventually(
-        "those of an aborted transaction are not taken for them",
+        "every first attempt has a span, including those of aborted transactions",
         || spans(&collector).len() >= first_attempts(),
     );
     first.kill();
     let second = run("second");
     let output = draft.output_topic();
-    eventually("both end", || {
+    eventually("both records have a fate", || {
         kafka.read(&output).len() + kafka.read(dead).len() == 2 && spans(&collector).len() >= 4
     });
     assert!(second.end().success());
@@ -90,9 +91,9 @@ fn spans_link_to_the_record_and_to_the_attempt_of_another_process_and_copies_kee
         [&failed, &done].map(|span| attribute(&span.attributes, "error.type")),
         ["http-503", ""]
     );
-    assert!(was_told(&handler, &failed) && was_told(&handler, &done));
+    assert!(handler_received(&handler, &failed) && handler_received(&handler, &done));
     assert_eq!(
-        foreign(&kafka.read(&output)[0]),
+        user_headers(&kafka.read(&output)[0]),
         [("traceparent", &*id(&done)), ("tracestate", "a=1")]
     );
 
@@ -103,8 +104,13 @@ fn spans_link_to_the_record_and_to_the_attempt_of_another_process_and_copies_kee
         (vec![id(&root)], &root.trace_id)
     );
 
-    assert!(kafka.read(tier).iter().any(|copy| foreign(copy) == TRACED));
-    assert_eq!(foreign(&kafka.read(dead)[0]), MALFORMED);
+    assert!(
+        kafka
+            .read(tier)
+            .iter()
+            .any(|copy| user_headers(copy) == TRACED)
+    );
+    assert_eq!(user_headers(&kafka.read(dead)[0]), MALFORMED);
     for export in collector.seen() {
         assert_eq!(export.header("authorization"), Some("a%20b"));
         assert_eq!(
@@ -118,7 +124,7 @@ fn spans_link_to_the_record_and_to_the_attempt_of_another_process_and_copies_kee
     }
 }
 
-/// First attempts fail, and the first process never ends a second one.
+/// First attempts fail. Second attempts from the first process never complete.
 fn reply(seen: &Seen) -> Reply {
     match (seen.header("redrive-attempt"), seen.header("x-process")) {
         (Some("2"), Some("first")) => Reply::SendAndHang(Vec::new()),
@@ -155,22 +161,22 @@ fn a_verification_has_a_span_that_links_to_the_execution_in_doubt() {
         &[("OTEL_SERVICE_NAME", "till")],
     );
     let applied = |span: &Span| attribute(&span.attributes, "redrive.result") == "applied";
-    eventually("it is applied", || {
+    eventually("verify reports the call as applied", || {
         spans(&collector).iter().any(applied) && kafka.read(&draft.output_topic()).len() == 1
     });
 
-    let asked = span(&collector, "verify", "0", "2");
+    let verify_span = span(&collector, "verify", "0", "2");
     assert_eq!(
-        links(&asked),
+        links(&verify_span),
         [
             PARENT.to_owned(),
             id(&span(&collector, "process", "0", "1"))
         ]
     );
-    assert!(was_told(&handler, &asked));
+    assert!(handler_received(&handler, &verify_span));
     assert_eq!(
         kafka.read(&draft.output_topic())[0].text("traceparent"),
-        id(&asked)
+        id(&verify_span)
     );
     assert_eq!(
         attribute(
@@ -182,7 +188,7 @@ fn a_verification_has_a_span_that_links_to_the_execution_in_doubt() {
 }
 
 #[test]
-fn without_export_an_output_that_a_handler_has_built_gets_the_context_of_its_record() {
+fn without_export_a_handler_built_output_gets_the_trace_context_of_its_record() {
     struct Bare;
     impl Handler for Bare {
         async fn handle(&self, _: Delivery) -> Outcome {
@@ -201,41 +207,44 @@ fn without_export_an_output_that_a_handler_has_built_gets_the_context_of_its_rec
     eventually("an output", || kafka.read(&draft.output_topic()).len() == 1);
     process.end().unwrap();
     assert_eq!(
-        foreign(&kafka.read(&draft.output_topic())[0]),
+        user_headers(&kafka.read(&draft.output_topic())[0]),
         [("traceparent", PARENT), ("tracestate", "a=1")]
     );
 }
 
 #[test]
-fn the_log_follows_the_level_of_the_file_names_the_trace_and_tells_of_a_dead_collector() {
+fn the_log_level_is_reloaded_and_the_log_has_trace_ids_and_reports_an_unreachable_collector() {
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 1).fail("", None, "permanent");
     let dead = draft.made(kafka).pipelines.remove(0).dead_letter.name;
     let text = exporting(&draft, "http://127.0.0.1:1");
-    let (process, words) = Binary::heard_with(&text, 0, "info", &[("REDRIVE_LOG_FORMAT", "json")]);
+    let (process, captured) =
+        Binary::heard_with(&text, 0, "info", &[("REDRIVE_LOG_FORMAT", "json")]);
 
     for (round, log) in ["", "[log]\nlevel = 'debug'", ""].into_iter().enumerate() {
         if round > 0 {
             process.reload(&format!("{text}{log}"));
-            eventually("it is reloaded", || {
-                lines(&words, "topology file reloaded").len() == round
+            eventually("the topology is reloaded", || {
+                lines(&captured, "topology file reloaded").len() == round
             });
         }
         send(&draft, "a", &TRACED);
         eventually("a dead letter", || kafka.read(dead.as_str()).len() > round);
-        eventually("a warning", || !lines(&words, "spans are lost").is_empty());
+        eventually("a warning", || {
+            !lines(&captured, "spans are lost").is_empty()
+        });
     }
     assert!(process.end().success());
 
-    let failed = lines(&words, "execution failed");
+    let failed = lines(&captured, "execution failed");
     let origin = format!("{}/0/1", draft.source_topic());
     assert!(
         !failed.is_empty() && failed.iter().all(|line| line["origin"] == origin),
         "{failed:?}"
     );
     assert_eq!(failed[0]["trace_id"], PARENT[3..35]);
-    assert!(lines(&words, "needs a restart").is_empty());
-    let lost = lines(&words, "spans are lost");
+    assert!(lines(&captured, "needs a restart").is_empty());
+    let lost = lines(&captured, "spans are lost");
     assert!(
         lost[0]["detail"].as_str().unwrap().contains("refused"),
         "{lost:?}"
@@ -264,12 +273,12 @@ fn send(draft: &Draft, text: &str, headers: &[(&str, &str)]) {
     produce_raw(Kafka::shared(), &draft.source_topic(), 0, &record);
 }
 
-fn foreign(found: &Found) -> Vec<(&str, &str)> {
-    let foreign = found
+fn user_headers(found: &Found) -> Vec<(&str, &str)> {
+    let user_headers = found
         .headers
         .iter()
         .filter(|(name, _)| !name.starts_with("redrive-"));
-    foreign
+    user_headers
         .map(|(name, value)| {
             (
                 name.as_str(),
@@ -279,10 +288,10 @@ fn foreign(found: &Found) -> Vec<(&str, &str)> {
         .collect()
 }
 
-/// The whole lines of a log that have these words in their message. Every line must be JSON.
-fn lines(words: &Words, message: &str) -> Vec<Value> {
-    let said = words.said();
-    let whole = said
+/// The complete log lines whose message contains `message`. Every line must be JSON.
+fn lines(captured: &Words, message: &str) -> Vec<Value> {
+    let text = captured.said();
+    let whole = text
         .split_inclusive('\n')
         .filter(|line| line.ends_with('\n'));
     let lines = whole.map(|line| serde_json::from_str::<Value>(line).expect(line));
@@ -311,7 +320,7 @@ fn spans(collector: &Server) -> Vec<Span> {
         .collect()
 }
 
-/// The last one: after a transaction that is aborted there may be several.
+/// The last matching span. An aborted transaction can cause several.
 fn span(collector: &Server, operation: &str, offset: &str, attempt: &str) -> Span {
     let keys = [
         "messaging.operation.name",
@@ -327,7 +336,7 @@ fn span(collector: &Server, operation: &str, offset: &str, attempt: &str) -> Spa
         .expect("a span of that call")
 }
 
-/// Empty where there is none.
+/// The attribute's value, or an empty string if it is absent.
 fn attribute(attributes: &[KeyValue], key: &str) -> String {
     match attributes
         .iter()
@@ -340,7 +349,7 @@ fn attribute(attributes: &[KeyValue], key: &str) -> String {
     }
 }
 
-fn was_told(handler: &Server, span: &Span) -> bool {
+fn handler_received(handler: &Server, span: &Span) -> bool {
     handler
         .seen()
         .iter()

@@ -1,4 +1,4 @@
-//! What a process does when it cannot go on, and when it can again.
+//! How a process stops when it cannot continue, and how it recovers.
 
 use redrive::runtime::Ended;
 
@@ -38,7 +38,7 @@ fn a_process_without_its_topics_does_not_start_and_names_them() {
 }
 
 #[test]
-fn two_processes_with_one_identity_end_as_fatal_and_nothing_is_doubled() {
+fn two_processes_with_one_identity_exit_as_fatal_and_nothing_is_duplicated() {
     let kafka = Kafka::shared();
     let topology = Draft::new(kafka, 4).made(kafka);
     let pipeline = topology.pipelines.first().unwrap();
@@ -48,11 +48,12 @@ fn two_processes_with_one_identity_end_as_fatal_and_nothing_is_doubled() {
     );
     let mut keys = 0;
     let twins = ["same", "same"].map(|instance| Process::start(&topology, instance));
-    eventually("one gives up", || {
+    eventually("one process exits", || {
         write(kafka, source, &mut keys);
         twins.iter().any(Process::has_ended)
     });
-    // They fence each other by turns: the other may give up, too, or be alone in time.
+    // The processes fence each other in turn. The other one may also exit, or may survive once it
+    // is alone.
     let ends = twins.map(Process::end);
     let fatal = ends
         .into_iter()
@@ -62,12 +63,12 @@ fn two_processes_with_one_identity_end_as_fatal_and_nothing_is_doubled() {
 
     let process = Process::start(&topology, "same");
     eventually("everything is done", || kafka.read(output).len() >= keys);
-    process.end().expect("a clean end");
+    process.end().expect("a graceful shutdown");
     assert_eq!(kafka.read(output).len(), keys);
 }
 
 #[test]
-fn work_goes_on_when_the_broker_is_back() {
+fn processing_resumes_after_a_broker_restart() {
     let kafka = Kafka::start();
     let topology = Draft::new(&kafka, 4).made(&kafka);
     let pipeline = topology.pipelines.first().unwrap();
@@ -78,18 +79,22 @@ fn work_goes_on_when_the_broker_is_back() {
     let mut keys = 0;
     write(&kafka, source, &mut keys);
     let process = Process::start(&topology, "a");
-    eventually("the first are handled", || kafka.read(output).len() == keys);
+    eventually("the first records are handled", || {
+        kafka.read(output).len() == keys
+    });
 
     kafka.kill();
     kafka.restart();
     write(&kafka, source, &mut keys);
-    eventually("the rest are handled", || kafka.read(output).len() >= keys);
-    process.end().expect("a clean end");
+    eventually("the remaining records are handled", || {
+        kafka.read(output).len() >= keys
+    });
+    process.end().expect("a graceful shutdown");
     assert_eq!(kafka.read(output).len(), keys);
 }
 
 #[test]
-fn a_missing_dead_letter_topic_stops_its_tasks_until_it_is_back_and_nothing_is_skipped() {
+fn a_missing_dead_letter_topic_blocks_its_tasks_and_nothing_is_skipped() {
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 1).fail("dead", None, "permanent");
     let topology = draft.made(kafka);
@@ -109,18 +114,20 @@ fn a_missing_dead_letter_topic_stops_its_tasks_until_it_is_back_and_nothing_is_s
         Some(0),
         &[(Some(b"dead-2"), Some(b"")), (Some(b"good-3"), Some(b""))],
     );
-    eventually("the attempt to write it was aborted", || {
+    eventually("the transaction with the dead letter is aborted", || {
         kafka.read_uncommitted(output).len() > 1
     });
     assert_eq!(
         kafka.read(output).len(),
         1,
-        "nothing overtakes what cannot be written"
+        "no record overtakes the unwritten dead letter"
     );
 
     draft.apply(kafka);
     eventually("the dead letter is written", || kafka.read(dead).len() == 1);
-    eventually("the next goes on", || kafka.read(output).len() == 2);
-    process.end().expect("a clean end");
+    eventually("the next record is handled", || {
+        kafka.read(output).len() == 2
+    });
+    process.end().expect("a graceful shutdown");
     assert_eq!((kafka.read(dead).len(), kafka.read(output).len()), (1, 2));
 }

@@ -1,4 +1,5 @@
-//! Records that are deleted before they were read: counted exactly, once, and work goes on behind them.
+//! Records that are deleted before they are read are counted exactly once, and processing continues
+//! after them.
 
 use std::collections::BTreeSet;
 
@@ -17,17 +18,17 @@ use crate::scene::{Plan, Scene};
 use crate::support::Kafka;
 use crate::topology::Draft;
 
-/// Lets little be fetched at once, so that much of what is deleted was not.
+/// Uses small fetches, so that most deleted records have not been fetched.
 fn short_fetches(draft: Draft) -> Draft {
     draft
         .property("fetch.message.max.bytes", "10000")
         .property("batch.num.messages", "100")
 }
 
-/// What is told on `/metrics` of records lost in a lane, by partition.
+/// A lane's lost records by partition, from `/metrics`.
 fn lost(probes: &Probes, lane: &str) -> Vec<(i32, i64)> {
-    let said = probes.ask("/metrics").expect("an answer").text;
-    let lines = said.lines().filter(|line| {
+    let metrics = probes.ask("/metrics").expect("a response").text;
+    let lines = metrics.lines().filter(|line| {
         line.starts_with("redrive_lost_records_total{")
             && line.contains(&format!("lane=\"{lane}\""))
     });
@@ -60,22 +61,23 @@ fn offset_of(kafka: &Kafka, pipeline: &Pipeline, lane: Lane) -> i64 {
     committed(kafka, pipeline)[place].expect("an offset")
 }
 
-/// A process whose handler does not answer any more, with much of the source still unread; and all that the source holds.
-fn held(probes: &Probes) -> (Scene, Binary, Vec<Found>) {
+/// Starts a process whose handler stops responding while much of the source is unread. Also returns
+/// all source records.
+fn stalled_process(probes: &Probes) -> (Scene, Binary, Vec<Found>) {
     let mut scene = Scene::with(|draft| short_fetches(draft.listen(probes.address())));
     let process = scene.run(0);
-    // What was deleted before anybody stood there is nobody's loss.
+    // Commit an offset first: records deleted before the first commit do not count as lost.
     scene.send(400, |_| Plan::Succeeds);
     scene.drain();
     scene.handler.hold();
-    // In parts: a batch is fetched whole, however large it is.
+    // Produce in several batches, because a fetch returns a whole batch whatever its size.
     (0..12).for_each(|_| scene.send(1_000, |_| Plan::Succeeds));
     eventually("some are being handled", || scene.handler.unanswered() > 0);
     let all = scene.kafka.read(scene.pipeline.source.as_str());
     (scene, process, all)
 }
 
-/// The end of a partition, of which these are all records.
+/// The end offset of a partition, given all records of its topic.
 fn end_of(all: &[Found], partition: i32) -> i64 {
     i64::try_from(
         all.iter()
@@ -86,7 +88,7 @@ fn end_of(all: &[Found], partition: i32) -> i64 {
 }
 
 #[test]
-fn what_is_deleted_while_it_is_stopped_is_counted_once_by_lane() {
+fn records_deleted_while_stopped_are_counted_once_per_lane() {
     let kafka = Kafka::shared();
     let probes = Probes::somewhere();
     let draft = Draft::new(kafka, 1)
@@ -101,7 +103,9 @@ fn what_is_deleted_while_it_is_stopped_is_counted_once_by_lane() {
     );
     let process = Binary::run(&text, 0);
     write(kafka, pipeline, 0..100);
-    eventually("all wait", || kafka.read(tier).len() == 100);
+    eventually("all records are in the tier", || {
+        kafka.read(tier).len() == 100
+    });
     assert_eq!(process.end().code(), Some(0));
     assert!(outputs(kafka, pipeline).is_empty(), "none is due yet");
 
@@ -111,10 +115,10 @@ fn what_is_deleted_while_it_is_stopped_is_counted_once_by_lane() {
     delete_before(kafka, source, 0, 120);
     delete_before(kafka, tier, 0, waiting[60].offset);
     let process = Binary::run(&text, 0);
-    eventually("the rest are handled", || {
+    eventually("the remaining records are handled", || {
         outputs(kafka, pipeline).len() >= 70
     });
-    // Ends of transactions lie between the records of a tier, and are counted with them.
+    // Transaction markers occupy offsets in a tier and are included in the count.
     assert_eq!(lost(&probes, "source"), [(0, 20)]);
     assert_eq!(lost(&probes, "retry.10s"), [(0, waiting[60].offset - from)]);
     assert_eq!(process.end().code(), Some(0));
@@ -126,16 +130,16 @@ fn what_is_deleted_while_it_is_stopped_is_counted_once_by_lane() {
 }
 
 #[test]
-fn what_is_deleted_to_the_end_while_it_is_stopped_is_counted_once_though_nothing_comes_behind_it() {
+fn a_source_emptied_while_stopped_is_counted_once_without_a_later_record() {
     let kafka = Kafka::shared();
     let probes = Probes::somewhere();
-    // Without a tier: else a look at that commits the source along with it.
+    // No tier, because committing a tier's offset would also commit the source's.
     let draft = Draft::new(kafka, 1).listen(probes.address());
     let (topology, text) = (draft.made(kafka), draft.text(kafka));
     let pipeline = topology.pipelines.first().unwrap();
     let process = Binary::run(&text, 0);
     write(kafka, pipeline, 0..10);
-    eventually("the first are handled", || {
+    eventually("the first records are handled", || {
         outputs(kafka, pipeline).len() == 10
     });
     assert_eq!(process.end().code(), Some(0));
@@ -143,17 +147,19 @@ fn what_is_deleted_to_the_end_while_it_is_stopped_is_counted_once_though_nothing
     write(kafka, pipeline, 10..40);
     delete_before(kafka, pipeline.source.as_str(), 0, 40);
     let process = Binary::run(&text, 0);
-    eventually("it is counted", || {
+    eventually("the loss is counted", || {
         probes.are_good() && lost(&probes, "source") == [(0, 30)]
     });
-    eventually("the lane stands behind it", || {
+    eventually("the committed offset is past the deleted records", || {
         offset_of(kafka, pipeline, Lane::Source) == 40
     });
     process.kill();
     let process = Binary::run(&text, 0);
     write(kafka, pipeline, 40..41);
-    eventually("it goes on", || outputs(kafka, pipeline).contains(&40));
-    assert_eq!(lost(&probes, "source"), [], "it was counted before");
+    eventually("new records are handled", || {
+        outputs(kafka, pipeline).contains(&40)
+    });
+    assert_eq!(lost(&probes, "source"), [], "the loss is not counted again");
     assert_eq!(process.end().code(), Some(0));
 }
 
@@ -165,9 +171,9 @@ fn number(found: &Found) -> usize {
 }
 
 #[test]
-fn what_is_deleted_from_the_source_under_its_lanes_is_counted_by_partition() {
+fn source_records_deleted_while_running_are_counted_per_partition() {
     let probes = Probes::somewhere();
-    let (scene, process, all) = held(&probes);
+    let (scene, process, all) = stalled_process(&probes);
     let source = scene.pipeline.source.to_string();
     let partitions: BTreeSet<i32> = all.iter().map(|found| found.partition).collect();
     for partition in &partitions {
@@ -213,13 +219,13 @@ fn what_is_deleted_from_the_source_under_its_lanes_is_counted_by_partition() {
     assert_eq!(
         scene.kafka.read(scene.output()).len(),
         handled.len(),
-        "none twice"
+        "no record is duplicated"
     );
     assert_eq!(process.end().code(), Some(0));
 }
 
 #[test]
-fn what_is_deleted_from_a_tier_under_its_lane_is_counted() {
+fn tier_records_deleted_while_running_are_counted() {
     let kafka = Kafka::shared();
     let probes = Probes::somewhere();
     let draft = short_fetches(Draft::new(kafka, 1).listen(probes.address()));
@@ -229,12 +235,14 @@ fn what_is_deleted_from_a_tier_under_its_lane_is_counted() {
     let tier = pipeline.tiers[0].topic.name.as_str();
     write(kafka, pipeline, 0..2_000);
     let process = Binary::run(&text, 0);
-    eventually("all wait", || kafka.read(tier).len() == 2_000);
+    eventually("all records are in the tier", || {
+        kafka.read(tier).len() == 2_000
+    });
     let waiting = kafka.read(tier);
     let kept = waiting[1_900].offset;
     delete_before(kafka, tier, 0, kept);
     let last = number(&waiting[1_999]);
-    eventually("the last is handled", || {
+    eventually("the last record is handled", || {
         outputs(kafka, pipeline).contains(&last)
     });
     let handled = outputs(kafka, pipeline);
@@ -253,26 +261,27 @@ fn what_is_deleted_from_a_tier_under_its_lane_is_counted() {
     let [(0, count)] = lost(&probes, "retry.8s")[..] else {
         panic!("{:?}", lost(&probes, "retry.8s"))
     };
-    // Ends of transactions count, too; whether the one before the first record was passed already is a matter of time.
+    // Transaction markers count too. Whether the lane had passed the marker before the first lost
+    // record depends on timing.
     assert!(
         (kept - first..=kept - before).contains(&count),
         "{count} of {before}, {first} to {kept}"
     );
-    assert_eq!(handled.len() + gone.len(), 2_000, "none twice");
+    assert_eq!(handled.len() + gone.len(), 2_000, "no record is duplicated");
     assert_eq!(process.end().code(), Some(0));
 }
 
 #[test]
-fn what_is_deleted_to_the_end_of_the_source_is_committed_as_passed() {
+fn a_source_emptied_while_running_is_committed_at_its_end() {
     let probes = Probes::somewhere();
-    let (mut scene, process, all) = held(&probes);
+    let (mut scene, process, all) = stalled_process(&probes);
     let source = scene.pipeline.source.to_string();
     let partitions: BTreeSet<i32> = all.iter().map(|found| found.partition).collect();
     for partition in &partitions {
         delete_before(scene.kafka, &source, *partition, end_of(&all, *partition));
     }
     scene.handler.release();
-    eventually("every lane stands at the end", || {
+    eventually("every committed offset is at the end", || {
         let commits = readback::commits(
             scene.kafka.bootstrap(),
             &scene.pipeline.group,
@@ -286,17 +295,17 @@ fn what_is_deleted_to_the_end_of_the_source_is_committed_as_passed() {
             })
         })
     });
-    let told: i64 = lost(&probes, "source").iter().map(|(_, count)| count).sum();
+    let reported: i64 = lost(&probes, "source").iter().map(|(_, count)| count).sum();
     let handled = i64::try_from(scene.kafka.read(scene.output()).len()).unwrap();
-    assert_eq!((told > 0, told + handled), (true, 12_400));
+    assert_eq!((reported > 0, reported + handled), (true, 12_400));
     process.kill();
 
     let process = scene.run(0);
-    eventually("it works again", || probes.are_good());
+    eventually("the restarted process is ready", || probes.are_good());
     scene.send(40, |_| Plan::Succeeds);
-    eventually("it goes on", || {
+    eventually("new records are handled", || {
         scene.kafka.read(scene.output()).len() >= usize::try_from(handled).unwrap() + 40
     });
-    assert_eq!(lost(&probes, "source"), [], "it was counted before");
+    assert_eq!(lost(&probes, "source"), [], "the loss is not counted again");
     assert_eq!(process.end().code(), Some(0));
 }

@@ -1,4 +1,5 @@
-//! Two living processes with one instance number: exactly one says so and ends, and nothing is lost or doubled.
+//! Of two running processes with the same instance number, exactly one reports the conflict and
+//! exits. Nothing is lost or duplicated.
 
 use crate::binary::{Binary, Words};
 use crate::process::eventually;
@@ -6,24 +7,24 @@ use crate::scene::{Plan, Scene};
 use crate::size;
 use crate::topology::Draft;
 
-/// What is left of two processes that were under load.
-struct Parted {
+/// The state after one of the two processes has exited.
+struct Conflict {
     scene: Scene,
-    /// Whether the one that was there first is the one that ended.
+    /// Whether the process that started first is the one that exited.
     first_ended: bool,
-    words: String,
+    log: String,
     survivor: Binary,
 }
 
-/// Starts two processes with one number and waits, under load, until one of them has ended.
-fn parted(kind: impl FnOnce(Draft) -> Draft) -> Parted {
+/// Starts two processes with the same instance number and waits, under load, until one exits.
+fn start_duplicates(kind: impl FnOnce(Draft) -> Draft) -> Conflict {
     let mut scene = Scene::with(|draft| kind(draft.tiers(&["500ms"])));
-    let (mut first, first_words) = scene.run_heard(0);
+    let (mut first, first_log) = scene.run_heard(0);
     scene.send(size::records(2_000), Plan::mixed);
     scene.at_work("the first is settled", |scene| scene.transactions() > 12);
-    let (mut second, second_words) = scene.run_heard(0);
+    let (mut second, second_log) = scene.run_heard(0);
     let mut ends = Vec::new();
-    scene.at_work("one of the two ends", |_| {
+    scene.at_work("one of the two processes exits", |_| {
         ends = [(&mut first, true), (&mut second, false)]
             .into_iter()
             .filter_map(|(process, is_first)| Some((is_first, process.ended()?)))
@@ -31,99 +32,98 @@ fn parted(kind: impl FnOnce(Draft) -> Draft) -> Parted {
         !ends.is_empty()
     });
     let &[(first_ended, status)] = ends.as_slice() else {
-        panic!("both end: {} {}", first_words.said(), second_words.said());
+        panic!("both exited: {} {}", first_log.said(), second_log.said());
     };
-    let (survivor, words): (Binary, Words) = if first_ended {
-        (second, first_words)
+    let (survivor, log): (Binary, Words) = if first_ended {
+        (second, first_log)
     } else {
-        (first, second_words)
+        (first, second_log)
     };
-    assert_eq!(status.code(), Some(3), "{}", words.said());
-    Parted {
+    assert_eq!(status.code(), Some(3), "{}", log.said());
+    Conflict {
         scene,
         first_ended,
-        words: words.said(),
+        log: log.said(),
         survivor,
     }
 }
 
-/// The other one goes on with everything.
-fn goes_on(parted: Parted) {
-    let Parted {
+/// Asserts that the conflict was logged and that the survivor handles all records.
+fn assert_survivor_continues(conflict: Conflict) {
+    let Conflict {
         mut scene,
         mut survivor,
-        words,
+        log,
         ..
-    } = parted;
-    assert!(words.contains("another process"), "{words}");
+    } = conflict;
+    assert!(log.contains("another process"), "{log}");
     assert!(
-        words.contains("give each process an instance of its own"),
-        "{words}"
+        log.contains("give each process an instance of its own"),
+        "{log}"
     );
     scene.send(size::records(1_000), Plan::mixed);
     scene.drain();
-    eventually("one has everything", || scene.writers().len() == 1);
-    assert_eq!(survivor.ended(), None, "it goes on");
+    eventually("one process has all tasks", || scene.writers().len() == 1);
+    assert_eq!(survivor.ended(), None, "the survivor is still running");
     assert_eq!(survivor.end().code(), Some(0));
     let report = scene.audit();
     assert!(report.is_clean(), "{report}");
 }
 
 #[test]
-fn the_later_of_two_processes_with_one_number_ends_and_the_other_goes_on() {
+fn the_later_of_two_duplicate_instances_exits_and_the_other_continues() {
     for _ in 0..size::repetitions() {
-        let parted = parted(|draft| draft);
-        assert!(!parted.first_ended, "{}", parted.words);
-        goes_on(parted);
+        let conflict = start_duplicates(|draft| draft);
+        assert!(!conflict.first_ended, "{}", conflict.log);
+        assert_survivor_continues(conflict);
     }
 }
 
 #[test]
-fn the_earlier_of_two_static_members_ends_and_the_other_goes_on() {
-    let parted = parted(|draft| draft.workers("static-membership", "true"));
-    assert!(parted.first_ended, "{}", parted.words);
-    goes_on(parted);
+fn the_earlier_of_two_static_members_exits_and_the_other_continues() {
+    let conflict = start_duplicates(|draft| draft.workers("static-membership", "true"));
+    assert!(conflict.first_ended, "{}", conflict.log);
+    assert_survivor_continues(conflict);
 }
 
 #[test]
-fn with_the_protocol_consumer_the_later_of_two_ends_and_the_other_goes_on() {
-    let parted = parted(|draft| draft.protocol("consumer"));
-    assert!(!parted.first_ended, "{}", parted.words);
-    goes_on(parted);
+fn with_the_consumer_protocol_the_later_duplicate_exits() {
+    let conflict = start_duplicates(|draft| draft.protocol("consumer"));
+    assert!(!conflict.first_ended, "{}", conflict.log);
+    assert_survivor_continues(conflict);
 }
 
 #[test]
-fn with_the_protocol_consumer_the_later_of_two_static_members_ends_and_the_other_goes_on() {
-    let parted = parted(|draft| {
+fn with_the_consumer_protocol_the_later_static_duplicate_exits() {
+    let conflict = start_duplicates(|draft| {
         draft
             .protocol("consumer")
             .workers("static-membership", "true")
     });
-    assert!(!parted.first_ended, "{}", parted.words);
-    goes_on(parted);
+    assert!(!conflict.first_ended, "{}", conflict.log);
+    assert_survivor_continues(conflict);
 }
 
 #[test]
-fn a_later_process_that_is_started_again_and_again_never_ends_the_first_however_little_there_is_to_do()
- {
+fn a_repeatedly_restarted_duplicate_never_stops_a_nearly_idle_first_process() {
     let mut scene = Scene::with(|draft| draft.tiers(&["500ms"]));
-    let (mut first, words) = scene.run_heard(0);
+    let (mut first, log) = scene.run_heard(0);
     scene.at_work("the first is settled", |scene| scene.transactions() > 12);
     scene.drain();
-    for life in 1..=7 {
-        let (mut later, later_words) = scene.run_heard(0);
-        eventually("the later one ends", || {
-            // The next record comes when the one before it has its fate.
+    for start in 1..=7 {
+        let (mut later, later_log) = scene.run_heard(0);
+        eventually("the later process exits", || {
+            // Produce the next record only when the previous one has its fate.
             if scene.is_drained() {
                 scene.send(1, |_| Plan::Succeeds);
             }
-            assert_eq!(first.ended(), None, "life {life}: {}", words.said());
+            assert_eq!(first.ended(), None, "start {start}: {}", log.said());
             later.ended().is_some()
         });
         assert!(
-            later_words.said().contains("another process"),
+            later_log.said().contains("another process"),
             "{}",
-            later_words.said()
+            later_log.said()
         );
     }
     scene.drain();

@@ -1,4 +1,5 @@
-//! What a process does that lacks a right: it stops what needs it, visibly, skips nothing, and goes on once it is granted.
+//! A process that lacks an ACL blocks the affected work and reports it. It skips nothing, and
+//! resumes once the ACL is granted.
 
 use std::sync::OnceLock;
 
@@ -10,16 +11,16 @@ use crate::scene::{Plan, Scene};
 use crate::support::Kafka;
 use crate::topology::Draft;
 
-/// A broker that asks for rights.
+/// A broker that enforces ACLs.
 pub(crate) fn strict() -> &'static Kafka {
     static STRICT: OnceLock<&Kafka> = OnceLock::new();
     STRICT.get_or_init(|| Kafka::leaked(&RULES))
 }
 
-/// What has ever kept tasks from going on.
-fn blamed(probes: &Probes) -> Vec<String> {
-    let counted = probes.ask("/metrics").unwrap().text;
-    let seconds = counted.lines().filter_map(|line| {
+/// Every cause for which blocked time has been counted.
+fn blocked_by(probes: &Probes) -> Vec<String> {
+    let metrics = probes.ask("/metrics").unwrap().text;
+    let seconds = metrics.lines().filter_map(|line| {
         let (labels, seconds) = line
             .strip_prefix("redrive_blocked_seconds_total{")?
             .split_once("} ")?;
@@ -30,8 +31,9 @@ fn blamed(probes: &Probes) -> Vec<String> {
     seconds.collect()
 }
 
-/// What cannot be written is named by `/ready` and the task waits; once it may be written again, everything has its fate.
-fn denied_write(word: &str, plan: Plan, topic: impl Fn(&Scene) -> String) {
+/// Denies writes to a topic. `/ready` must name it and the task must wait. Once writes are allowed,
+/// every record must get its fate.
+fn denied_write(role: &str, plan: Plan, topic: impl Fn(&Scene) -> String) {
     let probes = Probes::somewhere();
     let mut scene = Scene::on(strict(), |draft| {
         draft.tiers(&["300ms"]).listen(probes.address())
@@ -41,11 +43,11 @@ fn denied_write(word: &str, plan: Plan, topic: impl Fn(&Scene) -> String) {
     scene.drain();
     let topic = topic(&scene);
     take(scene.kafka, Right::WriteTopic, &topic);
-    // Behind each of them come others of its partition.
+    // Each of these records is followed by others in its partition.
     scene.send(40, |_| plan);
     scene.send(200, Plan::mixed);
-    let waits = format!("has tasks that wait: `{word}` cannot be written");
-    eventually("it says what its tasks wait for", || {
+    let waits = format!("has tasks that wait: `{role}` cannot be written");
+    eventually("/ready names the topic", || {
         probes.says("/ready", 200, &waits)
     });
     assert!(!scene.is_drained(), "nothing is skipped");
@@ -53,41 +55,44 @@ fn denied_write(word: &str, plan: Plan, topic: impl Fn(&Scene) -> String) {
 
     give_back(scene.kafka, Right::WriteTopic, &topic);
     scene.drain();
-    eventually("nothing waits", || {
-        probes.ask("/ready").is_some_and(|said| said.text == "ok\n")
+    eventually("no task is blocked", || {
+        probes
+            .ask("/ready")
+            .is_some_and(|response| response.text == "ok\n")
     });
-    assert_eq!(blamed(&probes), [word], "no other topic is at fault");
+    assert_eq!(blocked_by(&probes), [role], "no other topic is blamed");
     assert_eq!(process.end().code(), Some(0));
     let report = scene.audit();
     assert!(report.is_clean(), "{report}");
 }
 
 #[test]
-fn an_output_that_may_not_be_written_stops_its_tasks_until_it_may() {
+fn a_denied_output_write_blocks_its_tasks_until_granted() {
     denied_write("output", Plan::Succeeds, |scene| scene.output().to_owned());
 }
 
 #[test]
-fn a_tier_that_may_not_be_written_stops_its_tasks_until_it_may() {
+fn a_denied_tier_write_blocks_its_tasks_until_granted() {
     denied_write("tier", Plan::FailsOnce, |scene| scene.tier().to_owned());
 }
 
 #[test]
-fn a_dead_letter_topic_that_may_not_be_written_stops_its_tasks_until_it_may() {
+fn a_denied_dead_letter_write_blocks_its_tasks_until_granted() {
     denied_write("dlq", Plan::FailsForEver, |scene| {
         scene.dead_letters().to_owned()
     });
 }
 
-/// When a right is taken away.
+/// When an ACL is revoked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum When {
     BeforeStart,
-    AtWork,
+    WhileRunning,
 }
 
-/// What may not be read, or joined, is told, nothing ends, and once it may be everything has its fate.
-fn denied_read(when: When, right: Right, told: &str, name: impl Fn(&Scene) -> String) {
+/// Denies reading a topic or joining the group. The process must log that and keep running. Once
+/// access is allowed, every record must get its fate.
+fn denied_read(when: When, right: Right, message: &str, name: impl Fn(&Scene) -> String) {
     let probes = Probes::somewhere();
     let mut scene = Scene::on(strict(), |draft| {
         draft.tiers(&["300ms"]).listen(probes.address())
@@ -96,47 +101,49 @@ fn denied_read(when: When, right: Right, told: &str, name: impl Fn(&Scene) -> St
     if when == When::BeforeStart {
         take(scene.kafka, right, &name);
     }
-    let (mut process, words) = scene.run_heard(0);
-    if when == When::AtWork {
+    let (mut process, log) = scene.run_heard(0);
+    if when == When::WhileRunning {
         scene.send(200, Plan::mixed);
         scene.drain();
         take(scene.kafka, right, &name);
     }
     scene.send(200, Plan::mixed);
-    eventually("it says what it may not do", || words.said().contains(told));
+    eventually("the log reports the denial", || {
+        log.said().contains(message)
+    });
     assert!(!scene.is_drained());
     assert!(process.runs());
     assert!(probes.says("/live", 200, ""));
 
     give_back(scene.kafka, right, &name);
     scene.drain();
-    assert_eq!(process.end().code(), Some(0), "{}", words.said());
+    assert_eq!(process.end().code(), Some(0), "{}", log.said());
     let report = scene.audit();
     assert!(report.is_clean(), "{report}");
 }
 
-/// What the reader of a topic says, or who asks to be in the group.
+/// Logged when reading a topic or joining the group is denied.
 const REFUSED: &str = "the brokers refuse access";
-/// What whoever commits says.
+/// Logged when an offset commit is denied.
 const NOT_COMMITTED: &str = "Topic authorization failed";
 
 #[test]
-fn a_source_that_may_not_be_read_any_more_is_told_and_read_once_it_may() {
-    denied_read(When::AtWork, Right::ReadTopic, REFUSED, |scene| {
+fn a_revoked_source_read_is_logged_and_resumes_once_granted() {
+    denied_read(When::WhileRunning, Right::ReadTopic, REFUSED, |scene| {
         scene.pipeline.source.to_string()
     });
 }
 
 #[test]
-fn a_tier_that_may_not_be_read_any_more_is_told_and_read_once_it_may() {
-    denied_read(When::AtWork, Right::ReadTopic, REFUSED, |scene| {
+fn a_revoked_tier_read_is_logged_and_resumes_once_granted() {
+    denied_read(When::WhileRunning, Right::ReadTopic, REFUSED, |scene| {
         scene.tier().to_owned()
     });
 }
 
-/// Where a task begins is committed before anything is read, and that needs the same right.
+/// A task commits its start offsets before it reads, and the commit needs the same ACL.
 #[test]
-fn a_source_that_may_not_be_read_from_the_start_is_told_and_read_once_it_may() {
+fn a_source_read_denied_at_startup_is_logged_and_starts_once_granted() {
     denied_read(
         When::BeforeStart,
         Right::ReadTopic,
@@ -146,42 +153,42 @@ fn a_source_that_may_not_be_read_from_the_start_is_told_and_read_once_it_may() {
 }
 
 #[test]
-fn a_group_that_may_not_be_joined_is_told_and_joined_once_it_may() {
+fn a_denied_group_join_is_logged_and_succeeds_once_granted() {
     denied_read(When::BeforeStart, Right::JoinGroup, REFUSED, |scene| {
         scene.pipeline.group.clone()
     });
 }
 
 #[test]
-fn a_transactional_id_that_may_not_be_used_ends_the_process_as_fatal_and_is_named() {
+fn a_denied_transactional_id_is_fatal_and_named_in_the_error() {
     let draft = Draft::new(strict(), 1);
     let topology = draft.made(strict());
     let id = format!("test.{}.0.0.0", topology.pipelines.first().unwrap().name);
     take(strict(), Right::UseTransactionalId, &id);
-    let (code, words) = Binary::fails(&draft.text(strict()));
-    assert_eq!(code, Some(3), "{words}");
+    let (code, log) = Binary::fails(&draft.text(strict()));
+    assert_eq!(code, Some(3), "{log}");
     assert!(
-        words.contains(&format!("the transactional id `{id}` cannot be used")),
-        "{words}"
+        log.contains(&format!("the transactional id `{id}` cannot be used")),
+        "{log}"
     );
     assert!(
-        words.contains("hint: it needs WRITE and DESCRIBE on transactional ids"),
-        "{words}"
+        log.contains("hint: it needs WRITE and DESCRIBE on transactional ids"),
+        "{log}"
     );
 }
 
 #[test]
-fn a_transactional_id_that_may_no_more_be_used_ends_the_process_as_fatal_and_nothing_is_lost() {
+fn a_revoked_transactional_id_is_fatal_and_nothing_is_lost() {
     let mut scene = Scene::on(strict(), |draft| draft.tiers(&["300ms"]));
-    let (mut process, words) = scene.run_heard(0);
+    let (mut process, log) = scene.run_heard(0);
     scene.send(200, Plan::mixed);
     scene.drain();
     let ids = [0, 1].map(|slot| format!("test.{}.0.0.{slot}", scene.pipeline.name));
     ids.iter()
         .for_each(|id| take(scene.kafka, Right::UseTransactionalId, id));
     scene.send(200, Plan::mixed);
-    assert_eq!(process.wait().code(), Some(3), "{}", words.said());
-    assert!(words.said().contains("cannot be used"), "{}", words.said());
+    assert_eq!(process.wait().code(), Some(3), "{}", log.said());
+    assert!(log.said().contains("cannot be used"), "{}", log.said());
 
     ids.iter()
         .for_each(|id| give_back(scene.kafka, Right::UseTransactionalId, id));

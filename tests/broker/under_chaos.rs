@@ -1,5 +1,6 @@
-//! Chaos on three nodes of Kafka: whatever is killed, stopped or restarted, every record has one fate; and where offsets are
-//! committed apart from the transaction, it does not, on the same schedule.
+//! Chaos tests on a three-node cluster. Every record has one fate, whatever is killed, frozen or
+//! restarted. On the same schedule, a worker that commits offsets outside the transaction
+//! duplicates records.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use std::sync::Arc;
 use crate::chaos::{Done, Outcome, Round, Size, Subject};
 use crate::cluster::Cluster;
 
-/// Determines which fault comes when.
+/// Determines the fault schedule.
 const SEED: u64 = 4;
 
 fn size(records: usize, kills: usize) -> Size {
@@ -46,7 +47,7 @@ fn play(subject: &Subject, size: Size) -> Outcome {
 }
 
 #[test]
-fn six_processes_and_a_node_are_killed_and_nothing_is_lost_doubled_or_early() {
+fn six_process_kills_and_a_node_kill_leave_nothing_lost_duplicated_or_early() {
     let records = 30_000;
     let faults = Size {
         freezes: 1,
@@ -75,19 +76,19 @@ fn six_processes_and_a_node_are_killed_and_nothing_is_lost_doubled_or_early() {
     );
     assert!(
         outcome.books.repeated > 0,
-        "what was under way at a kill is done again"
+        "calls in flight at a kill are repeated"
     );
 }
 
 #[test]
-fn offsets_committed_apart_from_the_transaction_double_records_and_the_ledger_sees_it() {
+fn the_ledger_detects_duplicates_from_offsets_committed_outside_the_transaction() {
     let outcome = play(&Subject::Naive { soak: soak() }, size(8_000, 6));
 
     assert_eq!(outcome.done.kills, 6);
     assert!(outcome.books.doubled > 0, "{}", outcome.books.text);
 }
 
-/// The soak's program, of which one part is the naive worker.
+/// The soak binary, which contains the naive worker.
 fn soak() -> PathBuf {
     let own = std::env::current_exe().unwrap();
     let soak = own.ancestors().nth(2).unwrap().join("examples/soak");

@@ -1,4 +1,5 @@
-//! A service applies a payment and then hangs, resets the connection, or cuts its answer: the payment is not made twice.
+//! A service applies a payment and then hangs, resets the connection or truncates its response. The
+//! payment must not be applied twice.
 
 use crate::bank::{Bank, CUTS, DROPS, HANGS, RESETS, SOUND};
 use crate::group::share;
@@ -9,7 +10,7 @@ use crate::stopwatch::Stopwatch;
 use crate::support::Kafka;
 use crate::topology::Draft;
 
-/// Every fifth is applied and has no whole answer.
+/// Every fifth payment is applied but gets no complete response.
 fn faulty(number: usize) -> &'static str {
     if number.is_multiple_of(5) {
         [HANGS, RESETS, CUTS][number % 3]
@@ -18,7 +19,7 @@ fn faulty(number: usize) -> &'static str {
     }
 }
 
-/// With every chance to call again: in place, and from a tier.
+/// A pipeline that allows both in-place retries and retries from a tier.
 fn draft(bank: &Bank, keys: &[&str]) -> Draft {
     Draft::new(Kafka::shared(), 4)
         .http_with(&bank.url(), "2s", keys)
@@ -28,7 +29,7 @@ fn draft(bank: &Bank, keys: &[&str]) -> Draft {
 }
 
 #[test]
-fn with_verify_every_effect_is_there_once_although_processes_are_killed() {
+fn with_verify_every_payment_is_applied_once_although_processes_are_killed() {
     const BETWEEN_KILLS: usize = 500;
     let (bank, kills) = (Bank::open(), size::either(3, 20));
     let mut payments = Payments::of(&draft(&bank, &[&bank.verify()]));
@@ -37,7 +38,8 @@ fn with_verify_every_effect_is_there_once_although_processes_are_killed() {
         share(Kafka::shared(), &payments.pipeline.group, 2)
     });
     for _ in 0..kills {
-        // Some that have no answer are not applied: verify must tell them from the others.
+        // Some payments without a response are not applied. Verify must distinguish them from the
+        // others.
         payments.send(BETWEEN_KILLS, |number| {
             if number % 50 == 1 {
                 DROPS
@@ -45,7 +47,8 @@ fn with_verify_every_effect_is_there_once_although_processes_are_killed() {
                 faulty(number)
             }
         });
-        // More than half, so the victim is at work; what is applied behind a call that hangs is not committed yet.
+        // More than half are applied, so the victim is handling records. Payments applied after a
+        // hanging call are not committed yet.
         eventually("most of them are applied", || {
             bank.applied() > payments.sent - BETWEEN_KILLS / 5
         });
@@ -61,7 +64,7 @@ fn with_verify_every_effect_is_there_once_although_processes_are_killed() {
         .filter(|value| value.starts_with(SOUND))
         .count();
     println!(
-        "{} records, {kills} kills, {:.0} s: verify found {} applied, {answered} of which a process had not lived to commit",
+        "{} records, {kills} kills, {:.0} s: verify found {} applied, {answered} of them uncommitted at a kill",
         payments.sent,
         took.seconds(),
         confirmed.len()
@@ -92,7 +95,7 @@ fn without_verify_an_unknown_outcome_is_a_dead_letter_and_never_called_again() {
         payments.sent,
         dead.len()
     );
-    // On a busy machine a sound call may time out too, even before it has reached the bank.
+    // On a busy machine a normal call may also time out, even before it reaches the bank.
     bank.assert_applied_once(calls);
     let faulty = dead
         .iter()

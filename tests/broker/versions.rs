@@ -1,4 +1,4 @@
-//! What operators are told of keys and their versions, from a real state topic.
+//! `redrive versions` on a real state topic.
 
 use rdkafka::message::{Header, OwnedHeaders};
 use redrive_core::state::{applied_key, held_key};
@@ -30,31 +30,32 @@ pub(crate) fn send(kafka: &Kafka, topology: &Topology, key: &str, versions: &[i6
     kafka.produce_with_headers(pipeline(topology).source.as_str(), None, records);
 }
 
-/// What a command says in JSON, and its exit code.
-fn asked(text: &str, arguments: &[&str]) -> (Option<i32>, Value) {
+/// Runs a `versions` command and returns its exit code and JSON output.
+fn versions_json(text: &str, arguments: &[&str]) -> (Option<i32>, Value) {
     let (code, stdout, stderr) = redrive(
         text,
         &[&["versions"][..], arguments, &["--output", "json"]].concat(),
     );
-    let told = serde_json::from_str(&stdout);
+    let report = serde_json::from_str(&stdout);
     (
         code,
-        told.unwrap_or_else(|error| panic!("{error}: {stdout}{stderr}")),
+        report.unwrap_or_else(|error| panic!("{error}: {stdout}{stderr}")),
     )
 }
 
-/// The first line of stderr that is not about an open transaction. On a busy machine the worker's own can cause that warning.
+/// The first line of stderr that is not about an open transaction. On a busy machine the worker's
+/// own can cause that warning.
 fn unexpected(stderr: &str) -> Option<&str> {
     stderr.lines().find(|line| {
         !line.contains("an open transaction hides") && !line.contains("after the transaction ends")
     })
 }
 
-/// Waits until so many records are held behind a key.
-fn is_held(text: &str, key: &str, count: usize) {
-    eventually("they are held", || {
-        let (_, told) = asked(text, &["ls", "--held"]);
-        let keys = told["keys"].as_array().unwrap();
+/// Waits until `count` records are held for a key.
+fn wait_until_held(text: &str, key: &str, count: usize) {
+    eventually("the records are held", || {
+        let (_, report) = versions_json(text, &["ls", "--held"]);
+        let keys = report["keys"].as_array().unwrap();
         let line = keys.iter().find(|line| line["key"] == key);
         line.map_or(0, |line| {
             usize::try_from(line["held"].as_u64().unwrap()).unwrap()
@@ -63,7 +64,7 @@ fn is_held(text: &str, key: &str, count: usize) {
 }
 
 #[test]
-fn a_gap_is_shown_listed_and_nothing_wrong_and_a_key_on_two_partitions_is_found() {
+fn a_gap_is_shown_and_passes_verify_but_a_key_on_two_partitions_fails_it() {
     let kafka = Kafka::shared();
     let draft =
         Draft::new(kafka, 3)
@@ -75,23 +76,23 @@ fn a_gap_is_shown_listed_and_nothing_wrong_and_a_key_on_two_partitions_is_found(
     let process = Process::start(&topology, "a");
     send(kafka, &topology, KEY, &[10, 13, 12]);
     send(kafka, &topology, "waits", &[1, 2]);
-    is_held(&text, KEY, 2);
-    is_held(&text, "waits", 1);
+    wait_until_held(&text, KEY, 2);
+    wait_until_held(&text, "waits", 1);
 
-    let (code, told) = asked(&text, &[KEY, "waits", "nobody"]);
+    let (code, report) = versions_json(&text, &[KEY, "waits", "nobody"]);
     assert_eq!(
-        (code, &told["unknown"][0]["key"]),
+        (code, &report["unknown"][0]["key"]),
         (Some(1), &"nobody".into()),
-        "{told}"
+        "{report}"
     );
-    let keys = told["keys"].as_array().unwrap();
+    let keys = report["keys"].as_array().unwrap();
     let [one, other] = keys.as_slice() else {
-        panic!("{told}")
+        panic!("{report}")
     };
     assert_eq!(
         (&one["applied"]["version"], &one["applied"]["first"]),
         (&10.into(), &10.into()),
-        "{told}"
+        "{report}"
     );
     let held: Vec<_> = one["held"]
         .as_array()
@@ -111,7 +112,7 @@ fn a_gap_is_shown_listed_and_nothing_wrong_and_a_key_on_two_partitions_is_found(
     assert_eq!(
         other["applied"]["version"],
         Value::Null,
-        "the count has begun, and nothing is applied"
+        "the key has state but no applied version"
     );
 
     let (code, stdout, stderr) = redrive(&text, &["versions", KEY]);
@@ -130,14 +131,14 @@ fn a_gap_is_shown_listed_and_nothing_wrong_and_a_key_on_two_partitions_is_found(
             format!("`{state}`: 2 keys, no problems\n").as_str()
         )
     );
-    process.end().expect("a clean end");
+    process.end().expect("a graceful shutdown");
 
-    // Without a worker too, and however a key came where it does not belong.
+    // `verify` also works without a worker, and finds a misplaced key whatever put it there.
     let found = kafka.read(state);
     let entry = found
         .iter()
         .find(|found| found.key.as_deref() == Some(&applied_key(KEY.as_bytes())[..]));
-    let entry = entry.expect("what is applied");
+    let entry = entry.expect("the entry of the applied version");
     let elsewhere = (entry.partition + 1) % 3;
     kafka.produce(
         state,
@@ -149,16 +150,16 @@ fn a_gap_is_shown_listed_and_nothing_wrong_and_a_key_on_two_partitions_is_found(
         Some(elsewhere),
         &[(Some(&held_key(b"other", 1)), Some(b"\xff"))],
     );
-    let (code, told) = asked(&text, &["verify"]);
-    let kinds: Vec<_> = told["found"]
+    let (code, report) = versions_json(&text, &["verify"]);
+    let kinds: Vec<_> = report["found"]
         .as_array()
         .unwrap()
         .iter()
         .map(|flaw| &flaw["kind"])
         .collect();
-    assert_eq!((code, kinds.len()), (Some(1), 2), "{told}");
+    assert_eq!((code, kinds.len()), (Some(1), 2), "{report}");
     let of = |kind: &str| {
-        told["found"]
+        report["found"]
             .as_array()
             .unwrap()
             .iter()
@@ -169,7 +170,7 @@ fn a_gap_is_shown_listed_and_nothing_wrong_and_a_key_on_two_partitions_is_found(
     assert_eq!(
         (&apart["key"], apart["places"].as_array().unwrap().len()),
         (&KEY.into(), 2),
-        "{told}"
+        "{report}"
     );
     let partitions: Vec<_> = apart["places"]
         .as_array()
@@ -186,12 +187,12 @@ fn a_gap_is_shown_listed_and_nothing_wrong_and_a_key_on_two_partitions_is_found(
             .as_str()
             .unwrap()
             .contains("`other`"),
-        "{told}"
+        "{report}"
     );
 }
 
 #[test]
-fn a_skip_frees_what_follows_and_what_comes_after_all_is_stale() {
+fn a_skip_releases_held_records_and_a_late_skipped_version_is_stale() {
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 3).tiers(&["30m"]).order(ORDER);
     let topology = draft.made(kafka);
@@ -205,7 +206,7 @@ fn a_skip_frees_what_follows_and_what_comes_after_all_is_stale() {
     };
     let process = Process::start(&topology, "a");
     send(kafka, &topology, KEY, &[10, 12, 13, 15]);
-    is_held(&text, KEY, 3);
+    wait_until_held(&text, KEY, 3);
 
     let skip =
         |arguments: &[&str]| redrive(&text, &[&["versions", "skip"][..], arguments].concat());
@@ -221,7 +222,7 @@ fn a_skip_frees_what_follows_and_what_comes_after_all_is_stale() {
     );
     assert!(stdout.contains(" --by=grace"), "{stdout}");
     assert!(skip(&[KEY, "--to", "9"]).1.contains("it would be refused"));
-    assert_eq!(effects(), ["10"], "nothing is asked until it is told yes");
+    assert_eq!(effects(), ["10"], "nothing is sent without --yes");
 
     let (code, stdout, _) = skip(&[KEY, "--to", "9", "--yes"]);
     assert_eq!(code, Some(1), "{stdout}");
@@ -242,23 +243,25 @@ fn a_skip_frees_what_follows_and_what_comes_after_all_is_stale() {
         stdout.contains("obeyed: versions `11` to `11` are skipped, the next is `12`"),
         "{stdout}"
     );
-    eventually("what follows goes on", || effects() == ["10", "12", "13"]);
-    is_held(&text, KEY, 1);
-    process.end().expect("a clean end");
+    eventually("the following versions are applied", || {
+        effects() == ["10", "12", "13"]
+    });
+    wait_until_held(&text, KEY, 1);
+    process.end().expect("a graceful shutdown");
 
-    // Another owner knows the same.
+    // The next owner of the task restores the skip.
     let process = Process::start(&topology, "b");
     send(kafka, &topology, KEY, &[11, 14]);
-    eventually("the count goes on", || {
+    eventually("the later versions are applied", || {
         effects() == ["10", "12", "13", "14", "15"]
     });
-    process.end().expect("a clean end");
-    let (_, told) = asked(&text, &[KEY]);
-    let applied = &told["keys"][0]["applied"];
+    process.end().expect("a graceful shutdown");
+    let (_, report) = versions_json(&text, &[KEY]);
+    let applied = &report["keys"][0]["applied"];
     assert_eq!(
         (&applied["version"], &applied["first"]),
         (&15.into(), &12.into()),
-        "{told}"
+        "{report}"
     );
     let (code, stdout, _) = redrive(&text, &["versions", "verify"]);
     assert_eq!(code, Some(0), "{stdout}");
@@ -280,7 +283,7 @@ fn a_skip_frees_what_follows_and_what_comes_after_all_is_stale() {
 }
 
 #[test]
-fn a_state_topic_that_is_not_there_is_said_so() {
+fn a_missing_state_topic_is_reported() {
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 1).tiers(&["30m"]).order(ORDER);
     let topology = draft.made(kafka);

@@ -1,4 +1,4 @@
-//! Records that wait: through a standstill, through many moves, and in large numbers.
+//! Records that wait in a tier: during downtime, across many rebalances, and in large numbers.
 
 use redrive_topology::model::Topology;
 
@@ -10,7 +10,7 @@ use crate::size;
 use crate::support::Kafka;
 use crate::topology::Draft;
 
-/// What a process may hold more for 100 times as many waiting records.
+/// The extra memory allowed for 100 times as many waiting records.
 const MORE_MEMORY: u64 = 10 << 20;
 
 fn output(topology: &Topology) -> &str {
@@ -44,8 +44,7 @@ fn by_partition(found: &[Found]) -> Vec<Vec<Option<Vec<u8>>>> {
 }
 
 #[test]
-fn after_a_standstill_longer_than_the_delay_late_records_run_at_once_in_lane_order_and_none_twice()
-{
+fn after_downtime_longer_than_the_delay_overdue_records_run_once_in_lane_order() {
     let kafka = Kafka::shared();
     let topology = Draft::new(kafka, 2)
         .tiers(&["3s"])
@@ -54,8 +53,10 @@ fn after_a_standstill_longer_than_the_delay_late_records_run_at_once_in_lane_ord
     let count = size::records(400);
     send(kafka, &topology, count);
     let process = Process::start(&topology, "a");
-    eventually("all wait", || kafka.read(tier(&topology)).len() >= count);
-    process.end().expect("a clean end");
+    eventually("all records are in the tier", || {
+        kafka.read(tier(&topology)).len() >= count
+    });
+    process.end().expect("a graceful shutdown");
     let before = kafka.read(output(&topology)).len();
     let waiting = kafka.read(tier(&topology));
     let last_due = waiting
@@ -63,11 +64,13 @@ fn after_a_standstill_longer_than_the_delay_late_records_run_at_once_in_lane_ord
         .map(|found| found.number("redrive-due"))
         .max()
         .unwrap();
-    eventually("all are late", || now() > last_due);
+    eventually("all records are overdue", || now() > last_due);
 
     let process = Process::start(&topology, "a");
-    eventually("all run", || kafka.read(output(&topology)).len() >= count);
-    process.end().expect("a clean end");
+    eventually("all records are handled", || {
+        kafka.read(output(&topology)).len() >= count
+    });
+    process.end().expect("a graceful shutdown");
 
     let outputs = kafka.read(output(&topology));
     assert_eq!(
@@ -83,7 +86,7 @@ fn after_a_standstill_longer_than_the_delay_late_records_run_at_once_in_lane_ord
 }
 
 #[test]
-fn a_record_whose_task_moves_again_and_again_while_it_waits_is_delivered_once_and_on_time() {
+fn a_record_whose_task_moves_repeatedly_while_it_waits_is_delivered_once_and_on_time() {
     let kafka = Kafka::shared();
     let (moves, delay) = if size::repetitions() > 1 {
         (50, "4m")
@@ -96,32 +99,34 @@ fn a_record_whose_task_moves_again_and_again_while_it_waits_is_delivered_once_an
         .made(kafka);
     send(kafka, &topology, 1);
     let mut owner = Process::start(&topology, "0");
-    eventually("it waits", || kafka.read(tier(&topology)).len() == 1);
+    eventually("the record is in the tier", || {
+        kafka.read(tier(&topology)).len() == 1
+    });
     let due = kafka.read(tier(&topology))[0].number("redrive-due");
 
     for number in 1..=moves {
         let next = Process::start(&topology, &format!("{number}"));
-        owner.end().expect("a clean end");
+        owner.end().expect("a graceful shutdown");
         owner = next;
     }
     assert!(now() < due, "it moved {moves} times while it waited");
     eventually("it is delivered", || {
         !kafka.read(output(&topology)).is_empty()
     });
-    owner.end().expect("a clean end");
+    owner.end().expect("a graceful shutdown");
 
     let outputs = kafka.read(output(&topology));
     let lateness = outputs[0].timestamp.unwrap() - due;
     println!("after {moves} moves it was delivered {lateness} ms after it was due");
     assert_eq!(outputs.len(), 1);
-    // A take-over takes some 100 ms, and on a busy machine more.
+    // A rebalance takes a few hundred milliseconds, and longer on a busy machine.
     assert!(
         (0..10_000).contains(&lateness),
         "{lateness} ms after it was due"
     );
 }
 
-/// The memory of a fresh process while so many records wait, none of which is due.
+/// The memory of a new process while `waiting` records are in a tier and none is due.
 fn memory_with(waiting: usize) -> u64 {
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 4)
@@ -131,15 +136,17 @@ fn memory_with(waiting: usize) -> u64 {
     send(kafka, &topology, waiting);
     let text = draft.text(kafka);
     let first = Binary::run(&text, 0);
-    eventually("all wait", || kafka.read(tier(&topology)).len() >= waiting);
+    eventually("all records are in the tier", || {
+        kafka.read(tier(&topology)).len() >= waiting
+    });
     assert_eq!(first.end().code(), Some(0));
 
     let process = Binary::run(&text, 0);
-    // Until what it reads ahead has arrived.
+    // Wait until prefetching has finished.
     let (mut memory, mut steady) = (0, 0);
     eventually("its memory is steady", || {
         let now = process.memory();
-        // The allocator gives pages back, and takes them again.
+        // The allocator releases and reacquires pages.
         (memory, steady) = if now.abs_diff(memory) < MORE_MEMORY / 10 && now > 0 {
             (memory, steady + 1)
         } else {

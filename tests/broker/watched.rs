@@ -1,4 +1,4 @@
-//! A test of the tests: the watch of a real Kafka finds what a worker does wrong that goes its own ways.
+//! Tests the test kit: `Watching` detects the faults of a misbehaving worker on a real broker.
 
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::producer::DefaultProducerContext;
@@ -13,14 +13,14 @@ use crate::support::{Kafka, PATIENCE};
 use crate::topology::Draft;
 use crate::watching::Watching;
 
-/// The worst of workers.
-struct Bad {
+/// A worker that commits offsets without handling records.
+struct FaultyWorker {
     group: BaseConsumer,
     source: String,
 }
 
-impl Bad {
-    /// Commits an offset, with nothing that belongs to it.
+impl FaultyWorker {
+    /// Commits an offset without writing any output.
     fn commit(&self, offset: i64) {
         let mut list = TopicPartitionList::new();
         list.add_partition_offset(&self.source, 0, Offset::Offset(offset))
@@ -37,7 +37,7 @@ fn left_open(kafka: &Kafka, topic: &str) -> ThreadedProducer<DefaultProducerCont
         .set("transactional.id", topic)
         .create()
         .expect("a producer");
-    producer.init_transactions(PATIENCE).expect("an identity");
+    producer.init_transactions(PATIENCE).expect("a producer id");
     producer.begin_transaction().expect("a transaction");
     producer
         .send(
@@ -51,7 +51,7 @@ fn left_open(kafka: &Kafka, topic: &str) -> ThreadedProducer<DefaultProducerCont
 }
 
 #[test]
-fn a_worker_that_loses_goes_back_and_leaves_a_transaction_open_is_watched_doing_so() {
+fn lost_records_an_offset_regression_and_an_open_transaction_are_detected() {
     let kafka = Kafka::shared();
     let topology = Draft::new(kafka, 1).made(kafka);
     let pipeline = topology.pipelines.first().unwrap();
@@ -62,19 +62,19 @@ fn a_worker_that_loses_goes_back_and_leaves_a_transaction_open_is_watched_doing_
         .set("group.id", &pipeline.group)
         .create()
         .expect("a consumer");
-    let bad = Bad {
+    let worker = FaultyWorker {
         group,
         source: pipeline.source.to_string(),
     };
     kafka.produce(
-        &bad.source,
+        &worker.source,
         Some(0),
         &[(None, Some(b"one")), (None, Some(b"two"))],
     );
 
     let watching = Watching::start(kafka.bootstrap(), &pipeline.group, &topics, rules);
     let watching = watching.expect("a watch");
-    let sees = |kind: Kind| {
+    let wait_for_finding = |kind: Kind| {
         eventually(kind.word(), || {
             watching
                 .found()
@@ -83,20 +83,20 @@ fn a_worker_that_loses_goes_back_and_leaves_a_transaction_open_is_watched_doing_
                 .any(|finding| finding.kind == kind)
         });
     };
-    eventually("two cuts are proved", || watching.found().cuts >= 2);
+    eventually("two cuts are audited", || watching.found().cuts >= 2);
     assert!(
         watching.found().findings.is_empty(),
         "{:?}",
         watching.found()
     );
-    bad.commit(2);
-    sees(Kind::Lost);
-    bad.commit(1);
-    sees(Kind::Regression);
+    worker.commit(2);
+    wait_for_finding(Kind::Lost);
+    worker.commit(1);
+    wait_for_finding(Kind::Regression);
     let producer = left_open(kafka, pipeline.output.as_ref().unwrap().as_str());
-    sees(Kind::OpenTransaction);
+    wait_for_finding(Kind::OpenTransaction);
     producer.abort_transaction(PATIENCE).expect("abort");
-    bad.commit(2);
+    worker.commit(2);
 
     let report = watching.finish(None).expect("a report");
     let kinds: Vec<Kind> = report.findings.iter().map(|finding| finding.kind).collect();
@@ -113,6 +113,6 @@ fn a_worker_that_loses_goes_back_and_leaves_a_transaction_open_is_watched_doing_
     assert_eq!(
         (report.source, report.output),
         (2, 0),
-        "nobody reads what was aborted"
+        "aborted records are not counted"
     );
 }

@@ -1,32 +1,36 @@
-//! A process that stood still for longer than its session, while another took its tasks, commits nothing of what it had.
+//! A process that is frozen past its session timeout, while another gets its tasks, commits none of
+//! its old work.
 
 use crate::process::eventually;
 use crate::scene::{KEYS, Plan, Scene};
 use crate::size;
 use crate::topology::Draft;
 
-fn stands_still(kind: impl FnOnce(Draft) -> Draft) {
+fn freeze_and_thaw(kind: impl FnOnce(Draft) -> Draft) {
     let mut scene = Scene::with(|draft| kind(draft.tiers(&["500ms"])));
     let zombie = scene.run(0);
     scene.send(size::records(1_000), Plan::mixed);
     scene.next_commit();
     let other = scene.run(1);
-    scene.at_work("both have something", |scene| scene.writers().len() == 2);
+    scene.at_work("both processes have tasks", |scene| {
+        scene.writers().len() == 2
+    });
 
-    // It has calls that are answered while it stands still, and results that it could commit when it goes on.
+    // The zombie's calls are answered while it is frozen, so it has results that it could commit
+    // when it resumes.
     scene.handler.hold();
     scene.send(500, Plan::mixed);
-    eventually("a record of each key is in flight, of both", || {
+    eventually("a record of every key is in flight", || {
         scene.handler.unanswered() == KEYS
     });
     zombie.freeze();
     scene.handler.release();
-    scene.at_work("the other has everything", |scene| {
+    scene.at_work("the other process has all tasks", |scene| {
         scene.writers().len() == 1
     });
     zombie.thaw();
 
-    scene.at_work("it has rejoined by itself", |scene| {
+    scene.at_work("the zombie has rejoined", |scene| {
         scene.writers().len() == 2
     });
     scene.drain();
@@ -36,16 +40,16 @@ fn stands_still(kind: impl FnOnce(Draft) -> Draft) {
     assert!(report.is_clean(), "{report}");
     assert!(
         report.repeated > 0,
-        "what it had was called again by the other"
+        "the other process repeated the zombie's calls"
     );
 }
 
 #[test]
 fn a_zombie_of_the_classic_protocol_commits_nothing_and_rejoins() {
-    stands_still(|draft| draft);
+    freeze_and_thaw(|draft| draft);
 }
 
 #[test]
-fn a_zombie_of_the_protocol_consumer_commits_nothing_and_rejoins() {
-    stands_still(|draft| draft.protocol("consumer"));
+fn a_zombie_of_the_consumer_protocol_commits_nothing_and_rejoins() {
+    freeze_and_thaw(|draft| draft.protocol("consumer"));
 }

@@ -1,7 +1,9 @@
-//! Unit tests of the alerts, by `promtool`.
+//! Unit tests of the alerts, run by `promtool`.
 //!
-//! Every case is the scrape of a real worker with one record that waits and one young case, held still, with some series changed.
-//! So no alert passes by a series or a label that no process has. All other alerts must be silent at every minute of a case.
+//! Every case starts from one scrape of a real worker with one waiting record and one recent dead
+//! letter. The values stay constant, except for the series that the case changes. An alert
+//! therefore cannot pass by using a series or label that no process exports. All other alerts must
+//! be silent at every minute of a case.
 
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
@@ -10,13 +12,14 @@ use super::prometheus::{promtool, samples};
 use super::run::Run;
 use super::{RULES, alerts_of, between, path, read};
 
-/// `SELECTOR VALUES`, with a value a minute as `promtool` writes them: `1x3` is four times 1, `0+60x20` rises by 60.
+/// `SELECTOR VALUES`, with one value per minute in `promtool` notation: `1x3` is four samples of 1,
+/// and `0+60x20` rises by 60 a minute.
 type Changes = &'static [&'static str];
 
 /// The length of a case.
 const MINUTES: u32 = 20;
 
-/// The alert, the minute at which it begins to fire, and why.
+/// The alert, the minute at which it starts firing, and the changes that cause it.
 #[rustfmt::skip]
 const FIRING: &[(&str, u32, Changes)] = &[
     ("RecordsLost", 3, &["pipeline_condition{state=LOST} 0x2 1x20"]),
@@ -51,7 +54,7 @@ const FIRING: &[(&str, u32, Changes)] = &[
     ("LagNotMeasured", 5, &["unacknowledged_lost_records stale"]),
 ];
 
-/// What comes near an alert and fires none.
+/// Situations that come close to an alert but must fire none.
 #[rustfmt::skip]
 const SILENT: &[(&str, Changes)] = &[
     ("a restart", &[
@@ -83,7 +86,8 @@ const SILENT: &[(&str, Changes)] = &[
     ]),
 ];
 
-/// Alerts that fire from the start, through a rebalance in the minutes 3 to 7, and end once the case is closed in minute 9.
+/// Alerts that fire from the start, keep firing through a rebalance in minutes 3 to 7, and resolve
+/// when the case is closed in minute 9.
 #[rustfmt::skip]
 const BRIDGED: &[(&str, Changes)] = &[
     ("EvidenceExpires", &["case_evidence_expires_seconds 9000x2 stale _x4 9000 stale"]),
@@ -101,7 +105,7 @@ const A_DAY_OF_WAITING: Changes = &[
 
 #[test]
 fn each_alert_fires_alone_in_its_case_and_a_day_of_waiting_fires_none() {
-    let (scrape, rules) = (at_peace(), read(RULES));
+    let (scrape, rules) = (healthy_scrape(), read(RULES));
     let mut cases = vec![case(&scrape, "a day of waiting", 24 * 60, A_DAY_OF_WAITING)];
     cases.extend(
         SILENT
@@ -110,7 +114,7 @@ fn each_alert_fires_alone_in_its_case_and_a_day_of_waiting_fires_none() {
     );
     for (name, rule) in alerts_of(&rules) {
         let before = cases.len();
-        // It must have the labels that its texts name.
+        // The alert must have the labels that its annotations use.
         let labels: String = between(rule, "$labels.", " ")
             .flat_map(|label| [",", label, "!=''"])
             .collect();
@@ -168,7 +172,7 @@ fn each_alert_fires_alone_in_its_case_and_a_day_of_waiting_fires_none() {
     promtool(&["test", "rules", file.path().to_str().unwrap()], "");
 }
 
-fn at_peace() -> String {
+fn healthy_scrape() -> String {
     let run = Run::new();
     run.send([("down", "1", "waits"), ("bad", "1", "is a dead letter")]);
     let _worker = run.work();
@@ -185,7 +189,7 @@ fn at_peace() -> String {
     ])
 }
 
-/// A test in which nothing ever fires but an alert of its name.
+/// A `promtool` test in which no alert fires except the one called `name`.
 fn case(scrape: &str, name: &str, minutes: u32, changes: Changes) -> Value {
     let clock = format!("0+60x{minutes}");
     let mut changes: Vec<_> = changes

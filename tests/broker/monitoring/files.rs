@@ -1,4 +1,4 @@
-//! What is shipped agrees with its source, and is complete.
+//! The shipped dashboards, rules and runbooks are complete and match their sources.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -18,36 +18,36 @@ spec:
 ";
 
 #[test]
-fn the_shipped_files_are_made_from_their_sources() {
-    let is = |file: &str, made: String| {
+fn the_shipped_files_match_their_sources() {
+    let assert_matches = |file: &str, generated: String| {
         if std::env::var_os("REDRIVE_REGENERATE").is_some() {
-            std::fs::write(path(file), &made).unwrap();
+            std::fs::write(path(file), &generated).unwrap();
         }
         assert!(
-            read(file) == made,
+            read(file) == generated,
             "{file} differs from its source\nhint: run this test with REDRIVE_REGENERATE=1"
         );
     };
     for name in DASHBOARDS {
-        let mut made = dashboard(name);
-        made.sort_all_objects();
-        is(
+        let mut generated = dashboard(name);
+        generated.sort_all_objects();
+        assert_matches(
             &format!("helm/files/dashboards/{name}.json"),
-            format!("{made:#}\n"),
+            format!("{generated:#}\n"),
         );
     }
     let rules = read(RULES);
     let lines = rules
         .lines()
         .filter(|line| !line.is_empty() && !line.starts_with('#'));
-    is(
+    assert_matches(
         "helm/files/prometheusrule.yaml",
         lines.fold(RESOURCE.to_owned(), |text, line| text + "  " + line + "\n"),
     );
 }
 
 #[test]
-fn every_panel_explains_itself_and_follows_the_variables() {
+fn every_panel_has_a_description_and_uses_the_variables() {
     let dashboards = DASHBOARDS.map(dashboard);
     assert!(dashboards.iter().flat_map(panels).count() >= 35);
     for panel in dashboards.iter().flat_map(panels) {
@@ -107,17 +107,17 @@ fn every_alert_has_a_runbook_whose_commands_exist() {
     );
     assert!(alerts_of(&rules).count() >= 12);
     for command in commands {
-        // What stands before `--help` is parsed, and nothing is done.
+        // The arguments before `--help` are parsed, but the command does not run.
         let mut redrive = Command::new(env!("CARGO_BIN_EXE_redrive"));
-        let told = redrive
+        let output = redrive
             .args(command.split_whitespace())
             .arg("--help")
             .output()
             .unwrap();
         assert!(
-            told.status.success(),
+            output.status.success(),
             "redrive {command}: {}",
-            String::from_utf8_lossy(&told.stderr)
+            String::from_utf8_lossy(&output.stderr)
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Makes Grafana's JSON of the sources in `helm/dashboards`.
+//! Generates Grafana's JSON from the sources in `helm/dashboards`.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::read;
 
 pub(super) const DASHBOARDS: [&str; 3] = ["overview", "pipeline", "dead-letters"];
 
-/// Each narrows the choice of those behind it.
+/// Each variable narrows the choices of the later ones.
 pub(super) const VARIABLES: [&str; 4] = ["job", "namespace", "app", "pipeline"];
 
 /// The columns of Grafana's grid.
@@ -49,7 +49,7 @@ struct Panel {
     empty: Option<String>,
     orange: Option<u32>,
     red: Option<u32>,
-    /// By their legends.
+    /// The queries, keyed by legend.
     query: BTreeMap<String, String>,
 }
 
@@ -59,11 +59,11 @@ enum Kind {
     #[default]
     Lines,
     Stat,
-    /// Shows legends that end with a state, in its colour.
+    /// Shows each legend in the colour of the state that it ends with.
     State,
 }
 
-/// The dashboard of this name.
+/// Generates the dashboard called `name`.
 pub(super) fn dashboard(name: &str) -> Value {
     let file = format!("helm/dashboards/{name}.toml");
     let source: Dashboard =

@@ -1,4 +1,4 @@
-//! A real Prometheus, its `promtool`, and the text that they read.
+//! Runs Prometheus and `promtool`, and parses the exposition format.
 
 use std::collections::BTreeMap;
 use std::io::{Seek, Write};
@@ -12,22 +12,22 @@ use crate::binary::Binary;
 use crate::probe::Probes;
 use crate::process::eventually;
 
-/// Runs `promtool` on this input; it must have no finding.
+/// Runs `promtool` with `input` on stdin and asserts that it succeeds.
 pub(super) fn promtool(arguments: &[&str], input: &str) {
     let mut file = tempfile::tempfile().unwrap();
     file.write_all(input.as_bytes())
         .and_then(|()| file.rewind())
         .unwrap();
-    let told = Command::new("promtool")
+    let output = Command::new("promtool")
         .args(arguments)
         .stdin(file)
         .output();
-    let told = told.expect("run promtool; `make test` installs it");
-    let words = [told.stdout, told.stderr].concat();
+    let output = output.expect("run promtool; `make test` installs it");
+    let printed = [output.stdout, output.stderr].concat();
     assert!(
-        told.status.success(),
+        output.status.success(),
         "promtool {arguments:?}: {}",
-        String::from_utf8_lossy(&words)
+        String::from_utf8_lossy(&printed)
     );
 }
 
@@ -53,7 +53,8 @@ impl<'a> Series<'a> {
         }
     }
 
-    /// Whether it has the name of a selector, behind `redrive_`, and its labels; `a|b` is either value.
+    /// Whether the series matches a selector. The selector omits the `redrive_` prefix, and `a|b`
+    /// matches either label value.
     pub(super) fn is(&self, selector: &str) -> bool {
         let Series { name, labels } = Series::parse(selector);
         let has = |label, values: &str| {
@@ -75,7 +76,7 @@ pub(super) fn samples(scrape: &str) -> impl Iterator<Item = (Series<'_>, f64)> {
     lines.map(|(series, value)| (Series::parse(series), value.parse().unwrap()))
 }
 
-/// All samples of a selector together.
+/// The sum of all samples that match a selector.
 pub(super) fn sum(scrape: &str, selector: &str) -> f64 {
     samples(scrape)
         .filter(|(series, _)| series.is(selector))
@@ -83,7 +84,7 @@ pub(super) fn sum(scrape: &str, selector: &str) -> f64 {
         .sum()
 }
 
-/// A server. Dropped, it is killed.
+/// A Prometheus server. It is killed on drop.
 pub(super) struct Prometheus {
     at: Probes,
     client: reqwest::Client,
@@ -93,7 +94,7 @@ pub(super) struct Prometheus {
 }
 
 impl Prometheus {
-    /// Scrapes these as the job `redrive`.
+    /// Starts a server that scrapes `targets` as the job `redrive`.
     pub(super) fn start(targets: &[&str]) -> Self {
         let (folder, at) = (TempDir::new().unwrap(), Probes::somewhere());
         let job = json!({ "job_name": "redrive", "scrape_interval": "1s", "static_configs": [{ "targets": targets }] });
@@ -109,7 +110,7 @@ impl Prometheus {
             None,
         );
         eventually("Prometheus is ready", || at.says("/-/ready", 200, ""));
-        // reqwest wants one even for plain HTTP.
+        // reqwest needs a crypto provider even for plain HTTP.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let client = reqwest::Client::builder().no_proxy().build().unwrap();
         Self {
@@ -121,17 +122,17 @@ impl Prometheus {
         }
     }
 
-    /// Labels and value of each series that an expression gives now, where that is a number.
+    /// Runs an instant query. Returns the labels and value of each series whose value is finite.
     pub(super) fn query(&self, expr: &str) -> Vec<(Value, f64)> {
         let url = format!("http://{}/api/v1/query", self.at.address());
         let url = reqwest::Url::parse_with_params(&url, [("query", expr)]).unwrap();
         let body = self
             .runtime
             .block_on(async { self.client.get(url).send().await?.bytes().await });
-        let answer: Value = serde_json::from_slice(&body.unwrap()).unwrap();
-        let found = answer["data"]["result"]
+        let response: Value = serde_json::from_slice(&body.unwrap()).unwrap();
+        let found = response["data"]["result"]
             .as_array()
-            .unwrap_or_else(|| panic!("{expr}: {answer}"));
+            .unwrap_or_else(|| panic!("{expr}: {response}"));
         let number = |series: &Value| series["value"][1].as_str().unwrap().parse::<f64>().unwrap();
         let found = found
             .iter()

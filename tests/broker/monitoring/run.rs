@@ -1,4 +1,4 @@
-//! A pipeline that has everything of which there are metrics.
+//! A pipeline that uses every feature that has metrics.
 
 use std::process::Command;
 
@@ -16,11 +16,12 @@ use crate::topology::Draft;
 const ORDER: &str =
     "guard = 'contiguous'\nversion = { header = 'rev' }\ngap-timeout = '50m'\nfirst = 1\n";
 
-/// What adds families. No span is made, so no collector is needed.
+/// Options that add metric families. No span is sampled, so no collector is needed.
 const OPTIONS: &str =
     "[tracing]\nendpoint = 'http://127.0.0.1:9'\nsample = 'off'\n[http]\ncompat = true\n";
 
-/// Keys that begin with `once` fail once, with `down` until they wait in the long tier, and with `bad` for good.
+/// Keys that start with `once` fail once. `down` keys fail until they wait in the long tier, and
+/// `bad` keys fail permanently.
 pub(super) struct Run {
     pub(super) probes: Probes,
     pub(super) source: String,
@@ -28,7 +29,7 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// Without any process.
+    /// Creates the topics and the topology file, but starts no process.
     pub(super) fn new() -> Self {
         let (kafka, probes) = (Kafka::shared(), Probes::somewhere());
         let draft = Draft::new(kafka, 1)
@@ -50,7 +51,7 @@ impl Run {
         }
     }
 
-    /// Starts a command that goes on.
+    /// Starts a long-running command.
     pub(super) fn start(&self, arguments: &[&str]) -> Binary {
         let mut command = Command::new(env!("CARGO_BIN_EXE_redrive"));
         Binary::spawn(
@@ -64,7 +65,7 @@ impl Run {
         self.start(&["run", "--log-level", "warn"])
     }
 
-    /// Starts a worker with a defect: it gives up keys that begin with `mended`, in place of `bad`.
+    /// Starts a faulty worker that dead-letters keys starting with `mended` instead of `bad`.
     pub(super) fn work_badly(&self) -> Binary {
         Binary::run(
             &self
@@ -74,7 +75,7 @@ impl Run {
         )
     }
 
-    /// Replays all open cases, which must have these results.
+    /// Replays all open cases and asserts the results in `expect`.
     pub(super) fn replay(&self, expect: &str) {
         let arguments = [
             "dlq", "replay", "--all", "--ticket", "OPS-1", "--expect", expect, "--yes",
@@ -95,15 +96,15 @@ impl Run {
         Kafka::shared().produce_with_headers(&self.source, None, records);
     }
 
-    /// What the worker exports; nothing where it does not answer.
+    /// The worker's metrics, or an empty string if it does not respond.
     pub(super) fn scrape(&self) -> String {
         self.probes
             .ask("/metrics")
-            .map(|said| said.text)
+            .map(|response| response.text)
             .unwrap_or_default()
     }
 
-    /// The first scrape in which all these are above 0.
+    /// The first scrape in which every selector sums to more than 0.
     pub(super) fn scrape_with(&self, selectors: &[&str]) -> String {
         let mut scrape = String::new();
         eventually(&format!("{selectors:?} are above 0"), || {

@@ -1,4 +1,5 @@
-//! What real processes export: its values, its documentation, and what dashboards make of it.
+//! The metrics of real processes: their values, their documentation and the dashboard queries on
+//! them.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -15,7 +16,7 @@ use crate::support::Kafka;
 use crate::topology::Draft;
 
 #[test]
-fn verdicts_clients_and_the_topology_are_told() {
+fn guard_verdicts_client_statistics_and_the_topology_hash_are_exported() {
     let run = Run::new();
     let versions = [
         "1", "2", "3", "4", "5", "1", "2", "3", "0", "0", "7", "8", "9", "10",
@@ -62,13 +63,14 @@ fn every_query_has_data_and_every_family_is_documented() {
     let _page = run.start(&["page", "--listen", page.address()]);
     let (http, _http_worker) = idle_http_pipeline();
     let prometheus = Prometheus::start(&[run.probes.address(), page.address(), http.address()]);
-    give_up_a_record_and_lose_one(&run);
+    dead_letter_one_record_and_lose_one(&run);
     run.send([
         ("down", "1", "waits"),
         ("gap", "3", "is held"),
         ("bad", "1", "is a dead letter"),
     ]);
-    // For minutes at its rate: a backlog that drains, however slow the machine is.
+    // Several minutes of work at the rate limit, so a backlog is draining however slow the machine
+    // is.
     let keys: Vec<_> = (0..20_000)
         .map(|n| format!("{}-{n}", if n % 10 == 0 { "once" } else { "fine" }))
         .collect();
@@ -80,8 +82,8 @@ fn every_query_has_data_and_every_family_is_documented() {
             .first()
             .is_some_and(|(_, value)| *value == count)
     };
-    // A rate needs a sample from before.
-    eventually("both processes tell of two open cases", || {
+    // `rate()` needs a sample from before the replay.
+    eventually("both processes report two open cases", || {
         is("count(redrive_cases{state='open'} == 2)", 2.0)
     });
     run.replay("recovered=1,failed=1");
@@ -106,11 +108,11 @@ fn every_query_has_data_and_every_family_is_documented() {
             .unwrap()
             .0
     };
-    eventually("what both processes tell is counted once", || {
+    eventually("a value that both processes report is counted once", || {
         is("sum(redrive_held_records)", 2.0) && is(&panel("held"), 1.0)
     });
     eventually(
-        "one case is recovered, and one has failed and is open anew",
+        "one case is recovered, and one has failed and has a new open case",
         || {
             let of_both = |state| is(&format!("sum(redrive_cases{{state='{state}'}})"), 2.0);
             ["recovered", "failed", "open"].into_iter().all(of_both) && is(&panel("open"), 1.0)
@@ -131,7 +133,7 @@ fn every_query_has_data_and_every_family_is_documented() {
             let of_http = exported(
                 &http
                     .ask("/metrics")
-                    .map(|said| said.text)
+                    .map(|response| response.text)
                     .unwrap_or_default(),
             );
             (&exported(&scrape) | &of_http)
@@ -146,7 +148,8 @@ fn every_query_has_data_and_every_family_is_documented() {
     promtool(&["check", "metrics"], &of_page);
 }
 
-/// Only an HTTP handler has a concurrency limit. The source is empty, so the handler is never called.
+/// Only an HTTP handler has a concurrency limit. The source is empty, so the handler is never
+/// called.
 fn idle_http_pipeline() -> (Probes, Binary) {
     let (kafka, probes) = (Kafka::shared(), Probes::somewhere());
     let url = format!("http://{}/", Probes::somewhere().address());
@@ -155,7 +158,7 @@ fn idle_http_pipeline() -> (Probes, Binary) {
     (probes, Binary::run(&draft.text(kafka), 0))
 }
 
-fn give_up_a_record_and_lose_one(run: &Run) {
+fn dead_letter_one_record_and_lose_one(run: &Run) {
     run.send([
         ("first", "1", "is handled"),
         ("mended", "1", "is recovered by the replay"),
@@ -170,7 +173,7 @@ fn give_up_a_record_and_lose_one(run: &Run) {
     delete_before(Kafka::shared(), &run.source, 0, 3);
 }
 
-/// Waits until nothing is left, and prints what is whenever that changes.
+/// Waits until `left` returns nothing, and prints the remaining items whenever they change.
 fn until_none(what: &str, mut left: impl FnMut() -> Vec<String>) {
     let mut before = Vec::new();
     eventually(&format!("no {what}"), || {
@@ -183,7 +186,8 @@ fn until_none(what: &str, mut left: impl FnMut() -> Vec<String>) {
     });
 }
 
-/// Expression and legend of all panels and variables, as Grafana would ask.
+/// The expression and legend of every panel and variable, with the variables substituted as Grafana
+/// does.
 fn queries() -> Vec<(String, String)> {
     let filled = |expr: &str| {
         let chosen = VARIABLES.into_iter().zip(["redrive", ".*", "test", ".+"]);
@@ -200,7 +204,7 @@ fn queries() -> Vec<(String, String)> {
         }
         for variable in dashboard["templating"]["list"].as_array().unwrap() {
             let asked = between(variable["query"].as_str().unwrap(), "label_values(", ")");
-            // A plain Prometheus, as this one, has no namespaces.
+            // This Prometheus runs outside Kubernetes, so it has no `namespace` label.
             let asked = asked
                 .filter_map(|asked| asked.rsplit_once(", "))
                 .filter(|(_, label)| *label != "namespace");

@@ -1,4 +1,4 @@
-//! Operators read and type keys that have a schema in their decoded form.
+//! Keys with a schema are shown and entered in their decoded form.
 
 use serde_json::Value;
 

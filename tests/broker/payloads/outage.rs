@@ -1,4 +1,4 @@
-//! While the registry is away tasks wait, and no record has a fate for it.
+//! During a schema registry outage tasks wait, and no record fails because of it.
 
 use std::collections::BTreeSet;
 use std::thread::sleep;
@@ -34,7 +34,7 @@ fn send(draft: &Draft, records: impl IntoIterator<Item = (u32, String, i64)>) {
 }
 
 #[test]
-fn ten_thousand_records_of_schemas_not_yet_known_outlast_an_outage_and_a_restart_within_it() {
+fn records_with_uncached_schemas_survive_a_registry_outage_and_a_restart() {
     const RECORDS: u32 = 10_000;
     let (kafka, registry, probes) = (Kafka::shared(), Stub::start(), Probes::somewhere());
     (0..20).for_each(|id| registry.has(id, SCHEMA));
@@ -53,7 +53,7 @@ fn ten_thousand_records_of_schemas_not_yet_known_outlast_an_outage_and_a_restart
         (0..RECORDS).map(|number| (number % 20, number.to_string(), 1)),
     );
     let waits = || {
-        eventually("it says why it waits", || {
+        eventually("/ready reports the wait for the registry", || {
             probes.says("/ready", 200, "wait for the schema registry")
         })
     };
@@ -62,7 +62,7 @@ fn ten_thousand_records_of_schemas_not_yet_known_outlast_an_outage_and_a_restart
     assert_eq!(process.end().code(), Some(0));
     let _process = Binary::run(&text, 0);
     waits();
-    eventually("lag says it", || {
+    eventually("status reports the wait for schemas", || {
         redrive(&text, &["status"]).1.contains("wait for schemas")
     });
     for fault in Fault::OUTAGES {
@@ -103,14 +103,14 @@ fn ten_thousand_records_of_schemas_not_yet_known_outlast_an_outage_and_a_restart
         outputs.len()
     );
     assert_eq!(kafka.read(pipeline.dead_letter.name.as_str()), []);
-    eventually("it waits no longer", || {
+    eventually("/ready no longer reports the registry", || {
         !probes.says("/ready", 200, "registry")
     });
     ends(&text, 0, "versions verify");
 }
 
 #[test]
-fn no_gap_ends_while_what_fills_it_waits_and_held_records_wait_for_their_own_schemas() {
+fn a_gap_does_not_time_out_while_its_record_waits_for_a_schema_and_held_records_wait_too() {
     let (kafka, registry, probes) = (Kafka::shared(), Stub::start(), Probes::somewhere());
     [1, 2].into_iter().for_each(|id| registry.has(id, SCHEMA));
     let draft = Draft::new(kafka, 1)
@@ -132,12 +132,13 @@ fn no_gap_ends_while_what_fills_it_waits_and_held_records_wait_for_their_own_sch
     sleep(Duration::from_secs(8));
     assert_eq!(process.end().code(), Some(0));
 
-    // The next process has the schema of the first, and must ask for that of the held one when it is released.
+    // The next process can fetch the first record's schema. It must fetch the held record's schema
+    // when that record is released.
     registry.has(3, SCHEMA);
     registry.answers("/schemas/ids/2", serde_json::json!({}));
     let _process = Binary::run(&text, 0);
     at_least(1, &draft.output_topic());
-    eventually("the held one waits", || {
+    eventually("the held record waits for its schema", || {
         probes.says("/ready", 200, "cannot fetch schema `2`")
     });
     registry.has(2, SCHEMA);

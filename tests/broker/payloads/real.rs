@@ -1,4 +1,4 @@
-//! The main ways, with a real registry.
+//! The main decode and encode paths, with a real schema registry.
 
 use rdkafka::message::{Header, OwnedHeaders};
 use serde_json::{Value, json};
@@ -35,7 +35,7 @@ fn order(id: &str, buyer: &str, micros: i64) -> Vec<u8> {
     .concat()
 }
 
-/// Does with an order what its id says.
+/// A handler whose response depends on the order's id.
 fn handler(runtime: &Runtime) -> Server {
     runtime.block_on(Server::start(|seen: Seen| {
         let order: Value = serde_json::from_slice(&seen.body).unwrap();
@@ -58,7 +58,7 @@ fn handler(runtime: &Runtime) -> Server {
 }
 
 #[test]
-fn avro_is_ordered_handled_as_json_written_as_avro_and_kept_as_it_was() {
+fn avro_is_ordered_handled_as_json_encoded_as_avro_and_copied_unchanged() {
     let (kafka, registry, runtime) = (Kafka::shared(), Real::shared(), Runtime::new().unwrap());
     registry.register("buyer", "AVRO", BUYER, &[]);
     let id = registry.register("orders-value", "AVRO", ORDER, &[("shop.Buyer", "buyer")]);
@@ -143,7 +143,7 @@ fn avro_is_ordered_handled_as_json_written_as_avro_and_kept_as_it_was() {
         call.body,
         br#"{"id":"new","buyer":{"id":"a","pin":987654},"at":9999,"sum":"12.50"}"#
     );
-    let told = [
+    let call_headers = [
         "content-type",
         "redrive-version",
         "redrive-key-json",
@@ -151,7 +151,7 @@ fn avro_is_ordered_handled_as_json_written_as_avro_and_kept_as_it_was() {
     ]
     .map(|name| call.header(name).unwrap());
     assert_eq!(
-        told,
+        call_headers,
         ["application/json", "9", "{%22shop%22:3}", &id.to_string()]
     );
     let copy = kafka.read(pipeline.tiers[0].topic.name.as_str()).remove(0);
@@ -199,7 +199,7 @@ fn avro_is_ordered_handled_as_json_written_as_avro_and_kept_as_it_was() {
 }
 
 #[test]
-fn a_dead_letter_of_an_unknown_schema_is_replayed_with_its_bytes_once_that_is_there() {
+fn an_unknown_schema_dead_letter_is_replayed_unchanged_once_the_schema_exists() {
     let (kafka, registry) = (Kafka::shared(), Stub::start());
     let draft = Draft::new(kafka, 1)
         .registry(&registry.url, "unknown-schema-after = \"0s\"")
@@ -239,7 +239,7 @@ fn protobuf_and_json_with_a_schema_reach_the_handler_as_json() {
         b"\x00\x0a\x01o\x10\x07",
     );
     let document = br#"{"order_id":"o","rev":"7","paid":false}"#;
-    // Apicurio tells the type by the text.
+    // Apicurio infers the schema type from the text.
     let schema = r#"{"$schema":"http://json-schema.org/draft-07/schema#","type":"object","required":["rev"]}"#;
     let in_json = framed(registry.register("in-json", "JSON", schema, &[]), document);
     for (format, value, other) in [
@@ -275,7 +275,7 @@ fn protobuf_and_json_with_a_schema_reach_the_handler_as_json() {
 }
 
 #[test]
-fn the_schema_of_an_output_is_registered_only_where_that_is_allowed_and_is_found_by_its_id() {
+fn an_output_schema_is_registered_only_if_allowed_and_can_be_selected_by_id() {
     let (kafka, registry) = (Kafka::shared(), Real::shared());
     let base = Draft::new(kafka, 1)
         .registry(&registry.url, "")
@@ -290,10 +290,9 @@ fn the_schema_of_an_output_is_registered_only_where_that_is_allowed_and_is_found
     let subject = format!("{}-shop.Receipt", draft.output_topic());
     let latest =
         || registry.call("GET", &format!("/subjects/{subject}/versions/latest"), "")["id"].as_u64();
-    let (process, words) = Binary::heard(&draft.text(kafka), 0);
-    eventually("it waits", || {
-        words
-            .said()
+    let (process, log) = Binary::heard(&draft.text(kafka), 0);
+    eventually("the log asks for the schema to be registered", || {
+        log.said()
             .contains(&format!("register it under subject `{subject}`"))
     });
     assert_eq!(

@@ -1,4 +1,5 @@
-//! Records from Confluent's Python serializers, with the schemas that those register in a real registry.
+//! Records from Confluent's Python serializers, with the schemas that those register in a real
+//! registry.
 
 use std::process::Command;
 
@@ -15,7 +16,7 @@ use crate::topology::Draft;
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/serializers");
 
-/// A line of `serialize.py`, whose registry requests time out.
+/// One output line of `serialize.py`. The script's registry requests have a timeout.
 #[derive(Deserialize)]
 struct Sample {
     topic: String,
@@ -24,7 +25,7 @@ struct Sample {
 }
 
 #[test]
-fn what_the_python_serializers_write_reaches_the_handler_as_the_same_json() {
+fn records_from_the_python_serializers_reach_the_handler_as_the_same_json() {
     let (kafka, registry) = (Kafka::shared(), Real::shared());
     let drafts = ["avro", "json-schema", "protobuf"].map(|format| {
         Draft::new(kafka, 1)
