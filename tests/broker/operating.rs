@@ -81,7 +81,10 @@ impl Fixture {
         // By the second response, the worker has had time to handle a record.
         for _ in 0..2 {
             let status = self.status("all workers respond", |status| {
-                status["exit_code"] == 0 && status["restoring"] == json!([])
+                // A task applies a queued pause some time after it is restored.
+                status["exit_code"] == 0
+                    && status["restoring"] == json!([])
+                    && status["paused"][0]["tasks"] == json!([0, 1])
             });
             let paused = &status["paused"][0];
             let report = json!([

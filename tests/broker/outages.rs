@@ -87,13 +87,14 @@ fn an_outage_under_load_is_reported_and_nothing_is_lost_or_duplicated() {
     let probes = Probes::somewhere();
     let mut scene = Scene::on(kafka, |draft| draft.tiers(&["1s"]).listen(probes.address()));
     let (mut process, log) = scene.run_heard(0);
-    for _ in 0..size::repetitions() {
+    let outage_lines = || lines(&log.said(), "no broker answers").len();
+    for outage in 1..=size::repetitions() {
         scene.send(size::records(2_000), Plan::mixed);
         scene.next_commit();
         // Not a graceful stop: while a single node shuts down, it acknowledges commits whose
         // markers it never writes (docs/reliability.md).
         kafka.kill();
-        let outage_start = Instant::now();
+        let (outage_start, logged_before) = (Instant::now(), outage_lines());
         eventually("/ready reports the outage", || {
             probes.says("/ready", 503, "reaches no broker")
         });
@@ -106,16 +107,13 @@ fn an_outage_under_load_is_reported_and_nothing_is_lost_or_duplicated() {
             probes.ask("/ready")
         );
         assert!(process.runs(), "{}", log.said());
+        eventually("the log reports the outage", || outage_lines() >= outage);
+        // Checked before the restart: a client may report the outage again while it reconnects.
+        assert!(outage_lines() <= logged_before + 1, "{}", log.said());
         kafka.restart();
         eventually("the process is ready", || probes.are_good());
         scene.drain();
     }
-    assert_eq!(
-        lines(&log.said(), "no broker answers").len(),
-        size::repetitions(),
-        "{}",
-        log.said()
-    );
     assert_eq!(process.end().code(), Some(0), "{}", log.said());
     let report = scene.audit();
     assert!(report.is_clean(), "{report}");

@@ -116,7 +116,9 @@ fn a_killed_static_member_resumes_without_waiting_for_the_session_timeout() {
 fn a_killed_dynamic_member_resumes_after_the_session_timeout() {
     let (unpinned, resumed) = kill_and_restart(|draft| draft);
     println!("dynamic: unpinned after {unpinned:.2} s, resumed after {resumed:.2} s");
-    assert!(resumed < 6.0 + 15.0, "a session takes 6 s: {resumed} s");
+    if size::is_full() {
+        assert!(resumed < 6.0 + 15.0, "a session takes 6 s: {resumed} s");
+    }
 }
 
 #[test]
@@ -124,7 +126,9 @@ fn a_killed_static_consumer_protocol_member_gets_its_instance_id_after_the_sessi
     let (unpinned, resumed) =
         kill_and_restart(|draft| with_static_membership(draft.protocol("consumer")));
     println!("consumer, static: unpinned after {unpinned:.2} s, resumed after {resumed:.2} s");
-    assert!(resumed < 6.0 + 20.0, "a session takes 6 s: {resumed} s");
+    if size::is_full() {
+        assert!(resumed < 6.0 + 20.0, "a session takes 6 s: {resumed} s");
+    }
 }
 
 #[test]

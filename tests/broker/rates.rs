@@ -1,15 +1,16 @@
 //! A rate limit applies across all processes and all pipelines of a limit group, and new records
 //! keep their share of it.
 //!
-//! The exact figures are asserted at full size. In the gate the machine is busy: redrive may be
-//! slow, and the bank may see several seconds of calls at once.
+//! The gate's machine is busy, so the gate asserts only what slowness cannot break: the rates that
+//! the workers report, and upper bounds on the calls. Throughput is asserted at full size.
 
 use std::collections::BTreeSet;
-use std::thread::sleep;
-use std::time::Duration;
+
+use serde_json::Value;
 
 use crate::bank::{Bank, Outage, SOUND};
 use crate::binary::Binary;
+use crate::control::redrive;
 use crate::group::marks;
 use crate::handler::now;
 use crate::payments::Payments;
@@ -22,38 +23,78 @@ use crate::topology::Draft;
 const RATE: usize = 200;
 /// Odd, so that two processes get different numbers of tasks.
 const PARTITIONS: i32 = 3;
+/// The most calls that a worker has in flight.
+const CONCURRENCY: usize = 32;
 
 fn draft(bank: &Bank) -> Draft {
     Draft::new(Kafka::shared(), PARTITIONS).http(&bank.url())
 }
 
-/// Waits until `processes` processes have tasks, then measures the calls per second.
-fn steady(bank: &Bank, payments: &Payments, processes: usize) -> usize {
+/// Waits until `redrive status` reports a worker with each of these rates.
+fn wait_for_rates(payments: &Payments, expected: &[f64]) {
+    eventually("the workers have their shares of the rate", || {
+        let (_, stdout, stderr) = redrive(&payments.text, &["status", "--output", "json"]);
+        let status: Value = serde_json::from_str(&stdout).expect(&stderr);
+        let workers = status["pipelines"][0]["workers"].as_array();
+        let rates: Vec<f64> = workers
+            .into_iter()
+            .flatten()
+            .filter_map(|worker| worker["rate"].as_f64())
+            .map(f64::round)
+            .collect();
+        expected.iter().all(|rate| rates.contains(rate))
+    });
+}
+
+/// Waits until there is a working process for each of `rates`, and measures the calls per second.
+/// Asserts that the calls stay within the limit.
+fn steady(bank: &Bank, payments: &Payments, rates: &[f64]) -> usize {
+    let processes = rates.len();
     let (group, source) = (&payments.pipeline.group, payments.pipeline.source.as_str());
     eventually("each process has committed for its tasks", || {
         let marks = marks(Kafka::shared(), group, source, PARTITIONS).unwrap_or_default();
         let writers: BTreeSet<_> = marks.iter().map(|mark| mark.writer.0).collect();
         i32::try_from(marks.len()) == Ok(PARTITIONS) && writers.len() == processes
     });
-    let (from, before) = (now(), bank.applied());
+    wait_for_rates(payments, rates);
+
+    let calls = || bank.look(|books| books.calls.len());
+    let (from, before) = (now(), calls());
     eventually("enough calls to measure", || {
-        bank.applied() >= before + RATE * size::either(6, 30)
+        calls() >= before + RATE * size::either(6, 30)
     });
-    (bank.applied() - before) * 1_000 / usize::try_from(now() - from).unwrap()
+    let measured = calls() - before;
+    let millis = usize::try_from(now() - from).unwrap();
+    // At `from`, the token buckets may hold a quarter of a second of calls plus one each, and calls
+    // may be on their way to the bank.
+    let head_start = RATE / 4 + processes * (1 + CONCURRENCY);
+    assert!(
+        measured <= RATE * millis / 1_000 * 105 / 100 + head_start,
+        "{measured} calls in {millis} ms"
+    );
+    measured * 1_000 / millis
 }
 
 #[test]
 fn two_processes_with_uneven_tasks_keep_one_rate_while_one_leaves_and_returns() {
     let bank = Bank::open();
-    let mut payments = Payments::of(&draft(&bank).key("limits.rate", &format!("\"{RATE}/s\"")));
+    let limited = draft(&bank)
+        .http_with(
+            &bank.url(),
+            "2m",
+            &[&format!("concurrency = {CONCURRENCY}")],
+        )
+        .key("limits.rate", &format!("\"{RATE}/s\""));
+    let mut payments = Payments::of(&limited);
     // Enough that no partition runs out of records.
     payments.send(RATE * 200, |_| SOUND);
+    let started = now();
     let (stays, leaves) = (payments.run(0), payments.run(1));
-    let both = steady(&bank, &payments, 2);
+    let both = steady(&bank, &payments, &[67.0, 133.0]);
     assert_eq!(leaves.end().code(), Some(0));
-    let alone = steady(&bank, &payments, 1);
+    let alone = steady(&bank, &payments, &[200.0]);
     let returns = payments.run(1);
-    let again = steady(&bank, &payments, 2);
+    let again = steady(&bank, &payments, &[67.0, 133.0]);
     payments.close([stays, returns]);
 
     let most = bank
@@ -65,9 +106,18 @@ fn two_processes_with_uneven_tasks_keep_one_rate_while_one_leaves_and_returns() 
     println!(
         "at {RATE}/s: {both}/s by two, {alone}/s by one, {again}/s by two again; at most {most} in 10 s"
     );
-    assert!(most <= RATE * 10 * size::either(130, 105) / 100);
-    assert!(both.max(alone).max(again) <= RATE * size::either(170, 105) / 100);
-    assert!(both.min(alone).min(again) >= RATE * size::either(19, 95) / 100);
+    // Token buckets start empty, so neither a start nor a rebalance adds to the rate.
+    let (calls, last) = bank.look(|books| (books.calls.len(), books.calls.last().unwrap().at));
+    let millis = usize::try_from(last - started).unwrap();
+    assert!(
+        calls <= RATE * millis / 1_000 * 105 / 100,
+        "{calls} calls in {millis} ms"
+    );
+    if size::is_full() {
+        assert!(most <= RATE * 10 * 105 / 100);
+        assert!(both.max(alone).max(again) <= RATE * 105 / 100);
+        assert!(both.min(alone).min(again) >= RATE * 95 / 100);
+    }
 }
 
 #[test]
@@ -94,8 +144,13 @@ fn new_records_keep_their_share_beside_overdue_retries() {
     eventually("every record has failed", || failed() == overdue);
     assert_eq!(payments.close([process]).waiting, overdue);
     payments.send(20_000, |_| SOUND);
-    // Wait for the tier's delay, so that all retries are due.
-    sleep(Duration::from_secs(2));
+    let copies = payments.copies(0);
+    let last_due = copies
+        .iter()
+        .map(|copy| copy.number("redrive-due"))
+        .max()
+        .unwrap();
+    eventually("all retries are due", || now() > last_due);
 
     bank.come_back();
     let before = bank.look(|books| books.calls.len());
@@ -136,6 +191,7 @@ fn the_pipelines_of_a_limit_group_split_the_site_share_of_one_rate() {
         payments
     });
     let both = first.text.clone() + &second.text[second.text.find("[pipeline.").unwrap()..];
+    let started = now();
     let process = Binary::run(&both, 0);
     eventually("all are applied", || bank.applied() == RATE * 4);
     assert_eq!(
@@ -144,10 +200,17 @@ fn the_pipelines_of_a_limit_group_split_the_site_share_of_one_rate() {
     );
 
     // This takes 8 s. Without `group` or without `site-share` it would take 4 s.
-    let took = bank.look(|books| books.calls.last().unwrap().at - books.calls[0].at);
+    let (first_call, last_call) =
+        bank.look(|books| (books.calls[0].at, books.calls.last().unwrap().at));
+    let took = last_call - first_call;
     println!(
         "{} calls of two pipelines at half of {RATE}/s took {took} ms",
         RATE * 4
     );
-    assert!(size::either(5_500..40_000, 7_600..12_000).contains(&took));
+    // Token buckets start empty, and a busy machine can only delay the last call.
+    let since_start = last_call - started;
+    assert!(since_start >= 7_900, "{since_start} ms");
+    if size::is_full() {
+        assert!((7_600..12_000).contains(&took));
+    }
 }
