@@ -64,6 +64,7 @@ mod refused;
 mod refused_records;
 mod remade;
 mod rights_http;
+mod run_async;
 mod scheduled;
 mod size_limits;
 mod source_grows;
