@@ -252,7 +252,7 @@ fn missing_json_fields_get_the_default_or_null_and_unions_take_plain_values() {
 #[test]
 fn lossy_json_is_rejected_with_its_path_and_without_its_values() {
     for (json, expected) in [
-        ("secret", "it should be JSON"),
+        ("secret", "it should be valid JSON"),
         ("{}", "`id` should be present"),
         (
             r#"{"id":2147483648}"#,

@@ -117,7 +117,7 @@ fn incomplete(url: &str, error: &dyn Error) -> FetchError {
     let cause = std::iter::successors(error.source(), |&cause| cause.source()).last();
     let cause = cause.map_or_else(|| error.to_string(), ToString::to_string);
     FetchError::Unavailable(format!(
-        "no complete response from {url}: {}",
+        "{url} sent no complete response: {}",
         short(&cause)
     ))
 }

@@ -71,8 +71,7 @@ fn a_skip_is_suggested_if_no_missing_version_is_in_a_tier() {
         .applied(0, "order 7", 4, 5)
         .held(0, "order 7", 7, 60);
     let printed = text(&shown(&counting(First::Any), &["order 7"], &log));
-    let next = "  next: `redrive versions skip --base64 'b3JkZXIgNw==' --to 6 --pipeline payments` would let it go on without what is \
-                missing\n";
+    let next = "  next: `redrive versions skip --base64 'b3JkZXIgNw==' --to 6 --pipeline payments` would skip the missing versions\n";
     assert!(printed.ends_with(next), "{printed}");
 }
 
