@@ -1,4 +1,4 @@
-//! The benchmark runs, on few records. How fast anything is, is not looked at.
+//! Smoke test of the benchmark with few records. It asserts nothing about speed.
 
 use std::process::{Command, Output};
 
@@ -25,21 +25,21 @@ fn bench(more: &[&str]) -> Output {
 }
 
 #[test]
-fn the_bare_loops_write_what_redrive_writes_and_are_compared_with_it() {
+fn the_benchmark_compares_redrive_with_bare_loops_that_write_the_same_records() {
     let run = bench(&["w2", "w4", "guard", "restore", "avro", "--output", "json"]);
     assert!(
         run.status.success(),
         "{}",
         String::from_utf8_lossy(&run.stderr)
     );
-    let told: Value = serde_json::from_slice(&run.stdout).unwrap();
-    let over_http = &told["tables"][1];
+    let report: Value = serde_json::from_slice(&run.stdout).unwrap();
+    let over_http = &report["tables"][1];
     let rate = |row: usize| {
         over_http["rows"][row]["median"]["records_per_second"]
             .as_f64()
             .unwrap()
     };
     let ratio = over_http["goals"][0]["found"].as_f64().unwrap();
-    assert!((ratio - rate(0) / rate(1)).abs() < 1e-9, "{told}");
+    assert!((ratio - rate(0) / rate(1)).abs() < 1e-9, "{report}");
     assert_eq!(over_http["goals"][0]["met"], ratio >= 0.9);
 }

@@ -1,5 +1,5 @@
-//! While the handler's service is away the breaker keeps records from using up their attempts, and afterwards work goes on at
-//! the full rate.
+//! During a handler outage, the circuit breaker keeps records from using up their attempts.
+//! Afterwards, processing resumes at the full rate.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -13,12 +13,12 @@ use crate::size;
 use crate::support::{Found, Kafka};
 use crate::topology::Draft;
 
-/// Of a call, in milliseconds.
+/// The timeout of a handler call, in milliseconds.
 const TIMEOUT: i64 = 1_000;
-/// Calls at once, by default.
+/// The default limit on concurrent calls.
 const CONCURRENCY: i64 = 64;
 
-/// What follows a call without an answer. A service that goes down cuts some, too.
+/// The policy for calls with an unknown outcome. A service that goes down also causes some.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Unknown {
     Retry,
@@ -26,41 +26,40 @@ enum Unknown {
 }
 
 #[test]
-fn an_outage_makes_no_dead_letter_and_uses_no_attempts_but_probes() {
-    // Side by side, since they mostly wait.
+fn an_outage_causes_no_dead_letter_and_only_probes_use_attempts() {
+    // The scenarios run in parallel, because they mostly wait.
     thread::scope(|scope| {
-        scope.spawn(|| outlasts(Outage::Refused, Unknown::Retry));
-        scope.spawn(|| outlasts(Outage::Unavailable, Unknown::Retry));
-        scope.spawn(|| outlasts(Outage::Silent, Unknown::Retry));
-        scope.spawn(|| outlasts(Outage::Silent, Unknown::Verify));
+        scope.spawn(|| run_outage(Outage::Refused, Unknown::Retry));
+        scope.spawn(|| run_outage(Outage::Unavailable, Unknown::Retry));
+        scope.spawn(|| run_outage(Outage::Silent, Unknown::Retry));
+        scope.spawn(|| run_outage(Outage::Silent, Unknown::Verify));
     });
 }
 
-fn outlasts(outage: Outage, unknown: Unknown) {
+fn run_outage(outage: Outage, unknown: Unknown) {
     let (rate, lasts, probe_every) = size::either((50, 15_000, 2_000), (200, 60_000, 5_000));
     let (mut bank, case) = (Bank::open(), format!("{outage:?} under {unknown:?}"));
     let mut payments = Payments::of(&draft(&bank, unknown, rate, probe_every));
     payments.send(rate * size::either(15, 30), |_| SOUND);
-    let (process, words) = Binary::heard_to(&payments.text, 0, "");
-    eventually(&format!("{case}: it is at work"), || {
+    let (process, log) = Binary::heard_to(&payments.text, 0, "");
+    eventually(&format!("{case}: records are being processed"), || {
         bank.applied() >= rate * 2
     });
 
-    let gone = now();
+    let outage_start = now();
     bank.go_away(outage);
     eventually(&format!("{case}: the breaker opens"), || {
-        words
-            .said()
+        log.said()
             .rsplit_once("the breaker is ")
             .is_some_and(|(_, last)| last.starts_with("open"))
     });
-    // Calls that were under way then have ended by `quiet`.
+    // Calls that were in flight when the circuit breaker opened have ended by `quiet`.
     let (opened, quiet) = (now(), now() + 2 * TIMEOUT);
-    eventually("the outage has lasted", || {
-        now() >= (gone + lasts).max(quiet + 3 * probe_every)
+    eventually("the outage has lasted long enough", || {
+        now() >= (outage_start + lasts).max(quiet + 3 * probe_every)
     });
     bank.come_back();
-    let back = now();
+    let outage_end = now();
     eventually(&format!("{case}: all are applied"), || {
         bank.applied() == payments.sent
     });
@@ -71,7 +70,7 @@ fn outlasts(outage: Outage, unknown: Unknown) {
     for copy in payments
         .copies(0)
         .iter()
-        .filter(|copy| (quiet..back).contains(&failed_at(copy)))
+        .filter(|copy| (quiet..outage_end).contains(&failed_at(copy)))
     {
         *attempts.entry(copy.text("redrive-event-id")).or_default() += 1;
     }
@@ -79,28 +78,28 @@ fn outlasts(outage: Outage, unknown: Unknown) {
         attempts.values().sum::<i64>(),
         attempts.values().copied().max().unwrap_or(0),
     );
-    // Until the end of the first second that has so many percent of the rate.
-    let seconds = bank.windows(back, 1_000);
+    // The time until the end of the first second that reaches this percentage of the rate.
+    let seconds = bank.windows(outage_end, 1_000);
     let recovery = |percent| {
         seconds
             .iter()
             .find(|(_, calls)| calls * 100 >= rate * percent)
-            .map(|(from, _)| from + 1_000 - back)
+            .map(|(from, _)| from + 1_000 - outage_end)
     };
     println!(
         "{case} for {} ms: open after {} ms; {} attempts failed, {used} while it was open, at most {most} of one record; \
          {} dead letters; at {rate}/s again after {} ms",
-        back - gone,
-        opened - gone,
+        outage_end - outage_start,
+        opened - outage_start,
         report.copies,
         report.dead_letters(),
         recovery(95).map_or("?".to_owned(), |took| took.to_string())
     );
     assert_eq!(report.output, payments.sent, "{case}: {report}");
     assert!(most <= 1, "{case}: {attempts:?}");
-    // On a busy machine what was under way may end later.
+    // On a busy machine, calls that were in flight may end after `quiet`.
     assert!(
-        used <= (back - opened) / probe_every + 1 + size::either(CONCURRENCY, 0),
+        used <= (outage_end - opened) / probe_every + 1 + size::either(CONCURRENCY, 0),
         "{case}"
     );
     let (percent, within) = size::either((19, 50_000), (95, 10_000));
@@ -113,7 +112,8 @@ fn outlasts(outage: Outage, unknown: Unknown) {
     }
 }
 
-/// The last failure of its history. The copy may be written much later, behind a record that waits for the breaker.
+/// The time of the last failure in the history. The retry copy may be written much later, behind a
+/// record that waits for the circuit breaker.
 fn failed_at(copy: &Found) -> i64 {
     let last = |entry: &str| entry.rsplit(' ').next().unwrap().parse().unwrap();
     copy.text("redrive-history")

@@ -1,4 +1,4 @@
-//! Key, value and foreign headers of a record are the same in the dead letter topic, whatever they hold.
+//! A dead letter has the same key, value and user headers as its source record, byte for byte.
 
 use serde_json::Value;
 
@@ -8,11 +8,11 @@ use crate::support::{Found, Kafka};
 use crate::topology::Draft;
 
 const CASES: &str = include_str!("../cases/records.json");
-/// The timestamp of cases that name none.
-const LATELY: i64 = 1_700_000_000_000;
+/// The timestamp for test vectors that specify none.
+const DEFAULT_TIMESTAMP: i64 = 1_700_000_000_000;
 
 #[test]
-fn every_vector_is_the_same_behind_source_tier_and_dead_letter_topic() {
+fn every_vector_is_unchanged_after_a_tier_and_the_dead_letter_topic() {
     let kafka = Kafka::shared();
     let topology = Draft::new(kafka, 1)
         .tiers(&["100ms"])
@@ -29,7 +29,7 @@ fn every_vector_is_the_same_behind_source_tier_and_dead_letter_topic() {
     eventually("a dead letter for each record", || {
         kafka.read(dead).len() == cases.len()
     });
-    process.end().expect("a clean end");
+    process.end().expect("a graceful shutdown");
 
     let dead = kafka.read(dead);
     for (offset, (name, record)) in cases.iter().enumerate() {
@@ -106,7 +106,7 @@ pub(crate) fn record_of(case: &Value) -> RawRecord {
         .map(Vec::as_slice)
         .unwrap_or_default();
     RawRecord {
-        timestamp: case["timestamp_ms"].as_i64().unwrap_or(LATELY),
+        timestamp: case["timestamp_ms"].as_i64().unwrap_or(DEFAULT_TIMESTAMP),
         key: payload(&case["key"]),
         value: payload(&case["value"]),
         headers: headers

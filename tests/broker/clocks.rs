@@ -1,4 +1,5 @@
-//! Workers whose calendars differ: nothing is early beyond the difference, nothing stalls, nothing is lost or doubled.
+//! Clock skew between workers. No retry is early by more than the skew, and no record stalls, is
+//! lost or is duplicated.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +13,8 @@ const HOUR: i64 = 3_600_000;
 /// The delay of the only tier, in milliseconds.
 const DELAY: i64 = 1_000;
 
-/// The shortest time from the begin of a first attempt to the begin of the second, by the handler's own clock, and how many
-/// there were. The wait begins when the first has failed, so it is shorter than this.
+/// The shortest time between the starts of a first and a second attempt by the handler's clock, and
+/// the number of retries. The delay starts when the first attempt fails, so it is slightly shorter.
 fn shortest_wait(scene: &Scene) -> (i64, usize) {
     let mut first: BTreeMap<String, i64> = BTreeMap::new();
     let mut waits = Vec::new();
@@ -30,8 +31,9 @@ fn shortest_wait(scene: &Scene) -> (i64, usize) {
     )
 }
 
-/// Whether all is as it must be by true time. By the writers' calendars, which the ledger reads, things may look early.
-fn is_whole(report: &Report) -> bool {
+/// Whether the audit is clean apart from early retries. The ledger reads the workers' skewed
+/// timestamps, so a retry may look early.
+fn is_clean_except_early(report: &Report) -> bool {
     report
         .findings
         .iter()
@@ -39,11 +41,11 @@ fn is_whole(report: &Report) -> bool {
 }
 
 #[test]
-fn one_of_two_workers_is_an_hour_off_and_every_record_waits_its_time_and_no_longer() {
+fn retries_wait_their_delay_when_one_of_two_workers_is_an_hour_off() {
     for skew in [HOUR, -HOUR] {
         let mut scene = Scene::set("1s");
-        let (right, wrong) = (scene.run(0), scene.run_ahead(1, skew));
-        eventually("both have their share", || {
+        let (accurate, skewed) = (scene.run(0), scene.run_ahead(1, skew));
+        eventually("both workers have partitions", || {
             share(scene.kafka, &scene.pipeline.group, 2)
         });
         scene.send(size::records(400), Plan::mixed);
@@ -51,10 +53,10 @@ fn one_of_two_workers_is_an_hour_off_and_every_record_waits_its_time_and_no_long
         let (shortest, count) = shortest_wait(&scene);
         assert!(shortest >= DELAY, "{skew}: {shortest} ms");
         assert!(count >= 40, "{skew}: {count} waits");
-        assert_eq!(right.end().code(), Some(0));
-        assert_eq!(wrong.end().code(), Some(0));
+        assert_eq!(accurate.end().code(), Some(0));
+        assert_eq!(skewed.end().code(), Some(0));
         let report = scene.audit();
-        assert!(is_whole(&report), "{skew}: {report}");
+        assert!(is_clean_except_early(&report), "{skew}: {report}");
     }
 }
 
@@ -72,12 +74,12 @@ fn records_that_move_between_workers_an_hour_apart_neither_stall_nor_are_lost() 
         scene.drain();
         assert_eq!(process.end().code(), Some(0));
         let report = scene.audit();
-        assert!(is_whole(&report), "{skew}: {report}");
+        assert!(is_clean_except_early(&report), "{skew}: {report}");
     }
 }
 
 #[test]
-fn records_that_move_between_workers_are_early_by_the_difference_at_most() {
+fn records_that_move_between_workers_are_early_by_at_most_the_skew() {
     const SKEW: i64 = 400;
     let mut scene = Scene::set("1s");
     let mut process = scene.run(0);
@@ -92,5 +94,5 @@ fn records_that_move_between_workers_are_early_by_the_difference_at_most() {
     assert!(shortest >= DELAY - SKEW, "{shortest} ms");
     assert_eq!(process.end().code(), Some(0));
     let report = scene.audit();
-    assert!(is_whole(&report), "{report}");
+    assert!(is_clean_except_early(&report), "{report}");
 }

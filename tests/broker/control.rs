@@ -1,9 +1,9 @@
-//! What operators ask and are answered, through Kafka and on the command line.
+//! Control requests and their responses, through Kafka and on the command line.
 
 use std::io::Write as _;
 use std::process::{Command, Output};
 
-use redrive_core::control::{Answer, Command as Asked, Request, RequestId, RequestStatus};
+use redrive_core::control::{Answer, Command as ControlCommand, Request, RequestId, RequestStatus};
 use redrive_core::position::{Offset, OffsetRange, Partition};
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Pipeline, Topology};
@@ -15,7 +15,7 @@ use crate::readback::{self};
 use crate::support::Kafka;
 use crate::topology::Draft;
 
-/// A request of a version that every worker here knows.
+/// A request in a format version that every worker supports.
 fn request(pipeline: &Pipeline, partition: i32, id: &str) -> Request {
     let range = OffsetRange {
         topic: pipeline.source.clone(),
@@ -28,11 +28,11 @@ fn request(pipeline: &Pipeline, partition: i32, id: &str) -> Request {
         by: "ada".to_owned(),
         at: Timestamp::from_millis(1_700_000_000_000),
         ticket: Some("OPS-1".to_owned()),
-        command: Asked::AcceptRepeats(vec![range]),
+        command: ControlCommand::AcceptRepeats(vec![range]),
     }
 }
 
-fn ask(kafka: &Kafka, pipeline: &Pipeline, partition: i32, ids: &[String]) {
+fn send_requests(kafka: &Kafka, pipeline: &Pipeline, partition: i32, ids: &[String]) {
     let requests: Vec<Request> = ids
         .iter()
         .map(|id| request(pipeline, partition, id))
@@ -48,12 +48,12 @@ fn ask(kafka: &Kafka, pipeline: &Pipeline, partition: i32, ids: &[String]) {
     kafka.produce(pipeline.control.name.as_str(), Some(partition), &records);
 }
 
-/// All answers that were committed, in order.
+/// All committed responses, in order.
 fn answers(kafka: &Kafka, pipeline: &Pipeline) -> Vec<(RequestId, Answer)> {
     let found = kafka.read(pipeline.cases.name.as_str());
     let read = |key: Option<Vec<u8>>, value: Option<Vec<u8>>| {
         let (id, answer) = Answer::read(&key?, value.as_deref())?;
-        Some((id, answer.expect("an answer of this version")))
+        Some((id, answer.expect("a response in the current format")))
     };
     found
         .into_iter()
@@ -61,7 +61,7 @@ fn answers(kafka: &Kafka, pipeline: &Pipeline) -> Vec<(RequestId, Answer)> {
         .collect()
 }
 
-/// The lines of the audit about a pipeline.
+/// The audit records of a pipeline.
 pub(crate) fn audits(kafka: &Kafka, topology: &Topology, pipeline: &Pipeline) -> Vec<Value> {
     let found = kafka.read(topology.audit.name.as_str());
     let lines = found
@@ -72,7 +72,7 @@ pub(crate) fn audits(kafka: &Kafka, topology: &Topology, pipeline: &Pipeline) ->
         .collect()
 }
 
-/// Runs a command of the binary on the text of a topology: exit code, stdout, stderr.
+/// Runs a `redrive` command with this topology. Returns the exit code, stdout and stderr.
 pub(crate) fn redrive(text: &str, arguments: &[&str]) -> (Option<i32>, String, String) {
     let mut file = tempfile::NamedTempFile::new().expect("a file");
     file.write_all(text.as_bytes()).expect("write the topology");
@@ -92,7 +92,7 @@ pub(crate) fn redrive(text: &str, arguments: &[&str]) -> (Option<i32>, String, S
 }
 
 #[test]
-fn what_is_no_request_or_not_known_is_refused_while_the_pipeline_works() {
+fn malformed_and_unsupported_requests_are_refused_while_processing_continues() {
     let kafka = Kafka::shared();
     let topology = Draft::new(kafka, 1).made(kafka);
     let pipeline = topology.pipelines.first().unwrap();
@@ -119,7 +119,7 @@ fn what_is_no_request_or_not_known_is_refused_while_the_pipeline_works() {
     });
     let output = pipeline.output.as_ref().unwrap().as_str();
     eventually("the record is handled", || kafka.read(output).len() == 1);
-    process.end().expect("a clean end");
+    process.end().expect("a graceful shutdown");
 
     let (id, answer) = &answers(kafka, pipeline)[0];
     assert_eq!(
@@ -127,12 +127,12 @@ fn what_is_no_request_or_not_known_is_refused_while_the_pipeline_works() {
         ("one", RequestStatus::Refused)
     );
     assert!(answer.words.contains("older"), "{}", answer.words);
-    let told: Vec<_> = audits(kafka, &topology, pipeline)
+    let reported: Vec<_> = audits(kafka, &topology, pipeline)
         .iter()
         .map(|line| line["by"].clone())
         .collect();
     assert_eq!(
-        told,
+        reported,
         [Value::Null, Value::Null, "ada".into()],
         "one line each, in order"
     );
@@ -146,7 +146,7 @@ fn what_is_no_request_or_not_known_is_refused_while_the_pipeline_works() {
 }
 
 #[test]
-fn a_task_that_cannot_write_its_dead_letter_answers_and_skips_nothing() {
+fn a_task_that_cannot_write_a_dead_letter_responds_to_requests_and_skips_nothing() {
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 1).fail("dead", None, "permanent");
     let topology = draft.made(kafka);
@@ -165,7 +165,7 @@ fn a_task_that_cannot_write_its_dead_letter_answers_and_skips_nothing() {
         Some(0),
         &[(Some(b"dead-2"), Some(b"")), (Some(b"good-3"), Some(b""))],
     );
-    eventually("the attempt to write it was aborted", || {
+    eventually("the transaction with the dead letter is aborted", || {
         kafka.read_uncommitted(output).len() > 1
     });
 
@@ -182,7 +182,7 @@ fn a_task_that_cannot_write_its_dead_letter_answers_and_skips_nothing() {
     assert_eq!(
         kafka.read(output).len(),
         1,
-        "nothing overtakes what cannot be written"
+        "no record overtakes the blocked dead letter"
     );
     let lines = audits(kafka, &topology, pipeline);
     assert_eq!(
@@ -192,13 +192,15 @@ fn a_task_that_cannot_write_its_dead_letter_answers_and_skips_nothing() {
 
     draft.apply(kafka);
     eventually("the dead letter is written", || kafka.read(dead).len() == 1);
-    eventually("the next goes on", || kafka.read(output).len() == 2);
-    process.end().expect("a clean end");
+    eventually("the next record is processed", || {
+        kafka.read(output).len() == 2
+    });
+    process.end().expect("a graceful shutdown");
 }
 
 #[test]
-fn answers_wait_for_a_missing_audit_and_records_do_not() {
-    // Its own broker: the audit of an app is everybody's.
+fn a_missing_audit_topic_blocks_responses_but_not_records() {
+    // A dedicated broker, because all tests of an app share its audit topic.
     let kafka = Kafka::start();
     let draft = Draft::new(&kafka, 1);
     let topology = draft.made(&kafka);
@@ -212,21 +214,23 @@ fn answers_wait_for_a_missing_audit_and_records_do_not() {
     eventually("the first is handled", || kafka.read(output).len() == 1);
 
     kafka.delete(topology.audit.name.as_str());
-    ask(&kafka, pipeline, 0, &["one".to_owned()]);
-    eventually("the attempt to answer was aborted", || {
+    send_requests(&kafka, pipeline, 0, &["one".to_owned()]);
+    eventually("the transaction with the response is aborted", || {
         !kafka
             .read_uncommitted(pipeline.cases.name.as_str())
             .is_empty()
     });
     kafka.produce(source, Some(0), &[(Some(b"2"), Some(b""))]);
-    eventually("records go on", || kafka.read(output).len() == 2);
+    eventually("records are still processed", || {
+        kafka.read(output).len() == 2
+    });
     assert!(answers(&kafka, pipeline).is_empty());
 
     draft.apply(&kafka);
-    eventually("the answer is given", || {
+    eventually("the response is committed", || {
         !answers(&kafka, pipeline).is_empty()
     });
-    process.end().expect("a clean end");
+    process.end().expect("a graceful shutdown");
     assert_eq!(
         (
             answers(&kafka, pipeline).len(),
@@ -237,7 +241,7 @@ fn answers_wait_for_a_missing_audit_and_records_do_not() {
 }
 
 #[test]
-fn each_request_has_one_answer_and_one_line_in_the_audit_though_its_owner_is_killed() {
+fn each_request_has_one_response_and_one_audit_record_despite_kills() {
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 2);
     let topology = draft.made(kafka);
@@ -250,7 +254,7 @@ fn each_request_has_one_answer_and_one_line_in_the_audit_though_its_owner_is_kil
             let ids: Vec<String> = (0..20)
                 .map(|number| format!("{round}-{burst}-{number}"))
                 .collect();
-            ask(kafka, pipeline, burst % 2, &ids);
+            send_requests(kafka, pipeline, burst % 2, &ids);
             asked.extend(ids);
         }
         eventually("some are answered", || {
@@ -262,7 +266,7 @@ fn each_request_has_one_answer_and_one_line_in_the_audit_though_its_owner_is_kil
     eventually("all are answered", || {
         answers(kafka, pipeline).len() >= asked.len()
     });
-    process.end().expect("a clean end");
+    process.end().expect("a graceful shutdown");
 
     asked.sort();
     let sorted = |ids: Vec<String>| {
@@ -310,13 +314,13 @@ fn without_a_worker_a_request_is_queued_and_answered_when_one_starts() {
     let (code, stdout, stderr) = redrive(&text, &[&arguments[..], &["--output", "json"]].concat());
     assert_eq!((code, stderr.as_str()), (Some(1), ""), "{stdout}");
     let listed: Value = serde_json::from_str(&stdout).expect("JSON");
-    let told: Vec<_> = listed["answers"]
+    let reported: Vec<_> = listed["answers"]
         .as_array()
         .unwrap()
         .iter()
         .map(|answer| &answer["result"])
         .collect();
-    assert_eq!(told, ["queued", "queued"]);
+    assert_eq!(reported, ["queued", "queued"]);
     let ids: Vec<&str> = listed["answers"]
         .as_array()
         .unwrap()
@@ -335,7 +339,7 @@ fn without_a_worker_a_request_is_queued_and_answered_when_one_starts() {
         2,
         "{stdout}"
     );
-    process.end().expect("a clean end");
+    process.end().expect("a graceful shutdown");
     let tickets: Vec<_> = audits(kafka, &topology, pipeline)
         .iter()
         .map(|line| line["ticket"].clone())
@@ -344,7 +348,7 @@ fn without_a_worker_a_request_is_queued_and_answered_when_one_starts() {
 }
 
 #[test]
-fn a_request_to_a_task_or_topic_that_is_not_there_is_written_nowhere() {
+fn a_request_for_a_missing_partition_is_not_written() {
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 1);
     let topology = draft.made(kafka);
@@ -359,9 +363,9 @@ fn a_request_to_a_task_or_topic_that_is_not_there_is_written_nowhere() {
     assert!(kafka.read(pipeline.control.name.as_str()).is_empty());
 }
 
-/// Between the moment when a task is told where its lanes begin and the one when it begins.
+/// The control topic is recreated after the task has restored its offsets and before it starts.
 #[test]
-fn a_control_lane_that_is_back_before_its_task_has_begun_is_read() {
+fn a_control_topic_that_is_recreated_while_its_task_starts_is_read() {
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 1).property("topic.metadata.refresh.interval.ms", "\"1000\"");
     let topology = draft.made(kafka);
@@ -369,25 +373,24 @@ fn a_control_lane_that_is_back_before_its_task_has_begun_is_read() {
     let control = pipeline.control.name.as_str();
     let file = |name: &str| std::env::temp_dir().join(format!("redrive-{control}-{name}"));
     let (started, begins) = (file("started"), file("begins"));
-    let orders = format!(
+    let actions = format!(
         "between-slots=park({}),before-commit=park({})",
         started.display(),
         begins.display()
     );
-    let (process, words) = Binary::heard_to(&draft.text(kafka), 0, &orders);
-    eventually("its topics were looked at", || started.exists());
+    let (process, log) = Binary::heard_to(&draft.text(kafka), 0, &actions);
+    eventually("the topics have been checked", || started.exists());
     kafka.delete(control);
     std::fs::remove_file(&started).unwrap();
-    eventually("the start of its task is about to be committed", || {
-        begins.exists()
-    });
+    eventually("the task is about to commit its start", || begins.exists());
     kafka.create(control, 1, &[]);
-    // The topics are looked at every 3 s; nothing tells that a task had nothing to begin anew.
+    // The topics are checked every 3 s. There is no event to wait for, because the check has no
+    // lane to restart.
     std::thread::sleep(std::time::Duration::from_secs(5));
     std::fs::remove_file(&begins).unwrap();
-    ask(kafka, pipeline, 0, &["1-1-1".to_owned()]);
+    send_requests(kafka, pipeline, 0, &["1-1-1".to_owned()]);
     eventually("the request is answered", || {
         !answers(kafka, pipeline).is_empty()
     });
-    assert_eq!(process.end().code(), Some(0), "{}", words.said());
+    assert_eq!(process.end().code(), Some(0), "{}", log.said());
 }

@@ -1,4 +1,5 @@
-//! The coordinators of the group and of the transactions move to other nodes while records flow: nothing is lost or doubled.
+//! The group and transaction coordinators move to other nodes under load. No record is lost or
+//! duplicated.
 
 use std::path::Path;
 use std::time::Duration;
@@ -20,10 +21,10 @@ use crate::size;
 const OFFSETS: &str = "__consumer_offsets";
 const TRANSACTIONS: &str = "__transaction_state";
 const PROCESSES: usize = 2;
-/// More than are under way at once: those that have their fate after a move were begun after it.
+/// More records than can be in flight, so that some of them start after a coordinator has moved.
 const FATES: usize = 1_500;
 
-/// Records on their way through processes of redrive.
+/// A load of records and the redrive processes that handle it.
 struct Flow<'a> {
     cluster: &'a Cluster,
     sender: Sender,
@@ -32,8 +33,8 @@ struct Flow<'a> {
 }
 
 impl Flow<'_> {
-    /// Until so many further records have their fate and it is so; more are sent all the while.
-    fn go_on_until(
+    /// Keeps sending until `further` more records have a fate and the condition holds.
+    fn run_until(
         &mut self,
         further: usize,
         what: &str,
@@ -48,30 +49,32 @@ impl Flow<'_> {
         })
     }
 
-    fn go_on(&mut self) -> Result<()> {
-        self.go_on_until(FATES, "records go on", |_| Ok(true))
+    fn process_more(&mut self) -> Result<()> {
+        self.run_until(FATES, "more records are processed", |_| Ok(true))
     }
 
-    /// Moves the coordinator of a name under load; what follows goes through the new one.
+    /// Moves the coordinator of a group id or transactional id under load, and waits until the new
+    /// coordinator is used.
     fn move_coordinator(&mut self, topic: &str, name: &str) -> Result<()> {
         let partition = partition_of(self.cluster, topic, name)?;
-        let asked = format!("somebody asks the coordinator of `{name}`");
-        self.go_on_until(FATES, &asked, |cluster| {
+        let asked = format!("the coordinator of `{name}` is in use");
+        self.run_until(FATES, &asked, |cluster| {
             Ok(end(cluster, topic, partition)? > 0)
         })?;
         let (from, to) = move_leader(self.cluster, topic, partition)?;
         println!("{topic}/{partition} of {name}: from {from:?} to {to:?}");
-        // What the new one writes: a busy process may have had no task for a while.
+        // Wait for a write by the new coordinator, because a busy process may have had no task for
+        // a while.
         let moved = end(self.cluster, topic, partition)?;
-        let followed = format!("what goes through the coordinator of `{name}` goes through {to:?}");
-        self.go_on_until(FATES, &followed, |cluster| {
+        let followed = format!("{to:?} is used as the coordinator of `{name}`");
+        self.run_until(FATES, &followed, |cluster| {
             Ok(end(cluster, topic, partition)? > moved)
         })
     }
 }
 
 #[test]
-fn coordinators_of_group_and_transactions_move_under_load_and_nothing_is_lost_or_doubled() {
+fn no_record_is_lost_or_duplicated_when_coordinators_move_under_load() {
     let folder = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(folder.path().join("kafka")).unwrap();
     let runtime = Runtime::new().unwrap();
@@ -96,7 +99,7 @@ fn coordinators_of_group_and_transactions_move_under_load_and_nothing_is_lost_or
         fates: Fates::of(&stage).unwrap(),
         fleet: Fleet::start(program, PROCESSES, folder.path()).unwrap(),
     };
-    flow.go_on().unwrap();
+    flow.process_more().unwrap();
     let group = stage.pipeline.group.clone();
     for _ in 0..size::repetitions() {
         for _ in 0..2 {
@@ -112,11 +115,11 @@ fn coordinators_of_group_and_transactions_move_under_load_and_nothing_is_lost_or
         ] {
             let partition = partition_of(&cluster, topic, name).unwrap();
             let (node, _) = leader(&cluster, topic, partition).unwrap();
-            println!("orderly stop of {node:?}, which leads {topic}/{partition} of {name}");
+            println!("graceful stop of {node:?}, which leads {topic}/{partition} of {name}");
             cluster.stop(node).unwrap();
-            flow.go_on().unwrap();
+            flow.process_more().unwrap();
             cluster.restart(node).unwrap();
-            flow.go_on().unwrap();
+            flow.process_more().unwrap();
             cluster.wait_until_whole().unwrap();
         }
     }
@@ -147,5 +150,9 @@ fn coordinators_of_group_and_transactions_move_under_load_and_nothing_is_lost_or
         "{unplanned:?}"
     );
     drained.unwrap();
-    println!("{} records; {} calls again", sender.sent(), books.repeated);
+    println!(
+        "{} records; {} repeated calls",
+        sender.sent(),
+        books.repeated
+    );
 }

@@ -1,4 +1,4 @@
-//! A byte that changes in a broker's log is never delivered and never skipped.
+//! A corrupt record batch in a broker's log is neither delivered nor skipped.
 
 use std::os::unix::fs::FileExt;
 
@@ -28,7 +28,7 @@ fn flip(topic: &str, partition: i32, offset: i64) {
         .unwrap();
 }
 
-fn place(topic: &str, partition: i32) -> String {
+fn error_prefix(topic: &str, partition: i32) -> String {
     format!("corrupt record batch in topic `{topic}`, partition {partition}, at")
 }
 
@@ -49,9 +49,9 @@ fn a_corrupt_source_batch_stops_its_partition_until_it_is_repaired_or_deleted() 
     }
     let (_process, log) = Binary::heard(&payments.text, 0);
     for partition in [0, 1] {
-        let place = format!("{} offset 1", place(source, partition));
-        eventually("the batch is named", || {
-            probes.says("/ready", 200, &place) && log.said().contains(&place)
+        let message = format!("{} offset 1", error_prefix(source, partition));
+        eventually("the corrupt batch is reported", || {
+            probes.says("/ready", 200, &message) && log.said().contains(&message)
         });
     }
     eventually("the records before it are committed", || {
@@ -105,7 +105,7 @@ fn corrupt_state_stops_only_its_task_and_a_corrupt_dead_letter_fails_the_listing
     eventually("both are processed", || payments.fates() == 2);
     // The broker itself reads the first batch to find an offset by time.
     send(0, "dead again");
-    eventually("it is processed", || payments.fates() == 3);
+    eventually("the record is processed", || payments.fates() == 3);
     assert_eq!(process.end().code(), Some(0));
 
     let dead_letters = payments.pipeline.dead_letter.name.as_str();
@@ -124,9 +124,9 @@ fn corrupt_state_stops_only_its_task_and_a_corrupt_dead_letter_fails_the_listing
     let _process = payments.run(0);
     send(1, "later");
     eventually("the other task works", || payments.fates() == 4);
-    eventually("the batch is named", || {
-        probes.says("/ready", 200, &place(state, 0))
+    eventually("the corrupt batch is reported", || {
+        probes.says("/ready", 200, &error_prefix(state, 0))
     });
-    assert!(!probes.says("/ready", 200, &place(state, 1)));
+    assert!(!probes.says("/ready", 200, &error_prefix(state, 1)));
     flip(state, 0, 0);
 }

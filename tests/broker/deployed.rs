@@ -1,4 +1,5 @@
-//! The chart's containers as processes, with the arguments, variables and files that its manifests spell.
+//! Runs the chart's containers as processes, with the arguments, environment and files from its
+//! manifests.
 
 mod faults;
 mod install;
@@ -8,7 +9,8 @@ mod rights;
 
 use crate::size;
 
-/// A time that is promised holds as it is at full size; on a busy machine it has five times as long.
+/// Asserts a documented time limit. The gate allows five times as long, because its machine is
+/// busy.
 fn assert_within(what: &str, seconds: f64, promised: f64) {
     println!("{what}: {seconds:.2} s");
     assert!(

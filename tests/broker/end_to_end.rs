@@ -1,4 +1,4 @@
-//! The way of a record, from the source to where its fate takes it.
+//! Records from the source reach the output or the dead letter topic.
 
 use crate::process::{Process, eventually};
 use crate::support::{Found, Kafka};
@@ -35,7 +35,7 @@ fn every_record_ends_in_the_output_or_in_the_dead_letter_topic() {
     eventually("200 outputs and 100 dead letters", || {
         kafka.read(output).len() >= 200 && kafka.read(dead).len() >= 100
     });
-    process.end().expect("a clean end");
+    process.end().expect("a graceful shutdown");
 
     let sorted = |found: Vec<Found>| {
         let mut keys: Vec<_> = found

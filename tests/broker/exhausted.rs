@@ -1,4 +1,5 @@
-//! A record whose handler always fails goes through its whole ladder, and its headers tell of it without growing.
+//! A record that always fails runs through its whole retry schedule. Its headers record the history
+//! and stay bounded in size.
 
 use std::collections::BTreeMap;
 
@@ -8,20 +9,20 @@ use crate::scene::{Plan, Scene};
 
 const RECORDS: usize = 4;
 const EXECUTIONS: usize = 2;
-/// In milliseconds, as every draft has it.
+/// The retry deadline of every test pipeline, in milliseconds.
 const DEADLINE: i64 = 3_600_000;
-/// All control headers of one record together.
-const MOST_BYTES: usize = 4_096;
+/// The limit on the total size of a record's `redrive-` headers.
+const MAX_HEADER_BYTES: usize = 4_096;
 
 #[test]
-fn the_dead_letter_comes_after_exactly_the_executions_of_the_ladder() {
-    // Tiers 1, 2, 2, 2, and then no more: five attempts.
+fn a_record_is_dead_lettered_after_exactly_the_scheduled_executions() {
+    // The first attempt and tiers 1, 2, 2, 2 make five attempts.
     exhaust(&["1s", "2s"], 3, 5);
 }
 
 #[test]
 fn headers_do_not_grow_however_often_the_last_tier_is_repeated() {
-    // Attempts and executions get a second digit on the way.
+    // The attempt and execution counters reach two digits.
     exhaust(&["100ms", "200ms"], 12, 14);
 }
 
@@ -57,9 +58,9 @@ fn exhaust(tiers: &[&str], repeats: usize, attempts: usize) {
         let id = dead.text("redrive-event-id");
         let (calls, mut copies) = (&starts[&id], copies[&id].clone());
         copies.sort_by_key(|copy| copy.number("redrive-attempt"));
-        called(calls, attempts);
-        told(calls, &copies, dead, attempts);
-        bounded(&copies, dead, tiers.len());
+        assert_calls(calls, attempts);
+        assert_history(calls, &copies, dead, attempts);
+        assert_bounded(&copies, dead, tiers.len());
     }
 }
 
@@ -74,8 +75,8 @@ fn by_id<T>(
     by_id
 }
 
-/// The handler was called for every execution of every attempt, once, and never again.
-fn called(calls: &[Start], attempts: usize) {
+/// Asserts exactly one handler call for each execution of each attempt.
+fn assert_calls(calls: &[Start], attempts: usize) {
     let calls: Vec<(u32, u32)> = calls
         .iter()
         .map(|call| (call.attempt, call.execution))
@@ -89,8 +90,8 @@ fn called(calls: &[Start], attempts: usize) {
     assert_eq!(calls, expected);
 }
 
-/// Every copy and the dead letter tell what has happened so far, and when it began.
-fn told(calls: &[Start], copies: &[Found], dead: &Found, attempts: usize) {
+/// Asserts that the headers of every retry copy and of the dead letter describe the history so far.
+fn assert_history(calls: &[Start], copies: &[Found], dead: &Found, attempts: usize) {
     let ended: Vec<i64> = copies
         .iter()
         .chain([dead])
@@ -102,7 +103,8 @@ fn told(calls: &[Start], copies: &[Found], dead: &Found, attempts: usize) {
     );
     let began = dead.number("redrive-first-attempt-at");
     let failed = dead.number("redrive-first-failed-at");
-    // One clock, read before the call is sent, when it comes, when its answer is there, and when the next one comes.
+    // All times come from one clock: before the first call is sent, when it arrives, when its
+    // response is received, and when the second call arrives.
     let sent = dead.number("redrive-origin-timestamp");
     let [first, second, ..] = calls else {
         panic!("{calls:?}")
@@ -132,19 +134,19 @@ fn told(calls: &[Start], copies: &[Found], dead: &Found, attempts: usize) {
     assert_eq!(dead.text("redrive-reason"), "exhausted");
 }
 
-/// Within the bound always; and once the record has failed in every lane, nothing grows but the digits of its counters:
-/// attempts, executions, and the count of each entry of its history.
-fn bounded(copies: &[Found], dead: &Found, tiers: usize) {
+/// Asserts the size limit. Once the record has failed in every lane, only the digits of its
+/// counters may grow: attempts, executions, and the count of each history entry.
+fn assert_bounded(copies: &[Found], dead: &Found, tiers: usize) {
     for found in copies.iter().chain([dead]) {
         let bytes = control_bytes(found);
-        assert!(bytes <= MOST_BYTES, "{bytes} bytes in {found:?}");
+        assert!(bytes <= MAX_HEADER_BYTES, "{bytes} bytes in {found:?}");
     }
     let after: Vec<usize> = copies
         .iter()
         .skip(tiers)
         .map(|copy| control_bytes(copy) - counter_digits(copy))
         .collect();
-    assert!(after.len() > 1, "there is more than the first pass");
+    assert!(after.len() > 1, "the last tier is repeated");
     assert!(after.iter().all(|bytes| *bytes == after[0]), "{after:?}");
 }
 

@@ -1,4 +1,4 @@
-//! Where lanes go on when the group's offsets are gone, and that nothing lags behind when everything is done.
+//! Where lanes resume after the group's offsets expire, and that an idle pipeline has no lag.
 
 use std::time::{Duration, Instant};
 
@@ -37,7 +37,8 @@ pub(crate) fn outputs(kafka: &Kafka, pipeline: &Pipeline) -> Vec<usize> {
     numbers
 }
 
-/// In a full run a broker that keeps offsets for a minute, and it is waited for; else the shared one, which is told.
+/// At full size, starts a broker that retains offsets for one minute. The gate uses the shared
+/// broker and deletes the group instead.
 pub(crate) fn own_broker() -> Option<Kafka> {
     let properties = [
         "offsets.retention.minutes=1",
@@ -46,7 +47,7 @@ pub(crate) fn own_broker() -> Option<Kafka> {
     size::is_full().then(|| Kafka::start_with(&properties))
 }
 
-/// What the broker does when the group has been away for longer than it keeps offsets.
+/// Waits until the group's offsets expire. The gate deletes the group instead.
 pub(crate) fn forget_offsets(kafka: &Kafka, pipeline: &Pipeline) {
     if size::is_full() {
         return eventually("the offsets have expired", || {
@@ -56,14 +57,14 @@ pub(crate) fn forget_offsets(kafka: &Kafka, pipeline: &Pipeline) {
     delete_group(kafka, pipeline);
 }
 
-/// The same at once.
+/// Deletes the group and its offsets.
 pub(crate) fn delete_group(kafka: &Kafka, pipeline: &Pipeline) {
     let admin: AdminClient<DefaultClientContext> =
-        kafka.config().create().expect("make an admin client");
+        kafka.config().create().expect("create an admin client");
     let runtime = tokio::runtime::Builder::new_current_thread()
         .build()
         .expect("a runtime");
-    eventually("the group has no members and is forgotten", || {
+    eventually("the group is empty and deleted", || {
         let deleted =
             runtime.block_on(admin.delete_groups(&[&pipeline.group], &AdminOptions::new()));
         deleted.expect("delete the group").iter().all(Result::is_ok)
@@ -75,7 +76,7 @@ pub(crate) fn committed(kafka: &Kafka, pipeline: &Pipeline) -> Vec<Option<i64>> 
     try_committed(kafka, pipeline).expect("committed offsets")
 }
 
-/// As [`committed`], where the coordinator may be on its way.
+/// Like [`committed`], but returns an error while the coordinator is unavailable.
 pub(crate) fn try_committed(kafka: &Kafka, pipeline: &Pipeline) -> KafkaResult<Vec<Option<i64>>> {
     let client: BaseConsumer = kafka
         .config()
@@ -93,15 +94,16 @@ pub(crate) fn try_committed(kafka: &Kafka, pipeline: &Pipeline) -> KafkaResult<V
     Ok(found.elements().iter().map(offset).collect())
 }
 
-/// The offset that the group has committed for a lane of task 0; 0 where it has none, or its coordinator is on its way.
+/// The committed offset of a lane of task 0, or 0 if there is none or the coordinator is
+/// unavailable.
 pub(crate) fn committed_of(kafka: &Kafka, pipeline: &Pipeline, lane: Lane) -> i64 {
     let place = pipeline.policy.lanes().position(|of| of == lane).unwrap();
     let committed = try_committed(kafka, pipeline).unwrap_or_default();
     committed.get(place).copied().flatten().unwrap_or(0)
 }
 
-/// The lanes whose committed offset is not the high watermark: the lag that `kafka-consumer-groups` tells, which takes ends of
-/// transactions for records.
+/// The lanes whose committed offset is not the high watermark. This is the lag that
+/// `kafka-consumer-groups` reports, which counts transaction markers.
 fn lagging(kafka: &Kafka, pipeline: &Pipeline) -> Vec<(String, i64, i64)> {
     let client: BaseConsumer = kafka
         .config()
@@ -129,7 +131,7 @@ fn lagging(kafka: &Kafka, pipeline: &Pipeline) -> Vec<(String, i64, i64)> {
 }
 
 #[test]
-fn stopped_in_order_a_task_without_offsets_goes_on_exactly_where_it_stood() {
+fn after_a_graceful_shutdown_a_task_resumes_exactly_despite_expired_offsets() {
     let own = own_broker();
     let kafka = own.as_ref().unwrap_or_else(|| Kafka::shared());
     let topology = Draft::new(kafka, 1)
@@ -140,7 +142,7 @@ fn stopped_in_order_a_task_without_offsets_goes_on_exactly_where_it_stood() {
     write(kafka, pipeline, 0..50);
     let process = Process::start(&topology, "a");
     eventually("all are handled", || outputs(kafka, pipeline).len() == 50);
-    process.end().expect("a clean end");
+    process.end().expect("a graceful shutdown");
 
     write(kafka, pipeline, 50..60);
     forget_offsets(kafka, pipeline);
@@ -148,14 +150,14 @@ fn stopped_in_order_a_task_without_offsets_goes_on_exactly_where_it_stood() {
     eventually("the rest is handled", || {
         outputs(kafka, pipeline).len() >= 60
     });
-    process.end().expect("a clean end");
+    process.end().expect("a graceful shutdown");
     assert_eq!(outputs(kafka, pipeline), (0..60).collect::<Vec<_>>());
 }
 
 #[test]
 #[allow(
     clippy::disallowed_methods,
-    reason = "the broker's retention is what is waited out"
+    reason = "the test waits out the broker's offset retention"
 )]
 fn idle_workers_keep_the_offsets_of_every_lane() {
     let own = own_broker();
@@ -165,26 +167,26 @@ fn idle_workers_keep_the_offsets_of_every_lane() {
     let process = Process::start(&topology, "a");
     write(kafka, pipeline, 0..10);
     eventually("all are handled", || outputs(kafka, pipeline).len() == 10);
-    // Twice as long as the broker keeps an offset that nobody commits again.
+    // Twice the broker's offset retention.
     let began = Instant::now();
     let lasts = if size::is_full() {
         Duration::from_secs(120)
     } else {
         Duration::ZERO
     };
-    eventually("time passes", || {
+    eventually("the offset retention has passed twice", || {
         assert!(
             committed(kafka, pipeline).iter().all(Option::is_some),
             "an offset has expired"
         );
         began.elapsed() >= lasts
     });
-    process.end().expect("a clean end");
+    process.end().expect("a graceful shutdown");
     assert_eq!(outputs(kafka, pipeline), (0..10).collect::<Vec<_>>());
 }
 
 #[test]
-fn killed_a_task_without_offsets_waits_for_a_person_and_says_what_may_be_repeated() {
+fn after_a_kill_a_task_with_expired_offsets_stops_and_reports_the_range_that_may_repeat() {
     let own = own_broker();
     let kafka = own.as_ref().unwrap_or_else(|| Kafka::shared());
     let draft = Draft::new(kafka, 1);
@@ -201,19 +203,21 @@ fn killed_a_task_without_offsets_waits_for_a_person_and_says_what_may_be_repeate
     write(kafka, pipeline, 50..60);
     forget_offsets(kafka, pipeline);
 
-    // However often it is started and stopped.
+    // Restarts must not change this.
     for _ in 0..2 {
-        let (process, words) = Binary::heard(&draft.text(kafka), 0);
-        let said = || words.said();
-        eventually("it says that it waits", || {
-            said().contains("positions-stale")
+        let (process, log) = Binary::heard(&draft.text(kafka), 0);
+        eventually("the task reports stale positions", || {
+            log.said().contains("positions-stale")
         });
         let command = format!(
             "redrive resume {} --accept-repeats {}/0/",
             pipeline.name, pipeline.source
         );
-        let said = said();
-        let range = said.split(&command).nth(1).expect("the command to type");
+        let logged = log.said();
+        let range = logged
+            .split(&command)
+            .nth(1)
+            .expect("the suggested command");
         let range: String = range
             .chars()
             .take_while(|c| c.is_ascii_digit() || *c == '-')
@@ -225,13 +229,13 @@ fn killed_a_task_without_offsets_waits_for_a_person_and_says_what_may_be_repeate
         assert_eq!(
             outputs(kafka, pipeline),
             (0..50).collect::<Vec<_>>(),
-            "nothing is repeated unasked"
+            "nothing is repeated without an operator's consent"
         );
     }
 }
 
 #[test]
-fn when_everything_is_done_every_lane_is_committed_to_its_end() {
+fn an_idle_pipeline_has_committed_every_lane_to_its_end() {
     let kafka = Kafka::shared();
     let topology = Draft::new(kafka, 1)
         .tiers(&["300ms"])
@@ -242,12 +246,12 @@ fn when_everything_is_done_every_lane_is_committed_to_its_end() {
     write_in_transactions(kafka, pipeline.source.as_str());
     eventually("all are handled", || outputs(kafka, pipeline).len() == 20);
     eventually("nothing lags", || lagging(kafka, pipeline).is_empty());
-    process.end().expect("a clean end");
+    process.end().expect("a graceful shutdown");
     assert_eq!(lagging(kafka, pipeline), []);
     assert_eq!(outputs(kafka, pipeline), (0..20).collect::<Vec<_>>());
 }
 
-/// Records in a transaction of their own each, and behind them some that are taken back.
+/// Produces 20 committed and then 5 aborted records, each in its own transaction.
 fn write_in_transactions(kafka: &Kafka, topic: &str) {
     let producer: BaseProducer = kafka
         .config()

@@ -1,4 +1,4 @@
-//! A process that is killed at any named point of its work loses, doubles and re-orders nothing.
+//! A process that is killed at any fail point loses, duplicates and reorders no record.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,29 +17,29 @@ use crate::scene::{Plan, Scene};
 use crate::size;
 use crate::topology::Draft;
 
-/// So many points at a time: a process mostly waits for its broker.
-const AT_A_TIME: usize = 4;
+/// The number of fail points tested in parallel. A process mostly waits for the broker.
+const PARALLELISM: usize = 4;
 
-/// What brings a process to a point.
+/// The situation in which a process reaches a fail point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Scenario {
-    /// Load.
+    /// Normal load.
     Working,
     /// Load, after a process that was killed with its offsets in an open transaction.
     TakingOver,
     /// A second process joins under load.
     Joined,
-    /// The group believes that the process has left.
+    /// The process is removed from its group without its knowledge.
     Expelled,
-    /// The process is told to end under load.
+    /// The process receives SIGTERM under load.
     Ending,
-    /// The output takes no record for a while.
+    /// The output topic temporarily rejects every record.
     Refused,
-    /// A commit takes place and nobody is told.
+    /// A commit succeeds, but its response is lost.
     InDoubt,
 }
 
-/// What brings a process to this point, and at which passing it is killed there.
+/// The scenario that reaches a fail point, and the hit at which the process is killed.
 const fn scenario(point: FailPoint) -> (Scenario, u32) {
     match point {
         FailPoint::BetweenSlots
@@ -50,7 +50,7 @@ const fn scenario(point: FailPoint) -> (Scenario, u32) {
         | FailPoint::BeforeOpen
         | FailPoint::BetweenLanes
         | FailPoint::AfterOpen => (Scenario::TakingOver, 1),
-        // From the second on between the two producers' transactions.
+        // From the second hit on, these lie between the transactions of the two producers.
         FailPoint::BeforeBegin
         | FailPoint::Formed
         | FailPoint::AfterBegin
@@ -79,20 +79,17 @@ const fn scenario(point: FailPoint) -> (Scenario, u32) {
 }
 
 #[test]
-#[expect(
-    clippy::disallowed_methods,
-    reason = "how long each point takes is printed, not judged"
-)]
-fn killed_at_any_named_point_a_process_loses_doubles_and_reorders_nothing() {
+#[expect(clippy::disallowed_methods, reason = "durations are only printed")]
+fn a_kill_at_any_fail_point_loses_duplicates_and_reorders_nothing() {
     let open: Mutex<VecDeque<FailPoint>> = Mutex::new(FailPoint::ALL.iter().copied().collect());
     let failed = Mutex::new(Vec::new());
     let next = || open.lock().unwrap().pop_front();
     thread::scope(|scope| {
-        for _ in 0..AT_A_TIME {
+        for _ in 0..PARALLELISM {
             scope.spawn(|| {
                 while let Some(point) = next() {
                     let since = Instant::now();
-                    // All are tried, whatever one of them shows; why it failed was printed by the panic.
+                    // Test every point even if one fails. The panic has printed the cause.
                     if catch_unwind(AssertUnwindSafe(|| killed_at(point))).is_err() {
                         failed.lock().unwrap().push(point);
                     }
@@ -120,7 +117,8 @@ fn killed_at(point: FailPoint) {
 fn scene(point: FailPoint) -> Scene {
     match scenario(point) {
         (Scenario::InDoubt, _) => {
-            // In doubt after twice the timeout, that is after one call, or after two where there is something between.
+            // A commit is in doubt after twice the timeout. That is after one commit call, or after
+            // two for the fail point that lies between calls.
             let timeout = if point == FailPoint::Unanswered {
                 "\"3s\""
             } else {
@@ -130,7 +128,8 @@ fn scene(point: FailPoint) -> Scene {
             Scene::on(&Proxy::shared().kafka, add)
         }
         (Scenario::Working | Scenario::TakingOver, _) => {
-            // Records leave before their transaction is flushed, so that a kill finds it half written.
+            // Small batches are sent before the transaction flushes, so a kill leaves it partly
+            // written.
             Scene::with(|draft| {
                 draft
                     .uncounted()
@@ -144,86 +143,86 @@ fn scene(point: FailPoint) -> Scene {
     }
 }
 
-/// Brings a process to a point, where it is killed.
+/// Drives a process to a fail point, where it is killed.
 fn kill(scene: &mut Scene, point: FailPoint) {
-    let (scenario, passing) = scenario(point);
-    let orders = format!("{point}:{passing}=kill");
+    let (scenario, hit) = scenario(point);
+    let actions = format!("{point}:{hit}=kill");
     match scenario {
         Scenario::Working => {
             scene.send(LOAD, Plan::mixed);
-            died(scene, scene.run_to(0, &orders), point);
+            await_kill(scene, scene.run_to(0, &actions), point);
         }
         Scenario::TakingOver => {
             scene.send(LOAD, Plan::mixed);
-            died(
+            await_kill(
                 scene,
                 scene.run_to(0, "after-offsets:3=kill"),
                 FailPoint::AfterOffsets,
             );
-            died(scene, scene.run_to(0, &orders), point);
+            await_kill(scene, scene.run_to(0, &actions), point);
         }
         Scenario::Joined => {
-            let first = at_work(scene, &orders);
+            let first = start_under_load(scene, &actions);
             let second = scene.run(1);
-            died(scene, first, point);
+            await_kill(scene, first, point);
             scene.drain();
             assert_eq!(second.end().code(), Some(0));
         }
         Scenario::Expelled => {
-            let process = at_work(scene, &orders);
-            forget_members(scene);
-            died(scene, process, point);
+            let process = start_under_load(scene, &actions);
+            expel_members(scene);
+            await_kill(scene, process, point);
         }
         Scenario::Ending => {
-            let process = at_work(scene, &orders);
+            let process = start_under_load(scene, &actions);
             process.tell_to_end();
-            died(scene, process, point);
+            await_kill(scene, process, point);
         }
         Scenario::Refused => {
-            let process = at_work(scene, &orders);
-            limit(scene, &[("max.message.bytes", "100")]);
+            let process = start_under_load(scene, &actions);
+            configure_output(scene, &[("max.message.bytes", "100")]);
             scene.send(LOAD, Plan::mixed);
-            died(scene, process, point);
-            limit(scene, &[]);
+            await_kill(scene, process, point);
+            configure_output(scene, &[]);
         }
         Scenario::InDoubt => {
-            let process = at_work(scene, &orders);
+            let process = start_under_load(scene, &actions);
             let fault = Proxy::shared().fault(&scene.pipeline.group, Fault::LoseAnswer);
-            died(scene, process, point);
+            await_kill(scene, process, point);
             assert!(fault.met() > 0);
         }
     }
 }
 
-/// Retries are due while the process is at work, dies and comes again.
+/// Short, so that retries become due while the process runs, dies and restarts.
 const TIER: &str = "300ms";
-/// Enough for some transactions of many records each.
+/// Enough records for several large transactions.
 const LOAD: usize = 400;
 
-/// A process that has committed and has more to do.
-fn at_work(scene: &mut Scene, orders: &str) -> Binary {
-    let process = scene.run_to(0, orders);
+/// Starts a process, waits for a commit, and sends more records.
+fn start_under_load(scene: &mut Scene, actions: &str) -> Binary {
+    let process = scene.run_to(0, actions);
     scene.send(LOAD, Plan::mixed);
     scene.next_commit();
     scene.send(LOAD, Plan::mixed);
     process
 }
 
-/// Waits until a process has died where it should, and has the group know at once.
-fn died(scene: &Scene, mut process: Binary, point: FailPoint) {
-    assert!(process.was_killed(), "it was to be killed at `{point}`");
-    forget_members(scene);
+/// Waits until the process is killed at its fail point, then removes it from the group.
+fn await_kill(scene: &Scene, mut process: Binary, point: FailPoint) {
+    assert!(process.was_killed(), "expected a kill at `{point}`");
+    expel_members(scene);
 }
 
-fn forget_members(scene: &Scene) {
+fn expel_members(scene: &Scene) {
     for member in members(scene.kafka, &scene.pipeline.group) {
         expel(scene.kafka, &scene.pipeline.group, &member);
     }
 }
 
-fn limit(scene: &Scene, config: &[(&str, &str)]) {
+fn configure_output(scene: &Scene, config: &[(&str, &str)]) {
     let admin: AdminClient<DefaultClientContext> =
-        scene.kafka.config().create().expect("make a client");
+        scene.kafka.config().create().expect("create a client");
     let mut change = AlterConfig::new(ResourceSpecifier::Topic(scene.output()));
     for (name, value) in config {
         change = change.set(name, value);

@@ -1,4 +1,4 @@
-//! `forget-after` through real Kafka: time passes by restarts with a clock that is further ahead.
+//! `forget-after` against a real broker. Restarts with a skewed clock simulate the passing of time.
 
 use crate::binary::Binary;
 use crate::control::redrive;
@@ -12,7 +12,7 @@ const ORDER: &str = "guard = \"latest\"\nversion = { header = \"rev\" }\nforget-
 const MINUTE: i64 = 60_000;
 
 #[test]
-fn an_old_key_is_forgotten_for_good_while_a_young_and_a_live_one_are_remembered() {
+fn an_old_key_expires_permanently_while_recent_and_updated_keys_are_kept() {
     let (kafka, probes) = (Kafka::shared(), Probes::somewhere());
     let draft = Draft::new(kafka, 1)
         .tiers(&["1s"])
@@ -29,7 +29,7 @@ fn an_old_key_is_forgotten_for_good_while_a_young_and_a_live_one_are_remembered(
             .map(|value| String::from_utf8(value).unwrap().parse().unwrap())
             .collect()
     };
-    let life = |minutes: i64, records: &[(&str, i64)]| {
+    let run_at = |minutes: i64, records: &[(&str, i64)]| {
         records
             .iter()
             .for_each(|(key, version)| send(kafka, &topology, key, &[*version]));
@@ -39,28 +39,29 @@ fn an_old_key_is_forgotten_for_good_while_a_young_and_a_live_one_are_remembered(
         });
         assert_eq!(process.end().code(), Some(0));
     };
-    life(-50, &[("old", 10), ("live", 20)]);
-    life(0, &[("old", 9), ("live", 21), ("young", 30)]);
+    run_at(-50, &[("old", 10), ("live", 20)]);
+    run_at(0, &[("old", 9), ("live", 21), ("young", 30)]);
 
     let process = Binary::run_ahead(&text, 0, 40 * MINUTE);
     eventually("one key is forgotten", || {
-        let told = probes
+        let printed = probes
             .ask("/metrics")
-            .map(|said| said.text)
+            .map(|response| response.text)
             .unwrap_or_default();
-        told.lines()
+        printed
+            .lines()
             .any(|line| line.starts_with("redrive_keys_forgotten_total") && line.ends_with(" 1"))
     });
     assert_eq!(process.end().code(), Some(0));
-    let (_, told, _) = redrive(&text, &["versions", "old", "live"]);
-    for words in [
+    let (_, printed, _) = redrive(&text, &["versions", "old", "live"]);
+    for expected in [
         "`old`  no state found; keys are forgotten after 70m",
         "kept     until 2",
         " -f ",
     ] {
-        assert!(told.contains(words), "{told}");
+        assert!(printed.contains(expected), "{printed}");
     }
 
-    life(40, &[("live", 19), ("young", 29), ("old", 8)]);
+    run_at(40, &[("live", 19), ("young", 29), ("old", 8)]);
     assert_eq!(effects(), [10, 20, 21, 30, 8]);
 }

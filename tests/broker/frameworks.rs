@@ -1,6 +1,7 @@
 //! Express, FastAPI and Flask handlers with default server settings, behind the README's topology.
 //!
-//! The gate runs one scenario per framework. `REDRIVE_TEST_SIZE=full` runs every scenario for every framework.
+//! The gate runs one scenario per framework. `REDRIVE_TEST_SIZE=full` runs every scenario for every
+//! framework.
 
 mod app;
 mod defaults;
@@ -92,7 +93,8 @@ fn restarts(framework: Framework) {
     let pipeline = Quickstart::new(Edition::Two, &app.url()).create();
     app.start();
     let (worker, rate) = (pipeline.run(0), framework.load());
-    // Separate deploys. A record that is interrupted by three of them in a row has rightly used up its attempts.
+    // These are separate deploys. A record that three in a row interrupt has correctly used up its
+    // attempts.
     let recover = || {
         pipeline.catch_up();
         worker.await_successes(size::either(rate / 5, rate * 2));

@@ -1,4 +1,5 @@
-//! The guard on a real Kafka: whatever is killed or moves, an older version never follows a newer one.
+//! The version guard against a real broker. An older version never follows a newer one, despite
+//! kills and rebalances.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
@@ -27,7 +28,7 @@ use crate::topology::Draft;
 
 const CASES: &str = include_str!("../cases/guard.json");
 const GUARD: &str = "guard = \"latest\"\nversion = { header = \"rev\" }\n";
-/// What fails at its first attempt begins with it.
+/// A value with this prefix fails its first attempt.
 pub(crate) const FAILS: &str = "fails once, ";
 
 pub(crate) fn answer(attempt: u32, value: Bytes) -> Answer {
@@ -37,7 +38,7 @@ pub(crate) fn answer(attempt: u32, value: Bytes) -> Answer {
     (StatusCode::OK, [(CONTENT_TYPE, "text/plain")], value)
 }
 
-/// A record with its version, in its header and its value.
+/// A record whose version is sent in the `rev` header.
 struct Version {
     key: String,
     version: i64,
@@ -82,20 +83,20 @@ fn effects(kafka: &Kafka, topology: &Topology) -> Vec<i64> {
         .collect()
 }
 
-/// So much of a vector's time passes here.
-const PACE: f64 = 0.2;
+/// Scales the times of a test vector.
+const TIME_SCALE: f64 = 0.2;
 
-/// A time of a vector, in seconds.
-fn paced(seconds: &Value) -> Duration {
-    Duration::from_secs_f64(seconds.as_f64().unwrap() * PACE)
+/// Scales a test vector's time, given in seconds.
+fn scaled(seconds: &Value) -> Duration {
+    Duration::from_secs_f64(seconds.as_f64().unwrap() * TIME_SCALE)
 }
 
-/// What a vector says of the order.
+/// The `order` settings of a test vector.
 fn order_of(case: &Value) -> String {
     match case["mode"].as_str().unwrap() {
         "latest" => GUARD.to_owned(),
         "contiguous" => {
-            let gap = paced(&case["gap_timeout"]).as_millis();
+            let gap = scaled(&case["gap_timeout"]).as_millis();
             format!(
                 "guard = \"contiguous\"\nversion = {{ header = \"rev\" }}\ngap-timeout = \"{gap}ms\"\n"
             )
@@ -104,10 +105,10 @@ fn order_of(case: &Value) -> String {
     }
 }
 
-/// Plays a vector with the process killed before every arrival.
+/// Runs a test vector, and kills the process before every arrival.
 fn play(case: &Value, handler: &str) {
     let (kafka, name) = (Kafka::shared(), case["name"].as_str().unwrap());
-    // A predecessor that waits for longer than a gap may last.
+    // This vector needs a predecessor whose retry delay exceeds the gap timeout.
     let tier = if name.ends_with("known_predecessor") {
         "6s"
     } else {
@@ -138,12 +139,12 @@ fn play(case: &Value, handler: &str) {
     }
     for arrival in case["arrivals"].as_array().unwrap() {
         if arrival["tick"] == true {
-            thread::sleep(paced(&case["gap_timeout"]) / 2);
+            thread::sleep(scaled(&case["gap_timeout"]) / 2);
             continue;
         }
         process.kill();
         if arrival["stopped_until"].is_number() {
-            thread::sleep(paced(&case["gap_timeout"]) * 2);
+            thread::sleep(scaled(&case["gap_timeout"]) * 2);
             process = Binary::run(&text, 0);
             continue;
         }
@@ -162,12 +163,12 @@ fn play(case: &Value, handler: &str) {
             });
             send(kafka, &topology, &[version(number, value)]);
             sent += 1;
-            eventually("it has its fate", || {
+            eventually("the record is committed", || {
                 committed(kafka, &topology, Lane::Source) >= sent
             });
         } else {
             let tier = Lane::Tier(TierIndex(0));
-            eventually("its copy has its fate", || {
+            eventually("the retry copy is committed", || {
                 committed(kafka, &topology, tier) >= 1
             });
         }
@@ -190,7 +191,7 @@ fn play(case: &Value, handler: &str) {
     let mut reasons: Vec<&str> = conflicts.map(|_| "version-conflict").chain(gaps).collect();
     reasons.sort_unstable();
     let letters = || kafka.read(pipeline(&topology).dead_letter.name.as_str());
-    eventually("what is held has its fate", || {
+    eventually("all held records have their fate", || {
         effects(kafka, &topology).len() >= expected.len() && letters().len() >= reasons.len()
     });
     assert_eq!(process.end().code(), Some(0), "{name}");
@@ -205,7 +206,7 @@ fn play(case: &Value, handler: &str) {
 }
 
 #[test]
-fn every_vector_holds_with_a_kill_before_each_arrival_and_the_control_regresses() {
+fn every_vector_passes_with_a_kill_before_each_arrival_and_regresses_without_a_guard() {
     let cases: Value = serde_json::from_str(CASES).unwrap();
     let cases = cases["cases"].as_array().unwrap();
     let runtime = Runtime::new().unwrap();
@@ -213,7 +214,7 @@ fn every_vector_holds_with_a_kill_before_each_arrival_and_the_control_regresses(
         .block_on(HttpHandler::start("/work", answer))
         .unwrap();
     assert_eq!(cases.len(), 15);
-    // A few at a time: each start takes a second of a core.
+    // Run a few at a time, because each start takes a second of CPU time.
     for some in cases.chunks(5) {
         thread::scope(|scope| {
             for case in some {
@@ -223,7 +224,7 @@ fn every_vector_holds_with_a_kill_before_each_arrival_and_the_control_regresses(
     }
 }
 
-/// Writes an entry of the state topic, as nobody but a task's owner may.
+/// Writes to the state topic, which normally only the task's owner does.
 fn write_state(kafka: &Kafka, topology: &Topology, key: &[u8], value: Option<&[u8]>) {
     kafka.produce(
         pipeline(topology).state.name.as_str(),
@@ -233,7 +234,7 @@ fn write_state(kafka: &Kafka, topology: &Topology, key: &[u8], value: Option<&[u
 }
 
 #[test]
-fn an_entry_of_a_later_format_keeps_its_task_waiting_whatever_comes_behind_it_until_it_is_mended() {
+fn a_state_entry_in_a_newer_format_blocks_its_task_until_it_is_deleted() {
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 1).order(GUARD);
     let topology = draft.made(kafka);
@@ -245,7 +246,7 @@ fn an_entry_of_a_later_format_keeps_its_task_waiting_whatever_comes_behind_it_un
     };
     send(kafka, &topology, &[version(10)]);
     let first = Binary::run(&text, 0);
-    eventually("it is applied", || {
+    eventually("the record is applied", || {
         committed(kafka, &topology, Lane::Source) >= 1
     });
     assert_eq!(first.end().code(), Some(0));
@@ -253,7 +254,7 @@ fn an_entry_of_a_later_format_keeps_its_task_waiting_whatever_comes_behind_it_un
     let entry = applied_key(b"q");
     write_state(kafka, &topology, &entry, Some(b"\x63later"));
     send(kafka, &topology, &[version(15)]);
-    let (process, words) = Binary::heard(&text, 0);
+    let (process, log) = Binary::heard(&text, 0);
     for number in 0..5 {
         write_state(
             kafka,
@@ -263,14 +264,16 @@ fn an_entry_of_a_later_format_keeps_its_task_waiting_whatever_comes_behind_it_un
         );
         thread::sleep(Duration::from_secs(1));
     }
-    eventually("it says why", || words.said().contains("format `99`"));
+    eventually("the unknown format is logged", || {
+        log.said().contains("format `99`")
+    });
     assert_eq!(
         effects(kafka, &topology),
         [10],
-        "nothing is known of what is applied"
+        "nothing is applied while the state is unreadable"
     );
     write_state(kafka, &topology, &entry, None);
-    eventually("it goes on", || {
+    eventually("the task resumes", || {
         committed(kafka, &topology, Lane::Source) >= 2
     });
     assert_eq!(effects(kafka, &topology), [10, 15]);
@@ -278,27 +281,30 @@ fn an_entry_of_a_later_format_keeps_its_task_waiting_whatever_comes_behind_it_un
 }
 
 #[test]
-fn the_topics_of_a_guarded_pipeline_do_not_follow_a_source_that_grows_and_its_other_tasks_go_on() {
+fn topics_apply_refuses_to_grow_a_guarded_pipeline_and_existing_tasks_continue() {
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 1).order(GUARD).tiers(&["1s"]);
     let topology = draft.made(kafka);
     let source = pipeline(&topology).source.as_str();
     grow(kafka, source, 2);
-    eventually("it has grown", || {
+    eventually("the source has grown", || {
         !draft.topics("plan", kafka).status.success()
     });
 
     let planned = draft.topics("apply", kafka);
-    let told = String::from_utf8_lossy(&planned.stdout).into_owned();
+    let stdout = String::from_utf8_lossy(&planned.stdout).into_owned();
     assert_eq!(planned.status.code(), Some(2), "{planned:?}");
-    assert!(told.contains("its source 2: keys may have moved"), "{told}");
+    assert!(
+        stdout.contains("its source 2: keys may have moved"),
+        "{stdout}"
+    );
     let process = Binary::run(&draft.text(kafka), 0);
     kafka.produce_with_headers(
         source,
         Some(0),
         [(Some(&b"k"[..]), Some(&b"v"[..]), rev("7"))],
     );
-    eventually("the other task goes on", || {
+    eventually("the existing task continues", || {
         effects(kafka, &topology) == [7]
     });
     assert_eq!(process.end().code(), Some(0));
@@ -311,12 +317,13 @@ fn rev(version: &str) -> OwnedHeaders {
     })
 }
 
-/// Keys that are written over and over.
+/// The number of keys that [`move_tasks`] writes.
 pub(crate) const KEYS: usize = 100;
 
-/// Writes the next version of every key over and over, while a second process joins and leaves every second, in order or killed;
-/// for ten minutes in the tests at full size. The last version, and how often tasks were seen to move.
-#[expect(clippy::disallowed_methods, reason = "the test goes on for a while")]
+/// Repeatedly produces the next version of every key, while a second process keeps joining the
+/// group and then shuts down or is killed. Runs for ten minutes at full size. Returns the last
+/// version and the number of observed rebalances.
+#[expect(clippy::disallowed_methods, reason = "the test runs for a fixed time")]
 pub(crate) fn move_tasks(kafka: &Kafka, topology: &Topology, text: &str) -> (i64, usize) {
     let lasts = Duration::from_secs(if size::is_full() { 600 } else { 30 });
     let Pipeline { group, source, .. } = pipeline(topology);
@@ -339,7 +346,7 @@ pub(crate) fn move_tasks(kafka: &Kafka, topology: &Topology, text: &str) -> (i64
         while begun.elapsed() < lasts || visits < 3 {
             let guest = Binary::run(text, 1);
             commit(2);
-            // The tasks of one that is killed lie idle for a session.
+            // The tasks of a killed process are idle until its session times out.
             if visits % 5 == 1 {
                 guest.kill();
             } else {
@@ -376,7 +383,7 @@ pub(crate) fn move_tasks(kafka: &Kafka, topology: &Topology, text: &str) -> (i64
 pub(crate) const SHORT_SESSION: &str = "\"2s\"";
 
 #[test]
-fn while_tasks_move_under_load_versions_only_rise_and_the_newest_of_each_key_is_applied() {
+fn versions_only_increase_and_the_newest_is_applied_during_rebalances() {
     let kafka = Kafka::shared();
     let runtime = Runtime::new().unwrap();
     let handler = runtime
@@ -430,14 +437,11 @@ fn while_tasks_move_under_load_versions_only_rise_and_the_newest_of_each_key_is_
         outputs.len(),
         late.len()
     );
-    assert!(!late.is_empty(), "nothing came late");
+    assert!(!late.is_empty(), "no stale version occurred");
 }
 
 #[test]
-#[expect(
-    clippy::disallowed_methods,
-    reason = "how long it takes is printed, and bounded generously"
-)]
+#[expect(clippy::disallowed_methods, reason = "the duration is only printed")]
 fn the_versions_of_many_keys_are_restored_before_anything_is_handled() {
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 1).order(GUARD);
@@ -458,7 +462,7 @@ fn the_versions_of_many_keys_are_restored_before_anything_is_handled() {
     );
     let all = i64::try_from(many).unwrap();
     let first = Binary::run(&text, 0);
-    // In steps: on a busy machine all of them take longer than one wait.
+    // Wait in steps, because a busy machine needs more than one timeout for all records.
     for tenths in 1..=10 {
         eventually("more are applied", || {
             committed(kafka, &topology, Lane::Source) >= all * tenths / 10
@@ -466,7 +470,7 @@ fn the_versions_of_many_keys_are_restored_before_anything_is_handled() {
     }
     assert_eq!(first.end().code(), Some(0));
 
-    // One that is stale, one that is not.
+    // The first record is stale and the second is not.
     send(kafka, &topology, &[of_key(0, 1), of_key(many - 1, 3)]);
     let begun = Instant::now();
     let process = Binary::run(&text, 0);

@@ -1,4 +1,4 @@
-//! A call of the client that does not return: people are told, once, and the work goes on when it does.
+//! A Kafka client call that hangs is reported once, and processing resumes when it returns.
 
 use std::fs;
 
@@ -6,10 +6,10 @@ use crate::probe::Probes;
 use crate::process::eventually;
 use crate::scene::{Plan, Scene};
 
-const TOLD: &str = "a long-running transaction is blocking";
+const WARNING: &str = "a long-running transaction is blocking";
 
 #[test]
-fn a_commit_that_does_not_return_is_told_once_and_noted_until_it_does() {
+fn a_hanging_commit_is_logged_once_and_shown_by_the_readiness_probe() {
     let probes = Probes::somewhere();
     let mut scene = Scene::with(|draft| {
         draft
@@ -18,28 +18,32 @@ fn a_commit_that_does_not_return_is_told_once_and_noted_until_it_does() {
             .listen(probes.address())
     });
     let parked = std::env::temp_dir().join(format!("redrive-hangs-{}", std::process::id()));
-    let orders = format!("before-commit:3=park({})", parked.display());
-    let (process, words) = scene.run_heard_to(0, &orders);
+    let actions = format!("before-commit:3=park({})", parked.display());
+    let (process, log) = scene.run_heard_to(0, &actions);
     scene.send(200, Plan::mixed);
-    eventually("the transactor stands", || parked.exists());
+    eventually("the commit hangs", || parked.exists());
     let noted = "has had a transaction in progress for ";
-    eventually("it is noted", || probes.says("/ready", 200, noted));
-    eventually("it is told", || words.said().contains(TOLD));
+    eventually("the readiness probe shows the hang", || {
+        probes.says("/ready", 200, noted)
+    });
+    eventually("the hang is logged", || log.said().contains(WARNING));
     assert!(probes.says("/live", 200, ""), "too early for a restart");
 
     fs::remove_file(&parked).unwrap();
     scene.drain();
-    eventually("nothing is noted", || {
-        probes.ask("/ready").is_some_and(|said| said.text == "ok\n")
+    eventually("the readiness probe is clear", || {
+        probes
+            .ask("/ready")
+            .is_some_and(|response| response.text == "ok\n")
     });
-    assert_eq!(words.said().matches(TOLD).count(), 1, "{}", words.said());
+    assert_eq!(log.said().matches(WARNING).count(), 1, "{}", log.said());
     assert_eq!(process.end().code(), Some(0));
     let report = scene.audit();
     assert!(report.is_clean(), "{report}");
 }
 
 #[test]
-fn a_process_that_is_told_to_end_does_not_wait_for_ever_for_such_a_call() {
+fn shutdown_does_not_wait_forever_for_a_hanging_commit() {
     let mut scene = Scene::with(|draft| {
         draft
             .tiers(&["300ms"])
@@ -48,15 +52,15 @@ fn a_process_that_is_told_to_end_does_not_wait_for_ever_for_such_a_call() {
     });
     let folder = tempfile::tempdir().unwrap();
     let parked = folder.path().join("parked");
-    let (process, words) =
+    let (process, log) =
         scene.run_heard_to(0, &format!("before-commit:3=park({})", parked.display()));
     scene.send(200, Plan::mixed);
-    eventually("the transactor stands", || parked.exists());
-    assert_eq!(process.end().code(), Some(1), "{}", words.said());
+    eventually("the commit hangs", || parked.exists());
+    assert_eq!(process.end().code(), Some(1), "{}", log.said());
     assert!(
-        words.said().contains("did not return and was abandoned"),
+        log.said().contains("did not return and was abandoned"),
         "{}",
-        words.said()
+        log.said()
     );
 
     let next = scene.run(0);

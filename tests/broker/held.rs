@@ -1,4 +1,5 @@
-//! Held records on a real Kafka: what is counted comes once and in order, and what is parked waits for an outage to end.
+//! Held records against a real broker. Contiguous versions are applied once and in order, and
+//! parked records wait out an outage.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,7 +34,7 @@ fn by_key(outputs: &[Found]) -> BTreeMap<Vec<u8>, Vec<i64>> {
 }
 
 #[test]
-fn while_tasks_move_under_load_every_counted_version_comes_once_and_in_order() {
+fn contiguous_versions_are_applied_once_and_in_order_during_rebalances() {
     let kafka = Kafka::shared();
     let runtime = Runtime::new().unwrap();
     let handler = runtime
@@ -72,24 +73,29 @@ fn while_tasks_move_under_load_every_counted_version_comes_once_and_in_order() {
     println!("{sent} records, {moves} moves");
 }
 
-/// Whether the handler of some keys is away.
-static IS_AWAY: AtomicBool = AtomicBool::new(false);
+/// Whether the handler fails the values that start with `down`.
+static IS_DOWN: AtomicBool = AtomicBool::new(false);
 
-fn away(_: u32, value: Bytes) -> Answer {
-    if value.starts_with(b"down") && IS_AWAY.load(Ordering::SeqCst) {
+fn fail_while_down(_: u32, value: Bytes) -> Answer {
+    if value.starts_with(b"down") && IS_DOWN.load(Ordering::SeqCst) {
         return told(StatusCode::SERVICE_UNAVAILABLE, "try later");
     }
     (StatusCode::OK, [(CONTENT_TYPE, "text/plain")], value)
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "an outage lasts a while")]
-fn after_an_outage_what_was_parked_goes_in_order_and_other_keys_never_waited() {
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the outage lasts for a fixed time"
+)]
+fn parked_records_resume_in_order_after_an_outage_and_do_not_block_other_keys() {
     const DOWN: usize = 1_000;
     const EACH: usize = 5;
     let kafka = Kafka::shared();
     let runtime = Runtime::new().unwrap();
-    let handler = runtime.block_on(HttpHandler::start("/work", away)).unwrap();
+    let handler = runtime
+        .block_on(HttpHandler::start("/work", fail_while_down))
+        .unwrap();
     let draft = Draft::new(kafka, 4)
         .http(&handler.url)
         .tiers(&["500ms", "2s"]);
@@ -109,7 +115,7 @@ fn after_an_outage_what_was_parked_goes_in_order_and_other_keys_never_waited() {
             .collect();
         kafka.produce(source, None, &records);
     };
-    IS_AWAY.store(true, Ordering::SeqCst);
+    IS_DOWN.store(true, Ordering::SeqCst);
     for number in 0..EACH {
         send("down", DOWN, number);
     }
@@ -119,10 +125,12 @@ fn after_an_outage_what_was_parked_goes_in_order_and_other_keys_never_waited() {
         send("up", 10, up);
         up += 1;
         let all = up * 10;
-        eventually("other keys go on", || output(kafka, &topology).len() >= all);
+        eventually("other keys are processed", || {
+            output(kafka, &topology).len() >= all
+        });
         memory = memory.max(process.memory());
     }
-    IS_AWAY.store(false, Ordering::SeqCst);
+    IS_DOWN.store(false, Ordering::SeqCst);
     let sent = DOWN * EACH + up * 10;
     eventually("every record has its effect", || {
         output(kafka, &topology).len() >= sent

@@ -1,4 +1,5 @@
-//! The example of an inbox has each effect once: when it is killed between commit and answer, and when it is called late.
+//! The inbox example applies each payment once, even if it is killed between its commit and its
+//! response, or is called late.
 
 use std::future::pending;
 use std::net::TcpListener;
@@ -20,45 +21,46 @@ use crate::support::{Kafka, PATIENCE};
 use crate::topology::Draft;
 
 #[path = "../../examples/inbox.rs"]
-#[allow(dead_code, reason = "its `main` is not the test's")]
+#[allow(dead_code, reason = "the test does not call the example's `main`")]
 mod example;
 
-/// Where the child of a test finds its database; what has it is the child.
+/// The environment variable with the database path. It is set only in the child process.
 const DATABASE: &str = "REDRIVE_TEST_DATABASE";
-/// Set for a child that applies payments and never answers them.
-const MUTE: &str = "REDRIVE_TEST_MUTE";
+/// Set for a child that applies payments but never responds.
+const NO_RESPONSE: &str = "REDRIVE_TEST_MUTE";
 
 #[test]
-fn killed_between_commit_and_answer_it_tells_verify_of_the_effect() {
+fn verify_finds_the_effect_after_a_kill_between_commit_and_response() {
     let Some(inbox) = Inbox::or_serve() else {
         return;
     };
     let verify = format!("verify = {{ url = \"{}/{{operation-id}}\" }}", inbox.url());
-    // It stays mute, so only verify can bring the receipt.
-    inbox.is_killed_under(
+    // The restarted service does not respond to payments either, so the receipt must come from
+    // `verify`.
+    inbox.kill_before_response(
         |draft| draft.http_with(&inbox.url(), "2m", &[&verify]),
-        &[MUTE],
+        &[NO_RESPONSE],
     );
 }
 
 #[test]
-fn killed_between_commit_and_answer_it_knows_the_repeated_call() {
+fn a_retry_is_deduplicated_after_a_kill_between_commit_and_response() {
     let Some(inbox) = Inbox::or_serve() else {
         return;
     };
-    inbox.is_killed_under(
+    inbox.kill_before_response(
         |draft| draft.http(&inbox.url()).retry("unknown", "\"retry\""),
         &[],
     );
 }
 
 #[test]
-fn an_older_version_is_fenced_and_a_repeated_call_gets_its_first_answer() {
+fn an_older_version_is_fenced_and_a_repeated_call_gets_the_first_response() {
     let Some(inbox) = Inbox::or_serve() else {
         return;
     };
     let _service = inbox.start(&[]);
-    eventually("it answers", || {
+    eventually("the service responds", || {
         inbox.client.says("/payments/a", 404, "not applied")
     });
     let first = inbox.pay("a", 10, 1);
@@ -82,7 +84,7 @@ fn an_older_version_is_fenced_and_a_repeated_call_gets_its_first_answer() {
     assert_eq!(inbox.balance(), Some(21));
 }
 
-/// What outlives the service's processes: its database and its port.
+/// The service's database and port, which outlive its processes.
 struct Inbox {
     folder: TempDir,
     listener: TcpListener,
@@ -90,7 +92,7 @@ struct Inbox {
 }
 
 impl Inbox {
-    /// In the child of a test: is the service.
+    /// In the child process, runs the service instead and returns `None`.
     fn or_serve() -> Option<Self> {
         if let Some(file) = env::var_os(DATABASE) {
             serve(file.as_ref());
@@ -105,7 +107,7 @@ impl Inbox {
         })
     }
 
-    fn is_killed_under(&self, handler: impl FnOnce(Draft) -> Draft, restart_with: &[&str]) {
+    fn kill_before_response(&self, handler: impl FnOnce(Draft) -> Draft, restart_with: &[&str]) {
         let kafka = Kafka::shared();
         let draft = handler(Draft::new(kafka, 1))
             .tiers(&["200ms"])
@@ -125,11 +127,11 @@ impl Inbox {
             None,
             [(Some(&b"anna"[..]), Some(&b"70"[..]), headers)],
         );
-        let service = self.start(&[MUTE]);
+        let service = self.start(&[NO_RESPONSE]);
         let process = Binary::run(&draft.text(kafka), 0);
 
         eventually("the payment is committed", || self.balance() == Some(70));
-        assert_eq!(kafka.read(&draft.output_topic()), [], "and not answered");
+        assert_eq!(kafka.read(&draft.output_topic()), [], "no response yet");
         service.kill();
         let _service = self.start(restart_with);
 
@@ -146,7 +148,7 @@ impl Inbox {
         assert_eq!(self.balance(), Some(70));
     }
 
-    /// The port is handed over as standard input, so that nobody else can take it between two processes.
+    /// Passes the listener as stdin, so that no other test can take the port during a restart.
     fn start(&self, variables: &[&str]) -> Binary {
         let mut command = crate::program::this_test();
         command
@@ -167,7 +169,7 @@ impl Inbox {
             .expect("an answer")
     }
 
-    /// Of the one account, as another reader of the database sees it.
+    /// The balance of the only account, read through a separate connection.
     fn balance(&self) -> Option<i64> {
         let database = Connection::open(self.file()).unwrap();
         database.busy_timeout(PATIENCE).unwrap();
@@ -193,7 +195,7 @@ async fn serve(file: &Path) {
         example::routes(file)
             .unwrap()
             .layer(from_fn(|request: Request, next: Next| async {
-                let mute = request.method() == Method::POST && env::var_os(MUTE).is_some();
+                let mute = request.method() == Method::POST && env::var_os(NO_RESPONSE).is_some();
                 let answer = next.run(request).await;
                 if mute { pending().await } else { answer }
             }));

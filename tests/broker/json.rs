@@ -1,4 +1,4 @@
-//! Identity, version and order key in values that are JSON, from the source through a tier and a crash, on a real Kafka.
+//! Ids, versions and ordering keys from JSON values survive a retry and a crash.
 
 use axum::body::Bytes;
 use axum::http::StatusCode;
@@ -15,7 +15,7 @@ use crate::process::eventually;
 use crate::support::Kafka;
 use crate::topology::Draft;
 
-/// What fails at its first attempt holds this.
+/// A value that contains this fails its first attempt.
 const FAILS: &[u8] = b"\"fails\"";
 
 fn answer(attempt: u32, value: Bytes) -> Answer {
@@ -25,10 +25,10 @@ fn answer(attempt: u32, value: Bytes) -> Answer {
     (StatusCode::OK, [(CONTENT_TYPE, "application/json")], value)
 }
 
-/// Key and value of a source record, and the reason where it is a dead letter at once.
-type Given = (&'static str, Option<&'static [u8]>, Option<&'static str>);
+/// The key and value of a source record, and its reason if it is dead-lettered immediately.
+type SourceRecord = (&'static str, Option<&'static [u8]>, Option<&'static str>);
 
-const RECORDS: [Given; 12] = [
+const RECORDS: [SourceRecord; 12] = [
     ("a", Some(br#"{"id":"e-0","op":"o-0","of":{"customer":"c"},"v":10,"x":["fails"]}"#), None),
     ("b", Some(br#" {"v":"11", "of": {"customer":"\u0063"}, "op":1, "id":"e-1"} "#), None),
     (
@@ -68,8 +68,7 @@ fn expected(place: usize, event: &str, operation: &str) -> (String, Vec<u8>, Str
 }
 
 #[test]
-fn what_stands_in_json_holds_through_a_tier_and_a_crash_and_what_is_none_is_a_dead_letter_as_it_was()
- {
+fn json_fields_survive_a_retry_and_a_crash_and_invalid_values_are_dead_lettered() {
     let kafka = Kafka::shared();
     let runtime = Runtime::new().unwrap();
     let handler = runtime
@@ -98,10 +97,10 @@ fn what_stands_in_json_holds_through_a_tier_and_a_crash_and_what_is_none_is_a_de
 
     let process = Binary::run(&text, 0);
     let all = i64::try_from(RECORDS.len()).unwrap();
-    eventually("each has its first fate", || {
+    eventually("every source record is committed", || {
         committed_of(kafka, pipeline, Lane::Source) >= all
     });
-    // What waits is read out of its copy by another process.
+    // A new process must read the fields from the retry copies.
     process.kill();
     let process = Binary::run(&text, 0);
     eventually("each copy has its fate", || {

@@ -1,4 +1,4 @@
-//! A process that is killed at a chosen point of its work loses, doubles and re-orders nothing.
+//! A process that is killed in a specific situation loses, duplicates and reorders no record.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,8 @@ use crate::scene::{KEYS, Plan, Scene};
 use crate::size;
 use crate::watermarks::Watermarks;
 
-/// Load, a kill by `kill`, and another process that goes on; as often as the size of the run says. Then the ledger.
+/// Produces a load, calls `kill`, and drains with a new process. Repeats this according to the test
+/// size, then audits the result.
 fn killed(delay: &str, kill: impl Fn(&mut Scene, Binary)) -> (Scene, Report) {
     let mut scene = Scene::set(delay);
     let watching = scene.watch();
@@ -41,19 +42,16 @@ fn killed_while_calls_are_unanswered() {
         });
         process.kill();
     });
-    assert!(
-        report.repeated > 0,
-        "the calls that had no answer are made again"
-    );
+    assert!(report.repeated > 0, "the unanswered calls are repeated");
 }
 
 #[test]
-fn killed_while_a_transaction_is_open_whose_records_nobody_reads() {
+fn killed_with_an_open_transaction_whose_records_stay_invisible() {
     let (scene, _) = killed("1s", |scene, process| {
         let outputs = Watermarks::of(scene.kafka, scene.output());
         scene.freeze_within_a_transaction(&process, &outputs);
         process.kill();
-        assert!(outputs.is_open(), "it stays open");
+        assert!(outputs.is_open(), "the transaction stays open");
     });
     let committed = scene.kafka.read(scene.output());
     let places: BTreeSet<_> = committed.iter().map(place).collect();
@@ -62,13 +60,13 @@ fn killed_while_a_transaction_is_open_whose_records_nobody_reads() {
         .iter()
         .filter(|found| !places.contains(&place(found)))
         .collect();
-    assert!(!aborted.is_empty(), "there is something to be invisible");
+    assert!(!aborted.is_empty(), "some records were aborted");
     for found in aborted {
         let again = committed
             .iter()
             .filter(|other| other.value == found.value)
             .count();
-        assert_eq!(again, 1, "{found:?} is written again, and that one counts");
+        assert_eq!(again, 1, "{found:?} is committed exactly once");
     }
 }
 
@@ -88,12 +86,12 @@ fn killed_right_after_a_commit() {
 fn killed_while_records_wait_and_nothing_is_due() {
     killed("3s", |scene, process| {
         eventually(
-            "records wait in a process that is stopped, and none is due",
+            "the process is suspended with waiting records that are not due",
             || {
                 scene.drain();
                 scene.send(40, |_| Plan::FailsOnce);
                 let mut due = Vec::new();
-                eventually("all wait, or have waited", || {
+                eventually("all records are waiting or done", || {
                     due = waiting(scene);
                     due.len() == 40 || scene.is_drained()
                 });
@@ -110,7 +108,7 @@ fn killed_while_records_wait_and_nothing_is_due() {
     });
 }
 
-/// When the records are due that wait in the tier.
+/// The due times of the records that wait in the tier.
 fn waiting(scene: &Scene) -> Vec<i64> {
     let positions = committed(scene, Role::Tier(0), scene.tier());
     let passed = |found: &Found| {
@@ -132,7 +130,7 @@ fn committed(scene: &Scene, role: Role, topic: &str) -> Vec<Commit> {
 }
 
 #[test]
-fn killed_while_it_takes_over_from_one_that_was_killed() {
+fn killed_while_recovering_from_an_earlier_kill() {
     killed("1s", |scene, process| {
         scene.next_commit();
         scene.handler.hold();
@@ -140,12 +138,13 @@ fn killed_while_it_takes_over_from_one_that_was_killed() {
         let group = &scene.pipeline.group;
         let dead = members(scene.kafka, group);
         let next = scene.run(0);
-        eventually("the next has joined", || {
+        eventually("the new process has joined", || {
             settled_members(scene.kafka, group).is_some_and(|now| {
                 !now.is_empty() && now.iter().all(|member| !dead.contains(member))
             })
         });
-        // Without an answer of the handler it has nothing to commit but where it starts, and before it joined it could not.
+        // Without a handler response, the new process can commit only its start offsets, and only
+        // after it has joined.
         let moved = || {
             let commits = committed(scene, Role::Source, scene.pipeline.source.as_str());
             commits
@@ -160,7 +159,7 @@ fn killed_while_it_takes_over_from_one_that_was_killed() {
 }
 
 #[test]
-fn told_to_end_under_load_it_finishes_what_runs_and_leaves_at_once() {
+fn sigterm_under_load_finishes_running_calls_and_leaves_the_group_immediately() {
     let mut scene = Scene::set("1s");
     let group = scene.pipeline.group.clone();
     let mut first = scene.run(0);
@@ -169,7 +168,9 @@ fn told_to_end_under_load_it_finishes_what_runs_and_leaves_at_once() {
     let firsts = members(scene.kafka, &group);
     assert_eq!(firsts.len(), 1);
     let second = scene.run(1);
-    eventually("both have their share", || share(scene.kafka, &group, 2));
+    eventually("both workers have partitions", || {
+        share(scene.kafka, &group, 2)
+    });
 
     scene.handler.hold();
     scene.send(size::records(1_000), Plan::mixed);
@@ -180,17 +181,18 @@ fn told_to_end_under_load_it_finishes_what_runs_and_leaves_at_once() {
     scene.handler.release();
     assert_eq!(first.wait().code(), Some(0));
     let left = members(scene.kafka, &group);
-    assert_eq!(left.len(), 1, "the group knows at once that it left");
+    assert_eq!(left.len(), 1, "the process has left the group");
     assert!(!firsts.contains(&left[0]), "{left:?}");
 
     scene.drain();
     assert_eq!(second.end().code(), Some(0));
     let report = scene.audit();
     assert!(report.is_clean(), "{report}");
-    // What ended behind a record that was queued when it was told cannot be committed, and is handled again.
+    // A record that completed behind one that was still queued at SIGTERM cannot be committed, so
+    // it is handled again.
     assert!(
         report.repeated <= KEYS,
-        "{} calls are made again",
+        "{} calls were repeated",
         report.repeated
     );
 }

@@ -1,4 +1,4 @@
-//! A process that is killed at any moment loses nothing and doubles nothing.
+//! A process that is killed at an arbitrary moment loses and duplicates no record.
 
 use std::collections::BTreeMap;
 
@@ -75,7 +75,7 @@ fn one_of_two_processes_is_killed_and_every_record_has_one_fate() {
     assert!(report.is_clean() && report.balances(), "{report}");
     assert!(
         report.cuts > 2,
-        "it was watched while processes were killed: {report}"
+        "the ledger watched the run during the kills: {report}"
     );
 
     let expected = |dead: bool| -> BTreeMap<String, usize> {

@@ -1,4 +1,4 @@
-//! How long after it was due a waiting record reaches the handler.
+//! The latency between a retry's due time and its handler call.
 
 use std::time::Duration;
 
@@ -6,17 +6,17 @@ use crate::ledger::Start;
 use crate::scene::{Plan, Scene};
 use crate::size;
 
-/// Records at a time, and how long until the next: 200 a second, which leaves the machine idle.
+/// The batch size and interval. They give 200 records per second, which leaves the machine idle.
 const AT_ONCE: usize = 10;
 const EVERY: Duration = Duration::from_millis(50);
-/// In milliseconds, and not a figure: on a machine that runs all tests at once everything is late.
+/// A generous bound in milliseconds, not a target, because the machine runs other tests too.
 const CEILING: i64 = 2_000;
 
-/// How late the handler was called for each record that had waited, in milliseconds, the latest last.
+/// The latency of each retry in milliseconds, in ascending order.
 fn lateness(delay: &str) -> Vec<i64> {
     let mut scene = Scene::set(delay);
     let process = scene.run(0);
-    // What a start takes is no lateness of a tier.
+    // Keep the startup time out of the measurement.
     scene.send(1, |_| Plan::Succeeds);
     scene.drain();
     let count = size::records(400);

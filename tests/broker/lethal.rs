@@ -1,4 +1,5 @@
-//! A record on which the process dies becomes a dead letter, and none of those that were handled beside it.
+//! A poison pill that crashes the process becomes a dead letter. The records handled concurrently
+//! with it do not.
 
 use std::os::unix::process::ExitStatusExt;
 use std::time::Duration;
@@ -21,7 +22,7 @@ struct Aborts;
 
 impl Handler for Aborts {
     async fn handle(&self, delivery: Delivery) -> Outcome {
-        // So that others are under way when it happens.
+        // Keeps other calls in flight during the crash.
         tokio::time::sleep(Duration::from_millis(5)).await;
         let value = delivery.envelope.value.clone().unwrap();
         if value.starts_with(LETHAL.as_bytes()) {
@@ -39,7 +40,7 @@ fn records_that_abort_the_process_are_dead_letters_and_all_others_have_their_out
         .handler(program::HANDLER)
         .retry("crash-limit", &limit.to_string())
         .workers("threads", "2")
-        // A successor does not wait for the session of the dead process.
+        // A restarted process does not wait for the session timeout.
         .workers("static-membership", "true");
     let mut payments = Payments::of(&draft);
     payments.send(size::either(100, 2_000), |number| {
@@ -52,26 +53,27 @@ fn records_that_abort_the_process_are_dead_letters_and_all_others_have_their_out
 
     let (mut deaths, took) = (0, Stopwatch::start());
     let survivor = loop {
-        let (mut process, words) = program::start(&payments.text);
-        eventually("it dies, or every record has its fate", || {
+        let (mut process, log) = program::start(&payments.text);
+        eventually("the process crashes or every record has its fate", || {
             !process.runs() || payments.fates() >= payments.sent
         });
         let Some(status) = process.ended() else {
             break process;
         };
-        assert_eq!(status.signal(), Some(SIGABRT), "{}", words.said());
+        assert_eq!(status.signal(), Some(SIGABRT), "{}", log.said());
         deaths += 1;
-        // About `limit + 2` for each of the two; progress between deaths begins the count anew.
+        // Each poison pill causes about `limit + 2` crashes. Progress between crashes resets the
+        // count.
         assert!(
             deaths <= 5 * 2 * (limit + 2),
-            "it has died {deaths} times: {}",
-            words.said()
+            "{deaths} crashes: {}",
+            log.said()
         );
     };
     let report = payments.close([survivor]);
 
     println!(
-        "two lethal records of {}, crash-limit {limit}: {deaths} deaths in {:.0} s",
+        "two poison pills in {} records, crash-limit {limit}: {deaths} crashes in {:.0} s",
         payments.sent,
         took.seconds()
     );
@@ -87,5 +89,5 @@ fn records_that_abort_the_process_are_dead_letters_and_all_others_have_their_out
         (Some(&2), payments.sent - 2),
         "{report}"
     );
-    assert!(deaths > limit, "condemned before the limit");
+    assert!(deaths > limit, "dead-lettered before the crash limit");
 }

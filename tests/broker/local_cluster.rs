@@ -1,4 +1,5 @@
-//! The three nodes of the tests: whichever is killed, the others go on, nothing is lost, and no transaction hangs.
+//! Tests the three-node test cluster itself. Killing any node loses no record and leaves no
+//! transaction hanging.
 
 use std::time::Duration;
 
@@ -15,13 +16,13 @@ use crate::support::PATIENCE;
 
 const TOPIC: &str = "numbers";
 const PARTITIONS: i32 = 3;
-/// Records of a transaction.
+/// Records per transaction.
 const BATCH: usize = 10;
-/// Transactions before, during and after the absence of a node.
+/// The number of transactions before, during and after a node's outage.
 const TRANSACTIONS: usize = 10;
 
 #[test]
-fn each_of_three_nodes_is_killed_and_nothing_is_lost_and_no_transaction_hangs() {
+fn killing_each_node_loses_no_record_and_leaves_no_hanging_transaction() {
     let folder = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(folder.path().join("kafka")).unwrap();
     make_topic(&cluster);
@@ -65,7 +66,8 @@ fn make_topic(cluster: &Cluster) {
     cluster.wait_until_whole().unwrap();
 }
 
-/// Transactions of processes that are gone. Kafka ends each after a timeout of its own: some while no node leads.
+/// Opens transactions that are then abandoned. Their timeouts differ, so that Kafka aborts some
+/// while a partition has no leader.
 fn leave_open(cluster: &Cluster, round: usize) -> Vec<BaseProducer> {
     let producer = |number: u32| {
         let producer: BaseProducer = found::client(cluster.bootstrap())
@@ -88,7 +90,7 @@ fn leave_open(cluster: &Cluster, round: usize) -> Vec<BaseProducer> {
     (0..16).map(producer).collect()
 }
 
-/// Writes one number after another, each transaction until it is committed.
+/// Produces consecutive numbers, and retries each transaction until it commits.
 struct Numbers {
     producer: ThreadedProducer<DefaultProducerContext>,
     next: usize,

@@ -1,4 +1,4 @@
-//! The broker of the tests itself: what it is asked to keep, it keeps.
+//! Tests the test broker itself and `scripts/kafka`.
 
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
@@ -41,12 +41,12 @@ fn records_and_port_survive_a_kill() {
 }
 
 #[test]
-fn a_killed_broker_is_given_up_before_it_leads_again_however_often_it_is_killed() {
+fn a_killed_broker_is_fenced_before_it_leads_again() {
     let kafka = Kafka::start();
     for _ in 0..2 {
         kafka.kill();
         kafka.restart();
-        // Given up only then, all its partitions would be without a leader under those who use them.
+        // If the old session expired after the restart, partitions in use would lose their leader.
         assert!(!kafka.log().contains("because its session has timed out"));
     }
 }
@@ -64,7 +64,7 @@ fn two_brokers_run_side_by_side_and_share_nothing() {
 }
 
 #[test]
-fn a_broker_is_found_however_its_folder_is_spelt() {
+fn a_broker_is_found_by_any_spelling_of_its_directory() {
     let parent = tempfile::tempdir().unwrap();
     let owner = std::process::id().to_string();
     let started = command(&[], "start", &parent.path().join("k"), &["--owner", &owner])
@@ -78,11 +78,13 @@ fn a_broker_is_found_however_its_folder_is_spelt() {
             .unwrap()
             .success()
     );
-    eventually("it is gone", || TcpStream::connect(address.trim()).is_err());
+    eventually("the broker has stopped", || {
+        TcpStream::connect(address.trim()).is_err()
+    });
 }
 
 #[test]
-fn a_broker_ends_with_an_owner_that_does_not_see_it_come_up() {
+fn a_broker_is_cleaned_up_if_its_owner_dies_during_startup() {
     let parent = tempfile::tempdir().unwrap();
     let folder = parent.path().join("k");
     let mut owner = Command::new("sleep").arg("600").spawn().unwrap();
@@ -93,8 +95,8 @@ fn a_broker_ends_with_an_owner_that_does_not_see_it_come_up() {
         &["--owner", &owner.id().to_string(), "--wipe"],
     );
     let _start = Binary::spawn(start.stdout(Stdio::null()), None);
-    eventually("it is being started", || folder.join("engine").exists());
+    eventually("the broker is starting", || folder.join("engine").exists());
     owner.kill().unwrap();
     owner.wait().unwrap();
-    eventually("it is wiped", || !folder.exists());
+    eventually("the directory is deleted", || !folder.exists());
 }

@@ -1,4 +1,5 @@
-//! A transaction whose end nobody told is found out about: what was committed stays once, what was not is done again.
+//! Recovery of a transaction whose outcome is unknown. A committed one is not repeated, and an
+//! uncommitted one is written again.
 
 use std::path::PathBuf;
 
@@ -12,10 +13,11 @@ use crate::scene::{Plan, Scene};
 use crate::topology::Draft;
 use crate::watermarks::Watermarks;
 
-/// Some transactions.
+/// Enough records for several transactions.
 const LOAD: usize = 400;
 
-/// A pipeline whose clients reach the broker through the proxy. A commit is in doubt after twice the timeout.
+/// A pipeline whose clients reach the broker through the proxy. A commit is in doubt after twice
+/// the timeout.
 fn scene() -> (&'static Proxy, Scene) {
     let proxy = Proxy::shared();
     let add = |draft: Draft| {
@@ -27,7 +29,7 @@ fn scene() -> (&'static Proxy, Scene) {
     (proxy, Scene::on(&proxy.kafka, add))
 }
 
-/// A file that a parked thread makes, and waits until it is gone.
+/// A file that a parked thread creates. The thread waits until the file is deleted.
 struct Park {
     _folder: TempDir,
     file: PathBuf,
@@ -43,7 +45,7 @@ impl Park {
         }
     }
 
-    /// The order that parks at a point.
+    /// The fail-point action that parks a thread at `point`.
     fn at(&self, point: &str) -> String {
         format!("{point}=park({})", self.file.display())
     }
@@ -52,21 +54,19 @@ impl Park {
         eventually("the thread is parked", || self.file.exists());
     }
 
-    fn go_on(&self) {
-        std::fs::remove_file(&self.file).expect("let it go on");
+    fn resume(&self) {
+        std::fs::remove_file(&self.file).expect("resume the thread");
     }
 }
 
-/// A process with load, the end of one of whose transactions is met by the fault, and so is every repetition: the client
-/// asks again each time the transaction timeout has passed without an answer.
-fn faulted(scene: &mut Scene, proxy: &Proxy, fault: Fault, orders: &str) -> (Binary, Faulted) {
-    let process = scene.run_to(0, orders);
+/// Starts a process under load and injects the fault into its EndTxn requests. Retries are affected
+/// too: the client resends the request after each transaction timeout without a response.
+fn faulted(scene: &mut Scene, proxy: &Proxy, fault: Fault, actions: &str) -> (Binary, Faulted) {
+    let process = scene.run_to(0, actions);
     scene.send(LOAD, Plan::mixed);
     scene.next_commit();
     let faulted = proxy.fault(&scene.pipeline.group, fault);
-    scene.at_work("the end of a transaction is met by the fault", |_| {
-        faulted.met() > 0
-    });
+    scene.at_work("an EndTxn request hits the fault", |_| faulted.met() > 0);
     (process, faulted)
 }
 
@@ -78,49 +78,50 @@ fn drained(scene: &Scene, process: Binary) -> Report {
     report
 }
 
-/// The end of a transaction meets a fault until its outcome was looked up; nothing runs twice.
-fn found_by_the_marks(fault: Fault) {
+/// Injects the fault until the outcome has been read from the offset metadata. Asserts that no
+/// handler call is repeated.
+fn resolve_from_offset_metadata(fault: Fault) {
     let (proxy, mut scene) = scene();
     let park = Park::new();
     let (process, faulted) = faulted(&mut scene, proxy, fault, &park.at("after-marks"));
     park.wait();
     drop(faulted);
-    park.go_on();
+    park.resume();
     let report = drained(&scene, process);
-    assert_eq!(report.repeated, 0, "its handlers do not run again");
+    assert_eq!(report.repeated, 0, "no handler call is repeated");
 }
 
 #[test]
-fn a_commit_that_took_place_and_whose_answer_was_lost_is_found_and_not_repeated() {
-    found_by_the_marks(Fault::LoseAnswer);
+fn a_commit_whose_response_is_lost_is_detected_and_not_repeated() {
+    resolve_from_offset_metadata(Fault::LoseAnswer);
 }
 
 #[test]
-fn a_commit_that_never_arrived_is_found_and_made_again_without_the_handlers() {
-    found_by_the_marks(Fault::LoseRequest);
+fn a_commit_whose_request_is_lost_is_retried_without_new_handler_calls() {
+    resolve_from_offset_metadata(Fault::LoseRequest);
 }
 
 #[test]
 fn a_coordinator_that_answers_late_is_waited_for() {
     let proxy = Proxy::shared();
-    // The doubt comes after longer than one call takes.
+    // The commit must not become in doubt within a single commit call.
     let mut scene = Scene::on(&proxy.kafka, |draft| {
         draft
             .tiers(&["300ms"])
             .workers("transaction-timeout", "\"5s\"")
     });
     let park = Park::new();
-    let orders = format!("{},in-doubt=panic", park.at("unanswered"));
-    let (process, faulted) = faulted(&mut scene, proxy, Fault::HoldAnswer, &orders);
+    let actions = format!("{},in-doubt=panic", park.at("unanswered"));
+    let (process, faulted) = faulted(&mut scene, proxy, Fault::HoldAnswer, &actions);
     park.wait();
     drop(faulted);
-    park.go_on();
+    park.resume();
     let report = drained(&scene, process);
-    assert_eq!(report.repeated, 0, "its handlers do not run again");
+    assert_eq!(report.repeated, 0, "no handler call is repeated");
 }
 
 #[test]
-fn killed_with_a_commit_sent_and_unanswered_whether_it_took_place_or_not() {
+fn a_kill_during_an_unanswered_commit_loses_and_duplicates_nothing() {
     let (proxy, mut scene) = scene();
     for fault in [Fault::LoseAnswer, Fault::LoseRequest] {
         let (process, faulted) = faulted(&mut scene, proxy, fault, "");
@@ -132,9 +133,10 @@ fn killed_with_a_commit_sent_and_unanswered_whether_it_took_place_or_not() {
 }
 
 #[test]
-fn transactions_that_the_broker_gave_up_are_made_again_and_are_no_twin() {
+fn timed_out_transactions_are_retried_and_not_mistaken_for_a_duplicate_instance() {
     let (_, mut scene) = scene();
-    // Three in a row would be a twin, were each sooner than the timeout. The last has its offsets sent, too.
+    // Three fencings in a row indicate a duplicate instance, but only if each comes before the
+    // timeout. The last transaction has also sent its offsets.
     let points = [
         "before-offsets:2",
         "before-offsets:3",
@@ -142,16 +144,16 @@ fn transactions_that_the_broker_gave_up_are_made_again_and_are_no_twin() {
         "after-offsets:2",
     ];
     let parks = points.map(|point| (point, Park::new()));
-    let orders: Vec<String> = parks.iter().map(|(point, park)| park.at(point)).collect();
-    let process = scene.run_to(0, &orders.join(","));
+    let actions: Vec<String> = parks.iter().map(|(point, park)| park.at(point)).collect();
+    let process = scene.run_to(0, &actions.join(","));
     scene.send(LOAD, Plan::mixed);
     let outputs = Watermarks::of(scene.kafka, scene.output());
     for (_, park) in &parks {
         park.wait();
-        eventually("the broker has the transaction", || outputs.is_open());
-        eventually("the broker gives the transaction up", || !outputs.is_open());
-        park.go_on();
+        eventually("the transaction is open", || outputs.is_open());
+        eventually("the broker aborts the transaction", || !outputs.is_open());
+        park.resume();
     }
     let report = drained(&scene, process);
-    assert_eq!(report.repeated, 0, "its handlers do not run again");
+    assert_eq!(report.repeated, 0, "no handler call is repeated");
 }

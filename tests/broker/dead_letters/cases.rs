@@ -1,10 +1,10 @@
-//! Finding dead letters, and what people do to their cases.
+//! Finding dead letters and changing their cases.
 
 use rdkafka::message::{Header, OwnedHeaders};
 use redrive_core::class::Class;
 use serde_json::json;
 
-use super::incident::{Incident, NONE_FAILS, file, has};
+use super::incident::{Incident, NONE_FAILS, assert_contains, file};
 use crate::positions::delete_before;
 use crate::process::eventually;
 use crate::support::Kafka;
@@ -16,23 +16,23 @@ fn dead_letters_are_listed_grouped_shown_and_traced() {
             .tiers(&["100ms"])
             .key("dead-letter.owner", "\"team-orders\"")
     });
-    has(
-        &incident.says(0, "dlq ls"),
+    assert_contains(
+        &incident.run(0, "dlq ls"),
         &[
             "no open cases in the last 24 hours",
             "next: redrive dlq groups",
         ],
     );
-    incident.ails(|value| {
+    incident.set_failures(|value| {
         Some(if value == "order-7" {
             Class::Transient
         } else {
             Class::Permanent
         })
     });
-    incident.bury(70);
+    incident.send_dead_letters(70);
 
-    let listed = incident.says(0, "dlq ls");
+    let listed = incident.run(0, "dlq ls");
     assert_eq!(
         listed
             .lines()
@@ -41,7 +41,7 @@ fn dead_letters_are_listed_grouped_shown_and_traced() {
         50,
         "{listed}"
     );
-    has(
+    assert_contains(
         &listed,
         &[
             "\n20 more",
@@ -69,30 +69,30 @@ fn dead_letters_are_listed_grouped_shown_and_traced() {
         1
     );
     for command in ["ls", "groups", "export", "claim", "replay"] {
-        has(
-            &incident.says(1, &format!("dlq {command} --reason none")),
+        assert_contains(
+            &incident.run(1, &format!("dlq {command} --reason none")),
             &["nothing matches"],
         );
     }
-    has(
-        &incident.says(2, "dlq ls --since yesterday"),
+    assert_contains(
+        &incident.run(2, "dlq ls --since yesterday"),
         &["`yesterday` is not a time"],
     );
-    has(
-        &incident.says(1, &format!("dlq show {}", incident.case(7, 2))),
+    assert_contains(
+        &incident.run(1, &format!("dlq show {}", incident.case(7, 2))),
         &["there is no case"],
     );
 
-    incident.ails(NONE_FAILS);
-    incident.says(
+    incident.set_failures(NONE_FAILS);
+    incident.run(
         0,
         &format!(
             "dlq replay {} --ticket OPS-1 --replay-id first --yes",
             incident.case(7, 1)
         ),
     );
-    let shown = incident.says(0, &format!("dlq show {}", incident.case(7, 1)));
-    has(
+    let shown = incident.run(0, &format!("dlq show {}", incident.case(7, 1)));
+    assert_contains(
         &shown,
         &[
             "team-orders",
@@ -115,28 +115,28 @@ fn dead_letters_are_listed_grouped_shown_and_traced() {
         way.len() == 7 && way.contains(&"handled") && way.contains(&"replay"),
         "{way:?}"
     );
-    has(&incident.says(1, "trace nobody"), &["nothing matches"]);
+    assert_contains(&incident.run(1, "trace nobody"), &["nothing matches"]);
 }
 
 #[test]
-fn a_case_has_one_owner_and_every_action_one_line_in_the_audit() {
+fn a_case_has_one_owner_and_every_action_is_audited_once() {
     let mut incident = Incident::begin(1, |draft| draft);
-    incident.bury(3);
+    incident.send_dead_letters(3);
     let [one, two, three] = [0, 1, 2].map(|offset| incident.case(offset, 1));
-    has(
-        &incident.says(0, &format!("dlq claim {one} --by ada")),
+    assert_contains(
+        &incident.run(0, &format!("dlq claim {one} --by ada")),
         &["1 would be applied", "nothing was changed"],
     );
     assert_eq!(incident.states(), json!({ "open": 3 }));
-    incident.says(0, &format!("dlq claim {one} --by ada --yes"));
+    incident.run(0, &format!("dlq claim {one} --by ada --yes"));
     incident.restart();
 
-    has(
-        &incident.says(1, &format!("dlq claim {one} --yes")),
+    assert_contains(
+        &incident.run(1, &format!("dlq claim {one} --yes")),
         &["refused", "claimed by `ada`"],
     );
-    has(
-        &incident.says(1, &format!("dlq release {one} --claim-version 1 --yes")),
+    assert_contains(
+        &incident.run(1, &format!("dlq release {one} --claim-version 1 --yes")),
         &["claim-version is `2`", "`ada`"],
     );
     assert_eq!(
@@ -144,32 +144,32 @@ fn a_case_has_one_owner_and_every_action_one_line_in_the_audit() {
         json!({ "claimed": 1 })
     );
     assert_eq!(incident.lines(0, "dlq ls --owner ada").len(), 1);
-    incident.says(
+    incident.run(
         0,
         &format!("dlq close {one} --as compensated --note refunded --by ada --yes"),
     );
-    incident.says(
+    incident.run(
         0,
         &format!("dlq close {two} --as wont-fix --note test --yes"),
     );
-    incident.says(0, &format!("dlq reopen {two} --yes"));
-    incident.says(0, &format!("dlq claim {three} --lease 1s --yes"));
+    incident.run(0, &format!("dlq reopen {two} --yes"));
+    incident.run(0, &format!("dlq claim {three} --lease 1s --yes"));
     eventually("the lease ends", || {
         incident.states() == json!({ "open": 2, "compensated": 1 })
     });
-    has(
-        &incident.says(0, &format!("dlq show {one}")),
+    assert_contains(
+        &incident.run(0, &format!("dlq show {one}")),
         &[
             "claim by ada → claimed",
             "close by ada → closed(compensated): refunded",
         ],
     );
-    has(&incident.says(1, "dlq replay --all --yes"), &["no ticket"]);
-    has(
-        &incident.says(1, "dlq claim --reason none --yes"),
+    assert_contains(&incident.run(1, "dlq replay --all --yes"), &["no ticket"]);
+    assert_contains(
+        &incident.run(1, "dlq claim --reason none --yes"),
         &["nothing matches"],
     );
-    has(&incident.says(2, "dlq claim --yes"), &["no filter"]);
+    assert_contains(&incident.run(2, "dlq claim --yes"), &["no filter"]);
 
     let by_workers = [
         "claim obeyed",
@@ -189,7 +189,7 @@ fn a_case_has_one_owner_and_every_action_one_line_in_the_audit() {
 #[test]
 fn a_case_whose_dead_letter_is_deleted_is_listed_and_can_be_closed() {
     let incident = Incident::begin(1, |draft| draft);
-    incident.bury(2);
+    incident.send_dead_letters(2);
     delete_before(
         Kafka::shared(),
         incident.pipeline().dead_letter.name.as_str(),
@@ -197,15 +197,15 @@ fn a_case_whose_dead_letter_is_deleted_is_listed_and_can_be_closed() {
         incident.dead_letters()[1].offset + 1,
     );
     assert_eq!(incident.lines(0, "dlq ls --state evidence-lost").len(), 2);
-    has(
-        &incident.says(0, "dlq groups"),
+    assert_contains(
+        &incident.run(0, "dlq groups"),
         &["2 dead letters are unresolved", "evidence-lost"],
     );
-    has(
-        &incident.says(0, &format!("dlq show {}", incident.case(0, 1))),
+    assert_contains(
+        &incident.run(0, &format!("dlq show {}", incident.case(0, 1))),
         &["evidence-lost"],
     );
-    incident.says(
+    incident.run(
         0,
         &format!(
             "dlq close {} --as failed --note gone --yes",
@@ -219,10 +219,10 @@ fn a_case_whose_dead_letter_is_deleted_is_listed_and_can_be_closed() {
 }
 
 #[test]
-fn an_edit_is_replayed_only_where_it_is_allowed_and_the_original_stays() {
+fn an_edit_is_replayed_only_if_allowed_and_keeps_the_original() {
     let incident = Incident::begin(1, |draft| draft.key("dead-letter.allow-edit", "true"));
-    incident.ails(|value| (value != "corrected").then_some(Class::Permanent));
-    incident.bury(1);
+    incident.set_failures(|value| (value != "corrected").then_some(Class::Permanent));
+    incident.send_dead_letters(1);
     let (case, value) = (incident.case(0, 1), file("corrected"));
     let edit = format!(
         "dlq edit {case} --value {} --ticket OPS-1 --yes",
@@ -237,18 +237,18 @@ fn an_edit_is_replayed_only_where_it_is_allowed_and_the_original_stays() {
         code == Some(1) && stderr.contains("allows no edits"),
         "{stderr}"
     );
-    incident.says(0, &edit);
+    incident.run(0, &edit);
     assert_eq!(
         incident.outputs()[0].value.as_deref(),
         Some(&b"corrected"[..])
     );
-    has(
-        &incident.says(0, &format!("dlq show {case} --show-values")),
+    assert_contains(
+        &incident.run(0, &format!("dlq show {case} --show-values")),
         &["order-0", "recovered", "with the value of"],
     );
 }
 
-/// Writes a version of a key, which is also its value.
+/// Produces a version of a key. The value is the key followed by the version.
 fn send_version(incident: &Incident, key: &str, version: u32) {
     let (rev, value) = (version.to_string(), format!("{key}{version}"));
     let headers = OwnedHeaders::new().insert(Header {
@@ -268,20 +268,20 @@ fn effects(incident: &Incident) -> Vec<String> {
 }
 
 #[test]
-fn what_is_applied_already_is_a_duplicate_or_stale_and_has_no_second_effect() {
+fn replaying_a_duplicate_or_stale_version_has_no_effect() {
     let incident = Incident::begin(1, |draft| {
         draft.order("guard = \"latest\"\nversion = { header = \"rev\" }\n")
     });
     ["a", "b", "c"]
         .into_iter()
         .for_each(|key| send_version(&incident, key, 1));
-    incident.until_dead(3);
-    incident.ails(NONE_FAILS);
+    incident.await_dead_letters(3);
+    incident.set_failures(NONE_FAILS);
     send_version(&incident, "a", 1);
     send_version(&incident, "b", 2);
     eventually("both are applied", || incident.outputs().len() == 2);
-    has(
-        &incident.says(0, &format!("dlq show {}", incident.case(1, 1))),
+    assert_contains(
+        &incident.run(0, &format!("dlq show {}", incident.case(1, 1))),
         &["1; 2 is applied now"],
     );
 
@@ -301,15 +301,15 @@ fn what_is_applied_already_is_a_duplicate_or_stale_and_has_no_second_effect() {
     assert_eq!(effects(&incident), ["a1", "b2", "c1"]);
 
     let stale = incident.case(1, 1);
-    incident.says(0, &format!("dlq reopen {stale} --yes"));
-    has(
-        &incident.says(
+    incident.run(0, &format!("dlq reopen {stale} --yes"));
+    assert_contains(
+        &incident.run(
             1,
             &format!("dlq replay {stale} --force-version --ticket OPS-2 --yes"),
         ),
         &["--yes=force-version"],
     );
-    incident.says(
+    incident.run(
         0,
         &format!("dlq replay {stale} --force-version --ticket OPS-2 --yes=force-version"),
     );
@@ -317,35 +317,35 @@ fn what_is_applied_already_is_a_duplicate_or_stale_and_has_no_second_effect() {
 }
 
 #[test]
-fn versions_that_wait_for_a_dead_letter_go_on_when_it_is_recovered_or_skipped() {
+fn versions_held_behind_a_dead_letter_resume_when_it_is_recovered_or_skipped() {
     let order =
         "guard = \"contiguous\"\nversion = { header = \"rev\" }\ngap-timeout = \"1h\"\nfirst = 1\n";
     let incident = Incident::begin(1, |draft| draft.tiers(&["1s"]).order(order));
     [("a", 1), ("b", 1), ("a", 2), ("b", 2)]
         .into_iter()
         .for_each(|(key, version)| send_version(&incident, key, version));
-    incident.until_dead(2);
-    incident.ails(NONE_FAILS);
-    incident.says(0, "dlq replay --key a --ticket OPS-1 --yes");
+    incident.await_dead_letters(2);
+    incident.set_failures(NONE_FAILS);
+    incident.run(0, "dlq replay --key a --ticket OPS-1 --yes");
     eventually("the next version follows", || {
         effects(&incident) == ["a1", "a2"]
     });
-    has(
-        &incident.says(2, "dlq close --key b --as wont-fix --note test --yes"),
+    assert_contains(
+        &incident.run(2, "dlq close --key b --as wont-fix --note test --yes"),
         &["--skip-version", "--keep-blocked"],
     );
-    has(
-        &incident.says(
+    assert_contains(
+        &incident.run(
             0,
             "dlq close --key b --as wont-fix --note test --skip-version",
         ),
         &["would count as applied"],
     );
-    incident.says(
+    incident.run(
         0,
         "dlq close --key b --as wont-fix --note test --skip-version --yes",
     );
-    eventually("the next version goes on without", || {
+    eventually("the version after the skipped one is applied", || {
         effects(&incident) == ["a1", "a2", "b2"]
     });
 }
@@ -355,9 +355,9 @@ fn closing_a_case_skips_no_version_but_its_own() {
     let order = "guard = \"contiguous\"\nversion = { header = \"rev\" }\ngap-timeout = \"100ms\"\nfirst = 1\n";
     let incident = Incident::begin(1, |draft| draft.tiers(&["100ms"]).order(order));
     send_version(&incident, "a", 2);
-    incident.until_dead(1);
-    has(
-        &incident.says(
+    incident.await_dead_letters(1);
+    assert_contains(
+        &incident.run(
             2,
             "dlq close --all --as wont-fix --note test --skip-version --yes",
         ),
@@ -367,7 +367,7 @@ fn closing_a_case_skips_no_version_but_its_own() {
 }
 
 #[test]
-fn a_dead_letter_that_is_older_than_cases_has_an_open_one() {
+fn a_dead_letter_without_a_case_record_has_an_open_case() {
     let incident = Incident::begin(1, |draft| draft);
     let (case, kafka) = (incident.case(9, 1), Kafka::shared());
     let named = [
@@ -393,9 +393,9 @@ fn a_dead_letter_that_is_older_than_cases_has_an_open_one() {
         incident.json(0, &format!("dlq import {}", exported.path().display()))["left_out"],
         json!({ "there-already": 1 })
     );
-    incident.ails(NONE_FAILS);
-    incident.says(0, &format!("dlq claim {case} --yes"));
-    incident.says(0, &format!("dlq replay {case} --ticket OPS-1 --yes"));
+    incident.set_failures(NONE_FAILS);
+    incident.run(0, &format!("dlq claim {case} --yes"));
+    incident.run(0, &format!("dlq replay {case} --ticket OPS-1 --yes"));
     assert_eq!(
         (incident.states(), effects(&incident)),
         (json!({ "recovered": 1 }), vec!["old".to_owned()])

@@ -1,11 +1,11 @@
-//! Bytes stay what they are on every way back, and what is masked is never shown.
+//! Export, import and replay preserve every byte, and masked values are never shown.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use super::incident::{Incident, NONE_FAILS, file, has};
+use super::incident::{Incident, NONE_FAILS, assert_contains, file};
 use crate::binary::Binary;
 use crate::bytes_kept::{cases, foreign, foreign_of, payload, record_of};
 use crate::control::{audits, redrive};
@@ -15,16 +15,21 @@ use crate::support::Kafka;
 use crate::topology::Draft;
 
 #[test]
-fn every_vector_is_the_same_behind_export_import_and_replay() {
-    let (here, there, cases) = (
+fn every_vector_is_unchanged_after_export_import_and_replay() {
+    let (exporter, importer, cases) = (
         Incident::begin(1, |draft| draft),
         Incident::begin(2, |draft| draft),
         cases(),
     );
     for (_, record) in &cases {
-        produce_raw(Kafka::shared(), here.pipeline().source.as_str(), 0, record);
+        produce_raw(
+            Kafka::shared(),
+            exporter.pipeline().source.as_str(),
+            0,
+            record,
+        );
     }
-    here.until_dead(cases.len());
+    exporter.await_dead_letters(cases.len());
     let ndjson = |lines: Vec<Value>| {
         file(
             &lines
@@ -33,9 +38,9 @@ fn every_vector_is_the_same_behind_export_import_and_replay() {
                 .collect::<String>(),
         )
     };
-    let hidden = ndjson(here.lines(0, "dlq export"));
-    has(
-        &there.says(2, &format!("dlq import {} --yes", hidden.path().display())),
+    let hidden = ndjson(exporter.lines(0, "dlq export"));
+    assert_contains(
+        &importer.run(2, &format!("dlq import {} --yes", hidden.path().display())),
         &["line 1", "--show-values"],
     );
 
@@ -43,41 +48,42 @@ fn every_vector_is_the_same_behind_export_import_and_replay() {
     let noise: String = (0..40_000u32)
         .map(|number| format!("{:x}", Sha256::digest(number.to_be_bytes())))
         .collect();
-    let mut lines = here.lines(0, "dlq export --show-values");
+    let mut lines = exporter.lines(0, "dlq export --show-values");
     lines[1]["value"] = noise.into();
     let large = ndjson(lines);
     for yes in ["", " --yes"] {
-        let refusal = there.says(2, &format!("dlq import {}{yes}", large.path().display()));
-        has(&refusal, &["line 2 is too large", "max.message.bytes"]);
+        let refusal = importer.run(2, &format!("dlq import {}{yes}", large.path().display()));
+        assert_contains(&refusal, &["line 2 is too large", "max.message.bytes"]);
     }
 
-    let exported = ndjson(here.lines(0, "dlq export --show-values"));
+    let exported = ndjson(exporter.lines(0, "dlq export --show-values"));
     let import = format!("dlq import {}", exported.path().display());
-    assert_eq!(there.json(0, &import)["sent"], cases.len());
-    assert!(there.dead_letters().is_empty());
+    assert_eq!(importer.json(0, &import)["sent"], cases.len());
+    assert!(importer.dead_letters().is_empty());
     assert_eq!(
-        there.json(0, &format!("{import} --yes"))["results"],
+        importer.json(0, &format!("{import} --yes"))["results"],
         json!({ "imported": cases.len() })
     );
     assert_eq!(
-        there.json(0, &format!("{import} --yes"))["left_out"],
+        importer.json(0, &format!("{import} --yes"))["left_out"],
         json!({ "there-already": cases.len() })
     );
 
-    there.ails(NONE_FAILS);
-    // No client carries a header name that is not UTF-8: that record stays a dead letter which names its source.
+    importer.set_failures(NONE_FAILS);
+    // No client can send a header name that is not UTF-8. That record stays a dead letter with a
+    // reference to its source.
     assert_eq!(
-        there.json(0, "dlq replay --all --ticket OPS-1 --yes")["left_out"],
+        importer.json(0, "dlq replay --all --ticket OPS-1 --yes")["left_out"],
         json!({ "bad-header-name": 1 })
     );
-    let outputs = there.outputs();
+    let outputs = importer.outputs();
     assert_eq!(outputs.len(), cases.len() - 1);
     for (offset, (name, record)) in cases
         .iter()
         .enumerate()
         .filter(|(_, (name, _))| name != "header_name_not_utf8")
     {
-        let id = format!("{}/0/{offset}", here.pipeline().source);
+        let id = format!("{}/0/{offset}", exporter.pipeline().source);
         let output = outputs
             .iter()
             .find(|found| found.text("redrive-event-id") == id)
@@ -133,10 +139,10 @@ fn the_dead_letters_of_other_systems_are_read_imported_and_replayed() {
             1
         );
 
-        incident.ails(NONE_FAILS);
-        incident.says(0, &format!("dlq import-from {topic} --as {system} --yes"));
+        incident.set_failures(NONE_FAILS);
+        incident.run(0, &format!("dlq import-from {topic} --as {system} --yes"));
         assert_eq!(incident.json(0, "dlq ls")["reason"], expect["reason"]);
-        incident.says(
+        incident.run(
             0,
             "dlq replay --all --verified --ticket OPS-1 --expect recovered=1 --yes",
         );
@@ -154,7 +160,7 @@ fn the_dead_letters_of_other_systems_are_read_imported_and_replayed() {
 }
 
 #[test]
-fn what_is_masked_is_in_no_output_and_no_log() {
+fn masked_values_appear_in_no_output_log_or_audit_record() {
     const SECRETS: [&str; 2] = ["4111222233334444", "open-sesame"];
     let kafka = Kafka::shared();
     let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -180,17 +186,21 @@ fn what_is_masked_is_in_no_output_and_no_log() {
         headers,
     };
     produce_raw(kafka, pipeline.source.as_str(), 0, &record);
-    let (process, words) = Binary::heard_with(&text, 0, "trace", &[]);
+    let (process, log) = Binary::heard_with(&text, 0, "trace", &[]);
     let dead = || kafka.read(pipeline.dead_letter.name.as_str());
-    eventually("it is a dead letter", || dead().len() == 1);
-    has(&dead()[0].text("redrive-detail"), &["***", "Ulm"]);
-    assert_eq!(dead()[0].value, record.value, "the evidence is whole");
+    eventually("the record is a dead letter", || dead().len() == 1);
+    assert_contains(&dead()[0].text("redrive-detail"), &["***", "Ulm"]);
+    assert_eq!(
+        dead()[0].value,
+        record.value,
+        "the dead letter itself is not masked"
+    );
 
     let (origin, header) = (
         format!("{}/0/0", pipeline.source),
         format!("--header Token={}", SECRETS[1]),
     );
-    let says = |command: &str| {
+    let run = |command: &str| {
         let (_, stdout, stderr) = redrive(&text, &command.split(' ').collect::<Vec<_>>());
         assert!(!stdout.is_empty(), "{command}: {stderr}");
         stdout + &stderr
@@ -202,8 +212,8 @@ fn what_is_masked_is_in_no_output_and_no_log() {
             .collect::<Vec<_>>(),
     );
     assert_eq!(code, Some(2), "{refused}");
-    let mut printed = refused + &says(&format!("dlq claim {header} --yes"));
-    printed += &says("dlq replay --all --ticket OPS-1 --replay-id masked --yes");
+    let mut printed = refused + &run(&format!("dlq claim {header} --yes"));
+    printed += &run("dlq replay --all --ticket OPS-1 --replay-id masked --yes");
     let show = format!("dlq show {origin}#2");
     for command in [
         "dlq ls --show-values",
@@ -214,15 +224,15 @@ fn what_is_masked_is_in_no_output_and_no_log() {
         "dlq jobs show masked",
         &format!("trace {origin}"),
     ] {
-        printed += &(says(command) + &says(&format!("{command} --output json")));
+        printed += &(run(command) + &run(&format!("{command} --output json")));
     }
     assert_eq!(process.end().code(), Some(0));
-    has(&says(&format!("{show} --unmask")), &SECRETS);
+    assert_contains(&run(&format!("{show} --unmask")), &SECRETS);
     let audit = json!(audits(kafka, &topology, pipeline)).to_string();
-    has(&audit, &["unmask", "Token=***"]);
+    assert_contains(&audit, &["unmask", "Token=***"]);
     for (place, text) in [
         ("the output", printed),
-        ("the log", words.said()),
+        ("the log", log.said()),
         ("the audit", audit),
     ] {
         assert!(

@@ -1,4 +1,5 @@
-//! A running pipeline whose handler ails until it is cured, and an operator with a command line.
+//! A running pipeline whose handler fails as the test configures, and helpers to run CLI commands
+//! against it.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -20,30 +21,30 @@ use crate::process::{Process, eventually};
 use crate::support::{Found, Kafka};
 use crate::topology::Draft;
 
-/// The class with which a value fails, where it does.
-pub(super) type Ailment = fn(&str) -> Option<Class>;
+/// Returns the failure class for a value, or `None` for success.
+pub(super) type FailureRule = fn(&str) -> Option<Class>;
 
-pub(super) const ALL_FAIL: Ailment = |_| Some(Class::Permanent);
-pub(super) const NONE_FAILS: Ailment = |_| None;
+pub(super) const ALL_FAIL: FailureRule = |_| Some(Class::Permanent);
+pub(super) const NONE_FAILS: FailureRule = |_| None;
 
 #[derive(Debug)]
 pub(super) struct Incident {
     pub(super) topology: Topology,
     pub(super) text: String,
     draft: Draft,
-    patient: Patient,
+    handler: ConfigurableHandler,
     process: Option<Process>,
 }
 
 #[derive(Clone, Debug)]
-struct Patient(Arc<Mutex<(Ailment, Vec<i64>)>>);
+struct ConfigurableHandler(Arc<Mutex<(FailureRule, Vec<i64>)>>);
 
-impl Handler for Patient {
+impl Handler for ConfigurableHandler {
     async fn handle(&self, Delivery { envelope, .. }: Delivery) -> Outcome {
         let value = String::from_utf8_lossy(envelope.value.as_deref().unwrap_or_default());
-        let (ailment, calls) = &mut *self.0.lock().unwrap();
+        let (rule, calls) = &mut *self.0.lock().unwrap();
         calls.push(now());
-        match ailment(&value) {
+        match rule(&value) {
             Some(class) => Outcome::failed(
                 class,
                 ReasonName::from_static("no-stock"),
@@ -55,34 +56,34 @@ impl Handler for Patient {
 }
 
 impl Incident {
-    /// With so many tasks; every record fails for good.
+    /// Starts a pipeline in which every record fails permanently.
     pub(super) fn begin(partitions: i32, add: impl FnOnce(Draft) -> Draft) -> Self {
-        let draft = add(Draft::new(Kafka::shared(), partitions).handler("patient"));
+        let draft = add(Draft::new(Kafka::shared(), partitions).handler("configurable"));
         let (topology, text) = (draft.made(Kafka::shared()), draft.text(Kafka::shared()));
         let mut incident = Self {
             topology,
             text,
             draft,
-            patient: Patient(Arc::new(Mutex::new((ALL_FAIL, Vec::new())))),
+            handler: ConfigurableHandler(Arc::new(Mutex::new((ALL_FAIL, Vec::new())))),
             process: None,
         };
         incident.restart();
         incident
     }
 
-    /// Ends its worker, and starts one that knows nothing but what Kafka has.
+    /// Replaces the worker with a new one, which restores its state from Kafka.
     pub(super) fn restart(&mut self) {
         self.restart_after(|_| ());
     }
 
-    /// The same, with something done while no worker runs.
+    /// Like [`Self::restart`], and calls `meanwhile` while no worker runs.
     pub(super) fn restart_after(&mut self, meanwhile: impl FnOnce(&Draft)) {
         self.process
             .take()
             .into_iter()
-            .for_each(|process| process.end().expect("a clean end"));
+            .for_each(|process| process.end().expect("a graceful shutdown"));
         meanwhile(&self.draft);
-        let handlers = Handlers::new().with("patient", self.patient.clone());
+        let handlers = Handlers::new().with("configurable", self.handler.clone());
         self.process = Some(Process::start_with(&self.topology, "a", handlers));
     }
 
@@ -90,17 +91,17 @@ impl Incident {
         &self.topology.pipelines[0]
     }
 
-    /// From now on; the calls so far are forgotten.
-    pub(super) fn ails(&self, ailment: Ailment) {
-        *self.patient.0.lock().unwrap() = (ailment, Vec::new());
+    /// Sets the handler's failure rule and clears the recorded calls.
+    pub(super) fn set_failures(&self, rule: FailureRule) {
+        *self.handler.0.lock().unwrap() = (rule, Vec::new());
     }
 
-    /// When the handler was called, in milliseconds since 1970.
+    /// The times of the handler calls, in Unix milliseconds.
     pub(super) fn calls(&self) -> Vec<i64> {
-        self.patient.0.lock().unwrap().1.clone()
+        self.handler.0.lock().unwrap().1.clone()
     }
 
-    /// Writes records whose key and value are `order` and their number.
+    /// Produces records whose key and value are `order-N`.
     pub(super) fn send(&self, count: usize) {
         let texts: Vec<String> = (0..count).map(|number| format!("order-{number}")).collect();
         let records: Vec<_> = texts
@@ -110,17 +111,17 @@ impl Incident {
         Kafka::shared().produce(self.pipeline().source.as_str(), None, &records);
     }
 
-    /// As [`Self::send`], and waits until they are dead letters.
-    pub(super) fn bury(&self, count: usize) {
+    /// Like [`Self::send`], and waits until the records are dead letters.
+    pub(super) fn send_dead_letters(&self, count: usize) {
         self.send(count);
-        self.until_dead(count);
+        self.await_dead_letters(count);
     }
 
-    pub(super) fn until_dead(&self, count: usize) {
-        eventually("they are dead letters", || {
+    pub(super) fn await_dead_letters(&self, count: usize) {
+        eventually("the records are dead letters", || {
             self.dead_letters().len() >= count
         });
-        eventually("they have cases", || self.entries() >= count);
+        eventually("the dead letters have cases", || self.entries() >= count);
     }
 
     fn entries(&self) -> usize {
@@ -137,25 +138,26 @@ impl Incident {
         Kafka::shared().read(self.pipeline().output.as_ref().unwrap().as_str())
     }
 
-    /// The case of this number of a source record of task 0.
+    /// The id of the case with this number, for a record in source partition 0.
     pub(super) fn case(&self, offset: usize, number: u32) -> String {
         format!("{}/0/{offset}#{number}", self.pipeline().source)
     }
 
-    /// What a command prints, which must end with this code. Its words stand apart by blanks.
+    /// Runs a command, asserts its exit code, and returns stdout and stderr. Arguments are split at
+    /// spaces.
     #[track_caller]
-    pub(super) fn says(&self, code: i32, command: &str) -> String {
+    pub(super) fn run(&self, code: i32, command: &str) -> String {
         let (stdout, stderr) = ends(&self.text, code, command);
         stdout + &stderr
     }
 
-    /// The lines of NDJSON that it prints.
+    /// Runs a command with JSON output and returns the lines.
     #[track_caller]
     pub(super) fn lines(&self, code: i32, command: &str) -> Vec<Value> {
         lines(&self.text, code, command)
     }
 
-    /// The one object that it prints.
+    /// Runs a command with JSON output and returns the first line.
     #[track_caller]
     pub(super) fn json(&self, code: i32, command: &str) -> Value {
         self.lines(code, command).remove(0)
@@ -166,9 +168,9 @@ impl Incident {
         states(&self.text)
     }
 
-    /// The first word and the result of each line of the audit.
+    /// The action and the result of each audit record.
     pub(super) fn audit(&self) -> Vec<String> {
-        let told = |line: &Value| {
+        let summary = |line: &Value| {
             format!(
                 "{} {}",
                 line["what"].as_str().unwrap().split(' ').next().unwrap(),
@@ -177,7 +179,7 @@ impl Incident {
         };
         audits(Kafka::shared(), &self.topology, self.pipeline())
             .iter()
-            .map(told)
+            .map(summary)
             .collect()
     }
 }
@@ -187,7 +189,7 @@ impl Drop for Incident {
         let ended = self.process.take().map(Process::end);
         assert!(
             std::thread::panicking() || ended.is_some_and(|ended| ended.is_ok()),
-            "a clean end"
+            "a graceful shutdown"
         );
     }
 }
@@ -224,7 +226,7 @@ pub(super) fn file(content: &str) -> NamedTempFile {
     file
 }
 
-/// Starts a command of this person, and does not wait for it.
+/// Starts a command as the user `by`, without waiting for it.
 pub(super) fn spawn(text: &str, by: &str, command: &str) -> Binary {
     let (file, mut redrive) = (file(text), Command::new(env!("CARGO_BIN_EXE_redrive")));
     redrive
@@ -238,10 +240,10 @@ pub(super) fn spawn(text: &str, by: &str, command: &str) -> Binary {
     )
 }
 
-/// Fails unless all these words stand in a text.
+/// Asserts that the text contains every fragment.
 #[track_caller]
-pub(super) fn has(text: &str, words: &[&str]) {
-    for word in words {
-        assert!(text.contains(word), "no `{word}` in\n{text}");
+pub(super) fn assert_contains(text: &str, fragments: &[&str]) {
+    for fragment in fragments {
+        assert!(text.contains(fragment), "no `{fragment}` in\n{text}");
     }
 }

@@ -17,36 +17,36 @@ use crate::size;
 use crate::support::Kafka;
 use crate::topology::Draft;
 
-/// Who, and the header that they go by.
+/// Each operator's name and the header by which they select dead letters.
 const OPERATORS: [(&str, &str); 2] = [("ada", "low"), ("grace", "high")];
 
 #[test]
-fn no_dead_letter_is_lost_or_run_twice_whoever_is_killed() {
+fn no_dead_letter_is_lost_or_recovered_twice_when_replays_and_workers_are_killed() {
     let (count, replays_killed, workers_killed) = size::either((5_000, 10, 3), (50_000, 100, 20));
     let kafka = Kafka::shared();
-    // A part of them fails once more, so that results also come from a tier.
+    // Some replayed records fail once more, so that results also come from a tier.
     let draft = Draft::new(kafka, 4)
         .tiers(&["300ms"])
         .workers("static-membership", "true");
-    let (ill, cured) = (
+    let (failing, fixed) = (
         draft.clone().fail("", None, "permanent"),
         draft.fail("order-1", Some(1), "transient"),
     );
-    let (pipeline, text) = (ill.made(kafka).pipelines.remove(0), cured.text(kafka));
+    let (pipeline, text) = (failing.made(kafka).pipelines.remove(0), fixed.text(kafka));
     let texts: Vec<String> = (0..count).map(|number| format!("order-{number}")).collect();
     let records = texts
         .iter()
         .enumerate()
         .map(|(number, text)| (Some(text.as_bytes()), Some(text.as_bytes()), marks(number)));
     kafka.produce_with_headers(pipeline.source.as_str(), None, records);
-    let worker = Binary::run(&ill.text(kafka), 0);
+    let worker = Binary::run(&failing.text(kafka), 0);
     eventually("all are dead letters", || {
         kafka.read(pipeline.dead_letter.name.as_str()).len() == count
     });
     assert_eq!(worker.end().code(), Some(0));
 
     let ids = OPERATORS.map(|(_, mark)| format!("{mark}-{}", pipeline.name));
-    // So slow that every kill hits a job that is at work.
+    // The rate is low enough that every kill hits a running job.
     let replay = |which: usize| {
         let ((by, mark), id) = (OPERATORS[which], &ids[which]);
         spawn(
@@ -71,10 +71,10 @@ fn no_dead_letter_is_lost_or_run_twice_whoever_is_killed() {
     for kill in 0..replays_killed {
         let (which, since) = (kill % 2, now());
         eventually("the job sends", || {
-            let mut come = std::iter::from_fn(|| copies.poll(Duration::from_millis(10)))
+            let mut polled = std::iter::from_fn(|| copies.poll(Duration::from_millis(10)))
                 .flatten()
                 .map(|copy| found::found(&copy));
-            come.any(|copy| {
+            polled.any(|copy| {
                 copy.text("redrive-replay-id") == ids[which] && copy.timestamp > Some(since)
             })
         });
@@ -139,12 +139,12 @@ fn no_dead_letter_is_lost_or_run_twice_whoever_is_killed() {
     }
     assert!(
         recovered == count && copies.len() > count,
-        "the two have met: {} copies",
+        "the two replays must overlap: {} copies",
         copies.len()
     );
 }
 
-/// Four tenths have both.
+/// Four in ten records get both headers.
 fn marks(number: usize) -> OwnedHeaders {
     let marks = [("low", number % 10 < 7), ("high", number % 10 >= 3)]
         .into_iter()

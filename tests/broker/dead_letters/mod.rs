@@ -1,4 +1,4 @@
-//! Dead letters and waiting records as operators meet them: through the command line, on a real Kafka.
+//! The CLI commands for dead letters and pending retries, against a real broker.
 
 mod cases;
 mod fidelity;

@@ -1,19 +1,21 @@
-//! Records that wait in a tier are handled at once or never, and once.
+//! Expediting and cancelling records that wait in a tier. Each record still has exactly one fate.
 
 use redrive_core::class::Class;
 use serde_json::json;
 
-use super::incident::{Incident, NONE_FAILS, has};
+use super::incident::{Incident, NONE_FAILS, assert_contains};
 use crate::control::redrive;
 use crate::process::eventually;
 
 #[test]
-fn a_waiting_record_is_expedited_or_cancelled_and_its_tier_passes_over_it() {
+fn an_expedited_or_cancelled_record_is_skipped_by_its_tier() {
     let mut incident = Incident::begin(1, |draft| draft.tiers(&["25s"]));
-    incident.ails(|_| Some(Class::Transient));
+    incident.set_failures(|_| Some(Class::Transient));
     incident.send(3);
-    eventually("all wait", || incident.lines(0, "pending ls").len() == 3);
-    incident.ails(NONE_FAILS);
+    eventually("all records are pending", || {
+        incident.lines(0, "pending ls").len() == 3
+    });
+    incident.set_failures(NONE_FAILS);
     let name = |key: &str| {
         incident.json(0, &format!("pending ls --key {key}"))["record"]
             .as_str()
@@ -21,38 +23,38 @@ fn a_waiting_record_is_expedited_or_cancelled_and_its_tier_passes_over_it() {
             .to_owned()
     };
     let [second, third] = [name("order-1"), name("order-2")];
-    has(
-        &incident.says(0, &format!("pending show {third} --show-values")),
+    assert_contains(
+        &incident.run(0, &format!("pending show {third} --show-values")),
         &["order-2", "transient", ", in "],
     );
-    has(
-        &incident.says(0, &format!("pending expedite {third}")),
+    assert_contains(
+        &incident.run(0, &format!("pending expedite {third}")),
         &["1 would be applied"],
     );
 
-    incident.says(0, &format!("pending expedite {third} --yes"));
-    incident.says(0, "pending cancel --key order-1 --ticket OPS-1 --yes");
-    eventually("the one is handled", || {
+    incident.run(0, &format!("pending expedite {third} --yes"));
+    incident.run(0, "pending cancel --key order-1 --ticket OPS-1 --yes");
+    eventually("one record is handled and one is cancelled", || {
         incident.outputs().len() == 1 && incident.dead_letters().len() == 1
     });
     assert_eq!(
         incident.outputs()[0].value.as_deref(),
         Some(&b"order-2"[..]),
-        "before the first is due"
+        "the expedited record overtakes the first"
     );
     assert_eq!(
         incident.dead_letters()[0].text("redrive-reason"),
         "cancelled"
     );
     assert_eq!(incident.states(), json!({ "cancelled": 1 }));
-    has(
-        &incident.says(1, &format!("pending show {third}")),
+    assert_contains(
+        &incident.run(1, &format!("pending show {third}")),
         &["nothing matches"],
     );
 
     incident.restart();
-    has(
-        &incident.says(1, &format!("pending expedite {second} --yes")),
+    assert_contains(
+        &incident.run(1, &format!("pending expedite {second} --yes")),
         &["too late"],
     );
     eventually("the tier is read to its end", || {
@@ -60,8 +62,8 @@ fn a_waiting_record_is_expedited_or_cancelled_and_its_tier_passes_over_it() {
         lag.starts_with("0 records") && incident.outputs().len() >= 2
     });
     incident.restart();
-    has(
-        &incident.says(1, &format!("pending cancel {third} --yes")),
+    assert_contains(
+        &incident.run(1, &format!("pending cancel {third} --yes")),
         &["too late"],
     );
     assert_eq!(

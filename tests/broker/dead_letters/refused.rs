@@ -1,13 +1,13 @@
-//! A replay of records of which the replay topic refuses some.
+//! A replay in which the replay topic rejects some records.
 
 use serde_json::json;
 
-use super::incident::{Incident, NONE_FAILS, has};
+use super::incident::{Incident, NONE_FAILS, assert_contains};
 use crate::refused_records::{alter, incompressible};
 use crate::support::Kafka;
 
 #[test]
-fn the_others_are_replayed_and_the_refused_records_are_named() {
+fn a_replay_reports_rejected_records_and_sends_the_others() {
     let (incident, kafka) = (
         Incident::begin(1, |draft| draft.tiers(&["1m"])),
         Kafka::shared(),
@@ -22,18 +22,18 @@ fn the_others_are_replayed_and_the_refused_records_are_named() {
             &[(Some(b"large"), Some(&large))],
         );
     }
-    incident.until_dead(12);
+    incident.await_dead_letters(12);
     alter(
         kafka,
         incident.pipeline().replay.name.as_str(),
         "max.message.bytes",
         "30000",
     );
-    incident.ails(NONE_FAILS);
+    incident.set_failures(NONE_FAILS);
 
-    let report = incident.says(1, "dlq replay --all --ticket OPS-1 --yes");
+    let report = incident.run(1, "dlq replay --all --ticket OPS-1 --yes");
 
-    has(
+    assert_contains(
         &report,
         &[5, 11]
             .map(|offset| format!("{} refused", incident.case(offset, 1)))

@@ -1,4 +1,4 @@
-//! Replays: what they promise beforehand, how fast they go, and when they stop.
+//! Replay jobs: dry runs, rate limits and stop conditions.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use rdkafka::message::{Header, OwnedHeaders};
 use redrive_core::class::Class;
 use serde_json::{Value, json};
 
-use super::incident::{Incident, NONE_FAILS, has, spawn};
+use super::incident::{Incident, NONE_FAILS, assert_contains, spawn};
 use crate::handler::now;
 use crate::process::eventually;
 use crate::size;
@@ -20,28 +20,28 @@ fn number(value: &Value) -> u64 {
 }
 
 #[test]
-fn the_real_run_does_what_the_dry_run_has_shown() {
+fn a_replay_does_what_its_dry_run_showed() {
     let incident = Incident::begin(3, |draft| {
         draft.tiers(&["300ms"]).key("dead-letter.max-replays", "1")
     });
-    incident.ails(|value| {
+    incident.set_failures(|value| {
         Some(if value == "order-1" {
             Class::Unknown
         } else {
             Class::Permanent
         })
     });
-    incident.bury(40);
-    has(&incident.says(2, "dlq replay"), &["--all"]);
-    has(
-        &incident.says(1, "dlq replay --all"),
+    incident.send_dead_letters(40);
+    assert_contains(&incident.run(2, "dlq replay"), &["--all"]);
+    assert_contains(
+        &incident.run(1, "dlq replay --all"),
         &["`unknown`", "--verified"],
     );
     let dead_again = incident.json(1, "dlq replay --key order-2 --ticket OPS-1 --yes");
     assert_eq!(dead_again["results"], json!({ "failed": 1 }));
-    incident.says(0, "dlq claim --key order-3 --by ada --yes");
+    incident.run(0, "dlq claim --key order-3 --by ada --yes");
 
-    incident.ails(NONE_FAILS);
+    incident.set_failures(NONE_FAILS);
     let replay = "dlq replay --all --verified --limit 30 --to retry.300ms --ticket OPS-2";
     let dry = incident.json(0, replay);
     assert_eq!(
@@ -73,7 +73,7 @@ fn the_real_run_does_what_the_dry_run_has_shown() {
             .read(incident.pipeline().source.as_str())
             .len(),
         40,
-        "other groups see nothing again"
+        "the source is not rewritten, so other groups see no duplicates"
     );
 
     let of_two = incident.lines(0, "dlq ls --key order-2 --state any");
@@ -81,8 +81,8 @@ fn the_real_run_does_what_the_dry_run_has_shown() {
         of_two[0]["case"].as_str().unwrap().ends_with("#2") && of_two[0]["replays"] == 1,
         "{of_two:?}"
     );
-    let kept = |line: &Value| {
-        let is_kept = |header: &&Value| {
+    let stable_headers = |line: &Value| {
+        let is_stable = |header: &&Value| {
             [
                 "event-id",
                 "operation-id",
@@ -96,29 +96,29 @@ fn the_real_run_does_what_the_dry_run_has_shown() {
             .as_array()
             .unwrap()
             .iter()
-            .filter(is_kept)
+            .filter(is_stable)
             .cloned()
             .collect::<Vec<_>>()
     };
     assert_eq!(
         (
-            kept(&of_two[0]),
-            kept(&of_two[0]).len(),
+            stable_headers(&of_two[0]),
+            stable_headers(&of_two[0]).len(),
             &of_two[0]["attempts"]
         ),
-        (kept(&of_two[1]), 4, &json!(1))
+        (stable_headers(&of_two[1]), 4, &json!(1))
     );
-    let unexpected = incident.says(
+    let unexpected = incident.run(
         1,
         "dlq replay --all --verified --ticket OPS-3 --expect recovered=9 --yes",
     );
-    has(&unexpected, &["9 recovered were expected, and there are 8"]);
+    assert_contains(&unexpected, &["9 recovered were expected, and there are 8"]);
 }
 
 #[test]
-fn failures_stop_a_replay_within_one_batch_and_a_canary_before_the_rest() {
+fn failures_stop_a_replay_within_one_batch_or_after_the_canary() {
     let incident = Incident::begin(2, |draft| draft);
-    incident.bury(1_000);
+    incident.send_dead_letters(1_000);
     let canary = incident.json(1, "dlq replay --all --canary 10 --ticket OPS-1 --yes");
     assert_eq!(
         (&canary["state"], &canary["sent"]),
@@ -135,7 +135,7 @@ fn failures_stop_a_replay_within_one_batch_and_a_canary_before_the_rest() {
         ("count", "--stop-after-failures 5", 5),
         ("rate", "--stop-at-failure-rate 3%", 3),
     ] {
-        incident.ails(|value| value.ends_with('0').then_some(Class::Permanent));
+        incident.set_failures(|value| value.ends_with('0').then_some(Class::Permanent));
         let before = incident.outputs().len();
         let report = incident.json(
             1,
@@ -181,14 +181,14 @@ fn failures_stop_a_replay_within_one_batch_and_a_canary_before_the_rest() {
             number(&report["planned"]) - sent,
             incident.pipeline().dead_letter.name
         );
-        has(
-            &incident.says(1, &format!("dlq jobs show {id}")),
+        assert_contains(
+            &incident.run(1, &format!("dlq jobs show {id}")),
             &["have failed", "not sent", &not_sent],
         );
     }
 
-    incident.ails(NONE_FAILS);
-    incident.says(0, "dlq replay --all --canary 10 --ticket OPS-3 --yes");
+    incident.set_failures(NONE_FAILS);
+    incident.run(0, "dlq replay --all --canary 10 --ticket OPS-3 --yes");
     assert_eq!(incident.outputs().len(), 1_000);
     assert_eq!(incident.lines(0, "dlq jobs ls").len(), 4);
 }
@@ -202,31 +202,31 @@ fn sent_at(incident: &Incident) -> Vec<i64> {
         .collect()
 }
 
-/// The exact figures are asserted at full size; in the gate the machine is busy, and only too many are a fault.
+/// The exact rates are asserted only at full size, because the gate runs on a busy machine.
 #[test]
-fn a_replay_keeps_its_rate_and_is_steered_from_elsewhere() {
+fn a_replay_keeps_its_rate_and_can_be_controlled_from_another_process() {
     let (incident, seconds) = (Incident::begin(2, |draft| draft), size::either(4, 20));
-    incident.bury(size::either(4_000, 12_000));
-    incident.ails(NONE_FAILS);
+    incident.send_dead_letters(size::either(4_000, 12_000));
+    incident.set_failures(NONE_FAILS);
     let mut replay = spawn(
         &incident.text,
         "ada",
         "dlq replay --all --rate 50/s --replay-id steered --ticket OPS-1 --yes",
     );
-    eventually("it has begun", || !incident.calls().is_empty());
+    eventually("the replay has started", || !incident.calls().is_empty());
     let (began, watch) = (now(), || sleep(Duration::from_secs(seconds + 1)));
     watch();
-    incident.says(0, "dlq jobs rate steered 200/s");
+    incident.run(0, "dlq jobs rate steered 200/s");
     let changed = now();
     watch();
-    incident.says(0, "dlq jobs pause steered");
+    incident.run(0, "dlq jobs pause steered");
     let paused = now();
     let allowance = size::either(5_000, 1_000);
     sleep(Duration::from_millis(size::either(6_000, 2_000)));
     let times = sent_at(&incident);
     assert!(
         times.iter().all(|at| *at <= paused + allowance),
-        "none is sent under a pause"
+        "nothing is sent while the job is paused"
     );
 
     let span = i64::try_from(seconds).unwrap() * 1_000;
@@ -252,25 +252,25 @@ fn a_replay_keeps_its_rate_and_is_steered_from_elsewhere() {
     }
     assert!(fast > 5_000 * 120 / 100 && (first_second > 100 || !size::is_full()));
 
-    incident.says(0, "dlq jobs resume steered");
-    eventually("it goes on", || sent_at(&incident).len() > times.len());
-    incident.says(0, "dlq jobs cancel steered");
+    incident.run(0, "dlq jobs resume steered");
+    eventually("the job resumes", || sent_at(&incident).len() > times.len());
+    incident.run(0, "dlq jobs cancel steered");
     assert_eq!(replay.wait().code(), Some(1));
     let report = incident.json(1, "dlq jobs show steered");
     assert_eq!(
         (&report["state"], &report["sent"]),
         (&json!("cancelled"), &json!(incident.outputs().len()))
     );
-    has(
-        &incident.says(1, "dlq replay --replay-id steered --yes"),
+    assert_contains(
+        &incident.run(1, "dlq replay --replay-id steered --yes"),
         &["is cancelled"],
     );
 }
 
 #[test]
-fn beside_new_records_a_replay_gets_its_share_of_the_rate() {
+fn a_replay_gets_its_share_of_the_rate_beside_new_records() {
     let mut incident = Incident::begin(1, |draft| draft);
-    incident.bury(1_000);
+    incident.send_dead_letters(1_000);
     incident.text = incident
         .text
         .replace("\noutput = ", "\nlimits.rate = \"200/s\"\noutput = ");
@@ -281,7 +281,7 @@ fn beside_new_records_a_replay_gets_its_share_of_the_rate() {
     )
     .unwrap();
     incident.restart();
-    incident.ails(NONE_FAILS);
+    incident.set_failures(NONE_FAILS);
     assert_eq!(incident.json(0, "dlq replay --all")["rate"], 20.0);
     incident.send(10_000);
     let _replay = spawn(
@@ -297,7 +297,7 @@ fn beside_new_records_a_replay_gets_its_share_of_the_rate() {
             .map(|id| id.rsplit('/').next().unwrap().parse::<u32>().unwrap() < 1_000)
             .collect::<Vec<_>>()
     };
-    eventually("the copies are there", || {
+    eventually("all copies are sent and one is handled", || {
         sent_at(&incident).len() == 1_000 && kinds().contains(&true)
     });
     let from = kinds().len();
@@ -314,16 +314,16 @@ fn beside_new_records_a_replay_gets_its_share_of_the_rate() {
 }
 
 #[test]
-fn a_range_of_the_source_is_sent_again_to_this_group_alone() {
+fn a_source_range_is_resent_only_to_this_pipeline() {
     let incident = Incident::begin(1, |draft| draft);
-    incident.ails(NONE_FAILS);
+    incident.set_failures(NONE_FAILS);
     incident.send(20);
     eventually("all are handled", || incident.outputs().len() == 20);
     let source = &incident.pipeline().source;
-    has(&incident.says(2, "resend --since 1h"), &["no range"]);
+    assert_contains(&incident.run(2, "resend --since 1h"), &["no range"]);
     eventually("the group has committed them", || {
         incident
-            .says(0, &format!("resend --origin {source}/0/0-30"))
+            .run(0, &format!("resend --origin {source}/0/0-30"))
             .contains("20 to ")
     });
     assert_eq!(
@@ -331,7 +331,7 @@ fn a_range_of_the_source_is_sent_again_to_this_group_alone() {
         20
     );
 
-    incident.ails(|value| (value == "order-6").then_some(Class::Permanent));
+    incident.set_failures(|value| (value == "order-6").then_some(Class::Permanent));
     let report = incident.json(
         0,
         &format!(
@@ -351,14 +351,14 @@ fn a_range_of_the_source_is_sent_again_to_this_group_alone() {
         (&with_a_case["to_send"], &with_a_case["left_out"]),
         (&json!(2), &json!({ "dead-letter": 1 }))
     );
-    has(
-        &incident.says(2, &format!("resend --origin {source}/0")),
+    assert_contains(
+        &incident.run(2, &format!("resend --origin {source}/0")),
         &["--all"],
     );
 
     crate::positions::delete_before(Kafka::shared(), source.as_str(), 0, 10);
-    has(
-        &incident.says(
+    assert_contains(
+        &incident.run(
             1,
             &format!("resend --origin {source}/0/5-15 --ticket OPS-2 --yes"),
         ),
@@ -371,12 +371,12 @@ fn a_range_of_the_source_is_sent_again_to_this_group_alone() {
 }
 
 #[test]
-fn a_job_that_goes_on_sends_what_it_has_planned_and_nothing_that_was_freed_since() {
+fn a_resumed_job_sends_only_what_it_planned() {
     let incident = Incident::begin(1, |draft| draft);
-    incident.bury(5);
-    incident.ails(NONE_FAILS);
+    incident.send_dead_letters(5);
+    incident.set_failures(NONE_FAILS);
     let claimed = incident.case(2, 1);
-    incident.says(0, &format!("dlq claim {claimed} --yes"));
+    incident.run(0, &format!("dlq claim {claimed} --yes"));
     let replay = spawn(
         &incident.text,
         "ada",
@@ -384,19 +384,19 @@ fn a_job_that_goes_on_sends_what_it_has_planned_and_nothing_that_was_freed_since
     );
     eventually("the first is handled", || incident.outputs().len() == 1);
     assert_eq!(replay.end().code(), Some(1));
-    incident.says(0, &format!("dlq release {claimed} --yes"));
-    has(
-        &incident.says(0, "dlq jobs rate goes-on 100/s"),
+    incident.run(0, &format!("dlq release {claimed} --yes"));
+    assert_contains(
+        &incident.run(0, "dlq jobs rate goes-on 100/s"),
         &[
             "interrupted",
             "next: redrive dlq replay --replay-id goes-on --yes",
         ],
     );
-    has(
-        &incident.says(1, "dlq replay --key order-4 --replay-id goes-on"),
+    assert_contains(
+        &incident.run(1, "dlq replay --key order-4 --replay-id goes-on"),
         &["another filter"],
     );
-    incident.says(0, "dlq replay --replay-id goes-on --yes");
+    incident.run(0, "dlq replay --replay-id goes-on --yes");
     assert_eq!(
         (
             incident.outputs().len(),
@@ -407,7 +407,7 @@ fn a_job_that_goes_on_sends_what_it_has_planned_and_nothing_that_was_freed_since
 }
 
 #[test]
-fn a_value_that_stands_only_in_the_source_is_fetched_from_there_while_it_is_kept() {
+fn a_referenced_payload_is_fetched_from_the_source_until_retention_deletes_it() {
     let (kafka, incident) = (Kafka::shared(), Incident::begin(1, |draft| draft));
     let (large, source) = (kafka.name("large"), &incident.pipeline().source);
     kafka.create(&large, 1, &[]);
@@ -440,12 +440,12 @@ fn a_value_that_stands_only_in_the_source_is_fetched_from_there_while_it_is_kept
             )],
         );
     }
-    incident.says(
+    incident.run(
         0,
         &format!("dlq import-from {foreign} --as share-group --yes"),
     );
     crate::positions::delete_before(kafka, &large, 0, 1);
-    incident.ails(NONE_FAILS);
+    incident.set_failures(NONE_FAILS);
     assert_eq!(
         incident.json(0, "dlq replay --all")["left_out"],
         json!({ "evidence-lost": 1 })
@@ -455,13 +455,13 @@ fn a_value_that_stands_only_in_the_source_is_fetched_from_there_while_it_is_kept
         (&lost["case"], &lost["state"]),
         (&json!(format!("{large}/0/0#1")), &json!("evidence-lost"))
     );
-    assert!(incident.says(0, "dlq groups").contains("evidence-lost"));
+    assert!(incident.run(0, "dlq groups").contains("evidence-lost"));
     assert!(
         incident
-            .says(0, &format!("dlq show {large}/0/0#1"))
+            .run(0, &format!("dlq show {large}/0/0#1"))
             .contains("dlq close")
     );
-    incident.says(
+    incident.run(
         0,
         "dlq replay --all --ticket OPS-1 --expect recovered=1 --yes",
     );
@@ -470,7 +470,7 @@ fn a_value_that_stands_only_in_the_source_is_fetched_from_there_while_it_is_kept
         (output.key.unwrap(), output.value.unwrap()),
         (b"kept".to_vec(), b"2".to_vec())
     );
-    incident.says(
+    incident.run(
         0,
         "dlq close --state evidence-lost --as failed --note gone --ticket OPS-1 --yes",
     );
@@ -483,20 +483,20 @@ fn a_value_that_stands_only_in_the_source_is_fetched_from_there_while_it_is_kept
 #[test]
 fn a_claim_holds_against_a_replay_that_was_planned_before_it() {
     let incident = Incident::begin(1, |draft| draft);
-    incident.bury(3);
-    incident.ails(NONE_FAILS);
+    incident.send_dead_letters(3);
+    incident.set_failures(NONE_FAILS);
     let mut replay = spawn(
         &incident.text,
         "ada",
         "dlq replay --all --rate 1/h --replay-id overtaken --ticket OPS-1 --yes",
     );
     eventually("the first is handled", || incident.outputs().len() == 1);
-    incident.says(0, "dlq claim --key order-1 --yes");
-    incident.says(0, "dlq claim --key order-2 --by ada --yes");
-    incident.says(0, "dlq jobs rate overtaken 100/s");
+    incident.run(0, "dlq claim --key order-1 --yes");
+    incident.run(0, "dlq claim --key order-2 --by ada --yes");
+    incident.run(0, "dlq jobs rate overtaken 100/s");
     assert!(replay.wait().success());
-    has(
-        &incident.says(0, "dlq jobs show overtaken"),
+    assert_contains(
+        &incident.run(0, "dlq jobs show overtaken"),
         &["1 dropped, 2 recovered", "claimed by `grace`"],
     );
     assert_eq!(incident.states(), json!({ "recovered": 2, "claimed": 1 }));

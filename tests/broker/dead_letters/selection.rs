@@ -1,15 +1,15 @@
-//! The ways to name dead letters on the command line.
+//! Selecting dead letters on the command line.
 
 use redrive_core::class::Class;
 use serde_json::{Value, json};
 
-use super::incident::{Incident, NONE_FAILS, ends, has};
+use super::incident::{Incident, NONE_FAILS, assert_contains, ends};
 use crate::handler::now;
 use crate::support::Kafka;
 
 fn with_dead_letters(values: &[&str]) -> Incident {
     let incident = Incident::begin(1, |draft| draft.tiers(&["100ms"]));
-    incident.ails(|value| {
+    incident.set_failures(|value| {
         Some(if value == "later" {
             Class::Transient
         } else {
@@ -21,7 +21,7 @@ fn with_dead_letters(values: &[&str]) -> Incident {
         .map(|value| (None, Some(value.as_bytes())))
         .collect();
     Kafka::shared().produce(incident.pipeline().source.as_str(), None, &records);
-    incident.until_dead(values.len());
+    incident.await_dead_letters(values.len());
     incident
 }
 
@@ -34,18 +34,18 @@ fn a_group_id_selects_its_group_and_not_one_whose_detail_starts_alike() {
     );
     let groups = incident.json(0, "dlq groups");
     let id = groups["by"]["detail"][0]["id"].as_str().unwrap();
-    has(
-        &incident.says(0, "dlq groups --since 1h"),
+    assert_contains(
+        &incident.run(0, "dlq groups --since 1h"),
         &[&format!("dlq ls --since=1h --group={id}")],
     );
-    incident.says(0, &format!("dlq claim {} --yes", incident.case(0, 1)));
+    incident.run(0, &format!("dlq claim {} --yes", incident.case(0, 1)));
     assert_eq!(incident.lines(0, &format!("dlq ls --group {id}")).len(), 3);
-    has(
-        &incident.says(2, "dlq ls --group detail"),
+    assert_contains(
+        &incident.run(2, "dlq ls --group detail"),
         &["not a group id"],
     );
 
-    incident.ails(NONE_FAILS);
+    incident.set_failures(NONE_FAILS);
     let job = incident.json(0, &format!("dlq replay --group {id} --ticket OPS-1 --yes"));
     assert_eq!(
         (&job["results"], incident.states()),
@@ -73,22 +73,22 @@ fn the_pipeline_may_be_positional_and_the_number_of_an_only_case_may_be_left_out
     ] {
         ends(&two, 0, &format!("{command} {name}"));
     }
-    has(
+    assert_contains(
         &ends(&two, 2, &format!("dlq claim {name} --yes")).1,
         &["no filter"],
     );
-    has(
+    assert_contains(
         &ends(&two, 2, &format!("dlq ls {name} --pipeline other")).1,
         &["name one pipeline"],
     );
-    has(
+    assert_contains(
         &ends(&two, 0, &format!("dlq show {name} {source}/0/0")).0,
         &[&incident.case(0, 1)],
     );
 
-    incident.says(1, &format!("dlq replay {source}/0/0 --ticket OPS-1 --yes"));
-    has(
-        &incident.says(2, &format!("dlq show {source}/0/0")),
+    incident.run(1, &format!("dlq replay {source}/0/0 --ticket OPS-1 --yes"));
+    assert_contains(
+        &incident.run(2, &format!("dlq show {source}/0/0")),
         &["has 2 cases", &incident.case(0, 2)],
     );
 }
@@ -97,8 +97,8 @@ fn the_pipeline_may_be_positional_and_the_number_of_an_only_case_may_be_left_out
 fn a_list_shows_the_end_of_a_long_detail_also_beside_the_value() {
     let incident = with_dead_letters(&[&format!("{}the cause", "long ".repeat(35))]);
     for command in ["dlq ls", "dlq ls --show-values"] {
-        has(
-            &incident.says(0, command),
+        assert_contains(
+            &incident.run(0, command),
             &["DETAIL", "cannot ship long", "long the cause\n"],
         );
     }
@@ -107,7 +107,7 @@ fn a_list_shows_the_end_of_a_long_detail_also_beside_the_value() {
 #[test]
 fn a_resumed_job_matches_the_last_failure_unless_the_release_started_it() {
     let incident = with_dead_letters(&["it", "later", "it", "later"]);
-    incident.ails(NONE_FAILS);
+    incident.set_failures(NONE_FAILS);
     let (pipeline, jobs) = (incident.pipeline(), incident.topology.jobs.name.as_str());
     let end = incident.dead_letters().last().unwrap().offset + 1;
     let resume = |mut job: Value| {

@@ -1,4 +1,4 @@
-//! Results that are incomplete or unreliable say so.
+//! Commands warn when their results are incomplete or unreliable.
 
 use std::thread;
 
@@ -6,7 +6,7 @@ use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
 use serde_json::json;
 
-use super::incident::{Incident, NONE_FAILS, ends, has};
+use super::incident::{Incident, NONE_FAILS, assert_contains, ends};
 use crate::process::eventually;
 use crate::support::{Kafka, PATIENCE};
 
@@ -38,7 +38,7 @@ fn every_command_that_stops_at_an_open_transaction_names_the_partition() {
     let incident = Incident::begin(1, |draft| {
         draft.tiers(&["20m"]).order("while-retrying = 'park'")
     });
-    incident.bury(1);
+    incident.send_dead_letters(1);
     let (pipeline, case) = (incident.pipeline(), incident.case(0, 1));
     let [dead, cases, tier, state] = [
         &pipeline.dead_letter,
@@ -47,7 +47,8 @@ fn every_command_that_stops_at_an_open_transaction_names_the_partition() {
         &pipeline.state,
     ]
     .map(|topic| topic.name.as_str());
-    // An open transaction on the jobs topic of the shared app would block the replays of other tests.
+    // An open transaction on the jobs topic of the shared app would block the replays of other
+    // tests.
     let app = Kafka::shared().name("app");
     let (jobs, of_app) = (
         &*format!("{app}.jobs"),
@@ -109,25 +110,25 @@ fn every_command_that_stops_at_an_open_transaction_names_the_partition() {
 #[test]
 fn cases_from_before_the_cases_topic_was_recreated_are_reported_and_replayed_only_with_a_flag() {
     let mut incident = Incident::begin(1, |draft| draft);
-    incident.bury(1);
-    incident.says(0, "dlq close --all --as compensated --note refunded --yes");
-    assert!(!incident.says(0, "dlq ls --state any").contains("history"));
+    incident.send_dead_letters(1);
+    incident.run(0, "dlq close --all --as compensated --note refunded --yes");
+    assert!(!incident.run(0, "dlq ls --state any").contains("history"));
 
     let cases = incident.pipeline().cases.name.to_string();
     incident.restart_after(|draft| {
         Kafka::shared().delete(&cases);
         draft.apply(Kafka::shared());
     });
-    has(
-        &incident.says(0, "dlq ls"),
+    assert_contains(
+        &incident.run(0, "dlq ls"),
         &[
             "open (history lost)",
             &format!("`{cases}/0` has no history"),
             "recreated",
         ],
     );
-    has(
-        &incident.says(1, "dlq replay --all --ticket OPS-1 --yes"),
+    assert_contains(
+        &incident.run(1, "dlq replay --all --ticket OPS-1 --yes"),
         &["--ignore-lost-history"],
     );
 
@@ -136,7 +137,7 @@ fn cases_from_before_the_cases_topic_was_recreated_are_reported_and_replayed_onl
     eventually("the new record is dead", || {
         incident.lines(0, "dlq ls").len() == 2
     });
-    incident.says(0, &format!("dlq claim {} --yes", incident.case(0, 1)));
+    incident.run(0, &format!("dlq claim {} --yes", incident.case(0, 1)));
     let preview = incident.json(0, "dlq replay --all");
     assert_eq!(
         json!([preview["to_send"], preview["left_out"]]),
@@ -150,19 +151,19 @@ fn cases_from_before_the_cases_topic_was_recreated_are_reported_and_replayed_onl
             .any(|it| it["kind"] == "history-lost")
     );
 
-    incident.ails(NONE_FAILS);
+    incident.set_failures(NONE_FAILS);
     let job = incident.json(
         0,
         "dlq replay --all --ignore-lost-history --ticket OPS-1 --yes",
     );
     assert_eq!(job["results"], json!({ "recovered": 2 }));
-    assert!(!incident.says(0, "dlq ls --state any").contains("history"));
+    assert!(!incident.run(0, "dlq ls --state any").contains("history"));
 }
 
 #[test]
 fn retention_is_named_as_the_cause_when_a_dead_letter_has_outlived_its_case() {
     let incident = Incident::begin(1, |draft| draft);
-    incident.bury(1);
+    incident.send_dead_letters(1);
     let (letter, topic) = (
         incident.dead_letters().remove(0),
         incident.pipeline().dead_letter.name.as_str(),
@@ -186,8 +187,8 @@ fn retention_is_named_as_the_cause_when_a_dead_letter_has_outlived_its_case() {
         Kafka::shared().config().create().unwrap();
     writer.send(old).unwrap();
     writer.flush(PATIENCE).unwrap();
-    let listed = incident.says(0, "dlq export");
-    has(
+    let listed = incident.run(0, "dlq export");
+    assert_contains(
         &listed,
         &["has no history", "older than the topic's retention"],
     );

@@ -1,4 +1,4 @@
-//! What the kubelet and people are told of trouble, and how soon.
+//! How, and how soon, failures are reported to the kubelet and to operators.
 
 use rdkafka::producer::{BaseProducer, Producer};
 use serde_json::json;
@@ -17,7 +17,7 @@ use crate::unauthorised::strict;
 const SECONDS: f64 = 15.0;
 
 #[test]
-fn a_wrong_password_ends_every_container_as_bad_configuration() {
+fn a_wrong_password_fails_every_container_with_a_configuration_error() {
     let kafka = Kafka::start_with(&WANTS_LOGIN);
     let draft = Draft::new(&kafka, 1)
         .property("security.protocol", "\"SASL_PLAINTEXT\"")
@@ -31,49 +31,53 @@ fn a_wrong_password_ends_every_container_as_bad_configuration() {
             json!({ "secrets": { "values": { "KAFKA_PASSWORD": password } } }),
         )
     };
-    with("right").test().is(0, "no lag is left");
+    with("right").test().assert_exit(0, "no lag is left");
 
     let release = with("hunter2");
     let run = |release: &Release| release.exec(&["run"]);
     for container in [Release::hook, Release::init_containers, Release::test, run] {
-        let (clock, ending) = (Stopwatch::start(), container(&release));
-        ending.is(2, "authentication failed");
-        assert!(!ending.words.contains("hunter2"), "{ending:?}");
-        assert_within("a wrong password is told", clock.seconds(), SECONDS);
+        let (clock, completion) = (Stopwatch::start(), container(&release));
+        completion.assert_exit(2, "authentication failed");
+        assert!(!completion.output.contains("hunter2"), "{completion:?}");
+        assert_within("a wrong password is reported", clock.seconds(), SECONDS);
     }
 }
 
 #[test]
-fn without_brokers_a_pod_is_not_ready_lives_tells_the_scaler_nothing_and_may_start() {
+fn without_brokers_a_pod_is_live_but_not_ready_and_gives_the_scaler_no_value() {
     let scene = Scene::on(Kafka::leaked(&[]), |draft| draft);
     let release = Release::of(scene.text(), &[], json!({}));
     let (mut pod, scale) = (release.start(0), format!("/scale/{}", scene.pipeline.name));
     release.until_ready(&pod);
-    eventually("the scaler is answered", || {
+    eventually("the scaler gets a value", || {
         pod.probes.says(&scale, 200, "due")
     });
     scene.kafka.kill();
 
     let clock = Stopwatch::start();
-    eventually("it is not ready, and says why", || {
+    eventually("the pod is not ready and logs the cause", || {
         release.probe(&pod, "readinessProbe") == Some(503)
-            && pod.words.said().contains("no broker answers")
+            && pod.log.said().contains("no broker answers")
     });
-    assert_within("a lost broker is told", clock.seconds(), SECONDS);
-    release.init_containers().is(0, "will wait for the brokers");
-    eventually("the scaler gets no number", || {
+    assert_within("a lost broker is reported", clock.seconds(), SECONDS);
+    release
+        .init_containers()
+        .assert_exit(0, "will wait for the brokers");
+    eventually("the scaler gets no value", || {
         pod.probes.says(&scale, 503, "")
     });
     assert!(pod.process.runs() && release.probe(&pod, "livenessProbe") == Some(200));
 }
 
 #[test]
-fn a_fenced_producer_is_made_anew_and_counted_and_the_pod_stays_ready() {
+fn a_fenced_producer_is_recreated_and_counted_and_the_pod_stays_ready() {
     let mut scene = Scene::set("500ms");
     let release = Release::of(scene.text(), &[], json!({}));
     let pod = release.start(0);
-    // One that is fenced at its start takes that for another process with its instance.
-    scene.at_work("it is settled", |scene| scene.transactions() > 12);
+    // A worker that is fenced right after its start assumes a duplicate instance.
+    scene.at_work("the worker is past its startup", |scene| {
+        scene.transactions() > 12
+    });
     // A fence in the middle of a transaction can surface as another error.
     scene.drain();
     let id = format!("{}.0.0.0", scene.pipeline.group);
@@ -86,15 +90,15 @@ fn a_fenced_producer_is_made_anew_and_counted_and_the_pod_stays_ready() {
     other.init_transactions(PATIENCE).unwrap();
 
     let clock = Stopwatch::start();
-    scene.at_work("it is counted and logged", |_| {
+    scene.at_work("the fencing is counted and logged", |_| {
         let metrics = pod.probes.ask("/metrics/process").unwrap().text;
         let mut reinits = metrics
             .lines()
             .filter(|line| line.starts_with("redrive_producer_reinits_total"));
         reinits.any(|line| line.contains("fenced") && !line.ends_with(" 0"))
-            && pod.words.said().contains("fenced")
+            && pod.log.said().contains("fenced")
     });
-    assert_within("a fenced producer is told", clock.seconds(), SECONDS);
+    assert_within("a fenced producer is reported", clock.seconds(), SECONDS);
     scene.drain();
     assert_eq!(release.probe(&pod, "readinessProbe"), Some(200));
     assert_eq!(pod.process.end().code(), Some(0));
@@ -103,7 +107,7 @@ fn a_fenced_producer_is_made_anew_and_counted_and_the_pod_stays_ready() {
 }
 
 #[test]
-fn a_fatal_error_of_the_client_ends_the_container_with_its_reason() {
+fn a_fatal_client_error_exits_the_container_and_logs_the_cause() {
     let mut scene = Scene::on(strict(), |draft| draft.tiers(&["500ms"]));
     let release = Release::of(scene.text(), &[], json!({}));
     let mut pod = release.start(0);
@@ -117,15 +121,15 @@ fn a_fatal_error_of_the_client_ends_the_container_with_its_reason() {
     }
     let clock = Stopwatch::start();
     scene.send(200, Plan::mixed);
-    assert_eq!(pod.process.wait().code(), Some(3), "{}", pod.words.said());
-    assert_within("a fatal error is told", clock.seconds(), SECONDS);
-    let words = pod.words.said();
-    let last = words
+    assert_eq!(pod.process.wait().code(), Some(3), "{}", pod.log.said());
+    assert_within("a fatal error is reported", clock.seconds(), SECONDS);
+    let log = pod.log.said();
+    let last = log
         .lines()
         .rfind(|line| line.contains("the process ends"))
-        .expect(&words);
+        .expect(&log);
     assert!(
         last.contains("cannot be used") && last.contains(r#""exit_code":3"#),
-        "{words}"
+        "{log}"
     );
 }

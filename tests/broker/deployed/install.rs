@@ -1,4 +1,4 @@
-//! From an empty Kafka to a tested release.
+//! Installs and tests a release, starting from an empty Kafka cluster.
 
 use std::thread;
 
@@ -14,7 +14,7 @@ use crate::source_grows::grow;
 use crate::support::Kafka;
 use crate::topology::Draft;
 
-/// With its source and output, and no topic of redrive's.
+/// Creates the source and output topics, but none of redrive's own.
 fn draft(kafka: &Kafka) -> Draft {
     let draft = Draft::new(kafka, 2)
         .tiers(&["10m"])
@@ -26,18 +26,18 @@ fn draft(kafka: &Kafka) -> Draft {
 }
 
 #[test]
-fn no_pod_starts_before_the_hook_has_made_the_topics_and_a_dry_run_makes_none() {
+fn no_pod_starts_before_the_hook_creates_the_topics_and_a_dry_run_creates_none() {
     let kafka = Kafka::shared();
     let topology = draft(kafka).text(kafka);
     Release::of(&topology, &[], json!({ "topics": { "dryRun": true } }))
         .hook()
-        .is(1, "retry.10m");
+        .assert_exit(1, "retry.10m");
     let release = Release::of(&topology, &[], json!({}));
     release
         .init_containers()
-        .is(1, "hint: redrive topics apply");
-    release.hook().is(0, "done");
-    release.hook().is(0, "0 to create");
+        .assert_exit(1, "hint: redrive topics apply");
+    release.hook().assert_exit(0, "done");
+    release.hook().assert_exit(0, "0 to create");
     let pod = release.start(0);
     release.until_ready(&pod);
     assert_eq!(
@@ -45,28 +45,28 @@ fn no_pod_starts_before_the_hook_has_made_the_topics_and_a_dry_run_makes_none() 
         [Some(200); 2]
     );
     assert!(
-        pod.words.said().lines().all(|line| line.starts_with('{')),
+        pod.log.said().lines().all(|line| line.starts_with('{')),
         "{}",
-        pod.words.said()
+        pod.log.said()
     );
 }
 
 #[test]
-fn a_bad_topology_fails_the_hook_and_the_first_init_container_with_its_place() {
+fn a_bad_topology_fails_the_hook_and_the_init_container_with_its_location() {
     let topology = Draft::new(Kafka::shared(), 1)
         .key("outptu", "\"x\"")
         .text_for("localhost:1");
     let release = Release::of(&topology, &[], json!({}));
-    release.hook().is(2, "topology.toml:");
-    release.init_containers().is(2, "outptu");
+    release.hook().assert_exit(2, "topology.toml:");
+    release.init_containers().assert_exit(2, "outptu");
 }
 
 #[test]
-fn a_source_that_has_grown_keeps_no_pod_from_starting() {
+fn pods_start_after_the_source_gains_partitions() {
     let kafka = Kafka::shared();
     let draft = draft(kafka).order("guard = \"latest\"\nversion.header = \"rev\"");
     let release = Release::of(&draft.text(kafka), &[], json!({}));
-    release.hook().is(0, "done");
+    release.hook().assert_exit(0, "done");
     grow(kafka, &draft.source_topic(), 4);
     eventually("the plan is not empty", || {
         release.exec(&["topics", "plan"]).code != 0
@@ -75,7 +75,7 @@ fn a_source_that_has_grown_keeps_no_pod_from_starting() {
 }
 
 #[test]
-fn the_scaler_reads_what_is_due_and_nothing_that_waits() {
+fn the_scaler_counts_due_records_but_not_waiting_ones() {
     let kafka = Kafka::shared();
     let draft = draft(kafka);
     let release = Release::of(
@@ -83,19 +83,19 @@ fn the_scaler_reads_what_is_due_and_nothing_that_waits() {
         &[],
         json!({ "keda": { "enabled": true } }),
     );
-    release.hook().is(0, "done");
+    release.hook().assert_exit(0, "done");
     let pod = release.start(0);
     let trigger = &release.object("ScaledObject")["spec"]["triggers"][0]["metadata"];
     let (_, path) = text(&trigger["url"]).split_once(".svc:9400").unwrap();
     let until = |what, due: u64, waiting: u64| {
         eventually(what, || {
-            let said = pod
+            let response = pod
                 .probes
                 .ask(path)
-                .and_then(|said| serde_json::from_str::<Value>(&said.text).ok());
-            said.is_some_and(|said| {
-                said[text(&trigger["valueLocation"])] == due
-                    && said["waiting"].as_u64() >= Some(waiting)
+                .and_then(|response| serde_json::from_str::<Value>(&response.text).ok());
+            response.is_some_and(|response| {
+                response[text(&trigger["valueLocation"])] == due
+                    && response["waiting"].as_u64() >= Some(waiting)
             })
         });
     };
@@ -104,8 +104,10 @@ fn the_scaler_reads_what_is_due_and_nothing_that_waits() {
         None,
         &[(Some(&b"later"[..]), Some(&b""[..])); 30],
     );
-    until("what waits is not due", 0, 30);
-    release.exec(&["pause", "--by", "test", "--yes"]).is(0, "");
+    until("waiting records are not due", 0, 30);
+    release
+        .exec(&["pause", "--by", "test", "--yes"])
+        .assert_exit(0, "");
     kafka.produce(
         &draft.source_topic(),
         None,
@@ -116,7 +118,7 @@ fn the_scaler_reads_what_is_due_and_nothing_that_waits() {
 }
 
 #[test]
-fn canaries_come_through_a_tier_leave_no_lag_and_call_no_handler() {
+fn canaries_pass_through_a_tier_leave_no_lag_and_call_no_handler() {
     let mut scene = Scene::set("500ms");
     let app = scene.kafka.name("app");
     scene.send(10, |_| Plan::Succeeds);
@@ -125,11 +127,11 @@ fn canaries_come_through_a_tier_leave_no_lag_and_call_no_handler() {
         &[],
         json!({}),
     );
-    // It would fail by itself after 55 s.
-    release.test().is(0, "worker shut down gracefully");
+    // The canary has its own timeout of 55 s.
+    release.test().assert_exit(0, "worker shut down gracefully");
 
     thread::scope(|scope| {
-        (0..2).for_each(|_| drop(scope.spawn(|| release.test().is(0, "no lag is left"))))
+        (0..2).for_each(|_| drop(scope.spawn(|| release.test().assert_exit(0, "no lag is left"))))
     });
 
     let group = format!("{app}.redrive-canary");
@@ -145,10 +147,10 @@ fn canaries_come_through_a_tier_leave_no_lag_and_call_no_handler() {
 }
 
 #[test]
-fn a_canary_without_brokers_says_in_time_how_far_it_has_come() {
+fn a_canary_without_brokers_times_out_and_reports_the_failed_step() {
     let topology = Draft::new(Kafka::shared(), 1).text_for("localhost:1");
     let release = Release::of(&topology, &[], json!({ "canary": { "timeoutSeconds": 2 } }));
     release
         .test()
-        .is(1, "did not reach this step within 2 s: topics exist");
+        .assert_exit(1, "did not reach this step within 2 s: topics exist");
 }

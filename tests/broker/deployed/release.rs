@@ -1,4 +1,4 @@
-//! A release that Helm has rendered, and as much of a kubelet as it takes to run its containers here.
+//! Renders a Helm release and runs its containers as local processes, like a minimal kubelet.
 
 use std::fs;
 use std::io::Write;
@@ -17,7 +17,7 @@ const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/chart");
 
 pub(super) struct Release {
     objects: Vec<Value>,
-    /// The root of all containers.
+    /// The root directory that all containers share.
     root: TempDir,
 }
 
@@ -25,32 +25,33 @@ pub(super) struct Release {
 pub(super) struct Pod {
     pub(super) process: Binary,
     pub(super) probes: Probes,
-    pub(super) words: Words,
+    pub(super) log: Words,
 }
 
-/// How the containers of a pod ended: the first exit code that is not 0, and all that they printed.
+/// The result of a pod's containers: the first non-zero exit code, and their combined output.
 #[derive(Debug)]
-pub(super) struct Ending {
+pub(super) struct Completion {
     pub(super) code: i32,
-    pub(super) words: String,
+    pub(super) output: String,
 }
 
-impl Ending {
+impl Completion {
     #[track_caller]
-    pub(super) fn is(&self, code: i32, words: &str) {
+    pub(super) fn assert_exit(&self, code: i32, expected: &str) {
         assert!(
-            self.code == code && self.words.contains(words),
+            self.code == code && self.output.contains(expected),
             "{}: {}",
             self.code,
-            self.words
+            self.output
         );
     }
 }
 
 impl Release {
-    /// Of the text of a draft, and further values; `files` are the chart's own files of values.
+    /// Renders the chart with a topology and further values. `files` names values files of the
+    /// chart.
     pub(super) fn of(topology: &str, files: &[&str], mut values: Value) -> Self {
-        // Pods have an address each, and processes a port.
+        // Each pod would have its own IP address. Here each process needs its own port.
         values["topology"] = json!(topology.replace(
             r#"listen = "127.0.0.1:0""#,
             "listen.env = \"LISTEN\"\nadmin-listen = \"off\""
@@ -70,7 +71,7 @@ impl Release {
         )
         .unwrap();
         let objects = serde_json::from_slice(&render.wait_with_output().unwrap().stdout)
-            .expect("it is rendered");
+            .expect("the rendered manifests");
         Self {
             objects,
             root: TempDir::new().unwrap(),
@@ -84,8 +85,8 @@ impl Release {
             .expect(kind)
     }
 
-    /// The hook before an install, when nothing but hooks is there.
-    pub(super) fn hook(&self) -> Ending {
+    /// Runs the pre-install hook, which sees only other hook resources.
+    pub(super) fn hook(&self) -> Completion {
         self.complete(
             &self.object("Job")["spec"]["template"]["spec"],
             &["containers"],
@@ -93,8 +94,8 @@ impl Release {
         )
     }
 
-    /// The pod of `helm test`.
-    pub(super) fn test(&self) -> Ending {
+    /// Runs the `helm test` pod.
+    pub(super) fn test(&self) -> Completion {
         self.complete(
             &self.object("Pod")["spec"],
             &["initContainers", "containers"],
@@ -102,15 +103,15 @@ impl Release {
         )
     }
 
-    pub(super) fn init_containers(&self) -> Ending {
+    pub(super) fn init_containers(&self) -> Completion {
         self.complete(self.workers(), &["initContainers"], "")
     }
 
     /// Starts a pod, after its init containers.
     pub(super) fn start(&self, ordinal: u32) -> Pod {
-        self.init_containers().is(0, "");
+        self.init_containers().assert_exit(0, "");
 
-        let ((words, stderr), probes) = (Words::kept(), Probes::somewhere());
+        let ((log, stderr), probes) = (Words::kept(), Probes::somewhere());
         let mut command = self.command(
             self.workers(),
             &self.workers()["containers"][0],
@@ -121,14 +122,14 @@ impl Release {
         Pod {
             process,
             probes,
-            words,
+            log,
         }
     }
 
-    /// What one of the probes of the StatefulSet gets.
+    /// The HTTP status of one of the StatefulSet's probes.
     pub(super) fn probe(&self, pod: &Pod, probe: &str) -> Option<u16> {
         let path = text(&self.workers()["containers"][0][probe]["httpGet"]["path"]);
-        pod.probes.ask(path).map(|said| said.status)
+        pod.probes.ask(path).map(|response| response.status)
     }
 
     pub(super) fn until_ready(&self, pod: &Pod) {
@@ -143,8 +144,8 @@ impl Release {
             .unwrap()
     }
 
-    /// As `kubectl exec` does.
-    pub(super) fn exec(&self, args: &[&str]) -> Ending {
+    /// Runs a command like `kubectl exec`.
+    pub(super) fn exec(&self, args: &[&str]) -> Completion {
         let mut pod = self.workers().clone();
         pod["containers"][0]["args"] = json!(args);
         self.complete(&pod, &["containers"], "")
@@ -154,22 +155,26 @@ impl Release {
         &self.object("StatefulSet")["spec"]["template"]["spec"]
     }
 
-    fn complete(&self, pod: &Value, lists: &[&str], hook: &str) -> Ending {
-        let mut words = String::new();
+    fn complete(&self, pod: &Value, lists: &[&str], hook: &str) -> Completion {
+        let mut printed = String::new();
         for container in lists.iter().flat_map(|list| items(&pod[list])) {
             let output = self.command(pod, container, hook, 0).output().unwrap();
-            words += &String::from_utf8_lossy(&[output.stdout, output.stderr].concat());
+            printed += &String::from_utf8_lossy(&[output.stdout, output.stderr].concat());
             if !output.status.success() {
-                return Ending {
+                return Completion {
                     code: output.status.code().unwrap(),
-                    words,
+                    output: printed,
                 };
             }
         }
-        Ending { code: 0, words }
+        Completion {
+            code: 0,
+            output: printed,
+        }
     }
 
-    /// It finds only the objects of that `hook`; with none, those of the release.
+    /// Builds a container's command. It sees only the resources of `hook`, or those of the release
+    /// if `hook` is empty.
     fn command(&self, pod: &Value, container: &Value, hook: &str, ordinal: u32) -> Command {
         let data = |kind: &str, name: &Value| {
             let is_there = |it: &Value| {
@@ -195,7 +200,7 @@ impl Release {
                 .as_object()
                 .unwrap()
             {
-                // At one stroke, since other containers read it.
+                // Replace the file atomically, because other containers read it.
                 let mut file = tempfile::NamedTempFile::new_in(&folder).unwrap();
                 file.write_all(text(content).as_bytes()).unwrap();
                 file.persist(format!("{folder}/{name}")).unwrap();
@@ -240,5 +245,5 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
 pub(super) fn text(value: &Value) -> &str {
     value
         .as_str()
-        .unwrap_or_else(|| panic!("{value} is no text"))
+        .unwrap_or_else(|| panic!("{value} is not a string"))
 }

@@ -1,4 +1,4 @@
-//! Pods that are replaced under load.
+//! Pod restarts under load.
 
 use std::collections::BTreeSet;
 use std::thread;
@@ -17,7 +17,7 @@ use crate::support::Kafka;
 use crate::topology::Draft;
 use crate::watermarks::Watermarks;
 
-/// With the session that a topology has by default.
+/// A pipeline with the default session timeout.
 fn scene() -> Scene {
     Scene::with(|draft| {
         draft
@@ -26,7 +26,8 @@ fn scene() -> Scene {
     })
 }
 
-/// The longest that a record has waited for the handler: in the source since it was written, in the tier since it was due.
+/// The longest time that a record waited for the handler: since it was produced for the source, or
+/// since it was due for a tier.
 fn longest_stall(scene: &Scene) -> f64 {
     let source = scene.kafka.read(scene.pipeline.source.as_str());
     let written = |id: &str| {
@@ -46,10 +47,10 @@ fn longest_stall(scene: &Scene) -> f64 {
     Duration::from_millis(millis.unsigned_abs()).as_secs_f64()
 }
 
-/// The transactional ids of its group that the broker has ever known.
+/// All transactional ids of the pipeline in the broker's transaction log, without the group prefix.
 fn transactional_ids(scene: &Scene) -> BTreeSet<String> {
     let entries = scene.kafka.read_uncommitted("__transaction_state");
-    // A version and a length, then the id.
+    // The key has a version and a length before the id.
     let ids = entries
         .into_iter()
         .filter_map(|entry| String::from_utf8(entry.key?.split_off(4)).ok());
@@ -63,13 +64,13 @@ fn transactional_ids(scene: &Scene) -> BTreeSet<String> {
     .collect()
 }
 
-/// As the controller of a StatefulSet does it.
+/// Performs a rolling restart like the StatefulSet controller.
 fn roll(release: &Release, pods: &mut Vec<Pod>, has_left: impl Fn() -> bool) {
     for ordinal in (0..3).rev() {
         let (old, clock) = (pods.remove(0), Stopwatch::start());
-        assert_eq!(old.process.end().code(), Some(0), "{}", old.words.said());
+        assert_eq!(old.process.end().code(), Some(0), "{}", old.log.said());
         assert!(clock.seconds() < release.grace_seconds());
-        assert!(has_left(), "it has left its group");
+        assert!(has_left(), "the pod has left its group");
         pods.push(release.start(ordinal));
         release.until_ready(&pods[2]);
         let ready = release.object("StatefulSet")["spec"]["minReadySeconds"]
@@ -109,14 +110,16 @@ fn rolls_without_a_stall(files: &[&str]) {
 }
 
 #[test]
-fn a_pod_that_is_told_to_end_under_load_aborts_nothing_and_leaves_its_group() {
+fn sigterm_under_load_aborts_no_transaction_and_leaves_the_group() {
     let mut scene = scene();
     let (release, kafka) = (Release::of(scene.text(), &[], json!({})), scene.kafka);
     let pod = release.start(0);
     scene.send(20_000, Plan::mixed);
-    eventually("it is at work", || scene.handler.calls() > 2_000);
+    eventually("records are being processed", || {
+        scene.handler.calls() > 2_000
+    });
     let clock = Stopwatch::start();
-    assert_eq!(pod.process.end().code(), Some(0), "{}", pod.words.said());
+    assert_eq!(pod.process.end().code(), Some(0), "{}", pod.log.said());
     assert!(clock.seconds() < release.grace_seconds() && !scene.is_drained());
     assert!(members(kafka, &scene.pipeline.group).is_empty());
     for topic in [scene.output(), scene.tier(), scene.dead_letters()] {
@@ -128,25 +131,26 @@ fn a_pod_that_is_told_to_end_under_load_aborts_nothing_and_leaves_its_group() {
     }
 }
 
-/// The others may abort one: the broker refuses offsets of the generation before. Its records are written again, not handled again.
+/// The other pods may abort a transaction, because the broker rejects offsets from the previous
+/// generation. Its records are written again without new handler calls.
 #[test]
 fn a_rolling_restart_repeats_nothing_and_stalls_no_lane() {
     rolls_without_a_stall(&[]);
 }
 
 #[test]
-fn so_does_one_of_static_members() {
+fn a_rolling_restart_of_static_members_repeats_nothing_and_stalls_no_lane() {
     rolls_without_a_stall(&["values-ha.yaml"]);
 }
 
 #[test]
-fn a_container_that_is_killed_and_started_ends_its_own_open_transaction() {
-    let patient = |draft: Draft| {
+fn a_restarted_container_aborts_the_transaction_that_its_kill_left_open() {
+    let long_timeouts = |draft: Draft| {
         draft
             .workers("session-timeout", "\"60s\"")
             .workers("transaction-timeout", "\"50s\"")
     };
-    let mut scene = Scene::with(|draft| patient(draft.tiers(&["500ms"])));
+    let mut scene = Scene::with(|draft| long_timeouts(draft.tiers(&["500ms"])));
     let release = Release::of(scene.text(), &["values-ha.yaml"], json!({}));
     let (pod, outputs) = (
         release.start(1),
@@ -156,8 +160,8 @@ fn a_container_that_is_killed_and_started_ends_its_own_open_transaction() {
     pod.process.kill();
 
     let (clock, pod) = (Stopwatch::start(), release.start(1));
-    eventually("the last stable offset moves on", || !outputs.is_open());
-    assert_within("unpinned", clock.seconds(), 5.0);
+    eventually("the last stable offset advances", || !outputs.is_open());
+    assert_within("the open transaction is aborted", clock.seconds(), 5.0);
     scene.drain();
     assert_eq!(pod.process.end().code(), Some(0));
     let report = scene.audit();
@@ -176,7 +180,8 @@ fn in_edition_2_a_killed_container_resumes_without_waiting_for_the_session_timeo
     }
 }
 
-/// Seconds from SIGKILL until the restarted pod has committed a result, including its init containers.
+/// Seconds from SIGKILL until the restarted pod has committed a result, including its init
+/// containers.
 fn pause_after_a_kill(edition: &str, session: &str) -> f64 {
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 1).workers("session-timeout", &format!("{session:?}"));

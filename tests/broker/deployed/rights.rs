@@ -1,4 +1,4 @@
-//! The rights that docs/operations.md lists are enough, on a broker that allows nothing else.
+//! The ACLs listed in docs/operations.md suffice on a broker that denies everything else.
 
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::bindings::rd_kafka_AclOperation_t::{
@@ -21,7 +21,7 @@ use crate::support::Kafka;
 use crate::topology::Draft;
 
 #[test]
-fn one_login_makes_the_topics_and_another_does_the_work() {
+fn one_principal_creates_the_topics_and_another_runs_the_workers() {
     let [listeners, mechanism, mechanisms, users] = WANTS_LOGIN;
     let users = users.replace(';', " user_worker=\"right\" user_maker=\"right\";");
     let kafka = Kafka::start_with(&[
@@ -86,18 +86,22 @@ fn one_login_makes_the_topics_and_another_does_the_work() {
         )
     };
     let first = release(&["1m", "2m"], "shop-redrive-topics");
-    eventually("the rules hold", || first.hook().code == 0);
+    eventually("the ACLs take effect", || first.hook().code == 0);
     release(&["1m"], "shop-redrive-topics")
         .hook()
-        .is(0, "drain");
-    first.exec(&["canary"]).is(1, "authorization failed");
+        .assert_exit(0, "drain");
+    first
+        .exec(&["canary"])
+        .assert_exit(1, "authorization failed");
     first
         .exec(&["canary", "--dry-run"])
-        .is(0, "[pipeline.redrive-canary]");
+        .assert_exit(0, "[pipeline.redrive-canary]");
     release(&["1m"], "shop-redrive")
         .test()
-        .is(0, "no lag is left");
+        .assert_exit(0, "no lag is left");
     let pod = first.start(0);
     first.until_ready(&pod);
-    first.exec(&["pause", "--by", "test", "--yes"]).is(0, "");
+    first
+        .exec(&["pause", "--by", "test", "--yes"])
+        .assert_exit(0, "");
 }

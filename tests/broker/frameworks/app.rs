@@ -1,4 +1,5 @@
-//! Runs a handler of `tests/frameworks`, or the README's, on a port that stays the same across restarts.
+//! Runs a handler of `tests/frameworks`, or the README's, on a port that stays the same across
+//! restarts.
 
 use std::net::{Ipv4Addr, TcpStream};
 use std::process::{Command, Stdio};

@@ -1,4 +1,5 @@
-//! What the README's topology does with common failures of a handler or of the gateway in front of it.
+//! What the README's topology does with common failures of a handler or of the gateway in front of
+//! it.
 
 use std::collections::HashMap;
 use std::future::ready;
@@ -54,7 +55,8 @@ fn gateway_fails_for_two_seconds(code: u16) {
     );
 }
 
-/// The Idempotency-Key draft prescribes 409 for a retry that arrives while the first request is still being processed.
+/// The Idempotency-Key draft prescribes 409 for a retry that arrives while the first request is
+/// still being processed.
 #[test]
 fn a_409_after_a_timeout_is_retried() {
     let is_slow = |id: usize| id % 20 == 7;
@@ -138,7 +140,8 @@ fn a_rebalance_waits_for_running_calls() {
 
 /// Both partitions have a call running, so one of the calls is on the partition that moves.
 fn second_worker_joins_during_calls(edition: Edition) {
-    // The calls outlast a third of the session timeout plus the heartbeats of both rounds of the rebalance.
+    // The calls outlast a third of the session timeout plus the heartbeats of both rounds of the
+    // rebalance.
     let (session, call_seconds) = size::either(("'6s'", 6), ("'15s'", 12));
     let (release, released) = watch::channel(false);
     let handler = Stub::start(move |request| {

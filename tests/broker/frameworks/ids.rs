@@ -1,4 +1,5 @@
-//! Default idempotency keys: different for different work, and the same for every call of the same work.
+//! Default idempotency keys: different for different work, and the same for every call of the same
+//! work.
 
 use std::future::ready;
 use std::sync::atomic::{AtomicUsize, Ordering};

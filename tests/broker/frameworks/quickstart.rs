@@ -42,7 +42,8 @@ pub(super) struct Quickstart {
 }
 
 impl Quickstart {
-    /// With tiers of 1 s and 2 s. The last tier does not repeat, so only the defaults can carry a record through an outage.
+    /// With tiers of 1 s and 2 s. The last tier does not repeat, so only the defaults can carry a
+    /// record through an outage.
     pub(super) fn new(edition: Edition, url: &str) -> Self {
         let (kafka, lines) = (
             Kafka::shared(),
@@ -264,8 +265,8 @@ impl Pipeline {
         });
     }
 
-    /// Waits for all orders, stops the workers, and checks that each order has exactly one result, `{"accepted": id}`.
-    /// Returns the number of orders.
+    /// Waits for all orders, stops the workers, and checks that each order has exactly one result,
+    /// `{"accepted": id}`. Returns the number of orders.
     pub(super) fn assert_one_result_each(
         &self,
         workers: impl IntoIterator<Item = Worker>,
@@ -370,7 +371,8 @@ impl Drop for Log {
     }
 }
 
-/// Follows the output and the dead letter topic. Reading them from the start at every check would load the broker.
+/// Follows the output and the dead letter topic. Reading them from the start at every check would
+/// load the broker.
 struct Fates {
     reader: BaseConsumer,
     keys: Vec<String>,
@@ -400,7 +402,8 @@ pub(super) fn readme_block(language: &str) -> &'static str {
     rest.split_once("```").unwrap().0
 }
 
-/// Lets a fault last. The duration is part of the scenario; nothing is expected to finish within it.
+/// Lets a fault last. The duration is part of the scenario; nothing is expected to finish within
+/// it.
 pub(super) fn let_pass(duration: Duration) {
     thread::sleep(duration);
 }

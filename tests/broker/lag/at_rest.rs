@@ -1,12 +1,12 @@
-//! With every worker down, all numbers come from the brokers, and are exact.
+//! With no worker running, all figures come from the brokers and are exact.
 
 use std::io::{BufRead, BufReader};
 use std::process::Command;
 
 use tempfile::NamedTempFile;
 
-use super::book::{Book, End};
-use super::observed::{Observed, Sample, list, whole};
+use super::book::{End, LogModel};
+use super::observed::{Observed, Sample, integer, list};
 use crate::binary::Binary;
 use crate::process::eventually;
 use crate::rights::{Right, leave_only};
@@ -14,14 +14,15 @@ use crate::support::Kafka;
 use crate::topology::Draft;
 use crate::unauthorised::strict;
 
-/// The seconds that a tier keeps records on top of its delay.
+/// A tier's retention beyond its delay, in seconds.
 pub(super) const WEEK: f64 = 7.0 * 86_400.0;
 
 #[test]
-fn transactions_compaction_retention_and_empty_lanes_are_told_as_they_were_written() {
+fn lag_is_exact_with_transactions_compaction_retention_and_empty_lanes() {
     let kafka = Kafka::shared();
     let source = &*kafka.name("source");
-    // A segment is closed by a record that is 20 minutes younger than its first, and only then compacted.
+    // A segment is compacted only after it rolls, which takes a record 20 minutes newer than its
+    // first.
     kafka.create(
         source,
         7,
@@ -41,21 +42,21 @@ fn transactions_compaction_retention_and_empty_lanes_are_told_as_they_were_writt
         expired,
         _empty,
     ] = [0, 1, 2, 3, 4, 5, 6].map(|at| (source, at));
-    let mut book = Book::of(&it);
-    book.write(expired, "old", 7_200..7_208);
-    book.write(expired, "new", 20..23);
-    book.log(expired).start = 8;
-    book.write(compacted, "old", 1_800..1_810);
-    book.write(compacted, "new", 5..7);
-    book.log(compacted).times[..9].fill(None);
-    book.write(plain, "key", 40..50);
-    book.transact(aborted, 90..95, End::Abort);
-    book.transact(aborted, 70..73, End::Commit);
-    book.transact(only_aborted, 30..32, End::Abort);
-    book.write(open, "key", 200..203);
-    book.transact(open, 120..124, End::StayOpen);
-    book.write(open, "key", 10..12);
-    book.commit(&[
+    let mut model = LogModel::of(&it);
+    model.write(expired, "old", 7_200..7_208);
+    model.write(expired, "new", 20..23);
+    model.log(expired).start = 8;
+    model.write(compacted, "old", 1_800..1_810);
+    model.write(compacted, "new", 5..7);
+    model.log(compacted).times[..9].fill(None);
+    model.write(plain, "key", 40..50);
+    model.transact(aborted, 90..95, End::Abort);
+    model.transact(aborted, 70..73, End::Commit);
+    model.transact(only_aborted, 30..32, End::Abort);
+    model.write(open, "key", 200..203);
+    model.transact(open, 120..124, End::StayOpen);
+    model.write(open, "key", 10..12);
+    model.commit(&[
         (plain, 4),
         (aborted, 0),
         (only_aborted, 0),
@@ -75,14 +76,14 @@ fn transactions_compaction_retention_and_empty_lanes_are_told_as_they_were_writt
     let page = it.page();
     let (served, once) = (
         page.until("the loss is seen", |sample| sample.is("LOST")),
-        it.until("the open transaction is dated", |sample| {
+        it.until("the open transaction is reported as stuck", |sample| {
             sample.finds("LSO_STUCK")
         }),
     );
     for sample in [&served, &once] {
-        book.assert_true(sample, source, Some(3_600.0));
-        book.assert_true(sample, it.pipeline.control.name.as_str(), None);
-        book.assert_true(sample, it.pipeline.replay.name.as_str(), None);
+        model.assert_matches(sample, source, Some(3_600.0));
+        model.assert_matches(sample, it.pipeline.control.name.as_str(), None);
+        model.assert_matches(sample, it.pipeline.replay.name.as_str(), None);
         assert!(sample.0["cases"].is_null(), "only workers count cases");
     }
     assert!(
@@ -94,34 +95,36 @@ fn transactions_compaction_retention_and_empty_lanes_are_told_as_they_were_writt
     page.assert_metrics_agree();
     assert_eq!(it.assert_kafka_agrees(&once), 6);
 
-    // What was learnt of first records does not outlive them.
-    book.commit(&[(plain, 10), (aborted, 7), (open, 4)]);
-    book.write(only_aborted, "key", 15..16);
-    book.close(open);
+    // Cached timestamps of first records must be dropped once those records are consumed.
+    model.commit(&[(plain, 10), (aborted, 7), (open, 4)]);
+    model.write(only_aborted, "key", 15..16);
+    model.close(open);
     let after = page.until("the transaction has ended", |sample| {
         sample.total("uncommitted") == 0
     });
     assert!(!after.finds("LSO_STUCK"));
-    book.assert_true(&page.fresh(), source, Some(3_600.0));
+    model.assert_matches(&page.fresh(), source, Some(3_600.0));
     page.end();
 }
 
 #[test]
-fn tiers_are_split_into_due_and_waiting_and_an_open_page_is_told_when_that_is_due() {
+fn tier_lag_is_split_into_due_and_waiting_and_an_open_web_ui_gets_a_timeline() {
     let kafka = Kafka::shared();
     let it = Observed::on(kafka, Draft::new(kafka, 3).tiers(&["100ms", "30m"]));
     let (short, long) = (it.tier(0), it.tier(1));
-    let mut book = Book::of(&it);
-    // The end of a transaction that is older than the delay, and behind it records that are not.
-    book.transact((short, 0), 5..7, End::Commit);
-    eventually("it has ended", || kafka.read(short).len() == 2);
-    book.write((short, 0), "key", -2_602..-2_600);
-    book.write((long, 0), "key", 1_900..1_905);
-    book.write((long, 0), "key", 1_210..1_214);
-    book.write((long, 0), "key", 10..17);
-    book.write((long, 1), "key", 610..615);
-    book.write((long, 2), "key", 2_000..2_003);
-    book.commit(&[
+    let mut model = LogModel::of(&it);
+    // A transaction marker that is older than the delay, followed by records that are not.
+    model.transact((short, 0), 5..7, End::Commit);
+    eventually("the transaction is committed", || {
+        kafka.read(short).len() == 2
+    });
+    model.write((short, 0), "key", -2_602..-2_600);
+    model.write((long, 0), "key", 1_900..1_905);
+    model.write((long, 0), "key", 1_210..1_214);
+    model.write((long, 0), "key", 10..17);
+    model.write((long, 1), "key", 610..615);
+    model.write((long, 2), "key", 2_000..2_003);
+    model.commit(&[
         ((short, 0), 2),
         ((long, 0), 2),
         ((long, 1), 0),
@@ -137,27 +140,27 @@ fn tiers_are_split_into_due_and_waiting_and_an_open_page_is_told_when_that_is_du
         .find(|sample| sample.0["timeline"].is_array())
         .expect("a timeline");
     for sample in [&unwatched, &watched, &it.lag()] {
-        book.assert_true(sample, short, Some(WEEK + 0.1));
-        book.assert_true(sample, long, Some(WEEK + 1_800.0));
+        model.assert_matches(sample, short, Some(WEEK + 0.1));
+        model.assert_matches(sample, long, Some(WEEK + 1_800.0));
     }
     let spans = list(&watched.0["timeline"])
         .iter()
-        .map(|span| (whole(&span["within_seconds"]), whole(&span["records"])));
+        .map(|span| (integer(&span["within_seconds"]), integer(&span["records"])));
     let spans: Vec<_> = spans.filter(|(_, records)| *records > 0).collect();
     assert_eq!(spans, [(600, 4), (1_200, 5), (1_800, 7), (2_700, 3)]);
     page.assert_metrics_agree();
 }
 
 #[test]
-fn the_rights_to_describe_and_to_read_are_enough_for_all_but_retention() {
+fn describe_and_read_acls_suffice_for_everything_but_retention() {
     let kafka = strict();
     let it = Observed::on(kafka, Draft::new(kafka, 1).tiers(&["30m"]));
-    let mut book = Book::of(&it);
-    book.write((it.source(), 0), "key", 10..15);
-    book.write((it.tier(0), 0), "key", 20..23);
+    let mut model = LogModel::of(&it);
+    model.write((it.source(), 0), "key", 10..15);
+    model.write((it.tier(0), 0), "key", 20..23);
     let replay = it.pipeline.replay.name.as_str();
-    book.write((replay, 0), "key", 40..44);
-    book.commit(&[
+    model.write((replay, 0), "key", 40..44);
+    model.commit(&[
         ((it.source(), 0), 1),
         ((it.tier(0), 0), 0),
         ((replay, 0), 1),
@@ -176,19 +179,20 @@ fn the_rights_to_describe_and_to_read_are_enough_for_all_but_retention() {
     {
         leave_only(kafka, Right::ReadTopic, topic);
     }
-    // The broker learns of rules and topics in their order.
+    // The broker applies ACLs and topics in order, so the ACLs are in effect once this topic
+    // exists.
     kafka.topic("later", 1);
 
     let page = it.page();
     let sample = page.latest();
-    book.assert_true(&sample, it.source(), None);
-    book.assert_true(&sample, it.tier(0), None);
-    book.assert_true(&sample, replay, None);
+    model.assert_matches(&sample, it.source(), None);
+    model.assert_matches(&sample, it.tier(0), None);
+    model.assert_matches(&sample, replay, None);
     assert!(sample.is("STOPPED") && page.probes.are_good() && page.probes.says("/", 200, "<html"));
 }
 
 #[test]
-fn a_watch_has_a_line_for_each_refresh_and_ends_with_its_reader() {
+fn lag_watch_prints_a_line_per_refresh_and_exits_when_its_pipe_closes() {
     let kafka = Kafka::shared();
     let it = Observed::on(kafka, Draft::new(kafka, 1));
     let (file, (reader, writer)) = (NamedTempFile::new().unwrap(), std::io::pipe().unwrap());
@@ -202,14 +206,14 @@ fn a_watch_has_a_line_for_each_refresh_and_ends_with_its_reader() {
     drop(command);
     let mut lines = BufReader::new(reader).lines();
     let mut shows = |due| {
-        eventually("the watch shows it", || {
-            let sample = Sample::of(&lines.next().expect("it goes on").unwrap());
+        eventually("the watch shows the expected lag", || {
+            let sample = Sample::of(&lines.next().expect("another line").unwrap());
             sample.is_known() && sample.total("due") == due
         });
     };
     shows(0);
-    Book::of(&it).write((it.source(), 0), "key", 0..3);
+    LogModel::of(&it).write((it.source(), 0), "key", 0..3);
     shows(3);
     drop(lines);
-    eventually("it ends", || watch.ended().is_some());
+    eventually("the watch exits", || watch.ended().is_some());
 }

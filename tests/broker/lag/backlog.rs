@@ -1,7 +1,7 @@
-//! A real backlog grows under a limit, and drains as forecast once the limit is raised.
+//! A backlog grows under a rate limit, and drains as forecast once the limit is raised.
 //!
-//! In the gate rates and times are a quarter, and the machine may be busy: there, what is told is judged by what the test saw
-//! happen. The planned figures are asserted at full size.
+//! The gate uses a quarter of the rates and times on a machine that may be busy, so it compares the
+//! reports with what the test observed. The planned figures are asserted at full size.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,7 +10,7 @@ use axum::http::StatusCode;
 use rdkafka::producer::{BaseRecord, Producer};
 
 use super::book::Writer;
-use super::observed::{Observed, Sample, whole};
+use super::observed::{Observed, Sample, integer};
 use super::served::Served;
 use crate::handler::{HttpHandler, now, told};
 use crate::process::eventually;
@@ -21,13 +21,13 @@ use crate::topology::Draft;
 const PARTITIONS: i32 = 4;
 /// The number of the record that is not JSON.
 const UNDECODABLE: i64 = 1_000;
-/// The milliseconds that the rates of a forecast look back.
+/// The window of the forecast's rates, in milliseconds.
 const WINDOW: i64 = 10_000;
 
-/// By time: how many records were sent, and how many the handler had.
-struct Seen(BTreeMap<i64, (i64, i64)>);
+/// The number of records sent and of handler calls, by time.
+struct Observations(BTreeMap<i64, (i64, i64)>);
 
-impl Seen {
+impl Observations {
     fn at(&self, time: i64) -> (i64, i64) {
         self.0
             .range(..=time)
@@ -42,7 +42,8 @@ impl Seen {
             .map(|count| count as f64 * 1e3 / (to - from) as f64)
     }
 
-    /// Whether the machine kept up with these rates all the while: no forecast knows that it will not.
+    /// Whether the machine sustained the planned rates throughout. A forecast cannot predict a
+    /// slowdown.
     fn is_steady(&self, from: i64, to: i64, planned: [i64; 2]) -> bool {
         (from..to - 2_000).step_by(250).all(|time| {
             self.rates(time, time + 2_000)
@@ -52,15 +53,16 @@ impl Seen {
         })
     }
 
-    /// Nothing is told that was not sent, all is due that the handler has not had, and λ and μ are about those that were seen.
-    fn assert_true(&self, samples: &Samples, source: &str) {
+    /// Asserts that no sample reports more records than were sent, that every unhandled record is
+    /// due, and that the arrival and completion rates are close to the observed ones.
+    fn assert_matches(&self, samples: &Samples, source: &str) {
         let mut ratios = [Vec::new(), Vec::new()];
         for (at, sample) in samples {
             let Some((_, (sent, calls))) = self.0.range(sample.asked().1..).next() else {
                 continue;
             };
             let written: i64 = (0..PARTITIONS)
-                .map(|at| whole(&sample.partition(source, at)["last_stable"]))
+                .map(|at| integer(&sample.partition(source, at)["last_stable"]))
                 .sum();
             assert!(
                 written <= *sent && sample.total("due") >= written - calls - 1,
@@ -75,11 +77,15 @@ impl Seen {
                 .zip(rates)
                 .filter(|(_, (_, seen))| *seen > 0.0)
             {
-                ratios.extend(sample.0["forecast"][name].as_f64().map(|told| told / seen));
+                ratios.extend(
+                    sample.0["forecast"][name]
+                        .as_f64()
+                        .map(|reported| reported / seen),
+                );
             }
         }
         let ratios = ratios.map(median);
-        println!("λ and μ were told as {ratios:.2?} times what was seen");
+        println!("reported arrival and completion rates are {ratios:.2?} times the observed ones");
         assert!(
             ratios
                 .iter()
@@ -88,12 +94,13 @@ impl Seen {
     }
 }
 
-/// By their time.
+/// Samples by time.
 type Samples = BTreeMap<i64, Sample>;
 
-/// The forecasts of a span of time, each as a multiple of what it then took; infinite where there was none.
+/// The forecasts in a time span, each divided by the actual drain time. A missing forecast is
+/// infinite.
 fn forecasts(samples: &Samples, span: Range<i64>, drained: i64) -> Vec<f64> {
-    let told = |sample: &Sample| {
+    let reported = |sample: &Sample| {
         sample.0["forecast"]["drain_seconds"]
             .as_f64()
             .unwrap_or(f64::INFINITY)
@@ -102,7 +109,7 @@ fn forecasts(samples: &Samples, span: Range<i64>, drained: i64) -> Vec<f64> {
         .values()
         .filter(|sample| span.contains(&sample.at()) && sample.0["forecast"].is_object());
     within
-        .map(|sample| told(sample) / -sample.since(drained))
+        .map(|sample| reported(sample) / -sample.since(drained))
         .collect()
 }
 
@@ -116,7 +123,7 @@ fn is_near(found: f64, expected: i64, part: f64) -> bool {
 }
 
 #[test]
-fn a_backlog_is_told_as_it_grows_and_drains_when_the_forecast_says() {
+fn a_backlog_is_reported_as_it_grows_and_drains_as_forecast() {
     let (rate, lasts) = size::either((250, 15_000), (1_000, 60_000));
     let (kafka, runtime) = (Kafka::shared(), tokio::runtime::Runtime::new().unwrap());
     let handler = runtime
@@ -135,12 +142,12 @@ fn a_backlog_is_told_as_it_grows_and_drains_when_the_forecast_says() {
         .set("enable.idempotence", "true")
         .create()
         .unwrap();
-    eventually("it is ready", || worker.probes.are_good());
+    eventually("the worker is ready", || worker.probes.are_good());
 
-    let (began, mut sent, mut seen) = (now(), 0, Seen(BTreeMap::new()));
+    let (began, mut sent, mut seen) = (now(), 0, Observations(BTreeMap::new()));
     let mut samples = [Samples::new(), Samples::new()];
     let mut step = |asked: &[&Served]| {
-        // Arrivals end, so that a machine that cannot keep up with them drains too.
+        // Arrivals stop eventually, so that the backlog also drains on a slow machine.
         while sent < (now() - began).min(lasts * 5 / 2) * 2 * rate / 1_000 {
             let (key, value) = (
                 sent.to_string(),
@@ -174,14 +181,14 @@ fn a_backlog_is_told_as_it_grows_and_drains_when_the_forecast_says() {
     worker
         .process
         .reload(&it.text(&worker.probes).replace(&slow, &fast));
-    // Its rates know nothing of the old limit.
+    // The web UI starts now, so its rates do not include the old limit.
     let (raised, page) = (now(), it.page());
-    eventually("it has drained to what one step sends", || {
+    eventually("the backlog has drained to one step's records", || {
         step(&[&worker, &page]) < rate / 4
     });
     let drained = now();
     writer.flush(PATIENCE).expect("flush");
-    eventually("all others have their output", || {
+    eventually("all decodable records have an output", || {
         kafka.read(&it.draft.output_topic()).len() as i64 == sent - 1
     });
     let dead = kafka.read(it.pipeline.dead_letter.name.as_str());
@@ -194,7 +201,7 @@ fn a_backlog_is_told_as_it_grows_and_drains_when_the_forecast_says() {
 
     page.latest();
     let [of_worker, of_page] = samples;
-    seen.assert_true(&of_worker, it.source());
+    seen.assert_matches(&of_worker, it.source());
     let most = of_worker
         .values()
         .map(|sample| sample.total("due"))
@@ -209,12 +216,14 @@ fn a_backlog_is_told_as_it_grows_and_drains_when_the_forecast_says() {
         "{most} were due at most, and drained in {} ms; steadily: {is_steady}",
         drained - raised
     );
-    println!("forecast by what happened: {early:.2?} of the page, {settled:.2?} of the worker");
+    println!(
+        "forecast / actual drain time: {early:.2?} for the web UI, {settled:.2?} for the worker"
+    );
     assert_eq!(
         median(forecasts(&of_worker, began + lasts / 3..raised, drained))
             .filter(|ratio| ratio.is_finite()),
         None,
-        "what grows does not drain"
+        "a growing backlog has no drain forecast"
     );
     assert!(!is_steady || early.is_none_or(|ratio| is_near(ratio, 1, 0.6)));
     if size::is_full() {

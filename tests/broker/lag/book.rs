@@ -1,4 +1,4 @@
-//! Writes records, and keeps its own book of what lies at every offset. It asks the broker nothing.
+//! Produces records and keeps a model of every offset, without querying the broker.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -6,7 +6,7 @@ use std::ops::Range;
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
 use serde_json::{Value, json};
 
-use super::observed::{Observed, Sample, assert_seconds, commit, whole};
+use super::observed::{Observed, Sample, assert_seconds, commit, integer};
 use crate::handler::now;
 use crate::support::{Kafka, PATIENCE};
 
@@ -14,18 +14,20 @@ pub(super) type Writer = ThreadedProducer<DefaultProducerContext>;
 /// Topic and partition.
 pub(super) type Place<'a> = (&'a str, i32);
 
-/// A producer whose transactions may stay open for as long as any test lasts.
+/// A producer whose transaction timeout exceeds any test.
 pub(super) fn transactional(kafka: &Kafka) -> Writer {
     let mut config = kafka.config();
     config
         .set("transactional.id", kafka.name("book"))
         .set("transaction.timeout.ms", "600000");
     let writer: Writer = config.create().unwrap();
-    writer.init_transactions(PATIENCE).expect("an identity");
+    writer
+        .init_transactions(PATIENCE)
+        .expect("init transactions");
     writer
 }
 
-/// What becomes of a transaction.
+/// How a transaction ends.
 #[derive(Clone, Copy)]
 pub(super) enum End {
     Commit,
@@ -33,25 +35,25 @@ pub(super) enum End {
     StayOpen,
 }
 
-/// One partition.
+/// The model of one partition.
 #[derive(Clone, Default)]
 pub(super) struct Log {
-    /// By offset: the record's timestamp; `None` where a reader is given nothing.
+    /// The record timestamp at each offset, or `None` if a consumer gets no record there.
     pub(super) times: Vec<Option<i64>>,
     pub(super) start: usize,
     pub(super) committed: Option<usize>,
     open: Option<usize>,
 }
 
-/// All that was written to the lanes of a pipeline.
-pub(super) struct Book<'a> {
+/// The model of all lanes of a pipeline.
+pub(super) struct LogModel<'a> {
     of: &'a Observed,
     logs: BTreeMap<Place<'a>, Log>,
     plain: Writer,
     transactional: Option<Writer>,
 }
 
-impl<'a> Book<'a> {
+impl<'a> LogModel<'a> {
     pub(super) fn of(of: &'a Observed) -> Self {
         let plain = of
             .kafka
@@ -71,13 +73,13 @@ impl<'a> Book<'a> {
         self.logs.entry(place).or_default()
     }
 
-    /// Writes records of one key that are so many seconds old, the oldest first.
+    /// Produces records with one key and these ages in seconds, oldest first.
     pub(super) fn write(&mut self, place: Place<'a>, key: &str, ages: Range<i64>) {
         let times = send(&self.plain, place, key, ages);
         self.log(place).times.extend(times);
     }
 
-    /// The same in a transaction.
+    /// Like [`Self::write`], in a transaction.
     pub(super) fn transact(&mut self, place: Place<'a>, ages: Range<i64>, end: End) {
         let writer = self
             .transactional
@@ -101,7 +103,7 @@ impl<'a> Book<'a> {
         log.times.extend(times);
     }
 
-    /// Commits the transaction that was left open there.
+    /// Commits the transaction that was left open on this partition.
     pub(super) fn close(&mut self, place: Place<'a>) {
         self.transactional
             .as_ref()
@@ -123,8 +125,8 @@ impl<'a> Book<'a> {
         }
     }
 
-    /// Every number of every partition of this lane is as the book has it.
-    pub(super) fn assert_true(&self, sample: &Sample, topic: &str, retention: Option<f64>) {
+    /// Asserts that the sample matches the model for every partition of this lane.
+    pub(super) fn assert_matches(&self, sample: &Sample, topic: &str, retention: Option<f64>) {
         let tier = self
             .of
             .pipeline
@@ -133,16 +135,16 @@ impl<'a> Book<'a> {
             .find(|tier| tier.topic.name.as_str() == topic);
         let delay = tier.map_or(0.0, |tier| tier.delay.as_secs_f64());
         assert!(sample.is_known(), "{}", sample.0);
-        for partition in 0..whole(&sample.0["tasks"]) as i32 {
+        for partition in 0..integer(&sample.0["tasks"]) as i32 {
             let log = self
                 .logs
                 .get(&(topic, partition))
                 .cloned()
                 .unwrap_or_default();
-            let told = sample.partition(topic, partition);
+            let reported = sample.partition(topic, partition);
             let counts = log.counts(|time| sample.since(time) < delay);
             for (name, count) in counts.as_object().unwrap() {
-                assert_eq!(&told[name], count, "`{name}` of {topic}: {told}");
+                assert_eq!(&reported[name], count, "`{name}` of {topic}: {reported}");
             }
             let age = log
                 .unread()
@@ -151,16 +153,16 @@ impl<'a> Book<'a> {
                 .next()
                 .map(|time| sample.since(*time));
             assert_seconds(
-                told,
+                reported,
                 "due_lag_seconds",
                 Some(age.map_or(0.0, |age| (age - delay).max(0.0))),
             );
             let next = age
                 .filter(|_| counts["waiting"] != 0)
                 .map(|age| (delay - age).max(0.0));
-            assert_seconds(told, "next_due_seconds", next);
+            assert_seconds(reported, "next_due_seconds", next);
             assert_seconds(
-                told,
+                reported,
                 "expires_in_seconds",
                 retention.zip(age).map(|(kept, age)| kept - age.max(0.0)),
             );
@@ -179,7 +181,7 @@ impl Log {
 
     fn counts(&self, waits: impl Fn(i64) -> bool) -> Value {
         let (unread, committed) = (self.unread(), self.committed.unwrap_or(self.start));
-        // An offset without a record goes with the next record.
+        // An offset without a record counts like the next record.
         let waiting = (0..unread.len())
             .filter(|at| {
                 unread[*at..]

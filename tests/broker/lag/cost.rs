@@ -1,10 +1,10 @@
-//! What it costs to know the lag: requests, time and memory.
+//! The cost of measuring lag: requests, time and memory.
 
 use rdkafka::producer::{BaseRecord, Producer};
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 
-use super::book::{Book, Writer};
+use super::book::{LogModel, Writer};
 use super::observed::{Observed, commit};
 use super::served::Served;
 use super::stub;
@@ -15,16 +15,17 @@ use crate::size;
 use crate::support::{Kafka, PATIENCE};
 use crate::topology::Draft;
 
-/// Api keys.
+/// Kafka API keys.
 const LIST_OFFSETS: i16 = 2;
 const OFFSET_FETCH: i16 = 9;
 
 const PARTITIONS: i32 = 2_000;
-/// Every tenth partition of the source and of the tier has so many records, of which one is committed.
+/// The number of records in every tenth partition of the source and the tier. One of them is
+/// committed.
 const RECORDS: i64 = 20;
 
 #[test]
-fn a_refresh_asks_a_broker_for_offsets_four_times_however_many_lanes_there_are() {
+fn a_refresh_sends_four_list_offsets_requests_for_any_number_of_lanes() {
     let proxy = Proxy::shared();
     let mut it = Observed::on(
         &proxy.kafka,
@@ -32,17 +33,17 @@ fn a_refresh_asks_a_broker_for_offsets_four_times_however_many_lanes_there_are()
     );
     let id = proxy.kafka.name("counted");
     it.draft = it.draft.property("client.id", &format!("\"{id}\""));
-    let mut book = Book::of(&it);
+    let mut model = LogModel::of(&it);
     for topic in [it.source(), it.tier(0), it.tier(1)] {
-        book.write((topic, 1), "key", 0..3);
+        model.write((topic, 1), "key", 0..3);
     }
     let page = it.page();
     assert_eq!(page.latest().total("waiting"), 6);
-    // Meant for workers: it goes on.
+    // SIGHUP is meant for workers, and must not stop the web UI.
     page.process.reload("");
     let (before, mut counts) = (proxy.asked(&id).len(), Vec::new());
     eventually("two whole refreshes", || {
-        // Each begins with the group's offsets.
+        // Each refresh starts with an OffsetFetch.
         let asked = proxy.asked(&id);
         let refreshes = asked[before..].split(|api| *api == OFFSET_FETCH);
         counts = refreshes
@@ -50,11 +51,12 @@ fn a_refresh_asks_a_broker_for_offsets_four_times_however_many_lanes_there_are()
             .collect();
         counts.len() > 3
     });
-    // No worker runs, so one broker is also asked for both ends of the silent topic of bulletins.
+    // No worker runs, so two more requests fetch the watermarks of the idle heartbeat topic.
     assert_eq!(counts[1..3].iter().min(), Some(&(4 + 2)), "{counts:?}");
 }
 
-/// The broker is the client library's stub, and at full size a real one; only there the limits have no room for a busy machine.
+/// The gate uses librdkafka's mock cluster and allows for a busy machine. A full run uses a real
+/// broker and the exact limits.
 #[test]
 fn two_thousand_partitions_of_four_lanes_take_two_seconds_and_sixty_megabytes_at_most() {
     let host = stub::host();
@@ -94,7 +96,7 @@ fn two_thousand_partitions_of_four_lanes_take_two_seconds_and_sixty_megabytes_at
         .map(|lane| pipeline.lane_topic(lane).as_str())
     {
         create(topic, PARTITIONS);
-        eventually("the broker has made the logs", || {
+        eventually("the broker has created the partitions", || {
             writer
                 .client()
                 .fetch_watermarks(topic, PARTITIONS - 1, PATIENCE)

@@ -1,4 +1,5 @@
-//! Whoever measures lag does not storm a broker that is down, and tells what the others know.
+//! Lag measurement backs off from a broker that is down, and reports the lanes that are still
+//! available.
 
 use std::net::TcpListener;
 use std::thread::sleep;
@@ -18,7 +19,7 @@ use crate::support::Kafka;
 use crate::topology::Draft;
 
 #[test]
-fn a_broker_that_is_down_is_asked_with_pauses() {
+fn reconnects_to_a_dead_broker_back_off() {
     let (kafka, probes) = (Kafka::start(), Probes::somewhere());
     let draft = Draft::new(&kafka, 1);
     draft.made(&kafka);
@@ -27,25 +28,28 @@ fn a_broker_that_is_down_is_asked_with_pauses() {
         probes.says("/lag", 200, "\"committed\"")
     });
     kafka.kill();
-    eventually("it is known that no broker answers", || {
+    eventually("the state is UNKNOWN", || {
         probes.says("/lag", 200, "\"UNKNOWN\"")
     });
 
-    let door = TcpListener::bind(kafka.bootstrap()).expect("the port of the broker");
-    door.set_nonblocking(true).unwrap();
-    let (clock, mut knocks) = (Stopwatch::start(), 0);
+    let listener = TcpListener::bind(kafka.bootstrap()).expect("the port of the broker");
+    listener.set_nonblocking(true).unwrap();
+    let (clock, mut connections) = (Stopwatch::start(), 0);
     while clock.seconds() < 8.0 {
-        match door.accept() {
-            Ok(_) => knocks += 1,
+        match listener.accept() {
+            Ok(_) => connections += 1,
             Err(_) => sleep(Duration::from_micros(200)),
         }
     }
-    println!("{knocks} connections in 8 s");
-    assert!((1..1_000).contains(&knocks), "{knocks} connections in 8 s");
+    println!("{connections} connections in 8 s");
+    assert!(
+        (1..1_000).contains(&connections),
+        "{connections} connections in 8 s"
+    );
 }
 
 #[test]
-fn a_tier_that_has_no_leader_at_all_hides_no_other_lane() {
+fn a_leaderless_tier_does_not_hide_other_lanes() {
     let host = stub::host();
     let brokers = host.client().mock_cluster().unwrap();
     let text = Draft::new(Kafka::shared(), 1)
@@ -80,7 +84,7 @@ fn a_tier_that_has_no_leader_at_all_hides_no_other_lane() {
             .partition_leader(pipeline.lane_topic(lane).as_str(), 0, None)
             .unwrap();
     }
-    eventually("nothing is known", || {
+    eventually("the lag is unknown", || {
         page.shown().is_some_and(|sample| !sample.is_known())
     });
 }

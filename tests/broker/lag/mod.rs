@@ -1,4 +1,4 @@
-//! What the binary tells of lag, against what the tests know to be so.
+//! Compares the lag that redrive reports with what the tests produced.
 #![allow(
     clippy::as_conversions,
     reason = "counts and milliseconds are far below where a float loses digits"

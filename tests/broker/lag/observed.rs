@@ -1,4 +1,4 @@
-//! A pipeline whose lag is asked for, and what is told of it.
+//! A pipeline whose lag is measured, and its lag samples.
 
 use std::process::Command;
 
@@ -16,7 +16,7 @@ use crate::process::eventually;
 use crate::support::Kafka;
 use crate::topology::Draft;
 
-/// The counts of a partition, which lanes and pipelines sum.
+/// The per-partition counts that are summed for lanes and pipelines.
 pub(super) const COUNTS: [&str; 5] = ["due", "waiting", "uncommitted", "lost", "classic"];
 
 /// A pipeline with its topics.
@@ -46,7 +46,7 @@ impl Observed {
         self.pipeline.tiers[place].topic.name.as_str()
     }
 
-    /// The topology of a process that listens there.
+    /// The topology text for a process that listens on `probes`.
     pub(super) fn text(&self, probes: &Probes) -> String {
         let text = self.draft.clone().listen(probes.address()).text(self.kafka);
         text.replace("[http]\n", "[http]\ncompat = true\n")
@@ -64,7 +64,7 @@ impl Observed {
         Served::page(&self.text(&Probes::somewhere()))
     }
 
-    /// What `redrive lag` tells, once it is so.
+    /// Runs `redrive lag` until the condition holds, and returns that sample.
     pub(super) fn until(&self, what: &str, is: impl Fn(&Sample) -> bool) -> Sample {
         Sample::first(what, is, || {
             let (code, stdout, stderr) =
@@ -80,16 +80,17 @@ impl Observed {
         self.until("the brokers answer", |_| true)
     }
 
-    /// Runs a command until it is obeyed: a busy worker may answer too late.
+    /// Repeats a command until it is applied, because a busy worker may respond too late.
     pub(super) fn order(&self, arguments: &[&str]) {
-        eventually("the workers obey", || {
+        eventually("the workers apply the request", || {
             let (code, stdout, stderr) = redrive(&self.draft.text(self.kafka), arguments);
             println!("{stdout}{stderr}");
             code == Some(0)
         });
     }
 
-    /// Kafka's own tool has a row for every partition with an offset, and its lag is the classic one. Gives their number.
+    /// Asserts that `kafka-consumer-groups` has a row for every partition with a committed offset,
+    /// and that its lag equals `classic`. Returns the number of rows.
     pub(super) fn assert_kafka_agrees(&self, sample: &Sample) -> usize {
         let output = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/kafka"))
             .args([
@@ -102,26 +103,26 @@ impl Observed {
             .args(["--describe", "--group", &self.pipeline.group])
             .output()
             .expect("run scripts/kafka");
-        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        let rows = said
+        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        let rows = printed
             .lines()
             .filter(|line| line.starts_with(&self.pipeline.group));
         let mut theirs: Vec<_> = rows
             .map(|row| row.split_whitespace().collect::<Vec<_>>()[1..6].join(" "))
             .collect();
-        let row = |(lane, told): (&Value, &Value)| {
+        let row = |(lane, reported): (&Value, &Value)| {
             let numbers = ["partition", "committed", "high_watermark", "classic"]
-                .map(|name| told[name].to_string());
+                .map(|name| reported[name].to_string());
             format!("{} {}", lane["topic"].as_str().unwrap(), numbers.join(" "))
         };
         let mut ours: Vec<_> = sample
             .partitions()
-            .filter(|(_, told)| !told["committed"].is_null())
+            .filter(|(_, reported)| !reported["committed"].is_null())
             .map(row)
             .collect();
         theirs.sort();
         ours.sort();
-        assert_eq!(ours, theirs, "{said}");
+        assert_eq!(ours, theirs, "{printed}");
         ours.len()
     }
 }
@@ -139,35 +140,39 @@ pub(super) fn commit<'a>(
             .set_offset(Offset::Offset(offset))
             .unwrap();
     }
-    eventually("the coordinator takes the offsets", || {
+    eventually("the coordinator accepts the offsets", || {
         consumer.commit(&list, CommitMode::Sync).is_ok()
     });
 }
 
-/// One pipeline at one moment. Its numbers add up, or there is none.
+/// The lag of one pipeline at one time. [`Self::of`] asserts that its figures add up.
 #[derive(Clone, Debug)]
 pub(super) struct Sample(pub(super) Value);
 
 impl Sample {
     pub(super) fn of(json: &str) -> Self {
         let sample = Self(serde_json::from_str::<Value>(json).expect(json)["pipelines"][0].take());
-        for (_, told) in sample.partitions() {
+        for (_, reported) in sample.partitions() {
             let [start, stable, end] =
-                ["log_start", "last_stable", "high_watermark"].map(|name| whole(&told[name]));
-            let done = told["committed"]
+                ["log_start", "last_stable", "high_watermark"].map(|name| integer(&reported[name]));
+            let done = reported["committed"]
                 .as_i64()
                 .unwrap_or(start)
                 .min(stable)
                 .max(start)
                 - start;
-            let [due, waiting, uncommitted, ..] = COUNTS.map(|name| whole(&told[name]));
-            assert_eq!(done + due + waiting + uncommitted, end - start, "{told}");
+            let [due, waiting, uncommitted, ..] = COUNTS.map(|name| integer(&reported[name]));
+            assert_eq!(
+                done + due + waiting + uncommitted,
+                end - start,
+                "{reported}"
+            );
         }
         for name in COUNTS.into_iter().filter(|_| sample.is_known()) {
             let sum = |parts: &Value| {
                 list(parts)
                     .iter()
-                    .map(|part| whole(&part[name]))
+                    .map(|part| integer(&part[name]))
                     .sum::<i64>()
             };
             assert_eq!(sample.total(name), sum(&sample.0["lanes"]), "{name}");
@@ -178,15 +183,16 @@ impl Sample {
         sample
     }
 
-    /// The first that is so, of those that lack nothing: a busy broker may not give a record in time.
+    /// The first complete sample that meets the condition. A sample is incomplete if a busy broker
+    /// did not return a record in time.
     pub(super) fn first(
         what: &str,
         is: impl Fn(&Self) -> bool,
         next: impl Fn() -> Option<Self>,
     ) -> Self {
-        let is_dated = |(_, told): (&Value, &Value)| {
-            told["due_lag_seconds"].is_number()
-                && (told["waiting"] == 0 || told["next_due_seconds"].is_number())
+        let is_dated = |(_, reported): (&Value, &Value)| {
+            reported["due_lag_seconds"].is_number()
+                && (reported["waiting"] == 0 || reported["next_due_seconds"].is_number())
         };
         let mut last: Option<Self> = None;
         eventually(what, || {
@@ -195,18 +201,18 @@ impl Sample {
             else {
                 return false;
             };
-            let so = sample.is_known()
+            let is_match = sample.is_known()
                 && !sample.finds("UNKNOWN")
                 && sample.partitions().all(is_dated)
                 && is(&sample);
-            if !so {
+            if !is_match {
                 println!(
                     "not yet `{what}`: {} {} {}",
                     sample.0["state"], sample.0["reason"], sample.0["total"]
                 );
             }
             last = Some(sample);
-            so
+            is_match
         });
         last.unwrap()
     }
@@ -217,14 +223,14 @@ impl Sample {
     }
 
     pub(super) fn at(&self) -> i64 {
-        whole(&self.0["at"])
+        integer(&self.0["at"])
     }
 
     pub(super) fn took(&self) -> f64 {
         self.0["took_seconds"].as_f64().unwrap()
     }
 
-    /// The brokers were asked between these two times.
+    /// The interval in which the brokers were queried.
     pub(super) fn asked(&self) -> (i64, i64) {
         let took = (self.took() * 1e3) as i64 + 2;
         (self.at() - took, self.at() + took)
@@ -239,7 +245,7 @@ impl Sample {
         self.0["state"] == state
     }
 
-    /// Whether a state holds, first or not.
+    /// Whether this state is among the findings, even if it is not the main state.
     pub(super) fn finds(&self, state: &str) -> bool {
         list(&self.0["findings"])
             .iter()
@@ -247,22 +253,22 @@ impl Sample {
     }
 
     pub(super) fn total(&self, name: &str) -> i64 {
-        whole(&self.0["total"][name])
+        integer(&self.0["total"][name])
     }
 
-    /// Each with its lane.
+    /// Every partition with its lane.
     pub(super) fn partitions(&self) -> impl Iterator<Item = (&Value, &Value)> {
         list(&self.0["lanes"]).iter().flat_map(|lane| {
             list(&lane["partitions"])
                 .iter()
-                .map(move |told| (lane, told))
+                .map(move |reported| (lane, reported))
         })
     }
 
     pub(super) fn partition(&self, topic: &str, partition: i32) -> &Value {
         let found = self
             .partitions()
-            .find(|(lane, told)| lane["topic"] == topic && told["partition"] == partition);
+            .find(|(lane, reported)| lane["topic"] == topic && reported["partition"] == partition);
         found
             .unwrap_or_else(|| panic!("no {topic}/{partition} in {}", self.0))
             .1
@@ -270,7 +276,7 @@ impl Sample {
 }
 
 #[track_caller]
-pub(super) fn whole(value: &Value) -> i64 {
+pub(super) fn integer(value: &Value) -> i64 {
     value.as_i64().expect("a whole number")
 }
 
@@ -279,12 +285,13 @@ pub(super) fn list(value: &Value) -> &[Value] {
     value.as_array().expect("a list")
 }
 
-/// Seconds are right within 100 ms, with workers or without: they are as of the sample's own time, however late that is.
+/// Asserts a time to within 100 ms. Times are relative to the sample's own timestamp, so this holds
+/// for late samples too, with or without workers.
 #[track_caller]
-pub(super) fn assert_seconds(told: &Value, name: &str, expected: Option<f64>) {
-    let is_right = match (told[name].as_f64(), expected) {
+pub(super) fn assert_seconds(reported: &Value, name: &str, expected: Option<f64>) {
+    let is_right = match (reported[name].as_f64(), expected) {
         (Some(found), Some(expected)) => (found - expected).abs() <= 0.1,
         (found, expected) => found == expected,
     };
-    assert!(is_right, "`{name}` is not {expected:?} in {told}");
+    assert!(is_right, "`{name}` is not {expected:?} in {reported}");
 }

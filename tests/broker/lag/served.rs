@@ -1,4 +1,4 @@
-//! What a process serves: `/lag`, `/events` and `/metrics`.
+//! Reads `/lag`, `/events` and `/metrics` of a running process.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -49,12 +49,12 @@ impl Served {
         }
     }
 
-    /// The last refresh, once there is one that the brokers have answered.
+    /// The latest complete sample. Waits until there is one.
     pub(super) fn latest(&self) -> Sample {
         self.until("the brokers answer", |_| true)
     }
 
-    /// A refresh that begins after now.
+    /// A sample from a refresh that starts after this call.
     pub(super) fn fresh(&self) -> Sample {
         let from = now();
         self.until("a further refresh", |sample| sample.asked().0 > from)
@@ -64,17 +64,20 @@ impl Served {
         Sample::first(what, is, || self.shown())
     }
 
-    /// What it shows at this moment.
+    /// The current response of `/lag`.
     pub(super) fn shown(&self) -> Option<Sample> {
-        let said = self.probes.ask("/lag").filter(|said| said.status == 200)?;
-        Some(Sample::of(&said.text))
+        let response = self
+            .probes
+            .ask("/lag")
+            .filter(|response| response.status == 200)?;
+        Some(Sample::of(&response.text))
     }
 
     /// Opens `/events`, as a browser does.
     pub(super) fn events(&self) -> impl Iterator<Item = Sample> + use<> {
         let mut stream = TcpStream::connect(self.probes.address()).expect("connect");
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        // The answer to this version has no chunks.
+        // An HTTP/1.0 response is not chunked.
         write!(
             stream,
             "GET /events HTTP/1.0\r\nHost: {}\r\n\r\n",
@@ -89,12 +92,13 @@ impl Served {
     }
 
     pub(super) fn scrape(&self) -> Vec<Series> {
-        let mut said = None;
-        eventually("it is scraped", || {
-            said = self.probes.ask("/metrics");
-            said.is_some()
+        let mut response = None;
+        eventually("/metrics responds", || {
+            response = self.probes.ask("/metrics");
+            response.is_some()
         });
-        said.unwrap()
+        response
+            .unwrap()
             .text
             .lines()
             .filter(|line| !line.starts_with('#'))
@@ -102,7 +106,7 @@ impl Served {
             .collect()
     }
 
-    /// `/metrics` has the very numbers of `/lag`, for all partitions.
+    /// Asserts that `/metrics` and `/lag` have the same figures for all partitions.
     pub(super) fn assert_metrics_agree(&self) {
         let (mut sample, mut scraped) = (self.latest(), Vec::new());
         eventually("a scrape between two refreshes", || {
@@ -110,7 +114,7 @@ impl Served {
             (scraped, sample) = (self.scrape(), self.latest());
             sample.at() == before
         });
-        let agree = |gauges: &[(&str, &str)], labels: &[(&str, &Value)], told: &Value| {
+        let agree = |gauges: &[(&str, &str)], labels: &[(&str, &Value)], reported: &Value| {
             for (gauge, name) in gauges {
                 let found = scraped
                     .iter()
@@ -118,18 +122,18 @@ impl Served {
                 let millis = |value: f64| (value * 1e3).round();
                 assert_eq!(
                     found.map(|series| millis(series.value)),
-                    told[name].as_f64().map(millis),
+                    reported[name].as_f64().map(millis),
                     "{gauge} {labels:?}"
                 );
             }
         };
         let pipeline = ("pipeline", &sample.0["pipeline"]);
-        for (lane, told) in sample.partitions() {
-            let partition = ("partition", &told["partition"]);
+        for (lane, reported) in sample.partitions() {
+            let partition = ("partition", &reported["partition"]);
             agree(
                 &GAUGES,
                 &[pipeline, ("lane", &lane["lane"]), partition],
-                told,
+                reported,
             );
             agree(
                 &COMPAT,
@@ -138,7 +142,7 @@ impl Served {
                     ("topic", &lane["topic"]),
                     partition,
                 ],
-                told,
+                reported,
             );
         }
         for held in list(&sample.0["held"]) {

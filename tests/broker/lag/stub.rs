@@ -1,18 +1,19 @@
-//! The client library's stub brokers, for what a real one is too slow for or cannot be brought to.
+//! librdkafka's mock cluster, for scenarios that are too slow or impossible with a real broker.
 
 use rdkafka::producer::Producer;
 use rdkafka::{ClientConfig, bindings};
 
 use super::book::Writer;
 
-/// A client with stub brokers of its own. They name broker 0 as their controller, but are numbered from 1: so it is added.
-#[expect(unsafe_code, reason = "the safe interface adds no broker")]
+/// A client with its own mock cluster. The cluster names broker 0 as its controller but numbers
+/// brokers from 1, so broker 0 is added.
+#[expect(unsafe_code, reason = "the safe API cannot add a broker")]
 pub(super) fn host() -> Writer {
     let host: Writer = ClientConfig::new()
         .set("test.mock.num.brokers", "1")
         .create()
         .unwrap();
-    // SAFETY: the client lives, and owns the cluster.
+    // SAFETY: the client is alive and owns the cluster.
     let added = unsafe {
         bindings::rd_kafka_mock_broker_add(
             bindings::rd_kafka_handle_mock_cluster(host.client().native_ptr()),

@@ -1,4 +1,5 @@
-//! While records flow, every offset is one that was true during its refresh; afterwards everything is 0, for Kafka's tool too.
+//! Under load, every reported offset was true at some time during its refresh. After the drain,
+//! redrive and `kafka-consumer-groups` both report no lag.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::{BaseRecord, Producer};
 
 use super::book::transactional;
-use super::observed::{COUNTS, Observed, Sample, whole};
+use super::observed::{COUNTS, Observed, Sample, integer};
 use crate::handler::now;
 use crate::process::eventually;
 use crate::size;
@@ -18,14 +19,15 @@ const PARTITIONS: i32 = 2;
 /// The records of one transaction.
 const BATCH: usize = 30;
 
-/// What the test's own clients were told between two times: by topic, partition and name in JSON.
-struct Look {
+/// The offsets that the test's own clients fetched in an interval, by topic, partition and JSON
+/// field name.
+struct Snapshot {
     began: i64,
     offsets: BTreeMap<(String, i32, &'static str), i64>,
     ended: i64,
 }
 
-fn look(it: &Observed, [stable, all]: &[BaseConsumer; 2]) -> Look {
+fn snapshot(it: &Observed, [stable, all]: &[BaseConsumer; 2]) -> Snapshot {
     let (began, mut list, mut offsets) = (now(), TopicPartitionList::new(), BTreeMap::new());
     for topic in [it.source(), it.tier(0)] {
         list.add_partition_range(topic, 0, PARTITIONS - 1);
@@ -45,38 +47,39 @@ fn look(it: &Observed, [stable, all]: &[BaseConsumer; 2]) -> Look {
         ];
         offsets.extend(found.map(|(name, offset)| ((topic.to_owned(), partition, name), offset)));
     }
-    Look {
+    Snapshot {
         began,
         offsets,
         ended: now(),
     }
 }
 
-/// Whether it lies between two looks; then its offsets do too.
-fn is_judged(sample: &Sample, looks: &[Look]) -> bool {
+/// Whether the sample was taken between two snapshots. If so, asserts that its offsets lie between
+/// theirs.
+fn check_if_bracketed(sample: &Sample, snapshots: &[Snapshot]) -> bool {
     let (from, to) = sample.asked();
     let around = (
-        looks.iter().rfind(|look| look.ended < from),
-        looks.iter().find(|look| look.began > to),
+        snapshots.iter().rfind(|snapshot| snapshot.ended < from),
+        snapshots.iter().find(|snapshot| snapshot.began > to),
     );
     let (Some(before), Some(after)) = around else {
         return false;
     };
     for (place @ (topic, partition, name), least) in &before.offsets {
-        let (told, range) = (
-            whole(&sample.partition(topic, *partition)[name]),
+        let (reported, range) = (
+            integer(&sample.partition(topic, *partition)[name]),
             *least..=after.offsets[place],
         );
         assert!(
-            range.contains(&told),
-            "{place:?} is {told}, not in {range:?}"
+            range.contains(&reported),
+            "{place:?} is {reported}, not in {range:?}"
         );
     }
     true
 }
 
 #[test]
-fn offsets_are_those_of_their_refresh_and_after_the_drain_nothing_lags_for_anybody() {
+fn offsets_are_accurate_under_load_and_lag_is_zero_after_the_drain() {
     let kafka = Kafka::shared();
     let it = Observed::on(
         kafka,
@@ -93,11 +96,13 @@ fn offsets_are_those_of_their_refresh_and_after_the_drain_nothing_lags_for_anybo
             .create()
             .unwrap()
     });
-    worker.until("it has begun", |sample| {
-        sample.partitions().all(|(_, told)| told["committed"] == 0)
+    worker.until("the worker has committed its start offsets", |sample| {
+        sample
+            .partitions()
+            .all(|(_, reported)| reported["committed"] == 0)
     });
 
-    let (mut looks, mut samples, mut sent) = (Vec::new(), BTreeMap::new(), 0);
+    let (mut snapshots, mut samples, mut sent) = (Vec::new(), BTreeMap::new(), 0);
     eventually("enough samples under load", || {
         for commits in [true, false] {
             writer.begin_transaction().expect("begin");
@@ -111,7 +116,7 @@ fn offsets_are_those_of_their_refresh_and_after_the_drain_nothing_lags_for_anybo
                     .expect("send");
             }
             writer.flush(PATIENCE).expect("flush");
-            looks.push(look(&it, &clients));
+            snapshots.push(snapshot(&it, &clients));
             if commits {
                 writer.commit_transaction(PATIENCE)
             } else {
@@ -128,7 +133,7 @@ fn offsets_are_those_of_their_refresh_and_after_the_drain_nothing_lags_for_anybo
         );
         samples
             .values()
-            .filter(|sample| is_judged(sample, &looks))
+            .filter(|sample| check_if_bracketed(sample, &snapshots))
             .count()
             >= size::either(3, 20)
     });

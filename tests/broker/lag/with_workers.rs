@@ -1,4 +1,4 @@
-//! What workers add: who lives, what is held, paused or lost, and whose partitions are whose.
+//! The lag data that needs workers: liveness, held records, pauses, losses and partition ownership.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use redrive_core::position::Lane;
 use serde_json::json;
 
 use super::at_rest::WEEK;
-use super::book::{Book, End};
+use super::book::{End, LogModel};
 use super::observed::{Observed, Sample, assert_seconds};
 use super::served::Served;
 use crate::control::audits;
@@ -20,17 +20,17 @@ use crate::support::Kafka;
 use crate::topology::Draft;
 
 #[test]
-fn what_waits_or_is_held_is_not_late_and_what_a_pause_or_a_stop_leaves_lying_is() {
+fn waiting_and_held_records_are_not_due_but_a_paused_or_stopped_backlog_is() {
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 1)
         .tiers(&["30m"])
         .fail("down", None, "transient");
     let it = Observed::on(kafka, draft.order("while-retrying = \"park\"\n"));
-    let (source, mut book) = ((it.source(), 0), Book::of(&it));
-    book.write(source, "down", 50..55);
-    book.write(source, "up", 10..13);
-    book.log(source).committed = Some(8);
-    let oldest_held = book.log(source).times[1].unwrap();
+    let (source, mut model) = ((it.source(), 0), LogModel::of(&it));
+    model.write(source, "down", 50..55);
+    model.write(source, "up", 10..13);
+    model.log(source).committed = Some(8);
+    let oldest_held = model.log(source).times[1].unwrap();
     let worker = it.run(0);
     let waiting = worker.until("one waits and four are held", |sample| {
         let held = &sample.0["held"][0];
@@ -45,10 +45,10 @@ fn what_waits_or_is_held_is_not_late_and_what_a_pause_or_a_stop_leaves_lying_is(
         Some(waiting.since(oldest_held)),
     );
     let copied = kafka.read(it.tier(0))[0].timestamp.unwrap();
-    let assert_true = |book: &Book<'_>, sample: &Sample, exit_code: i32| {
-        book.assert_true(sample, it.source(), None);
+    let assert_matches = |model: &LogModel<'_>, sample: &Sample, exit_code: i32| {
+        model.assert_matches(sample, it.source(), None);
         let tier = sample.partition(it.tier(0), 0);
-        // The copy, and the end of its transaction.
+        // The retry copy and its transaction marker.
         assert_eq!(
             json!([tier["due"], tier["waiting"], tier["due_lag_seconds"]]),
             json!([0, 2, 0.0])
@@ -68,28 +68,30 @@ fn what_waits_or_is_held_is_not_late_and_what_a_pause_or_a_stop_leaves_lying_is(
             json!([4, exit_code])
         );
     };
-    assert_true(&book, &waiting, 0);
+    assert_matches(&model, &waiting, 0);
     worker.assert_metrics_agree();
 
     it.order(&["pause", "--yes"]);
-    book.write(source, "up", 3..9);
-    assert_true(
-        &book,
-        &worker.until("it is paused", |sample| {
+    model.write(source, "up", 3..9);
+    assert_matches(
+        &model,
+        &worker.until("the pipeline is paused", |sample| {
             sample.is("PAUSED") && sample.partition(it.source(), 0)["due"] == 6
         }),
         0,
     );
-    assert_true(
-        &book,
-        &it.until("the worker is heard", |sample| sample.is("PAUSED")),
+    assert_matches(
+        &model,
+        &it.until("the worker's heartbeat arrives", |sample| {
+            sample.is("PAUSED")
+        }),
         0,
     );
 
     worker.end();
-    assert_true(
-        &book,
-        &it.until("it is stopped", |sample| sample.is("STOPPED")),
+    assert_matches(
+        &model,
+        &it.until("the pipeline is stopped", |sample| sample.is("STOPPED")),
         1,
     );
 }
@@ -99,28 +101,33 @@ fn cases_are_added_up_over_tasks_and_outlive_their_worker() {
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 2).fail("bad", None, "permanent");
     let it = Observed::on(kafka, draft.key("dead-letter.retention", "\"1h\""));
-    let (began, mut book) = (now(), Book::of(&it));
-    book.write((it.source(), 0), "bad", 900..902);
-    book.write((it.source(), 1), "bad", 900..901);
+    let (began, mut model) = (now(), LogModel::of(&it));
+    model.write((it.source(), 0), "bad", 900..902);
+    model.write((it.source(), 1), "bad", 900..901);
     let are_open = |sample: &Sample| sample.0["cases"]["states"]["open"] == 3;
     let worker = it.run(0);
     let sample = worker.until("three cases are open", are_open);
     let cases = &sample.0["cases"];
-    // From the dead letter, whose time is cut to seconds, and not from the record.
+    // The age counts from the dead letter, whose time is truncated to seconds, not from the source
+    // record.
     let age = cases["oldest_seconds"]["open"].as_f64().unwrap();
     assert!(age <= sample.since(began) + 1.0, "{cases}");
     assert_seconds(cases, "evidence_expires_seconds", Some(3_600.0 - age));
     worker.assert_metrics_agree();
 
     worker.end();
-    assert!(it.until("it is stopped", |sample| sample.is("STOPPED")).0["cases"].is_null());
+    assert!(
+        it.until("the pipeline is stopped", |sample| sample.is("STOPPED"))
+            .0["cases"]
+            .is_null()
+    );
     let _worker = it.run(0);
     it.until("the next worker has read them", are_open);
 }
 
-/// The minute that two of the states need is waited for at full size only.
+/// `STALLED` and `LSO_STUCK` take a minute, so they are checked only at full size.
 #[test]
-fn behind_a_handler_that_hangs_and_a_transaction_that_stays_open_lag_grows_with_the_clock() {
+fn time_lag_grows_behind_a_hanging_handler_and_an_open_transaction() {
     let (kafka, runtime) = (Kafka::shared(), tokio::runtime::Runtime::new().unwrap());
     let handler = runtime
         .block_on(HttpHandler::start("/work", |_, value| {
@@ -129,51 +136,56 @@ fn behind_a_handler_that_hangs_and_a_transaction_that_stays_open_lag_grows_with_
         .unwrap();
     handler.hold();
     let it = Observed::on(kafka, Draft::new(kafka, 2).http(&handler.url));
-    let (hung, pinned, mut book) = ((it.source(), 0), (it.source(), 1), Book::of(&it));
+    let (hung, pinned, mut model) = ((it.source(), 0), (it.source(), 1), LogModel::of(&it));
     let began = now();
-    book.write(hung, "key", 31..35);
-    book.transact(pinned, 0..1, End::StayOpen);
-    (book.log(hung).committed, book.log(pinned).committed) = (Some(0), Some(0));
+    model.write(hung, "key", 31..35);
+    model.transact(pinned, 0..1, End::StayOpen);
+    (model.log(hung).committed, model.log(pinned).committed) = (Some(0), Some(0));
     let worker = it.run(0);
     eventually("the handler is called", || handler.unanswered() > 0);
     let behind = worker.until("both tasks have begun, and one is behind", |sample| {
         sample.finds("BEHIND")
             && !sample.finds("STOPPED")
-            && sample.partitions().all(|(_, told)| told["committed"] == 0)
+            && sample
+                .partitions()
+                .all(|(_, reported)| reported["committed"] == 0)
     });
-    book.assert_true(&behind, it.source(), None);
+    model.assert_matches(&behind, it.source(), None);
 
     if size::is_full() {
         let first = worker.until("one is stuck", |sample| {
             sample.finds("STALLED") || sample.finds("LSO_STUCK")
         });
-        let both = worker.until("both are", |sample| {
+        let both = worker.until("both are stuck", |sample| {
             sample.finds("STALLED") && sample.is("LSO_STUCK")
         });
         assert!(first.since(began) >= 60.0 && both.since(behind.at()) < 70.0);
-        book.assert_true(&both, it.source(), None);
-        assert!(it.lag().finds("STALLED"), "a single look finds it too");
+        model.assert_matches(&both, it.source(), None);
+        assert!(
+            it.lag().finds("STALLED"),
+            "a single `redrive lag` also reports it"
+        );
     }
     handler.release();
-    book.close(pinned);
+    model.close(pinned);
     worker.until("all is done", |sample| {
         sample.is("OK") && sample.total("classic") == 0
     });
 }
 
 #[test]
-fn a_loss_outlives_a_kill_until_somebody_acknowledges_it() {
+fn a_loss_is_reported_across_kills_until_it_is_acknowledged() {
     let kafka = Kafka::shared();
     let it = Observed::on(
         kafka,
         Draft::new(kafka, 1).workers("static-membership", "true"),
     );
-    let (source, mut book) = ((it.source(), 0), Book::of(&it));
-    book.write(source, "key", 0..20);
-    book.commit(&[(source, 5)]);
+    let (source, mut model) = ((it.source(), 0), LogModel::of(&it));
+    model.write(source, "key", 0..20);
+    model.commit(&[(source, 5)]);
     delete_before(kafka, it.source(), 0, 12);
     let has_passed = |offset: i64| {
-        eventually("a worker has done all", || {
+        eventually("a worker has committed all records", || {
             committed_of(kafka, &it.pipeline, Lane::Source) == offset
         })
     };
@@ -190,11 +202,11 @@ fn a_loss_outlives_a_kill_until_somebody_acknowledges_it() {
     assert_eq!(loss(it.lag()), json!(["LOST", 1, 7]));
 
     let worker = it.run(0);
-    book.write(source, "key", 0..1);
-    let goes_on = worker.until("the next goes on", |sample| {
+    model.write(source, "key", 0..1);
+    let resumed = worker.until("the new worker resumes", |sample| {
         sample.partition(it.source(), 0)["committed"] == 21
     });
-    assert_eq!(loss(goes_on), json!(["LOST", 1, 7]));
+    assert_eq!(loss(resumed), json!(["LOST", 1, 7]));
     assert!(
         worker.scrape().iter().any(
             |series| series.name == "redrive_unacknowledged_lost_records" && series.value == 7.0
@@ -204,7 +216,7 @@ fn a_loss_outlives_a_kill_until_somebody_acknowledges_it() {
     it.order(&[
         "lag", "ack", "--by", "on-call", "--ticket", "OPS-1", "--yes",
     ]);
-    it.until("it is over", |sample| sample.is("OK"));
+    it.until("the loss is cleared", |sample| sample.is("OK"));
     let line = &audits(kafka, &it.topology, &it.pipeline)[0];
     assert_eq!(
         [&line["by"], &line["ticket"], &line["result"]],
@@ -214,13 +226,16 @@ fn a_loss_outlives_a_kill_until_somebody_acknowledges_it() {
     worker.process.kill();
 
     let _worker = it.run(0);
-    book.write(source, "key", 0..1);
+    model.write(source, "key", 0..1);
     has_passed(22);
-    assert!(!it.lag().finds("LOST"), "nor does it come back");
+    assert!(
+        !it.lag().finds("the loss must not reappear"),
+        "nor does it come back"
+    );
 }
 
 #[test]
-fn the_series_of_a_partition_that_left_are_gone_at_the_next_scrape() {
+fn the_series_of_a_revoked_partition_disappear_at_the_next_scrape() {
     let kafka = Kafka::shared();
     let it = Observed::on(
         kafka,
@@ -251,6 +266,6 @@ fn the_series_of_a_partition_that_left_are_gone_at_the_next_scrape() {
     assert_eq!(
         first.latest().partitions().count(),
         4 * 4,
-        "its page still shows all"
+        "its `/lag` still shows all partitions"
     );
 }
