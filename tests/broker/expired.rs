@@ -1,6 +1,6 @@
 //! Where lanes resume after the group's offsets expire, and that an idle pipeline has no lag.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rdkafka::admin::{AdminClient, AdminOptions};
 use rdkafka::client::DefaultClientContext;
@@ -40,11 +40,14 @@ pub(crate) fn outputs(kafka: &Kafka, pipeline: &Pipeline) -> Vec<usize> {
 /// At full size, starts a broker that retains offsets for one minute. The gate uses the shared
 /// broker and deletes the group instead.
 pub(crate) fn own_broker() -> Option<Kafka> {
-    let properties = [
+    size::is_full().then(broker_with_short_offset_retention)
+}
+
+fn broker_with_short_offset_retention() -> Kafka {
+    Kafka::start_with(&[
         "offsets.retention.minutes=1",
         "offsets.retention.check.interval.ms=5000",
-    ];
-    size::is_full().then(|| Kafka::start_with(&properties))
+    ])
 }
 
 /// Waits until the group's offsets expire. The gate deletes the group instead.
@@ -155,37 +158,6 @@ fn after_a_graceful_shutdown_a_task_resumes_exactly_despite_expired_offsets() {
 }
 
 #[test]
-#[allow(
-    clippy::disallowed_methods,
-    reason = "the test waits out the broker's offset retention"
-)]
-fn idle_workers_keep_the_offsets_of_every_lane() {
-    let own = own_broker();
-    let kafka = own.as_ref().unwrap_or_else(|| Kafka::shared());
-    let topology = Draft::new(kafka, 1).tiers(&["1s"]).made(kafka);
-    let pipeline = topology.pipelines.first().unwrap();
-    let process = Process::start(&topology, "a");
-    write(kafka, pipeline, 0..10);
-    eventually("all are handled", || outputs(kafka, pipeline).len() == 10);
-    // Twice the broker's offset retention.
-    let began = Instant::now();
-    let lasts = if size::is_full() {
-        Duration::from_secs(120)
-    } else {
-        Duration::ZERO
-    };
-    eventually("the offset retention has passed twice", || {
-        assert!(
-            committed(kafka, pipeline).iter().all(Option::is_some),
-            "an offset has expired"
-        );
-        began.elapsed() >= lasts
-    });
-    process.end().expect("a graceful shutdown");
-    assert_eq!(outputs(kafka, pipeline), (0..10).collect::<Vec<_>>());
-}
-
-#[test]
 fn after_a_kill_a_task_with_expired_offsets_stops_and_reports_the_range_that_may_repeat() {
     let own = own_broker();
     let kafka = own.as_ref().unwrap_or_else(|| Kafka::shared());
@@ -270,5 +242,31 @@ fn write_in_transactions(kafka: &Kafka, topic: &str) {
         } else {
             producer.abort_transaction(PATIENCE).expect("abort");
         }
+    }
+}
+
+mod soak {
+    use super::*;
+    use crate::stopwatch::Stopwatch;
+
+    /// Waits twice the shortest offset retention that Kafka allows, which is too long for the gate.
+    #[test]
+    fn idle_workers_keep_the_offsets_of_every_lane() {
+        let kafka = &broker_with_short_offset_retention();
+        let topology = Draft::new(kafka, 1).tiers(&["1s"]).made(kafka);
+        let pipeline = topology.pipelines.first().unwrap();
+        let process = Process::start(&topology, "a");
+        write(kafka, pipeline, 0..10);
+        eventually("all are handled", || outputs(kafka, pipeline).len() == 10);
+        let clock = Stopwatch::start();
+        while clock.seconds() < 120.0 {
+            assert!(
+                committed(kafka, pipeline).iter().all(Option::is_some),
+                "an offset has expired"
+            );
+            std::thread::sleep(Duration::from_millis(200));
+        }
+        process.end().expect("a graceful shutdown");
+        assert_eq!(outputs(kafka, pipeline), (0..10).collect::<Vec<_>>());
     }
 }

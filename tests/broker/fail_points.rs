@@ -128,14 +128,7 @@ fn scene(point: FailPoint) -> Scene {
             Scene::on(&Proxy::shared().kafka, add)
         }
         (Scenario::Working | Scenario::TakingOver, _) => {
-            // Small batches are sent before the transaction flushes, so a kill leaves it partly
-            // written.
-            Scene::with(|draft| {
-                draft
-                    .uncounted()
-                    .tiers(&[TIER])
-                    .property("batch.num.messages", "2")
-            })
+            Scene::with(|draft| draft.uncounted().tiers(&[TIER]))
         }
         (Scenario::Joined | Scenario::Expelled | Scenario::Ending | Scenario::Refused, _) => {
             Scene::set(TIER)
@@ -150,13 +143,13 @@ fn kill(scene: &mut Scene, point: FailPoint) {
     match scenario {
         Scenario::Working => {
             scene.send(LOAD, Plan::mixed);
-            await_kill(scene, scene.run_to(0, &actions), point);
+            await_kill(scene, start_with_small_batches(scene, &actions), point);
         }
         Scenario::TakingOver => {
             scene.send(LOAD, Plan::mixed);
             await_kill(
                 scene,
-                scene.run_to(0, "after-offsets:3=kill"),
+                start_with_small_batches(scene, "after-offsets:3=kill"),
                 FailPoint::AfterOffsets,
             );
             await_kill(scene, scene.run_to(0, &actions), point);
@@ -198,6 +191,16 @@ fn kill(scene: &mut Scene, point: FailPoint) {
 const TIER: &str = "300ms";
 /// Enough records for several large transactions.
 const LOAD: usize = 400;
+
+/// Starts a process that sends batches before its transaction flushes, so that a kill leaves the
+/// transaction partly written. The recovering process must not use this setting: a request for
+/// every two records can be too slow for the transaction timeout on a busy machine.
+fn start_with_small_batches(scene: &Scene, actions: &str) -> Binary {
+    let table = "[kafka.properties]\n";
+    let (before, after) = scene.text().split_once(table).expect("a properties table");
+    let text = format!("{before}{table}\"batch.num.messages\" = 2\n{after}");
+    Binary::run_to(&text, 0, actions)
+}
 
 /// Starts a process, waits for a commit, and sends more records.
 fn start_under_load(scene: &mut Scene, actions: &str) -> Binary {

@@ -255,6 +255,10 @@ fn a_state_entry_in_a_newer_format_blocks_its_task_until_it_is_deleted() {
     write_state(kafka, &topology, &entry, Some(b"\x63later"));
     send(kafka, &topology, &[version(15)]);
     let (process, log) = Binary::heard(&text, 0);
+    eventually("the unknown format is logged", || {
+        log.said().contains("format `99`")
+    });
+    // Entries that arrive while the task is blocked must not unblock it.
     for number in 0..5 {
         write_state(
             kafka,
@@ -264,9 +268,6 @@ fn a_state_entry_in_a_newer_format_blocks_its_task_until_it_is_deleted() {
         );
         thread::sleep(Duration::from_secs(1));
     }
-    eventually("the unknown format is logged", || {
-        log.said().contains("format `99`")
-    });
     assert_eq!(
         effects(kafka, &topology),
         [10],
