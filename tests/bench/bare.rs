@@ -43,7 +43,7 @@ pub(crate) enum Bare {
 
 impl Bare {
     pub(crate) fn start(self, stage: &Stage) -> Result<Measured> {
-        let probes = Probes::somewhere();
+        let probes = Probes::on_free_port();
         let mut command = Command::new(std::env::current_exe().context("finding this program")?);
         command
             .arg("--bare")

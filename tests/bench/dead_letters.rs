@@ -51,7 +51,7 @@ pub(crate) fn found(stage: &Stage) -> Result<Table> {
         );
         table.add(FIRST_PAGE, run);
     }
-    let (probes, admin) = (Probes::somewhere(), Probes::somewhere());
+    let (probes, admin) = (Probes::on_free_port(), Probes::on_free_port());
     let mut command = stage.command(&["page"], &output, probes.address());
     command.env("ADMIN_LISTEN", admin.address());
     let mut page = Measured::start(command, probes, &stage.folder)?;

@@ -241,7 +241,7 @@ workers.threads = {workers}
 
     /// Starts redrive with the topology that was declared for this output.
     pub(crate) fn redrive(&self, output: &Topic<'_>) -> Result<Measured> {
-        let probes = Probes::somewhere();
+        let probes = Probes::on_free_port();
         Measured::start(
             self.command(&["run", "--instance", "0"], output, probes.address()),
             probes,

@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::thread;
 
-use crate::bank::{Bank, Outage, SOUND};
+use crate::bank::{Outage, PaymentService, SUCCEEDS};
 use crate::binary::Binary;
 use crate::handler::now;
 use crate::payments::Payments;
 use crate::process::eventually;
 use crate::size;
-use crate::support::{Found, Kafka};
-use crate::topology::Draft;
+use crate::support::{FetchedRecord, Kafka};
+use crate::topology::TopologyBuilder;
 
 /// The timeout of a handler call, in milliseconds.
 const TIMEOUT: i64 = 1_000;
@@ -38,18 +38,21 @@ fn an_outage_causes_no_dead_letter_and_only_probes_use_attempts() {
 
 fn run_outage(outage: Outage, unknown: Unknown) {
     let (rate, lasts, probe_every) = size::either((50, 15_000, 2_000), (200, 60_000, 5_000));
-    let (mut bank, case) = (Bank::open(), format!("{outage:?} under {unknown:?}"));
+    let (mut bank, case) = (
+        PaymentService::open(),
+        format!("{outage:?} under {unknown:?}"),
+    );
     let mut payments = Payments::of(&draft(&bank, unknown, rate, probe_every));
-    payments.send(rate * size::either(15, 30), |_| SOUND);
-    let (process, log) = Binary::heard_to(&payments.text, 0, "");
+    payments.send(rate * size::either(15, 30), |_| SUCCEEDS);
+    let (process, log) = Binary::run_captured_with_fail_points(&payments.text, 0, "");
     eventually(&format!("{case}: records are being processed"), || {
         bank.applied() >= rate * 2
     });
 
     let outage_start = now();
-    bank.go_away(outage);
+    bank.start_outage(outage);
     eventually(&format!("{case}: the breaker opens"), || {
-        log.said()
+        log.contents()
             .rsplit_once("the breaker is ")
             .is_some_and(|(_, last)| last.starts_with("open"))
     });
@@ -58,7 +61,7 @@ fn run_outage(outage: Outage, unknown: Unknown) {
     eventually("the outage has lasted long enough", || {
         now() >= (outage_start + lasts).max(quiet + 3 * probe_every)
     });
-    bank.come_back();
+    bank.end_outage();
     let outage_end = now();
     eventually(&format!("{case}: all are applied"), || {
         bank.applied() == payments.sent
@@ -114,7 +117,7 @@ fn run_outage(outage: Outage, unknown: Unknown) {
 
 /// The time of the last failure in the history. The retry copy may be written much later, behind a
 /// record that waits for the circuit breaker.
-fn failed_at(copy: &Found) -> i64 {
+fn failed_at(copy: &FetchedRecord) -> i64 {
     let last = |entry: &str| entry.rsplit(' ').next().unwrap().parse().unwrap();
     copy.text("redrive-history")
         .split("; ")
@@ -123,8 +126,13 @@ fn failed_at(copy: &Found) -> i64 {
         .unwrap()
 }
 
-fn draft(bank: &Bank, unknown: Unknown, rate: usize, probe_every: i64) -> Draft {
-    let draft = Draft::new(Kafka::shared(), 2)
+fn draft(
+    bank: &PaymentService,
+    unknown: Unknown,
+    rate: usize,
+    probe_every: i64,
+) -> TopologyBuilder {
+    let draft = TopologyBuilder::new(Kafka::shared(), 2)
         .tiers(&["1s"])
         .retry("last-tier-repeats", "10")
         .key("limits.rate", &format!("\"{rate}/s\""))

@@ -4,8 +4,8 @@ use serde_json::Value;
 
 use crate::process::{Process, eventually};
 use crate::produce::{RawRecord, produce_raw};
-use crate::support::{Found, Kafka};
-use crate::topology::Draft;
+use crate::support::{FetchedRecord, Kafka};
+use crate::topology::TopologyBuilder;
 
 const CASES: &str = include_str!("../cases/records.json");
 /// The timestamp for test vectors that specify none.
@@ -14,10 +14,10 @@ const DEFAULT_TIMESTAMP: i64 = 1_700_000_000_000;
 #[test]
 fn every_vector_is_unchanged_after_a_tier_and_the_dead_letter_topic() {
     let kafka = Kafka::shared();
-    let topology = Draft::new(kafka, 1)
+    let topology = TopologyBuilder::new(kafka, 1)
         .tiers(&["100ms"])
         .fail("", None, "transient")
-        .made(kafka);
+        .create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let cases = cases();
     for (_, record) in &cases {
@@ -62,7 +62,7 @@ fn every_vector_is_unchanged_after_a_tier_and_the_dead_letter_topic() {
     }
 }
 
-fn header<'found>(found: &'found Found, name: &str) -> Option<&'found [u8]> {
+fn header<'found>(found: &'found FetchedRecord, name: &str) -> Option<&'found [u8]> {
     found
         .headers
         .iter()
@@ -70,7 +70,7 @@ fn header<'found>(found: &'found Found, name: &str) -> Option<&'found [u8]> {
         .and_then(|(_, value)| value.as_deref())
 }
 
-pub(crate) fn foreign(found: &Found) -> Vec<(String, Option<Vec<u8>>)> {
+pub(crate) fn foreign(found: &FetchedRecord) -> Vec<(String, Option<Vec<u8>>)> {
     found
         .headers
         .iter()

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::group::share;
+use crate::group::is_balanced;
 use crate::ledger::{Kind, Report};
 use crate::process::eventually;
-use crate::scene::{Plan, Scene};
+use crate::scene::{Plan, TestPipeline};
 use crate::size;
 
 const HOUR: i64 = 3_600_000;
@@ -15,7 +15,7 @@ const DELAY: i64 = 1_000;
 
 /// The shortest time between the starts of a first and a second attempt by the handler's clock, and
 /// the number of retries. The delay starts when the first attempt fails, so it is slightly shorter.
-fn shortest_wait(scene: &Scene) -> (i64, usize) {
+fn shortest_wait(scene: &TestPipeline) -> (i64, usize) {
     let mut first: BTreeMap<String, i64> = BTreeMap::new();
     let mut waits = Vec::new();
     for start in scene.handler.starts() {
@@ -43,10 +43,10 @@ fn is_clean_except_early(report: &Report) -> bool {
 #[test]
 fn retries_wait_their_delay_when_one_of_two_workers_is_an_hour_off() {
     for skew in [HOUR, -HOUR] {
-        let mut scene = Scene::set("1s");
-        let (accurate, skewed) = (scene.run(0), scene.run_ahead(1, skew));
+        let mut scene = TestPipeline::set("1s");
+        let (accurate, skewed) = (scene.run(0), scene.run_with_clock_skew(1, skew));
         eventually("both workers have partitions", || {
-            share(scene.kafka, &scene.pipeline.group, 2)
+            is_balanced(scene.kafka, &scene.pipeline.group, 2)
         });
         scene.send(size::records(400), Plan::mixed);
         scene.drain();
@@ -63,13 +63,13 @@ fn retries_wait_their_delay_when_one_of_two_workers_is_an_hour_off() {
 #[test]
 fn records_that_move_between_workers_an_hour_apart_neither_stall_nor_are_lost() {
     for skew in [HOUR, -HOUR] {
-        let mut scene = Scene::set("1s");
-        let mut process = scene.run_ahead(0, skew);
+        let mut scene = TestPipeline::set("1s");
+        let mut process = scene.run_with_clock_skew(0, skew);
         for next in [0, skew, 0] {
             scene.send(size::records(200), Plan::mixed);
             scene.next_commit();
             process.kill();
-            process = scene.run_ahead(0, next);
+            process = scene.run_with_clock_skew(0, next);
         }
         scene.drain();
         assert_eq!(process.end().code(), Some(0));
@@ -81,13 +81,13 @@ fn records_that_move_between_workers_an_hour_apart_neither_stall_nor_are_lost() 
 #[test]
 fn records_that_move_between_workers_are_early_by_at_most_the_skew() {
     const SKEW: i64 = 400;
-    let mut scene = Scene::set("1s");
+    let mut scene = TestPipeline::set("1s");
     let mut process = scene.run(0);
     for next in [SKEW, 0, SKEW, 0] {
         scene.send(size::records(200), Plan::mixed);
         scene.next_commit();
         process.kill();
-        process = scene.run_ahead(0, next);
+        process = scene.run_with_clock_skew(0, next);
     }
     scene.drain();
     let (shortest, _) = shortest_wait(&scene);

@@ -13,7 +13,7 @@ use crate::binary::Binary;
 use crate::process::{Process, eventually};
 use crate::readback::{self};
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 /// A request in a format version that every worker supports.
 fn request(pipeline: &Pipeline, partition: i32, id: &str) -> Request {
@@ -94,7 +94,7 @@ pub(crate) fn redrive(text: &str, arguments: &[&str]) -> (Option<i32>, String, S
 #[test]
 fn malformed_and_unsupported_requests_are_refused_while_processing_continues() {
     let kafka = Kafka::shared();
-    let topology = Draft::new(kafka, 1).made(kafka);
+    let topology = TopologyBuilder::new(kafka, 1).create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let control = pipeline.control.name.as_str();
     let newer: &[u8] = br#"{"version":9,"by":"ada","command":"claim"}"#;
@@ -148,8 +148,8 @@ fn malformed_and_unsupported_requests_are_refused_while_processing_continues() {
 #[test]
 fn a_task_that_cannot_write_a_dead_letter_responds_to_requests_and_skips_nothing() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 1).fail("dead", None, "permanent");
-    let topology = draft.made(kafka);
+    let draft = TopologyBuilder::new(kafka, 1).fail("dead", None, "permanent");
+    let topology = draft.create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let (source, output) = (
         pipeline.source.as_str(),
@@ -202,8 +202,8 @@ fn a_task_that_cannot_write_a_dead_letter_responds_to_requests_and_skips_nothing
 fn a_missing_audit_topic_blocks_responses_but_not_records() {
     // A dedicated broker, because all tests of an app share its audit topic.
     let kafka = Kafka::start();
-    let draft = Draft::new(&kafka, 1);
-    let topology = draft.made(&kafka);
+    let draft = TopologyBuilder::new(&kafka, 1);
+    let topology = draft.create(&kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let (source, output) = (
         pipeline.source.as_str(),
@@ -243,8 +243,8 @@ fn a_missing_audit_topic_blocks_responses_but_not_records() {
 #[test]
 fn each_request_has_one_response_and_one_audit_record_despite_kills() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 2);
-    let topology = draft.made(kafka);
+    let draft = TopologyBuilder::new(kafka, 2);
+    let topology = draft.create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let mut asked = Vec::new();
     for round in 0..3 {
@@ -294,8 +294,8 @@ fn each_request_has_one_response_and_one_audit_record_despite_kills() {
 #[test]
 fn without_a_worker_a_request_is_queued_and_answered_when_one_starts() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 2);
-    let topology = draft.made(kafka);
+    let draft = TopologyBuilder::new(kafka, 2);
+    let topology = draft.create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let (name, text) = (pipeline.name.as_str(), draft.text(kafka));
     let ranges = [0, 1].map(|partition| format!("{}/{partition}/0-1", pipeline.source));
@@ -350,8 +350,8 @@ fn without_a_worker_a_request_is_queued_and_answered_when_one_starts() {
 #[test]
 fn a_request_for_a_missing_partition_is_not_written() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 1);
-    let topology = draft.made(kafka);
+    let draft = TopologyBuilder::new(kafka, 1);
+    let topology = draft.create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let range = format!("{}/7/0-1", pipeline.source);
     let (code, stdout, stderr) = redrive(
@@ -367,8 +367,9 @@ fn a_request_for_a_missing_partition_is_not_written() {
 #[test]
 fn a_control_topic_that_is_recreated_while_its_task_starts_is_read() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 1).property("topic.metadata.refresh.interval.ms", "\"1000\"");
-    let topology = draft.made(kafka);
+    let draft =
+        TopologyBuilder::new(kafka, 1).property("topic.metadata.refresh.interval.ms", "\"1000\"");
+    let topology = draft.create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let control = pipeline.control.name.as_str();
     let file = |name: &str| std::env::temp_dir().join(format!("redrive-{control}-{name}"));
@@ -378,7 +379,7 @@ fn a_control_topic_that_is_recreated_while_its_task_starts_is_read() {
         started.display(),
         begins.display()
     );
-    let (process, log) = Binary::heard_to(&draft.text(kafka), 0, &actions);
+    let (process, log) = Binary::run_captured_with_fail_points(&draft.text(kafka), 0, &actions);
     eventually("the topics have been checked", || started.exists());
     kafka.delete(control);
     std::fs::remove_file(&started).unwrap();
@@ -392,5 +393,5 @@ fn a_control_topic_that_is_recreated_while_its_task_starts_is_read() {
     eventually("the request is answered", || {
         !answers(kafka, pipeline).is_empty()
     });
-    assert_eq!(process.end().code(), Some(0), "{}", log.said());
+    assert_eq!(process.end().code(), Some(0), "{}", log.contents());
 }

@@ -8,7 +8,7 @@ use anyhow::Result;
 use tokio::runtime::Runtime;
 
 use crate::chaos::Subject;
-use crate::chaos::books::Books;
+use crate::chaos::books::AuditResult;
 use crate::chaos::fates::Fates;
 use crate::chaos::fleet::Fleet;
 use crate::chaos::load::{self, Sender};
@@ -42,7 +42,7 @@ impl Flow<'_> {
     ) -> Result<()> {
         let goal = self.fates.seen() + further;
         wait(what, || {
-            self.fleet.look()?;
+            self.fleet.tick()?;
             self.sender.send(self.fates.seen().max(goal) + further)?;
             self.fates.count(Duration::from_millis(100))?;
             Ok(self.fates.seen() >= goal && is(self.cluster)?)
@@ -132,15 +132,15 @@ fn no_record_is_lost_or_duplicated_when_coordinators_move_under_load() {
     } = flow;
     sender.finish().unwrap();
     let drained = wait("every record has its fate", || {
-        fleet.look()?;
+        fleet.tick()?;
         fates.count(Duration::from_millis(100))?;
-        Ok(fates.are_all(sender.sent()))
+        Ok(fates.are_complete(sender.sent()))
     });
     let unplanned = fleet.end().unwrap();
     cluster.wait_until_stable().unwrap();
-    let books = Books::close(&stage, &group, &handler, sender.sent()).unwrap();
+    let books = AuditResult::close(&stage, &group, &handler, sender.sent()).unwrap();
     assert!(
-        books.are_clean(),
+        books.is_clean(),
         "{drained:?}\n{}\n{:?}",
         books.text,
         books.differences

@@ -9,7 +9,7 @@ use crate::positions::delete_before;
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 /// Inverts the last but one byte of the first batch at or after `offset`. A second call repairs it.
 fn flip(topic: &str, partition: i32, offset: i64) {
@@ -34,8 +34,8 @@ fn error_prefix(topic: &str, partition: i32) -> String {
 
 #[test]
 fn a_corrupt_source_batch_stops_its_partition_until_it_is_repaired_or_deleted() {
-    let (kafka, probes) = (Kafka::shared(), Probes::somewhere());
-    let payments = Payments::of(&Draft::new(kafka, 2).listen(probes.address()));
+    let (kafka, probes) = (Kafka::shared(), Probes::on_free_port());
+    let payments = Payments::of(&TopologyBuilder::new(kafka, 2).listen(probes.address()));
     let source = payments.pipeline.source.as_str();
     for partition in [0, 1] {
         for value in ["first", "second", "third"] {
@@ -47,11 +47,11 @@ fn a_corrupt_source_batch_stops_its_partition_until_it_is_repaired_or_deleted() 
         }
         flip(source, partition, 1);
     }
-    let (_process, log) = Binary::heard(&payments.text, 0);
+    let (_process, log) = Binary::run_captured(&payments.text, 0);
     for partition in [0, 1] {
         let message = format!("{} offset 1", error_prefix(source, partition));
         eventually("the corrupt batch is reported", || {
-            probes.says("/ready", 200, &message) && log.said().contains(&message)
+            probes.responds_with("/ready", 200, &message) && log.contents().contains(&message)
         });
     }
     eventually("the records before it are committed", || {
@@ -61,7 +61,7 @@ fn a_corrupt_source_batch_stops_its_partition_until_it_is_repaired_or_deleted() 
     flip(source, 0, 1);
     delete_before(kafka, source, 1, 2);
     eventually("both resume", || {
-        payments.fates() == 5 && !probes.says("/ready", 200, "corrupt")
+        payments.fates() == 5 && !probes.responds_with("/ready", 200, "corrupt")
     });
     let outputs = kafka.read(payments.pipeline.output.as_ref().unwrap().as_str());
     assert!(
@@ -79,8 +79,8 @@ fn a_corrupt_source_batch_stops_its_partition_until_it_is_repaired_or_deleted() 
 
 #[test]
 fn corrupt_state_stops_only_its_task_and_a_corrupt_dead_letter_fails_the_listing() {
-    let (kafka, probes) = (Kafka::shared(), Probes::somewhere());
-    let draft = Draft::new(kafka, 2)
+    let (kafka, probes) = (Kafka::shared(), Probes::on_free_port());
+    let draft = TopologyBuilder::new(kafka, 2)
         .tiers(&["1m"])
         .order("while-retrying = \"park\"\n");
     let payments = Payments::of(
@@ -125,8 +125,8 @@ fn corrupt_state_stops_only_its_task_and_a_corrupt_dead_letter_fails_the_listing
     send(1, "later");
     eventually("the other task works", || payments.fates() == 4);
     eventually("the corrupt batch is reported", || {
-        probes.says("/ready", 200, &error_prefix(state, 0))
+        probes.responds_with("/ready", 200, &error_prefix(state, 0))
     });
-    assert!(!probes.says("/ready", 200, &error_prefix(state, 1)));
+    assert!(!probes.responds_with("/ready", 200, &error_prefix(state, 1)));
     flip(state, 0, 0);
 }

@@ -1,17 +1,17 @@
 //! Records from the source reach the output or the dead letter topic.
 
 use crate::process::{Process, eventually};
-use crate::support::{Found, Kafka};
-use crate::topology::Draft;
+use crate::support::{FetchedRecord, Kafka};
+use crate::topology::TopologyBuilder;
 
 #[test]
 fn every_record_ends_in_the_output_or_in_the_dead_letter_topic() {
     let kafka = Kafka::shared();
-    let topology = Draft::new(kafka, 2)
+    let topology = TopologyBuilder::new(kafka, 2)
         .tiers(&["200ms"])
         .fail("once", Some(1), "transient")
         .fail("dead", None, "permanent")
-        .made(kafka);
+        .create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let (source, output) = (
         pipeline.source.as_str(),
@@ -37,7 +37,7 @@ fn every_record_ends_in_the_output_or_in_the_dead_letter_topic() {
     });
     process.end().expect("a graceful shutdown");
 
-    let sorted = |found: Vec<Found>| {
+    let sorted = |found: Vec<FetchedRecord>| {
         let mut keys: Vec<_> = found
             .into_iter()
             .map(|found| String::from_utf8(found.key.unwrap()).unwrap())

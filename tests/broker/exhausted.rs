@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::found::Found;
+use crate::found::FetchedRecord;
 use crate::ledger::Start;
-use crate::scene::{Plan, Scene};
+use crate::scene::{Plan, TestPipeline};
 
 const RECORDS: usize = 4;
 const EXECUTIONS: usize = 2;
@@ -27,7 +27,7 @@ fn headers_do_not_grow_however_often_the_last_tier_is_repeated() {
 }
 
 fn exhaust(tiers: &[&str], repeats: usize, attempts: usize) {
-    let mut scene = Scene::with(|draft| {
+    let mut scene = TestPipeline::with(|draft| {
         draft
             .tiers(tiers)
             .retry("last-tier-repeats", &repeats.to_string())
@@ -91,7 +91,12 @@ fn assert_calls(calls: &[Start], attempts: usize) {
 }
 
 /// Asserts that the headers of every retry copy and of the dead letter describe the history so far.
-fn assert_history(calls: &[Start], copies: &[Found], dead: &Found, attempts: usize) {
+fn assert_history(
+    calls: &[Start],
+    copies: &[FetchedRecord],
+    dead: &FetchedRecord,
+    attempts: usize,
+) {
     let ended: Vec<i64> = copies
         .iter()
         .chain([dead])
@@ -136,7 +141,7 @@ fn assert_history(calls: &[Start], copies: &[Found], dead: &Found, attempts: usi
 
 /// Asserts the size limit. Once the record has failed in every lane, only the digits of its
 /// counters may grow: attempts, executions, and the count of each history entry.
-fn assert_bounded(copies: &[Found], dead: &Found, tiers: usize) {
+fn assert_bounded(copies: &[FetchedRecord], dead: &FetchedRecord, tiers: usize) {
     for found in copies.iter().chain([dead]) {
         let bytes = control_bytes(found);
         assert!(bytes <= MAX_HEADER_BYTES, "{bytes} bytes in {found:?}");
@@ -150,7 +155,7 @@ fn assert_bounded(copies: &[Found], dead: &Found, tiers: usize) {
     assert!(after.iter().all(|bytes| *bytes == after[0]), "{after:?}");
 }
 
-fn control_bytes(found: &Found) -> usize {
+fn control_bytes(found: &FetchedRecord) -> usize {
     let own = found
         .headers
         .iter()
@@ -159,7 +164,7 @@ fn control_bytes(found: &Found) -> usize {
         .sum()
 }
 
-fn counter_digits(found: &Found) -> usize {
+fn counter_digits(found: &FetchedRecord) -> usize {
     let history = found.text("redrive-history");
     // Lane, class, reason, count, first, last.
     let counts = history

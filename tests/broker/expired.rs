@@ -15,8 +15,8 @@ use redrive_topology::model::Pipeline;
 use crate::binary::Binary;
 use crate::process::{Process, eventually};
 use crate::size;
-use crate::support::{Kafka, PATIENCE};
-use crate::topology::Draft;
+use crate::support::{BROKER_TIMEOUT, Kafka};
+use crate::topology::TopologyBuilder;
 
 fn write(kafka: &Kafka, pipeline: &Pipeline, values: std::ops::Range<usize>) {
     let values: Vec<String> = values.map(|number| format!("{number}")).collect();
@@ -90,7 +90,7 @@ pub(crate) fn try_committed(kafka: &Kafka, pipeline: &Pipeline) -> KafkaResult<V
     for lane in pipeline.policy.lanes() {
         list.add_partition(pipeline.lane_topic(lane).as_str(), 0);
     }
-    let found = client.committed_offsets(list, PATIENCE)?;
+    let found = client.committed_offsets(list, BROKER_TIMEOUT)?;
     let offset = |element: &TopicPartitionListElem<'_>| {
         element.offset().to_raw().filter(|offset| *offset >= 0)
     };
@@ -119,11 +119,11 @@ fn lagging(kafka: &Kafka, pipeline: &Pipeline) -> Vec<(String, i64, i64)> {
         list.add_partition(pipeline.lane_topic(lane).as_str(), 0);
     }
     let committed = client
-        .committed_offsets(list, PATIENCE)
+        .committed_offsets(list, BROKER_TIMEOUT)
         .expect("committed offsets");
     let lag = |element: TopicPartitionListElem<'_>| {
         let (_, end) = client
-            .fetch_watermarks(element.topic(), 0, PATIENCE)
+            .fetch_watermarks(element.topic(), 0, BROKER_TIMEOUT)
             .expect("the end");
         let Offset::Offset(at) = element.offset() else {
             panic!("{}: {:?}", element.topic(), element.offset())
@@ -137,10 +137,10 @@ fn lagging(kafka: &Kafka, pipeline: &Pipeline) -> Vec<(String, i64, i64)> {
 fn after_a_graceful_shutdown_a_task_resumes_exactly_despite_expired_offsets() {
     let own = own_broker();
     let kafka = own.as_ref().unwrap_or_else(|| Kafka::shared());
-    let topology = Draft::new(kafka, 1)
+    let topology = TopologyBuilder::new(kafka, 1)
         .tiers(&["1s"])
         .fail("1", Some(1), "transient")
-        .made(kafka);
+        .create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     write(kafka, pipeline, 0..50);
     let process = Process::start(&topology, "a");
@@ -161,8 +161,8 @@ fn after_a_graceful_shutdown_a_task_resumes_exactly_despite_expired_offsets() {
 fn after_a_kill_a_task_with_expired_offsets_stops_and_reports_the_range_that_may_repeat() {
     let own = own_broker();
     let kafka = own.as_ref().unwrap_or_else(|| Kafka::shared());
-    let draft = Draft::new(kafka, 1);
-    let topology = draft.made(kafka);
+    let draft = TopologyBuilder::new(kafka, 1);
+    let topology = draft.create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let process = Binary::run(&draft.text(kafka), 0);
     for written in 0..5 {
@@ -177,15 +177,15 @@ fn after_a_kill_a_task_with_expired_offsets_stops_and_reports_the_range_that_may
 
     // Restarts must not change this.
     for _ in 0..2 {
-        let (process, log) = Binary::heard(&draft.text(kafka), 0);
+        let (process, log) = Binary::run_captured(&draft.text(kafka), 0);
         eventually("the task reports stale positions", || {
-            log.said().contains("positions-stale")
+            log.contents().contains("positions-stale")
         });
         let command = format!(
             "redrive resume {} --accept-repeats {}/0/",
             pipeline.name, pipeline.source
         );
-        let logged = log.said();
+        let logged = log.contents();
         let range = logged
             .split(&command)
             .nth(1)
@@ -209,10 +209,10 @@ fn after_a_kill_a_task_with_expired_offsets_stops_and_reports_the_range_that_may
 #[test]
 fn an_idle_pipeline_has_committed_every_lane_to_its_end() {
     let kafka = Kafka::shared();
-    let topology = Draft::new(kafka, 1)
+    let topology = TopologyBuilder::new(kafka, 1)
         .tiers(&["300ms"])
         .fail("1", Some(1), "transient")
-        .made(kafka);
+        .create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let process = Process::start(&topology, "a");
     write_in_transactions(kafka, pipeline.source.as_str());
@@ -230,7 +230,7 @@ fn write_in_transactions(kafka: &Kafka, topic: &str) {
         .set("transactional.id", topic)
         .create()
         .expect("a producer");
-    producer.init_transactions(PATIENCE).expect("init");
+    producer.init_transactions(BROKER_TIMEOUT).expect("init");
     for number in 0..25 {
         let text = number.to_string();
         producer.begin_transaction().expect("begin");
@@ -238,9 +238,9 @@ fn write_in_transactions(kafka: &Kafka, topic: &str) {
         producer.send(record).expect("send");
         producer.flush(Duration::from_secs(10)).expect("flush");
         if number < 20 {
-            producer.commit_transaction(PATIENCE).expect("commit");
+            producer.commit_transaction(BROKER_TIMEOUT).expect("commit");
         } else {
-            producer.abort_transaction(PATIENCE).expect("abort");
+            producer.abort_transaction(BROKER_TIMEOUT).expect("abort");
         }
     }
 }
@@ -253,7 +253,7 @@ mod soak {
     #[test]
     fn idle_workers_keep_the_offsets_of_every_lane() {
         let kafka = &broker_with_short_offset_retention();
-        let topology = Draft::new(kafka, 1).tiers(&["1s"]).made(kafka);
+        let topology = TopologyBuilder::new(kafka, 1).tiers(&["1s"]).create(kafka);
         let pipeline = topology.pipelines.first().unwrap();
         let process = Process::start(&topology, "a");
         write(kafka, pipeline, 0..10);

@@ -13,9 +13,9 @@ use redrive_kafka::fail_point::FailPoint;
 use crate::binary::Binary;
 use crate::group::{expel, members};
 use crate::proxy::{Fault, Proxy};
-use crate::scene::{Plan, Scene};
+use crate::scene::{Plan, TestPipeline};
 use crate::size;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 /// The number of fail points tested in parallel. A process mostly waits for the broker.
 const PARALLELISM: usize = 4;
@@ -114,7 +114,7 @@ fn killed_at(point: FailPoint) {
     assert!(report.is_clean(), "killed at `{point}`: {report}");
 }
 
-fn scene(point: FailPoint) -> Scene {
+fn scene(point: FailPoint) -> TestPipeline {
     match scenario(point) {
         (Scenario::InDoubt, _) => {
             // A commit is in doubt after twice the timeout. That is after one commit call, or after
@@ -124,20 +124,22 @@ fn scene(point: FailPoint) -> Scene {
             } else {
                 "\"2s\""
             };
-            let add = |draft: Draft| draft.tiers(&[TIER]).workers("transaction-timeout", timeout);
-            Scene::on(&Proxy::shared().kafka, add)
+            let add = |draft: TopologyBuilder| {
+                draft.tiers(&[TIER]).workers("transaction-timeout", timeout)
+            };
+            TestPipeline::on(&Proxy::shared().kafka, add)
         }
         (Scenario::Working | Scenario::TakingOver, _) => {
-            Scene::with(|draft| draft.uncounted().tiers(&[TIER]))
+            TestPipeline::with(|draft| draft.without_crash_limit().tiers(&[TIER]))
         }
         (Scenario::Joined | Scenario::Expelled | Scenario::Ending | Scenario::Refused, _) => {
-            Scene::set(TIER)
+            TestPipeline::set(TIER)
         }
     }
 }
 
 /// Drives a process to a fail point, where it is killed.
-fn kill(scene: &mut Scene, point: FailPoint) {
+fn kill(scene: &mut TestPipeline, point: FailPoint) {
     let (scenario, hit) = scenario(point);
     let actions = format!("{point}:{hit}=kill");
     match scenario {
@@ -152,7 +154,7 @@ fn kill(scene: &mut Scene, point: FailPoint) {
                 start_with_small_batches(scene, "after-offsets:3=kill"),
                 FailPoint::AfterOffsets,
             );
-            await_kill(scene, scene.run_to(0, &actions), point);
+            await_kill(scene, scene.run_with_fail_points(0, &actions), point);
         }
         Scenario::Joined => {
             let first = start_under_load(scene, &actions);
@@ -168,7 +170,7 @@ fn kill(scene: &mut Scene, point: FailPoint) {
         }
         Scenario::Ending => {
             let process = start_under_load(scene, &actions);
-            process.tell_to_end();
+            process.terminate();
             await_kill(scene, process, point);
         }
         Scenario::Refused => {
@@ -182,7 +184,7 @@ fn kill(scene: &mut Scene, point: FailPoint) {
             let process = start_under_load(scene, &actions);
             let fault = Proxy::shared().fault(&scene.pipeline.group, Fault::LoseAnswer);
             await_kill(scene, process, point);
-            assert!(fault.met() > 0);
+            assert!(fault.hits() > 0);
         }
     }
 }
@@ -195,16 +197,16 @@ const LOAD: usize = 400;
 /// Starts a process that sends batches before its transaction flushes, so that a kill leaves the
 /// transaction partly written. The recovering process must not use this setting: a request for
 /// every two records can be too slow for the transaction timeout on a busy machine.
-fn start_with_small_batches(scene: &Scene, actions: &str) -> Binary {
+fn start_with_small_batches(scene: &TestPipeline, actions: &str) -> Binary {
     let table = "[kafka.properties]\n";
     let (before, after) = scene.text().split_once(table).expect("a properties table");
     let text = format!("{before}{table}\"batch.num.messages\" = 2\n{after}");
-    Binary::run_to(&text, 0, actions)
+    Binary::run_with_fail_points(&text, 0, actions)
 }
 
 /// Starts a process, waits for a commit, and sends more records.
-fn start_under_load(scene: &mut Scene, actions: &str) -> Binary {
-    let process = scene.run_to(0, actions);
+fn start_under_load(scene: &mut TestPipeline, actions: &str) -> Binary {
+    let process = scene.run_with_fail_points(0, actions);
     scene.send(LOAD, Plan::mixed);
     scene.next_commit();
     scene.send(LOAD, Plan::mixed);
@@ -212,18 +214,18 @@ fn start_under_load(scene: &mut Scene, actions: &str) -> Binary {
 }
 
 /// Waits until the process is killed at its fail point, then removes it from the group.
-fn await_kill(scene: &Scene, mut process: Binary, point: FailPoint) {
+fn await_kill(scene: &TestPipeline, mut process: Binary, point: FailPoint) {
     assert!(process.was_killed(), "expected a kill at `{point}`");
     expel_members(scene);
 }
 
-fn expel_members(scene: &Scene) {
+fn expel_members(scene: &TestPipeline) {
     for member in members(scene.kafka, &scene.pipeline.group) {
         expel(scene.kafka, &scene.pipeline.group, &member);
     }
 }
 
-fn configure_output(scene: &Scene, config: &[(&str, &str)]) {
+fn configure_output(scene: &TestPipeline, config: &[(&str, &str)]) {
     let admin: AdminClient<DefaultClientContext> =
         scene.kafka.config().create().expect("create a client");
     let mut change = AlterConfig::new(ResourceSpecifier::Topic(scene.output()));

@@ -5,7 +5,7 @@ use crate::control::redrive;
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 use crate::versions::send;
 
 const ORDER: &str = "guard = \"latest\"\nversion = { header = \"rev\" }\nforget-after = \"70m\"\n";
@@ -13,13 +13,13 @@ const MINUTE: i64 = 60_000;
 
 #[test]
 fn an_old_key_expires_permanently_while_recent_and_updated_keys_are_kept() {
-    let (kafka, probes) = (Kafka::shared(), Probes::somewhere());
-    let draft = Draft::new(kafka, 1)
+    let (kafka, probes) = (Kafka::shared(), Probes::on_free_port());
+    let draft = TopologyBuilder::new(kafka, 1)
         .tiers(&["1s"])
         .order(ORDER)
         .listen(probes.address());
     let draft = draft.key("dead-letter.retention", "\"1m\"");
-    let (topology, text) = (draft.made(kafka), draft.text(kafka));
+    let (topology, text) = (draft.create(kafka), draft.text(kafka));
     let effects = || -> Vec<i64> {
         let values = kafka
             .read(&draft.output_topic())
@@ -33,7 +33,7 @@ fn an_old_key_expires_permanently_while_recent_and_updated_keys_are_kept() {
         records
             .iter()
             .for_each(|(key, version)| send(kafka, &topology, key, &[*version]));
-        let process = Binary::run_ahead(&text, 0, minutes * MINUTE);
+        let process = Binary::run_with_clock_skew(&text, 0, minutes * MINUTE);
         eventually("the last is applied", || {
             effects().last() == records.last().map(|(_, version)| version)
         });
@@ -42,7 +42,7 @@ fn an_old_key_expires_permanently_while_recent_and_updated_keys_are_kept() {
     run_at(-50, &[("old", 10), ("live", 20)]);
     run_at(0, &[("old", 9), ("live", 21), ("young", 30)]);
 
-    let process = Binary::run_ahead(&text, 0, 40 * MINUTE);
+    let process = Binary::run_with_clock_skew(&text, 0, 40 * MINUTE);
     eventually("one key is forgotten", || {
         let printed = probes
             .ask("/metrics")

@@ -17,23 +17,23 @@ use tokio::runtime::Runtime;
 
 use crate::binary::Binary;
 use crate::expired::committed_of;
-use crate::found::Found;
+use crate::found::FetchedRecord;
 use crate::group::marks;
-use crate::handler::{Answer, HttpHandler, told};
+use crate::handler::{HandlerResponse, HttpHandler, text_response};
 use crate::process::eventually;
 use crate::size;
 use crate::source_grows::grow;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 const CASES: &str = include_str!("../cases/guard.json");
 const GUARD: &str = "guard = \"latest\"\nversion = { header = \"rev\" }\n";
 /// A value with this prefix fails its first attempt.
 pub(crate) const FAILS: &str = "fails once, ";
 
-pub(crate) fn answer(attempt: u32, value: Bytes) -> Answer {
+pub(crate) fn answer(attempt: u32, value: Bytes) -> HandlerResponse {
     if attempt == 1 && value.starts_with(FAILS.as_bytes()) {
-        return told(StatusCode::SERVICE_UNAVAILABLE, "try later");
+        return text_response(StatusCode::SERVICE_UNAVAILABLE, "try later");
     }
     (StatusCode::OK, [(CONTENT_TYPE, "text/plain")], value)
 }
@@ -67,7 +67,7 @@ pub(crate) fn pipeline(topology: &Topology) -> &Pipeline {
     &topology.pipelines[0]
 }
 
-pub(crate) fn output(kafka: &Kafka, topology: &Topology) -> Vec<Found> {
+pub(crate) fn output(kafka: &Kafka, topology: &Topology) -> Vec<FetchedRecord> {
     kafka.read(pipeline(topology).output.as_ref().unwrap().as_str())
 }
 
@@ -114,12 +114,12 @@ fn play(case: &Value, handler: &str) {
     } else {
         "1s"
     };
-    let draft = Draft::new(kafka, 1)
+    let draft = TopologyBuilder::new(kafka, 1)
         .http(handler)
         .tiers(&[tier])
         .order(&order_of(case));
     let draft = draft.workers("static-membership", "true");
-    let topology = draft.made(kafka);
+    let topology = draft.create(kafka);
     let text = draft.text(kafka);
     let version = |version: i64, value: Option<String>| Version {
         key: "k".to_owned(),
@@ -236,8 +236,8 @@ fn write_state(kafka: &Kafka, topology: &Topology, key: &[u8], value: Option<&[u
 #[test]
 fn a_state_entry_in_a_newer_format_blocks_its_task_until_it_is_deleted() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 1).order(GUARD);
-    let topology = draft.made(kafka);
+    let draft = TopologyBuilder::new(kafka, 1).order(GUARD);
+    let topology = draft.create(kafka);
     let text = draft.text(kafka);
     let version = |version| Version {
         key: "q".to_owned(),
@@ -254,9 +254,9 @@ fn a_state_entry_in_a_newer_format_blocks_its_task_until_it_is_deleted() {
     let entry = applied_key(b"q");
     write_state(kafka, &topology, &entry, Some(b"\x63later"));
     send(kafka, &topology, &[version(15)]);
-    let (process, log) = Binary::heard(&text, 0);
+    let (process, log) = Binary::run_captured(&text, 0);
     eventually("the unknown format is logged", || {
-        log.said().contains("format `99`")
+        log.contents().contains("format `99`")
     });
     // Entries that arrive while the task is blocked must not unblock it.
     for number in 0..5 {
@@ -284,8 +284,8 @@ fn a_state_entry_in_a_newer_format_blocks_its_task_until_it_is_deleted() {
 #[test]
 fn topics_apply_refuses_to_grow_a_guarded_pipeline_and_existing_tasks_continue() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 1).order(GUARD).tiers(&["1s"]);
-    let topology = draft.made(kafka);
+    let draft = TopologyBuilder::new(kafka, 1).order(GUARD).tiers(&["1s"]);
+    let topology = draft.create(kafka);
     let source = pipeline(&topology).source.as_str();
     grow(kafka, source, 2);
     eventually("the source has grown", || {
@@ -392,12 +392,12 @@ fn versions_only_increase_and_the_newest_is_applied_during_rebalances() {
         .unwrap();
     let stale = kafka.topic("stale", 4);
     let order = format!("{GUARD}stale-output = \"{stale}\"\n");
-    let draft = Draft::new(kafka, 4)
+    let draft = TopologyBuilder::new(kafka, 4)
         .http(&handler.url)
         .tiers(&["500ms", "2s"])
         .order(&order);
     let draft = draft.workers("session-timeout", SHORT_SESSION);
-    let topology = draft.made(kafka);
+    let topology = draft.create(kafka);
     let text = draft.text(kafka);
     let settled = Binary::run(&text, 0);
     let (version, moves) = move_tasks(kafka, &topology, &text);
@@ -445,8 +445,8 @@ fn versions_only_increase_and_the_newest_is_applied_during_rebalances() {
 #[expect(clippy::disallowed_methods, reason = "the duration is only printed")]
 fn the_versions_of_many_keys_are_restored_before_anything_is_handled() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 1).order(GUARD);
-    let topology = draft.made(kafka);
+    let draft = TopologyBuilder::new(kafka, 1).order(GUARD);
+    let topology = draft.create(kafka);
     let text = draft.text(kafka);
     let many = size::records(100_000);
     let of_key = |number: usize, version| Version {

@@ -4,14 +4,14 @@ use std::fs;
 
 use crate::probe::Probes;
 use crate::process::eventually;
-use crate::scene::{Plan, Scene};
+use crate::scene::{Plan, TestPipeline};
 
 const WARNING: &str = "a long-running transaction is blocking";
 
 #[test]
 fn a_hanging_commit_is_logged_once_and_shown_by_the_readiness_probe() {
-    let probes = Probes::somewhere();
-    let mut scene = Scene::with(|draft| {
+    let probes = Probes::on_free_port();
+    let mut scene = TestPipeline::with(|draft| {
         draft
             .tiers(&["300ms"])
             .workers("transaction-timeout", "\"2s\"")
@@ -19,15 +19,18 @@ fn a_hanging_commit_is_logged_once_and_shown_by_the_readiness_probe() {
     });
     let parked = std::env::temp_dir().join(format!("redrive-hangs-{}", std::process::id()));
     let actions = format!("before-commit:3=park({})", parked.display());
-    let (process, log) = scene.run_heard_to(0, &actions);
+    let (process, log) = scene.run_captured_with_fail_points(0, &actions);
     scene.send(200, Plan::mixed);
     eventually("the commit hangs", || parked.exists());
     let noted = "has had a transaction in progress for ";
     eventually("the readiness probe shows the hang", || {
-        probes.says("/ready", 200, noted)
+        probes.responds_with("/ready", 200, noted)
     });
-    eventually("the hang is logged", || log.said().contains(WARNING));
-    assert!(probes.says("/live", 200, ""), "too early for a restart");
+    eventually("the hang is logged", || log.contents().contains(WARNING));
+    assert!(
+        probes.responds_with("/live", 200, ""),
+        "too early for a restart"
+    );
 
     fs::remove_file(&parked).unwrap();
     scene.drain();
@@ -36,7 +39,12 @@ fn a_hanging_commit_is_logged_once_and_shown_by_the_readiness_probe() {
             .ask("/ready")
             .is_some_and(|response| response.text == "ok\n")
     });
-    assert_eq!(log.said().matches(WARNING).count(), 1, "{}", log.said());
+    assert_eq!(
+        log.contents().matches(WARNING).count(),
+        1,
+        "{}",
+        log.contents()
+    );
     assert_eq!(process.end().code(), Some(0));
     let report = scene.audit();
     assert!(report.is_clean(), "{report}");
@@ -44,7 +52,7 @@ fn a_hanging_commit_is_logged_once_and_shown_by_the_readiness_probe() {
 
 #[test]
 fn shutdown_does_not_wait_forever_for_a_hanging_commit() {
-    let mut scene = Scene::with(|draft| {
+    let mut scene = TestPipeline::with(|draft| {
         draft
             .tiers(&["300ms"])
             .drain("1s")
@@ -52,15 +60,15 @@ fn shutdown_does_not_wait_forever_for_a_hanging_commit() {
     });
     let folder = tempfile::tempdir().unwrap();
     let parked = folder.path().join("parked");
-    let (process, log) =
-        scene.run_heard_to(0, &format!("before-commit:3=park({})", parked.display()));
+    let (process, log) = scene
+        .run_captured_with_fail_points(0, &format!("before-commit:3=park({})", parked.display()));
     scene.send(200, Plan::mixed);
     eventually("the commit hangs", || parked.exists());
-    assert_eq!(process.end().code(), Some(1), "{}", log.said());
+    assert_eq!(process.end().code(), Some(1), "{}", log.contents());
     assert!(
-        log.said().contains("did not return and was abandoned"),
+        log.contents().contains("did not return and was abandoned"),
         "{}",
-        log.said()
+        log.contents()
     );
 
     let next = scene.run(0);

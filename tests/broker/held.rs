@@ -11,16 +11,16 @@ use axum::http::header::CONTENT_TYPE;
 use tokio::runtime::Runtime;
 
 use crate::binary::Binary;
-use crate::found::Found;
+use crate::found::FetchedRecord;
 use crate::guard::{self, KEYS, move_tasks, output, pipeline};
-use crate::handler::{Answer, HttpHandler, told};
+use crate::handler::{HandlerResponse, HttpHandler, text_response};
 use crate::process::eventually;
 use crate::size;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 /// The values of each key's outputs, in order.
-fn by_key(outputs: &[Found]) -> BTreeMap<Vec<u8>, Vec<i64>> {
+fn by_key(outputs: &[FetchedRecord]) -> BTreeMap<Vec<u8>, Vec<i64>> {
     outputs
         .iter()
         .fold(BTreeMap::new(), |mut keys: BTreeMap<_, Vec<i64>>, found| {
@@ -41,14 +41,14 @@ fn contiguous_versions_are_applied_once_and_in_order_during_rebalances() {
         .block_on(HttpHandler::start("/work", guard::answer))
         .unwrap();
     let order = "guard = \"contiguous\"\nversion = { header = \"rev\" }\ngap-timeout = \"30m\"\nfirst = 1\n";
-    let draft = Draft::new(kafka, 4)
+    let draft = TopologyBuilder::new(kafka, 4)
         .http(&handler.url)
         .tiers(&["300ms", "1s"])
         .order(order);
     let draft = draft
         .retry("last-tier-repeats", "100")
         .workers("session-timeout", guard::SHORT_SESSION);
-    let topology = draft.made(kafka);
+    let topology = draft.create(kafka);
     let text = draft.text(kafka);
     let settled = Binary::run(&text, 0);
     let (version, moves) = move_tasks(kafka, &topology, &text);
@@ -76,9 +76,9 @@ fn contiguous_versions_are_applied_once_and_in_order_during_rebalances() {
 /// Whether the handler fails the values that start with `down`.
 static IS_DOWN: AtomicBool = AtomicBool::new(false);
 
-fn fail_while_down(_: u32, value: Bytes) -> Answer {
+fn fail_while_down(_: u32, value: Bytes) -> HandlerResponse {
     if value.starts_with(b"down") && IS_DOWN.load(Ordering::SeqCst) {
-        return told(StatusCode::SERVICE_UNAVAILABLE, "try later");
+        return text_response(StatusCode::SERVICE_UNAVAILABLE, "try later");
     }
     (StatusCode::OK, [(CONTENT_TYPE, "text/plain")], value)
 }
@@ -96,13 +96,13 @@ fn parked_records_resume_in_order_after_an_outage_and_do_not_block_other_keys() 
     let handler = runtime
         .block_on(HttpHandler::start("/work", fail_while_down))
         .unwrap();
-    let draft = Draft::new(kafka, 4)
+    let draft = TopologyBuilder::new(kafka, 4)
         .http(&handler.url)
         .tiers(&["500ms", "2s"]);
     let draft = draft
         .retry("last-tier-repeats", "1000")
         .order("while-retrying = \"park\"\n");
-    let topology = draft.made(kafka);
+    let topology = draft.create(kafka);
     let process = Binary::run(&draft.text(kafka), 0);
     let source = pipeline(&topology).source.as_str();
     let send = |word: &str, keys: usize, number: usize| {

@@ -15,10 +15,10 @@ use rusqlite::Connection;
 use tempfile::TempDir;
 
 use crate::binary::Binary;
-use crate::probe::{Probes, Said};
+use crate::probe::{ProbeResponse, Probes};
 use crate::process::eventually;
-use crate::support::{Kafka, PATIENCE};
-use crate::topology::Draft;
+use crate::support::{BROKER_TIMEOUT, Kafka};
+use crate::topology::TopologyBuilder;
 
 #[path = "../../examples/inbox.rs"]
 #[allow(dead_code, reason = "the test does not call the example's `main`")]
@@ -61,12 +61,14 @@ fn an_older_version_is_fenced_and_a_repeated_call_gets_the_first_response() {
     };
     let _service = inbox.start(&[]);
     eventually("the service responds", || {
-        inbox.client.says("/payments/a", 404, "not applied")
+        inbox
+            .client
+            .responds_with("/payments/a", 404, "not applied")
     });
     let first = inbox.pay("a", 10, 1);
     assert_eq!(
         first,
-        Said {
+        ProbeResponse {
             status: 200,
             text: "balance 1".to_owned()
         }
@@ -79,7 +81,11 @@ fn an_older_version_is_fenced_and_a_repeated_call_gets_the_first_response() {
         409,
         "another operation of the same version"
     );
-    assert!(inbox.client.says("/payments/b", 404, "not applied"));
+    assert!(
+        inbox
+            .client
+            .responds_with("/payments/b", 404, "not applied")
+    );
     assert_eq!(inbox.pay("a", 10, 1), first);
     assert_eq!(inbox.balance(), Some(21));
 }
@@ -107,14 +113,18 @@ impl Inbox {
         })
     }
 
-    fn kill_before_response(&self, handler: impl FnOnce(Draft) -> Draft, restart_with: &[&str]) {
+    fn kill_before_response(
+        &self,
+        handler: impl FnOnce(TopologyBuilder) -> TopologyBuilder,
+        restart_with: &[&str],
+    ) {
         let kafka = Kafka::shared();
-        let draft = handler(Draft::new(kafka, 1))
+        let draft = handler(TopologyBuilder::new(kafka, 1))
             .tiers(&["200ms"])
             .retry("last-tier-repeats", "10")
             .key("identity", "{ operation-id = { header = \"op\" } }")
             .order("version = { header = \"rev\" }\nguard = \"latest\"");
-        draft.made(kafka);
+        draft.create(kafka);
         let header = |key, value| Header {
             key,
             value: Some(value),
@@ -160,7 +170,7 @@ impl Inbox {
         )
     }
 
-    fn pay(&self, operation: &str, version: i64, amount: i64) -> Said {
+    fn pay(&self, operation: &str, version: i64, amount: i64) -> ProbeResponse {
         let headers = format!(
             "Idempotency-Key: {operation}\r\nRedrive-Key: YW5uYQ==\r\nRedrive-Version: {version}\r\n"
         );
@@ -172,7 +182,7 @@ impl Inbox {
     /// The balance of the only account, read through a separate connection.
     fn balance(&self) -> Option<i64> {
         let database = Connection::open(self.file()).unwrap();
-        database.busy_timeout(PATIENCE).unwrap();
+        database.busy_timeout(BROKER_TIMEOUT).unwrap();
         database
             .query_row("SELECT balance FROM accounts", [], |row| row.get(0))
             .ok()

@@ -9,13 +9,13 @@ use serde_json::Value;
 use tempfile::NamedTempFile;
 use tokio::runtime::Runtime;
 
-use crate::binary::{Binary, Words};
+use crate::binary::{Binary, CapturedLog};
 use crate::control::redrive;
-use crate::handler::{Answer, HttpHandler, told};
+use crate::handler::{HandlerResponse, HttpHandler, text_response};
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 const RECORDS: usize = 200;
 /// The value of a masked field, which the handler echoes.
@@ -35,7 +35,7 @@ struct Incident<'a> {
 fn a_wrong_url_a_dead_handler_and_rejected_records_are_named_everywhere() {
     let runtime = Runtime::new().unwrap();
     let missing = runtime.block_on(HttpHandler::start("/wrong", |_, _| {
-        told(StatusCode::NOT_FOUND, "no route")
+        text_response(StatusCode::NOT_FOUND, "no route")
     }));
     let (missing, rejecting) = (
         missing.unwrap(),
@@ -43,7 +43,7 @@ fn a_wrong_url_a_dead_handler_and_rejected_records_are_named_everywhere() {
             .block_on(HttpHandler::start("/pay", reject))
             .unwrap(),
     );
-    let closed = format!("http://{}/pay", Probes::somewhere().address());
+    let closed = format!("http://{}/pay", Probes::on_free_port().address());
     let check_url = format!("check the handler at {closed}\n");
     let incidents = [
         Incident {
@@ -72,12 +72,12 @@ fn a_wrong_url_a_dead_handler_and_rejected_records_are_named_everywhere() {
     });
 }
 
-fn reject(_: u32, value: Bytes) -> Answer {
+fn reject(_: u32, value: Bytes) -> HandlerResponse {
     let text = format!(
         "no tax rate\x1b[2J\nfor {}",
         String::from_utf8_lossy(&value)
     );
-    told(StatusCode::UNPROCESSABLE_ENTITY, text)
+    text_response(StatusCode::UNPROCESSABLE_ENTITY, text)
 }
 
 fn is_visible(
@@ -88,7 +88,7 @@ fn is_visible(
         next,
     }: &Incident<'_>,
 ) {
-    let probes = Probes::somewhere();
+    let probes = Probes::on_free_port();
     let topology = backlog(&format!("{url}?key={API_KEY}"), &probes);
     let (worker, log) = run_with_default_log_level(&topology);
 
@@ -137,7 +137,7 @@ fn is_visible(
     }
 
     assert_eq!(worker.end().code(), Some(0));
-    let log = log.said();
+    let log = log.contents();
     let is_first = |line: &&str| line.contains("handler call failed") && line.contains(reason);
     let first: Vec<_> = log.lines().filter(is_first).collect();
     assert_eq!(first.len(), 1, "{log}");
@@ -162,12 +162,12 @@ fn is_visible(
 /// Creates a pipeline with a backlog, and returns its topology.
 fn backlog(url: &str, probes: &Probes) -> String {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 1)
+    let draft = TopologyBuilder::new(kafka, 1)
         .tiers(&["20m"])
         .http(url)
         .listen(probes.address());
     let draft = draft.key("dead-letter.mask", "['/card']");
-    draft.made(kafka);
+    draft.create(kafka);
     let value = format!(r#"{{"card":"{CARD}"}}"#);
     kafka.produce(
         &draft.source_topic(),
@@ -177,8 +177,8 @@ fn backlog(url: &str, probes: &Probes) -> String {
     draft.text(kafka)
 }
 
-fn run_with_default_log_level(topology: &str) -> (Binary, Words) {
-    let (file, (log, stderr)) = (NamedTempFile::new().unwrap(), Words::kept());
+fn run_with_default_log_level(topology: &str) -> (Binary, CapturedLog) {
+    let (file, (log, stderr)) = (NamedTempFile::new().unwrap(), CapturedLog::capture());
     std::fs::write(&file, topology).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_redrive"));
     command

@@ -9,18 +9,18 @@ use tokio::runtime::Runtime;
 
 use crate::binary::Binary;
 use crate::expired::committed_of;
-use crate::found::Found;
-use crate::handler::{Answer, HttpHandler, told};
+use crate::found::FetchedRecord;
+use crate::handler::{HandlerResponse, HttpHandler, text_response};
 use crate::process::eventually;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 /// A value that contains this fails its first attempt.
 const FAILS: &[u8] = b"\"fails\"";
 
-fn answer(attempt: u32, value: Bytes) -> Answer {
+fn answer(attempt: u32, value: Bytes) -> HandlerResponse {
     if attempt == 1 && value.windows(FAILS.len()).any(|part| part == FAILS) {
-        return told(StatusCode::SERVICE_UNAVAILABLE, "try later");
+        return text_response(StatusCode::SERVICE_UNAVAILABLE, "try later");
     }
     (StatusCode::OK, [(CONTENT_TYPE, "application/json")], value)
 }
@@ -48,7 +48,7 @@ const RECORDS: [SourceRecord; 12] = [
 ];
 
 /// Key, value, event id and operation id.
-fn identified(found: &Found) -> (String, Vec<u8>, String, String) {
+fn identified(found: &FetchedRecord) -> (String, Vec<u8>, String, String) {
     let key = String::from_utf8(found.key.clone().unwrap()).unwrap();
     let (event, operation) = (
         found.text("redrive-event-id"),
@@ -79,7 +79,7 @@ fn json_fields_survive_a_retry_and_a_crash_and_invalid_values_are_dead_lettered(
         "guard = \"latest\"\nversion = [{{ header = \"rev\" }}, {{ json = \"/v\" }}]\n\
          key = {{ json = \"/of/customer\" }}\nco-partitioned = true\nstale-output = \"{stale}\"\n"
     );
-    let draft = Draft::new(kafka, 1)
+    let draft = TopologyBuilder::new(kafka, 1)
         .http(&handler.url)
         .tiers(&["3s"])
         .order(&order);
@@ -90,7 +90,7 @@ fn json_fields_survive_a_retry_and_a_crash_and_invalid_values_are_dead_lettered(
         "identity",
         r#"{ event-id = { json = "/id" }, operation-id = { json = "/op" } }"#,
     );
-    let topology = draft.made(kafka);
+    let topology = draft.create(kafka);
     let (pipeline, text) = (&topology.pipelines[0], draft.text(kafka));
     let records = RECORDS.map(|(key, value, _)| (Some(key.as_bytes()), value));
     kafka.produce(pipeline.source.as_str(), Some(0), &records);

@@ -3,20 +3,20 @@
 use std::collections::BTreeSet;
 
 use crate::binary::Binary;
-use crate::found::Found;
-use crate::group::{members, settled_members, share};
+use crate::found::FetchedRecord;
+use crate::group::{is_balanced, members, settled_members};
 use crate::handler::now;
 use crate::ledger::{Commit, Report, Role};
 use crate::process::eventually;
 use crate::readback::commits;
-use crate::scene::{KEYS, Plan, Scene};
+use crate::scene::{KEYS, Plan, TestPipeline};
 use crate::size;
 use crate::watermarks::Watermarks;
 
 /// Produces a load, calls `kill`, and drains with a new process. Repeats this according to the test
 /// size, then audits the result.
-fn killed(delay: &str, kill: impl Fn(&mut Scene, Binary)) -> (Scene, Report) {
-    let mut scene = Scene::set(delay);
+fn killed(delay: &str, kill: impl Fn(&mut TestPipeline, Binary)) -> (TestPipeline, Report) {
+    let mut scene = TestPipeline::set(delay);
     let watching = scene.watch();
     let mut process = scene.run(0);
     for _ in 0..size::repetitions() {
@@ -37,7 +37,7 @@ fn killed_while_calls_are_unanswered() {
     let (_, report) = killed("1s", |scene, process| {
         scene.next_commit();
         scene.handler.hold();
-        scene.at_work("calls are in flight", |scene| {
+        scene.wait_under_load("calls are in flight", |scene| {
             scene.handler.unanswered() > 0
         });
         process.kill();
@@ -56,7 +56,7 @@ fn killed_with_an_open_transaction_whose_records_stay_invisible() {
     let committed = scene.kafka.read(scene.output());
     let places: BTreeSet<_> = committed.iter().map(place).collect();
     let all = scene.kafka.read_uncommitted(scene.output());
-    let aborted: Vec<&Found> = all
+    let aborted: Vec<&FetchedRecord> = all
         .iter()
         .filter(|found| !places.contains(&place(found)))
         .collect();
@@ -70,7 +70,7 @@ fn killed_with_an_open_transaction_whose_records_stay_invisible() {
     }
 }
 
-fn place(found: &Found) -> (i32, i64) {
+fn place(found: &FetchedRecord) -> (i32, i64) {
     (found.partition, found.offset)
 }
 
@@ -109,9 +109,9 @@ fn killed_while_records_wait_and_nothing_is_due() {
 }
 
 /// The due times of the records that wait in the tier.
-fn waiting(scene: &Scene) -> Vec<i64> {
+fn waiting(scene: &TestPipeline) -> Vec<i64> {
     let positions = committed(scene, Role::Tier(0), scene.tier());
-    let passed = |found: &Found| {
+    let passed = |found: &FetchedRecord| {
         positions
             .iter()
             .any(|commit| commit.partition == found.partition && found.offset < commit.offset)
@@ -124,7 +124,7 @@ fn waiting(scene: &Scene) -> Vec<i64> {
         .collect()
 }
 
-fn committed(scene: &Scene, role: Role, topic: &str) -> Vec<Commit> {
+fn committed(scene: &TestPipeline, role: Role, topic: &str) -> Vec<Commit> {
     commits(scene.kafka.bootstrap(), &scene.pipeline.group, topic, role)
         .expect("the group's offsets")
 }
@@ -160,7 +160,7 @@ fn killed_while_recovering_from_an_earlier_kill() {
 
 #[test]
 fn sigterm_under_load_finishes_running_calls_and_leaves_the_group_immediately() {
-    let mut scene = Scene::set("1s");
+    let mut scene = TestPipeline::set("1s");
     let group = scene.pipeline.group.clone();
     let mut first = scene.run(0);
     scene.send(size::records(1_000), Plan::mixed);
@@ -169,7 +169,7 @@ fn sigterm_under_load_finishes_running_calls_and_leaves_the_group_immediately() 
     assert_eq!(firsts.len(), 1);
     let second = scene.run(1);
     eventually("both workers have partitions", || {
-        share(scene.kafka, &group, 2)
+        is_balanced(scene.kafka, &group, 2)
     });
 
     scene.handler.hold();
@@ -177,7 +177,7 @@ fn sigterm_under_load_finishes_running_calls_and_leaves_the_group_immediately() 
     eventually("one record of each key is in flight", || {
         scene.handler.unanswered() == KEYS
     });
-    first.tell_to_end();
+    first.terminate();
     scene.handler.release();
     assert_eq!(first.wait().code(), Some(0));
     let left = members(scene.kafka, &group);

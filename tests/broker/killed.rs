@@ -8,8 +8,8 @@ use crate::process::eventually;
 use crate::readback;
 use crate::size;
 use crate::support::Kafka;
-use crate::topology::Draft;
-use crate::watching::Watching;
+use crate::topology::TopologyBuilder;
+use crate::watching::LedgerWatch;
 
 /// How often each key was written.
 fn counted(kafka: &Kafka, topic: &str) -> BTreeMap<String, usize> {
@@ -25,11 +25,11 @@ fn counted(kafka: &Kafka, topic: &str) -> BTreeMap<String, usize> {
 #[test]
 fn one_of_two_processes_is_killed_and_every_record_has_one_fate() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 4)
+    let draft = TopologyBuilder::new(kafka, 4)
         .tiers(&["300ms"])
         .fail("once", Some(1), "transient")
         .fail("dead", None, "permanent");
-    let topology = draft.made(kafka);
+    let topology = draft.create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let output = pipeline.output.as_ref().unwrap().as_str();
     let keys: Vec<String> = (0..size::records(20_000))
@@ -46,7 +46,7 @@ fn one_of_two_processes_is_killed_and_every_record_has_one_fate() {
 
     let topics = readback::topics(pipeline).unwrap();
     let rules = readback::rules(pipeline);
-    let watching = Watching::start(kafka.bootstrap(), &pipeline.group, &topics, rules.clone());
+    let watching = LedgerWatch::start(kafka.bootstrap(), &pipeline.group, &topics, rules.clone());
     let text = draft.text(kafka);
     let (mut first, second) = (Binary::run(&text, 0), Binary::run(&text, 1));
     kafka.produce(pipeline.source.as_str(), None, &records);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::ledger::Start;
-use crate::scene::{Plan, Scene};
+use crate::scene::{Plan, TestPipeline};
 use crate::size;
 
 /// The batch size and interval. They give 200 records per second, which leaves the machine idle.
@@ -14,7 +14,7 @@ const CEILING: i64 = 2_000;
 
 /// The latency of each retry in milliseconds, in ascending order.
 fn lateness(delay: &str) -> Vec<i64> {
-    let mut scene = Scene::set(delay);
+    let mut scene = TestPipeline::set(delay);
     let process = scene.run(0);
     // Keep the startup time out of the measurement.
     scene.send(1, |_| Plan::Succeeds);

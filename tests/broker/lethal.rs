@@ -13,7 +13,7 @@ use crate::payments::Payments;
 use crate::process::eventually;
 use crate::stopwatch::Stopwatch;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 use crate::{program, size};
 
 const LETHAL: &str = "lethal";
@@ -36,7 +36,7 @@ impl Handler for Aborts {
 fn records_that_abort_the_process_are_dead_letters_and_all_others_have_their_output() {
     program::work_if_child(Aborts);
     let limit = size::either(2, 5);
-    let draft = Draft::new(Kafka::shared(), 4)
+    let draft = TopologyBuilder::new(Kafka::shared(), 4)
         .handler(program::HANDLER)
         .retry("crash-limit", &limit.to_string())
         .workers("threads", "2")
@@ -55,19 +55,19 @@ fn records_that_abort_the_process_are_dead_letters_and_all_others_have_their_out
     let survivor = loop {
         let (mut process, log) = program::start(&payments.text);
         eventually("the process crashes or every record has its fate", || {
-            !process.runs() || payments.fates() >= payments.sent
+            !process.is_running() || payments.fates() >= payments.sent
         });
         let Some(status) = process.ended() else {
             break process;
         };
-        assert_eq!(status.signal(), Some(SIGABRT), "{}", log.said());
+        assert_eq!(status.signal(), Some(SIGABRT), "{}", log.contents());
         deaths += 1;
         // Each poison pill causes about `limit + 2` crashes. Progress between crashes resets the
         // count.
         assert!(
             deaths <= 5 * 2 * (limit + 2),
             "{deaths} crashes: {}",
-            log.said()
+            log.contents()
         );
     };
     let report = payments.close([survivor]);

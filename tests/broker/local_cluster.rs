@@ -12,7 +12,7 @@ use rdkafka::producer::{
 
 use crate::cluster::Cluster;
 use crate::found::{self, Isolation};
-use crate::support::PATIENCE;
+use crate::support::BROKER_TIMEOUT;
 
 const TOPIC: &str = "numbers";
 const PARTITIONS: i32 = 3;
@@ -55,7 +55,7 @@ fn make_topic(cluster: &Cluster) {
     let admin: AdminClient<DefaultClientContext> =
         found::client(cluster.bootstrap()).create().unwrap();
     let topic = NewTopic::new(TOPIC, PARTITIONS, TopicReplication::Fixed(-1));
-    let options = AdminOptions::new().operation_timeout(Some(PATIENCE));
+    let options = AdminOptions::new().operation_timeout(Some(BROKER_TIMEOUT));
     let runtime = tokio::runtime::Builder::new_current_thread()
         .build()
         .unwrap();
@@ -76,7 +76,7 @@ fn leave_open(cluster: &Cluster, round: usize) -> Vec<BaseProducer> {
             .set("message.timeout.ms", "1000")
             .create()
             .unwrap();
-        producer.init_transactions(PATIENCE).unwrap();
+        producer.init_transactions(BROKER_TIMEOUT).unwrap();
         producer.begin_transaction().unwrap();
         for partition in 0..PARTITIONS {
             let record = BaseRecord::<str, str>::to(TOPIC)
@@ -84,7 +84,7 @@ fn leave_open(cluster: &Cluster, round: usize) -> Vec<BaseProducer> {
                 .payload("left");
             producer.send(record).map_err(|(error, _)| error).unwrap();
         }
-        producer.flush(PATIENCE).unwrap();
+        producer.flush(BROKER_TIMEOUT).unwrap();
         producer
     };
     (0..16).map(producer).collect()
@@ -103,14 +103,14 @@ impl Numbers {
             .set("transaction.timeout.ms", "60000")
             .create()
             .unwrap();
-        producer.init_transactions(PATIENCE).unwrap();
+        producer.init_transactions(BROKER_TIMEOUT).unwrap();
         Self { producer, next: 0 }
     }
 
     fn write(&mut self, transactions: usize) {
         for _ in 0..transactions {
             while !self.committed() {
-                self.producer.abort_transaction(PATIENCE).unwrap();
+                self.producer.abort_transaction(BROKER_TIMEOUT).unwrap();
             }
             self.next += BATCH;
         }

@@ -8,9 +8,9 @@ use tempfile::TempDir;
 use crate::binary::Binary;
 use crate::ledger::Report;
 use crate::process::eventually;
-use crate::proxy::{Fault, Faulted, Proxy};
-use crate::scene::{Plan, Scene};
-use crate::topology::Draft;
+use crate::proxy::{Fault, FaultGuard, Proxy};
+use crate::scene::{Plan, TestPipeline};
+use crate::topology::TopologyBuilder;
 use crate::watermarks::Watermarks;
 
 /// Enough records for several transactions.
@@ -18,15 +18,15 @@ const LOAD: usize = 400;
 
 /// A pipeline whose clients reach the broker through the proxy. A commit is in doubt after twice
 /// the timeout.
-fn scene() -> (&'static Proxy, Scene) {
+fn scene() -> (&'static Proxy, TestPipeline) {
     let proxy = Proxy::shared();
-    let add = |draft: Draft| {
+    let add = |draft: TopologyBuilder| {
         draft
-            .uncounted()
+            .without_crash_limit()
             .tiers(&["300ms"])
             .workers("transaction-timeout", "\"2s\"")
     };
-    (proxy, Scene::on(&proxy.kafka, add))
+    (proxy, TestPipeline::on(&proxy.kafka, add))
 }
 
 /// A file that a parked thread creates. The thread waits until the file is deleted.
@@ -61,16 +61,21 @@ impl Park {
 
 /// Starts a process under load and injects the fault into its EndTxn requests. Retries are affected
 /// too: the client resends the request after each transaction timeout without a response.
-fn faulted(scene: &mut Scene, proxy: &Proxy, fault: Fault, actions: &str) -> (Binary, Faulted) {
-    let process = scene.run_to(0, actions);
+fn faulted(
+    scene: &mut TestPipeline,
+    proxy: &Proxy,
+    fault: Fault,
+    actions: &str,
+) -> (Binary, FaultGuard) {
+    let process = scene.run_with_fail_points(0, actions);
     scene.send(LOAD, Plan::mixed);
     scene.next_commit();
     let faulted = proxy.fault(&scene.pipeline.group, fault);
-    scene.at_work("an EndTxn request hits the fault", |_| faulted.met() > 0);
+    scene.wait_under_load("an EndTxn request hits the fault", |_| faulted.hits() > 0);
     (process, faulted)
 }
 
-fn drained(scene: &Scene, process: Binary) -> Report {
+fn drained(scene: &TestPipeline, process: Binary) -> Report {
     scene.drain();
     assert_eq!(process.end().code(), Some(0));
     let report = scene.audit();
@@ -105,7 +110,7 @@ fn a_commit_whose_request_is_lost_is_retried_without_new_handler_calls() {
 fn a_coordinator_that_answers_late_is_waited_for() {
     let proxy = Proxy::shared();
     // The commit must not become in doubt within a single commit call.
-    let mut scene = Scene::on(&proxy.kafka, |draft| {
+    let mut scene = TestPipeline::on(&proxy.kafka, |draft| {
         draft
             .tiers(&["300ms"])
             .workers("transaction-timeout", "\"5s\"")
@@ -145,7 +150,7 @@ fn timed_out_transactions_are_retried_and_not_mistaken_for_a_duplicate_instance(
     ];
     let parks = points.map(|point| (point, Park::new()));
     let actions: Vec<String> = parks.iter().map(|(point, park)| park.at(point)).collect();
-    let process = scene.run_to(0, &actions.join(","));
+    let process = scene.run_with_fail_points(0, &actions.join(","));
     scene.send(LOAD, Plan::mixed);
     let outputs = Watermarks::of(scene.kafka, scene.output());
     for (_, park) in &parks {

@@ -13,12 +13,12 @@ use serde_json::json;
 
 use crate::binary::Binary;
 use crate::control::{audits, redrive};
-use crate::handler::{Answer, HttpHandler, told};
+use crate::handler::{HandlerResponse, HttpHandler, text_response};
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::size;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 const MASK: &str = "['card', '$.payer.iban', '/items/*/serial', 'headers.authorization']";
 const RIGHT_TO_LEFT: char = '\u{202e}';
@@ -61,8 +61,8 @@ fn order() -> impl Strategy<Value = Order> {
     })
 }
 
-fn quotes_the_record(_: u32, value: Bytes) -> Answer {
-    told(StatusCode::BAD_REQUEST, value)
+fn quotes_the_record(_: u32, value: Bytes) -> HandlerResponse {
+    text_response(StatusCode::BAD_REQUEST, value)
 }
 
 #[test]
@@ -76,10 +76,10 @@ fn a_masked_value_is_in_no_command_output_export_log_audit_or_api_response() {
     let handler = runtime
         .block_on(HttpHandler::start("/work", quotes_the_record))
         .unwrap();
-    let (probes, admin) = (Probes::somewhere(), Probes::somewhere());
+    let (probes, admin) = (Probes::on_free_port(), Probes::on_free_port());
     let mut tokens = tempfile::NamedTempFile::new().unwrap();
     writeln!(tokens, "[olga]\nrole = 'operator'\ntoken = '{OPERATOR}'").unwrap();
-    let draft = Draft::new(kafka, 1)
+    let draft = TopologyBuilder::new(kafka, 1)
         .http(&handler.url)
         .tiers(&["1m"])
         .listen(probes.address());
@@ -90,7 +90,7 @@ fn a_masked_value_is_in_no_command_output_export_log_audit_or_api_response() {
         tokens.path().display()
     );
     let (topology, text) = (
-        draft.made(kafka),
+        draft.create(kafka),
         draft.text(kafka).replace("[http]\n", &http),
     );
     let pipeline = &topology.pipelines[0];
@@ -109,7 +109,7 @@ fn a_masked_value_is_in_no_command_output_export_log_audit_or_api_response() {
         },
     );
     kafka.produce_with_headers(pipeline.source.as_str(), None, records);
-    let (process, log) = Binary::heard_with(&text, 0, "debug", &[]);
+    let (process, log) = Binary::run_captured_with(&text, 0, "debug", &[]);
     eventually("all are dead letters", || {
         kafka.read(pipeline.dead_letter.name.as_str()).len() == count
     });
@@ -154,7 +154,7 @@ fn a_masked_value_is_in_no_command_output_export_log_audit_or_api_response() {
     outputs.extend(["/lag", "/metrics"].map(|path| probes.ask(path).unwrap().text));
     assert_eq!(process.end().code(), Some(0));
     outputs.extend([
-        log.said(),
+        log.contents(),
         json!(audits(kafka, &topology, pipeline)).to_string(),
     ]);
 

@@ -10,12 +10,12 @@ use serde_json::{Value, json};
 use crate::binary::Binary;
 use crate::control::redrive;
 use crate::expired::delete_group;
-use crate::handler::{HttpHandler, told};
+use crate::handler::{HttpHandler, text_response};
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::source_grows::grow;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 /// A pipeline on the shared broker.
 struct Fixture {
@@ -24,10 +24,10 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn of(draft: &Draft) -> Self {
+    fn of(draft: &TopologyBuilder) -> Self {
         let kafka = Kafka::shared();
         Self {
-            pipeline: draft.made(kafka).pipelines.remove(0),
+            pipeline: draft.create(kafka).pipelines.remove(0),
             text: draft.text(kafka),
         }
     }
@@ -128,11 +128,11 @@ impl Fixture {
 
 const PAUSE: [&str; 4] = ["pause", "--ticket", "OPS-1", "--yes"];
 
-fn draft() -> Draft {
-    Draft::new(Kafka::shared(), 2)
+fn draft() -> TopologyBuilder {
+    TopologyBuilder::new(Kafka::shared(), 2)
 }
 
-fn check_pause_survives(draft: &Draft) {
+fn check_pause_survives(draft: &TopologyBuilder) {
     let fixture = Fixture::of(draft);
     let process = Binary::run(&fixture.text, 0);
     fixture.send(0..5);
@@ -208,7 +208,7 @@ fn status_writes_nothing_to_a_stopped_pipeline_and_lists_it_after_an_unknown_one
 fn sighup_changes_the_rate_and_names_what_needs_a_restart() {
     let fixture = Fixture::of(&draft().key("limits.rate", "'4/s'"));
     fixture.send(0..3_000);
-    let (process, words) = Binary::heard(&fixture.text, 0);
+    let (process, words) = Binary::run_captured(&fixture.text, 0);
     let drain = |status: &Value| status["forecast"]["drain_seconds"].as_u64();
     assert!(
         drain(&fixture.status("there is a forecast", |status| drain(status).is_some())) > Some(300)
@@ -217,12 +217,12 @@ fn sighup_changes_the_rate_and_names_what_needs_a_restart() {
     let faster = fixture.text.replace("4/s", "5000/s");
     process.reload(&format!("{faster}x = {{ token = 'sesame }}\n"));
     eventually("the invalid file is rejected", || {
-        words.said().contains("file not reloaded")
+        words.contents().contains("file not reloaded")
     });
     assert!(
-        words.said().contains("code=syntax") && !words.said().contains("sesame"),
+        words.contents().contains("code=syntax") && !words.contents().contains("sesame"),
         "{}",
-        words.said()
+        words.contents()
     );
     fixture.wait_for_rates(&[4.0]);
 
@@ -236,12 +236,12 @@ fn sighup_changes_the_rate_and_names_what_needs_a_restart() {
         fixture.pipeline.name
     );
     eventually("the log names the key that needs a restart", || {
-        words.said().contains(&named)
+        words.contents().contains(&named)
     });
     assert_eq!(
         (
             process.end().code(),
-            words.said().matches("needs a restart").count()
+            words.contents().matches("needs a restart").count()
         ),
         (Some(0), 1)
     );
@@ -265,7 +265,7 @@ fn a_worker_without_a_new_partition_gets_less_of_the_rate_when_the_source_grows(
 fn a_dead_letter_flood_opens_the_breaker_until_an_operator_resumes() {
     static FIXED: AtomicBool = AtomicBool::new(false);
     let answer = |_, value| {
-        told(
+        text_response(
             if FIXED.load(Ordering::SeqCst) {
                 StatusCode::OK
             } else {
@@ -274,7 +274,10 @@ fn a_dead_letter_flood_opens_the_breaker_until_an_operator_resumes() {
             value,
         )
     };
-    let (runtime, probes) = (tokio::runtime::Runtime::new().unwrap(), Probes::somewhere());
+    let (runtime, probes) = (
+        tokio::runtime::Runtime::new().unwrap(),
+        Probes::on_free_port(),
+    );
     let handler = runtime
         .block_on(HttpHandler::start("/work", answer))
         .unwrap();
@@ -288,9 +291,9 @@ fn a_dead_letter_flood_opens_the_breaker_until_an_operator_resumes() {
             .listen(probes.address())
             .key("limits", limits),
     );
-    let (process, words) = Binary::heard(&fixture.text, 0);
+    let (process, words) = Binary::run_captured(&fixture.text, 0);
     // The worker's share of the flood limit depends on its running tasks.
-    it.says(&["status"], 0, "  OK: nothing is due\n");
+    fixture.says(&["status"], 0, "  OK: nothing is due\n");
     fixture.send(0..200);
 
     let report = fixture.run_until(
@@ -303,7 +306,7 @@ fn a_dead_letter_flood_opens_the_breaker_until_an_operator_resumes() {
         fixture.pipeline.name
     )));
     eventually("the log reports the flood", || {
-        words.said().contains("dead-letter-flood")
+        words.contents().contains("dead-letter-flood")
     });
     let is_open = |line: &str| line.contains("state=\"dead-letter-flood\"") && line.ends_with(" 1");
     eventually("the metrics report the flood", || {

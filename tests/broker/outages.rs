@@ -11,18 +11,18 @@ use std::time::Instant;
 use crate::binary::Binary;
 use crate::probe::Probes;
 use crate::process::eventually;
-use crate::scene::{Plan, Scene};
+use crate::scene::{Plan, TestPipeline};
 use crate::size;
 use crate::small_disk::SmallDisk;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 /// A passthrough pipeline on a gracefully stopped broker, and the probe address for its process.
-fn stopped_broker() -> (Kafka, Draft, Probes) {
+fn stopped_broker() -> (Kafka, TopologyBuilder, Probes) {
     let kafka = Kafka::start();
-    let probes = Probes::somewhere();
-    let draft = Draft::new(&kafka, 1).listen(probes.address());
-    draft.made(&kafka);
+    let probes = Probes::on_free_port();
+    let draft = TopologyBuilder::new(&kafka, 1).listen(probes.address());
+    draft.create(&kafka);
     kafka.stop();
     (kafka, draft, probes)
 }
@@ -35,19 +35,23 @@ fn lines<'a>(log: &'a str, what: &str) -> Vec<&'a str> {
 fn without_brokers_at_startup_a_process_logs_once_and_waits_for_them() {
     let (kafka, draft, probes) = stopped_broker();
     let topology = draft.text(&kafka);
-    let (process, log) = Binary::heard(&topology, 0);
+    let (process, log) = Binary::run_captured(&topology, 0);
     eventually("the log reports the outage", || {
-        log.said().contains("no broker answers")
+        log.contents().contains("no broker answers")
     });
-    assert!(probes.says("/live", 200, ""), "{:?}", probes.ask("/live"));
     assert!(
-        probes.says("/ready", 503, "reaches no broker"),
+        probes.responds_with("/live", 200, ""),
+        "{:?}",
+        probes.ask("/live")
+    );
+    assert!(
+        probes.responds_with("/ready", 503, "reaches no broker"),
         "{:?}",
         probes.ask("/ready")
     );
 
     kafka.restart();
-    eventually("the process is ready", || probes.are_good());
+    eventually("the process is ready", || probes.are_healthy());
     kafka.produce(
         &draft.source_topic(),
         None,
@@ -57,7 +61,7 @@ fn without_brokers_at_startup_a_process_logs_once_and_waits_for_them() {
         kafka.read(&draft.output_topic()).len() == 1
     });
     assert_eq!(process.end().code(), Some(0));
-    let logged = log.said();
+    let logged = log.contents();
     assert_eq!(lines(&logged, "no broker answers").len(), 1, "{logged}");
     assert!(
         logged.contains("Connection refused"),
@@ -68,9 +72,9 @@ fn without_brokers_at_startup_a_process_logs_once_and_waits_for_them() {
 #[test]
 fn sigterm_before_any_broker_has_responded_exits_at_once() {
     let (kafka, draft, _) = stopped_broker();
-    let (process, log) = Binary::heard(&draft.text(&kafka), 0);
+    let (process, log) = Binary::run_captured(&draft.text(&kafka), 0);
     eventually("the log reports the outage", || {
-        log.said().contains("no broker answers")
+        log.contents().contains("no broker answers")
     });
     let signalled = Instant::now();
     assert_eq!(process.end().code(), Some(0), "no work had started");
@@ -84,10 +88,10 @@ fn sigterm_before_any_broker_has_responded_exits_at_once() {
 #[test]
 fn an_outage_under_load_is_reported_and_nothing_is_lost_or_duplicated() {
     let kafka = Kafka::leaked(&[]);
-    let probes = Probes::somewhere();
-    let mut scene = Scene::on(kafka, |draft| draft.tiers(&["1s"]).listen(probes.address()));
-    let (mut process, log) = scene.run_heard(0);
-    let outage_lines = || lines(&log.said(), "no broker answers").len();
+    let probes = Probes::on_free_port();
+    let mut scene = TestPipeline::on(kafka, |draft| draft.tiers(&["1s"]).listen(probes.address()));
+    let (mut process, log) = scene.run_captured(0);
+    let outage_lines = || lines(&log.contents(), "no broker answers").len();
     for outage in 1..=size::repetitions() {
         scene.send(size::records(2_000), Plan::mixed);
         scene.next_commit();
@@ -96,25 +100,29 @@ fn an_outage_under_load_is_reported_and_nothing_is_lost_or_duplicated() {
         kafka.kill();
         let (outage_start, logged_before) = (Instant::now(), outage_lines());
         eventually("/ready reports the outage", || {
-            probes.says("/ready", 503, "reaches no broker")
+            probes.responds_with("/ready", 503, "reaches no broker")
         });
         // The length of the outage is part of the scenario.
         thread::sleep(size::outage().saturating_sub(outage_start.elapsed()));
-        assert!(probes.says("/live", 200, ""), "{:?}", probes.ask("/live"));
         assert!(
-            probes.says("/ready", 503, "reaches no broker"),
+            probes.responds_with("/live", 200, ""),
+            "{:?}",
+            probes.ask("/live")
+        );
+        assert!(
+            probes.responds_with("/ready", 503, "reaches no broker"),
             "{:?}",
             probes.ask("/ready")
         );
-        assert!(process.runs(), "{}", log.said());
+        assert!(process.is_running(), "{}", log.contents());
         eventually("the log reports the outage", || outage_lines() >= outage);
         // Checked before the restart: a client may report the outage again while it reconnects.
-        assert!(outage_lines() <= logged_before + 1, "{}", log.said());
+        assert!(outage_lines() <= logged_before + 1, "{}", log.contents());
         kafka.restart();
-        eventually("the process is ready", || probes.are_good());
+        eventually("the process is ready", || probes.are_healthy());
         scene.drain();
     }
-    assert_eq!(process.end().code(), Some(0), "{}", log.said());
+    assert_eq!(process.end().code(), Some(0), "{}", log.contents());
     let report = scene.audit();
     assert!(report.is_clean(), "{report}");
     kafka.kill();
@@ -123,8 +131,8 @@ fn an_outage_under_load_is_reported_and_nothing_is_lost_or_duplicated() {
 #[test]
 fn sigterm_during_an_outage_exits_in_time_and_reports_uncommitted_work() {
     let kafka = Kafka::leaked(&[]);
-    let mut scene = Scene::on(kafka, |draft| draft.tiers(&["1s"]).drain("2s"));
-    let (process, log) = scene.run_heard(0);
+    let mut scene = TestPipeline::on(kafka, |draft| draft.tiers(&["1s"]).drain("2s"));
+    let (process, log) = scene.run_captured(0);
     scene.send(400, Plan::mixed);
     scene.next_commit();
     scene.handler.hold();
@@ -135,13 +143,17 @@ fn sigterm_during_an_outage_exits_in_time_and_reports_uncommitted_work() {
     eventually("the calls are answered", || scene.handler.unanswered() == 0);
 
     let signalled = Instant::now();
-    assert_eq!(process.end().code(), Some(1), "{}", log.said());
+    assert_eq!(process.end().code(), Some(1), "{}", log.contents());
     let took = signalled.elapsed();
     println!("exited {took:?} after SIGTERM");
     // The drain timeout is 2 s and the transaction timeout 4 s. Broker requests that are in flight
     // end after that.
     assert!(took.as_secs() < 60, "{took:?}");
-    assert!(log.said().contains("nothing is lost"), "{}", log.said());
+    assert!(
+        log.contents().contains("nothing is lost"),
+        "{}",
+        log.contents()
+    );
 
     kafka.restart();
     let next = scene.run(0);
@@ -157,14 +169,14 @@ fn a_full_broker_disk_stalls_the_process_and_nothing_is_lost_or_duplicated() {
     let disk = SmallDisk::of_megabytes(256);
     let data = format!("log.dirs={}", disk.path().join("data").display());
     let kafka: &'static Kafka = Box::leak(Box::new(Kafka::start_within(disk.prefix(), &[&data])));
-    let probes = Probes::somewhere();
-    let mut scene = Scene::on(kafka, |draft| {
+    let probes = Probes::on_free_port();
+    let mut scene = TestPipeline::on(kafka, |draft| {
         draft
             .tiers(&["1s"])
             .listen(probes.address())
             .property("compression.type", "'none'")
     });
-    let (mut process, log) = scene.run_heard(0);
+    let (mut process, log) = scene.run_captured(0);
     scene.send(400, Plan::mixed);
     scene.drain();
     scene.handler.hold();
@@ -173,16 +185,20 @@ fn a_full_broker_disk_stalls_the_process_and_nothing_is_lost_or_duplicated() {
     disk.fill_up_to(512);
     scene.handler.release();
     eventually("/ready reports the outage", || {
-        probes.says("/ready", 503, "reaches no broker")
+        probes.responds_with("/ready", 503, "reaches no broker")
     });
-    assert!(process.runs(), "{}", log.said());
-    assert!(probes.says("/live", 200, ""), "{:?}", probes.ask("/live"));
+    assert!(process.is_running(), "{}", log.contents());
+    assert!(
+        probes.responds_with("/live", 200, ""),
+        "{:?}",
+        probes.ask("/live")
+    );
 
     disk.make_room();
     kafka.restart();
-    eventually("the process is ready", || probes.are_good());
+    eventually("the process is ready", || probes.are_healthy());
     scene.drain();
-    assert_eq!(process.end().code(), Some(0), "{}", log.said());
+    assert_eq!(process.end().code(), Some(0), "{}", log.contents());
     let report = scene.audit();
     assert!(report.is_clean(), "{report}");
     kafka.kill();

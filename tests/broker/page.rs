@@ -12,7 +12,7 @@ use crate::probe::Probes;
 use crate::process::eventually;
 use crate::source_grows::grow;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 /// Chromium, driven by `tests/page/live.js`. The script has a timeout for every wait and exits when
 /// its stdin closes.
@@ -31,7 +31,7 @@ impl Browser {
     }
 
     fn open(&mut self, probes: &Probes) {
-        eventually("the page is served", || probes.says("/", 200, ""));
+        eventually("the page is served", || probes.responds_with("/", 200, ""));
         self.order("open", &format!("http://{}/", probes.address()));
     }
 
@@ -69,18 +69,18 @@ impl Browser {
 #[test]
 fn the_web_ui_follows_a_real_pipeline_whose_reports_match_the_fixtures() {
     let (kafka, mut browser) = (Kafka::shared(), Browser::start());
-    let draft = Draft::new(kafka, 1)
+    let draft = TopologyBuilder::new(kafka, 1)
         .tiers(&["20m"])
         .fail("fails", Some(1), "transient");
     let draft = draft
         .order("while-retrying = 'park'")
         .key("limits", "{ rate = '50/s' }");
-    draft.made(kafka);
+    draft.create(kafka);
     let (text, source) = (draft.text(kafka), draft.source_topic());
     let send =
         |key: &[u8], count| kafka.produce(&source, Some(0), &vec![(Some(key), Some(key)); count]);
 
-    let probes = Probes::somewhere();
+    let probes = Probes::on_free_port();
     let worker = Binary::run(&draft.listen(probes.address()).text(kafka), 0);
     browser.open(&probes);
     browser.wait_for_text("● Live .* OK .* Due 0 .* Waiting 0 .* breaker off .* limit 50/s");
@@ -95,7 +95,7 @@ fn the_web_ui_follows_a_real_pipeline_whose_reports_match_the_fixtures() {
     browser.wait_for_text("Connection lost");
 
     send(b"unread", 7);
-    let probes = Probes::somewhere();
+    let probes = Probes::on_free_port();
     let _page = Binary::page(&text, probes.address());
     browser.open(&probes);
     browser.wait_for_text("STOPPED .* Due 7 .* Stuck Everything");

@@ -7,7 +7,7 @@ use redrive_handler::{Handler, Handlers};
 use crate::process::{Process, eventually};
 use crate::program;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 struct PanicsAtOnce;
 
@@ -48,8 +48,8 @@ fn a_handler_that_panics_on_another_thread_ends_the_process() {
 fn ends_the_process(handler: impl Handler, message: &str) {
     program::work_if_child(handler);
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 1).handler(program::HANDLER);
-    let topology = draft.made(kafka);
+    let draft = TopologyBuilder::new(kafka, 1).handler(program::HANDLER);
+    let topology = draft.create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let output = pipeline.output.as_ref().unwrap().as_str();
     kafka.produce(
@@ -59,7 +59,7 @@ fn ends_the_process(handler: impl Handler, message: &str) {
     );
 
     let (mut child, stderr) = program::start(&draft.text(kafka));
-    let (status, log) = (child.wait(), stderr.said());
+    let (status, log) = (child.wait(), stderr.contents());
     assert!(!status.success(), "{log}");
     assert!(
         log.contains(message) && log.contains("a panic ends the process"),

@@ -14,7 +14,7 @@ use crate::positions::delete_before;
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 const PARK: &str = "while-retrying = \"park\"\n";
 /// Longer than any test. The key waits until its retry copy is deleted or a process runs with its
@@ -25,7 +25,7 @@ const AHEAD: i64 = 31 * 60_000;
 /// One partition whose first record fails once.
 struct Parking {
     kafka: &'static Kafka,
-    draft: Draft,
+    draft: TopologyBuilder,
     topology: Topology,
     _handler: (HttpHandler, Runtime),
 }
@@ -36,13 +36,13 @@ impl Parking {
         let handler = runtime
             .block_on(HttpHandler::start("/work", answer))
             .unwrap();
-        let draft = Draft::new(kafka, 1)
+        let draft = TopologyBuilder::new(kafka, 1)
             .http(&handler.url)
             .tiers(&[tier])
             .order(&format!("{PARK}{more}"));
         let parking = Self {
             kafka,
-            topology: draft.made(kafka),
+            topology: draft.create(kafka),
             draft,
             _handler: (handler, runtime),
         };
@@ -105,7 +105,7 @@ fn large(count: usize) -> Vec<String> {
 fn records_evicted_from_memory_are_read_again_intact_and_in_order() {
     let (parking, values) = (Parking::new("10s", "held-bytes = \"1MiB\"\n"), large(200));
     parking.send("k", &values);
-    let (_process, log) = Binary::heard(&parking.text(), 0);
+    let (_process, log) = Binary::run_captured(&parking.text(), 0);
     assert!(parking.outputs(201)[1..] == values);
     let state = parking.kafka.read(parking.pipeline().state.name.as_str());
     let held: usize = state
@@ -115,9 +115,9 @@ fn records_evicted_from_memory_are_read_again_intact_and_in_order() {
         .sum();
     assert!(held > 2 << 20, "only {held} bytes were parked");
     assert!(
-        !log.said().contains("not in the state topic"),
+        !log.contents().contains("not in the state topic"),
         "{}",
-        log.said()
+        log.contents()
     );
 }
 
@@ -142,7 +142,7 @@ fn parked_records_stay_within_the_memory_limit_also_after_a_restore() {
 fn a_task_reports_that_it_has_reached_the_held_record_limit() {
     let (parking, probes) = (
         Parking::new(TIER, "held-per-key = 2\n"),
-        Probes::somewhere(),
+        Probes::on_free_port(),
     );
     parking.send("k", &["a", "b"]);
     let _process = Binary::run(
@@ -154,7 +154,7 @@ fn a_task_reports_that_it_has_reached_the_held_record_limit() {
         0,
     );
     eventually("/ready reports the limit", || {
-        probes.says("/ready", 200, "held-record limit reached")
+        probes.responds_with("/ready", 200, "held-record limit reached")
     });
     let counts = |line: &str| {
         line.starts_with("redrive_blocked_seconds")
@@ -178,11 +178,11 @@ fn a_key_resumes_when_its_retry_copy_was_deleted() {
         0,
         parking.kafka.read(tier)[0].offset + 1,
     );
-    let (_process, log) = Binary::heard(&parking.text(), 0);
+    let (_process, log) = Binary::run_captured(&parking.text(), 0);
     assert_eq!(parking.outputs(2), ["a", "b"]);
     let origin = format!("{}/0/0", parking.pipeline().source);
     assert!(
-        log.said()
+        log.contents()
             .lines()
             .any(|line| line.contains("missing from the retry topics") && line.contains(&origin))
     );
@@ -193,14 +193,14 @@ fn removing_order_blocks_a_task_with_held_records_and_restoring_it_loses_nothing
     let parking = Parking::stopped();
     parking.send("k", &["c"]);
     let without = parking.draft.clone().order("").text(parking.kafka);
-    let (process, log) = Binary::heard(&without, 0);
+    let (process, log) = Binary::run_captured(&without, 0);
     eventually("the log reports why the task waits", || {
-        log.said()
+        log.contents()
             .contains("`2` records are held by another `order`")
     });
     assert_eq!(process.end().code(), Some(0));
 
-    let process = Binary::run_ahead(&parking.text(), 0, AHEAD);
+    let process = Binary::run_with_clock_skew(&parking.text(), 0, AHEAD);
     assert_eq!(parking.outputs(4), [FAILS, "a", "b", "c"]);
     assert_eq!(process.end().code(), Some(0));
     let _process = Binary::run(&without, 0);
@@ -210,7 +210,7 @@ fn removing_order_blocks_a_task_with_held_records_and_restoring_it_loses_nothing
 
 #[test]
 fn held_records_deleted_with_the_state_topic_are_counted_as_lost() {
-    let (parking, probes) = (Parking::stopped(), Probes::somewhere());
+    let (parking, probes) = (Parking::stopped(), Probes::on_free_port());
     let state = parking.pipeline().state.name.as_str();
     parking.kafka.delete(state);
     parking.kafka.create(

@@ -11,13 +11,13 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::Value;
 
 use crate::binary::Binary;
-use crate::found::Found;
+use crate::found::FetchedRecord;
 use crate::process::eventually;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 /// Waits until a topic has at least `count` records and returns them.
-fn at_least(count: usize, topic: &str) -> Vec<Found> {
+fn at_least(count: usize, topic: &str) -> Vec<FetchedRecord> {
     let mut found = Vec::new();
     eventually(&format!("`{topic}` has {count} records"), || {
         found = Kafka::shared().read(topic);
@@ -27,7 +27,7 @@ fn at_least(count: usize, topic: &str) -> Vec<Found> {
 }
 
 /// Writes values without keys to the first partition of a draft's source.
-fn send(draft: &Draft, values: &[Vec<u8>]) {
+fn send(draft: &TopologyBuilder, values: &[Vec<u8>]) {
     let records: Vec<_> = values
         .iter()
         .map(|value| (None, Some(value.as_slice())))
@@ -48,8 +48,8 @@ fn outputs_are_partitioned_as_by_the_java_client() {
         .iter()
         .map(|vector| (key(vector), vector["of"]["7"].as_i64()))
         .collect();
-    let (kafka, draft) = (Kafka::shared(), Draft::new(Kafka::shared(), 7));
-    draft.made(kafka);
+    let (kafka, draft) = (Kafka::shared(), TopologyBuilder::new(Kafka::shared(), 7));
+    draft.create(kafka);
     let records: Vec<_> = expected
         .keys()
         .map(|key| (key.as_deref(), Some(b"v".as_slice())))
@@ -57,7 +57,7 @@ fn outputs_are_partitioned_as_by_the_java_client() {
     kafka.produce(&draft.source_topic(), Some(0), &records);
     let _process = Binary::run(&draft.text(kafka), 0);
     // A null key stays null and may go to any partition.
-    let placed = |found: Found| {
+    let placed = |found: FetchedRecord| {
         (
             found.key.clone(),
             found.key.map(|_| i64::from(found.partition)),

@@ -10,7 +10,7 @@ use redrive_topology::model::Pipeline;
 
 use crate::process::{Process, eventually};
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 fn write(kafka: &Kafka, pipeline: &Pipeline, partition: i32, values: std::ops::Range<usize>) {
     let values: Vec<String> = values.map(|number| format!("{number}")).collect();
@@ -53,8 +53,8 @@ pub(crate) fn delete_before(kafka: &Kafka, topic: &str, partition: i32, offset: 
 #[test]
 fn latest_applies_only_to_the_first_start_and_new_partitions_start_at_earliest() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 1).start("\"latest\"");
-    let topology = draft.made(kafka);
+    let draft = TopologyBuilder::new(kafka, 1).start("\"latest\"");
+    let topology = draft.create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     write(kafka, pipeline, 0, 0..100);
 
@@ -87,7 +87,9 @@ fn latest_applies_only_to_the_first_start_and_new_partitions_start_at_earliest()
 #[test]
 fn latest_applies_to_every_partition_of_the_first_start_whichever_worker_commits_it() {
     let kafka = Kafka::shared();
-    let topology = Draft::new(kafka, 2).start("\"latest\"").made(kafka);
+    let topology = TopologyBuilder::new(kafka, 2)
+        .start("\"latest\"")
+        .create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     write(kafka, pipeline, 0, 0..100);
     write(kafka, pipeline, 1, 100..200);
@@ -125,7 +127,7 @@ fn commit(kafka: &Kafka, pipeline: &Pipeline, partition: i32, offset: i64, mark:
 #[test]
 fn a_pipeline_starts_at_the_offsets_of_another_group() {
     let kafka = Kafka::shared();
-    let old = Draft::new(kafka, 1).made(kafka);
+    let old = TopologyBuilder::new(kafka, 1).create(kafka);
     let old_pipeline = old.pipelines.first().unwrap();
     write(kafka, old_pipeline, 0, 0..50);
     let process = Process::start(&old, "old");
@@ -134,10 +136,10 @@ fn a_pipeline_starts_at_the_offsets_of_another_group() {
     });
     process.end().expect("a graceful shutdown");
 
-    let new = Draft::new(kafka, 1)
+    let new = TopologyBuilder::new(kafka, 1)
         .source(old_pipeline.source.as_str())
         .start(&format!("{{ group = \"{}\" }}", old_pipeline.group))
-        .made(kafka);
+        .create(kafka);
     let pipeline = new.pipelines.first().unwrap();
     write(kafka, old_pipeline, 0, 50..60);
     let process = Process::start(&new, "new");
@@ -151,7 +153,7 @@ fn a_pipeline_starts_at_the_offsets_of_another_group() {
 #[test]
 fn a_lane_resumes_after_records_that_were_deleted_while_it_was_stopped() {
     let kafka = Kafka::shared();
-    let topology = Draft::new(kafka, 1).made(kafka);
+    let topology = TopologyBuilder::new(kafka, 1).create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     write(kafka, pipeline, 0, 0..100);
     let process = Process::start(&topology, "a");
@@ -176,10 +178,10 @@ fn a_lane_resumes_after_records_that_were_deleted_while_it_was_stopped() {
 #[test]
 fn a_waiting_lane_resumes_after_records_that_were_deleted_while_it_ran() {
     let kafka = Kafka::shared();
-    let topology = Draft::new(kafka, 1)
+    let topology = TopologyBuilder::new(kafka, 1)
         .tiers(&["5s"])
         .fail("", Some(1), "transient")
-        .made(kafka);
+        .create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     // More than the lane's fetch queue holds, so that the deleted records have not been fetched.
     let filler = "x".repeat(4000);
@@ -232,10 +234,10 @@ fn a_waiting_lane_resumes_after_records_that_were_deleted_while_it_ran() {
 #[test]
 fn a_tier_recreated_while_running_is_read_from_the_beginning() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 1)
+    let draft = TopologyBuilder::new(kafka, 1)
         .tiers(&["1s"])
         .fail("", Some(1), "transient");
-    let topology = draft.made(kafka);
+    let topology = draft.create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let tier = pipeline.tiers.first().unwrap().topic.name.as_str();
     write(kafka, pipeline, 0, 0..50);

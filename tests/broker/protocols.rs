@@ -3,40 +3,40 @@
 
 use crate::probe::Probes;
 use crate::process::eventually;
-use crate::scene::{Plan, Scene};
+use crate::scene::{Plan, TestPipeline};
 use crate::size;
 use crate::stopwatch::Stopwatch;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 use crate::watermarks::Watermarks;
 
-fn with_static_membership(draft: Draft) -> Draft {
+fn with_static_membership(draft: TopologyBuilder) -> TopologyBuilder {
     draft.workers("static-membership", "true")
 }
 
 /// Starts three processes under load, stops one gracefully, kills and restarts another, and audits
 /// the ledger.
-fn join_and_leave(kind: impl FnOnce(Draft) -> Draft) {
-    let mut scene = Scene::with(|draft| kind(draft.tiers(&["500ms"])));
+fn join_and_leave(kind: impl FnOnce(TopologyBuilder) -> TopologyBuilder) {
+    let mut scene = TestPipeline::with(|draft| kind(draft.tiers(&["500ms"])));
     let first = scene.run(0);
     scene.send(size::records(2_000), Plan::mixed);
     scene.next_commit();
     let second = scene.run(1);
-    scene.at_work("two processes have tasks", |scene| {
+    scene.wait_under_load("two processes have tasks", |scene| {
         scene.writers().len() == 2
     });
     let third = scene.run(2);
-    scene.at_work("three processes have tasks", |scene| {
+    scene.wait_under_load("three processes have tasks", |scene| {
         scene.writers().len() == 3
     });
 
     assert_eq!(second.end().code(), Some(0));
-    scene.at_work("two processes have all tasks", |scene| {
+    scene.wait_under_load("two processes have all tasks", |scene| {
         scene.writers().len() == 2
     });
     let before = scene.writers();
     third.kill();
     let third = scene.run(2);
-    scene.at_work("the restarted process has tasks", |scene| {
+    scene.wait_under_load("the restarted process has tasks", |scene| {
         let now = scene.writers();
         now.len() == 2 && now != before
     });
@@ -70,8 +70,8 @@ fn static_consumer_protocol_members_join_and_leave() {
 
 /// Kills the only process under load and restarts it at once. Returns the seconds until the last
 /// stable offset advanced and until the next output.
-fn kill_and_restart(kind: impl FnOnce(Draft) -> Draft) -> (f64, f64) {
-    let mut scene = Scene::with(|draft| kind(draft.tiers(&["500ms"])));
+fn kill_and_restart(kind: impl FnOnce(TopologyBuilder) -> TopologyBuilder) -> (f64, f64) {
+    let mut scene = TestPipeline::with(|draft| kind(draft.tiers(&["500ms"])));
     let process = scene.run(0);
     scene.send(size::records(2_000), Plan::mixed);
     scene.next_commit();
@@ -133,8 +133,8 @@ fn a_killed_static_consumer_protocol_member_gets_its_instance_id_after_the_sessi
 
 #[test]
 fn an_instance_id_in_use_is_logged_once_and_reported_until_it_is_free() {
-    let probes = Probes::somewhere();
-    let mut scene = Scene::with(|draft| {
+    let probes = Probes::on_free_port();
+    let mut scene = TestPipeline::with(|draft| {
         with_static_membership(draft.tiers(&["500ms"]).protocol("consumer"))
             .listen(probes.address())
     });
@@ -143,10 +143,10 @@ fn an_instance_id_in_use_is_logged_once_and_reported_until_it_is_free() {
     scene.drain();
     first.kill();
 
-    let (second, log) = scene.run_heard(0);
+    let (second, log) = scene.run_captured(0);
     let ready_message = "waits for its name in the group";
     eventually("/ready reports the wait", || {
-        probes.says("/ready", 503, ready_message)
+        probes.responds_with("/ready", 503, ready_message)
     });
     scene.send(200, Plan::mixed);
     scene.drain();
@@ -159,7 +159,12 @@ fn an_instance_id_in_use_is_logged_once_and_reported_until_it_is_free() {
     let waited = |line: &str| line.contains("by=\"member-name\"") && !line.ends_with(" 0");
     assert!(metrics.lines().any(waited), "{metrics}");
     let log_message = "group instance id is in use";
-    assert_eq!(log.said().matches(log_message).count(), 1, "{}", log.said());
+    assert_eq!(
+        log.contents().matches(log_message).count(),
+        1,
+        "{}",
+        log.contents()
+    );
     assert_eq!(second.end().code(), Some(0));
     let report = scene.audit();
     assert!(report.is_clean(), "{report}");

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::bank::{Bank, Outage, SOUND};
+use crate::bank::{Outage, PaymentService, SUCCEEDS};
 use crate::binary::Binary;
 use crate::control::redrive;
 use crate::group::marks;
@@ -17,7 +17,7 @@ use crate::payments::Payments;
 use crate::process::eventually;
 use crate::size;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 /// Calls per second.
 const RATE: usize = 200;
@@ -26,8 +26,8 @@ const PARTITIONS: i32 = 3;
 /// The most calls that a worker has in flight.
 const CONCURRENCY: usize = 32;
 
-fn draft(bank: &Bank) -> Draft {
-    Draft::new(Kafka::shared(), PARTITIONS).http(&bank.url())
+fn draft(bank: &PaymentService) -> TopologyBuilder {
+    TopologyBuilder::new(Kafka::shared(), PARTITIONS).http(&bank.url())
 }
 
 /// Waits until `redrive status` reports a worker with each of these rates.
@@ -48,7 +48,7 @@ fn wait_for_rates(payments: &Payments, expected: &[f64]) {
 
 /// Waits until there is a working process for each of `rates`, and measures the calls per second.
 /// Asserts that the calls stay within the limit.
-fn steady(bank: &Bank, payments: &Payments, rates: &[f64]) -> usize {
+fn steady(bank: &PaymentService, payments: &Payments, rates: &[f64]) -> usize {
     let processes = rates.len();
     let (group, source) = (&payments.pipeline.group, payments.pipeline.source.as_str());
     eventually("each process has committed for its tasks", || {
@@ -58,7 +58,7 @@ fn steady(bank: &Bank, payments: &Payments, rates: &[f64]) -> usize {
     });
     wait_for_rates(payments, rates);
 
-    let calls = || bank.look(|books| books.calls.len());
+    let calls = || bank.inspect(|books| books.calls.len());
     let (from, before) = (now(), calls());
     eventually("enough calls to measure", || {
         calls() >= before + RATE * size::either(6, 30)
@@ -77,7 +77,7 @@ fn steady(bank: &Bank, payments: &Payments, rates: &[f64]) -> usize {
 
 #[test]
 fn two_processes_with_uneven_tasks_keep_one_rate_while_one_leaves_and_returns() {
-    let bank = Bank::open();
+    let bank = PaymentService::open();
     let limited = draft(&bank)
         .http_with(
             &bank.url(),
@@ -87,7 +87,7 @@ fn two_processes_with_uneven_tasks_keep_one_rate_while_one_leaves_and_returns() 
         .key("limits.rate", &format!("\"{RATE}/s\""));
     let mut payments = Payments::of(&limited);
     // Enough that no partition runs out of records.
-    payments.send(RATE * 200, |_| SOUND);
+    payments.send(RATE * 200, |_| SUCCEEDS);
     let started = now();
     let (stays, leaves) = (payments.run(0), payments.run(1));
     let both = steady(&bank, &payments, &[67.0, 133.0]);
@@ -107,7 +107,7 @@ fn two_processes_with_uneven_tasks_keep_one_rate_while_one_leaves_and_returns() 
         "at {RATE}/s: {both}/s by two, {alone}/s by one, {again}/s by two again; at most {most} in 10 s"
     );
     // Token buckets start empty, so neither a start nor a rebalance adds to the rate.
-    let (calls, last) = bank.look(|books| (books.calls.len(), books.calls.last().unwrap().at));
+    let (calls, last) = bank.inspect(|books| (books.calls.len(), books.calls.last().unwrap().at));
     let millis = usize::try_from(last - started).unwrap();
     assert!(
         calls <= RATE * millis / 1_000 * 105 / 100,
@@ -123,7 +123,7 @@ fn two_processes_with_uneven_tasks_keep_one_rate_while_one_leaves_and_returns() 
 #[test]
 fn new_records_keep_their_share_beside_overdue_retries() {
     let (mut bank, overdue, measured) = (
-        Bank::open(),
+        PaymentService::open(),
         size::records(2_000),
         RATE * size::either(6, 30),
     );
@@ -131,8 +131,8 @@ fn new_records_keep_their_share_beside_overdue_retries() {
         .tiers(&["2s"])
         .retry("last-tier-repeats", "1000");
     let mut payments = Payments::of(&unlimited);
-    bank.go_away(Outage::Unavailable);
-    payments.send(overdue, |_| SOUND);
+    bank.start_outage(Outage::Unavailable);
+    payments.send(overdue, |_| SUCCEEDS);
     let process = payments.run(0);
     let failed = || {
         payments
@@ -143,7 +143,7 @@ fn new_records_keep_their_share_beside_overdue_retries() {
     };
     eventually("every record has failed", || failed() == overdue);
     assert_eq!(payments.close([process]).waiting, overdue);
-    payments.send(20_000, |_| SOUND);
+    payments.send(20_000, |_| SUCCEEDS);
     let copies = payments.copies(0);
     let last_due = copies
         .iter()
@@ -152,14 +152,14 @@ fn new_records_keep_their_share_beside_overdue_retries() {
         .unwrap();
     eventually("all retries are due", || now() > last_due);
 
-    bank.come_back();
-    let before = bank.look(|books| books.calls.len());
+    bank.end_outage();
+    let before = bank.inspect(|books| books.calls.len());
     let limits =
         format!("{{ rate = \"{RATE}/s\", shares = {{ new = 70, retry = 20, replay = 10 }} }}");
     let process = Binary::run(&unlimited.key("limits", &limits).text(Kafka::shared()), 0);
     let mut are_new: Vec<bool> = Vec::new();
     eventually("enough calls since both lanes are read", || {
-        are_new = bank.look(|books| {
+        are_new = bank.inspect(|books| {
             books.calls[before..]
                 .iter()
                 .map(|call| call.attempt == Some(1))
@@ -183,11 +183,11 @@ fn new_records_keep_their_share_beside_overdue_retries() {
 
 #[test]
 fn the_pipelines_of_a_limit_group_split_the_site_share_of_one_rate() {
-    let bank = Bank::open();
+    let bank = PaymentService::open();
     let limits = format!("{{ rate = \"{RATE}/s\", group = \"bank\", site-share = 0.5 }}");
     let [first, second] = [(); 2].map(|()| {
         let mut payments = Payments::of(&draft(&bank).key("limits", &limits));
-        payments.send(RATE * 2, |_| SOUND);
+        payments.send(RATE * 2, |_| SUCCEEDS);
         payments
     });
     let both = first.text.clone() + &second.text[second.text.find("[pipeline.").unwrap()..];
@@ -201,7 +201,7 @@ fn the_pipelines_of_a_limit_group_split_the_site_share_of_one_rate() {
 
     // This takes 8 s. Without `group` or without `site-share` it would take 4 s.
     let (first_call, last_call) =
-        bank.look(|books| (books.calls[0].at, books.calls.last().unwrap().at));
+        bank.inspect(|books| (books.calls[0].at, books.calls.last().unwrap().at));
     let took = last_call - first_call;
     println!(
         "{} calls of two pipelines at half of {RATE}/s took {took} ms",

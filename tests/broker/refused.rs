@@ -4,10 +4,10 @@ use std::io::Write;
 
 use crate::binary::Binary;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 /// Broker settings that require SASL/PLAIN on the client listener.
-pub(crate) const WANTS_LOGIN: [&str; 4] = [
+pub(crate) const SASL_SETTINGS: [&str; 4] = [
     "listener.security.protocol.map=CLIENT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
     "sasl.mechanism.inter.broker.protocol=PLAIN",
     "listener.name.client.sasl.enabled.mechanisms=PLAIN",
@@ -17,10 +17,10 @@ pub(crate) const WANTS_LOGIN: [&str; 4] = [
 
 #[test]
 fn a_rejected_login_exits_as_bad_configuration_with_a_hint() {
-    let kafka = Kafka::start_with(&WANTS_LOGIN);
+    let kafka = Kafka::start_with(&SASL_SETTINGS);
     let mut password = tempfile::NamedTempFile::new().unwrap();
     password.write_all(b"hunter2").unwrap();
-    let draft = Draft::new(&kafka, 1)
+    let draft = TopologyBuilder::new(&kafka, 1)
         .property("security.protocol", "\"SASL_PLAINTEXT\"")
         .property("sasl.mechanism", "\"PLAIN\"")
         .property("sasl.username", "\"admin\"")

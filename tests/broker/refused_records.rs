@@ -10,8 +10,8 @@ use redrive_topology::model::Pipeline;
 
 use crate::group::settled_members;
 use crate::process::{Process, eventually};
-use crate::support::{Found, Kafka};
-use crate::topology::Draft;
+use crate::support::{FetchedRecord, Kafka};
+use crate::topology::TopologyBuilder;
 
 /// A `max.message.bytes` that admits all small records of a test in one batch, but not the large
 /// record.
@@ -33,15 +33,15 @@ struct Rejection {
 
 /// The outputs and dead letters of a run.
 struct Results {
-    output: Vec<Found>,
-    dead: Vec<Found>,
+    output: Vec<FetchedRecord>,
+    dead: Vec<FetchedRecord>,
     source: String,
 }
 
 /// Runs a single-partition pipeline in which a topic rejects one record among many.
-fn run(draft: impl FnOnce(Draft) -> Draft, case: &Rejection) -> Results {
+fn run(draft: impl FnOnce(TopologyBuilder) -> TopologyBuilder, case: &Rejection) -> Results {
     let kafka = Kafka::shared();
-    let topology = draft(Draft::new(kafka, 1)).made(kafka);
+    let topology = draft(TopologyBuilder::new(kafka, 1)).create(kafka);
     let pipeline = topology.pipelines.first().unwrap().clone();
     let process = Process::start(&topology, "a");
     // Alter the topic after the start, so that the producer's batches exceed the new limit.
@@ -103,7 +103,7 @@ impl Results {
     }
 
     /// The only dead letter.
-    fn dead(&self) -> &Found {
+    fn dead(&self) -> &FetchedRecord {
         let [dead] = self.dead.as_slice() else {
             panic!("{} dead letters", self.dead.len())
         };
@@ -115,7 +115,7 @@ impl Results {
     }
 }
 
-fn header<'found>(found: &'found Found, name: &str) -> Option<&'found str> {
+fn header<'found>(found: &'found FetchedRecord, name: &str) -> Option<&'found str> {
     let (_, value) = found.headers.iter().find(|(found, _)| found == name)?;
     std::str::from_utf8(value.as_deref()?).ok()
 }

@@ -6,7 +6,7 @@ use crate::binary::Binary;
 use crate::expired::outputs;
 use crate::process::{Process, eventually};
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 fn write(kafka: &Kafka, pipeline: &Pipeline, values: std::ops::Range<usize>) {
     let values: Vec<String> = values.map(|number| format!("{number}")).collect();
@@ -27,7 +27,9 @@ fn recreate_source(kafka: &Kafka, pipeline: &Pipeline) {
 #[test]
 fn a_source_recreated_while_stopped_is_read_from_the_beginning() {
     let kafka = Kafka::shared();
-    let topology = Draft::new(kafka, 1).start("\"latest\"").made(kafka);
+    let topology = TopologyBuilder::new(kafka, 1)
+        .start("\"latest\"")
+        .create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let process = Process::start(&topology, "a");
     let mut next = 0;
@@ -58,7 +60,7 @@ fn a_source_recreated_while_stopped_is_read_from_the_beginning() {
 #[test]
 fn a_source_recreated_while_running_is_read_from_the_beginning() {
     let kafka = Kafka::shared();
-    let topology = Draft::new(kafka, 1).made(kafka);
+    let topology = TopologyBuilder::new(kafka, 1).create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     write(kafka, pipeline, 0..20);
     let process = Process::start(&topology, "a");
@@ -84,12 +86,13 @@ fn a_source_recreated_while_running_is_read_from_the_beginning() {
 #[test]
 fn a_deleted_source_is_reported_and_read_again_once_recreated() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 1).property("topic.metadata.refresh.interval.ms", "\"1000\"");
-    let topology = draft.made(kafka);
+    let draft =
+        TopologyBuilder::new(kafka, 1).property("topic.metadata.refresh.interval.ms", "\"1000\"");
+    let topology = draft.create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     write(kafka, pipeline, 0..20);
-    let (process, log) = Binary::heard(&draft.text(kafka), 0);
-    let logged = |what: &str| log.said().contains(what);
+    let (process, log) = Binary::run_captured(&draft.text(kafka), 0);
+    let logged = |what: &str| log.contents().contains(what);
     eventually("the first records are handled", || {
         outputs(kafka, pipeline).len() == 20
     });

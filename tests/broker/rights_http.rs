@@ -15,8 +15,8 @@ use crate::dead_letters::warnings::open_transaction;
 use crate::page::Browser;
 use crate::probe::Probes;
 use crate::process::eventually;
-use crate::support::{Kafka, PATIENCE};
-use crate::topology::Draft;
+use crate::support::{BROKER_TIMEOUT, Kafka};
+use crate::topology::TopologyBuilder;
 
 const CARD: &str = "4111-1111";
 const SECRET: &str = "s3cret-header";
@@ -46,7 +46,7 @@ impl Shop {
     fn with(letters: usize) -> (Self, Binary) {
         let (kafka, admin, mut tokens) = (
             Kafka::shared(),
-            Probes::somewhere(),
+            Probes::on_free_port(),
             NamedTempFile::new().unwrap(),
         );
         for (name, role) in [("vic", "viewer"), ("olga", "operator"), ("ada", "admin")] {
@@ -57,7 +57,7 @@ impl Shop {
             )
             .unwrap();
         }
-        let fixed = Draft::new(kafka, 1).tiers(&["20m"]).key(
+        let fixed = TopologyBuilder::new(kafka, 1).tiers(&["20m"]).key(
             "dead-letter",
             "{ mask = ['/card', 'token'], allow-edit = true }",
         );
@@ -70,7 +70,7 @@ impl Shop {
         let texts = [&broken, &fixed].map(|draft| with_http(&draft.text(kafka), &keys));
         let shop = Self {
             kafka,
-            topology: broken.made(kafka),
+            topology: broken.create(kafka),
             texts,
             without_admin: broken.text(kafka),
             admin,
@@ -98,7 +98,7 @@ impl Shop {
     fn run(&self, text: &str) -> Binary {
         let worker = Binary::run(text, 0);
         eventually("operations are served", || {
-            self.admin.says("/", 200, "Sign in")
+            self.admin.responds_with("/", 200, "Sign in")
         });
         worker
     }
@@ -159,7 +159,7 @@ impl Shop {
 fn exchange(at: &Probes, what: &str, headers: &str, body: &str) -> (u16, Value) {
     let (mut connection, mut response) = (TcpStream::connect(at.address()).unwrap(), String::new());
     connection
-        .set_read_timeout(Some(crate::size::patience()))
+        .set_read_timeout(Some(crate::size::wait_timeout()))
         .unwrap();
     let request = format!(
         "{what} HTTP/1.1\r\n{headers}Connection: close\r\nContent-Length: {}\r\n\r\n{body}",
@@ -179,8 +179,8 @@ fn exchange(at: &Probes, what: &str, headers: &str, body: &str) -> (u16, Value) 
 fn without_tokens_only_loopback_is_served_and_an_invalid_tokens_file_fails_startup() {
     let kafka = Kafka::shared();
     let (text, admin) = (
-        Draft::new(kafka, 1).tiers(&["20m"]).text(kafka),
-        Probes::somewhere(),
+        TopologyBuilder::new(kafka, 1).tiers(&["20m"]).text(kafka),
+        Probes::on_free_port(),
     );
     let mut tokens = NamedTempFile::new().unwrap();
     writeln!(tokens, "[ada]\nrole = 'boss'").unwrap();
@@ -220,13 +220,13 @@ fn without_tokens_only_loopback_is_served_and_an_invalid_tokens_file_fails_start
         "{code:?}: {stderr}"
     );
 
-    let probes = Probes::somewhere();
+    let probes = Probes::on_free_port();
     let _page = Binary::page(
         &with_http(&text, &format!("admin-listen = '{}'", admin.address())),
         probes.address(),
     );
     eventually("operations are served", || {
-        admin.says("/session", 200, r#""role":"operator""#)
+        admin.responds_with("/session", 200, r#""role":"operator""#)
     });
     for path in ["/session", "/lag", "/events", "/dlq/p/jobs"] {
         let (status, response) = exchange(
@@ -245,7 +245,7 @@ fn without_tokens_only_loopback_is_served_and_an_invalid_tokens_file_fails_start
         );
     }
     assert!(
-        probes.says("/session", 404, "") && admin.says("/metrics", 404, ""),
+        probes.responds_with("/session", 404, "") && admin.responds_with("/metrics", 404, ""),
         "the listeners serve different routes"
     );
 }
@@ -254,19 +254,19 @@ fn without_tokens_only_loopback_is_served_and_an_invalid_tokens_file_fails_start
 fn a_process_logs_that_the_default_admin_address_is_in_use_and_continues() {
     // If the bind fails, another process holds the port, which serves equally well.
     let _taken = TcpListener::bind("127.0.0.1:9401");
-    let (kafka, probes) = (Kafka::shared(), Probes::somewhere());
-    let text = Draft::new(kafka, 1)
+    let (kafka, probes) = (Kafka::shared(), Probes::on_free_port());
+    let text = TopologyBuilder::new(kafka, 1)
         .tiers(&["20m"])
         .listen(probes.address())
         .text_for("127.0.0.1:1");
-    let (mut worker, log) = Binary::heard_with(&text, 0, "info", &[]);
+    let (mut worker, log) = Binary::run_captured_with(&text, 0, "info", &[]);
     eventually("the log names the address", || {
-        log.said().contains("127.0.0.1:9401")
+        log.contents().contains("127.0.0.1:9401")
     });
     assert!(
-        worker.runs() && probes.says("/live", 200, ""),
+        worker.is_running() && probes.responds_with("/live", 200, ""),
         "{}",
-        log.said()
+        log.contents()
     );
 }
 
@@ -453,7 +453,7 @@ fn roles_limit_access_and_each_action_or_refusal_has_one_audit_record() {
         shop.post("vic", "show", &json!({ "case": case })).1["state"],
         "open"
     );
-    assert!(shop.admin.says("/lag", 401, "no token"));
+    assert!(shop.admin.responds_with("/lag", 401, "no token"));
     eventually("the audit is complete", || {
         shop.audit().len() >= expected.len()
     });
@@ -489,7 +489,9 @@ fn a_replay_started_in_the_web_ui_survives_its_process_and_recovers_the_cases() 
 
     // No worker handles the replay, so only the canary is sent before this process exits.
     let page = Binary::page(&shop.texts[1], "127.0.0.1:0");
-    eventually("operations are served", || shop.admin.says("/", 200, ""));
+    eventually("operations are served", || {
+        shop.admin.responds_with("/", 200, "")
+    });
     drive(&[
         ("click", "permanent"),
         ("see", "All 4 in this group"),
@@ -532,12 +534,14 @@ fn a_replay_started_in_the_web_ui_survives_its_process_and_recovers_the_cases() 
 fn the_web_ui_pages_through_a_list_and_exports_claims_and_closes_a_selection() {
     let mut browser = Browser::start();
     let (shop, _worker) = Shop::with(52);
-    let probes = Probes::somewhere();
+    let probes = Probes::on_free_port();
     let _page = Binary::page(
         &with_http(&shop.without_admin, "admin-listen = '127.0.0.1:0'"),
         probes.address(),
     );
-    eventually("the lag page is served", || probes.says("/", 200, ""));
+    eventually("the lag page is served", || {
+        probes.responds_with("/", 200, "")
+    });
     let steps = [
         ("open", &*format!("http://{}/", probes.address())),
         ("click", "Open the dead letter page"),
@@ -590,7 +594,7 @@ fn the_web_ui_pages_through_a_list_and_exports_claims_and_closes_a_selection() {
         json!([warning["kind"], warning["topic"], warning["partition"]]),
         json!(["open-transaction", topic, 0])
     );
-    writer.abort_transaction(PATIENCE).unwrap();
+    writer.abort_transaction(BROKER_TIMEOUT).unwrap();
     eventually("the warning ends", || {
         shop.post("vic", "groups", &json!({})).1["warnings"].is_null()
     });

@@ -6,7 +6,7 @@ use tokio::task::spawn_blocking;
 
 use crate::process::eventually;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 struct Receipt;
 
@@ -19,8 +19,8 @@ impl Handler for Receipt {
 #[test]
 fn run_async_handles_a_record_and_drains_on_a_current_thread_runtime() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 1).handler("receipt");
-    let (topology, output) = (draft.made(kafka), draft.output_topic());
+    let draft = TopologyBuilder::new(kafka, 1).handler("receipt");
+    let (topology, output) = (draft.create(kafka), draft.output_topic());
     kafka.produce(
         &draft.source_topic(),
         Some(0),

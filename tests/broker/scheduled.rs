@@ -1,20 +1,20 @@
 //! A record is handled at its due time, on the retry schedule of its failure rule, or never if it
 //! has expired.
 
-use crate::bank::{Bank, CONFLICTS, SOUND};
+use crate::bank::{CONFLICTS, PaymentService, SUCCEEDS};
 use crate::handler::now;
 use crate::payments::Payments;
 use crate::process::eventually;
 use crate::produce::{RawRecord, produce_raw};
-use crate::support::{Found, Kafka};
-use crate::topology::Draft;
+use crate::support::{FetchedRecord, Kafka};
+use crate::topology::TopologyBuilder;
 
 const HOUR: i64 = 3_600_000;
 
 #[test]
 fn a_record_waits_for_its_due_time_or_in_the_tier_of_its_rule_and_an_old_one_expires() {
-    let (kafka, bank) = (Kafka::shared(), Bank::open());
-    let draft = Draft::new(kafka, 1)
+    let (kafka, bank) = (Kafka::shared(), PaymentService::open());
+    let draft = TopologyBuilder::new(kafka, 1)
         .http(&bank.url())
         .tiers(&["300ms", "2s"])
         .key("due", "{ header = \"deliver-at\" }")
@@ -35,21 +35,21 @@ fn a_record_waits_for_its_due_time_or_in_the_tier_of_its_rule_and_an_old_one_exp
     };
     let process = payments.run(0);
     let (old, locked) = (
-        send(SOUND, now() - 2 * HOUR, vec![]),
+        send(SUCCEEDS, now() - 2 * HOUR, vec![]),
         send(CONFLICTS, now(), vec![]),
     );
     eventually("the worker has handled a record", || payments.fates() > 0);
     // Later than the delay of the longest tier.
     let due = now() + 5_000;
     let later = send(
-        SOUND,
+        SUCCEEDS,
         now(),
         vec![("deliver-at".into(), Some(due.to_string().into()))],
     );
     eventually("every record has its fate", || payments.fates() == 3);
     assert_eq!(process.end().code(), Some(0));
 
-    let all = bank.look(|books| books.calls.clone());
+    let all = bank.inspect(|books| books.calls.clone());
     let calls = |id: &str| {
         all.iter()
             .filter(|call| call.operation == id)
@@ -70,7 +70,7 @@ fn a_record_waits_for_its_due_time_or_in_the_tier_of_its_rule_and_an_old_one_exp
         "due at {due}: {on_time:?}"
     );
     assert!(again.at - failed.at >= 2_000);
-    let reasons = |found: Vec<Found>, id: &str| -> Vec<String> {
+    let reasons = |found: Vec<FetchedRecord>, id: &str| -> Vec<String> {
         let own = found
             .iter()
             .filter(|found| found.text("redrive-event-id") == id);

@@ -10,11 +10,11 @@ use crate::control::redrive;
 use crate::dead_letters::incident::{ends, lines};
 use crate::process::eventually;
 use crate::refused_records::alter;
-use crate::rights::{Right, give_back, take};
+use crate::rights::{AclOperation, deny, remove_acls};
 use crate::size;
-use crate::support::{Kafka, PATIENCE};
-use crate::topology::Draft;
-use crate::unauthorised::strict;
+use crate::support::{BROKER_TIMEOUT, Kafka};
+use crate::topology::TopologyBuilder;
+use crate::unauthorised::acl_broker;
 
 /// JSON of at least `bytes` bytes that every codec compresses to less than a tenth.
 fn compressible(name: &str, bytes: usize) -> Vec<u8> {
@@ -37,12 +37,12 @@ fn records_of_ten_times_the_limit_pass_through_tiers_hold_dead_letter_and_replay
     let (kafka, limit) = (Kafka::shared(), size::either(100_000, 1_048_588));
     let source = kafka.name("compressed");
     kafka.create(&source, 1, &[("max.message.bytes", &limit.to_string())]);
-    let working = Draft::new(kafka, 1)
+    let working = TopologyBuilder::new(kafka, 1)
         .source(&source)
         .tiers(&["1s"])
         .order("while-retrying = \"park\"\n");
     let failing = working.clone().fail("", None, "transient");
-    let pipeline = failing.made(kafka).pipelines.remove(0);
+    let pipeline = failing.create(kafka).pipelines.remove(0);
     let output = pipeline.output.as_ref().unwrap().as_str();
     alter(kafka, output, "max.message.bytes", &limit.to_string());
     let values = ["gzip", "snappy", "lz4", "zstd"].map(|codec| {
@@ -56,7 +56,7 @@ fn records_of_ten_times_the_limit_pass_through_tiers_hold_dead_letter_and_replay
             .send(BaseRecord::to(&source).key("key").payload(&value))
             .map_err(|(error, _)| error)
             .unwrap();
-        producer.flush(PATIENCE).unwrap();
+        producer.flush(BROKER_TIMEOUT).unwrap();
         Some(value)
     });
     let holds_all = |topic: &str| {
@@ -104,8 +104,8 @@ fn records_of_ten_times_the_limit_pass_through_tiers_hold_dead_letter_and_replay
 #[test]
 fn after_the_source_limit_is_raised_run_warns_and_apply_raises_the_internal_topics() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 1).tiers(&["1m"]);
-    let (pipeline, text) = (draft.made(kafka).pipelines.remove(0), draft.text(kafka));
+    let draft = TopologyBuilder::new(kafka, 1).tiers(&["1m"]);
+    let (pipeline, text) = (draft.create(kafka).pipelines.remove(0), draft.text(kafka));
     alter(
         kafka,
         pipeline.source.as_str(),
@@ -113,7 +113,7 @@ fn after_the_source_limit_is_raised_run_warns_and_apply_raises_the_internal_topi
         "5000000",
     );
 
-    let (process, log) = Binary::heard(&text, 0);
+    let (process, log) = Binary::run_captured(&text, 0);
     kafka.produce(
         pipeline.source.as_str(),
         None,
@@ -123,10 +123,10 @@ fn after_the_source_limit_is_raised_run_warns_and_apply_raises_the_internal_topi
         kafka.read(&draft.output_topic()).len() == 1
     });
     assert!(
-        log.said()
+        log.contents()
             .contains("`redrive topics apply` raises it to 5065536"),
         "{}",
-        log.said()
+        log.contents()
     );
     assert_eq!(process.end().code(), Some(0));
 
@@ -142,9 +142,9 @@ fn after_the_source_limit_is_raised_run_warns_and_apply_raises_the_internal_topi
 
 #[test]
 fn a_missing_acl_for_topic_settings_is_named() {
-    let kafka = strict();
-    let draft = Draft::new(kafka, 1).tiers(&["1m"]);
-    let (pipeline, text) = (draft.made(kafka).pipelines.remove(0), draft.text(kafka));
+    let kafka = acl_broker();
+    let draft = TopologyBuilder::new(kafka, 1).tiers(&["1m"]);
+    let (pipeline, text) = (draft.create(kafka).pipelines.remove(0), draft.text(kafka));
     let (source, dead_letters) = (pipeline.source.as_str(), pipeline.dead_letter.name.as_str());
     let plan_says = |text: &str, code, words: &str| {
         eventually(words, || {
@@ -153,7 +153,7 @@ fn a_missing_acl_for_topic_settings_is_named() {
         });
     };
 
-    take(kafka, Right::DescribeTopicConfigs, source);
+    deny(kafka, AclOperation::DescribeTopicConfigs, source);
     plan_says(&text, 0, "without the ACL DESCRIBE_CONFIGS");
     let with_new_tier = draft.clone().tiers(&["1m", "2m"]).text(kafka);
     plan_says(
@@ -161,18 +161,18 @@ fn a_missing_acl_for_topic_settings_is_named() {
         2,
         &format!("grant DESCRIBE_CONFIGS on `{source}`"),
     );
-    give_back(kafka, Right::DescribeTopicConfigs, source);
+    remove_acls(kafka, AclOperation::DescribeTopicConfigs, source);
 
-    take(kafka, Right::DescribeTopicConfigs, dead_letters);
+    deny(kafka, AclOperation::DescribeTopicConfigs, dead_letters);
     plan_says(&text, 2, "grant DESCRIBE_CONFIGS on the topic");
     let (_, log) = Binary::fails(&text);
     assert!(
         log.contains("DESCRIBE_CONFIGS") && !log.contains("`unknown`"),
         "{log}"
     );
-    give_back(kafka, Right::DescribeTopicConfigs, dead_letters);
+    remove_acls(kafka, AclOperation::DescribeTopicConfigs, dead_letters);
 
-    take(kafka, Right::AlterTopicConfigs, dead_letters);
+    deny(kafka, AclOperation::AlterTopicConfigs, dead_letters);
     alter(kafka, source, "max.message.bytes", "5000000");
     plan_says(&text, 2, "grant ALTER_CONFIGS on the topic");
 }

@@ -10,7 +10,7 @@ use crate::expired::outputs;
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 /// Writes to one partition; every second record fails once.
 fn write(kafka: &Kafka, pipeline: &Pipeline, partition: i32, numbers: std::ops::Range<usize>) {
@@ -41,12 +41,12 @@ pub(crate) fn grow(kafka: &Kafka, topic: &str, partitions: usize) {
         .expect("grow");
     assert!(results.iter().all(Result::is_ok), "{results:?}");
     eventually("the broker has the new partitions", || {
-        kafka.knows(topic, i32::try_from(partitions).unwrap())
+        kafka.has_topic(topic, i32::try_from(partitions).unwrap())
     });
 }
 
-fn draft(kafka: &Kafka, probes: &Probes) -> Draft {
-    let draft = Draft::new(kafka, 2)
+fn draft(kafka: &Kafka, probes: &Probes) -> TopologyBuilder {
+    let draft = TopologyBuilder::new(kafka, 2)
         .tiers(&["1s"])
         .fail("fails", Some(1), "transient");
     draft
@@ -58,8 +58,8 @@ fn draft(kafka: &Kafka, probes: &Probes) -> Draft {
 fn wait_for_report(probes: &Probes, pipeline: &Pipeline, log_text: impl Fn() -> String) {
     let tier = pipeline.tiers[0].topic.name.as_str();
     eventually("/ready reports the missing partitions", || {
-        probes.says("/ready", 200, "too few partitions")
-            && probes.says("/ready", 200, "hint: redrive topics apply")
+        probes.responds_with("/ready", 200, "too few partitions")
+            && probes.responds_with("/ready", 200, "hint: redrive topics apply")
     });
     eventually("the log reports the missing partitions", || {
         log_text().contains(tier) && log_text().contains("redrive topics apply")
@@ -79,11 +79,11 @@ fn wait_for_report(probes: &Probes, pipeline: &Pipeline, log_text: impl Fn() -> 
 #[test]
 fn a_source_that_grows_while_running_blocks_only_the_new_partition() {
     let kafka = Kafka::shared();
-    let probes = Probes::somewhere();
+    let probes = Probes::on_free_port();
     let draft = draft(kafka, &probes);
-    let topology = draft.made(kafka);
+    let topology = draft.create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
-    let (process, log) = Binary::heard(&draft.text(kafka), 0);
+    let (process, log) = Binary::run_captured(&draft.text(kafka), 0);
     write(kafka, pipeline, 0, 0..10);
     write(kafka, pipeline, 1, 10..20);
     eventually("the first records are handled", || {
@@ -92,7 +92,7 @@ fn a_source_that_grows_while_running_blocks_only_the_new_partition() {
 
     grow(kafka, pipeline.source.as_str(), 3);
     write(kafka, pipeline, 2, 1_000..1_020);
-    wait_for_report(&probes, pipeline, || log.said());
+    wait_for_report(&probes, pipeline, || log.contents());
     for round in 0..3_usize {
         write(kafka, pipeline, 0, 20 + round * 20..30 + round * 20);
         write(kafka, pipeline, 1, 30 + round * 20..40 + round * 20);
@@ -111,10 +111,10 @@ fn a_source_that_grows_while_running_blocks_only_the_new_partition() {
         outputs(kafka, pipeline).len() >= 100
     });
     assert!(
-        probes.are_good() && !probes.says("/ready", 200, "partitions"),
+        probes.are_healthy() && !probes.responds_with("/ready", 200, "partitions"),
         "no task is blocked"
     );
-    assert_eq!(process.end().code(), Some(0), "{}", log.said());
+    assert_eq!(process.end().code(), Some(0), "{}", log.contents());
     assert_eq!(
         outputs(kafka, pipeline),
         (0..80).chain(1_000..1_020).collect::<Vec<_>>()
@@ -124,9 +124,9 @@ fn a_source_that_grows_while_running_blocks_only_the_new_partition() {
 #[test]
 fn a_process_starts_on_a_grown_source_and_handles_the_old_partitions_until_apply() {
     let kafka = Kafka::shared();
-    let probes = Probes::somewhere();
+    let probes = Probes::on_free_port();
     let draft = draft(kafka, &probes);
-    let topology = draft.made(kafka);
+    let topology = draft.create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     write(kafka, pipeline, 0, 0..10);
     grow(kafka, pipeline.source.as_str(), 3);
@@ -139,13 +139,13 @@ fn a_process_starts_on_a_grown_source_and_handles_the_old_partitions_until_apply
     );
 
     for round in 1..=2_usize {
-        let (process, log) = Binary::heard(&draft.text(kafka), 0);
-        wait_for_report(&probes, pipeline, || log.said());
+        let (process, log) = Binary::run_captured(&draft.text(kafka), 0);
+        wait_for_report(&probes, pipeline, || log.contents());
         write(kafka, pipeline, 1, round * 10..round * 10 + 10);
         eventually("the other partitions continue", || {
             outputs(kafka, pipeline).len() == round * 10 + 10
         });
-        assert_eq!(process.end().code(), Some(0), "{}", log.said());
+        assert_eq!(process.end().code(), Some(0), "{}", log.contents());
     }
     draft.apply(kafka);
     let process = Binary::run(&draft.text(kafka), 0);
@@ -153,7 +153,7 @@ fn a_process_starts_on_a_grown_source_and_handles_the_old_partitions_until_apply
         outputs(kafka, pipeline).len() >= 50
     });
     assert!(
-        !probes.says("/ready", 200, "partitions"),
+        !probes.responds_with("/ready", 200, "partitions"),
         "no task is blocked"
     );
     assert_eq!(process.end().code(), Some(0));

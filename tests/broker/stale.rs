@@ -10,7 +10,7 @@ use crate::expired::{forget_offsets, outputs, own_broker};
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 const PARTITIONS: i32 = 2;
 
@@ -89,12 +89,13 @@ fn within(kafka: &Kafka, range: &OffsetRange) -> Vec<usize> {
 fn stale_tasks_resume_by_the_command_they_print_and_repeat_only_the_accepted_ranges() {
     let own = own_broker();
     let kafka = own.as_ref().unwrap_or_else(|| Kafka::shared());
-    let probes = Probes::somewhere();
-    let draft = Draft::new(kafka, PARTITIONS)
-        .tiers(&["1s"])
-        .fail("fails", Some(1), "transient");
+    let probes = Probes::on_free_port();
+    let draft =
+        TopologyBuilder::new(kafka, PARTITIONS)
+            .tiers(&["1s"])
+            .fail("fails", Some(1), "transient");
     let draft = draft.listen(probes.address());
-    let (topology, text) = (draft.made(kafka), draft.text(kafka));
+    let (topology, text) = (draft.create(kafka), draft.text(kafka));
     let pipeline = topology.pipelines.first().unwrap();
     let process = Binary::run(&text, 0);
     for round in 1..=5 {
@@ -109,11 +110,15 @@ fn stale_tasks_resume_by_the_command_they_print_and_repeat_only_the_accepted_ran
     write(kafka, pipeline, 240..260);
     forget_offsets(kafka, pipeline);
 
-    let (process, log) = Binary::heard(&text, 0);
+    let (process, log) = Binary::run_captured(&text, 0);
     eventually("both tasks print a command", || hints(&probes).len() == 2);
     let commands = hints(&probes);
     let next = |command: &String| {
-        assert!(log.said().contains(command), "{command}\n{}", log.said());
+        assert!(
+            log.contents().contains(command),
+            "{command}\n{}",
+            log.contents()
+        );
         let (code, stdout, stderr) = run_command(&text, command);
         assert_eq!(code, Some(0), "{stdout}{stderr}");
         let next = stdout
@@ -127,7 +132,7 @@ fn stale_tasks_resume_by_the_command_they_print_and_repeat_only_the_accepted_ran
     };
     let confirmed: Vec<String> = commands.iter().map(next).collect();
     assert!(
-        probes.says("/ready", 200, "positions-stale"),
+        probes.responds_with("/ready", 200, "positions-stale"),
         "a restart would not help"
     );
     eventually("the blocked time is counted", || {

@@ -5,30 +5,30 @@ use crate::payments::Payments;
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 #[test]
 fn a_record_produced_after_ready_survives_an_immediate_kill() {
-    let (probes, folder) = (Probes::somewhere(), tempfile::tempdir().unwrap());
-    let draft = Draft::new(Kafka::shared(), 4)
+    let (probes, folder) = (Probes::on_free_port(), tempfile::tempdir().unwrap());
+    let draft = TopologyBuilder::new(Kafka::shared(), 4)
         .start("\"latest\"")
         .workers("static-membership", "true");
     let mut payments = Payments::of(&draft.listen(probes.address()));
     let pause = folder.path().join("pause");
-    let process = Binary::run_to(
+    let process = Binary::run_with_fail_points(
         &payments.text,
         0,
         &format!("before-committed=park({})", pause.display()),
     );
     eventually("the first task looks for its offsets", || pause.exists());
     assert!(
-        probes.says("/ready", 503, "start offsets"),
+        probes.responds_with("/ready", 503, "start offsets"),
         "{:?}",
         probes.ask("/ready")
     );
 
     std::fs::remove_file(pause).unwrap();
-    eventually("the process is ready", || probes.are_good());
+    eventually("the process is ready", || probes.are_healthy());
     process.kill();
     payments.send(40, |_| "after ready");
 

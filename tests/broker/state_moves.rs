@@ -14,7 +14,7 @@ use crate::guard::{output, pipeline};
 use crate::process::eventually;
 use crate::source_grows::grow;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 struct Repartition {
     text: String,
@@ -25,9 +25,9 @@ struct Repartition {
 }
 
 impl Repartition {
-    fn new(draft: &Draft, partitioner: [&'static str; 2], keys: usize) -> Self {
+    fn new(draft: &TopologyBuilder, partitioner: [&'static str; 2], keys: usize) -> Self {
         Self {
-            topology: draft.made(Kafka::shared()),
+            topology: draft.create(Kafka::shared()),
             text: draft.text(Kafka::shared()),
             partitioner,
             keys,
@@ -70,22 +70,22 @@ impl Repartition {
     }
 
     fn run_until_version(&self, version: &str) {
-        let (process, log) = Binary::heard(&self.text, 0);
+        let (process, log) = Binary::run_captured(&self.text, 0);
         eventually("every key has the version", || {
             self.outputs(version) == self.keys
         });
         assert!(
-            !log.said().contains("held records are lost"),
+            !log.contents().contains("held records are lost"),
             "{}",
-            log.said()
+            log.contents()
         );
         self.assert_grow(&[], 2, "has members");
         assert_eq!(process.end().code(), Some(0));
     }
 
     fn run_until_logged(&self, what: &str, times: usize) {
-        let (process, log) = Binary::heard(&self.text, 0);
-        eventually(what, || log.said().matches(what).count() >= times);
+        let (process, log) = Binary::run_captured(&self.text, 0);
+        eventually(what, || log.contents().matches(what).count() >= times);
         assert_eq!(process.end().code(), Some(0));
     }
 
@@ -131,8 +131,8 @@ impl Repartition {
     }
 }
 
-fn draft(order: &str) -> Draft {
-    Draft::new(Kafka::shared(), 2)
+fn draft(order: &str) -> TopologyBuilder {
+    TopologyBuilder::new(Kafka::shared(), 2)
         .tiers(&["1s"])
         .order(&format!("version = {{ header = \"rev\" }}\n{order}\n"))
 }

@@ -3,15 +3,15 @@
 use crate::binary::Binary;
 use crate::payments::Payments;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 #[test]
 fn partitions_that_were_revoked_from_a_crashed_static_member_get_an_owner() {
-    let draft = Draft::new(Kafka::shared(), 4)
+    let draft = TopologyBuilder::new(Kafka::shared(), 4)
         .drain("1s")
         .workers("static-membership", "true");
     let mut payments = Payments::of(&draft);
-    let mut first = Binary::run_to(&payments.text, 0, "revoked=kill");
+    let mut first = Binary::run_with_fail_points(&payments.text, 0, "revoked=kill");
     payments.send(20, |_| "before");
     payments.drain();
 

@@ -2,7 +2,7 @@
 
 use crate::process::eventually;
 use crate::proxy::{Fault, Proxy};
-use crate::scene::{Plan, Scene};
+use crate::scene::{Plan, TestPipeline};
 
 /// At least this many clients (source, lanes, lookup, lag and transactions) request metadata on
 /// their own.
@@ -13,7 +13,7 @@ fn a_worker_recovers_from_metadata_without_brokers() {
     let proxy = Proxy::shared();
     // Disabling librdkafka's own recovery always strands the client. Otherwise only a rare race
     // does.
-    let mut scene = Scene::on(&proxy.kafka, |draft| {
+    let mut scene = TestPipeline::on(&proxy.kafka, |draft| {
         draft
             .tiers(&["300ms"])
             .property("metadata.recovery.strategy", "'none'")
@@ -24,7 +24,7 @@ fn a_worker_recovers_from_metadata_without_brokers() {
     scene.drain();
     let faulted = proxy.fault(&scene.pipeline.group, Fault::NoBrokers);
     eventually("the clients receive metadata without brokers", || {
-        faulted.met() >= CLIENTS
+        faulted.hits() >= CLIENTS
     });
     drop(faulted);
     scene.send(100, Plan::mixed);

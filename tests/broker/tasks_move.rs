@@ -11,7 +11,7 @@ use redrive_topology::model::Topology;
 use crate::group::{expel, members};
 use crate::process::{Process, eventually};
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 /// Writes the name of its process as the value.
 struct Named(&'static str);
@@ -33,10 +33,10 @@ fn done(delivery: &Delivery, value: &'static str) -> Outcome {
 }
 
 fn topology(kafka: &Kafka) -> Topology {
-    Draft::new(kafka, 4)
+    TopologyBuilder::new(kafka, 4)
         .tiers(&["500ms"])
         .handler("test")
-        .made(kafka)
+        .create(kafka)
 }
 
 fn start(topology: &Topology, instance: &'static str) -> Process {

@@ -7,12 +7,12 @@ use redrive_topology::model::Topology;
 
 use crate::process::{Process, eventually};
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 const RECORDS: usize = 40;
 
 /// Compiles a changed topology without creating its topics.
-fn compile(draft: &Draft, kafka: &Kafka) -> Topology {
+fn compile(draft: &TopologyBuilder, kafka: &Kafka) -> Topology {
     Topology::compile(&draft.text(kafka), "test.toml", &Environment)
         .unwrap_or_else(|diagnostics| panic!("{diagnostics}"))
 }
@@ -71,7 +71,7 @@ fn assert_all_delivered(kafka: &Kafka, topology: &Topology, due: &[(Option<Vec<u
     }
 }
 
-fn plan(draft: &Draft, kafka: &Kafka) -> String {
+fn plan(draft: &TopologyBuilder, kafka: &Kafka) -> String {
     let planned = draft.topics("plan", kafka);
     assert!(planned.status.success(), "{planned:?}");
     String::from_utf8(planned.stdout).unwrap()
@@ -80,11 +80,11 @@ fn plan(draft: &Draft, kafka: &Kafka) -> String {
 #[test]
 fn a_removed_tier_is_drained_when_due_and_gets_no_new_records() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 2)
+    let draft = TopologyBuilder::new(kafka, 2)
         .tiers(&["6s", "10m"])
         .fail("old", Some(1), "transient")
         .fail("new", None, "transient");
-    let before = draft.made(kafka);
+    let before = draft.create(kafka);
     let tier = before.pipelines[0].tiers[0].topic.name.clone();
     send(kafka, &before, "old");
     fill_first_tier(kafka, &before);
@@ -121,10 +121,10 @@ fn a_removed_tier_is_drained_when_due_and_gets_no_new_records() {
 #[test]
 fn waiting_records_are_delivered_when_due_after_a_tier_is_added() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 2)
+    let draft = TopologyBuilder::new(kafka, 2)
         .tiers(&["6s"])
         .fail("old", Some(1), "transient");
-    let before = draft.made(kafka);
+    let before = draft.create(kafka);
     let tier = before.pipelines[0].tiers[0].topic.name.clone();
     send(kafka, &before, "old");
     fill_first_tier(kafka, &before);
@@ -149,10 +149,11 @@ fn waiting_records_are_delivered_when_due_after_a_tier_is_added() {
 #[test]
 fn a_removed_tier_can_be_deleted_once_it_is_empty() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 2)
-        .tiers(&["1s", "10m"])
-        .fail("old", Some(1), "transient");
-    let before = draft.made(kafka);
+    let draft =
+        TopologyBuilder::new(kafka, 2)
+            .tiers(&["1s", "10m"])
+            .fail("old", Some(1), "transient");
+    let before = draft.create(kafka);
     let tier = before.pipelines[0].tiers[0].topic.name.clone();
     let draft = draft.tiers(&["10m"]);
     assert!(plan(&draft, kafka).contains("no pending records: it can be deleted"));
@@ -169,7 +170,7 @@ fn a_removed_tier_can_be_deleted_once_it_is_empty() {
 
 /// A topology with a short recommit interval, so that nearly every transaction commits all offsets
 /// of a task.
-fn with_short_recommit(draft: &Draft, kafka: &Kafka) -> Topology {
+fn with_short_recommit(draft: &TopologyBuilder, kafka: &Kafka) -> Topology {
     let mut topology = compile(draft, kafka);
     topology.pipelines[0].policy.flow.recommit = Duration::from_secs(4);
     topology
@@ -221,10 +222,11 @@ fn run_with_deleted_topic(kafka: &Kafka, topology: &Topology, topic: &str) -> Pr
 #[test]
 fn a_removed_tier_can_be_deleted_while_processes_drain_it() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 2)
-        .tiers(&["1s", "10m"])
-        .fail("old", Some(1), "transient");
-    let before = draft.made(kafka);
+    let draft =
+        TopologyBuilder::new(kafka, 2)
+            .tiers(&["1s", "10m"])
+            .fail("old", Some(1), "transient");
+    let before = draft.create(kafka);
     let tier = before.pipelines[0].tiers[0].topic.name.clone();
     let draft = draft.tiers(&["10m"]);
     let process = run_with_deleted_topic(kafka, &with_short_recommit(&draft, kafka), tier.as_str());
@@ -234,8 +236,8 @@ fn a_removed_tier_can_be_deleted_while_processes_drain_it() {
 #[test]
 fn tasks_continue_while_their_control_topic_is_deleted_and_recreated() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 2);
-    draft.made(kafka);
+    let draft = TopologyBuilder::new(kafka, 2);
+    draft.create(kafka);
     let topology = with_short_recommit(&draft, kafka);
     let control = topology.pipelines[0].policy.control.clone();
     let process = run_with_deleted_topic(kafka, &topology, control.as_str());

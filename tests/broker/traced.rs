@@ -13,13 +13,13 @@ use redrive_handler::{Handler, Handlers};
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use crate::binary::{Binary, Words};
+use crate::binary::{Binary, CapturedLog};
 use crate::process::{Process, eventually};
 use crate::produce::{RawRecord, produce_raw};
 use crate::server::answer;
-use crate::server::{Reply, Seen, Server, bytes};
-use crate::support::{Found, Kafka};
-use crate::topology::Draft;
+use crate::server::{RecordedRequest, Reply, Server, bytes};
+use crate::support::{FetchedRecord, Kafka};
+use crate::topology::TopologyBuilder;
 
 const PARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 const TRACED: [(&str, &str); 3] = [
@@ -32,18 +32,18 @@ const MALFORMED: [(&str, &str); 2] = [("traceparent", "00-\r\n"), ("tracestate",
 #[test]
 fn spans_link_to_the_record_and_to_the_attempt_of_another_process_and_copies_keep_their_bytes() {
     let (kafka, runtime) = (Kafka::shared(), Runtime::new().unwrap());
-    let collector = runtime.block_on(Server::saying(bytes(200, &[], b"")));
+    let collector = runtime.block_on(Server::with_response(bytes(200, &[], b"")));
     let handler = runtime.block_on(Server::start(|seen| ready(reply(&seen))));
-    let draft = Draft::new(kafka, 1)
+    let draft = TopologyBuilder::new(kafka, 1)
         .tiers(&["100ms"])
         .retry("in-place.executions", "1")
-        .uncounted();
+        .without_crash_limit();
     let draft = draft.http_with(
         &handler.url,
         "2m",
         &["headers.x-process = { env = 'PROCESS', default = '' }"],
     );
-    let pipeline = draft.made(kafka).pipelines.remove(0);
+    let pipeline = draft.create(kafka).pipelines.remove(0);
     let (tier, dead) = (
         pipeline.tiers[0].topic.name.as_str(),
         pipeline.dead_letter.name.as_str(),
@@ -51,7 +51,9 @@ fn spans_link_to_the_record_and_to_the_attempt_of_another_process_and_copies_kee
     send(&draft, "secret-good", &TRACED);
     send(&draft, "secret-dead", &MALFORMED);
     let text = exporting(&draft, &collector.url) + "headers.authorization = { env = 'KEY' }";
-    let run = |name| Binary::heard_with(&text, 0, "warn", &[("PROCESS", name), ("KEY", "a%20b")]).0;
+    let run = |name| {
+        Binary::run_captured_with(&text, 0, "warn", &[("PROCESS", name), ("KEY", "a%20b")]).0
+    };
 
     let first = run("first");
     eventually("both fail once", || {
@@ -125,7 +127,7 @@ fn spans_link_to_the_record_and_to_the_attempt_of_another_process_and_copies_kee
 }
 
 /// First attempts fail. Second attempts from the first process never complete.
-fn reply(seen: &Seen) -> Reply {
+fn reply(seen: &RecordedRequest) -> Reply {
     match (seen.header("redrive-attempt"), seen.header("x-process")) {
         (Some("2"), Some("first")) => Reply::SendAndHang(Vec::new()),
         (Some("2"), _) if seen.body == b"secret-good" => answer(200, &[], b"secret receipt"),
@@ -136,7 +138,7 @@ fn reply(seen: &Seen) -> Reply {
 #[test]
 fn a_verification_has_a_span_that_links_to_the_execution_in_doubt() {
     let (kafka, runtime) = (Kafka::shared(), Runtime::new().unwrap());
-    let collector = runtime.block_on(Server::saying(bytes(200, &[], b"")));
+    let collector = runtime.block_on(Server::with_response(bytes(200, &[], b"")));
     let handler = runtime.block_on(Server::start(|seen| {
         ready(
             match (seen.line.starts_with("GET"), seen.header("redrive-attempt")) {
@@ -147,14 +149,14 @@ fn a_verification_has_a_span_that_links_to_the_execution_in_doubt() {
         )
     }));
     let verify = format!("verify.url = '{}&id={{operation-id}}'", handler.url);
-    let draft = Draft::new(kafka, 1)
+    let draft = TopologyBuilder::new(kafka, 1)
         .tiers(&["100ms"])
         .retry("in-place.executions", "1");
     let draft = draft.http_with(&handler.url, "2m", &[&verify]);
-    draft.made(kafka);
+    draft.create(kafka);
     send(&draft, "a", &TRACED);
 
-    let _process = Binary::heard_with(
+    let _process = Binary::run_captured_with(
         &exporting(&draft, &collector.url),
         0,
         "warn",
@@ -201,8 +203,12 @@ fn without_export_a_handler_built_output_gets_the_trace_context_of_its_record() 
         }
     }
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 1).handler("bare");
-    let process = Process::start_with(&draft.made(kafka), "a", Handlers::new().with("bare", Bare));
+    let draft = TopologyBuilder::new(kafka, 1).handler("bare");
+    let process = Process::start_with(
+        &draft.create(kafka),
+        "a",
+        Handlers::new().with("bare", Bare),
+    );
     send(&draft, "a", &TRACED);
     eventually("an output", || kafka.read(&draft.output_topic()).len() == 1);
     process.end().unwrap();
@@ -215,11 +221,11 @@ fn without_export_a_handler_built_output_gets_the_trace_context_of_its_record() 
 #[test]
 fn the_log_level_is_reloaded_and_the_log_has_trace_ids_and_reports_an_unreachable_collector() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 1).fail("", None, "permanent");
-    let dead = draft.made(kafka).pipelines.remove(0).dead_letter.name;
+    let draft = TopologyBuilder::new(kafka, 1).fail("", None, "permanent");
+    let dead = draft.create(kafka).pipelines.remove(0).dead_letter.name;
     let text = exporting(&draft, "http://127.0.0.1:1");
     let (process, captured) =
-        Binary::heard_with(&text, 0, "info", &[("REDRIVE_LOG_FORMAT", "json")]);
+        Binary::run_captured_with(&text, 0, "info", &[("REDRIVE_LOG_FORMAT", "json")]);
 
     for (round, log) in ["", "[log]\nlevel = 'debug'", ""].into_iter().enumerate() {
         if round > 0 {
@@ -251,7 +257,7 @@ fn the_log_level_is_reloaded_and_the_log_has_trace_ids_and_reports_an_unreachabl
     );
 }
 
-fn exporting(draft: &Draft, endpoint: &str) -> String {
+fn exporting(draft: &TopologyBuilder, endpoint: &str) -> String {
     format!(
         "{}\n[tracing]\nendpoint = '{endpoint}'\n",
         draft.text(Kafka::shared())
@@ -259,7 +265,7 @@ fn exporting(draft: &Draft, endpoint: &str) -> String {
 }
 
 /// Writes a record with this text as its key and its value.
-fn send(draft: &Draft, text: &str, headers: &[(&str, &str)]) {
+fn send(draft: &TopologyBuilder, text: &str, headers: &[(&str, &str)]) {
     let headers = headers
         .iter()
         .map(|&(name, value)| (name.into(), Some(value.into())))
@@ -273,7 +279,7 @@ fn send(draft: &Draft, text: &str, headers: &[(&str, &str)]) {
     produce_raw(Kafka::shared(), &draft.source_topic(), 0, &record);
 }
 
-fn user_headers(found: &Found) -> Vec<(&str, &str)> {
+fn user_headers(found: &FetchedRecord) -> Vec<(&str, &str)> {
     let user_headers = found
         .headers
         .iter()
@@ -289,8 +295,8 @@ fn user_headers(found: &Found) -> Vec<(&str, &str)> {
 }
 
 /// The complete log lines whose message contains `message`. Every line must be JSON.
-fn lines(captured: &Words, message: &str) -> Vec<Value> {
-    let text = captured.said();
+fn lines(captured: &CapturedLog, message: &str) -> Vec<Value> {
+    let text = captured.contents();
     let whole = text
         .split_inclusive('\n')
         .filter(|line| line.ends_with('\n'));
@@ -300,7 +306,7 @@ fn lines(captured: &Words, message: &str) -> Vec<Value> {
         .collect()
 }
 
-fn decoded(export: &Seen) -> ResourceSpans {
+fn decoded(export: &RecordedRequest) -> ResourceSpans {
     assert_eq!(
         export.header("content-type"),
         Some("application/x-protobuf")

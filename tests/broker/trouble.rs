@@ -4,7 +4,7 @@ use redrive::runtime::Ended;
 
 use crate::process::{Process, eventually};
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 fn write(kafka: &Kafka, topic: &str, keys: &mut usize) {
     for partition in 0..4 {
@@ -21,7 +21,7 @@ fn write(kafka: &Kafka, topic: &str, keys: &mut usize) {
 #[test]
 fn a_process_without_its_topics_does_not_start_and_names_them() {
     let kafka = Kafka::shared();
-    let topology = Draft::new(kafka, 1).made(kafka);
+    let topology = TopologyBuilder::new(kafka, 1).create(kafka);
     let missing = topology
         .pipelines
         .first()
@@ -40,7 +40,7 @@ fn a_process_without_its_topics_does_not_start_and_names_them() {
 #[test]
 fn two_processes_with_one_identity_exit_as_fatal_and_nothing_is_duplicated() {
     let kafka = Kafka::shared();
-    let topology = Draft::new(kafka, 4).made(kafka);
+    let topology = TopologyBuilder::new(kafka, 4).create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let (source, output) = (
         pipeline.source.as_str(),
@@ -70,7 +70,7 @@ fn two_processes_with_one_identity_exit_as_fatal_and_nothing_is_duplicated() {
 #[test]
 fn processing_resumes_after_a_broker_restart() {
     let kafka = Kafka::start();
-    let topology = Draft::new(&kafka, 4).made(&kafka);
+    let topology = TopologyBuilder::new(&kafka, 4).create(&kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let (source, output) = (
         pipeline.source.as_str(),
@@ -96,8 +96,8 @@ fn processing_resumes_after_a_broker_restart() {
 #[test]
 fn a_missing_dead_letter_topic_blocks_its_tasks_and_nothing_is_skipped() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 1).fail("dead", None, "permanent");
-    let topology = draft.made(kafka);
+    let draft = TopologyBuilder::new(kafka, 1).fail("dead", None, "permanent");
+    let topology = draft.create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let (source, output) = (
         pipeline.source.as_str(),

@@ -8,18 +8,18 @@ use redrive_topology::model::Pipeline;
 
 use crate::binary::Binary;
 use crate::expired::{committed, outputs};
-use crate::found::Found;
+use crate::found::FetchedRecord;
 use crate::ledger::Role;
 use crate::positions::delete_before;
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::readback;
-use crate::scene::{Plan, Scene};
+use crate::scene::{Plan, TestPipeline};
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 /// Uses small fetches, so that most deleted records have not been fetched.
-fn short_fetches(draft: Draft) -> Draft {
+fn short_fetches(draft: TopologyBuilder) -> TopologyBuilder {
     draft
         .property("fetch.message.max.bytes", "10000")
         .property("batch.num.messages", "100")
@@ -63,8 +63,8 @@ fn offset_of(kafka: &Kafka, pipeline: &Pipeline, lane: Lane) -> i64 {
 
 /// Starts a process whose handler stops responding while much of the source is unread. Also returns
 /// all source records.
-fn stalled_process(probes: &Probes) -> (Scene, Binary, Vec<Found>) {
-    let mut scene = Scene::with(|draft| short_fetches(draft.listen(probes.address())));
+fn stalled_process(probes: &Probes) -> (TestPipeline, Binary, Vec<FetchedRecord>) {
+    let mut scene = TestPipeline::with(|draft| short_fetches(draft.listen(probes.address())));
     let process = scene.run(0);
     // Commit an offset first: records deleted before the first commit do not count as lost.
     scene.send(400, |_| Plan::Succeeds);
@@ -78,7 +78,7 @@ fn stalled_process(probes: &Probes) -> (Scene, Binary, Vec<Found>) {
 }
 
 /// The end offset of a partition, given all records of its topic.
-fn end_of(all: &[Found], partition: i32) -> i64 {
+fn end_of(all: &[FetchedRecord], partition: i32) -> i64 {
     i64::try_from(
         all.iter()
             .filter(|found| found.partition == partition)
@@ -90,12 +90,12 @@ fn end_of(all: &[Found], partition: i32) -> i64 {
 #[test]
 fn records_deleted_while_stopped_are_counted_once_per_lane() {
     let kafka = Kafka::shared();
-    let probes = Probes::somewhere();
-    let draft = Draft::new(kafka, 1)
+    let probes = Probes::on_free_port();
+    let draft = TopologyBuilder::new(kafka, 1)
         .tiers(&["10s"])
         .fail("", Some(1), "transient");
     let draft = draft.listen(probes.address());
-    let (topology, text) = (draft.made(kafka), draft.text(kafka));
+    let (topology, text) = (draft.create(kafka), draft.text(kafka));
     let pipeline = topology.pipelines.first().unwrap();
     let (source, tier) = (
         pipeline.source.as_str(),
@@ -132,10 +132,10 @@ fn records_deleted_while_stopped_are_counted_once_per_lane() {
 #[test]
 fn a_source_emptied_while_stopped_is_counted_once_without_a_later_record() {
     let kafka = Kafka::shared();
-    let probes = Probes::somewhere();
+    let probes = Probes::on_free_port();
     // No tier, because committing a tier's offset would also commit the source's.
-    let draft = Draft::new(kafka, 1).listen(probes.address());
-    let (topology, text) = (draft.made(kafka), draft.text(kafka));
+    let draft = TopologyBuilder::new(kafka, 1).listen(probes.address());
+    let (topology, text) = (draft.create(kafka), draft.text(kafka));
     let pipeline = topology.pipelines.first().unwrap();
     let process = Binary::run(&text, 0);
     write(kafka, pipeline, 0..10);
@@ -148,7 +148,7 @@ fn a_source_emptied_while_stopped_is_counted_once_without_a_later_record() {
     delete_before(kafka, pipeline.source.as_str(), 0, 40);
     let process = Binary::run(&text, 0);
     eventually("the loss is counted", || {
-        probes.are_good() && lost(&probes, "source") == [(0, 30)]
+        probes.are_healthy() && lost(&probes, "source") == [(0, 30)]
     });
     eventually("the committed offset is past the deleted records", || {
         offset_of(kafka, pipeline, Lane::Source) == 40
@@ -163,7 +163,7 @@ fn a_source_emptied_while_stopped_is_counted_once_without_a_later_record() {
     assert_eq!(process.end().code(), Some(0));
 }
 
-fn number(found: &Found) -> usize {
+fn number(found: &FetchedRecord) -> usize {
     String::from_utf8(found.value.clone().unwrap())
         .unwrap()
         .parse()
@@ -172,7 +172,7 @@ fn number(found: &Found) -> usize {
 
 #[test]
 fn source_records_deleted_while_running_are_counted_per_partition() {
-    let probes = Probes::somewhere();
+    let probes = Probes::on_free_port();
     let (scene, process, all) = stalled_process(&probes);
     let source = scene.pipeline.source.to_string();
     let partitions: BTreeSet<i32> = all.iter().map(|found| found.partition).collect();
@@ -185,7 +185,7 @@ fn source_records_deleted_while_running_are_counted_per_partition() {
         );
     }
     scene.handler.release();
-    let last = |found: &&Found| found.offset + 1 == end_of(&all, found.partition);
+    let last = |found: &&FetchedRecord| found.offset + 1 == end_of(&all, found.partition);
     let last: BTreeSet<_> = all
         .iter()
         .filter(last)
@@ -227,10 +227,10 @@ fn source_records_deleted_while_running_are_counted_per_partition() {
 #[test]
 fn tier_records_deleted_while_running_are_counted() {
     let kafka = Kafka::shared();
-    let probes = Probes::somewhere();
-    let draft = short_fetches(Draft::new(kafka, 1).listen(probes.address()));
+    let probes = Probes::on_free_port();
+    let draft = short_fetches(TopologyBuilder::new(kafka, 1).listen(probes.address()));
     let draft = draft.tiers(&["8s"]).fail("", Some(1), "transient");
-    let (topology, text) = (draft.made(kafka), draft.text(kafka));
+    let (topology, text) = (draft.create(kafka), draft.text(kafka));
     let pipeline = topology.pipelines.first().unwrap();
     let tier = pipeline.tiers[0].topic.name.as_str();
     write(kafka, pipeline, 0..2_000);
@@ -273,7 +273,7 @@ fn tier_records_deleted_while_running_are_counted() {
 
 #[test]
 fn a_source_emptied_while_running_is_committed_at_its_end() {
-    let probes = Probes::somewhere();
+    let probes = Probes::on_free_port();
     let (mut scene, process, all) = stalled_process(&probes);
     let source = scene.pipeline.source.to_string();
     let partitions: BTreeSet<i32> = all.iter().map(|found| found.partition).collect();
@@ -301,7 +301,7 @@ fn a_source_emptied_while_running_is_committed_at_its_end() {
     process.kill();
 
     let process = scene.run(0);
-    eventually("the restarted process is ready", || probes.are_good());
+    eventually("the restarted process is ready", || probes.are_healthy());
     scene.send(40, |_| Plan::Succeeds);
     eventually("new records are handled", || {
         scene.kafka.read(scene.output()).len() >= usize::try_from(handled).unwrap() + 40

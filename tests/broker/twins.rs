@@ -1,15 +1,15 @@
 //! Of two running processes with the same instance number, exactly one reports the conflict and
 //! exits. Nothing is lost or duplicated.
 
-use crate::binary::{Binary, Words};
+use crate::binary::{Binary, CapturedLog};
 use crate::process::eventually;
-use crate::scene::{Plan, Scene};
+use crate::scene::{Plan, TestPipeline};
 use crate::size;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 /// The state after one of the two processes has exited.
 struct Conflict {
-    scene: Scene,
+    scene: TestPipeline,
     /// Whether the process that started first is the one that exited.
     first_ended: bool,
     log: String,
@@ -17,14 +17,14 @@ struct Conflict {
 }
 
 /// Starts two processes with the same instance number and waits, under load, until one exits.
-fn start_duplicates(kind: impl FnOnce(Draft) -> Draft) -> Conflict {
-    let mut scene = Scene::with(|draft| kind(draft.tiers(&["500ms"])));
-    let (mut first, first_log) = scene.run_heard(0);
+fn start_duplicates(kind: impl FnOnce(TopologyBuilder) -> TopologyBuilder) -> Conflict {
+    let mut scene = TestPipeline::with(|draft| kind(draft.tiers(&["500ms"])));
+    let (mut first, first_log) = scene.run_captured(0);
     scene.send(size::records(2_000), Plan::mixed);
-    scene.at_work("the first is settled", |scene| scene.transactions() > 12);
-    let (mut second, second_log) = scene.run_heard(0);
+    scene.wait_under_load("the first is settled", |scene| scene.transactions() > 12);
+    let (mut second, second_log) = scene.run_captured(0);
     let mut ends = Vec::new();
-    scene.at_work("one of the two processes exits", |_| {
+    scene.wait_under_load("one of the two processes exits", |_| {
         ends = [(&mut first, true), (&mut second, false)]
             .into_iter()
             .filter_map(|(process, is_first)| Some((is_first, process.ended()?)))
@@ -32,18 +32,22 @@ fn start_duplicates(kind: impl FnOnce(Draft) -> Draft) -> Conflict {
         !ends.is_empty()
     });
     let &[(first_ended, status)] = ends.as_slice() else {
-        panic!("both exited: {} {}", first_log.said(), second_log.said());
+        panic!(
+            "both exited: {} {}",
+            first_log.contents(),
+            second_log.contents()
+        );
     };
-    let (survivor, log): (Binary, Words) = if first_ended {
+    let (survivor, log): (Binary, CapturedLog) = if first_ended {
         (second, first_log)
     } else {
         (first, second_log)
     };
-    assert_eq!(status.code(), Some(3), "{}", log.said());
+    assert_eq!(status.code(), Some(3), "{}", log.contents());
     Conflict {
         scene,
         first_ended,
-        log: log.said(),
+        log: log.contents(),
         survivor,
     }
 }
@@ -106,24 +110,24 @@ fn with_the_consumer_protocol_the_later_static_duplicate_exits() {
 
 #[test]
 fn a_repeatedly_restarted_duplicate_never_stops_a_nearly_idle_first_process() {
-    let mut scene = Scene::with(|draft| draft.tiers(&["500ms"]));
-    let (mut first, log) = scene.run_heard(0);
-    scene.at_work("the first is settled", |scene| scene.transactions() > 12);
+    let mut scene = TestPipeline::with(|draft| draft.tiers(&["500ms"]));
+    let (mut first, log) = scene.run_captured(0);
+    scene.wait_under_load("the first is settled", |scene| scene.transactions() > 12);
     scene.drain();
     for start in 1..=7 {
-        let (mut later, later_log) = scene.run_heard(0);
+        let (mut later, later_log) = scene.run_captured(0);
         eventually("the later process exits", || {
             // Produce the next record only when the previous one has its fate.
             if scene.is_drained() {
                 scene.send(1, |_| Plan::Succeeds);
             }
-            assert_eq!(first.ended(), None, "start {start}: {}", log.said());
+            assert_eq!(first.ended(), None, "start {start}: {}", log.contents());
             later.ended().is_some()
         });
         assert!(
-            later_log.said().contains("another process"),
+            later_log.contents().contains("another process"),
             "{}",
-            later_log.said()
+            later_log.contents()
         );
     }
     scene.drain();

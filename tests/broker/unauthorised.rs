@@ -6,15 +6,15 @@ use std::sync::OnceLock;
 use crate::binary::Binary;
 use crate::probe::Probes;
 use crate::process::eventually;
-use crate::rights::{RULES, Right, give_back, take};
-use crate::scene::{Plan, Scene};
+use crate::rights::{ACL_PROPERTIES, AclOperation, deny, remove_acls};
+use crate::scene::{Plan, TestPipeline};
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 /// A broker that enforces ACLs.
-pub(crate) fn strict() -> &'static Kafka {
-    static STRICT: OnceLock<&Kafka> = OnceLock::new();
-    STRICT.get_or_init(|| Kafka::leaked(&RULES))
+pub(crate) fn acl_broker() -> &'static Kafka {
+    static ACL_BROKER: OnceLock<&Kafka> = OnceLock::new();
+    ACL_BROKER.get_or_init(|| Kafka::leaked(&ACL_PROPERTIES))
 }
 
 /// Every cause for which blocked time has been counted.
@@ -33,27 +33,27 @@ fn blocked_by(probes: &Probes) -> Vec<String> {
 
 /// Denies writes to a topic. `/ready` must name it and the task must wait. Once writes are allowed,
 /// every record must get its fate.
-fn denied_write(role: &str, plan: Plan, topic: impl Fn(&Scene) -> String) {
-    let probes = Probes::somewhere();
-    let mut scene = Scene::on(strict(), |draft| {
+fn denied_write(role: &str, plan: Plan, topic: impl Fn(&TestPipeline) -> String) {
+    let probes = Probes::on_free_port();
+    let mut scene = TestPipeline::on(acl_broker(), |draft| {
         draft.tiers(&["300ms"]).listen(probes.address())
     });
     let process = scene.run(0);
     scene.send(200, Plan::mixed);
     scene.drain();
     let topic = topic(&scene);
-    take(scene.kafka, Right::WriteTopic, &topic);
+    deny(scene.kafka, AclOperation::WriteTopic, &topic);
     // Each of these records is followed by others in its partition.
     scene.send(40, |_| plan);
     scene.send(200, Plan::mixed);
     let waits = format!("has tasks that wait: `{role}` cannot be written");
     eventually("/ready names the topic", || {
-        probes.says("/ready", 200, &waits)
+        probes.responds_with("/ready", 200, &waits)
     });
     assert!(!scene.is_drained(), "nothing is skipped");
-    assert!(probes.says("/live", 200, ""));
+    assert!(probes.responds_with("/live", 200, ""));
 
-    give_back(scene.kafka, Right::WriteTopic, &topic);
+    remove_acls(scene.kafka, AclOperation::WriteTopic, &topic);
     scene.drain();
     eventually("no task is blocked", || {
         probes
@@ -92,32 +92,37 @@ enum When {
 
 /// Denies reading a topic or joining the group. The process must log that and keep running. Once
 /// access is allowed, every record must get its fate.
-fn denied_read(when: When, right: Right, message: &str, name: impl Fn(&Scene) -> String) {
-    let probes = Probes::somewhere();
-    let mut scene = Scene::on(strict(), |draft| {
+fn denied_read(
+    when: When,
+    right: AclOperation,
+    message: &str,
+    name: impl Fn(&TestPipeline) -> String,
+) {
+    let probes = Probes::on_free_port();
+    let mut scene = TestPipeline::on(acl_broker(), |draft| {
         draft.tiers(&["300ms"]).listen(probes.address())
     });
     let name = name(&scene);
     if when == When::BeforeStart {
-        take(scene.kafka, right, &name);
+        deny(scene.kafka, right, &name);
     }
-    let (mut process, log) = scene.run_heard(0);
+    let (mut process, log) = scene.run_captured(0);
     if when == When::WhileRunning {
         scene.send(200, Plan::mixed);
         scene.drain();
-        take(scene.kafka, right, &name);
+        deny(scene.kafka, right, &name);
     }
     scene.send(200, Plan::mixed);
     eventually("the log reports the denial", || {
-        log.said().contains(message)
+        log.contents().contains(message)
     });
     assert!(!scene.is_drained());
-    assert!(process.runs());
-    assert!(probes.says("/live", 200, ""));
+    assert!(process.is_running());
+    assert!(probes.responds_with("/live", 200, ""));
 
-    give_back(scene.kafka, right, &name);
+    remove_acls(scene.kafka, right, &name);
     scene.drain();
-    assert_eq!(process.end().code(), Some(0), "{}", log.said());
+    assert_eq!(process.end().code(), Some(0), "{}", log.contents());
     let report = scene.audit();
     assert!(report.is_clean(), "{report}");
 }
@@ -129,16 +134,22 @@ const NOT_COMMITTED: &str = "Topic authorization failed";
 
 #[test]
 fn a_revoked_source_read_is_logged_and_resumes_once_granted() {
-    denied_read(When::WhileRunning, Right::ReadTopic, REFUSED, |scene| {
-        scene.pipeline.source.to_string()
-    });
+    denied_read(
+        When::WhileRunning,
+        AclOperation::ReadTopic,
+        REFUSED,
+        |scene| scene.pipeline.source.to_string(),
+    );
 }
 
 #[test]
 fn a_revoked_tier_read_is_logged_and_resumes_once_granted() {
-    denied_read(When::WhileRunning, Right::ReadTopic, REFUSED, |scene| {
-        scene.tier().to_owned()
-    });
+    denied_read(
+        When::WhileRunning,
+        AclOperation::ReadTopic,
+        REFUSED,
+        |scene| scene.tier().to_owned(),
+    );
 }
 
 /// A task commits its start offsets before it reads, and the commit needs the same ACL.
@@ -146,7 +157,7 @@ fn a_revoked_tier_read_is_logged_and_resumes_once_granted() {
 fn a_source_read_denied_at_startup_is_logged_and_starts_once_granted() {
     denied_read(
         When::BeforeStart,
-        Right::ReadTopic,
+        AclOperation::ReadTopic,
         NOT_COMMITTED,
         |scene| scene.pipeline.source.to_string(),
     );
@@ -154,18 +165,21 @@ fn a_source_read_denied_at_startup_is_logged_and_starts_once_granted() {
 
 #[test]
 fn a_denied_group_join_is_logged_and_succeeds_once_granted() {
-    denied_read(When::BeforeStart, Right::JoinGroup, REFUSED, |scene| {
-        scene.pipeline.group.clone()
-    });
+    denied_read(
+        When::BeforeStart,
+        AclOperation::JoinGroup,
+        REFUSED,
+        |scene| scene.pipeline.group.clone(),
+    );
 }
 
 #[test]
 fn a_denied_transactional_id_is_fatal_and_named_in_the_error() {
-    let draft = Draft::new(strict(), 1);
-    let topology = draft.made(strict());
+    let draft = TopologyBuilder::new(acl_broker(), 1);
+    let topology = draft.create(acl_broker());
     let id = format!("test.{}.0.0.0", topology.pipelines.first().unwrap().name);
-    take(strict(), Right::UseTransactionalId, &id);
-    let (code, log) = Binary::fails(&draft.text(strict()));
+    deny(acl_broker(), AclOperation::UseTransactionalId, &id);
+    let (code, log) = Binary::fails(&draft.text(acl_broker()));
     assert_eq!(code, Some(3), "{log}");
     assert!(
         log.contains(&format!("the transactional id `{id}` cannot be used")),
@@ -179,19 +193,23 @@ fn a_denied_transactional_id_is_fatal_and_named_in_the_error() {
 
 #[test]
 fn a_revoked_transactional_id_is_fatal_and_nothing_is_lost() {
-    let mut scene = Scene::on(strict(), |draft| draft.tiers(&["300ms"]));
-    let (mut process, log) = scene.run_heard(0);
+    let mut scene = TestPipeline::on(acl_broker(), |draft| draft.tiers(&["300ms"]));
+    let (mut process, log) = scene.run_captured(0);
     scene.send(200, Plan::mixed);
     scene.drain();
     let ids = [0, 1].map(|slot| format!("test.{}.0.0.{slot}", scene.pipeline.name));
     ids.iter()
-        .for_each(|id| take(scene.kafka, Right::UseTransactionalId, id));
+        .for_each(|id| deny(scene.kafka, AclOperation::UseTransactionalId, id));
     scene.send(200, Plan::mixed);
-    assert_eq!(process.wait().code(), Some(3), "{}", log.said());
-    assert!(log.said().contains("cannot be used"), "{}", log.said());
+    assert_eq!(process.wait().code(), Some(3), "{}", log.contents());
+    assert!(
+        log.contents().contains("cannot be used"),
+        "{}",
+        log.contents()
+    );
 
     ids.iter()
-        .for_each(|id| give_back(scene.kafka, Right::UseTransactionalId, id));
+        .for_each(|id| remove_acls(scene.kafka, AclOperation::UseTransactionalId, id));
     let next = scene.run(0);
     scene.drain();
     assert_eq!(next.end().code(), Some(0));

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::control::redrive;
 use crate::process::{Process, eventually};
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 const ORDER: &str =
     "guard = \"contiguous\"\nversion = { header = \"rev\" }\ngap-timeout = \"1h\"\n";
@@ -66,12 +66,11 @@ fn wait_until_held(text: &str, key: &str, count: usize) {
 #[test]
 fn a_gap_is_shown_and_passes_verify_but_a_key_on_two_partitions_fails_it() {
     let kafka = Kafka::shared();
-    let draft =
-        Draft::new(kafka, 3)
-            .tiers(&["30m"])
-            .order(ORDER)
-            .fail("waits", Some(1), "transient");
-    let topology = draft.made(kafka);
+    let draft = TopologyBuilder::new(kafka, 3)
+        .tiers(&["30m"])
+        .order(ORDER)
+        .fail("waits", Some(1), "transient");
+    let topology = draft.create(kafka);
     let text = draft.text(kafka);
     let process = Process::start(&topology, "a");
     send(kafka, &topology, KEY, &[10, 13, 12]);
@@ -194,8 +193,8 @@ fn a_gap_is_shown_and_passes_verify_but_a_key_on_two_partitions_fails_it() {
 #[test]
 fn a_skip_releases_held_records_and_a_late_skipped_version_is_stale() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 3).tiers(&["30m"]).order(ORDER);
-    let topology = draft.made(kafka);
+    let draft = TopologyBuilder::new(kafka, 3).tiers(&["30m"]).order(ORDER);
+    let topology = draft.create(kafka);
     let text = draft.text(kafka);
     let output = pipeline(&topology).output.as_ref().unwrap().as_str();
     let effects = || -> Vec<String> {
@@ -285,8 +284,8 @@ fn a_skip_releases_held_records_and_a_late_skipped_version_is_stale() {
 #[test]
 fn a_missing_state_topic_is_reported() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 1).tiers(&["30m"]).order(ORDER);
-    let topology = draft.made(kafka);
+    let draft = TopologyBuilder::new(kafka, 1).tiers(&["30m"]).order(ORDER);
+    let topology = draft.create(kafka);
     let (code, stdout, _) = redrive(&draft.text(kafka), &["versions", "ls", "--held"]);
     assert_eq!(
         (code, stdout.starts_with("nothing is held")),

@@ -3,12 +3,12 @@
 use redrive_topology::model::Topology;
 
 use crate::binary::Binary;
-use crate::found::Found;
+use crate::found::FetchedRecord;
 use crate::handler::now;
 use crate::process::{Process, eventually};
 use crate::size;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 fn output(topology: &Topology) -> &str {
     topology.pipelines[0].output.as_ref().unwrap().as_str()
@@ -28,7 +28,7 @@ fn send(kafka: &Kafka, topology: &Topology, count: usize) {
 }
 
 /// The values of a topic by partition, in order.
-fn by_partition(found: &[Found]) -> Vec<Vec<Option<Vec<u8>>>> {
+fn by_partition(found: &[FetchedRecord]) -> Vec<Vec<Option<Vec<u8>>>> {
     let most = found.iter().map(|found| found.partition).max().unwrap_or(0);
     let of = |partition| {
         found
@@ -43,10 +43,10 @@ fn by_partition(found: &[Found]) -> Vec<Vec<Option<Vec<u8>>>> {
 #[test]
 fn after_downtime_longer_than_the_delay_overdue_records_run_once_in_lane_order() {
     let kafka = Kafka::shared();
-    let topology = Draft::new(kafka, 2)
+    let topology = TopologyBuilder::new(kafka, 2)
         .tiers(&["3s"])
         .fail("", Some(1), "transient")
-        .made(kafka);
+        .create(kafka);
     let count = size::records(400);
     send(kafka, &topology, count);
     let process = Process::start(&topology, "a");
@@ -87,10 +87,10 @@ fn a_record_whose_task_moves_while_it_waits_is_delivered_once_and_not_early() {
     const MOVES: usize = 5;
     let kafka = Kafka::shared();
     // The delay is longer than any test. The last owner runs with its clock ahead.
-    let draft = Draft::new(kafka, 1)
+    let draft = TopologyBuilder::new(kafka, 1)
         .tiers(&["30m"])
         .fail("waits", Some(1), "transient");
-    let topology = draft.made(kafka);
+    let topology = draft.create(kafka);
     let produce = |key: &str| {
         let record = (Some(key.as_bytes()), Some(key.as_bytes()));
         kafka.produce(&draft.source_topic(), Some(0), &[record]);
@@ -122,7 +122,7 @@ fn a_record_whose_task_moves_while_it_waits_is_delivered_once_and_not_early() {
     assert_eq!(outputs_of("waits"), 0, "the record is not due yet");
 
     let skew = due - now() - 5_000;
-    let process = Binary::run_ahead(&draft.text(kafka), 0, skew);
+    let process = Binary::run_with_clock_skew(&draft.text(kafka), 0, skew);
     eventually("the record is delivered", || outputs_of("waits") > 0);
     assert!(now() + skew >= due, "the record is early");
     assert_eq!(process.end().code(), Some(0));
@@ -140,10 +140,10 @@ mod soak {
     fn a_record_whose_task_moves_repeatedly_while_it_waits_is_delivered_once_and_on_time() {
         let kafka = Kafka::shared();
         let (moves, delay) = size::either((5, "25s"), (50, "4m"));
-        let topology = Draft::new(kafka, 1)
+        let topology = TopologyBuilder::new(kafka, 1)
             .tiers(&[delay])
             .fail("", Some(1), "transient")
-            .made(kafka);
+            .create(kafka);
         send(kafka, &topology, 1);
         let mut owner = Process::start(&topology, "0");
         eventually("the record is in the tier", || {
@@ -176,10 +176,10 @@ mod soak {
     /// The memory of a new process while `waiting` records are in a tier and none is due.
     fn memory_with(waiting: usize) -> u64 {
         let kafka = Kafka::shared();
-        let draft = Draft::new(kafka, 4)
+        let draft = TopologyBuilder::new(kafka, 4)
             .tiers(&["30m"])
             .fail("", Some(1), "transient");
-        let topology = draft.made(kafka);
+        let topology = draft.create(kafka);
         send(kafka, &topology, waiting);
         let text = draft.text(kafka);
         let first = Binary::run(&text, 0);

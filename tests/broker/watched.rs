@@ -1,4 +1,4 @@
-//! Tests the test kit: `Watching` detects the faults of a misbehaving worker on a real broker.
+//! Tests the test kit: `LedgerWatch` detects the faults of a misbehaving worker on a real broker.
 
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::producer::DefaultProducerContext;
@@ -9,9 +9,9 @@ use crate::found::client;
 use crate::ledger::Kind;
 use crate::process::eventually;
 use crate::readback;
-use crate::support::{Kafka, PATIENCE};
-use crate::topology::Draft;
-use crate::watching::Watching;
+use crate::support::{BROKER_TIMEOUT, Kafka};
+use crate::topology::TopologyBuilder;
+use crate::watching::LedgerWatch;
 
 /// A worker that commits offsets without handling records.
 struct FaultyWorker {
@@ -37,7 +37,9 @@ fn left_open(kafka: &Kafka, topic: &str) -> ThreadedProducer<DefaultProducerCont
         .set("transactional.id", topic)
         .create()
         .expect("a producer");
-    producer.init_transactions(PATIENCE).expect("a producer id");
+    producer
+        .init_transactions(BROKER_TIMEOUT)
+        .expect("a producer id");
     producer.begin_transaction().expect("a transaction");
     producer
         .send(
@@ -46,14 +48,14 @@ fn left_open(kafka: &Kafka, topic: &str) -> ThreadedProducer<DefaultProducerCont
                 .payload(b"never"),
         )
         .expect("send");
-    producer.flush(PATIENCE).expect("it is written");
+    producer.flush(BROKER_TIMEOUT).expect("it is written");
     producer
 }
 
 #[test]
 fn lost_records_an_offset_regression_and_an_open_transaction_are_detected() {
     let kafka = Kafka::shared();
-    let topology = Draft::new(kafka, 1).made(kafka);
+    let topology = TopologyBuilder::new(kafka, 1).create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let topics = readback::topics(pipeline).unwrap();
     let mut rules = readback::rules(pipeline);
@@ -72,7 +74,7 @@ fn lost_records_an_offset_regression_and_an_open_transaction_are_detected() {
         &[(None, Some(b"one")), (None, Some(b"two"))],
     );
 
-    let watching = Watching::start(kafka.bootstrap(), &pipeline.group, &topics, rules);
+    let watching = LedgerWatch::start(kafka.bootstrap(), &pipeline.group, &topics, rules);
     let watching = watching.expect("a watch");
     let wait_for_finding = |kind: Kind| {
         eventually(kind.word(), || {
@@ -95,7 +97,7 @@ fn lost_records_an_offset_regression_and_an_open_transaction_are_detected() {
     wait_for_finding(Kind::Regression);
     let producer = left_open(kafka, pipeline.output.as_ref().unwrap().as_str());
     wait_for_finding(Kind::OpenTransaction);
-    producer.abort_transaction(PATIENCE).expect("abort");
+    producer.abort_transaction(BROKER_TIMEOUT).expect("abort");
     worker.commit(2);
 
     let report = watching.finish(None).expect("a report");

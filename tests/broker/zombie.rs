@@ -2,17 +2,17 @@
 //! its old work.
 
 use crate::process::eventually;
-use crate::scene::{KEYS, Plan, Scene};
+use crate::scene::{KEYS, Plan, TestPipeline};
 use crate::size;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
-fn freeze_and_thaw(kind: impl FnOnce(Draft) -> Draft) {
-    let mut scene = Scene::with(|draft| kind(draft.tiers(&["500ms"])));
+fn freeze_and_thaw(kind: impl FnOnce(TopologyBuilder) -> TopologyBuilder) {
+    let mut scene = TestPipeline::with(|draft| kind(draft.tiers(&["500ms"])));
     let zombie = scene.run(0);
     scene.send(size::records(1_000), Plan::mixed);
     scene.next_commit();
     let other = scene.run(1);
-    scene.at_work("both processes have tasks", |scene| {
+    scene.wait_under_load("both processes have tasks", |scene| {
         scene.writers().len() == 2
     });
 
@@ -25,12 +25,12 @@ fn freeze_and_thaw(kind: impl FnOnce(Draft) -> Draft) {
     });
     zombie.freeze();
     scene.handler.release();
-    scene.at_work("the other process has all tasks", |scene| {
+    scene.wait_under_load("the other process has all tasks", |scene| {
         scene.writers().len() == 1
     });
     zombie.thaw();
 
-    scene.at_work("the zombie has rejoined", |scene| {
+    scene.wait_under_load("the zombie has rejoined", |scene| {
         scene.writers().len() == 2
     });
     scene.drain();

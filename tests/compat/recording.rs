@@ -10,7 +10,7 @@ use redrive_topology::model::Pipeline;
 use crate::facts::{Facts, baseline};
 use crate::records::{self, OFFSETS, Stored};
 use crate::scenario::{PARTITIONS, Scenario};
-use crate::support::PATIENCE;
+use crate::support::BROKER_TIMEOUT;
 use crate::{help, interface};
 
 pub(crate) fn record(released: &Path) {
@@ -126,7 +126,7 @@ fn offsets(scenario: &Scenario, pipeline: &Pipeline) -> Vec<Stored> {
     ] {
         list.add_partition_range(topic.as_str(), 0, PARTITIONS - 1);
     }
-    let committed = consumer.committed_offsets(list, PATIENCE).unwrap();
+    let committed = consumer.committed_offsets(list, BROKER_TIMEOUT).unwrap();
     let marked = committed
         .elements()
         .into_iter()

@@ -206,7 +206,9 @@ fn drain(scenario: &Scenario, worker: Worker) {
         readback::committed_to_the_ends(scenario.kafka.bootstrap(), &pipeline.group, &topics)
             .unwrap();
     }
-    eventually("the worker is up", || worker.public.says("/live", 200, ""));
+    eventually("the worker is up", || {
+        worker.public.responds_with("/live", 200, "")
+    });
     assert_eq!(worker.process.stop().unwrap().code(), Some(0));
 }
 

@@ -17,7 +17,7 @@ use crate::progress::{Progress, grouped};
 use crate::readback;
 use crate::run::Interrupted;
 use crate::stage::Stage;
-use crate::watching::Watching;
+use crate::watching::LedgerWatch;
 
 /// The timeout, from the start of the processes. Two idle cores need a third of it.
 const BOUND: Duration = Duration::from_secs(150);
@@ -33,7 +33,7 @@ pub(crate) struct Processing<'a> {
     stage: &'a Stage,
     processes: Vec<Instance>,
     /// `None` with `--calm`, where a watch would disturb the measurement.
-    watching: Option<&'a Watching>,
+    watching: Option<&'a LedgerWatch>,
     kill: Kill,
 }
 
@@ -51,7 +51,7 @@ impl<'a> Processing<'a> {
         stage: &'a Stage,
         handler: &'a HttpHandler,
         processes: Vec<Instance>,
-        watching: Option<&'a Watching>,
+        watching: Option<&'a LedgerWatch>,
     ) -> Self {
         Self {
             handler,
@@ -133,7 +133,7 @@ impl<'a> Processing<'a> {
 
     /// The number of cuts that the ledger has verified. Fails at the first finding.
     fn proved(&self) -> Result<u32> {
-        let found = self.watching.map(Watching::found).unwrap_or_default();
+        let found = self.watching.map(LedgerWatch::found).unwrap_or_default();
         found
             .findings
             .first()

@@ -17,7 +17,7 @@ use crate::processing::Processing;
 use crate::progress::{Progress, grouped};
 use crate::readback;
 use crate::stage::Stage;
-use crate::watching::Watching;
+use crate::watching::LedgerWatch;
 
 /// The result of the demo.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +65,7 @@ fn show(options: &Options, folder: &Path, interrupted: &Interrupted) -> Result<V
 
     let watching = (!options.calm)
         .then(|| {
-            Watching::start(
+            LedgerWatch::start(
                 &broker.bootstrap,
                 &stage.group,
                 &stage.topics,

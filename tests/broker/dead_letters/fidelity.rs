@@ -12,7 +12,7 @@ use crate::control::{audits, redrive};
 use crate::process::eventually;
 use crate::produce::{RawRecord, produce_raw};
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 #[test]
 fn every_vector_is_unchanged_after_export_import_and_replay() {
@@ -164,16 +164,17 @@ fn masked_values_appear_in_no_output_log_or_audit_record() {
     const SECRETS: [&str; 2] = ["4111222233334444", "open-sesame"];
     let kafka = Kafka::shared();
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let quotes =
-        |_, value| crate::handler::told(axum::http::StatusCode::SERVICE_UNAVAILABLE, value);
+    let quotes = |_, value| {
+        crate::handler::text_response(axum::http::StatusCode::SERVICE_UNAVAILABLE, value)
+    };
     let handler = runtime
         .block_on(crate::handler::HttpHandler::start("/work", quotes))
         .unwrap();
-    let draft = Draft::new(kafka, 1)
+    let draft = TopologyBuilder::new(kafka, 1)
         .http(&handler.url)
         .tiers(&["100ms"])
         .key("dead-letter.mask", r#"["/card", "token"]"#);
-    let (topology, text) = (draft.made(kafka), draft.text(kafka));
+    let (topology, text) = (draft.create(kafka), draft.text(kafka));
     let pipeline = &topology.pipelines[0];
     let value = json!({ "card": SECRETS[0], "town": "Ulm" })
         .to_string()
@@ -186,7 +187,7 @@ fn masked_values_appear_in_no_output_log_or_audit_record() {
         headers,
     };
     produce_raw(kafka, pipeline.source.as_str(), 0, &record);
-    let (process, log) = Binary::heard_with(&text, 0, "trace", &[]);
+    let (process, log) = Binary::run_captured_with(&text, 0, "trace", &[]);
     let dead = || kafka.read(pipeline.dead_letter.name.as_str());
     eventually("the record is a dead letter", || dead().len() == 1);
     assert_contains(&dead()[0].text("redrive-detail"), &["***", "Ulm"]);
@@ -232,7 +233,7 @@ fn masked_values_appear_in_no_output_log_or_audit_record() {
     assert_contains(&audit, &["unmask", "Token=***"]);
     for (place, text) in [
         ("the output", printed),
-        ("the log", log.said()),
+        ("the log", log.contents()),
         ("the audit", audit),
     ] {
         assert!(

@@ -18,8 +18,8 @@ use crate::binary::Binary;
 use crate::control::{audits, redrive};
 use crate::handler::now;
 use crate::process::{Process, eventually};
-use crate::support::{Found, Kafka};
-use crate::topology::Draft;
+use crate::support::{FetchedRecord, Kafka};
+use crate::topology::TopologyBuilder;
 
 /// Returns the failure class for a value, or `None` for success.
 pub(super) type FailureRule = fn(&str) -> Option<Class>;
@@ -31,7 +31,7 @@ pub(super) const NONE_FAILS: FailureRule = |_| None;
 pub(super) struct Incident {
     pub(super) topology: Topology,
     pub(super) text: String,
-    draft: Draft,
+    draft: TopologyBuilder,
     handler: ConfigurableHandler,
     process: Option<Process>,
 }
@@ -57,9 +57,12 @@ impl Handler for ConfigurableHandler {
 
 impl Incident {
     /// Starts a pipeline in which every record fails permanently.
-    pub(super) fn begin(partitions: i32, add: impl FnOnce(Draft) -> Draft) -> Self {
-        let draft = add(Draft::new(Kafka::shared(), partitions).handler("configurable"));
-        let (topology, text) = (draft.made(Kafka::shared()), draft.text(Kafka::shared()));
+    pub(super) fn begin(
+        partitions: i32,
+        add: impl FnOnce(TopologyBuilder) -> TopologyBuilder,
+    ) -> Self {
+        let draft = add(TopologyBuilder::new(Kafka::shared(), partitions).handler("configurable"));
+        let (topology, text) = (draft.create(Kafka::shared()), draft.text(Kafka::shared()));
         let mut incident = Self {
             topology,
             text,
@@ -77,7 +80,7 @@ impl Incident {
     }
 
     /// Like [`Self::restart`], and calls `meanwhile` while no worker runs.
-    pub(super) fn restart_after(&mut self, meanwhile: impl FnOnce(&Draft)) {
+    pub(super) fn restart_after(&mut self, meanwhile: impl FnOnce(&TopologyBuilder)) {
         self.process
             .take()
             .into_iter()
@@ -130,11 +133,11 @@ impl Incident {
             .len()
     }
 
-    pub(super) fn dead_letters(&self) -> Vec<Found> {
+    pub(super) fn dead_letters(&self) -> Vec<FetchedRecord> {
         Kafka::shared().read(self.pipeline().dead_letter.name.as_str())
     }
 
-    pub(super) fn outputs(&self) -> Vec<Found> {
+    pub(super) fn outputs(&self) -> Vec<FetchedRecord> {
         Kafka::shared().read(self.pipeline().output.as_ref().unwrap().as_str())
     }
 

@@ -15,7 +15,7 @@ use crate::process::eventually;
 use crate::random::Random;
 use crate::size;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 /// Each operator's name and the header by which they select dead letters.
 const OPERATORS: [(&str, &str); 2] = [("ada", "low"), ("grace", "high")];
@@ -25,14 +25,14 @@ fn no_dead_letter_is_lost_or_recovered_twice_when_replays_and_workers_are_killed
     let (count, replays_killed, workers_killed) = size::either((5_000, 10, 3), (50_000, 100, 20));
     let kafka = Kafka::shared();
     // Some replayed records fail once more, so that results also come from a tier.
-    let draft = Draft::new(kafka, 4)
+    let draft = TopologyBuilder::new(kafka, 4)
         .tiers(&["300ms"])
         .workers("static-membership", "true");
     let (failing, fixed) = (
         draft.clone().fail("", None, "permanent"),
         draft.fail("order-1", Some(1), "transient"),
     );
-    let (pipeline, text) = (failing.made(kafka).pipelines.remove(0), fixed.text(kafka));
+    let (pipeline, text) = (failing.create(kafka).pipelines.remove(0), fixed.text(kafka));
     let texts: Vec<String> = (0..count).map(|number| format!("order-{number}")).collect();
     let records = texts
         .iter()
@@ -80,7 +80,7 @@ fn no_dead_letter_is_lost_or_recovered_twice_when_replays_and_workers_are_killed
         });
         sleep(random.millis(0, 300));
         assert!(
-            replays[which].runs(),
+            replays[which].is_running(),
             "the job has ended before kill {kill}"
         );
         replays.remove(which).kill();

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::incident::{Incident, NONE_FAILS, assert_contains, ends};
 use crate::process::eventually;
-use crate::support::{Kafka, PATIENCE};
+use crate::support::{BROKER_TIMEOUT, Kafka};
 
 /// Writes to partition 0 of each topic, and leaves the transaction open.
 pub(crate) fn open_transaction(topics: &[&str]) -> ThreadedProducer<DefaultProducerContext> {
@@ -17,7 +17,7 @@ pub(crate) fn open_transaction(topics: &[&str]) -> ThreadedProducer<DefaultProdu
         .set("transactional.id", kafka.name("open"))
         .set("transaction.timeout.ms", "600000");
     let writer: ThreadedProducer<_> = config.create().unwrap();
-    writer.init_transactions(PATIENCE).unwrap();
+    writer.init_transactions(BROKER_TIMEOUT).unwrap();
     writer.begin_transaction().unwrap();
     for topic in topics {
         writer
@@ -29,7 +29,7 @@ pub(crate) fn open_transaction(topics: &[&str]) -> ThreadedProducer<DefaultProdu
             )
             .unwrap();
     }
-    writer.flush(PATIENCE).unwrap();
+    writer.flush(BROKER_TIMEOUT).unwrap();
     writer
 }
 
@@ -104,7 +104,7 @@ fn every_command_that_stops_at_an_open_transaction_names_the_partition() {
             });
         }
     });
-    writer.abort_transaction(PATIENCE).unwrap();
+    writer.abort_transaction(BROKER_TIMEOUT).unwrap();
 }
 
 #[test]
@@ -186,7 +186,7 @@ fn retention_is_named_as_the_cause_when_a_dead_letter_has_outlived_its_case() {
     let writer: ThreadedProducer<DefaultProducerContext> =
         Kafka::shared().config().create().unwrap();
     writer.send(old).unwrap();
-    writer.flush(PATIENCE).unwrap();
+    writer.flush(BROKER_TIMEOUT).unwrap();
     let listed = incident.run(0, "dlq export");
     assert_contains(
         &listed,

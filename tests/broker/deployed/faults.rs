@@ -6,20 +6,20 @@ use serde_json::json;
 use super::assert_within;
 use super::release::Release;
 use crate::process::eventually;
-use crate::refused::WANTS_LOGIN;
-use crate::rights::{Right, take};
-use crate::scene::{Plan, Scene};
+use crate::refused::SASL_SETTINGS;
+use crate::rights::{AclOperation, deny};
+use crate::scene::{Plan, TestPipeline};
 use crate::stopwatch::Stopwatch;
-use crate::support::{Kafka, PATIENCE};
-use crate::topology::Draft;
-use crate::unauthorised::strict;
+use crate::support::{BROKER_TIMEOUT, Kafka};
+use crate::topology::TopologyBuilder;
+use crate::unauthorised::acl_broker;
 
 const SECONDS: f64 = 15.0;
 
 #[test]
 fn a_wrong_password_fails_every_container_with_a_configuration_error() {
-    let kafka = Kafka::start_with(&WANTS_LOGIN);
-    let draft = Draft::new(&kafka, 1)
+    let kafka = Kafka::start_with(&SASL_SETTINGS);
+    let draft = TopologyBuilder::new(&kafka, 1)
         .property("security.protocol", "\"SASL_PLAINTEXT\"")
         .property("sasl.mechanism", "\"PLAIN\"")
         .property("sasl.username", "\"admin\"")
@@ -45,37 +45,37 @@ fn a_wrong_password_fails_every_container_with_a_configuration_error() {
 
 #[test]
 fn without_brokers_a_pod_is_live_but_not_ready_and_gives_the_scaler_no_value() {
-    let scene = Scene::on(Kafka::leaked(&[]), |draft| draft);
+    let scene = TestPipeline::on(Kafka::leaked(&[]), |draft| draft);
     let release = Release::of(scene.text(), &[], json!({}));
     let (mut pod, scale) = (release.start(0), format!("/scale/{}", scene.pipeline.name));
     release.until_ready(&pod);
     eventually("the scaler gets a value", || {
-        pod.probes.says(&scale, 200, "due")
+        pod.probes.responds_with(&scale, 200, "due")
     });
     scene.kafka.kill();
 
     let clock = Stopwatch::start();
     eventually("the pod is not ready and logs the cause", || {
         release.probe(&pod, "readinessProbe") == Some(503)
-            && pod.log.said().contains("no broker answers")
+            && pod.log.contents().contains("no broker answers")
     });
     assert_within("a lost broker is reported", clock.seconds(), SECONDS);
     release
         .init_containers()
         .assert_exit(0, "will wait for the brokers");
     eventually("the scaler gets no value", || {
-        pod.probes.says(&scale, 503, "")
+        pod.probes.responds_with(&scale, 503, "")
     });
-    assert!(pod.process.runs() && release.probe(&pod, "livenessProbe") == Some(200));
+    assert!(pod.process.is_running() && release.probe(&pod, "livenessProbe") == Some(200));
 }
 
 #[test]
 fn a_fenced_producer_is_recreated_and_counted_and_the_pod_stays_ready() {
-    let mut scene = Scene::set("500ms");
+    let mut scene = TestPipeline::set("500ms");
     let release = Release::of(scene.text(), &[], json!({}));
     let pod = release.start(0);
     // A worker that is fenced right after its start assumes a duplicate instance.
-    scene.at_work("the worker is past its startup", |scene| {
+    scene.wait_under_load("the worker is past its startup", |scene| {
         scene.transactions() > 12
     });
     // A fence in the middle of a transaction can surface as another error.
@@ -87,16 +87,16 @@ fn a_fenced_producer_is_recreated_and_counted_and_the_pod_stays_ready() {
         .set("transactional.id", id)
         .create()
         .unwrap();
-    other.init_transactions(PATIENCE).unwrap();
+    other.init_transactions(BROKER_TIMEOUT).unwrap();
 
     let clock = Stopwatch::start();
-    scene.at_work("the fencing is counted and logged", |_| {
+    scene.wait_under_load("the fencing is counted and logged", |_| {
         let metrics = pod.probes.ask("/metrics/process").unwrap().text;
         let mut reinits = metrics
             .lines()
             .filter(|line| line.starts_with("redrive_producer_reinits_total"));
         reinits.any(|line| line.contains("fenced") && !line.ends_with(" 0"))
-            && pod.log.said().contains("fenced")
+            && pod.log.contents().contains("fenced")
     });
     assert_within("a fenced producer is reported", clock.seconds(), SECONDS);
     scene.drain();
@@ -108,22 +108,22 @@ fn a_fenced_producer_is_recreated_and_counted_and_the_pod_stays_ready() {
 
 #[test]
 fn a_fatal_client_error_exits_the_container_and_logs_the_cause() {
-    let mut scene = Scene::on(strict(), |draft| draft.tiers(&["500ms"]));
+    let mut scene = TestPipeline::on(acl_broker(), |draft| draft.tiers(&["500ms"]));
     let release = Release::of(scene.text(), &[], json!({}));
     let mut pod = release.start(0);
     release.until_ready(&pod);
     for slot in [0, 1] {
-        take(
+        deny(
             scene.kafka,
-            Right::UseTransactionalId,
+            AclOperation::UseTransactionalId,
             &format!("{}.0.0.{slot}", scene.pipeline.group),
         );
     }
     let clock = Stopwatch::start();
     scene.send(200, Plan::mixed);
-    assert_eq!(pod.process.wait().code(), Some(3), "{}", pod.log.said());
+    assert_eq!(pod.process.wait().code(), Some(3), "{}", pod.log.contents());
     assert_within("a fatal error is reported", clock.seconds(), SECONDS);
-    let log = pod.log.said();
+    let log = pod.log.contents();
     let last = log
         .lines()
         .rfind(|line| line.contains("the process ends"))

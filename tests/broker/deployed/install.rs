@@ -8,15 +8,15 @@ use super::release::{Release, text};
 use crate::ledger::Role;
 use crate::process::eventually;
 use crate::readback;
-use crate::scene::{Plan, Scene};
+use crate::scene::{Plan, TestPipeline};
 
 use crate::source_grows::grow;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 /// Creates the source and output topics, but none of redrive's own.
-fn draft(kafka: &Kafka) -> Draft {
-    let draft = Draft::new(kafka, 2)
+fn draft(kafka: &Kafka) -> TopologyBuilder {
+    let draft = TopologyBuilder::new(kafka, 2)
         .tiers(&["10m"])
         .fail("later", Some(1), "transient");
     for topic in [draft.source_topic(), draft.output_topic()] {
@@ -45,15 +45,15 @@ fn no_pod_starts_before_the_hook_creates_the_topics_and_a_dry_run_creates_none()
         [Some(200); 2]
     );
     assert!(
-        pod.log.said().lines().all(|line| line.starts_with('{')),
+        pod.log.contents().lines().all(|line| line.starts_with('{')),
         "{}",
-        pod.log.said()
+        pod.log.contents()
     );
 }
 
 #[test]
 fn a_bad_topology_fails_the_hook_and_the_init_container_with_its_location() {
-    let topology = Draft::new(Kafka::shared(), 1)
+    let topology = TopologyBuilder::new(Kafka::shared(), 1)
         .key("outptu", "\"x\"")
         .text_for("localhost:1");
     let release = Release::of(&topology, &[], json!({}));
@@ -114,12 +114,15 @@ fn the_scaler_counts_due_records_but_not_waiting_ones() {
         &[(Some(&b"now"[..]), Some(&b""[..])); 50],
     );
     until("a backlog is due", 50, 30);
-    assert!(pod.probes.says("/scale/other", 404, "hint: there are"));
+    assert!(
+        pod.probes
+            .responds_with("/scale/other", 404, "hint: there are")
+    );
 }
 
 #[test]
 fn canaries_pass_through_a_tier_leave_no_lag_and_call_no_handler() {
-    let mut scene = Scene::set("500ms");
+    let mut scene = TestPipeline::set("500ms");
     let app = scene.kafka.name("app");
     scene.send(10, |_| Plan::Succeeds);
     let release = Release::of(
@@ -148,7 +151,7 @@ fn canaries_pass_through_a_tier_leave_no_lag_and_call_no_handler() {
 
 #[test]
 fn a_canary_without_brokers_times_out_and_reports_the_failed_step() {
-    let topology = Draft::new(Kafka::shared(), 1).text_for("localhost:1");
+    let topology = TopologyBuilder::new(Kafka::shared(), 1).text_for("localhost:1");
     let release = Release::of(&topology, &[], json!({ "canary": { "timeoutSeconds": 2 } }));
     release
         .test()

@@ -9,7 +9,7 @@ use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::binary::{Binary, Words};
+use crate::binary::{Binary, CapturedLog};
 use crate::probe::Probes;
 use crate::process::eventually;
 
@@ -25,7 +25,7 @@ pub(super) struct Release {
 pub(super) struct Pod {
     pub(super) process: Binary,
     pub(super) probes: Probes,
-    pub(super) log: Words,
+    pub(super) log: CapturedLog,
 }
 
 /// The result of a pod's containers: the first non-zero exit code, and their combined output.
@@ -111,7 +111,7 @@ impl Release {
     pub(super) fn start(&self, ordinal: u32) -> Pod {
         self.init_containers().assert_exit(0, "");
 
-        let ((log, stderr), probes) = (Words::kept(), Probes::somewhere());
+        let ((log, stderr), probes) = (CapturedLog::capture(), Probes::on_free_port());
         let mut command = self.command(
             self.workers(),
             &self.workers()["containers"][0],

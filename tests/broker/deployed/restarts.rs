@@ -10,16 +10,16 @@ use super::assert_within;
 use super::release::{Pod, Release};
 use crate::group::members;
 use crate::process::eventually;
-use crate::scene::{KEYS, Plan, Scene};
+use crate::scene::{KEYS, Plan, TestPipeline};
 use crate::size;
 use crate::stopwatch::Stopwatch;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 use crate::watermarks::Watermarks;
 
 /// A pipeline with the default session timeout.
-fn scene() -> Scene {
-    Scene::with(|draft| {
+fn scene() -> TestPipeline {
+    TestPipeline::with(|draft| {
         draft
             .tiers(&["500ms"])
             .workers("session-timeout", "\"15s\"")
@@ -28,7 +28,7 @@ fn scene() -> Scene {
 
 /// The longest time that a record waited for the handler: since it was produced for the source, or
 /// since it was due for a tier.
-fn longest_stall(scene: &Scene) -> f64 {
+fn longest_stall(scene: &TestPipeline) -> f64 {
     let source = scene.kafka.read(scene.pipeline.source.as_str());
     let written = |id: &str| {
         let mut numbers = id.rsplit('/').map(|number| number.parse::<i64>().unwrap());
@@ -48,7 +48,7 @@ fn longest_stall(scene: &Scene) -> f64 {
 }
 
 /// All transactional ids of the pipeline in the broker's transaction log, without the group prefix.
-fn transactional_ids(scene: &Scene) -> BTreeSet<String> {
+fn transactional_ids(scene: &TestPipeline) -> BTreeSet<String> {
     let entries = scene.kafka.read_uncommitted("__transaction_state");
     // The key has a version and a length before the id.
     let ids = entries
@@ -68,7 +68,7 @@ fn transactional_ids(scene: &Scene) -> BTreeSet<String> {
 fn roll(release: &Release, pods: &mut Vec<Pod>, has_left: impl Fn() -> bool) {
     for ordinal in (0..3).rev() {
         let (old, clock) = (pods.remove(0), Stopwatch::start());
-        assert_eq!(old.process.end().code(), Some(0), "{}", old.log.said());
+        assert_eq!(old.process.end().code(), Some(0), "{}", old.log.contents());
         assert!(clock.seconds() < release.grace_seconds());
         assert!(has_left(), "the pod has left its group");
         pods.push(release.start(ordinal));
@@ -119,7 +119,7 @@ fn sigterm_under_load_aborts_no_transaction_and_leaves_the_group() {
         scene.handler.calls() > 2_000
     });
     let clock = Stopwatch::start();
-    assert_eq!(pod.process.end().code(), Some(0), "{}", pod.log.said());
+    assert_eq!(pod.process.end().code(), Some(0), "{}", pod.log.contents());
     assert!(clock.seconds() < release.grace_seconds() && !scene.is_drained());
     assert!(members(kafka, &scene.pipeline.group).is_empty());
     for topic in [scene.output(), scene.tier(), scene.dead_letters()] {
@@ -145,12 +145,12 @@ fn a_rolling_restart_of_static_members_repeats_nothing_and_stalls_no_lane() {
 
 #[test]
 fn a_restarted_container_aborts_the_transaction_that_its_kill_left_open() {
-    let long_timeouts = |draft: Draft| {
+    let long_timeouts = |draft: TopologyBuilder| {
         draft
             .workers("session-timeout", "\"60s\"")
             .workers("transaction-timeout", "\"50s\"")
     };
-    let mut scene = Scene::with(|draft| long_timeouts(draft.tiers(&["500ms"])));
+    let mut scene = TestPipeline::with(|draft| long_timeouts(draft.tiers(&["500ms"])));
     let release = Release::of(scene.text(), &["values-ha.yaml"], json!({}));
     let (pod, outputs) = (
         release.start(1),
@@ -184,8 +184,8 @@ fn in_edition_2_a_killed_container_resumes_without_waiting_for_the_session_timeo
 /// containers.
 fn pause_after_a_kill(edition: &str, session: &str) -> f64 {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 1).workers("session-timeout", &format!("{session:?}"));
-    draft.made(kafka);
+    let draft = TopologyBuilder::new(kafka, 1).workers("session-timeout", &format!("{session:?}"));
+    draft.create(kafka);
     let release = Release::of(&format!("{edition}\n{}", draft.text(kafka)), &[], json!({}));
     let process_record = |number: usize| {
         kafka.produce(&draft.source_topic(), None, &[(None, Some(b"order"))]);

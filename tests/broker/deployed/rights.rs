@@ -15,26 +15,26 @@ use serde_json::json;
 
 use super::release::Release;
 use crate::process::eventually;
-use crate::refused::WANTS_LOGIN;
-use crate::rights::{RULES, grant};
+use crate::refused::SASL_SETTINGS;
+use crate::rights::{ACL_PROPERTIES, grant};
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 #[test]
 fn one_principal_creates_the_topics_and_another_runs_the_workers() {
-    let [listeners, mechanism, mechanisms, users] = WANTS_LOGIN;
+    let [listeners, mechanism, mechanisms, users] = SASL_SETTINGS;
     let users = users.replace(';', " user_worker=\"right\" user_maker=\"right\";");
     let kafka = Kafka::start_with(&[
         listeners,
         mechanism,
         mechanisms,
         &users,
-        RULES[0],
+        ACL_PROPERTIES[0],
         "super.users=User:admin;User:ANONYMOUS",
     ]);
     let (mut admin, mut draft) = (
         kafka.config(),
-        Draft::new(&kafka, 1).property("sasl.username", "{ env = \"KAFKA_USER\" }"),
+        TopologyBuilder::new(&kafka, 1).property("sasl.username", "{ env = \"KAFKA_USER\" }"),
     );
     for (name, value) in [
         ("security.protocol", "SASL_PLAINTEXT"),

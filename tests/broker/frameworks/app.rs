@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use tokio::net::TcpSocket;
 
 use super::quickstart::readme_block;
-use crate::binary::{Binary, Words};
+use crate::binary::{Binary, CapturedLog};
 use crate::process::eventually;
 use crate::size;
 
@@ -87,14 +87,14 @@ impl App {
 
     /// Starts a server and waits until it listens.
     pub(super) fn start(&mut self) {
-        let (log, stderr) = Words::kept();
+        let (log, stderr) = CapturedLog::capture();
         let mut server = Binary::spawn(self.command().stderr(stderr), None);
         eventually("the handler listens", || {
             assert!(
-                server.runs(),
+                server.is_running(),
                 "{:?} exited; was `scripts/setup test` run?\n{}",
                 self.framework,
-                log.said()
+                log.contents()
             );
             self.listens()
         });
@@ -103,7 +103,7 @@ impl App {
 
     /// Sends SIGTERM, and starts the next server as soon as the port is free.
     pub(super) fn restart(&mut self) {
-        self.servers.last().expect("a running server").tell_to_end();
+        self.servers.last().expect("a running server").terminate();
         eventually("the handler stops listening", || !self.listens());
         self.start();
     }
@@ -116,7 +116,7 @@ impl App {
 
     fn kill_processes(&mut self) {
         for mut server in self.servers.drain(..) {
-            if !server.runs() {
+            if !server.is_running() {
                 continue;
             }
             let children = Command::new("pgrep")

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use super::quickstart::{Edition, Quickstart, let_pass};
 use super::stub::{Stub, accept, idempotency_key, order_id, status};
-use crate::group::{members, share};
+use crate::group::{is_balanced, members};
 use crate::process::eventually;
 use crate::server::Reply;
 use crate::server::answer;
@@ -187,7 +187,7 @@ fn second_worker_joins_during_calls(edition: Edition) {
 
     release.send_replace(true);
     eventually("each worker has a partition", || {
-        share(kafka, &pipeline.group, 2)
+        is_balanced(kafka, &pipeline.group, 2)
     });
     pipeline.assert_one_result_each([first, second]);
     assert_eq!(

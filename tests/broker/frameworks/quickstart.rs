@@ -14,7 +14,7 @@ use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 use serde_json::{Value, json};
 
-use crate::binary::{Binary, Words};
+use crate::binary::{Binary, CapturedLog};
 use crate::control::redrive;
 use crate::found::Isolation;
 use crate::found::reader;
@@ -22,7 +22,7 @@ use crate::probe::Probes;
 use crate::process::eventually;
 use crate::size;
 use crate::stopwatch::Stopwatch;
-use crate::support::{Found, Kafka, PATIENCE};
+use crate::support::{BROKER_TIMEOUT, FetchedRecord, Kafka};
 
 /// The sum of the tiers.
 pub(super) const RETRY_SCHEDULE: Duration = Duration::from_secs(3);
@@ -120,7 +120,7 @@ impl Quickstart {
             compiled.source.to_string(),
             compiled.output.unwrap().to_string(),
         );
-        if !kafka.knows(&source, self.partitions) {
+        if !kafka.has_topic(&source, self.partitions) {
             kafka.create(&source, self.partitions, &[]);
         }
         kafka.create(&output, self.partitions, &self.output_config);
@@ -177,8 +177,8 @@ pub(super) struct Pipeline {
 
 impl Pipeline {
     pub(super) fn run(&self, instance: u32) -> Worker {
-        let probes = Probes::somewhere();
-        let (process, log) = Binary::heard_with(
+        let probes = Probes::on_free_port();
+        let (process, log) = Binary::run_captured_with(
             &self.text,
             instance,
             "info",
@@ -233,14 +233,14 @@ impl Pipeline {
                 thread::sleep(Duration::from_secs_f64((due - clock.seconds()).max(0.0)));
             }
         });
-        producer.flush(PATIENCE).unwrap();
+        producer.flush(BROKER_TIMEOUT).unwrap();
     }
 
-    pub(super) fn results(&self) -> Vec<Found> {
+    pub(super) fn results(&self) -> Vec<FetchedRecord> {
         Kafka::shared().read(&self.output)
     }
 
-    pub(super) fn dead_letters(&self) -> Vec<Found> {
+    pub(super) fn dead_letters(&self) -> Vec<FetchedRecord> {
         Kafka::shared().read(&self.dead_letters)
     }
 
@@ -274,7 +274,7 @@ impl Pipeline {
         self.await_fates();
         workers.into_iter().for_each(Worker::stop);
         self.assert_no_dead_letters();
-        let id = |result: &Found| {
+        let id = |result: &FetchedRecord| {
             let value: Value = serde_json::from_slice(result.value.as_deref().unwrap()).unwrap();
             let id = value["accepted"]
                 .as_u64()
@@ -348,7 +348,7 @@ impl Worker {
     }
 
     pub(super) fn log(&self) -> String {
-        self.log.0.said()
+        self.log.0.contents()
     }
 
     fn metrics(&self) -> String {
@@ -363,11 +363,11 @@ impl Worker {
 
 /// Printed when it is dropped, so that the test runner shows it if the test fails.
 #[derive(Debug)]
-struct Log(Words);
+struct Log(CapturedLog);
 
 impl Drop for Log {
     fn drop(&mut self) {
-        println!("{}", self.0.said());
+        println!("{}", self.0.contents());
     }
 }
 

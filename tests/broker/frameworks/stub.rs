@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
 use crate::server::answer;
-use crate::server::{Reply, Seen, Server};
+use crate::server::{RecordedRequest, Reply, Server};
 
 pub(super) struct Stub {
     pub(super) server: Server,
@@ -15,7 +15,7 @@ pub(super) struct Stub {
 
 impl Stub {
     /// A call keeps running when the client disconnects, as it does in most web frameworks.
-    pub(super) fn start<R>(reply: impl Fn(Seen) -> R + Send + Sync + 'static) -> Self
+    pub(super) fn start<R>(reply: impl Fn(RecordedRequest) -> R + Send + Sync + 'static) -> Self
     where
         R: Future<Output = Reply> + Send + 'static,
     {
@@ -31,12 +31,12 @@ impl Stub {
     }
 }
 
-pub(super) fn order_id(request: &Seen) -> usize {
+pub(super) fn order_id(request: &RecordedRequest) -> usize {
     let order: Value = serde_json::from_slice(&request.body).unwrap();
     usize::try_from(order["id"].as_u64().unwrap()).unwrap()
 }
 
-pub(super) fn idempotency_key(request: &Seen) -> String {
+pub(super) fn idempotency_key(request: &RecordedRequest) -> String {
     request
         .header("idempotency-key")
         .expect("an idempotency key")
@@ -44,7 +44,7 @@ pub(super) fn idempotency_key(request: &Seen) -> String {
 }
 
 /// The successful response to an order.
-pub(super) fn accept(request: &Seen) -> Reply {
+pub(super) fn accept(request: &RecordedRequest) -> Reply {
     let body = json!({ "accepted": order_id(request) }).to_string();
     answer(200, &["content-type: application/json"], body.as_bytes())
 }

@@ -13,10 +13,10 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::handler::now;
-use crate::server::{Seen, bytes, request};
+use crate::server::{RecordedRequest, bytes, request};
 
 /// The payment is applied and answered with its value.
-pub(crate) const SOUND: &str = "sound";
+pub(crate) const SUCCEEDS: &str = "sound";
 /// The payment is applied and gets no response.
 pub(crate) const HANGS: &str = "hangs";
 /// The payment is applied and the connection is reset.
@@ -55,7 +55,7 @@ pub(crate) struct Call {
 
 /// The service's records of calls and payments.
 #[derive(Debug, Default)]
-pub(crate) struct Books {
+pub(crate) struct PaymentLog {
     pub(crate) calls: Vec<Call>,
     /// The values of the applied payments, by operation id.
     pub(crate) effects: BTreeMap<String, Vec<String>>,
@@ -66,15 +66,15 @@ pub(crate) struct Books {
 
 /// A running service. It stops on drop.
 #[derive(Debug)]
-pub(crate) struct Bank {
-    books: Arc<Mutex<Books>>,
+pub(crate) struct PaymentService {
+    books: Arc<Mutex<PaymentLog>>,
     /// A socket that never listens. It reserves the port while connections are refused.
     port: TcpSocket,
     listening: Option<JoinHandle<()>>,
     runtime: Runtime,
 }
 
-impl Bank {
+impl PaymentService {
     pub(crate) fn open() -> Self {
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
@@ -88,7 +88,7 @@ impl Bank {
             listening: None,
             runtime,
         };
-        bank.come_back();
+        bank.end_outage();
         bank
     }
 
@@ -101,14 +101,14 @@ impl Bank {
         format!("verify = {{ url = \"{}/{{operation-id}}\" }}", self.url())
     }
 
-    pub(crate) fn go_away(&mut self, outage: Outage) {
+    pub(crate) fn start_outage(&mut self, outage: Outage) {
         self.books.lock().unwrap().outage = Some(outage);
         if let Some(listening) = self.listening.take_if(|_| outage == Outage::Refused) {
             listening.abort();
         }
     }
 
-    pub(crate) fn come_back(&mut self) {
+    pub(crate) fn end_outage(&mut self) {
         self.books.lock().unwrap().outage = None;
         self.listening.get_or_insert_with(|| {
             let _within = self.runtime.enter();
@@ -127,19 +127,19 @@ impl Bank {
         });
     }
 
-    pub(crate) fn look<T>(&self, at: impl FnOnce(&Books) -> T) -> T {
+    pub(crate) fn inspect<T>(&self, at: impl FnOnce(&PaymentLog) -> T) -> T {
         at(&self.books.lock().unwrap())
     }
 
     /// How many operations have had an effect.
     pub(crate) fn applied(&self) -> usize {
-        self.look(|books| books.effects.len())
+        self.inspect(|books| books.effects.len())
     }
 
     /// Asserts that `count` operations were applied, each exactly once.
     #[track_caller]
     pub(crate) fn assert_applied_once(&self, count: usize) {
-        let mut effects = self.look(|books| books.effects.clone());
+        let mut effects = self.inspect(|books| books.effects.clone());
         assert_eq!(effects.len(), count, "operations with an effect");
         effects.retain(|_, values| values.len() > 1);
         assert!(
@@ -153,7 +153,7 @@ impl Bank {
     /// For each call from `since` on, its time and the number of calls in the following `span`
     /// milliseconds.
     pub(crate) fn windows(&self, since: i64, span: i64) -> Vec<(i64, usize)> {
-        let times: Vec<i64> = self.look(|books| {
+        let times: Vec<i64> = self.inspect(|books| {
             books
                 .calls
                 .iter()
@@ -185,7 +185,7 @@ enum Reply {
     Never,
 }
 
-async fn converse(mut stream: TcpStream, books: Arc<Mutex<Books>>) -> std::io::Result<()> {
+async fn converse(mut stream: TcpStream, books: Arc<Mutex<PaymentLog>>) -> std::io::Result<()> {
     let mut buffer = Vec::new();
     while let Some(seen) = request(&mut stream, &mut buffer, 0).await {
         let reply = match seen
@@ -219,8 +219,8 @@ async fn converse(mut stream: TcpStream, books: Arc<Mutex<Books>>) -> std::io::R
     Ok(())
 }
 
-impl Books {
-    fn pay(&mut self, seen: &Seen) -> Reply {
+impl PaymentLog {
+    fn pay(&mut self, seen: &RecordedRequest) -> Reply {
         let operation = seen.header("idempotency-key").unwrap().to_owned();
         let attempt = seen.header("redrive-attempt").unwrap().parse().unwrap();
         let value = String::from_utf8(seen.body.clone()).unwrap();

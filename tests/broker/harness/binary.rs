@@ -42,28 +42,32 @@ impl Binary {
     }
 
     /// Like [`Self::run`], with fail-point actions.
-    pub(crate) fn run_to(topology: &str, instance: u32, orders: &str) -> Self {
+    pub(crate) fn run_with_fail_points(topology: &str, instance: u32, orders: &str) -> Self {
         Self::run_with(topology, instance, &[(VARIABLE, orders)], Stdio::inherit())
     }
 
     /// Like [`Self::run`], and captures stderr.
-    pub(crate) fn heard(topology: &str, instance: u32) -> (Self, Words) {
-        Self::heard_with(topology, instance, "warn", &[])
+    pub(crate) fn run_captured(topology: &str, instance: u32) -> (Self, CapturedLog) {
+        Self::run_captured_with(topology, instance, "warn", &[])
     }
 
-    /// Like [`Self::heard`], with fail-point actions and log level `info`.
-    pub(crate) fn heard_to(topology: &str, instance: u32, orders: &str) -> (Self, Words) {
-        Self::heard_with(topology, instance, "info", &[(VARIABLE, orders)])
+    /// Like [`Self::run_captured`], with fail-point actions and log level `info`.
+    pub(crate) fn run_captured_with_fail_points(
+        topology: &str,
+        instance: u32,
+        orders: &str,
+    ) -> (Self, CapturedLog) {
+        Self::run_captured_with(topology, instance, "info", &[(VARIABLE, orders)])
     }
 
-    /// Like [`Self::heard`], with this log level and these environment variables.
-    pub(crate) fn heard_with(
+    /// Like [`Self::run_captured`], with this log level and these environment variables.
+    pub(crate) fn run_captured_with(
         topology: &str,
         instance: u32,
         level: &str,
         variables: &[(&str, &str)],
-    ) -> (Self, Words) {
-        let (words, stderr) = Words::kept();
+    ) -> (Self, CapturedLog) {
+        let (words, stderr) = CapturedLog::capture();
         (
             Self::run_at(level, topology, instance, variables, stderr),
             words,
@@ -71,7 +75,7 @@ impl Binary {
     }
 
     /// Like [`Self::run`], with the wall clock `skew` milliseconds ahead.
-    pub(crate) fn run_ahead(topology: &str, instance: u32, skew: i64) -> Self {
+    pub(crate) fn run_with_clock_skew(topology: &str, instance: u32, skew: i64) -> Self {
         Self::run_with(
             topology,
             instance,
@@ -186,13 +190,13 @@ impl Binary {
     }
 
     /// Sends SIGTERM without waiting.
-    pub(crate) fn tell_to_end(&self) {
+    pub(crate) fn terminate(&self) {
         self.process.terminate().expect("send SIGTERM");
     }
 
     /// Sends SIGTERM and waits for the exit.
     pub(crate) fn end(mut self) -> ExitStatus {
-        self.tell_to_end();
+        self.terminate();
         self.wait()
     }
 
@@ -202,7 +206,7 @@ impl Binary {
     }
 
     /// Whether the process is still running.
-    pub(crate) fn runs(&mut self) -> bool {
+    pub(crate) fn is_running(&mut self) -> bool {
         self.ended().is_none()
     }
 
@@ -216,24 +220,24 @@ impl Binary {
 
 /// The captured stderr of a process.
 #[derive(Debug)]
-pub(crate) struct Words(NamedTempFile);
+pub(crate) struct CapturedLog(NamedTempFile);
 
-impl Words {
+impl CapturedLog {
     /// Creates an empty capture and the `Stdio` that writes to it.
-    pub(crate) fn kept() -> (Self, Stdio) {
+    pub(crate) fn capture() -> (Self, Stdio) {
         let words = NamedTempFile::new().expect("a file");
         let stderr = words.reopen().expect("the same file").into();
         (Self(words), stderr)
     }
 
     /// The output so far.
-    pub(crate) fn said(&self) -> String {
+    pub(crate) fn contents(&self) -> String {
         std::fs::read_to_string(self.0.path()).expect("what it said")
     }
 }
 
 /// Prints the end of the log when a test fails or times out.
-impl Drop for Words {
+impl Drop for CapturedLog {
     fn drop(&mut self) {
         if std::thread::panicking() {
             for line in log_tail(self.0.path(), 30) {

@@ -8,13 +8,13 @@ use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use redrive_core::position::CommitMark;
 
-use crate::support::{Kafka, PATIENCE};
+use crate::support::{BROKER_TIMEOUT, Kafka};
 
 /// The ids of the group's members.
 pub(crate) fn members(kafka: &Kafka, group: &str) -> Vec<String> {
     let client: BaseConsumer = kafka.config().create().expect("make a client");
     let groups = client
-        .fetch_group_list(Some(group), PATIENCE)
+        .fetch_group_list(Some(group), BROKER_TIMEOUT)
         .expect("describe the group");
     groups
         .groups()
@@ -28,7 +28,7 @@ pub(crate) fn members(kafka: &Kafka, group: &str) -> Vec<String> {
 pub(crate) fn settled_members(kafka: &Kafka, group: &str) -> Option<Vec<String>> {
     let client: BaseConsumer = kafka.config().create().expect("make a client");
     // The request fails during coordinator discovery.
-    let groups = client.fetch_group_list(Some(group), PATIENCE).ok()?;
+    let groups = client.fetch_group_list(Some(group), BROKER_TIMEOUT).ok()?;
     let group = groups
         .groups()
         .first()
@@ -43,10 +43,10 @@ pub(crate) fn settled_members(kafka: &Kafka, group: &str) -> Option<Vec<String>>
 }
 
 /// Whether the group has `count` members with equally many partitions.
-pub(crate) fn share(kafka: &Kafka, group: &str, count: usize) -> bool {
+pub(crate) fn is_balanced(kafka: &Kafka, group: &str, count: usize) -> bool {
     let client: BaseConsumer = kafka.config().create().expect("make a client");
     // The coordinator of a freshly started broker may still be loading.
-    let Ok(groups) = client.fetch_group_list(Some(group), PATIENCE) else {
+    let Ok(groups) = client.fetch_group_list(Some(group), BROKER_TIMEOUT) else {
         return false;
     };
     let stable = groups
@@ -83,7 +83,7 @@ pub(crate) fn marks(
         .expect("make a client");
     let mut list = TopicPartitionList::new();
     list.add_partition_range(topic, 0, partitions - 1);
-    let committed = consumer.committed_offsets(list, PATIENCE).ok()?;
+    let committed = consumer.committed_offsets(list, BROKER_TIMEOUT).ok()?;
     Some(
         committed
             .elements()

@@ -11,7 +11,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use crate::cluster::{Cluster, Node, wait};
 use crate::found::{self, Isolation};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The broker-side request timeout, in milliseconds.
 const TAKES: i32 = 30_000;
 
@@ -34,7 +34,7 @@ pub(crate) fn partition_of(cluster: &Cluster, topic: &str, name: &str) -> Result
 /// The leader and the followers of a partition.
 pub(crate) fn leader(cluster: &Cluster, topic: &str, partition: i32) -> Result<(Node, Vec<Node>)> {
     let metadata = client(cluster)?
-        .fetch_metadata(Some(topic), PATIENCE)
+        .fetch_metadata(Some(topic), REQUEST_TIMEOUT)
         .context("asking for metadata")?;
     let partitions = metadata
         .topics()
@@ -67,7 +67,7 @@ pub(crate) fn end(cluster: &Cluster, topic: &str, partition: i32) -> Result<i64>
     // A new leader may not know the offset yet.
     wait("a leader tells the end of its partition", || {
         end = reader
-            .fetch_watermarks(topic, partition, PATIENCE)
+            .fetch_watermarks(topic, partition, REQUEST_TIMEOUT)
             .ok()
             .map(|(_, end)| end);
         Ok(end.is_some())
@@ -169,7 +169,9 @@ fn ask(cluster: &Cluster, api: i16, body: &[u8]) -> Result<Vec<u8>> {
         .next()
         .context("an address")?;
     let mut stream = TcpStream::connect(node).context("connecting")?;
-    stream.set_read_timeout(Some(PATIENCE)).context("a bound")?;
+    stream
+        .set_read_timeout(Some(REQUEST_TIMEOUT))
+        .context("a bound")?;
     stream
         .write_all(&i32::try_from(request.len())?.to_be_bytes())
         .context("asking")?;

@@ -6,8 +6,8 @@ use crate::binary::Binary;
 use crate::ledger::{Cut, Report, Rules, audit};
 use crate::process::eventually;
 use crate::readback;
-use crate::support::{Found, Kafka};
-use crate::topology::Draft;
+use crate::support::{FetchedRecord, Kafka};
+use crate::topology::TopologyBuilder;
 
 /// A pipeline on the shared broker, and the number of records sent to it.
 #[derive(Debug)]
@@ -19,10 +19,10 @@ pub(crate) struct Payments {
 
 impl Payments {
     /// Creates the pipeline's topics.
-    pub(crate) fn of(draft: &Draft) -> Self {
+    pub(crate) fn of(draft: &TopologyBuilder) -> Self {
         let kafka = Kafka::shared();
         Self {
-            pipeline: draft.made(kafka).pipelines.remove(0),
+            pipeline: draft.create(kafka).pipelines.remove(0),
             text: draft.text(kafka),
             sent: 0,
         }
@@ -47,11 +47,11 @@ impl Payments {
     }
 
     /// All records written to a tier.
-    pub(crate) fn copies(&self, tier: usize) -> Vec<Found> {
+    pub(crate) fn copies(&self, tier: usize) -> Vec<FetchedRecord> {
         Kafka::shared().read(self.pipeline.tiers[tier].topic.name.as_str())
     }
 
-    pub(crate) fn dead_letters(&self) -> Vec<Found> {
+    pub(crate) fn dead_letters(&self) -> Vec<FetchedRecord> {
         Kafka::shared().read(self.pipeline.dead_letter.name.as_str())
     }
 

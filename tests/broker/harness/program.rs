@@ -8,7 +8,7 @@ use redrive_handler::{Handler, Handlers};
 use redrive_topology::environment::Process as Environment;
 use redrive_topology::model::Topology;
 
-use crate::binary::{Binary, Words};
+use crate::binary::{Binary, CapturedLog};
 
 /// The name of the child's handler in the topology.
 pub(crate) const HANDLER: &str = "test";
@@ -32,8 +32,8 @@ pub(crate) fn this_test() -> Command {
 }
 
 /// Starts the child and captures its stderr. The test must begin with [`work_if_child`].
-pub(crate) fn start(topology: &str) -> (Binary, Words) {
-    let (words, stderr) = Words::kept();
+pub(crate) fn start(topology: &str) -> (Binary, CapturedLog) {
+    let (words, stderr) = CapturedLog::capture();
     (
         Binary::spawn(this_test().env(TOPOLOGY, topology).stderr(stderr), None),
         words,

@@ -33,7 +33,7 @@ pub(crate) enum Fault {
 /// An active fault for the clients of one pipeline. Dropping it ends the fault and forwards the
 /// delayed responses.
 #[derive(Debug)]
-pub(crate) struct Faulted {
+pub(crate) struct FaultGuard {
     rules: Arc<Rules>,
     number: u64,
 }
@@ -94,7 +94,7 @@ impl Proxy {
     }
 
     /// Injects a fault for clients whose id contains `client`, until the result is dropped.
-    pub(crate) fn fault(&self, client: &str, fault: Fault) -> Faulted {
+    pub(crate) fn fault(&self, client: &str, fault: Fault) -> FaultGuard {
         let mut state = self.rules.lock();
         state.last += 1;
         let number = state.last;
@@ -106,7 +106,7 @@ impl Proxy {
                 met: 0,
             },
         );
-        Faulted {
+        FaultGuard {
             rules: Arc::clone(&self.rules),
             number,
         }
@@ -123,9 +123,9 @@ impl Proxy {
     }
 }
 
-impl Faulted {
+impl FaultGuard {
     /// How often the fault was applied.
-    pub(crate) fn met(&self) -> usize {
+    pub(crate) fn hits(&self) -> usize {
         self.rules
             .lock()
             .open
@@ -134,7 +134,7 @@ impl Faulted {
     }
 }
 
-impl Drop for Faulted {
+impl Drop for FaultGuard {
     fn drop(&mut self) {
         self.rules.lock().open.remove(&self.number);
         self.rules.changed.notify_all();

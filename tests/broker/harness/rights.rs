@@ -15,17 +15,17 @@ use rdkafka::bindings::rd_kafka_ResourceType_t as Resource;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::types::RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR;
 
-use crate::support::{Kafka, PATIENCE};
+use crate::support::{BROKER_TIMEOUT, Kafka};
 
 /// The broker properties that enable ACLs.
-pub(crate) const RULES: [&str; 2] = [
+pub(crate) const ACL_PROPERTIES: [&str; 2] = [
     "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "allow.everyone.if.no.acl.found=true",
 ];
 
 /// An operation on a resource type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Right {
+pub(crate) enum AclOperation {
     ReadTopic,
     WriteTopic,
     DescribeTopicConfigs,
@@ -34,7 +34,7 @@ pub(crate) enum Right {
     UseTransactionalId,
 }
 
-impl Right {
+impl AclOperation {
     const fn parts(self) -> (Resource, Operation) {
         match self {
             Self::ReadTopic => (
@@ -66,7 +66,7 @@ impl Right {
 }
 
 /// Denies everyone this operation on the named resource.
-pub(crate) fn take(kafka: &Kafka, right: Right, name: &str) {
+pub(crate) fn deny(kafka: &Kafka, right: AclOperation, name: &str) {
     let (resource, operation) = right.parts();
     // Once a resource has any ACL, other operations need an explicit allow.
     rule(
@@ -86,7 +86,7 @@ pub(crate) fn take(kafka: &Kafka, right: Right, name: &str) {
 }
 
 /// Allows only this operation, and the implied Describe, on the named resource.
-pub(crate) fn leave_only(kafka: &Kafka, right: Right, name: &str) {
+pub(crate) fn allow_only(kafka: &Kafka, right: AclOperation, name: &str) {
     let (resource, operation) = right.parts();
     rule(
         kafka,
@@ -178,7 +178,7 @@ fn bind(
 }
 
 /// Removes the restrictions from the named resource.
-pub(crate) fn give_back(kafka: &Kafka, right: Right, name: &str) {
+pub(crate) fn remove_acls(kafka: &Kafka, right: AclOperation, name: &str) {
     let client: BaseConsumer = kafka.config().create().expect("a client");
     let name = CString::new(name).expect("a name");
     let mut words = [0; 200];
@@ -209,5 +209,5 @@ pub(crate) fn give_back(kafka: &Kafka, right: Right, name: &str) {
 }
 
 fn millis() -> i32 {
-    i32::try_from(PATIENCE.as_millis()).expect("within an integer")
+    i32::try_from(BROKER_TIMEOUT.as_millis()).expect("within an integer")
 }

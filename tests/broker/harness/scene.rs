@@ -12,16 +12,16 @@ use rdkafka::error::KafkaError;
 use redrive_topology::model::Pipeline;
 use tokio::runtime::Runtime;
 
-use crate::binary::{Binary, Words};
+use crate::binary::{Binary, CapturedLog};
 use crate::found::{self, Isolation};
 use crate::group::{marks, writers};
-use crate::handler::{Answer, HttpHandler, told};
+use crate::handler::{HandlerResponse, HttpHandler, text_response};
 use crate::ledger::{Report, audit};
 use crate::process::eventually;
 use crate::readback;
 use crate::support::Kafka;
-use crate::topology::Draft;
-use crate::watching::Watching;
+use crate::topology::TopologyBuilder;
+use crate::watching::LedgerWatch;
 
 /// Enough for several tasks, and few enough for many records per key.
 const PARTITIONS: i32 = 4;
@@ -61,7 +61,7 @@ impl Plan {
 }
 
 /// A pipeline, its handler, and the records sent to it.
-pub(crate) struct Scene {
+pub(crate) struct TestPipeline {
     pub(crate) kafka: &'static Kafka,
     pub(crate) pipeline: Pipeline,
     pub(crate) handler: HttpHandler,
@@ -71,37 +71,40 @@ pub(crate) struct Scene {
     _runtime: Runtime,
 }
 
-impl fmt::Debug for Scene {
+impl fmt::Debug for TestPipeline {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Scene")
     }
 }
 
-impl Scene {
+impl TestPipeline {
     /// Creates a pipeline with one tier of this delay. Starts no process.
     pub(crate) fn set(delay: &str) -> Self {
         Self::with(|draft| draft.tiers(&[delay]))
     }
 
     /// Creates a pipeline whose draft `add` modifies. Starts no process.
-    pub(crate) fn with(add: impl FnOnce(Draft) -> Draft) -> Self {
+    pub(crate) fn with(add: impl FnOnce(TopologyBuilder) -> TopologyBuilder) -> Self {
         Self::on(Kafka::shared(), add)
     }
 
     /// Like [`Self::with`], on the given broker.
-    pub(crate) fn on(kafka: &'static Kafka, add: impl FnOnce(Draft) -> Draft) -> Self {
+    pub(crate) fn on(
+        kafka: &'static Kafka,
+        add: impl FnOnce(TopologyBuilder) -> TopologyBuilder,
+    ) -> Self {
         let runtime = Runtime::new().expect("a runtime");
         let handler = runtime
             .block_on(HttpHandler::start("/work", answer))
             .expect("a handler");
         // Tests hold the responses until a call of every key is in flight, which an adaptive limit would not allow.
-        let draft = Draft::new(kafka, PARTITIONS).http_with(
+        let draft = TopologyBuilder::new(kafka, PARTITIONS).http_with(
             &handler.url,
             "2m",
             &["adaptive-concurrency = false"],
         );
         let draft = add(draft.drain("30s"));
-        let topology = draft.made(kafka);
+        let topology = draft.create(kafka);
         let pipeline = topology.pipelines.into_iter().next().unwrap();
         Self {
             kafka,
@@ -145,23 +148,27 @@ impl Scene {
     }
 
     /// Starts a process with fail-point actions.
-    pub(crate) fn run_to(&self, instance: u32, orders: &str) -> Binary {
-        Binary::run_to(&self.text, instance, orders)
+    pub(crate) fn run_with_fail_points(&self, instance: u32, orders: &str) -> Binary {
+        Binary::run_with_fail_points(&self.text, instance, orders)
     }
 
     /// Starts a process whose wall clock is `skew` milliseconds ahead.
-    pub(crate) fn run_ahead(&self, instance: u32, skew: i64) -> Binary {
-        Binary::run_ahead(&self.text, instance, skew)
+    pub(crate) fn run_with_clock_skew(&self, instance: u32, skew: i64) -> Binary {
+        Binary::run_with_clock_skew(&self.text, instance, skew)
     }
 
     /// Starts a process and captures its stderr.
-    pub(crate) fn run_heard(&self, instance: u32) -> (Binary, Words) {
-        Binary::heard(&self.text, instance)
+    pub(crate) fn run_captured(&self, instance: u32) -> (Binary, CapturedLog) {
+        Binary::run_captured(&self.text, instance)
     }
 
-    /// Like [`Self::run_heard`], with fail-point actions.
-    pub(crate) fn run_heard_to(&self, instance: u32, orders: &str) -> (Binary, Words) {
-        Binary::heard_to(&self.text, instance, orders)
+    /// Like [`Self::run_captured`], with fail-point actions.
+    pub(crate) fn run_captured_with_fail_points(
+        &self,
+        instance: u32,
+        orders: &str,
+    ) -> (Binary, CapturedLog) {
+        Binary::run_captured_with_fail_points(&self.text, instance, orders)
     }
 
     pub(crate) fn output(&self) -> &str {
@@ -218,7 +225,7 @@ impl Scene {
 
     /// Waits for a condition that holds only under load. Sends more records whenever the pipeline
     /// drains first.
-    pub(crate) fn at_work(&mut self, what: &str, mut is: impl FnMut(&Self) -> bool) {
+    pub(crate) fn wait_under_load(&mut self, what: &str, mut is: impl FnMut(&Self) -> bool) {
         eventually(what, || {
             let so = is(self);
             if !so && self.is_drained() {
@@ -238,7 +245,7 @@ impl Scene {
         );
         let reader = reader.expect("a reader");
         let mut count = 0;
-        self.at_work("a further output is committed", |_| {
+        self.wait_under_load("a further output is committed", |_| {
             while let Some(polled) = reader.poll(Duration::from_millis(500)) {
                 match polled {
                     Ok(_) => count += 1,
@@ -255,7 +262,7 @@ impl Scene {
 
     /// Suspends a process under load while it has an open transaction on `outputs`.
     pub(crate) fn freeze_within_a_transaction(&mut self, process: &Binary, outputs: &Watermarks) {
-        self.at_work("a transaction is open in a process that is stopped", |_| {
+        self.wait_under_load("a transaction is open in a process that is stopped", |_| {
             // Wait for an open transaction first, because a random moment rarely falls within one.
             if !(0..100).any(|_| outputs.is_open()) {
                 return false;
@@ -270,15 +277,15 @@ impl Scene {
     }
 
     /// Starts a ledger watch.
-    pub(crate) fn watch(&self) -> Watching {
+    pub(crate) fn watch(&self) -> LedgerWatch {
         let topics = readback::topics(&self.pipeline).unwrap();
         let rules = readback::rules(&self.pipeline);
-        Watching::start(self.kafka.bootstrap(), &self.pipeline.group, &topics, rules)
+        LedgerWatch::start(self.kafka.bootstrap(), &self.pipeline.group, &topics, rules)
             .expect("a watch")
     }
 
     /// Like [`Self::audit`], and includes the findings of a watch.
-    pub(crate) fn audit_watched(&self, watching: Watching) -> Report {
+    pub(crate) fn audit_watched(&self, watching: LedgerWatch) -> Report {
         let mut report = self.audit();
         let watched = watching
             .finish(Some(&self.handler.starts()))
@@ -306,14 +313,18 @@ impl Scene {
     }
 }
 
-fn answer(attempt: u32, value: Bytes) -> Answer {
+fn answer(attempt: u32, value: Bytes) -> HandlerResponse {
     let plan = [Plan::Succeeds, Plan::FailsOnce, Plan::FailsForEver]
         .into_iter()
         .find(|plan| value.starts_with(plan.word().as_bytes()));
     match plan {
-        None => told(StatusCode::BAD_REQUEST, "no plan"),
-        Some(Plan::FailsOnce) if attempt <= 1 => told(StatusCode::SERVICE_UNAVAILABLE, "try later"),
-        Some(Plan::FailsForEver) => told(StatusCode::SERVICE_UNAVAILABLE, "☠".repeat(EXPLANATION)),
+        None => text_response(StatusCode::BAD_REQUEST, "no plan"),
+        Some(Plan::FailsOnce) if attempt <= 1 => {
+            text_response(StatusCode::SERVICE_UNAVAILABLE, "try later")
+        }
+        Some(Plan::FailsForEver) => {
+            text_response(StatusCode::SERVICE_UNAVAILABLE, "☠".repeat(EXPLANATION))
+        }
         Some(Plan::Succeeds | Plan::FailsOnce) => {
             (StatusCode::OK, [(CONTENT_TYPE, "text/plain")], value)
         }

@@ -10,7 +10,7 @@ use crate::support::Kafka;
 
 /// A pipeline builder with small, fast defaults.
 #[derive(Clone, Debug)]
-pub(crate) struct Draft {
+pub(crate) struct TopologyBuilder {
     name: String,
     source: Option<String>,
     start: String,
@@ -33,7 +33,7 @@ pub(crate) struct Draft {
     partitions: i32,
 }
 
-impl Draft {
+impl TopologyBuilder {
     /// A uniquely named pipeline with the passthrough handler.
     pub(crate) fn new(kafka: &Kafka, partitions: i32) -> Self {
         let start = "\"earliest\"".to_owned();
@@ -102,7 +102,7 @@ impl Draft {
 
     /// Disables the transaction that counts a start, for tests that identify a transaction by its
     /// number.
-    pub(crate) fn uncounted(self) -> Self {
+    pub(crate) fn without_crash_limit(self) -> Self {
         self.retry("crash-limit", "\"off\"")
     }
 
@@ -252,7 +252,7 @@ drain = "{drain}"
     }
 
     /// Creates the topics and returns the compiled topology.
-    pub(crate) fn made(&self, kafka: &Kafka) -> Topology {
+    pub(crate) fn create(&self, kafka: &Kafka) -> Topology {
         let topology = Topology::compile(&self.text(kafka), "test.toml", &Process);
         let topology = topology.unwrap_or_else(|diagnostics| panic!("{diagnostics}"));
         for pipeline in &topology.pipelines {

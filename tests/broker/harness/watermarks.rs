@@ -4,7 +4,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 
 use crate::found::reader;
 use crate::found::{Isolation, partitions};
-use crate::support::{Kafka, PATIENCE};
+use crate::support::{BROKER_TIMEOUT, Kafka};
 
 /// Fetches the end offsets of one topic.
 pub(crate) struct Watermarks {
@@ -50,7 +50,7 @@ impl Watermarks {
 
     fn end(&self, client: &BaseConsumer, partition: i32) -> i64 {
         client
-            .fetch_watermarks(&self.topic, partition, PATIENCE)
+            .fetch_watermarks(&self.topic, partition, BROKER_TIMEOUT)
             .expect("the ends of a partition")
             .1
     }

@@ -9,10 +9,10 @@ use super::book::{End, LogModel};
 use super::observed::{Observed, Sample, integer, list};
 use crate::binary::Binary;
 use crate::process::eventually;
-use crate::rights::{Right, leave_only};
+use crate::rights::{AclOperation, allow_only};
 use crate::support::Kafka;
-use crate::topology::Draft;
-use crate::unauthorised::strict;
+use crate::topology::TopologyBuilder;
+use crate::unauthorised::acl_broker;
 
 /// A tier's retention beyond its delay, in seconds.
 pub(super) const WEEK: f64 = 7.0 * 86_400.0;
@@ -32,7 +32,7 @@ fn lag_is_exact_with_transactions_compaction_retention_and_empty_lanes() {
             ("segment.ms", "1200000"),
         ],
     );
-    let it = Observed::on(kafka, Draft::new(kafka, 7).source(source));
+    let it = Observed::on(kafka, TopologyBuilder::new(kafka, 7).source(source));
     let [
         plain,
         aborted,
@@ -110,7 +110,10 @@ fn lag_is_exact_with_transactions_compaction_retention_and_empty_lanes() {
 #[test]
 fn tier_lag_is_split_into_due_and_waiting_and_an_open_web_ui_gets_a_timeline() {
     let kafka = Kafka::shared();
-    let it = Observed::on(kafka, Draft::new(kafka, 3).tiers(&["100ms", "30m"]));
+    let it = Observed::on(
+        kafka,
+        TopologyBuilder::new(kafka, 3).tiers(&["100ms", "30m"]),
+    );
     let (short, long) = (it.tier(0), it.tier(1));
     let mut model = LogModel::of(&it);
     // A transaction marker that is older than the delay, followed by records that are not.
@@ -153,8 +156,8 @@ fn tier_lag_is_split_into_due_and_waiting_and_an_open_web_ui_gets_a_timeline() {
 
 #[test]
 fn describe_and_read_acls_suffice_for_everything_but_retention() {
-    let kafka = strict();
-    let it = Observed::on(kafka, Draft::new(kafka, 1).tiers(&["30m"]));
+    let kafka = acl_broker();
+    let it = Observed::on(kafka, TopologyBuilder::new(kafka, 1).tiers(&["30m"]));
     let mut model = LogModel::of(&it);
     model.write((it.source(), 0), "key", 10..15);
     model.write((it.tier(0), 0), "key", 20..23);
@@ -165,7 +168,7 @@ fn describe_and_read_acls_suffice_for_everything_but_retention() {
         ((it.tier(0), 0), 0),
         ((replay, 0), 1),
     ]);
-    leave_only(kafka, Right::JoinGroup, &it.pipeline.group);
+    allow_only(kafka, AclOperation::JoinGroup, &it.pipeline.group);
     let own = [
         &it.pipeline.control,
         &it.pipeline.state,
@@ -177,7 +180,7 @@ fn describe_and_read_acls_suffice_for_everything_but_retention() {
             .into_iter()
             .chain([it.source(), it.tier(0), replay])
     {
-        leave_only(kafka, Right::ReadTopic, topic);
+        allow_only(kafka, AclOperation::ReadTopic, topic);
     }
     // The broker applies ACLs and topics in order, so the ACLs are in effect once this topic
     // exists.
@@ -188,13 +191,17 @@ fn describe_and_read_acls_suffice_for_everything_but_retention() {
     model.assert_matches(&sample, it.source(), None);
     model.assert_matches(&sample, it.tier(0), None);
     model.assert_matches(&sample, replay, None);
-    assert!(sample.is("STOPPED") && page.probes.are_good() && page.probes.says("/", 200, "<html"));
+    assert!(
+        sample.is("STOPPED")
+            && page.probes.are_healthy()
+            && page.probes.responds_with("/", 200, "<html")
+    );
 }
 
 #[test]
 fn lag_watch_prints_a_line_per_refresh_and_exits_when_its_pipe_closes() {
     let kafka = Kafka::shared();
-    let it = Observed::on(kafka, Draft::new(kafka, 1));
+    let it = Observed::on(kafka, TopologyBuilder::new(kafka, 1));
     let (file, (reader, writer)) = (NamedTempFile::new().unwrap(), std::io::pipe().unwrap());
     std::fs::write(&file, it.draft.text(kafka)).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_redrive"));

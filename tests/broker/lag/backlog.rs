@@ -12,11 +12,11 @@ use rdkafka::producer::{BaseRecord, Producer};
 use super::book::Writer;
 use super::observed::{Observed, Sample, integer};
 use super::served::Served;
-use crate::handler::{HttpHandler, now, told};
+use crate::handler::{HttpHandler, now, text_response};
 use crate::process::eventually;
 use crate::size;
-use crate::support::{Kafka, PATIENCE};
-use crate::topology::Draft;
+use crate::support::{BROKER_TIMEOUT, Kafka};
+use crate::topology::TopologyBuilder;
 
 const PARTITIONS: i32 = 4;
 /// The number of the record that is not JSON.
@@ -128,11 +128,11 @@ fn a_backlog_is_reported_as_it_grows_and_drains_as_forecast() {
     let (kafka, runtime) = (Kafka::shared(), tokio::runtime::Runtime::new().unwrap());
     let handler = runtime
         .block_on(HttpHandler::start("/work", |_, value| {
-            told(StatusCode::OK, value)
+            text_response(StatusCode::OK, value)
         }))
         .unwrap();
     let [slow, fast] = [rate, 3 * rate].map(|rate| format!("\"{rate}/s\""));
-    let draft = Draft::new(kafka, PARTITIONS)
+    let draft = TopologyBuilder::new(kafka, PARTITIONS)
         .http(&handler.url)
         .key("decode", "\"json\"");
     let it = Observed::on(kafka, draft.key("limits.rate", &slow));
@@ -142,7 +142,7 @@ fn a_backlog_is_reported_as_it_grows_and_drains_as_forecast() {
         .set("enable.idempotence", "true")
         .create()
         .unwrap();
-    eventually("the worker is ready", || worker.probes.are_good());
+    eventually("the worker is ready", || worker.probes.are_healthy());
 
     let (began, mut sent, mut seen) = (now(), 0, Observations(BTreeMap::new()));
     let mut samples = [Samples::new(), Samples::new()];
@@ -187,7 +187,7 @@ fn a_backlog_is_reported_as_it_grows_and_drains_as_forecast() {
         step(&[&worker, &page]) < rate / 4
     });
     let drained = now();
-    writer.flush(PATIENCE).expect("flush");
+    writer.flush(BROKER_TIMEOUT).expect("flush");
     eventually("all decodable records have an output", || {
         kafka.read(&it.draft.output_topic()).len() as i64 == sent - 1
     });

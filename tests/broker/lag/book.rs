@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::observed::{Observed, Sample, assert_seconds, commit, integer};
 use crate::handler::now;
-use crate::support::{Kafka, PATIENCE};
+use crate::support::{BROKER_TIMEOUT, Kafka};
 
 pub(super) type Writer = ThreadedProducer<DefaultProducerContext>;
 /// Topic and partition.
@@ -22,7 +22,7 @@ pub(super) fn transactional(kafka: &Kafka) -> Writer {
         .set("transaction.timeout.ms", "600000");
     let writer: Writer = config.create().unwrap();
     writer
-        .init_transactions(PATIENCE)
+        .init_transactions(BROKER_TIMEOUT)
         .expect("init transactions");
     writer
 }
@@ -91,11 +91,11 @@ impl<'a> LogModel<'a> {
         );
         match end {
             End::Commit => {
-                writer.commit_transaction(PATIENCE).expect("commit");
+                writer.commit_transaction(BROKER_TIMEOUT).expect("commit");
                 times.push(None);
             }
             End::Abort => {
-                writer.abort_transaction(PATIENCE).expect("abort");
+                writer.abort_transaction(BROKER_TIMEOUT).expect("abort");
                 times = vec![None; times.len() + 1];
             }
             End::StayOpen => log.open = Some(log.times.len()),
@@ -108,7 +108,7 @@ impl<'a> LogModel<'a> {
         self.transactional
             .as_ref()
             .unwrap()
-            .commit_transaction(PATIENCE)
+            .commit_transaction(BROKER_TIMEOUT)
             .expect("commit");
         self.log(place).open = None;
         self.log(place).times.push(None);
@@ -224,6 +224,6 @@ fn send(
             )
             .expect("send");
     }
-    writer.flush(PATIENCE).expect("flush");
+    writer.flush(BROKER_TIMEOUT).expect("flush");
     times
 }

@@ -12,8 +12,8 @@ use crate::found::client;
 use crate::process::eventually;
 use crate::proxy::Proxy;
 use crate::size;
-use crate::support::{Kafka, PATIENCE};
-use crate::topology::Draft;
+use crate::support::{BROKER_TIMEOUT, Kafka};
+use crate::topology::TopologyBuilder;
 
 /// Kafka API keys.
 const LIST_OFFSETS: i16 = 2;
@@ -29,7 +29,7 @@ fn a_refresh_sends_four_list_offsets_requests_for_any_number_of_lanes() {
     let proxy = Proxy::shared();
     let mut it = Observed::on(
         &proxy.kafka,
-        Draft::new(&proxy.kafka, 5).tiers(&["10m", "30m"]),
+        TopologyBuilder::new(&proxy.kafka, 5).tiers(&["10m", "30m"]),
     );
     let id = proxy.kafka.name("counted");
     it.draft = it.draft.property("client.id", &format!("\"{id}\""));
@@ -75,7 +75,7 @@ fn two_thousand_partitions_of_four_lanes_take_two_seconds_and_sixty_megabytes_at
         || stub.bootstrap_servers(),
         |kafka| kafka.bootstrap().to_owned(),
     );
-    let text = Draft::new(Kafka::shared(), PARTITIONS)
+    let text = TopologyBuilder::new(Kafka::shared(), PARTITIONS)
         .tiers(&["10m"])
         .text_for(&bootstrap);
     let topology = Topology::compile(&text, "test.toml", &Process)
@@ -99,7 +99,7 @@ fn two_thousand_partitions_of_four_lanes_take_two_seconds_and_sixty_megabytes_at
         eventually("the broker has created the partitions", || {
             writer
                 .client()
-                .fetch_watermarks(topic, PARTITIONS - 1, PATIENCE)
+                .fetch_watermarks(topic, PARTITIONS - 1, BROKER_TIMEOUT)
                 .is_ok()
         });
         let is_idle = [&pipeline.control, &pipeline.replay]
@@ -118,7 +118,7 @@ fn two_thousand_partitions_of_four_lanes_take_two_seconds_and_sixty_megabytes_at
                     .expect("send");
             }
         }
-        writer.flush(size::patience()).expect("flush");
+        writer.flush(size::wait_timeout()).expect("flush");
         commit(
             &bootstrap,
             &pipeline.group,

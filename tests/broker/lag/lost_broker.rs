@@ -16,20 +16,20 @@ use crate::probe::Probes;
 use crate::process::eventually;
 use crate::stopwatch::Stopwatch;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 #[test]
 fn reconnects_to_a_dead_broker_back_off() {
-    let (kafka, probes) = (Kafka::start(), Probes::somewhere());
-    let draft = Draft::new(&kafka, 1);
-    draft.made(&kafka);
+    let (kafka, probes) = (Kafka::start(), Probes::on_free_port());
+    let draft = TopologyBuilder::new(&kafka, 1);
+    draft.create(&kafka);
     let _page = Binary::page(&draft.text(&kafka), probes.address());
     eventually("lag is measured", || {
-        probes.says("/lag", 200, "\"committed\"")
+        probes.responds_with("/lag", 200, "\"committed\"")
     });
     kafka.kill();
     eventually("the state is UNKNOWN", || {
-        probes.says("/lag", 200, "\"UNKNOWN\"")
+        probes.responds_with("/lag", 200, "\"UNKNOWN\"")
     });
 
     let listener = TcpListener::bind(kafka.bootstrap()).expect("the port of the broker");
@@ -52,7 +52,7 @@ fn reconnects_to_a_dead_broker_back_off() {
 fn a_leaderless_tier_does_not_hide_other_lanes() {
     let host = stub::host();
     let brokers = host.client().mock_cluster().unwrap();
-    let text = Draft::new(Kafka::shared(), 1)
+    let text = TopologyBuilder::new(Kafka::shared(), 1)
         .tiers(&["10m"])
         .text_for(&brokers.bootstrap_servers());
     let topology = Topology::compile(&text, "test.toml", &Process).unwrap();

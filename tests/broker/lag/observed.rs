@@ -14,7 +14,7 @@ use crate::found::client;
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 /// The per-partition counts that are summed for lanes and pipelines.
 pub(super) const COUNTS: [&str; 5] = ["due", "waiting", "uncommitted", "lost", "classic"];
@@ -24,12 +24,12 @@ pub(super) struct Observed {
     pub(super) kafka: &'static Kafka,
     pub(super) topology: Topology,
     pub(super) pipeline: Pipeline,
-    pub(super) draft: Draft,
+    pub(super) draft: TopologyBuilder,
 }
 
 impl Observed {
-    pub(super) fn on(kafka: &'static Kafka, draft: Draft) -> Self {
-        let topology = draft.made(kafka);
+    pub(super) fn on(kafka: &'static Kafka, draft: TopologyBuilder) -> Self {
+        let topology = draft.create(kafka);
         Self {
             kafka,
             pipeline: topology.pipelines[0].clone(),
@@ -53,7 +53,7 @@ impl Observed {
     }
 
     pub(super) fn run(&self, instance: u32) -> Served {
-        let probes = Probes::somewhere();
+        let probes = Probes::on_free_port();
         Served {
             process: Binary::run(&self.text(&probes), instance),
             probes,
@@ -61,7 +61,7 @@ impl Observed {
     }
 
     pub(super) fn page(&self) -> Served {
-        Served::page(&self.text(&Probes::somewhere()))
+        Served::page(&self.text(&Probes::on_free_port()))
     }
 
     /// Runs `redrive lag` until the condition holds, and returns that sample.

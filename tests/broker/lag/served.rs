@@ -12,7 +12,7 @@ use crate::binary::Binary;
 use crate::handler::now;
 use crate::probe::Probes;
 use crate::process::eventually;
-use crate::support::PATIENCE;
+use crate::support::BROKER_TIMEOUT;
 
 /// The gauges of a partition of a lane, and their names in JSON.
 const GAUGES: [(&str, &str); 8] = [
@@ -42,7 +42,7 @@ pub(super) struct Served {
 
 impl Served {
     pub(super) fn page(topology: &str) -> Self {
-        let probes = Probes::somewhere();
+        let probes = Probes::on_free_port();
         Self {
             process: Binary::page(topology, probes.address()),
             probes,
@@ -76,7 +76,7 @@ impl Served {
     /// Opens `/events`, as a browser does.
     pub(super) fn events(&self) -> impl Iterator<Item = Sample> + use<> {
         let mut stream = TcpStream::connect(self.probes.address()).expect("connect");
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(BROKER_TIMEOUT)).unwrap();
         // An HTTP/1.0 response is not chunked.
         write!(
             stream,

@@ -12,8 +12,8 @@ use super::observed::{COUNTS, Observed, Sample, integer};
 use crate::handler::now;
 use crate::process::eventually;
 use crate::size;
-use crate::support::{Kafka, PATIENCE};
-use crate::topology::Draft;
+use crate::support::{BROKER_TIMEOUT, Kafka};
+use crate::topology::TopologyBuilder;
 
 const PARTITIONS: i32 = 2;
 /// The records of one transaction.
@@ -32,11 +32,15 @@ fn snapshot(it: &Observed, [stable, all]: &[BaseConsumer; 2]) -> Snapshot {
     for topic in [it.source(), it.tier(0)] {
         list.add_partition_range(topic, 0, PARTITIONS - 1);
     }
-    for element in all.committed_offsets(list, PATIENCE).unwrap().elements() {
+    for element in all
+        .committed_offsets(list, BROKER_TIMEOUT)
+        .unwrap()
+        .elements()
+    {
         let (topic, partition) = (element.topic(), element.partition());
         let end = |client: &BaseConsumer| {
             client
-                .fetch_watermarks(topic, partition, PATIENCE)
+                .fetch_watermarks(topic, partition, BROKER_TIMEOUT)
                 .unwrap()
                 .1
         };
@@ -83,7 +87,7 @@ fn offsets_are_accurate_under_load_and_lag_is_zero_after_the_drain() {
     let kafka = Kafka::shared();
     let it = Observed::on(
         kafka,
-        Draft::new(kafka, PARTITIONS)
+        TopologyBuilder::new(kafka, PARTITIONS)
             .tiers(&["1s"])
             .fail("1", Some(1), "transient"),
     );
@@ -115,12 +119,12 @@ fn offsets_are_accurate_under_load_and_lag_is_zero_after_the_drain() {
                     )
                     .expect("send");
             }
-            writer.flush(PATIENCE).expect("flush");
+            writer.flush(BROKER_TIMEOUT).expect("flush");
             snapshots.push(snapshot(&it, &clients));
             if commits {
-                writer.commit_transaction(PATIENCE)
+                writer.commit_transaction(BROKER_TIMEOUT)
             } else {
-                writer.abort_transaction(PATIENCE)
+                writer.abort_transaction(BROKER_TIMEOUT)
             }
             .expect("end");
         }

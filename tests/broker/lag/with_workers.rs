@@ -12,17 +12,17 @@ use super::observed::{Observed, Sample, assert_seconds};
 use super::served::Served;
 use crate::control::audits;
 use crate::expired::committed_of;
-use crate::handler::{HttpHandler, now, told};
+use crate::handler::{HttpHandler, now, text_response};
 use crate::positions::delete_before;
 use crate::process::eventually;
 use crate::size;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 #[test]
 fn waiting_and_held_records_are_not_due_but_a_paused_or_stopped_backlog_is() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 1)
+    let draft = TopologyBuilder::new(kafka, 1)
         .tiers(&["30m"])
         .fail("down", None, "transient");
     let it = Observed::on(kafka, draft.order("while-retrying = \"park\"\n"));
@@ -99,7 +99,7 @@ fn waiting_and_held_records_are_not_due_but_a_paused_or_stopped_backlog_is() {
 #[test]
 fn cases_are_added_up_over_tasks_and_outlive_their_worker() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 2).fail("bad", None, "permanent");
+    let draft = TopologyBuilder::new(kafka, 2).fail("bad", None, "permanent");
     let it = Observed::on(kafka, draft.key("dead-letter.retention", "\"1h\""));
     let (began, mut model) = (now(), LogModel::of(&it));
     model.write((it.source(), 0), "bad", 900..902);
@@ -131,11 +131,11 @@ fn time_lag_grows_behind_a_hanging_handler_and_an_open_transaction() {
     let (kafka, runtime) = (Kafka::shared(), tokio::runtime::Runtime::new().unwrap());
     let handler = runtime
         .block_on(HttpHandler::start("/work", |_, value| {
-            told(StatusCode::OK, value)
+            text_response(StatusCode::OK, value)
         }))
         .unwrap();
     handler.hold();
-    let it = Observed::on(kafka, Draft::new(kafka, 2).http(&handler.url));
+    let it = Observed::on(kafka, TopologyBuilder::new(kafka, 2).http(&handler.url));
     let (hung, pinned, mut model) = ((it.source(), 0), (it.source(), 1), LogModel::of(&it));
     let began = now();
     model.write(hung, "key", 31..35);
@@ -178,7 +178,7 @@ fn a_loss_is_reported_across_kills_until_it_is_acknowledged() {
     let kafka = Kafka::shared();
     let it = Observed::on(
         kafka,
-        Draft::new(kafka, 1).workers("static-membership", "true"),
+        TopologyBuilder::new(kafka, 1).workers("static-membership", "true"),
     );
     let (source, mut model) = ((it.source(), 0), LogModel::of(&it));
     model.write(source, "key", 0..20);
@@ -239,7 +239,7 @@ fn the_series_of_a_revoked_partition_disappear_at_the_next_scrape() {
     let kafka = Kafka::shared();
     let it = Observed::on(
         kafka,
-        Draft::new(kafka, 4)
+        TopologyBuilder::new(kafka, 4)
             .tiers(&["30m"])
             .order("while-retrying = \"park\"\n"),
     );

@@ -96,7 +96,7 @@ pub(super) struct Prometheus {
 impl Prometheus {
     /// Starts a server that scrapes `targets` as the job `redrive`.
     pub(super) fn start(targets: &[&str]) -> Self {
-        let (folder, at) = (TempDir::new().unwrap(), Probes::somewhere());
+        let (folder, at) = (TempDir::new().unwrap(), Probes::on_free_port());
         let job = json!({ "job_name": "redrive", "scrape_interval": "1s", "static_configs": [{ "targets": targets }] });
         let config = folder.path().join("prometheus.yml");
         std::fs::write(&config, json!({ "scrape_configs": [job] }).to_string()).unwrap();
@@ -109,7 +109,9 @@ impl Prometheus {
             command.args(["--log.level=error", "--web.listen-address", at.address()]),
             None,
         );
-        eventually("Prometheus is ready", || at.says("/-/ready", 200, ""));
+        eventually("Prometheus is ready", || {
+            at.responds_with("/-/ready", 200, "")
+        });
         // reqwest needs a crypto provider even for plain HTTP.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let client = reqwest::Client::builder().no_proxy().build().unwrap();

@@ -11,7 +11,7 @@ use crate::control::redrive;
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 const ORDER: &str =
     "guard = 'contiguous'\nversion = { header = 'rev' }\ngap-timeout = '50m'\nfirst = 1\n";
@@ -31,8 +31,8 @@ pub(super) struct Run {
 impl Run {
     /// Creates the topics and the topology file, but starts no process.
     pub(super) fn new() -> Self {
-        let (kafka, probes) = (Kafka::shared(), Probes::somewhere());
-        let draft = Draft::new(kafka, 1)
+        let (kafka, probes) = (Kafka::shared(), Probes::on_free_port());
+        let draft = TopologyBuilder::new(kafka, 1)
             .tiers(&["1s", "30m"])
             .order(ORDER)
             .fail("once", Some(1), "transient")
@@ -41,7 +41,7 @@ impl Run {
             .key("limits.rate", "'50/s'")
             .property("statistics.interval.ms", "'500'")
             .listen(probes.address());
-        draft.made(kafka);
+        draft.create(kafka);
         let file = NamedTempFile::new().unwrap();
         std::fs::write(&file, draft.text(kafka).replace("[http]\n", OPTIONS)).unwrap();
         Self {

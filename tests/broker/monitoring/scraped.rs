@@ -13,7 +13,7 @@ use crate::positions::delete_before;
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 #[test]
 fn guard_verdicts_client_statistics_and_the_topology_hash_are_exported() {
@@ -59,7 +59,7 @@ fn guard_verdicts_client_statistics_and_the_topology_hash_are_exported() {
 
 #[test]
 fn every_query_has_data_and_every_family_is_documented() {
-    let (run, page) = (Run::new(), Probes::somewhere());
+    let (run, page) = (Run::new(), Probes::on_free_port());
     let _page = run.start(&["page", "--listen", page.address()]);
     let (http, _http_worker) = idle_http_pipeline();
     let prometheus = Prometheus::start(&[run.probes.address(), page.address(), http.address()]);
@@ -151,10 +151,12 @@ fn every_query_has_data_and_every_family_is_documented() {
 /// Only an HTTP handler has a concurrency limit. The source is empty, so the handler is never
 /// called.
 fn idle_http_pipeline() -> (Probes, Binary) {
-    let (kafka, probes) = (Kafka::shared(), Probes::somewhere());
-    let url = format!("http://{}/", Probes::somewhere().address());
-    let draft = Draft::new(kafka, 1).http(&url).listen(probes.address());
-    draft.made(kafka);
+    let (kafka, probes) = (Kafka::shared(), Probes::on_free_port());
+    let url = format!("http://{}/", Probes::on_free_port().address());
+    let draft = TopologyBuilder::new(kafka, 1)
+        .http(&url)
+        .listen(probes.address());
+    draft.create(kafka);
     (probes, Binary::run(&draft.text(kafka), 0))
 }
 

@@ -8,7 +8,7 @@ use crate::dead_letters::incident::{ends, lines};
 use crate::process::eventually;
 use crate::registry::{Fault, Stub, counted, framed};
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 #[test]
 fn avro_keys_are_shown_and_matched_decoded() {
@@ -16,14 +16,14 @@ fn avro_keys_are_shown_and_matched_decoded() {
     [7, 8]
         .into_iter()
         .for_each(|id| registry.has(id, r#""string""#));
-    let draft = Draft::new(kafka, 1)
+    let draft = TopologyBuilder::new(kafka, 1)
         .registry(&registry.url, "")
         .key("decode", "\"json\"")
         .key("decode-key", "\"avro\"");
     let draft = draft
         .tiers(&["1s"])
         .order("guard = \"contiguous\"\nversion.json = \"/v\"\nfirst = 1\ngap-timeout = \"1h\"");
-    let (pipeline, text) = (draft.made(kafka).pipelines.remove(0), draft.text(kafka));
+    let (pipeline, text) = (draft.create(kafka).pipelines.remove(0), draft.text(kafka));
     // `c` has two schemas, and `b` waits for version 2.
     let records = [
         (7, "b", r#"{"v":1}"#),

@@ -17,11 +17,11 @@ use crate::registry::{Fault, Stub, counted, framed, long};
 use crate::size::{either, is_full};
 use crate::stopwatch::Stopwatch;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 const SCHEMA: &str = r#"{"type":"record","name":"R","fields":[{"name":"id","type":"string"},{"name":"rev","type":"long"}]}"#;
 
-fn send(draft: &Draft, records: impl IntoIterator<Item = (u32, String, i64)>) {
+fn send(draft: &TopologyBuilder, records: impl IntoIterator<Item = (u32, String, i64)>) {
     let all: Vec<_> = records
         .into_iter()
         .map(|(id, key, rev)| (framed(id, &[counted(&key), long(rev)].concat()), key))
@@ -36,10 +36,10 @@ fn send(draft: &Draft, records: impl IntoIterator<Item = (u32, String, i64)>) {
 #[test]
 fn records_with_uncached_schemas_survive_a_registry_outage_and_a_restart() {
     const RECORDS: u32 = 10_000;
-    let (kafka, registry, probes) = (Kafka::shared(), Stub::start(), Probes::somewhere());
+    let (kafka, registry, probes) = (Kafka::shared(), Stub::start(), Probes::on_free_port());
     (0..20).for_each(|id| registry.has(id, SCHEMA));
     registry.fails(Fault::Status(503));
-    let draft = Draft::new(kafka, 4).registry(
+    let draft = TopologyBuilder::new(kafka, 4).registry(
         &registry.url,
         "timeout = \"2s\"\nunknown-schema-after = \"1s\"",
     );
@@ -47,14 +47,14 @@ fn records_with_uncached_schemas_survive_a_registry_outage_and_a_restart() {
         .key("decode", "\"avro\"")
         .order("guard = \"latest\"\nversion.avro = \"rev\"")
         .listen(probes.address());
-    let (pipeline, text) = (draft.made(kafka).pipelines.remove(0), draft.text(kafka));
+    let (pipeline, text) = (draft.create(kafka).pipelines.remove(0), draft.text(kafka));
     send(
         &draft,
         (0..RECORDS).map(|number| (number % 20, number.to_string(), 1)),
     );
     let waits = || {
         eventually("/ready reports the wait for the registry", || {
-            probes.says("/ready", 200, "wait for the schema registry")
+            probes.responds_with("/ready", 200, "wait for the schema registry")
         })
     };
     let process = Binary::run(&text, 0);
@@ -86,7 +86,7 @@ fn records_with_uncached_schemas_survive_a_registry_outage_and_a_restart() {
     );
     assert_eq!(kafka.read(&draft.output_topic()), []);
 
-    registry.heals();
+    registry.recover();
     let healed = Stopwatch::start();
     let outputs = at_least(RECORDS.try_into().unwrap(), &draft.output_topic());
     println!(
@@ -106,23 +106,23 @@ fn records_with_uncached_schemas_survive_a_registry_outage_and_a_restart() {
     );
     assert_eq!(kafka.read(pipeline.dead_letter.name.as_str()), []);
     eventually("/ready no longer reports the registry", || {
-        !probes.says("/ready", 200, "registry")
+        !probes.responds_with("/ready", 200, "registry")
     });
     ends(&text, 0, "versions verify");
 }
 
 #[test]
 fn a_gap_does_not_time_out_while_its_record_waits_for_a_schema_and_held_records_wait_too() {
-    let (kafka, registry, probes) = (Kafka::shared(), Stub::start(), Probes::somewhere());
+    let (kafka, registry, probes) = (Kafka::shared(), Stub::start(), Probes::on_free_port());
     [1, 2].into_iter().for_each(|id| registry.has(id, SCHEMA));
-    let draft = Draft::new(kafka, 1)
+    let draft = TopologyBuilder::new(kafka, 1)
         .registry(&registry.url, "")
         .tiers(&["1s"])
         .key("decode", "\"avro\"")
         .listen(probes.address());
     let draft = draft
         .order("guard = \"contiguous\"\nversion.avro = \"rev\"\nfirst = 1\ngap-timeout = \"6s\"");
-    let pipeline = draft.made(kafka).pipelines.remove(0);
+    let pipeline = draft.create(kafka).pipelines.remove(0);
     let text = draft
         .text(kafka)
         .replace("passthrough = {", "passthrough = { body = \"json\",");
@@ -141,7 +141,7 @@ fn a_gap_does_not_time_out_while_its_record_waits_for_a_schema_and_held_records_
     let _process = Binary::run(&text, 0);
     at_least(1, &draft.output_topic());
     eventually("the held record waits for its schema", || {
-        probes.says("/ready", 200, "cannot fetch schema `2`")
+        probes.responds_with("/ready", 200, "cannot fetch schema `2`")
     });
     registry.has(2, SCHEMA);
     let values: Vec<_> = at_least(2, &draft.output_topic())

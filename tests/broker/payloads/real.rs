@@ -8,11 +8,11 @@ use super::{at_least, send};
 use crate::binary::Binary;
 use crate::dead_letters::incident::{ends, lines};
 use crate::process::eventually;
-use crate::registry::{Fault, Real, Stub, counted, framed, long};
+use crate::registry::{Fault, RealRegistry, Stub, counted, framed, long};
 use crate::server::answer;
-use crate::server::{Seen, Server};
+use crate::server::{RecordedRequest, Server};
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 const BUYER: &str = r#"{"type":"record","name":"Buyer","namespace":"shop","fields":[{"name":"id","type":"string"},{"name":"pin","type":"int"}]}"#;
 const ORDER: &str = r#"{"type":"record","name":"Order","namespace":"shop","fields":[
@@ -37,7 +37,7 @@ fn order(id: &str, buyer: &str, micros: i64) -> Vec<u8> {
 
 /// A handler whose response depends on the order's id.
 fn handler(runtime: &Runtime) -> Server {
-    runtime.block_on(Server::start(|seen: Seen| {
+    runtime.block_on(Server::start(|seen: RecordedRequest| {
         let order: Value = serde_json::from_slice(&seen.body).unwrap();
         std::future::ready(
             match (
@@ -59,7 +59,11 @@ fn handler(runtime: &Runtime) -> Server {
 
 #[test]
 fn avro_is_ordered_handled_as_json_encoded_as_avro_and_copied_unchanged() {
-    let (kafka, registry, runtime) = (Kafka::shared(), Real::shared(), Runtime::new().unwrap());
+    let (kafka, registry, runtime) = (
+        Kafka::shared(),
+        RealRegistry::shared(),
+        Runtime::new().unwrap(),
+    );
     registry.register("buyer", "AVRO", BUYER, &[]);
     let id = registry.register("orders-value", "AVRO", ORDER, &[("shop.Buyer", "buyer")]);
     let key = framed(registry.register("orders-key", "AVRO", KEY, &[]), &long(3));
@@ -67,7 +71,7 @@ fn avro_is_ordered_handled_as_json_encoded_as_avro_and_copied_unchanged() {
         registry.register("receipts", "AVRO", RECEIPT, &[]),
         handler(&runtime),
     );
-    let draft = Draft::new(kafka, 1)
+    let draft = TopologyBuilder::new(kafka, 1)
         .registry(&registry.url, "unknown-schema-after = \"2s\"")
         .tiers(&["1s"]);
     let draft = draft
@@ -82,7 +86,7 @@ fn avro_is_ordered_handled_as_json_encoded_as_avro_and_copied_unchanged() {
     let draft = draft.order(
         "guard = \"latest\"\nversion.avro = \"at\"\nkey.avro = \"buyer.id\"\nco-partitioned = true",
     );
-    let (pipeline, text) = (draft.made(kafka).pipelines.remove(0), draft.text(kafka));
+    let (pipeline, text) = (draft.create(kafka).pipelines.remove(0), draft.text(kafka));
     let orders = [
         ("new", "a", 9_999),
         ("old", "a", 8_999),
@@ -201,11 +205,11 @@ fn avro_is_ordered_handled_as_json_encoded_as_avro_and_copied_unchanged() {
 #[test]
 fn an_unknown_schema_dead_letter_is_replayed_unchanged_once_the_schema_exists() {
     let (kafka, registry) = (Kafka::shared(), Stub::start());
-    let draft = Draft::new(kafka, 1)
+    let draft = TopologyBuilder::new(kafka, 1)
         .registry(&registry.url, "unknown-schema-after = \"0s\"")
         .key("decode", "\"avro\"");
     let draft = draft.key("identity.operation-id.avro", "\"\"");
-    let (pipeline, text) = (draft.made(kafka).pipelines.remove(0), draft.text(kafka));
+    let (pipeline, text) = (draft.create(kafka).pipelines.remove(0), draft.text(kafka));
     let value = framed(7, &counted("o-1"));
     send(&draft, std::slice::from_ref(&value));
     let process = Binary::run(&text, 0);
@@ -214,7 +218,7 @@ fn an_unknown_schema_dead_letter_is_replayed_unchanged_once_the_schema_exists() 
     registry.fails(Fault::Status(503));
     let line = || lines(&text, 0, "dlq ls --show-values").remove(0);
     assert!(line()["not_decoded"].as_str().unwrap().contains("503"));
-    registry.heals();
+    registry.recover();
     registry.has(7, r#""string""#);
     assert_eq!(line()["decoded_value"], r#""o-1""#);
     let _process = Binary::run(&text, 0);
@@ -232,7 +236,7 @@ fn an_unknown_schema_dead_letter_is_replayed_unchanged_once_the_schema_exists() 
 
 #[test]
 fn protobuf_and_json_with_a_schema_reach_the_handler_as_json() {
-    let (kafka, registry) = (Kafka::shared(), Real::shared());
+    let (kafka, registry) = (Kafka::shared(), RealRegistry::shared());
     let proto = r#"syntax = "proto3"; message Order { string order_id = 1; int64 rev = 2; bool paid = 3; }"#;
     let in_protobuf = framed(
         registry.register("in-protobuf", "PROTOBUF", proto, &[]),
@@ -246,11 +250,11 @@ fn protobuf_and_json_with_a_schema_reach_the_handler_as_json() {
         ("protobuf", &in_protobuf, &in_json),
         ("json-schema", &in_json, &in_protobuf),
     ] {
-        let draft = Draft::new(kafka, 1)
+        let draft = TopologyBuilder::new(kafka, 1)
             .registry(&registry.url, "")
             .key("decode", &format!("{format:?}"));
         let pipeline = draft.clone().key("identity.event-id.json", "\"/order_id\"");
-        let dead_letters = pipeline.made(kafka).pipelines.remove(0).dead_letter.name;
+        let dead_letters = pipeline.create(kafka).pipelines.remove(0).dead_letter.name;
         send(&draft, &[value.clone(), other.clone()]);
         let _process = Binary::run(
             &pipeline
@@ -276,23 +280,23 @@ fn protobuf_and_json_with_a_schema_reach_the_handler_as_json() {
 
 #[test]
 fn an_output_schema_is_registered_only_if_allowed_and_can_be_selected_by_id() {
-    let (kafka, registry) = (Kafka::shared(), Real::shared());
-    let base = Draft::new(kafka, 1)
+    let (kafka, registry) = (Kafka::shared(), RealRegistry::shared());
+    let base = TopologyBuilder::new(kafka, 1)
         .registry(&registry.url, "")
         .key("encode", "\"avro\"");
     let draft = base
         .clone()
         .key("encode-schema", &format!("{RECEIPT:?}"))
         .key("subject-strategy", "\"topic-record\"");
-    draft.made(kafka);
+    draft.create(kafka);
     let answer = [br#"{"order":"o"}"#.to_vec()];
     send(&draft, &answer);
     let subject = format!("{}-shop.Receipt", draft.output_topic());
     let latest =
         || registry.call("GET", &format!("/subjects/{subject}/versions/latest"), "")["id"].as_u64();
-    let (process, log) = Binary::heard(&draft.text(kafka), 0);
+    let (process, log) = Binary::run_captured(&draft.text(kafka), 0);
     eventually("the log asks for the schema to be registered", || {
-        log.said()
+        log.contents()
             .contains(&format!("register it under subject `{subject}`"))
     });
     assert_eq!(

@@ -10,9 +10,9 @@ use serde_json::Value;
 use super::send;
 use crate::binary::Binary;
 use crate::process::eventually;
-use crate::registry::Real;
+use crate::registry::RealRegistry;
 use crate::support::Kafka;
-use crate::topology::Draft;
+use crate::topology::TopologyBuilder;
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/serializers");
 
@@ -26,15 +26,15 @@ struct Sample {
 
 #[test]
 fn records_from_the_python_serializers_reach_the_handler_as_the_same_json() {
-    let (kafka, registry) = (Kafka::shared(), Real::shared());
+    let (kafka, registry) = (Kafka::shared(), RealRegistry::shared());
     let drafts = ["avro", "json-schema", "protobuf"].map(|format| {
-        Draft::new(kafka, 1)
+        TopologyBuilder::new(kafka, 1)
             .registry(&registry.url, "")
             .key("decode", &format!("{format:?}"))
     });
     let script = Command::new(format!("{FOLDER}/.venv/bin/python"))
         .args([&format!("{FOLDER}/serialize.py"), &registry.url])
-        .args(drafts.iter().map(Draft::source_topic))
+        .args(drafts.iter().map(TopologyBuilder::source_topic))
         .output()
         .expect("the serializers are not installed; run `scripts/setup test`");
     assert!(
@@ -47,7 +47,7 @@ fn records_from_the_python_serializers_reach_the_handler_as_the_same_json() {
         .map(Result::unwrap)
         .collect();
     let running = drafts.each_ref().map(|draft| {
-        let dead_letters = draft.made(kafka).pipelines.remove(0).dead_letter.name;
+        let dead_letters = draft.create(kafka).pipelines.remove(0).dead_letter.name;
         let text = draft
             .text(kafka)
             .replace("passthrough = {", "passthrough = { body = \"json\",");

@@ -17,7 +17,7 @@ fn every_byte() -> Vec<u8> {
 
 #[tokio::test]
 async fn a_call_is_a_cloud_event_in_binary_mode() {
-    let server = Server::saying(bytes(204, &[], b"")).await;
+    let server = Server::with_response(bytes(204, &[], b"")).await;
     let mut delivery = delivery(envelope(Some(b"{\"amount\":3}")));
     delivery.due = Some(Timestamp::from_millis(1_700_000_005_000));
 
@@ -87,7 +87,7 @@ async fn the_value_goes_out_and_comes_back_byte_for_byte() {
 
 #[tokio::test]
 async fn a_tombstone_is_distinguished_from_an_empty_value() {
-    let server = Server::saying(bytes(204, &[], b"")).await;
+    let server = Server::with_response(bytes(204, &[], b"")).await;
     let handler = writing(http(&server.url));
     for value in [None, Some(&b""[..])] {
         assert_eq!(
@@ -108,7 +108,7 @@ async fn a_tombstone_is_distinguished_from_an_empty_value() {
 
 #[tokio::test]
 async fn a_null_key_is_distinguished_from_an_empty_key() {
-    let server = Server::saying(bytes(204, &[], b"")).await;
+    let server = Server::with_response(bytes(204, &[], b"")).await;
     let handler = writing(http(&server.url));
     for key in [None, Some(Bytes::new())] {
         let mut envelope = envelope(Some(b""));
@@ -124,7 +124,7 @@ async fn a_null_key_is_distinguished_from_an_empty_key() {
 
 #[tokio::test]
 async fn ids_that_are_invalid_header_values_are_percent_encoded() {
-    let server = Server::saying(bytes(204, &[], b"")).await;
+    let server = Server::with_response(bytes(204, &[], b"")).await;
     let mut envelope = envelope(Some(b""));
     envelope.identity.event_id = Some(Bytes::from_static(b"a b\r\nx: y"));
     envelope.identity.operation_id = Some(Bytes::from_static(b"100%\xff"));
@@ -139,7 +139,7 @@ async fn ids_that_are_invalid_header_values_are_percent_encoded() {
 
 #[tokio::test]
 async fn user_headers_are_forwarded_only_if_listed_and_valid_in_http() {
-    let server = Server::saying(bytes(204, &[], b"")).await;
+    let server = Server::with_response(bytes(204, &[], b"")).await;
     let mut envelope = envelope(Some(b""));
     envelope.foreign = vec![
         header("tenant", Some(b"one")),
@@ -167,7 +167,7 @@ async fn user_headers_are_forwarded_only_if_listed_and_valid_in_http() {
 
 #[tokio::test]
 async fn headers_of_the_topology_are_sent_with_every_call() {
-    let server = Server::saying(bytes(204, &[], b"")).await;
+    let server = Server::with_response(bytes(204, &[], b"")).await;
     let text = |plain: &str| Text {
         plain: plain.into(),
         shown: Shown::Masked,
@@ -271,7 +271,7 @@ async fn a_response_other_than_204_is_the_output_even_if_empty() {
 
 #[tokio::test]
 async fn without_an_output_the_body_is_ignored() {
-    let server = Server::saying(bytes(200, &[], b"ignored")).await;
+    let server = Server::with_response(bytes(200, &[], b"ignored")).await;
     let handler = silent(http(&server.url));
     for _ in 0..3 {
         assert_eq!(deliver(&handler, b"{}").await, Outcome::done());
@@ -294,7 +294,7 @@ async fn a_response_too_large_for_a_record_is_a_permanent_failure() {
     };
     let whole = |size: usize| bytes(200, &[], &vec![b'x'; size]);
     for at_limit in [whole(limit), chunked(limit)] {
-        let server = Server::saying(at_limit).await;
+        let server = Server::with_response(at_limit).await;
         let Outcome::Done(outputs) = deliver(&writing(http(&server.url)), b"").await else {
             panic!("failed")
         };

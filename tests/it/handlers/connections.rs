@@ -173,7 +173,7 @@ async fn a_missing_client_certificate_counts_as_not_sent() {
 #[tokio::test]
 async fn a_busy_connection_is_replaced_at_its_maximum_age() {
     for (age, is_replaced) in [("100ms", true), ("off", false)] {
-        let server = Server::saying(bytes(204, &[], b"")).await;
+        let server = Server::with_response(bytes(204, &[], b"")).await;
         let handler = declared(
             &server.url,
             &format!("handler.http.max-connection-age = '{age}'"),

@@ -46,7 +46,7 @@ async fn every_status_but_2xx_is_reported_as_it_is_and_never_followed() {
 
 #[tokio::test]
 async fn a_response_may_give_a_reason_and_a_retry_delay() {
-    let server = Server::saying(bytes(
+    let server = Server::with_response(bytes(
         503,
         &["redrive-reason: no-stock", "retry-after: 7"],
         b"",
@@ -67,7 +67,7 @@ async fn a_response_may_give_a_reason_and_a_retry_delay() {
 
 #[tokio::test]
 async fn an_invalid_reason_name_is_ignored() {
-    let server = Server::saying(bytes(400, &["redrive-reason: Not A Name"], b"")).await;
+    let server = Server::with_response(bytes(400, &["redrive-reason: Not A Name"], b"")).await;
     assert_eq!(cause(&writing(http(&server.url))).await, status(400));
 }
 
@@ -79,7 +79,7 @@ async fn only_human_readable_bodies_appear_in_the_detail() {
         (plain, "422 Unprocessable Entity: no stock"),
         (json, "422 Unprocessable Entity"),
     ] {
-        let server = Server::saying(answer).await;
+        let server = Server::with_response(answer).await;
         assert_eq!(failure(&writing(http(&server.url))).await.detail, detail);
     }
 }

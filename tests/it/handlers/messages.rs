@@ -7,7 +7,7 @@ use flate2::write::{GzEncoder, ZlibEncoder};
 use redrive_core::outcome::{Outcome, Output};
 
 use super::place::{declared, deliver, delivery, envelope, failure, header, in_edition};
-use super::server::{Seen, Server, bytes};
+use super::server::{RecordedRequest, Server, bytes};
 
 type Headers<'a> = &'a [(&'a str, &'a str)];
 
@@ -25,8 +25,8 @@ async fn exchange(
     value: &[u8],
     headers: Headers<'_>,
     response: Vec<u8>,
-) -> (Seen, Outcome) {
-    let server = Server::saying(response).await;
+) -> (RecordedRequest, Outcome) {
+    let server = Server::with_response(response).await;
     let mut envelope = envelope(Some(value));
     envelope.foreign = headers
         .iter()
@@ -37,7 +37,7 @@ async fn exchange(
     (server.only(), outcome)
 }
 
-async fn request(edition: u8, keys: &str, value: &[u8], headers: Headers<'_>) -> Seen {
+async fn request(edition: u8, keys: &str, value: &[u8], headers: Headers<'_>) -> RecordedRequest {
     exchange(edition, keys, value, headers, bytes(204, &[], b""))
         .await
         .0
@@ -296,7 +296,7 @@ async fn the_detail_has_the_message_fields_of_a_json_body_and_nothing_else() {
         ("application/json", r#"{"error": "#, ""),
         ("text/html", "<p>4111</p>", ""),
     ] {
-        let server = Server::saying(bytes(
+        let server = Server::with_response(bytes(
             422,
             &[&format!("content-type: {media_type}")],
             body.as_bytes(),
@@ -311,7 +311,7 @@ async fn the_detail_has_the_message_fields_of_a_json_body_and_nothing_else() {
 
 #[tokio::test]
 async fn a_redirect_names_its_target_without_secrets() {
-    let server = Server::saying(bytes(
+    let server = Server::with_response(bytes(
         307,
         &["location: http://me:s3cret@shop/orders/?key=s3cret"],
         b"",
@@ -366,7 +366,8 @@ async fn a_body_that_cannot_be_decoded_or_expands_beyond_the_limit_is_not_writte
         ("gzip", gzip(&[0; 2_000]), "1024 bytes"),
     ] {
         let server =
-            Server::saying(bytes(200, &[&format!("content-encoding: {coding}")], &body)).await;
+            Server::with_response(bytes(200, &[&format!("content-encoding: {coding}")], &body))
+                .await;
         let handler = declared(
             &server.url,
             "output = 'out'\nhandler.http.max-response-size = '1KiB'",

@@ -50,7 +50,7 @@ async fn the_business_code_is_a_string_or_a_number_at_its_pointer() {
 
 #[tokio::test]
 async fn only_the_headers_that_rules_name_are_kept_with_all_their_values() {
-    let server = Server::saying(bytes(
+    let server = Server::with_response(bytes(
         204,
         &["X-STATE: old", "set-cookie: a", "x-state: busy"],
         b"",
@@ -91,7 +91,7 @@ async fn a_2xx_response_is_a_failure_only_if_a_rule_matches_its_content() {
 #[tokio::test]
 async fn a_2xx_response_too_long_to_read_its_code_is_not_a_success() {
     let server =
-        Server::saying(b"HTTP/1.1 200 OK\r\ncontent-length: 2000000\r\n\r\n".to_vec()).await;
+        Server::with_response(b"HTTP/1.1 200 OK\r\ncontent-length: 2000000\r\n\r\n".to_vec()).await;
     let told = failure(&ruled(&server, "{ code = 51, class = 'permanent' }")).await;
     assert!(told.detail.contains("more than 1048576 bytes"), "{told:?}");
     let others = ruled(&server, "{ status = 409, code = 51, class = 'permanent' }");
@@ -104,7 +104,7 @@ async fn retry_after_may_be_a_date() {
         "date: Wed, 21 Oct 2015 07:28:00 GMT",
         "retry-after: Wed, 21 Oct 2015 07:29:30 GMT",
     ];
-    let server = Server::saying(bytes(429, &headers, b"")).await;
+    let server = Server::with_response(bytes(429, &headers, b"")).await;
     assert_eq!(
         failure(&ruled(&server, "")).await.retry_after,
         Some(Duration::from_secs(90))

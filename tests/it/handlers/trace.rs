@@ -7,7 +7,7 @@ const PARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
 /// Asserts `traceparent` and `tracestate` of an execution and a verification, for a record with these `traceparent`s.
 async fn sends(keys: &str, parents: &[&str], expected: [Option<&str>; 2]) {
-    let server = Server::saying(bytes(204, &[], b"")).await;
+    let server = Server::with_response(bytes(204, &[], b"")).await;
     let keys = format!(
         "handler.http.verify.url = '{}&id={{operation-id}}'\n{keys}",
         server.url

@@ -95,7 +95,7 @@ async fn an_applied_response_is_classified_like_an_execution_response() {
 
 #[tokio::test]
 async fn only_a_rule_that_looks_beyond_the_status_overrules_it() {
-    let server = Server::saying(bytes(404, &["server: gateway"], b"")).await;
+    let server = Server::with_response(bytes(404, &["server: gateway"], b"")).await;
     let ruled = |when| {
         asking(
             &server,
@@ -115,7 +115,7 @@ async fn only_a_rule_that_looks_beyond_the_status_overrules_it() {
 
 #[tokio::test]
 async fn verification_sends_the_encoded_id_and_execution_headers_but_no_value() {
-    let server = Server::saying(bytes(404, &[], b"")).await;
+    let server = Server::with_response(bytes(404, &[], b"")).await;
     let more = "handler.http.headers.x-tenant = 'shop'\nhandler.http.forward-headers = ['trace']";
     let _ = ask(
         &asking(&server, "/ops/{operation-id}/state", more),
@@ -135,7 +135,7 @@ async fn verification_sends_the_encoded_id_and_execution_headers_but_no_value() 
 
 #[tokio::test]
 async fn verification_by_post_does_not_use_up_the_idempotency_key() {
-    let server = Server::saying(bytes(404, &[], b"")).await;
+    let server = Server::with_response(bytes(404, &[], b"")).await;
     let _ = ask(
         &asking(&server, PATH, "handler.http.verify.method = 'POST'"),
         "a",
@@ -154,7 +154,7 @@ async fn verification_by_post_does_not_use_up_the_idempotency_key() {
 
 #[tokio::test]
 async fn an_id_that_would_change_the_path_is_never_requested() {
-    let server = Server::saying(bytes(404, &[], b"")).await;
+    let server = Server::with_response(bytes(404, &[], b"")).await;
     let handler = asking(&server, PATH, "");
     for id in ["..", ".", "a/../b", "..\\b", ""] {
         assert!(matches!(

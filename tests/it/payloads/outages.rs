@@ -32,7 +32,7 @@ fn registry_faults_never_make_a_record_poison_and_are_not_cached() {
         until("it is asked again", || {
             lab.turn().is_empty() && registry.seen().len() > 2
         });
-        registry.heals();
+        registry.recover();
         assert!(lab.finish()[0].is_ok(), "{fault:?}");
     };
     thread::scope(|scope| {
@@ -130,7 +130,7 @@ fn the_time_of_an_outage_does_not_count_for_an_unknown_id() {
     lab.hindered(record(framed(7, &[])));
     registry.fails(Fault::Status(503));
     thread::sleep(Duration::from_secs(4));
-    registry.heals();
+    registry.recover();
     until("it says 404 again", || {
         assert_eq!(lab.turn(), []);
         lab.awaited
@@ -156,7 +156,7 @@ fn a_schema_is_unknown_only_if_every_registry_url_says_so() {
         lab.hindered(record(framed(9, &[])))
             .contains(&format!("{} answers 503", down.url))
     );
-    down.heals();
+    down.recover();
     assert!(told(lab.finish().remove(0)).starts_with("unknown-schema"));
 }
 

@@ -14,7 +14,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A record read from a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct FetchedRecord {
     pub partition: i32,
     pub offset: i64,
     /// Milliseconds since the epoch.
@@ -26,7 +26,7 @@ pub struct Found {
 }
 
 #[allow(clippy::expect_used, reason = "a test may panic")]
-impl Found {
+impl FetchedRecord {
     /// The value of a header as text. Panics unless the header occurs exactly once.
     pub fn text(&self, name: &str) -> String {
         let mut values = self
@@ -97,7 +97,7 @@ pub fn reader(bootstrap: &str, topics: &[&str], isolation: Isolation) -> Result<
 }
 
 /// All records of a topic, by partition and offset.
-pub fn records(bootstrap: &str, topic: &str, isolation: Isolation) -> Result<Vec<Found>> {
+pub fn records(bootstrap: &str, topic: &str, isolation: Isolation) -> Result<Vec<FetchedRecord>> {
     let reader = reader(bootstrap, &[topic], isolation)?;
     let mut open = partitions(&reader, topic)?.len();
     let mut records = Vec::new();
@@ -137,12 +137,12 @@ pub fn partitions(consumer: &BaseConsumer, topic: &str) -> Result<Vec<i32>> {
     Ok(found)
 }
 
-pub fn found(message: &BorrowedMessage<'_>) -> Found {
+pub fn found(message: &BorrowedMessage<'_>) -> FetchedRecord {
     let headers = message
         .headers()
         .into_iter()
         .flat_map(|headers| headers.iter());
-    Found {
+    FetchedRecord {
         partition: message.partition(),
         offset: message.offset(),
         timestamp: message.timestamp().to_millis(),

@@ -23,14 +23,14 @@ pub struct HttpHandler {
 }
 
 /// Status, content type and body.
-pub type Answer = (StatusCode, [(HeaderName, &'static str); 1], Bytes);
+pub type HandlerResponse = (StatusCode, [(HeaderName, &'static str); 1], Bytes);
 
 /// Computes the response from the attempt number and the record's value.
-pub type Answers = fn(u32, Bytes) -> Answer;
+pub type Responder = fn(u32, Bytes) -> HandlerResponse;
 
 #[derive(Clone, Debug)]
 struct Shared {
-    answers: Answers,
+    answers: Responder,
     log: Arc<Mutex<Vec<Start>>>,
     gate: Arc<watch::Sender<Gate>>,
     unanswered: Arc<AtomicUsize>,
@@ -44,7 +44,7 @@ enum Gate {
 
 impl HttpHandler {
     /// Starts a handler on the caller's runtime. Its URL ends with `path`.
-    pub async fn start(path: &str, answers: Answers) -> Result<Self> {
+    pub async fn start(path: &str, answers: Responder) -> Result<Self> {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
             .await
             .context("binding the handler's port")?;
@@ -98,10 +98,10 @@ impl HttpHandler {
     }
 }
 
-async fn handle(State(shared): State<Shared>, headers: HeaderMap, body: Bytes) -> Answer {
+async fn handle(State(shared): State<Shared>, headers: HeaderMap, body: Bytes) -> HandlerResponse {
     let at = now();
     let Some(start) = start(&headers, at) else {
-        return told(StatusCode::BAD_REQUEST, "a header is missing or malformed");
+        return text_response(StatusCode::BAD_REQUEST, "a header is missing or malformed");
     };
     let attempt = start.attempt;
     let _unanswered = Unanswered::one(&shared.unanswered);
@@ -120,7 +120,7 @@ async fn handle(State(shared): State<Shared>, headers: HeaderMap, body: Bytes) -
 }
 
 /// A plain-text response.
-pub fn told(status: StatusCode, why: impl Into<Bytes>) -> Answer {
+pub fn text_response(status: StatusCode, why: impl Into<Bytes>) -> HandlerResponse {
     (
         status,
         [(CONTENT_TYPE, "text/plain; charset=utf-8")],

@@ -19,11 +19,11 @@ use rdkafka::config::ClientConfig;
 use rdkafka::message::OwnedHeaders;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 
-pub use crate::found::Found;
+pub use crate::found::FetchedRecord;
 use crate::found::{self, Isolation};
 
 /// The timeout of any call to a local broker, including a restart.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const BROKER_TIMEOUT: Duration = Duration::from_secs(60);
 
 static NEXT: AtomicU64 = AtomicU64::new(0);
 
@@ -133,26 +133,26 @@ impl Kafka {
             created.iter().all(Result::is_ok),
             "create {name}: {created:?}"
         );
-        self.until_known(name, partitions);
+        self.await_topic(name, partitions);
     }
 
     /// Waits until the broker's metadata shows a created or deleted topic. It lags behind the
     /// controller.
-    fn until_known(&self, name: &str, partitions: i32) {
-        for _ in 0..PATIENCE.as_millis() / 10 {
-            if self.knows(name, partitions) {
+    fn await_topic(&self, name: &str, partitions: i32) {
+        for _ in 0..BROKER_TIMEOUT.as_millis() / 10 {
+            if self.has_topic(name, partitions) {
                 return;
             }
             thread::sleep(Duration::from_millis(10));
         }
-        panic!("{name} does not have {partitions} partitions within {PATIENCE:?}");
+        panic!("{name} does not have {partitions} partitions within {BROKER_TIMEOUT:?}");
     }
 
-    pub fn knows(&self, topic: &str, partitions: i32) -> bool {
+    pub fn has_topic(&self, topic: &str, partitions: i32) -> bool {
         let admin = self.admin();
         let metadata = admin
             .inner()
-            .fetch_metadata(Some(topic), PATIENCE)
+            .fetch_metadata(Some(topic), BROKER_TIMEOUT)
             .expect("ask for metadata");
         let led = metadata
             .topics()
@@ -170,7 +170,7 @@ impl Kafka {
             deleted.iter().all(Result::is_ok),
             "delete {name}: {deleted:?}"
         );
-        self.until_known(name, 0);
+        self.await_topic(name, 0);
     }
 
     /// Produces records without a transaction, to `partition` or else partitioned by key.
@@ -215,21 +215,21 @@ impl Kafka {
                 record = back;
             }
         }
-        producer.flush(PATIENCE).expect("flush");
+        producer.flush(BROKER_TIMEOUT).expect("flush");
     }
 
     /// The committed records of a topic up to its last stable offset, sorted by partition and
     /// offset.
-    pub fn read(&self, topic: &str) -> Vec<Found> {
+    pub fn read(&self, topic: &str) -> Vec<FetchedRecord> {
         self.read_by(topic, Isolation::Committed)
     }
 
     /// Like [`Self::read`], but includes the records of open and aborted transactions.
-    pub fn read_uncommitted(&self, topic: &str) -> Vec<Found> {
+    pub fn read_uncommitted(&self, topic: &str) -> Vec<FetchedRecord> {
         self.read_by(topic, Isolation::Uncommitted)
     }
 
-    fn read_by(&self, topic: &str, isolation: Isolation) -> Vec<Found> {
+    fn read_by(&self, topic: &str, isolation: Isolation) -> Vec<FetchedRecord> {
         found::records(&self.bootstrap, topic, isolation)
             .unwrap_or_else(|error| panic!("{error:#}"))
     }
@@ -255,8 +255,8 @@ impl Drop for Kafka {
 
 fn options() -> AdminOptions {
     AdminOptions::new()
-        .operation_timeout(Some(PATIENCE))
-        .request_timeout(Some(PATIENCE))
+        .operation_timeout(Some(BROKER_TIMEOUT))
+        .request_timeout(Some(BROKER_TIMEOUT))
 }
 
 fn block_on<T>(future: impl Future<Output = T>) -> T {

@@ -11,14 +11,14 @@ pub struct Probes(String);
 
 /// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Said {
+pub struct ProbeResponse {
     pub status: u16,
     pub text: String,
 }
 
 impl Probes {
     /// Picks a free local port.
-    pub fn somewhere() -> Self {
+    pub fn on_free_port() -> Self {
         let free = TcpListener::bind("127.0.0.1:0").expect("a free port");
         Self::at(free.local_addr().expect("its address"))
     }
@@ -32,12 +32,12 @@ impl Probes {
     }
 
     /// Sends a GET request. Returns `None` if there is no response.
-    pub fn ask(&self, path: &str) -> Option<Said> {
+    pub fn ask(&self, path: &str) -> Option<ProbeResponse> {
         self.call(&format!("GET {path}"), "", "")
     }
 
     /// Sends a request. `what` is the method and path, and `headers` holds complete header lines.
-    pub fn call(&self, what: &str, headers: &str, body: &str) -> Option<Said> {
+    pub fn call(&self, what: &str, headers: &str, body: &str) -> Option<ProbeResponse> {
         let mut connection = TcpStream::connect(&self.0).ok()?;
         connection
             .set_read_timeout(Some(Duration::from_secs(10)))
@@ -53,19 +53,19 @@ impl Probes {
         connection.read_to_string(&mut answer).ok()?;
         let (head, text) = answer.split_once("\r\n\r\n")?;
         let status = head.split(' ').nth(1)?.parse().ok()?;
-        Some(Said {
+        Some(ProbeResponse {
             status,
             text: text.to_owned(),
         })
     }
 
     /// Whether both the liveness and the readiness probe pass.
-    pub fn are_good(&self) -> bool {
-        self.says("/live", 200, "") && self.says("/ready", 200, "")
+    pub fn are_healthy(&self) -> bool {
+        self.responds_with("/live", 200, "") && self.responds_with("/ready", 200, "")
     }
 
     /// Whether the response has this status and its body contains `words`.
-    pub fn says(&self, path: &str, status: u16, words: &str) -> bool {
+    pub fn responds_with(&self, path: &str, status: u16, words: &str) -> bool {
         self.ask(path)
             .is_some_and(|said| said.status == status && said.text.contains(words))
     }

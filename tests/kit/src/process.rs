@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use tokio::time::Instant;
 
-use crate::size::patience;
+use crate::size::wait_timeout;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -91,7 +91,7 @@ impl Process {
 
     /// Waits for the exit, with the timeout of [`crate::wait::eventually`].
     pub fn wait(&mut self) -> Result<ExitStatus> {
-        let timeout = patience();
+        let timeout = wait_timeout();
         self.wait_timeout(timeout)?
             .with_context(|| format!("not within {timeout:?}: the process ends"))
     }

@@ -11,12 +11,12 @@ use redrive_core::policy::Source;
 use redrive_topology::model::Pipeline;
 
 use crate::ends::OffsetFetcher;
-use crate::found::{self, Found, Isolation, client};
+use crate::found::{self, FetchedRecord, Isolation, client};
 use redrive_ledger::{
     Commit, Cut, DefaultId, Ends, History, Offsets, Order, OutputValue, Role, Rules, Seen, Start,
 };
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time a busy broker may take to abort a transaction that timed out.
 const NOTICED_WITHIN: Duration = Duration::from_secs(20);
 
@@ -73,7 +73,7 @@ pub fn committed_to_the_ends(
         .cloned()
         .collect();
     let fetcher = OffsetFetcher::new(bootstrap, group, &lanes)?;
-    let until = now() + PATIENCE;
+    let until = now() + READ_TIMEOUT;
     loop {
         // Retry on errors, because the coordinator may be moving.
         match fetcher
@@ -85,7 +85,7 @@ pub fn committed_to_the_ends(
             Ok(behind) => {
                 bail!(
                     "not committed to the ends within {} s: {}",
-                    PATIENCE.as_secs(),
+                    READ_TIMEOUT.as_secs(),
                     behind.join(", ")
                 )
             }
@@ -138,7 +138,7 @@ pub fn history(
 /// Waits for open transactions to end; those of a killed process time out. The ledger reports any
 /// that stay open.
 fn settled(fetcher: &OffsetFetcher) -> Result<()> {
-    let until = now() + PATIENCE;
+    let until = now() + READ_TIMEOUT;
     let open = |ends: Vec<Ends>| ends.iter().any(|ends| ends.stable < ends.end);
     while open(fetcher.ends()?) && now() < until {
         thread::sleep(Duration::from_millis(100));
@@ -155,7 +155,7 @@ pub fn commits(bootstrap: &str, group: &str, topic: &str, role: Role) -> Result<
 pub fn exists(bootstrap: &str, topic: &str) -> Result<bool> {
     let consumer: BaseConsumer = client(bootstrap).create().context("creating a consumer")?;
     let metadata = consumer
-        .fetch_metadata(Some(topic), PATIENCE)
+        .fetch_metadata(Some(topic), READ_TIMEOUT)
         .context("asking for metadata")?;
     let unknown = RDKafkaErrorCode::UnknownTopicOrPartition;
     Ok(metadata
@@ -164,8 +164,8 @@ pub fn exists(bootstrap: &str, topic: &str) -> Result<bool> {
         .all(|found| found.error().map(RDKafkaErrorCode::from) != Some(unknown)))
 }
 
-pub fn seen(found: Found, role: Role) -> Seen {
-    let Found {
+pub fn seen(found: FetchedRecord, role: Role) -> Seen {
+    let FetchedRecord {
         partition,
         offset,
         timestamp,

@@ -40,15 +40,15 @@ pub fn counted(bytes: impl AsRef<[u8]>) -> Vec<u8> {
 
 /// Apicurio Registry, used through its Confluent-compatible API. It exits with this process.
 #[derive(Debug)]
-pub struct Real {
+pub struct RealRegistry {
     pub url: String,
     _script: Child,
 }
 
-impl Real {
+impl RealRegistry {
     /// The registry that the tests of this process share.
     pub fn shared() -> &'static Self {
-        static SHARED: OnceLock<Real> = OnceLock::new();
+        static SHARED: OnceLock<RealRegistry> = OnceLock::new();
         SHARED.get_or_init(|| {
             let mut command = Command::new(crate::repository_path("scripts/registry"));
             let mut script = command
@@ -211,7 +211,7 @@ impl Stub {
         self.state().fault = Some((fault, requests));
     }
 
-    pub fn heals(&self) {
+    pub fn recover(&self) {
         self.state().fault = None;
     }
 

@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 
 /// A request as it was received.
 #[derive(Clone, Debug)]
-pub struct Seen {
+pub struct RecordedRequest {
     /// The index of its connection, from 0.
     pub connection: usize,
     /// `POST /path HTTP/1.1`.
@@ -24,7 +24,7 @@ pub struct Seen {
     pub body: Vec<u8>,
 }
 
-impl Seen {
+impl RecordedRequest {
     /// The values of a header, in order.
     pub fn all(&self, name: &str) -> Vec<&[u8]> {
         self.headers
@@ -79,7 +79,7 @@ pub fn bytes(status: u16, headers: &[&str], body: &[u8]) -> Vec<u8> {
 
 /// The received requests and closed connections.
 struct Log {
-    seen: Mutex<Vec<Seen>>,
+    seen: Mutex<Vec<RecordedRequest>>,
     closed: Semaphore,
 }
 
@@ -94,7 +94,7 @@ impl Server {
     /// Starts a server that responds with the result of `reply`.
     pub async fn start<F, R>(reply: F) -> Self
     where
-        F: Fn(Seen) -> R + Send + Sync + 'static,
+        F: Fn(RecordedRequest) -> R + Send + Sync + 'static,
         R: Future<Output = Reply> + Send + 'static,
     {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -123,12 +123,12 @@ impl Server {
     }
 
     /// Starts a server that responds to every request with the same bytes.
-    pub async fn saying(bytes: Vec<u8>) -> Self {
+    pub async fn with_response(bytes: Vec<u8>) -> Self {
         Self::start(move |_| std::future::ready(Reply::Send(bytes.clone()))).await
     }
 
     /// The requests so far.
-    pub fn seen(&self) -> Vec<Seen> {
+    pub fn seen(&self) -> Vec<RecordedRequest> {
         self.log.seen.lock().unwrap().clone()
     }
 
@@ -138,7 +138,7 @@ impl Server {
     }
 
     /// The only request so far.
-    pub fn only(&self) -> Seen {
+    pub fn only(&self) -> RecordedRequest {
         let seen = self.seen();
         assert_eq!(seen.len(), 1, "{seen:?}");
         seen[0].clone()
@@ -153,7 +153,7 @@ impl Drop for Server {
 
 async fn converse<F, R>(mut stream: TcpStream, connection: usize, log: Arc<Log>, reply: Arc<F>)
 where
-    F: Fn(Seen) -> R + Send + Sync + 'static,
+    F: Fn(RecordedRequest) -> R + Send + Sync + 'static,
     R: Future<Output = Reply> + Send + 'static,
 {
     let mut buffer = Vec::new();
@@ -182,7 +182,7 @@ pub async fn request(
     stream: &mut TcpStream,
     buffer: &mut Vec<u8>,
     connection: usize,
-) -> Option<Seen> {
+) -> Option<RecordedRequest> {
     let end = loop {
         if let Some(end) = buffer.windows(4).position(|four| four == b"\r\n\r\n") {
             break end;
@@ -203,7 +203,7 @@ pub async fn request(
             (name, line[colon + 1..].trim_ascii().to_vec())
         })
         .collect();
-    let mut seen = Seen {
+    let mut seen = RecordedRequest {
         connection,
         line,
         headers,

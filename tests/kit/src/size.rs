@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::kafka::PATIENCE;
+use crate::kafka::BROKER_TIMEOUT;
 
 /// A full run has this many times the records of a small run.
 const FACTOR: usize = 10;
@@ -64,9 +64,9 @@ pub fn either<T>(small: T, full: T) -> T {
 }
 
 /// The timeout for waits that depend on the number of records.
-pub fn patience() -> Duration {
+pub fn wait_timeout() -> Duration {
     match size() {
-        Size::Small => PATIENCE,
-        Size::Full => PATIENCE * 10,
+        Size::Small => BROKER_TIMEOUT,
+        Size::Full => BROKER_TIMEOUT * 10,
     }
 }

@@ -3,16 +3,16 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::size::patience;
+use crate::size::wait_timeout;
 
 /// Polls `is` until it returns true. Panics with `what` after a timeout that depends on the test size.
 #[allow(clippy::disallowed_methods, reason = "the bound of a test's wait")]
 pub fn eventually(what: &str, mut is: impl FnMut() -> bool) {
-    let (started, patience) = (Instant::now(), patience());
+    let (started, wait_timeout) = (Instant::now(), wait_timeout());
     while !is() {
         assert!(
-            started.elapsed() < patience,
-            "not within {patience:?}: {what}"
+            started.elapsed() < wait_timeout,
+            "not within {wait_timeout:?}: {what}"
         );
         thread::sleep(Duration::from_millis(50));
     }

@@ -26,7 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The results of a watch so far.
 #[derive(Clone, Debug, Default)]
-pub struct Found {
+pub struct WatchProgress {
     /// The number of verified cuts.
     pub cuts: u32,
     pub findings: Vec<Finding>,
@@ -34,13 +34,13 @@ pub struct Found {
 
 /// A watch that runs until [`Self::finish`].
 #[derive(Debug)]
-pub struct Watching {
+pub struct LedgerWatch {
     told: Arc<AtomicBool>,
-    found: Arc<Mutex<Found>>,
+    found: Arc<Mutex<WatchProgress>>,
     thread: JoinHandle<Result<Watch>>,
 }
 
-impl Watching {
+impl LedgerWatch {
     /// Starts the watch. The topics must exist.
     pub fn start(
         bootstrap: &str,
@@ -69,7 +69,7 @@ impl Watching {
     }
 
     /// The results so far.
-    pub fn found(&self) -> Found {
+    pub fn found(&self) -> WatchProgress {
         self.found
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -96,7 +96,7 @@ struct Watcher {
 }
 
 impl Watcher {
-    fn run(&mut self, told: &AtomicBool, tell: &Mutex<Found>) -> Result<()> {
+    fn run(&mut self, told: &AtomicBool, tell: &Mutex<WatchProgress>) -> Result<()> {
         let mut heard = now();
         let mut cuts = 0;
         // The first cut verified after the request to finish may have started before it, so wait
@@ -116,7 +116,7 @@ impl Watcher {
                 (heard, cuts) = (now(), proved);
             }
             let findings = self.watch.findings().cloned().collect();
-            *tell.lock().unwrap_or_else(PoisonError::into_inner) = Found { cuts, findings };
+            *tell.lock().unwrap_or_else(PoisonError::into_inner) = WatchProgress { cuts, findings };
             if last.is_some_and(|last| cuts >= last) {
                 return Ok(());
             }

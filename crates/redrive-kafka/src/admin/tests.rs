@@ -5,10 +5,10 @@ use std::time::Duration;
 use super::*;
 use crate::admin::plan::Verdict;
 use crate::fixture;
-use redrive_testkit::kafka::{Kafka, PATIENCE};
+use redrive_testkit::kafka::{BROKER_TIMEOUT, Kafka};
 
 fn verify(topology: &Topology) -> Result<Verified, VerifyError> {
-    StartupCheck::of(topology)?.attempt(PATIENCE)
+    StartupCheck::of(topology)?.attempt(BROKER_TIMEOUT)
 }
 
 /// Creates only the source and output topics of a new pipeline.
@@ -162,7 +162,7 @@ fn until_changed(topology: &Topology) -> Plan {
         if plan.verdict() == Verdict::Changes && plan.open().count() == 7 {
             return plan;
         }
-        assert!(clock.elapsed() < PATIENCE, "{:?}", steps(&plan));
+        assert!(clock.elapsed() < BROKER_TIMEOUT, "{:?}", steps(&plan));
     }
 }
 

@@ -260,7 +260,7 @@ mod tests {
             let (offsets, clock) = (offsets.map(Offset), Stopwatch::start());
             recaller.recall(Partition(0), Epoch(1), offsets.to_vec());
             let Ok(BackgroundResult::Entries { entries, .. }) =
-                inbox.recv_timeout(broker::PATIENCE)
+                inbox.recv_timeout(broker::BROKER_TIMEOUT)
             else {
                 panic!("{offsets:?}")
             };

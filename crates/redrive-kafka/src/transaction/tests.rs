@@ -22,7 +22,7 @@ use redrive_core::position::{
 use redrive_core::record::{Header, HeaderName};
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::metrics::Metrics;
-use redrive_testkit::kafka::{self as broker, PATIENCE};
+use redrive_testkit::kafka::{self as broker, BROKER_TIMEOUT};
 use redrive_topology::model::{Kafka, Pipeline, Protocol};
 
 mod commit;
@@ -132,7 +132,7 @@ impl Rig {
     }
 }
 
-fn texts(found: Vec<broker::Found>) -> Vec<String> {
+fn texts(found: Vec<broker::FetchedRecord>) -> Vec<String> {
     found
         .into_iter()
         .map(|found| String::from_utf8(found.value.unwrap_or_default()).unwrap())
@@ -186,7 +186,7 @@ fn settings_of(kafka: &Kafka, pipeline: &Arc<Pipeline>) -> TransactorSettings {
 }
 
 fn result(answers: &Receiver<TransactorEvent>) -> TransactionResult {
-    let answer = answers.recv_timeout(PATIENCE).unwrap();
+    let answer = answers.recv_timeout(BROKER_TIMEOUT).unwrap();
     let TransactorEvent::Transacted { result, .. } = answer else {
         panic!("{answer:?}")
     };
@@ -194,7 +194,7 @@ fn result(answers: &Receiver<TransactorEvent>) -> TransactionResult {
 }
 
 fn marks(answers: &Receiver<TransactorEvent>) -> Vec<(Partition, Option<CommitMark>)> {
-    let answer = answers.recv_timeout(PATIENCE).unwrap();
+    let answer = answers.recv_timeout(BROKER_TIMEOUT).unwrap();
     let TransactorEvent::ReadBack { marks, .. } = answer else {
         panic!("{answer:?}")
     };

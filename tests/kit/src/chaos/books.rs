@@ -12,7 +12,7 @@ use redrive_ledger::{Kind, Report, audit};
 
 /// The ledger's results for a round.
 #[derive(Clone, Debug)]
-pub struct Books {
+pub struct AuditResult {
     pub lost: usize,
     pub doubled: usize,
     pub early: usize,
@@ -26,7 +26,7 @@ pub struct Books {
     pub text: String,
 }
 
-impl Books {
+impl AuditResult {
     /// Reads all topics back and audits them. `sent` is the number of source records.
     pub fn close(stage: &Stage, group: &str, handler: &HttpHandler, sent: usize) -> Result<Self> {
         let topics = readback::topics(&stage.pipeline).context("the pipeline has an output")?;
@@ -46,7 +46,7 @@ impl Books {
         })
     }
 
-    pub fn are_clean(&self) -> bool {
+    pub fn is_clean(&self) -> bool {
         self.lost + self.doubled + self.early + self.others == 0 && self.differences.is_empty()
     }
 }

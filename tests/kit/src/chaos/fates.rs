@@ -56,7 +56,7 @@ impl Fates {
     }
 
     /// Whether every sent record has a fate. A higher count is accepted only after `QUIET`.
-    pub fn are_all(&self, sent: usize) -> bool {
+    pub fn are_complete(&self, sent: usize) -> bool {
         self.seen == sent || (self.seen > sent && self.at.elapsed() > QUIET)
     }
 

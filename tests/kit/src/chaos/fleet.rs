@@ -78,7 +78,7 @@ impl Fleet {
             rolling,
             unplanned,
         };
-        fleet.look()?;
+        fleet.tick()?;
         Ok(fleet)
     }
 
@@ -124,7 +124,7 @@ impl Fleet {
     }
 
     /// Resumes and restarts the processes that are due, and advances a rolling restart.
-    pub fn look(&mut self) -> Result<()> {
+    pub fn tick(&mut self) -> Result<()> {
         let now = Instant::now();
         for (number, member) in self.members.iter_mut().enumerate() {
             match member {

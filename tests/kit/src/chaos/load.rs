@@ -11,7 +11,7 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
 
 use crate::found;
-use crate::handler::{Answer, told};
+use crate::handler::{HandlerResponse, text_response};
 use crate::random::mix;
 
 /// Each key has many records, and there are far more keys than concurrent calls.
@@ -63,17 +63,17 @@ impl Plan {
 }
 
 /// Responds with 200 and the value, 503 for a planned failure, or 422 for an invalid record.
-pub fn answer(attempt: u32, value: Bytes) -> Answer {
-    let later = || told(StatusCode::SERVICE_UNAVAILABLE, "try later");
+pub fn answer(attempt: u32, value: Bytes) -> HandlerResponse {
+    let later = || text_response(StatusCode::SERVICE_UNAVAILABLE, "try later");
     match Plan::ALL
         .into_iter()
         .find(|plan| value.starts_with(plan.word().as_bytes()))
     {
-        None => told(StatusCode::BAD_REQUEST, "no plan"),
+        None => text_response(StatusCode::BAD_REQUEST, "no plan"),
         Some(Plan::FailsOnce) if attempt <= 1 => later(),
         Some(Plan::FailsTwice) if attempt <= 2 => later(),
         Some(Plan::FailsForEver) => later(),
-        Some(Plan::Broken) => told(StatusCode::UNPROCESSABLE_ENTITY, "nobody can do this"),
+        Some(Plan::Broken) => text_response(StatusCode::UNPROCESSABLE_ENTITY, "nobody can do this"),
         Some(Plan::Succeeds | Plan::FailsOnce | Plan::FailsTwice) => {
             (StatusCode::OK, [(CONTENT_TYPE, "text/plain")], value)
         }

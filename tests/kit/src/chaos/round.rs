@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
-use super::books::Books;
+use super::books::AuditResult;
 use super::fates::Fates;
 use super::fleet::Fleet;
 use super::load::{self, Sender};
@@ -76,7 +76,7 @@ impl AddAssign for Done {
 #[derive(Debug)]
 pub struct Outcome {
     pub done: Done,
-    pub books: Books,
+    pub books: AuditResult,
     /// Failures other than the ledger's findings.
     pub surprises: Vec<String>,
     /// Processes that exited with a reported error and were restarted.
@@ -89,7 +89,7 @@ impl Outcome {
     /// Whether the audit found nothing, no process hung or crashed, and no transaction is left
     /// open.
     pub fn is_clean(&self) -> bool {
-        self.books.are_clean() && self.surprises.is_empty()
+        self.books.is_clean() && self.surprises.is_empty()
     }
 }
 
@@ -138,7 +138,7 @@ impl Round<'_> {
         }
         (self.tell)("reading everything back");
         done.records = sender.sent();
-        let books = Books::close(&stage, &group, &handler, done.records)?;
+        let books = AuditResult::close(&stage, &group, &handler, done.records)?;
         stage.delete_topics(&runtime)?;
         Ok(Outcome {
             done,
@@ -174,7 +174,7 @@ impl RunningRound {
         let (mut fated, mut last) = (0, Instant::now());
         loop {
             let enough = (round.enough)();
-            self.fleet.look()?;
+            self.fleet.tick()?;
             let nodes_are_whole = self.nodes.are_healthy()?;
             if enough {
                 self.planned.clear();
@@ -189,7 +189,7 @@ impl RunningRound {
             }
             let sent = self.sender.sent();
             let all = self.planned.is_empty() && (enough || sent == round.size.records);
-            if all && nodes_are_whole && self.fleet.is_healthy() && self.fates.are_all(sent) {
+            if all && nodes_are_whole && self.fleet.is_healthy() && self.fates.are_complete(sent) {
                 return self.sender.finish();
             }
             if last.elapsed() > STALLED {

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
 use super::facts::{self, Facts};
-use crate::handler::{Answer, HttpHandler, told};
+use crate::handler::{HandlerResponse, HttpHandler, text_response};
 use crate::kafka::Kafka;
 use crate::probe::Probes;
 use crate::process::Process;
@@ -156,7 +156,7 @@ impl Scenario {
     }
 
     pub fn start_worker(&self, instance: u32) -> Worker {
-        let (public, admin) = (Probes::somewhere(), Probes::somewhere());
+        let (public, admin) = (Probes::on_free_port(), Probes::on_free_port());
         let mut command = self.command(&format!("run --log-level error --instance {instance}"));
         command
             .env("COMPAT_LISTEN", public.address())
@@ -281,12 +281,12 @@ impl Scenario {
     }
 }
 
-fn answer(attempt: u32, value: Bytes) -> Answer {
+fn answer(attempt: u32, value: Bytes) -> HandlerResponse {
     if value.starts_with(b"reject") && !HANDLER_FIXED.load(Ordering::SeqCst) {
-        told(StatusCode::UNPROCESSABLE_ENTITY, "invalid order")
+        text_response(StatusCode::UNPROCESSABLE_ENTITY, "invalid order")
     } else if value.starts_with(b"retry") && attempt == 1 {
-        told(StatusCode::SERVICE_UNAVAILABLE, "try later")
+        text_response(StatusCode::SERVICE_UNAVAILABLE, "try later")
     } else {
-        told(StatusCode::OK, value)
+        text_response(StatusCode::OK, value)
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 use super::*;
 use crate::fixture;
 use redrive_core::position::{Lane, Partition, TierIndex};
-use redrive_testkit::kafka::{self as broker, PATIENCE};
+use redrive_testkit::kafka::{self as broker, BROKER_TIMEOUT};
 
 const TIER: LaneId = LaneId {
     partition: Partition(0),
@@ -26,7 +26,7 @@ fn is_busy(lanes: &Lanes) -> bool {
 fn serve_until(lanes: &mut Lanes, mut holds: impl FnMut(&mut Lanes) -> bool) {
     let clock = Stopwatch::start();
     while !holds(lanes) {
-        assert!(clock.elapsed() < PATIENCE, "{lanes:?}");
+        assert!(clock.elapsed() < BROKER_TIMEOUT, "{lanes:?}");
         std::thread::sleep(Duration::from_millis(1));
         lanes.serve().unwrap();
     }

@@ -4,7 +4,7 @@ use std::thread;
 use super::*;
 use crate::client::stopwatch::Stopwatch;
 use crate::fixture;
-use redrive_testkit::kafka::{self as broker, PATIENCE};
+use redrive_testkit::kafka::{self as broker, BROKER_TIMEOUT};
 use redrive_topology::model::Protocol;
 
 struct Bell(Sender<()>);
@@ -33,7 +33,10 @@ fn serve_until(
 ) -> GroupChange {
     let clock = Stopwatch::start();
     loop {
-        assert!(clock.elapsed() < PATIENCE, "the group does not change");
+        assert!(
+            clock.elapsed() < BROKER_TIMEOUT,
+            "the group does not change"
+        );
         let _ = first.1.recv_timeout(Duration::from_millis(100));
         if let Some((source, _)) = second.as_deref_mut() {
             source.serve().unwrap();
@@ -81,5 +84,5 @@ fn owes(protocol: Protocol) {
         let _ = done.send(());
     });
 
-    assert_eq!(dropped.recv_timeout(PATIENCE), Ok(()));
+    assert_eq!(dropped.recv_timeout(BROKER_TIMEOUT), Ok(()));
 }

@@ -11,7 +11,7 @@ fn a_zombie_is_fenced_by_the_next_transactor_of_its_ids_and_comes_back_by_fencin
 
     let result = rig.transact(transaction(2, vec![write(TIER, "zombie")]));
     assert!(
-        matches!(result, TransactionResult::Fenced { after, .. } if after < PATIENCE),
+        matches!(result, TransactionResult::Fenced { after, .. } if after < BROKER_TIMEOUT),
         "{result:?}"
     );
     let result = rig.transact(transaction(2, vec![write(TIER, "zombie")]));

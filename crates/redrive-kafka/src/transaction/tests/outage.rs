@@ -137,7 +137,7 @@ fn rejoin(rig: &Rig) {
     let _ = rig.member.poll(Duration::from_millis(200));
     while rig.member.assignment().unwrap().count() == 0 {
         assert!(
-            clock.elapsed() < PATIENCE,
+            clock.elapsed() < BROKER_TIMEOUT,
             "the member does not come back to the group"
         );
         let _ = rig.member.poll(Duration::from_millis(200));

@@ -35,7 +35,7 @@ fn an_abandoned_transaction_is_aborted_before_marks_are_read() {
     let id = format!("{}.0.0.0", rig.pipeline.group);
     let config = config::transactional_producer(&rig.kafka, &rig.pipeline, &id, 1_000_000);
     let dead = Producer::make(&config, &rig.kafka).unwrap();
-    dead.initialise(PATIENCE).unwrap();
+    dead.initialise(BROKER_TIMEOUT).unwrap();
     dead.begin().unwrap();
     dead.send(
         rig.pipeline.tiers[0].topic.name.as_str(),
@@ -44,12 +44,12 @@ fn an_abandoned_transaction_is_aborted_before_marks_are_read() {
         &write(TIER, "open"),
     )
     .unwrap();
-    dead.wait_for_deliveries(PATIENCE).unwrap();
+    dead.wait_for_deliveries(BROKER_TIMEOUT).unwrap();
     let mut offsets = TopicPartitionList::new();
     let mut element = offsets.add_partition(rig.pipeline.source.as_str(), TASK.0);
     element.set_offset(rdkafka::Offset::Offset(9)).unwrap();
     element.set_metadata(mark(9).to_string());
-    dead.send_offsets(&offsets, &group, PATIENCE).unwrap();
+    dead.send_offsets(&offsets, &group, BROKER_TIMEOUT).unwrap();
     drop(dead);
 
     let (transactor, answers) = start(&rig.kafka, &rig.pipeline, &rig.epochs, &Metrics::new("t"));
@@ -84,7 +84,7 @@ fn offsets_of_all_lanes_are_those_of_the_transaction() {
     ] {
         list.add_partition(rig.pipeline.lane_topic(lane).as_str(), TASK.0);
     }
-    let found = reader.committed_offsets(list, PATIENCE).unwrap();
+    let found = reader.committed_offsets(list, BROKER_TIMEOUT).unwrap();
     let offsets: Vec<_> = found
         .elements()
         .iter()
