@@ -293,7 +293,7 @@ fn a_dead_letter_flood_opens_the_breaker_until_an_operator_resumes() {
     );
     let (process, words) = Binary::run_captured(&fixture.text, 0);
     // The worker's share of the flood limit depends on its running tasks.
-    fixture.says(&["status"], 0, "  OK: nothing is due\n");
+    fixture.run_until(&["status"], 0, "  OK: nothing is due\n");
     fixture.send(0..200);
 
     let report = fixture.run_until(
