@@ -1,17 +1,34 @@
 //! The state machine that decides the fate of every record. It has no clock, IO or threads.
 //!
-//! [`processor::Processor`] receives each [`Event`](redrive_core::event::Event) with the current time, and emits
-//! [`Action`](redrive_core::event::Action)s. So a whole cluster of workers can run in a seeded simulation.
+//! [`processor::Processor`] receives each [`Event`](redrive_core::event::Event) with the current time, and emits [`Action`](redrive_core::event::Action)s. So a whole cluster of workers can run in a seeded simulation.
+//!
+//! # The path of a record
+//!
+//! | step | module | what happens |
+//! |---|---|---|
+//! | fetch | `intake` | The record is buffered in its lane until it is due. |
+//! | decode | `intake` | Its headers, key and version are read. A bad record is a dead letter. |
+//! | admit | `ordering` | It enters the window, waits for its key and passes the guard. |
+//! | dispatch | `dispatch` | The handler is called, within the rate and concurrency limits. |
+//! | complete | `dispatch`, `ordering` | The outcome decides its fate: the record is *settled*. |
+//! | commit | `commit` | One transaction writes the fate and commits the offset. |
+//!
+//! `assignment` adds and removes tasks, `restore` starts them, `control` applies operator requests, and `outbox` collects actions and timers.
+//!
+//! Each component keeps its fields private. A component with per-task state has one field in `Task`, and its functions receive the `&mut Task`.
 
-mod breaker;
-mod budget;
-mod casework;
-mod clock;
-mod closed;
-mod forgetting;
-mod held;
-mod lane;
-mod limiter;
+mod assignment;
+mod commit;
+mod context;
+mod control;
+mod dispatch;
+mod failure;
+mod intake;
+mod invariant;
+mod ordering;
+mod outbox;
+mod prefix;
 pub mod processor;
-mod random;
+mod restore;
 mod task;
+mod window;

@@ -1,122 +1,118 @@
-//! What a worker tells of itself and of its tasks.
+//! The status of a worker and of its tasks.
 
-use super::Processor;
-use crate::lane::{LaneState, Stage};
-use crate::limiter::Limiter;
-use crate::task::{Phase, Task};
 use redrive_core::calls::CallCounts;
+use redrive_core::isolation::IsolationRequest;
+use redrive_core::policy::Policy;
 use redrive_core::position::{Lane, Partition};
-use redrive_core::recovery::Standing;
-use redrive_core::status::{Head, KeyStatus, TaskStatus, WorkerStatus};
+use redrive_core::status::Head;
+use redrive_core::status::{TaskStatus, WorkerStatus};
 use redrive_core::time::Now;
 
+use super::Processor;
+use crate::task::{Phase, Task};
+use crate::window::{LaneState, Stage};
+
 impl Processor {
-    /// How this worker is.
+    /// Returns the state of the circuit breaker and the rate limit.
     pub fn worker_status(&self, now: Now) -> WorkerStatus {
-        let gate = &self.gate;
-        WorkerStatus {
-            breaker: gate.breaker.state(),
-            since: gate.since,
-            rate: gate.bucket.rate(),
-            tokens: gate.bucket.tokens(now.mono),
-            calls: gate.usage.total,
-            recent: gate.usage.recent(now.mono),
-            paused: self
-                .tasks
-                .values()
-                .filter(|task| task.pause.is_some())
-                .count(),
-        }
+        let tasks = self.assignment.tasks().iter();
+        let paused = tasks.filter(|task| task.control.pause().is_some()).count();
+        self.dispatcher.status(paused, now.mono)
     }
 
-    /// How calls have ended since the last call of this method.
+    /// Returns the status of each task. The cost does not depend on the number of records.
+    pub fn task_statuses(&self, now: Now) -> impl Iterator<Item = (Partition, TaskStatus)> {
+        let tasks = self.assignment.tasks().iter();
+        tasks.map(move |task| {
+            (
+                task.partition,
+                task_status(task, &self.settings.policy, now),
+            )
+        })
+    }
+
+    /// Returns how handler calls have ended since this method was last called.
     pub fn take_call_counts(&mut self) -> CallCounts {
-        std::mem::take(&mut self.calls)
+        self.dispatcher.take_call_counts()
     }
 
-    /// The most calls that may be in flight now; `None` if the handler has no limit.
+    /// Returns the most calls that may be in flight now; `None` if the handler has no limit.
     pub fn concurrency_limit(&self) -> Option<usize> {
-        self.gate
-            .limiter
-            .as_ref()
-            .map(Limiter::limit)
-            .or(self.policy.concurrency)
+        self.dispatcher.concurrency_limit(&self.settings.policy)
     }
 
     /// Whether a circuit breaker is configured.
     pub const fn has_breaker(&self) -> bool {
-        self.gate.limits.breaker.is_some()
+        self.dispatcher.has_breaker()
     }
 
     /// Whether idempotency keys are made of topic, partition and offset alone.
     pub fn ids_are_offsets(&self) -> bool {
-        self.default_id == redrive_core::options::DefaultId::Origin
-            && self.policy.identity == Default::default()
+        self.intake.ids_are_offsets(&self.settings.policy)
     }
 
-    /// How each of its tasks is. Costs nothing per record.
-    pub fn task_statuses(&self, now: Now) -> impl Iterator<Item = (Partition, TaskStatus)> {
-        self.tasks
-            .iter()
-            .map(move |(partition, task)| (*partition, self.task_status(task, now)))
+    /// Whether enough records are settled to fill the next transaction. The shell should stop fetching meanwhile: with many tasks, all their windows would fill up and wait.
+    pub fn is_saturated(&self) -> bool {
+        self.queue.is_saturated(&self.settings.policy)
     }
 
-    fn task_status(&self, task: &Task, now: Now) -> TaskStatus {
-        let topics = task.lanes().filter(|(lane, _)| *lane != Lane::Held);
-        TaskStatus {
-            restoring: matches!(task.phase, Phase::Restoring | Phase::Starting),
-            pause: task.pause.clone(),
-            on_trial: task.tenure.standing == Standing::OnTrial,
-            source: task
-                .lanes
-                .get(Lane::Source.index())
-                .map(|source| (source.committed, source.done)),
-            completed: task.completed,
-            dead_letters: task.dead_letters,
-            heads: topics
-                .filter_map(|(lane, state)| Some((lane, self.head(lane, state, now)?)))
-                .collect(),
-            cases: task.casework.docket.as_ref().map(|docket| {
-                docket.tally(now.wall.minus(self.policy.dead_letters.retention), now.wall)
-            }),
-            keys: task.guarded.as_deref().map(|guarded| KeyStatus {
-                versions: guarded.applied.len(),
-                held: guarded.held.count(),
-                oldest_held: guarded.held.ages.oldest(),
-            }),
+    /// Returns this worker's request to the [`IsolationLock`](redrive_core::isolation::IsolationLock) of its process.
+    pub fn stance(&self) -> IsolationRequest {
+        self.dispatcher.isolation_request()
+    }
+}
+
+fn task_status(task: &Task, policy: &Policy, now: Now) -> TaskStatus {
+    let topics = task.lanes().filter(|(lane, _)| *lane != Lane::Held);
+    let heads = topics.filter_map(|(lane, state)| Some((lane, head(lane, state, policy, now)?)));
+    let retained_since = now.wall.minus(policy.dead_letters.retention);
+    TaskStatus {
+        restoring: matches!(task.phase, Phase::Restoring | Phase::Starting),
+        pause: task.control.pause().cloned(),
+        on_trial: task.dispatch.is_isolated(),
+        source: task
+            .lane(Lane::Source)
+            .map(|source| (source.committed, source.committed_records)),
+        completed: task.commit.completed(),
+        dead_letters: task.commit.dead_letters(),
+        heads: heads.collect(),
+        cases: task
+            .control
+            .cases()
+            .map(|cases| cases.tally(retained_since, now.wall)),
+        keys: task.order.status(),
+    }
+}
+
+/// The oldest uncommitted record of a lane.
+fn head(lane: Lane, state: &LaneState, policy: &Policy, now: Now) -> Option<Head> {
+    let (offset, stamp, queued, delayed_until) = match state.window.front() {
+        Some(entry) => {
+            let queued = matches!(
+                (&entry.stage, state.queued_calls),
+                (Stage::Queued(_), _) | (Stage::Backoff(_), 1..)
+            );
+            (entry.offset, entry.timestamp, queued, None)
         }
-    }
-
-    fn head(&self, lane: Lane, state: &LaneState, now: Now) -> Option<Head> {
-        let delay = self.policy.lane_delay(lane).unwrap_or_default();
-        let (offset, stamp, queued, release) = match state.window.front() {
-            Some(entry) => (
-                entry.offset,
-                entry.stamp,
-                matches!(
-                    (&entry.stage, state.at_gate),
-                    (Stage::Queued(_), _) | (Stage::Pausing(_), 1..)
-                ),
-                None,
-            ),
-            None => {
-                let record = &state.unread.front()?.record;
-                (
-                    record.offset,
-                    record.timestamp,
-                    false,
-                    state.held_until(now.mono),
-                )
-            }
-        };
-        let due = release.map_or(stamp.plus(delay).min(now.wall), |release| {
-            now.wall.plus(release.since(now.mono))
-        });
-        Some(Head {
-            offset,
-            stamp,
-            due,
-            queued,
-        })
-    }
+        None => {
+            let record = &state.buffered.front()?.record;
+            (
+                record.offset,
+                record.timestamp,
+                false,
+                state.delayed_until(now.mono),
+            )
+        }
+    };
+    let delay = policy.lane_delay(lane).unwrap_or_default();
+    let due = match delayed_until {
+        Some(until) => now.wall.plus(until.since(now.mono)),
+        None => stamp.plus(delay).min(now.wall),
+    };
+    Some(Head {
+        offset,
+        stamp,
+        due,
+        queued,
+    })
 }

@@ -7,6 +7,11 @@
 use bytes::Bytes;
 
 use super::*;
+use crate::task::Task;
+use redrive_core::event::{LaneStart, Report, Restored, StopReason};
+use redrive_core::invariant::InvariantId;
+
+use redrive_core::calls::CallCounts;
 use redrive_core::case::CaseIndex;
 use redrive_core::class::{Class, Reason};
 use redrive_core::event::{
@@ -14,15 +19,20 @@ use redrive_core::event::{
     TransactionResult, Write,
 };
 use redrive_core::headers::Packed;
+use redrive_core::options::DefaultId;
 use redrive_core::outcome::{Cause, Failure, Outcome, Output, OutputName};
 use redrive_core::policy::fixture::policy;
 use redrive_core::policy::{DuplicateInstances, Flow};
 use redrive_core::position::{
     CommitMark, InitialPartitionCount, Offset, ResumeState, Sequence, TierIndex,
 };
+use redrive_core::position::{Epoch, Lane};
 use redrive_core::record::{Header, Record};
+use redrive_core::state::Pause;
 use redrive_core::state::{LanePosition, Standing, StateEntry};
+use redrive_core::time::Monotonic;
 use redrive_core::time::Timestamp;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 mod absent;
 mod breaker;
@@ -186,7 +196,7 @@ impl Worker {
     }
 
     fn epoch(&self) -> Epoch {
-        self.core.tasks[&P].epoch
+        self.core.assignment.tasks().get(P).unwrap().epoch
     }
 
     fn fetch(&mut self, lane: Lane, records: Vec<Record>) {

@@ -88,7 +88,13 @@ fn a_task_with_large_records_leaves_the_others_their_turn() {
     let mut worker = Worker::new(policy(&[]));
     let other = Partition(1);
     worker.tell(Event::Assigned(vec![P, other]));
-    let epochs: Vec<Epoch> = worker.core.tasks.values().map(|task| task.epoch).collect();
+    let epochs: Vec<Epoch> = worker
+        .core
+        .assignment
+        .tasks()
+        .iter()
+        .map(|task| task.epoch)
+        .collect();
     for (partition, epoch) in [P, other].into_iter().zip(epochs.clone()) {
         let found = Restored {
             mark: None,
@@ -220,7 +226,18 @@ fn a_blocked_task_commits_its_offsets_again_and_stays_blocked() {
         (tier, Offset(0)),
     ];
     assert_eq!(again.tasks[0].offsets, start);
-    assert!(worker.core.blocked.contains(&P) && worker.core.tasks[&P].block.is_some());
+    assert!(
+        worker.core.committer.blocked().contains(&P)
+            && worker
+                .core
+                .assignment
+                .tasks()
+                .get(P)
+                .unwrap()
+                .commit
+                .backoff(Part::Records)
+                .is_some()
+    );
 
     worker.wait(100);
     let settled = worker.end(TransactionResult::Committed);
@@ -228,7 +245,7 @@ fn a_blocked_task_commits_its_offsets_again_and_stays_blocked() {
         (settled.probe, settled.writes.len(), source_offset(&settled)),
         (Some(target), 2, Offset(1))
     );
-    assert!(worker.core.blocked.is_empty());
+    assert!(worker.core.committer.blocked().is_empty());
     assert!(worker.breaches().is_empty());
 }
 
@@ -319,7 +336,7 @@ fn a_task_that_came_back_is_not_blocked_by_the_transaction_of_its_last_assignmen
         detail,
     };
     worker.end(TransactionResult::Aborted(cause));
-    assert!(worker.core.blocked.is_empty());
+    assert!(worker.core.committer.blocked().is_empty());
 }
 
 #[test]
@@ -327,7 +344,7 @@ fn a_refused_write_of_no_record_stops_its_own_task_only() {
     let mut worker = Worker::running(once(policy(&[])));
     let other = Partition(1);
     worker.tell(Event::Assigned(vec![other]));
-    let epoch = worker.core.tasks[&other].epoch;
+    let epoch = worker.core.assignment.tasks().get(other).unwrap().epoch;
     let found = Restored {
         mark: None,
         founding: InitialPartitionCount(2),

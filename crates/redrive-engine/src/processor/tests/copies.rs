@@ -157,7 +157,7 @@ fn a_record_that_is_dead_again_fails_its_case_and_opens_the_next_in_one_transact
         ["first-attempt-at", "first-failed-at"].map(said),
         [WALL.to_string(), WALL.to_string()]
     );
-    let deadline = worker.now().wall.plus(worker.core.policy.deadline);
+    let deadline = worker.now().wall.plus(worker.core.settings.policy.deadline);
     assert_eq!(said("deadline-at"), deadline.to_string());
 }
 

@@ -99,7 +99,7 @@ fn a_record_that_always_fails_has_exactly_the_attempts_and_executions_of_the_lad
             }],
         );
         assert!(worker.deliveries.is_empty(), "never early");
-        let delay = worker.core.policy.ladder.delay(tier).unwrap();
+        let delay = worker.core.settings.policy.ladder.delay(tier).unwrap();
         worker.wait(u64::try_from(delay.as_millis()).unwrap());
     }
     assert_eq!(executions, 12);

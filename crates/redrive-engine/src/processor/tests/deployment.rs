@@ -125,7 +125,7 @@ impl Deployment {
             });
             self.worker.tell(Event::Restored {
                 partition,
-                epoch: self.worker.core.last_epoch,
+                epoch: self.worker.core.assignment.last_epoch(),
                 found,
             });
         }
@@ -133,7 +133,7 @@ impl Deployment {
 
     pub(super) fn restart_in_order(&mut self) {
         self.worker.tell(Event::Drain);
-        while self.worker.core.mode != Mode::Stopped {
+        while !self.worker.core.outbox.is_stopped() {
             self.run(1);
         }
         self.restart();
@@ -226,7 +226,7 @@ impl Deployment {
                 .worker
                 .core
                 .poll_timeout(self.worker.now())
-                .filter(|_| self.worker.core.mode != Mode::Stopped);
+                .filter(|_| !self.worker.core.outbox.is_stopped());
             let tick = wait.map(|wait| {
                 self.worker.millis + u64::try_from(wait.as_nanos().div_ceil(1_000_000)).unwrap()
             });
@@ -320,7 +320,8 @@ impl Deployment {
             }
         }
         let core = &self.worker.core;
-        let floor = (core.stance().wants && core.trials.floor == IsolationGrant::Shared)
+        let floor = (core.stance().wants
+            && core.dispatcher.isolation_grant() == IsolationGrant::Shared)
             .then_some(Event::Floor(IsolationGrant::Ours));
         let event = floor.or_else(|| self.commit()).or_else(|| self.fetch());
         event.map(|event| self.worker.tell(event)).is_some()
@@ -332,7 +333,7 @@ impl Deployment {
         } = self.worker.transactions.pop()?;
         if self.aborts {
             // Halving what a transaction may take would hide how much is in flight.
-            self.worker.core.pace.most_bytes = usize::MAX;
+            *self.worker.core.committer.max_bytes_mut() = usize::MAX;
             return Some(Event::Transacted {
                 transaction: id,
                 result: passing(),
@@ -367,9 +368,10 @@ impl Deployment {
             let task = self
                 .worker
                 .core
-                .tasks
-                .get(&partition)
-                .filter(|task| task.executes())?;
+                .assignment
+                .tasks()
+                .get(partition)
+                .filter(|task| task.is_running())?;
             let state = task
                 .lanes
                 .get(lane.index())

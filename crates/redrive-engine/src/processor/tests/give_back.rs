@@ -96,8 +96,9 @@ fn draining_waits_for_an_open_transaction_no_longer_than_its_timeout() {
     worker.answer(done());
     worker.tell(Event::Drain);
     worker.end(TransactionResult::Unknown);
-    let timeout = worker.core.policy.flow.transaction_timeout;
-    let bound = u64::try_from((worker.core.policy.flow.drain + timeout).as_millis()).unwrap();
+    let timeout = worker.core.settings.policy.flow.transaction_timeout;
+    let bound =
+        u64::try_from((worker.core.settings.policy.flow.drain + timeout).as_millis()).unwrap();
     worker.wait(bound - 1);
     assert!(
         !worker

@@ -1,7 +1,9 @@
 //! Each invariant that is checked while running is told when it is broken, and only then.
 
 use super::*;
-use crate::lane::{Disposition, Stage};
+use crate::dispatch::Completion;
+use crate::ordering::KeyOrder;
+use crate::window::{Disposition, Stage};
 use redrive_core::outcome::Verdict;
 
 impl Worker {
@@ -15,7 +17,7 @@ impl Worker {
     }
 
     fn task(&mut self) -> &mut Task {
-        self.core.tasks.get_mut(&P).unwrap()
+        self.core.assignment.tasks_mut().get_mut(P).unwrap()
     }
 
     /// With two settled records in its open transaction.
@@ -53,7 +55,10 @@ fn r2_a_task_that_was_given_back_while_its_transaction_was_open_is_told() {
         (TransactionResult::Committed, 2),
     ] {
         let mut worker = Worker::in_transaction();
-        worker.core.forget(P);
+        let (now, core) = (worker.now(), &mut worker.core);
+        let cx = &mut Context::new(&core.settings, &mut core.outbox, &mut core.queue, now);
+        core.assignment
+            .remove(P, &mut core.dispatcher, &mut core.committer, cx);
         if epochs == 2 {
             worker.tell(Event::Assigned(vec![P]));
         }
@@ -82,8 +87,12 @@ fn r3_a_record_that_is_handled_before_its_lane_may_hand_it_on_is_told() {
     );
     worker.wait(5_000);
     let later = worker.now().mono.plus(Duration::from_millis(1));
-    let Stage::Queued(second) =
-        &mut worker.task().lane(Lane::Tier(TierIndex(0))).unwrap().window[1].stage
+    let Stage::Queued(second) = &mut worker
+        .task()
+        .lane_mut(Lane::Tier(TierIndex(0)))
+        .unwrap()
+        .window[1]
+        .stage
     else {
         panic!("it waits for its key")
     };
@@ -97,7 +106,7 @@ fn r3_a_record_that_is_handled_before_its_lane_may_hand_it_on_is_told() {
 fn r4_a_retry_after_the_last_attempt_is_told() {
     let mut worker = Worker::running(once(policy(&[5])));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
-    let most = worker.core.policy.ladder.most_attempts();
+    let most = worker.core.settings.policy.ladder.most_attempts();
     let Stage::Running(pending) = &worker.task().lanes[0].window[0].stage else {
         panic!("it runs")
     };
@@ -113,7 +122,11 @@ fn r4_a_retry_after_the_last_attempt_is_told() {
         verdict,
     };
     let (id, now) = (worker.deliveries[0].id, worker.now());
-    worker.core.settle(id, pending, fate, now);
+    let core = &mut worker.core;
+    let cx = &mut Context::new(&core.settings, &mut core.outbox, &mut core.queue, now);
+    let task = core.assignment.tasks_mut().get_mut(P).unwrap();
+    let completion = Completion { id, pending, fate };
+    ordering::complete(task, completion, &mut core.dispatcher, cx);
     worker.wait(50);
     assert_eq!(worker.broken(), [InvariantId::R4]);
 }
@@ -139,7 +152,7 @@ fn r6_a_position_that_moved_by_an_abort_is_told() {
 fn r9_a_record_that_was_handled_while_its_key_was_free_is_told() {
     let mut worker = Worker::running(policy(&[]));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
-    worker.task().keys.clear();
+    worker.task().order = KeyOrder::new(1);
     worker.answer(done());
     assert_eq!(worker.broken(), [InvariantId::R9]);
 }

@@ -57,7 +57,7 @@ fn under_load_transactions_grow_to_the_batch() {
 #[test]
 fn among_records_that_an_earlier_owner_may_have_died_of_they_grow_step_by_step() {
     let mut worker = behind(|_| {});
-    worker.core.tasks.get_mut(&P).unwrap().lanes[0].inherited_to = Offset(10_000);
+    worker.core.assignment.tasks_mut().get_mut(P).unwrap().lanes[0].initial_end = Offset(10_000);
     let sizes = sizes(&mut worker, &done());
     assert_eq!(sizes[..5], [SHARE, 13, 15, 17, 19]);
     assert!(sizes[39] >= BATCH, "{sizes:?}");

@@ -49,8 +49,15 @@ fn a_loss_outlives_restarts_and_its_acknowledgement_does() {
         deployment.run(200);
         deployment.restart();
         assert_eq!(
-            deployment.worker.core.tasks[&P]
-                .lost
+            deployment
+                .worker
+                .core
+                .assignment
+                .tasks()
+                .get(P)
+                .unwrap()
+                .control
+                .lost()
                 .map(|lost| lost.records),
             lost
         );

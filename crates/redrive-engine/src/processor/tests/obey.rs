@@ -166,7 +166,17 @@ fn a_blocked_task_answers_and_stays_blocked() {
         (source_offset(&transaction), control_offset(&transaction)),
         (Offset(0), Some(Offset(1)))
     );
-    assert!(worker.core.tasks[&P].block.is_some());
+    assert!(
+        worker
+            .core
+            .assignment
+            .tasks()
+            .get(P)
+            .unwrap()
+            .commit
+            .backoff(Part::Records)
+            .is_some()
+    );
     let fetches = |action: &&Action| {
         matches!(
             action,
@@ -188,7 +198,7 @@ fn a_blocked_task_answers_and_stays_blocked() {
         (probe.probe, written(&probe, Target::DeadLetter)),
         (Some(Target::DeadLetter), 1)
     );
-    assert!(worker.core.blocked.is_empty() && worker.breaches().is_empty());
+    assert!(worker.core.committer.blocked().is_empty() && worker.breaches().is_empty());
 }
 
 #[test]
@@ -227,7 +237,10 @@ fn answers_that_cannot_be_written_keep_no_record_back() {
         worker.answer(done());
         let second = worker.end(TransactionResult::Committed);
         assert_eq!(
-            (source_offset(&second), worker.core.blocked.len()),
+            (
+                source_offset(&second),
+                worker.core.committer.blocked().len()
+            ),
             (Offset(2), 0)
         );
     }
@@ -246,7 +259,7 @@ fn a_task_whose_every_part_is_blocked_tries_each_part_alone() {
     probes.sort();
     assert_eq!(probes, [Some(Target::DeadLetter), Some(Target::Audit)]);
     assert_eq!((first.writes.len(), second.writes.len()), (2, 2));
-    assert!(worker.core.blocked.is_empty() && worker.breaches().is_empty());
+    assert!(worker.core.committer.blocked().is_empty() && worker.breaches().is_empty());
 }
 
 #[test]

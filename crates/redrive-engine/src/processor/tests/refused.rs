@@ -55,11 +55,11 @@ fn a_dead_letter_loses_its_texts_then_its_value_and_then_stops_its_task() {
     );
 
     assert!(worker.transactions.is_empty());
-    assert!(worker.core.blocked.contains(&P));
+    assert!(worker.core.committer.blocked().contains(&P));
     worker.wait(1_000);
     assert_eq!(next(&worker).headers, reference.headers);
     worker.end(TransactionResult::Committed);
-    assert!(worker.core.blocked.is_empty() && worker.core.search.is_empty());
+    assert!(worker.core.committer.blocked().is_empty() && !worker.core.queue.is_bisecting());
 }
 
 #[test]
@@ -170,6 +170,9 @@ fn what_stands_before_a_record_that_stops_its_task_is_written() {
         assert_eq!(worker.transactions[0].records, 1);
         refuse(&mut worker, RecordDefect::TooLarge);
     }
-    assert_eq!(worker.core.tasks[&P].lanes[0].committed, Offset(1));
-    assert!(worker.core.blocked.contains(&P));
+    assert_eq!(
+        worker.core.assignment.tasks().get(P).unwrap().lanes[0].committed,
+        Offset(1)
+    );
+    assert!(worker.core.committer.blocked().contains(&P));
 }

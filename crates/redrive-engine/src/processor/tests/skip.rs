@@ -320,7 +320,7 @@ fn a_skip_whose_answer_cannot_be_written_frees_nothing_until_it_can() {
         (guarding.effects(), guarding.held()),
         (vec![12, 13], vec![])
     );
-    assert!(guarding.worker.core.blocked.is_empty());
+    assert!(guarding.worker.core.committer.blocked().is_empty());
 }
 
 fn echo_of(version: i64) -> Outcome {

@@ -95,7 +95,7 @@ fn one_refused_output_among_many_is_a_dead_letter_and_all_others_go_on() {
     assert_eq!(out.len(), 63);
     assert!(aborts <= 7, "{aborts} aborts for 64 records");
     assert!(worker.deliveries.is_empty(), "no handler is called again");
-    assert!(worker.core.search.is_empty() && worker.breaches().is_empty());
+    assert!(!worker.core.queue.is_bisecting() && worker.breaches().is_empty());
 }
 
 #[test]
@@ -188,9 +188,9 @@ fn a_refusal_makes_transactions_no_smaller() {
     let mut worker = Worker::running(wide());
     worker.fetch(Lane::Source, all("k", 64));
     answer_all(&mut worker);
-    let before = worker.core.pace.most_bytes;
+    let before = *worker.core.committer.max_bytes_mut();
     settle_all(&mut worker, is_13);
-    assert_eq!(worker.core.pace.most_bytes, before);
+    assert_eq!(*worker.core.committer.max_bytes_mut(), before);
 }
 
 /// Task 0 and another one.
@@ -198,9 +198,10 @@ fn two_tasks() -> (Worker, Partition, Epoch) {
     let mut worker = Worker::running(wide());
     let other = Partition(1);
     worker.tell(Event::Assigned(vec![other]));
-    let epoch = worker.core.tasks[&other].epoch;
+    let epoch = worker.core.assignment.tasks().get(other).unwrap().epoch;
     let lanes = worker
         .core
+        .settings
         .policy
         .lanes()
         .map(|_| LaneStart::Committed(Offset(0)))

@@ -1,0 +1,355 @@
+//! Adds and removes the tasks of a worker: assignment, revocation, loss and graceful shutdown.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use redrive_core::event::{Action, Part, StopReason};
+use redrive_core::policy::Flow;
+use redrive_core::position::{Epoch, Partition};
+use redrive_core::time::Monotonic;
+
+use crate::commit::{Committer, checkpoint};
+use crate::context::Context;
+use crate::dispatch::{Dispatcher, recovery};
+use crate::ordering::{gap, release};
+use crate::outbox::Timer;
+use crate::task::{Phase, Task, WindDown};
+use crate::window::LaneState;
+
+#[derive(Debug)]
+pub(crate) struct Assignment {
+    tasks: Tasks,
+    last_epoch: Epoch,
+    seed: u64,
+    drain: Option<Drain>,
+}
+
+/// The tasks of a worker, in partition order. Only [`Assignment`] adds and removes them.
+#[derive(Debug, Default)]
+pub(crate) struct Tasks {
+    by_partition: BTreeMap<Partition, Task>,
+    /// The tasks in [`Phase::Revoking`].
+    revoking: BTreeSet<Partition>,
+}
+
+/// A graceful shutdown in progress.
+#[derive(Debug)]
+struct Drain {
+    /// The worker stops at this time, whatever is in flight.
+    deadline: Monotonic,
+    /// Settled records of tasks that were released without committing them.
+    uncommitted: usize,
+}
+
+impl Tasks {
+    pub(crate) fn get(&self, partition: Partition) -> Option<&Task> {
+        self.by_partition.get(&partition)
+    }
+
+    pub(crate) fn get_mut(&mut self, partition: Partition) -> Option<&mut Task> {
+        self.by_partition.get_mut(&partition)
+    }
+
+    /// The task, unless it was removed or assigned again since `epoch`.
+    pub(crate) fn current(&mut self, partition: Partition, epoch: Epoch) -> Option<&mut Task> {
+        self.get_mut(partition).filter(|task| task.epoch == epoch)
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.by_partition.len()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Task> {
+        self.by_partition.values()
+    }
+
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Task> {
+        self.by_partition.values_mut()
+    }
+
+    pub(crate) fn revoking(&self) -> impl Iterator<Item = &Task> {
+        self.revoking
+            .iter()
+            .filter_map(|partition| self.get(*partition))
+    }
+
+    pub(crate) fn for_each_revoking(&mut self, mut visit: impl FnMut(&mut Task)) {
+        for partition in &self.revoking {
+            if let Some(task) = self.by_partition.get_mut(partition) {
+                visit(task);
+            }
+        }
+    }
+}
+
+impl Assignment {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self {
+            tasks: Tasks::default(),
+            last_epoch: Epoch(0),
+            seed,
+            drain: None,
+        }
+    }
+
+    pub(crate) const fn tasks(&self) -> &Tasks {
+        &self.tasks
+    }
+
+    pub(crate) const fn tasks_mut(&mut self) -> &mut Tasks {
+        &mut self.tasks
+    }
+
+    #[cfg(test)]
+    pub(crate) const fn last_epoch(&self) -> Epoch {
+        self.last_epoch
+    }
+
+    pub(crate) fn drain_deadline(&self) -> Option<Monotonic> {
+        self.drain.as_ref().map(|drain| drain.deadline)
+    }
+
+    pub(crate) fn assign(
+        &mut self,
+        partitions: &[Partition],
+        dispatcher: &mut Dispatcher,
+        committer: &mut Committer,
+        cx: &mut Context<'_>,
+    ) {
+        if self.drain.is_some() {
+            return;
+        }
+        // A task that is assigned again without a revocation was lost in between.
+        self.lose(partitions, dispatcher, committer, cx);
+        for &partition in partitions {
+            self.last_epoch = self.last_epoch.next();
+            let epoch = self.last_epoch;
+            self.tasks
+                .by_partition
+                .insert(partition, Task::new(partition, epoch, self.seed));
+            cx.outbox.push(Action::Restore { partition, epoch });
+        }
+    }
+
+    /// Starts to revoke tasks. Within a deadline, their calls complete and their settled records are committed.
+    pub(crate) fn revoke(
+        &mut self,
+        partitions: &[Partition],
+        dispatcher: &mut Dispatcher,
+        committer: &Committer,
+        cx: &mut Context<'_>,
+    ) {
+        let Flow { revoke, drain, .. } = cx.policy.flow;
+        for &partition in partitions {
+            if self.tasks.get(partition).is_some() {
+                // An abandoned call would still be running when the next owner calls for the same key.
+                let within = drain.max(revoke);
+                self.start_revoking(partition, revoke / 2, within, dispatcher, committer, cx);
+            } else {
+                // It was released while draining, or never accepted. The rebalance still waits for this action.
+                cx.outbox.push(Action::GiveBack {
+                    partition,
+                    epoch: self.last_epoch,
+                });
+            }
+        }
+    }
+
+    /// Removes tasks that the group has already assigned to another member.
+    pub(crate) fn lose(
+        &mut self,
+        partitions: &[Partition],
+        dispatcher: &mut Dispatcher,
+        committer: &mut Committer,
+        cx: &mut Context<'_>,
+    ) {
+        for &partition in partitions {
+            if let Some(task) = self.tasks.get(partition) {
+                committer.mark_lost(task);
+            }
+            self.remove(partition, dispatcher, committer, cx);
+        }
+    }
+
+    /// Starts a graceful shutdown.
+    pub(crate) fn drain(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        committer: &mut Committer,
+        cx: &mut Context<'_>,
+    ) {
+        if self.drain.is_some() {
+            return;
+        }
+        let Flow {
+            drain,
+            transaction_timeout,
+            ..
+        } = cx.policy.flow;
+        self.drain = Some(Drain {
+            deadline: cx.now.mono.plus(drain.saturating_add(transaction_timeout)),
+            uncommitted: 0,
+        });
+        committer.start_draining();
+        self.tasks.iter_mut().for_each(|task| task.draining = true);
+        let partitions: Vec<Partition> = self.tasks.iter().map(|task| task.partition).collect();
+        for partition in partitions {
+            self.start_revoking(partition, drain / 2, drain, dispatcher, committer, cx);
+        }
+    }
+
+    /// Lets a revoked task keep calling the handler while an uncalled record precedes a called one. Otherwise:
+    ///
+    /// 1. two records of one key precede a record of another key, which is handled alongside the first;
+    /// 2. the task is released before the second is handled, so nothing after that can be committed;
+    /// 3. the next owner handles the third again, although nothing has crashed.
+    pub(crate) fn wind_down(
+        &mut self,
+        partition: Partition,
+        dispatcher: &mut Dispatcher,
+        committer: &Committer,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(task) = self.tasks.get_mut(partition) else {
+            return;
+        };
+        let Some(WindDown { calls_until, until }) = task.wind_down else {
+            return;
+        };
+        let can_call = cx.now.mono < calls_until
+            && task.can_call()
+            && task.commit.backoff(Part::Records).is_none()
+            && !dispatcher.is_breaker_open();
+        if can_call && task.lanes.iter().any(|lane| lane.has_hole(cx.policy)) {
+            return;
+        }
+        task.wind_down = None;
+        self.stop_calls(partition, until, dispatcher, cx);
+        dispatcher.rescale_limits(&self.tasks, cx.now.mono);
+        committer.checkpoint_revoking(&mut self.tasks, cx);
+    }
+
+    /// Releases the revoked tasks that are finished or out of time, and ends a drain after the last.
+    pub(crate) fn finish_revocations(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        committer: &mut Committer,
+        cx: &mut Context<'_>,
+    ) {
+        let releasable = self
+            .tasks
+            .revoking()
+            .filter(|task| !committer.includes(task) && can_release(task, cx));
+        let releasable: Vec<_> = releasable
+            .map(|task| (task.partition, task.epoch))
+            .collect();
+        for (partition, epoch) in releasable {
+            if let Some(drain) = &mut self.drain {
+                let left = self.tasks.get(partition).map_or(0, Task::settled_count);
+                drain.uncommitted = drain.uncommitted.saturating_add(left);
+            }
+            self.remove(partition, dispatcher, committer, cx);
+            cx.outbox.push(Action::GiveBack { partition, epoch });
+        }
+
+        let Some(drain) = &self.drain else { return };
+        if self.tasks.by_partition.is_empty() && committer.is_idle() {
+            cx.outbox.stop(match drain.uncommitted {
+                0 => StopReason::Drained,
+                records => StopReason::CutOff { records },
+            });
+        } else if drain.deadline <= cx.now.mono {
+            // The result of the open transaction is unknown. The next owner ends it before it reads the committed offsets.
+            let lanes = self.tasks.iter().flat_map(|task| &task.lanes);
+            let settled: usize = lanes.map(|lane| lane.settled).sum();
+            cx.outbox.stop(StopReason::CutOff {
+                records: drain.uncommitted.saturating_add(settled),
+            });
+        }
+    }
+
+    /// The task may start calls for up to `calls_for`, and is released `within` this time.
+    fn start_revoking(
+        &mut self,
+        partition: Partition,
+        calls_for: Duration,
+        within: Duration,
+        dispatcher: &mut Dispatcher,
+        committer: &Committer,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(task) = self.tasks.get_mut(partition) else {
+            return;
+        };
+        let until = cx.now.mono.plus(within);
+        if let Phase::Revoking { until: earlier } = task.phase {
+            return self.stop_calls(partition, until.min(earlier), dispatcher, cx);
+        }
+        // The last call to start should have time to complete.
+        let calls_for = within
+            .saturating_sub(cx.policy.handler_timeout)
+            .clamp(calls_for / 4, calls_for);
+        let calls_until = cx.now.mono.plus(calls_for);
+        let deadlines = task
+            .wind_down
+            .get_or_insert(WindDown { calls_until, until });
+        deadlines.calls_until = deadlines.calls_until.min(calls_until);
+        deadlines.until = deadlines.until.min(until);
+        cx.outbox
+            .set_timer(calls_until, Timer::Revoke(partition, task.epoch));
+        self.wind_down(partition, dispatcher, committer, cx);
+    }
+
+    fn stop_calls(
+        &mut self,
+        partition: Partition,
+        until: Monotonic,
+        dispatcher: &Dispatcher,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(task) = self.tasks.by_partition.get_mut(&partition) else {
+            return;
+        };
+        task.phase = Phase::Revoking { until };
+        task.lanes.iter_mut().for_each(LaneState::clear_buffer);
+        self.tasks.revoking.insert(partition);
+        cx.queue.cancel_requests(partition);
+        cx.outbox.mark_dirty(partition);
+        cx.outbox
+            .set_timer(until, Timer::Revoke(partition, task.epoch));
+        gap::update_clock(task, dispatcher, cx);
+    }
+
+    /// Drops a task and everything that the components keep for it.
+    pub(crate) fn remove(
+        &mut self,
+        partition: Partition,
+        dispatcher: &mut Dispatcher,
+        committer: &mut Committer,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(task) = self.tasks.by_partition.remove(&partition) else {
+            return;
+        };
+        self.tasks.revoking.remove(&partition);
+        dispatcher.remove_task(&task);
+        committer.remove_task(partition);
+        cx.outbox.remove_task(partition, task.epoch);
+        release::wake_full_tasks(&self.tasks, cx);
+        cx.queue.remove_task(partition);
+        cx.queue.recount(&self.tasks);
+    }
+}
+
+fn can_release(task: &Task, cx: &Context<'_>) -> bool {
+    let Phase::Revoking { until } = task.phase else {
+        return false;
+    };
+    // Blocked records do not count as ready. The next owner handles them again.
+    let finished = task.dispatch.in_flight() == 0
+        && task.ready_count() == 0
+        && !task.control.awaits_cases()
+        && !checkpoint::is_needed(task)
+        && !recovery::needs_commit(task, cx.policy);
+    finished || until <= cx.now.mono
+}

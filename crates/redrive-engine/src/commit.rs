@@ -1,0 +1,382 @@
+//! Commits settled records in transactions, one at a time.
+//!
+//! The [`CommitQueue`] tracks what waits for a commit; every component adds to it. The [`Committer`] decides when a transaction begins, and owns it until its result is known.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use redrive_core::envelope::{DeliveryId, Envelope};
+use redrive_core::event::{Part, Restored, Target, TransactionId};
+use redrive_core::headers::Packer;
+use redrive_core::policy::Policy;
+use redrive_core::position::{
+    CommitMark, Epoch, InitialPartitionCount, Lane, Offset, Partition, Sequence, TopicId,
+};
+use redrive_core::time::Monotonic;
+
+use self::backoff::{Backoffs, BlockedTasks, Scope, WriteBackoff};
+use self::bisect::WriteIndex;
+use self::checkpoint::Checkpoint;
+use self::duplicate_instance::DuplicateDetector;
+use self::queue::CommitQueue;
+use crate::assignment::Tasks;
+use crate::context::Context;
+use crate::control::case_writer::StagedCases;
+use crate::dispatch::Dispatcher;
+use crate::ordering::state_write::KeyWrites;
+use crate::outbox::Timer;
+use crate::task::Task;
+use crate::window::Disposition;
+
+mod abort;
+pub(crate) mod backoff;
+mod bisect;
+mod build;
+pub(crate) mod checkpoint;
+mod duplicate_instance;
+pub(crate) mod queue;
+mod refused;
+mod resolve;
+pub(crate) mod write;
+
+#[derive(Debug)]
+pub(crate) struct Committer {
+    open: Option<OpenTransaction>,
+    next_id: TransactionId,
+    /// No transaction begins before this time.
+    not_before: Monotonic,
+    /// The next transaction starts with the task after this one, so that no task starves.
+    last_served: Option<Partition>,
+    /// The size limit of the next transaction. An abort halves it, because what timed out once would time out again. A commit doubles it.
+    max_bytes: usize,
+    blocked: BlockedTasks,
+    duplicates: DuplicateDetector,
+    packer: Packer,
+    /// Committed records. They are freed after the shell has the next transaction, so that freeing them does not delay it.
+    garbage: Vec<(Arc<Envelope>, Disposition)>,
+}
+
+/// The committer's state in one task.
+#[derive(Debug)]
+pub(crate) struct CommitState {
+    /// The highest sequence number that a transaction of this task has used.
+    sequence: Sequence,
+    initial_partitions: InitialPartitionCount,
+    /// The topic id of each lane, by [`Lane::index`], if the broker reported one.
+    topic_ids: Vec<Option<TopicId>>,
+    /// The start of the task is committed, so there are positions to checkpoint.
+    started: bool,
+    /// The next transaction writes a checkpoint.
+    checkpoint_due: bool,
+    checkpoint_timer_set: bool,
+    backoffs: Backoffs,
+    /// Successes that this owner has committed.
+    completed: u64,
+    /// Dead letters that this owner has committed.
+    dead_letters: u64,
+}
+
+/// How a transaction has ended for one of its tasks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ended {
+    Committed,
+    Aborted,
+}
+
+#[derive(Debug, Default)]
+struct OpenTransaction {
+    id: TransactionId,
+    began_at: Monotonic,
+    tasks: Vec<OpenTask>,
+    sources: WriteSources,
+    /// The state topic offsets of the records that it holds.
+    stored: BTreeMap<DeliveryId, Offset>,
+    cases: BTreeMap<Partition, StagedCases>,
+}
+
+/// Where the writes of a transaction came from, which an abort needs to find its cause.
+#[derive(Debug, Default)]
+struct WriteSources {
+    /// Which part of which task wrote to which target.
+    targets: BTreeSet<(Target, Partition, Part)>,
+    records: WriteIndex,
+    /// The suspects of a bisection that it tries.
+    tried: BTreeSet<DeliveryId>,
+}
+
+/// One task's part of the open transaction.
+#[derive(Debug)]
+struct OpenTask {
+    partition: Partition,
+    epoch: Epoch,
+    mark: CommitMark,
+    offsets: Vec<(Lane, Offset)>,
+    /// How many records of each lane it takes, by [`Lane::index`].
+    counts: Vec<usize>,
+    scope: Scope,
+    checkpoints: Vec<Checkpoint>,
+    key_writes: KeyWrites,
+    /// Whether the mark says that this owner calls the handler.
+    claims: bool,
+    /// Whether it commits that an operator has accepted repeats.
+    accepts_repeats: bool,
+    /// Whether the task was lost since the transaction began.
+    lost: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Purpose {
+    /// Commits whatever is ready.
+    Regular,
+    /// Tests whether the target that blocks a part of a task is writable again.
+    Probe(Partition, Part, Target),
+    /// Tries some suspects, with the records that precede them in their lanes.
+    Bisect,
+}
+
+impl Committer {
+    pub(crate) fn new() -> Self {
+        Self {
+            open: None,
+            next_id: TransactionId(1),
+            not_before: Monotonic::default(),
+            last_served: None,
+            max_bytes: build::MAX_BYTES,
+            blocked: BlockedTasks::default(),
+            duplicates: DuplicateDetector::default(),
+            packer: Packer::default(),
+            garbage: Vec::new(),
+        }
+    }
+
+    /// Begins a transaction if none is open and one is due.
+    pub(crate) fn begin_if_due(
+        &mut self,
+        tasks: &mut Tasks,
+        dispatcher: &Dispatcher,
+        cx: &mut Context<'_>,
+    ) {
+        cx.queue.refresh(tasks);
+        if self.open.is_some() || cx.now.mono < self.not_before {
+            return;
+        }
+        if let Some(purpose) = self.due_purpose(tasks, dispatcher, cx) {
+            self.begin(purpose, tasks, cx);
+        }
+        // No transaction has begun if all ready records are behind a suspect.
+        if self.open.is_none() && cx.queue.bisection().can_proceed(tasks) {
+            self.begin(Purpose::Bisect, tasks, cx);
+        }
+    }
+
+    /// When a transaction may become due without another event.
+    pub(crate) fn next_deadline(
+        &self,
+        tasks: &Tasks,
+        dispatcher: &Dispatcher,
+        queue: &CommitQueue,
+        policy: &Policy,
+    ) -> Option<Monotonic> {
+        if self.open.is_some() {
+            return None;
+        }
+        let at_once = (queue.has_requests() || queue.bisection().can_proceed(tasks))
+            .then_some(self.not_before);
+        let ready = queue.due_at(policy).map(|at| {
+            if dispatcher.is_idle() || revocation_awaits_commit(tasks) {
+                self.not_before
+            } else {
+                at
+            }
+        });
+        let probe = self
+            .blocked
+            .backoffs(tasks)
+            .map(|(_, _, backoff)| backoff.retry_at)
+            .min();
+        let earliest = [at_once, ready, probe].into_iter().flatten().min()?;
+        Some(earliest.max(self.not_before))
+    }
+
+    /// Records the offsets at which the open transaction wrote held records. They count only if it commits.
+    pub(crate) fn on_stored(&mut self, id: TransactionId, offsets: Vec<(usize, Offset)>) {
+        let Some(open) = self.open.as_mut().filter(|open| open.id == id) else {
+            return;
+        };
+        let by_record = |(index, offset)| Some((open.sources.records.record_of(index)?, offset));
+        open.stored = offsets.into_iter().filter_map(by_record).collect();
+    }
+
+    /// Makes revoked tasks checkpoint their positions with their last commit.
+    pub(crate) fn checkpoint_revoking(&self, tasks: &mut Tasks, cx: &mut Context<'_>) {
+        tasks.for_each_revoking(|task| {
+            if task.dispatch.in_flight() == 0 && checkpoint::is_needed(task) {
+                task.commit.request_checkpoint();
+                if !self.includes(task) {
+                    cx.queue.hint(task.partition);
+                }
+            }
+        });
+    }
+
+    pub(crate) const fn is_idle(&self) -> bool {
+        self.open.is_none()
+    }
+
+    /// Whether the task is part of the open transaction.
+    pub(crate) fn includes(&self, task: &Task) -> bool {
+        self.open_tasks().any(|open| open.is_of(task))
+    }
+
+    /// Whether the open transaction commits a mark that names a crash suspect in this partition.
+    pub(crate) fn names_suspect(&self, partition: Partition) -> bool {
+        self.open_tasks()
+            .any(|open| open.partition == partition && open.mark.custody.suspect.is_some())
+    }
+
+    pub(crate) fn staged_cases(&self, partition: Partition) -> Option<&StagedCases> {
+        self.open.as_ref()?.cases.get(&partition)
+    }
+
+    /// The group has assigned the task to another member.
+    pub(crate) fn mark_lost(&mut self, task: &Task) {
+        for open in self.open.iter_mut().flat_map(|open| &mut open.tasks) {
+            open.lost |= open.is_of(task);
+        }
+    }
+
+    pub(crate) fn remove_task(&mut self, partition: Partition) {
+        self.blocked.remove(partition);
+    }
+
+    pub(crate) fn start_draining(&mut self) {
+        self.duplicates.start_draining();
+    }
+
+    pub(crate) fn free_committed(&mut self) {
+        self.garbage.clear();
+    }
+
+    #[cfg(test)]
+    pub(crate) const fn blocked(&self) -> &BTreeSet<Partition> {
+        self.blocked.partitions()
+    }
+
+    #[cfg(test)]
+    pub(crate) const fn max_bytes_mut(&mut self) -> &mut usize {
+        &mut self.max_bytes
+    }
+
+    fn open_tasks(&self) -> impl Iterator<Item = &OpenTask> {
+        self.open.iter().flat_map(|open| &open.tasks)
+    }
+
+    fn due_purpose(
+        &self,
+        tasks: &Tasks,
+        dispatcher: &Dispatcher,
+        cx: &Context<'_>,
+    ) -> Option<Purpose> {
+        let (queue, now) = (&*cx.queue, cx.now.mono);
+        if let Some((partition, part, backoff)) = self
+            .blocked
+            .backoffs(tasks)
+            .find(|(_, _, backoff)| backoff.retry_at <= now)
+        {
+            return Some(Purpose::Probe(partition, part, backoff.target));
+        }
+        let bisects = queue.bisection().can_proceed(tasks);
+        let regular = queue.has_requests()
+            || queue.is_saturated(cx.policy)
+            || (queue.has_ready()
+                && (dispatcher.is_idle()
+                    || bisects
+                    || revocation_awaits_commit(tasks)
+                    || queue.is_overdue(cx.policy, now)));
+        if bisects && (queue.bisection().goes_next() || !regular) {
+            return Some(Purpose::Bisect);
+        }
+        regular.then_some(Purpose::Regular)
+    }
+}
+
+impl CommitState {
+    pub(crate) fn new() -> Self {
+        Self {
+            sequence: Sequence(0),
+            initial_partitions: InitialPartitionCount::default(),
+            topic_ids: Vec::new(),
+            started: false,
+            checkpoint_due: false,
+            checkpoint_timer_set: false,
+            backoffs: Backoffs::default(),
+            completed: 0,
+            dead_letters: 0,
+        }
+    }
+
+    pub(crate) fn restore(&mut self, found: &mut Restored) {
+        self.sequence = found.mark.map(|mark| mark.sequence).unwrap_or_default();
+        self.initial_partitions = found.founding;
+        self.topic_ids = std::mem::take(&mut found.topics);
+        if !self.topic_ids.is_empty() {
+            // The held lane has no topic.
+            self.topic_ids
+                .insert(Lane::Held.index().min(self.topic_ids.len()), None);
+        }
+    }
+
+    pub(crate) const fn has_started(&self) -> bool {
+        self.started
+    }
+
+    pub(crate) const fn mark_started(&mut self) {
+        self.started = true;
+    }
+
+    pub(crate) const fn request_checkpoint(&mut self) {
+        self.checkpoint_due = true;
+    }
+
+    /// The unwritable target that blocks a part of the task.
+    pub(crate) fn backoff(&self, part: Part) -> Option<WriteBackoff> {
+        self.backoffs.effective(part)
+    }
+
+    pub(crate) const fn completed(&self) -> u64 {
+        self.completed
+    }
+
+    pub(crate) const fn dead_letters(&self) -> u64 {
+        self.dead_letters
+    }
+
+    fn topic_id(&self, lane: Lane) -> Option<TopicId> {
+        self.topic_ids.get(lane.index()).copied().flatten()
+    }
+}
+
+impl OpenTask {
+    fn is_of(&self, task: &Task) -> bool {
+        self.partition == task.partition && self.epoch == task.epoch
+    }
+}
+
+pub(crate) fn schedule_recommit(task: &Task, cx: &mut Context<'_>) {
+    let at = cx.now.mono.plus(cx.policy.flow.recommit);
+    cx.outbox
+        .set_timer(at, Timer::Recommit(task.partition, task.epoch));
+}
+
+/// Commits the offsets of a task again, so that those of idle lanes do not expire.
+pub(crate) fn on_recommit_timer(task: &Task, cx: &mut Context<'_>) {
+    cx.queue.require(task.partition);
+    schedule_recommit(task, cx);
+}
+
+/// Whether a revoked task waits for nothing but its commit.
+fn revocation_awaits_commit(tasks: &Tasks) -> bool {
+    tasks
+        .revoking()
+        .any(|task| task.dispatch.in_flight() == 0 && task.ready_count() > 0)
+}

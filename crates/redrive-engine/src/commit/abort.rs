@@ -1,0 +1,189 @@
+//! Reacts to an aborted transaction: backs off, blocks the tasks whose target is unwritable, or looks for the record that the broker refused.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use redrive_core::envelope::DeliveryId;
+use redrive_core::event::{AbortCause, Part, Report, Suspects};
+use redrive_core::position::{Epoch, Partition};
+
+use super::refused::WriteRefusal;
+use super::{Committer, WriteSources, backoff, refused};
+use crate::assignment::Tasks;
+use crate::context::Context;
+use crate::dispatch::Dispatcher;
+use crate::ordering::gap;
+use crate::window::Settled;
+
+/// The wait after the first abort. Each further one doubles it.
+const FIRST_BACKOFF: Duration = Duration::from_millis(20);
+
+/// The longest wait after an abort that names no target.
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
+
+/// The result of looking for a refused record.
+enum Blame {
+    /// The bisection continues, or the record can be written in another form.
+    Handled,
+    /// The records of these parts have no smaller form left.
+    Stuck(BTreeSet<(Partition, Part)>),
+    /// The error names no record that a task still has.
+    NoRecord,
+}
+
+impl Committer {
+    pub(super) fn on_aborted(
+        &mut self,
+        cause: &AbortCause,
+        tasks: &mut Tasks,
+        dispatcher: &mut Dispatcher,
+        cx: &mut Context<'_>,
+    ) {
+        let sources = self
+            .open
+            .as_mut()
+            .map(|open| std::mem::take(&mut open.sources))
+            .unwrap_or_default();
+        let epochs: BTreeMap<Partition, Epoch> = self
+            .open_tasks()
+            .map(|task| (task.partition, task.epoch))
+            .collect();
+        let aborts = cx.queue.consecutive_aborts().saturating_add(1);
+        self.resolve(|_| false, tasks, dispatcher, cx);
+        // A refusal is not caused by the size of the transaction.
+        if !matches!(cause, AbortCause::Refused { .. }) {
+            self.max_bytes = (self.max_bytes / 2).max(1);
+        }
+
+        let (target, detail, parts): (_, _, Vec<(Partition, Part)>) = match cause {
+            AbortCause::Passing { .. } => return self.back_off(aborts, cx),
+            AbortCause::Unwritable { target, detail } => {
+                let writers = sources
+                    .targets
+                    .iter()
+                    .filter(|(written, ..)| written == target);
+                (
+                    *target,
+                    detail,
+                    writers
+                        .map(|(_, partition, part)| (*partition, *part))
+                        .collect(),
+                )
+            }
+            AbortCause::Refused {
+                target,
+                partition,
+                flaw,
+                suspects,
+                detail,
+            } => {
+                let refusal = WriteRefusal {
+                    target: *target,
+                    defect: *flaw,
+                    detail,
+                };
+                let parts = match blame(&sources, suspects, refusal, tasks, dispatcher, cx) {
+                    Blame::Handled => return cx.queue.recount(tasks),
+                    Blame::Stuck(parts) => parts.into_iter().collect(),
+                    Blame::NoRecord => {
+                        let wrote = |part| sources.targets.contains(&(*target, *partition, part));
+                        let part = if wrote(Part::Requests) && !wrote(Part::Records) {
+                            Part::Requests
+                        } else {
+                            Part::Records
+                        };
+                        vec![(*partition, part)]
+                    }
+                };
+                (*target, detail, parts)
+            }
+        };
+
+        let mut blocked = Vec::new();
+        for (partition, part) in parts {
+            if let Some(task) = epochs
+                .get(&partition)
+                .and_then(|epoch| tasks.current(partition, *epoch))
+            {
+                self.blocked.block(task, part, target, cx.now.mono);
+                gap::update_clock(task, dispatcher, cx);
+                blocked.push((partition, part));
+            }
+        }
+        if blocked.is_empty() {
+            // This worker has none of those tasks any more, so it is like an abort that names no target.
+            return self.back_off(aborts, cx);
+        }
+        for part in Part::ALL {
+            let of_part = blocked.iter().filter(|(_, blocked)| *blocked == part);
+            let partitions: Vec<Partition> = of_part.map(|(partition, _)| *partition).collect();
+            if !partitions.is_empty() {
+                cx.outbox.report(Report::Blocked {
+                    part,
+                    partitions,
+                    target,
+                    detail: detail.clone(),
+                });
+            }
+        }
+        cx.queue.recount(tasks);
+    }
+
+    /// Delays the next transaction after this many consecutive aborts.
+    pub(super) fn back_off(&mut self, aborts: u32, cx: &mut Context<'_>) {
+        cx.queue.set_consecutive_aborts(aborts);
+        self.not_before =
+            cx.now
+                .mono
+                .plus(backoff::exponential(FIRST_BACKOFF, aborts, MAX_BACKOFF));
+    }
+}
+
+/// Narrows down the records that an error names, and degrades them once they are certain.
+fn blame(
+    sources: &WriteSources,
+    suspects: &Suspects,
+    refusal: WriteRefusal<'_>,
+    tasks: &mut Tasks,
+    dispatcher: &mut Dispatcher,
+    cx: &mut Context<'_>,
+) -> Blame {
+    let (Suspects::Each(writes) | Suspects::OneOf(writes)) = suspects;
+    let records = writes
+        .iter()
+        .filter_map(|index| sources.records.record_of(*index));
+    let named: BTreeSet<DeliveryId> = records.filter(|id| settled(tasks, *id).is_some()).collect();
+    if named.is_empty() {
+        return Blame::NoRecord;
+    }
+    if matches!(suspects, Suspects::OneOf(_)) && named.len() > 1 {
+        cx.queue
+            .bisection_mut()
+            .on_batch_refused(&sources.tried, &named);
+        return Blame::Handled;
+    }
+    cx.queue.bisection_mut().on_found(&named, tasks);
+
+    // Records with an effect go first. Those that depend on them are evaluated again, and may not be written at all.
+    let (with_effect, others): (Vec<_>, Vec<_>) = named
+        .into_iter()
+        .partition(|id| settled(tasks, *id).is_some_and(|settled| settled.effect.is_some()));
+    let mut stuck = BTreeSet::new();
+    for id in with_effect.into_iter().chain(others) {
+        if let Some(task) = tasks.current(id.partition, id.epoch)
+            && task.settled_mut(id).is_some()
+            && !refused::degrade(task, id, refusal, dispatcher, cx)
+        {
+            stuck.insert((id.partition, Part::of(id.lane)));
+        }
+    }
+    if stuck.is_empty() {
+        Blame::Handled
+    } else {
+        Blame::Stuck(stuck)
+    }
+}
+
+fn settled(tasks: &mut Tasks, id: DeliveryId) -> Option<&mut Settled> {
+    tasks.current(id.partition, id.epoch)?.settled_mut(id)
+}

@@ -1,0 +1,393 @@
+//! Builds a transaction: its tasks, its records, its offsets and its writes.
+
+use std::collections::BTreeSet;
+
+use redrive_core::envelope::DeliveryId;
+use redrive_core::event::{Action, Part, Target, TaskCommit, Transaction, TransactionId};
+use redrive_core::position::{CommitMark, Lane, Offset, Partition, ResumeState};
+
+use super::backoff::Scope;
+use super::bisect::Bisection;
+use super::queue::CommitQueue;
+use super::{Committer, OpenTask, OpenTransaction, Purpose, checkpoint, write};
+use crate::assignment::Tasks;
+use crate::context::Context;
+use crate::control::{cases, loss, pause, stale, withdrawal};
+use crate::dispatch::recovery;
+use crate::ordering::state_write::{KeyWrites, NewestEffects};
+use crate::ordering::{expiry, state_write};
+use crate::prefix;
+use crate::task::{Phase, Task};
+use crate::window::{LaneState, Presence, Settled};
+
+/// Larger transactions gain nothing and make an abort expensive.
+pub(super) const MAX_RECORDS: usize = 10_000;
+
+/// What a broker accepts within a fraction of the shortest transaction timeout.
+pub(super) const MAX_BYTES: usize = 32 << 20;
+
+/// How much more a transaction may take. It starts above zero, so that one record always fits.
+struct Budget {
+    records: usize,
+    bytes: usize,
+}
+
+impl Budget {
+    fn take(&mut self, settled: &Settled) -> bool {
+        let fits = self.records > 0 && self.bytes > 0;
+        if fits {
+            self.records = self.records.saturating_sub(1);
+            self.bytes = self.bytes.saturating_sub(write::estimated_bytes(settled));
+        }
+        fits
+    }
+}
+
+impl Committer {
+    /// Begins a transaction, unless no task has anything to commit.
+    pub(super) fn begin(&mut self, purpose: Purpose, tasks: &mut Tasks, cx: &mut Context<'_>) {
+        let mut open = OpenTransaction {
+            id: self.next_id,
+            began_at: cx.now.mono,
+            ..OpenTransaction::default()
+        };
+        let (partitions, probe) = match purpose {
+            Purpose::Regular => (self.choose_tasks(tasks, cx.queue), None),
+            Purpose::Probe(partition, part, target) => {
+                open.sources
+                    .tried
+                    .extend(cx.queue.bisection().first_of(partition, part));
+                (vec![partition], Some(target))
+            }
+            Purpose::Bisect => {
+                open.sources.tried = cx.queue.bisection().next_batch(tasks);
+                let mut partitions: Vec<_> =
+                    open.sources.tried.iter().map(|id| id.partition).collect();
+                partitions.dedup();
+                (partitions, None)
+            }
+        };
+
+        let mut budget = Budget {
+            records: MAX_RECORDS,
+            bytes: self.max_bytes,
+        };
+        let mut last_with_records = None;
+        for partition in partitions {
+            let Some(task) = tasks.get_mut(partition) else {
+                continue;
+            };
+            task.commit.sequence = task.commit.sequence.next();
+            if matches!(purpose, Purpose::Regular) {
+                expiry::choose_tombstones(task, cx);
+            }
+            let (scope, bisection) = (Scope::of(task, purpose), cx.queue.bisection());
+            let tried = &mut open.sources.tried;
+            let mut counts = choose_records(task, purpose, scope, tried, bisection, &mut budget);
+            if task.order.has_cross_lane_dependencies() {
+                let was_fitted = fit_to_dependencies(task, &mut counts, tried, bisection);
+                // Records that depend on each other are committed together, even beyond the budget.
+                if !was_fitted
+                    && last_with_records.is_none()
+                    && counts.iter().all(|count| *count == 0)
+                {
+                    counts = smallest_group(task, scope, bisection);
+                }
+            }
+            if counts.iter().any(|count| *count > 0) {
+                last_with_records = Some(partition);
+            }
+            open.tasks.extend(plan_task(task, counts, scope, probe, cx));
+        }
+        if open.tasks.is_empty() {
+            return cx.queue.on_nothing_to_commit();
+        }
+        // A task that found no room goes first in the next transaction.
+        self.last_served = last_with_records.or(self.last_served);
+
+        let transaction = self.encode(&mut open, probe, tasks, cx);
+        for OpenTask {
+            partition, counts, ..
+        } in &open.tasks
+        {
+            let lanes = tasks
+                .get_mut(*partition)
+                .into_iter()
+                .flat_map(|task| &mut task.lanes);
+            for (lane, count) in lanes.zip(counts) {
+                lane.in_transaction = *count;
+            }
+            cx.outbox.mark_dirty(*partition);
+        }
+        match purpose {
+            Purpose::Regular => cx.queue.bisection_mut().go_next(),
+            Purpose::Bisect => cx.queue.bisection_mut().yield_turn(),
+            Purpose::Probe(partition, part, _) => {
+                if let Some(task) = tasks.get_mut(partition) {
+                    task.commit.backoffs.postpone(part, cx.now.mono);
+                }
+            }
+        }
+        cx.queue
+            .on_begun(open.tasks.iter().map(|task| task.partition), tasks);
+        cx.outbox.push(Action::Transact(Box::new(transaction)));
+        self.next_id = TransactionId(open.id.0.saturating_add(1));
+        self.open = Some(open);
+    }
+
+    /// The tasks of a regular transaction, in round-robin order.
+    fn choose_tasks(&mut self, tasks: &Tasks, queue: &CommitQueue) -> Vec<Partition> {
+        let last = self.last_served.unwrap_or(Partition(i32::MIN));
+        let (served, next): (Vec<_>, Vec<_>) =
+            tasks.iter().partition(|task| task.partition <= last);
+        let mut records = 0usize;
+        let mut chosen = Vec::new();
+        for task in next.into_iter().chain(served) {
+            let ready = queue.ready_in(task);
+            if task.phase != Phase::Restoring && (ready > 0 || queue.is_requested(task.partition)) {
+                if records > 0 && records.saturating_add(ready) > MAX_RECORDS {
+                    break;
+                }
+                records = records.saturating_add(ready);
+                chosen.push(task.partition);
+            }
+        }
+        self.last_served = chosen.last().copied();
+        chosen
+    }
+
+    /// Produces the offsets and writes of a planned transaction, and notes in `open` where each write came from.
+    fn encode(
+        &mut self,
+        open: &mut OpenTransaction,
+        probe: Option<Target>,
+        tasks: &Tasks,
+        cx: &Context<'_>,
+    ) -> Transaction {
+        let planned = || {
+            open.tasks
+                .iter()
+                .filter_map(|plan| Some((tasks.get(plan.partition)?, plan)))
+        };
+        let taken = planned().flat_map(|(task, plan)| all_taken(task, &plan.counts));
+        let taken = write::in_settled_order(taken.collect());
+        let newest = NewestEffects::of(&taken);
+        let mut writes = Vec::with_capacity(taken.len() + newest.count());
+        let (mut case_writes, mut last_target) = (Vec::new(), None);
+        for settled in taken.iter().copied() {
+            let (partition, part) = (settled.id.partition, Part::of(settled.id.lane));
+            let (first, mut case) = (writes.len(), 0);
+            if cases::changes_case(&settled.envelope, &settled.fate)
+                && let Some(index) = tasks.get(partition).and_then(|task| task.control.cases())
+            {
+                let staged = open.cases.entry(partition).or_default();
+                case = staged.write(index, settled, cx, &mut case_writes);
+            }
+            write::write_fate(
+                settled,
+                case,
+                cx.policy,
+                cx.now.wall,
+                &mut self.packer,
+                &mut writes,
+            );
+            writes.append(&mut case_writes);
+            newest.write_record(settled, &cx.policy.order, cx.now.wall, &mut writes);
+            open.sources.records.add(settled.id, writes.len());
+            let targets = writes
+                .iter()
+                .skip(first)
+                .map(|write| (write.target, partition, part));
+            open.sources
+                .targets
+                .extend(targets.filter(|target| last_target.replace(*target) != Some(*target)));
+        }
+
+        let first = writes.len();
+        let key_writes = open
+            .tasks
+            .iter()
+            .map(|plan| (plan.partition, plan.key_writes));
+        state_write::write_blockers(tasks, key_writes, &taken, cx, &mut writes);
+        for (task, plan) in planned() {
+            state_write::write_task(task, plan.key_writes, cx.now, &mut writes);
+            withdrawal::write_tombstones(task, &plan.counts, cx, &mut writes);
+            checkpoint::write(task, &plan.checkpoints, &plan.counts, cx, &mut writes);
+        }
+        let targets = writes
+            .iter()
+            .skip(first)
+            .map(|write| (write.target, write.partition, Part::Records));
+        open.sources.targets.extend(targets);
+
+        let commits = planned().map(|(task, plan)| {
+            // The offsets of the held lane belong to no topic.
+            let offsets = plan
+                .offsets
+                .iter()
+                .copied()
+                .filter(|(lane, _)| *lane != Lane::Held);
+            TaskCommit {
+                partition: plan.partition,
+                epoch: plan.epoch,
+                offsets: offsets.collect(),
+                mark: plan.mark,
+                topics: task.commit.topic_ids.clone(),
+            }
+        });
+        Transaction {
+            id: open.id,
+            tasks: commits.collect(),
+            writes,
+            records: taken.len(),
+            probe,
+        }
+    }
+}
+
+/// How many ready records of each lane fit into the budget and stay clear of untried suspects.
+fn choose_records(
+    task: &Task,
+    purpose: Purpose,
+    scope: Scope,
+    tried: &BTreeSet<DeliveryId>,
+    bisection: &Bisection,
+    budget: &mut Budget,
+) -> Vec<usize> {
+    let count = |(lane, state): (Lane, &LaneState)| {
+        if state.presence != Presence::Present || !scope.includes(Part::of(lane)) {
+            return 0;
+        }
+        let last_tried = tried
+            .iter()
+            .rev()
+            .find(|id| **id == task.delivery_id(lane, id.offset));
+        let end = match (last_tried, purpose) {
+            (Some(id), _) => Some(id.offset.next()),
+            (None, Purpose::Bisect) => return 0,
+            (None, Purpose::Regular | Purpose::Probe(..)) => bisection.first_suspect(task, lane),
+        };
+        let fits = |settled: &&Settled| {
+            end.is_none_or(|end| settled.id.offset < end) && budget.take(settled)
+        };
+        state.ready_records().take_while(fits).count()
+    };
+    task.lanes().map(count).collect()
+}
+
+/// Makes `counts` closed under dependencies. A transaction that tries suspects adds what they depend on, if it can; any other leaves the dependents out. Returns whether it tries suspects.
+fn fit_to_dependencies(
+    task: &Task,
+    counts: &mut Vec<usize>,
+    tried: &mut BTreeSet<DeliveryId>,
+    bisection: &Bisection,
+) -> bool {
+    if tried.is_empty() {
+        task.shrink_to_dependencies(counts);
+        return false;
+    }
+    let Some(grown) = prefix::grow(&task.lanes, counts.clone()) else {
+        task.shrink_to_dependencies(counts);
+        return true;
+    };
+    *counts = grown;
+    // Suspects that are taken along are tried too.
+    for ((lane, state), count) in task.lanes().zip(counts.iter()) {
+        if let Some(last) = count.checked_sub(1).and_then(|last| state.window.get(last)) {
+            tried.extend(bisection.suspects_through(task.delivery_id(lane, last.offset)));
+        }
+    }
+    true
+}
+
+/// The fewest records of a task that can be committed together.
+fn smallest_group(task: &Task, scope: Scope, bisection: &Bisection) -> Vec<usize> {
+    let limit = |(lane, state): (Lane, &LaneState)| {
+        if state.presence == Presence::Present && scope.includes(Part::of(lane)) {
+            bisection.ready_before_suspects(task, lane, state)
+        } else {
+            0
+        }
+    };
+    prefix::smallest(&task.lanes, &task.lanes().map(limit).collect::<Vec<_>>())
+}
+
+/// Plans a task's part of a transaction. Returns `None` if the task was only hinted and has nothing to commit.
+fn plan_task(
+    task: &Task,
+    counts: Vec<usize>,
+    scope: Scope,
+    probe: Option<Target>,
+    cx: &mut Context<'_>,
+) -> Option<OpenTask> {
+    let checkpoints = checkpoint::plan(task, &counts, probe, cx.now.mono);
+    let key_writes = KeyWrites::plan(task, &counts);
+    let has_writes = counts.iter().any(|count| *count > 0)
+        || !key_writes.is_empty()
+        || task.order.has_tombstones()
+        || !checkpoints.is_empty();
+    if cx.queue.take_hint(task.partition)
+        && !has_writes
+        && probe.is_none()
+        && !task.has_passed_offsets()
+        && !recovery::needs_commit(task, cx.policy)
+    {
+        return None;
+    }
+    Some(OpenTask {
+        partition: task.partition,
+        epoch: task.epoch,
+        mark: mark_after(task, &counts, cx),
+        offsets: offsets_after(task, &counts, cx),
+        scope,
+        checkpoints,
+        key_writes,
+        claims: task.dispatch.wants_claim(),
+        accepts_repeats: stale::commits_acceptance(task, &counts),
+        lost: false,
+        counts,
+    })
+}
+
+/// The offsets to commit: those that have moved, those that could expire, and always the source's.
+fn offsets_after(task: &Task, counts: &[usize], cx: &Context<'_>) -> Vec<(Lane, Offset)> {
+    let max_age = cx.policy.flow.recommit / 2;
+    let offset = |((lane, state), count): ((Lane, &LaneState), &usize)| {
+        let is_old = lane != Lane::Held
+            && state
+                .committed_at
+                .is_none_or(|at| cx.now.mono.since(at) >= max_age);
+        let after = state.offset_after(*count);
+        let is_needed = after > state.committed || lane == Lane::Source || is_old;
+        (state.presence == Presence::Present && is_needed).then_some((lane, after))
+    };
+    task.lanes().zip(counts).filter_map(offset).collect()
+}
+
+fn mark_after(task: &Task, counts: &[usize], cx: &Context<'_>) -> CommitMark {
+    let going = if stale::is_stale_after(task, counts) {
+        ResumeState::Stale
+    } else if cx.policy.order.holds() {
+        ResumeState::Holding(task.order.held_after(all_taken(task, counts)))
+    } else {
+        ResumeState::On
+    };
+    CommitMark {
+        sequence: task.commit.sequence,
+        writer: cx.writer,
+        founding: task.commit.initial_partitions,
+        topic: task.commit.topic_id(Lane::Source),
+        paused: pause::is_paused_after(task, counts),
+        withdraws: task.control.has_withdrawals(),
+        lost: loss::lost_after(task, counts),
+        custody: recovery::info_after(task, counts, cx.policy),
+        going,
+    }
+}
+
+fn all_taken<'a>(task: &'a Task, counts: &'a [usize]) -> impl Iterator<Item = &'a Settled> {
+    task.lanes
+        .iter()
+        .zip(counts)
+        .flat_map(|(lane, count)| lane.ready_records().take(*count))
+}

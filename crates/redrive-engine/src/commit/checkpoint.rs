@@ -1,0 +1,162 @@
+//! Checkpoints the position of each lane in the state topic, in case the group's offsets expire.
+//!
+//! [`Standing::Exact`] is a promise: whatever moves the lane writes a new checkpoint in the same transaction. So an owner that finds an exact checkpoint and no offsets neither repeats nor misses a record. Without the promise:
+//!
+//! 1. a lane has an exact checkpoint at 100, and its owner continues to 200 without another;
+//! 2. the owner is killed, and the group's offsets expire;
+//! 3. the next owner silently starts at 100 again.
+
+use std::time::Duration;
+
+use redrive_core::event::{Part, Target, Write};
+use redrive_core::position::Lane;
+use redrive_core::state::Standing;
+use redrive_core::state::{LanePosition, position_key};
+use redrive_core::time::Monotonic;
+
+use super::write;
+use crate::context::Context;
+use crate::control::stale;
+use crate::outbox::Timer;
+use crate::task::Task;
+use crate::window::{Checkpointed, Presence};
+
+/// How old a checkpoint may get while its lane moves.
+pub(crate) const INTERVAL: Duration = Duration::from_secs(60);
+
+/// The checkpoint of one lane in a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Checkpoint {
+    lane: Lane,
+    standing: Standing,
+}
+
+/// Whether a task has something to checkpoint, and can.
+pub(crate) fn is_needed(task: &Task) -> bool {
+    task.commit.started && can_write(task) && (task.order.is_clock_save_due() || !all_exact(task))
+}
+
+/// A stale task keeps its old checkpoints, because they define the repeats that an operator must accept.
+pub(crate) fn can_write(task: &Task) -> bool {
+    !task.commit.backoffs.blocks_state_topic() && !task.control.awaits_acceptance()
+}
+
+/// Sets the timer of a task whose checkpoints are not exact.
+pub(crate) fn schedule(task: &mut Task, cx: &mut Context<'_>) {
+    if task.commit.started && !task.commit.checkpoint_timer_set && !all_exact(task) {
+        task.commit.checkpoint_timer_set = true;
+        let timer = Timer::Checkpoint(task.partition, task.epoch);
+        cx.outbox.set_timer(cx.now.mono.plus(INTERVAL), timer);
+    }
+}
+
+pub(crate) fn on_timer(task: &mut Task, cx: &mut Context<'_>) {
+    task.commit.checkpoint_timer_set = false;
+    if is_needed(task) {
+        task.commit.request_checkpoint();
+        cx.queue.hint(task.partition);
+    }
+    schedule(task, cx);
+}
+
+/// The checkpoints of a transaction that takes `counts` records of the lanes.
+pub(super) fn plan(
+    task: &Task,
+    counts: &[usize],
+    probe: Option<Target>,
+    now: Monotonic,
+) -> Vec<Checkpoint> {
+    let probes = probe == Some(Target::State);
+    if stale::is_stale_after(task, counts) || (!probes && !can_write(task)) {
+        return Vec::new();
+    }
+    // Held records are in the state topic themselves.
+    let lanes = || {
+        task.lanes()
+            .zip(counts.iter().copied())
+            .filter(|((lane, _), _)| *lane != Lane::Held)
+    };
+    let moves_exact_lane = lanes().any(|((_, state), count)| {
+        count > 0
+            && matches!(
+                state.checkpointed,
+                Checkpointed::Unknown | Checkpointed::Exact
+            )
+    });
+    let is_due = probes || task.commit.checkpoint_due;
+    if !is_due && !moves_exact_lane {
+        return Vec::new();
+    }
+    let takes_all = task.commit.backoff(Part::Records).is_some()
+        || task.ready_count() == counts.iter().sum::<usize>();
+    let is_last = task.is_revoking() && task.dispatch.in_flight() == 0 && takes_all;
+    lanes()
+        .filter(|((_, state), _)| state.presence == Presence::Present)
+        .filter_map(|((lane, state), count)| {
+            let is_exact = is_due && (is_last || state.is_idle_after(count, now));
+            let standing = if is_exact {
+                Standing::Exact
+            } else {
+                Standing::AtLeast
+            };
+            let is_news = match (state.checkpointed, standing) {
+                (Checkpointed::Unknown, _) => is_due || count > 0,
+                (Checkpointed::Exact, _) | (Checkpointed::AtLeast, Standing::AtLeast) => count > 0,
+                (Checkpointed::AtLeast, Standing::Exact) | (Checkpointed::Behind, _) => true,
+            };
+            is_news.then_some(Checkpoint { lane, standing })
+        })
+        .collect()
+}
+
+pub(super) fn write(
+    task: &Task,
+    checkpoints: &[Checkpoint],
+    counts: &[usize],
+    cx: &Context<'_>,
+    writes: &mut Vec<Write>,
+) {
+    for &Checkpoint { lane, standing } in checkpoints {
+        let Some((state, count)) = task.lane(lane).zip(counts.get(lane.index())) else {
+            continue;
+        };
+        let position = LanePosition {
+            offset: state.offset_after(*count),
+            standing,
+            at: cx.now.wall,
+            founding: task.commit.initial_partitions,
+            topic: cx.policy.topic(lane).clone(),
+            id: task.commit.topic_id(lane),
+        };
+        let (key, value) = (position_key(&cx.policy.word(lane)), position.to_bytes());
+        writes.push(write::state_entry(
+            task.partition,
+            key,
+            Some(value),
+            cx.now.wall,
+        ));
+    }
+}
+
+pub(super) fn on_committed(task: &mut Task, counts: &[usize], checkpoints: &[Checkpoint]) {
+    task.commit.checkpoint_due &= checkpoints.is_empty();
+    for (index, (lane, count)) in task.lanes.iter_mut().zip(counts).enumerate() {
+        let written = checkpoints
+            .iter()
+            .find(|written| written.lane.index() == index);
+        lane.checkpointed = match (written.map(|written| written.standing), lane.checkpointed) {
+            (Some(Standing::Exact), _) => Checkpointed::Exact,
+            (Some(Standing::AtLeast), _) => Checkpointed::AtLeast,
+            (None, Checkpointed::AtLeast) if *count > 0 => Checkpointed::Behind,
+            (None, known) => known,
+        };
+    }
+}
+
+fn all_exact(task: &Task) -> bool {
+    task.lanes().all(|(lane, state)| {
+        lane == Lane::Held
+            || state.checkpointed == Checkpointed::Exact
+            || state.presence == Presence::Absent
+    })
+}

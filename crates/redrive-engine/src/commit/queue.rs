@@ -1,0 +1,231 @@
+//! Tracks what waits for the next transaction: settled records, and tasks that have asked for a commit.
+
+use std::collections::BTreeSet;
+
+use redrive_core::envelope::DeliveryId;
+use redrive_core::policy::Policy;
+use redrive_core::position::Partition;
+use redrive_core::time::Monotonic;
+
+use super::bisect::Bisection;
+use super::{build, write};
+use crate::assignment::Tasks;
+use crate::task::Task;
+use crate::window::{ReadAhead, Settled};
+
+/// A transaction of this size is large enough: its fixed cost no longer matters.
+const ENOUGH_BYTES: usize = 8 << 20;
+
+#[derive(Debug, Default)]
+pub(crate) struct CommitQueue {
+    /// Settled records that the next transaction can take. Those of blocked tasks are left out.
+    ready: usize,
+    /// When the oldest of them was settled.
+    oldest: Option<Monotonic>,
+    /// `ready` and `oldest` are out of date. They are recounted once for everything that an event settles.
+    needs_recount: bool,
+    /// Tasks that must commit even if no offset has moved.
+    required: BTreeSet<Partition>,
+    /// Tasks that may have something to commit, and are left out if they do not.
+    hinted: BTreeSet<Partition>,
+    /// About how many bytes were settled since the last transaction began.
+    settled_bytes: usize,
+    /// Counts settled records, so that their writes keep that order.
+    last_order: u64,
+    consecutive_aborts: u32,
+    bisection: Bisection,
+}
+
+impl CommitQueue {
+    /// Includes a task in the next transaction, even if no offset has moved.
+    pub(crate) fn require(&mut self, partition: Partition) {
+        self.required.insert(partition);
+    }
+
+    /// Includes a task in the next transaction if it has anything to commit by then.
+    pub(crate) fn hint(&mut self, partition: Partition) {
+        self.hinted.insert(partition);
+    }
+
+    pub(crate) fn cancel_requests(&mut self, partition: Partition) {
+        self.required.remove(&partition);
+        self.hinted.remove(&partition);
+    }
+
+    pub(crate) fn remove_task(&mut self, partition: Partition) {
+        self.cancel_requests(partition);
+        self.bisection.remove_task(partition);
+    }
+
+    /// A record has left its window without a commit.
+    pub(crate) fn remove_record(&mut self, id: DeliveryId) {
+        self.bisection.remove_record(id);
+    }
+
+    /// Gives a newly settled record its place in the order of writes.
+    pub(crate) fn register(&mut self, settled: &mut Settled) {
+        self.last_order = self.last_order.saturating_add(1);
+        settled.order = self.last_order;
+        // The record stays in memory until the commit, however little it writes.
+        let bytes = write::estimated_bytes(settled).max(settled.envelope.weight());
+        self.settled_bytes = self.settled_bytes.saturating_add(bytes);
+    }
+
+    /// The settled prefix of a writable lane of `task` has grown by `count` records.
+    pub(crate) fn add_ready(&mut self, task: &Task, count: usize, now: Monotonic) {
+        if self.bisection.is_empty() && !task.order.has_cross_lane_dependencies() {
+            self.ready = self.ready.saturating_add(count);
+            self.oldest.get_or_insert(now);
+        } else {
+            // They may be behind a suspect, where only the bisection takes them, or depend on an unsettled record.
+            self.invalidate();
+        }
+    }
+
+    /// Has the ready records recounted before the next transaction is considered.
+    pub(crate) const fn invalidate(&mut self) {
+        self.needs_recount = true;
+    }
+
+    pub(crate) fn recount(&mut self, tasks: &Tasks) {
+        self.needs_recount = false;
+        self.ready = tasks.iter().map(|task| self.ready_in(task)).sum();
+        let lanes = tasks
+            .iter()
+            .filter(|task| task.has_ready())
+            .flat_map(|task| self.bisection.committable(task));
+        let first = lanes
+            .filter(|(_, count)| *count > 0)
+            .filter_map(|(state, _)| state.ready_records().next());
+        self.oldest = first.map(|settled| settled.at).min();
+    }
+
+    /// Whether enough records are ready to fill a transaction.
+    pub(crate) const fn is_saturated(&self, policy: &Policy) -> bool {
+        let batch = policy.flow.batch;
+        self.ready >= if batch > 0 { batch } else { build::MAX_RECORDS }
+    }
+
+    /// Lets the next transaction grow beyond the windows, as long as transactions succeed and none is overdue.
+    pub(crate) fn read_ahead(&self, policy: &Policy, now: Monotonic) -> ReadAhead {
+        let is_small = self.ready < policy.flow.batch && self.settled_bytes < ENOUGH_BYTES;
+        let is_healthy = self.consecutive_aborts == 0
+            && self.bisection.is_empty()
+            && !self.is_overdue(policy, now);
+        // With `verify` the limit is two windows: one is handled while the other is committed.
+        if is_small && is_healthy && !policy.verifies() {
+            ReadAhead::Allowed
+        } else {
+            ReadAhead::Denied
+        }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn is_bisecting(&self) -> bool {
+        !self.bisection.is_empty()
+    }
+
+    pub(super) fn refresh(&mut self, tasks: &Tasks) {
+        if self.needs_recount {
+            self.recount(tasks);
+        }
+    }
+
+    pub(super) const fn has_ready(&self) -> bool {
+        self.ready > 0
+    }
+
+    /// How many records of a task a regular transaction can take.
+    pub(super) fn ready_in(&self, task: &Task) -> usize {
+        if !task.has_ready() {
+            return 0;
+        }
+        self.bisection
+            .committable(task)
+            .map(|(_, count)| count)
+            .sum()
+    }
+
+    /// When the oldest ready record has waited for the commit interval.
+    pub(super) fn due_at(&self, policy: &Policy) -> Option<Monotonic> {
+        Some(self.oldest?.plus(policy.flow.commit_interval))
+    }
+
+    pub(super) fn is_overdue(&self, policy: &Policy, now: Monotonic) -> bool {
+        self.due_at(policy).is_some_and(|at| at <= now)
+    }
+
+    pub(super) fn has_requests(&self) -> bool {
+        !self.required.is_empty() || !self.hinted.is_empty()
+    }
+
+    pub(super) fn is_requested(&self, partition: Partition) -> bool {
+        self.required.contains(&partition) || self.hinted.contains(&partition)
+    }
+
+    /// Removes the hint of a task. Returns whether it had one and is not required.
+    pub(super) fn take_hint(&mut self, partition: Partition) -> bool {
+        self.hinted.remove(&partition) && !self.required.contains(&partition)
+    }
+
+    /// A transaction has begun with these tasks.
+    pub(super) fn on_begun(&mut self, included: impl Iterator<Item = Partition>, tasks: &Tasks) {
+        for partition in included {
+            self.required.remove(&partition);
+        }
+        self.settled_bytes = 0;
+        self.recount(tasks);
+    }
+
+    /// No task had anything to commit.
+    pub(super) fn on_nothing_to_commit(&mut self) {
+        self.required.clear();
+        // The remaining records may be behind a suspect.
+        self.bisection.go_next();
+    }
+
+    pub(super) const fn consecutive_aborts(&self) -> u32 {
+        self.consecutive_aborts
+    }
+
+    pub(super) const fn set_consecutive_aborts(&mut self, aborts: u32) {
+        self.consecutive_aborts = aborts;
+    }
+
+    pub(super) const fn bisection(&self) -> &Bisection {
+        &self.bisection
+    }
+
+    pub(super) const fn bisection_mut(&mut self) -> &mut Bisection {
+        &mut self.bisection
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use redrive_core::position::Epoch;
+
+    #[test]
+    fn a_required_task_is_not_optional_even_if_it_is_hinted() {
+        let mut queue = CommitQueue::default();
+        queue.hint(Partition(0));
+        queue.hint(Partition(1));
+        queue.require(Partition(1));
+        assert!(queue.take_hint(Partition(0)) && !queue.take_hint(Partition(1)));
+        assert!(!queue.is_requested(Partition(0)) && queue.is_requested(Partition(1)));
+    }
+
+    #[test]
+    fn an_abort_or_an_overdue_commit_denies_read_ahead() {
+        let mut policy = redrive_core::policy::fixture::policy(&[]);
+        policy.flow.batch = 100;
+        let (mut queue, start) = (CommitQueue::default(), Monotonic::default());
+        queue.add_ready(&Task::new(Partition(0), Epoch(1), 1), 1, start);
+        assert_eq!(queue.read_ahead(&policy, start), ReadAhead::Allowed);
+        let overdue = start.plus(policy.flow.commit_interval);
+        assert_eq!(queue.read_ahead(&policy, overdue), ReadAhead::Denied);
+        queue.set_consecutive_aborts(1);
+        assert_eq!(queue.read_ahead(&policy, start), ReadAhead::Denied);
+    }
+}

@@ -1,0 +1,140 @@
+//! Degrades a record that the broker refuses: first to a smaller form, then to a dead letter.
+
+use std::sync::Arc;
+
+use redrive_core::class::{Class, Reason};
+use redrive_core::envelope::DeliveryId;
+use redrive_core::event::{RecordDefect, Target};
+use redrive_core::outcome::Verdict;
+use redrive_core::policy::Policy;
+use redrive_core::position::Lane;
+
+use super::write;
+use crate::context::Context;
+use crate::control::cases;
+use crate::dispatch::Dispatcher;
+use crate::failure;
+use crate::ordering::reevaluate;
+use crate::task::Task;
+use crate::window::{Disposition, Form, Settled};
+
+/// Why the broker has refused a write.
+#[derive(Clone, Copy)]
+pub(super) struct WriteRefusal<'a> {
+    pub(super) target: Target,
+    pub(super) defect: RecordDefect,
+    pub(super) detail: &'a str,
+}
+
+enum Fallback {
+    /// The same fate, in a smaller form.
+    Smaller(Form),
+    /// A dead letter with the whole record.
+    DeadLetter(Class),
+}
+
+/// Gives a settled record a fate that may be writable. Returns `false` if none is left.
+pub(super) fn degrade(
+    task: &mut Task,
+    id: DeliveryId,
+    refusal: WriteRefusal<'_>,
+    dispatcher: &mut Dispatcher,
+    cx: &mut Context<'_>,
+) -> bool {
+    let Some(settled) = task.settled_mut(id) else {
+        return false;
+    };
+    let class = match fallback(settled, refusal.target) {
+        None => return false,
+        Some(Fallback::Smaller(form)) => {
+            settled.form = form;
+            return true;
+        }
+        Some(Fallback::DeadLetter(class)) => class,
+    };
+    let reason = match refusal.defect {
+        RecordDefect::TooLarge => Reason::TooLarge,
+        RecordDefect::Invalid => Reason::Refused,
+    };
+    let (target, error) = (describe(refusal.target, cx.policy), refusal.detail);
+    let size = write::largest_payload(settled, refusal.target, cx.policy);
+    let detail = format!("{target} refuses it: {error} ({size} bytes of key and value)");
+    let detail = failure::with_previous_detail(detail, &settled.envelope);
+    let succeeded = matches!(settled.fate, Disposition::Emit(_));
+    if succeeded {
+        // The successful delivery counts, since the record has not ended with it.
+        let life = &mut Arc::make_mut(&mut settled.envelope).life;
+        life.executions = life.executions.saturating_add(1);
+        life.attempt = life.attempt.saturating_add(1);
+    }
+    // The only effect of a failure is to start a version sequence, and that stays.
+    let effect = settled.effect.take_if(|_| succeeded);
+    let hold_position = settled.fate.hold_position();
+    let verdict = Verdict { class, reason };
+    failure::record(&mut settled.envelope, id.lane, &verdict, detail, cx);
+    settled.fate = Disposition::DeadLetter(verdict);
+    settled.form = Form::Whole;
+    dispatcher.record_fate(&settled.envelope, &settled.fate, cx.now.mono);
+    cases::await_loading(task, dispatcher, cx);
+    reevaluate::on_dead_lettered(task, id, effect, hold_position, dispatcher, cx);
+    true
+}
+
+fn fallback(settled: &Settled, target: Target) -> Option<Fallback> {
+    match target {
+        Target::Output
+        | Target::Named(_)
+        | Target::StaleOutput
+        | Target::Tier(_)
+        | Target::DeadLetter => {}
+        Target::State if matches!(settled.fate, Disposition::Hold { .. }) => {}
+        // These writes accompany a record. Their size is bounded, and they are never left out.
+        Target::State | Target::Cases | Target::Audit | Target::Replay => return None,
+    }
+    let life = &settled.envelope.life;
+    let last = life.last_failure.as_ref();
+    let has_details = !life.history.is_empty() || last.is_some_and(|last| !last.detail.is_empty());
+    let can_strip = settled.form == Form::Whole && has_details;
+    Some(match &settled.fate {
+        Disposition::Retry { .. }
+        | Disposition::Hop { .. }
+        | Disposition::Hold { .. }
+        | Disposition::DeadLetter(_)
+            if can_strip =>
+        {
+            Fallback::Smaller(Form::Bare)
+        }
+        // The handler's output, or the copy of a stale record, cannot be written.
+        Disposition::Emit(_) | Disposition::Drop(_) => Fallback::DeadLetter(Class::Permanent),
+        Disposition::Retry { verdict, .. } => Fallback::DeadLetter(verdict.class),
+        Disposition::Hop { .. } | Disposition::Hold { .. } => {
+            Fallback::DeadLetter(last.map_or(Class::Permanent, |last| last.class))
+        }
+        Disposition::DeadLetter(_)
+            if settled.form != Form::Reference && settled.envelope.value.is_some() =>
+        {
+            Fallback::Smaller(Form::Reference)
+        }
+        Disposition::DeadLetter(_) | Disposition::Answered(_) => return None,
+    })
+}
+
+fn describe(target: Target, policy: &Policy) -> String {
+    match target {
+        Target::Output => "the output".to_owned(),
+        Target::Named(index) => {
+            let output = policy.outputs.named.get(usize::from(index));
+            format!(
+                "the output `{}`",
+                output.map_or("", |(name, _)| name.as_str())
+            )
+        }
+        Target::Tier(tier) => format!("`{}`", policy.word(Lane::Tier(tier))),
+        Target::StaleOutput => "the topic of stale records".to_owned(),
+        Target::Replay => "the replay topic".to_owned(),
+        Target::DeadLetter => "the dead letter topic".to_owned(),
+        Target::State => "the state topic".to_owned(),
+        Target::Cases => "the topic of cases".to_owned(),
+        Target::Audit => "the audit topic".to_owned(),
+    }
+}

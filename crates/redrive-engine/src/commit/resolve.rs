@@ -1,0 +1,308 @@
+//! Applies the result of the open transaction to its tasks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use redrive_core::event::{
+    AbortCause, Action, Fate, FateKind, Report, StopReason, TransactionId, TransactionResult,
+};
+use redrive_core::invariant::{Breach, InvariantId};
+use redrive_core::position::{CommitMark, Lane, Partition};
+
+use super::duplicate_instance::Fence;
+use super::queue::CommitQueue;
+use super::{Committer, Ended, OpenTask, OpenTransaction, build, checkpoint};
+use crate::assignment::Tasks;
+use crate::context::Context;
+use crate::control::stale;
+use crate::dispatch::Dispatcher;
+use crate::ordering::{expiry, gap, state_write};
+use crate::task::{Phase, Task};
+use crate::window::Disposition;
+use crate::{control, restore};
+
+/// How many records of each lane were committed with each fate.
+type FateCounts = BTreeMap<(Partition, Lane, FateKind), u64>;
+
+impl Committer {
+    pub(crate) fn on_result(
+        &mut self,
+        id: TransactionId,
+        result: TransactionResult,
+        tasks: &mut Tasks,
+        dispatcher: &mut Dispatcher,
+        cx: &mut Context<'_>,
+    ) {
+        if self.open.as_ref().is_none_or(|open| open.id != id) {
+            let detail = format!("an answer for transaction {}, which is not open", id.0);
+            return cx.outbox.breach(InvariantId::R8, detail);
+        }
+        match result {
+            TransactionResult::Committed => {
+                self.max_bytes = self.max_bytes.saturating_mul(2).min(build::MAX_BYTES);
+                self.duplicates.committed(cx.now.mono);
+                self.resolve(|_| true, tasks, dispatcher, cx);
+            }
+            TransactionResult::Aborted(cause) => self.on_aborted(&cause, tasks, dispatcher, cx),
+            TransactionResult::Fenced {
+                slot,
+                after,
+                generation,
+            } => {
+                let (fence, flow) = (
+                    Fence {
+                        slot,
+                        generation,
+                        at: cx.now.mono,
+                    },
+                    &cx.policy.flow,
+                );
+                // The broker also fences a transaction that has timed out.
+                if after < flow.transaction_timeout
+                    && let Some(times) = self.duplicates.fenced(fence, flow.twins)
+                {
+                    cx.outbox.stop(StopReason::TwinProcess { times });
+                }
+                let cause = AbortCause::Passing {
+                    detail: "fenced".to_owned(),
+                };
+                self.on_aborted(&cause, tasks, dispatcher, cx);
+            }
+            TransactionResult::Unknown => cx.outbox.push(Action::ReadBack {
+                transaction: id,
+                partitions: self.open_tasks().map(|task| task.partition).collect(),
+            }),
+        }
+    }
+
+    /// Resolves a transaction with an unknown result from the commit marks that the group has now.
+    pub(crate) fn on_read_back(
+        &mut self,
+        id: TransactionId,
+        marks: &[(Partition, Option<CommitMark>)],
+        tasks: &mut Tasks,
+        dispatcher: &mut Dispatcher,
+        cx: &mut Context<'_>,
+    ) {
+        if self.open.as_ref().is_none_or(|open| open.id != id) {
+            let detail = format!("marks for transaction {}, which is not open", id.0);
+            return cx.outbox.breach(InvariantId::R8, detail);
+        }
+        let is_committed = |task: &&OpenTask| {
+            let mark = marks
+                .iter()
+                .find(|(partition, _)| *partition == task.partition)
+                .and_then(|(_, mark)| *mark);
+            mark.is_some_and(|mark| mark.writer == cx.writer && mark.sequence >= task.mark.sequence)
+        };
+        let committed: BTreeSet<Partition> = self
+            .open_tasks()
+            .filter(is_committed)
+            .map(|task| task.partition)
+            .collect();
+        let aborts = cx.queue.consecutive_aborts().saturating_add(1);
+        self.resolve(
+            |partition| committed.contains(&partition),
+            tasks,
+            dispatcher,
+            cx,
+        );
+        if committed.is_empty() {
+            self.back_off(aborts, cx);
+        }
+    }
+
+    /// Ends the open transaction: as committed for some of its tasks, and as aborted for the rest.
+    pub(super) fn resolve(
+        &mut self,
+        is_committed: impl Fn(Partition) -> bool,
+        tasks: &mut Tasks,
+        dispatcher: &mut Dispatcher,
+        cx: &mut Context<'_>,
+    ) {
+        let Some(open) = self.open.take() else { return };
+        let mut fates = FateCounts::new();
+        let (mut breaches, mut writable) = (Vec::new(), Vec::new());
+        let (mut started, mut accepted) = (Vec::new(), Vec::new());
+        let mut any_committed = false;
+        for plan in &open.tasks {
+            let partition = plan.partition;
+            let Some(task) = tasks.current(partition, plan.epoch) else {
+                breaches.extend(check_ownership(plan));
+                continue;
+            };
+            let ended = if is_committed(partition) {
+                Ended::Committed
+            } else {
+                Ended::Aborted
+            };
+            expiry::on_transaction_end(task, ended, cx);
+            breaches.extend(check_prefix(task, plan, ended));
+            cx.outbox.mark_dirty(partition);
+            if ended == Ended::Aborted {
+                roll_back(task, plan, cx.queue);
+                continue;
+            }
+            any_committed = true;
+            breaches.extend(self.commit_task(task, plan, &open, &mut fates, cx));
+            if task.phase == Phase::Starting {
+                started.push(partition);
+            }
+            if plan.accepts_repeats {
+                accepted.push(partition);
+            }
+            writable.extend(self.blocked.unblock(task, plan.scope, cx.outbox));
+            gap::update_clock(task, dispatcher, cx);
+        }
+        if any_committed && !open.sources.tried.is_empty() {
+            cx.queue
+                .bisection_mut()
+                .on_batch_committed(&open.sources.tried);
+        }
+
+        for breach in breaches {
+            cx.outbox.report(Report::Broken(breach));
+        }
+        for partition in started {
+            restore::open(tasks, partition, dispatcher, cx);
+        }
+        for partition in accepted {
+            if let Some(task) = tasks.get_mut(partition) {
+                stale::resume(task, dispatcher, cx);
+            }
+        }
+        if !fates.is_empty() {
+            let fate = |((partition, lane, kind), count)| Fate {
+                partition,
+                lane,
+                kind,
+                count,
+            };
+            cx.outbox
+                .report(Report::Settled(fates.into_iter().map(fate).collect()));
+        }
+        // A target that one task could write to is worth trying for the others now.
+        for task in tasks.iter_mut() {
+            task.commit.backoffs.retry_now(&writable, cx.now.mono);
+        }
+        self.not_before = cx.now.mono;
+        cx.queue.set_consecutive_aborts(0);
+        cx.queue.recount(tasks);
+    }
+
+    fn commit_task(
+        &mut self,
+        task: &mut Task,
+        plan: &OpenTask,
+        open: &OpenTransaction,
+        fates: &mut FateCounts,
+        cx: &mut Context<'_>,
+    ) -> Vec<Breach> {
+        let partition = task.partition;
+        task.dispatch.on_committed(plan.mark.custody, open.began_at);
+        if plan.claims {
+            task.dispatch.confirm_claim();
+        }
+        checkpoint::on_committed(task, &plan.counts, &plan.checkpoints);
+
+        let mut committed = Vec::with_capacity(plan.counts.iter().sum());
+        for &(lane, offset) in &plan.offsets {
+            cx.queue
+                .bisection_mut()
+                .on_committed(partition, lane, offset);
+            if let Some(state) = task.lane_mut(lane) {
+                committed.extend(state.commit(offset, cx.now.mono));
+                state.shrink();
+            }
+        }
+        for settled in &committed {
+            if let Disposition::Answered(reply) = &settled.fate {
+                cx.outbox.report(Report::Answered {
+                    partition,
+                    reply: reply.clone(),
+                });
+            }
+            let kind = FateKind::from(&settled.fate);
+            task.commit.completed += u64::from(kind == FateKind::Emit);
+            task.commit.dead_letters += u64::from(matches!(kind, FateKind::DeadLetter(_)));
+            let count = fates.entry((partition, settled.id.lane, kind)).or_default();
+            *count = count.saturating_add(1);
+        }
+        control::on_committed(task, &plan.mark, open.cases.get(&partition), cx);
+        let breaches = state_write::on_committed(
+            task,
+            plan.key_writes,
+            &committed,
+            &open.stored,
+            &cx.policy.order,
+        );
+        if !task.order.holds_records() {
+            let records = committed.into_iter();
+            self.garbage
+                .extend(records.map(|settled| (settled.envelope, settled.fate)));
+        }
+
+        // A lane may have passed further offsets while the transaction was open.
+        if task.has_passed_offsets() {
+            cx.queue.hint(partition);
+        }
+        checkpoint::schedule(task, cx);
+        breaches
+    }
+}
+
+/// Returns the records of an aborted transaction to the queue.
+fn roll_back(task: &mut Task, plan: &OpenTask, queue: &mut CommitQueue) {
+    for lane in &mut task.lanes {
+        lane.in_transaction = 0;
+    }
+    if task.phase == Phase::Starting || plan.accepts_repeats {
+        queue.require(task.partition);
+    } else if task.commit.checkpoint_due
+        || plan.key_writes.saves_clock()
+        || task.has_passed_offsets()
+    {
+        queue.hint(task.partition);
+    }
+}
+
+/// R1 after a commit, R6 after an abort: the records of the transaction are still settled in their window, and its offsets are those just after them.
+fn check_prefix(task: &Task, plan: &OpenTask, ended: Ended) -> Option<Breach> {
+    let partition = plan.partition;
+    let id = match ended {
+        Ended::Committed => InvariantId::R1,
+        Ended::Aborted => InvariantId::R6,
+    };
+    let without_offset = plan.counts.iter().enumerate().find(|(index, count)| {
+        **count > 0 && plan.offsets.iter().all(|(lane, _)| lane.index() != *index)
+    });
+    if let Some((index, count)) = without_offset {
+        let lane = Lane::at(index);
+        let detail = format!(
+            "{ended:?} {count} records of {lane:?} of task {partition} without their offset"
+        );
+        return Some(Breach { id, detail });
+    }
+    plan.offsets.iter().find_map(|(lane, offset)| {
+        let state = task.lane(*lane)?;
+        let count = plan.counts.get(lane.index()).copied().unwrap_or(0);
+        let (end, settled) = (state.end_of(count), state.settled);
+        // The lane may have passed further offsets since.
+        if (end..=state.offset_after(count)).contains(offset) && settled >= count {
+            return None;
+        }
+        let detail = format!(
+            "{ended:?} up to {offset} of {lane:?} of task {partition} with {count} records, of \
+             which {settled} are settled up to {end}"
+        );
+        Some(Breach { id, detail })
+    })
+}
+
+/// R2: a task is not released while its transaction is open.
+fn check_ownership(plan: &OpenTask) -> Option<Breach> {
+    let partition = plan.partition;
+    (!plan.lost).then(|| Breach {
+        id: InvariantId::R2,
+        detail: format!("task {partition} was given back while its transaction was open"),
+    })
+}

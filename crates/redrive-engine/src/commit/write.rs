@@ -1,0 +1,218 @@
+//! From a settled record to what its transaction writes.
+
+use bytes::Bytes;
+
+use crate::control::request;
+use crate::window::{Disposition, Form, Settled};
+use redrive_core::class::Reason;
+use redrive_core::event::{Dropped, Target, Write};
+use redrive_core::headers::{self, Packed, Packer, Payload};
+use redrive_core::outcome::Verdict;
+use redrive_core::policy::Policy;
+use redrive_core::position::{Partition, TierIndex};
+use redrive_core::state::{Held, held_key};
+use redrive_core::time::Timestamp;
+
+/// Writes leave in the order in which their records were settled, whatever lane or task they are from.
+pub(crate) fn in_settled_order(taken: Vec<&Settled>) -> Vec<&Settled> {
+    // Beside each other, the numbers are compared without a look at any record.
+    let mut numbered: Vec<_> = taken
+        .into_iter()
+        .map(|settled| (settled.order, settled))
+        .collect();
+    numbered.sort_by_key(|(order, _)| *order);
+    numbered.into_iter().map(|(_, settled)| settled).collect()
+}
+
+/// Adds what a settled record writes; a dead letter is the `case`-th of its origin. Formed anew for every try, so that the copies carry the time of writing.
+pub(crate) fn write_fate(
+    settled: &Settled,
+    case: u32,
+    policy: &Policy,
+    now: Timestamp,
+    packer: &mut Packer,
+    writes: &mut Vec<Write>,
+) {
+    let envelope = &*settled.envelope;
+    let partition = settled.id.partition;
+    match &settled.fate {
+        Disposition::Emit(outputs) => writes.extend(outputs.iter().filter_map(|output| {
+            Some(Write {
+                // Checked when the handler answered.
+                target: policy.outputs.target(&output.to)?,
+                partition,
+                timestamp: None,
+                key: output.key.clone(),
+                value: output.value.clone(),
+                headers: packer.of_output(&output.headers, envelope),
+            })
+        })),
+        Disposition::Retry { tier, due, .. } | Disposition::Hop { tier, due } => {
+            let due = lane_due(policy, *tier, now).max(*due);
+            writes.push(copy(
+                settled,
+                Target::Tier(*tier),
+                now,
+                packer.of_waiting(envelope, due),
+            ));
+        }
+        Disposition::Hold { position, due } => {
+            let order_key = policy.order.key_of(envelope).unwrap_or_default();
+            let mut headers = packer.of_held(envelope);
+            if settled.form != Form::Whole {
+                headers = headers::stripped(&headers);
+            }
+            writes.push(Write {
+                target: Target::State,
+                partition,
+                timestamp: Some(now),
+                key: Some(held_key(order_key, *position)),
+                value: Some(Held::of(envelope, *due).to_bytes()),
+                headers,
+            });
+        }
+        Disposition::DeadLetter(verdict) => {
+            let headers =
+                packer.of_dead_letter(envelope, verdict, case, payload_of(verdict, settled));
+            writes.push(copy(settled, Target::DeadLetter, now, headers));
+        }
+        Disposition::Drop(Dropped::Stale) if policy.order.stale_output().is_some() => {
+            let (key, value) = (envelope.key.clone(), value_of(settled).cloned());
+            let headers = packer.of_stale(envelope);
+            writes.push(Write {
+                target: Target::StaleOutput,
+                partition,
+                timestamp: None,
+                key,
+                value,
+                headers,
+            });
+        }
+        Disposition::Drop(Dropped::Stale | Dropped::Duplicate | Dropped::Withdrawn) => {}
+        Disposition::Answered(reply) => request::write_reply(reply, partition, policy, now, writes),
+    }
+}
+
+/// A record of redrive's own, without headers.
+pub(crate) fn entry(
+    target: Target,
+    partition: Partition,
+    key: Option<Bytes>,
+    value: Bytes,
+    now: Timestamp,
+) -> Write {
+    Write {
+        target,
+        partition,
+        timestamp: Some(now),
+        key,
+        value: Some(value),
+        headers: Packed::default(),
+    }
+}
+
+/// An entry of the state topic; without a value its end.
+pub(crate) fn state_entry(
+    partition: Partition,
+    key: Bytes,
+    value: Option<Bytes>,
+    now: Timestamp,
+) -> Write {
+    Write {
+        target: Target::State,
+        partition,
+        timestamp: Some(now),
+        key: Some(key),
+        value,
+        headers: Packed::default(),
+    }
+}
+
+/// About how many bytes a settled record writes.
+pub(crate) fn estimated_bytes(settled: &Settled) -> usize {
+    let payload: usize = match &settled.fate {
+        Disposition::Emit(outputs) => outputs
+            .iter()
+            .map(|output| size(output.key.as_ref()) + size(output.value.as_ref()))
+            .sum(),
+        Disposition::Retry { .. }
+        | Disposition::Hop { .. }
+        | Disposition::Hold { .. }
+        | Disposition::DeadLetter(_)
+        | Disposition::Drop(Dropped::Stale) => {
+            size(settled.envelope.key.as_ref()) + size(value_of(settled))
+        }
+        Disposition::Drop(Dropped::Duplicate | Dropped::Withdrawn) => return 0,
+        Disposition::Answered(reply) => reply.weight(),
+    };
+    payload + HEADER_BYTES
+}
+
+/// How many bytes of key and value a settled record writes to a target, at most in one record.
+pub(crate) fn largest_payload(settled: &Settled, target: Target, policy: &Policy) -> usize {
+    match &settled.fate {
+        Disposition::Emit(outputs) => {
+            let there = outputs
+                .iter()
+                .filter(|output| policy.outputs.target(&output.to) == Some(target));
+            there
+                .map(|output| size(output.key.as_ref()) + size(output.value.as_ref()))
+                .max()
+                .unwrap_or_default()
+        }
+        Disposition::Retry { .. }
+        | Disposition::Hop { .. }
+        | Disposition::Hold { .. }
+        | Disposition::DeadLetter(_)
+        | Disposition::Drop(Dropped::Stale) => {
+            size(settled.envelope.key.as_ref()) + size(value_of(settled))
+        }
+        Disposition::Drop(Dropped::Duplicate | Dropped::Withdrawn) | Disposition::Answered(_) => 0,
+    }
+}
+
+fn size(bytes: Option<&Bytes>) -> usize {
+    bytes.map_or(0, Bytes::len)
+}
+
+/// What the headers of a record weigh, about.
+const HEADER_BYTES: usize = 512;
+
+fn copy(settled: &Settled, target: Target, now: Timestamp, mut headers: Packed) -> Write {
+    match settled.form {
+        Form::Whole => {}
+        Form::Bare | Form::Reference => headers = headers::stripped(&headers),
+    }
+    let (key, value) = (settled.envelope.key.clone(), value_of(settled).cloned());
+    Write {
+        target,
+        partition: settled.id.partition,
+        timestamp: Some(now),
+        key,
+        value,
+        headers,
+    }
+}
+
+/// What a copy or a dead letter carries of the value.
+fn value_of(settled: &Settled) -> Option<&Bytes> {
+    match settled.form {
+        Form::Whole | Form::Bare => settled.envelope.value.as_ref(),
+        Form::Reference => None,
+    }
+}
+
+fn lane_due(policy: &Policy, tier: TierIndex, now: Timestamp) -> Timestamp {
+    now.plus(policy.ladder.delay(tier).unwrap_or_default())
+}
+
+pub(crate) fn payload_of(verdict: &Verdict, settled: &Settled) -> Payload {
+    if settled.form == Form::Reference
+        || settled.envelope.life.is_by_reference
+        || verdict.reason == Reason::BadHeaderName
+    {
+        Payload::AtOrigin
+    } else {
+        Payload::Carried
+    }
+}

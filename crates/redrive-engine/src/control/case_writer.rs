@@ -1,0 +1,259 @@
+//! Writes the case changes and replay receipts of a fate, in the transaction of that fate.
+//!
+//! Case numbers and claim versions are assigned when the transaction is built. Only one is open at a time, so neither an abort nor a changed fate leaves anything to undo here.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use redrive_core::case::{Case, CaseChangeInfo, CaseId, CaseIndex, Holder, Receipt};
+use redrive_core::case::{State, Step};
+use redrive_core::class::Reason;
+use redrive_core::control::Trace;
+use redrive_core::envelope::Envelope;
+use redrive_core::event::{Dropped, Report, Target, Write};
+use redrive_core::headers::Payload;
+use redrive_core::outcome::Verdict;
+use redrive_core::position::{Lane, Origin, Partition};
+use redrive_core::replay::{Replay, ReplayKind, ReplayResult};
+use redrive_core::time::Timestamp;
+
+use super::cases;
+use crate::commit::write;
+use crate::context::Context;
+use crate::outbox::Outbox;
+use crate::window::{Disposition, Settled};
+
+/// The changes of one transaction to the cases of one task.
+#[derive(Debug, Default)]
+pub(crate) struct StagedCases {
+    cases: BTreeMap<CaseId, Case>,
+    /// How many receipts of each result it writes.
+    results: BTreeMap<ReplayResult, u64>,
+}
+
+impl StagedCases {
+    /// Adds the case changes and the receipt of a settled record. Returns the number of the case that it opens, or 0.
+    pub(crate) fn write(
+        &mut self,
+        index: &CaseIndex,
+        settled: &Settled,
+        cx: &Context<'_>,
+        writes: &mut Vec<Write>,
+    ) -> u32 {
+        let partition = settled.id.partition;
+        let mut writer = CaseWriter {
+            index,
+            staged: self,
+            partition,
+            now: cx.now.wall,
+            writes,
+        };
+        // A replay that was presumed lost may have ended since the request was decided.
+        if let Disposition::Answered(reply) = &settled.fate
+            && let Trace::Case(step) = &reply.trace
+            && writer.case(&step.id).map_or(0, |case| case.version) < step.case.version
+        {
+            writer.write_step(step);
+        }
+        let opened = if let Disposition::DeadLetter(verdict) = &settled.fate {
+            Some(writer.open_case(settled, verdict))
+        } else {
+            None
+        };
+        if let Some(replay) = &settled.envelope.life.replay {
+            let copy = Origin {
+                topic: cx.policy.topic(settled.id.lane).clone(),
+                partition,
+                offset: settled.id.offset,
+            };
+            writer.write_replay_result(settled, replay, opened.as_ref(), &copy);
+        }
+        opened.map_or(0, |id| id.number)
+    }
+
+    pub(super) fn contains(&self, id: &CaseId) -> bool {
+        self.cases.contains_key(id)
+    }
+
+    /// The transaction is committed.
+    pub(super) fn apply(&self, index: &mut CaseIndex, outbox: &mut Outbox) {
+        for (id, case) in &self.cases {
+            index.set(id, case);
+        }
+        for (result, count) in &self.results {
+            outbox.report(Report::Replayed(*result, *count));
+        }
+    }
+}
+
+struct CaseWriter<'a> {
+    index: &'a CaseIndex,
+    staged: &'a mut StagedCases,
+    partition: Partition,
+    now: Timestamp,
+    writes: &'a mut Vec<Write>,
+}
+
+impl CaseWriter<'_> {
+    fn case(&self, id: &CaseId) -> Option<Case> {
+        self.staged
+            .cases
+            .get(id)
+            .cloned()
+            .or_else(|| self.index.case(id))
+    }
+
+    fn open_case(&mut self, settled: &Settled, verdict: &Verdict) -> CaseId {
+        let Envelope {
+            origin,
+            origin_timestamp,
+            life,
+            ..
+        } = &*settled.envelope;
+        let id = |number| CaseId {
+            origin: origin.clone(),
+            number,
+        };
+        let staged = self
+            .staged
+            .cases
+            .range(id(0)..=id(u32::MAX))
+            .next_back()
+            .map_or(0, |(id, _)| id.number);
+        let replayed = life.replay.as_ref().and_then(|replay| replay.case);
+        let imported = cases::is_import(&settled.envelope);
+        // An imported case keeps its number if that is free.
+        let before = replayed.unwrap_or(0).saturating_sub(u32::from(imported));
+        let id = id(self
+            .index
+            .highest(origin)
+            .max(staged)
+            .max(before)
+            .saturating_add(1));
+        let cancelled = verdict.reason == Reason::Cancelled && !imported;
+        let case = Case {
+            state: if cancelled {
+                State::Cancelled
+            } else {
+                State::Open
+            },
+            by_reference: write::payload_of(verdict, settled) == Payload::AtOrigin,
+            ..Case::open(self.now, *origin_timestamp)
+        };
+        let info = CaseChangeInfo {
+            what: if imported { "import" } else { "dead-letter" }.to_owned(),
+            note: Some(format!("{} {}", verdict.class, verdict.reason)),
+            ..CaseChangeInfo::default()
+        };
+        self.write_step(&Step::new(id.clone(), case, &info));
+        id
+    }
+
+    /// Writes the fate of a replayed record to its case, and a receipt for its replay.
+    fn write_replay_result(
+        &mut self,
+        settled: &Settled,
+        replay: &Replay,
+        opened: Option<&CaseId>,
+        copy: &Origin,
+    ) {
+        let Envelope {
+            origin,
+            origin_timestamp,
+            ..
+        } = &*settled.envelope;
+        let is_first = settled.id.lane == Lane::Replay && replay.errand.is_some();
+        let imported = cases::is_import(&settled.envelope);
+        let id = replay.case.map(|number| CaseId {
+            origin: origin.clone(),
+            number,
+        });
+        let case = id.as_ref().and_then(|id| self.case(id));
+        let next = opened.map(ToString::to_string).unwrap_or_default();
+        let (result, state, detail) = match &settled.fate {
+            Disposition::Emit(_) => (
+                ReplayResult::Recovered,
+                Some(State::Recovered),
+                String::new(),
+            ),
+            Disposition::DeadLetter(_) if imported => (ReplayResult::Imported, None, next),
+            Disposition::DeadLetter(Verdict { class, reason }) => (
+                ReplayResult::Failed,
+                Some(State::Failed),
+                format!("{class} {reason}, now case `{next}`"),
+            ),
+            Disposition::Drop(Dropped::Duplicate) => (
+                ReplayResult::Duplicate,
+                Some(State::Duplicate),
+                String::new(),
+            ),
+            Disposition::Drop(Dropped::Stale) => {
+                (ReplayResult::Stale, Some(State::Stale), String::new())
+            }
+            Disposition::Drop(Dropped::Withdrawn) => {
+                let detail = match &case {
+                    _ if imported => "it is there already".to_owned(),
+                    Some(case) if case.state_at(self.now) > State::Open => {
+                        format!("its case is {}", case.in_words(self.now))
+                    }
+                    Some(_) | None => "it is on its way already".to_owned(),
+                };
+                (ReplayResult::Dropped, None, detail)
+            }
+            Disposition::Retry { .. } | Disposition::Hop { .. } | Disposition::Hold { .. }
+                if is_first =>
+            {
+                (ReplayResult::Waiting, Some(State::Replaying), String::new())
+            }
+            Disposition::Retry { .. }
+            | Disposition::Hop { .. }
+            | Disposition::Hold { .. }
+            | Disposition::Answered(_) => return,
+        };
+        let subject = id
+            .as_ref()
+            .map_or_else(|| origin.to_string(), ToString::to_string);
+        if let Some((id, state)) = id.zip(state) {
+            let holder = Holder {
+                name: replay.id.as_str().into(),
+                lease: Duration::ZERO,
+            };
+            let case = case
+                .unwrap_or(Case::open(self.now, *origin_timestamp))
+                .next(state, Some(holder), self.now);
+            let notes = [
+                (is_first && replay.errand == Some(ReplayKind::Edit))
+                    .then(|| format!("with the value of `{copy}`")),
+                (is_first && replay.is_forced).then(|| "forced past the guard".to_owned()),
+                (!detail.is_empty()).then(|| detail.clone()),
+            ];
+            let notes: Vec<String> = notes.into_iter().flatten().collect();
+            let info = CaseChangeInfo {
+                what: "replay".to_owned(),
+                note: (!notes.is_empty()).then(|| notes.join("; ")),
+                ..CaseChangeInfo::default()
+            };
+            self.write_step(&Step::new(id, case, &info));
+        }
+        let receipt = Receipt {
+            replay: replay.id.clone(),
+            subject,
+            result,
+            is_first,
+            words: detail,
+        };
+        self.write(receipt.key(), receipt.to_bytes());
+        *self.staged.results.entry(result).or_default() += 1;
+    }
+
+    fn write_step(&mut self, step: &Step) {
+        self.write(step.key(), step.to_bytes());
+        self.staged.cases.insert(step.id.clone(), step.case.clone());
+    }
+
+    fn write(&mut self, key: Bytes, value: Bytes) {
+        let entry = write::entry(Target::Cases, self.partition, Some(key), value, self.now);
+        self.writes.push(entry);
+    }
+}

@@ -1,0 +1,76 @@
+//! Tracks the records that a task has lost. An acknowledgement takes effect with the commit of its audit record.
+
+use redrive_core::control::Trace;
+use redrive_core::event::{Report, Restored};
+use redrive_core::loss::Lost;
+use redrive_core::time::Timestamp;
+
+use super::request;
+use crate::context::Context;
+use crate::task::Task;
+use crate::window::Presence;
+
+/// Adds up the loss in the commit mark, the offsets deleted since, and the held records that the state topic lacks.
+pub(crate) fn restore(task: &mut Task, found: &Restored, cx: &mut Context<'_>) {
+    let held = found
+        .keys
+        .as_ref()
+        .zip(found.mark)
+        .map_or(0, |(keys, mark)| keys.lost(mark.going));
+    let lost = &mut task.control.lost;
+    *lost = found.mark.and_then(|mark| mark.lost);
+    for records in found
+        .deleted
+        .into_iter()
+        .chain(u64::try_from(held).ok().filter(|held| *held > 0))
+    {
+        *lost = Some(Lost::after(*lost, records, cx.now.wall));
+    }
+    if held > 0 {
+        cx.outbox.report(Report::HeldLost {
+            partition: task.partition,
+            count: held,
+        });
+        // Otherwise the next owner would count the same loss again.
+        cx.queue.require(task.partition);
+    }
+}
+
+/// The loss of a task after a transaction that takes `counts` records of its lanes.
+pub(crate) fn lost_after(task: &Task, counts: &[usize]) -> Option<Lost> {
+    let is_acknowledged = |lost: &Lost| {
+        request::traces(task, counts)
+            .any(|trace| matches!(trace, Trace::Acknowledged(seen) if lost.at <= *seen))
+    };
+    let left = task.control.lost.filter(|lost| !is_acknowledged(lost));
+    // Only deletions that this commit passes count. The next owner would find the others and count them again.
+    let lanes = task
+        .lanes
+        .iter()
+        .zip(counts)
+        .filter(|(lane, _)| lane.presence == Presence::Present);
+    let passed = lanes.flat_map(|(lane, count)| {
+        lane.deleted
+            .iter()
+            .filter(|(end, _)| *end <= lane.offset_after(*count))
+    });
+    passed.fold(left, |before, (_, lost)| {
+        Some(Lost::after(before, lost.records, lost.at))
+    })
+}
+
+/// Checks an acknowledgement of the loss as it was at `seen`. Returns the text of the response.
+pub(super) fn acknowledge(lost: Option<Lost>, seen: Timestamp) -> Result<String, String> {
+    match lost {
+        None => Ok("no loss is left to acknowledge".to_owned()),
+        Some(Lost { records: 0, at }) if at <= seen => {
+            Ok("a loss of unknown size is acknowledged".to_owned())
+        }
+        Some(Lost { records, at }) if at <= seen => {
+            Ok(format!("the loss of `{records}` offsets is acknowledged"))
+        }
+        Some(Lost { records, .. }) => Err(format!(
+            "more was lost since, `{records}` offsets in all: look again"
+        )),
+    }
+}

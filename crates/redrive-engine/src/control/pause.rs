@@ -1,0 +1,74 @@
+//! Pauses and resumes a task for an operator.
+//!
+//! A pause takes effect when it is read. If it is never committed, the next owner reads it again before any record.
+
+use redrive_core::control::Trace;
+use redrive_core::event::{Report, Restored};
+use redrive_core::position::Lane;
+use redrive_core::state::Pause;
+
+use super::request;
+use crate::context::Context;
+use crate::dispatch::Dispatcher;
+use crate::ordering::gap;
+use crate::task::Task;
+
+/// Restores the pause of a task whose lanes are set up.
+pub(crate) fn restore(
+    task: &mut Task,
+    found: &mut Restored,
+    dispatcher: &Dispatcher,
+    cx: &mut Context<'_>,
+) {
+    task.control.catching_up = task
+        .lane(Lane::Control)
+        .is_some_and(|lane| !lane.has_caught_up(0));
+    // A pause survives the loss of either the state topic or the group's offsets.
+    let in_mark = found
+        .mark
+        .filter(|mark| mark.paused)
+        .map(|_| Pause::default());
+    let pause = found.pause.take().or(in_mark);
+    task.control.pause_is_committed = pause.is_some();
+    set(task, pause, dispatcher, cx);
+}
+
+/// Lets a task admit records once it has read the requests from before its assignment.
+pub(crate) fn finish_catch_up(task: &mut Task, dispatcher: &Dispatcher, cx: &mut Context<'_>) {
+    if task.control.catching_up
+        && task
+            .lane(Lane::Control)
+            .is_some_and(|lane| lane.has_caught_up(lane.settled))
+    {
+        task.control.catching_up = false;
+        gap::update_clock(task, dispatcher, cx);
+    }
+}
+
+/// Whether the state topic has a pause after a transaction that takes `counts` records of the lanes.
+pub(crate) fn is_paused_after(task: &Task, counts: &[usize]) -> bool {
+    request::traces(task, counts).fold(task.control.pause_is_committed, |paused, trace| {
+        if let Trace::Pause(pause) = trace {
+            pause.is_some()
+        } else {
+            paused
+        }
+    })
+}
+
+pub(super) fn set(
+    task: &mut Task,
+    pause: Option<Pause>,
+    dispatcher: &Dispatcher,
+    cx: &mut Context<'_>,
+) {
+    if task.control.pause == pause {
+        return;
+    }
+    task.control.pause.clone_from(&pause);
+    cx.outbox.report(Report::Pause {
+        partition: task.partition,
+        pause,
+    });
+    gap::update_clock(task, dispatcher, cx);
+}

@@ -1,0 +1,212 @@
+//! Applies or refuses operator requests, and writes the responses.
+//!
+//! A request is decided once, when it is read. It keeps its response until that is committed together with its changes. An unreadable request is refused like any other, so nothing blocks the control lane.
+
+use bytes::Bytes;
+use redrive_core::control::Head;
+use redrive_core::control::{Answer, Command, Refusal, Reply, Trace, Withdrawal};
+use redrive_core::event::{Target, Write};
+use redrive_core::guard::Version;
+use redrive_core::policy::Policy;
+use redrive_core::position::{Lane, Offset, Origin, Partition};
+use redrive_core::record::Record;
+use redrive_core::replay::ReplayKind;
+use redrive_core::state::{PAUSE_KEY, Pause, withdrawn_value};
+use redrive_core::time::Timestamp;
+
+use super::case_writer::StagedCases;
+use super::{loss, pause, stale, withdrawal};
+use crate::commit::write;
+use crate::context::Context;
+use crate::dispatch::Dispatcher;
+use crate::ordering;
+use crate::task::Task;
+use crate::window::Disposition;
+
+pub(crate) struct Response {
+    pub(crate) reply: Box<Reply>,
+    /// The key and the version that count as applied once the response is committed.
+    pub(crate) skip: Option<(Bytes, Version)>,
+}
+
+/// Decides the request in `record`. Returns `None` while it waits for a lookup or a commit.
+pub(crate) fn handle(
+    task: &mut Task,
+    record: &Record,
+    place: Origin,
+    staged: Option<&StagedCases>,
+    dispatcher: &mut Dispatcher,
+    cx: &mut Context<'_>,
+) -> Option<Response> {
+    let (head, command) = redrive_core::control::read(record);
+    if command
+        .as_ref()
+        .is_ok_and(|command| must_wait(task, command, staged, cx))
+    {
+        return None;
+    }
+    let (mut trace, mut skip) = (Trace::Audit, None);
+    let result = command.and_then(|command| {
+        let applied = apply(task, place.offset, &head, &command, dispatcher, cx);
+        let (message, change) = applied.map_err(|why| Refusal::Declined { why })?;
+        trace = change;
+        if let Command::SkipVersions { key, to } = command {
+            skip = Some((key, to));
+        }
+        Ok(message)
+    });
+    let answer = Answer::new(result, cx.now.wall, cx.writer);
+    Some(Response {
+        reply: Box::new(Reply {
+            head,
+            place,
+            answer,
+            trace,
+        }),
+        skip,
+    })
+}
+
+/// Adds the writes of a request: its response if a client waits for one, its audit record, and its change.
+pub(crate) fn write_reply(
+    reply: &Reply,
+    partition: Partition,
+    policy: &Policy,
+    now: Timestamp,
+    writes: &mut Vec<Write>,
+) {
+    let entry = |target, key, value| write::entry(target, partition, key, value, now);
+    if let Some(id) = &reply.head.id {
+        writes.push(entry(
+            Target::Cases,
+            Some(Answer::key(id)),
+            reply.answer.to_bytes(),
+        ));
+    }
+    writes.push(entry(Target::Audit, None, reply.audit(&policy.name)));
+    if let Trace::Withdrawn(Withdrawal { note, origin, copy }) = &reply.trace {
+        writes.push(entry(
+            Target::State,
+            Some(note.clone()),
+            withdrawn_value(origin),
+        ));
+        writes.push(Write {
+            target: Target::Replay,
+            partition,
+            timestamp: Some(now),
+            key: copy.key.clone(),
+            value: copy.value.clone(),
+            headers: copy.headers.clone().into(),
+        });
+    }
+    if let Trace::Pause(pause) = &reply.trace {
+        let (key, value) = (
+            Bytes::from_static(PAUSE_KEY),
+            pause.as_ref().map(Pause::to_bytes),
+        );
+        writes.push(write::state_entry(partition, key, value, now));
+    }
+}
+
+/// The changes of the requests in a transaction that takes `counts` records of the lanes.
+pub(super) fn traces<'a>(task: &'a Task, counts: &'a [usize]) -> impl Iterator<Item = &'a Trace> {
+    task.taken(Lane::Control, counts).filter_map(|settled| {
+        if let Disposition::Answered(reply) = &settled.fate {
+            Some(&reply.trace)
+        } else {
+            None
+        }
+    })
+}
+
+/// Whether something must be read before a command can be decided.
+fn must_wait(
+    task: &mut Task,
+    command: &Command,
+    staged: Option<&StagedCases>,
+    cx: &mut Context<'_>,
+) -> bool {
+    match command {
+        Command::Case { id, .. } => !task.control.knows_case(id, staged),
+        Command::Expedite { lane, offset } | Command::Cancel { lane, offset } => {
+            withdrawal::awaits_lookup(task, lane, *offset, cx)
+        }
+        Command::Pause
+        | Command::Resume
+        | Command::AcknowledgeLoss(_)
+        | Command::AcceptRepeats(_)
+        | Command::SkipVersions { .. } => false,
+    }
+}
+
+/// Applies the request at offset `request`. Returns the message and the change to commit, or why it is refused.
+fn apply(
+    task: &mut Task,
+    request: Offset,
+    head: &Head,
+    command: &Command,
+    dispatcher: &mut Dispatcher,
+    cx: &mut Context<'_>,
+) -> Result<(String, Trace), String> {
+    let partition = task.partition;
+    Ok(match command {
+        Command::Case {
+            id,
+            seen,
+            opened,
+            change,
+        } => {
+            let step = task
+                .control
+                .change_case(request, head, (id, *seen, *opened), change, cx)?;
+            let message = format!("case `{id}` is {}", step.case.in_words(cx.now.wall));
+            (message, Trace::Case(step))
+        }
+        Command::Expedite { lane, offset } => {
+            let withdrawal =
+                withdrawal::withdraw(task, request, lane, *offset, &ReplayKind::Expedite, cx)?;
+            let message = format!("`{}` is due now", withdrawal.origin);
+            (message, Trace::Withdrawn(withdrawal))
+        }
+        Command::Cancel { lane, offset } => {
+            let by = head.by.as_deref().unwrap_or_default();
+            let ticket = head
+                .ticket
+                .as_ref()
+                .map(|ticket| format!(" for `{ticket}`"))
+                .unwrap_or_default();
+            let kind = ReplayKind::Cancel(format!("cancelled by `{by}`{ticket}"));
+            let withdrawal = withdrawal::withdraw(task, request, lane, *offset, &kind, cx)?;
+            let origin = &withdrawal.origin;
+            let message =
+                format!("`{origin}` is not handled, and ends as a dead letter `cancelled`");
+            (message, Trace::Withdrawn(withdrawal))
+        }
+        Command::Pause => {
+            let pause = Some(Pause {
+                by: head.by.clone(),
+                at: head.at,
+                ticket: head.ticket.clone(),
+            });
+            pause::set(task, pause.clone(), dispatcher, cx);
+            (format!("task `{partition}` is paused"), Trace::Pause(pause))
+        }
+        Command::Resume => {
+            pause::set(task, None, dispatcher, cx);
+            dispatcher.reset_breaker(cx.now.mono);
+            (format!("task `{partition}` is resumed"), Trace::Pause(None))
+        }
+        Command::AcknowledgeLoss(seen) => (
+            loss::acknowledge(task.control.lost, *seen)?,
+            Trace::Acknowledged(*seen),
+        ),
+        Command::AcceptRepeats(ranges) => {
+            stale::accept_repeats(task, ranges, cx).map_err(|why| why.to_string())?;
+            (format!("task `{partition}` goes on"), Trace::Audit)
+        }
+        Command::SkipVersions { key, to } => (
+            ordering::check_skip(task, key, *to, cx.policy)?,
+            Trace::Audit,
+        ),
+    })
+}

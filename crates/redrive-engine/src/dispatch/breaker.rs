@@ -1,0 +1,370 @@
+//! The breaker of a worker: when it opens, what goes through while it is open, and how it closes.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use redrive_core::breaker::{BreakerState, Trip};
+use redrive_core::class::Class;
+use redrive_core::limits::{BreakerPolicy, Rate};
+use redrive_core::options::BreakerCounts;
+use redrive_core::outcome::Cause;
+use redrive_core::time::Monotonic;
+
+/// Calls are counted in so many parts of `over`.
+const SLICES: u32 = 10;
+
+/// Between two probes of a flood, where no `breaker` says it: each may be one more dead letter.
+const FLOOD_PROBE: Duration = Duration::from_secs(30);
+
+/// Where outages are counted, the wait between probes starts here and doubles up to `probe-every`. A restart of the handler
+/// then costs about twice its downtime.
+const FIRST_PROBE: Duration = Duration::from_millis(250);
+
+/// Between two looks for a token.
+const TOKEN_PROBE: Duration = Duration::from_secs(2);
+
+/// Behind the step with so many calls at a time it is closed: the next would be the default `concurrency`.
+const LAST_STEP: u32 = 32;
+
+/// A step for which there are not enough calls within this time closes it too.
+const MAX_STEP_DURATION: Duration = Duration::from_secs(30);
+
+/// For so long an open breaker blames the dependency alone. Records that fail by themselves look like an outage where no others
+/// come, and must get to the end of their ladders some time: what is parked behind them may be why no others come.
+const GRACE_PERIOD: Duration = Duration::from_secs(10 * 60);
+
+/// What a call says of the dependency.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Signal {
+    Success,
+    /// It is there, and will not have this record.
+    Refusal,
+    Failure,
+    /// Either the record or the dependency may be the cause.
+    Inconclusive,
+}
+
+/// Counts the changes of a breaker's state: what was begun before one says nothing of the time after it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Period(u32);
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Tally {
+    calls: u32,
+    failed: u32,
+}
+
+impl Tally {
+    const fn plus(self, other: Self) -> Self {
+        Self {
+            calls: self.calls.saturating_add(other.calls),
+            failed: self.failed.saturating_add(other.failed),
+        }
+    }
+
+    fn fails(self, policy: &BreakerPolicy) -> bool {
+        f64::from(self.failed) / f64::from(self.calls) >= policy.failing.as_f64()
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+enum Phase {
+    #[default]
+    Closed,
+    Open {
+        trip: Trip,
+        probe_at: Monotonic,
+    },
+    /// `step` calls at a time, judged together.
+    Closing {
+        step: u32,
+        tally: Tally,
+        until: Monotonic,
+    },
+}
+
+/// The breaker of a worker.
+#[derive(Debug, Default)]
+pub(crate) struct Breaker {
+    policy: Option<BreakerPolicy>,
+    counts: BreakerCounts,
+    /// The worker's part.
+    flood: Option<Rate>,
+    phase: Phase,
+    period: Period,
+    opened: Monotonic,
+    /// The calls of `over`, by when each slice began.
+    slices: VecDeque<(Monotonic, Tally)>,
+    consecutive_failures: u32,
+    /// When the dead letters were decided that count for the flood.
+    dead_letters: VecDeque<Monotonic>,
+}
+
+impl Breaker {
+    pub(crate) fn new(counts: BreakerCounts) -> Self {
+        Self {
+            counts,
+            ..Self::default()
+        }
+    }
+
+    /// What a failed call of this class says about the dependency.
+    pub(crate) fn signal_of(&self, class: Class, cause: &Cause) -> Signal {
+        if matches!(class, Class::Permanent | Class::Poison) {
+            return Signal::Refusal;
+        }
+        if !self.counts_outages() {
+            return Signal::Failure;
+        }
+        match cause {
+            Cause::NotSent
+            | Cause::NoToken
+            | Cause::TimedOut
+            | Cause::Status {
+                status: 401 | 408 | 429 | 502..=504,
+                ..
+            }
+            | Cause::Named {
+                class: Class::Throttled | Class::Unknown,
+                ..
+            } => Signal::Failure,
+            // A TCP proxy does this while the handler is down, and some servers when the handler raises an exception.
+            Cause::Cut => Signal::Inconclusive,
+            Cause::Status { .. }
+            | Cause::Named { .. }
+            | Cause::NoSchema
+            | Cause::Undecodable(_) => Signal::Refusal,
+        }
+    }
+
+    /// Whether it is configured, and counts only the signs of an outage.
+    pub(crate) fn counts_outages(&self) -> bool {
+        self.policy.is_some() && self.counts == BreakerCounts::Outages
+    }
+
+    pub(crate) const fn state(&self) -> BreakerState {
+        match self.phase {
+            Phase::Closed => BreakerState::Closed,
+            Phase::Open { trip, .. } => BreakerState::Open(trip),
+            Phase::Closing { .. } => BreakerState::Closing,
+        }
+    }
+
+    pub(crate) fn is_flooded(&self) -> bool {
+        self.state() == BreakerState::Open(Trip::Flood)
+    }
+
+    /// Whether a record that fails again now keeps the attempts that it has.
+    pub(crate) fn preserves_attempts(&self, now: Monotonic) -> bool {
+        self.state().is_open() && now.since(self.opened) < GRACE_PERIOD
+    }
+
+    pub(crate) const fn period(&self) -> Period {
+        self.period
+    }
+
+    /// From now on it goes by these. It does not stay open for a limit that is gone.
+    pub(crate) fn configure(
+        &mut self,
+        policy: Option<BreakerPolicy>,
+        flood: Option<Rate>,
+        now: Monotonic,
+    ) {
+        (self.policy, self.flood) = (policy, flood);
+        match self.phase {
+            Phase::Open {
+                trip: Trip::Failing,
+                ..
+            } if policy.is_none() => self.reset(now),
+            Phase::Open {
+                trip: Trip::Flood, ..
+            } if flood.is_none() => self.reset(now),
+            Phase::Open { trip, probe_at } => {
+                self.phase = Phase::Open {
+                    trip,
+                    probe_at: probe_at.min(self.next_probe(trip, now)),
+                };
+            }
+            Phase::Closed | Phase::Closing { .. } => {}
+        }
+    }
+
+    /// When the next probe goes through; `None` where a call may begin now.
+    pub(crate) fn blocked_until(&self, now: Monotonic) -> Option<Monotonic> {
+        let Phase::Open { probe_at, .. } = self.phase else {
+            return None;
+        };
+        (probe_at > now).then_some(probe_at)
+    }
+
+    /// While it closes: the most calls at a time, and until when.
+    pub(crate) fn ramp_step(&self) -> Option<(usize, Monotonic)> {
+        let Phase::Closing { step, until, .. } = self.phase else {
+            return None;
+        };
+        Some((usize::try_from(step).ok()?, until))
+    }
+
+    /// Time has passed.
+    pub(crate) fn tick(&mut self, now: Monotonic) {
+        if self.ramp_step().is_some_and(|(_, until)| until <= now) {
+            self.enter(Phase::Closed);
+        }
+    }
+
+    /// A record goes through: where it is open, that is the probe.
+    pub(crate) fn record_start(&mut self, now: Monotonic) {
+        if let Phase::Open { trip, .. } = self.phase {
+            self.phase = Phase::Open {
+                trip,
+                probe_at: self.next_probe(trip, now),
+            };
+        }
+    }
+
+    /// A probe has ended without a word of whether work gets done: the next goes at once.
+    pub(crate) fn probe_again(&mut self, begun: Period, now: Monotonic) {
+        if let Phase::Open { probe_at, .. } = &mut self.phase
+            && begun == self.period
+        {
+            *probe_at = now;
+        }
+    }
+
+    /// A call has ended.
+    pub(crate) fn record_call(&mut self, begun: Period, signal: Signal, now: Monotonic) {
+        if begun != self.period {
+            return;
+        }
+        let has_failed = matches!(signal, Signal::Failure | Signal::Inconclusive);
+        self.consecutive_failures = if has_failed {
+            self.consecutive_failures.saturating_add(1)
+        } else {
+            0
+        };
+        // After a busy `over`, the share alone would let an outage use up short tiers before it is noticed.
+        let is_down = self.counts_outages()
+            && self
+                .policy
+                .is_some_and(|policy| self.consecutive_failures >= policy.min);
+        if is_down && !self.state().is_open() {
+            return self.open(Trip::Failing, now);
+        }
+        if signal == Signal::Inconclusive {
+            // If records are the cause, those behind them must not wait for the next probe.
+            if !self.is_flooded() {
+                self.probe_again(begun, now);
+            }
+            return;
+        }
+        let call = Tally {
+            calls: 1,
+            failed: u32::from(signal == Signal::Failure),
+        };
+        match self.phase {
+            Phase::Closed => self.count(call, now),
+            Phase::Open { trip, .. } => match (trip, signal) {
+                // The probe was the first step.
+                (_, Signal::Success) | (Trip::Failing, Signal::Refusal) | (Trip::NoToken, _) => {
+                    self.enter(step_of(2, now))
+                }
+                (Trip::Failing | Trip::Flood, _) => {}
+            },
+            Phase::Closing { step, tally, until } => match tally.plus(call) {
+                tally if tally.calls < step => self.phase = Phase::Closing { step, tally, until },
+                tally if self.policy.is_some_and(|policy| tally.fails(&policy)) => {
+                    self.open(Trip::Failing, now)
+                }
+                _ if step < LAST_STEP => self.phase = step_of(step * 2, now),
+                _ => self.enter(Phase::Closed),
+            },
+        }
+    }
+
+    /// A record is a dead letter.
+    pub(crate) fn record_dead_letter(&mut self, now: Monotonic) {
+        let Some(Rate { count, per }) = self.flood else {
+            return;
+        };
+        self.dead_letters.drain(
+            ..self
+                .dead_letters
+                .partition_point(|at| now.since(*at) >= per),
+        );
+        self.dead_letters.push_back(now);
+        if usize::try_from(count).is_ok_and(|count| self.dead_letters.len() > count) {
+            self.open(Trip::Flood, now);
+        }
+    }
+
+    pub(crate) fn open(&mut self, trip: Trip, now: Monotonic) {
+        if self.state() != BreakerState::Open(trip) {
+            self.opened = now;
+            self.enter(Phase::Open {
+                trip,
+                probe_at: self.next_probe(trip, now),
+            });
+        }
+    }
+
+    /// A person says that the cause is gone.
+    pub(crate) fn reset(&mut self, now: Monotonic) {
+        if self.state().is_open() {
+            self.dead_letters.clear();
+            self.enter(step_of(1, now));
+        }
+    }
+
+    fn count(&mut self, call: Tally, now: Monotonic) {
+        let Some(policy) = self.policy else { return };
+        match self
+            .slices
+            .back_mut()
+            .filter(|(since, _)| now.since(*since) < policy.over / SLICES)
+        {
+            Some((_, tally)) => *tally = tally.plus(call),
+            None => self.slices.push_back((now, call)),
+        }
+        self.slices.drain(
+            ..self
+                .slices
+                .partition_point(|(since, _)| now.since(*since) > policy.over),
+        );
+        if call.failed > 0 {
+            let all = self
+                .slices
+                .iter()
+                .map(|(_, tally)| *tally)
+                .fold(Tally::default(), Tally::plus);
+            if all.calls >= policy.min && all.fails(&policy) {
+                self.open(Trip::Failing, now);
+            }
+        }
+    }
+
+    fn next_probe(&self, trip: Trip, now: Monotonic) -> Monotonic {
+        let every = self.policy.map_or(FLOOD_PROBE, |policy| policy.probe_every);
+        now.plus(match trip {
+            Trip::Failing if self.counts_outages() => {
+                now.since(self.opened).max(FIRST_PROBE).min(every)
+            }
+            Trip::Failing | Trip::Flood => every,
+            Trip::NoToken => TOKEN_PROBE,
+        })
+    }
+
+    fn enter(&mut self, phase: Phase) {
+        self.phase = phase;
+        self.period = Period(self.period.0.wrapping_add(1));
+        self.slices.clear();
+        self.consecutive_failures = 0;
+    }
+}
+
+fn step_of(step: u32, now: Monotonic) -> Phase {
+    Phase::Closing {
+        step,
+        tally: Tally::default(),
+        until: now.plus(MAX_STEP_DURATION),
+    }
+}

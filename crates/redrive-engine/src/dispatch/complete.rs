@@ -1,0 +1,522 @@
+//! Decides what follows a handler call: a fate, an in-place retry, or a verification.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use redrive_core::breaker::Trip;
+use redrive_core::class::{Class, Reason};
+use redrive_core::classify::{Classified, classify, classify_undecodable, classify_unverified};
+use redrive_core::envelope::DeliveryId;
+use redrive_core::invariant::InvariantId;
+use redrive_core::outcome::{
+    Cause, Failure, NO_OUTPUT, Outcome, Output, OutputName, Verdict, VerifyResult,
+};
+use redrive_core::policy::Policy;
+use redrive_core::position::Lane;
+use redrive_core::route;
+use redrive_core::route::Step;
+use redrive_core::time::{Monotonic, Timestamp};
+
+use super::breaker::Signal;
+use super::concurrency::Responsiveness;
+use super::concurrency::{Load, Ticket};
+use super::{Completion, Dispatcher};
+use crate::context::Context;
+use crate::failure;
+use crate::outbox::Timer;
+use crate::task::Task;
+use crate::window::{Disposition, Pending, Stage, Verification};
+
+/// The wait before a call is tried again whose schema is missing.
+const SCHEMA_WAIT: Duration = Duration::from_millis(500);
+
+/// The wait of a record that cannot connect and has no tier to wait in.
+const CONNECTION_WAIT: Duration = Duration::from_secs(1);
+
+/// What a delivery does after a call.
+enum AfterCall {
+    Settle(Disposition),
+    /// It keeps its key, and is called again after this backoff.
+    CallAgain(Duration),
+    /// `verify` has reported that the record was not applied, so it is executed.
+    Execute,
+}
+
+impl Dispatcher {
+    /// Handles the outcome of an execution. Returns the record if its delivery has ended.
+    pub(crate) fn on_handled(
+        &mut self,
+        task: &mut Task,
+        id: DeliveryId,
+        outcome: Outcome,
+        cx: &mut Context<'_>,
+    ) -> Option<Completion> {
+        let mut pending = self.end_call(task, id, cx)?;
+        self.adapt_concurrency(pending.ticket, load_of(&outcome), cx.now.mono);
+        let next = match outcome {
+            // The record stays a crash suspect: it has not shown that the process survives it.
+            Outcome::Failed(failure) if failure.cause.precedes_call() => {
+                undo_execution(&mut pending);
+                self.not_called(id.lane, &mut pending, failure, cx)
+            }
+            Outcome::Done(_) | Outcome::Failed(_) => {
+                if self.isolation.contains(id.partition) {
+                    task.dispatch.clear_evidence(pending.envelope.origin.offset);
+                }
+                match check_outputs(outcome, cx.policy) {
+                    Outcome::Done(outputs) => {
+                        self.breaker
+                            .record_call(pending.period, Signal::Success, cx.now.mono);
+                        self.succeeded(outputs)
+                    }
+                    Outcome::Failed(failure) => self.failed(id.lane, &mut pending, failure, cx),
+                }
+            }
+        };
+        self.proceed(task, id, pending, next, cx)
+    }
+
+    /// Handles the result of a verification. Returns the record if its delivery has ended.
+    pub(crate) fn on_verified(
+        &mut self,
+        task: &mut Task,
+        id: DeliveryId,
+        result: VerifyResult,
+        cx: &mut Context<'_>,
+    ) -> Option<Completion> {
+        let mut pending = self.end_call(task, id, cx)?;
+        let next = match result {
+            VerifyResult::Applied(outcome) => self.applied(id.lane, &mut pending, outcome, cx),
+            VerifyResult::NotApplied => self.not_applied(id.lane, &mut pending, cx),
+            VerifyResult::Pending => self.undecided(id.lane, &mut pending, cx),
+            VerifyResult::NoAnswer(failure) => self.unverified(id.lane, &mut pending, failure, cx),
+        };
+        self.proceed(task, id, pending, next, cx)
+    }
+
+    /// Takes a record whose call has ended out of its stage.
+    fn end_call(
+        &mut self,
+        task: &mut Task,
+        id: DeliveryId,
+        cx: &mut Context<'_>,
+    ) -> Option<Pending> {
+        let stage = task.stage_mut(id)?;
+        let mut pending = match std::mem::replace(stage, Stage::Moving) {
+            Stage::Running(pending) => pending,
+            other @ (Stage::Queued(_) | Stage::Backoff(_) | Stage::Settled(_) | Stage::Moving) => {
+                *stage = other;
+                let detail = format!(
+                    "a second answer for {:?} of task {} at {}",
+                    id.lane, id.partition, id.offset
+                );
+                cx.outbox.breach(InvariantId::R1, detail);
+                return None;
+            }
+        };
+        pending.awaits_connection = false;
+        task.dispatch.recovery.suspect = None;
+        task.dispatch.in_flight = task.dispatch.in_flight.saturating_sub(1);
+        self.in_flight = self.in_flight.saturating_sub(1);
+        cx.outbox.mark_dirty(id.partition);
+        Some(pending)
+    }
+
+    fn proceed(
+        &mut self,
+        task: &mut Task,
+        id: DeliveryId,
+        pending: Pending,
+        next: AfterCall,
+        cx: &mut Context<'_>,
+    ) -> Option<Completion> {
+        match next {
+            AfterCall::Settle(fate) => return Some(Completion { id, pending, fate }),
+            AfterCall::CallAgain(wait) => {
+                *task.stage_mut(id)? = Stage::Backoff(pending);
+                cx.outbox
+                    .set_timer(cx.now.mono.plus(wait), Timer::Execution(id));
+            }
+            AfterCall::Execute => {
+                // If the verification was a probe, the execution is part of that probe. The next call pays for its token.
+                let is_probe = self.is_breaker_open() && pending.period == self.breaker.period();
+                *task.stage_mut(id)? = Stage::Backoff(pending);
+                if is_probe && self.can_call_directly(task, id, cx) {
+                    self.start_call(task, id, cx);
+                } else {
+                    self.dispatch(task, id, cx);
+                }
+            }
+        }
+        None
+    }
+
+    fn adapt_concurrency(&mut self, ticket: Ticket, load: Load, now: Monotonic) {
+        let Some(limiter) = &mut self.limiter else {
+            return;
+        };
+        // With one call per timeout, the breaker would never see its minimum number of calls.
+        if limiter.end(ticket, load, now) == Responsiveness::Unresponsive
+            && self.has_breaker()
+            && !self.scheduler.is_empty()
+            && !self.is_breaker_open()
+        {
+            self.breaker.open(Trip::Failing, now);
+        }
+    }
+
+    fn succeeded(&mut self, outputs: Vec<Output>) -> AfterCall {
+        self.counts.succeeded += 1;
+        AfterCall::Settle(Disposition::Emit(outputs))
+    }
+
+    fn failed(
+        &mut self,
+        lane: Lane,
+        pending: &mut Pending,
+        failure: Failure,
+        cx: &Context<'_>,
+    ) -> AfterCall {
+        let (policy, now) = (cx.policy, cx.now);
+        if failure.cause == Cause::NoToken {
+            self.breaker.open(Trip::NoToken, now.mono);
+            return requeue_uncounted(pending);
+        }
+        let classified = classify(&policy.failure.rules, &failure);
+        let class = classified.verdict.class;
+        let may_be_applied = class == Class::Unknown || failure.cause.follows_success();
+        // Otherwise every call that was in flight when a flood was stopped would add a dead letter.
+        if self.breaker.is_flooded()
+            && pending.period != self.breaker.period()
+            && !may_be_applied
+            && has_no_side_effect(&failure)
+            && failure.retry_after.is_none()
+        {
+            return requeue_uncounted(pending);
+        }
+        let signal = self.breaker.signal_of(class, &failure.cause);
+        self.breaker.record_call(pending.period, signal, now.mono);
+        self.record_failed_call(lane, pending, &classified.verdict, failure, cx);
+        let life = &mut Arc::make_mut(&mut pending.envelope).life;
+        life.executions = life
+            .executions
+            .saturating_add(u32::from(!pending.awaits_connection));
+        life.in_doubt &= may_be_applied;
+        if class != Class::Unknown || !policy.verifies() {
+            let tries = pending.executions;
+            return self.retry_or_end_attempt(pending, classified, tries, cx);
+        }
+
+        let wait = self
+            .jitter
+            .up_to(route::longest_wait(&policy.in_place, pending.executions));
+        let in_place = self.fits_in_place(pending, wait, cx) && classified.retry_after.is_none();
+        // A record that goes to a tier is verified when it is due. A dead letter is verified first.
+        if in_place || matches!(self.route(pending, &classified, cx).1, Step::DeadLetter(_)) {
+            pending.verification = Some(Box::new(Verification {
+                after: Some(classified),
+                ..Verification::default()
+            }));
+            return AfterCall::CallAgain(wait);
+        }
+        self.end_attempt(pending, classified, cx)
+    }
+
+    /// The codec has prevented the call, temporarily or permanently.
+    fn not_called(
+        &mut self,
+        lane: Lane,
+        pending: &mut Pending,
+        failure: Failure,
+        cx: &Context<'_>,
+    ) -> AfterCall {
+        self.breaker.probe_again(pending.period, cx.now.mono);
+        undo_start(pending);
+        let Cause::Undecodable(reason) = failure.cause else {
+            return AfterCall::CallAgain(SCHEMA_WAIT);
+        };
+        let verdict = classify_undecodable(&cx.policy.failure.rules, reason).verdict;
+        failure::record_masked(&mut pending.envelope, lane, &verdict, failure.detail, cx);
+        self.count_failure(&pending.envelope, None);
+        AfterCall::Settle(Disposition::DeadLetter(verdict))
+    }
+
+    fn applied(
+        &mut self,
+        lane: Lane,
+        pending: &mut Pending,
+        outcome: Outcome,
+        cx: &Context<'_>,
+    ) -> AfterCall {
+        // An execution of this delivery has counted as a failure, and stays one: all executions may be timing out.
+        if pending.executions == 0 || self.is_breaker_open() {
+            self.breaker
+                .record_call(pending.period, Signal::Success, cx.now.mono);
+        }
+        match check_outputs(outcome, cx.policy) {
+            Outcome::Done(outputs) => self.succeeded(outputs),
+            Outcome::Failed(failure) => {
+                let classified = classify(&cx.policy.failure.rules, &failure);
+                self.record_failed_call(lane, pending, &classified.verdict, failure, cx);
+                self.end_attempt(pending, classified, cx)
+            }
+        }
+    }
+
+    fn not_applied(&mut self, lane: Lane, pending: &mut Pending, cx: &Context<'_>) -> AfterCall {
+        let verification = pending.verification.get_or_insert_default();
+        verification.not_applied = true;
+        let (after, most) = (verification.after.take(), cx.policy.in_place.executions);
+        let in_place = pending.executions < most && self.fits_in_place(pending, Duration::ZERO, cx);
+        if let Some(failure) = after.filter(|failure| !in_place || failure.retry_after.is_some()) {
+            self.breaker.probe_again(pending.period, cx.now.mono);
+            return self.end_attempt(pending, failure, cx);
+        }
+        // A delivery that ends as pending uses no attempt. Without this limit, timeout, pending and not applied would alternate until the deadline.
+        let life = &pending.envelope.life;
+        let was_pending = life
+            .last_failure
+            .as_ref()
+            .is_some_and(|last| last.reason == Reason::Pending);
+        if was_pending
+            && life.executions >= cx.policy.ladder.most_attempts().saturating_mul(most)
+            && !self.breaker.preserves_attempts(cx.now.mono)
+        {
+            let verdict = Verdict {
+                class: Class::Unknown,
+                reason: Reason::Exhausted,
+            };
+            let detail = "`verify` says not applied, and no execution is left".to_owned();
+            failure::record_masked(&mut pending.envelope, lane, &verdict, detail, cx);
+            return AfterCall::Settle(Disposition::DeadLetter(verdict));
+        }
+        AfterCall::Execute
+    }
+
+    fn undecided(&mut self, lane: Lane, pending: &mut Pending, cx: &Context<'_>) -> AfterCall {
+        self.breaker.probe_again(pending.period, cx.now.mono);
+        let verdict = Verdict {
+            class: Class::Unknown,
+            reason: Reason::Pending,
+        };
+        let detail = "`verify` says that it is not decided yet".to_owned();
+        failure::record_masked(&mut pending.envelope, lane, &verdict, detail, cx);
+        let step = route::after_pending(cx.policy, cx.now.wall, pending.envelope.life.deadline_at);
+        settle_failure(pending, step, verdict, cx.now.wall)
+    }
+
+    /// The verification itself has failed.
+    fn unverified(
+        &mut self,
+        lane: Lane,
+        pending: &mut Pending,
+        failure: Failure,
+        cx: &Context<'_>,
+    ) -> AfterCall {
+        if failure.cause == Cause::NoToken {
+            self.breaker.open(Trip::NoToken, cx.now.mono);
+            return AfterCall::CallAgain(Duration::ZERO);
+        }
+        if failure.cause.precedes_call() {
+            return self.not_called(lane, pending, failure, cx);
+        }
+        let classified = classify_unverified(&cx.policy.failure.rules, &failure);
+        let signal = self
+            .breaker
+            .signal_of(classified.verdict.class, &failure.cause);
+        self.breaker
+            .record_call(pending.period, signal, cx.now.mono);
+        let failure = Failure {
+            detail: format!("verify: {}", failure.detail),
+            ..failure
+        };
+        self.record_failed_call(lane, pending, &classified.verdict, failure, cx);
+        let verification = pending.verification.get_or_insert_default();
+        verification.unanswered = verification.unanswered.saturating_add(1);
+        let tries = verification.unanswered;
+        self.retry_or_end_attempt(pending, classified, tries, cx)
+    }
+
+    fn record_failed_call(
+        &mut self,
+        lane: Lane,
+        pending: &mut Pending,
+        verdict: &Verdict,
+        failure: Failure,
+        cx: &Context<'_>,
+    ) {
+        pending.awaits_connection =
+            failure.cause == Cause::NotSent && self.breaker.counts_outages();
+        failure::record_masked(&mut pending.envelope, lane, verdict, failure.detail, cx);
+        let status = if let Cause::Status { status, .. } = failure.cause {
+            Some(status)
+        } else {
+            None
+        };
+        self.count_failure(&pending.envelope, status);
+    }
+
+    fn retry_or_end_attempt(
+        &mut self,
+        pending: &mut Pending,
+        failure: Classified,
+        tries: u32,
+        cx: &Context<'_>,
+    ) -> AfterCall {
+        let next = route::after_execution(cx.policy, failure.verdict.class, tries);
+        if let route::Next::InPlace { at_most } = next {
+            let wait = self.jitter.up_to(at_most);
+            if failure.retry_after.is_none() && self.fits_in_place(pending, wait, cx) {
+                return AfterCall::CallAgain(wait);
+            }
+        }
+        self.end_attempt(pending, failure, cx)
+    }
+
+    /// Whether a delivery may make another call after this wait.
+    fn fits_in_place(&self, pending: &Pending, wait: Duration, cx: &Context<'_>) -> bool {
+        let spent = pending
+            .started_at
+            .map(|at| cx.now.mono.since(at))
+            .unwrap_or_default();
+        let deadline_at = pending.envelope.life.deadline_at;
+        !self.is_breaker_open()
+            && route::fits_in_place(&cx.policy.in_place, spent, wait, cx.now.wall, deadline_at)
+    }
+
+    /// The attempt count of a record whose delivery ends with this failure, and where it goes.
+    fn route(&self, pending: &Pending, failure: &Classified, cx: &Context<'_>) -> (u32, Step) {
+        let life = &pending.envelope.life;
+        let after = |attempt| {
+            route::after_attempt(cx.policy, failure, attempt, cx.now.wall, life.deadline_at)
+        };
+        // It stays in its tier, or the probes of an outage would use up its attempts.
+        let is_free = pending.awaits_connection
+            || self.breaker.preserves_attempts(cx.now.mono) && life.attempt > 0;
+        if is_free && let step @ Step::Tier { .. } = after(life.attempt.max(1)) {
+            return (life.attempt, step);
+        }
+        let attempt = life.attempt.saturating_add(1);
+        (attempt, after(attempt))
+    }
+
+    fn end_attempt(
+        &self,
+        pending: &mut Pending,
+        failure: Classified,
+        cx: &Context<'_>,
+    ) -> AfterCall {
+        let (attempt, mut step) = self.route(pending, &failure, cx);
+        if pending.awaits_connection && step == Step::DeadLetter(Reason::Exhausted) {
+            let deadline_at = pending.envelope.life.deadline_at;
+            if deadline_at.is_none_or(|deadline| cx.now.wall.plus(CONNECTION_WAIT) <= deadline) {
+                return AfterCall::CallAgain(CONNECTION_WAIT);
+            }
+            step = Step::DeadLetter(Reason::Deadline);
+        }
+        Arc::make_mut(&mut pending.envelope).life.attempt = attempt;
+        settle_failure(pending, step, failure.verdict, cx.now.wall)
+    }
+}
+
+fn settle_failure(
+    pending: &mut Pending,
+    step: Step,
+    verdict: Verdict,
+    now: Timestamp,
+) -> AfterCall {
+    // The delivery may only have verified an execution that nobody counted. Readers reject a failure without an execution.
+    let life = &mut Arc::make_mut(&mut pending.envelope).life;
+    life.executions = life.executions.max(life.attempt).max(1);
+    AfterCall::Settle(match step {
+        Step::Tier { tier, wait } => Disposition::Retry {
+            tier,
+            due: now.plus(wait),
+            verdict,
+        },
+        Step::DeadLetter(reason) => Disposition::DeadLetter(Verdict {
+            class: verdict.class,
+            reason,
+        }),
+    })
+}
+
+/// Queues a record again after an execution that did nothing and says nothing about the record.
+fn requeue_uncounted(pending: &mut Pending) -> AfterCall {
+    undo_execution(pending);
+    undo_start(pending);
+    AfterCall::CallAgain(Duration::ZERO)
+}
+
+fn undo_execution(pending: &mut Pending) {
+    pending.executions = pending.executions.saturating_sub(1);
+    Arc::make_mut(&mut pending.envelope).life.in_doubt = false;
+}
+
+/// The in-place budget and the deadline do not start with a call that does not count.
+fn undo_start(pending: &mut Pending) {
+    if pending.executions == 0 {
+        pending.started_at = None;
+    }
+    let life = &mut Arc::make_mut(&mut pending.envelope).life;
+    if life.executions == 0 {
+        life.deadline_at = None;
+        // A replayed record keeps the time of its original first attempt.
+        if life.replay.is_none() {
+            life.first_attempt_at = None;
+        }
+    }
+}
+
+/// Turns a success into a permanent failure if an output has no topic, because it would be lost.
+fn check_outputs(outcome: Outcome, policy: &Policy) -> Outcome {
+    let Outcome::Done(outputs) = &outcome else {
+        return outcome;
+    };
+    let mut names = outputs.iter().map(|output| &output.to);
+    let detail = match names.find(|name| policy.outputs.target(name).is_none()) {
+        None => return outcome,
+        Some(OutputName::Main) => "the topology names no `output`".to_owned(),
+        Some(OutputName::Named(name)) => format!("the topology names no `{name}` under `outputs`"),
+    };
+    Outcome::failed(Class::Permanent, NO_OUTPUT, detail)
+}
+
+/// Ignores the configured rules: one may classify a timeout as permanent only so that it is never repeated.
+fn has_no_side_effect(failure: &Failure) -> bool {
+    classify(&[], failure).verdict.class != Class::Unknown
+        && !matches!(
+            failure.cause,
+            Cause::Status {
+                status: 200..300,
+                ..
+            }
+        )
+}
+
+const fn load_of(outcome: &Outcome) -> Load {
+    let Outcome::Failed(Failure {
+        cause, retry_after, ..
+    }) = outcome
+    else {
+        return Load::Success;
+    };
+    match cause {
+        Cause::Status { status: 503, .. } if retry_after.is_none() => Load::Unavailable,
+        Cause::Status {
+            status: 429 | 503, ..
+        } => Load::Rejected,
+        Cause::TimedOut
+        | Cause::Status {
+            status: 408 | 504, ..
+        } => Load::TimedOut,
+        // A gateway responds with 502 while the handler is down.
+        Cause::Status { status: 502, .. }
+        | Cause::NotSent
+        | Cause::Cut
+        | Cause::NoToken
+        | Cause::NoSchema
+        | Cause::Undecodable(_) => Load::NoInformation,
+        Cause::Status { .. } | Cause::Named { .. } => Load::Error,
+    }
+}

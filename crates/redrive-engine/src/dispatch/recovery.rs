@@ -1,0 +1,226 @@
+//! Keeps the recovery data in the commit mark ahead of the handler calls.
+//!
+//! The data tells the next owner how often the task was started without progress, and which records may have been executed. A [`Claim`] is the in-flight marker that says this owner calls the handler.
+
+use redrive_core::event::{LaneStart, Report, Restored};
+use redrive_core::limits::Share;
+use redrive_core::policy::Policy;
+use redrive_core::position::{Lane, Offset};
+use redrive_core::recovery::Standing;
+use redrive_core::recovery::{Claim, CrashEvidence, RecoveryInfo};
+use redrive_core::time::Monotonic;
+
+use super::DispatchState;
+use crate::context::Context;
+use crate::task::Task;
+use crate::window::{LaneState, WindowEntry};
+
+impl DispatchState {
+    /// Whether the task handles one record at a time, to find the one that crashes the process.
+    pub(crate) fn is_isolated(&self) -> bool {
+        self.recovery.standing == Standing::OnTrial
+    }
+
+    /// How many records at the start of each lane an earlier owner may have executed.
+    pub(crate) const fn inherited_doubt(&self) -> usize {
+        self.recovery.inherited.doubt
+    }
+
+    /// Whether the held record with this source offset may have been executed.
+    pub(crate) fn is_held_in_doubt(&self, origin: Offset) -> bool {
+        self.recovery
+            .inherited
+            .doubt_held
+            .is_some_and(|end| origin < end)
+    }
+
+    pub(crate) fn mark_held_in_doubt(&mut self, origin: Offset) {
+        let end = &mut self.recovery.inherited.doubt_held;
+        *end = (*end).max(Some(origin.next()));
+    }
+
+    /// Whether the next commit makes the in-flight marker effective.
+    pub(crate) fn wants_claim(&self) -> bool {
+        self.recovery.claim == Claim::Wanted
+    }
+
+    /// A transaction that began at `began_at` has committed this recovery data.
+    pub(crate) const fn on_committed(&mut self, info: RecoveryInfo, began_at: Monotonic) {
+        self.recovery.committed = info;
+        self.recovery.confirmed = began_at;
+    }
+
+    pub(crate) const fn confirm_claim(&mut self) {
+        self.recovery.claim = Claim::Made;
+    }
+
+    /// The process has survived a call for this record.
+    pub(super) fn clear_evidence(&mut self, origin: Offset) {
+        self.recovery
+            .inherited
+            .charge
+            .take_if(|evidence| *evidence == CrashEvidence::Accused(origin));
+    }
+}
+
+/// Whether the commit mark must be committed even if nothing else is.
+pub(crate) fn needs_commit(task: &Task, policy: &Policy) -> bool {
+    let claims = task.dispatch.wants_claim() && task.is_running() && must_claim(task, policy);
+    task.commit.has_started()
+        && (claims || info_after(task, &[], policy) != task.dispatch.recovery.committed)
+}
+
+/// The recovery data for a transaction that takes `counts` records of the lanes.
+pub(crate) fn info_after(task: &Task, counts: &[usize], policy: &Policy) -> RecoveryInfo {
+    let state = &task.dispatch.recovery;
+    let has_claimed = state.claim != Claim::None;
+    let ends_cleanly = task.is_revoking() && task.dispatch.in_flight == 0;
+    let mut info = RecoveryInfo {
+        suspect: state.suspect,
+        ..state.inherited
+    };
+    // A rebalance proves nothing: processes that crash in turn cause many of them.
+    if state.standing == Standing::Clear || task.draining && ends_cleanly {
+        (info.starts, info.charge) = (0, None);
+    } else if has_claimed && !ends_cleanly {
+        info.starts = info.starts.saturating_add(1);
+    }
+
+    let Some(most) = policy.most_in_doubt() else {
+        return info;
+    };
+    let lanes = || {
+        let lanes = task.lanes().filter(|(lane, _)| *lane != Lane::Control);
+        lanes.map(|(lane, state)| (state, counts.get(lane.index()).copied().unwrap_or(0)))
+    };
+    if info.doubt > 0
+        && !lanes()
+            .any(|(lane, count)| lane.is_inherited(count, lane.offset_after(count), info.doubt))
+    {
+        info.doubt = 0;
+    }
+    let was_called = |entry: &WindowEntry| {
+        entry
+            .stage
+            .waiting()
+            .is_none_or(|pending| pending.envelope.life.in_doubt)
+    };
+    let leaves_called =
+        || lanes().any(|(lane, count)| lane.window.iter().skip(count).any(was_called));
+    if has_claimed && (!task.is_revoking() || leaves_called()) {
+        info.doubt = info.doubt.max(most);
+    }
+    info
+}
+
+pub(super) fn restore(task: &mut Task, found: &Restored, cx: &mut Context<'_>) {
+    let state = &mut task.dispatch.recovery;
+    let previous = found.mark.map(|mark| mark.custody).unwrap_or_default();
+    let mut inherited = RecoveryInfo::default();
+    if let Some(most) = cx.policy.most_in_doubt() {
+        let is_stale = found
+            .lanes
+            .iter()
+            .any(|lane| matches!(lane, LaneStart::Stale { .. }));
+        inherited.doubt = match (is_stale, found.mark_is_gone) {
+            (true, _) => usize::MAX,
+            (false, true) => most,
+            (false, false) => previous.doubt,
+        };
+        // Any record that is held now may have been released.
+        let source_end = found.ends.first().filter(|_| is_stale).copied();
+        let all = source_end.or(found.lanes.first().map(|source| source.offset()));
+        let held = if inherited.doubt > 0 {
+            all
+        } else {
+            previous.doubt_held
+        };
+        inherited.doubt_held = held.filter(|_| cx.policy.order.holds());
+    }
+    if let Some(limit) = cx.policy.failure.crash_limit {
+        inherited.starts = previous.starts;
+        state.standing = Standing::Unproven;
+        if previous.starts >= limit {
+            inherited.charge = previous.charge_after();
+            state.standing = Standing::OnTrial;
+            state.asking_kills = previous.suspect.is_some() && previous.charge == inherited.charge;
+            cx.outbox.report(Report::Trial {
+                partition: task.partition,
+                starts: inherited.starts,
+                charge: inherited.charge,
+            });
+        }
+    }
+    (state.inherited, state.committed) = (inherited, previous);
+}
+
+/// Whether records of a task may go to the handler alongside others.
+pub(super) fn may_call(task: &Task, cx: &Context<'_>) -> bool {
+    task.can_call() && !task.dispatch.is_isolated() && !needs_claim(task, cx)
+}
+
+/// Checks whether a task has made progress, and requests a commit if its mark must change.
+pub(super) fn update(task: &mut Task, cx: &mut Context<'_>) {
+    if !task.commit.has_started() {
+        return;
+    }
+    let (partition, now) = (task.partition, cx.now.mono);
+    let state = &task.dispatch.recovery;
+    let is_cleared = match state.standing {
+        Standing::Clear => false,
+        Standing::Unproven => has_survived(task, 1, now),
+        Standing::OnTrial => {
+            state.suspect.is_none() && has_survived(task, cx.policy.flow.window, now)
+        }
+    };
+    if is_cleared && std::mem::take(&mut task.dispatch.recovery.standing) == Standing::OnTrial {
+        cx.outbox.report(Report::TrialOver { partition });
+        cx.outbox.mark_dirty(partition);
+    }
+    // A call that a revocation cuts off is no evidence of a crash.
+    if !task.is_running() || !task.can_call() && task.dispatch.in_flight == 0 {
+        task.dispatch.recovery.suspect = None;
+    }
+    let has_queued = Share::ALL
+        .into_iter()
+        .any(|share| !task.dispatch.queued.of(share).is_empty());
+    if has_queued && task.can_call() && needs_claim(task, cx) {
+        task.dispatch.recovery.claim = Claim::Wanted;
+    }
+    if needs_commit(task, cx.policy) {
+        cx.queue.hint(partition);
+    }
+}
+
+/// With `verify`, a claim lasts for only a part of the session timeout. Otherwise a worker that was frozen or has lost its brokers would execute what the next owner has applied meanwhile.
+fn needs_claim(task: &Task, cx: &Context<'_>) -> bool {
+    let state = &task.dispatch.recovery;
+    match state.claim {
+        Claim::None | Claim::Wanted => must_claim(task, cx.policy),
+        Claim::Made => {
+            cx.policy.verifies() && cx.now.mono.since(state.confirmed) > cx.policy.flow.revoke
+        }
+    }
+}
+
+/// Whether the next owner would have to know that this one has called the handler.
+fn must_claim(task: &Task, policy: &Policy) -> bool {
+    policy.verifies() || task.dispatch.recovery.standing != Standing::Clear
+}
+
+/// Whether each lane has committed this many records under this owner, or all that could have crashed an earlier one. Progress in one lane alone would hide a poison pill at the head of another forever.
+fn has_survived(task: &Task, records: usize, now: Monotonic) -> bool {
+    let has_no_more = |lane: Lane, state: &LaneState| {
+        let is_empty = state.window.is_empty();
+        match lane {
+            Lane::Control => true,
+            Lane::Held => is_empty && task.order.has_nothing_to_release(),
+            Lane::Source => state.has_caught_up(0) || is_empty && task.order.pauses_source(),
+            Lane::Replay | Lane::Tier(_) => {
+                state.has_caught_up(0) || is_empty && state.delayed_until(now).is_some()
+            }
+        }
+    };
+    task.lanes()
+        .all(|(lane, state)| state.committed_records >= records || has_no_more(lane, state))
+}

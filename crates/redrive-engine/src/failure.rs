@@ -1,0 +1,74 @@
+//! Records a failure in the retry state of a record.
+
+use std::sync::Arc;
+
+use redrive_core::class::{Class, Reason};
+use redrive_core::envelope::{Envelope, FirstFailure, LastFailure};
+use redrive_core::headers;
+use redrive_core::outcome::Verdict;
+use redrive_core::position::Lane;
+
+use crate::context::Context;
+
+/// Adds a failure to the history, and makes it the last failure.
+pub(crate) fn record(
+    envelope: &mut Arc<Envelope>,
+    lane: Lane,
+    verdict: &Verdict,
+    detail: String,
+    cx: &Context<'_>,
+) {
+    let (lane, at) = (cx.lane_names.get(lane), cx.now.wall);
+    let life = &mut Arc::make_mut(envelope).life;
+    let Verdict { class, reason } = verdict.clone();
+    life.history
+        .add(&String::from_utf8_lossy(&lane), verdict, at);
+    life.first_failure.get_or_insert_with(|| FirstFailure {
+        at,
+        class,
+        reason: reason.clone(),
+        lane,
+    });
+    life.last_failure = Some(LastFailure {
+        class,
+        reason,
+        detail: headers::cut_detail(detail),
+    });
+}
+
+/// Like [`record`], for a detail that may quote the record's masked fields.
+pub(crate) fn record_masked(
+    envelope: &mut Arc<Envelope>,
+    lane: Lane,
+    verdict: &Verdict,
+    detail: String,
+    cx: &Context<'_>,
+) {
+    let mask = &cx.policy.dead_letters.mask;
+    let detail = mask
+        .secrets(envelope.value.as_deref(), &envelope.foreign)
+        .scrub_cut(detail);
+    record(envelope, lane, verdict, detail, cx);
+}
+
+/// Appends the detail of the last failure, which the new failure is about to replace.
+pub(crate) fn with_previous_detail(detail: String, envelope: &Envelope) -> String {
+    match &envelope.life.last_failure {
+        Some(last) if !last.detail.is_empty() => format!("{detail}; before that: {}", last.detail),
+        Some(_) | None => detail,
+    }
+}
+
+pub(crate) const fn permanent(reason: Reason) -> Verdict {
+    Verdict {
+        class: Class::Permanent,
+        reason,
+    }
+}
+
+pub(crate) const fn poison(reason: Reason) -> Verdict {
+    Verdict {
+        class: Class::Poison,
+        reason,
+    }
+}

@@ -1,0 +1,282 @@
+//! Fetches records into their lanes, and admits them to the window when they are due.
+
+use std::ops::Range;
+
+use redrive_core::envelope::DeliveryId;
+use redrive_core::event::{Action, Dropped};
+use redrive_core::invariant::InvariantId;
+use redrive_core::loss::Lost;
+use redrive_core::options::DefaultId;
+use redrive_core::policy::Policy;
+use redrive_core::position::{Lane, Offset};
+use redrive_core::record::Record;
+use redrive_core::time::{Monotonic, Timestamp};
+
+use self::decode::Admission;
+use crate::assignment::Tasks;
+use crate::context::Context;
+use crate::control::case_writer::StagedCases;
+use crate::control::{cases, pause};
+use crate::dispatch::{Completion, Dispatcher};
+use crate::ordering::release;
+use crate::outbox::Timer;
+use crate::task::Task;
+use crate::window::{Buffered, Disposition, LaneState, Pending, Presence};
+use crate::{dispatch, ordering};
+
+mod decode;
+mod replay;
+
+#[derive(Debug)]
+pub(crate) struct Intake {
+    default_id: DefaultId,
+}
+
+impl Intake {
+    pub(crate) const fn new(default_id: DefaultId) -> Self {
+        Self { default_id }
+    }
+
+    pub(crate) fn ids_are_offsets(&self, policy: &Policy) -> bool {
+        self.default_id == DefaultId::Origin && policy.identity == Default::default()
+    }
+
+    /// Admits the due records of a task as far as its window has room, and fetches more.
+    ///
+    /// `staged` are the task's case changes in the open transaction. `held_bytes` is its memory budget for held records.
+    pub(crate) fn admit(
+        &self,
+        task: &mut Task,
+        staged: Option<&StagedCases>,
+        held_bytes: usize,
+        dispatcher: &mut Dispatcher,
+        cx: &mut Context<'_>,
+    ) {
+        // Operator requests come first, then the records that have already waited.
+        let lanes = cx.policy.all_lanes().skip(Lane::Control.index());
+        for lane in lanes.chain([Lane::Source]) {
+            if lane == Lane::Held {
+                release::release_ready(task, held_bytes, dispatcher, cx);
+                continue;
+            }
+            let awaits_fetch = |state: &LaneState| state.fetching && state.buffered.is_empty();
+            if lane != Lane::Control && task.lane(lane).is_some_and(awaits_fetch) {
+                continue;
+            }
+            while let Some(Buffered { record, release }) = pop_due(task, lane, cx) {
+                let (id, timestamp) = (task.delivery_id(lane, record.offset), record.timestamp);
+                let admission = self.decode(task, id, record, staged, dispatcher, cx);
+                enter_window(task, id, timestamp, release, admission, dispatcher, cx);
+            }
+            fetch_more(task, lane, cx);
+            if lane == Lane::Control {
+                pause::finish_catch_up(task, dispatcher, cx);
+            }
+        }
+    }
+}
+
+pub(crate) fn on_fetched(task: &mut Task, lane: Lane, records: Vec<Record>, cx: &mut Context<'_>) {
+    if !task.is_running() {
+        return;
+    }
+    let (partition, now, delay) = (task.partition, cx.now, cx.policy.lane_delay(lane));
+    let Some(state) = task.lane_mut(lane) else {
+        return;
+    };
+    state.fetching = false;
+    let mut repeated = None;
+    for record in records {
+        if record.offset < state.next_read {
+            repeated = Some((record.offset, state.next_read));
+            continue;
+        }
+        state.next_read = record.offset.next();
+        // The producer's clock may be ahead, so a record never waits longer than the delay from now.
+        let wait = |delay| record.timestamp.plus(delay).since(now.wall).min(delay);
+        let release = delay.map(|delay| now.mono.plus(wait(delay)));
+        state.buffered.push_back(Buffered { record, release });
+    }
+    cx.outbox.mark_dirty(partition);
+    if let Some((offset, expected)) = repeated {
+        let detail = format!(
+            "{lane:?} of task {partition}: offset {offset} was read again below {expected}"
+        );
+        cx.outbox.breach(InvariantId::R1, detail);
+    }
+}
+
+/// The lane has no further record before `next`.
+pub(crate) fn on_passed(task: &mut Task, lane: Lane, next: Offset, cx: &mut Context<'_>) {
+    // A revoked task has dropped its buffered records, so its lanes must not pass them.
+    if !task.is_running() {
+        return;
+    }
+    let Some(state) = task.lane_mut(lane) else {
+        return;
+    };
+    state.pass(next);
+    if task.has_passed_offsets() {
+        cx.queue.hint(task.partition);
+    }
+}
+
+/// These offsets were deleted before they were read.
+pub(crate) fn on_deleted(
+    task: &mut Task,
+    lane: Lane,
+    offsets: Range<Offset>,
+    cx: &mut Context<'_>,
+) {
+    if !offsets.is_empty()
+        && let Some(state) = task.lane_mut(lane)
+    {
+        let lost = Lost {
+            records: offsets.end.since(offsets.start),
+            at: cx.now.wall,
+        };
+        state.deleted.push((offsets.end, lost));
+    }
+    on_passed(task, lane, offsets.end, cx);
+}
+
+pub(crate) fn on_lane_due(task: &mut Task, lane: Lane, cx: &mut Context<'_>) {
+    if let Some(state) = task.lane_mut(lane) {
+        state.wakes_at = None;
+    }
+    cx.outbox.mark_dirty(task.partition);
+}
+
+/// The topic of a lane was deleted, or exists again. Tasks continue without an absent lane. If they still committed its offset:
+///
+/// 1. the topic of an idle lane is deleted;
+/// 2. its offset is committed again so that it does not expire, in a transaction with the work of all tasks;
+/// 3. the broker does not know the topic and aborts the transaction, on every try.
+pub(crate) fn set_presence(
+    tasks: &mut Tasks,
+    lane: Lane,
+    presence: Presence,
+    cx: &mut Context<'_>,
+) {
+    if lane == Lane::Source {
+        // Every commit includes the source offset, so nothing can be committed without it.
+        return;
+    }
+    for task in tasks.iter_mut() {
+        if let Some(state) = task.lane_mut(lane) {
+            state.presence = presence;
+            cx.outbox.mark_dirty(task.partition);
+        }
+    }
+    cx.queue.recount(tasks);
+}
+
+/// Takes the first buffered record of a lane, if it is due and the window has room.
+fn pop_due(task: &mut Task, lane: Lane, cx: &mut Context<'_>) -> Option<Buffered> {
+    let ahead = cx.queue.read_ahead(cx.policy, cx.now.mono);
+    if !task.is_active(lane)
+        || !task.can_admit(lane, cx.policy, ahead)
+        || task.order.has_tombstones()
+    {
+        return None;
+    }
+    let timer = Timer::LaneDue(task.partition, task.epoch, lane);
+    let state = task.lane_mut(lane)?;
+    if let Some(due) = state.delayed_until(cx.now.mono) {
+        if state.wakes_at.replace(due) != Some(due) {
+            cx.outbox.set_timer(due, timer);
+        }
+        return None;
+    }
+    state.buffered.pop_front()
+}
+
+fn fetch_more(task: &mut Task, lane: Lane, cx: &mut Context<'_>) {
+    if !task.is_active(lane) {
+        return;
+    }
+    let (partition, epoch, window) = (task.partition, task.epoch, cx.policy.flow.window);
+    let free_slots = task.free_slots(lane, window, cx.queue.read_ahead(cx.policy, cx.now.mono));
+    let most = (window / 2).max(1);
+    let Some(state) = task.lane_mut(lane) else {
+        return;
+    };
+    if state.presence == Presence::Absent
+        || state.fetching
+        || state.delayed_until(cx.now.mono).is_some()
+        || free_slots == 0
+        || state.buffered.len() >= most
+    {
+        return;
+    }
+    state.fetching = true;
+    cx.outbox.push(Action::Fetch {
+        partition,
+        epoch,
+        lane,
+        most,
+    });
+}
+
+/// Puts a decoded record into the window, or back into the buffer.
+fn enter_window(
+    task: &mut Task,
+    id: DeliveryId,
+    timestamp: Timestamp,
+    release: Option<Monotonic>,
+    admission: Admission,
+    dispatcher: &mut Dispatcher,
+    cx: &mut Context<'_>,
+) {
+    let order = &cx.policy.order;
+    match admission {
+        Admission::Wait { record, remaining } => {
+            let release = Some(cx.now.mono.plus(remaining));
+            if let Some(lane) = task.lane_mut(id.lane) {
+                lane.buffered.push_front(Buffered { record, release });
+            }
+        }
+        Admission::Deliver { envelope, due } => {
+            let key = task.order.key_of(&envelope, order);
+            let pending = Pending {
+                due,
+                release,
+                ..Pending::new(envelope, key)
+            };
+            ordering::admit(task, id, timestamp, pending, dispatcher, cx);
+        }
+        Admission::Settle { envelope, fate } => {
+            if dispatch::counts_as_flood(&envelope, &fate) {
+                dispatcher.count_failure(&envelope, None);
+            }
+            // Other records of its key may be held behind it.
+            let is_ordered = task.order.holds_records()
+                && id.lane != Lane::Control
+                && fate != Disposition::Drop(Dropped::Withdrawn)
+                && !cases::is_import(&envelope);
+            let key = is_ordered
+                .then(|| task.order.key_of(&envelope, order))
+                .flatten();
+            let completion = Completion {
+                id,
+                pending: Pending::new(envelope, key),
+                fate,
+            };
+            ordering::admit_settled(task, timestamp, completion, dispatcher, cx);
+        }
+        Admission::SkipVersions { envelope, reply } => {
+            // It does not wait for its key. A record of the key that is in flight is evaluated again when it completes.
+            let key = task.order.key_of(&envelope, order);
+            let pending = Pending {
+                in_sequence: true,
+                ..Pending::new(envelope, key)
+            };
+            let completion = Completion {
+                id,
+                pending,
+                fate: Disposition::Answered(reply),
+            };
+            ordering::admit_settled(task, timestamp, completion, dispatcher, cx);
+        }
+    }
+}

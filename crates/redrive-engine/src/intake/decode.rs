@@ -1,0 +1,419 @@
+//! Decodes a fetched record, and decides whether it goes to the handler, waits, or has a fate already.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use redrive_core::class::{Class, Reason};
+use redrive_core::classify::classify_undecodable;
+use redrive_core::control::Reply;
+use redrive_core::decoded::{Decoding, Undecodable, schema_id_in};
+use redrive_core::envelope::{DeliveryId, Envelope, RetryState};
+use redrive_core::event::Dropped;
+use redrive_core::guard::extract::{no_key, no_version, version_of};
+use redrive_core::headers::{BadControlHeader, NoOperationId, Waiting};
+use redrive_core::outcome::Verdict;
+use redrive_core::policy::{Guard, TombstoneVersion};
+use redrive_core::position::{Lane, Origin};
+use redrive_core::record::Record;
+use redrive_core::replay::{Replay, ReplayKind};
+use redrive_core::time::Timestamp;
+use redrive_core::{headers, route};
+
+use super::Intake;
+use super::replay;
+use crate::context::Context;
+use crate::control::case_writer::StagedCases;
+use crate::control::request;
+use crate::control::request::Response;
+use crate::control::withdrawal::WithdrawalState;
+use crate::dispatch::Dispatcher;
+use crate::task::Task;
+use crate::window::Disposition;
+use crate::{dispatch, failure};
+
+/// How often a record that waits for a commit or a lookup is decoded again.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The result of decoding a record.
+pub(super) enum Admission {
+    /// It goes to the handler.
+    Deliver {
+        envelope: Arc<Envelope>,
+        due: Option<Timestamp>,
+    },
+    /// It stays at the front of its lane.
+    Wait { record: Record, remaining: Duration },
+    /// Its fate needs no handler call.
+    Settle {
+        envelope: Arc<Envelope>,
+        fate: Disposition,
+    },
+    /// A request that skips versions. Committing its response changes the applied version of a key.
+    SkipVersions {
+        envelope: Arc<Envelope>,
+        reply: Box<Reply>,
+    },
+}
+
+impl Admission {
+    pub(super) const fn poll_again(record: Record) -> Self {
+        Self::Wait {
+            record,
+            remaining: POLL_INTERVAL,
+        }
+    }
+
+    pub(super) const fn withdrawn(envelope: Arc<Envelope>) -> Self {
+        Self::Settle {
+            envelope,
+            fate: Disposition::Drop(Dropped::Withdrawn),
+        }
+    }
+}
+
+impl Intake {
+    pub(super) fn decode(
+        &self,
+        task: &mut Task,
+        id: DeliveryId,
+        record: Record,
+        staged: Option<&StagedCases>,
+        dispatcher: &mut Dispatcher,
+        cx: &mut Context<'_>,
+    ) -> Admission {
+        let original = dispatcher.is_flooded().then(|| record.clone());
+        let bad_names = record.unnamed_headers;
+        let here = Origin {
+            topic: cx.policy.topic(id.lane).clone(),
+            partition: id.partition,
+            offset: id.offset,
+        };
+        let mut admission = match id.lane {
+            Lane::Source => self.decode_source(record, here, cx),
+            Lane::Control => decode_request(task, record, here, staged, dispatcher, cx),
+            Lane::Replay => replay::decode(self, task, record, here, staged, cx),
+            // The held lane has no topic, so nothing is fetched for it.
+            Lane::Held | Lane::Tier(_) => decode_retry(task, id.lane, record, here, cx),
+        };
+        // A request gets a response and nothing else, whatever it contains.
+        if bad_names > 0
+            && id.lane != Lane::Control
+            && let Admission::Deliver { mut envelope, .. } | Admission::Settle { mut envelope, .. } =
+                admission
+        {
+            Arc::make_mut(&mut envelope).life = RetryState {
+                replay: envelope.life.replay.clone(),
+                ..RetryState::default()
+            };
+            let detail = format!(
+                "`{bad_names}` header names are not UTF-8; the whole record stands at its origin"
+            );
+            admission = dead_letter(
+                id.lane,
+                envelope,
+                failure::poison(Reason::BadHeaderName),
+                detail,
+                cx,
+            );
+        }
+
+        if let (Some(record), Admission::Settle { envelope, fate }) = (original, &admission)
+            && dispatch::counts_as_flood(envelope, fate)
+            && let Some(remaining) = dispatcher.delay_dead_letter(cx.now.mono)
+        {
+            return Admission::Wait { record, remaining };
+        }
+
+        if cx.policy.verifies()
+            && let Admission::Deliver { envelope, .. } | Admission::Settle { envelope, .. } =
+                &mut admission
+            && let Some(lane) = task.lane(id.lane)
+        {
+            let life = &mut Arc::make_mut(envelope).life;
+            let inherited = lane.is_inherited(
+                lane.window.len(),
+                id.offset,
+                task.dispatch.inherited_doubt(),
+            );
+            // The last failure covers a copy that was written before the topology had `verify`.
+            let unknown = life
+                .last_failure
+                .as_ref()
+                .is_some_and(|last| last.class == Class::Unknown);
+            life.in_doubt |= inherited || unknown;
+        }
+        admission
+    }
+
+    fn decode_source(&self, mut record: Record, origin: Origin, cx: &Context<'_>) -> Admission {
+        let decoding = record.decoded.take();
+        let decoded = decoding
+            .as_deref()
+            .and_then(|decoded| decoded.as_ref().ok());
+        let (envelope, operation_id) =
+            headers::from_source(record, decoded, origin, &cx.policy.identity);
+        self.first_delivery(Lane::Source, Arc::new(envelope), operation_id, decoding, cx)
+    }
+
+    /// Admits a record that has no attempts yet: a source record or a replay.
+    pub(super) fn first_delivery(
+        &self,
+        lane: Lane,
+        mut envelope: Arc<Envelope>,
+        operation_id: Result<(), NoOperationId>,
+        decoding: Decoding,
+        cx: &Context<'_>,
+    ) -> Admission {
+        if let Some(id) = schema_id_in(&decoding) {
+            Arc::make_mut(&mut envelope).schema_id = Some(id);
+        }
+        if let Some(id) = self.default_id.of(&envelope) {
+            Arc::make_mut(&mut envelope).identity.event_id = Some(id);
+        }
+        match operation_id {
+            Ok(()) => apply_due_header(lane, read_order(lane, envelope, decoding, None, cx), cx),
+            // An undecodable value has no id either. The decoding error is the one to report.
+            Err(_) if matches!(decoding.as_deref(), Some(Err(_))) => {
+                read_order(lane, envelope, decoding, None, cx)
+            }
+            Err(missing) => {
+                let verdict = failure::permanent(Reason::NoOperationId);
+                dead_letter(lane, envelope, verdict, missing.to_string(), cx)
+            }
+        }
+    }
+}
+
+/// Sends a record with a due time in the future to the tiers, where it waits until then.
+fn apply_due_header(lane: Lane, admission: Admission, cx: &Context<'_>) -> Admission {
+    let Some(name) = &cx.policy.due else {
+        return admission;
+    };
+    let Admission::Deliver { envelope, .. } = admission else {
+        return admission;
+    };
+    let now = cx.now.wall;
+    match headers::due_of(&envelope.foreign, name, now) {
+        Ok(due) => {
+            let hop = |due: Timestamp| {
+                let tier = route::hop(&cx.policy.ladder, due.since(now))?;
+                Some(Disposition::Hop { tier, due })
+            };
+            match due.filter(|due| *due > now).and_then(hop) {
+                Some(fate) => Admission::Settle { envelope, fate },
+                None => Admission::Deliver {
+                    envelope,
+                    due: None,
+                },
+            }
+        }
+        Err(bad) => {
+            let detail = format!(
+                "{bad}: it takes milliseconds since 1970 or RFC 3339, at most 366 days ahead"
+            );
+            dead_letter(
+                lane,
+                envelope,
+                failure::poison(Reason::BadControlHeader),
+                detail,
+                cx,
+            )
+        }
+    }
+}
+
+fn decode_retry(
+    task: &Task,
+    lane: Lane,
+    record: Record,
+    here: Origin,
+    cx: &Context<'_>,
+) -> Admission {
+    let (policy, now) = (cx.policy, cx.now.wall);
+    let delay = policy.lane_delay(lane).unwrap_or_default();
+    // The deadline may have been shortened below a delay since the record was written.
+    let longest = policy.deadline.max(delay);
+    let Waiting { envelope, due } = match headers::read_waiting(&record, &policy.source, longest) {
+        Ok(waiting) => waiting,
+        Err(bad) => return bad_control_header(lane, record, here, &bad, cx),
+    };
+    match task
+        .control
+        .withdrawal((lane, record.offset), &envelope.origin)
+    {
+        Some(WithdrawalState::Uncommitted) => return Admission::poll_again(record),
+        Some(WithdrawalState::Committed) => {
+            return Admission::withdrawn(empty_envelope(record, here).into());
+        }
+        None => {}
+    }
+    let lane_due = record.timestamp.plus(delay);
+    // Use the producer's clock if it gives a shorter wait, because this consumer's may be behind.
+    let remaining = due.since(now).min(due.since(lane_due));
+    match route::hop(&policy.ladder, remaining) {
+        Some(tier) if !remaining.is_zero() => {
+            // Switch to this consumer's clock, or a producer's that was hours ahead would be waited for in full.
+            let due = now.plus(remaining);
+            let envelope = Arc::new(Envelope {
+                order_key: order_key_in(&record.decoded),
+                ..envelope
+            });
+            Admission::Settle {
+                envelope,
+                fate: Disposition::Hop { tier, due },
+            }
+        }
+        // Without a suitable tier it waits here, and so do the records behind it.
+        None if !remaining.is_zero() => Admission::Wait { record, remaining },
+        Some(_) | None => {
+            let due = Some(due.max(lane_due));
+            read_order(lane, Arc::new(envelope), record.decoded, due, cx)
+        }
+    }
+}
+
+fn decode_request(
+    task: &mut Task,
+    record: Record,
+    here: Origin,
+    staged: Option<&StagedCases>,
+    dispatcher: &mut Dispatcher,
+    cx: &mut Context<'_>,
+) -> Admission {
+    let Some(Response { reply, skip }) =
+        request::handle(task, &record, here.clone(), staged, dispatcher, cx)
+    else {
+        return Admission::poll_again(record);
+    };
+    let mut envelope = empty_envelope(record, here);
+    let Some((key, to)) = skip else {
+        return Admission::Settle {
+            envelope: envelope.into(),
+            fate: Disposition::Answered(reply),
+        };
+    };
+    // Set both, so that the request counts as a record of that key wherever the order key is read from.
+    envelope.order_key = Some(key.clone());
+    envelope.key = Some(key);
+    envelope.version = Some(to);
+    Admission::SkipVersions {
+        envelope: envelope.into(),
+        reply,
+    }
+}
+
+/// The envelope of a record whose content is never written anywhere.
+fn empty_envelope(record: Record, here: Origin) -> Envelope {
+    let empty = Record {
+        key: None,
+        value: None,
+        headers: Vec::new(),
+        ..record
+    };
+    headers::lenient(empty, here)
+}
+
+/// Dead-letters a record of one of redrive's own topics whose control headers are invalid.
+pub(super) fn bad_control_header(
+    lane: Lane,
+    record: Record,
+    here: Origin,
+    bad: &BadControlHeader,
+    cx: &Context<'_>,
+) -> Admission {
+    let order_key = order_key_in(&record.decoded);
+    let mut envelope = Envelope {
+        order_key,
+        ..headers::lenient(record, here)
+    };
+    // Its case was not checked, so the case stays as it is. The replay still gets a receipt.
+    if lane == Lane::Replay
+        && let Some(replay) = &mut envelope.life.replay
+    {
+        *replay = Arc::new(Replay {
+            case: None,
+            errand: Some(ReplayKind::Replay),
+            ..Replay::clone(replay)
+        });
+    }
+    let verdict = failure::poison(Reason::BadControlHeader);
+    dead_letter(lane, Arc::new(envelope), verdict, bad.to_string(), cx)
+}
+
+/// Reads the order key and the version. A record that lacks what its guard needs is a dead letter.
+pub(super) fn read_order(
+    lane: Lane,
+    mut envelope: Arc<Envelope>,
+    decoding: Decoding,
+    due: Option<Timestamp>,
+    cx: &Context<'_>,
+) -> Admission {
+    let decoded = match decoding.as_deref() {
+        None => None,
+        Some(Ok(decoded)) => Some(decoded),
+        Some(Err(Undecodable { detail, reason, .. })) => {
+            let verdict = classify_undecodable(&cx.policy.failure.rules, reason.clone()).verdict;
+            return dead_letter(lane, envelope, verdict, detail.clone(), cx);
+        }
+    };
+    if let Some(key) = order_key_in(&decoding) {
+        Arc::make_mut(&mut envelope).order_key = Some(key);
+    }
+    let order = &cx.policy.order;
+    if !order.keeps_state() {
+        return Admission::Deliver { envelope, due };
+    }
+    if order.key_of(&envelope).is_none() {
+        let detail = no_key(&order.key, &envelope, decoded);
+        return dead_letter(
+            lane,
+            envelope,
+            failure::permanent(Reason::NoKey),
+            detail,
+            cx,
+        );
+    }
+    let (sources, tombstone_is_next) = match &order.guard {
+        Guard::None => return Admission::Deliver { envelope, due },
+        Guard::Latest(rules) => (&rules.version, rules.tombstone == TombstoneVersion::Next),
+        Guard::Contiguous(rules) => (&rules.version, false),
+    };
+    // A retry keeps the version that it was given before.
+    Arc::make_mut(&mut envelope).version = envelope
+        .version
+        .or_else(|| version_of(sources, &envelope, decoded));
+    let takes_next_version = envelope.value.is_none() && tombstone_is_next;
+    if envelope.version.is_none() && !takes_next_version {
+        let detail = no_version(sources, &envelope, decoded);
+        return dead_letter(
+            lane,
+            envelope,
+            failure::permanent(Reason::NoVersion),
+            detail,
+            cx,
+        );
+    }
+    Admission::Deliver { envelope, due }
+}
+
+/// Dead-letters a record without calling the handler.
+pub(super) fn dead_letter(
+    lane: Lane,
+    mut envelope: Arc<Envelope>,
+    verdict: Verdict,
+    detail: String,
+    cx: &Context<'_>,
+) -> Admission {
+    failure::record_masked(&mut envelope, lane, &verdict, detail, cx);
+    Admission::Settle {
+        envelope,
+        fate: Disposition::DeadLetter(verdict),
+    }
+}
+
+/// The order key, if it is a field of the value and could be decoded.
+pub(super) fn order_key_in(decoding: &Decoding) -> Option<Bytes> {
+    let decoded = decoding.as_deref()?.as_ref().ok()?;
+    decoded.order_key.as_ref()?.name().cloned()
+}

@@ -1,0 +1,122 @@
+//! Decodes a record of the replay lane, and checks that its case may still be replayed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use redrive_core::class::{Class, Reason};
+use redrive_core::headers::Copied;
+use redrive_core::outcome::Verdict;
+use redrive_core::position::{Lane, Origin};
+use redrive_core::record::Record;
+use redrive_core::replay::ReplayKind;
+use redrive_core::{headers, route};
+
+use super::Intake;
+use super::decode::Admission;
+use super::decode::{bad_control_header, dead_letter, order_key_in, read_order};
+use crate::context::Context;
+use crate::control::case_writer::StagedCases;
+use crate::control::cases::Reservation;
+use crate::failure;
+use crate::task::Task;
+use crate::window::Disposition;
+
+pub(super) fn decode(
+    intake: &Intake,
+    task: &mut Task,
+    mut record: Record,
+    here: Origin,
+    staged: Option<&StagedCases>,
+    cx: &Context<'_>,
+) -> Admission {
+    let Copied {
+        mut envelope,
+        errand: kind,
+        due,
+        operator,
+        named: operation_id,
+    } = match headers::read_copy(&record, cx.policy) {
+        Ok(copied) => copied,
+        Err(bad) => return bad_control_header(Lane::Replay, record, here, &bad, cx),
+    };
+    let reservation = match kind {
+        ReplayKind::Replay | ReplayKind::Edit | ReplayKind::Import => task.control.reserve_case(
+            &envelope,
+            here.offset,
+            &kind,
+            operator.as_deref(),
+            staged,
+            cx.now.wall,
+        ),
+        // The request that wrote it was checked.
+        ReplayKind::Expedite | ReplayKind::Cancel(_) => Reservation::Granted,
+    };
+    match reservation {
+        Reservation::Granted => {}
+        Reservation::Undecided => return Admission::poll_again(record),
+        Reservation::Denied => return Admission::withdrawn(envelope.into()),
+    }
+
+    let decoding = record.decoded.take();
+    match kind {
+        ReplayKind::Import => {
+            if let Some(id) = intake.default_id.of(&envelope) {
+                envelope.identity.event_id = Some(id);
+            }
+            let verdict = match &envelope.life.last_failure {
+                Some(last) => Verdict {
+                    class: last.class,
+                    reason: last.reason.clone(),
+                },
+                None => failure::poison(Reason::BadControlHeader),
+            };
+            Admission::Settle {
+                envelope: envelope.into(),
+                fate: Disposition::DeadLetter(verdict),
+            }
+        }
+        ReplayKind::Cancel(detail) => {
+            envelope.order_key = order_key_in(&decoding);
+            let last = envelope.life.last_failure.as_ref();
+            let verdict = Verdict {
+                class: last.map_or(Class::Permanent, |last| last.class),
+                reason: Reason::Cancelled,
+            };
+            dead_letter(Lane::Replay, envelope.into(), verdict, detail, cx)
+        }
+        ReplayKind::Expedite => read_order(Lane::Replay, envelope.into(), decoding, None, cx),
+        ReplayKind::Replay | ReplayKind::Edit => {
+            let admission =
+                intake.first_delivery(Lane::Replay, envelope.into(), operation_id, decoding, cx);
+            let wait = due.map(|due| due.since(record.timestamp));
+            schedule(task, admission, wait, cx)
+        }
+    }
+}
+
+/// Drops a replay whose original is still being retried, and delays it by `wait` if that is set.
+fn schedule(
+    task: &Task,
+    admission: Admission,
+    wait: Option<Duration>,
+    cx: &Context<'_>,
+) -> Admission {
+    let (Admission::Deliver { envelope, .. } | Admission::Settle { envelope, .. }) = &admission
+    else {
+        return admission;
+    };
+    // A blocker is identified by its origin, so a second record of that origin would replace it.
+    if task.order.is_blocker(envelope, &cx.policy.order) {
+        return Admission::withdrawn(Arc::clone(envelope));
+    }
+    let hop = wait.and_then(|wait| {
+        Some(Disposition::Hop {
+            tier: route::hop(&cx.policy.ladder, wait)?,
+            due: cx.now.wall.plus(wait),
+        })
+    });
+    match (admission, hop) {
+        (Admission::Deliver { envelope, .. }, Some(fate)) => Admission::Settle { envelope, fate },
+        (admission, _) => admission,
+    }
+}

@@ -1,0 +1,306 @@
+//! Keeps the records of one key in order, and settles records.
+//!
+//! One record of a key at a time *owns* the key; the others queue behind it. The owner passes the guard, goes to the handler, and passes the key on when it is settled.
+
+use std::collections::VecDeque;
+
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+use hashbrown::hash_map::Entry as KeyEntry;
+use redrive_core::envelope::{DeliveryId, Envelope};
+use redrive_core::event::Part;
+use redrive_core::guard::{KeyHash, KeyHasher};
+use redrive_core::policy::OrderPolicy;
+use redrive_core::position::{Lane, Offset};
+use redrive_core::state::Keys;
+use redrive_core::status::KeyStatus;
+use redrive_core::time::Timestamp;
+
+use self::guard::Evaluation;
+use self::store::KeyStore;
+use crate::context::Context;
+use crate::control::cases;
+use crate::dispatch::{Completion, Dispatcher};
+use crate::invariant;
+use crate::prefix::LaneOffset;
+use crate::task::Task;
+use crate::window::{Disposition, Form, Pending, Presence, Settled, Stage};
+
+pub(crate) use guard::check_skip;
+
+mod clock;
+pub(crate) mod expiry;
+pub(crate) mod gap;
+mod guard;
+mod held;
+pub(crate) mod orphan_check;
+pub(crate) mod reevaluate;
+pub(crate) mod release;
+pub(crate) mod state_write;
+mod store;
+
+/// The order of keys in one task.
+#[derive(Debug)]
+pub(crate) struct KeyOrder {
+    /// The keys that have an owner, each with the records that queue behind it.
+    owned: HashMap<KeyHash, VecDeque<LaneOffset>, FixedState>,
+    hasher: KeyHasher,
+    seed: u64,
+    /// `None` if the pipeline keeps no state for its keys.
+    store: Option<Box<KeyStore>>,
+}
+
+impl KeyOrder {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self {
+            owned: HashMap::with_hasher(FixedState::with_seed(seed)),
+            hasher: KeyHasher::new(seed),
+            seed,
+            store: None,
+        }
+    }
+
+    pub(crate) fn restore(&mut self, keys: Keys, order: &OrderPolicy) {
+        self.store = Some(Box::new(KeyStore::new(keys, order, self.seed)));
+    }
+
+    /// The hash of a record's order key; `None` for a null key.
+    pub(crate) fn key_of(&self, envelope: &Envelope, order: &OrderPolicy) -> Option<KeyHash> {
+        let key = order.key_of(envelope)?;
+        Some(match &self.store {
+            Some(store) => store.applied.hash(key),
+            None => self.hasher.hash_for_turns(key),
+        })
+    }
+
+    /// Whether records can be held behind their key.
+    pub(crate) fn holds_records(&self) -> bool {
+        self.store.as_ref().is_some_and(|store| store.mode.holds())
+    }
+
+    /// Whether the source is paused until held records are released.
+    pub(crate) fn pauses_source(&self) -> bool {
+        self.store
+            .as_ref()
+            .is_some_and(|store| store.pauses_source())
+    }
+
+    /// Whether a settled record depends on one that does not precede it in its own lane.
+    pub(crate) fn has_cross_lane_dependencies(&self) -> bool {
+        self.store
+            .as_ref()
+            .is_some_and(|store| store.cross_lane_dependencies > 0)
+    }
+
+    /// Whether a settled record can be evaluated again, which makes it unsettled.
+    pub(crate) const fn can_reevaluate(&self) -> bool {
+        self.store.is_some()
+    }
+
+    pub(crate) fn has_nothing_to_release(&self) -> bool {
+        self.store.as_ref().is_none_or(|store| store.held.is_idle())
+    }
+
+    /// Whether the key of this record is blocked by a retry with the same origin.
+    pub(crate) fn is_blocker(&self, envelope: &Envelope, order: &OrderPolicy) -> bool {
+        let state = self
+            .store
+            .as_ref()
+            .and_then(|store| store.held.get(self.key_of(envelope, order)?));
+        state.is_some_and(|state| state.blockers.waits(&envelope.origin))
+    }
+
+    pub(crate) fn status(&self) -> Option<KeyStatus> {
+        self.store.as_deref().map(|store| KeyStatus {
+            versions: store.applied.len(),
+            held: store.held.count(),
+            oldest_held: store.held.ages.oldest(),
+        })
+    }
+}
+
+/// Adds a record to the window. It is dispatched once it owns its key.
+pub(crate) fn admit(
+    task: &mut Task,
+    id: DeliveryId,
+    timestamp: Timestamp,
+    pending: Pending,
+    dispatcher: &mut Dispatcher,
+    cx: &mut Context<'_>,
+) {
+    let key = pending.key;
+    let Some(lane) = task.lane_mut(id.lane) else {
+        return;
+    };
+    lane.push(id.offset, timestamp, Stage::Queued(pending));
+    let Some(key) = key else {
+        return dispatcher.dispatch(task, id, cx);
+    };
+    match task.order.owned.entry(key) {
+        KeyEntry::Occupied(mut queue) => queue.get_mut().push_back((id.lane, id.offset)),
+        KeyEntry::Vacant(free) => {
+            free.insert(VecDeque::new());
+            run_owner(task, key, id, dispatcher, cx);
+        }
+    }
+}
+
+/// Adds a record to the window whose fate is already decided. It does not wait for its key.
+pub(crate) fn admit_settled(
+    task: &mut Task,
+    timestamp: Timestamp,
+    completion: Completion,
+    dispatcher: &mut Dispatcher,
+    cx: &mut Context<'_>,
+) {
+    let Some(lane) = task.lane_mut(completion.id.lane) else {
+        return;
+    };
+    lane.push(completion.id.offset, timestamp, Stage::Moving);
+    settle(task, completion, dispatcher, cx);
+}
+
+/// Settles a record whose delivery has ended, and passes its key on.
+pub(crate) fn complete(
+    task: &mut Task,
+    completion: Completion,
+    dispatcher: &mut Dispatcher,
+    cx: &mut Context<'_>,
+) {
+    let id = completion.id;
+    let Some(key) = completion.pending.key else {
+        return settle(task, completion, dispatcher, cx);
+    };
+    if matches!(completion.fate, Disposition::Emit(_))
+        && guard::is_out_of_sequence(task, key, id, &completion.pending, cx.policy)
+    {
+        // The record that let it pass the guard has had its fate changed since.
+        if let Some(stage) = task.stage_mut(id) {
+            *stage = Stage::Queued(Pending {
+                started_at: None,
+                executions: 0,
+                verification: None,
+                in_sequence: false,
+                ..completion.pending
+            });
+        }
+        return run_owner(task, key, id, dispatcher, cx);
+    }
+    settle(task, completion, dispatcher, cx);
+    pass_key_on(task, key, id, dispatcher, cx);
+}
+
+/// The end offset of a lane, which a gap or an orphan check has requested.
+pub(crate) fn on_end_offset(task: &mut Task, lane: Lane, end: Offset, cx: &mut Context<'_>) {
+    let Some(store) = task.order.store.as_deref_mut() else {
+        return;
+    };
+    if lane == Lane::Source {
+        store.held.gaps.set_end_offset(end);
+    } else if let Some(check) = &mut store.held.orphan_check {
+        check.ends.insert(lane, end);
+    }
+    cx.outbox.mark_dirty(task.partition);
+}
+
+/// Dispatches the record that has just got its key, unless the guard stops it.
+fn run_owner(
+    task: &mut Task,
+    key: KeyHash,
+    id: DeliveryId,
+    dispatcher: &mut Dispatcher,
+    cx: &mut Context<'_>,
+) {
+    match guard::evaluate(task, key, id, dispatcher, cx) {
+        Evaluation::Dispatch => dispatcher.dispatch(task, id, cx),
+        Evaluation::PassKeyOn => pass_key_on(task, key, id, dispatcher, cx),
+    }
+}
+
+/// Gives a key to the next record that queues for it, or frees it. `id` is the previous owner.
+fn pass_key_on(
+    task: &mut Task,
+    key: KeyHash,
+    id: DeliveryId,
+    dispatcher: &mut Dispatcher,
+    cx: &mut Context<'_>,
+) {
+    loop {
+        let Some(queue) = task.order.owned.get_mut(&key) else {
+            return invariant::report_unowned_key(id, cx);
+        };
+        let Some((lane, offset)) = queue.pop_front() else {
+            break;
+        };
+        let next = task.delivery_id(lane, offset);
+        if guard::evaluate(task, key, next, dispatcher, cx) == Evaluation::Dispatch {
+            return dispatcher.dispatch(task, next, cx);
+        }
+    }
+    task.order.owned.remove(&key);
+    if let Some(store) = task.order.store.as_deref_mut()
+        && store.mode.holds()
+    {
+        store.held.wake(key);
+        cx.outbox.mark_dirty(task.partition);
+    }
+}
+
+/// Stores the fate of a record in the window, where it waits for a transaction.
+fn settle(
+    task: &mut Task,
+    Completion { id, pending, fate }: Completion,
+    dispatcher: &mut Dispatcher,
+    cx: &mut Context<'_>,
+) {
+    invariant::check_attempts(id, &pending.envelope, &fate, cx);
+    dispatcher.record_fate(&pending.envelope, &fate, cx.now.mono);
+    if cases::changes_case(&pending.envelope, &fate) {
+        cases::await_loading(task, dispatcher, cx);
+    }
+    let Pending {
+        envelope,
+        key,
+        follows,
+        due,
+        life_before_guard,
+        held,
+        in_sequence,
+        ..
+    } = pending;
+    // A failure depends on no other record, unless the guard caused it.
+    let follows =
+        follows.filter(|_| life_before_guard.is_some() || matches!(fate, Disposition::Emit(_)));
+    let mut settled = Settled {
+        id,
+        envelope,
+        fate,
+        form: Form::Whole,
+        key,
+        follows,
+        due,
+        life_before_guard,
+        held,
+        in_sequence,
+        effect: None,
+        dead: None,
+        order: 0,
+        at: cx.now.mono,
+    };
+    cx.queue.register(&mut settled);
+    if let Some(store) = &mut task.order.store {
+        store.stage(&mut settled, &cx.policy.order);
+    }
+
+    let Some(lane) = task.lane_mut(id.lane) else {
+        return;
+    };
+    if let Some(entry) = lane.entry(id.offset) {
+        entry.stage = Stage::Settled(settled);
+    }
+    let grown = lane.extend_settled();
+    if grown > 0 && lane.presence == Presence::Present && task.backoff(Part::of(id.lane)).is_none()
+    {
+        cx.queue.add_ready(task, grown, cx.now.mono);
+    }
+}

@@ -1,0 +1,222 @@
+//! Implements `forget-after`: scans for old keys, and deletes them with tombstones.
+//!
+//! A task admits no record while its tombstones are in the open transaction. Otherwise:
+//!
+//! 1. the tombstone of a key at version 10 is sent;
+//! 2. version 12 arrives, and is held until 11 comes;
+//! 3. the tombstone is committed, and 12 waits in a sequence that no longer exists.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use redrive_core::event::{Action, Report};
+use redrive_core::expiry::{ExpiryScan, ExpiryScanResult};
+use redrive_core::guard::KeyHash;
+use redrive_core::position::{Lane, Offset};
+
+use super::KeyOrder;
+use crate::commit::Ended;
+use crate::context::Context;
+use crate::outbox::Timer;
+use crate::task::Task;
+use crate::window::Presence;
+
+/// The delay of the first scan. It is short, so that keys also expire in a pipeline that restarts often.
+const FIRST_SCAN_DELAY: Duration = Duration::from_secs(5);
+
+/// Scans per `forget-after`. Each reads as much as a restore does.
+const SCANS_PER_AGE: u32 = 10;
+
+/// At least four scans a day, so that each has little to do.
+const MAX_SCAN_INTERVAL: Duration = Duration::from_secs(6 * 60 * 60);
+
+/// Tombstones per task and transaction. The task's records wait for them, about 25 ms.
+const MAX_TOMBSTONES: usize = 1_000;
+
+/// A few MiB of hashes. A pass during which more keys are renewed deletes no further key.
+const MAX_RENEWED: usize = 100_000;
+
+/// One pass of a [scan](redrive_core::expiry), from the request to the last tombstone.
+#[derive(Debug, Default)]
+pub(super) struct ExpiryPass {
+    /// The candidates that are left, once the result has arrived.
+    result: Option<ExpiryScanResult>,
+    /// The order keys whose tombstones are in the open transaction.
+    tombstones: Vec<Bytes>,
+    renewed: BTreeSet<KeyHash>,
+}
+
+impl ExpiryPass {
+    /// A key was written again with the same version, so the version table does not show that it is younger.
+    pub(super) fn renew(&mut self, key: KeyHash) {
+        if self.renewed.len() < MAX_RENEWED {
+            self.renewed.insert(key);
+        }
+    }
+
+    fn may_be_renewed(&self, key: KeyHash) -> bool {
+        self.renewed.len() >= MAX_RENEWED || self.renewed.contains(&key)
+    }
+}
+
+impl KeyOrder {
+    pub(crate) fn has_tombstones(&self) -> bool {
+        !self.tombstones().is_empty()
+    }
+
+    /// The order keys that the open transaction deletes.
+    pub(super) fn tombstones(&self) -> &[Bytes] {
+        let pass = self.store.as_ref().and_then(|store| store.expiry.as_ref());
+        pass.map_or(&[], |pass| &pass.tombstones)
+    }
+}
+
+pub(crate) fn schedule_first_scan(task: &Task, cx: &mut Context<'_>) {
+    if cx.policy.order.forget_after.is_some() {
+        schedule(task, FIRST_SCAN_DELAY, cx);
+    }
+}
+
+/// Starts a scan, unless the last one is still in progress.
+pub(crate) fn on_timer(task: &mut Task, cx: &mut Context<'_>) {
+    let Some(age) = cx.policy.order.forget_after else {
+        return;
+    };
+    schedule(
+        task,
+        (age / SCANS_PER_AGE).clamp(FIRST_SCAN_DELAY, MAX_SCAN_INTERVAL),
+        cx,
+    );
+    if task
+        .order
+        .store
+        .as_ref()
+        .is_some_and(|store| store.expiry.is_some())
+    {
+        advance(task, cx);
+    } else {
+        start_pass(task, Offset(0), cx);
+    }
+}
+
+pub(crate) fn on_scanned(task: &mut Task, result: ExpiryScanResult, cx: &mut Context<'_>) {
+    if let Some(pass) = task
+        .order
+        .store
+        .as_mut()
+        .and_then(|store| store.expiry.as_mut())
+    {
+        pass.result = Some(result);
+        advance(task, cx);
+    }
+}
+
+/// Chooses the keys that the next transaction deletes: those that are idle, and unchanged since the scan.
+pub(crate) fn choose_tombstones(task: &mut Task, cx: &mut Context<'_>) {
+    if !task.is_active(Lane::Held) {
+        return;
+    }
+    let Some(store) = task.order.store.as_deref_mut() else {
+        return;
+    };
+    let Some(pass) = &mut store.expiry else {
+        return;
+    };
+    while pass.tombstones.len() < MAX_TOMBSTONES
+        && let Some((name, version)) = pass
+            .result
+            .as_mut()
+            .and_then(|result| result.old.pop_first())
+    {
+        let key = store.applied.hash(&name);
+        let stays = store
+            .applied
+            .get(key)
+            .is_none_or(|entry| entry.version != version)
+            || pass.may_be_renewed(key)
+            || task.order.owned.contains_key(&key)
+            || store.staged.contains_key(&key)
+            || store.held.get(key).is_some();
+        if !stays {
+            pass.tombstones.push(name);
+        }
+    }
+    advance(task, cx);
+}
+
+/// Keys whose tombstones were aborted are left to the next scan.
+pub(crate) fn on_transaction_end(task: &mut Task, ended: Ended, cx: &mut Context<'_>) {
+    let Some(store) = task.order.store.as_deref_mut() else {
+        return;
+    };
+    let Some(pass) = &mut store.expiry else {
+        return;
+    };
+    let names = std::mem::take(&mut pass.tombstones);
+    if ended == Ended::Committed && !names.is_empty() {
+        for name in &names {
+            store.applied.remove(store.applied.hash(name));
+        }
+        cx.outbox.report(Report::Forgotten {
+            partition: task.partition,
+            keys: names.len(),
+        });
+    }
+    advance(task, cx);
+}
+
+fn schedule(task: &Task, delay: Duration, cx: &mut Context<'_>) {
+    let timer = Timer::ExpiryScan(task.partition, task.epoch);
+    cx.outbox.set_timer(cx.now.mono.plus(delay), timer);
+}
+
+/// Requests the next step of a scan that is not waiting: a transaction, another pass, or nothing.
+fn advance(task: &mut Task, cx: &mut Context<'_>) {
+    let Some(store) = task.order.store.as_deref_mut() else {
+        return;
+    };
+    let pass = store
+        .expiry
+        .as_ref()
+        .filter(|pass| pass.tombstones.is_empty());
+    let Some(result) = pass.and_then(|pass| pass.result.as_ref()) else {
+        return;
+    };
+    if !result.old.is_empty() {
+        return cx.queue.hint(task.partition);
+    }
+    let more = result.more;
+    store.expiry = None;
+    if let Some(from) = more {
+        start_pass(task, from, cx);
+    }
+}
+
+fn start_pass(task: &mut Task, from: Offset, cx: &mut Context<'_>) {
+    let Some(age) = cx
+        .policy
+        .order
+        .forget_after
+        .filter(|_| task.is_active(Lane::Held))
+    else {
+        return;
+    };
+    let lanes = task.lanes().filter(|(lane, state)| {
+        matches!(lane, Lane::Source | Lane::Tier(_)) && state.presence == Presence::Present
+    });
+    let lanes = lanes.map(|(lane, state)| (lane, state.committed)).collect();
+    let Some(store) = task.order.store.as_deref_mut() else {
+        return;
+    };
+    store.expiry = Some(ExpiryPass::default());
+    let scan = ExpiryScan {
+        partition: task.partition,
+        epoch: task.epoch,
+        from,
+        at: cx.now.wall,
+        age,
+        lanes,
+    };
+    cx.outbox.push(Action::Sweep(Box::new(scan)));
+}

@@ -1,0 +1,124 @@
+//! Times out the version gaps before held records, and runs the clock that measures them.
+
+use redrive_core::event::Action;
+use redrive_core::guard::Version;
+use redrive_core::policy::Guard;
+use redrive_core::position::{Lane, Offset};
+
+use super::store::OrderMode;
+use crate::assignment::Tasks;
+use crate::commit::checkpoint;
+use crate::context::Context;
+use crate::dispatch::Dispatcher;
+use crate::outbox::Timer;
+use crate::task::Task;
+
+/// Starts or stops the gap clock. It runs only while the task can process records.
+pub(crate) fn update_clock(task: &mut Task, dispatcher: &Dispatcher, cx: &mut Context<'_>) {
+    let runs = task.is_active(Lane::Held) && !dispatcher.is_stalled();
+    let can_save = checkpoint::can_write(task);
+    if let Some(store) = task.order.store.as_deref_mut()
+        && store.clock.set_running(runs, cx.now.mono)
+    {
+        store.gap_timer_at = None;
+        store.clock_save_due = !runs && can_save && store.held.gaps.first_due().is_some();
+        if store.clock_save_due {
+            cx.queue.hint(task.partition);
+        }
+        set_timers(task, cx);
+    }
+}
+
+/// The dispatcher has stalled or resumed, which affects every task.
+pub(crate) fn update_all_clocks(tasks: &mut Tasks, dispatcher: &Dispatcher, cx: &mut Context<'_>) {
+    for task in tasks.iter_mut() {
+        update_clock(task, dispatcher, cx);
+        cx.outbox.mark_dirty(task.partition);
+    }
+}
+
+pub(crate) fn on_timer(task: &mut Task, cx: &mut Context<'_>) {
+    if let Some(store) = task.order.store.as_deref_mut() {
+        store.gap_timer_at = None;
+    }
+    cx.outbox.mark_dirty(task.partition);
+}
+
+/// Makes the next transaction save the clock, as long as a gap depends on it.
+pub(crate) fn on_save_timer(task: &mut Task, cx: &mut Context<'_>) {
+    let Some(store) = task.order.store.as_deref_mut() else {
+        return;
+    };
+    store.clock_timer_set = false;
+    if store.clock.is_running() && store.held.gaps.first_due().is_some() {
+        store.clock_save_due = true;
+        cx.queue.hint(task.partition);
+    }
+    set_timers(task, cx);
+}
+
+/// Expires the gaps that have timed out. A gap expires only once no tier holds a record that could fill it, and the source is read up to its end offset at the timeout.
+pub(super) fn expire(task: &mut Task, cx: &mut Context<'_>) {
+    let Guard::Contiguous(rules) = &cx.policy.order.guard else {
+        return;
+    };
+    let source = task.lane(Lane::Source);
+    let read_to = source.map_or(Offset(0), |source| source.offset_after(source.settled));
+    let Some(store) = task
+        .order
+        .store
+        .as_deref_mut()
+        .filter(|store| store.clock.is_running())
+    else {
+        return;
+    };
+    let elapsed = store.clock.elapsed(cx.now.mono);
+    for (key, position) in store.held.gaps.expire_up_to(read_to) {
+        let (state, newest) = (store.held.get(key), store.newest_version(key));
+        if state.is_some_and(|state| state.gap_may_close(newest, Version(position))) {
+            let due = elapsed.saturating_add(rules.gap_timeout);
+            store.held.gaps.open((key, position), due);
+        } else {
+            store.held.wake(key);
+        }
+    }
+    if store.held.gaps.request_end_offset(elapsed) {
+        cx.outbox.push(Action::FindEnd {
+            partition: task.partition,
+            epoch: task.epoch,
+            lane: Lane::Source,
+        });
+    }
+    set_timers(task, cx);
+}
+
+/// Sets the timers for the first gap timeout and for saving the clock.
+fn set_timers(task: &mut Task, cx: &mut Context<'_>) {
+    let (partition, epoch) = (task.partition, task.epoch);
+    let Some(store) = task
+        .order
+        .store
+        .as_deref_mut()
+        .filter(|store| store.mode == OrderMode::Contiguous)
+    else {
+        return;
+    };
+    let Some(at) = store
+        .held
+        .gaps
+        .first_due()
+        .and_then(|due| store.clock.instant_of(due))
+    else {
+        return;
+    };
+    if !store.clock_timer_set {
+        store.clock_timer_set = true;
+        let save_at = cx.now.mono.plus(checkpoint::INTERVAL);
+        cx.outbox
+            .set_timer(save_at, Timer::SaveClock(partition, epoch));
+    }
+    if store.gap_timer_at.is_none_or(|earlier| at < earlier) {
+        store.gap_timer_at = Some(at);
+        cx.outbox.set_timer(at, Timer::Gap(partition, epoch));
+    }
+}

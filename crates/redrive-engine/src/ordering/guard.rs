@@ -1,0 +1,404 @@
+//! Evaluates a record against the guard when it gets its key.
+//!
+//! The guard compares with the newest version that is committed, or is settled and will be committed first. Nothing counts as applied before its commit. So a record that failed, was aborted or was lost with its task is never taken for its own duplicate.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use redrive_core::class::Reason;
+use redrive_core::envelope::{DeliveryId, Envelope};
+use redrive_core::event::{Dropped, Part};
+use redrive_core::guard::Entry;
+use redrive_core::guard::judge;
+use redrive_core::guard::judge::{Counted, Judgement};
+use redrive_core::guard::{KeyHash, Version, fingerprint};
+use redrive_core::policy::{Contiguous, Guard, Latest, Policy};
+use redrive_core::position::{Lane, Offset, TierIndex};
+
+use super::held::gaps::HeldAt;
+use super::held::{HeldStage, KeyState};
+use super::store::{KeyStore, OrderMode};
+use crate::context::Context;
+use crate::dispatch::{Completion, Dispatcher};
+use crate::failure;
+use crate::task::Task;
+use crate::window::{Disposition, Pending, Stage};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Evaluation {
+    Dispatch,
+    /// The record was settled or is held again.
+    PassKeyOn,
+}
+
+enum Decision {
+    /// It goes to the handler as this version.
+    Admit(Option<Version>),
+    /// An operator sends it to the handler, although its version or a newer one is applied.
+    Force,
+    /// It gets this fate. The text is the detail of a dead letter.
+    Settle(Disposition, String),
+    /// It was released, and is held again at this position.
+    HoldAgain(i64),
+}
+
+/// Evaluates a queued record that owns its key, and settles it if the handler must not see it.
+pub(super) fn evaluate(
+    task: &mut Task,
+    key: KeyHash,
+    id: DeliveryId,
+    dispatcher: &mut Dispatcher,
+    cx: &mut Context<'_>,
+) -> Evaluation {
+    if !cx.policy.order.keeps_state() || !task.is_running() {
+        return Evaluation::Dispatch;
+    }
+    let lane = task.lanes.get_mut(id.lane.index());
+    let entry = lane.and_then(|lane| lane.entry(id.offset));
+    let (Some(store), Some(entry)) = (task.order.store.as_deref(), entry) else {
+        return Evaluation::Dispatch;
+    };
+    let mut pending = match std::mem::replace(&mut entry.stage, Stage::Moving) {
+        Stage::Queued(pending) => pending,
+        other @ (Stage::Running(_) | Stage::Backoff(_) | Stage::Settled(_) | Stage::Moving) => {
+            entry.stage = other;
+            return Evaluation::Dispatch;
+        }
+    };
+    let (newest, follows) = store.newest(key, (id.lane, id.offset));
+    pending.follows = follows;
+    let is_contiguous = store.mode == OrderMode::Contiguous;
+    match decide(store, key, id.lane, &pending, newest, cx) {
+        Decision::Admit(version) => {
+            if version.is_some() && pending.envelope.version != version {
+                Arc::make_mut(&mut pending.envelope).version = version;
+            }
+            pending.in_sequence = is_contiguous;
+            entry.stage = Stage::Queued(pending);
+            Evaluation::Dispatch
+        }
+        Decision::Force => {
+            pending.in_sequence = false;
+            entry.stage = Stage::Queued(pending);
+            Evaluation::Dispatch
+        }
+        Decision::HoldAgain(position) => {
+            hold_again(task, id, (key, position), &pending.envelope, cx);
+            Evaluation::PassKeyOn
+        }
+        Decision::Settle(fate, detail) => {
+            pending.life_before_guard = Some(Box::new(pending.envelope.life.clone()));
+            if is_contiguous
+                && matches!(fate, Disposition::Hop { .. })
+                && pending.envelope.gap_due.is_none()
+            {
+                // Its gap timeout keeps running in the tier.
+                let due = gap_due(store, &pending, cx);
+                Arc::make_mut(&mut pending.envelope).gap_due = Some(due);
+            }
+            if let Disposition::DeadLetter(verdict) = &fate {
+                failure::record(&mut pending.envelope, id.lane, verdict, detail, cx);
+            }
+            super::settle(task, Completion { id, pending, fate }, dispatcher, cx);
+            Evaluation::PassKeyOn
+        }
+    }
+}
+
+/// Whether a record that has passed a contiguous guard is no longer the next version of its key.
+pub(super) fn is_out_of_sequence(
+    task: &Task,
+    key: KeyHash,
+    id: DeliveryId,
+    pending: &Pending,
+    policy: &Policy,
+) -> bool {
+    let (Guard::Contiguous(rules), Some(store), Some(version)) = (
+        &policy.order.guard,
+        &task.order.store,
+        pending.envelope.version,
+    ) else {
+        return false;
+    };
+    let (newest, _) = store.newest(key, (id.lane, id.offset));
+    pending.in_sequence && judge::contiguous(rules.first, newest, version) != Counted::Admitted
+}
+
+/// Checks an operator's request to count the versions of a key as applied up to `to`. Returns the text of the response.
+pub(crate) fn check_skip(
+    task: &Task,
+    key: &[u8],
+    to: Version,
+    policy: &Policy,
+) -> Result<String, String> {
+    let (partition, pipeline) = (task.partition, &policy.name);
+    if !matches!(policy.order.guard, Guard::Contiguous(_)) {
+        return Err(format!(
+            "pipeline `{pipeline}` counts no versions: its guard is not `contiguous`"
+        ));
+    }
+    let next = to
+        .next()
+        .ok_or_else(|| format!("behind version `{to}` there is none"))?;
+    let Some(store) = task.order.store.as_deref() else {
+        return Err(format!("task `{partition}` does not know its keys"));
+    };
+    let key = store.applied.hash(key);
+    let (newest, follows) = store.newest(key, (Lane::Control, Offset(i64::MAX)));
+    if follows.is_some_and(|at| task.backoff(Part::Records).is_some() || !task.is_committable(at)) {
+        // The request would wait for that record, and so would all later requests.
+        return Err(format!(
+            "task `{partition}` is blocked with a record of this key: ask again once it goes on"
+        ));
+    }
+    let newest = newest.map(|newest| newest.version);
+    if let Some(newest) = newest.filter(|newest| *newest > to) {
+        return Err(format!(
+            "version `{newest}` counts as applied: `{to}` is before that"
+        ));
+    }
+    let held = store
+        .held
+        .get(key)
+        .map_or(0, |state| state.records.range(..=to.0).count());
+    let dropped = if held > 0 {
+        format!("; `{held}` that are held end without effect")
+    } else {
+        String::new()
+    };
+    Ok(match newest.and_then(Version::next) {
+        Some(first) if first <= to => {
+            format!("versions `{first}` to `{to}` are skipped, the next is `{next}`{dropped}")
+        }
+        Some(_) | None => format!("the next version is `{next}`{dropped}"),
+    })
+}
+
+/// Takes a released record out of the window, and holds it as before.
+fn hold_again(
+    task: &mut Task,
+    id: DeliveryId,
+    (key, position): HeldAt,
+    envelope: &Envelope,
+    cx: &mut Context<'_>,
+) {
+    if let Some(store) = task.order.store.as_deref_mut() {
+        store.held.cancel_release(key, position);
+        if let Some(timeout) = cx.policy.order.gap_timeout()
+            && store.held.gaps.is_expired((key, position))
+        {
+            // A record that could fill the gap is waiting again.
+            let due = store.clock.elapsed(cx.now.mono).saturating_add(timeout);
+            store.held.gaps.open((key, position), due);
+        }
+    }
+    cx.queue.remove_record(id);
+    // Its state entry does not say that it may have been executed since, so the commit mark does.
+    if cx.policy.verifies() && envelope.life.in_doubt {
+        task.dispatch.mark_held_in_doubt(envelope.origin.offset);
+    }
+    if task
+        .lane_mut(id.lane)
+        .is_some_and(|lane| lane.remove(id.offset))
+    {
+        cx.queue.invalidate();
+    }
+    cx.outbox.mark_dirty(id.partition);
+}
+
+fn decide(
+    store: &KeyStore,
+    key: KeyHash,
+    lane: Lane,
+    pending: &Pending,
+    newest: Option<Entry>,
+    cx: &Context<'_>,
+) -> Decision {
+    if cx.policy.order.parks().is_some()
+        && let Some(decision) = decide_parking(store, key, lane, pending, cx)
+    {
+        return decision;
+    }
+    match &cx.policy.order.guard {
+        Guard::None => Decision::Admit(None),
+        Guard::Latest(rules) => decide_latest(rules, newest, pending),
+        Guard::Contiguous(rules) => decide_contiguous(rules, store, key, newest, pending, cx),
+    }
+}
+
+/// Parks a record behind the retries and held records of its key. `None` if it need not wait.
+fn decide_parking(
+    store: &KeyStore,
+    key: KeyHash,
+    lane: Lane,
+    pending: &Pending,
+    cx: &Context<'_>,
+) -> Option<Decision> {
+    let state = store.held.get(key)?;
+    if let Some(position) = pending.held {
+        return (!state.blockers.waiting.is_empty()).then_some(Decision::HoldAgain(position));
+    }
+    if state.blockers.waits(&pending.envelope.origin)
+        || (state.blockers.waiting.is_empty() && !state.has_unreleased())
+    {
+        return None;
+    }
+    let hold = Disposition::Hold {
+        position: state.next_position(),
+        due: Duration::ZERO,
+    };
+    let has_room = store.has_room(key, cx.policy.order.held.per_key);
+    Some(settle_as(match lane {
+        Lane::Replay | Lane::Tier(_) if !has_room => overflow(cx).unwrap_or(hold),
+        // Without room the source is paused, but records already read from it are held. If this one stayed in the window, so would all behind it, and the record that its key waits for might depend on one of those.
+        Lane::Source | Lane::Control | Lane::Held | Lane::Replay | Lane::Tier(_) => hold,
+    }))
+}
+
+fn decide_latest(rules: &Latest, newest: Option<Entry>, pending: &Pending) -> Decision {
+    let envelope = &pending.envelope;
+    match judge::latest(rules, newest, envelope.version, envelope.value.as_deref()) {
+        Judgement::Admitted { version } => Decision::Admit(Some(version)),
+        Judgement::Duplicate | Judgement::Stale | Judgement::Conflict { .. }
+            if is_forced(pending) =>
+        {
+            Decision::Force
+        }
+        Judgement::Duplicate => settle_as(Disposition::Drop(Dropped::Duplicate)),
+        Judgement::Stale => settle_as(Disposition::Drop(Dropped::Stale)),
+        Judgement::Conflict { version } => {
+            let detail = format!("version `{version}` is applied with another value");
+            reject(Reason::VersionConflict, detail)
+        }
+        Judgement::NoVersion => {
+            let last = i64::MAX;
+            let detail =
+                format!("it counts as the version after `{last}`, which is the largest there is");
+            reject(Reason::NoVersion, detail)
+        }
+    }
+}
+
+fn decide_contiguous(
+    rules: &Contiguous,
+    store: &KeyStore,
+    key: KeyHash,
+    newest: Option<Entry>,
+    pending: &Pending,
+    cx: &Context<'_>,
+) -> Decision {
+    // A missing version was rejected when the record was decoded.
+    let Some(version) = pending.envelope.version else {
+        return Decision::Admit(None);
+    };
+    match judge::contiguous(rules.first, newest, version) {
+        Counted::Admitted => Decision::Admit(Some(version)),
+        Counted::Duplicate | Counted::Stale if is_forced(pending) => Decision::Force,
+        Counted::Duplicate => settle_as(Disposition::Drop(Dropped::Duplicate)),
+        Counted::Stale => settle_as(Disposition::Drop(Dropped::Stale)),
+        Counted::NoVersion => {
+            let detail =
+                format!("no count begins with version `{version}`, which is the smallest there is");
+            reject(Reason::NoVersion, detail)
+        }
+        Counted::Deferred => {
+            let newest = newest.map(|newest| newest.version);
+            decide_gap(store, key, newest, version, pending, cx)
+        }
+    }
+}
+
+/// Decides on a version whose predecessors are missing.
+fn decide_gap(
+    store: &KeyStore,
+    key: KeyHash,
+    newest: Option<Version>,
+    version: Version,
+    pending: &Pending,
+    cx: &Context<'_>,
+) -> Decision {
+    let state = store.held.get(key);
+    if let Some(position) = pending.held {
+        let may_close = || state.is_some_and(|state| state.gap_may_close(newest, version));
+        return if store.held.gaps.is_expired((key, position)) && !may_close() {
+            reject(Reason::VersionGap, describe_gap(newest, state, version))
+        } else {
+            Decision::HoldAgain(position)
+        };
+    }
+    let same_version = state.and_then(|state| state.records.get(&version.0));
+    if let Some(record) = same_version
+        && !matches!(record.stage, HeldStage::Released(_))
+    {
+        if record.tag == fingerprint(pending.envelope.value.as_deref()) {
+            return settle_as(Disposition::Drop(Dropped::Duplicate));
+        }
+        let detail = format!("version `{version}` is held with another value");
+        return reject(Reason::VersionConflict, detail);
+    }
+    // Distant versions must not take all the room from those that are next, or each round through the tier would free only a few.
+    let per_key = cx.policy.order.held.per_key;
+    let is_near = newest.is_some_and(|newest| {
+        usize::try_from(version.0.abs_diff(newest.0)).is_ok_and(|ahead| ahead <= per_key)
+    });
+    let has_room = store.has_room(key, if is_near { usize::MAX } else { per_key });
+    // A released record keeps its position until its fate is committed. It may be evaluated again, and then it is held there again.
+    if (!has_room || same_version.is_some())
+        && let Some(fate) = overflow(cx)
+    {
+        return settle_as(fate);
+    }
+    settle_as(Disposition::Hold {
+        position: version.0,
+        due: gap_due(store, pending, cx),
+    })
+}
+
+/// Sends a record that cannot be held to the first tier. `None` if there are no tiers.
+fn overflow(cx: &Context<'_>) -> Option<Disposition> {
+    let tier = TierIndex(0);
+    let due = cx.now.wall.plus(cx.policy.ladder.delay(tier)?);
+    Some(Disposition::Hop { tier, due })
+}
+
+const fn settle_as(fate: Disposition) -> Decision {
+    Decision::Settle(fate, String::new())
+}
+
+const fn reject(reason: Reason, detail: String) -> Decision {
+    Decision::Settle(Disposition::DeadLetter(failure::permanent(reason)), detail)
+}
+
+fn is_forced(pending: &Pending) -> bool {
+    let replay = pending.envelope.life.replay.as_ref();
+    replay.is_some_and(|replay| replay.is_forced)
+}
+
+/// When the gap before a record times out at the earliest, on the gap clock.
+fn gap_due(store: &KeyStore, pending: &Pending, cx: &Context<'_>) -> Duration {
+    let timeout = cx.policy.order.gap_timeout().unwrap_or_default();
+    let latest = store.clock.elapsed(cx.now.mono).saturating_add(timeout);
+    pending
+        .envelope
+        .gap_due
+        .map_or(latest, |due| due.min(latest))
+}
+
+fn describe_gap(newest: Option<Version>, state: Option<&KeyState>, version: Version) -> String {
+    let missing = match (newest.and_then(Version::next), version.before()) {
+        (Some(next), Some(last)) if next < last => format!("versions `{next}` to `{last}`"),
+        (Some(next), _) => format!("version `{next}`"),
+        (None, _) => "the first version".to_owned(),
+    };
+    let detail = format!("{missing} of its key did not come in time");
+    if let Some(dead) = state.and_then(|state| state.blockers.dead.as_ref())
+        && let Some(found) = dead.version
+        && found < version
+    {
+        return format!(
+            "{detail}: version `{found}` is the dead letter `{}#1`",
+            dead.origin
+        );
+    }
+    detail
+}

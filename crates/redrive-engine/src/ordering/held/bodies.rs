@@ -1,0 +1,59 @@
+//! The held records of a task that are in memory, beside standing in the state topic. Those that were held last make room first:
+//! they are released last. Only then those that were read ahead.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use redrive_core::envelope::Envelope;
+use redrive_core::position::Offset;
+
+/// Held records by the offsets of their entries.
+#[derive(Debug, Default)]
+pub(crate) struct Bodies {
+    kept: BTreeMap<Offset, Arc<Envelope>>,
+    /// What is left of earlier recalls.
+    ahead: BTreeMap<Offset, Arc<Envelope>>,
+    /// What was recalled last. It stays until more is recalled, so that a recall is never in vain however little room there is.
+    reloaded: BTreeMap<Offset, Arc<Envelope>>,
+    bytes: usize,
+}
+
+impl Bodies {
+    /// A record whose hold is committed.
+    pub(super) fn keep(&mut self, offset: Offset, envelope: Arc<Envelope>) {
+        self.bytes = self.bytes.saturating_add(envelope.weight());
+        self.kept.insert(offset, envelope);
+    }
+
+    /// Records that were read again.
+    pub(super) fn reloaded(&mut self, reloaded: BTreeMap<Offset, Arc<Envelope>>) {
+        self.bytes = reloaded
+            .values()
+            .map(|envelope| envelope.weight())
+            .fold(self.bytes, usize::saturating_add);
+        self.ahead
+            .extend(std::mem::replace(&mut self.reloaded, reloaded));
+    }
+
+    pub(super) fn has(&self, offset: Offset) -> bool {
+        [&self.kept, &self.ahead, &self.reloaded]
+            .into_iter()
+            .any(|bodies| bodies.contains_key(&offset))
+    }
+
+    pub(super) fn take(&mut self, offset: Offset) -> Option<Arc<Envelope>> {
+        let all = [&mut self.kept, &mut self.ahead, &mut self.reloaded];
+        let envelope = all.into_iter().find_map(|bodies| bodies.remove(&offset))?;
+        self.bytes = self.bytes.saturating_sub(envelope.weight());
+        Some(envelope)
+    }
+
+    /// Lets records go until they take `most` bytes.
+    pub(crate) fn trim(&mut self, most: usize) {
+        while self.bytes > most
+            && let Some((_, envelope)) = self.kept.pop_last().or_else(|| self.ahead.pop_last())
+        {
+            self.bytes = self.bytes.saturating_sub(envelope.weight());
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Held records whose turn has come and that are not in memory: which are read again together, and what the answer must be.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use super::gaps::HeldAt;
+use super::{Body, HeldRecord, HeldRecords, HeldStage};
+use redrive_core::envelope::Envelope;
+use redrive_core::position::Offset;
+
+/// So many records of a key are recalled at once: one question to the broker for a window of them.
+const AHEAD: usize = 256;
+
+/// What a task reads again, by the offsets of the entries.
+#[derive(Debug, Default)]
+pub(super) struct Reload {
+    /// Records that would be released.
+    pub(super) wanted: BTreeMap<Offset, HeldAt>,
+    requested: BTreeMap<Offset, HeldAt>,
+}
+
+impl HeldRecords {
+    /// Whether no record is about to be released.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.ready.is_empty() && self.reload.wanted.is_empty() && self.reload.requested.is_empty()
+    }
+
+    /// The entries to read now, rising: those that are wanted, then those behind them key by key in turn, up to `bytes` and one at
+    /// least. None while others are being read.
+    pub(crate) fn start_reload(&mut self, bytes: usize) -> Vec<Offset> {
+        let Self {
+            keys,
+            bodies,
+            reload: Reload { wanted, requested },
+            ..
+        } = self;
+        if !requested.is_empty() {
+            return Vec::new();
+        }
+        let mut left = bytes.max(1);
+        let mut turns = VecDeque::new();
+        while left > 0 {
+            let first = wanted.pop_first().map(|(_, (key, position))| {
+                let records = keys
+                    .get(&key)
+                    .into_iter()
+                    .flat_map(move |state| state.records.range(position..));
+                (key, records.take(AHEAD))
+            });
+            let Some((key, mut records)) = first.or_else(|| turns.pop_front()) else {
+                break;
+            };
+            let Some((position, record)) = records.next() else {
+                continue;
+            };
+            if let HeldRecord {
+                stage: HeldStage::Held,
+                body: Body::At { offset, weight },
+                ..
+            } = *record
+                && !bodies.has(offset)
+            {
+                requested.insert(offset, (key, *position));
+                left = left.saturating_sub(weight);
+            }
+            turns.push_back((key, records));
+        }
+        requested.keys().copied().collect()
+    }
+
+    /// Takes in what was read.
+    ///
+    /// # Errors
+    /// An offset at which the record was not found that was written there.
+    pub(crate) fn finish_reload(
+        &mut self,
+        mut found: BTreeMap<Offset, (HeldAt, Envelope)>,
+    ) -> Result<(), Offset> {
+        let mut reloaded = BTreeMap::new();
+        for (offset, at) in &self.reload.requested {
+            let (_, envelope) = found
+                .remove(offset)
+                .filter(|(of, _)| of == at)
+                .ok_or(*offset)?;
+            reloaded.insert(*offset, Arc::new(envelope));
+        }
+        for (offset, (key, _)) in std::mem::take(&mut self.reload.requested) {
+            self.reload.wanted.remove(&offset);
+            self.wake(key);
+        }
+        self.bodies.reloaded(reloaded);
+        Ok(())
+    }
+}

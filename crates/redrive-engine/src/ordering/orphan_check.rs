@@ -1,0 +1,94 @@
+//! Runs the [check](super::held::orphans) for retries that keys wait for and that were deleted from their tier.
+
+use std::time::Duration;
+
+use redrive_core::event::{Action, Report};
+use redrive_core::position::Lane;
+
+use crate::context::Context;
+use crate::outbox::Timer;
+use crate::task::Task;
+use crate::window::{LaneState, Presence};
+
+/// The shortest time between two checks. Each goes over all blocked keys, and makes one request for each tier.
+const INTERVAL: Duration = Duration::from_secs(60);
+
+/// Starts a check if any key waits for a retry.
+pub(crate) fn start(task: &mut Task, cx: &mut Context<'_>) {
+    let Some(store) = task.order.store.as_deref_mut() else {
+        return;
+    };
+    store.orphan_timer_set = false;
+    // The copy of a record that is being withdrawn may be written after the end offsets that are read now.
+    if !store.has_unread_tier
+        && !task.control.has_uncommitted_withdrawal()
+        && store.held.start_orphan_check()
+    {
+        for (lane, _) in retry_lanes(task).filter(|(_, state)| state.presence == Presence::Present)
+        {
+            cx.outbox.push(Action::FindEnd {
+                partition: task.partition,
+                epoch: task.epoch,
+                lane,
+            });
+        }
+    }
+    cx.outbox.mark_dirty(task.partition);
+}
+
+/// Abandons the check in progress.
+pub(crate) fn cancel(task: &mut Task) {
+    if let Some(store) = &mut task.order.store {
+        store.held.orphan_check = None;
+    }
+}
+
+/// Finishes a check whose tiers are read, has its corrections committed, and schedules the next.
+pub(super) fn advance(task: &mut Task, cx: &mut Context<'_>) {
+    if !task.is_active(Lane::Held) {
+        return;
+    }
+    let partition = task.partition;
+    let check = task
+        .order
+        .store
+        .as_deref()
+        .and_then(|store| store.held.orphan_check.as_ref());
+    let is_finished = check.is_some_and(|check| {
+        retry_lanes(task).all(|(lane, state)| match state.presence {
+            Presence::Present => check
+                .ends
+                .get(&lane)
+                .is_some_and(|end| state.committed >= *end),
+            Presence::Absent => !cx.policy.needs(lane),
+        })
+    });
+    let Some(store) = task.order.store.as_deref_mut() else {
+        return;
+    };
+    if is_finished {
+        let window = task.lanes.iter().flat_map(|lane| &lane.window);
+        let origins = store
+            .held
+            .finish_orphan_check(window.filter_map(|entry| entry.stage.settled()));
+        if !origins.is_empty() {
+            cx.outbox.report(Report::CopiesGone { partition, origins });
+        }
+    }
+    if store.held.outdated().len() > 0 {
+        cx.queue.hint(partition);
+    }
+    if !store.orphan_timer_set && store.held.has_keys() {
+        store.orphan_timer_set = true;
+        cx.outbox.set_timer(
+            cx.now.mono.plus(INTERVAL),
+            Timer::OrphanCheck(partition, task.epoch),
+        );
+    }
+}
+
+/// The lanes that can hold a retry. An expedited one is on the replay lane.
+fn retry_lanes(task: &Task) -> impl Iterator<Item = (Lane, &LaneState)> {
+    task.lanes()
+        .filter(|(lane, _)| matches!(lane, Lane::Replay | Lane::Tier(_)))
+}

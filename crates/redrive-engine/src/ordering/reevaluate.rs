@@ -1,0 +1,154 @@
+//! Repairs a key when one of its settled records becomes a dead letter. Records whose fate depended on it are evaluated again.
+
+use std::collections::VecDeque;
+
+use redrive_core::envelope::DeliveryId;
+use redrive_core::guard::Entry;
+use redrive_core::guard::KeyHash;
+use redrive_core::policy::{First, Guard};
+use redrive_core::position::Lane;
+
+use super::store::{KeyStore, OrderMode, Staged};
+use crate::context::Context;
+use crate::dispatch::Dispatcher;
+use crate::prefix::LaneOffset;
+use crate::task::Task;
+use crate::window::{Disposition, Effect, LaneState, Pending, Settled, Stage};
+
+/// The settled record `id` could not be written, and its fate was changed to a dead letter. It had `effect` on its key, or was to be held at `hold_position`.
+pub(crate) fn on_dead_lettered(
+    task: &mut Task,
+    id: DeliveryId,
+    effect: Option<Effect>,
+    hold_position: Option<i64>,
+    dispatcher: &mut Dispatcher,
+    cx: &mut Context<'_>,
+) {
+    let policy = &cx.policy.order;
+    let Some(store) = task.order.store.as_deref_mut() else {
+        return;
+    };
+    let Some(settled) = settled_mut(&mut task.lanes, id) else {
+        return;
+    };
+    let (Some(key), order) = (settled.key, settled.order) else {
+        return;
+    };
+    if let Some(position) = hold_position {
+        store.held.cancel_hold(key, position);
+    }
+    settled.dead = store.dead_predecessor(settled, policy);
+    if effect.is_none() && !policy.holds() {
+        return;
+    }
+
+    // A record without an effect played no part in any decision of the guard.
+    let mut unsettled = match effect {
+        Some(_) => unsettle_dependents(&mut task.lanes, store, key, order),
+        None => VecDeque::new(),
+    };
+    if store.mode.holds() {
+        if let Guard::Contiguous(rules) = &policy.guard
+            && store.applied.get(key).is_none()
+        {
+            start_sequence(&mut task.lanes, id, key, rules.first);
+        }
+        let mut left: Vec<&Settled> = settled_of(&task.lanes, key).collect();
+        left.sort_unstable_by_key(|settled| settled.order);
+        store.held.rebuild_blockers(key, left.into_iter());
+    }
+    match last_settled(&task.lanes, key, store.mode) {
+        Some(staged) => store.staged.insert(key, staged),
+        None => store.staged.remove(&key),
+    };
+    cx.outbox.mark_dirty(id.partition);
+
+    if unsettled.is_empty() {
+        return;
+    }
+    if let Some(queue) = task.order.owned.get_mut(&key) {
+        // Another record owns the key. These go before the rest of its queue.
+        unsettled.append(queue);
+        *queue = unsettled;
+    } else {
+        task.order.owned.insert(key, unsettled);
+        super::pass_key_on(task, key, id, dispatcher, cx);
+    }
+}
+
+/// Queues again the records of a key that the guard decided on after `order`. Returns them in the order in which they were settled.
+fn unsettle_dependents(
+    lanes: &mut [LaneState],
+    store: &mut KeyStore,
+    key: KeyHash,
+    order: u64,
+) -> VecDeque<LaneOffset> {
+    let mut unsettled: Vec<(u64, LaneOffset)> = Vec::new();
+    for (lane_index, lane) in lanes.iter_mut().enumerate() {
+        for (index, entry) in lane.window.iter_mut().enumerate() {
+            let Some(settled) = entry.stage.settled() else {
+                continue;
+            };
+            // With a contiguous guard, the records that passed depend on it too.
+            let depends = settled.life_before_guard.is_some()
+                || store.mode == OrderMode::Contiguous && settled.effect.is_some();
+            // An operator's request stands, whatever happens to other records.
+            let depends = depends && !matches!(settled.fate, Disposition::Answered(_));
+            if settled.key == Some(key) && depends && settled.order > order {
+                unsettled.push((settled.order, (Lane::at(lane_index), entry.offset)));
+                store.drop_dependency(settled);
+                if let Some(position) = settled.fate.hold_position() {
+                    store.held.cancel_hold(key, position);
+                }
+                entry.stage = Stage::Queued(Pending::from_settled(settled));
+                lane.settled = lane.settled.min(index);
+            }
+        }
+    }
+    unsettled.sort_unstable();
+    unsettled.into_iter().map(|(_, at)| at).collect()
+}
+
+/// If the dead letter would have been the first applied version of its key, the sequence still starts with it.
+fn start_sequence(lanes: &mut [LaneState], id: DeliveryId, key: KeyHash, first: First) {
+    if settled_of(lanes, key).any(|settled| settled.id != id && settled.effect.is_some()) {
+        return;
+    }
+    if let Some(settled) = settled_mut(lanes, id)
+        && let Some(version) = settled.envelope.version.filter(|_| settled.in_sequence)
+    {
+        settled.effect = Entry::begun_with(first.or(version)).map(|newest| Effect { key, newest });
+    }
+}
+
+fn settled_mut(lanes: &mut [LaneState], id: DeliveryId) -> Option<&mut Settled> {
+    lanes
+        .get_mut(id.lane.index())?
+        .entry(id.offset)?
+        .stage
+        .settled_mut()
+}
+
+/// The settled, uncommitted records of a key.
+fn settled_of(lanes: &[LaneState], key: KeyHash) -> impl Iterator<Item = &Settled> {
+    let entries = lanes.iter().flat_map(|lane| &lane.window);
+    entries
+        .filter_map(|entry| entry.stage.settled())
+        .filter(move |settled| settled.key == Some(key))
+}
+
+fn last_settled(lanes: &[LaneState], key: KeyHash, mode: OrderMode) -> Option<Staged> {
+    let with_effect = settled_of(lanes, key).filter(|settled| settled.effect.is_some());
+    let newest = with_effect.max_by_key(|settled| settled.order);
+    let last = if mode.holds() {
+        settled_of(lanes, key).max_by_key(|settled| settled.order)?
+    } else {
+        newest?
+    };
+    Some(Staged {
+        at: (last.id.lane, last.id.offset),
+        newest: newest
+            .and_then(|settled| settled.effect)
+            .map(|effect| effect.newest),
+    })
+}

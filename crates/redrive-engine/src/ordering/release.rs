@@ -1,0 +1,206 @@
+//! Releases held records into the held lane, and keeps them within their limits.
+//!
+//! Records beyond `held-bytes` are evicted from memory, and reloaded from the state topic before their release.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use redrive_core::class::Reason;
+use redrive_core::event::{Action, Report};
+use redrive_core::guard::KeyHash;
+use redrive_core::policy::{First, Guard, OrderKey, Policy};
+use redrive_core::position::Lane;
+use redrive_core::record::Record;
+use redrive_core::state::StateEntry;
+use redrive_core::time::Monotonic;
+
+use super::held::NextRelease;
+use super::store::OrderMode;
+use super::{gap, orphan_check};
+use crate::assignment::Tasks;
+use crate::context::Context;
+use crate::dispatch::{Completion, Dispatcher};
+use crate::failure;
+use crate::outbox::Timer;
+use crate::task::Task;
+use crate::window::{Disposition, Pending};
+
+/// Releases the held records of a task that are next for their keys, as far as the window has room.
+pub(crate) fn release_ready(
+    task: &mut Task,
+    held_bytes: usize,
+    dispatcher: &mut Dispatcher,
+    cx: &mut Context<'_>,
+) {
+    if !cx.policy.order.holds() {
+        return;
+    }
+    orphan_check::advance(task, cx);
+    gap::expire(task, cx);
+    while task.is_active(Lane::Held)
+        && task.can_admit(
+            Lane::Held,
+            cx.policy,
+            cx.queue.read_ahead(cx.policy, cx.now.mono),
+        )
+    {
+        let Some(store) = task.order.store.as_deref_mut() else {
+            return;
+        };
+        let Some(key) = store.held.pop_ready() else {
+            // Reloads in progress come on top of the budget.
+            let offsets = store.held.start_reload(held_bytes / 4);
+            if !offsets.is_empty() {
+                cx.outbox.push(Action::Recall {
+                    partition: task.partition,
+                    epoch: task.epoch,
+                    offsets,
+                });
+            }
+            return;
+        };
+        release_next(task, key, dispatcher, cx);
+    }
+}
+
+/// The bytes of held records that one task may keep in memory.
+pub(crate) fn bytes_per_task(tasks: &Tasks, policy: &Policy) -> usize {
+    policy.order.held.bytes / tasks.len().max(1)
+}
+
+/// Evicts held records beyond the memory budget, and pauses or resumes sources at the limit of held records.
+pub(crate) fn enforce_limits(tasks: &mut Tasks, cx: &mut Context<'_>) {
+    if !cx.policy.order.holds() {
+        return;
+    }
+    let stores = tasks.iter().filter_map(|task| task.order.store.as_deref());
+    let held: usize = stores.map(|store| store.held.count()).sum();
+    let is_full = held >= cx.policy.order.held.per_worker;
+    let bytes = bytes_per_task(tasks, cx.policy);
+    for task in tasks.iter_mut() {
+        let partition = task.partition;
+        let Some(store) = task.order.store.as_deref_mut() else {
+            continue;
+        };
+        store.held.bodies.trim(bytes);
+        if std::mem::replace(&mut store.worker_is_full, is_full) != is_full {
+            cx.outbox.mark_dirty(partition);
+        }
+        let pauses = store.pauses_source();
+        if std::mem::replace(&mut store.reported_full, pauses) != pauses {
+            cx.outbox.report(if pauses {
+                Report::Full { partition }
+            } else {
+                Report::Room { partition }
+            });
+        }
+    }
+}
+
+/// A task was removed, which may have made room for the held records of the others.
+pub(crate) fn wake_full_tasks(tasks: &Tasks, cx: &mut Context<'_>) {
+    for task in tasks.iter() {
+        if task
+            .order
+            .store
+            .as_ref()
+            .is_some_and(|store| store.worker_is_full)
+        {
+            let timer = Timer::LaneDue(task.partition, task.epoch, Lane::Held);
+            cx.outbox.set_timer(Monotonic::default(), timer);
+        }
+    }
+}
+
+/// Evicted records have been read from the state topic.
+pub(crate) fn on_reloaded(task: &mut Task, entries: Vec<Record>, cx: &mut Context<'_>) {
+    let Some(store) = task.order.store.as_deref_mut() else {
+        return;
+    };
+    let key_is_in_value = matches!(cx.policy.order.key, OrderKey::Value(_));
+    let read = |mut record: Record| {
+        let entry = StateEntry::read(record.key.as_deref(), record.value.as_deref()).ok()?;
+        let StateEntry::Held { key, place, held } = entry else {
+            return None;
+        };
+        // Header values share their buffer with the whole entry, which would stay in memory.
+        for value in record
+            .headers
+            .iter_mut()
+            .filter_map(|header| header.value.as_mut())
+        {
+            *value = Bytes::copy_from_slice(value);
+        }
+        let mut envelope = held?.envelope(record.headers).ok()?;
+        envelope.order_key = key_is_in_value.then(|| Bytes::copy_from_slice(key));
+        Some((record.offset, ((store.applied.hash(key), place), envelope)))
+    };
+    let found = entries.into_iter().filter_map(read).collect();
+    if let Err(missing) = store.held.finish_reload(found) {
+        cx.outbox.push(Action::BeginAnew {
+            partition: task.partition,
+            epoch: task.epoch,
+            missing,
+        });
+    }
+    cx.outbox.mark_dirty(task.partition);
+}
+
+fn release_next(task: &mut Task, key: KeyHash, dispatcher: &mut Dispatcher, cx: &mut Context<'_>) {
+    if task.order.owned.contains_key(&key) {
+        // The key is woken again when its owner is settled.
+        return;
+    }
+    let Some(store) = task.order.store.as_deref_mut() else {
+        return;
+    };
+    let next_version = match (store.newest_version(key), &cx.policy.order.guard) {
+        (Some(newest), _) => newest.next(),
+        (None, Guard::Contiguous(rules)) => match rules.first {
+            First::At(first) => Some(first),
+            First::Any => None,
+        },
+        (None, Guard::None | Guard::Latest(_)) => None,
+    };
+    let is_contiguous = store.mode == OrderMode::Contiguous;
+    let Some(next) = store.held.next_release(key, is_contiguous, next_version) else {
+        return;
+    };
+    let (NextRelease::Deliver(position) | NextRelease::FollowDead(position)) = next;
+    let Some((offset, mut envelope)) = store.held.release(key, position) else {
+        return;
+    };
+    if task.dispatch.is_held_in_doubt(envelope.origin.offset) {
+        Arc::make_mut(&mut envelope).life.in_doubt = true;
+    }
+    // The key may have more records to release.
+    store.held.wake(key);
+    let dead = store
+        .held
+        .get(key)
+        .and_then(|state| state.blockers.dead.clone());
+    let id = task.delivery_id(Lane::Held, offset);
+    let mut pending = Pending {
+        held: Some(position),
+        ..Pending::new(envelope, Some(key))
+    };
+    match next {
+        NextRelease::Deliver(_) => super::admit(task, id, cx.now.wall, pending, dispatcher, cx),
+        NextRelease::FollowDead(_) => {
+            let verdict = failure::permanent(Reason::PredecessorDead);
+            let origin = dead
+                .map(|dead| format!("`{}#1`", dead.origin))
+                .unwrap_or_default();
+            let detail = format!(
+                "the record of its key that it was held behind is the dead letter {origin}"
+            );
+            failure::record(&mut pending.envelope, Lane::Held, &verdict, detail, cx);
+            let completion = Completion {
+                id,
+                pending,
+                fate: Disposition::DeadLetter(verdict),
+            };
+            super::admit_settled(task, cx.now.wall, completion, dispatcher, cx);
+        }
+    }
+}

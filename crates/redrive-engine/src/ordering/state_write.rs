@@ -1,0 +1,270 @@
+//! Writes the state of keys to the state topic, and applies it once it is committed.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+use redrive_core::envelope::DeliveryId;
+use redrive_core::event::{Part, Write};
+use redrive_core::guard::{KeyHash, fingerprint};
+use redrive_core::invariant::{Breach, InvariantId};
+use redrive_core::policy::{Guard, OrderKey, OrderPolicy};
+use redrive_core::position::{Lane, Offset, Partition};
+use redrive_core::state::{Applied, TaskClock, applied_key, blockers_key, clock_key, held_key};
+use redrive_core::time::{Now, Timestamp};
+
+use super::KeyOrder;
+use super::held::HeldRecords;
+use crate::assignment::Tasks;
+use crate::commit::write;
+use crate::context::Context;
+use crate::task::Task;
+use crate::window::{Effect, Settled};
+
+/// What a transaction writes for the keys of a task, apart from its records and tombstones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct KeyWrites {
+    saves_clock: bool,
+    /// How many blocker entries it corrects after an orphan check.
+    corrections: usize,
+}
+
+impl KeyWrites {
+    /// Plans the writes of a transaction that takes `counts` records of the lanes.
+    pub(crate) fn plan(task: &Task, counts: &[usize]) -> Self {
+        let Some(store) = task.order.store.as_deref() else {
+            return Self::default();
+        };
+        let takes_records = counts.iter().any(|count| *count > 0);
+        let is_blocked = task.commit.backoff(Part::Records).is_some();
+        Self {
+            // While a gap depends on the clock, every commit of records saves it.
+            saves_clock: store.clock_save_due
+                || takes_records && store.held.gaps.first_due().is_some(),
+            corrections: if is_blocked {
+                0
+            } else {
+                store.held.outdated().len()
+            },
+        }
+    }
+
+    pub(crate) fn is_empty(self) -> bool {
+        self == Self::default()
+    }
+
+    pub(crate) const fn saves_clock(self) -> bool {
+        self.saves_clock
+    }
+}
+
+/// The newest effect on each key in a transaction. Only that one is written.
+#[derive(Debug, Default)]
+pub(crate) struct NewestEffects(HashMap<(Partition, KeyHash), u64, FixedState>);
+
+impl NewestEffects {
+    /// `taken` must be in the order in which it was settled.
+    pub(crate) fn of(taken: &[&Settled]) -> Self {
+        let effects = || {
+            taken.iter().filter_map(|settled| {
+                Some(((settled.id.partition, settled.effect?.key), settled.order))
+            })
+        };
+        let mut newest = Self::default();
+        newest.0.reserve(effects().count());
+        newest.0.extend(effects());
+        newest
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Adds the state entries of one record: its version if it is the newest, and the tombstone of its held entry.
+    pub(crate) fn write_record(
+        &self,
+        settled: &Settled,
+        order: &OrderPolicy,
+        now: Timestamp,
+        writes: &mut Vec<Write>,
+    ) {
+        let partition = settled.id.partition;
+        let name = || order.key_of(&settled.envelope).unwrap_or_default();
+        if let Some(effect) = &settled.effect
+            && self.0.get(&(partition, effect.key)) == Some(&settled.order)
+        {
+            let value = applied_value(settled, effect, order, now);
+            writes.push(write::state_entry(
+                partition,
+                applied_key(name()),
+                Some(value),
+                now,
+            ));
+        }
+        if let Some(position) = settled.held
+            && settled.fate.hold_position().is_none()
+        {
+            writes.push(write::state_entry(
+                partition,
+                held_key(name(), position),
+                None,
+                now,
+            ));
+        }
+    }
+}
+
+impl KeyOrder {
+    pub(crate) fn is_clock_save_due(&self) -> bool {
+        self.store
+            .as_ref()
+            .is_some_and(|store| store.clock_save_due)
+    }
+
+    /// How many held records the state topic has once these records are committed.
+    pub(crate) fn held_after<'a>(&self, taken: impl Iterator<Item = &'a Settled>) -> usize {
+        self.store
+            .as_ref()
+            .map_or(0, |store| store.held.stored_after(taken))
+    }
+}
+
+/// Adds the blockers of each key as they are after a transaction that takes these records.
+pub(crate) fn write_blockers(
+    tasks: &Tasks,
+    plans: impl Iterator<Item = (Partition, KeyWrites)>,
+    taken: &[&Settled],
+    cx: &Context<'_>,
+    writes: &mut Vec<Write>,
+) {
+    let order = &cx.policy.order;
+    if !order.holds() {
+        return;
+    }
+    let held = |partition| Some(&tasks.get(partition)?.order.store.as_deref()?.held);
+    let mut keys: BTreeMap<_, (&[u8], Vec<&Settled>)> = BTreeMap::new();
+    for (partition, plan) in plans {
+        let outdated = held(partition).into_iter().flat_map(HeldRecords::outdated);
+        for (key, name) in outdated.take(plan.corrections) {
+            keys.insert((partition, *key), (name.as_ref(), Vec::new()));
+        }
+    }
+    for settled in taken {
+        if let Some((key, name)) = settled.key.zip(order.key_of(&settled.envelope)) {
+            let (_, records) = keys
+                .entry((settled.id.partition, key))
+                .or_insert((name, Vec::new()));
+            records.push(settled);
+        }
+    }
+    for ((partition, key), (name, records)) in keys {
+        if let Some(blockers) =
+            held(partition).and_then(|held| held.blockers_after(key, records.into_iter()))
+        {
+            let value = (!blockers.is_empty()).then(|| blockers.to_bytes());
+            writes.push(write::state_entry(
+                partition,
+                blockers_key(name),
+                value,
+                cx.now.wall,
+            ));
+        }
+    }
+}
+
+/// Adds the gap clock and the tombstones of expired keys.
+pub(crate) fn write_task(task: &Task, plan: KeyWrites, now: Now, writes: &mut Vec<Write>) {
+    let entry = |key, value| write::state_entry(task.partition, key, value, now.wall);
+    if let Some(store) = task.order.store.as_deref().filter(|_| plan.saves_clock) {
+        let clock = TaskClock(store.clock.elapsed(now.mono));
+        writes.push(entry(clock_key(), Some(clock.to_bytes())));
+    }
+    writes.extend(
+        task.order
+            .tombstones()
+            .iter()
+            .map(|name| entry(applied_key(name), None)),
+    );
+}
+
+/// Applies a committed transaction to the keys of a task. `stored` has the offsets of the held entries that it wrote. Returns the breaches of R5: no record moves its key back to an older version.
+pub(crate) fn on_committed(
+    task: &mut Task,
+    plan: KeyWrites,
+    committed: &[Settled],
+    stored: &BTreeMap<DeliveryId, Offset>,
+    order: &OrderPolicy,
+) -> Vec<Breach> {
+    let partition = task.partition;
+    let mut breaches = Vec::new();
+    let Some(store) = task.order.store.as_deref_mut() else {
+        return breaches;
+    };
+    store.clock_save_due &= !plan.saves_clock;
+    let committed = write::in_settled_order(committed.iter().collect());
+    for settled in &committed {
+        store.drop_dependency(settled);
+        let DeliveryId { lane, offset, .. } = settled.id;
+        if let Some(effect) = settled.effect
+            && let Some(before) = store.apply((lane, offset), effect)
+            && before.version > effect.newest.version
+        {
+            let (before, after) = (before.version, effect.newest.version);
+            let detail = format!(
+                "{lane:?} of task {partition}: {offset} takes its key from version {before} to \
+                 {after}"
+            );
+            breaches.push(Breach {
+                id: InvariantId::R5,
+                detail,
+            });
+        }
+    }
+    store.held.remove_outdated(plan.corrections);
+    if !store.mode.holds() {
+        return breaches;
+    }
+    for settled in committed {
+        if let Some(check) = &mut store.held.orphan_check {
+            check.mark_seen(settled);
+        }
+        if let Some((key, name)) = settled.key.zip(order.key_of(&settled.envelope)) {
+            store.unstage(key, (settled.id.lane, settled.id.offset));
+            store
+                .held
+                .on_committed((key, name), settled, stored.get(&settled.id).copied());
+        }
+    }
+    breaches
+}
+
+fn applied_value(settled: &Settled, effect: &Effect, order: &OrderPolicy, now: Timestamp) -> Bytes {
+    let envelope = &*settled.envelope;
+    let (first, fingerprint) = match order.guard {
+        Guard::Contiguous(_) => {
+            let is_applied = envelope.version == Some(effect.newest.version);
+            let tag = if is_applied {
+                fingerprint(envelope.value.as_deref())
+            } else {
+                0
+            };
+            (Some(effect.newest.first()), tag)
+        }
+        Guard::None | Guard::Latest(_) => (None, effect.newest.tag),
+    };
+    // The key of a request to skip versions is not a record key of the source.
+    let has_record_key =
+        matches!(order.key, OrderKey::Value(_)) && settled.id.lane != Lane::Control;
+    let applied = Applied {
+        record_key: envelope.key.as_deref().filter(|_| has_record_key),
+        version: effect.newest.version,
+        first,
+        fingerprint,
+        at: now,
+        topic: envelope.origin.topic.as_str(),
+        partition: envelope.origin.partition,
+        offset: envelope.origin.offset,
+    };
+    applied.to_bytes()
+}

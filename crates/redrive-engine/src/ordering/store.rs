@@ -1,0 +1,298 @@
+//! The state of a task's keys: applied versions, uncommitted versions and held records.
+
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+use redrive_core::class::Reason;
+use redrive_core::guard::Entry;
+use redrive_core::guard::{KeyHash, Version, VersionTable, fingerprint};
+use redrive_core::policy::{Guard, OnExhausted, OrderPolicy};
+use redrive_core::state::{DeadPredecessor, Keys};
+use redrive_core::time::Monotonic;
+
+use super::clock::GapClock;
+use super::expiry::ExpiryPass;
+use super::held::HeldRecords;
+use crate::prefix::LaneOffset;
+use crate::window::{Disposition, Effect, Settled};
+
+#[derive(Debug)]
+pub(super) struct KeyStore {
+    pub(super) mode: OrderMode,
+    /// The newest committed version of each key.
+    pub(super) applied: Box<VersionTable>,
+    /// The keys that have a settled, uncommitted record.
+    pub(super) staged: HashMap<KeyHash, Staged, FixedState>,
+    /// How many settled records depend on one that does not precede them in their lane.
+    pub(super) cross_lane_dependencies: usize,
+    /// Empty if the mode holds no records.
+    pub(super) held: HeldRecords,
+    /// Whether the worker has reached its limit of held records.
+    pub(super) worker_is_full: bool,
+    /// Whether the last report said that the source is paused.
+    pub(super) reported_full: bool,
+    pub(super) clock: GapClock,
+    /// The next transaction saves the clock.
+    pub(super) clock_save_due: bool,
+    pub(super) clock_timer_set: bool,
+    pub(super) gap_timer_at: Option<Monotonic>,
+    pub(super) orphan_timer_set: bool,
+    /// Retries may wait in a tier that this worker does not read, where no orphan check finds them.
+    pub(super) has_unread_tier: bool,
+    pub(super) expiry: Option<ExpiryPass>,
+}
+
+/// What is tracked for each key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OrderMode {
+    /// The newest version.
+    Latest,
+    /// The order in which its records arrived.
+    Arrival,
+    /// The sequence of its versions, without gaps.
+    Contiguous,
+}
+
+/// The last settled, uncommitted record of a key that later ones depend on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Staged {
+    pub(super) at: LaneOffset,
+    /// The newest uncommitted effect on the key, if there is one.
+    pub(super) newest: Option<Entry>,
+}
+
+impl OrderMode {
+    /// Whether records are held. If so, the records of a key are committed in the order in which they were settled.
+    pub(super) const fn holds(self) -> bool {
+        match self {
+            Self::Latest => false,
+            Self::Arrival | Self::Contiguous => true,
+        }
+    }
+}
+
+impl KeyStore {
+    /// Builds the store from the content of the state topic.
+    pub(super) fn new(keys: Keys, order: &OrderPolicy, seed: u64) -> Self {
+        let mode = match order.guard {
+            Guard::Contiguous(_) => OrderMode::Contiguous,
+            Guard::None | Guard::Latest(_) if order.parks().is_some() => OrderMode::Arrival,
+            Guard::None | Guard::Latest(_) => OrderMode::Latest,
+        };
+        let Keys {
+            versions,
+            held: records,
+            blockers,
+            clock,
+            has_unread_tier,
+            ..
+        } = keys;
+        let per_key = (mode == OrderMode::Arrival).then_some(order.held.per_key);
+        let mut held = HeldRecords::new(seed, per_key);
+        if mode.holds() {
+            for ((key, position), entry) in records {
+                // The timeout may have been shortened since.
+                let due = order
+                    .gap_timeout()
+                    .map(|timeout| entry.due.min(clock.saturating_add(timeout)));
+                held.restore((versions.hash(&key), position), entry, due);
+            }
+            for (key, blockers) in blockers {
+                held.restore_blockers(versions.hash(&key), key.into(), blockers);
+            }
+        }
+        Self {
+            mode,
+            applied: Box::new(versions),
+            staged: HashMap::with_hasher(FixedState::with_seed(seed)),
+            cross_lane_dependencies: 0,
+            held,
+            worker_is_full: false,
+            reported_full: false,
+            clock: GapClock::stopped_at(clock),
+            clock_save_due: false,
+            clock_timer_set: false,
+            gap_timer_at: None,
+            orphan_timer_set: false,
+            has_unread_tier,
+            expiry: None,
+        }
+    }
+
+    pub(super) fn pauses_source(&self) -> bool {
+        // A contiguous guard keeps reading, because the missing versions may still arrive.
+        self.mode == OrderMode::Arrival && (self.worker_is_full || self.held.is_full())
+    }
+
+    /// Whether one more record may be held behind a key that holds at most `per_key`.
+    pub(super) fn has_room(&self, key: KeyHash, per_key: usize) -> bool {
+        let held = self.held.get(key).map_or(0, |state| state.records.len());
+        !self.worker_is_full && held < per_key
+    }
+
+    /// Returns the newest version of a key, and the record that the one at this offset must be committed with or after. A record that precedes it in its own lane is left out, since it is committed first anyway.
+    pub(super) fn newest(
+        &self,
+        key: KeyHash,
+        (lane, offset): LaneOffset,
+    ) -> (Option<Entry>, Option<LaneOffset>) {
+        let Some(Staged { at, newest }) = self.staged.get(&key) else {
+            return (self.applied.get(key), None);
+        };
+        let precedes = at.0 == lane && at.1 < offset;
+        (
+            newest.or_else(|| self.applied.get(key)),
+            (!precedes).then_some(*at),
+        )
+    }
+
+    /// The newest version of a key, committed or not.
+    pub(super) fn newest_version(&self, key: KeyHash) -> Option<Version> {
+        let staged = self.staged.get(&key).and_then(|staged| staged.newest);
+        staged
+            .or_else(|| self.applied.get(key))
+            .map(|entry| entry.version)
+    }
+
+    /// Fills in what a newly settled record does to its key, and tracks that until the commit.
+    pub(super) fn stage(&mut self, settled: &mut Settled, order: &OrderPolicy) {
+        let at = (settled.id.lane, settled.id.offset);
+        settled.effect = self.effect_of(settled, order);
+        settled.dead = self.dead_predecessor(settled, order);
+        if let Some(key) = settled.key.filter(|_| self.mode.holds()) {
+            // The records of a key are committed one after another, whatever their fates.
+            settled.follows = self.newest(key, at).1;
+            let newest = settled
+                .effect
+                .map(|effect| effect.newest)
+                .or_else(|| self.staged.get(&key)?.newest);
+            self.staged.insert(key, Staged { at, newest });
+            self.held
+                .on_settled(key, settled, self.mode == OrderMode::Contiguous);
+        } else if let Some(Effect { key, newest }) = settled.effect {
+            self.staged.insert(
+                key,
+                Staged {
+                    at,
+                    newest: Some(newest),
+                },
+            );
+        }
+        self.cross_lane_dependencies = self
+            .cross_lane_dependencies
+            .saturating_add(usize::from(settled.follows.is_some()));
+    }
+
+    /// The record is no longer settled: it is committed, or is evaluated again.
+    pub(super) fn drop_dependency(&mut self, settled: &Settled) {
+        self.cross_lane_dependencies = self
+            .cross_lane_dependencies
+            .saturating_sub(usize::from(settled.follows.is_some()));
+    }
+
+    /// Applies the effect of a committed record. Returns the previous entry of its key.
+    pub(super) fn apply(
+        &mut self,
+        at: LaneOffset,
+        Effect { key, newest }: Effect,
+    ) -> Option<Entry> {
+        let before = self.applied.set(key, newest);
+        if let Some(pass) = &mut self.expiry
+            && before.is_some_and(|before| before.version == newest.version)
+        {
+            pass.renew(key);
+        }
+        self.unstage(key, at);
+        before
+    }
+
+    /// The record at this offset is committed.
+    pub(super) fn unstage(&mut self, key: KeyHash, at: LaneOffset) {
+        if self.staged.get(&key).is_some_and(|staged| staged.at == at) {
+            self.staged.remove(&key);
+        }
+    }
+
+    /// The marker for a dead letter that other records of its key are or may be held behind.
+    pub(super) fn dead_predecessor(
+        &self,
+        settled: &Settled,
+        order: &OrderPolicy,
+    ) -> Option<Box<DeadPredecessor>> {
+        let Disposition::DeadLetter(verdict) = &settled.fate else {
+            return None;
+        };
+        let (key, origin) = (settled.key?, &settled.envelope.origin);
+        let marker = |followed_to| {
+            Box::new(DeadPredecessor {
+                origin: origin.clone(),
+                version: settled.envelope.version,
+                followed_to,
+            })
+        };
+        if settled.in_sequence {
+            return Some(marker(None));
+        }
+        if order.parks() != Some(OnExhausted::Follow) || verdict.reason == Reason::PredecessorDead {
+            return None;
+        }
+        let state = self.held.get(key)?;
+        let (last, _) = state.records.last_key_value()?;
+        // A record that arrives behind parked ones and fails at once precedes none of them.
+        let precedes = match settled.held {
+            Some(position) => position < *last,
+            None => state.blockers.waits(origin) || state.committed.waits(origin),
+        };
+        precedes.then(|| marker(Some(*last)))
+    }
+
+    /// How a settled record changes the version of its key once it is committed.
+    fn effect_of(&self, settled: &Settled, order: &OrderPolicy) -> Option<Effect> {
+        let (key, envelope) = (settled.key?, &settled.envelope);
+        let version = envelope.version?;
+        let newest = match &order.guard {
+            Guard::None => return None,
+            Guard::Latest(_) => {
+                // A replay that was forced past the guard does not move its key back.
+                let is_forced_back = || {
+                    envelope.life.replay.is_some()
+                        && self
+                            .newest_version(key)
+                            .is_some_and(|newest| newest > version)
+                };
+                if !matches!(settled.fate, Disposition::Emit(_)) || is_forced_back() {
+                    return None;
+                }
+                Entry {
+                    version,
+                    tag: fingerprint(envelope.value.as_deref()),
+                }
+            }
+            Guard::Contiguous(_) if !settled.in_sequence => return None,
+            Guard::Contiguous(rules) => {
+                let (known, _) = self.newest(key, (settled.id.lane, settled.id.offset));
+                let first = known.map_or_else(|| rules.first.or(version), Entry::first);
+                match settled.fate {
+                    Disposition::Emit(_) => Entry {
+                        version,
+                        tag: first.as_tag(),
+                    },
+                    // A skipped version was never applied, so it is stale if it arrives later.
+                    Disposition::Answered(_) => Entry {
+                        version,
+                        tag: version.next()?.as_tag(),
+                    },
+                    // The sequence starts with the first record that passes the guard, whatever its fate.
+                    Disposition::Retry { .. } | Disposition::DeadLetter(_) if known.is_none() => {
+                        Entry::begun_with(first)?
+                    }
+                    Disposition::Retry { .. }
+                    | Disposition::Hop { .. }
+                    | Disposition::Hold { .. }
+                    | Disposition::DeadLetter(_)
+                    | Disposition::Drop(_) => return None,
+                }
+            }
+        };
+        Some(Effect { key, newest })
+    }
+}

@@ -1,0 +1,153 @@
+//! Collects what components leave for later: actions for the shell, timers, and dirty tasks.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use redrive_core::envelope::DeliveryId;
+use redrive_core::event::{Action, Report, StopReason};
+
+use redrive_core::invariant::{Breach, InvariantId};
+use redrive_core::position::{Epoch, Lane, Partition};
+use redrive_core::time::Monotonic;
+
+#[derive(Debug, Default)]
+pub(crate) struct Outbox {
+    actions: VecDeque<Action>,
+    timers: BTreeSet<(Monotonic, Timer)>,
+    /// Tasks that have changed and may be able to make progress.
+    dirty: BTreeSet<Partition>,
+    stopped: bool,
+}
+
+/// Timers that are due at the same instant fire in the order of these variants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Timer {
+    /// The first buffered record of a lane is due.
+    LaneDue(Partition, Epoch, Lane),
+    /// The backoff of an in-place retry has ended.
+    Execution(DeliveryId),
+    /// A deadline of a revocation has passed.
+    Revoke(Partition, Epoch),
+    /// The offsets of idle lanes are committed again, so that they do not expire.
+    Recommit(Partition, Epoch),
+    /// The lane positions in the state topic may be out of date.
+    Checkpoint(Partition, Epoch),
+    /// A version gap may have timed out.
+    Gap(Partition, Epoch),
+    /// The gap clock is saved.
+    SaveClock(Partition, Epoch),
+    OrphanCheck(Partition, Epoch),
+    ExpiryScan(Partition, Epoch),
+}
+
+impl Timer {
+    pub(crate) const fn task(&self) -> (Partition, Epoch) {
+        match *self {
+            Self::LaneDue(partition, epoch, _)
+            | Self::Execution(DeliveryId {
+                partition, epoch, ..
+            })
+            | Self::Revoke(partition, epoch)
+            | Self::Recommit(partition, epoch)
+            | Self::Checkpoint(partition, epoch)
+            | Self::Gap(partition, epoch)
+            | Self::SaveClock(partition, epoch)
+            | Self::OrphanCheck(partition, epoch)
+            | Self::ExpiryScan(partition, epoch) => (partition, epoch),
+        }
+    }
+}
+
+impl Outbox {
+    pub(crate) fn push(&mut self, action: Action) {
+        self.actions.push_back(action);
+    }
+
+    pub(crate) fn report(&mut self, report: Report) {
+        self.push(Action::Report(report));
+    }
+
+    /// Reports a violated invariant.
+    pub(crate) fn breach(&mut self, id: InvariantId, detail: String) {
+        self.report(Report::Broken(Breach { id, detail }));
+    }
+
+    /// Stops the worker. It ignores all later events.
+    pub(crate) fn stop(&mut self, reason: StopReason) {
+        self.stopped = true;
+        self.push(Action::Stop(reason));
+    }
+
+    pub(crate) const fn is_stopped(&self) -> bool {
+        self.stopped
+    }
+
+    pub(crate) fn pop_action(&mut self) -> Option<Action> {
+        self.actions.pop_front()
+    }
+
+    pub(crate) fn set_timer(&mut self, at: Monotonic, timer: Timer) {
+        self.timers.insert((at, timer));
+    }
+
+    pub(crate) fn next_timer_at(&self) -> Option<Monotonic> {
+        self.timers.first().map(|(at, _)| *at)
+    }
+
+    pub(crate) fn pop_due_timer(&mut self, now: Monotonic) -> Option<Timer> {
+        if self.next_timer_at()? > now {
+            return None;
+        }
+        self.timers.pop_first().map(|(_, timer)| timer)
+    }
+
+    pub(crate) fn mark_dirty(&mut self, partition: Partition) {
+        self.dirty.insert(partition);
+    }
+
+    pub(crate) fn has_dirty(&self) -> bool {
+        !self.dirty.is_empty()
+    }
+
+    pub(crate) fn pop_dirty(&mut self) -> Option<Partition> {
+        self.dirty.pop_first()
+    }
+
+    /// Cancels the timers of a task. Its queued actions stay.
+    pub(crate) fn remove_task(&mut self, partition: Partition, epoch: Epoch) {
+        self.dirty.remove(&partition);
+        self.timers
+            .retain(|(_, timer)| timer.task() != (partition, epoch));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(seconds: u64) -> Monotonic {
+        Monotonic::from_start(std::time::Duration::from_secs(seconds))
+    }
+
+    #[test]
+    fn timers_fire_in_order_and_never_early() {
+        let mut outbox = Outbox::default();
+        let [first, second] = [1, 0].map(|partition| Timer::Gap(Partition(partition), Epoch(1)));
+        outbox.set_timer(at(2), second);
+        outbox.set_timer(at(1), first);
+        assert_eq!(outbox.pop_due_timer(at(0)), None);
+        assert_eq!(outbox.pop_due_timer(at(2)), Some(first));
+        assert_eq!(outbox.pop_due_timer(at(2)), Some(second));
+        assert_eq!(outbox.next_timer_at(), None);
+    }
+
+    #[test]
+    fn removing_a_task_cancels_only_its_own_timers() {
+        let mut outbox = Outbox::default();
+        outbox.set_timer(at(1), Timer::Gap(Partition(0), Epoch(1)));
+        outbox.set_timer(at(2), Timer::Gap(Partition(1), Epoch(2)));
+        outbox.mark_dirty(Partition(0));
+        outbox.remove_task(Partition(0), Epoch(1));
+        assert_eq!(outbox.next_timer_at(), Some(at(2)));
+        assert!(!outbox.has_dirty());
+    }
+}

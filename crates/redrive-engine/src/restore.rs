@@ -1,0 +1,133 @@
+//! Starts a task from the offsets and the state that were read from Kafka.
+
+use redrive_core::event::{Action, LaneStart, Report, Restored};
+use redrive_core::invariant::InvariantId;
+use redrive_core::position::{Lane, Offset, OffsetRange, Partition};
+use redrive_core::time::Monotonic;
+
+use crate::assignment::Tasks;
+use crate::commit;
+use crate::commit::checkpoint;
+use crate::context::Context;
+use crate::control::{loss, pause, stale, withdrawal};
+use crate::dispatch::Dispatcher;
+use crate::ordering::{expiry, gap, orphan_check};
+use crate::task::{Phase, Task};
+use crate::window::LaneState;
+
+/// What a restored task does next.
+pub(crate) enum Startup {
+    Open,
+    /// A lane has no committed offset. Its start offset is committed before anything is fetched.
+    CommitFirst,
+    /// These ranges may be handled again. Only the control lane is read until an operator accepts that.
+    Stale(Vec<OffsetRange>),
+}
+
+/// Passes the restored state to the components. Returns `None` if the task cannot start from it.
+pub(crate) fn load(
+    task: &mut Task,
+    mut found: Restored,
+    dispatcher: &mut Dispatcher,
+    cx: &mut Context<'_>,
+) -> Option<Startup> {
+    let (partition, epoch) = (task.partition, task.epoch);
+    if task.phase != Phase::Restoring {
+        return None;
+    }
+    if cx.policy.order.keeps_state() && found.keys.is_none() {
+        let detail = format!("task {partition} was restored without what is known of its keys");
+        cx.outbox.breach(InvariantId::R5, detail);
+        return None;
+    }
+    task.commit.restore(&mut found);
+    loss::restore(task, &found, cx);
+    if let Some(keys) = found.keys.take() {
+        task.order.restore(*keys, &cx.policy.order);
+    }
+    task.lanes = lanes_of(&found, cx.now.mono);
+    commit::schedule_recommit(task, cx);
+    pause::restore(task, &mut found, dispatcher, cx);
+    dispatcher.restore_task(task, &found, cx);
+    withdrawal::restore(task, std::mem::take(&mut found.withdrawn), cx);
+    cx.outbox.push(Action::ReadCases { partition, epoch });
+
+    let repeats = stale::restore(task, &found.lanes, cx.policy);
+    let is_committed =
+        |lane: &LaneStart| matches!(lane, LaneStart::Committed(_) | LaneStart::Absent);
+    Some(if !repeats.is_empty() {
+        Startup::Stale(repeats)
+    } else if found.lanes.iter().all(is_committed) {
+        Startup::Open
+    } else {
+        task.phase = Phase::Starting;
+        task.commit.request_checkpoint();
+        Startup::CommitFirst
+    })
+}
+
+pub(crate) fn proceed(
+    tasks: &mut Tasks,
+    partition: Partition,
+    startup: Startup,
+    dispatcher: &mut Dispatcher,
+    cx: &mut Context<'_>,
+) {
+    match startup {
+        Startup::Open => open(tasks, partition, dispatcher, cx),
+        Startup::CommitFirst => cx.queue.require(partition),
+        Startup::Stale(ranges) => {
+            open(tasks, partition, dispatcher, cx);
+            cx.outbox.report(Report::Stale { partition, ranges });
+        }
+    }
+}
+
+/// Opens the lanes of a task, which changes the worker's share of the limits.
+pub(crate) fn open(
+    tasks: &mut Tasks,
+    partition: Partition,
+    dispatcher: &mut Dispatcher,
+    cx: &mut Context<'_>,
+) {
+    let Some(task) = tasks.get_mut(partition) else {
+        return;
+    };
+    task.phase = Phase::Running;
+    if !task.control.is_stale() {
+        task.commit.mark_started();
+    }
+    let topics = task.lanes().filter(|(lane, _)| *lane != Lane::Held);
+    let lanes = topics
+        .map(|(lane, state)| (lane, state.committed))
+        .collect();
+    cx.outbox.push(Action::Open {
+        partition,
+        epoch: task.epoch,
+        lanes,
+    });
+    cx.outbox.mark_dirty(partition);
+    expiry::schedule_first_scan(task, cx);
+    gap::update_clock(task, dispatcher, cx);
+    orphan_check::start(task, cx);
+    checkpoint::schedule(task, cx);
+    dispatcher.rescale_limits(tasks, cx.now.mono);
+}
+
+fn lanes_of(found: &Restored, now: Monotonic) -> Vec<LaneState> {
+    let state = |start: &LaneStart| match *start {
+        LaneStart::Committed(offset) => LaneState::new(offset, Some(now)),
+        LaneStart::Fresh(offset) | LaneStart::Stale { from: offset, .. } => {
+            LaneState::new(offset, None)
+        }
+        LaneStart::Absent => LaneState::absent(),
+    };
+    let mut lanes: Vec<LaneState> = found.lanes.iter().map(state).collect();
+    for (lane, end) in lanes.iter_mut().zip(&found.ends) {
+        lane.initial_end = *end;
+    }
+    // The held lane has no topic.
+    let held = LaneState::new(Offset(0), Some(now));
+    lanes.insert(Lane::Held.index().min(lanes.len()), held);
+    lanes
+}
