@@ -131,7 +131,8 @@ impl Assignment {
         }
     }
 
-    /// Starts to revoke tasks. Within a deadline, their calls complete and their settled records are committed.
+    /// Starts to revoke tasks. Within a deadline, their calls complete and their settled records
+    /// are committed.
     pub(crate) fn revoke(
         &mut self,
         partitions: &[Partition],
@@ -142,11 +143,13 @@ impl Assignment {
         let Flow { revoke, drain, .. } = cx.policy.flow;
         for &partition in partitions {
             if self.tasks.get(partition).is_some() {
-                // An abandoned call would still be running when the next owner calls for the same key.
+                // An abandoned call would still be running when the next owner calls for the same
+                // key.
                 let within = drain.max(revoke);
                 self.start_revoking(partition, revoke / 2, within, dispatcher, committer, cx);
             } else {
-                // It was released while draining, or never accepted. The rebalance still waits for this action.
+                // It was released while draining, or never accepted. The rebalance still waits for
+                // this action.
                 cx.outbox.push(Action::GiveBack {
                     partition,
                     epoch: self.last_epoch,
@@ -198,10 +201,13 @@ impl Assignment {
         }
     }
 
-    /// Lets a revoked task keep calling the handler while an uncalled record precedes a called one. Otherwise:
+    /// Lets a revoked task keep calling the handler while an uncalled record precedes a called one.
+    /// Otherwise:
     ///
-    /// 1. two records of one key precede a record of another key, which is handled alongside the first;
-    /// 2. the task is released before the second is handled, so nothing after that can be committed;
+    /// 1. two records of one key precede a record of another key, which is handled alongside the
+    ///    first;
+    /// 2. the task is released before the second is handled, so nothing after that can be
+    ///    committed;
     /// 3. the next owner handles the third again, although nothing has crashed.
     pub(crate) fn wind_down(
         &mut self,
@@ -229,7 +235,8 @@ impl Assignment {
         committer.checkpoint_revoking(&mut self.tasks, cx);
     }
 
-    /// Releases the revoked tasks that are finished or out of time, and ends a drain after the last.
+    /// Releases the revoked tasks that are finished or out of time, and ends a drain after the
+    /// last.
     pub(crate) fn finish_revocations(
         &mut self,
         dispatcher: &mut Dispatcher,
@@ -259,7 +266,8 @@ impl Assignment {
                 records => StopReason::CutOff { records },
             });
         } else if drain.deadline <= cx.now.mono {
-            // The result of the open transaction is unknown. The next owner ends it before it reads the committed offsets.
+            // The result of the open transaction is unknown. The next owner ends it before it reads
+            // the committed offsets.
             let lanes = self.tasks.iter().flat_map(|task| &task.lanes);
             let settled: usize = lanes.map(|lane| lane.settled).sum();
             cx.outbox.stop(StopReason::CutOff {

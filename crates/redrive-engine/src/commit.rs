@@ -1,6 +1,7 @@
 //! Commits settled records in transactions, one at a time.
 //!
-//! The [`CommitQueue`] tracks what waits for a commit; every component adds to it. The [`Committer`] decides when a transaction begins, and owns it until its result is known.
+//! The [`CommitQueue`] tracks what waits for a commit; every component adds to it. The
+//! [`Committer`] decides when a transaction begins, and owns it until its result is known.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -47,12 +48,14 @@ pub(crate) struct Committer {
     not_before: Monotonic,
     /// The next transaction starts with the task after this one, so that no task starves.
     last_served: Option<Partition>,
-    /// The size limit of the next transaction. An abort halves it, because what timed out once would time out again. A commit doubles it.
+    /// The size limit of the next transaction. An abort halves it, because what timed out once
+    /// would time out again. A commit doubles it.
     max_bytes: usize,
     blocked: BlockedTasks,
     duplicates: DuplicateDetector,
     packer: Packer,
-    /// Committed records. They are freed after the shell has the next transaction, so that freeing them does not delay it.
+    /// Committed records. They are freed after the shell has the next transaction, so that freeing
+    /// them does not delay it.
     garbage: Vec<(Arc<Envelope>, Disposition)>,
 }
 
@@ -198,7 +201,8 @@ impl Committer {
         Some(earliest.max(self.not_before))
     }
 
-    /// Records the offsets at which the open transaction wrote held records. They count only if it commits.
+    /// Records the offsets at which the open transaction wrote held records. They count only if it
+    /// commits.
     pub(crate) fn on_stored(&mut self, id: TransactionId, offsets: Vec<(usize, Offset)>) {
         let Some(open) = self.open.as_mut().filter(|open| open.id == id) else {
             return;

@@ -1,4 +1,5 @@
-//! What operators control in a task: its pause, its cases, withdrawn retries, and what they must acknowledge.
+//! What operators control in a task: its pause, its cases, withdrawn retries, and what they must
+//! acknowledge.
 
 use redrive_core::loss::Lost;
 use redrive_core::position::CommitMark;
@@ -56,7 +57,8 @@ impl Control {
     }
 }
 
-/// A transaction of the task has committed this mark and these case changes. Its lanes are already advanced.
+/// A transaction of the task has committed this mark and these case changes. Its lanes are already
+/// advanced.
 pub(crate) fn on_committed(
     task: &mut Task,
     mark: &CommitMark,

@@ -1,6 +1,9 @@
-//! Decides which record gets the next handler call, within the concurrency limit, the rate limit, the shares and the circuit breaker.
+//! Decides which record gets the next handler call, within the concurrency limit, the rate limit,
+//! the shares and the circuit breaker.
 //!
-//! A lane with a record in the call queue admits no further record. So a backlog stays in Kafka, holds no key that a record of another share needs, and leaves nothing half done when the worker stops.
+//! A lane with a record in the call queue admits no further record. So a backlog stays in Kafka,
+//! holds no key that a record of another share needs, and leaves nothing half done when the worker
+//! stops.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -43,7 +46,8 @@ mod rate;
 pub(crate) mod recovery;
 mod scheduler;
 
-/// The lower bound of a worker's share of `flood`. A few bad records in one partition are not a flood.
+/// The lower bound of a worker's share of `flood`. A few bad records in one partition are not a
+/// flood.
 const MIN_FLOOD: u32 = 5;
 
 /// How often a dead letter that is delayed by a flood is checked again.
@@ -64,7 +68,8 @@ pub(crate) struct Dispatcher {
     in_flight: usize,
     /// When a record that waits for a token or a probe can be called.
     unblocks_at: Option<Monotonic>,
-    /// Whether records wait behind an open breaker. A breaker with nothing to probe with stays open, and delays nothing.
+    /// Whether records wait behind an open breaker. A breaker with nothing to probe with stays
+    /// open, and delays nothing.
     stalled: bool,
     /// The breaker state that was last reported, and when.
     reported_state: BreakerState,
@@ -134,7 +139,8 @@ impl Dispatcher {
         cx.outbox.mark_dirty(id.partition);
     }
 
-    /// Starts one queued call if the limits allow it and no task is dirty, and marks its task dirty. Returns the record instead if it ends without a call.
+    /// Starts one queued call if the limits allow it and no task is dirty, and marks its task
+    /// dirty. Returns the record instead if it ends without a call.
     pub(crate) fn dispatch_next(
         &mut self,
         tasks: &mut Tasks,
@@ -255,7 +261,8 @@ impl Dispatcher {
         }
     }
 
-    /// During a flood, a dead letter that needs no handler call is a probe too, and yields to new records, which could succeed. Returns how long it must wait; `None` uses up the probe.
+    /// During a flood, a dead letter that needs no handler call is a probe too, and yields to new
+    /// records, which could succeed. Returns how long it must wait; `None` uses up the probe.
     pub(crate) fn delay_dead_letter(&mut self, now: Monotonic) -> Option<Duration> {
         if let Some(probe_at) = self.breaker.blocked_until(now) {
             return Some(probe_at.since(now).min(FLOOD_POLL_INTERVAL));
@@ -357,7 +364,9 @@ impl Dispatcher {
         !self.isolation.blocks_others() && limits.all(|limit| self.in_flight < limit)
     }
 
-    /// Whether only the rate, the probe and the queue could keep a record from its call. A record that ends without a call always goes through the queue: passing its key on from here would recurse as deep as the window is long.
+    /// Whether only the rate, the probe and the queue could keep a record from its call. A record
+    /// that ends without a call always goes through the queue: passing its key on from here would
+    /// recurse as deep as the window is long.
     fn can_call_directly(&self, task: &Task, id: DeliveryId, cx: &Context<'_>) -> bool {
         self.has_capacity(cx.policy)
             && recovery::may_call(task, cx)
@@ -382,7 +391,8 @@ impl Dispatcher {
         None
     }
 
-    /// Why a waiting record is dead-lettered without a call: it crashes the process, or it has expired.
+    /// Why a waiting record is dead-lettered without a call: it crashes the process, or it has
+    /// expired.
     fn reason_to_skip(
         &self,
         task: &Task,
@@ -478,7 +488,9 @@ impl DispatchState {
     }
 }
 
-/// Whether a fate counts towards the flood limit. Dead letters that key order or record age cause do not count, because stopping would only produce more of them. Neither do those that an operator causes: a replay has its own thresholds.
+/// Whether a fate counts towards the flood limit. Dead letters that key order or record age cause
+/// do not count, because stopping would only produce more of them. Neither do those that an
+/// operator causes: a replay has its own thresholds.
 pub(crate) const fn counts_as_flood(envelope: &Envelope, fate: &Disposition) -> bool {
     let Disposition::DeadLetter(verdict) = fate else {
         return false;

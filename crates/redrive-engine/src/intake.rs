@@ -43,7 +43,8 @@ impl Intake {
 
     /// Admits the due records of a task as far as its window has room, and fetches more.
     ///
-    /// `staged` are the task's case changes in the open transaction. `held_bytes` is its memory budget for held records.
+    /// `staged` are the task's case changes in the open transaction. `held_bytes` is its memory
+    /// budget for held records.
     pub(crate) fn admit(
         &self,
         task: &mut Task,
@@ -92,7 +93,8 @@ pub(crate) fn on_fetched(task: &mut Task, lane: Lane, records: Vec<Record>, cx: 
             continue;
         }
         state.next_read = record.offset.next();
-        // The producer's clock may be ahead, so a record never waits longer than the delay from now.
+        // The producer's clock may be ahead, so a record never waits longer than the delay from
+        // now.
         let wait = |delay| record.timestamp.plus(delay).since(now.wall).min(delay);
         let release = delay.map(|delay| now.mono.plus(wait(delay)));
         state.buffered.push_back(Buffered { record, release });
@@ -147,10 +149,12 @@ pub(crate) fn on_lane_due(task: &mut Task, lane: Lane, cx: &mut Context<'_>) {
     cx.outbox.mark_dirty(task.partition);
 }
 
-/// The topic of a lane was deleted, or exists again. Tasks continue without an absent lane. If they still committed its offset:
+/// The topic of a lane was deleted, or exists again. Tasks continue without an absent lane. If they
+/// still committed its offset:
 ///
 /// 1. the topic of an idle lane is deleted;
-/// 2. its offset is committed again so that it does not expire, in a transaction with the work of all tasks;
+/// 2. its offset is committed again so that it does not expire, in a transaction with the work of
+///    all tasks;
 /// 3. the broker does not know the topic and aborts the transaction, on every try.
 pub(crate) fn set_presence(
     tasks: &mut Tasks,
@@ -265,7 +269,8 @@ fn enter_window(
             ordering::admit_settled(task, timestamp, completion, dispatcher, cx);
         }
         Admission::SkipVersions { envelope, reply } => {
-            // It does not wait for its key. A record of the key that is in flight is evaluated again when it completes.
+            // It does not wait for its key. A record of the key that is in flight is evaluated
+            // again when it completes.
             let key = task.order.key_of(&envelope, order);
             let pending = Pending {
                 in_sequence: true,

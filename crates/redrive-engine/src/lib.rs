@@ -1,6 +1,8 @@
 //! The state machine that decides the fate of every record. It has no clock, IO or threads.
 //!
-//! [`processor::Processor`] receives each [`Event`](redrive_core::event::Event) with the current time, and emits [`Action`](redrive_core::event::Action)s. So a whole cluster of workers can run in a seeded simulation.
+//! [`processor::Processor`] receives each [`Event`](redrive_core::event::Event) with the current
+//! time, and emits [`Action`](redrive_core::event::Action)s. So a whole cluster of workers can run
+//! in a seeded simulation.
 //!
 //! # The path of a record
 //!
@@ -13,9 +15,11 @@
 //! | complete | `dispatch`, `ordering` | The outcome decides its fate: the record is *settled*. |
 //! | commit | `commit` | One transaction writes the fate and commits the offset. |
 //!
-//! `assignment` adds and removes tasks, `restore` starts them, `control` applies operator requests, and `outbox` collects actions and timers.
+//! `assignment` adds and removes tasks, `restore` starts them, `control` applies operator requests,
+//! and `outbox` collects actions and timers.
 //!
-//! Each component keeps its fields private. A component with per-task state has one field in `Task`, and its functions receive the `&mut Task`.
+//! Each component keeps its fields private. A component with per-task state has one field in
+//! `Task`, and its functions receive the `&mut Task`.
 
 mod assignment;
 mod commit;

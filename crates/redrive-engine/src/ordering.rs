@@ -1,6 +1,7 @@
 //! Keeps the records of one key in order, and settles records.
 //!
-//! One record of a key at a time *owns* the key; the others queue behind it. The owner passes the guard, goes to the handler, and passes the key on when it is settled.
+//! One record of a key at a time *owns* the key; the others queue behind it. The owner passes the
+//! guard, goes to the handler, and passes the key on when it is settled.
 
 use std::collections::VecDeque;
 

@@ -1,22 +1,24 @@
-//! Which settled records of a task may be committed without each other.
+//! Finds the prefixes of a task's lanes that can be committed together.
 //!
-//! A transaction takes a prefix of each lane. Where an order of keys is guarded, a record may follow another of its key that was
-//! read from another lane, and must not be committed before it:
+//! A transaction takes a prefix of each lane. Under a guard, a record may depend on a record of its
+//! key in another lane, and must not be committed before it. Otherwise:
 //!
-//! 1. version 11 of a key is handled, read from the source, and waits for its transaction,
-//! 2. version 12 of it is handled, read from a tier,
-//! 3. a transaction takes the tier's record alone, and the next one the source's: the output ends with version 11.
+//! 1. version 11 of a key is read from the source, is handled, and waits for its transaction;
+//! 2. version 12 is read from a tier, and is handled;
+//! 3. one transaction takes only the tier's record, and the next the source's: the output ends with
+//!    version 11.
 //!
-//! So the prefixes that are taken must hold, with each record, whatever it follows. That may stand behind it in its own lane,
-//! where a record was judged anew.
+//! So the prefixes must contain every record that one of their records depends on. After a
+//! re-evaluation, that may be a later record of the same lane.
 
 use crate::window::{LaneState, Presence};
 use redrive_core::position::{Lane, Offset};
 
-/// A record that another one follows.
+/// Identifies a record within its task.
 pub(crate) type LaneOffset = (Lane, Offset);
 
-/// Shortens the prefixes of `counts` records, by [`Lane::index`], until they hold whatever their records follow.
+/// Shortens the prefixes of `counts` records, by [`Lane::index`], until they contain all their
+/// dependencies.
 pub(crate) fn shrink(lanes: &[LaneState], counts: &mut [usize]) {
     while let Some((lane, _, at)) = first_unmet_dependency(lanes, counts) {
         if let Some(count) = counts.get_mut(lane) {
@@ -25,7 +27,8 @@ pub(crate) fn shrink(lanes: &[LaneState], counts: &mut [usize]) {
     }
 }
 
-/// Lengthens the prefixes until they hold whatever their records follow. `None` where some of that is not settled yet.
+/// Lengthens the prefixes until they contain all their dependencies. `None` if one of those is not
+/// settled yet.
 pub(crate) fn grow(lanes: &[LaneState], mut counts: Vec<usize>) -> Option<Vec<usize>> {
     while let Some((_, (lane, offset), _)) = first_unmet_dependency(lanes, &counts) {
         let state = lanes.get(lane.index())?;
@@ -38,7 +41,8 @@ pub(crate) fn grow(lanes: &[LaneState], mut counts: Vec<usize>) -> Option<Vec<us
     Some(counts)
 }
 
-/// The shortest prefixes that can be committed at all, none longer than `most` of its lane; all zero where there are none.
+/// The shortest non-empty prefixes within `limits` that can be committed; all zero if there are
+/// none.
 pub(crate) fn smallest(lanes: &[LaneState], limits: &[usize]) -> Vec<usize> {
     let none = || vec![0; lanes.len()];
     let ready = limits.iter().enumerate().filter(|(_, limits)| **limits > 0);
@@ -58,7 +62,8 @@ pub(crate) fn smallest(lanes: &[LaneState], limits: &[usize]) -> Vec<usize> {
         .unwrap_or_else(none)
 }
 
-/// A record of these prefixes, by lane and place, that follows one beyond them.
+/// A record in the prefixes that depends on one outside them: its lane index, the dependency, and
+/// its index in the window.
 fn first_unmet_dependency(
     lanes: &[LaneState],
     counts: &[usize],
@@ -124,7 +129,8 @@ mod tests {
         from_source(record, None, origin, &IdentityPolicy::default()).0
     }
 
-    /// A lane with records from offset 0 on, each settled and following what is given; `None`: not settled.
+    /// A lane with records from offset 0, each settled with the given dependency. `None` is an
+    /// unsettled record.
     fn lane(lane: Lane, records: &[Option<Option<LaneOffset>>]) -> LaneState {
         let mut state = LaneState::new(Offset(0), None);
         for (offset, record) in (0..).map(Offset).zip(records) {
@@ -163,7 +169,7 @@ mod tests {
         state
     }
 
-    /// The source and one tier, and nothing in the lanes between them.
+    /// The source and one tier; the lanes between them are empty.
     fn lanes(
         source: &[Option<Option<LaneOffset>>],
         tier: &[Option<Option<LaneOffset>>],
@@ -191,22 +197,23 @@ mod tests {
     }
 
     #[test]
-    fn what_follows_a_record_that_is_not_settled_waits_and_so_does_what_stands_behind_it() {
+    fn a_record_that_depends_on_an_unsettled_one_waits_with_the_records_behind_it() {
         let lanes = lanes(&[FREE, None, FREE], &[after(SOURCE, 2), FREE]);
         assert_eq!(shrunk(&lanes), [1, 0, 0, 0, 0]);
     }
 
     #[test]
-    fn what_is_committed_holds_nothing_up() {
+    fn a_committed_dependency_blocks_nothing() {
         let mut lanes = lanes(&[FREE, FREE], &[after(SOURCE, 0)]);
         lanes[0].window.pop_front();
         lanes[0].settled = 1;
         assert_eq!(shrunk(&lanes), [1, 0, 0, 0, 1]);
     }
 
-    /// The source's first follows the tier's second, the tier's first the source's second.
+    /// The source's first record depends on the tier's second, and the tier's first on the source's
+    /// second.
     #[test]
-    fn records_that_follow_each_other_through_their_lanes_go_together_or_not_at_all() {
+    fn records_with_cyclic_dependencies_across_lanes_commit_together_or_not_at_all() {
         let lanes = lanes(&[after(TIER, 1), FREE], &[after(SOURCE, 1), FREE]);
         assert_eq!(shrunk(&lanes), [2, 0, 0, 0, 2]);
         let mut less = vec![1, 0, 0, 0, 2];
@@ -217,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_grows_over_what_is_not_settled_or_into_a_lane_that_is_not_to_be_taken() {
+    fn a_prefix_does_not_grow_over_unsettled_records_or_into_an_excluded_lane() {
         let open = lanes(&[FREE, None], &[after(SOURCE, 1)]);
         assert_eq!(grow(&open, vec![0, 0, 0, 0, 1]), None);
         let mut gone = lanes(&[FREE], &[after(SOURCE, 0)]);
@@ -228,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_may_follow_one_behind_it_in_its_own_lane() {
+    fn a_record_may_depend_on_a_later_one_in_its_own_lane() {
         let lanes = lanes(&[after(SOURCE, 2), FREE, FREE], &[]);
         assert_eq!(grow(&lanes, vec![1, 0, 0, 0, 0]), Some(vec![3, 0, 0, 0, 0]));
         let mut counts = vec![2, 0, 0, 0, 0];

@@ -1,6 +1,7 @@
 //! The state machine of one worker.
 //!
-//! [`Processor`] only routes events and timers to its components. It checks the epoch of an event here, so a component never sees an event for an earlier assignment of a task.
+//! [`Processor`] only routes events and timers to its components. It checks the epoch of an event
+//! here, so a component never sees an event for an earlier assignment of a task.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +30,8 @@ pub use crate::control::stale::NotAccepted;
 
 mod status;
 
-/// The state machine of one worker. It has no clock and no IO: time and results come in through [`Processor::handle`], and work goes out through [`Processor::poll_action`].
+/// The state machine of one worker. It has no clock and no IO: time and results come in through
+/// [`Processor::handle`], and work goes out through [`Processor::poll_action`].
 #[derive(Debug)]
 pub struct Processor {
     settings: Settings,
@@ -42,7 +44,8 @@ pub struct Processor {
 }
 
 impl Processor {
-    /// Creates a worker without tasks. `writer` must differ from that of every other worker, past or present. `seed` feeds jitter and the hashing of keys.
+    /// Creates a worker without tasks. `writer` must differ from that of every other worker, past
+    /// or present. `seed` feeds jitter and the hashing of keys.
     pub fn new(policy: Arc<Policy>, writer: WriterId, seed: u64) -> Self {
         Self::with_options(policy, Options::default(), writer, seed)
     }
@@ -121,7 +124,8 @@ impl Processor {
         action
     }
 
-    /// Returns how long the shell may wait before it sends [`Event::Tick`]. `None` means that no timer is set.
+    /// Returns how long the shell may wait before it sends [`Event::Tick`]. `None` means that no
+    /// timer is set.
     pub fn poll_timeout(&self, now: Now) -> Option<Duration> {
         let (tasks, policy) = (self.assignment.tasks(), &self.settings.policy);
         let deadlines = [
@@ -139,10 +143,12 @@ impl Processor {
         self.assignment.tasks().iter().map(|task| task.partition)
     }
 
-    /// Accepts, for an operator, that these records of a task may be handled again. The task resumes once the acceptance is committed.
+    /// Accepts, for an operator, that these records of a task may be handled again. The task
+    /// resumes once the acceptance is committed.
     ///
     /// # Errors
-    /// The task is not stale, or `ranges` are not those of its [`Report::Stale`](redrive_core::event::Report::Stale). Their order does not matter.
+    /// The task is not stale, or `ranges` are not those of its
+    /// [`Report::Stale`](redrive_core::event::Report::Stale). Their order does not matter.
     pub fn accept_repeats(
         &mut self,
         partition: Partition,

@@ -20,7 +20,8 @@ pub(crate) enum Startup {
     Open,
     /// A lane has no committed offset. Its start offset is committed before anything is fetched.
     CommitFirst,
-    /// These ranges may be handled again. Only the control lane is read until an operator accepts that.
+    /// These ranges may be handled again. Only the control lane is read until an operator accepts
+    /// that.
     Stale(Vec<OffsetRange>),
 }
 

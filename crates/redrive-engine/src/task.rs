@@ -1,6 +1,7 @@
 //! A task is partition *p* of all lanes of a pipeline.
 //!
-//! The phase and the lanes are shared by all components. Each other field belongs to one component and is opaque to the rest.
+//! The phase and the lanes are shared by all components. Each other field belongs to one component
+//! and is opaque to the rest.
 
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::Part;
@@ -130,7 +131,8 @@ impl Task {
     /// Whether the lane may admit records, if it has room.
     pub(crate) fn is_active(&self, lane: Lane) -> bool {
         let allowed = self.control.allows_records() || lane == Lane::Control;
-        // Earlier requests are read even while they cannot be answered, because records wait for them.
+        // Earlier requests are read even while they cannot be answered, because records wait for
+        // them.
         let unblocked = self.backoff(Part::of(lane)).is_none() || self.control.is_catching_up();
         // This cannot deadlock: releasing held records depends on nothing later in the source.
         let full = lane == Lane::Source && self.order.pauses_source();
@@ -147,7 +149,8 @@ impl Task {
         let within_doubt = policy
             .most_in_doubt()
             .is_none_or(|most| state.window.len() < most);
-        // A poison pill must be committed before the next one crashes the process, because the commit mark names only one.
+        // A poison pill must be committed before the next one crashes the process, because the
+        // commit mark names only one.
         let is_next =
             !self.dispatch.is_isolated() || lane == Lane::Control || state.window.is_empty();
         state.queued_calls == 0
@@ -156,7 +159,9 @@ impl Task {
             && self.free_slots(lane, policy.flow.window, ahead) > 0
     }
 
-    /// How many more records a lane may have in flight. The source and the tiers each leave a quarter of the window to the other, so that neither slow new records nor slow retries stop the rest.
+    /// How many more records a lane may have in flight. The source and the tiers each leave a
+    /// quarter of the window to the other, so that neither slow new records nor slow retries stop
+    /// the rest.
     pub(crate) fn free_slots(&self, lane: Lane, window: usize, ahead: ReadAhead) -> usize {
         // A record that depends on another lane may wait for a long time.
         let ahead = if self.order.has_cross_lane_dependencies() {
@@ -176,7 +181,8 @@ impl Task {
             window.saturating_sub(window / 4)
         };
         let retries: usize = tiers.iter().map(|state| state.in_flight(ahead)).sum();
-        // Released records count as retries. They never read ahead, because any of them may have crashed an earlier owner.
+        // Released records count as retries. They never read ahead, because any of them may have
+        // crashed an earlier owner.
         let held = in_flight(Lane::Held, ReadAhead::Denied);
         // Replays count as retries too, and take at most a quarter of the window.
         let replays = in_flight(Lane::Replay, ahead);

@@ -1,4 +1,4 @@
-//! One lane of a task: records read and not yet committed, in offset order, and the prefix of them that is settled.
+//! The uncommitted records of one lane, in offset order, and the prefix of them that is settled.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,29 +24,35 @@ use redrive_core::time::{Monotonic, Timestamp};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub(crate) enum Disposition {
-    /// Handled: these are its output.
+    /// The handler has succeeded with these outputs.
     Emit(Vec<Output>),
-    /// Failed: waits in a tier until `due`, at the earliest the tier's delay after the copy is written.
+    /// It has failed, and waits in a tier until `due`, but at least for the tier's delay after the
+    /// copy is written.
     Retry {
         tier: TierIndex,
         due: Timestamp,
         verdict: Verdict,
     },
-    /// Must wait on: goes to another tier, without an attempt.
-    Hop { tier: TierIndex, due: Timestamp },
-    /// Waits behind its key, in the state topic: at this place among those of the key, and until `due` by the task's clock at
-    /// least, where a gap before it can be over.
-    Hold { position: i64, due: Duration },
-    /// Ends here.
+    /// It is not due yet, and moves to a tier without using an attempt.
+    Hop {
+        tier: TierIndex,
+        due: Timestamp,
+    },
+    /// It is held in the state topic, at this position among the records of its key. A gap before
+    /// it times out at `due` on the gap clock, at the earliest.
+    Hold {
+        position: i64,
+        due: Duration,
+    },
     DeadLetter(Verdict),
-    /// Without any effect: the guard lets nothing older than what is applied through, nor the same again.
+    /// It has no effect: it is a duplicate, is stale, or was withdrawn.
     Drop(Dropped),
-    /// An operator's request, carried out or refused: this is told of it.
+    /// The response to an operator's request, which was applied or refused.
     Answered(Box<Reply>),
 }
 
 impl Disposition {
-    /// Its place among those held behind its key, where it is to be held.
+    /// Its position among the held records of its key, if it is to be held.
     pub(crate) const fn hold_position(&self) -> Option<i64> {
         match self {
             Self::Hold { position, .. } => Some(*position),
@@ -74,7 +80,7 @@ impl From<&Disposition> for FateKind {
     }
 }
 
-/// What a committed success changes of its key.
+/// How a committed record changes the version of its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Effect {
     pub(crate) key: KeyHash,
@@ -84,11 +90,10 @@ pub(crate) struct Effect {
 /// How much of its record a copy or a dead letter carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Form {
-    /// Everything.
     Whole,
-    /// All but `redrive-detail` and `redrive-history`.
+    /// Without `redrive-detail` and `redrive-history`.
     Bare,
-    /// As bare, and the value stays at the origin.
+    /// Like [`Self::Bare`], and without the value, which stays at the origin.
     Reference,
 }
 
@@ -98,38 +103,39 @@ pub(crate) struct Pending {
     pub(crate) envelope: Arc<Envelope>,
     /// The hash of its key; `None` for a null key, which has no order.
     pub(crate) key: Option<KeyHash>,
-    /// The record of its key that must be committed with it or before it, and does not stand ahead of it in its own lane.
+    /// The record of its key that it must be committed with or after, unless that precedes it in
+    /// its own lane.
     pub(crate) follows: Option<LaneOffset>,
     /// When it was due; `None` on the source lane.
     pub(crate) due: Option<Timestamp>,
-    /// When its lane could hand it on; `None` at once.
+    /// When its lane could release it; `None` if at once.
     pub(crate) release: Option<Monotonic>,
-    /// When its first execution in this delivery began.
+    /// When the first call of this delivery started.
     pub(crate) started_at: Option<Monotonic>,
-    /// Executions of this delivery that were begun.
+    /// Executions that this delivery has started.
     pub(crate) executions: u32,
-    /// What had happened to it before the guard let it have no effect.
+    /// Its retry state before the guard settled it. `None` if the guard did not.
     pub(crate) life_before_guard: Option<Box<RetryState>>,
-    /// Its place among those held behind its key, where it was released from there.
+    /// Its position among the held records of its key, if it was released from there.
     pub(crate) held: Option<i64>,
-    /// A guard that counts has let it through as the next of its key.
+    /// A contiguous guard has passed it as the next version of its key.
     pub(crate) in_sequence: bool,
-    /// The breaker's when its last call began.
+    /// The breaker's period when its last call started.
     pub(crate) period: Period,
-    /// The limiter's, for its last execution.
+    /// The concurrency limiter's ticket for its last execution.
     pub(crate) ticket: Ticket,
-    /// Its last call failed to connect, and that costs no attempt.
+    /// Its last call failed to connect, which costs no attempt.
     pub(crate) awaits_connection: bool,
-    /// What was asked since its last execution.
+    /// The verifications since its last execution.
     pub(crate) verification: Option<Box<Verification>>,
 }
 
-/// How far the question has come whether the work of a record was done.
+/// The progress of finding out whether a record was applied.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Verification {
-    /// The failure of this delivery that raised it.
+    /// The failure in this delivery that left it in doubt.
     pub(crate) after: Option<Classified>,
-    /// Verifications that told nothing.
+    /// Verifications that have failed.
     pub(crate) unanswered: u32,
     pub(crate) not_applied: bool,
 }
@@ -145,7 +151,7 @@ impl Pending {
                 .is_none_or(|verification| !verification.not_applied)
     }
 
-    /// A record that nothing has happened to in this delivery.
+    /// A record at the start of its delivery.
     pub(crate) fn new(envelope: Arc<Envelope>, key: Option<KeyHash>) -> Self {
         Self {
             envelope,
@@ -165,7 +171,7 @@ impl Pending {
         }
     }
 
-    /// A record whose fate is taken back, as it was before.
+    /// Reverts a settled record, so that it can be evaluated again.
     pub(crate) fn from_settled(settled: &Settled) -> Self {
         let mut envelope = Arc::clone(&settled.envelope);
         if let Some(life) = settled
@@ -190,39 +196,38 @@ pub(crate) struct Settled {
     pub(crate) envelope: Arc<Envelope>,
     pub(crate) fate: Disposition,
     pub(crate) form: Form,
-    /// As it was when it was pending.
+    /// This field and the next five are copied from [`Pending`].
     pub(crate) key: Option<KeyHash>,
     pub(crate) follows: Option<LaneOffset>,
     pub(crate) due: Option<Timestamp>,
     pub(crate) life_before_guard: Option<Box<RetryState>>,
     pub(crate) held: Option<i64>,
     pub(crate) in_sequence: bool,
-    /// What becomes of its key by it; only where a guard keeps that.
+    /// Set only if the pipeline has a guard.
     pub(crate) effect: Option<Effect>,
-    /// That it is dead, where others are held behind it or may be.
+    /// Set if it is a dead letter that other records are or may be held behind.
     pub(crate) dead: Option<Box<DeadPredecessor>>,
-    /// The place among everything this worker settled: writes leave in this order.
+    /// Its rank among all records that this worker has settled. Writes keep this order.
     pub(crate) order: u64,
     pub(crate) at: Monotonic,
 }
 
-/// How far a record has come.
 #[derive(Clone, Debug)]
 pub(crate) enum Stage {
-    /// Waits until the record of its key that is being handled has ended, and then at the gate.
+    /// It waits for its key, and then in the call queue.
     Queued(Pending),
-    /// The handler has it.
+    /// A handler call is in flight.
     Running(Pending),
-    /// Waits for its next call.
+    /// It waits for a further call.
     Backoff(Pending),
-    /// Waits for its transaction, or is in it.
+    /// It waits for a transaction, or is in one.
     Settled(Settled),
-    /// Between two stages, inside one call only.
+    /// A placeholder between two stages. It never outlives an event.
     Moving,
 }
 
 impl Stage {
-    /// The record, where it waits for a call.
+    /// The record, if it waits for a call.
     pub(crate) const fn waiting(&self) -> Option<&Pending> {
         match self {
             Self::Queued(pending) | Self::Backoff(pending) => Some(pending),
@@ -230,7 +235,7 @@ impl Stage {
         }
     }
 
-    /// As [`Self::waiting`], to move it on.
+    /// Takes the record out, if it waits for a call.
     pub(crate) fn take_waiting(&mut self) -> Option<Pending> {
         match std::mem::replace(self, Self::Moving) {
             Self::Queued(pending) | Self::Backoff(pending) => Some(pending),
@@ -257,89 +262,90 @@ impl Stage {
     }
 }
 
-/// A record in the window.
 #[derive(Clone, Debug)]
 pub(crate) struct WindowEntry {
     pub(crate) offset: Offset,
-    /// Its timestamp in its lane.
+    /// Its timestamp in the topic of its lane.
     pub(crate) timestamp: Timestamp,
     pub(crate) stage: Stage,
 }
 
-/// A record that was read and not yet looked at.
+/// A record that is fetched and not yet admitted.
 #[derive(Clone, Debug)]
 pub(crate) struct Buffered {
     pub(crate) record: Record,
-    /// When the lane may hand it on; `None` at once.
+    /// When its lane may release it; `None` if at once.
     pub(crate) release: Option<Monotonic>,
 }
 
-/// What the state topic says of a lane, as far as this owner of its task knows.
+/// The checkpoint of a lane in the state topic, as far as this owner knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Checkpointed {
-    /// Whatever an earlier owner noted last.
+    /// Whatever an earlier owner wrote last.
     Unknown,
-    /// Where it stands, and that it stands exactly there.
+    /// It has the exact position.
     Exact,
-    /// Where it stands; it may go on without another note.
+    /// It has the current position, and the lane may move without another checkpoint.
     AtLeast,
-    /// As before, and the lane has gone on since.
+    /// Like [`Self::AtLeast`], but the lane has moved since.
     Behind,
 }
 
-/// Whether the topic of a lane is there.
+/// Whether the topic of a lane exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Presence {
     Present,
-    /// An offset of it in a transaction would abort all of that.
+    /// Committing an offset for it would abort the whole transaction.
     Absent,
 }
 
-/// Whether records that wait for nothing but the next transaction leave their room in the window to others.
+/// Whether records that wait only for the next transaction leave their slot in the window to
+/// others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReadAhead {
     Allowed,
     Denied,
 }
 
-/// Among records that an earlier owner may have died of, a lane earns its lead: one record for so many that this owner has
-/// committed. A lethal one is so approached in ever smaller transactions, and is within the window of a trial after a few starts.
+/// While a lane reads records that may have crashed an earlier owner, it earns one record of
+/// read-ahead for this many committed ones. So it approaches a poison pill in smaller and smaller
+/// transactions, and after a few starts the pill is within the window of crash isolation.
 const COMMITS_PER_READ_AHEAD: usize = 8;
 
-/// One lane of a task.
 #[derive(Clone, Debug)]
 pub(crate) struct LaneState {
     /// Everything below this offset is committed.
     pub(crate) committed: Offset,
-    /// When an offset of this lane was last committed; `None` where the group has none.
+    /// When an offset of this lane was last committed; `None` if the group has none.
     pub(crate) committed_at: Option<Monotonic>,
     /// No record below this offset is expected any more.
     pub(crate) next_read: Offset,
-    /// What lies before this offset and was not handed over is no record: the end of a transaction, or the like.
+    /// Offsets below this one that were not fetched hold no record. They are transaction markers,
+    /// for example.
     pub(crate) passed: Offset,
-    /// What the state topic says of this lane.
     pub(crate) checkpointed: Checkpointed,
-    /// Whether its topic is there.
     pub(crate) presence: Presence,
-    /// Read, not admitted. A waiting record stands at its front and holds the lane.
+    /// Fetched and not admitted. A record at the front that is not due delays the whole lane.
     pub(crate) buffered: VecDeque<Buffered>,
-    /// Admitted, not committed, in offset order.
+    /// Admitted and not committed, in offset order.
     pub(crate) window: VecDeque<WindowEntry>,
-    /// How many entries at the front of the window are settled, the open transaction's included.
+    /// How many entries at the front of the window are settled, including those in the open
+    /// transaction.
     pub(crate) settled: usize,
     /// How many entries at the front of the window are in the open transaction.
     pub(crate) in_transaction: usize,
-    /// Whether the shell has been asked for records and has not answered.
+    /// Whether a fetch is outstanding.
     pub(crate) fetching: bool,
-    /// The timer that is set for the record at the front of `unread`.
+    /// When the timer for the first buffered record fires.
     pub(crate) wakes_at: Option<Monotonic>,
-    /// How many of its records wait at the gate.
+    /// How many of its records are in the call queue.
     pub(crate) queued_calls: usize,
-    /// Where it ended when the task was taken over: no earlier owner has read further.
+    /// Its end offset when the task was assigned. No earlier owner has read further.
     pub(crate) initial_end: Offset,
     /// How many of its records this owner has committed.
     pub(crate) committed_records: usize,
-    /// What was deleted unread and no commit has passed, each with the offset behind it.
+    /// Ranges that were deleted before they were read and that no commit has passed, each with its
+    /// end offset.
     pub(crate) deleted: Vec<(Offset, Lost)>,
 }
 
@@ -365,7 +371,7 @@ impl LaneState {
         }
     }
 
-    /// A lane whose topic is gone, in a task that goes on without it.
+    /// A lane whose topic does not exist. Its task runs without it.
     pub(crate) fn absent() -> Self {
         Self {
             presence: Presence::Absent,
@@ -373,7 +379,7 @@ impl LaneState {
         }
     }
 
-    /// When the record at the front may be handed on, if that is still to come.
+    /// When the first buffered record is due, if that is in the future.
     pub(crate) fn delayed_until(&self, now: Monotonic) -> Option<Monotonic> {
         self.buffered
             .front()?
@@ -381,17 +387,19 @@ impl LaneState {
             .filter(|release| *release > now)
     }
 
-    /// Whether nothing that was there when the task was taken over stands behind the first `count` records.
+    /// Whether the first `count` records reach the end offset at the time of the assignment.
     pub(crate) fn has_caught_up(&self, count: usize) -> bool {
         self.presence == Presence::Absent || self.offset_after(count) >= self.initial_end
     }
 
-    /// Whether the record at a place of the window, with this offset, is among the `first` of those that were there then.
+    /// Whether the record with this index and offset is among the `first` records that existed at
+    /// the time of the assignment.
     pub(crate) fn is_inherited(&self, index: usize, offset: Offset, first: usize) -> bool {
         offset < self.initial_end && self.committed_records.saturating_add(index) < first
     }
 
-    /// Whether a record that waits for a call, or may come to wait for another in place, stands before one that was called.
+    /// Whether a record that waits for a call, or may be retried in place, precedes one that was
+    /// called.
     pub(crate) fn has_hole(&self, policy: &Policy) -> bool {
         let mut waits = self
             .window
@@ -401,7 +409,8 @@ impl LaneState {
         waits.any(|waits| waits || policy.in_place.executions > 1) && waits.any(|waits| !waits)
     }
 
-    /// Records that count against the window: admitted, not in the open transaction, and no part of its lead.
+    /// Records that count against the window: admitted, not in the open transaction, and not read
+    /// ahead.
     pub(crate) fn in_flight(&self, read_ahead: ReadAhead) -> usize {
         let ahead = match (read_ahead, self.presence) {
             (ReadAhead::Allowed, Presence::Present) if self.committed >= self.initial_end => {
@@ -445,11 +454,11 @@ impl LaneState {
         true
     }
 
-    /// The entry of an offset, if it is in the window.
     pub(crate) fn entry(&mut self, offset: Offset) -> Option<&mut WindowEntry> {
         let first = self.window.front()?.offset;
         let guess = usize::try_from(offset.0.checked_sub(first.0)?).ok()?;
-        // Offsets are dense but for markers and compaction: the guess is mostly right, else a little too far.
+        // Offsets are dense except for markers and compaction, so the guess is usually right, and
+        // otherwise a little too high.
         let index = match self.window.get(guess) {
             Some(entry) if entry.offset == offset => guess,
             Some(_) | None => self
@@ -460,12 +469,12 @@ impl LaneState {
         self.window.get_mut(index)
     }
 
-    /// How many entries of the window stand before or at an offset.
+    /// How many entries of the window are at or before an offset.
     pub(crate) fn count_through(&self, offset: Offset) -> usize {
         self.window.partition_point(|entry| entry.offset <= offset)
     }
 
-    /// Counts the settled entries at the front anew, after an entry was settled. Returns by how many they grew.
+    /// Extends the settled prefix after an entry was settled. Returns by how many entries it grew.
     pub(crate) fn extend_settled(&mut self) -> usize {
         let more = self
             .window
@@ -476,14 +485,14 @@ impl LaneState {
         grown
     }
 
-    /// The offset behind the first `count` records.
+    /// The offset after the first `count` records.
     pub(crate) fn end_of(&self, count: usize) -> Offset {
         let last = count.checked_sub(1).and_then(|last| self.window.get(last));
         last.map_or(self.committed, |last| last.offset.next())
     }
 
-    /// The offset that a commit of the first `count` records commits: behind them, and as far as the lane has passed
-    /// before the first record that is left.
+    /// The offset to commit with the first `count` records. It includes the offsets without a
+    /// record that the lane has passed before the next record.
     pub(crate) fn offset_after(&self, count: usize) -> Offset {
         let buffered = || self.buffered.front().map(|buffered| buffered.record.offset);
         let left = self
@@ -495,13 +504,13 @@ impl LaneState {
             .max(left.map_or(self.passed, |left| left.min(self.passed)))
     }
 
-    /// Everything before `next` that is a record was handed over.
+    /// Every record before `next` has been fetched.
     pub(crate) fn pass(&mut self, next: Offset) {
         self.passed = self.passed.max(next);
         self.next_read = self.next_read.max(next);
     }
 
-    /// Drops what was read and not admitted; the lane has not passed that.
+    /// Drops the buffered records. The lane does not count as having passed them.
     pub(crate) fn clear_buffer(&mut self) {
         if let Some(first) = self.buffered.front() {
             self.passed = self.passed.min(first.record.offset);
@@ -509,14 +518,14 @@ impl LaneState {
         self.buffered.clear();
     }
 
-    /// Whether nothing that was read of it waits for a handler or a commit behind its first `count` records. What waits
-    /// for its time does not count.
+    /// Whether no record after the first `count` waits for a handler or a commit. Records that are
+    /// not due do not count.
     pub(crate) fn is_idle_after(&self, count: usize, now: Monotonic) -> bool {
         self.window.len() == count
             && (self.buffered.is_empty() || self.delayed_until(now).is_some())
     }
 
-    /// The settled records that the next transaction takes.
+    /// The settled records that the next transaction can take.
     pub(crate) fn ready_records(&self) -> impl Iterator<Item = &Settled> {
         let ready = self
             .window
@@ -524,9 +533,9 @@ impl LaneState {
         ready.filter_map(|entry| entry.stage.settled())
     }
 
-    /// Gives back the memory of a burst, which every lane of a worker would otherwise keep for ever.
+    /// Frees the memory of a burst, which every lane of a worker would otherwise keep forever.
     pub(crate) fn shrink(&mut self) {
-        /// Room for what a transaction at rest holds.
+        /// Enough for a transaction under light load.
         const KEPT: usize = 16;
         if self.window.is_empty() && self.buffered.is_empty() {
             self.window.shrink_to(KEPT);
@@ -534,7 +543,7 @@ impl LaneState {
         }
     }
 
-    /// Takes the entries of the open transaction out: it was committed up to `offset`.
+    /// Removes the records of the open transaction, which has committed `offset`.
     pub(crate) fn commit(
         &mut self,
         offset: Offset,

@@ -1,4 +1,5 @@
-//! Reacts to an aborted transaction: backs off, blocks the tasks whose target is unwritable, or looks for the record that the broker refused.
+//! Reacts to an aborted transaction: backs off, blocks the tasks whose target is unwritable, or
+//! looks for the record that the broker refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -111,7 +112,8 @@ impl Committer {
             }
         }
         if blocked.is_empty() {
-            // This worker has none of those tasks any more, so it is like an abort that names no target.
+            // This worker has none of those tasks any more, so it is like an abort that names no
+            // target.
             return self.back_off(aborts, cx);
         }
         for part in Part::ALL {
@@ -164,7 +166,8 @@ fn blame(
     }
     cx.queue.bisection_mut().on_found(&named, tasks);
 
-    // Records with an effect go first. Those that depend on them are evaluated again, and may not be written at all.
+    // Records with an effect go first. Those that depend on them are evaluated again, and may not
+    // be written at all.
     let (with_effect, others): (Vec<_>, Vec<_>) = named
         .into_iter()
         .partition(|id| settled(tasks, *id).is_some_and(|settled| settled.effect.is_some()));

@@ -1,6 +1,7 @@
 //! Blocks the part of a task whose target topic is unwritable, and probes it with a backoff.
 //!
-//! Records and requests are blocked separately. So operators still get responses without the dead letter topic, and records still flow without the audit topic.
+//! Records and requests are blocked separately. So operators still get responses without the dead
+//! letter topic, and records still flow without the audit topic.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -46,7 +47,8 @@ pub(super) struct Backoffs {
 }
 
 impl Backoffs {
-    /// An unwritable state topic blocks requests too, because whatever moves a lane writes a checkpoint there.
+    /// An unwritable state topic blocks requests too, because whatever moves a lane writes a
+    /// checkpoint there.
     pub(super) fn effective(&self, part: Part) -> Option<WriteBackoff> {
         match part {
             Part::Records => self.records,
@@ -149,7 +151,8 @@ impl BlockedTasks {
         self.0.insert(task.partition);
     }
 
-    /// A transaction with this scope was committed. Returns the targets that were blocked until now.
+    /// A transaction with this scope was committed. Returns the targets that were blocked until
+    /// now.
     pub(super) fn unblock(
         &mut self,
         task: &mut Task,

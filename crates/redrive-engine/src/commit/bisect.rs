@@ -1,6 +1,9 @@
 //! Finds the record that the broker refuses, among those that were aborted with it.
 //!
-//! A broker validates whole batches, so an error often names many records of which one is at fault. These suspects are tried again in smaller and smaller batches, each a prefix of what is left in its lanes, until one alone is refused. Regular transactions alternate with those of the bisection. [`super::refused`] decides what happens to the record.
+//! A broker validates whole batches, so an error often names many records of which one is at fault.
+//! These suspects are tried again in smaller and smaller batches, each a prefix of what is left in
+//! its lanes, until one alone is refused. Regular transactions alternate with those of the
+//! bisection. [`super::refused`] decides what happens to the record.
 
 use std::collections::BTreeSet;
 
@@ -165,7 +168,8 @@ impl WriteIndex {
     }
 }
 
-/// Whether a suspect can be written now: it is not blocked, and everything that must be committed with it is settled.
+/// Whether a suspect can be written now: it is not blocked, and everything that must be committed
+/// with it is settled.
 fn can_try(tasks: &Tasks, id: &DeliveryId) -> bool {
     tasks.get(id.partition).is_none_or(|task| {
         !is_blocked(task, id)

@@ -156,7 +156,8 @@ impl Committer {
         chosen
     }
 
-    /// Produces the offsets and writes of a planned transaction, and notes in `open` where each write came from.
+    /// Produces the offsets and writes of a planned transaction, and notes in `open` where each
+    /// write came from.
     fn encode(
         &mut self,
         open: &mut OpenTransaction,
@@ -275,7 +276,8 @@ fn choose_records(
     task.lanes().map(count).collect()
 }
 
-/// Makes `counts` closed under dependencies. A transaction that tries suspects adds what they depend on, if it can; any other leaves the dependents out. Returns whether it tries suspects.
+/// Makes `counts` closed under dependencies. A transaction that tries suspects adds what they
+/// depend on, if it can; any other leaves the dependents out. Returns whether it tries suspects.
 fn fit_to_dependencies(
     task: &Task,
     counts: &mut Vec<usize>,
@@ -312,7 +314,8 @@ fn smallest_group(task: &Task, scope: Scope, bisection: &Bisection) -> Vec<usize
     prefix::smallest(&task.lanes, &task.lanes().map(limit).collect::<Vec<_>>())
 }
 
-/// Plans a task's part of a transaction. Returns `None` if the task was only hinted and has nothing to commit.
+/// Plans a task's part of a transaction. Returns `None` if the task was only hinted and has nothing
+/// to commit.
 fn plan_task(
     task: &Task,
     counts: Vec<usize>,

@@ -1,6 +1,8 @@
 //! Checkpoints the position of each lane in the state topic, in case the group's offsets expire.
 //!
-//! [`Standing::Exact`] is a promise: whatever moves the lane writes a new checkpoint in the same transaction. So an owner that finds an exact checkpoint and no offsets neither repeats nor misses a record. Without the promise:
+//! [`Standing::Exact`] is a promise: whatever moves the lane writes a new checkpoint in the same
+//! transaction. So an owner that finds an exact checkpoint and no offsets neither repeats nor
+//! misses a record. Without the promise:
 //!
 //! 1. a lane has an exact checkpoint at 100, and its owner continues to 200 without another;
 //! 2. the owner is killed, and the group's offsets expire;
@@ -36,7 +38,8 @@ pub(crate) fn is_needed(task: &Task) -> bool {
     task.commit.started && can_write(task) && (task.order.is_clock_save_due() || !all_exact(task))
 }
 
-/// A stale task keeps its old checkpoints, because they define the repeats that an operator must accept.
+/// A stale task keeps its old checkpoints, because they define the repeats that an operator must
+/// accept.
 pub(crate) fn can_write(task: &Task) -> bool {
     !task.commit.backoffs.blocks_state_topic() && !task.control.awaits_acceptance()
 }

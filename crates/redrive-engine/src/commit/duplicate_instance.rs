@@ -1,24 +1,28 @@
-//! Which of two living workers with one transactional id ends, so that the other can go on.
+//! Decides which of two live workers with the same transactional id stops, so that the other can
+//! continue.
 //!
-//! Each of them takes the id from the other whenever it makes a producer anew:
+//! Each takes the id from the other whenever it recreates a producer:
 //!
-//! 1. B starts and makes its producers: those of A are fenced,
-//! 2. A meets that, and makes a producer anew: that of B is fenced,
-//! 3. B meets that, and so on, for ever.
+//! 1. B starts and creates its producers, which fences A's;
+//! 2. A notices and recreates a producer, which fences B's;
+//! 3. B notices, and so on forever.
 //!
-//! So one has to end, and *exactly* one does if whoever ends does not make its producer anew before: then the other's is the
-//! newest there will ever be. That holds for one producer, whatever each of them goes by. With two of them both could end, each
-//! by a fence of another one, so only the first decides; the second is merely made anew.
+//! So one must stop. *Exactly* one does if it does not recreate its producer first, because then
+//! the other's producer stays the newest. That holds for one producer, whatever rule each worker
+//! follows. With two producers both workers could stop, each for a different one. So only the first
+//! producer decides, and the second is just recreated.
 //!
-//! The one that came later ends at its first fence. The one that was there first ends only when it goes on like that, and never
-//! for a twin that its supervisor starts again and again, however seldom it commits itself:
+//! The newer worker stops at its first fence. The older one stops only if the fencing continues. It
+//! never stops for a duplicate that a supervisor keeps restarting, however rarely it commits
+//! itself:
 //!
-//! 1. each life of the twin fences it once, when that makes its producers, and ends at the first fence that it meets,
-//! 2. to meet one it must have a task, so it has joined the group by then,
-//! 3. so of all fences within one generation of the group two at most are of such lives: one before the twin joined, and one of
-//!    its next life, which has not joined yet.
+//! 1. each run of the duplicate fences it once, when creating its producers, and stops when it is
+//!    first fenced;
+//! 2. to be fenced the duplicate needs a task, so it has joined the group by then;
+//! 3. so at most two fences within one generation of the group come from such runs: one before the
+//!    duplicate joined, and one from its next run, which has not joined yet.
 //!
-//! Two that were both there first go on fencing each other in one generation.
+//! Two established workers keep fencing each other within one generation.
 
 use std::time::Duration;
 
@@ -26,16 +30,15 @@ use redrive_core::event::{Generation, Slot};
 use redrive_core::policy::DuplicateInstances;
 use redrive_core::time::Monotonic;
 
-/// So many fences in one generation, with hardly a commit in between, end a worker that was there first.
+/// This many fences in one generation, with hardly a commit in between, stop an established worker.
 const MAX_FENCES: usize = 5;
-/// So many commits in a row show that the last fence was not one of two that go on fencing each other: the slower of them has
-/// one or two before it is fenced again.
+/// This many consecutive commits show that two workers are not fencing each other. The slower of
+/// two would get only one or two before the next fence.
 const STABLE_COMMITS: usize = 10;
-/// A worker that has had neither calm nor so long since its first commit is the later one: whoever was there first may not have
-/// had anything to commit since it came.
+/// A worker counts as the newer one until it has stable commits, or this long after its first
+/// commit. The older one may have had nothing to commit since the newer one started.
 const PROBATION: Duration = Duration::from_secs(60);
 
-/// What a worker knows of another one that has its identity.
 #[derive(Debug)]
 pub(super) struct DuplicateDetector {
     seniority: Seniority,
@@ -45,7 +48,7 @@ pub(super) struct DuplicateDetector {
     commits: usize,
 }
 
-/// Fences of the deciding producer, in one generation and without calm in between.
+/// Fences of the first producer within one generation, without stable commits in between.
 #[derive(Debug)]
 struct Streak {
     generation: Generation,
@@ -57,19 +60,18 @@ struct Streak {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Fence {
     pub(super) slot: Slot,
-    /// The group's when the transaction was formed that met it.
+    /// The generation of the group when the fenced transaction began.
     pub(super) generation: Generation,
     pub(super) at: Monotonic,
 }
 
-/// Since when a worker has its identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Seniority {
-    /// It has not committed in calm, nor long ago.
+    /// It has no stable commits, and is still on probation.
     Newcomer,
-    /// It has, so it was there before whoever fences it.
+    /// It was there before any worker that fences it.
     Established,
-    /// It is told to end: somebody else has taken its place already.
+    /// It is shutting down, so its replacement is already running.
     Draining,
 }
 
@@ -106,7 +108,8 @@ impl DuplicateDetector {
         self.seniority = Seniority::Draining;
     }
 
-    /// Says after how many fences this worker has to end, where it has to; its producer must not be made anew then.
+    /// Returns the number of fences if this worker must stop. Its producer must not be recreated
+    /// then.
     pub(super) fn fenced(&mut self, fence: Fence, detection: DuplicateInstances) -> Option<usize> {
         match (detection, fence.slot) {
             (DuplicateInstances::Group, _) | (_, Slot::Second) => return None,

@@ -1,4 +1,5 @@
-//! Tracks what waits for the next transaction: settled records, and tasks that have asked for a commit.
+//! Tracks what waits for the next transaction: settled records, and tasks that have asked for a
+//! commit.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +23,8 @@ pub(crate) struct CommitQueue {
     ready: usize,
     /// When the oldest of them was settled.
     oldest: Option<Monotonic>,
-    /// `ready` and `oldest` are out of date. They are recounted once for everything that an event settles.
+    /// `ready` and `oldest` are out of date. They are recounted once for everything that an event
+    /// settles.
     needs_recount: bool,
     /// Tasks that must commit even if no offset has moved.
     required: BTreeSet<Partition>,
@@ -77,7 +79,8 @@ impl CommitQueue {
             self.ready = self.ready.saturating_add(count);
             self.oldest.get_or_insert(now);
         } else {
-            // They may be behind a suspect, where only the bisection takes them, or depend on an unsettled record.
+            // They may be behind a suspect, where only the bisection takes them, or depend on an
+            // unsettled record.
             self.invalidate();
         }
     }
@@ -106,7 +109,8 @@ impl CommitQueue {
         self.ready >= if batch > 0 { batch } else { build::MAX_RECORDS }
     }
 
-    /// Lets the next transaction grow beyond the windows, as long as transactions succeed and none is overdue.
+    /// Lets the next transaction grow beyond the windows, as long as transactions succeed and none
+    /// is overdue.
     pub(crate) fn read_ahead(&self, policy: &Policy, now: Monotonic) -> ReadAhead {
         let is_small = self.ready < policy.flow.batch && self.settled_bytes < ENOUGH_BYTES;
         let is_healthy = self.consecutive_aborts == 0

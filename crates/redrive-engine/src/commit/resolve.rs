@@ -265,7 +265,8 @@ fn roll_back(task: &mut Task, plan: &OpenTask, queue: &mut CommitQueue) {
     }
 }
 
-/// R1 after a commit, R6 after an abort: the records of the transaction are still settled in their window, and its offsets are those just after them.
+/// R1 after a commit, R6 after an abort: the records of the transaction are still settled in their
+/// window, and its offsets are those just after them.
 fn check_prefix(task: &Task, plan: &OpenTask, ended: Ended) -> Option<Breach> {
     let partition = plan.partition;
     let id = match ended {

@@ -1,4 +1,4 @@
-//! From a settled record to what its transaction writes.
+//! Turns a settled record into the writes of its transaction.
 
 use bytes::Bytes;
 
@@ -13,9 +13,9 @@ use redrive_core::position::{Partition, TierIndex};
 use redrive_core::state::{Held, held_key};
 use redrive_core::time::Timestamp;
 
-/// Writes leave in the order in which their records were settled, whatever lane or task they are from.
+/// Writes keep the order in which their records were settled, across lanes and tasks.
 pub(crate) fn in_settled_order(taken: Vec<&Settled>) -> Vec<&Settled> {
-    // Beside each other, the numbers are compared without a look at any record.
+    // Copying the sort keys lets the sort compare them without touching the records.
     let mut numbered: Vec<_> = taken
         .into_iter()
         .map(|settled| (settled.order, settled))
@@ -24,7 +24,8 @@ pub(crate) fn in_settled_order(taken: Vec<&Settled>) -> Vec<&Settled> {
     numbered.into_iter().map(|(_, settled)| settled).collect()
 }
 
-/// Adds what a settled record writes; a dead letter is the `case`-th of its origin. Formed anew for every try, so that the copies carry the time of writing.
+/// Adds the writes of a fate. A dead letter gets the case number `case`. The writes are rebuilt for
+/// every try, so that copies carry the time of writing.
 pub(crate) fn write_fate(
     settled: &Settled,
     case: u32,
@@ -38,7 +39,7 @@ pub(crate) fn write_fate(
     match &settled.fate {
         Disposition::Emit(outputs) => writes.extend(outputs.iter().filter_map(|output| {
             Some(Write {
-                // Checked when the handler answered.
+                // The target was checked when the handler returned.
                 target: policy.outputs.target(&output.to)?,
                 partition,
                 timestamp: None,
@@ -93,7 +94,7 @@ pub(crate) fn write_fate(
     }
 }
 
-/// A record of redrive's own, without headers.
+/// One of redrive's own records, without headers.
 pub(crate) fn entry(
     target: Target,
     partition: Partition,
@@ -111,7 +112,7 @@ pub(crate) fn entry(
     }
 }
 
-/// An entry of the state topic; without a value its end.
+/// An entry of the state topic, or its tombstone if there is no value.
 pub(crate) fn state_entry(
     partition: Partition,
     key: Bytes,
@@ -148,7 +149,7 @@ pub(crate) fn estimated_bytes(settled: &Settled) -> usize {
     payload + HEADER_BYTES
 }
 
-/// How many bytes of key and value a settled record writes to a target, at most in one record.
+/// The bytes of key and value in the largest record that a settled record writes to a target.
 pub(crate) fn largest_payload(settled: &Settled, target: Target, policy: &Policy) -> usize {
     match &settled.fate {
         Disposition::Emit(outputs) => {
@@ -175,7 +176,7 @@ fn size(bytes: Option<&Bytes>) -> usize {
     bytes.map_or(0, Bytes::len)
 }
 
-/// What the headers of a record weigh, about.
+/// An estimate for the headers of one record.
 const HEADER_BYTES: usize = 512;
 
 fn copy(settled: &Settled, target: Target, now: Timestamp, mut headers: Packed) -> Write {
@@ -194,7 +195,7 @@ fn copy(settled: &Settled, target: Target, now: Timestamp, mut headers: Packed) 
     }
 }
 
-/// What a copy or a dead letter carries of the value.
+/// The value that a copy or a dead letter carries.
 fn value_of(settled: &Settled) -> Option<&Bytes> {
     match settled.form {
         Form::Whole | Form::Bare => settled.envelope.value.as_ref(),

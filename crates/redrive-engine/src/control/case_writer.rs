@@ -1,6 +1,7 @@
 //! Writes the case changes and replay receipts of a fate, in the transaction of that fate.
 //!
-//! Case numbers and claim versions are assigned when the transaction is built. Only one is open at a time, so neither an abort nor a changed fate leaves anything to undo here.
+//! Case numbers and claim versions are assigned when the transaction is built. Only one is open at
+//! a time, so neither an abort nor a changed fate leaves anything to undo here.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,7 +34,8 @@ pub(crate) struct StagedCases {
 }
 
 impl StagedCases {
-    /// Adds the case changes and the receipt of a settled record. Returns the number of the case that it opens, or 0.
+    /// Adds the case changes and the receipt of a settled record. Returns the number of the case
+    /// that it opens, or 0.
     pub(crate) fn write(
         &mut self,
         index: &CaseIndex,

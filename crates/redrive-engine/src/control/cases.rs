@@ -1,10 +1,12 @@
 //! The cases of a task, and the uncommitted changes that requests and replays make to them.
 //!
-//! Requests and replays are read from two lanes, which are committed in any order. So a case that one lane changes is reserved for that lane until the change is committed. Otherwise:
+//! Requests and replays are read from two lanes, which are committed in any order. So a case that
+//! one lane changes is reserved for that lane until the change is committed. Otherwise:
 //!
 //! 1. a request closes a case, and waits for its transaction;
 //! 2. a replay of that case is dropped because of it, and the drop is committed;
-//! 3. the worker crashes, and the next one refuses the request: the case is open, and its replay is lost.
+//! 3. the worker crashes, and the next one refuses the request: the case is open, and its replay is
+//!    lost.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +34,8 @@ use crate::window::Disposition;
 pub(super) struct CaseState {
     /// The committed cases; `None` while they are being loaded.
     index: Option<Box<CaseIndex>>,
-    /// A settled record changes a case before the cases are loaded. The task's records wait, as if they were blocked.
+    /// A settled record changes a case before the cases are loaded. The task's records wait, as if
+    /// they were blocked.
     awaited: bool,
     /// Cases as uncommitted requests have left them, with the offset of the last request.
     requested: BTreeMap<CaseId, (Case, Offset)>,
@@ -82,7 +85,8 @@ impl Control {
         }
     }
 
-    /// Reserves the case of the replay at `offset` for the replay lane, until its fate is committed.
+    /// Reserves the case of the replay at `offset` for the replay lane, until its fate is
+    /// committed.
     pub(crate) fn reserve_case(
         &mut self,
         envelope: &Envelope,
@@ -127,12 +131,14 @@ impl Control {
         }
     }
 
-    /// Whether the last change of a case is known. Clients may read what the open transaction writes before its result arrives here.
+    /// Whether the last change of a case is known. Clients may read what the open transaction
+    /// writes before its result arrives here.
     pub(super) fn knows_case(&self, id: &CaseId, staged: Option<&StagedCases>) -> bool {
         self.cases.index.is_some() && !staged.is_some_and(|staged| staged.contains(id))
     }
 
-    /// Changes a case for the request at offset `request`, if the operator has `seen` its last version.
+    /// Changes a case for the request at offset `request`, if the operator has `seen` its last
+    /// version.
     pub(super) fn change_case(
         &mut self,
         request: Offset,
@@ -190,7 +196,8 @@ pub(crate) fn on_loaded(
     }
 }
 
-/// A settled record changes a case. If the cases are not loaded yet, the task's records wait for them.
+/// A settled record changes a case. If the cases are not loaded yet, the task's records wait for
+/// them.
 pub(crate) fn await_loading(task: &mut Task, dispatcher: &Dispatcher, cx: &mut Context<'_>) {
     if task.control.cases.index.is_none() {
         task.control.cases.awaited = true;

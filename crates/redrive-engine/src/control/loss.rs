@@ -1,4 +1,5 @@
-//! Tracks the records that a task has lost. An acknowledgement takes effect with the commit of its audit record.
+//! Tracks the records that a task has lost. An acknowledgement takes effect with the commit of its
+//! audit record.
 
 use redrive_core::control::Trace;
 use redrive_core::event::{Report, Restored};
@@ -10,7 +11,8 @@ use crate::context::Context;
 use crate::task::Task;
 use crate::window::Presence;
 
-/// Adds up the loss in the commit mark, the offsets deleted since, and the held records that the state topic lacks.
+/// Adds up the loss in the commit mark, the offsets deleted since, and the held records that the
+/// state topic lacks.
 pub(crate) fn restore(task: &mut Task, found: &Restored, cx: &mut Context<'_>) {
     let held = found
         .keys
@@ -43,7 +45,8 @@ pub(crate) fn lost_after(task: &Task, counts: &[usize]) -> Option<Lost> {
             .any(|trace| matches!(trace, Trace::Acknowledged(seen) if lost.at <= *seen))
     };
     let left = task.control.lost.filter(|lost| !is_acknowledged(lost));
-    // Only deletions that this commit passes count. The next owner would find the others and count them again.
+    // Only deletions that this commit passes count. The next owner would find the others and count
+    // them again.
     let lanes = task
         .lanes
         .iter()

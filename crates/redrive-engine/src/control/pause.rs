@@ -1,6 +1,7 @@
 //! Pauses and resumes a task for an operator.
 //!
-//! A pause takes effect when it is read. If it is never committed, the next owner reads it again before any record.
+//! A pause takes effect when it is read. If it is never committed, the next owner reads it again
+//! before any record.
 
 use redrive_core::control::Trace;
 use redrive_core::event::{Report, Restored};
@@ -45,7 +46,8 @@ pub(crate) fn finish_catch_up(task: &mut Task, dispatcher: &Dispatcher, cx: &mut
     }
 }
 
-/// Whether the state topic has a pause after a transaction that takes `counts` records of the lanes.
+/// Whether the state topic has a pause after a transaction that takes `counts` records of the
+/// lanes.
 pub(crate) fn is_paused_after(task: &Task, counts: &[usize]) -> bool {
     request::traces(task, counts).fold(task.control.pause_is_committed, |paused, trace| {
         if let Trace::Pause(pause) = trace {

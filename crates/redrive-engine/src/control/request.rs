@@ -1,6 +1,8 @@
 //! Applies or refuses operator requests, and writes the responses.
 //!
-//! A request is decided once, when it is read. It keeps its response until that is committed together with its changes. An unreadable request is refused like any other, so nothing blocks the control lane.
+//! A request is decided once, when it is read. It keeps its response until that is committed
+//! together with its changes. An unreadable request is refused like any other, so nothing blocks
+//! the control lane.
 
 use bytes::Bytes;
 use redrive_core::control::Head;
@@ -67,7 +69,8 @@ pub(crate) fn handle(
     })
 }
 
-/// Adds the writes of a request: its response if a client waits for one, its audit record, and its change.
+/// Adds the writes of a request: its response if a client waits for one, its audit record, and its
+/// change.
 pub(crate) fn write_reply(
     reply: &Reply,
     partition: Partition,
@@ -139,7 +142,8 @@ fn must_wait(
     }
 }
 
-/// Applies the request at offset `request`. Returns the message and the change to commit, or why it is refused.
+/// Applies the request at offset `request`. Returns the message and the change to commit, or why it
+/// is refused.
 fn apply(
     task: &mut Task,
     request: Offset,

@@ -21,7 +21,8 @@ pub enum NotAccepted {
     },
     /// The ranges differ from those that may be repeated.
     #[error(
-        "task `{partition}` may repeat `{expected}`, not `{found}`\nhint: redrive resume {pipeline} --accept-repeats {expected}"
+        "task `{partition}` may repeat `{expected}`, not `{found}`\nhint: redrive resume \
+         {pipeline} --accept-repeats {expected}"
     )]
     OtherRanges {
         /// The partition of the task.
@@ -96,7 +97,8 @@ pub(crate) fn accept_repeats(
     Ok(())
 }
 
-/// Whether a transaction that takes `counts` records of the lanes commits the acceptance. It does so only together with the response to the operator.
+/// Whether a transaction that takes `counts` records of the lanes commits the acceptance. It does
+/// so only together with the response to the operator.
 pub(crate) fn commits_acceptance(task: &Task, counts: &[usize]) -> bool {
     let taken = counts.get(Lane::Control.index()).copied().unwrap_or(0);
     task.control.stale == Some(Staleness::Accepted)

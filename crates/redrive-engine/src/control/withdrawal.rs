@@ -1,6 +1,8 @@
 //! Withdraws a retry from its tier, so that it is handled at once (expedite) or never (cancel).
 //!
-//! A tier is committed as a prefix, so the record cannot get its fate where it is. The transaction of the request copies it to the replay lane, and writes a state entry that makes its tier skip it.
+//! A tier is committed as a prefix, so the record cannot get its fate where it is. The transaction
+//! of the request copies it to the replay lane, and writes a state entry that makes its tier skip
+//! it.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +27,8 @@ use crate::window::Presence;
 pub(super) struct Withdrawals {
     /// The records that their tiers skip, with the offset of the request until that is committed.
     records: BTreeMap<LaneOffset, (Origin, Option<Offset>)>,
-    /// Records were withdrawn from a tier that this worker does not read. A later owner that reads it must learn of them.
+    /// Records were withdrawn from a tier that this worker does not read. A later owner that reads
+    /// it must learn of them.
     has_unread_tier: bool,
     /// The record that the request at the head of the control lane names.
     lookup: Option<(LaneOffset, Lookup)>,
@@ -111,7 +114,8 @@ pub(crate) fn on_lookup(
     cx.outbox.mark_dirty(task.partition);
 }
 
-/// Adds tombstones for the withdrawals that a transaction passes, if it takes `counts` records of the lanes.
+/// Adds tombstones for the withdrawals that a transaction passes, if it takes `counts` records of
+/// the lanes.
 pub(crate) fn write_tombstones(
     task: &Task,
     counts: &[usize],

@@ -1,4 +1,4 @@
-//! The breaker of a worker: when it opens, what goes through while it is open, and how it closes.
+//! The circuit breaker of a worker: when it opens, how it probes, and how it closes.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,41 +10,45 @@ use redrive_core::options::BreakerCounts;
 use redrive_core::outcome::Cause;
 use redrive_core::time::Monotonic;
 
-/// Calls are counted in so many parts of `over`.
+/// The window `over` is counted in this many slices.
 const SLICES: u32 = 10;
 
-/// Between two probes of a flood, where no `breaker` says it: each may be one more dead letter.
+/// The probe interval during a flood if no `breaker` sets one. Each probe may be one more dead
+/// letter.
 const FLOOD_PROBE: Duration = Duration::from_secs(30);
 
-/// Where outages are counted, the wait between probes starts here and doubles up to `probe-every`. A restart of the handler
-/// then costs about twice its downtime.
+/// If outages are counted, the probe interval starts here and doubles up to `probe-every`. A
+/// restart of the handler then costs about twice its downtime.
 const FIRST_PROBE: Duration = Duration::from_millis(250);
 
-/// Between two looks for a token.
+/// The interval between tries to read the access token.
 const TOKEN_PROBE: Duration = Duration::from_secs(2);
 
-/// Behind the step with so many calls at a time it is closed: the next would be the default `concurrency`.
+/// The breaker closes after the step with this many concurrent calls. The next step would be the
+/// default `concurrency`.
 const LAST_STEP: u32 = 32;
 
-/// A step for which there are not enough calls within this time closes it too.
+/// A step that does not get enough calls within this time also closes the breaker.
 const MAX_STEP_DURATION: Duration = Duration::from_secs(30);
 
-/// For so long an open breaker blames the dependency alone. Records that fail by themselves look like an outage where no others
-/// come, and must get to the end of their ladders some time: what is parked behind them may be why no others come.
+/// For this long, an open breaker blames the dependency alone. Records that are at fault themselves
+/// look like an outage if no others arrive, and must reach the end of their retry schedule
+/// eventually: the others may be parked behind them.
 const GRACE_PERIOD: Duration = Duration::from_secs(10 * 60);
 
-/// What a call says of the dependency.
+/// What a call says about the dependency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Signal {
     Success,
-    /// It is there, and will not have this record.
+    /// It is up, and rejects this record.
     Refusal,
     Failure,
     /// Either the record or the dependency may be the cause.
     Inconclusive,
 }
 
-/// Counts the changes of a breaker's state: what was begun before one says nothing of the time after it.
+/// Counts the breaker's state changes. A call that started before a change says nothing about the
+/// time after it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Period(u32);
 
@@ -75,7 +79,7 @@ enum Phase {
         trip: Trip,
         probe_at: Monotonic,
     },
-    /// `step` calls at a time, judged together.
+    /// `step` concurrent calls, which are evaluated together.
     Closing {
         step: u32,
         tally: Tally,
@@ -83,20 +87,19 @@ enum Phase {
     },
 }
 
-/// The breaker of a worker.
 #[derive(Debug, Default)]
 pub(crate) struct Breaker {
     policy: Option<BreakerPolicy>,
     counts: BreakerCounts,
-    /// The worker's part.
+    /// This worker's share of the limit.
     flood: Option<Rate>,
     phase: Phase,
     period: Period,
     opened: Monotonic,
-    /// The calls of `over`, by when each slice began.
+    /// The calls within `over`, by the start of each slice.
     slices: VecDeque<(Monotonic, Tally)>,
     consecutive_failures: u32,
-    /// When the dead letters were decided that count for the flood.
+    /// When the dead letters that count towards a flood were settled.
     dead_letters: VecDeque<Monotonic>,
 }
 
@@ -128,7 +131,8 @@ impl Breaker {
                 class: Class::Throttled | Class::Unknown,
                 ..
             } => Signal::Failure,
-            // A TCP proxy does this while the handler is down, and some servers when the handler raises an exception.
+            // A TCP proxy does this while the handler is down, and some servers when the handler
+            // raises an exception.
             Cause::Cut => Signal::Inconclusive,
             Cause::Status { .. }
             | Cause::Named { .. }
@@ -154,7 +158,7 @@ impl Breaker {
         self.state() == BreakerState::Open(Trip::Flood)
     }
 
-    /// Whether a record that fails again now keeps the attempts that it has.
+    /// Whether a retry that fails now costs no attempt.
     pub(crate) fn preserves_attempts(&self, now: Monotonic) -> bool {
         self.state().is_open() && now.since(self.opened) < GRACE_PERIOD
     }
@@ -163,7 +167,7 @@ impl Breaker {
         self.period
     }
 
-    /// From now on it goes by these. It does not stay open for a limit that is gone.
+    /// Sets the limits. The breaker does not stay open for a limit that was removed.
     pub(crate) fn configure(
         &mut self,
         policy: Option<BreakerPolicy>,
@@ -189,7 +193,7 @@ impl Breaker {
         }
     }
 
-    /// When the next probe goes through; `None` where a call may begin now.
+    /// When the next probe is allowed; `None` if a call may start now.
     pub(crate) fn blocked_until(&self, now: Monotonic) -> Option<Monotonic> {
         let Phase::Open { probe_at, .. } = self.phase else {
             return None;
@@ -197,7 +201,7 @@ impl Breaker {
         (probe_at > now).then_some(probe_at)
     }
 
-    /// While it closes: the most calls at a time, and until when.
+    /// While it is closing: the most concurrent calls, and when that step ends.
     pub(crate) fn ramp_step(&self) -> Option<(usize, Monotonic)> {
         let Phase::Closing { step, until, .. } = self.phase else {
             return None;
@@ -205,14 +209,13 @@ impl Breaker {
         Some((usize::try_from(step).ok()?, until))
     }
 
-    /// Time has passed.
     pub(crate) fn tick(&mut self, now: Monotonic) {
         if self.ramp_step().is_some_and(|(_, until)| until <= now) {
             self.enter(Phase::Closed);
         }
     }
 
-    /// A record goes through: where it is open, that is the probe.
+    /// A call starts. If the breaker is open, that call is the probe.
     pub(crate) fn record_start(&mut self, now: Monotonic) {
         if let Phase::Open { trip, .. } = self.phase {
             self.phase = Phase::Open {
@@ -222,7 +225,8 @@ impl Breaker {
         }
     }
 
-    /// A probe has ended without a word of whether work gets done: the next goes at once.
+    /// A probe has ended without showing whether the dependency works, so the next is allowed at
+    /// once.
     pub(crate) fn probe_again(&mut self, begun: Period, now: Monotonic) {
         if let Phase::Open { probe_at, .. } = &mut self.phase
             && begun == self.period
@@ -242,7 +246,8 @@ impl Breaker {
         } else {
             0
         };
-        // After a busy `over`, the share alone would let an outage use up short tiers before it is noticed.
+        // After a busy `over`, the failure ratio alone would let an outage use up short tiers
+        // before it is noticed.
         let is_down = self.counts_outages()
             && self
                 .policy
@@ -281,7 +286,6 @@ impl Breaker {
         }
     }
 
-    /// A record is a dead letter.
     pub(crate) fn record_dead_letter(&mut self, now: Monotonic) {
         let Some(Rate { count, per }) = self.flood else {
             return;
@@ -307,7 +311,7 @@ impl Breaker {
         }
     }
 
-    /// A person says that the cause is gone.
+    /// An operator reports that the cause is fixed.
     pub(crate) fn reset(&mut self, now: Monotonic) {
         if self.state().is_open() {
             self.dead_letters.clear();

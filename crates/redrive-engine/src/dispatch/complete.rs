@@ -138,7 +138,8 @@ impl Dispatcher {
                     .set_timer(cx.now.mono.plus(wait), Timer::Execution(id));
             }
             AfterCall::Execute => {
-                // If the verification was a probe, the execution is part of that probe. The next call pays for its token.
+                // If the verification was a probe, the execution is part of that probe. The next
+                // call pays for its token.
                 let is_probe = self.is_breaker_open() && pending.period == self.breaker.period();
                 *task.stage_mut(id)? = Stage::Backoff(pending);
                 if is_probe && self.can_call_directly(task, id, cx) {
@@ -248,7 +249,8 @@ impl Dispatcher {
         outcome: Outcome,
         cx: &Context<'_>,
     ) -> AfterCall {
-        // An execution of this delivery has counted as a failure, and stays one: all executions may be timing out.
+        // An execution of this delivery has counted as a failure, and stays one: all executions may
+        // be timing out.
         if pending.executions == 0 || self.is_breaker_open() {
             self.breaker
                 .record_call(pending.period, Signal::Success, cx.now.mono);
@@ -272,7 +274,8 @@ impl Dispatcher {
             self.breaker.probe_again(pending.period, cx.now.mono);
             return self.end_attempt(pending, failure, cx);
         }
-        // A delivery that ends as pending uses no attempt. Without this limit, timeout, pending and not applied would alternate until the deadline.
+        // A delivery that ends as pending uses no attempt. Without this limit, timeout, pending and
+        // not applied would alternate until the deadline.
         let life = &pending.envelope.life;
         let was_pending = life
             .last_failure
@@ -425,7 +428,8 @@ fn settle_failure(
     verdict: Verdict,
     now: Timestamp,
 ) -> AfterCall {
-    // The delivery may only have verified an execution that nobody counted. Readers reject a failure without an execution.
+    // The delivery may only have verified an execution that nobody counted. Readers reject a
+    // failure without an execution.
     let life = &mut Arc::make_mut(&mut pending.envelope).life;
     life.executions = life.executions.max(life.attempt).max(1);
     AfterCall::Settle(match step {
@@ -482,7 +486,8 @@ fn check_outputs(outcome: Outcome, policy: &Policy) -> Outcome {
     Outcome::failed(Class::Permanent, NO_OUTPUT, detail)
 }
 
-/// Ignores the configured rules: one may classify a timeout as permanent only so that it is never repeated.
+/// Ignores the configured rules: one may classify a timeout as permanent only so that it is never
+/// repeated.
 fn has_no_side_effect(failure: &Failure) -> bool {
     classify(&[], failure).verdict.class != Class::Unknown
         && !matches!(

@@ -1,14 +1,17 @@
 //! The adaptive concurrency limit of a worker.
 //!
-//! The algorithm is TCP's congestion control (RFC 5681, section 3.1), with calls in place of segments: slow start up to a
-//! threshold, additive increase above it, multiplicative decrease on congestion, and a restart from one after timeouts. As in
-//! LEDBAT (RFC 6817), delay above a target counts as congestion, so the limit falls before calls time out.
+//! The algorithm is TCP's congestion control (RFC 5681, section 3.1), with calls in place of
+//! segments: slow start up to a threshold, additive increase above it, multiplicative decrease on
+//! congestion, and a restart from one after timeouts. As in LEDBAT (RFC 6817), delay above a target
+//! counts as congestion, so the limit falls before calls time out.
 //!
 //! Two rules keep a handler that is slow but not overloaded from being throttled:
 //!
-//! - A queue delays nearly every call, and a slow record only its own. So calls are judged in rounds of consecutive *starts*.
-//!   In the order of completion, slow calls would look like a burst.
-//! - If halving the limit does not reduce latency, the latency is the handler's own, and the target is raised.
+//! - A queue delays nearly every call, and a slow record only its own. So calls are judged in
+//!   rounds of consecutive *starts*. In the order of completion, slow calls would look like a
+//!   burst.
+//! - If halving the limit does not reduce latency, the latency is the handler's own, and the target
+//!   is raised.
 
 use std::time::Duration;
 
@@ -20,16 +23,20 @@ const INITIAL_LIMIT: usize = 2;
 /// Fewer calls than this cannot tell a queue from a few slow records.
 const MIN_ROUND: usize = 8;
 
-/// Above the threshold the limit grows by one for this many calls, or once per round trip if that is faster.
+/// Above the threshold the limit grows by one for this many calls, or once per round trip if that
+/// is faster.
 const CALLS_PER_INCREASE: f64 = 8.0;
 
-/// Each probe above a handler's capacity costs rejected records an attempt, so the next one waits this long.
+/// Each probe above a handler's capacity costs rejected records an attempt, so the next one waits
+/// this long.
 const HOLD_AFTER_REJECTION: Duration = Duration::from_secs(2);
 
-/// Errors are often much cheaper than real work. They raise the limit only until they drain at 500 a second.
+/// Errors are often much cheaper than real work. They raise the limit only until they drain at 500
+/// a second.
 const ERROR_INTERVAL: Duration = Duration::from_millis(2);
 
-/// After timeouts, a slow handler stays below the limit that caused them for this many timeouts. Each repetition doubles it.
+/// After timeouts, a slow handler stays below the limit that caused them for this many timeouts.
+/// Each repetition doubles it.
 const HOLD_AFTER_TIMEOUTS: u32 = 16;
 
 /// What the end of a call says about the handler's load.
@@ -74,7 +81,8 @@ pub(crate) struct ConcurrencyLimiter {
     /// Only calls that start from this time on raise the limit.
     grows_from: Monotonic,
     decreased_at: Monotonic,
-    /// Rises while over a quarter of the calls are [`Load::Rejected`], or over half are [`Load::Unavailable`].
+    /// Rises while over a quarter of the calls are [`Load::Rejected`], or over half are
+    /// [`Load::Unavailable`].
     rejection_score: usize,
     /// The lowest latency of the errors since the last success: their cost without queueing.
     fastest_error: Duration,
@@ -197,7 +205,8 @@ impl ConcurrencyLimiter {
         } else if is_late && self.is_cautious() {
             self.credit = 0.0;
         }
-        // Rejections are quick, and one call too many is rejected hundreds of times while a round waits for its other calls.
+        // Rejections are quick, and one call too many is rejected hundreds of times while a round
+        // waits for its other calls.
         if !matches!(load, Load::Rejected | Load::Unavailable) {
             self.rejection_score = self.rejection_score.saturating_sub(1);
         } else if ticket.started >= self.decreased_at {
@@ -275,7 +284,8 @@ impl ConcurrencyLimiter {
         }
     }
 
-    /// Whether one more queued call could cause a timeout: the handler is slow, and not yet known to work in parallel.
+    /// Whether one more queued call could cause a timeout: the handler is slow, and not yet known
+    /// to work in parallel.
     fn is_cautious(&self) -> bool {
         self.limit < MIN_ROUND
             && self
@@ -312,7 +322,8 @@ impl ConcurrencyLimiter {
         if self.is_cautious() && self.overrun.is_some_and(is_avoided) {
             return;
         }
-        // If calls queue, latency grows with the limit. Growth slows down so that it stays below the timeout even then.
+        // If calls queue, latency grows with the limit. Growth slows down so that it stays below
+        // the timeout even then.
         let headroom = (self.timeout.mul_f64(0.9).div_duration_f64(latency) - 1.0)
             .max(1.0 / CALLS_PER_INCREASE);
         // The first call of a batch never queues, so its latency alone proves nothing.

@@ -1,4 +1,5 @@
-//! Finds a poison pill that crashes the process, by handling one suspect at a time in the whole process.
+//! Finds a poison pill that crashes the process, by handling one suspect at a time in the whole
+//! process.
 //!
 //! 1. The worker gets the isolation lock, and all calls of the process end.
 //! 2. The suspect is named in the commit mark of its task, and the mark is committed.
@@ -69,7 +70,8 @@ impl CrashIsolation {
         }
     }
 
-    /// Takes the next step, given the worker's calls in flight and until when its limits allow no call.
+    /// Takes the next step, given the worker's calls in flight and until when its limits allow no
+    /// call.
     pub(super) fn step(
         &mut self,
         tasks: &mut Tasks,
@@ -117,7 +119,8 @@ impl CrashIsolation {
             };
         }
 
-        // One task after another. If tasks took turns, kills at a fixed time after each start would hit the same suspect again.
+        // One task after another. If tasks took turns, kills at a fixed time after each start would
+        // hit the same suspect again.
         let next = isolated().find_map(|task| Some((task.partition, next_suspect(task)?)));
         let is_marked = marked().next().is_some();
         self.wants_lock = is_marked;
@@ -152,7 +155,8 @@ fn candidates(task: &Task) -> impl Iterator<Item = (Share, Offset)> {
     })
 }
 
-/// Prefers the record that an earlier crash points to, then the lane with the least progress. A source that never runs dry must not keep a tier isolated.
+/// Prefers the record that an earlier crash points to, then the lane with the least progress. A
+/// source that never runs dry must not keep a tier isolated.
 fn next_suspect(task: &Task) -> Option<Offset> {
     let accused = task
         .dispatch

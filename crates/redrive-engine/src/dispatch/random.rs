@@ -1,4 +1,4 @@
-//! The core's own random numbers: seeded from outside, so that a run can be repeated.
+//! A seeded random number generator, so that a run can be reproduced.
 
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A duration uniform in `[0, at_most]`, by the microsecond. The bias of the modulo is below 2⁻²⁰ up to a year.
+    /// A duration uniform in `[0, at_most]`, by the microsecond. The bias of the modulo is below
+    /// 2⁻²⁰ up to a year.
     pub(crate) fn up_to(&mut self, at_most: Duration) -> Duration {
         let micros = u64::try_from(at_most.as_micros()).unwrap_or(u64::MAX);
         Duration::from_micros(

@@ -1,14 +1,15 @@
-//! A worker's part of the rate as a token bucket, and which share has the next call.
+//! The rate limit as a token bucket, the rotation of the shares, and their usage.
 
 use std::time::Duration;
 
 use redrive_core::limits::{ByShare, Share, Shares};
 use redrive_core::time::Monotonic;
 
-/// Tokens are saved for so many seconds: a worker that wakes late loses nothing, and 10 s hold at most 102.5 % of their due.
+/// The bucket holds this many seconds of tokens. A worker that wakes late loses nothing, and any 10
+/// s see at most 102.5 % of the rate.
 const BURST_SECONDS: f64 = 0.25;
 
-/// The use of the shares is told over one to two of these.
+/// The recent usage covers one to two of these periods.
 const RECENT: Duration = Duration::from_secs(5);
 
 /// Tokens for calls. It starts empty, so that neither restarts nor rebalances add to the rate.
@@ -25,7 +26,7 @@ impl TokenBucket {
         self.rate
     }
 
-    /// From now on it fills at this rate per second.
+    /// Sets the rate per second.
     pub(crate) fn set_rate(&mut self, rate: Option<f64>, now: Monotonic) {
         *self = Self {
             rate,
@@ -40,11 +41,11 @@ impl TokenBucket {
             .map_or(0.0, |rate| filled(rate).min(1.0 + rate * BURST_SECONDS))
     }
 
-    /// When there is a token again; `None` where there is one now.
+    /// When the next token is available; `None` if one is available now.
     pub(crate) fn empty_until(&self, now: Monotonic) -> Option<Monotonic> {
         let (rate, missing) = (self.rate?, 1.0 - self.tokens(now));
         let wait = || Duration::try_from_secs_f64(missing / rate).unwrap_or(Duration::MAX);
-        // Rounded up: whoever wakes then finds it.
+        // Rounded up, so that the token is there when the timer fires.
         (missing > 0.0).then(|| now.plus(wait()).plus(Duration::from_nanos(1)))
     }
 
@@ -55,12 +56,12 @@ impl TokenBucket {
     }
 }
 
-/// Smooth weighted round robin over the shares that want a call: one that wants none saves nothing up.
+/// Smooth weighted round robin over the shares that want a call. An idle share earns no credit.
 #[derive(Debug, Default)]
 pub(crate) struct RoundRobin(ByShare<i64>);
 
 impl RoundRobin {
-    /// Whose turn it is; that turn is used up.
+    /// Picks the next share, and charges it for the call.
     pub(crate) fn next(
         &mut self,
         Shares(weights): &Shares,
@@ -79,7 +80,7 @@ impl RoundRobin {
 #[derive(Debug, Default)]
 pub(crate) struct Usage {
     total: ByShare<u64>,
-    /// Since when `current` is counted; `before` is of the [`RECENT`] before that.
+    /// When counting `current` began. `before` covers the [`RECENT`] period before that.
     since: Monotonic,
     current: ByShare<u32>,
     before: ByShare<u32>,
@@ -98,7 +99,7 @@ impl Usage {
         *self.current.of_mut(share) += 1;
     }
 
-    /// Calls per second, lately.
+    /// Recent calls per second.
     pub(crate) fn recent(&self, now: Monotonic) -> ByShare<f64> {
         let Self {
             since,

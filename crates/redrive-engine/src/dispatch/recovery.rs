@@ -1,6 +1,8 @@
 //! Keeps the recovery data in the commit mark ahead of the handler calls.
 //!
-//! The data tells the next owner how often the task was started without progress, and which records may have been executed. A [`Claim`] is the in-flight marker that says this owner calls the handler.
+//! The data tells the next owner how often the task was started without progress, and which records
+//! may have been executed. A [`Claim`] is the in-flight marker that says this owner calls the
+//! handler.
 
 use redrive_core::event::{LaneStart, Report, Restored};
 use redrive_core::limits::Share;
@@ -192,7 +194,8 @@ pub(super) fn update(task: &mut Task, cx: &mut Context<'_>) {
     }
 }
 
-/// With `verify`, a claim lasts for only a part of the session timeout. Otherwise a worker that was frozen or has lost its brokers would execute what the next owner has applied meanwhile.
+/// With `verify`, a claim lasts for only a part of the session timeout. Otherwise a worker that was
+/// frozen or has lost its brokers would execute what the next owner has applied meanwhile.
 fn needs_claim(task: &Task, cx: &Context<'_>) -> bool {
     let state = &task.dispatch.recovery;
     match state.claim {
@@ -208,7 +211,9 @@ fn must_claim(task: &Task, policy: &Policy) -> bool {
     policy.verifies() || task.dispatch.recovery.standing != Standing::Clear
 }
 
-/// Whether each lane has committed this many records under this owner, or all that could have crashed an earlier one. Progress in one lane alone would hide a poison pill at the head of another forever.
+/// Whether each lane has committed this many records under this owner, or all that could have
+/// crashed an earlier one. Progress in one lane alone would hide a poison pill at the head of
+/// another forever.
 fn has_survived(task: &Task, records: usize, now: Monotonic) -> bool {
     let has_no_more = |lane: Lane, state: &LaneState| {
         let is_empty = state.window.is_empty();

@@ -46,7 +46,8 @@ impl Scheduler {
         let share = if breaker == BreakerState::Closed {
             self.shares.next(weights, is_waiting)?
         } else {
-            // Probe with new records. One that has failed before may be at fault itself, and says little about the dependency.
+            // Probe with new records. One that has failed before may be at fault itself, and says
+            // little about the dependency.
             Share::ALL.into_iter().find(|share| is_waiting(*share))?
         };
         let (waiting, last) = (self.waiting.of(share), self.last_served.of_mut(share));

@@ -1,4 +1,5 @@
-//! Decodes a fetched record, and decides whether it goes to the handler, waits, or has a fate already.
+//! Decodes a fetched record, and decides whether it goes to the handler, waits, or has a fate
+//! already.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -253,7 +254,8 @@ fn decode_retry(
     let remaining = due.since(now).min(due.since(lane_due));
     match route::hop(&policy.ladder, remaining) {
         Some(tier) if !remaining.is_zero() => {
-            // Switch to this consumer's clock, or a producer's that was hours ahead would be waited for in full.
+            // Switch to this consumer's clock, or a producer's that was hours ahead would be waited
+            // for in full.
             let due = now.plus(remaining);
             let envelope = Arc::new(Envelope {
                 order_key: order_key_in(&record.decoded),
@@ -293,7 +295,8 @@ fn decode_request(
             fate: Disposition::Answered(reply),
         };
     };
-    // Set both, so that the request counts as a record of that key wherever the order key is read from.
+    // Set both, so that the request counts as a record of that key wherever the order key is read
+    // from.
     envelope.order_key = Some(key.clone());
     envelope.key = Some(key);
     envelope.version = Some(to);

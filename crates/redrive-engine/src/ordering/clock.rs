@@ -1,20 +1,18 @@
-//! How long a task has processed: the clock by which gaps end. It stands while the task is stopped, blocked, or waits for a
-//! person, and goes on where it stood in its next owner.
+//! The clock that times gaps: how long a task has been processing. It stops while the task is
+//! paused, is blocked or waits for an operator, and the next owner resumes it.
 
 use std::time::Duration;
 
 use redrive_core::time::Monotonic;
 
-/// The clock of a task.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct GapClock {
     accumulated: Duration,
-    /// Since when it runs.
+    /// When it was last started; `None` while it is stopped.
     since: Option<Monotonic>,
 }
 
 impl GapClock {
-    /// One that stands at `ran`.
     pub(crate) const fn stopped_at(accumulated: Duration) -> Self {
         Self {
             accumulated,
@@ -22,13 +20,12 @@ impl GapClock {
         }
     }
 
-    /// What it shows.
     pub(crate) fn elapsed(&self, now: Monotonic) -> Duration {
         self.accumulated
             .saturating_add(self.since.map(|since| now.since(since)).unwrap_or_default())
     }
 
-    /// Lets it run, or stand. Says whether that is a change.
+    /// Starts or stops the clock. Returns whether that is a change.
     pub(crate) fn set_running(&mut self, runs: bool, now: Monotonic) -> bool {
         if self.since.is_some() == runs {
             return false;
@@ -40,12 +37,11 @@ impl GapClock {
         true
     }
 
-    /// When it will show `due`; `None` while it stands.
+    /// When it will reach `due`; `None` while it is stopped.
     pub(crate) fn instant_of(&self, due: Duration) -> Option<Monotonic> {
         Some(self.since?.plus(due.saturating_sub(self.accumulated)))
     }
 
-    /// Whether it runs.
     pub(crate) const fn is_running(&self) -> bool {
         self.since.is_some()
     }

@@ -22,7 +22,8 @@ use crate::outbox::Timer;
 use crate::task::Task;
 use crate::window::Presence;
 
-/// The delay of the first scan. It is short, so that keys also expire in a pipeline that restarts often.
+/// The delay of the first scan. It is short, so that keys also expire in a pipeline that restarts
+/// often.
 const FIRST_SCAN_DELAY: Duration = Duration::from_secs(5);
 
 /// Scans per `forget-after`. Each reads as much as a restore does.
@@ -48,7 +49,8 @@ pub(super) struct ExpiryPass {
 }
 
 impl ExpiryPass {
-    /// A key was written again with the same version, so the version table does not show that it is younger.
+    /// A key was written again with the same version, so the version table does not show that it is
+    /// younger.
     pub(super) fn renew(&mut self, key: KeyHash) {
         if self.renewed.len() < MAX_RENEWED {
             self.renewed.insert(key);
@@ -112,7 +114,8 @@ pub(crate) fn on_scanned(task: &mut Task, result: ExpiryScanResult, cx: &mut Con
     }
 }
 
-/// Chooses the keys that the next transaction deletes: those that are idle, and unchanged since the scan.
+/// Chooses the keys that the next transaction deletes: those that are idle, and unchanged since the
+/// scan.
 pub(crate) fn choose_tombstones(task: &mut Task, cx: &mut Context<'_>) {
     if !task.is_active(Lane::Held) {
         return;

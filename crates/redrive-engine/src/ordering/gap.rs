@@ -57,7 +57,8 @@ pub(crate) fn on_save_timer(task: &mut Task, cx: &mut Context<'_>) {
     set_timers(task, cx);
 }
 
-/// Expires the gaps that have timed out. A gap expires only once no tier holds a record that could fill it, and the source is read up to its end offset at the timeout.
+/// Expires the gaps that have timed out. A gap expires only once no tier holds a record that could
+/// fill it, and the source is read up to its end offset at the timeout.
 pub(super) fn expire(task: &mut Task, cx: &mut Context<'_>) {
     let Guard::Contiguous(rules) = &cx.policy.order.guard else {
         return;

@@ -1,6 +1,8 @@
 //! Evaluates a record against the guard when it gets its key.
 //!
-//! The guard compares with the newest version that is committed, or is settled and will be committed first. Nothing counts as applied before its commit. So a record that failed, was aborted or was lost with its task is never taken for its own duplicate.
+//! The guard compares with the newest version that is committed, or is settled and will be
+//! committed first. Nothing counts as applied before its commit. So a record that failed, was
+//! aborted or was lost with its task is never taken for its own duplicate.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -124,7 +126,8 @@ pub(super) fn is_out_of_sequence(
     pending.in_sequence && judge::contiguous(rules.first, newest, version) != Counted::Admitted
 }
 
-/// Checks an operator's request to count the versions of a key as applied up to `to`. Returns the text of the response.
+/// Checks an operator's request to count the versions of a key as applied up to `to`. Returns the
+/// text of the response.
 pub(crate) fn check_skip(
     task: &Task,
     key: &[u8],
@@ -250,7 +253,9 @@ fn decide_parking(
     let has_room = store.has_room(key, cx.policy.order.held.per_key);
     Some(settle_as(match lane {
         Lane::Replay | Lane::Tier(_) if !has_room => overflow(cx).unwrap_or(hold),
-        // Without room the source is paused, but records already read from it are held. If this one stayed in the window, so would all behind it, and the record that its key waits for might depend on one of those.
+        // Without room the source is paused, but records already read from it are held. If this one
+        // stayed in the window, so would all behind it, and the record that its key waits for might
+        // depend on one of those.
         Lane::Source | Lane::Control | Lane::Held | Lane::Replay | Lane::Tier(_) => hold,
     }))
 }
@@ -336,13 +341,15 @@ fn decide_gap(
         let detail = format!("version `{version}` is held with another value");
         return reject(Reason::VersionConflict, detail);
     }
-    // Distant versions must not take all the room from those that are next, or each round through the tier would free only a few.
+    // Distant versions must not take all the room from those that are next, or each round through
+    // the tier would free only a few.
     let per_key = cx.policy.order.held.per_key;
     let is_near = newest.is_some_and(|newest| {
         usize::try_from(version.0.abs_diff(newest.0)).is_ok_and(|ahead| ahead <= per_key)
     });
     let has_room = store.has_room(key, if is_near { usize::MAX } else { per_key });
-    // A released record keeps its position until its fate is committed. It may be evaluated again, and then it is held there again.
+    // A released record keeps its position until its fate is committed. It may be evaluated again,
+    // and then it is held there again.
     if (!has_room || same_version.is_some())
         && let Some(fate) = overflow(cx)
     {

@@ -1,12 +1,14 @@
-//! What is held behind the keys of a task, and what holds those keys up.
+//! The held records of a task, and the blockers of their keys.
 //!
-//! One mechanism for records that came before their version and for those that are parked behind a failing one. A held record
-//! has a place among those of its key: its version where the guard counts, else the order of arrival. It stands in the state
-//! topic from the commit that holds it to the commit of its fate; in between it may be released into `Lane::Held` any number
-//! of times.
+//! One mechanism serves records that arrive before their version is due and records that are parked
+//! behind a failing one. A held record has a position within its key: its version under a
+//! contiguous guard, and otherwise its order of arrival. It is in the state topic from the commit
+//! that holds it to the commit of its fate. In between it may be released into `Lane::Held` any
+//! number of times.
 //!
-//! What holds a key up is followed twice: as settled, which decides what becomes of the next record of the key, and as
-//! committed, from which the entry of the state topic is made by the records that a transaction takes.
+//! Blockers are tracked twice. The settled blockers decide what happens to the next record of the
+//! key. The committed blockers, with the records that a transaction takes, produce the entry in the
+//! state topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,47 +38,44 @@ pub(super) mod gaps;
 pub(super) mod orphans;
 mod reload;
 
-/// Everything that is held in a task, and what holds its keys up.
 #[derive(Debug)]
 pub(crate) struct HeldRecords {
     keys: HashMap<KeyHash, KeyState, FixedState>,
     /// The gaps before held versions.
     pub(crate) gaps: Gaps,
-    /// Keys of which a record may be released.
+    /// Keys that may have a record to release.
     ready: BTreeSet<KeyHash>,
-    /// Keys with as many records behind them as may be; those that are in the window then are held all the same.
+    /// Keys at their limit of held records. Records that are already in the window are still held.
     full: BTreeSet<KeyHash>,
-    /// How many that is; `None` where nothing must wait for that.
+    /// That limit; `None` if the source never pauses for it.
     per_key: Option<usize>,
-    /// How many records are held.
     count: usize,
-    /// How many stand in the state topic.
+    /// How many of them are in the state topic.
     stored: usize,
     pub(crate) ages: Ages,
     pub(crate) bodies: Bodies,
-    /// The last entry of a held record in the state topic.
+    /// The offset of the last held record in the state topic.
     last_stored: Option<Offset>,
     reload: Reload,
     pub(crate) orphan_check: Option<OrphanCheck>,
-    /// Keys of which the state topic says more than [`KeyState::committed`], with their bytes.
+    /// Keys whose entry in the state topic lists more blockers than [`KeyState::committed`], with
+    /// their bytes.
     outdated: BTreeMap<KeyHash, Bytes>,
     /// The next offset of `Lane::Held`.
     next: Offset,
 }
 
-/// What is known of one key.
 #[derive(Debug, Default)]
 pub(crate) struct KeyState {
     pub(crate) records: BTreeMap<i64, HeldRecord>,
-    /// What holds it up as everything stands that is settled.
+    /// The blockers after all settled records.
     pub(crate) blockers: Blockers,
-    /// The same as the state topic has it.
+    /// The blockers as the state topic has them.
     pub(crate) committed: Blockers,
-    /// The order key itself, once a record of it was in a tier.
+    /// The bytes of the order key, once one of its records has been in a tier.
     name: Bytes,
 }
 
-/// A held record.
 #[derive(Clone, Debug)]
 pub(crate) struct HeldRecord {
     pub(crate) stage: HeldStage,
@@ -90,29 +89,28 @@ pub(crate) struct HeldRecord {
 /// Where the bytes of a held record are.
 #[derive(Clone, Debug)]
 enum Body {
-    /// In memory: where its entry stands is not known.
+    /// In memory only, because the offset of its entry is unknown.
     Here(Arc<Envelope>),
-    /// At this offset of the state topic, and maybe among the [`Bodies`].
+    /// At this offset of the state topic, and possibly cached in [`Bodies`].
     At { offset: Offset, weight: usize },
 }
 
-/// How far a held record has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HeldStage {
     /// Its hold is settled and not committed.
     Settled,
-    /// It stands in the state topic.
+    /// It is in the state topic.
     Held,
     /// It was released into `Lane::Held` at this offset, and its fate is not committed.
     Released(Offset),
 }
 
-/// What is to be released next of a key.
+/// The position of the next record to release for a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NextRelease {
-    /// The record at this place goes to its turn.
+    /// It goes to the guard and the handler.
     Deliver(i64),
-    /// The record at this place follows a dead one.
+    /// It is a dead letter, because its predecessor is one.
     FollowDead(i64),
 }
 
@@ -121,22 +119,22 @@ impl KeyState {
         self.records.is_empty() && self.blockers.is_empty() && self.committed.is_empty()
     }
 
-    /// Whether anything is held that is not released.
     pub(crate) fn has_unreleased(&self) -> bool {
-        // They are released in the order of their places.
+        // Records are released in the order of their positions.
         let last = self.records.last_key_value();
         last.is_some_and(|(_, record)| !matches!(record.stage, HeldStage::Released(_)))
     }
 
-    /// The place of a further record that is held in the order of arrival.
+    /// The position for a further record that is held in order of arrival.
     pub(crate) fn next_position(&self) -> i64 {
         self.records
             .last_key_value()
             .map_or(0, |(last, _)| last.saturating_add(1))
     }
 
-    /// Whether the gap between the newest applied version and this one may still close by what is there: one in between waits for
-    /// its retry, or the next one is on its way. Any other that is held or put aside waits itself, and all would wait for ever.
+    /// Whether a known record may still close the gap between the newest applied version and this
+    /// one: a version in between waits for its retry, or the next one is on its way. Other held or
+    /// set-aside versions do not count. They are waiting too, so all would wait forever.
     pub(crate) fn gap_may_close(&self, newest: Option<Version>, version: Version) -> bool {
         let missing =
             |found: Version| newest.is_none_or(|newest| found > newest) && found < version;
@@ -170,7 +168,7 @@ impl HeldRecords {
         }
     }
 
-    /// A record that stands in the state topic.
+    /// Adds a record that was read from the state topic.
     pub(crate) fn restore(
         &mut self,
         (key, position): HeldAt,
@@ -206,7 +204,6 @@ impl HeldRecords {
         self.prune(key);
     }
 
-    /// What the state topic says holds a key up.
     pub(crate) fn restore_blockers(&mut self, key: KeyHash, name: Bytes, blockers: Blockers) {
         let state = self.keys.entry(key).or_default();
         state.name = name;
@@ -219,7 +216,6 @@ impl HeldRecords {
         self.keys.get(&key)
     }
 
-    /// Takes note of a record of a key that is settled.
     pub(crate) fn on_settled(&mut self, key: KeyHash, settled: &Settled, is_contiguous: bool) {
         if let Disposition::Hold { position, due } = settled.fate {
             let tag = fingerprint(settled.envelope.value.as_deref());
@@ -250,8 +246,8 @@ impl HeldRecords {
         }
     }
 
-    /// What holds a key up once records of it are committed, in the order in which they were settled; `None` where the state
-    /// topic has that already.
+    /// The blockers of a key once these records are committed; `None` if the state topic needs no
+    /// update. The records must be in the order in which they were settled.
     pub(crate) fn blockers_after<'a>(
         &self,
         key: KeyHash,
@@ -264,7 +260,7 @@ impl HeldRecords {
         (after != *committed || self.outdated.contains_key(&key)).then_some(after)
     }
 
-    /// Takes note of a committed record of a key; `stored` is where its entry stands, if it is held.
+    /// `stored` is the offset of the record's entry in the state topic, if it is held.
     pub(crate) fn on_committed(
         &mut self,
         (key, name): (KeyHash, &[u8]),
@@ -272,7 +268,8 @@ impl HeldRecords {
         stored: Option<Offset>,
     ) {
         self.stored = self.stored_after([settled]);
-        // Where a later record has settled what this one began, the key may be forgotten already.
+        // The key may be gone already, if a later record has cleared the blocker that this one
+        // added.
         let state = self.keys.entry(key).or_default();
         update_blockers(&mut state.committed, settled);
         if state.committed.in_tiers() && state.name.is_empty() {
@@ -297,7 +294,7 @@ impl HeldRecords {
             && record.stage == HeldStage::Settled
         {
             record.stage = HeldStage::Held;
-            // A state topic that was made anew tells offsets once more, and each must stand for one record.
+            // A recreated state topic repeats offsets, and each offset must identify one record.
             if let Some(offset) = stored.filter(|_| stored > self.last_stored) {
                 self.last_stored = stored;
                 record.body = Body::At {
@@ -311,8 +308,8 @@ impl HeldRecords {
         self.prune(key);
     }
 
-    /// Sets what holds a key up anew: the fate of one of its settled records has changed. `settled`: those that are not
-    /// committed, in their order.
+    /// Recomputes the blockers of a key after a fate has changed. `settled` are its uncommitted
+    /// records, in order.
     pub(crate) fn rebuild_blockers<'a>(
         &mut self,
         key: KeyHash,
@@ -328,7 +325,7 @@ impl HeldRecords {
         self.prune(key);
     }
 
-    /// The hold of a record is taken back.
+    /// Undoes an uncommitted hold.
     pub(crate) fn cancel_hold(&mut self, key: KeyHash, position: i64) {
         if let Some(state) = self.keys.get_mut(&key)
             && state
@@ -342,7 +339,6 @@ impl HeldRecords {
         }
     }
 
-    /// A record is held no more.
     fn on_removed(&mut self, key: KeyHash, position: i64, record: &HeldRecord) {
         self.ages.remove(record.timestamp);
         self.gaps.forget((key, position));
@@ -354,7 +350,7 @@ impl HeldRecords {
         self.count
     }
 
-    /// How many stand in the state topic once these records are committed.
+    /// How many records are in the state topic once these are committed.
     pub(crate) fn stored_after<'a>(&self, settled: impl IntoIterator<Item = &'a Settled>) -> usize {
         let change = |settled: &Settled| {
             isize::from(settled.fate.hold_position().is_some())
@@ -364,7 +360,7 @@ impl HeldRecords {
             .saturating_add_signed(settled.into_iter().map(change).sum())
     }
 
-    /// Forgets a key that holds nothing up any more, and sees whether there is room behind it.
+    /// Updates whether a key is full, and removes it if it has no records and no blockers.
     fn prune(&mut self, key: KeyHash) {
         let held = self.keys.get(&key).map_or(0, |state| state.records.len());
         if self.per_key.is_some_and(|most| held >= most) {
@@ -378,19 +374,19 @@ impl HeldRecords {
         }
     }
 
-    /// A record of a key may be to be released.
+    /// The key may have a record to release.
     pub(crate) fn wake(&mut self, key: KeyHash) {
         if self.keys.contains_key(&key) {
             self.ready.insert(key);
         }
     }
 
-    /// The next key of which a record may be released.
     pub(crate) fn pop_ready(&mut self) -> Option<KeyHash> {
         self.ready.pop_first()
     }
 
-    /// What of a key is to be released next: `next` is the version that it may be, where the guard counts.
+    /// The next record to release for a key. Under a contiguous guard, `next` is the expected
+    /// version.
     pub(crate) fn next_release(
         &self,
         key: KeyHash,
@@ -413,7 +409,8 @@ impl HeldRecords {
                 .or_else(|| self.gaps.expired(key).find(is_held))
                 .map(NextRelease::Deliver);
         }
-        // Strictly one after another: the first must be committed before any other can be released.
+        // Strictly in order: the hold of the first record must be committed before any other is
+        // released.
         let is_first = |record: &HeldRecord| !matches!(record.stage, HeldStage::Released(_));
         let (position, record) = state.records.iter().find(|(_, record)| is_first(record))?;
         if record.stage != HeldStage::Held {
@@ -434,7 +431,8 @@ impl HeldRecords {
             .then_some(NextRelease::Deliver(*position))
     }
 
-    /// Releases a held record: its offset in `Lane::Held`. One that is not in memory is to be [recalled](Self::recall) instead.
+    /// Releases a held record, and returns its offset in `Lane::Held`. An evicted record is queued
+    /// for [`Self::start_reload`] instead.
     pub(crate) fn release(
         &mut self,
         key: KeyHash,
@@ -461,7 +459,7 @@ impl HeldRecords {
         self.keys.get_mut(&key)?.records.get_mut(&position)
     }
 
-    /// A released record is held again, as it was.
+    /// Holds a released record again, unchanged.
     pub(crate) fn cancel_release(&mut self, key: KeyHash, position: i64) {
         let record = self.record(key, position);
         if let Some(record) = record.filter(|record| matches!(record.stage, HeldStage::Released(_)))
@@ -470,7 +468,7 @@ impl HeldRecords {
         }
     }
 
-    /// Whether as many records as may be are held behind a key, and the source must wait.
+    /// Whether any key is at its limit of held records, so that the source must pause.
     pub(crate) fn is_full(&self) -> bool {
         !self.full.is_empty()
     }

@@ -1,4 +1,5 @@
-//! Runs the [check](super::held::orphans) for retries that keys wait for and that were deleted from their tier.
+//! Runs the [check](super::held::orphans) for retries that keys wait for and that were deleted from
+//! their tier.
 
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use crate::outbox::Timer;
 use crate::task::Task;
 use crate::window::{LaneState, Presence};
 
-/// The shortest time between two checks. Each goes over all blocked keys, and makes one request for each tier.
+/// The shortest time between two checks. Each goes over all blocked keys, and makes one request for
+/// each tier.
 const INTERVAL: Duration = Duration::from_secs(60);
 
 /// Starts a check if any key waits for a retry.
@@ -19,7 +21,8 @@ pub(crate) fn start(task: &mut Task, cx: &mut Context<'_>) {
         return;
     };
     store.orphan_timer_set = false;
-    // The copy of a record that is being withdrawn may be written after the end offsets that are read now.
+    // The copy of a record that is being withdrawn may be written after the end offsets that are
+    // read now.
     if !store.has_unread_tier
         && !task.control.has_uncommitted_withdrawal()
         && store.held.start_orphan_check()

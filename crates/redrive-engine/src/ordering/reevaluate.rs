@@ -1,4 +1,5 @@
-//! Repairs a key when one of its settled records becomes a dead letter. Records whose fate depended on it are evaluated again.
+//! Repairs a key when one of its settled records becomes a dead letter. Records whose fate depended
+//! on it are evaluated again.
 
 use std::collections::VecDeque;
 
@@ -15,7 +16,8 @@ use crate::prefix::LaneOffset;
 use crate::task::Task;
 use crate::window::{Disposition, Effect, LaneState, Pending, Settled, Stage};
 
-/// The settled record `id` could not be written, and its fate was changed to a dead letter. It had `effect` on its key, or was to be held at `hold_position`.
+/// The settled record `id` could not be written, and its fate was changed to a dead letter. It had
+/// `effect` on its key, or was to be held at `hold_position`.
 pub(crate) fn on_dead_lettered(
     task: &mut Task,
     id: DeliveryId,
@@ -76,7 +78,8 @@ pub(crate) fn on_dead_lettered(
     }
 }
 
-/// Queues again the records of a key that the guard decided on after `order`. Returns them in the order in which they were settled.
+/// Queues again the records of a key that the guard decided on after `order`. Returns them in the
+/// order in which they were settled.
 fn unsettle_dependents(
     lanes: &mut [LaneState],
     store: &mut KeyStore,
@@ -109,7 +112,8 @@ fn unsettle_dependents(
     unsettled.into_iter().map(|(_, at)| at).collect()
 }
 
-/// If the dead letter would have been the first applied version of its key, the sequence still starts with it.
+/// If the dead letter would have been the first applied version of its key, the sequence still
+/// starts with it.
 fn start_sequence(lanes: &mut [LaneState], id: DeliveryId, key: KeyHash, first: First) {
     if settled_of(lanes, key).any(|settled| settled.id != id && settled.effect.is_some()) {
         return;

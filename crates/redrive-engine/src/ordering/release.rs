@@ -1,6 +1,7 @@
 //! Releases held records into the held lane, and keeps them within their limits.
 //!
-//! Records beyond `held-bytes` are evicted from memory, and reloaded from the state topic before their release.
+//! Records beyond `held-bytes` are evicted from memory, and reloaded from the state topic before
+//! their release.
 
 use std::sync::Arc;
 
@@ -68,7 +69,8 @@ pub(crate) fn bytes_per_task(tasks: &Tasks, policy: &Policy) -> usize {
     policy.order.held.bytes / tasks.len().max(1)
 }
 
-/// Evicts held records beyond the memory budget, and pauses or resumes sources at the limit of held records.
+/// Evicts held records beyond the memory budget, and pauses or resumes sources at the limit of held
+/// records.
 pub(crate) fn enforce_limits(tasks: &mut Tasks, cx: &mut Context<'_>) {
     if !cx.policy.order.holds() {
         return;

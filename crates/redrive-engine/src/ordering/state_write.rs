@@ -81,7 +81,8 @@ impl NewestEffects {
         self.0.len()
     }
 
-    /// Adds the state entries of one record: its version if it is the newest, and the tombstone of its held entry.
+    /// Adds the state entries of one record: its version if it is the newest, and the tombstone of
+    /// its held entry.
     pub(crate) fn write_record(
         &self,
         settled: &Settled,
@@ -188,7 +189,9 @@ pub(crate) fn write_task(task: &Task, plan: KeyWrites, now: Now, writes: &mut Ve
     );
 }
 
-/// Applies a committed transaction to the keys of a task. `stored` has the offsets of the held entries that it wrote. Returns the breaches of R5: no record moves its key back to an older version.
+/// Applies a committed transaction to the keys of a task. `stored` has the offsets of the held
+/// entries that it wrote. Returns the breaches of R5: no record moves its key back to an older
+/// version.
 pub(crate) fn on_committed(
     task: &mut Task,
     plan: KeyWrites,

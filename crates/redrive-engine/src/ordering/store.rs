@@ -61,7 +61,8 @@ pub(super) struct Staged {
 }
 
 impl OrderMode {
-    /// Whether records are held. If so, the records of a key are committed in the order in which they were settled.
+    /// Whether records are held. If so, the records of a key are committed in the order in which
+    /// they were settled.
     pub(super) const fn holds(self) -> bool {
         match self {
             Self::Latest => false,
@@ -129,7 +130,9 @@ impl KeyStore {
         !self.worker_is_full && held < per_key
     }
 
-    /// Returns the newest version of a key, and the record that the one at this offset must be committed with or after. A record that precedes it in its own lane is left out, since it is committed first anyway.
+    /// Returns the newest version of a key, and the record that the one at this offset must be
+    /// committed with or after. A record that precedes it in its own lane is left out, since it is
+    /// committed first anyway.
     pub(super) fn newest(
         &self,
         key: KeyHash,
@@ -281,7 +284,8 @@ impl KeyStore {
                         version,
                         tag: version.next()?.as_tag(),
                     },
-                    // The sequence starts with the first record that passes the guard, whatever its fate.
+                    // The sequence starts with the first record that passes the guard, whatever its
+                    // fate.
                     Disposition::Retry { .. } | Disposition::DeadLetter(_) if known.is_none() => {
                         Entry::begun_with(first)?
                     }

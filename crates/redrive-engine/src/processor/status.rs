@@ -51,12 +51,14 @@ impl Processor {
         self.intake.ids_are_offsets(&self.settings.policy)
     }
 
-    /// Whether enough records are settled to fill the next transaction. The shell should stop fetching meanwhile: with many tasks, all their windows would fill up and wait.
+    /// Whether enough records are settled to fill the next transaction. The shell should stop
+    /// fetching meanwhile: with many tasks, all their windows would fill up and wait.
     pub fn is_saturated(&self) -> bool {
         self.queue.is_saturated(&self.settings.policy)
     }
 
-    /// Returns this worker's request to the [`IsolationLock`](redrive_core::isolation::IsolationLock) of its process.
+    /// Returns this worker's request to the
+    /// [`IsolationLock`](redrive_core::isolation::IsolationLock) of its process.
     pub fn stance(&self) -> IsolationRequest {
         self.dispatcher.isolation_request()
     }

@@ -1,7 +1,7 @@
-//! One worker, driven by hand: each test is one rule of the state machine.
+//! Drives one worker event by event. Each test checks one rule of the state machine.
 #![expect(
     clippy::wildcard_enum_match_arm,
-    reason = "what a test does not look at is kept aside"
+    reason = "actions that a test does not check are collected"
 )]
 
 use bytes::Bytes;
@@ -35,54 +35,54 @@ use redrive_core::time::Timestamp;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 mod absent;
+mod bisection;
 mod breaker;
 mod cases;
+mod checkpoint;
 mod commit;
-mod copies;
-mod count;
+mod contiguous;
+mod crash_isolation;
 mod decoded;
 mod deliver;
 mod deployment;
-mod forget;
-mod give_back;
-mod guard;
-mod guarding;
+mod expiry;
+mod guard_fixture;
 mod invariant;
-mod lead;
-mod lethal;
+mod latest;
 mod loss;
-mod obey;
 mod options;
+mod orphan_check;
 mod park;
 mod pause;
-mod positions;
 mod rate;
-mod recall;
+mod read_ahead;
 mod refused;
-mod roll_call;
+mod reload;
+mod replay;
+mod request;
+mod revocation;
 mod rules;
 mod skip;
 mod stale;
 mod status;
-mod suspect;
 mod verify;
-mod withdraw;
+mod withdrawal;
 
 const P: Partition = Partition(0);
 const WALL: i64 = 1_000_000;
 
-/// A worker with what it asked for, sorted by kind.
+/// A processor, and the actions it has emitted, sorted by kind.
 struct Worker {
-    core: Processor,
+    processor: Processor,
     millis: u64,
     skew: i64,
     deliveries: Vec<Delivery>,
     transactions: Vec<Transaction>,
-    /// The positions that transactions note in the state topic, kept apart.
-    notes: Vec<(String, Offset, Standing)>,
-    /// What becomes of transactions that hold nothing else.
-    notes_by_themselves: Answers,
-    /// The cases that it finds at once; `None` where the test tells them.
+    /// The checkpoints that transactions have written. They are removed from `transactions`.
+    checkpoints: Vec<(String, Offset, Standing)>,
+    /// Who ends a transaction that contains only checkpoints.
+    checkpoint_only: EndedBy,
+    /// The cases that are loaded automatically; `None` if the test sends them.
     docket: Option<CaseIndex>,
     others: Vec<Action>,
 }
@@ -93,27 +93,27 @@ impl Worker {
     }
 
     fn with_options(policy: Policy, options: Options) -> Self {
-        let core = Processor::with_options(Arc::new(policy), options, WriterId(7), 1);
+        let processor = Processor::with_options(Arc::new(policy), options, WriterId(7), 1);
         Self {
-            core,
+            processor,
             millis: 0,
             skew: 0,
             deliveries: Vec::new(),
             transactions: Vec::new(),
-            notes: Vec::new(),
-            notes_by_themselves: Answers::ByTheTest,
+            checkpoints: Vec::new(),
+            checkpoint_only: EndedBy::Test,
             docket: Some(CaseIndex::default()),
             others: Vec::new(),
         }
     }
 
-    /// A worker that has task 0, with everything committed up to 0.
+    /// A worker with task 0, whose lanes are committed at offset 0.
     fn running(policy: Policy) -> Self {
-        Self::finding(policy, Some(CaseIndex::default()))
+        Self::with_cases(policy, Some(CaseIndex::default()))
     }
 
-    /// The same, with these cases.
-    fn finding(policy: Policy, docket: Option<CaseIndex>) -> Self {
+    /// Like [`Self::running`], with these cases.
+    fn with_cases(policy: Policy, docket: Option<CaseIndex>) -> Self {
         let lanes = policy
             .lanes()
             .map(|_| LaneStart::Committed(Offset(0)))
@@ -122,9 +122,9 @@ impl Worker {
             docket,
             ..Self::new(policy)
         };
-        worker.tell(Event::Assigned(vec![P]));
+        worker.handle(Event::Assigned(vec![P]));
         let epoch = worker.epoch();
-        worker.tell(Event::Restored {
+        worker.handle(Event::Restored {
             partition: P,
             epoch,
             found: Box::new(Restored {
@@ -148,22 +148,24 @@ impl Worker {
         }
     }
 
-    fn tell(&mut self, event: Event) {
-        self.core.handle(event, self.now());
-        while let Some(action) = self.core.poll_action() {
+    fn handle(&mut self, event: Event) {
+        self.processor.handle(event, self.now());
+        while let Some(action) = self.processor.poll_action() {
             match action {
                 Action::Handle(delivery) => self.deliveries.push(delivery),
                 Action::Transact(mut transaction) => {
-                    let notes = transaction.writes.extract_if(.., |write| is_note(write));
-                    let notes: Vec<Write> = notes.collect();
-                    let only_notes = transaction.records == 0
-                        && !notes.is_empty()
-                        && !transaction.writes.iter().any(forgets);
-                    self.notes.extend(notes.iter().map(position_in));
-                    if only_notes && self.notes_by_themselves == Answers::Committed {
+                    let checkpoints = transaction
+                        .writes
+                        .extract_if(.., |write| is_checkpoint(write));
+                    let checkpoints: Vec<Write> = checkpoints.collect();
+                    let only_checkpoints = transaction.records == 0
+                        && !checkpoints.is_empty()
+                        && !transaction.writes.iter().any(is_key_tombstone);
+                    self.checkpoints.extend(checkpoints.iter().map(position_in));
+                    if only_checkpoints && self.checkpoint_only == EndedBy::Fixture {
                         let transaction = transaction.id;
                         let result = TransactionResult::Committed;
-                        self.core.handle(
+                        self.processor.handle(
                             Event::Transacted {
                                 transaction,
                                 result,
@@ -176,7 +178,7 @@ impl Worker {
                 }
                 Action::ReadCases { partition, epoch } if self.docket.is_some() => {
                     let docket = Box::new(self.docket.clone().unwrap());
-                    self.core.handle(
+                    self.processor.handle(
                         Event::Cases {
                             partition,
                             epoch,
@@ -192,15 +194,15 @@ impl Worker {
 
     fn wait(&mut self, millis: u64) {
         self.millis += millis;
-        self.tell(Event::Tick);
+        self.handle(Event::Tick);
     }
 
     fn epoch(&self) -> Epoch {
-        self.core.assignment.tasks().get(P).unwrap().epoch
+        self.processor.assignment.tasks().get(P).unwrap().epoch
     }
 
     fn fetch(&mut self, lane: Lane, records: Vec<Record>) {
-        self.tell(Event::Fetched {
+        self.handle(Event::Fetched {
             partition: P,
             epoch: self.epoch(),
             lane,
@@ -208,10 +210,10 @@ impl Worker {
         });
     }
 
-    /// Answers the oldest delivery that is not answered.
+    /// Completes the oldest delivery in flight.
     fn answer(&mut self, outcome: Outcome) -> Delivery {
         let delivery = self.deliveries.remove(0);
-        self.tell(Event::Handled {
+        self.handle(Event::Handled {
             delivery: delivery.id,
             outcome,
         });
@@ -220,7 +222,7 @@ impl Worker {
 
     fn end(&mut self, result: TransactionResult) -> Transaction {
         let transaction = self.transactions.remove(0);
-        self.tell(Event::Transacted {
+        self.handle(Event::Transacted {
             transaction: transaction.id,
             result,
         });
@@ -235,19 +237,19 @@ impl Worker {
     }
 }
 
-/// Whether a test answers a transaction itself.
+/// Whether a transaction is committed automatically or ended by the test.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Answers {
-    Committed,
-    ByTheTest,
+enum EndedBy {
+    Fixture,
+    Test,
 }
 
-fn is_note(write: &Write) -> bool {
+fn is_checkpoint(write: &Write) -> bool {
     let read = StateEntry::read(write.key.as_deref(), write.value.as_deref());
     write.target == Target::State && matches!(read, Ok(StateEntry::Position { .. }))
 }
 
-fn forgets(write: &Write) -> bool {
+fn is_key_tombstone(write: &Write) -> bool {
     matches!(
         StateEntry::read(write.key.as_deref(), write.value.as_deref()),
         Ok(StateEntry::Applied { applied: None, .. })
@@ -329,7 +331,7 @@ fn once(mut policy: Policy) -> Policy {
     policy
 }
 
-/// A record as a tier holds it, written at `WALL`, due after `wait` ms.
+/// A retry that was written at `WALL` and is due after `wait` ms.
 fn waiting(offset: i64, wait: i64) -> Record {
     let mut worker = Worker::running(once(policy(&[5])));
     worker.fetch(Lane::Source, vec![record(offset, "a")]);

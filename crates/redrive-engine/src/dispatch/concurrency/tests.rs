@@ -16,7 +16,8 @@ fn at(millis: u64) -> Monotonic {
 struct Run(Vec<(u64, Load)>);
 
 impl Run {
-    /// `handler` maps the start of a call to its end and result. Each of `clients` has its own limiter.
+    /// `handler` maps the start of a call to its end and result. Each of `clients` has its own
+    /// limiter.
     fn of(clients: usize, seconds: u64, mut handler: impl FnMut(u64) -> (u64, Load)) -> Self {
         let limiter = |_| {
             (
@@ -59,7 +60,8 @@ impl Run {
     }
 }
 
-/// A server with a fixed number of workers and an unbounded queue. It also works on calls that have timed out.
+/// A server with a fixed number of workers and an unbounded queue. It also works on calls that have
+/// timed out.
 fn queueing(workers: usize, mut service: impl FnMut(u64) -> u64) -> impl FnMut(u64) -> (u64, Load) {
     let mut free_at = vec![0; workers];
     move |now| {

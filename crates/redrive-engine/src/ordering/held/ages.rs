@@ -1,14 +1,13 @@
-//! How old the held records of a task are, so that the oldest is known without a search.
+//! A histogram of the timestamps of held records, which gives the oldest without a search.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use redrive_core::time::Timestamp;
 
-/// Records of so many milliseconds are counted together: a burst takes next to no memory.
+/// The bucket width in milliseconds. A burst then takes almost no memory.
 const STEP: i64 = 50;
 
-/// How many records there are of each time.
 #[derive(Debug, Default)]
 pub(crate) struct Ages(BTreeMap<i64, u32>);
 

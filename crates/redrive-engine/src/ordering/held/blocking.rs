@@ -1,13 +1,14 @@
-//! What the fate of a record makes of what holds its key up.
+//! How the fate of a record changes the blockers of its key.
 
 use crate::window::{Disposition, Settled};
 use redrive_core::guard::Version;
 use redrive_core::state::{Blocker, Blockers, DeadPredecessor};
 
-/// The most runs of versions that are noted as put aside: 4 KiB of an entry that is written whenever one of them moves.
+/// The most ranges of set-aside versions. That is 4 KiB of an entry that is rewritten whenever one
+/// of them moves.
 const MAX_RUNS: usize = 256;
 
-/// Takes in the next record of the key that is settled.
+/// Applies the next settled record of the key.
 pub(super) fn update_blockers(blockers: &mut Blockers, settled: &Settled) {
     update_retries(blockers, settled);
     blockers.dead = match &settled.dead {
@@ -16,7 +17,7 @@ pub(super) fn update_blockers(blockers: &mut Blockers, settled: &Settled) {
     };
 }
 
-/// The version of a record that is put aside, or was.
+/// The version of a record that is or was set aside in a tier, for lack of room to hold it.
 pub(super) fn aside(settled: &Settled) -> Option<Version> {
     settled.envelope.gap_due.and(settled.envelope.version)
 }
@@ -32,7 +33,7 @@ fn update_retries(blockers: &mut Blockers, settled: &Settled) {
                 });
             }
         }
-        // It waits on as it waited.
+        // It keeps waiting as before.
         Disposition::Hop { .. } if settled.life_before_guard.is_none() => return,
         Disposition::Answered(_) => return,
         Disposition::Hop { .. }
@@ -50,7 +51,8 @@ fn update_retries(blockers: &mut Blockers, settled: &Settled) {
     } else {
         aside.remove(version..=version);
     }
-    // Versions that are noted and not there make a gap last until the next roll call; one that is not noted might end it too soon.
+    // Listing too many versions only prolongs a gap until the next orphan check. Listing too few
+    // might end it too soon.
     if aside.len() > MAX_RUNS
         && let (Some(first), Some(last)) = (aside.iter().nth(MAX_RUNS - 1), aside.last())
     {
@@ -58,7 +60,7 @@ fn update_retries(blockers: &mut Blockers, settled: &Settled) {
     }
 }
 
-/// A dead predecessor, as far as it still matters behind a record.
+/// The dead predecessor after a record, if it still matters.
 fn after(dead: DeadPredecessor, settled: &Settled) -> Option<DeadPredecessor> {
     let Some(last) = dead.followed_to else {
         let applied_or_skipped = matches!(
@@ -69,7 +71,8 @@ fn after(dead: DeadPredecessor, settled: &Settled) -> Option<DeadPredecessor> {
     };
     match settled.fate.hold_position() {
         Some(0) => None,
-        // What is parked after its death does not follow it, be it at a place that was meant for a follower.
+        // A record that is parked after the predecessor failed does not follow it, even at a
+        // position that was meant for a follower.
         Some(position) => Some(DeadPredecessor {
             followed_to: Some(last.min(position.saturating_sub(1))),
             ..dead

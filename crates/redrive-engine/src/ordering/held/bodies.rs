@@ -1,5 +1,7 @@
-//! The held records of a task that are in memory, beside standing in the state topic. Those that were held last make room first:
-//! they are released last. Only then those that were read ahead.
+//! The in-memory cache of held records.
+//!
+//! The most recently held records are evicted first, because they are released last. Records that
+//! were read ahead are evicted after those.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,25 +9,25 @@ use std::sync::Arc;
 use redrive_core::envelope::Envelope;
 use redrive_core::position::Offset;
 
-/// Held records by the offsets of their entries.
+/// Held records by their offset in the state topic.
 #[derive(Debug, Default)]
 pub(crate) struct Bodies {
     kept: BTreeMap<Offset, Arc<Envelope>>,
-    /// What is left of earlier recalls.
+    /// What is left of earlier reloads.
     ahead: BTreeMap<Offset, Arc<Envelope>>,
-    /// What was recalled last. It stays until more is recalled, so that a recall is never in vain however little room there is.
+    /// The last reload. It stays until the next one, so that a reload is never wasted, however
+    /// small the budget is.
     reloaded: BTreeMap<Offset, Arc<Envelope>>,
     bytes: usize,
 }
 
 impl Bodies {
-    /// A record whose hold is committed.
+    /// Caches a record whose hold is committed.
     pub(super) fn keep(&mut self, offset: Offset, envelope: Arc<Envelope>) {
         self.bytes = self.bytes.saturating_add(envelope.weight());
         self.kept.insert(offset, envelope);
     }
 
-    /// Records that were read again.
     pub(super) fn reloaded(&mut self, reloaded: BTreeMap<Offset, Arc<Envelope>>) {
         self.bytes = reloaded
             .values()
@@ -48,7 +50,7 @@ impl Bodies {
         Some(envelope)
     }
 
-    /// Lets records go until they take `most` bytes.
+    /// Evicts records until the cache takes at most `most` bytes.
     pub(crate) fn trim(&mut self, most: usize) {
         while self.bytes > most
             && let Some((_, envelope)) = self.kept.pop_last().or_else(|| self.ahead.pop_last())

@@ -1,8 +1,9 @@
-//! The gaps before held versions, each on its way to be over.
+//! The timeouts of the gaps before held versions.
 //!
-//! 1. it is open until its due time, by the clock of its task,
-//! 2. then the end of the source is asked for: an answer to an earlier question does not count,
-//! 3. once the source is read that far it is over, unless its owner opens it again.
+//! 1. A gap is open until its due time on the gap clock.
+//! 2. Then the end offset of the source is requested. The response to an earlier request does not
+//!    count.
+//! 3. Once the source is read that far, the gap has expired, unless it is opened again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -11,15 +12,14 @@ use std::time::Duration;
 use redrive_core::guard::KeyHash;
 use redrive_core::position::Offset;
 
-/// A held record: its key, and its place behind that.
+/// The key and the position of a held record.
 pub(crate) type HeldAt = (KeyHash, i64);
 
-/// The gaps of a task.
 #[derive(Debug, Default)]
 pub(crate) struct Gaps {
     stages: BTreeMap<HeldAt, Stage>,
     by_stage: BTreeSet<(Stage, HeldAt)>,
-    /// Whether the end of the source is being asked for.
+    /// Whether a request for the end offset of the source is outstanding.
     requesting: bool,
 }
 
@@ -33,7 +33,7 @@ enum Stage {
 }
 
 impl Gaps {
-    /// The gap before a record is over at `due` at the earliest.
+    /// The gap before a record expires at `due` at the earliest.
     pub(crate) fn open(&mut self, at: HeldAt, due: Duration) {
         self.set(at, Stage::OpenUntil(due));
     }
@@ -46,7 +46,8 @@ impl Gaps {
         }
     }
 
-    /// The clock shows `now`: whether the end of the source is to be asked for.
+    /// Advances to `now` on the gap clock. Returns whether the end offset of the source must be
+    /// requested.
     pub(crate) fn request_end_offset(&mut self, now: Duration) -> bool {
         self.advance(
             Stage::OpenUntil(Duration::ZERO)..=Stage::OpenUntil(now),
@@ -60,13 +61,12 @@ impl Gaps {
         begins
     }
 
-    /// The answer.
     pub(crate) fn set_end_offset(&mut self, end: Offset) {
         self.requesting = false;
         self.advance(Stage::Requested..=Stage::Requested, Stage::ExpiresAt(end));
     }
 
-    /// The source is read up to `next`: the gaps that are over with that.
+    /// The source is read up to `next`. Returns the gaps that expire with that.
     pub(crate) fn expire_up_to(&mut self, next: Offset) -> Vec<HeldAt> {
         self.advance(
             Stage::ExpiresAt(Offset(i64::MIN))..=Stage::ExpiresAt(next),
@@ -78,7 +78,7 @@ impl Gaps {
         self.stages.get(&at) == Some(&Stage::Expired)
     }
 
-    /// The places behind a key whose gaps are over, rising.
+    /// The positions of a key whose gaps have expired, in ascending order.
     pub(super) fn expired(&self, key: KeyHash) -> impl Iterator<Item = i64> {
         let at = |position| (Stage::Expired, (key, position));
         self.by_stage
@@ -86,7 +86,7 @@ impl Gaps {
             .map(|(_, (_, position))| *position)
     }
 
-    /// A record is held no more.
+    /// The record is no longer held.
     pub(super) fn forget(&mut self, at: HeldAt) {
         if let Some(stage) = self.stages.remove(&at) {
             self.by_stage.remove(&(stage, at));

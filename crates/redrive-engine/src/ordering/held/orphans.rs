@@ -1,8 +1,10 @@
-//! The roll call of what keys wait for: a copy that retention, or anybody, has taken from its tier would hold its key up for ever.
+//! Finds retries that keys wait for and that no longer exist. A copy that retention or an
+//! administrator has deleted from its tier would block its key forever.
 //!
-//! 1. what the state topic says is in tiers is listed, and then the ends of all tiers are asked for,
-//! 2. a record is struck off when anything is committed of it,
-//! 3. once all tiers are committed up to those ends, what is left on the list is in none of them.
+//! 1. The blockers in the state topic are listed, and then the end offsets of all tiers are
+//!    requested.
+//! 2. A record is removed from the list when any fate of it is committed.
+//! 3. Once all tiers are committed up to those offsets, the rest of the list is in none of them.
 
 use std::collections::BTreeMap;
 
@@ -15,20 +17,19 @@ use crate::window::Settled;
 use redrive_core::guard::{KeyHash, Version};
 use redrive_core::position::{Lane, Offset, Origin};
 
-/// So many entries are corrected by one transaction, beside its records.
+/// The most entries that one transaction corrects, in addition to its records.
 const MAX_CORRECTIONS: usize = 1_000;
 
-/// A roll call that is under way.
+/// A check in progress.
 #[derive(Debug, Default)]
 pub(crate) struct OrphanCheck {
-    /// The end of each tier, once it is known.
+    /// The end offset of each tier, once it is known.
     pub(crate) ends: BTreeMap<Lane, Offset>,
     waiting: BTreeMap<Origin, KeyHash>,
     aside: BTreeMap<KeyHash, RangeInclusiveSet<i64>>,
 }
 
 impl OrphanCheck {
-    /// A record has answered.
     pub(crate) fn mark_seen(&mut self, settled: &Settled) {
         self.waiting.remove(&settled.envelope.origin);
         if let Some((key, Version(version))) = settled.key.zip(aside(settled))
@@ -40,12 +41,12 @@ impl OrphanCheck {
 }
 
 impl HeldRecords {
-    /// Whether anything is known of any key.
     pub(crate) fn has_keys(&self) -> bool {
         !self.keys.is_empty()
     }
 
-    /// Begins a roll call, unless nothing is in tiers or the last one is not done with; whether it did.
+    /// Starts a check, unless no key waits for a tier or the last check is unfinished. Returns
+    /// whether it did.
     pub(crate) fn start_orphan_check(&mut self) -> bool {
         if self.orphan_check.is_some() || !self.outdated.is_empty() {
             return false;
@@ -69,7 +70,7 @@ impl HeldRecords {
         self.orphan_check.is_some()
     }
 
-    /// Ends the roll call: no key waits any longer for what has not answered. Returns the retries among that.
+    /// Removes the blockers that were not seen. Returns the origins of the retries among them.
     pub(crate) fn finish_orphan_check<'a>(
         &mut self,
         uncommitted: impl Iterator<Item = &'a Settled>,
@@ -101,12 +102,14 @@ impl HeldRecords {
         waiting.into_keys().collect()
     }
 
-    /// Keys whose entries say that they wait for what has not answered, as many as the next transaction corrects.
+    /// The keys whose entries still list removed blockers, as many as the next transaction
+    /// corrects.
     pub(crate) fn outdated(&self) -> impl ExactSizeIterator<Item = (&KeyHash, &Bytes)> {
         self.outdated.iter().take(MAX_CORRECTIONS)
     }
 
-    /// So many of them are corrected. None was added meanwhile: no roll call begins while any is left.
+    /// This many entries were corrected. None was added meanwhile, because no check starts while
+    /// any is left.
     pub(crate) fn remove_outdated(&mut self, count: usize) {
         (0..count).for_each(|_| drop(self.outdated.pop_first()));
     }

@@ -1,4 +1,4 @@
-//! Held records whose turn has come and that are not in memory: which are read again together, and what the answer must be.
+//! Chooses which evicted records are read from the state topic together, and validates the result.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -8,13 +8,13 @@ use super::{Body, HeldRecord, HeldRecords, HeldStage};
 use redrive_core::envelope::Envelope;
 use redrive_core::position::Offset;
 
-/// So many records of a key are recalled at once: one question to the broker for a window of them.
+/// The most records of one key in a reload, so that one request fetches a window of them.
 const AHEAD: usize = 256;
 
-/// What a task reads again, by the offsets of the entries.
+/// The records to reload, by their offset in the state topic.
 #[derive(Debug, Default)]
 pub(super) struct Reload {
-    /// Records that would be released.
+    /// Records that are due for release.
     pub(super) wanted: BTreeMap<Offset, HeldAt>,
     requested: BTreeMap<Offset, HeldAt>,
 }
@@ -25,8 +25,9 @@ impl HeldRecords {
         self.ready.is_empty() && self.reload.wanted.is_empty() && self.reload.requested.is_empty()
     }
 
-    /// The entries to read now, rising: those that are wanted, then those behind them key by key in turn, up to `bytes` and one at
-    /// least. None while others are being read.
+    /// Returns the offsets to read now, in ascending order: the wanted records, then their
+    /// successors, key by key in turn. That is up to `bytes`, and at least one record. Returns
+    /// nothing while a reload is in progress.
     pub(crate) fn start_reload(&mut self, bytes: usize) -> Vec<Offset> {
         let Self {
             keys,
@@ -68,10 +69,10 @@ impl HeldRecords {
         requested.keys().copied().collect()
     }
 
-    /// Takes in what was read.
+    /// Caches the records that were read.
     ///
     /// # Errors
-    /// An offset at which the record was not found that was written there.
+    /// An offset that does not hold the record that was written there.
     pub(crate) fn finish_reload(
         &mut self,
         mut found: BTreeMap<Offset, (HeldAt, Envelope)>,

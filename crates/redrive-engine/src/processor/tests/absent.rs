@@ -1,4 +1,4 @@
-//! Lanes whose topics are gone.
+//! Lanes whose topics are deleted.
 
 use super::*;
 
@@ -25,18 +25,18 @@ fn recommit(worker: &mut Worker) -> Transaction {
 }
 
 #[test]
-fn the_offset_of_a_lane_is_kept_from_expiring_while_its_topic_is_there_only() {
+fn an_idle_offset_is_recommitted_only_while_its_topic_exists() {
     let mut worker = Worker::running(soon_idle());
     assert_eq!(
         lanes(&recommit(&mut worker)),
         [Lane::Source, Lane::Control, Lane::Replay, TIER]
     );
-    worker.tell(Event::Absent { lane: TIER });
+    worker.handle(Event::Absent { lane: TIER });
     assert_eq!(
         lanes(&recommit(&mut worker)),
         [Lane::Source, Lane::Control, Lane::Replay]
     );
-    worker.tell(Event::Present { lane: TIER });
+    worker.handle(Event::Present { lane: TIER });
     assert_eq!(
         lanes(&recommit(&mut worker)),
         [Lane::Source, Lane::Control, Lane::Replay, TIER]
@@ -45,18 +45,18 @@ fn the_offset_of_a_lane_is_kept_from_expiring_while_its_topic_is_there_only() {
 }
 
 #[test]
-fn what_was_read_of_a_lane_is_written_only_with_its_offset() {
+fn records_of_a_lane_are_written_only_together_with_its_offset() {
     let mut worker = Worker::running(once(policy(&[5])));
     worker.fetch(TIER, vec![waiting(0, 5_000)]);
     worker.wait(5_000);
-    worker.tell(Event::Absent { lane: TIER });
+    worker.handle(Event::Absent { lane: TIER });
     worker.answer(done());
     assert!(worker.transactions.is_empty());
     assert!(
-        worker.core.poll_timeout(worker.now()) > Some(Duration::ZERO),
+        worker.processor.poll_timeout(worker.now()) > Some(Duration::ZERO),
         "it rests"
     );
-    worker.tell(Event::Present { lane: TIER });
+    worker.handle(Event::Present { lane: TIER });
     let transaction = worker.end(TransactionResult::Committed);
     assert_eq!(
         transaction.tasks[0].offsets.last(),
@@ -67,16 +67,16 @@ fn what_was_read_of_a_lane_is_written_only_with_its_offset() {
 }
 
 #[test]
-fn without_its_source_a_task_commits_nothing_that_does_not_say_where_it_stands() {
+fn every_commit_includes_the_source_offset_even_if_the_topic_is_absent() {
     let mut worker = Worker::running(soon_idle());
-    worker.tell(Event::Absent { lane: Lane::Source });
+    worker.handle(Event::Absent { lane: Lane::Source });
     assert!(lanes(&recommit(&mut worker)).contains(&Lane::Source));
 }
 
 #[test]
-fn a_task_taken_over_without_the_topic_of_a_lane_begins_at_once_and_reads_the_others() {
+fn a_task_restored_with_an_absent_lane_starts_at_once_and_reads_the_others() {
     let mut worker = Worker::new(soon_idle());
-    worker.tell(Event::Assigned(vec![P]));
+    worker.handle(Event::Assigned(vec![P]));
     let epoch = worker.epoch();
     let committed = LaneStart::Committed(Offset(0));
     let lanes_found = vec![
@@ -93,7 +93,7 @@ fn a_task_taken_over_without_the_topic_of_a_lane_begins_at_once_and_reads_the_ot
         keys: None,
         ..Restored::default()
     };
-    worker.tell(Event::Restored {
+    worker.handle(Event::Restored {
         partition: P,
         epoch,
         found: Box::new(found),
@@ -107,7 +107,7 @@ fn a_task_taken_over_without_the_topic_of_a_lane_begins_at_once_and_reads_the_ot
         [Lane::Source]
     );
     assert_eq!(lanes(&recommit(&mut worker)), [Lane::Source]);
-    worker.tell(Event::Revoked(vec![P]));
+    worker.handle(Event::Revoked(vec![P]));
     if !worker.transactions.is_empty() {
         assert_eq!(
             lanes(&worker.end(TransactionResult::Committed)),
@@ -115,9 +115,9 @@ fn a_task_taken_over_without_the_topic_of_a_lane_begins_at_once_and_reads_the_ot
         );
     }
     assert!(
-        worker.notes.iter().all(|(lane, ..)| lane == "source"),
+        worker.checkpoints.iter().all(|(lane, ..)| lane == "source"),
         "{:?}",
-        worker.notes
+        worker.checkpoints
     );
     assert!(
         worker

@@ -1,4 +1,4 @@
-//! The breaker and the flood guard.
+//! The circuit breaker and the flood limit.
 
 use super::deployment::*;
 use super::*;
@@ -34,7 +34,7 @@ fn flooding() -> Deployment {
 }
 
 #[test]
-fn it_opens_at_the_share_of_failures_among_enough_recent_calls() {
+fn the_breaker_opens_at_the_failure_ratio_over_enough_recent_calls() {
     for (successes, between, (failures, code), opens) in [
         (5, 100, (5, 503), true),
         (5, 100, (5, 429), true),
@@ -84,7 +84,7 @@ fn an_outage_of_minutes_costs_no_record_more_than_one_attempt() {
         assert!((495..=500).contains(&probes), "{probes}");
         assert!(
             deployment
-                .told(TIER, "attempt")
+                .header_values(TIER, "attempt")
                 .iter()
                 .all(|attempt| attempt == "1")
         );
@@ -99,7 +99,7 @@ fn an_outage_of_minutes_costs_no_record_more_than_one_attempt() {
 }
 
 #[test]
-fn questions_that_are_left_from_before_it_opened_use_up_no_probes() {
+fn verifications_from_before_the_breaker_opened_use_no_probes() {
     let mut deployment = Deployment::new(
         Policy {
             unknown: UnknownOutcome::Verify,
@@ -116,7 +116,7 @@ fn questions_that_are_left_from_before_it_opened_use_up_no_probes() {
 }
 
 #[test]
-fn it_closes_in_steps_and_opens_again_where_one_fails() {
+fn the_breaker_closes_in_steps_and_reopens_if_one_fails() {
     let mut deployment = Deployment::new(breaking(), 4);
     deployment.takes = 100;
     deployment.answers(status(503));
@@ -131,7 +131,7 @@ fn it_closes_in_steps_and_opens_again_where_one_fails() {
 }
 
 #[test]
-fn records_that_always_fail_do_not_keep_it_open_for_others() {
+fn records_that_always_fail_do_not_keep_the_breaker_open_for_others() {
     let mut deployment = Deployment::new(breaking(), 1);
     deployment.handler = Box::new(|delivery| {
         Some(if delivery.envelope.origin.offset.0 < 12 {
@@ -154,19 +154,19 @@ fn records_that_always_fail_do_not_keep_it_open_for_others() {
 }
 
 #[test]
-fn records_that_always_fail_are_exhausted_though_no_other_comes() {
+fn records_that_always_fail_are_exhausted_even_if_no_others_arrive() {
     let mut deployment = Deployment::new(breaking(), 1);
     deployment.answers(status(500));
     deployment.send(12);
     deployment.run(700_000);
     assert_eq!(
-        deployment.told(Target::DeadLetter, "reason"),
+        deployment.header_values(Target::DeadLetter, "reason"),
         ["exhausted"; 12]
     );
 }
 
 #[test]
-fn a_flood_stops_behind_its_count_and_spares_what_was_under_way() {
+fn a_flood_stops_at_its_limit_and_spares_the_calls_in_flight() {
     let mut deployment = flooding();
     deployment.send(100);
     deployment.run(10_000);
@@ -189,7 +189,7 @@ fn a_flood_stops_behind_its_count_and_spares_what_was_under_way() {
 }
 
 #[test]
-fn behind_a_flood_no_unknown_outcome_is_repeated_whatever_its_class() {
+fn during_a_flood_no_unknown_outcome_is_repeated_whatever_its_class() {
     let mut deployment = flooding();
     let when = Condition {
         sent: Some(true),
@@ -211,10 +211,10 @@ fn behind_a_flood_no_unknown_outcome_is_repeated_whatever_its_class() {
 }
 
 #[test]
-fn a_worker_has_its_part_of_the_flood_and_five_at_least() {
+fn a_worker_gets_its_share_of_the_flood_limit_and_at_least_five() {
     for (partitions, dead) in [(2, 11), (20, 6)] {
         let mut deployment = flooding();
-        deployment.worker.tell(Event::Spread(PartitionCounts {
+        deployment.worker.handle(Event::Spread(PartitionCounts {
             pipeline: partitions,
             group: 100,
         }));
@@ -225,7 +225,7 @@ fn a_worker_has_its_part_of_the_flood_and_five_at_least() {
 }
 
 #[test]
-fn dead_letters_at_the_rate_of_the_flood_are_none() {
+fn dead_letters_at_exactly_the_flood_rate_are_not_a_flood() {
     let mut deployment = flooding();
     for _ in 0..100 {
         deployment.send(1);
@@ -259,7 +259,7 @@ fn a_flood_of_poison_is_stopped_too_and_a_success_ends_it() {
 }
 
 #[test]
-fn retries_do_not_take_every_probe_from_the_poison_before_a_good_record() {
+fn retries_do_not_take_every_probe_from_poison_that_precedes_a_good_record() {
     let mut deployment = flooding();
     deployment.handler = Box::new(|delivery| {
         Some(if delivery.envelope.key.is_some() {
@@ -286,7 +286,7 @@ fn retries_do_not_take_every_probe_from_the_poison_before_a_good_record() {
 }
 
 #[test]
-fn a_token_that_cannot_be_read_is_no_failure_of_any_record() {
+fn an_unreadable_token_does_not_count_as_a_record_failure() {
     let mut deployment = Deployment::new(once(policy(&[])), 1);
     deployment.answers(Outcome::Failed(failure(Cause::NoToken)));
     deployment.send(50);
@@ -298,7 +298,7 @@ fn a_token_that_cannot_be_read_is_no_failure_of_any_record() {
 }
 
 #[test]
-fn a_schema_that_is_not_there_yet_is_no_failure_of_any_record_and_opens_no_breaker() {
+fn a_missing_schema_is_not_a_record_failure_and_does_not_open_the_breaker() {
     let mut deployment = Deployment::new(once(policy(&[])), 1);
     deployment.answers(Outcome::Failed(failure(Cause::NoSchema)));
     deployment.send(5);
@@ -316,7 +316,7 @@ fn a_schema_that_is_not_there_yet_is_no_failure_of_any_record_and_opens_no_break
 }
 
 #[test]
-fn a_record_that_cannot_be_given_to_its_handler_is_a_dead_letter_at_once() {
+fn an_undecodable_record_is_dead_lettered_at_once() {
     let mut deployment = Deployment::new(policy(&[5]), 1);
     deployment.answers(Outcome::Failed(failure(Cause::Undecodable(
         redrive_core::class::Reason::UnknownSchema,
@@ -332,22 +332,22 @@ fn a_record_that_cannot_be_given_to_its_handler_is_a_dead_letter_at_once() {
 }
 
 #[test]
-fn the_clock_of_gaps_stands_behind_an_open_breaker() {
-    let mut guarding = guarding::Guarding::new(guarding::contiguous(60));
-    guarding.apply(10);
-    guarding.arrives(12, Some("v"));
-    guarding.commit_all();
-    guarding.fetch(
+fn the_gap_clock_stops_while_records_wait_behind_an_open_breaker() {
+    let mut fixture = guard_fixture::GuardFixture::new(guard_fixture::contiguous(60));
+    fixture.apply(10);
+    fixture.arrives(12, Some("v"));
+    fixture.commit_all();
+    fixture.fetch(
         Lane::Source,
         Record {
             key: Some("other".into()),
-            ..guarding::versioned(2, 1, None)
+            ..guard_fixture::versioned(2, 1, None)
         },
     );
-    guarding
+    fixture
         .worker
         .answer(Outcome::Failed(failure(Cause::NoToken)));
-    guarding.worker.wait(600_000);
-    guarding.run(guarding::echo);
-    assert_eq!((guarding.held(), guarding.dead()), (vec![12], vec![]));
+    fixture.worker.wait(600_000);
+    fixture.run(guard_fixture::echo);
+    assert_eq!((fixture.held(), fixture.dead()), (vec![12], vec![]));
 }

@@ -1,4 +1,4 @@
-//! Cases: opened with their dead letters, changed by requests, and known to the next owner.
+//! Cases are opened with their dead letters, changed by requests, and restored by the next owner.
 
 use super::deployment::Deployment;
 use super::*;
@@ -50,11 +50,11 @@ pub(super) fn steps<'a>(writes: impl IntoIterator<Item = &'a Write>) -> Vec<Step
 }
 
 /// Each step as `#number claim-version state`.
-pub(super) fn told(writes: &[Write]) -> Vec<String> {
-    let told = |Step { id, case, .. }: Step| {
+pub(super) fn step_summaries(writes: &[Write]) -> Vec<String> {
+    let step_summaries = |Step { id, case, .. }: Step| {
         format!("#{} {} {}", id.number, case.version, case.state.as_str())
     };
-    steps(writes).into_iter().map(told).collect()
+    steps(writes).into_iter().map(step_summaries).collect()
 }
 
 pub(super) fn answers(writes: &[Write]) -> Vec<(RequestStatus, String)> {
@@ -65,7 +65,7 @@ pub(super) fn answers(writes: &[Write]) -> Vec<(RequestStatus, String)> {
         .collect()
 }
 
-/// Why what somebody asks is refused; `None` where it is obeyed.
+/// Sends a request and returns why it is refused; `None` if it is applied.
 pub(super) fn refusal(deployment: &mut Deployment, by: &str, command: Command) -> Option<String> {
     let before = deployment.written.len();
     deployment.append(P, Lane::Control, request(0, by, command));
@@ -74,8 +74,8 @@ pub(super) fn refusal(deployment: &mut Deployment, by: &str, command: Command) -
     (compliance == RequestStatus::Refused).then_some(words)
 }
 
-/// Its first record is a dead letter, and its handler is mended.
-pub(super) fn with_a_letter(policy: Policy) -> Deployment {
+/// A deployment whose first record is a dead letter, and whose handler is fixed.
+pub(super) fn with_dead_letter(policy: Policy) -> Deployment {
     let mut deployment = Deployment::new(once(policy), 1);
     deployment.answers(fails(Class::Permanent));
     deployment.send(1);
@@ -85,15 +85,15 @@ pub(super) fn with_a_letter(policy: Policy) -> Deployment {
 }
 
 /// A worker whose first record is a dead letter in the open transaction.
-pub(super) fn dying(docket: Option<CaseIndex>) -> Worker {
-    let mut worker = Worker::finding(once(policy(&[5])), docket);
+pub(super) fn with_uncommitted_dead_letter(docket: Option<CaseIndex>) -> Worker {
+    let mut worker = Worker::with_cases(once(policy(&[5])), docket);
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(fails(Class::Permanent));
     worker
 }
 
-/// The cases of the task are read at last, and it has one in this state.
-pub(super) fn finds(worker: &mut Worker, state: State) {
+/// Loads the cases of the task: one case, in this state.
+pub(super) fn load_case(worker: &mut Worker, state: State) {
     let (mut docket, at) = (Box::<CaseIndex>::default(), Timestamp::from_millis(WALL));
     docket.set(
         &"orders/0/0#1".parse().unwrap(),
@@ -103,7 +103,7 @@ pub(super) fn finds(worker: &mut Worker, state: State) {
             ..Case::open(at, at)
         },
     );
-    worker.tell(Event::Cases {
+    worker.handle(Event::Cases {
         partition: P,
         epoch: worker.epoch(),
         docket,
@@ -111,43 +111,43 @@ pub(super) fn finds(worker: &mut Worker, state: State) {
 }
 
 #[test]
-fn a_dead_letter_and_its_case_are_one_transaction_and_an_abort_uses_no_number_up() {
-    let mut worker = dying(Some(CaseIndex::default()));
+fn a_dead_letter_and_its_case_commit_together_and_an_abort_uses_no_case_number() {
+    let mut worker = with_uncommitted_dead_letter(Some(CaseIndex::default()));
     for result in [passing(), TransactionResult::Committed] {
         let writes = worker.end(result).writes;
         assert_eq!(
             header(&writes[0].headers, "redrive-case").unwrap(),
             "orders/0/0#1"
         );
-        assert_eq!(told(&writes), ["#1 1 open"]);
+        assert_eq!(step_summaries(&writes), ["#1 1 open"]);
         worker.wait(20);
     }
-    let (_, status) = worker.core.task_statuses(worker.now()).next().unwrap();
+    let (_, status) = worker.processor.task_statuses(worker.now()).next().unwrap();
     assert_eq!(status.cases.unwrap().states[&State::Open].cases, 1);
 }
 
 #[test]
-fn a_dead_letter_waits_for_the_cases_of_its_own_epoch_and_follows_the_highest() {
-    let mut worker = dying(None);
-    worker.tell(Event::Cases {
+fn a_dead_letter_waits_for_the_cases_of_its_epoch_and_takes_the_next_number() {
+    let mut worker = with_uncommitted_dead_letter(None);
+    worker.handle(Event::Cases {
         partition: P,
         epoch: worker.epoch().next(),
         docket: Box::default(),
     });
     worker.wait(10_000);
     assert!(worker.transactions.is_empty());
-    finds(&mut worker, State::WontFix);
+    load_case(&mut worker, State::WontFix);
     let writes = worker.end(TransactionResult::Committed).writes;
     assert_eq!(
         header(&writes[0].headers, "redrive-case").unwrap(),
         "orders/0/0#2"
     );
-    assert_eq!(told(&writes), ["#2 1 open"]);
+    assert_eq!(step_summaries(&writes), ["#2 1 open"]);
 }
 
 #[test]
 fn a_success_does_not_wait_for_the_cases_unless_its_output_is_refused() {
-    let mut worker = Worker::finding(policy(&[]), None);
+    let mut worker = Worker::with_cases(policy(&[]), None);
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(done());
     let (flaw, suspects, detail) = (
@@ -165,38 +165,38 @@ fn a_success_does_not_wait_for_the_cases_unless_its_output_is_refused() {
     worker.end(TransactionResult::Aborted(cause));
     worker.wait(10_000);
     assert!(worker.transactions.is_empty());
-    finds(&mut worker, State::WontFix);
+    load_case(&mut worker, State::WontFix);
     assert_eq!(
-        told(&worker.end(TransactionResult::Committed).writes),
+        step_summaries(&worker.end(TransactionResult::Committed).writes),
         ["#2 1 open"]
     );
 }
 
 #[test]
 fn a_request_about_a_case_waits_for_the_cases() {
-    let mut worker = Worker::finding(policy(&[]), None);
+    let mut worker = Worker::with_cases(policy(&[]), None);
     worker.fetch(
         Lane::Control,
         vec![request(0, "ada", change(2, Change::Reopen))],
     );
     worker.wait(10_000);
-    finds(&mut worker, State::WontFix);
+    load_case(&mut worker, State::WontFix);
     worker.wait(10);
     assert_eq!(
-        told(&worker.end(TransactionResult::Committed).writes),
+        step_summaries(&worker.end(TransactionResult::Committed).writes),
         ["#1 3 open"]
     );
 }
 
 #[test]
-fn a_case_is_claimed_closed_and_reopened_over_as_many_owners() {
-    let mut deployment = with_a_letter(policy(&[5]));
+fn a_case_is_claimed_closed_and_reopened_across_owners() {
+    let mut deployment = with_dead_letter(policy(&[5]));
     for (seen, next) in (1..).zip([CLAIM, Change::Release, close(), Change::Reopen]) {
         deployment.restart();
         assert_eq!(refusal(&mut deployment, "ada", change(seen, next)), None);
     }
     assert_eq!(
-        told(&deployment.written),
+        step_summaries(&deployment.written),
         [
             "#1 1 open",
             "#1 2 claimed",
@@ -213,8 +213,8 @@ fn a_case_is_claimed_closed_and_reopened_over_as_many_owners() {
 }
 
 #[test]
-fn of_two_who_claim_at_once_the_second_is_told_who_has_the_case() {
-    let mut deployment = with_a_letter(policy(&[5]));
+fn the_second_of_two_concurrent_claims_is_refused_with_the_name_of_the_holder() {
+    let mut deployment = with_dead_letter(policy(&[5]));
     deployment.append(P, Lane::Control, request(0, "ada", change(1, CLAIM)));
     deployment.append(P, Lane::Control, request(1, "bob", change(1, CLAIM)));
     deployment.run(200);
@@ -227,12 +227,15 @@ fn of_two_who_claim_at_once_the_second_is_told_who_has_the_case() {
         why.contains("is `2`, not `1`") && why.contains("claimed by `ada`"),
         "{why}"
     );
-    assert_eq!(told(&deployment.written), ["#1 1 open", "#1 2 claimed"]);
+    assert_eq!(
+        step_summaries(&deployment.written),
+        ["#1 1 open", "#1 2 claimed"]
+    );
 }
 
 #[test]
-fn another_person_has_a_case_once_its_lease_has_ended() {
-    let mut deployment = with_a_letter(policy(&[5]));
+fn another_operator_can_claim_a_case_once_its_lease_has_expired() {
+    let mut deployment = with_dead_letter(policy(&[5]));
     refusal(&mut deployment, "ada", change(1, CLAIM));
     deployment.run(58_000);
     assert!(
@@ -245,7 +248,7 @@ fn another_person_has_a_case_once_its_lease_has_ended() {
 }
 
 #[test]
-fn a_case_of_which_nothing_is_written_is_open() {
+fn a_case_without_entries_is_open() {
     let mut deployment = Deployment::new(policy(&[]), 1);
     assert_eq!(
         refusal(
@@ -255,13 +258,12 @@ fn a_case_of_which_nothing_is_written_is_open() {
         ),
         None
     );
-    assert_eq!(told(&deployment.written), ["#1 2 claimed"]);
+    assert_eq!(step_summaries(&deployment.written), ["#1 2 claimed"]);
 }
 
 #[test]
-fn a_request_that_is_quicker_than_the_verdict_of_its_dead_letter_changes_the_case_that_was_written()
-{
-    let mut worker = dying(Some(CaseIndex::default()));
+fn a_request_that_overtakes_the_commit_result_of_its_dead_letter_changes_the_written_case() {
+    let mut worker = with_uncommitted_dead_letter(Some(CaseIndex::default()));
     let (id, opened) = (
         "orders/0/0#1".parse().unwrap(),
         Timestamp::from_millis(WALL + 5_000),
@@ -288,7 +290,7 @@ fn a_request_that_is_quicker_than_the_verdict_of_its_dead_letter_changes_the_cas
 }
 
 #[test]
-fn what_is_masked_stands_in_no_detail_and_stays_in_the_record() {
+fn masked_fields_appear_in_no_detail_and_stay_in_the_record() {
     let mut policy = once(policy(&[5]));
     policy.dead_letters.mask.pointers = vec!["/how".parse().unwrap()];
     for class in [Class::Transient, Class::Permanent] {

@@ -1,4 +1,4 @@
-//! When transactions are formed and what their ends mean.
+//! When transactions begin, and how their results are applied.
 
 use super::*;
 
@@ -17,7 +17,7 @@ fn only_a_prefix_of_settled_records_is_committed() {
         worker.transactions.is_empty(),
         "offset 0 is not settled: nothing behind it is written"
     );
-    worker.tell(Event::Handled {
+    worker.handle(Event::Handled {
         delivery: first.id,
         outcome: done(),
     });
@@ -30,7 +30,7 @@ fn only_a_prefix_of_settled_records_is_committed() {
 }
 
 #[test]
-fn a_transaction_closes_at_rest_at_once_and_under_load_after_the_commit_interval() {
+fn a_transaction_begins_at_once_when_idle_and_after_the_commit_interval_under_load() {
     let mut worker = Worker::running(policy(&[]));
     worker.fetch(Lane::Source, vec![record(0, "a"), record(1, "b")]);
     worker.answer(done());
@@ -39,7 +39,7 @@ fn a_transaction_closes_at_rest_at_once_and_under_load_after_the_commit_interval
         "another record is with the handler"
     );
     assert_eq!(
-        worker.core.poll_timeout(worker.now()),
+        worker.processor.poll_timeout(worker.now()),
         Some(Duration::from_millis(50))
     );
     worker.wait(50);
@@ -78,18 +78,18 @@ fn after_an_abort_the_same_results_are_tried_again_and_no_handler_runs() {
     );
 }
 
-/// The first task has always more than one transaction takes.
+/// The first task always has more records than one transaction takes.
 #[test]
-fn a_task_with_large_records_leaves_the_others_their_turn() {
+fn a_task_with_large_records_does_not_starve_the_others() {
     let lanes: Vec<LaneStart> = policy(&[])
         .lanes()
         .map(|_| LaneStart::Committed(Offset(0)))
         .collect();
     let mut worker = Worker::new(policy(&[]));
     let other = Partition(1);
-    worker.tell(Event::Assigned(vec![P, other]));
+    worker.handle(Event::Assigned(vec![P, other]));
     let epochs: Vec<Epoch> = worker
-        .core
+        .processor
         .assignment
         .tasks()
         .iter()
@@ -104,7 +104,7 @@ fn a_task_with_large_records_leaves_the_others_their_turn() {
             keys: None,
             ..Restored::default()
         };
-        worker.tell(Event::Restored {
+        worker.handle(Event::Restored {
             partition,
             epoch,
             found: Box::new(found),
@@ -124,7 +124,7 @@ fn a_task_with_large_records_leaves_the_others_their_turn() {
             let records = offsets
                 .map(|offset| record(offset, &format!("{partition}-{offset}")))
                 .collect();
-            worker.tell(Event::Fetched {
+            worker.handle(Event::Fetched {
                 partition,
                 epoch,
                 lane: Lane::Source,
@@ -151,7 +151,7 @@ fn a_task_with_large_records_leaves_the_others_their_turn() {
         }
         fetch(&mut worker, P, epochs[0], turn * 2..turn * 2 + 2);
         answer(&mut worker);
-        worker.tell(Event::Transacted {
+        worker.handle(Event::Transacted {
             transaction: transaction.id,
             result: TransactionResult::Committed,
         });
@@ -160,7 +160,7 @@ fn a_task_with_large_records_leaves_the_others_their_turn() {
 }
 
 #[test]
-fn an_unwritable_target_blocks_the_tasks_that_need_it_and_they_go_on_by_themselves() {
+fn an_unwritable_target_blocks_the_tasks_that_need_it_until_a_probe_succeeds() {
     let mut worker = Worker::running(once(policy(&[5])));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(fails(Class::Permanent));
@@ -227,9 +227,9 @@ fn a_blocked_task_commits_its_offsets_again_and_stays_blocked() {
     ];
     assert_eq!(again.tasks[0].offsets, start);
     assert!(
-        worker.core.committer.blocked().contains(&P)
+        worker.processor.committer.blocked().contains(&P)
             && worker
-                .core
+                .processor
                 .assignment
                 .tasks()
                 .get(P)
@@ -245,7 +245,7 @@ fn a_blocked_task_commits_its_offsets_again_and_stays_blocked() {
         (settled.probe, settled.writes.len(), source_offset(&settled)),
         (Some(target), 2, Offset(1))
     );
-    assert!(worker.core.committer.blocked().is_empty());
+    assert!(worker.processor.committer.blocked().is_empty());
     assert!(worker.breaches().is_empty());
 }
 
@@ -261,14 +261,14 @@ fn fenced_in(generation: i32, slot: Slot) -> TransactionResult {
     }
 }
 
-fn ends_for(worker: &Worker) -> Option<usize> {
+fn stops_for(worker: &Worker) -> Option<usize> {
     worker.others.iter().find_map(|action| match action {
         Action::Stop(StopReason::TwinProcess { times }) => Some(*times),
         _ => None,
     })
 }
 
-/// Has a record that waits for its commit, after ten that were committed.
+/// A worker with one settled record, after ten that were committed.
 fn settled_worker(flow: impl Fn(&mut Flow)) -> Worker {
     let mut policy = once(policy(&[]));
     flow(&mut policy.flow);
@@ -287,12 +287,12 @@ fn commit(worker: &mut Worker, offset: i64) {
 }
 
 #[test]
-fn the_later_of_two_twins_ends_at_its_first_fence_and_nothing_follows() {
+fn the_newer_of_two_duplicate_instances_stops_at_its_first_fence() {
     let mut worker = Worker::running(once(policy(&[])));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(done());
     worker.end(fenced(Slot::Second));
-    assert_eq!(ends_for(&worker), None, "only one producer decides");
+    assert_eq!(stops_for(&worker), None, "only one producer decides");
     worker.wait(100);
     worker.others.clear();
     worker.end(fenced(Slot::First));
@@ -303,7 +303,7 @@ fn the_later_of_two_twins_ends_at_its_first_fence_and_nothing_follows() {
 }
 
 #[test]
-fn a_blocked_task_is_tried_again_after_a_try_that_failed_for_another_reason() {
+fn a_blocked_task_is_probed_again_after_a_probe_failed_for_another_reason() {
     let mut worker = Worker::running(once(policy(&[])));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(done());
@@ -316,7 +316,7 @@ fn a_blocked_task_is_tried_again_after_a_try_that_failed_for_another_reason() {
     worker.wait(1_000);
     worker.end(passing());
     let wait = worker
-        .core
+        .processor
         .poll_timeout(worker.now())
         .expect("a wake-up of its own");
     worker.wait(u64::try_from(wait.as_millis()).unwrap());
@@ -324,27 +324,33 @@ fn a_blocked_task_is_tried_again_after_a_try_that_failed_for_another_reason() {
 }
 
 #[test]
-fn a_task_that_came_back_is_not_blocked_by_the_transaction_of_its_last_assignment() {
+fn a_reassigned_task_is_not_blocked_by_a_transaction_of_its_previous_epoch() {
     let mut worker = Worker::running(once(policy(&[])));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(done());
-    worker.tell(Event::Lost(vec![P]));
-    worker.tell(Event::Assigned(vec![P]));
+    worker.handle(Event::Lost(vec![P]));
+    worker.handle(Event::Assigned(vec![P]));
     let detail = "unknown topic".to_owned();
     let cause = AbortCause::Unwritable {
         target: Target::Output,
         detail,
     };
     worker.end(TransactionResult::Aborted(cause));
-    assert!(worker.core.committer.blocked().is_empty());
+    assert!(worker.processor.committer.blocked().is_empty());
 }
 
 #[test]
-fn a_refused_write_of_no_record_stops_its_own_task_only() {
+fn a_refused_write_that_belongs_to_no_record_blocks_only_its_task() {
     let mut worker = Worker::running(once(policy(&[])));
     let other = Partition(1);
-    worker.tell(Event::Assigned(vec![other]));
-    let epoch = worker.core.assignment.tasks().get(other).unwrap().epoch;
+    worker.handle(Event::Assigned(vec![other]));
+    let epoch = worker
+        .processor
+        .assignment
+        .tasks()
+        .get(other)
+        .unwrap()
+        .epoch;
     let found = Restored {
         mark: None,
         founding: InitialPartitionCount(2),
@@ -353,13 +359,13 @@ fn a_refused_write_of_no_record_stops_its_own_task_only() {
         keys: None,
         ..Restored::default()
     };
-    worker.tell(Event::Restored {
+    worker.handle(Event::Restored {
         partition: other,
         epoch,
         found: Box::new(found),
     });
     worker.fetch(Lane::Source, vec![record(0, "a")]);
-    worker.tell(Event::Fetched {
+    worker.handle(Event::Fetched {
         partition: other,
         epoch,
         lane: Lane::Source,
@@ -386,7 +392,7 @@ fn a_refused_write_of_no_record_stops_its_own_task_only() {
 }
 
 #[test]
-fn after_a_commit_without_an_answer_the_mark_decides() {
+fn the_commit_mark_resolves_an_unknown_transaction_result() {
     let mark = |by, sequence| {
         Some(CommitMark {
             writer: WriterId(by),
@@ -416,7 +422,7 @@ fn after_a_commit_without_an_answer_the_mark_decides() {
             worker.transactions.is_empty(),
             "no other transaction before that is known"
         );
-        worker.tell(Event::ReadBack {
+        worker.handle(Event::ReadBack {
             transaction: id,
             marks: vec![(P, found)],
         });
@@ -432,12 +438,12 @@ fn after_a_commit_without_an_answer_the_mark_decides() {
 #[test]
 fn a_first_start_is_committed_before_anything_is_read() {
     let mut worker = Worker::new(policy(&[5]));
-    worker.tell(Event::Assigned(vec![P]));
+    worker.handle(Event::Assigned(vec![P]));
     let lanes = [17, 0, 0, 0]
         .map(|offset| LaneStart::Fresh(Offset(offset)))
         .to_vec();
     let epoch = worker.epoch();
-    worker.tell(Event::Restored {
+    worker.handle(Event::Restored {
         partition: P,
         epoch,
         found: Box::new(Restored {
@@ -464,22 +470,22 @@ fn a_first_start_is_committed_before_anything_is_read() {
 }
 
 #[test]
-fn the_first_of_two_twins_ends_after_five_fences_with_hardly_a_commit_in_between() {
+fn the_older_of_two_duplicate_instances_stops_after_five_fences_without_stable_commits() {
     let mut worker = settled_worker(|_| {});
     for fence in 0..5 {
-        assert_eq!(ends_for(&worker), None, "after {fence} fences");
+        assert_eq!(stops_for(&worker), None, "after {fence} fences");
         worker.wait(5_000);
         worker.end(fenced(Slot::First));
     }
-    assert_eq!(ends_for(&worker), Some(5));
+    assert_eq!(stops_for(&worker), Some(5));
 }
 
 #[test]
-fn a_twin_that_is_started_again_and_again_never_ends_the_first() {
+fn a_duplicate_instance_that_keeps_restarting_never_stops_the_older_one() {
     let mut worker = settled_worker(|_| {});
     let mut offset = 10;
     for life in 1..100 {
-        // It is met before it has joined, or after, and the first commits but once meanwhile.
+        // The duplicate fences it before or after joining, and it commits only once in between.
         worker.wait(60_000);
         worker.end(fenced_in(
             if life % 2 == 0 { life } else { life + 1 },
@@ -490,18 +496,18 @@ fn a_twin_that_is_started_again_and_again_never_ends_the_first() {
         offset += 1;
         worker.fetch(Lane::Source, vec![record(offset, "b")]);
         worker.answer(done());
-        assert_eq!(ends_for(&worker), None, "life {life}");
+        assert_eq!(stops_for(&worker), None, "life {life}");
     }
-    // One that stays goes on fencing it in one generation.
+    // A duplicate that stays keeps fencing it within one generation.
     for _ in 0..5 {
         worker.wait(60_000);
         worker.end(fenced_in(1_000, Slot::First));
     }
-    assert_eq!(ends_for(&worker), Some(5));
+    assert_eq!(stops_for(&worker), Some(5));
 }
 
 #[test]
-fn one_that_has_hardly_committed_and_not_long_ago_is_the_later_of_two() {
+fn a_worker_with_few_and_only_recent_commits_counts_as_the_newer_instance() {
     for (commits, millis, ends) in [(9, 59_999, Some(1)), (1, 60_000, None), (10, 0, None)] {
         let mut worker = Worker::running(once(policy(&[])));
         (0..commits).for_each(|offset| commit(&mut worker, offset));
@@ -510,7 +516,7 @@ fn one_that_has_hardly_committed_and_not_long_ago_is_the_later_of_two() {
         worker.wait(millis);
         worker.end(fenced(Slot::First));
         assert_eq!(
-            ends_for(&worker),
+            stops_for(&worker),
             ends,
             "{commits} commits, the first {millis} ms ago"
         );
@@ -518,7 +524,7 @@ fn one_that_has_hardly_committed_and_not_long_ago_is_the_later_of_two() {
 }
 
 #[test]
-fn fences_with_calm_in_between_end_nothing() {
+fn fences_with_stable_commits_in_between_stop_nothing() {
     let mut worker = settled_worker(|_| {});
     for offset in 10..200 {
         worker.wait(100);
@@ -530,43 +536,47 @@ fn fences_with_calm_in_between_end_nothing() {
         worker.fetch(Lane::Source, vec![record(offset + 1, "b")]);
         worker.answer(done());
     }
-    assert_eq!(ends_for(&worker), None);
+    assert_eq!(stops_for(&worker), None);
 }
 
 #[test]
-fn one_that_is_told_to_end_leaves_its_identity_to_whoever_takes_it() {
+fn a_draining_worker_yields_its_transactional_id_when_fenced() {
     let mut worker = settled_worker(|_| {});
-    worker.tell(Event::Drain);
+    worker.handle(Event::Drain);
     worker.end(fenced(Slot::First));
-    assert_eq!(ends_for(&worker), Some(1));
+    assert_eq!(stops_for(&worker), Some(1));
 }
 
 #[test]
-fn where_the_group_tells_twins_apart_a_fence_ends_nothing() {
+fn a_fence_stops_nothing_if_the_group_detects_duplicate_instances() {
     let mut worker = settled_worker(|flow| flow.twins = DuplicateInstances::Group);
     for _ in 0..20 {
         worker.wait(2_500);
         worker.end(fenced(Slot::First));
     }
-    assert_eq!(ends_for(&worker), None);
+    assert_eq!(stops_for(&worker), None);
 }
 
 #[test]
-fn what_the_group_does_not_end_within_a_session_the_fences_do() {
+fn fences_stop_a_duplicate_that_the_group_does_not_stop_within_a_session() {
     let session = Duration::from_secs(15);
     let mut worker = settled_worker(|flow| flow.twins = DuplicateInstances::GroupWithin(session));
     let mut fences = 0;
-    while ends_for(&worker).is_none() {
+    while stops_for(&worker).is_none() {
         worker.wait(2_500);
         worker.end(fenced(Slot::First));
         fences += 1;
-        assert!(fences < 100, "for ever");
+        assert!(fences < 100, "forever");
     }
-    assert_eq!(ends_for(&worker), Some(8), "the first after more than 15 s");
+    assert_eq!(
+        stops_for(&worker),
+        Some(8),
+        "the first after more than 15 s"
+    );
 }
 
 #[test]
-fn a_transaction_that_the_broker_gave_up_is_not_a_twin() {
+fn a_timed_out_transaction_does_not_indicate_a_duplicate_instance() {
     let mut worker = Worker::running(policy(&[]));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(done());
@@ -581,7 +591,7 @@ fn a_transaction_that_the_broker_gave_up_is_not_a_twin() {
     }
     worker.wait(5_000);
     worker.end(TransactionResult::Committed);
-    assert_eq!(ends_for(&worker), None);
+    assert_eq!(stops_for(&worker), None);
 }
 
 #[test]
@@ -598,7 +608,7 @@ fn offsets_of_idle_lanes_are_committed_again() {
 }
 
 #[test]
-fn a_transaction_that_is_too_much_for_the_broker_is_tried_again_in_smaller_parts() {
+fn a_transaction_that_is_too_large_for_the_broker_is_retried_in_smaller_parts() {
     let mut policy = policy(&[]);
     policy.flow.window = 64;
     let mut worker = Worker::running(policy);
@@ -645,7 +655,7 @@ fn a_transaction_that_is_too_much_for_the_broker_is_tried_again_in_smaller_parts
 }
 
 #[test]
-fn a_blocked_task_whose_try_came_to_nothing_gives_the_others_their_turn() {
+fn a_failed_probe_lets_other_tasks_commit_before_the_next_one() {
     let mut worker = Worker::running(once(policy(&[5])));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(fails(Class::Permanent));

@@ -1,4 +1,5 @@
-//! What a codec read out of values: identity, version and the key of an order, and values that are none.
+//! Fields that a codec has decoded from values (identity, version, order key), and undecodable
+//! values.
 
 use super::*;
 use redrive_core::decoded::{Decoded, Found, Undecodable};
@@ -28,7 +29,7 @@ fn null() -> Found {
     Found::Other(Bytes::from_static(b"null"))
 }
 
-/// A record of whose value this was read.
+/// A record with these decoded fields.
 fn read(offset: i64, key: &str, decoded: Decoded) -> Record {
     Record {
         decoded: Some(Box::new(Ok(decoded))),
@@ -61,7 +62,7 @@ fn keyed(version: Vec<Source>) -> Policy {
     policy
 }
 
-/// A worker that has task 0, where nothing is applied yet.
+/// A worker with task 0, which has no applied versions.
 fn worker(policy: Policy) -> Worker {
     let lanes = policy
         .lanes()
@@ -72,8 +73,8 @@ fn worker(policy: Policy) -> Worker {
         .keeps_state()
         .then(|| Box::new(Keys::new(KeyHasher::new(1), &policy.order)));
     let mut worker = Worker::new(policy);
-    worker.notes_by_themselves = Answers::Committed;
-    worker.tell(Event::Assigned(vec![P]));
+    worker.checkpoint_only = EndedBy::Fixture;
+    worker.handle(Event::Assigned(vec![P]));
     let found = Restored {
         mark: None,
         founding: InitialPartitionCount(1),
@@ -83,7 +84,7 @@ fn worker(policy: Policy) -> Worker {
         ..Restored::default()
     };
     let epoch = worker.epoch();
-    worker.tell(Event::Restored {
+    worker.handle(Event::Restored {
         partition: P,
         epoch,
         found: Box::new(found),
@@ -91,7 +92,7 @@ fn worker(policy: Policy) -> Worker {
     worker
 }
 
-/// What becomes of a record that no handler sees: reason, class and detail of its dead letter.
+/// The reason, class and detail of the dead letter for a record that reaches no handler.
 fn dead(policy: Policy, record: Record) -> [String; 3] {
     let (mut worker, value) = (worker(policy), record.value.clone());
     worker.fetch(Lane::Source, vec![record]);
@@ -103,7 +104,7 @@ fn dead(policy: Policy, record: Record) -> [String; 3] {
 }
 
 #[test]
-fn the_identity_in_a_value_goes_to_the_handler_and_with_every_copy() {
+fn the_identity_in_a_value_reaches_the_handler_and_every_copy() {
     let mut worker = worker(identified());
     let decoded = Decoded {
         event_id: text("e-1"),
@@ -129,7 +130,7 @@ fn the_identity_in_a_value_goes_to_the_handler_and_with_every_copy() {
 }
 
 #[test]
-fn an_event_id_that_is_none_is_the_origin_and_an_operation_id_that_is_none_is_a_dead_letter() {
+fn a_missing_event_id_defaults_to_the_origin_and_a_missing_operation_id_is_a_dead_letter() {
     let unusable = [
         None,
         text(""),
@@ -179,7 +180,7 @@ fn an_event_id_that_is_none_is_the_origin_and_an_operation_id_that_is_none_is_a_
 }
 
 #[test]
-fn a_value_that_cannot_be_decoded_is_a_dead_letter_at_once_whatever_else_it_lacks() {
+fn an_undecodable_value_is_dead_lettered_at_once_whatever_else_it_lacks() {
     let undecodable = |offset| {
         let detail = "byte 3 of 7 should be a digit".to_owned();
         Record {
@@ -223,7 +224,7 @@ fn a_value_that_cannot_be_decoded_is_a_dead_letter_at_once_whatever_else_it_lack
 }
 
 #[test]
-fn the_first_place_of_a_version_that_exists_counts_in_header_or_value() {
+fn the_first_version_source_that_exists_wins_in_header_or_value() {
     let sources = vec![at("/new"), in_header("rev"), at("/old")];
     let decided = |decoded: Option<(usize, Found)>, rev: Option<&'static str>| {
         let mut worker = worker(guarded(sources.clone()));
@@ -253,13 +254,13 @@ fn the_first_place_of_a_version_that_exists_counts_in_header_or_value() {
         Some(1_000)
     );
     assert_eq!(decided(None, Some("8")), Some(8));
-    // What is there counts, whether it can be used or not.
+    // A field that exists wins, whether or not it is usable.
     assert_eq!(decided(Some((0, null())), Some("8")), None);
     assert_eq!(decided(Some((2, whole("7"))), Some("x")), None);
 }
 
 #[test]
-fn why_a_value_holds_no_version_is_told() {
+fn the_dead_letter_explains_why_a_value_has_no_version() {
     let sources = vec![in_header("rev"), at("/v")];
     let detail = |version| {
         let [reason, class, detail] = dead(
@@ -339,7 +340,7 @@ fn of_customer(offset: i64, key: &str, customer: Option<Found>, version: &str) -
 }
 
 #[test]
-fn records_of_one_order_key_are_one_order_whatever_their_own_keys() {
+fn records_with_one_order_key_are_ordered_whatever_their_record_keys() {
     let mut worker = worker(keyed(vec![at("/v")]));
     worker.fetch(
         Lane::Source,
@@ -389,7 +390,7 @@ fn records_of_one_order_key_are_one_order_whatever_their_own_keys() {
 }
 
 #[test]
-fn a_record_without_an_order_key_is_a_dead_letter_under_a_guard_and_has_no_order_without() {
+fn a_record_without_an_order_key_is_dead_lettered_under_a_guard_and_unordered_otherwise() {
     let detail = |order_key| {
         let decoded = Decoded {
             order_key,
@@ -453,7 +454,7 @@ fn a_record_without_an_order_key_is_a_dead_letter_under_a_guard_and_has_no_order
     assert_eq!(worker.deliveries.len(), 4);
 }
 
-/// A record with version 2 as its tier has it, of whose value `decoded` was read again.
+/// A retry with version 2, whose value was decoded again as `decoded`.
 fn waiting(decoded: Decoded) -> Record {
     let mut worker = worker(keyed(vec![at("/v")]));
     worker.fetch(Lane::Source, vec![of_customer(0, "a", text("c"), "2")]);
@@ -477,7 +478,7 @@ fn waiting(decoded: Decoded) -> Record {
 }
 
 #[test]
-fn a_record_that_waited_keeps_its_version_and_has_its_order_key_read_again() {
+fn a_retry_keeps_its_version_and_has_its_order_key_decoded_again() {
     let mut worker = worker(keyed(vec![at("/v")]));
     let decoded = Decoded {
         order_key: text("c"),
@@ -489,7 +490,7 @@ fn a_record_that_waited_keeps_its_version_and_has_its_order_key_read_again() {
     assert_eq!(
         worker.answer(done()).envelope.version,
         Some(Version(2)),
-        "as when it was first looked at"
+        "as when it was first decoded"
     );
     worker.wait(100);
     let writes = worker.end(TransactionResult::Committed).writes;
@@ -506,7 +507,7 @@ fn a_record_that_waited_keeps_its_version_and_has_its_order_key_read_again() {
 }
 
 #[test]
-fn a_record_that_waits_on_where_it_is_keeps_what_was_read_of_it() {
+fn a_record_that_keeps_waiting_in_its_lane_keeps_its_decoded_fields() {
     let mut policy = keyed(vec![at("/v")]);
     policy.draining = std::mem::take(&mut policy.ladder.delays);
     let mut worker = worker(policy);

@@ -1,9 +1,9 @@
-//! From a record that was read to its fate.
+//! The path of a record from its fetch to its fate.
 
 use super::*;
 
 #[test]
-fn records_of_one_key_run_one_after_another_in_order_and_other_keys_beside_them() {
+fn records_of_one_key_run_in_order_and_other_keys_run_concurrently() {
     let mut worker = Worker::running(policy(&[]));
     let records = vec![
         record(0, "a"),
@@ -24,7 +24,7 @@ fn records_of_one_key_run_one_after_another_in_order_and_other_keys_beside_them(
 }
 
 #[test]
-fn a_key_stays_taken_while_its_record_waits_for_the_next_execution() {
+fn a_record_keeps_its_key_during_an_in_place_backoff() {
     let mut worker = Worker::running(policy(&[5]));
     worker.fetch(Lane::Source, vec![record(0, "a"), record(1, "a")]);
     worker.answer(fails(Class::Transient));
@@ -39,11 +39,11 @@ fn a_key_stays_taken_while_its_record_waits_for_the_next_execution() {
 }
 
 #[test]
-fn a_record_that_always_fails_has_exactly_the_attempts_and_executions_of_the_ladder() {
+fn a_record_that_always_fails_gets_exactly_the_scheduled_attempts_and_executions() {
     let mut policy = policy(&[5, 60]);
     policy.ladder.last_tier_repeats = 2;
     let mut worker = Worker::running(policy);
-    worker.notes_by_themselves = Answers::Committed;
+    worker.checkpoint_only = EndedBy::Fixture;
     let mut offsets = [0, 0];
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     let mut executions = 0;
@@ -99,7 +99,7 @@ fn a_record_that_always_fails_has_exactly_the_attempts_and_executions_of_the_lad
             }],
         );
         assert!(worker.deliveries.is_empty(), "never early");
-        let delay = worker.core.settings.policy.ladder.delay(tier).unwrap();
+        let delay = worker.processor.settings.policy.ladder.delay(tier).unwrap();
         worker.wait(u64::try_from(delay.as_millis()).unwrap());
     }
     assert_eq!(executions, 12);
@@ -107,11 +107,11 @@ fn a_record_that_always_fails_has_exactly_the_attempts_and_executions_of_the_lad
 }
 
 #[test]
-fn a_waiting_record_is_handed_on_at_its_due_time_and_not_a_millisecond_before() {
+fn a_retry_is_dispatched_at_its_due_time_and_not_a_millisecond_before() {
     let mut worker = Worker::running(policy(&[5]));
     worker.fetch(Lane::Tier(TierIndex(0)), vec![waiting(0, 5_000)]);
     assert_eq!(
-        worker.core.poll_timeout(worker.now()),
+        worker.processor.poll_timeout(worker.now()),
         Some(Duration::from_secs(5))
     );
     worker.wait(4_999);
@@ -125,7 +125,7 @@ fn a_waiting_record_is_handed_on_at_its_due_time_and_not_a_millisecond_before() 
 }
 
 #[test]
-fn a_lane_is_not_read_on_while_its_first_record_waits() {
+fn a_lane_is_not_fetched_while_its_first_record_waits() {
     let mut worker = Worker::running(policy(&[5]));
     worker.others.clear();
     worker.fetch(Lane::Tier(TierIndex(0)), vec![waiting(0, 5_000)]);
@@ -141,7 +141,7 @@ fn a_lane_is_not_read_on_while_its_first_record_waits() {
 }
 
 #[test]
-fn a_record_that_must_wait_on_hops_without_an_attempt() {
+fn a_record_that_is_not_due_hops_without_using_an_attempt() {
     let mut worker = Worker::running(policy(&[5]));
     worker.fetch(Lane::Tier(TierIndex(0)), vec![waiting(0, 60_000)]);
     worker.wait(5_000);
@@ -176,7 +176,7 @@ fn a_wall_clock_that_jumps_neither_releases_early_nor_stalls() {
 }
 
 #[test]
-fn a_reader_whose_clock_is_behind_waits_the_delay_and_does_not_hop() {
+fn a_consumer_whose_clock_is_behind_waits_the_delay_and_does_not_hop() {
     let mut worker = Worker::running(policy(&[5]));
     worker.skew = -3_600_000;
     worker.fetch(Lane::Tier(TierIndex(0)), vec![waiting(0, 5_000)]);
@@ -185,7 +185,7 @@ fn a_reader_whose_clock_is_behind_waits_the_delay_and_does_not_hop() {
 }
 
 #[test]
-fn broken_control_headers_are_a_dead_letter_and_the_next_record_goes_on() {
+fn invalid_control_headers_cause_a_dead_letter_and_the_next_record_continues() {
     let mut worker = Worker::running(policy(&[5]));
     let forged = Record {
         headers: vec![],
@@ -208,7 +208,7 @@ fn broken_control_headers_are_a_dead_letter_and_the_next_record_goes_on() {
 }
 
 #[test]
-fn a_header_name_that_cannot_be_carried_is_a_dead_letter_with_a_payload_reference() {
+fn an_invalid_header_name_causes_a_dead_letter_with_a_payload_reference() {
     let mut worker = Worker::running(policy(&[5]));
     worker.fetch(
         Lane::Source,
@@ -238,7 +238,7 @@ fn a_header_name_that_cannot_be_carried_is_a_dead_letter_with_a_payload_referenc
 }
 
 #[test]
-fn retries_that_hang_leave_room_for_new_records_and_new_ones_for_retries() {
+fn hanging_retries_leave_room_for_new_records_and_vice_versa() {
     let mut worker = Worker::running(policy(&[5]));
     let due = |offset| Record {
         key: None,
@@ -275,7 +275,7 @@ fn an_operation_id_that_is_configured_and_missing_is_permanent() {
 }
 
 #[test]
-fn an_output_goes_to_the_topic_of_its_name_and_one_to_nowhere_makes_a_dead_letter() {
+fn an_output_goes_to_its_named_topic_and_an_unknown_name_causes_a_dead_letter() {
     let mut policy = policy(&[]);
     policy.outputs.named = vec![(
         "audit".to_owned(),
@@ -306,7 +306,7 @@ fn an_output_goes_to_the_topic_of_its_name_and_one_to_nowhere_makes_a_dead_lette
 }
 
 #[test]
-fn a_hop_takes_over_what_remains_and_not_the_clock_of_a_writer_that_was_ahead() {
+fn a_hop_keeps_the_remaining_wait_and_ignores_a_producer_clock_that_was_ahead() {
     let mut worker = Worker::running(policy(&[5]));
     worker.skew = -3_600_000;
     worker.fetch(Lane::Tier(TierIndex(0)), vec![waiting(0, 60_000)]);
@@ -320,7 +320,7 @@ fn a_hop_takes_over_what_remains_and_not_the_clock_of_a_writer_that_was_ahead() 
 }
 
 #[test]
-fn a_record_that_waits_longer_than_a_deadline_shortened_since_is_believed() {
+fn a_wait_longer_than_a_since_shortened_deadline_is_accepted() {
     let three_days = 3 * 24 * 60 * 60;
     let mut policy = once(policy(&[three_days]));
     policy.deadline = Duration::from_secs(60);
@@ -332,7 +332,7 @@ fn a_record_that_waits_longer_than_a_deadline_shortened_since_is_believed() {
 }
 
 #[test]
-fn a_record_of_a_drained_tier_that_must_wait_on_waits_where_it_is_when_there_is_no_tier_left() {
+fn a_record_of_a_drained_tier_waits_in_its_lane_if_no_tier_is_left() {
     let mut policy = policy(&[]);
     policy.tiers = vec![redrive_core::position::TopicName::new(
         "shop.orders.retry.5s",

@@ -1,4 +1,4 @@
-//! A worker that runs by itself in virtual time: its lanes, its commits, and a handler that the test plays.
+//! A worker that runs in virtual time, with simulated lanes and commits and a scripted handler.
 
 use super::*;
 use redrive_core::breaker::BreakerState;
@@ -17,7 +17,7 @@ pub(super) struct Call {
     pub(super) delivery: Delivery,
 }
 
-/// What the handler does; `None`: it ends the process.
+/// The outcome of a call; `None` crashes the process.
 type Handler = Box<dyn FnMut(&Delivery) -> Option<Outcome>>;
 
 pub(super) struct Deployment {
@@ -25,7 +25,7 @@ pub(super) struct Deployment {
     options: Options,
     pub(super) worker: Worker,
     pub(super) handler: Handler,
-    /// The answers to the next verifications; behind them nothing is applied.
+    /// The results of the next verifications. After those, the result is "not applied".
     pub(super) findings: VecDeque<VerifyResult>,
     /// How long a call takes, in ms.
     pub(super) takes: u64,
@@ -67,12 +67,12 @@ impl Deployment {
         deployment
     }
 
-    /// From now on every execution ends like this.
+    /// Makes every further execution end with this outcome.
     pub(super) fn answers(&mut self, outcome: Outcome) {
         self.handler = Box::new(move |_| Some(outcome.clone()));
     }
 
-    /// The process is gone, and another one has its tasks.
+    /// Kills the process, and assigns its tasks to a new one.
     pub(super) fn restart(&mut self) {
         self.worker = Worker {
             millis: self.worker.millis,
@@ -80,7 +80,7 @@ impl Deployment {
         };
         self.answers.clear();
         let all = self.tasks.unsigned_abs();
-        self.worker.tell(Event::Spread(PartitionCounts {
+        self.worker.handle(Event::Spread(PartitionCounts {
             pipeline: all,
             group: all,
         }));
@@ -104,12 +104,12 @@ impl Deployment {
                     .for_each(|write| withdrawn.take(write.key.as_deref(), write.value.as_deref()));
             }
             self.worker.docket = Some(docket);
-            self.worker.tell(Event::Assigned(vec![partition]));
+            self.worker.handle(Event::Assigned(vec![partition]));
             let start = |lane| {
                 LaneStart::Committed(*self.offsets.get(&(partition, lane)).unwrap_or(&Offset(0)))
             };
             let found = Box::new(Restored {
-                // Through its text, as Kafka keeps it.
+                // Round-trips the mark through its text form, as Kafka stores it.
                 mark: self
                     .marks
                     .get(&partition)
@@ -123,17 +123,17 @@ impl Deployment {
                 withdrawn,
                 ..Restored::default()
             });
-            self.worker.tell(Event::Restored {
+            self.worker.handle(Event::Restored {
                 partition,
-                epoch: self.worker.core.assignment.last_epoch(),
+                epoch: self.worker.processor.assignment.last_epoch(),
                 found,
             });
         }
     }
 
-    pub(super) fn restart_in_order(&mut self) {
-        self.worker.tell(Event::Drain);
-        while !self.worker.core.outbox.is_stopped() {
+    pub(super) fn restart_gracefully(&mut self) {
+        self.worker.handle(Event::Drain);
+        while !self.worker.processor.outbox.is_stopped() {
             self.run(1);
         }
         self.restart();
@@ -157,7 +157,7 @@ impl Deployment {
             .push(Record { offset, ..record });
     }
 
-    /// So many records for each task, of a hundred keys.
+    /// Sends this many records to each task, over a hundred keys.
     pub(super) fn send(&mut self, count: usize) {
         for partition in (0..self.tasks).map(Partition) {
             (0..count).for_each(|number| {
@@ -190,7 +190,7 @@ impl Deployment {
 
     pub(super) fn status(&self) -> TaskStatus {
         self.worker
-            .core
+            .processor
             .task_statuses(self.worker.now())
             .next()
             .unwrap()
@@ -198,7 +198,10 @@ impl Deployment {
     }
 
     pub(super) fn breaker(&self) -> BreakerState {
-        self.worker.core.worker_status(self.worker.now()).breaker
+        self.worker
+            .processor
+            .worker_status(self.worker.now())
+            .breaker
     }
 
     pub(super) fn to(&self, target: Target) -> Vec<&Write> {
@@ -208,15 +211,16 @@ impl Deployment {
             .collect()
     }
 
-    /// One control header of everything written to a target.
-    pub(super) fn told(&self, target: Target, name: &str) -> Vec<String> {
+    /// One control header of every record written to a target.
+    pub(super) fn header_values(&self, target: Target, name: &str) -> Vec<String> {
         self.to(target)
             .iter()
             .filter_map(|write| header(&write.headers, &format!("redrive-{name}")))
             .collect()
     }
 
-    /// Lets so many ms pass, waking the worker only when it asks for that. The calls that began meanwhile.
+    /// Runs for this many ms, waking the worker only at its timeouts. Returns the calls that
+    /// started.
     pub(super) fn run(&mut self, millis: u64) -> Vec<Call> {
         let (until, before) = (self.worker.millis + millis, self.calls.len());
         loop {
@@ -224,9 +228,9 @@ impl Deployment {
             assert_eq!(self.worker.breaches(), Vec::<&Action>::new());
             let wait = self
                 .worker
-                .core
+                .processor
                 .poll_timeout(self.worker.now())
-                .filter(|_| !self.worker.core.outbox.is_stopped());
+                .filter(|_| !self.worker.processor.outbox.is_stopped());
             let tick = wait.map(|wait| {
                 self.worker.millis + u64::try_from(wait.as_nanos().div_ceil(1_000_000)).unwrap()
             });
@@ -242,7 +246,7 @@ impl Deployment {
                 .answers
                 .front()
                 .is_some_and(|(at, _)| Some(*at) == next);
-            self.worker.tell(if answers {
+            self.worker.handle(if answers {
                 self.answers.pop_front().unwrap().1
             } else {
                 Event::Tick
@@ -250,13 +254,13 @@ impl Deployment {
         }
     }
 
-    /// Does one thing that the worker has asked for.
+    /// Executes one action of the worker.
     fn serve(&mut self) -> bool {
         let at = self.worker.millis;
         for delivery in std::mem::take(&mut self.worker.deliveries) {
             let Some(outcome) = (self.handler)(&delivery) else {
                 self.deaths += 1;
-                assert!(self.deaths < 100, "it dies for ever");
+                assert!(self.deaths < 100, "it dies forever");
                 self.restart();
                 return true;
             };
@@ -319,12 +323,12 @@ impl Deployment {
                 _ => {}
             }
         }
-        let core = &self.worker.core;
-        let floor = (core.stance().wants
-            && core.dispatcher.isolation_grant() == IsolationGrant::Shared)
+        let processor = &self.worker.processor;
+        let floor = (processor.stance().wants
+            && processor.dispatcher.isolation_grant() == IsolationGrant::Shared)
             .then_some(Event::Floor(IsolationGrant::Ours));
         let event = floor.or_else(|| self.commit()).or_else(|| self.fetch());
-        event.map(|event| self.worker.tell(event)).is_some()
+        event.map(|event| self.worker.handle(event)).is_some()
     }
 
     fn commit(&mut self) -> Option<Event> {
@@ -332,8 +336,8 @@ impl Deployment {
             id, tasks, writes, ..
         } = self.worker.transactions.pop()?;
         if self.aborts {
-            // Halving what a transaction may take would hide how much is in flight.
-            *self.worker.core.committer.max_bytes_mut() = usize::MAX;
+            // Halving the transaction size would hide how much is in flight.
+            *self.worker.processor.committer.max_bytes_mut() = usize::MAX;
             return Some(Event::Transacted {
                 transaction: id,
                 result: passing(),
@@ -353,7 +357,7 @@ impl Deployment {
                 Target::Replay => Lane::Replay,
                 _ => continue,
             };
-            self.append(write.partition, lane, guarding::as_record(write, 0));
+            self.append(write.partition, lane, guard_fixture::as_record(write, 0));
         }
         self.written.extend(writes);
         Some(Event::Transacted {
@@ -362,12 +366,12 @@ impl Deployment {
         })
     }
 
-    /// The source first: nothing may rely on requests being quicker.
+    /// The source goes first, because nothing may rely on requests arriving sooner.
     fn fetch(&self) -> Option<Event> {
         self.logs.iter().find_map(|(&(partition, lane), log)| {
             let task = self
                 .worker
-                .core
+                .processor
                 .assignment
                 .tasks()
                 .get(partition)

@@ -1,4 +1,4 @@
-//! Each invariant that is checked while running is told when it is broken, and only then.
+//! Each run-time invariant is reported when it is violated, and only then.
 
 use super::*;
 use crate::dispatch::Completion;
@@ -7,7 +7,7 @@ use crate::window::{Disposition, Stage};
 use redrive_core::outcome::Verdict;
 
 impl Worker {
-    /// The ids of what was told so far.
+    /// The ids of the breaches reported so far.
     fn broken(&self) -> Vec<InvariantId> {
         let breach = |action: &Action| match action {
             Action::Report(Report::Broken(breach)) => Some(breach.id),
@@ -17,7 +17,7 @@ impl Worker {
     }
 
     fn task(&mut self) -> &mut Task {
-        self.core.assignment.tasks_mut().get_mut(P).unwrap()
+        self.processor.assignment.tasks_mut().get_mut(P).unwrap()
     }
 
     /// With two settled records in its open transaction.
@@ -40,7 +40,7 @@ impl Worker {
 }
 
 #[test]
-fn r1_a_commit_past_a_record_that_is_not_in_it_is_told() {
+fn r1_a_commit_past_a_missing_record_is_reported() {
     let mut worker = Worker::in_transaction();
     worker.forget_a_result();
     worker.end(TransactionResult::Committed);
@@ -48,19 +48,25 @@ fn r1_a_commit_past_a_record_that_is_not_in_it_is_told() {
 }
 
 #[test]
-fn r2_a_task_that_was_given_back_while_its_transaction_was_open_is_told() {
+fn r2_a_task_released_during_its_transaction_is_reported() {
     for (result, epochs) in [
         (TransactionResult::Committed, 1),
         (passing(), 1),
         (TransactionResult::Committed, 2),
     ] {
         let mut worker = Worker::in_transaction();
-        let (now, core) = (worker.now(), &mut worker.core);
-        let cx = &mut Context::new(&core.settings, &mut core.outbox, &mut core.queue, now);
-        core.assignment
-            .remove(P, &mut core.dispatcher, &mut core.committer, cx);
+        let (now, processor) = (worker.now(), &mut worker.processor);
+        let cx = &mut Context::new(
+            &processor.settings,
+            &mut processor.outbox,
+            &mut processor.queue,
+            now,
+        );
+        processor
+            .assignment
+            .remove(P, &mut processor.dispatcher, &mut processor.committer, cx);
         if epochs == 2 {
-            worker.tell(Event::Assigned(vec![P]));
+            worker.handle(Event::Assigned(vec![P]));
         }
         worker.end(result);
         assert_eq!(worker.broken(), [InvariantId::R2]);
@@ -68,18 +74,18 @@ fn r2_a_task_that_was_given_back_while_its_transaction_was_open_is_told() {
 }
 
 #[test]
-fn r2_a_task_that_the_group_took_while_its_transaction_was_open_is_no_breach() {
+fn r2_a_task_lost_during_its_transaction_is_not_a_breach() {
     for result in [TransactionResult::Committed, passing()] {
         let mut worker = Worker::in_transaction();
-        worker.tell(Event::Lost(vec![P]));
-        worker.tell(Event::Assigned(vec![P]));
+        worker.handle(Event::Lost(vec![P]));
+        worker.handle(Event::Assigned(vec![P]));
         worker.end(result);
         assert_eq!(worker.broken(), []);
     }
 }
 
 #[test]
-fn r3_a_record_that_is_handled_before_its_lane_may_hand_it_on_is_told() {
+fn r3_a_record_handled_before_it_is_due_is_reported() {
     let mut worker = Worker::running(policy(&[5]));
     worker.fetch(
         Lane::Tier(TierIndex(0)),
@@ -103,10 +109,10 @@ fn r3_a_record_that_is_handled_before_its_lane_may_hand_it_on_is_told() {
 }
 
 #[test]
-fn r4_a_retry_after_the_last_attempt_is_told() {
+fn r4_a_retry_after_the_last_attempt_is_reported() {
     let mut worker = Worker::running(once(policy(&[5])));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
-    let most = worker.core.settings.policy.ladder.most_attempts();
+    let most = worker.processor.settings.policy.ladder.most_attempts();
     let Stage::Running(pending) = &worker.task().lanes[0].window[0].stage else {
         panic!("it runs")
     };
@@ -122,17 +128,22 @@ fn r4_a_retry_after_the_last_attempt_is_told() {
         verdict,
     };
     let (id, now) = (worker.deliveries[0].id, worker.now());
-    let core = &mut worker.core;
-    let cx = &mut Context::new(&core.settings, &mut core.outbox, &mut core.queue, now);
-    let task = core.assignment.tasks_mut().get_mut(P).unwrap();
+    let processor = &mut worker.processor;
+    let cx = &mut Context::new(
+        &processor.settings,
+        &mut processor.outbox,
+        &mut processor.queue,
+        now,
+    );
+    let task = processor.assignment.tasks_mut().get_mut(P).unwrap();
     let completion = Completion { id, pending, fate };
-    ordering::complete(task, completion, &mut core.dispatcher, cx);
+    ordering::complete(task, completion, &mut processor.dispatcher, cx);
     worker.wait(50);
     assert_eq!(worker.broken(), [InvariantId::R4]);
 }
 
 #[test]
-fn r6_a_result_that_is_gone_after_an_abort_is_told() {
+fn r6_a_result_missing_after_an_abort_is_reported() {
     let mut worker = Worker::in_transaction();
     worker.forget_a_result();
     worker.end(passing());
@@ -140,7 +151,7 @@ fn r6_a_result_that_is_gone_after_an_abort_is_told() {
 }
 
 #[test]
-fn r6_a_position_that_moved_by_an_abort_is_told() {
+fn r6_a_position_moved_by_an_abort_is_reported() {
     let mut worker = Worker::running(policy(&[]));
     worker.wait(3_600_000);
     worker.task().lanes[0].committed = Offset(1);
@@ -149,7 +160,7 @@ fn r6_a_position_that_moved_by_an_abort_is_told() {
 }
 
 #[test]
-fn r9_a_record_that_was_handled_while_its_key_was_free_is_told() {
+fn r9_a_record_handled_without_owning_its_key_is_reported() {
     let mut worker = Worker::running(policy(&[]));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.task().order = KeyOrder::new(1);

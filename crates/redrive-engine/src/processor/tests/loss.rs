@@ -1,11 +1,11 @@
-//! Losses stand in the mark until their acknowledgement is audited.
+//! A loss stays in the commit mark until its acknowledgement is audited.
 
 use super::deployment::Deployment;
 use super::*;
 use redrive_core::control::{Command, Request};
 
 fn loses(worker: &mut Worker, from: i64, to: i64) -> Timestamp {
-    worker.tell(Event::Deleted {
+    worker.handle(Event::Deleted {
         partition: P,
         epoch: worker.epoch(),
         lane: Lane::Source,
@@ -32,7 +32,7 @@ fn acknowledges(worker: &mut Worker, seen: Timestamp) {
     );
 }
 
-/// What the next commit says is lost.
+/// The loss in the next commit mark.
 fn commits(worker: &mut Worker) -> Option<u64> {
     worker.wait(200);
     worker.end(TransactionResult::Committed).tasks[0]
@@ -42,7 +42,7 @@ fn commits(worker: &mut Worker) -> Option<u64> {
 }
 
 #[test]
-fn a_loss_outlives_restarts_and_its_acknowledgement_does() {
+fn a_loss_and_its_acknowledgement_survive_restarts() {
     let mut deployment = Deployment::new(policy(&[5]), 1);
     let seen = loses(&mut deployment.worker, 0, 7);
     for lost in [Some(7), None] {
@@ -51,7 +51,7 @@ fn a_loss_outlives_restarts_and_its_acknowledgement_does() {
         assert_eq!(
             deployment
                 .worker
-                .core
+                .processor
                 .assignment
                 .tasks()
                 .get(P)

@@ -1,4 +1,5 @@
-//! What [`Options`] turn on: the breaker for outages, the adaptive limit, and unique ids. Also the counts of calls.
+//! What [`Options`] enable: the breaker for outages, the adaptive limit, and unique ids. Also the
+//! call counts.
 
 use super::deployment::*;
 use super::*;
@@ -119,7 +120,7 @@ fn a_handler_that_hangs_opens_the_breaker_although_the_limit_allows_few_calls() 
 }
 
 #[test]
-fn a_short_outage_is_over_long_before_probe_every() {
+fn a_short_outage_ends_long_before_the_probe_interval() {
     let mut deployment = counting_outages(&[1]);
     deployment.answers(failing(Cause::NotSent));
     deployment.send(200);
@@ -153,7 +154,10 @@ fn failed_connections_end_at_the_deadline() {
         deployment.run(3_590_000);
         assert!(deployment.to(Target::DeadLetter).is_empty());
         deployment.run(20_000);
-        assert_eq!(deployment.told(Target::DeadLetter, "reason"), ["deadline"]);
+        assert_eq!(
+            deployment.header_values(Target::DeadLetter, "reason"),
+            ["deadline"]
+        );
     }
 }
 
@@ -166,7 +170,7 @@ fn other_failed_probes_count_again_after_ten_minutes() {
     assert!(deployment.to(Target::DeadLetter).is_empty());
     deployment.run(600_000);
     assert_eq!(
-        deployment.told(Target::DeadLetter, "reason"),
+        deployment.header_values(Target::DeadLetter, "reason"),
         ["exhausted"; 30]
     );
 }
@@ -191,7 +195,7 @@ fn the_limit_starts_low_reaches_the_ceiling_and_falls_on_503() {
     assert_eq!(deployment.run(1_000).len(), 80);
     deployment.answers(status(503));
     deployment.run(10_000);
-    assert_eq!(deployment.worker.core.concurrency_limit(), Some(1));
+    assert_eq!(deployment.worker.processor.concurrency_limit(), Some(1));
 }
 
 fn unique_ids(scope: &str) -> Deployment {
@@ -218,10 +222,10 @@ fn a_unique_id_is_the_same_after_a_crash_and_in_a_tier() {
         .iter()
         .map(|call| call.delivery.envelope.operation_id())
         .collect();
-    // Handlers store ids, so the hash is fixed for ever.
+    // Handlers store ids, so the hash is fixed forever.
     assert_eq!(ids, ["orders/0/0-b1fc1eeed0a0a6a4"; 3]);
     assert_eq!(
-        deployment.told(Target::DeadLetter, "operation-id"),
+        deployment.header_values(Target::DeadLetter, "operation-id"),
         ["orders/0/0-b1fc1eeed0a0a6a4"]
     );
 }
@@ -232,7 +236,7 @@ fn a_unique_id_is_the_same_in_a_replay_and_in_a_resend() {
     deployment.answers(status(422));
     deployment.send(1);
     deployment.run(1_000);
-    let replay = copies::copy_of(deployment.to(Target::DeadLetter)[0], "a", &[]);
+    let replay = replay::copy_of(deployment.to(Target::DeadLetter)[0], "a", &[]);
     // A resend copies the source record, which has neither ids nor a case.
     let mut resend = Record {
         timestamp: deployment.worker.now().wall,
@@ -304,7 +308,7 @@ fn calls_are_counted_by_kind_until_they_are_taken() {
     });
     deployment.send(5);
     deployment.run(100);
-    let counts = deployment.worker.core.take_call_counts();
+    let counts = deployment.worker.processor.take_call_counts();
     let kind = FailureKind {
         class: Class::Permanent,
         reason: Reason::Http(422),
@@ -319,7 +323,7 @@ fn calls_are_counted_by_kind_until_they_are_taken() {
         (2, 1, 3)
     );
     assert_eq!(
-        deployment.worker.core.take_call_counts(),
+        deployment.worker.processor.take_call_counts(),
         CallCounts::default()
     );
 }

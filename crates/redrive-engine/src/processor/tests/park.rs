@@ -1,11 +1,13 @@
-//! `while-retrying = "park"`: nothing of a key overtakes a record of it that waits in a tier.
+//! `while-retrying = "park"`: no record overtakes a retry of its key.
 
-use super::guarding::{Guarding, contiguous, copy_in, guarded, latest, parking, versioned};
+use super::guard_fixture::{
+    GuardFixture, contiguous, copy_in, guarded, latest, parking, versioned,
+};
 use super::*;
 use redrive_core::policy::{OnExhausted, OrderKey, WhileRetrying};
 
-/// Where a record stood in the source, as its output.
-pub(super) fn whence(delivery: &Delivery) -> Outcome {
+/// A handler that outputs the source offset of its record.
+pub(super) fn echo_offset(delivery: &Delivery) -> Outcome {
     let value = Some(Bytes::from(delivery.envelope.origin.offset.to_string()));
     Outcome::Done(vec![Output {
         to: OutputName::Main,
@@ -16,199 +18,196 @@ pub(super) fn whence(delivery: &Delivery) -> Outcome {
 }
 
 pub(super) fn arrive(
-    guarding: &mut Guarding,
+    fixture: &mut GuardFixture,
     count: usize,
     mut answer: impl FnMut(&Delivery) -> Outcome,
 ) {
     for _ in 0..count {
-        let offset = guarding.offsets[&Lane::Source].0;
-        guarding.fetch(Lane::Source, record(offset, "k"));
-        guarding.run(&mut answer);
+        let offset = fixture.offsets[&Lane::Source].0;
+        fixture.fetch(Lane::Source, record(offset, "k"));
+        fixture.run(&mut answer);
     }
 }
 
-/// The record at offset 0 waits in the tier, three more are held.
-pub(super) fn parked(on_exhausted: OnExhausted) -> Guarding {
-    let mut guarding = Guarding::new(parking(on_exhausted));
-    arrive(&mut guarding, 4, |_| fails(Class::Transient));
-    assert_eq!((guarding.held(), guarding.copies.len()), (vec![0, 1, 2], 1));
-    guarding
+/// The record at offset 0 waits in the tier, and three more are held.
+pub(super) fn parked(on_exhausted: OnExhausted) -> GuardFixture {
+    let mut fixture = GuardFixture::new(parking(on_exhausted));
+    arrive(&mut fixture, 4, |_| fails(Class::Transient));
+    assert_eq!((fixture.held(), fixture.copies.len()), (vec![0, 1, 2], 1));
+    fixture
 }
 
 #[test]
-fn what_is_parked_goes_in_the_order_of_its_arrival_once_the_first_has_succeeded() {
-    let mut guarding = parked(OnExhausted::Continue);
-    guarding.take_over();
-    arrive(&mut guarding, 1, whence);
-    assert_eq!(guarding.held(), [0, 1, 2, 3]);
-    guarding.comes_back(0);
-    guarding.run(whence);
-    arrive(&mut guarding, 1, whence);
+fn parked_records_are_released_in_arrival_order_once_the_first_has_succeeded() {
+    let mut fixture = parked(OnExhausted::Continue);
+    fixture.reassign();
+    arrive(&mut fixture, 1, echo_offset);
+    assert_eq!(fixture.held(), [0, 1, 2, 3]);
+    fixture.retry_arrives(0);
+    fixture.run(echo_offset);
+    arrive(&mut fixture, 1, echo_offset);
     assert_eq!(
-        (guarding.effects(), guarding.held()),
+        (fixture.effects(), fixture.held()),
         (vec![0, 1, 2, 3, 4, 5], vec![])
     );
 }
 
-/// 1. a record fails, and the verdict on its transaction is long in coming,
-/// 2. its copy is there all the same, and succeeds.
+/// 1. A record fails, and the result of its transaction is delayed.
+/// 2. Its retry is already in the tier, and succeeds.
 #[test]
-fn a_copy_that_succeeds_before_its_own_writing_is_known_holds_nothing_up() {
-    let mut guarding = Guarding::new(parking(OnExhausted::Continue));
-    guarding.fetch(Lane::Source, record(0, "k"));
-    guarding.worker.answer(fails(Class::Transient));
-    let copy = copy_in(&guarding.worker.transactions[0], 0);
-    guarding.worker.wait(10_000);
-    guarding.is_due(copy);
-    let outcome = whence(&guarding.worker.deliveries[0]);
-    guarding.worker.answer(outcome);
-    guarding.run(whence);
-    assert_eq!(guarding.effects(), [0]);
-    guarding.take_over();
-    arrive(&mut guarding, 1, whence);
-    assert_eq!((guarding.effects(), guarding.held()), (vec![0, 1], vec![]));
+fn a_retry_that_succeeds_before_its_write_is_confirmed_blocks_nothing() {
+    let mut fixture = GuardFixture::new(parking(OnExhausted::Continue));
+    fixture.fetch(Lane::Source, record(0, "k"));
+    fixture.worker.answer(fails(Class::Transient));
+    let copy = copy_in(&fixture.worker.transactions[0], 0);
+    fixture.worker.wait(10_000);
+    fixture.is_due(copy);
+    let outcome = echo_offset(&fixture.worker.deliveries[0]);
+    fixture.worker.answer(outcome);
+    fixture.run(echo_offset);
+    assert_eq!(fixture.effects(), [0]);
+    fixture.reassign();
+    arrive(&mut fixture, 1, echo_offset);
+    assert_eq!((fixture.effects(), fixture.held()), (vec![0, 1], vec![]));
 }
 
 #[test]
-fn other_keys_go_on() {
-    let mut guarding = parked(OnExhausted::Continue);
-    guarding.fetch(Lane::Source, record(4, "other"));
-    guarding.run(whence);
-    assert_eq!(guarding.effects(), [4]);
+fn other_keys_continue() {
+    let mut fixture = parked(OnExhausted::Continue);
+    fixture.fetch(Lane::Source, record(4, "other"));
+    fixture.run(echo_offset);
+    assert_eq!(fixture.effects(), [4]);
 }
 
 #[test]
-fn one_that_fails_when_it_is_released_keeps_the_others_parked() {
-    let mut guarding = parked(OnExhausted::Continue);
-    guarding.comes_back(0);
+fn a_released_record_that_fails_keeps_the_others_parked() {
+    let mut fixture = parked(OnExhausted::Continue);
+    fixture.retry_arrives(0);
     let second_fails = |delivery: &Delivery| match delivery.envelope.origin.offset.0 {
         1 if delivery.attempt == 1 => fails(Class::Transient),
-        _ => whence(delivery),
+        _ => echo_offset(delivery),
     };
-    guarding.run(second_fails);
-    assert_eq!((guarding.effects(), guarding.held()), (vec![0], vec![1, 2]));
-    guarding.take_over();
-    guarding.comes_back(1);
-    guarding.run(second_fails);
-    assert_eq!(guarding.effects(), [0, 1, 2, 3]);
+    fixture.run(second_fails);
+    assert_eq!((fixture.effects(), fixture.held()), (vec![0], vec![1, 2]));
+    fixture.reassign();
+    fixture.retry_arrives(1);
+    fixture.run(second_fails);
+    assert_eq!(fixture.effects(), [0, 1, 2, 3]);
 }
 
 #[test]
-fn behind_a_dead_one_the_others_go_on() {
-    let mut guarding = parked(OnExhausted::Continue);
-    guarding.comes_back(0);
+fn parked_records_continue_after_a_dead_letter() {
+    let mut fixture = parked(OnExhausted::Continue);
+    fixture.retry_arrives(0);
     let first_dies = |delivery: &Delivery| match delivery.envelope.origin.offset.0 {
         0 => fails(Class::Permanent),
-        _ => whence(delivery),
+        _ => echo_offset(delivery),
     };
-    guarding.run(first_dies);
-    assert_eq!(guarding.effects(), [1, 2, 3]);
-    assert_eq!(guarding.dead(), [("broken".to_owned(), 0)]);
+    fixture.run(first_dies);
+    assert_eq!(fixture.effects(), [1, 2, 3]);
+    assert_eq!(fixture.dead(), [("broken".to_owned(), 0)]);
 }
 
 #[test]
-fn behind_a_dead_one_the_others_may_follow_it_and_what_comes_later_does_not() {
+fn parked_records_can_follow_a_dead_letter_and_later_arrivals_do_not() {
     for dies_before_they_do in [false, true] {
-        let mut guarding = parked(OnExhausted::Follow);
-        guarding.comes_back(0);
-        guarding.worker.answer(fails(Class::Permanent));
+        let mut fixture = parked(OnExhausted::Follow);
+        fixture.retry_arrives(0);
+        fixture.worker.answer(fails(Class::Permanent));
         if dies_before_they_do {
-            guarding.commit();
-            guarding.take_over();
+            fixture.commit();
+            fixture.reassign();
         }
-        arrive(&mut guarding, 2, whence);
-        guarding.run(whence);
+        arrive(&mut fixture, 2, echo_offset);
+        fixture.run(echo_offset);
         let reason = |origin: i64| ("predecessor-dead".to_owned(), origin);
-        let dead = guarding.dead();
+        let dead = fixture.dead();
         assert_eq!(
             (&dead[0].0[..], &dead[1..]),
             ("broken", &[reason(1), reason(2), reason(3)][..])
         );
-        let detail = header(&guarding.letters[1].headers, "redrive-detail").unwrap();
+        let detail = header(&fixture.letters[1].headers, "redrive-detail").unwrap();
         let words =
             "the record of its key that it was held behind is the dead letter `orders/0/0#1`";
         assert_eq!(detail, words);
-        assert_eq!((guarding.effects(), guarding.held()), (vec![4, 5], vec![]));
+        assert_eq!((fixture.effects(), fixture.held()), (vec![4, 5], vec![]));
     }
 }
 
 #[test]
-fn what_dies_at_its_first_attempt_takes_nothing_along() {
-    let mut guarding = Guarding::new(parking(OnExhausted::Follow));
-    guarding.worker.fetch(
+fn a_record_that_fails_permanently_on_its_first_attempt_has_no_followers() {
+    let mut fixture = GuardFixture::new(parking(OnExhausted::Follow));
+    fixture.worker.fetch(
         Lane::Source,
         (0..3).map(|offset| record(offset, "k")).collect(),
     );
-    guarding.run(|delivery| match delivery.envelope.origin.offset.0 {
+    fixture.run(|delivery| match delivery.envelope.origin.offset.0 {
         0 => fails(Class::Permanent),
-        _ => whence(delivery),
+        _ => echo_offset(delivery),
     });
-    assert_eq!(guarding.effects(), [1, 2]);
+    assert_eq!(fixture.effects(), [1, 2]);
 }
 
 #[test]
-fn behind_one_that_runs_records_stay_in_the_window() {
-    let mut guarding = Guarding::new(parking(OnExhausted::Continue));
-    guarding.worker.fetch(
+fn records_behind_a_call_in_flight_stay_in_the_window() {
+    let mut fixture = GuardFixture::new(parking(OnExhausted::Continue));
+    fixture.worker.fetch(
         Lane::Source,
         (0..3).map(|offset| record(offset, "k")).collect(),
     );
     assert_eq!(
         (
-            guarding.worker.deliveries.len(),
-            guarding.worker.transactions.len()
+            fixture.worker.deliveries.len(),
+            fixture.worker.transactions.len()
         ),
         (1, 0)
     );
-    guarding.run(whence);
-    assert_eq!(
-        (guarding.effects(), guarding.held()),
-        (vec![0, 1, 2], vec![])
-    );
+    fixture.run(echo_offset);
+    assert_eq!((fixture.effects(), fixture.held()), (vec![0, 1, 2], vec![]));
 }
 
 #[test]
-fn a_copy_that_cannot_be_written_is_dead_and_frees_what_was_parked_behind_it() {
-    let mut guarding = Guarding::new(parking(OnExhausted::Continue));
-    guarding.worker.fetch(
+fn an_unwritable_retry_is_dead_lettered_and_releases_the_parked_records() {
+    let mut fixture = GuardFixture::new(parking(OnExhausted::Continue));
+    fixture.worker.fetch(
         Lane::Source,
         (0..3).map(|offset| record(offset, "k")).collect(),
     );
-    guarding.worker.answer(fails(Class::Transient));
-    guarding.worker.wait(100);
-    // First without its words, then not at all.
+    fixture.worker.answer(fails(Class::Transient));
+    fixture.worker.wait(100);
+    // First without its details, then not at all.
     let tier = Target::Tier(TierIndex(0));
-    guarding.refuse(tier);
-    guarding.worker.wait(100);
-    guarding.refuse(tier);
-    guarding.run(whence);
-    assert_eq!(guarding.dead(), [("too-large".to_owned(), 0)]);
-    assert_eq!((guarding.effects(), guarding.held()), (vec![1, 2], vec![]));
+    fixture.refuse(tier);
+    fixture.worker.wait(100);
+    fixture.refuse(tier);
+    fixture.run(echo_offset);
+    assert_eq!(fixture.dead(), [("too-large".to_owned(), 0)]);
+    assert_eq!((fixture.effects(), fixture.held()), (vec![1, 2], vec![]));
 }
 
 #[test]
-fn without_room_behind_a_key_the_source_stops_until_there_is_some() {
+fn the_source_pauses_while_a_key_is_at_its_held_limit() {
     let mut policy = parking(OnExhausted::Continue);
     policy.order.held.per_key = 2;
-    let mut guarding = Guarding::new(policy);
-    guarding.worker.fetch(
+    let mut fixture = GuardFixture::new(policy);
+    fixture.worker.fetch(
         Lane::Source,
         (0..6).map(|offset| record(offset, "k")).collect(),
     );
-    guarding.run(|_| fails(Class::Transient));
-    assert_eq!(guarding.held(), [0, 1, 2, 3, 4], "what was read already");
-    guarding.fetch(Lane::Source, record(6, "other"));
-    guarding.run(whence);
+    fixture.run(|_| fails(Class::Transient));
+    assert_eq!(fixture.held(), [0, 1, 2, 3, 4], "what was read already");
+    fixture.fetch(Lane::Source, record(6, "other"));
+    fixture.run(echo_offset);
     assert_eq!(
-        (guarding.effects(), guarding.offsets[&Lane::Source]),
+        (fixture.effects(), fixture.offsets[&Lane::Source]),
         (vec![], Offset(6)),
         "it stands"
     );
-    assert_eq!(guarding.reports, [Report::Full { partition: P }]);
-    guarding.comes_back(0);
-    guarding.run(whence);
+    assert_eq!(fixture.reports, [Report::Full { partition: P }]);
+    fixture.retry_arrives(0);
+    fixture.run(echo_offset);
     assert_eq!(
-        guarding
+        fixture
             .effects()
             .into_iter()
             .filter(|at| *at != 6)
@@ -216,28 +215,28 @@ fn without_room_behind_a_key_the_source_stops_until_there_is_some() {
         [0, 1, 2, 3, 4, 5]
     );
     assert_eq!(
-        (guarding.held(), guarding.offsets[&Lane::Source]),
+        (fixture.held(), fixture.offsets[&Lane::Source]),
         (vec![], Offset(7))
     );
-    assert_eq!(guarding.reports[1..], [Report::Room { partition: P }]);
+    assert_eq!(fixture.reports[1..], [Report::Room { partition: P }]);
 }
 
 #[test]
-fn beyond_the_records_that_a_worker_may_hold_the_source_stops_until_there_is_room() {
+fn the_source_pauses_while_the_worker_is_at_its_held_limit() {
     let mut policy = parking(OnExhausted::Continue);
     policy.order.held.per_worker = 2;
-    let mut guarding = Guarding::new(policy);
-    arrive(&mut guarding, 3, |_| fails(Class::Transient));
-    assert_eq!(guarding.held(), [0, 1]);
-    guarding.fetch(Lane::Source, record(3, "other"));
-    guarding.run(whence);
-    assert!(guarding.effects().is_empty());
-    guarding.comes_back(0);
-    guarding.run(whence);
-    assert_eq!(guarding.effects(), [0, 1, 2, 3]);
+    let mut fixture = GuardFixture::new(policy);
+    arrive(&mut fixture, 3, |_| fails(Class::Transient));
+    assert_eq!(fixture.held(), [0, 1]);
+    fixture.fetch(Lane::Source, record(3, "other"));
+    fixture.run(echo_offset);
+    assert!(fixture.effects().is_empty());
+    fixture.retry_arrives(0);
+    fixture.run(echo_offset);
+    assert_eq!(fixture.effects(), [0, 1, 2, 3]);
 }
 
-/// What comes from a tier without having been tried, as a replay does.
+/// A record that arrives from a tier without an attempt, as a replay does.
 fn replay(origin: i64) -> Record {
     let mut copy = waiting(origin, 0);
     copy.headers.retain(|header| {
@@ -260,87 +259,87 @@ fn replay(origin: i64) -> Record {
 }
 
 #[test]
-fn a_replayed_record_joins_the_end_of_what_is_parked() {
-    let mut guarding = parked(OnExhausted::Continue);
-    guarding.worker.wait(10_000);
-    guarding.is_due(replay(77));
-    guarding.run(whence);
-    assert_eq!(guarding.held(), [0, 1, 2, 3]);
-    guarding.comes_back(0);
-    guarding.run(whence);
-    assert_eq!(guarding.effects(), [0, 1, 2, 3, 77]);
+fn a_replayed_record_is_parked_last() {
+    let mut fixture = parked(OnExhausted::Continue);
+    fixture.worker.wait(10_000);
+    fixture.is_due(replay(77));
+    fixture.run(echo_offset);
+    assert_eq!(fixture.held(), [0, 1, 2, 3]);
+    fixture.retry_arrives(0);
+    fixture.run(echo_offset);
+    assert_eq!(fixture.effects(), [0, 1, 2, 3, 77]);
 }
 
 #[test]
-fn a_version_is_judged_when_it_is_released() {
+fn a_version_is_checked_when_it_is_released() {
     let mut policy = guarded(latest());
     policy.order.retrying = WhileRetrying::Park(OnExhausted::Continue);
-    let mut guarding = Guarding::new(policy);
-    let at = |guarding: &Guarding| guarding.offsets[&Lane::Source].0;
+    let mut fixture = GuardFixture::new(policy);
+    let at = |fixture: &GuardFixture| fixture.offsets[&Lane::Source].0;
     for version in [10, 12, 11, 13] {
-        let offset = at(&guarding);
-        guarding.fetch(
+        let offset = at(&fixture);
+        fixture.fetch(
             Lane::Source,
             versioned(offset, version, Some(&format!("v{version}"))),
         );
-        guarding.run(|_| fails(Class::Transient));
+        fixture.run(|_| fails(Class::Transient));
     }
-    assert_eq!(guarding.held(), [0, 1, 2]);
-    guarding.take_over();
-    guarding.comes_back(0);
-    guarding.run(whence);
-    assert_eq!(guarding.effects(), [0, 1, 3]);
-    assert_eq!((guarding.applied(), guarding.held()), (Some(13), vec![]));
+    assert_eq!(fixture.held(), [0, 1, 2]);
+    fixture.reassign();
+    fixture.retry_arrives(0);
+    fixture.run(echo_offset);
+    assert_eq!(fixture.effects(), [0, 1, 3]);
+    assert_eq!((fixture.applied(), fixture.held()), (Some(13), vec![]));
 }
 
 #[test]
 fn a_record_without_a_key_is_a_dead_letter() {
-    let mut guarding = Guarding::new(parking(OnExhausted::Continue));
-    guarding.fetch(Lane::Source, record(0, ""));
-    guarding.run(whence);
-    assert_eq!(guarding.dead(), [("no-key".to_owned(), 0)]);
+    let mut fixture = GuardFixture::new(parking(OnExhausted::Continue));
+    fixture.fetch(Lane::Source, record(0, ""));
+    fixture.run(echo_offset);
+    assert_eq!(fixture.dead(), [("no-key".to_owned(), 0)]);
 }
 
 #[test]
-fn a_later_record_that_is_dead_takes_nothing_along_that_was_parked_before_it() {
-    let mut guarding = parked(OnExhausted::Follow);
-    guarding.fetch(
+fn records_parked_earlier_do_not_follow_a_later_dead_letter() {
+    let mut fixture = parked(OnExhausted::Follow);
+    fixture.fetch(
         Lane::Source,
         Record {
             unnamed_headers: 1,
             ..record(4, "k")
         },
     );
-    guarding.run(whence);
-    guarding.comes_back(0);
-    guarding.run(whence);
-    assert_eq!(guarding.dead(), [("bad-header-name".to_owned(), 4)]);
-    assert_eq!(guarding.effects(), [0, 1, 2, 3]);
+    fixture.run(echo_offset);
+    fixture.retry_arrives(0);
+    fixture.run(echo_offset);
+    assert_eq!(fixture.dead(), [("bad-header-name".to_owned(), 4)]);
+    assert_eq!(fixture.effects(), [0, 1, 2, 3]);
 }
 
-/// 1. the record that three are parked behind succeeds, and so do they,
-/// 2. its output is refused: it is dead, and nothing is left that could follow it,
-/// 3. later records are parked at the places that those had.
+/// 1. The record that three others are parked behind succeeds, and so do they.
+/// 2. Its output is refused. It is a dead letter, with nothing left to follow it.
+/// 3. Later records are parked at the positions that the three had.
 #[test]
-fn a_dead_record_takes_nothing_along_that_is_parked_after_its_death() {
-    let mut guarding = parked(OnExhausted::Follow);
-    guarding.comes_back(0);
-    while let Some(delivery) = guarding.worker.deliveries.first() {
-        guarding.worker.answer(whence(delivery));
+fn records_parked_after_a_dead_letter_do_not_follow_it() {
+    let mut fixture = parked(OnExhausted::Follow);
+    fixture.retry_arrives(0);
+    while let Some(delivery) = fixture.worker.deliveries.first() {
+        fixture.worker.answer(echo_offset(delivery));
     }
-    guarding.refuse_the_output();
-    guarding.run(whence);
-    arrive(&mut guarding, 2, |_| fails(Class::Transient));
+    fixture.refuse_the_output();
+    fixture.run(echo_offset);
+    arrive(&mut fixture, 2, |_| fails(Class::Transient));
     assert_eq!(
-        (guarding.dead(), guarding.held()),
+        (fixture.dead(), fixture.held()),
         (vec![("too-large".to_owned(), 0)], vec![0])
     );
 }
 
 #[test]
-fn parked_records_fit_no_order_that_would_not_release_them_in_turn() {
-    let mut guarding = parked(OnExhausted::Continue);
-    let (mut by_partition, mut with_versions) = (guarding.policy.clone(), guarding.policy.clone());
+fn parked_records_are_incompatible_with_an_order_that_would_not_release_them_in_turn() {
+    let mut fixture = parked(OnExhausted::Continue);
+    let (mut by_partition, mut with_versions) = (fixture.policy.clone(), fixture.policy.clone());
     by_partition.order.key = OrderKey::Partition;
     with_versions.order.guard = guarded(latest()).order.guard;
     for policy in [
@@ -350,31 +349,31 @@ fn parked_records_fit_no_order_that_would_not_release_them_in_turn() {
         by_partition,
         with_versions,
     ] {
-        guarding.policy = policy;
-        assert_eq!(guarding.keys().misfits(), 3, "{:?}", guarding.policy.order);
+        fixture.policy = policy;
+        assert_eq!(fixture.keys().misfits(), 3, "{:?}", fixture.policy.order);
     }
-    guarding.policy = parking(OnExhausted::Follow);
-    assert_eq!(guarding.keys().misfits(), 0);
+    fixture.policy = parking(OnExhausted::Follow);
+    assert_eq!(fixture.keys().misfits(), 0);
 }
 
 #[test]
 fn a_task_has_room_again_when_the_one_that_filled_the_worker_leaves() {
     for leaves in [Event::Revoked, Event::Lost] {
-        let mut guarding = parked(OnExhausted::Continue);
-        guarding.policy.order.held.per_worker = 3;
-        guarding.take_over();
+        let mut fixture = parked(OnExhausted::Continue);
+        fixture.policy.order.held.per_worker = 3;
+        fixture.reassign();
         let (partition, found) = (
             Partition(1),
-            Guarding::new(guarding.policy.clone()).restored(),
+            GuardFixture::new(fixture.policy.clone()).restored(),
         );
-        guarding.worker.tell(Event::Assigned(vec![partition]));
-        guarding.worker.tell(Event::Restored {
+        fixture.worker.handle(Event::Assigned(vec![partition]));
+        fixture.worker.handle(Event::Restored {
             partition,
             epoch: Epoch(2),
             found: Box::new(found),
         });
-        guarding.worker.tell(leaves(vec![P]));
-        guarding.run(whence);
-        assert_eq!(guarding.reports.last(), Some(&Report::Room { partition }));
+        fixture.worker.handle(leaves(vec![P]));
+        fixture.run(echo_offset);
+        assert_eq!(fixture.reports.last(), Some(&Report::Room { partition }));
     }
 }

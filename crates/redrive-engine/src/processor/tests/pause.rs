@@ -5,7 +5,7 @@ use super::*;
 use redrive_core::control::Command;
 
 #[test]
-fn a_pause_outlives_restarts_and_a_resume_does() {
+fn a_pause_and_a_resume_survive_restarts() {
     let mut deployment = Deployment::new(
         Policy {
             concurrency: Some(1),
@@ -22,7 +22,7 @@ fn a_pause_outlives_restarts_and_a_resume_does() {
     assert_eq!(deployment.run(60_000).len(), 0);
     deployment.ask(Command::Resume);
     deployment.run(10);
-    deployment.restart_in_order();
+    deployment.restart_gracefully();
     deployment.run(1_000);
     assert_eq!(
         (deployment.calls.len(), deployment.to(Target::Output).len()),
@@ -32,7 +32,7 @@ fn a_pause_outlives_restarts_and_a_resume_does() {
 }
 
 #[test]
-fn a_pause_that_was_asked_while_nobody_ran_comes_before_the_first_record() {
+fn a_pause_requested_while_no_worker_ran_applies_before_the_first_record() {
     let mut deployment = Deployment::new(policy(&[5]), 1);
     deployment.send(5);
     (0..40).for_each(|_| deployment.ask(Command::Resume));
@@ -42,7 +42,7 @@ fn a_pause_that_was_asked_while_nobody_ran_comes_before_the_first_record() {
 }
 
 #[test]
-fn the_entry_of_a_pause_stays_readable_and_one_that_is_not_still_pauses() {
+fn the_pause_entry_stays_readable_and_an_unreadable_one_still_pauses() {
     let read = |value| StateEntry::read(Some(b"\0\0\0\x01o\0\0\0\x05pause"), value).unwrap();
     let pause = Pause {
         by: Some("ada".to_owned()),

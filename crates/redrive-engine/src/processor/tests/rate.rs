@@ -27,7 +27,7 @@ fn loaded(limits: Limits, tasks: i32) -> Deployment {
 }
 
 #[test]
-fn a_worker_has_the_part_of_the_rate_that_its_tasks_and_its_site_have() {
+fn a_worker_gets_the_share_of_the_rate_of_its_tasks_and_its_site() {
     let mut deployment = loaded(
         Limits {
             site_share: Fraction::new(0.5).unwrap(),
@@ -35,7 +35,7 @@ fn a_worker_has_the_part_of_the_rate_that_its_tasks_and_its_site_have() {
         },
         3,
     );
-    deployment.worker.tell(Event::Spread(PartitionCounts {
+    deployment.worker.handle(Event::Spread(PartitionCounts {
         pipeline: 4,
         group: 10,
     }));
@@ -49,12 +49,12 @@ fn a_worker_has_the_part_of_the_rate_that_its_tasks_and_its_site_have() {
         200,
         "tasks take turns"
     );
-    deployment.worker.tell(Event::Revoked(vec![P]));
+    deployment.worker.handle(Event::Revoked(vec![P]));
     assert_eq!(deployment.run(10_000).len(), 400);
 }
 
 #[test]
-fn neither_rest_nor_restarts_add_to_the_rate() {
+fn neither_idle_time_nor_restarts_add_to_the_rate() {
     let mut deployment = Deployment::new(
         Policy {
             limits: per_second(100),
@@ -76,21 +76,21 @@ fn neither_rest_nor_restarts_add_to_the_rate() {
 }
 
 #[test]
-fn a_new_rate_holds_at_once() {
+fn a_new_rate_applies_at_once() {
     let mut deployment = loaded(per_second(1), 1);
     deployment
         .worker
-        .tell(Event::Limits(Box::new(per_second(100))));
+        .handle(Event::Limits(Box::new(per_second(100))));
     assert_eq!(deployment.run(10_001).len(), 1_000);
     let told = deployment
         .worker
-        .core
+        .processor
         .worker_status(deployment.worker.now());
     assert_eq!(
         (told.rate, told.recent.new.round(), told.calls.retry),
         (Some(100.0), 100.0, 0)
     );
-    deployment.worker.tell(Event::Limits(Box::default()));
+    deployment.worker.handle(Event::Limits(Box::default()));
     deployment.run(1_000);
     assert_eq!(deployment.status().completed, 2_000);
 }
@@ -106,7 +106,7 @@ fn overdue_retries_have_the_whole_rate_until_new_records_of_the_same_keys_want_t
     deployment.answers(done());
     deployment
         .worker
-        .tell(Event::Limits(Box::new(per_second(90))));
+        .handle(Event::Limits(Box::new(per_second(90))));
     deployment.run(2_001);
     assert_eq!(deployment.run(5_000).len(), 450);
     deployment.send(1_000);
@@ -119,20 +119,20 @@ fn overdue_retries_have_the_whole_rate_until_new_records_of_the_same_keys_want_t
 }
 
 #[test]
-fn a_hand_over_finishes_what_stands_before_a_record_that_was_called() {
+fn a_revocation_finishes_the_records_that_precede_a_called_one() {
     let mut deployment = Deployment::new(policy(&[5]), 1);
     deployment.takes = 100;
     (0..4).for_each(|_| deployment.append(P, Lane::Source, record(0, "hot")));
     deployment.send(50);
     deployment.run(150);
-    deployment.restart_in_order();
+    deployment.restart_gracefully();
     assert!(deployment.worker.millis < 500);
     deployment.run(10_000);
     assert_eq!(deployment.calls.len(), 54);
 }
 
 #[test]
-fn and_a_record_that_fails_meanwhile_is_repeated_in_place() {
+fn a_record_that_fails_during_a_revocation_is_retried_in_place() {
     let mut deployment = Deployment::new(policy(&[5]), 1);
     deployment.handler = Box::new(|delivery| {
         Some(if delivery.id.offset == Offset(0) {
@@ -143,7 +143,7 @@ fn and_a_record_that_fails_meanwhile_is_repeated_in_place() {
     });
     deployment.send(5);
     deployment.run(0);
-    deployment.restart_in_order();
+    deployment.restart_gracefully();
     assert_eq!(
         (
             deployment.to(TIER).len(),
@@ -154,24 +154,24 @@ fn and_a_record_that_fails_meanwhile_is_repeated_in_place() {
 }
 
 #[test]
-fn it_begins_no_call_in_the_second_half_of_its_time() {
+fn a_revocation_starts_no_call_in_the_second_half_of_its_time() {
     let mut deployment = Deployment::new(policy(&[5]), 1);
     deployment.takes = 1_000;
     (0..9).for_each(|_| deployment.append(P, Lane::Source, record(0, "hot")));
     deployment.send(1);
     deployment.run(0);
-    deployment.worker.tell(Event::Revoked(vec![P]));
+    deployment.worker.handle(Event::Revoked(vec![P]));
     assert_eq!(
         (
             deployment.run(3_000).len(),
-            deployment.worker.core.tasks().count()
+            deployment.worker.processor.tasks().count()
         ),
         (2, 0)
     );
 }
 
 #[test]
-fn a_stop_under_backlog_begins_no_call_and_repeats_none() {
+fn a_shutdown_under_backlog_starts_no_call_and_repeats_none() {
     let mut deployment = Deployment::new(
         Policy {
             concurrency: Some(3),
@@ -182,7 +182,7 @@ fn a_stop_under_backlog_begins_no_call_and_repeats_none() {
     deployment.takes = 100;
     deployment.send(50);
     assert_eq!(deployment.run(250).len(), 9);
-    deployment.restart_in_order();
+    deployment.restart_gracefully();
     assert_eq!(deployment.to(Target::Output).len(), 9);
     assert_eq!(deployment.run(10_000).len(), 91);
 }

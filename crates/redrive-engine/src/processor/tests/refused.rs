@@ -1,8 +1,8 @@
-//! What becomes of a record that is refused as it is.
+//! How a record is degraded when the broker refuses it.
 
 use super::*;
 
-/// Refuses the first write of the open transaction, for sure.
+/// Refuses the first write of the open transaction, naming it unambiguously.
 fn refuse(worker: &mut Worker, flaw: RecordDefect) -> Write {
     let write = worker.transactions[0].writes[0].clone();
     let cause = AbortCause::Refused {
@@ -21,7 +21,7 @@ fn next(worker: &Worker) -> Write {
 }
 
 #[test]
-fn a_dead_letter_loses_its_texts_then_its_value_and_then_stops_its_task() {
+fn a_refused_dead_letter_loses_its_details_then_its_value_and_then_blocks_its_task() {
     let mut worker = Worker::running(once(policy(&[])));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(fails(Class::Unknown));
@@ -44,7 +44,7 @@ fn a_dead_letter_loses_its_texts_then_its_value_and_then_stops_its_task() {
         header(&reference.headers, "redrive-payload-ref").as_deref(),
         Some("orders/0/0")
     );
-    // Why it ended stays: a person must still verify its outcome.
+    // The reason stays, because an operator must still verify the outcome.
     assert_eq!(
         header(&reference.headers, "redrive-class").as_deref(),
         Some("unknown")
@@ -55,15 +55,17 @@ fn a_dead_letter_loses_its_texts_then_its_value_and_then_stops_its_task() {
     );
 
     assert!(worker.transactions.is_empty());
-    assert!(worker.core.committer.blocked().contains(&P));
+    assert!(worker.processor.committer.blocked().contains(&P));
     worker.wait(1_000);
     assert_eq!(next(&worker).headers, reference.headers);
     worker.end(TransactionResult::Committed);
-    assert!(worker.core.committer.blocked().is_empty() && !worker.core.queue.is_bisecting());
+    assert!(
+        worker.processor.committer.blocked().is_empty() && !worker.processor.queue.is_bisecting()
+    );
 }
 
 #[test]
-fn a_tier_copy_loses_its_texts_and_then_is_a_dead_letter_that_says_so() {
+fn a_refused_retry_loses_its_details_and_then_is_dead_lettered_with_the_reason() {
     let mut worker = Worker::running(once(policy(&[5])));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(fails(Class::Transient));
@@ -96,7 +98,7 @@ fn a_tier_copy_loses_its_texts_and_then_is_a_dead_letter_that_says_so() {
 }
 
 #[test]
-fn a_record_whose_output_is_invalid_is_a_dead_letter_refused_and_is_not_handled_again() {
+fn a_record_with_an_invalid_output_is_dead_lettered_as_refused_and_not_handled_again() {
     let mut worker = Worker::running(once(policy(&[5])));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(done());
@@ -128,7 +130,7 @@ fn a_record_whose_output_is_invalid_is_a_dead_letter_refused_and_is_not_handled_
 }
 
 #[test]
-fn a_hop_that_is_refused_is_a_dead_letter_of_the_class_it_had() {
+fn a_refused_hop_is_dead_lettered_with_its_previous_class() {
     let mut worker = Worker::running(once(policy(&[5, 60])));
     worker.fetch(Lane::Tier(TierIndex(0)), vec![waiting(0, 100_000)]);
     worker.wait(6_000);
@@ -148,7 +150,7 @@ fn a_hop_that_is_refused_is_a_dead_letter_of_the_class_it_had() {
 }
 
 #[test]
-fn what_stands_before_a_record_that_stops_its_task_is_written() {
+fn records_before_one_that_blocks_its_task_are_written() {
     let mut worker = Worker::running(once(policy(&[])));
     worker.fetch(
         Lane::Source,
@@ -171,8 +173,8 @@ fn what_stands_before_a_record_that_stops_its_task_is_written() {
         refuse(&mut worker, RecordDefect::TooLarge);
     }
     assert_eq!(
-        worker.core.assignment.tasks().get(P).unwrap().lanes[0].committed,
+        worker.processor.assignment.tasks().get(P).unwrap().lanes[0].committed,
         Offset(1)
     );
-    assert!(worker.core.committer.blocked().contains(&P));
+    assert!(worker.processor.committer.blocked().contains(&P));
 }

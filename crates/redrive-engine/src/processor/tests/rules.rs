@@ -1,4 +1,4 @@
-//! Rules with their ladders, and the edges of deadline, budget, expiry and due time.
+//! Rules with their retry schedules, and the edges of deadline, budget, expiry and due time.
 
 use super::deployment::*;
 use super::*;
@@ -22,7 +22,7 @@ fn statuses(from: u16, to: u16) -> Condition {
     }
 }
 
-/// When one record is executed that always fails like this, and why it ends.
+/// The execution times of a record that always fails like this, and its final reason.
 fn life(policy: Policy, takes: u64, outcome: Outcome) -> (Vec<u64>, String) {
     let mut deployment = Deployment::new(policy, 1);
     deployment.takes = takes;
@@ -34,7 +34,9 @@ fn life(policy: Policy, takes: u64, outcome: Outcome) -> (Vec<u64>, String) {
             .iter()
             .map(|call| call.at)
             .collect(),
-        deployment.told(Target::DeadLetter, "reason").concat(),
+        deployment
+            .header_values(Target::DeadLetter, "reason")
+            .concat(),
     )
 }
 
@@ -46,7 +48,7 @@ fn wait_for(millis: u64) -> Outcome {
 }
 
 #[test]
-fn a_rule_matches_where_all_its_parts_hold() {
+fn a_rule_matches_if_all_its_conditions_hold() {
     let (any, pair) = (Condition::default, |name: &str, value: &str| {
         vec![(name.to_owned(), value.to_owned())]
     });
@@ -69,7 +71,7 @@ fn a_rule_matches_where_all_its_parts_hold() {
         Cause::status(500),
         named,
     ];
-    // By cause; then of a verification that got a 500, and of a value that cannot be decoded.
+    // By cause; then for a verification that got a 500, and for an undecodable value.
     for (when, expected) in [
         (statuses(500, 599), ".....x..."),
         (statuses(200, 499), "...xx...."),
@@ -170,7 +172,7 @@ fn a_rule_matches_where_all_its_parts_hold() {
 }
 
 #[test]
-fn the_first_rule_that_matches_gives_class_reason_and_ladder() {
+fn the_first_matching_rule_sets_class_reason_and_retry_schedule() {
     let mut policy = once(policy(&[5, 60, 600]));
     policy.ladder.last_tier_repeats = 2;
     policy.failure.rules = vec![
@@ -204,7 +206,7 @@ fn the_first_rule_that_matches_gives_class_reason_and_ladder() {
 }
 
 #[test]
-fn the_ladder_is_that_of_the_rule_that_matched_last() {
+fn the_retry_schedule_is_that_of_the_rule_that_matched_last() {
     let mut policy = once(policy(&[5, 60, 600]));
     policy.failure.rules = vec![Rule {
         tiers: Some(vec![TierIndex(0)]),
@@ -215,11 +217,14 @@ fn the_ladder_is_that_of_the_rule_that_matched_last() {
         Box::new(|delivery| Some(status(if delivery.attempt == 3 { 409 } else { 500 })));
     deployment.send(1);
     deployment.run(100_000);
-    assert_eq!(deployment.told(Target::DeadLetter, "attempt"), ["3"]);
+    assert_eq!(
+        deployment.header_values(Target::DeadLetter, "attempt"),
+        ["3"]
+    );
 }
 
 #[test]
-fn a_tier_is_taken_only_where_wait_and_timeout_end_by_the_deadline() {
+fn a_tier_is_used_only_if_wait_and_timeout_end_by_the_deadline() {
     for (deadline, takes, outcome, times, reason) in [
         (7_000, 0, status(500), vec![0, 5_000], "exhausted"),
         (6_999, 0, status(500), vec![0], "deadline"),
@@ -264,7 +269,7 @@ fn executions_in_place_begin_within_budget_and_deadline() {
 }
 
 #[test]
-fn retry_after_is_kept_to_whatever_the_class() {
+fn retry_after_is_honoured_whatever_the_class() {
     let failure = Failure {
         retry_after: Some(Duration::from_secs(5)),
         ..failure(Cause::status(500))
@@ -304,11 +309,14 @@ fn a_record_found_past_its_deadline_is_delivered_once_more() {
     deployment.run(4_000);
     deployment.worker.millis = 200_000;
     assert_eq!(deployment.run(100_000).len(), 1);
-    assert_eq!(deployment.told(Target::DeadLetter, "reason"), ["deadline"]);
+    assert_eq!(
+        deployment.header_values(Target::DeadLetter, "reason"),
+        ["deadline"]
+    );
 }
 
 #[test]
-fn a_deadline_that_is_shortened_makes_no_poison_of_what_waits() {
+fn a_shortened_deadline_does_not_turn_waiting_records_into_poison() {
     const DAY: u64 = 86_400_000;
     let mut deployment = Deployment::new(
         Policy {
@@ -338,7 +346,7 @@ fn a_record_expires_when_it_would_be_executed_a_millisecond_too_old() {
 }
 
 #[test]
-fn a_record_that_says_when_it_is_due_has_its_first_attempt_then() {
+fn a_record_with_a_due_header_has_its_first_attempt_at_that_time() {
     let name = HeaderName::from_static("deliver-at");
     for (due, at) in [
         ("1130000", Some(130_000)),

@@ -1,4 +1,4 @@
-//! Tasks whose positions may be old.
+//! Tasks whose restored positions may be out of date.
 
 use super::*;
 use redrive_core::position::{OffsetRange, TopicName};
@@ -16,10 +16,10 @@ fn ranges() -> Vec<OffsetRange> {
     ]
 }
 
-/// A worker whose task 0 has old positions.
+/// A worker whose task 0 is stale.
 fn stale() -> Worker {
     let mut worker = Worker::new(policy(&[5]));
-    worker.tell(Event::Assigned(vec![P]));
+    worker.handle(Event::Assigned(vec![P]));
     let lanes = vec![
         LaneStart::Stale {
             from: Offset(100),
@@ -41,7 +41,7 @@ fn stale() -> Worker {
         keys: None,
         ..Restored::default()
     };
-    worker.tell(Event::Restored {
+    worker.handle(Event::Restored {
         partition: P,
         epoch,
         found: Box::new(found),
@@ -50,8 +50,8 @@ fn stale() -> Worker {
 }
 
 fn accept(worker: &mut Worker, ranges: &[OffsetRange]) -> Result<(), NotAccepted> {
-    let accepted = worker.core.accept_repeats(P, ranges, worker.now());
-    worker.tell(Event::Tick);
+    let accepted = worker.processor.accept_repeats(P, ranges, worker.now());
+    worker.handle(Event::Tick);
     accepted
 }
 
@@ -64,7 +64,7 @@ fn asked(worker: &Worker) -> Vec<Lane> {
 }
 
 #[test]
-fn a_task_with_old_positions_reads_its_control_lane_only_and_says_what_may_be_repeated() {
+fn a_stale_task_reads_only_its_control_lane_and_reports_the_possible_repeats() {
     let mut worker = stale();
     assert_eq!(asked(&worker), [Lane::Control]);
     assert!(worker.others.contains(&Action::Report(Report::Stale {
@@ -73,13 +73,13 @@ fn a_task_with_old_positions_reads_its_control_lane_only_and_says_what_may_be_re
     })));
     worker.wait(600_000);
     assert!(
-        worker.transactions.is_empty() && worker.notes.is_empty(),
+        worker.transactions.is_empty() && worker.checkpoints.is_empty(),
         "the notes stay as they are"
     );
 }
 
 #[test]
-fn what_is_obeyed_while_a_task_waits_is_committed_with_a_mark_that_says_so() {
+fn a_request_applied_by_a_stale_task_is_committed_with_a_stale_mark() {
     let mut worker = stale();
     worker.fetch(Lane::Control, vec![record(7, "")]);
     let transaction = worker.end(TransactionResult::Committed);
@@ -90,11 +90,11 @@ fn what_is_obeyed_while_a_task_waits_is_committed_with_a_mark_that_says_so() {
             .contains(&(Lane::Control, Offset(8)))
     );
     assert_eq!(source_offset(&transaction), Offset(100));
-    assert!(worker.notes.is_empty());
+    assert!(worker.checkpoints.is_empty());
 }
 
 #[test]
-fn only_exactly_what_may_be_repeated_is_accepted() {
+fn only_the_exact_ranges_are_accepted() {
     let mut worker = stale();
     let others = [&ranges()[..1], &[], &[ranges(), ranges()].concat()];
     for other in others {
@@ -129,11 +129,11 @@ fn an_accepted_task_commits_its_start_and_then_reads_all_lanes() {
     assert_eq!(transaction.tasks[0].offsets, aborted.tasks[0].offsets);
     let standing = |lane: &str, offset| (lane.to_owned(), Offset(offset), Standing::Exact);
     assert!(
-        worker.notes.contains(&standing("source", 100)),
+        worker.checkpoints.contains(&standing("source", 100)),
         "{:?}",
-        worker.notes
+        worker.checkpoints
     );
-    assert!(worker.notes.contains(&standing("retry.5s", 3)));
+    assert!(worker.checkpoints.contains(&standing("retry.5s", 3)));
     assert!(
         worker
             .others
@@ -153,10 +153,10 @@ fn an_accepted_task_commits_its_start_and_then_reads_all_lanes() {
 }
 
 #[test]
-fn a_task_that_nobody_has_accepted_goes_back_without_a_note() {
+fn an_unaccepted_stale_task_is_released_without_a_checkpoint() {
     let mut worker = stale();
-    worker.tell(Event::Drain);
-    assert!(worker.transactions.is_empty() && worker.notes.is_empty());
+    worker.handle(Event::Drain);
+    assert!(worker.transactions.is_empty() && worker.checkpoints.is_empty());
     assert_eq!(
         worker.others.last(),
         Some(&Action::Stop(StopReason::Drained))
@@ -164,9 +164,9 @@ fn a_task_that_nobody_has_accepted_goes_back_without_a_note() {
 }
 
 #[test]
-fn old_positions_without_anything_behind_them_are_no_question() {
+fn stale_positions_without_later_records_need_no_acceptance() {
     let mut worker = Worker::new(policy(&[]));
-    worker.tell(Event::Assigned(vec![P]));
+    worker.handle(Event::Assigned(vec![P]));
     let lanes = vec![
         LaneStart::Stale {
             from: Offset(5),
@@ -184,7 +184,7 @@ fn old_positions_without_anything_behind_them_are_no_question() {
         keys: None,
         ..Restored::default()
     };
-    worker.tell(Event::Restored {
+    worker.handle(Event::Restored {
         partition: P,
         epoch,
         found: Box::new(found),

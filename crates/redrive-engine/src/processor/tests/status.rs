@@ -1,12 +1,12 @@
-//! What a task tells of its lanes.
+//! The status of a task's lanes.
 
-use super::park::{parked, whence};
+use super::park::{echo_offset, parked};
 use super::*;
 use redrive_core::policy::OnExhausted;
 
 /// Lane, offset, and due time from the start of the test.
 fn heads(worker: &Worker) -> Vec<(Lane, i64, i64)> {
-    let (_, status) = worker.core.task_statuses(worker.now()).next().unwrap();
+    let (_, status) = worker.processor.task_statuses(worker.now()).next().unwrap();
     status
         .heads
         .iter()
@@ -47,29 +47,29 @@ fn the_head_of_a_tier_has_one_due_time_while_it_waits_and_while_it_is_handled() 
 }
 
 #[test]
-fn the_oldest_held_record_is_known_across_a_take_over_and_until_it_is_released() {
-    let mut guarding = parked(OnExhausted::Continue);
+fn the_oldest_held_record_is_known_across_owners_until_it_is_released() {
+    let mut fixture = parked(OnExhausted::Continue);
     let held = |worker: &Worker| {
         worker
-            .core
+            .processor
             .task_statuses(worker.now())
             .find_map(|(_, task)| task.keys)
             .map(|keys| (keys.held, keys.oldest_held))
     };
     for _ in 0..2 {
         assert_eq!(
-            held(&guarding.worker),
+            held(&fixture.worker),
             Some((3, Some(record(0, "k").timestamp)))
         );
-        guarding.take_over();
+        fixture.reassign();
     }
-    guarding.comes_back(0);
-    guarding.run(whence);
-    assert_eq!(held(&guarding.worker), Some((0, None)));
+    fixture.retry_arrives(0);
+    fixture.run(echo_offset);
+    assert_eq!(held(&fixture.worker), Some((0, None)));
 }
 
 #[test]
-fn a_retry_behind_its_busy_key_is_queued_and_the_call_that_holds_it_up_is_not() {
+fn a_retry_behind_its_busy_key_is_queued_and_the_call_that_owns_the_key_is_not() {
     let (mut worker, retry) = (Worker::running(policy(&[5])), waiting(0, 5_000));
     worker.fetch(
         Lane::Source,
@@ -80,7 +80,7 @@ fn a_retry_behind_its_busy_key_is_queued_and_the_call_that_holds_it_up_is_not() 
     );
     worker.fetch(Lane::Tier(TierIndex(0)), vec![retry]);
     worker.wait(6_000);
-    let (_, status) = worker.core.task_statuses(worker.now()).next().unwrap();
+    let (_, status) = worker.processor.task_statuses(worker.now()).next().unwrap();
     assert_eq!(
         status
             .heads

@@ -1,4 +1,4 @@
-//! Unknown outcomes: after a call without a verdict, and after a crash.
+//! Unknown outcomes: after a call without a result, and after a crash.
 
 use super::deployment::*;
 use super::*;
@@ -16,7 +16,7 @@ fn verifying(executions: u32) -> Deployment {
 }
 
 /// Executions as `x`, verifications as `?`, each with its attempt.
-fn story(calls: &[Call]) -> String {
+fn call_trace(calls: &[Call]) -> String {
     let word = |call: &Call| {
         format!(
             "{}{}",
@@ -36,7 +36,7 @@ fn asked(calls: &[Call]) -> Vec<i64> {
 }
 
 #[test]
-fn every_finding_has_its_next_step() {
+fn every_verify_result_has_its_next_step() {
     let (applied, silent) = (
         || VerifyResult::Applied(done()),
         || VerifyResult::NoAnswer(failure(Cause::status(400))),
@@ -60,9 +60,11 @@ fn every_finding_has_its_next_step() {
         deployment.answers(status(504));
         deployment.findings = findings.into();
         deployment.send(1);
-        assert_eq!(story(&deployment.run(60_000)), calls);
+        assert_eq!(call_trace(&deployment.run(60_000)), calls);
         assert_eq!(
-            deployment.told(Target::DeadLetter, "reason").concat(),
+            deployment
+                .header_values(Target::DeadLetter, "reason")
+                .concat(),
             dead,
             "{calls}"
         );
@@ -79,7 +81,7 @@ fn a_failure_without_a_side_effect_is_not_verified() {
     let mut deployment = verifying(2);
     deployment.answers(status(503));
     deployment.send(1);
-    assert_eq!(story(&deployment.run(60_000)), "x1 x1 x2 x2");
+    assert_eq!(call_trace(&deployment.run(60_000)), "x1 x1 x2 x2");
 }
 
 #[test]
@@ -88,28 +90,27 @@ fn a_call_that_outlasts_budget_and_deadline_is_verified_before_it_is_a_dead_lett
     deployment.takes = 20_000;
     deployment.answers(status(504));
     deployment.send(1);
-    assert_eq!(story(&deployment.run(90_000)), "x1 ?1");
+    assert_eq!(call_trace(&deployment.run(90_000)), "x1 ?1");
 }
 
 #[test]
-fn after_a_crash_what_was_there_is_verified_first_even_behind_a_stop_in_order() {
+fn after_a_crash_inherited_records_are_verified_first_even_across_a_graceful_shutdown() {
     let mut deployment = verifying(1);
     deployment.send(3);
-    assert_eq!(story(&deployment.run(0)), "x1 x1 x1");
+    assert_eq!(call_trace(&deployment.run(0)), "x1 x1 x1");
     deployment.restart();
-    deployment.restart_in_order();
+    deployment.restart_gracefully();
     deployment.send(3);
     deployment.findings = [Pending].into();
     assert_eq!(asked(&deployment.run(1_000)), [0, 1, 2]);
-    assert_eq!(story(&deployment.run(9_000)), "?1 x1");
+    assert_eq!(call_trace(&deployment.run(9_000)), "?1 x1");
     deployment.send(3);
-    deployment.restart_in_order();
-    assert_eq!(story(&deployment.run(1_000)), "x1 x1 x1");
+    deployment.restart_gracefully();
+    assert_eq!(call_trace(&deployment.run(1_000)), "x1 x1 x1");
 }
 
 #[test]
-fn all_that_was_executed_while_nothing_could_be_committed_is_verified_whatever_the_window_is_then()
-{
+fn everything_executed_while_commits_failed_is_verified_whatever_the_window_size() {
     let mut deployment = verifying(1);
     deployment.send(500);
     deployment.run(0);
@@ -126,19 +127,19 @@ fn all_that_was_executed_while_nothing_could_be_committed_is_verified_whatever_t
 }
 
 #[test]
-fn a_call_that_a_stop_cuts_off_is_verified_and_work_that_was_done_does_not_expire() {
+fn a_call_cut_off_by_a_shutdown_is_verified_and_an_applied_record_does_not_expire() {
     let mut deployment = verifying(1);
     deployment.takes = 60_000;
     deployment.send(2);
     deployment.run(1);
     deployment.policy.failure.expires_after = Some(Duration::from_secs(1));
-    deployment.restart_in_order();
+    deployment.restart_gracefully();
     deployment.findings = [VerifyResult::Applied(done())].into();
-    assert_eq!(story(&deployment.run(200_000)), "?1 ?1");
+    assert_eq!(call_trace(&deployment.run(200_000)), "?1 ?1");
     assert_eq!(
         (
             deployment.to(Target::Output).len(),
-            deployment.told(Target::DeadLetter, "reason")
+            deployment.header_values(Target::DeadLetter, "reason")
         ),
         (1, vec!["expired".to_owned()])
     );
@@ -153,14 +154,16 @@ fn a_worker_that_was_frozen_calls_only_once_it_has_committed_again() {
     deployment.run(0);
     let (delivery, outcome) = (deployment.calls[0].delivery.id, done());
     deployment.worker.millis += 20_000;
-    deployment.worker.tell(Event::Handled { delivery, outcome });
+    deployment
+        .worker
+        .handle(Event::Handled { delivery, outcome });
     assert_eq!(deployment.worker.deliveries.len(), 0);
     deployment.worker.end(TransactionResult::Committed);
     assert_eq!(deployment.worker.deliveries.len(), 1);
 }
 
 #[test]
-fn work_that_was_done_is_not_lethal_unless_asking_for_it_is() {
+fn an_applied_record_is_not_a_poison_pill_unless_verifying_it_crashes() {
     for (deaths, target) in [(3, Target::Output), (4, Target::DeadLetter)] {
         let mut deployment = verifying(1);
         deployment.policy.failure.crash_limit = Some(1);

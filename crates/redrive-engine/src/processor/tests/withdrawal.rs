@@ -1,8 +1,8 @@
-//! Records that are taken out of their tiers: handled at once or never, and once at most.
+//! Retries that are withdrawn from their tiers are handled at once or never, and at most once.
 
-use super::cases::{refusal, request, told, with_a_letter};
-use super::copies::{results, send};
+use super::cases::{refusal, request, step_summaries, with_dead_letter};
 use super::deployment::Deployment;
+use super::replay::{results, send};
 use super::*;
 use redrive_core::control::Command;
 use redrive_core::outcome::VerifyResult;
@@ -22,7 +22,7 @@ fn cancel(offset: i64) -> Command {
     }
 }
 
-/// Three records wait for a minute, and the handler is mended.
+/// Three records wait for a minute, and the handler is fixed.
 fn three_waiting(policy: Policy) -> Deployment {
     let mut deployment = Deployment::new(once(policy), 1);
     deployment.answers(fails(Class::Transient));
@@ -33,7 +33,7 @@ fn three_waiting(policy: Policy) -> Deployment {
     deployment
 }
 
-/// The origins and attempts of what was executed.
+/// The source offsets and attempts of the executions.
 fn executed(deployment: &Deployment) -> Vec<(i64, u32)> {
     let calls = deployment.calls.iter().filter(|call| !call.asks);
     calls
@@ -47,7 +47,7 @@ fn executed(deployment: &Deployment) -> Vec<(i64, u32)> {
 }
 
 #[test]
-fn an_expedited_record_is_handled_at_once_and_the_next_owner_passes_over_it() {
+fn an_expedited_record_is_handled_at_once_and_the_next_owner_skips_it() {
     let mut deployment = three_waiting(policy(&[60]));
     assert_eq!(refusal(&mut deployment, "ada", expedite(1)), None);
     assert_eq!(executed(&deployment), [(1, 2)]);
@@ -72,16 +72,17 @@ fn a_cancelled_record_is_never_handled_and_is_a_dead_letter_with_a_closed_case()
     assert_eq!(refusal(&mut deployment, "ada", cancel(0)), None);
     deployment.run(200_000);
     assert_eq!(executed(&deployment), [(1, 2), (2, 2)]);
-    let said = ["reason", "detail", "case"].map(|name| deployment.told(Target::DeadLetter, name));
+    let said =
+        ["reason", "detail", "case"].map(|name| deployment.header_values(Target::DeadLetter, name));
     assert_eq!(
         said,
         [["cancelled"], ["cancelled by `ada`"], ["orders/0/0#1"]]
     );
-    assert_eq!(told(&deployment.written), ["#1 1 cancelled"]);
+    assert_eq!(step_summaries(&deployment.written), ["#1 1 cancelled"]);
 }
 
 #[test]
-fn what_was_withdrawn_or_is_with_the_handler_or_is_not_there_is_refused() {
+fn a_withdrawn_in_flight_or_missing_record_cannot_be_withdrawn() {
     let mut deployment = three_waiting(policy(&[60]));
     refusal(&mut deployment, "ada", expedite(1));
     assert!(
@@ -112,9 +113,9 @@ fn what_was_withdrawn_or_is_with_the_handler_or_is_not_there_is_refused() {
 }
 
 #[test]
-fn a_tier_does_not_pass_over_a_record_for_a_request_that_is_not_committed() {
+fn a_tier_does_not_skip_a_record_for_an_uncommitted_request() {
     let (mut worker, tier) = (Worker::running(policy(&[60])), Lane::Tier(TierIndex(0)));
-    worker.notes_by_themselves = Answers::Committed;
+    worker.checkpoint_only = EndedBy::Fixture;
     worker.fetch(tier, vec![waiting(0, 60_000)]);
     worker.wait(59_900);
     worker.fetch(Lane::Control, vec![request(0, "ada", cancel(0))]);
@@ -124,7 +125,7 @@ fn a_tier_does_not_pass_over_a_record_for_a_request_that_is_not_committed() {
         lane: tier,
         offset: Offset(0),
     };
-    worker.tell(Event::Sought {
+    worker.handle(Event::Sought {
         at,
         record: Some(Box::new(waiting(0, 60_000))),
     });
@@ -146,15 +147,15 @@ fn a_tier_does_not_pass_over_a_record_for_a_request_that_is_not_committed() {
 }
 
 #[test]
-fn a_replay_hears_that_its_record_was_cancelled() {
-    let mut deployment = with_a_letter(policy(&[60]));
+fn a_replay_gets_a_receipt_when_its_record_is_cancelled() {
+    let mut deployment = with_dead_letter(policy(&[60]));
     deployment.answers(fails(Class::Transient));
     send(&mut deployment, "a", &[]);
     deployment.run(200);
     refusal(&mut deployment, "ada", cancel(0));
     assert_eq!(results(&deployment.written, "a"), ["waiting", "failed"]);
     assert_eq!(
-        told(&deployment.written)[2..],
+        step_summaries(&deployment.written)[2..],
         ["#2 1 cancelled", "#1 3 failed"]
     );
 }
@@ -186,7 +187,7 @@ fn an_expedited_record_that_an_earlier_owner_may_have_executed_is_verified_first
 }
 
 #[test]
-fn what_was_withdrawn_is_still_known_after_an_owner_that_lacks_its_tier() {
+fn a_withdrawal_survives_an_owner_that_lacks_its_tier() {
     let mut deployment = three_waiting(policy(&[60]));
     refusal(&mut deployment, "ada", expedite(1));
     let whole = std::mem::replace(&mut deployment.policy, policy(&[]));

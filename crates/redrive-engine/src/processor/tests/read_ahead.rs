@@ -1,13 +1,13 @@
-//! Transactions that grow beyond the window under load.
+//! Read-ahead: transactions that grow beyond the window under load.
 
 use super::*;
 use redrive_core::policy::UnknownOutcome;
 
 const BATCH: usize = 100;
-/// What the source has of a window of 16.
+/// The source's share of a window of 16.
 const SHARE: usize = 12;
 
-/// A worker with a backlog that does not end.
+/// A worker with an endless backlog.
 fn behind(change: impl FnOnce(&mut Policy)) -> Worker {
     let mut policy = policy(&[5]);
     policy.flow.batch = BATCH;
@@ -20,8 +20,8 @@ fn behind(change: impl FnOnce(&mut Policy)) -> Worker {
     worker
 }
 
-/// Answers calls until no more come; how many.
-fn work_off(worker: &mut Worker, outcome: &Outcome) -> usize {
+/// Completes calls until no more start, and returns how many.
+fn complete_calls(worker: &mut Worker, outcome: &Outcome) -> usize {
     let mut calls = 0;
     while !worker.deliveries.is_empty() {
         assert!(
@@ -34,10 +34,10 @@ fn work_off(worker: &mut Worker, outcome: &Outcome) -> usize {
     calls
 }
 
-/// The records of transactions, each of which takes until the worker can do no more.
+/// The sizes of transactions that each stay open until the worker can do no more.
 fn sizes(worker: &mut Worker, outcome: &Outcome) -> Vec<usize> {
     let turn = |_| {
-        work_off(worker, outcome);
+        complete_calls(worker, outcome);
         worker.end(TransactionResult::Committed).records
     };
     (0..40).map(turn).collect()
@@ -55,16 +55,23 @@ fn under_load_transactions_grow_to_the_batch() {
 }
 
 #[test]
-fn among_records_that_an_earlier_owner_may_have_died_of_they_grow_step_by_step() {
+fn transactions_grow_gradually_over_records_that_may_have_crashed_an_earlier_owner() {
     let mut worker = behind(|_| {});
-    worker.core.assignment.tasks_mut().get_mut(P).unwrap().lanes[0].initial_end = Offset(10_000);
+    worker
+        .processor
+        .assignment
+        .tasks_mut()
+        .get_mut(P)
+        .unwrap()
+        .lanes[0]
+        .initial_end = Offset(10_000);
     let sizes = sizes(&mut worker, &done());
     assert_eq!(sizes[..5], [SHARE, 13, 15, 17, 19]);
     assert!(sizes[39] >= BATCH, "{sizes:?}");
 }
 
 #[test]
-fn without_a_batch_they_stay_within_the_window() {
+fn without_a_batch_transactions_stay_within_the_window() {
     assert_eq!(
         sizes(&mut behind(|policy| policy.flow.batch = 0), &done()),
         [SHARE; 40]
@@ -72,7 +79,7 @@ fn without_a_batch_they_stay_within_the_window() {
 }
 
 #[test]
-fn large_results_are_enough_by_their_bytes() {
+fn large_outputs_limit_a_transaction_by_bytes() {
     let value = Some(vec![0; 1 << 20].into());
     let large = Outcome::Done(vec![Output {
         to: OutputName::Main,
@@ -88,7 +95,7 @@ fn large_results_are_enough_by_their_bytes() {
 }
 
 #[test]
-fn large_records_without_a_result_are_enough_by_their_bytes() {
+fn large_records_without_output_limit_a_transaction_by_bytes() {
     let mut policy = policy(&[5]);
     policy.flow.batch = BATCH;
     let (mut worker, value) = (Worker::running(policy), Some(Bytes::from(vec![0; 1 << 20])));
@@ -105,7 +112,7 @@ fn large_records_without_a_result_are_enough_by_their_bytes() {
 }
 
 #[test]
-fn with_verify_they_stay_within_the_window() {
+fn with_verify_transactions_stay_within_the_window() {
     let sizes = sizes(
         &mut behind(|policy| policy.unknown = UnknownOutcome::Verify),
         &done(),
@@ -114,40 +121,40 @@ fn with_verify_they_stay_within_the_window() {
 }
 
 #[test]
-fn while_a_transaction_hangs_the_lead_ends_with_the_commit_interval() {
+fn read_ahead_ends_after_the_commit_interval_while_a_transaction_hangs() {
     let mut worker = behind(|_| {});
     sizes(&mut worker, &done());
     worker.answer(done());
     worker.wait(50);
-    assert_eq!(work_off(&mut worker, &done()), SHARE);
+    assert_eq!(complete_calls(&mut worker, &done()), SHARE);
 }
 
 #[test]
-fn a_transaction_that_is_tried_again_gives_no_lead() {
+fn a_retried_transaction_allows_no_read_ahead() {
     let mut worker = behind(|_| {});
     sizes(&mut worker, &done());
     worker.end(passing());
-    work_off(&mut worker, &done());
+    complete_calls(&mut worker, &done());
     worker.wait(20);
-    assert_eq!(work_off(&mut worker, &done()), SHARE);
+    assert_eq!(complete_calls(&mut worker, &done()), SHARE);
 }
 
 #[test]
-fn outcomes_that_are_told_together_lead_to_the_transaction_that_they_lead_to_alone() {
+fn batched_outcomes_produce_the_same_transaction_as_single_ones() {
     let strict = |policy: &mut Policy| policy.flow.batch = 0;
     let (mut alone, mut together) = (behind(strict), behind(strict));
-    work_off(&mut alone, &done());
+    complete_calls(&mut alone, &done());
     let now = together.now();
-    together.core.handle_outcomes(
+    together.processor.handle_outcomes(
         together
             .deliveries
             .iter()
             .map(|delivery| (delivery.id, done())),
         now,
     );
-    let Some(Action::Transact(mut transaction)) = together.core.poll_action() else {
+    let Some(Action::Transact(mut transaction)) = together.processor.poll_action() else {
         panic!("none")
     };
-    transaction.writes.retain(|write| !is_note(write));
+    transaction.writes.retain(|write| !is_checkpoint(write));
     assert_eq!(alone.transactions, [*transaction]);
 }

@@ -1,12 +1,12 @@
-//! The end of a task on this worker.
+//! Revocation, loss and draining of tasks.
 
 use super::*;
 
 #[test]
-fn a_revoked_task_commits_what_is_settled_before_it_is_given_back() {
+fn a_revoked_task_commits_its_settled_records_before_it_is_released() {
     let mut worker = Worker::running(policy(&[]));
     worker.fetch(Lane::Source, vec![record(0, "a"), record(1, "a")]);
-    worker.tell(Event::Revoked(vec![P]));
+    worker.handle(Event::Revoked(vec![P]));
     worker.answer(done());
     assert!(worker.deliveries.is_empty(), "nothing new begins");
     let given = |action: &Action| matches!(action, Action::GiveBack { .. });
@@ -22,7 +22,7 @@ fn a_revoked_task_commits_what_is_settled_before_it_is_given_back() {
 fn a_revoked_task_waits_for_a_running_call_up_to_the_drain_time() {
     let mut worker = Worker::running(policy(&[]));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
-    worker.tell(Event::Revoked(vec![P]));
+    worker.handle(Event::Revoked(vec![P]));
     worker.wait(19_999);
     assert!(
         !worker
@@ -42,11 +42,11 @@ fn a_revoked_task_waits_for_a_running_call_up_to_the_drain_time() {
 }
 
 #[test]
-fn answers_for_an_older_epoch_are_dropped() {
+fn events_for_an_older_epoch_are_dropped() {
     let mut worker = Worker::running(policy(&[]));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
-    worker.tell(Event::Lost(vec![P]));
-    worker.tell(Event::Assigned(vec![P]));
+    worker.handle(Event::Lost(vec![P]));
+    worker.handle(Event::Assigned(vec![P]));
     worker.answer(done());
     worker.wait(1_000);
     assert!(worker.transactions.is_empty());
@@ -54,10 +54,10 @@ fn answers_for_an_older_epoch_are_dropped() {
 }
 
 #[test]
-fn draining_ends_with_everything_settled_committed_and_given_back() {
+fn draining_commits_all_settled_records_and_releases_all_tasks() {
     let mut worker = Worker::running(policy(&[]));
     worker.fetch(Lane::Source, vec![record(0, "a"), record(1, "b")]);
-    worker.tell(Event::Drain);
+    worker.handle(Event::Drain);
     worker.answer(done());
     worker.answer(done());
     assert_eq!(
@@ -71,12 +71,12 @@ fn draining_ends_with_everything_settled_committed_and_given_back() {
 }
 
 #[test]
-fn draining_says_how_much_could_not_be_committed() {
+fn draining_reports_how_many_records_could_not_be_committed() {
     let mut worker = Worker::running(policy(&[]));
     worker.fetch(Lane::Source, vec![record(0, "a"), record(1, "b")]);
     worker.answer(done());
     worker.answer(done());
-    worker.tell(Event::Drain);
+    worker.handle(Event::Drain);
     while worker.millis < 19_000 {
         worker.end(passing());
         worker.wait(2_000);
@@ -94,11 +94,11 @@ fn draining_waits_for_an_open_transaction_no_longer_than_its_timeout() {
     let mut worker = Worker::running(policy(&[]));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(done());
-    worker.tell(Event::Drain);
+    worker.handle(Event::Drain);
     worker.end(TransactionResult::Unknown);
-    let timeout = worker.core.settings.policy.flow.transaction_timeout;
+    let timeout = worker.processor.settings.policy.flow.transaction_timeout;
     let bound =
-        u64::try_from((worker.core.settings.policy.flow.drain + timeout).as_millis()).unwrap();
+        u64::try_from((worker.processor.settings.policy.flow.drain + timeout).as_millis()).unwrap();
     worker.wait(bound - 1);
     assert!(
         !worker
@@ -107,7 +107,7 @@ fn draining_waits_for_an_open_transaction_no_longer_than_its_timeout() {
             .any(|action| matches!(action, Action::Stop(_)))
     );
     assert_eq!(
-        worker.core.poll_timeout(worker.now()),
+        worker.processor.poll_timeout(worker.now()),
         Some(Duration::from_millis(1))
     );
     worker.wait(1);
@@ -118,7 +118,7 @@ fn draining_waits_for_an_open_transaction_no_longer_than_its_timeout() {
 }
 
 #[test]
-fn draining_says_what_a_topic_that_cannot_be_written_keeps_from_its_commit() {
+fn draining_reports_the_records_that_an_unwritable_topic_left_uncommitted() {
     let mut worker = Worker::running(policy(&[]));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(done());
@@ -127,7 +127,7 @@ fn draining_says_what_a_topic_that_cannot_be_written_keeps_from_its_commit() {
         target,
         detail,
     }));
-    worker.tell(Event::Drain);
+    worker.handle(Event::Drain);
     let note = worker.end(TransactionResult::Committed);
     assert_eq!(note.records, 0, "where it stands is noted");
     assert_eq!(

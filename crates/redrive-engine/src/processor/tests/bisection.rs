@@ -1,9 +1,9 @@
-//! How a refused record is found among those of its batch.
+//! How bisection finds a refused record in its batch.
 
 use super::*;
 
-/// Ends every transaction as a broker would that refuses whole batches, one per target, with a write that `is_bad`.
-/// Returns the writes that were committed, but for cases, and how many transactions were aborted.
+/// Acts as a broker that refuses a whole batch (one per target) if it has a write that `is_bad`.
+/// Returns the committed writes except cases, and how many transactions were aborted.
 fn settle_all(worker: &mut Worker, is_bad: fn(&Write) -> bool) -> (Vec<Write>, usize) {
     let (mut committed, mut aborts) = (Vec::new(), 0);
     while let Some(transaction) = worker.transactions.first().cloned() {
@@ -47,7 +47,7 @@ fn key(write: &Write) -> String {
     String::from_utf8(write.key.clone().unwrap_or_default().to_vec()).unwrap()
 }
 
-/// Answers each delivery with an output under its key.
+/// Completes each delivery with an output under its key.
 fn answer_all(worker: &mut Worker) -> usize {
     let mut answered = 0;
     while let Some(delivery) = worker.deliveries.first() {
@@ -83,7 +83,7 @@ fn all(prefix: &str, count: i64) -> Vec<Record> {
 }
 
 #[test]
-fn one_refused_output_among_many_is_a_dead_letter_and_all_others_go_on() {
+fn one_refused_output_among_many_is_dead_lettered_and_the_others_are_committed() {
     let mut worker = Worker::running(wide());
     worker.fetch(Lane::Source, all("k", 64));
     assert_eq!(answer_all(&mut worker), 64);
@@ -95,7 +95,7 @@ fn one_refused_output_among_many_is_a_dead_letter_and_all_others_go_on() {
     assert_eq!(out.len(), 63);
     assert!(aborts <= 7, "{aborts} aborts for 64 records");
     assert!(worker.deliveries.is_empty(), "no handler is called again");
-    assert!(!worker.core.queue.is_bisecting() && worker.breaches().is_empty());
+    assert!(!worker.processor.queue.is_bisecting() && worker.breaches().is_empty());
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn a_record_is_found_among_those_of_another_task_in_its_batch() {
     let (mut worker, other, epoch) = two_tasks();
     worker.fetch(Lane::Source, all("k", 16));
     let records = all("other", 16);
-    worker.tell(Event::Fetched {
+    worker.handle(Event::Fetched {
         partition: other,
         epoch,
         lane: Lane::Source,
@@ -138,12 +138,12 @@ fn a_record_is_found_among_those_of_another_task_in_its_batch() {
 }
 
 #[test]
-fn transactions_of_other_tasks_take_turns_with_the_search() {
+fn transactions_of_other_tasks_alternate_with_the_bisection() {
     let (mut worker, other, epoch) = two_tasks();
     worker.fetch(Lane::Source, all("k", 64));
     answer_all(&mut worker);
     let first = worker.transactions[0].clone();
-    worker.tell(Event::Fetched {
+    worker.handle(Event::Fetched {
         partition: other,
         epoch,
         lane: Lane::Source,
@@ -167,7 +167,7 @@ fn transactions_of_other_tasks_take_turns_with_the_search() {
 }
 
 #[test]
-fn an_abort_that_names_no_record_accuses_none() {
+fn an_abort_that_names_no_record_makes_no_suspects() {
     let mut worker = Worker::running(wide());
     worker.fetch(Lane::Source, all("k", 4));
     answer_all(&mut worker);
@@ -184,23 +184,29 @@ fn an_abort_that_names_no_record_accuses_none() {
 }
 
 #[test]
-fn a_refusal_makes_transactions_no_smaller() {
+fn a_refusal_does_not_shrink_transactions() {
     let mut worker = Worker::running(wide());
     worker.fetch(Lane::Source, all("k", 64));
     answer_all(&mut worker);
-    let before = *worker.core.committer.max_bytes_mut();
+    let before = *worker.processor.committer.max_bytes_mut();
     settle_all(&mut worker, is_13);
-    assert_eq!(*worker.core.committer.max_bytes_mut(), before);
+    assert_eq!(*worker.processor.committer.max_bytes_mut(), before);
 }
 
 /// Task 0 and another one.
 fn two_tasks() -> (Worker, Partition, Epoch) {
     let mut worker = Worker::running(wide());
     let other = Partition(1);
-    worker.tell(Event::Assigned(vec![other]));
-    let epoch = worker.core.assignment.tasks().get(other).unwrap().epoch;
+    worker.handle(Event::Assigned(vec![other]));
+    let epoch = worker
+        .processor
+        .assignment
+        .tasks()
+        .get(other)
+        .unwrap()
+        .epoch;
     let lanes = worker
-        .core
+        .processor
         .settings
         .policy
         .lanes()
@@ -214,7 +220,7 @@ fn two_tasks() -> (Worker, Partition, Epoch) {
         keys: None,
         ..Restored::default()
     };
-    worker.tell(Event::Restored {
+    worker.handle(Event::Restored {
         partition: other,
         epoch,
         found: Box::new(found),

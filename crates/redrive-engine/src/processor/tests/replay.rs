@@ -1,15 +1,16 @@
-//! The replay lane: which copies are taken, and what their cases and replays hear of them.
+//! The replay lane: which replays run, and the case changes and receipts they produce.
 
 use super::cases::{
-    CLAIM, change, close, dying, finds, refusal, request, steps, told, with_a_letter,
+    CLAIM, change, close, load_case, refusal, request, step_summaries, steps, with_dead_letter,
+    with_uncommitted_dead_letter,
 };
 use super::deployment::{Deployment, TIER};
-use super::guarding::{Guarding, as_record, contiguous, echo, guarded, latest};
+use super::guard_fixture::{GuardFixture, as_record, contiguous, echo, guarded, latest};
 use super::*;
 use redrive_core::case::{Change, Receipt, State};
 use redrive_core::record::HeaderName;
 
-/// The copy of a dead letter that a replay sends, with further control headers.
+/// The replay record for a dead letter, with further control headers.
 pub(super) fn copy_of(letter: &Write, replay: &str, more: &[(&str, &str)]) -> Record {
     let mut copy = as_record(letter, 0);
     let kept = [
@@ -37,7 +38,7 @@ pub(super) fn copy_of(letter: &Write, replay: &str, more: &[(&str, &str)]) -> Re
     copy
 }
 
-/// A replay sends the last dead letter.
+/// Replays the last dead letter.
 pub(super) fn send(deployment: &mut Deployment, replay: &str, more: &[(&str, &str)]) {
     let copy = copy_of(
         deployment.to(Target::DeadLetter).last().unwrap(),
@@ -70,9 +71,9 @@ pub(super) fn results(writes: &[Write], replay: &str) -> Vec<&'static str> {
         .collect()
 }
 
-/// A worker whose first record is a dead letter, and the copy of that.
+/// A worker whose first record is a dead letter, and the replay record for it.
 fn dead() -> (Worker, Record) {
-    let mut worker = dying(Some(CaseIndex::default()));
+    let mut worker = with_uncommitted_dead_letter(Some(CaseIndex::default()));
     let copy = copy_of(
         &worker.end(TransactionResult::Committed).writes[0],
         "a",
@@ -82,7 +83,7 @@ fn dead() -> (Worker, Record) {
 }
 
 #[test]
-fn a_copy_that_succeeds_recovers_its_case_with_its_output_however_often_that_is_aborted() {
+fn a_successful_replay_recovers_its_case_with_its_output_despite_aborts() {
     let (mut worker, copy) = dead();
     worker.fetch(Lane::Replay, vec![copy]);
     assert_eq!(worker.answer(done()).attempt, 1);
@@ -92,7 +93,7 @@ fn a_copy_that_succeeds_recovers_its_case_with_its_output_however_often_that_is_
             (writes[0].target, results(&writes, "a")),
             (Target::Output, vec!["recovered"])
         );
-        assert_eq!(told(&writes), ["#1 2 recovered"]);
+        assert_eq!(step_summaries(&writes), ["#1 2 recovered"]);
         worker.wait(20);
     }
     let counted = |action: &&Action| matches!(action, Action::Report(Report::Replayed(_, 1)));
@@ -106,8 +107,8 @@ fn a_copy_that_succeeds_recovers_its_case_with_its_output_however_often_that_is_
 }
 
 #[test]
-fn a_record_is_run_by_one_copy_whenever_the_others_come_and_whatever_their_ids() {
-    let mut deployment = with_a_letter(policy(&[5]));
+fn a_record_is_executed_by_only_one_of_several_replays_whatever_their_timing_and_ids() {
+    let mut deployment = with_dead_letter(policy(&[5]));
     deployment.answers(fails(Class::Transient));
     ["a", "b", "a"]
         .iter()
@@ -132,20 +133,20 @@ fn a_record_is_run_by_one_copy_whenever_the_others_come_and_whatever_their_ids()
         (vec!["dropped", "recovered", "waiting"], vec!["dropped"])
     );
     assert_eq!(
-        told(&deployment.written),
+        step_summaries(&deployment.written),
         ["#1 1 open", "#1 2 replaying", "#1 3 recovered"]
     );
 }
 
 #[test]
-fn a_record_that_is_dead_again_fails_its_case_and_opens_the_next_in_one_transaction() {
+fn a_failed_replay_fails_its_case_and_opens_the_next_in_one_transaction() {
     let (mut worker, copy) = dead();
     worker.wait(5_000);
     worker.fetch(Lane::Replay, vec![copy]);
     worker.answer(fails(Class::Permanent));
     let writes = worker.end(TransactionResult::Committed).writes;
     assert_eq!(
-        (told(&writes).join(", "), results(&writes, "a")),
+        (step_summaries(&writes).join(", "), results(&writes, "a")),
         ("#2 1 open, #1 2 failed".into(), vec!["failed"])
     );
     let said = |name| header(&writes[0].headers, &format!("redrive-{name}")).unwrap();
@@ -157,13 +158,16 @@ fn a_record_that_is_dead_again_fails_its_case_and_opens_the_next_in_one_transact
         ["first-attempt-at", "first-failed-at"].map(said),
         [WALL.to_string(), WALL.to_string()]
     );
-    let deadline = worker.now().wall.plus(worker.core.settings.policy.deadline);
+    let deadline = worker
+        .now()
+        .wall
+        .plus(worker.processor.settings.policy.deadline);
     assert_eq!(said("deadline-at"), deadline.to_string());
 }
 
 #[test]
-fn a_copy_of_a_closed_case_is_dropped_and_one_of_a_reopened_or_claimed_case_is_taken() {
-    let mut deployment = with_a_letter(policy(&[5]));
+fn a_replay_of_a_closed_case_is_dropped_and_one_of_a_reopened_or_claimed_case_runs() {
+    let mut deployment = with_dead_letter(policy(&[5]));
     refusal(&mut deployment, "ada", change(1, close()));
     send(&mut deployment, "a", &[]);
     deployment.run(200);
@@ -176,13 +180,13 @@ fn a_copy_of_a_closed_case_is_dropped_and_one_of_a_reopened_or_claimed_case_is_t
         [["dropped"], ["recovered"]]
     );
     assert_eq!(
-        told(&deployment.written)[3..],
+        step_summaries(&deployment.written)[3..],
         ["#1 4 claimed", "#1 5 recovered"]
     );
 }
 
 #[test]
-fn a_copy_is_not_dropped_for_a_request_that_is_not_committed() {
+fn a_replay_is_not_dropped_for_an_uncommitted_request() {
     let (mut worker, copy) = dead();
     worker.fetch(Lane::Control, vec![request(0, "ada", change(1, close()))]);
     worker.fetch(Lane::Replay, vec![copy]);
@@ -202,8 +206,8 @@ fn a_copy_is_not_dropped_for_a_request_that_is_not_committed() {
 }
 
 #[test]
-fn a_case_whose_copy_is_with_the_handler_cannot_be_closed() {
-    let mut deployment = with_a_letter(policy(&[5]));
+fn a_case_cannot_be_closed_while_its_replay_is_in_flight() {
+    let mut deployment = with_dead_letter(policy(&[5]));
     deployment.takes = 1_000;
     send(&mut deployment, "a", &[]);
     deployment.run(10);
@@ -215,11 +219,11 @@ fn a_case_whose_copy_is_with_the_handler_cannot_be_closed() {
 }
 
 #[test]
-fn no_copy_is_taken_before_the_cases_are_read() {
-    let mut worker = Worker::finding(policy(&[5]), None);
+fn no_replay_is_admitted_before_the_cases_are_loaded() {
+    let mut worker = Worker::with_cases(policy(&[5]), None);
     worker.fetch(Lane::Replay, vec![dead().1]);
     worker.wait(10_000);
-    finds(&mut worker, State::Recovered);
+    load_case(&mut worker, State::Recovered);
     assert_eq!(
         results(&worker.end(TransactionResult::Committed).writes, "a"),
         ["dropped"]
@@ -227,37 +231,37 @@ fn no_copy_is_taken_before_the_cases_are_read() {
 }
 
 #[test]
-fn a_copy_that_is_due_later_waits_in_a_tier_and_ends_its_case_from_there() {
-    let mut deployment = with_a_letter(policy(&[5, 60]));
+fn a_delayed_replay_waits_in_a_tier_and_ends_its_case_from_there() {
+    let mut deployment = with_dead_letter(policy(&[5, 60]));
     let due = deployment.worker.now().wall.plus(Duration::from_secs(5));
     send(&mut deployment, "a", &[("due", &due.to_string())]);
     assert_eq!(
         (
             deployment.run(4_990).len(),
-            deployment.told(TIER, "attempt")
+            deployment.header_values(TIER, "attempt")
         ),
         (0, vec!["0".to_owned()])
     );
     assert_eq!(deployment.run(1_000).len(), 1);
     assert_eq!(results(&deployment.written, "a"), ["waiting", "recovered"]);
     assert_eq!(
-        told(&deployment.written),
+        step_summaries(&deployment.written),
         ["#1 1 open", "#1 2 replaying", "#1 3 recovered"]
     );
 }
 
 #[test]
-fn a_copy_that_cannot_be_believed_leaves_its_case_open() {
-    let mut deployment = with_a_letter(policy(&[5]));
+fn a_replay_with_invalid_headers_leaves_its_case_open() {
+    let mut deployment = with_dead_letter(policy(&[5]));
     send(&mut deployment, "a", &[("errand", "fly")]);
     assert!(deployment.run(200).is_empty());
     assert_eq!(
-        deployment.told(Target::DeadLetter, "reason")[1],
+        deployment.header_values(Target::DeadLetter, "reason")[1],
         "bad-control-header"
     );
     assert_eq!(
         (
-            told(&deployment.written).join(", "),
+            step_summaries(&deployment.written).join(", "),
             results(&deployment.written, "a")
         ),
         ("#1 1 open, #2 1 open".into(), vec!["failed"])
@@ -265,8 +269,8 @@ fn a_copy_that_cannot_be_believed_leaves_its_case_open() {
 }
 
 #[test]
-fn an_import_keeps_its_number_and_is_not_made_twice() {
-    let mut deployment = with_a_letter(policy(&[5]));
+fn an_import_keeps_its_number_and_is_not_duplicated() {
+    let mut deployment = with_dead_letter(policy(&[5]));
     for replay in ["a", "b"] {
         send(
             &mut deployment,
@@ -276,7 +280,7 @@ fn an_import_keeps_its_number_and_is_not_made_twice() {
     }
     assert!(deployment.run(500).is_empty());
     assert_eq!(
-        deployment.told(Target::DeadLetter, "case"),
+        deployment.header_values(Target::DeadLetter, "case"),
         ["orders/0/0#1", "orders/0/0#4"]
     );
     assert_eq!(
@@ -285,28 +289,29 @@ fn an_import_keeps_its_number_and_is_not_made_twice() {
     );
 }
 
-/// Version 2 is a dead letter, these are applied, and it is replayed: its case and the effects.
+/// Dead-letters version 2, applies these versions, and replays it. Returns its case and the
+/// effects.
 fn replayed_after(
     policy: Policy,
     applied: &[i64],
     more: &[(&str, &str)],
 ) -> (State, Vec<i64>, Option<i64>) {
-    let mut guarding = Guarding::new(policy);
-    guarding.arrives(2, Some("value-2"));
-    guarding.run(|_| fails(Class::Permanent));
-    applied.iter().for_each(|version| guarding.apply(*version));
-    guarding.fetch(Lane::Replay, copy_of(&guarding.letters[0], "a", more));
-    if let Some(outcome) = guarding.worker.deliveries.first().map(echo) {
-        guarding.worker.answer(outcome);
+    let mut fixture = GuardFixture::new(policy);
+    fixture.arrives(2, Some("value-2"));
+    fixture.run(|_| fails(Class::Permanent));
+    applied.iter().for_each(|version| fixture.apply(*version));
+    fixture.fetch(Lane::Replay, copy_of(&fixture.letters[0], "a", more));
+    if let Some(outcome) = fixture.worker.deliveries.first().map(echo) {
+        fixture.worker.answer(outcome);
     }
-    let writes = guarding.commit().writes;
+    let writes = fixture.commit().writes;
     let state = steps(&writes)[0].case.state;
     assert_eq!(results(&writes, "a"), [state.as_str()]);
-    (state, guarding.effects(), guarding.applied())
+    (state, fixture.effects(), fixture.applied())
 }
 
 #[test]
-fn the_guard_judges_a_copy_and_what_is_forced_past_it_takes_no_key_back() {
+fn the_guard_checks_a_replay_and_a_forced_one_does_not_move_its_key_back() {
     for policy in [guarded(latest()), contiguous(60)] {
         let after = |applied, more| replayed_after(policy.clone(), applied, more);
         assert_eq!(after(&[], &[]), (State::Recovered, vec![2], Some(2)));

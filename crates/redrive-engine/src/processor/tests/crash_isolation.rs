@@ -1,11 +1,11 @@
-//! Records that end the process.
+//! Poison pills that crash the process.
 
 use super::deployment::*;
 use super::*;
 use redrive_core::control::Command;
 use redrive_core::isolation::{IsolationGrant, IsolationLock, IsolationRequest};
 
-fn mortal(tasks: i32, kills: fn(&Delivery) -> bool) -> Deployment {
+fn crashing(tasks: i32, kills: fn(&Delivery) -> bool) -> Deployment {
     let mut policy = once(policy(&[5]));
     policy.failure.crash_limit = Some(3);
     let mut deployment = Deployment::new(policy, tasks);
@@ -15,9 +15,9 @@ fn mortal(tasks: i32, kills: fn(&Delivery) -> bool) -> Deployment {
     deployment
 }
 
-/// Innocent records, whose process was killed until their task is on trial.
-fn on_trial() -> Deployment {
-    let mut deployment = mortal(2, |_| false);
+/// Harmless records, whose process was killed until their task is isolated.
+fn isolated() -> Deployment {
+    let mut deployment = crashing(2, |_| false);
     deployment.takes = 100;
     for _ in 0..3 {
         assert!(deployment.run(10).len() > 1);
@@ -27,16 +27,19 @@ fn on_trial() -> Deployment {
 }
 
 #[test]
-fn a_lethal_record_is_a_dead_letter_and_no_other_is() {
-    let mut deployment = mortal(3, |delivery| {
+fn only_the_record_that_crashes_the_process_is_dead_lettered() {
+    let mut deployment = crashing(3, |delivery| {
         delivery.envelope.origin.to_string() == "orders/0/7"
     });
     deployment.run(10_000);
     assert_eq!(
-        deployment.told(Target::DeadLetter, "case"),
+        deployment.header_values(Target::DeadLetter, "case"),
         ["orders/0/7#1"]
     );
-    assert_eq!(deployment.told(Target::DeadLetter, "reason"), ["lethal"]);
+    assert_eq!(
+        deployment.header_values(Target::DeadLetter, "reason"),
+        ["lethal"]
+    );
     assert_eq!(
         (deployment.to(Target::Output).len(), deployment.deaths),
         (119, 3 + 2)
@@ -50,24 +53,27 @@ fn a_lethal_record_is_a_dead_letter_and_no_other_is() {
 }
 
 #[test]
-fn a_lethal_record_that_first_waits_for_its_schema_in_every_process_is_found() {
-    let (mut deployment, is_known) = (mortal(1, |_| false), std::cell::Cell::new(false));
+fn a_poison_pill_that_waits_for_its_schema_in_every_process_is_found() {
+    let (mut deployment, is_known) = (crashing(1, |_| false), std::cell::Cell::new(false));
     deployment.handler = Box::new(move |delivery| match delivery.envelope.origin.offset.0 {
         7 if is_known.replace(!is_known.get()) => None,
         7 => Some(Outcome::Failed(failure(Cause::NoSchema))),
         _ => Some(done()),
     });
     deployment.run(60_000);
-    assert_eq!(deployment.told(Target::DeadLetter, "reason"), ["lethal"]);
+    assert_eq!(
+        deployment.header_values(Target::DeadLetter, "reason"),
+        ["lethal"]
+    );
 }
 
 #[test]
-fn many_lethal_records_are_found_one_after_another() {
-    let mut deployment = mortal(2, |delivery| delivery.id.offset.0 % 10 == 0);
+fn many_poison_pills_are_found_one_after_another() {
+    let mut deployment = crashing(2, |delivery| delivery.id.offset.0 % 10 == 0);
     deployment.run(10_000);
     assert!(
         deployment
-            .told(Target::DeadLetter, "origin-offset")
+            .header_values(Target::DeadLetter, "origin-offset")
             .iter()
             .all(|offset| offset.ends_with('0'))
     );
@@ -81,8 +87,8 @@ fn many_lethal_records_are_found_one_after_another() {
 }
 
 #[test]
-fn two_lethal_records_behind_one_that_waits_in_place_do_not_cover_for_each_other() {
-    let mut deployment = mortal(1, |_| false);
+fn two_poison_pills_behind_an_in_place_retry_do_not_mask_each_other() {
+    let mut deployment = crashing(1, |_| false);
     deployment.policy.in_place.executions = 3;
     deployment.handler = Box::new(|delivery| match delivery.envelope.origin.offset.0 {
         0 => Some(status(500)),
@@ -91,14 +97,14 @@ fn two_lethal_records_behind_one_that_waits_in_place_do_not_cover_for_each_other
     });
     deployment.run(60_000);
     assert_eq!(
-        deployment.told(Target::DeadLetter, "reason"),
+        deployment.header_values(Target::DeadLetter, "reason"),
         ["lethal", "lethal", "exhausted"]
     );
 }
 
 #[test]
-fn a_fate_that_is_not_committed_is_no_progress() {
-    let mut deployment = mortal(1, |delivery| delivery.id.offset == Offset(41));
+fn an_uncommitted_fate_is_not_progress() {
+    let mut deployment = crashing(1, |delivery| delivery.id.offset == Offset(41));
     deployment.run(1_000);
     deployment.append(
         P,
@@ -111,14 +117,14 @@ fn a_fate_that_is_not_committed_is_no_progress() {
     deployment.send(1);
     deployment.run(1_000);
     assert_eq!(
-        deployment.told(Target::DeadLetter, "reason"),
+        deployment.header_values(Target::DeadLetter, "reason"),
         ["bad-header-name", "lethal"]
     );
 }
 
 #[test]
-fn progress_of_the_source_does_not_hide_a_lethal_record_in_a_tier() {
-    let mut deployment = mortal(1, |_| false);
+fn progress_of_the_source_does_not_hide_a_poison_pill_in_a_tier() {
+    let mut deployment = crashing(1, |_| false);
     deployment.worker.millis = 6_000;
     deployment.append(P, Lane::Tier(TierIndex(0)), waiting(999, 5_000));
     deployment.restart();
@@ -128,7 +134,7 @@ fn progress_of_the_source_does_not_hide_a_lethal_record_in_a_tier() {
         .iter()
         .map(|call| call.delivery.id)
         .partition(|id| id.lane != Lane::Source);
-    deployment.worker.tell(Event::Handled {
+    deployment.worker.handle(Event::Handled {
         delivery: of_source[0],
         outcome: done(),
     });
@@ -150,8 +156,8 @@ fn progress_of_the_source_does_not_hide_a_lethal_record_in_a_tier() {
 }
 
 #[test]
-fn kills_from_outside_condemn_no_suspect() {
-    let mut deployment = on_trial();
+fn external_kills_dead_letter_no_suspect() {
+    let mut deployment = isolated();
     for _ in 0..10 {
         assert_eq!(
             deployment.run(150).len(),
@@ -165,8 +171,8 @@ fn kills_from_outside_condemn_no_suspect() {
 }
 
 #[test]
-fn starts_do_not_count_that_make_progress_or_have_nothing_to_do() {
-    let mut deployment = mortal(1, |_| false);
+fn starts_that_make_progress_or_have_nothing_to_do_are_not_counted() {
+    let mut deployment = crashing(1, |_| false);
     for _ in 0..10 {
         deployment.run(1);
         deployment.restart();
@@ -175,11 +181,11 @@ fn starts_do_not_count_that_make_progress_or_have_nothing_to_do() {
 }
 
 #[test]
-fn a_stop_in_order_clears_the_starts_and_a_rebalance_keeps_them() {
+fn a_graceful_shutdown_clears_the_start_count_and_a_rebalance_keeps_it() {
     for (event, starts) in [(Event::Drain, 0), (Event::Revoked(vec![P]), 3)] {
-        let mut deployment = on_trial();
+        let mut deployment = isolated();
         deployment.run(10);
-        deployment.worker.tell(event);
+        deployment.worker.handle(event);
         deployment.run(1_000);
         assert_eq!(
             (
@@ -192,11 +198,16 @@ fn a_stop_in_order_clears_the_starts_and_a_rebalance_keeps_them() {
 }
 
 #[test]
-fn a_trial_waits_for_the_floor_and_leaves_it_when_it_is_paused() {
-    let mut deployment = on_trial();
-    deployment.worker.tell(Event::Floor(IsolationGrant::Taken));
+fn isolation_waits_for_the_lock_and_releases_it_when_paused() {
+    let mut deployment = isolated();
+    deployment
+        .worker
+        .handle(Event::Floor(IsolationGrant::Taken));
     assert_eq!(
-        (deployment.run(1_000).len(), deployment.worker.core.stance()),
+        (
+            deployment.run(1_000).len(),
+            deployment.worker.processor.stance()
+        ),
         (
             0,
             IsolationRequest {
@@ -205,12 +216,12 @@ fn a_trial_waits_for_the_floor_and_leaves_it_when_it_is_paused() {
             }
         )
     );
-    deployment.worker.tell(Event::Floor(IsolationGrant::Ours));
+    deployment.worker.handle(Event::Floor(IsolationGrant::Ours));
     deployment.ask(Command::Pause);
     deployment.run(1_000);
     assert_eq!(
         (
-            deployment.worker.core.stance().wants,
+            deployment.worker.processor.stance().wants,
             deployment.marks[&P].custody.suspect
         ),
         (false, None)
@@ -218,7 +229,7 @@ fn a_trial_waits_for_the_floor_and_leaves_it_when_it_is_paused() {
 }
 
 #[test]
-fn the_floor_is_given_once_every_other_worker_rests_or_has_ended() {
+fn the_lock_is_granted_once_every_other_worker_is_idle_or_has_stopped() {
     let (mut arbiter, [one, two, three]) = (IsolationLock::default(), [1, 2, 3].map(WriterId));
     let stance = |wants, rests| IsolationRequest { wants, rests };
     assert_eq!(

@@ -1,4 +1,4 @@
-//! Requests of operators: answered once, before everything else, and whatever else cannot be written.
+//! Operator requests are answered once, before any record, and even if other topics are unwritable.
 
 use super::*;
 use redrive_core::control::{Answer, Command, Head, Reply, Request, RequestId, RequestStatus};
@@ -26,7 +26,7 @@ fn asked(offset: i64, id: &str) -> Record {
     }
 }
 
-/// The answers in a transaction: request, and whether it was obeyed.
+/// The responses in a transaction: the request, and whether it was applied.
 fn answers(transaction: &Transaction) -> Vec<(String, RequestStatus)> {
     let cases = transaction
         .writes
@@ -96,7 +96,7 @@ fn a_request_is_answered_and_audited_in_the_transaction_that_moves_its_lane() {
 }
 
 #[test]
-fn an_answer_is_kept_over_an_abort_and_told_once() {
+fn a_response_survives_an_abort_and_is_reported_once() {
     let mut worker = Worker::running(policy(&[5]));
     worker.fetch(Lane::Control, vec![asked(0, "one")]);
     let first = worker.end(passing());
@@ -115,7 +115,7 @@ fn an_answer_is_kept_over_an_abort_and_told_once() {
 }
 
 #[test]
-fn what_is_no_request_leaves_one_line_in_the_audit_and_nothing_waits_behind_it() {
+fn an_invalid_request_is_audited_once_and_blocks_nothing() {
     let mut worker = Worker::running(policy(&[5]));
     let mut junk = record(0, "");
     junk.unnamed_headers = 1;
@@ -168,7 +168,7 @@ fn a_blocked_task_answers_and_stays_blocked() {
     );
     assert!(
         worker
-            .core
+            .processor
             .assignment
             .tasks()
             .get(P)
@@ -198,11 +198,11 @@ fn a_blocked_task_answers_and_stays_blocked() {
         (probe.probe, written(&probe, Target::DeadLetter)),
         (Some(Target::DeadLetter), 1)
     );
-    assert!(worker.core.committer.blocked().is_empty() && worker.breaches().is_empty());
+    assert!(worker.processor.committer.blocked().is_empty() && worker.breaches().is_empty());
 }
 
 #[test]
-fn answers_that_cannot_be_written_keep_no_record_back() {
+fn unwritable_responses_block_no_records() {
     for target in [Target::Cases, Target::Audit] {
         let mut worker = Worker::running(policy(&[]));
         worker.fetch(Lane::Source, vec![record(0, "a"), record(1, "b")]);
@@ -239,7 +239,7 @@ fn answers_that_cannot_be_written_keep_no_record_back() {
         assert_eq!(
             (
                 source_offset(&second),
-                worker.core.committer.blocked().len()
+                worker.processor.committer.blocked().len()
             ),
             (Offset(2), 0)
         );
@@ -247,7 +247,7 @@ fn answers_that_cannot_be_written_keep_no_record_back() {
 }
 
 #[test]
-fn a_task_whose_every_part_is_blocked_tries_each_part_alone() {
+fn a_task_with_both_parts_blocked_probes_each_alone() {
     let mut worker = blocked();
     worker.fetch(Lane::Control, vec![asked(0, "one")]);
     worker.end(unwritable(Target::Audit));
@@ -259,15 +259,15 @@ fn a_task_whose_every_part_is_blocked_tries_each_part_alone() {
     probes.sort();
     assert_eq!(probes, [Some(Target::DeadLetter), Some(Target::Audit)]);
     assert_eq!((first.writes.len(), second.writes.len()), (2, 2));
-    assert!(worker.core.committer.blocked().is_empty() && worker.breaches().is_empty());
+    assert!(worker.processor.committer.blocked().is_empty() && worker.breaches().is_empty());
 }
 
 #[test]
-fn a_blocked_task_gives_its_answers_before_it_is_given_back() {
+fn a_blocked_task_commits_its_responses_before_it_is_released() {
     let mut worker = blocked();
     worker.fetch(Lane::Control, vec![asked(0, "one")]);
     worker.end(passing());
-    worker.tell(Event::Revoked(vec![P]));
+    worker.handle(Event::Revoked(vec![P]));
     let back = |action: &&Action| matches!(action, Action::GiveBack { .. });
     assert_eq!(worker.others.iter().filter(back).count(), 0);
     worker.wait(20);
@@ -280,7 +280,7 @@ fn a_blocked_task_gives_its_answers_before_it_is_given_back() {
 }
 
 #[test]
-fn an_audit_names_who_asked_what_of_which_pipeline_and_what_became_of_it() {
+fn an_audit_record_names_the_operator_command_pipeline_and_result() {
     let mut worker = Worker::running(policy(&[5]));
     worker.fetch(Lane::Control, vec![asked(0, "one")]);
     let transaction = worker.end(TransactionResult::Committed);
@@ -313,7 +313,7 @@ fn an_audit_names_who_asked_what_of_which_pipeline_and_what_became_of_it() {
 }
 
 #[test]
-fn a_report_of_an_answer_names_its_request() {
+fn the_report_of_a_response_names_its_request() {
     let mut worker = Worker::running(policy(&[]));
     worker.fetch(Lane::Control, vec![asked(0, "one")]);
     worker.end(TransactionResult::Committed);

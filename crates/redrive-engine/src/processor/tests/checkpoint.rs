@@ -1,4 +1,4 @@
-//! When positions are noted in the state topic, and lanes that gave nothing more.
+//! Checkpoints in the state topic, and offsets that hold no record.
 
 use super::*;
 
@@ -15,19 +15,19 @@ fn replay(offset: i64) -> (String, Offset, Standing) {
 }
 
 /// One record is read, handled and committed.
-fn move_on(worker: &mut Worker, offset: i64) -> Transaction {
+fn commit_one_record(worker: &mut Worker, offset: i64) -> Transaction {
     worker.fetch(Lane::Source, vec![record(offset, "a")]);
     worker.answer(done());
     worker.end(TransactionResult::Committed)
 }
 
 fn noted(worker: &mut Worker) -> Vec<(String, Offset, Standing)> {
-    std::mem::take(&mut worker.notes)
+    std::mem::take(&mut worker.checkpoints)
 }
 
 fn pass(worker: &mut Worker, lane: Lane, next: i64) {
     let epoch = worker.epoch();
-    worker.tell(Event::Passed {
+    worker.handle(Event::Passed {
         partition: P,
         epoch,
         lane,
@@ -36,20 +36,20 @@ fn pass(worker: &mut Worker, lane: Lane, next: i64) {
 }
 
 #[test]
-fn the_first_transaction_that_moves_a_lane_notes_that_it_may_go_on() {
+fn the_first_transaction_that_moves_a_lane_writes_an_inexact_checkpoint() {
     let mut worker = Worker::running(policy(&[]));
-    move_on(&mut worker, 0);
+    commit_one_record(&mut worker, 0);
     assert_eq!(noted(&mut worker), [source(1, Standing::AtLeast)]);
-    move_on(&mut worker, 1);
+    commit_one_record(&mut worker, 1);
     assert_eq!(noted(&mut worker), [], "it may be a minute old");
 }
 
 #[test]
-fn a_minute_later_a_resting_lane_is_noted_exactly_and_its_next_record_takes_that_back() {
+fn an_idle_lane_gets_an_exact_checkpoint_after_a_minute_and_its_next_record_revokes_that() {
     let mut worker = Worker::running(policy(&[]));
-    worker.notes_by_themselves = Answers::Committed;
-    move_on(&mut worker, 0);
-    move_on(&mut worker, 1);
+    worker.checkpoint_only = EndedBy::Fixture;
+    commit_one_record(&mut worker, 0);
+    commit_one_record(&mut worker, 1);
     noted(&mut worker);
     worker.wait(60_000);
     assert_eq!(
@@ -58,16 +58,16 @@ fn a_minute_later_a_resting_lane_is_noted_exactly_and_its_next_record_takes_that
     );
     worker.wait(600_000);
     assert_eq!(noted(&mut worker), [], "nothing has changed");
-    move_on(&mut worker, 2);
+    commit_one_record(&mut worker, 2);
     assert_eq!(noted(&mut worker), [source(3, Standing::AtLeast)]);
 }
 
 #[test]
-fn a_lane_with_records_in_flight_is_noted_where_it_is_at_least() {
+fn a_lane_with_records_in_flight_gets_an_inexact_checkpoint() {
     let mut worker = Worker::running(policy(&[]));
-    worker.notes_by_themselves = Answers::Committed;
-    move_on(&mut worker, 0);
-    move_on(&mut worker, 1);
+    worker.checkpoint_only = EndedBy::Fixture;
+    commit_one_record(&mut worker, 0);
+    commit_one_record(&mut worker, 1);
     worker.fetch(Lane::Source, vec![record(2, "a")]);
     noted(&mut worker);
     worker.wait(60_000);
@@ -78,10 +78,10 @@ fn a_lane_with_records_in_flight_is_noted_where_it_is_at_least() {
 }
 
 #[test]
-fn a_task_that_goes_back_notes_exactly_where_it_stands_with_the_last_that_it_commits() {
+fn a_revoked_task_writes_an_exact_checkpoint_with_its_last_commit() {
     let mut worker = Worker::running(policy(&[]));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
-    worker.tell(Event::Drain);
+    worker.handle(Event::Drain);
     worker.answer(done());
     assert_eq!(
         noted(&mut worker),
@@ -95,9 +95,9 @@ fn a_task_that_goes_back_notes_exactly_where_it_stands_with_the_last_that_it_com
 }
 
 #[test]
-fn a_task_without_anything_to_commit_notes_where_it_stands_before_it_goes_back() {
+fn a_revoked_task_with_nothing_to_commit_still_writes_a_checkpoint() {
     let mut worker = Worker::running(policy(&[]));
-    worker.tell(Event::Revoked(vec![P]));
+    worker.handle(Event::Revoked(vec![P]));
     let given = |worker: &Worker| {
         worker
             .others
@@ -116,9 +116,9 @@ fn a_task_without_anything_to_commit_notes_where_it_stands_before_it_goes_back()
 }
 
 #[test]
-fn a_task_that_cannot_note_where_it_stands_goes_back_all_the_same() {
+fn a_revoked_task_that_cannot_write_a_checkpoint_is_still_released() {
     let mut worker = Worker::running(policy(&[]));
-    worker.tell(Event::Revoked(vec![P]));
+    worker.handle(Event::Revoked(vec![P]));
     let detail = "no such topic".to_owned();
     worker.end(TransactionResult::Aborted(AbortCause::Unwritable {
         target: Target::State,
@@ -133,10 +133,10 @@ fn a_task_that_cannot_note_where_it_stands_goes_back_all_the_same() {
 }
 
 #[test]
-fn a_task_whose_output_cannot_be_written_notes_what_is_committed() {
+fn a_task_with_an_unwritable_output_checkpoints_its_committed_position() {
     let mut worker = Worker::running(policy(&[]));
-    worker.notes_by_themselves = Answers::Committed;
-    move_on(&mut worker, 0);
+    worker.checkpoint_only = EndedBy::Fixture;
+    commit_one_record(&mut worker, 0);
     worker.fetch(Lane::Source, vec![record(1, "a")]);
     worker.answer(done());
     let detail = "no such topic".to_owned();
@@ -145,7 +145,7 @@ fn a_task_whose_output_cannot_be_written_notes_what_is_committed() {
         detail,
     }));
     noted(&mut worker);
-    worker.tell(Event::Drain);
+    worker.handle(Event::Drain);
     assert_eq!(
         noted(&mut worker),
         [source(1, Standing::Exact), control(0), replay(0)]
@@ -154,7 +154,7 @@ fn a_task_whose_output_cannot_be_written_notes_what_is_committed() {
 }
 
 #[test]
-fn an_unwritable_state_topic_blocks_its_tasks_and_a_probe_notes_again() {
+fn an_unwritable_state_topic_blocks_its_tasks_and_a_probe_writes_the_checkpoint() {
     let mut worker = Worker::running(policy(&[]));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(done());
@@ -181,9 +181,9 @@ fn an_unwritable_state_topic_blocks_its_tasks_and_a_probe_notes_again() {
 }
 
 #[test]
-fn an_idle_lane_is_committed_past_what_is_no_record_once() {
+fn an_idle_lane_commits_past_offsets_without_records_once() {
     let mut worker = Worker::running(policy(&[]));
-    move_on(&mut worker, 0);
+    commit_one_record(&mut worker, 0);
     noted(&mut worker);
     pass(&mut worker, Lane::Source, 2);
     assert_eq!(
@@ -200,7 +200,7 @@ fn an_idle_lane_is_committed_past_what_is_no_record_once() {
 }
 
 #[test]
-fn a_lane_that_has_records_in_hand_passes_what_is_behind_them_with_them() {
+fn a_lane_commits_passed_offsets_together_with_the_records_before_them() {
     let mut worker = Worker::running(policy(&[]));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     pass(&mut worker, Lane::Source, 2);
@@ -212,7 +212,7 @@ fn a_lane_that_has_records_in_hand_passes_what_is_behind_them_with_them() {
         "with the record"
     );
     worker.fetch(Lane::Source, vec![record(2, "a")]);
-    worker.tell(Event::Revoked(vec![P]));
+    worker.handle(Event::Revoked(vec![P]));
     pass(&mut worker, Lane::Source, 4);
     worker.answer(done());
     assert_eq!(
@@ -223,7 +223,7 @@ fn a_lane_that_has_records_in_hand_passes_what_is_behind_them_with_them() {
 }
 
 #[test]
-fn what_a_lane_passes_while_its_last_records_are_in_a_transaction_is_committed_after_it() {
+fn offsets_passed_during_a_transaction_are_committed_after_it() {
     let mut worker = Worker::running(policy(&[]));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(done());
@@ -240,7 +240,7 @@ fn what_a_lane_passes_while_its_last_records_are_in_a_transaction_is_committed_a
 }
 
 #[test]
-fn a_task_that_goes_back_has_not_passed_what_it_drops() {
+fn a_revoked_task_does_not_commit_past_the_records_it_drops() {
     let mut worker = Worker::running(once(policy(&[5])));
     let tier = Lane::Tier(TierIndex(0));
     let of_tier = |transaction: Transaction| {
@@ -257,12 +257,12 @@ fn a_task_that_goes_back_has_not_passed_what_it_drops() {
         Some(Offset(3)),
         "the next waits for its time"
     );
-    worker.tell(Event::Drain);
+    worker.handle(Event::Drain);
     assert_eq!(of_tier(worker.end(TransactionResult::Committed)), None);
 }
 
 #[test]
-fn what_a_lane_has_passed_is_committed_after_an_abort() {
+fn passed_offsets_are_committed_after_an_abort() {
     let mut worker = Worker::running(policy(&[]));
     pass(&mut worker, Lane::Source, 2);
     worker.end(passing());

@@ -1,4 +1,5 @@
-//! A task whose keys are kept in the state topic, driven by hand over as many lives as a test wants, and the vectors.
+//! A task whose keys are stored in a simulated state topic, across any number of owners. Also runs
+//! the test vectors.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ use redrive_core::state::Keys;
 const CASES: &str = include_str!("../../../../../tests/cases/guard.json");
 pub(super) const KEY: &str = "k";
 
-/// The vectors.
+/// The test vectors.
 pub(super) fn cases() -> Vec<serde_json::Value> {
     let cases: serde_json::Value = serde_json::from_str(CASES).unwrap();
     cases["cases"].as_array().unwrap().clone()
@@ -50,7 +51,7 @@ pub(super) fn contiguous(gap_seconds: u64) -> Policy {
     policy
 }
 
-/// Records of a key are held while one of it waits.
+/// Records of a key are held while one of them is retried.
 pub(super) fn parking(on_exhausted: OnExhausted) -> Policy {
     let mut policy = once(policy(&[5]));
     policy.order.retrying = WhileRetrying::Park(on_exhausted);
@@ -71,36 +72,36 @@ pub(super) fn versioned(offset: i64, version: impl ToString, value: Option<&str>
     }
 }
 
-/// A worker with task 0 and what the state topic says of its keys.
-pub(super) struct Guarding {
+/// A worker with task 0, and its state topic.
+pub(super) struct GuardFixture {
     pub(super) policy: Policy,
     pub(super) worker: Worker,
-    /// What was committed to the state topic.
+    /// The committed writes to the state topic.
     pub(super) state: Vec<Write>,
-    /// How many entries of it were read again, each time.
-    pub(super) recalls: Vec<usize>,
+    /// How many entries each reload has read.
+    pub(super) reloads: Vec<usize>,
     pub(super) offsets: BTreeMap<Lane, Offset>,
     pub(super) fates: Vec<FateKind>,
-    /// What else was reported.
+    /// All other reports.
     pub(super) reports: Vec<Report>,
     /// The lane of each fate.
     lanes: Vec<Lane>,
-    /// What was committed to the output, as it was given, and to the dead letter topic.
+    /// The committed writes to the output and to the dead letter topic.
     pub(super) outputs: Vec<Write>,
     pub(super) letters: Vec<Write>,
-    /// The copies in the tier, by the offset of their origin.
+    /// The retries in the tier, by source offset.
     pub(super) copies: BTreeMap<String, Record>,
 }
 
-impl Guarding {
+impl GuardFixture {
     pub(super) fn new(policy: Policy) -> Self {
         let offsets = policy.lanes().map(|lane| (lane, Offset(0))).collect();
         let worker = Worker::new(policy.clone());
-        let mut guarding = Self {
+        let mut fixture = Self {
             policy,
             worker,
             state: Vec::new(),
-            recalls: Vec::new(),
+            reloads: Vec::new(),
             offsets,
             fates: Vec::new(),
             reports: Vec::new(),
@@ -109,27 +110,26 @@ impl Guarding {
             outputs: Vec::new(),
             letters: Vec::new(),
         };
-        guarding.take_over();
-        guarding
+        fixture.reassign();
+        fixture
     }
 
-    /// A worker that knows what Kafka knows.
-    pub(super) fn take_over(&mut self) {
+    /// Replaces the worker with a new one that restores from Kafka.
+    pub(super) fn reassign(&mut self) {
         let millis = self.worker.millis;
         self.worker = Worker::new(self.policy.clone());
         self.worker.millis = millis;
-        self.worker.notes_by_themselves = Answers::Committed;
-        self.worker.tell(Event::Assigned(vec![P]));
+        self.worker.checkpoint_only = EndedBy::Fixture;
+        self.worker.handle(Event::Assigned(vec![P]));
         let found = self.restored();
         let epoch = self.worker.epoch();
-        self.worker.tell(Event::Restored {
+        self.worker.handle(Event::Restored {
             partition: P,
             epoch,
             found: Box::new(found),
         });
     }
 
-    /// What Kafka knows of the task.
     pub(super) fn restored(&self) -> Restored {
         let keys = self
             .policy
@@ -151,7 +151,7 @@ impl Guarding {
         }
     }
 
-    /// What a new owner of the task reads.
+    /// The key state that a new owner reads.
     pub(super) fn keys(&self) -> Keys {
         let mut keys = Keys::new(KeyHasher::new(1), &self.policy.order);
         for (
@@ -184,7 +184,7 @@ impl Guarding {
             .map(|entry| entry.version.0)
     }
 
-    /// The versions in the output, where the handler gave them back.
+    /// The versions in the output, if the handler echoes them.
     pub(super) fn effects(&self) -> Vec<i64> {
         let version =
             |write: &Write| String::from_utf8(write.value.clone().unwrap().to_vec()).unwrap();
@@ -194,7 +194,7 @@ impl Guarding {
             .collect()
     }
 
-    /// The places of what is held behind the key.
+    /// The positions of the key's held records.
     pub(super) fn held(&self) -> Vec<i64> {
         self.keys()
             .held
@@ -220,20 +220,20 @@ impl Guarding {
         self.worker.fetch(lane, vec![record]);
     }
 
-    /// The next record of the source.
+    /// Fetches the next record of the source.
     pub(super) fn arrives(&mut self, version: i64, value: Option<&str>) {
         let offset = self.offsets[&Lane::Source].0;
         self.fetch(Lane::Source, versioned(offset, version, value));
     }
 
-    /// The copy in the tier of the record at an offset of the source comes back.
-    pub(super) fn comes_back(&mut self, origin: i64) {
+    /// Fetches the retry of the record at this source offset.
+    pub(super) fn retry_arrives(&mut self, origin: i64) {
         self.worker.wait(10_000);
         let copy = self.copies.remove(&origin.to_string()).unwrap();
         self.is_due(copy);
     }
 
-    /// Reasons of the dead letters, with the offsets of their origins.
+    /// The reasons of the dead letters, with their source offsets.
     pub(super) fn dead(&self) -> Vec<(String, i64)> {
         let of = |write: &Write| {
             let origin = header(&write.headers, "redrive-origin-offset")
@@ -245,18 +245,18 @@ impl Guarding {
         self.letters.iter().map(of).collect()
     }
 
-    /// The next record of the tier.
+    /// Fetches the next record of the tier.
     pub(super) fn is_due(&mut self, copy: Record) {
         let tier = Lane::Tier(TierIndex(0));
         let offset = self.offsets[&tier];
         self.fetch(tier, Record { offset, ..copy });
     }
 
-    /// Answers every delivery in turn, and commits, until nothing is left to do.
+    /// Completes and commits deliveries until nothing is left to do.
     pub(super) fn run(&mut self, mut answer: impl FnMut(&Delivery) -> Outcome) {
         loop {
             self.answer_ends();
-            self.answer_recalls();
+            self.answer_reloads();
             if let Some(delivery) = self.worker.deliveries.first() {
                 let outcome = answer(delivery);
                 self.worker.answer(outcome);
@@ -276,7 +276,7 @@ impl Guarding {
         }
     }
 
-    /// The source ends where it is read to.
+    /// Responds that the source ends at the current read position.
     pub(super) fn answer_ends(&mut self) {
         let asked = |action: &mut Action| {
             matches!(
@@ -289,7 +289,7 @@ impl Guarding {
         };
         if self.worker.others.extract_if(.., asked).count() > 0 {
             let (epoch, end) = (self.worker.epoch(), self.offsets[&Lane::Source]);
-            self.worker.tell(Event::End {
+            self.worker.handle(Event::End {
                 partition: P,
                 epoch,
                 lane: Lane::Source,
@@ -298,8 +298,8 @@ impl Guarding {
         }
     }
 
-    /// Hands over the entries of the state topic that are asked for.
-    pub(super) fn answer_recalls(&mut self) {
+    /// Returns the requested entries of the state topic.
+    pub(super) fn answer_reloads(&mut self) {
         let asked = |action: &Action| matches!(action, Action::Recall { .. });
         while let Some(place) = self.worker.others.iter().position(asked)
             && let Action::Recall {
@@ -308,14 +308,14 @@ impl Guarding {
                 offsets,
             } = self.worker.others.remove(place)
         {
-            self.recalls.push(offsets.len());
+            self.reloads.push(offsets.len());
             let there = (0..)
                 .zip(&self.state)
                 .filter(|(offset, _)| offsets.contains(&Offset(*offset)));
             let entries = there
                 .map(|(offset, write)| as_record(write, offset))
                 .collect();
-            self.worker.tell(Event::Recalled {
+            self.worker.handle(Event::Recalled {
                 partition,
                 epoch,
                 entries,
@@ -323,14 +323,14 @@ impl Guarding {
         }
     }
 
-    /// Commits the transaction that is formed.
+    /// Commits the open transaction.
     pub(super) fn commit(&mut self) -> Transaction {
         let Transaction { id, writes, .. } = &self.worker.transactions[0];
         let places = (0..writes.len()).filter(|place| writes[*place].target == Target::State);
         let offsets = places
             .zip((0..).map(Offset).skip(self.state.len()))
             .collect();
-        self.worker.tell(Event::Stored {
+        self.worker.handle(Event::Stored {
             transaction: *id,
             offsets,
         });
@@ -348,12 +348,12 @@ impl Guarding {
         }
     }
 
-    /// The broker refuses the first output of the transaction that is formed.
+    /// The broker refuses the first output of the open transaction.
     pub(super) fn refuse_the_output(&mut self) {
         self.refuse(Target::Output);
     }
 
-    /// The broker refuses the first write to a target of the transaction that is formed.
+    /// The broker refuses the first write to a target in the open transaction.
     pub(super) fn refuse(&mut self, target: Target) {
         let place = self.worker.transactions[0]
             .writes
@@ -406,7 +406,7 @@ impl Guarding {
     }
 }
 
-/// A handler that gives back the version of what it is given.
+/// A handler that outputs the version of its record.
 pub(super) fn echo(delivery: &Delivery) -> Outcome {
     let value = header(&delivery.envelope.foreign.clone().into(), "rev").map(Bytes::from);
     Outcome::Done(vec![Output {
@@ -417,7 +417,7 @@ pub(super) fn echo(delivery: &Delivery) -> Outcome {
     }])
 }
 
-/// The waiting copy that a transaction writes.
+/// The retry that a transaction writes.
 pub(super) fn copy_in(transaction: &Transaction, offset: i64) -> Record {
     let write = transaction
         .writes
@@ -451,37 +451,37 @@ pub(super) fn word(fate: &FateKind) -> &'static str {
     }
 }
 
-/// Whether the worker is a new one after each arrival.
+/// Whether the worker is replaced after each record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Lives {
+pub(super) enum Owners {
     One,
     OneEach,
 }
 
-pub(super) fn play(case: &serde_json::Value, lives: Lives) {
+pub(super) fn play(case: &serde_json::Value, lives: Owners) {
     let name = case["name"].as_str().unwrap();
-    let mut guarding = Guarding::new(match case["mode"].as_str().unwrap() {
+    let mut fixture = GuardFixture::new(match case["mode"].as_str().unwrap() {
         "latest" => guarded(latest()),
         "contiguous" => contiguous(case["gap_timeout"].as_u64().unwrap()),
         _ => once(policy(&[5])),
     });
     if let Some(start) = case["start"].as_i64() {
-        guarding.apply(start);
+        fixture.apply(start);
     }
     let (mut verdicts, mut origins) = (Vec::new(), BTreeMap::new());
-    let begun = guarding.worker.millis;
+    let begun = fixture.worker.millis;
     for arrival in case["arrivals"].as_array().unwrap() {
         let at = begun + arrival["at"].as_u64().unwrap() * 1_000;
-        guarding
+        fixture
             .worker
-            .wait(at.saturating_sub(guarding.worker.millis));
+            .wait(at.saturating_sub(fixture.worker.millis));
         if let Some(until) = arrival["stopped_until"].as_u64() {
-            guarding.worker.millis = begun + until * 1_000;
-            guarding.take_over();
+            fixture.worker.millis = begun + until * 1_000;
+            fixture.reassign();
             continue;
         }
-        if lives == Lives::OneEach {
-            guarding.take_over();
+        if lives == Owners::OneEach {
+            fixture.reassign();
         }
         let expected = arrival["outcome"].as_str();
         let version = arrival["version"].as_i64().or(arrival["retry_of"].as_i64());
@@ -493,44 +493,44 @@ pub(super) fn play(case: &serde_json::Value, lives: Lives) {
                 Lane::Source
             };
             if retried {
-                guarding.worker.wait(10_000);
-                let copy = guarding.copies.remove(&origins[&version]).unwrap();
-                guarding.is_due(copy);
+                fixture.worker.wait(10_000);
+                let copy = fixture.copies.remove(&origins[&version]).unwrap();
+                fixture.is_due(copy);
             } else {
-                origins.insert(version, guarding.offsets[&Lane::Source].to_string());
+                origins.insert(version, fixture.offsets[&Lane::Source].to_string());
                 let own = format!("value-{version}");
                 let value = arrival
                     .get("value")
                     .map_or(Some(own.as_str()), |value| value.as_str());
-                guarding.arrives(version, value);
+                fixture.arrives(version, value);
             }
             if expected == Some("transient") {
-                guarding.worker.answer(fails(Class::Transient));
+                fixture.worker.answer(fails(Class::Transient));
             }
-            let before = guarding.fates.len();
-            guarding.run(echo);
-            let place = guarding
+            let before = fixture.fates.len();
+            fixture.run(echo);
+            let place = fixture
                 .lanes
                 .iter()
                 .skip(before)
                 .position(|of| *of == lane)
                 .unwrap();
-            verdicts.push(match &guarding.fates[before + place] {
-                // A copy of what is held.
-                FateKind::Drop(Dropped::Duplicate) if guarding.held().contains(&version) => {
+            verdicts.push(match &fixture.fates[before + place] {
+                // A duplicate of a held record.
+                FateKind::Drop(Dropped::Duplicate) if fixture.held().contains(&version) => {
                     "DEFERRED"
                 }
                 fate => word(fate),
             });
         }
-        guarding.run(echo);
+        fixture.run(echo);
     }
-    if lives == Lives::OneEach && case.get("quarantined").is_some() {
-        // What no transaction has noted of the clock is waited for again.
-        guarding
+    if lives == Owners::OneEach && case.get("quarantined").is_some() {
+        // Time on the gap clock that no transaction has saved is waited for again.
+        fixture
             .worker
             .wait(case["gap_timeout"].as_u64().unwrap() * 1_000);
-        guarding.run(echo);
+        fixture.run(echo);
     }
     let list = |name: &str| -> Vec<i64> {
         case[name]
@@ -547,13 +547,13 @@ pub(super) fn play(case: &serde_json::Value, lives: Lives) {
         .map(|word| word.as_str().unwrap())
         .collect();
     assert_eq!(verdicts, expected, "{name} {lives:?}");
-    assert_eq!(guarding.effects(), list("effects"), "{name} {lives:?}");
+    assert_eq!(fixture.effects(), list("effects"), "{name} {lives:?}");
     if let Some(applied) = case["applied"].as_i64() {
-        assert_eq!(guarding.applied(), Some(applied), "{name} {lives:?}");
-        assert_eq!(guarding.held(), list("held"), "{name} {lives:?}");
+        assert_eq!(fixture.applied(), Some(applied), "{name} {lives:?}");
+        assert_eq!(fixture.held(), list("held"), "{name} {lives:?}");
     }
     let version = |write: &Write| header(&write.headers, "redrive-version")?.parse().ok();
-    let gone: Vec<i64> = guarding
+    let gone: Vec<i64> = fixture
         .letters
         .iter()
         .filter(|write| header(&write.headers, "redrive-reason").as_deref() == Some("version-gap"))
