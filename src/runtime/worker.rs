@@ -114,8 +114,8 @@ pub(crate) struct Worker {
     epochs: OwnedEpochs,
     /// The revocation in progress.
     revoked: Option<Revoked>,
-    /// Lanes whose position is no longer valid. Their tasks will be restarted.
-    lanes_to_restart: BTreeSet<LaneId>,
+    /// The events that go to the engine with [`Event::Drain`].
+    last_reads: Vec<Event>,
     served: Monotonic,
     clock: Clock,
     inbox: Mailbox,
@@ -251,7 +251,12 @@ impl Worker {
             }
             // Alternate between events and outcomes, so that neither starves.
             if let Some(event) = self.due.pop_front() {
-                self.processor.handle(event, self.clock.now());
+                if matches!(event, Event::Drain) {
+                    self.processor
+                        .handle_shutdown(std::mem::take(&mut self.last_reads), self.clock.now());
+                } else {
+                    self.processor.handle(event, self.clock.now());
+                }
                 if let stop @ LoopControl::Stop(_) = self.act()? {
                     return Ok(stop);
                 }
@@ -329,8 +334,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Starts the shutdown. The lanes' final positions go into the last commit. Records fetched on
-    /// the way are not started.
+    /// Reads each lane once more, and starts the shutdown after the events that are queued.
     fn drain(&mut self) -> Result<(), WorkerError> {
         fail_point!(Draining);
         let earlier = self.due.len();
@@ -338,9 +342,8 @@ impl Worker {
             self.read_next();
         }
         self.poll_idle_lanes(usize::MAX)?;
+        self.last_reads.extend(self.due.drain(earlier..));
         self.due.push_back(Event::Drain);
-        let found = self.due.make_contiguous().split_at_mut(earlier).1;
-        found.sort_by_key(|event| matches!(event, Event::Fetched { .. }));
         Ok(())
     }
 
@@ -464,14 +467,14 @@ impl Worker {
             }
             BackgroundResult::BehindEnd { id, next, end } => {
                 self.reporter.behind_end(id, next, end);
-                self.lanes_to_restart.insert(id);
+                self.processor.handle_invalid_position(id.partition);
             }
             BackgroundResult::Source { partitions } => self
                 .distributor
                 .count(&self.settings.transactor.pipeline.name, partitions),
             BackgroundResult::Vanished { lane } => self.vanished(lane),
             BackgroundResult::Back { lane } => self.back(lane),
-            BackgroundResult::Remade { lane } => self.schedule_restart(lane),
+            BackgroundResult::Remade { .. } => self.processor.handle_topic_recreated(),
             BackgroundResult::Restores(progress) => self.reporter.restores(progress),
             BackgroundResult::Waits { partition, detail } => {
                 self.reporter.waits(partition, &detail)

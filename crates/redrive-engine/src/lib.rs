@@ -33,6 +33,7 @@ mod ordering;
 mod outbox;
 mod prefix;
 pub mod processor;
+mod restart;
 mod restore;
 mod task;
 mod window;

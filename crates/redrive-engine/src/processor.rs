@@ -23,6 +23,7 @@ use crate::dispatch::Dispatcher;
 use crate::intake::Intake;
 use crate::ordering::{expiry, gap, orphan_check, release};
 use crate::outbox::{Outbox, Timer};
+use crate::restart::Restarts;
 use crate::window::Presence;
 use crate::{commit, intake, ordering, restore};
 
@@ -40,6 +41,7 @@ pub struct Processor {
     dispatcher: Dispatcher,
     queue: CommitQueue,
     committer: Committer,
+    restarts: Restarts,
     outbox: Outbox,
 }
 
@@ -63,6 +65,7 @@ impl Processor {
             intake: Intake::new(options.default_id),
             queue: CommitQueue::default(),
             committer: Committer::new(),
+            restarts: Restarts::default(),
             outbox: Outbox::default(),
             settings: Settings {
                 lane_names: LaneNames::new(&policy),
@@ -113,6 +116,33 @@ impl Processor {
             self.route_event(Event::Handled { delivery, outcome }, now);
         }
         self.handle(Event::Tick, now);
+    }
+
+    /// Starts a graceful shutdown, like [`Event::Drain`], with the results of reading each lane
+    /// once more. Their positions go into the last commit, and their records are not started.
+    pub fn handle_shutdown(&mut self, last_reads: Vec<Event>, now: Now) {
+        let (records, positions): (Vec<_>, Vec<_>) = last_reads
+            .into_iter()
+            .partition(|event| matches!(event, Event::Fetched { .. }));
+        for event in positions.into_iter().chain([Event::Drain]).chain(records) {
+            self.handle(event, now);
+        }
+    }
+
+    /// Reports that the topic of a lane was deleted and recreated, which invalidates all positions.
+    pub fn handle_topic_recreated(&mut self) {
+        self.restarts.request_all(self.assignment.tasks());
+    }
+
+    /// Reports that a task cannot continue from its position, for example past the end of a log.
+    pub fn handle_invalid_position(&mut self, partition: Partition) {
+        self.restarts.request(partition);
+    }
+
+    /// Returns the next task to restart. If the shell still owns the partition, it closes the
+    /// task's lanes and sends [`Event::Lost`] and [`Event::Assigned`].
+    pub fn poll_restart(&mut self) -> Option<Partition> {
+        self.restarts.pop()
     }
 
     /// Returns the next action. The shell must execute actions in this order, until `None`.
@@ -209,8 +239,16 @@ impl Processor {
                 lane,
                 offsets,
             } => intake::on_deleted(tasks.current(partition, epoch)?, lane, offsets, cx),
-            Event::Absent { lane } => intake::set_presence(tasks, lane, Presence::Absent, cx),
-            Event::Present { lane } => intake::set_presence(tasks, lane, Presence::Present, cx),
+            Event::Absent { lane } => {
+                self.restarts
+                    .on_presence(lane, Presence::Absent, tasks, cx.policy);
+                intake::set_presence(tasks, lane, Presence::Absent, cx);
+            }
+            Event::Present { lane } => {
+                self.restarts
+                    .on_presence(lane, Presence::Present, tasks, cx.policy);
+                intake::set_presence(tasks, lane, Presence::Present, cx);
+            }
 
             Event::End {
                 partition,

@@ -81,10 +81,7 @@ impl Worker {
             } => {
                 if self.epochs.is_current(partition, epoch) {
                     self.reporter.held_missing(partition, missing);
-                    self.lanes_to_restart.insert(LaneId {
-                        partition,
-                        lane: Lane::Held,
-                    });
+                    self.processor.handle_invalid_position(partition);
                 }
             }
             Action::Sweep(sweep) => {

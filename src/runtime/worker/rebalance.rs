@@ -51,9 +51,9 @@ impl Worker {
         }
         // Unassigning a partition acknowledges any pending revocation, so wait until there is none.
         while self.revoked.is_none()
-            && let Some(lane) = self.lanes_to_restart.pop_first()
+            && let Some(partition) = self.processor.poll_restart()
         {
-            self.begin_anew(lane)?;
+            self.restart_task(partition)?;
         }
         self.look_for_brokers();
         self.reporter
@@ -159,7 +159,7 @@ impl Worker {
     ///
     /// A task whose lanes are not open yet is restarted too, because its start offsets may already
     /// be resolved.
-    fn begin_anew(&mut self, LaneId { partition, lane: _ }: LaneId) -> Result<(), WorkerError> {
+    fn restart_task(&mut self, partition: Partition) -> Result<(), WorkerError> {
         if !self.epochs.owns(partition) {
             return Ok(());
         }

@@ -168,7 +168,7 @@ impl Worker {
             reading: Fetcher::new(source, tiers, codec),
             epochs: OwnedEpochs::new(epochs),
             revoked: None,
-            lanes_to_restart: BTreeSet::new(),
+            last_reads: Vec::new(),
             served: clock.mono(),
             clock,
             inbox,

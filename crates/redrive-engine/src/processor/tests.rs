@@ -60,6 +60,7 @@ mod refused;
 mod reload;
 mod replay;
 mod request;
+mod restart;
 mod revocation;
 mod rules;
 mod skip;
