@@ -159,7 +159,9 @@ pub mod core {
         };
     }
     pub mod time {
-        pub use redrive_core::time::{Monotonic, Now, Timestamp, in_words, lasting};
+        pub use redrive_core::time::{
+            Monotonic, Now, Timestamp, format_duration as in_words, lasting,
+        };
     }
     pub mod trace {
         pub use redrive_core::trace::{TRACEPARENT, TRACESTATE, TraceContext, pass_on};

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::cli::check::edition::Upgrade;
 use crate::cli::pipeline_of;
 use redrive_core::position::TopicName;
-use redrive_core::time::in_words;
+use redrive_core::time::format_duration;
 use redrive_topology::diagnostic::Diagnostics;
 use redrive_topology::environment::{Environment, Process};
 use redrive_topology::model::{
@@ -179,8 +179,8 @@ impl RetrySchedule {
             }
         }
         let step = |(wait, times): (Duration, u32)| match times {
-            1 => in_words(wait),
-            _ => format!("{} ×{times}", in_words(wait)),
+            1 => format_duration(wait),
+            _ => format!("{} ×{times}", format_duration(wait)),
         };
         steps.into_iter().map(step).collect::<Vec<_>>().join(" → ")
     }
@@ -255,7 +255,7 @@ fn describe_pipeline(pipeline: &Pipeline, settings: &PipelineSettings) -> String
         "retries",
         format!("{steps}, then dead letter ({})", timeline.ended_by),
     );
-    let deadline = in_words(pipeline.policy.deadline);
+    let deadline = format_duration(pipeline.policy.deadline);
     line(
         "at most",
         format!(
@@ -296,7 +296,7 @@ fn start(start: &Start) -> String {
 fn describe_handler(handler: &HandlerSpec) -> String {
     match handler {
         HandlerSpec::Http(http) => {
-            let timeout = in_words(http.timeout);
+            let timeout = format_duration(http.timeout);
             format!(
                 "POST {}, timeout {timeout}, {} at a time",
                 redact_query(&http.url),
@@ -341,12 +341,12 @@ fn format_all_units(time: Duration) -> String {
         let whole = rest - rest % unit;
         if whole > 0 {
             // `whole` is below the next larger unit, so it is formatted in this unit.
-            words.push(in_words(Duration::from_millis(whole)));
+            words.push(format_duration(Duration::from_millis(whole)));
         }
         rest -= whole;
     }
     if words.is_empty() {
-        in_words(time)
+        format_duration(time)
     } else {
         words.join(" ")
     }
@@ -375,7 +375,9 @@ fn to_json(file: &Path, topology: &Topology, upgrade: Option<&Upgrade>) -> Value
 fn pipeline_to_json(pipeline: &Pipeline) -> Value {
     let timeline = RetrySchedule::of(pipeline);
     let retention = |topic: &OwnTopic| match topic.cleanup {
-        Cleanup::Delete(retention) | Cleanup::CompactDelete(retention) => Some(in_words(retention)),
+        Cleanup::Delete(retention) | Cleanup::CompactDelete(retention) => {
+            Some(format_duration(retention))
+        }
         Cleanup::Compact => None,
     };
     let source = json!({ "lane": "source", "topic": pipeline.source.as_str() });
@@ -383,7 +385,7 @@ fn pipeline_to_json(pipeline: &Pipeline) -> Value {
         json!({
             "lane": tier.label,
             "topic": tier.topic.name.as_str(),
-            "delay": in_words(tier.delay),
+            "delay": format_duration(tier.delay),
             "retention": retention(&tier.topic),
         })
     });
@@ -415,11 +417,11 @@ fn pipeline_to_json(pipeline: &Pipeline) -> Value {
         "failure": failure::to_json(pipeline),
         "limits": failure::limits_to_json(&pipeline.policy.limits),
         "ladder": {
-            "waits": timeline.waits.iter().copied().map(in_words).collect::<Vec<_>>(),
+            "waits": timeline.waits.iter().copied().map(format_duration).collect::<Vec<_>>(),
             "attempts": timeline.attempts,
             "executions": timeline.executions,
-            "longest_wait": in_words(timeline.longest_wait),
-            "deadline": in_words(pipeline.policy.deadline),
+            "longest_wait": format_duration(timeline.longest_wait),
+            "deadline": format_duration(pipeline.policy.deadline),
             "ended_by": timeline.ended_by,
         },
     })

@@ -88,11 +88,11 @@ impl DlqContext {
     /// Removes the pipeline name from the user's filter and expands case IDs.
     pub(super) fn terms(
         &self,
-        shelf: &DlqSource,
+        dlq_source: &DlqSource,
         typed: &FilterArgs,
     ) -> Result<FilterArgs, DlqError> {
         self.client
-            .with_case_numbers(shelf, &without_pipeline(typed))
+            .with_case_numbers(dlq_source, &without_pipeline(typed))
     }
 
     /// Prints a result that is one JSON object, with its warnings.

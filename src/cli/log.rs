@@ -77,7 +77,7 @@ impl LogArgs {
     }
 
     /// Logs the error that ends the process as JSON, if that is the log format.
-    pub(super) fn end_with(&self, error: anyhow::Error) -> anyhow::Result<ExitCode> {
+    pub(super) fn log_fatal_error(&self, error: anyhow::Error) -> anyhow::Result<ExitCode> {
         match self.log_format {
             Format::Json if tracing::enabled!(tracing::Level::ERROR) => {
                 tracing::error!(

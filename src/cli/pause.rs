@@ -12,7 +12,7 @@ use crate::cli::file_flag::FileFlag;
 use crate::cli::pipeline_of;
 use crate::cli::response::RequestResult;
 use redrive_core::control::{Command, RequestStatus};
-use redrive_core::time::in_words;
+use redrive_core::time::format_duration;
 use redrive_kafka::ops::control_client::{ControlClient, RESPONSE_TIMEOUT};
 use redrive_ops::lag::task_list::{grouped, named};
 use redrive_topology::model::Topology;
@@ -125,7 +125,7 @@ fn print_unapplied(lines: &[RequestResult], out: &mut dyn Write) -> io::Result<(
     let why = |line: &RequestResult| match line.result {
         "queued" => format!(
             "queued: no response within {}; the next worker to start applies it before its first record",
-            in_words(RESPONSE_TIMEOUT)
+            format_duration(RESPONSE_TIMEOUT)
         ),
         result => format!("{result}: {}", line.words),
     };

@@ -44,7 +44,7 @@ pub(crate) fn run(
         .collect::<Result<Vec<_>, _>>()?;
     let warnings = open_transactions(topology, pipeline, &pipeline.cases.name);
     let answers =
-        ControlClient::open(&topology.kafka, pipeline)?.ask_again(&ids, RESPONSE_TIMEOUT)?;
+        ControlClient::open(&topology.kafka, pipeline)?.await_responses(&ids, RESPONSE_TIMEOUT)?;
     if ids.iter().any(|id| !answers.contains_key(id)) {
         print_warnings(&warnings);
     }

@@ -28,7 +28,7 @@ pub(crate) struct RunArgs {
 pub(crate) fn run(args: &RunArgs, file: &Path) -> anyhow::Result<ExitCode> {
     let reload = Reload::on_sighup(file, Process).context("cannot install signal handlers")?;
     with_topology(file, |topology| work(args, topology, reload))
-        .or_else(|error| args.log.end_with(error))
+        .or_else(|error| args.log.log_fatal_error(error))
 }
 
 fn work(args: &RunArgs, topology: &Topology, reload: Reload) -> anyhow::Result<ExitCode> {

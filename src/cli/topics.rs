@@ -218,7 +218,7 @@ fn text(plan: &Plan, out: &mut dyn Write) -> io::Result<()> {
                     format_drained(*partitions, *waiting)
                 )?;
             }
-            Change::Create(new) => writeln!(out, "  create  {topic}  {}", new.in_words())?,
+            Change::Create(new) => writeln!(out, "  create  {topic}  {}", new.format_summary())?,
             Change::Grow { from, to } => {
                 writeln!(out, "  grow    {topic}  {from} -> {to} partitions")?
             }

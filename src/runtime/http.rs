@@ -8,7 +8,7 @@ use crate::runtime::clock::Clock;
 use crate::runtime::error::thread_error;
 use redrive_ops::http::health::Health;
 use redrive_ops::http::operations::Operations;
-use redrive_ops::http::{Listener, Sources, listen_beside};
+use redrive_ops::http::{Listener, Sources, listen_with_admin_link};
 use redrive_ops::lag::Feed;
 use redrive_ops::lag::cache::HeartbeatCache;
 use redrive_ops::lag::collector::Collector;
@@ -41,7 +41,7 @@ impl HttpServers {
             now: Arc::new(move || clock.mono()),
         };
         let operations = Operations::open(topology, feed.clone(), Arc::new(move || clock.now()))?;
-        let listener = listen_beside(
+        let listener = listen_with_admin_link(
             topology.http.listen,
             sources,
             operations.as_ref().map(Operations::address),

@@ -86,7 +86,7 @@ impl LimitDistributor {
 impl PipelineLimits {
     fn send_to(&self, worker: &Sender<WorkerMessage>) {
         // Fails only if the worker has stopped.
-        let _ = worker.send(WorkerMessage::Allotted(
+        let _ = worker.send(WorkerMessage::LimitsChanged(
             Box::new(self.limits.clone()),
             self.spread,
         ));
@@ -161,7 +161,7 @@ mod tests {
 
     fn received_counts(worker: &Mailbox) -> Vec<(u32, u32)> {
         let spread = |note| {
-            let WorkerMessage::Allotted(_, spread) = note else {
+            let WorkerMessage::LimitsChanged(_, spread) = note else {
                 panic!("{note:?}")
             };
             (spread.pipeline, spread.group)
@@ -180,7 +180,8 @@ mod tests {
         ];
         assert_eq!(distributor.limit(&new).len(), 1);
         for worker in [early, worker(&distributor, "c")] {
-            let Some(WorkerMessage::Allotted(limits, spread)) = worker.try_iter().last() else {
+            let Some(WorkerMessage::LimitsChanged(limits, spread)) = worker.try_iter().last()
+            else {
                 panic!("no note")
             };
             assert_eq!((limits.group.as_deref(), spread.group), (Some("alone"), 4));

@@ -118,7 +118,7 @@ mod tests {
         distributor.join(&running.pipelines[0].name, messages);
         let _serving = reload.serve(running, distributor).unwrap();
         let next = || {
-            let Ok(WorkerMessage::Allotted(limits, _)) =
+            let Ok(WorkerMessage::LimitsChanged(limits, _)) =
                 inbox.recv_timeout(Duration::from_secs(30))
             else {
                 panic!("no note")

@@ -49,7 +49,7 @@ pub(super) fn until_verified(
                 | VerifyError::Session { .. }),
             ) => return Err(error.into()),
         };
-        wait.goes_on(reporters, &detail);
+        wait.should_continue(reporters, &detail);
         match ended.recv_timeout(PAUSE) {
             Err(RecvTimeoutError::Timeout) => {}
             Ok(()) | Err(RecvTimeoutError::Disconnected) => return Ok(None),
@@ -74,9 +74,9 @@ impl<'a> CoordinatorWait<'a> {
     }
 
     /// Called after each failed attempt.
-    pub(super) fn goes_on(&mut self, detail: &str) -> RetryDecision {
+    pub(super) fn should_continue(&mut self, detail: &str) -> RetryDecision {
         self.wait
-            .goes_on(std::slice::from_mut(self.reporter), detail);
+            .should_continue(std::slice::from_mut(self.reporter), detail);
         if self.ending.load(Ordering::Relaxed) {
             RetryDecision::GiveUp
         } else {
@@ -113,7 +113,7 @@ impl Wait {
         }
     }
 
-    fn goes_on(&mut self, reporters: &mut [Reporter], detail: &str) {
+    fn should_continue(&mut self, reporters: &mut [Reporter], detail: &str) {
         reporters.iter_mut().for_each(Reporter::starting);
         if self.reported == OutageReported::No
             && self.clock.mono().since(self.since) >= REPORT_AFTER

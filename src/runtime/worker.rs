@@ -125,7 +125,7 @@ pub(crate) struct Worker {
     heartbeat_publisher: HeartbeatPublisher,
     distributor: LimitDistributor,
     /// The transaction in flight.
-    under_way: Option<PendingTransaction>,
+    open_transaction: Option<PendingTransaction>,
     watch: TransactionWatchdog,
     reach: BrokerReachability,
 }
@@ -184,11 +184,11 @@ impl Worker {
                 self.due.push_front(Event::Floor(floor));
             }
             match self.inbox.recv_timeout(self.poll_timeout()) {
-                Ok(note) => {
-                    self.take(note)?;
+                Ok(message) => {
+                    self.take(message)?;
                     // Take waiting messages too, so that the rest of the loop runs once per batch.
-                    for note in self.inbox.try_iter().take(BURST).collect::<Vec<_>>() {
-                        self.take(note)?;
+                    for message in self.inbox.try_iter().take(BURST).collect::<Vec<_>>() {
+                        self.take(message)?;
                     }
                 }
                 Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => {}
@@ -225,7 +225,7 @@ impl Worker {
     fn read_next(&mut self) {
         if let Some(lane) = self.reading.requests.dequeue() {
             let met = self.reading.try_fetch(lane);
-            self.met(lane, met);
+            self.on_fetch_result(lane, met);
         }
     }
 
@@ -282,12 +282,12 @@ impl Worker {
         Ok(LoopControl::On)
     }
 
-    fn take(&mut self, note: WorkerMessage) -> Result<(), WorkerError> {
-        match note {
+    fn take(&mut self, message: WorkerMessage) -> Result<(), WorkerError> {
+        match message {
             WorkerMessage::Wake => {
                 for lane in self.wakes.take_lanes() {
                     let met = self.reading.woke(lane);
-                    self.met(lane, met);
+                    self.on_fetch_result(lane, met);
                 }
             }
             WorkerMessage::Handled(outcomes) => {
@@ -316,7 +316,9 @@ impl Worker {
                     offsets,
                 });
             }
-            WorkerMessage::Transactor(TransactorEvent::NotYet { transaction: _ }) => self.goes_on(),
+            WorkerMessage::Transactor(TransactorEvent::NotYet { transaction: _ }) => {
+                self.note_transaction_progress()
+            }
             WorkerMessage::Transactor(TransactorEvent::ReadBack { transaction, marks }) => {
                 self.ended(TransactionEnd::Answered);
                 self.due.push_back(Event::ReadBack { transaction, marks });
@@ -324,8 +326,8 @@ impl Worker {
             WorkerMessage::Transactor(TransactorEvent::Fatal { detail }) => {
                 return Err(WorkerError::TransactorEnded { detail });
             }
-            WorkerMessage::Looked(found) => self.on_background_result(found)?,
-            WorkerMessage::Allotted(limits, spread) => self
+            WorkerMessage::Background(found) => self.on_background_result(found)?,
+            WorkerMessage::LimitsChanged(limits, spread) => self
                 .due
                 .extend([Event::Spread(spread), Event::Limits(limits)]),
             WorkerMessage::Schemas => self.reading.on_schemas_fetched(),
@@ -347,7 +349,7 @@ impl Worker {
         Ok(())
     }
 
-    fn met(&mut self, id: LaneId, met: FetchResult) {
+    fn on_fetch_result(&mut self, id: LaneId, met: FetchResult) {
         match met {
             FetchResult::Records { epoch, records } => {
                 let LaneId { partition, lane } = id;
@@ -373,19 +375,19 @@ impl Worker {
                 epoch,
                 found,
                 losses,
-                remade,
+                recreated,
             } => {
                 if self.epochs.is_current(partition, epoch) {
                     self.reporter.has_partitions(partition);
                     self.reporter.usable(partition);
                     if self.processor.ids_are_offsets()
-                        && remade.iter().any(|(id, _)| id.lane == Lane::Source)
+                        && recreated.iter().any(|(id, _)| id.lane == Lane::Source)
                     {
                         self.reporter.telemetry().emit(IdsRepeat { partition });
                     }
-                    remade
+                    recreated
                         .into_iter()
-                        .for_each(|(id, left)| self.reporter.remade(id, left));
+                        .for_each(|(id, left)| self.reporter.recreated(id, left));
                     losses
                         .into_iter()
                         .for_each(|loss| self.reporter.records_lost(loss));
@@ -410,7 +412,7 @@ impl Worker {
                 let free = self.revoked.is_none() || loss.id.lane != Lane::Source;
                 if is_unmoved && free && self.epochs.is_current(loss.id.partition, epoch) {
                     self.reporter.records_lost(loss);
-                    self.reading.begin_anew(loss.id, loss.to)?;
+                    self.reading.reopen_at(loss.id, loss.to)?;
                     // Commit the new position even if no record follows, or the next owner would
                     // count the same loss again.
                     let LaneId { partition, lane } = loss.id;
@@ -472,9 +474,9 @@ impl Worker {
             BackgroundResult::Source { partitions } => self
                 .distributor
                 .count(&self.settings.transactor.pipeline.name, partitions),
-            BackgroundResult::Vanished { lane } => self.vanished(lane),
-            BackgroundResult::Back { lane } => self.back(lane),
-            BackgroundResult::Remade { .. } => self.processor.handle_topic_recreated(),
+            BackgroundResult::TopicDeleted { lane } => self.on_topic_deleted(lane),
+            BackgroundResult::TopicAvailable { lane } => self.on_topic_available(lane),
+            BackgroundResult::Recreated { .. } => self.processor.handle_topic_recreated(),
             BackgroundResult::Restores(progress) => self.reporter.restores(progress),
             BackgroundResult::Waits { partition, detail } => {
                 self.reporter.waits(partition, &detail)
@@ -491,15 +493,15 @@ impl Worker {
 
     fn transacted(&mut self, transaction: TransactionId, result: TransactionResult) {
         if let Some(PendingTransaction { records, since, .. }) = self
-            .under_way
-            .take_if(|under_way| under_way.id == transaction)
+            .open_transaction
+            .take_if(|open_transaction| open_transaction.id == transaction)
         {
             self.reporter
                 .transacted(&result, records, self.clock.mono().since(since));
         }
         match result {
             // The transactor reads back the committed offsets next.
-            TransactionResult::Unknown => self.goes_on(),
+            TransactionResult::Unknown => self.note_transaction_progress(),
             TransactionResult::Committed => self.ended(TransactionEnd::Answered),
             TransactionResult::Aborted(_) | TransactionResult::Fenced { .. } => {
                 self.ended(TransactionEnd::GivenUp)

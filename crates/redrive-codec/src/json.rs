@@ -199,7 +199,7 @@ impl Walk<'_, '_> {
             let named = |step: &Step| name.as_deref() == Some(&*step.name);
             let meant = places.filter(|number| self.step(number, level).is_some_and(named));
             self.inner(meant, level)?;
-            if !self.scanner.goes_on(b'}')? {
+            if !self.scanner.has_more_items(b'}')? {
                 return Ok(());
             }
         }
@@ -215,7 +215,7 @@ impl Walk<'_, '_> {
                     .is_some_and(|step| step.item == Some(item))
             });
             self.inner(meant, level)?;
-            if !self.scanner.goes_on(b']')? {
+            if !self.scanner.has_more_items(b']')? {
                 break;
             }
         }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::time::in_words;
+use crate::time::format_duration;
 
 /// `[pipeline.X.limits]`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub struct Rate {
 
 impl fmt::Display for Rate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.count, in_words(self.per))
+        write!(f, "{}/{}", self.count, format_duration(self.per))
     }
 }
 

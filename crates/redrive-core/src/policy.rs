@@ -11,7 +11,7 @@ use crate::outcome::OutputName;
 use crate::pointer::Pointer;
 use crate::position::{Lane, TierIndex, TopicName};
 use crate::record::HeaderName;
-use crate::time::in_words;
+use crate::time::format_duration;
 
 pub use dead_letter::DeadLetterPolicy;
 pub use failure::{FailurePolicy, InPlace, RetrySchedule, UnknownOutcome};
@@ -132,7 +132,7 @@ impl Policy {
             Lane::Replay => "replay".to_owned(),
             Lane::Tier(_) => format!(
                 "retry.{}",
-                in_words(self.lane_delay(lane).unwrap_or_default())
+                format_duration(self.lane_delay(lane).unwrap_or_default())
             ),
         }
     }

@@ -44,7 +44,7 @@ impl CrashEvidence {
 
 impl RecoveryInfo {
     /// Returns the evidence, given that the owner who wrote this mark has died.
-    pub fn charge_after(&self) -> Option<CrashEvidence> {
+    pub fn evidence_after(&self) -> Option<CrashEvidence> {
         match (self.suspect, self.charge) {
             (None, charge) => charge,
             (Some(suspect), Some(charge)) if charge.record() == suspect => {

@@ -102,7 +102,7 @@ pub struct Now {
 
 /// Formats a duration in the largest unit that divides it: `250ms`, `5s`, `1m`, `2h`, `14d`. Lane
 /// names use this format.
-pub fn in_words(duration: Duration) -> String {
+pub fn format_duration(duration: Duration) -> String {
     let millis = duration.as_millis();
     let units = [
         ("d", 86_400_000),

@@ -22,7 +22,7 @@ use redrive_core::policy::Policy;
 use redrive_core::position::Lane;
 use redrive_core::recovery::{CrashEvidence, RecoveryState};
 use redrive_core::status::WorkerStatus;
-use redrive_core::time::{Monotonic, Timestamp, in_words};
+use redrive_core::time::{Monotonic, Timestamp, format_duration};
 
 use self::breaker::Breaker;
 use self::concurrency::ConcurrencyLimiter;
@@ -419,7 +419,7 @@ impl Dispatcher {
         let created = pending.envelope.origin_timestamp;
         let limit = expires_after.filter(|_| !verifies && created.as_millis() >= 0)?;
         (cx.now.wall.since(created) > limit).then(|| {
-            let (created, limit) = (created.to_rfc3339(), in_words(limit));
+            let (created, limit) = (created.to_rfc3339(), format_duration(limit));
             let detail = format!("it is from {created}, and `expires-after` is `{limit}`");
             (Reason::Expired, detail)
         })

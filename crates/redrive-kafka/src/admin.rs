@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::client::config::SettingsError;
 use crate::client::stopwatch::Stopwatch;
 use redrive_core::position::TopicName;
-use redrive_core::time::in_words;
+use redrive_core::time::format_duration;
 use redrive_topology::model::{Pipeline, Protocol, TopicSettings, Topology};
 
 mod brokers;
@@ -163,7 +163,7 @@ pub fn apply(topology: &Topology, plan: &Plan) -> Result<(), AdminError> {
         if now.verdict() == plan::Verdict::Nothing {
             return Ok(());
         }
-        if clock.left_of(METADATA_TIMEOUT).is_none() {
+        if clock.remaining_of(METADATA_TIMEOUT).is_none() {
             let open = now
                 .open()
                 .map(|step| &step.topic)
@@ -222,7 +222,7 @@ pub fn provide(
     }
     let clock = Stopwatch::start();
     while is_missing()? {
-        if clock.left_of(METADATA_TIMEOUT).is_none() {
+        if clock.remaining_of(METADATA_TIMEOUT).is_none() {
             return Err(AdminError::NotSeen {
                 topics: format!("`{topic}`"),
                 seconds: METADATA_TIMEOUT.as_secs(),
@@ -284,7 +284,7 @@ fn verify(brokers: &Brokers, topology: &Topology) -> Result<Verified, VerifyErro
     if !plan.only_grows() {
         let list = plan
             .open()
-            .map(|step| format!("\n  {}", step.in_words()))
+            .map(|step| format!("\n  {}", step.format_summary()))
             .collect();
         let hint = match plan.verdict() {
             plan::Verdict::Refused => "fix the refused topics, then run `redrive topics apply`",
@@ -363,8 +363,8 @@ fn session(
     match session {
         Some(session) if session <= transaction => Err(VerifyError::Session {
             group: pipeline.group.clone(),
-            session: in_words(session),
-            transaction: in_words(transaction),
+            session: format_duration(session),
+            transaction: format_duration(transaction),
         }),
         Some(_) | None => Ok(session),
     }

@@ -1,5 +1,5 @@
 //! Parses durations such as `250ms`, `1h30m`, `1.5 s`, `7d 5s` and `PT5S`. Names use the canonical
-//! form of [`redrive_core::time::in_words`].
+//! form of [`redrive_core::time::format_duration`].
 
 use std::time::Duration;
 
@@ -153,7 +153,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use redrive_core::time::{in_words, lasting};
+    use redrive_core::time::{format_duration, lasting};
 
     #[test]
     fn every_unit_is_read() {
@@ -189,7 +189,7 @@ mod tests {
         ] {
             for form in forms {
                 assert_eq!(
-                    parse(form).map(in_words).as_deref(),
+                    parse(form).map(format_duration).as_deref(),
                     Ok(canonical),
                     "{form}"
                 );
@@ -226,7 +226,7 @@ mod tests {
         #[test]
         fn a_duration_prints_as_the_same_duration(number in 0u64..=u64::MAX / 86_400_000, unit in "ms|s|m|h|d") {
             let time = parse(&format!("{number}{unit}")).unwrap();
-            prop_assert_eq!(parse(&in_words(time)), Ok(time));
+            prop_assert_eq!(parse(&format_duration(time)), Ok(time));
         }
 
         #[test]
@@ -238,7 +238,7 @@ mod tests {
         #[test]
         fn any_text_that_is_a_duration_prints_as_the_same_duration(word in "([0-9.]{0,22}[dhmswµ ]{0,3}){1,2}") {
             if let Ok(time) = parse(&word) {
-                prop_assert_eq!(parse(&in_words(time)), Ok(time));
+                prop_assert_eq!(parse(&format_duration(time)), Ok(time));
             }
         }
     }

@@ -8,7 +8,7 @@ use crate::model::{Cleanup, Pipeline};
 use crate::parser::{ByteRange, Parser};
 use crate::section::Section;
 use crate::topics::CENTURY;
-use redrive_core::time::in_words;
+use redrive_core::time::format_duration;
 
 /// The configured expiry time and its position in the file.
 pub(crate) struct ForgetAfter {
@@ -42,7 +42,7 @@ impl ForgetAfter {
         let sum = deadline.saturating_add(retention);
         if self.time <= sum {
             let [time, deadline, retention, sum] =
-                [self.time, deadline, retention, sum].map(in_words);
+                [self.time, deadline, retention, sum].map(format_duration);
             let message = format!(
                 "`{}`: `{time}` does not exceed `retry.deadline`, `{deadline}`, plus `dead-letter.retention`, `{retention}`",
                 self.path

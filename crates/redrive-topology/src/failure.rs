@@ -14,7 +14,7 @@ use crate::value::or;
 use redrive_core::class::Class;
 use redrive_core::position::TierIndex;
 use redrive_core::rule::{Condition, Rule, Stage};
-use redrive_core::time::in_words;
+use redrive_core::time::format_duration;
 
 mod reach;
 
@@ -193,8 +193,15 @@ fn tiers(
             .position(|(tier, _)| tier == delay)
             .map(TierIndex::at)
             .ok_or_else(|| {
-                let known: Vec<_> = ladder.iter().map(|(tier, _)| in_words(*tier)).collect();
-                let message = format!("`{}` has no tier `{}`", pipeline.path, in_words(*delay));
+                let known: Vec<_> = ladder
+                    .iter()
+                    .map(|(tier, _)| format_duration(*tier))
+                    .collect();
+                let message = format!(
+                    "`{}` has no tier `{}`",
+                    pipeline.path,
+                    format_duration(*delay)
+                );
                 let hint = format!("a rule chooses among `retry.tiers = {known:?}`: add it there");
                 parser.report_with_hint(Code::NoSuchTier, at, message, hint)
             })

@@ -11,7 +11,7 @@ use crate::value::or;
 use redrive_core::class::Class;
 use redrive_core::policy::{Guard, InPlace, RetrySchedule, UnknownOutcome};
 use redrive_core::rule::{Condition, Rule};
-use redrive_core::time::in_words;
+use redrive_core::time::format_duration;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -165,7 +165,8 @@ impl Retry {
         if let Some((first, at)) = tiers.first()
             && deadline < first.saturating_add(handler_timeout)
         {
-            let [deadline, first, timeout] = [deadline, *first, handler_timeout].map(in_words);
+            let [deadline, first, timeout] =
+                [deadline, *first, handler_timeout].map(format_duration);
             let and = if handler_timeout.is_zero() {
                 String::new()
             } else {
@@ -209,7 +210,7 @@ pub(super) fn tiers(
     let mut rising: ParseResult<()> = Ok(());
     let mut before: Vec<Duration> = Vec::new();
     for (delay, at) in read.iter().flatten() {
-        let label = in_words(*delay);
+        let label = format_duration(*delay);
         if before.contains(delay) {
             let message = format!("tier `{label}` is listed twice");
             let hint = "a tier is one topic; `last-tier-repeats` repeats the last one";
@@ -217,7 +218,7 @@ pub(super) fn tiers(
         } else if let Some(longer) = before.last().filter(|last| *last > delay) {
             let message = format!(
                 "tier `{label}` comes after the longer tier `{}`",
-                in_words(*longer)
+                format_duration(*longer)
             );
             rising = Err(parser.report_with_hint(
                 Code::TierNotRising,
@@ -243,7 +244,7 @@ fn in_place(parser: &Parser<'_>, section: &Section<'_>) -> InPlace {
     if cap < base {
         let field = section.field("cap").or_else(|| section.field("base"));
         let at = field.map_or_else(|| section.key_at.clone(), |field| field.at);
-        let (cap, base) = (in_words(cap), in_words(base));
+        let (cap, base) = (format_duration(cap), format_duration(base));
         let message = format!("`cap` is `{cap}`, below `base`, `{base}`");
         let hint = "the first wait is up to twice `base`; none is longer than `cap`";
         parser.report_with_hint(Code::CapBelowBase, &at, message, hint);

@@ -13,7 +13,7 @@ use crate::suggest::nearest;
 use crate::value::or;
 use redrive_core::policy::DeadLetterPolicy;
 use redrive_core::position::TopicName;
-use redrive_core::time::in_words;
+use redrive_core::time::format_duration;
 
 const DAY: Duration = Duration::from_secs(86_400);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -67,7 +67,7 @@ pub(crate) fn read(
     let (group, tiers) = (group?, tiers?);
     let labels: Vec<String> = tiers
         .iter()
-        .map(|(delay, _)| format!("retry.{}", in_words(*delay)))
+        .map(|(delay, _)| format!("retry.{}", format_duration(*delay)))
         .collect();
     let known: Vec<&str> = labels
         .iter()
@@ -176,7 +176,7 @@ fn tier_delay(word: &str) -> Option<Duration> {
     let delay = duration::parse(spelled)
         .ok()
         .filter(|delay| !delay.is_zero())?;
-    (in_words(delay) == spelled).then_some(delay)
+    (format_duration(delay) == spelled).then_some(delay)
 }
 
 impl Pipeline {
@@ -192,7 +192,7 @@ fn unknown_name(parser: &Parser<'_>, field: &Field<'_>, pipeline: &str, known: &
         .name
         .strip_prefix("retry.")
         .and_then(|delay| duration::parse(delay).ok());
-    let canonical = canonical.map(|delay| format!("retry.{}", in_words(delay)));
+    let canonical = canonical.map(|delay| format!("retry.{}", format_duration(delay)));
     let meant = canonical.as_deref().filter(|name| known.contains(name));
     let hint = match meant.or_else(|| nearest(field.name, known.iter().copied())) {
         Some(meant) => format!("did you mean `{meant}`?"),

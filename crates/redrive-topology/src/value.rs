@@ -18,7 +18,7 @@ use crate::section::Field;
 use crate::size;
 use crate::suggest::nearest;
 use crate::text_file::strip_bom;
-use redrive_core::time::in_words;
+use redrive_core::time::format_duration;
 
 /// A resolved string and its origin.
 #[derive(Clone)]
@@ -287,7 +287,10 @@ impl<'a> Field<'a> {
         if bounds.contains(&time) {
             return Ok(time);
         }
-        let (least, most) = (in_words(*bounds.start()), in_words(*bounds.end()));
+        let (least, most) = (
+            format_duration(*bounds.start()),
+            format_duration(*bounds.end()),
+        );
         let message = format!(
             "`{}`: {resolved} is out of range, from `{least}` to `{most}`",
             self.path

@@ -10,7 +10,7 @@ use crate::parser::Parser;
 use crate::section::Section;
 use crate::value::or;
 use redrive_core::policy::{DuplicateInstances, Flow};
-use redrive_core::time::in_words;
+use redrive_core::time::format_duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -85,7 +85,7 @@ pub(crate) fn read(
         && transaction_timeout >= session_timeout
         && let Some(field) = section.field("transaction-timeout")
     {
-        let [transaction, session] = [transaction_timeout, session_timeout].map(in_words);
+        let [transaction, session] = [transaction_timeout, session_timeout].map(format_duration);
         let message = format!(
             "`transaction-timeout` `{transaction}` is not shorter than `session-timeout` `{session}`"
         );

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::cli::check::failure::{transient_statuses, unknown};
 use redrive_core::options::{BreakerCounts, DefaultId};
-use redrive_core::time::in_words;
+use redrive_core::time::format_duration;
 use redrive_topology::environment::Environment;
 use redrive_topology::model::{
     CloudEvents, Edition, HandlerSpec, Membership, OutputHeaders, Pipeline, Topology,
@@ -118,7 +118,10 @@ fn values(topology: &Topology, pipeline: &Pipeline) -> Vec<(&'static str, String
             OutputHeaders::Copy => "copy",
             OutputHeaders::DescribeResponse => "describe-response",
         };
-        values.push(("handler.http.timeout", quoted(&in_words(http.timeout))));
+        values.push((
+            "handler.http.timeout",
+            quoted(&format_duration(http.timeout)),
+        ));
         values.push(("handler.http.cloudevents", quoted(cloudevents)));
         values.extend(
             pipeline
@@ -149,7 +152,7 @@ fn values(topology: &Topology, pipeline: &Pipeline) -> Vec<(&'static str, String
             format!("{:?}", transient_statuses(pipeline)),
         ),
         ("limits.breaker", breaker.to_owned()),
-        ("workers.drain", quoted(&in_words(policy.flow.drain))),
+        ("workers.drain", quoted(&format_duration(policy.flow.drain))),
         ("workers.static-membership", membership.to_owned()),
     ]);
     values

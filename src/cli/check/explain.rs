@@ -18,7 +18,7 @@ use redrive_core::outcome::{Cause, Failure, Verdict};
 use redrive_core::policy::Policy;
 use redrive_core::position::Lane;
 use redrive_core::route::{self, Next, Step};
-use redrive_core::time::{Timestamp, in_words};
+use redrive_core::time::{Timestamp, format_duration};
 use redrive_topology::model::{HandlerSpec, Pipeline, VerifyStatus};
 
 mod question;
@@ -195,10 +195,10 @@ impl Explanation {
         let steps = steps.iter().map(|TimedStep { attempt, at, step }| match step {
             Step::Tier { tier, wait } => {
                 let lane = pipeline.lane_label(Lane::Tier(*tier));
-                json!({ "attempt": attempt, "at": in_words(*at), "to": lane, "wait": in_words(*wait) })
+                json!({ "attempt": attempt, "at": format_duration(*at), "to": lane, "wait": format_duration(*wait) })
             }
             Step::DeadLetter(reason) => {
-                json!({ "attempt": attempt, "at": in_words(*at), "to": "dlq", "reason": reason.to_string() })
+                json!({ "attempt": attempt, "at": format_duration(*at), "to": "dlq", "reason": reason.to_string() })
             }
         });
         json!({
@@ -208,7 +208,7 @@ impl Explanation {
             "reason": failure.verdict.reason.to_string(),
             "rule": failure.rule.map(|place| json!({ "number": place + 1, "line": pipeline.rule_lines.get(place).filter(|line| **line > 0) })),
             "verifies": verifies,
-            "in_place": in_place.iter().copied().map(in_words).collect::<Vec<_>>(),
+            "in_place": in_place.iter().copied().map(format_duration).collect::<Vec<_>>(),
             "steps": steps.collect::<Vec<_>>(),
         })
     }

@@ -12,7 +12,7 @@ use redrive_core::options::BreakerCounts;
 use redrive_core::outcome::{Cause, Failure};
 use redrive_core::policy::{Guard, Policy, UnknownOutcome};
 use redrive_core::rule::{Rule, Stage};
-use redrive_core::time::in_words;
+use redrive_core::time::format_duration;
 use redrive_topology::model::{HandlerSpec, Pipeline, PipelineSettings, Verify};
 
 /// Labelled lines of text output.
@@ -51,7 +51,7 @@ pub(super) fn lines(pipeline: &Pipeline, settings: &PipelineSettings) -> Vec<(St
     let divides = rate.is_some() || *shares != Limits::default().shares;
     let breaker = breaker.map(|breaker| {
         let (failing, over, every) =
-            (percent(breaker.failing), in_words(breaker.over), in_words(breaker.probe_every));
+            (percent(breaker.failing), format_duration(breaker.over), format_duration(breaker.probe_every));
         let min = breaker.min;
         match settings.engine.breaker_counts {
             BreakerCounts::Failures => format!("opens when {failing} of at least {min} calls in {over} fail, probes every {every}"),
@@ -83,7 +83,7 @@ pub(super) fn lines(pipeline: &Pipeline, settings: &PipelineSettings) -> Vec<(St
             policy
                 .failure
                 .expires_after
-                .map(|age| format!("{} after the record's timestamp", in_words(age))),
+                .map(|age| format!("{} after the record's timestamp", format_duration(age))),
         ),
         (
             "crash-limit",
@@ -101,7 +101,7 @@ pub(super) fn lines(pipeline: &Pipeline, settings: &PipelineSettings) -> Vec<(St
                 format!(
                     "stops at more than {} dead letters in {}",
                     flood.count,
-                    in_words(flood.per)
+                    format_duration(flood.per)
                 )
             }),
         ),
@@ -200,12 +200,12 @@ pub(super) fn to_json(pipeline: &Pipeline) -> Value {
         "verify": pipeline.handler.verify().map(|verify| json!({
             "url": redact_query(&verify.url),
             "method": verify.method.as_str(),
-            "timeout": in_words(verify.timeout),
+            "timeout": format_duration(verify.timeout),
             "applied": verify.applied,
             "not_applied": verify.not_applied,
             "pending": verify.pending,
         })),
-        "expires_after": policy.failure.expires_after.map(in_words),
+        "expires_after": policy.failure.expires_after.map(format_duration),
         "crash_limit": policy.failure.crash_limit,
         "warnings": warnings(pipeline),
     })
@@ -220,9 +220,9 @@ pub(super) fn limits_to_json(limits: &Limits) -> Value {
         "shares": { "new": new, "retry": retry, "replay": replay },
         "breaker": limits.breaker.map(|breaker| json!({
             "failing": breaker.failing.as_f64(),
-            "over": in_words(breaker.over),
+            "over": format_duration(breaker.over),
             "min": breaker.min,
-            "probe_every": in_words(breaker.probe_every),
+            "probe_every": format_duration(breaker.probe_every),
         })),
         "flood": limits.flood.map(|flood| flood.to_string()),
     })
@@ -239,7 +239,7 @@ fn warnings(pipeline: &Pipeline) -> Vec<String> {
         );
     }
     if policy.handler_timeout > policy.flow.drain {
-        let [timeout, drain] = [policy.handler_timeout, policy.flow.drain].map(in_words);
+        let [timeout, drain] = [policy.handler_timeout, policy.flow.drain].map(format_duration);
         warnings.push(format!(
             "`timeout` ({timeout}) is longer than `workers.drain` ({drain}): a shutdown or rebalance can abandon a running call, \
              and the next owner then calls for the same key while it still runs; raise `drain` above `timeout`"
@@ -300,7 +300,11 @@ fn describe_verify(
         pending,
     }: &Verify,
 ) -> String {
-    let (method, url, timeout) = (method.as_str(), redact_query(url), in_words(*timeout));
+    let (method, url, timeout) = (
+        method.as_str(),
+        redact_query(url),
+        format_duration(*timeout),
+    );
     format!(
         "{method} {url}, timeout {timeout}; applied {applied:?}, not-applied {not_applied:?}, pending {pending:?}"
     )
@@ -327,7 +331,7 @@ fn tiers(policy: &Policy, rule: &Rule) -> Option<Vec<String>> {
             .as_ref()?
             .iter()
             .filter_map(|tier| policy.ladder.delay(*tier))
-            .map(in_words)
+            .map(format_duration)
             .collect(),
     )
 }

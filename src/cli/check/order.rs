@@ -6,7 +6,7 @@ use redrive_core::policy::{
     Contiguous, Equal, First, Guard, Latest, OnExhausted, OrderKey, OrderPolicy, Source,
     TombstoneVersion,
 };
-use redrive_core::time::in_words;
+use redrive_core::time::format_duration;
 
 /// Describes the ordering policy. `None` for plain ordering by record key.
 pub(super) fn describe(order: &OrderPolicy) -> Option<String> {
@@ -36,7 +36,7 @@ pub(super) fn describe(order: &OrderPolicy) -> Option<String> {
                 First::Any => "any version".to_owned(),
                 First::At(first) => format!("version {first}"),
             };
-            let (version, gap) = (version.join(" or "), in_words(*gap_timeout));
+            let (version, gap) = (version.join(" or "), format_duration(*gap_timeout));
             Some(format!(
                 "{key}, contiguous versions in {version} from {first} on, gaps wait {gap}"
             ))
@@ -69,7 +69,7 @@ pub(super) fn describe(order: &OrderPolicy) -> Option<String> {
 
 /// Describes when key state expires and how a returning key is treated.
 pub(super) fn describe_expiry(order: &OrderPolicy) -> Option<String> {
-    let after = in_words(order.forget_after?);
+    let after = format_duration(order.forget_after?);
     Some(format!(
         "a key {after} after its last effect; from then on it is a new key, and old versions count as new"
     ))
@@ -77,7 +77,7 @@ pub(super) fn describe_expiry(order: &OrderPolicy) -> Option<String> {
 
 /// Warns about `forget-after` with the contiguous guard, which is valid but rarely intended.
 pub(super) fn warning(order: &OrderPolicy) -> Option<String> {
-    let after = in_words(order.forget_after?);
+    let after = format_duration(order.forget_after?);
     let Guard::Contiguous(rules) = &order.guard else {
         return None;
     };
@@ -122,7 +122,7 @@ pub(super) fn to_json(order: &OrderPolicy) -> Value {
             table.insert("on_exhausted".to_owned(), json!(on_exhausted));
         }
         if let Some(after) = order.forget_after {
-            table.insert("forget_after".to_owned(), json!(in_words(after)));
+            table.insert("forget_after".to_owned(), json!(format_duration(after)));
         }
         table.extend(warning(order).map(|warning| ("warning".to_owned(), json!(warning))));
         if order.holds() {
@@ -145,7 +145,7 @@ fn guard_to_json(guard: &Guard, key: Value) -> Value {
             "key": key,
             "guard": "contiguous",
             "version": version.iter().map(source_to_json).collect::<Vec<_>>(),
-            "gap_timeout": in_words(*gap_timeout),
+            "gap_timeout": format_duration(*gap_timeout),
             "first": match first {
                 First::Any => json!("any"),
                 First::At(first) => json!(first.0),

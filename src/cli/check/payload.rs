@@ -32,7 +32,7 @@ pub(super) fn checked(file: &Path, topology: Topology) -> Result<Topology, Diagn
 pub(super) fn describe_registry(registry: &SchemaRegistry) -> String {
     let (urls, after) = (
         registry.urls.join(", "),
-        time::in_words(registry.unknown_after),
+        time::format_duration(registry.unknown_after),
     );
     format!("schemas from {urls}; waits up to {after} for an unknown schema\n")
 }

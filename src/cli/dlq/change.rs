@@ -177,7 +177,7 @@ pub(in crate::cli) fn ask(
     }
     let responses = context.client.ask(action, wishes)?;
     let (applied, others): (Vec<&RequestOutcome>, Vec<_>) =
-        responses.iter().partition(|response| response.is_obeyed());
+        responses.iter().partition(|response| response.is_applied());
     if context.is_json() {
         responses
             .iter()

@@ -53,7 +53,7 @@ pub(super) struct FindArgs {
     #[command(flatten)]
     pub(super) terms: FilterArgs,
     #[command(flatten)]
-    shelf: DlqSourceArgs,
+    dlq_source: DlqSourceArgs,
     #[command(flatten)]
     sight: RedactionArgs,
 }
@@ -75,11 +75,11 @@ pub(super) struct GroupsArgs {
     #[command(flatten)]
     pub(super) terms: FilterArgs,
     #[command(flatten)]
-    shelf: DlqSourceArgs,
+    dlq_source: DlqSourceArgs,
 }
 
 impl DlqSourceArgs {
-    pub(super) fn shelf(&self) -> DlqSource {
+    pub(super) fn dlq_source(&self) -> DlqSource {
         self.topic.as_deref().map_or(DlqSource::Own, |topic| {
             DlqSource::Foreign(TopicName::new(topic), self.system)
         })
@@ -132,13 +132,13 @@ pub(super) fn list(args: &ListArgs, context: &DlqContext, out: &mut dyn Write) -
     let (
         FindArgs {
             terms,
-            shelf,
+            dlq_source,
             sight,
         },
         client,
     ) = (&args.find, &context.client);
-    let terms = &context.terms(&shelf.shelf(), terms)?;
-    let is_usual = terms.is_empty() && shelf.topic.is_none();
+    let terms = &context.terms(&dlq_source.dlq_source(), terms)?;
+    let is_usual = terms.is_empty() && dlq_source.topic.is_none();
     let since = if is_usual {
         Some("24h".to_owned())
     } else {
@@ -163,12 +163,12 @@ pub(super) fn list(args: &ListArgs, context: &DlqContext, out: &mut dyn Write) -
         letters,
         mut more,
         unread,
-    } = client.newest(&shelf.shelf(), &filter, rows, None)?;
+    } = client.newest(&dlq_source.dlq_source(), &filter, rows, None)?;
     let mut lines: Vec<DeadLetterView> = letters
         .iter()
         .map(|letter| client.line(letter, sight))
         .collect();
-    if shelf.topic.is_none() && lines.len() < rows {
+    if dlq_source.topic.is_none() && lines.len() < rows {
         let lost = client.lost_lines(&filter)?;
         more += u64::try_from(lost.len().saturating_sub(rows - lines.len())).unwrap_or(u64::MAX);
         lines.extend(lost.into_iter().take(rows - lines.len()));
@@ -204,7 +204,7 @@ pub(super) fn list(args: &ListArgs, context: &DlqContext, out: &mut dyn Write) -
         None => {}
     }
     match lines.first() {
-        Some(line) => context.next(out, "dlq show", &shelf.with(&line.case))?,
+        Some(line) => context.next(out, "dlq show", &dlq_source.with(&line.case))?,
         None => context.next(out, "dlq groups", &[])?,
     }
     Ok(ExitCode::SUCCESS)
@@ -262,12 +262,13 @@ pub(super) fn groups(
     let GroupsArgs {
         limit,
         terms,
-        shelf,
+        dlq_source,
     } = args;
-    let terms = &context.terms(&shelf.shelf(), terms)?;
-    let groups = context
-        .client
-        .groups(&shelf.shelf(), &terms.read(AWAITING, context.client.now())?)?;
+    let terms = &context.terms(&dlq_source.dlq_source(), terms)?;
+    let groups = context.client.groups(
+        &dlq_source.dlq_source(),
+        &terms.read(AWAITING, context.client.now())?,
+    )?;
     if groups.total == 0 && !terms.is_empty() {
         return Err(context.no_case(terms, "is unresolved"));
     }
@@ -325,7 +326,7 @@ pub(super) fn groups(
     }
     let largest = groups.by.get("detail").and_then(|all| all.first());
     if let Some(id) = largest.and_then(|group| group.id.as_ref()) {
-        let words = [terms.words(), shelf.with(&format!("--group={id}"))].concat();
+        let words = [terms.words(), dlq_source.with(&format!("--group={id}"))].concat();
         writeln!(
             out,
             "\nto select a group: {}",
@@ -333,7 +334,7 @@ pub(super) fn groups(
         )?;
     }
     match largest {
-        Some(largest) => context.next(out, "dlq show", &shelf.with(&largest.example))?,
+        Some(largest) => context.next(out, "dlq show", &dlq_source.with(&largest.example))?,
         None => context.next(out, "dlq groups --state any", &[])?,
     }
     Ok(ExitCode::SUCCESS)
@@ -345,11 +346,11 @@ pub(super) fn export(
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     let (client, mut out) = (&context.client, BufWriter::new(out));
-    let terms = context.terms(&args.shelf.shelf(), &args.terms)?;
+    let terms = context.terms(&args.dlq_source.dlq_source(), &args.terms)?;
     let filter = terms.read(AWAITING, client.now())?;
     let sight = args.sight.sight(context, terms.words())?;
     let (mut written, mut all, mut partial) = (Ok(()), 0_u64, 0_u64);
-    client.scan(&args.shelf.shelf(), &filter, |letter| {
+    client.scan(&args.dlq_source.dlq_source(), &filter, |letter| {
         let line = client.line(&letter, sight);
         (all, partial) = (all + 1, partial + u64::from(!line.is_whole()));
         written = json_line(&mut out, &line);

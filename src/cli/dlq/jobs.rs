@@ -177,7 +177,7 @@ pub(super) fn report(job: &Job, context: &DlqContext, out: &mut dyn Write) -> io
         ("results", Some(counts(&job.results))),
         (
             "in flight",
-            Some(job.under_way())
+            Some(job.in_flight())
                 .filter(|count| *count > 0)
                 .map(|count| count.to_string()),
         ),

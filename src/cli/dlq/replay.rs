@@ -351,13 +351,13 @@ fn progress_callback(context: &DlqContext) -> io::Result<impl FnMut(&Job) -> Con
             let line = format!(
                 "{}: {sent} of {planned} sent, {} in flight; finished: {}",
                 state.as_str(),
-                job.under_way(),
+                job.in_flight(),
                 counts(results)
             );
             if line != words {
                 print_stderr(format_args!("{line}"));
                 (words, changed) = (line, now);
-            } else if job.under_way() > 0
+            } else if job.in_flight() > 0
                 && (RESPONSE_TIMEOUT..RESPONSE_TIMEOUT + every).contains(&now.since(changed))
             {
                 print_stderr(format_args!(

@@ -21,7 +21,7 @@ pub(super) struct ShowArgs {
     /// Case ID, e.g. 'orders/3/17#1', or orders/3/17 if that record has only one case
     case: String,
     #[command(flatten)]
-    shelf: DlqSourceArgs,
+    dlq_source: DlqSourceArgs,
     #[command(flatten)]
     sight: RedactionArgs,
 }
@@ -33,7 +33,7 @@ pub(super) fn run(args: &ShowArgs, context: &DlqContext, out: &mut dyn Write) ->
     let sight = args.sight.sight(context, vec![args.case.clone()])?;
     let dossier = context
         .client
-        .case_details(&args.shelf.shelf(), &args.case, sight)?;
+        .case_details(&args.dlq_source.dlq_source(), &args.case, sight)?;
     if context.is_json() {
         context.json_result(out, &dossier)?;
         return Ok(ExitCode::SUCCESS);
@@ -77,7 +77,7 @@ pub(super) fn run(args: &ShowArgs, context: &DlqContext, out: &mut dyn Write) ->
     print_fields(out, all)?;
     writeln!(out)?;
     print_timeline(out, &timeline)?;
-    let (topic, letter) = (args.shelf.foreign(), letter.as_ref());
+    let (topic, letter) = (args.dlq_source.foreign(), letter.as_ref());
     match (
         topic,
         letter.map(|line| (line.state.as_str(), &line.replay_id)),

@@ -18,7 +18,7 @@ use redrive_core::policy::{Guard, OrderPolicy};
 use redrive_core::position::Partition;
 use redrive_core::state::{Blocker, DeadPredecessor};
 use redrive_core::time::lasting;
-use redrive_core::time::{Timestamp, in_words};
+use redrive_core::time::{Timestamp, format_duration};
 use redrive_kafka::ops::state_log::StateLog;
 use redrive_topology::model::Topology;
 
@@ -148,7 +148,7 @@ impl KeysReport {
             pipeline: pipeline.to_owned(),
             keys: keys.collect(),
             unknown: unknown.collect(),
-            forget_after: order.forget_after.map(in_words),
+            forget_after: order.forget_after.map(format_duration),
         }
     }
 

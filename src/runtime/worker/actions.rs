@@ -38,8 +38,8 @@ impl Worker {
                 if self.epochs.is_current(partition, epoch) {
                     let id = LaneId { partition, lane };
                     self.reading.requests.add(id, FetchRequest { epoch, most });
-                    let met = self.reading.woke(id);
-                    self.met(id, met);
+                    let fetched = self.reading.woke(id);
+                    self.on_fetch_result(id, fetched);
                 }
             }
             Action::FindEnd {
@@ -113,7 +113,7 @@ impl Worker {
             Action::GiveBack {
                 partition,
                 epoch: _,
-            } => self.give_back(partition)?,
+            } => self.release_task(partition)?,
             Action::Report(report) => self.reporter.reported(report),
             Action::Stop(reason) => return Ok(LoopControl::Stop(reason)),
         }
@@ -162,7 +162,7 @@ impl Worker {
     fn transact(&mut self, transaction: Box<Transaction>) {
         let (id, records) = (transaction.id, transaction.records);
         let since = self.clock.mono();
-        self.under_way = Some(PendingTransaction { id, records, since });
+        self.open_transaction = Some(PendingTransaction { id, records, since });
         self.begun(since);
         if let Some(group) = self.reading.source.metadata() {
             fail_point!(Formed);

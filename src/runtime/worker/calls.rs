@@ -138,7 +138,7 @@ impl HandlerCalls {
     }
 
     /// Cancels the calls of a task that this worker no longer owns.
-    pub(crate) fn give_up(&mut self, partition: Partition) {
+    pub(crate) fn stop_task(&mut self, partition: Partition) {
         self.running.retain(|id, work| {
             let ours = id.partition != partition;
             if !ours {

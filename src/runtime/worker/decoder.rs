@@ -73,7 +73,7 @@ impl Decoder {
     }
 
     /// The tasks that the registry blocks, each with the error message.
-    pub(crate) fn hindered(&mut self) -> BTreeMap<Partition, String> {
+    pub(crate) fn blocked_tasks(&mut self) -> BTreeMap<Partition, String> {
         self.calls.retain(|_, awaited| awaited.retain_pending());
         let lanes = self
             .withheld
@@ -89,7 +89,7 @@ impl Decoder {
     }
 
     /// Drops the state of a closed task.
-    pub(crate) fn give_up(&mut self, partition: Partition) {
+    pub(crate) fn stop_task(&mut self, partition: Partition) {
         self.withheld.retain(|id, _| id.partition != partition);
         self.calls.remove(&partition);
     }

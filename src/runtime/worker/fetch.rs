@@ -113,7 +113,7 @@ impl Fetcher {
         if records.is_empty() {
             return FetchResult::Nothing;
         }
-        self.requests.met(id);
+        self.requests.on_fetch_result(id);
         FetchResult::Records { epoch, records }
     }
 
@@ -149,21 +149,21 @@ impl Fetcher {
     }
 
     /// Restarts an open lane at another offset.
-    pub(crate) fn begin_anew(&mut self, id: LaneId, offset: Offset) -> Result<(), ClientError> {
+    pub(crate) fn reopen_at(&mut self, id: LaneId, offset: Offset) -> Result<(), ClientError> {
         match id.lane {
-            Lane::Source => self.source.begin_anew(id.partition, offset),
+            Lane::Source => self.source.reopen_at(id.partition, offset),
             Lane::Control | Lane::Held | Lane::Replay | Lane::Tier(_) => {
-                self.tiers.begin_anew(id, offset)
+                self.tiers.reopen_at(id, offset)
             }
         }
     }
 
     /// Stops reading a task. Its tiers are unassigned, but its source partition stays assigned in
     /// the group.
-    pub(crate) fn give_up(&mut self, partition: Partition) -> Result<(), ClientError> {
-        self.requests.give_up(partition);
-        self.decoder.give_up(partition);
-        self.source.give_up(partition);
+    pub(crate) fn stop_task(&mut self, partition: Partition) -> Result<(), ClientError> {
+        self.requests.stop_task(partition);
+        self.decoder.stop_task(partition);
+        self.source.stop_task(partition);
         self.tiers.end(|id| id.partition == partition)
     }
 }

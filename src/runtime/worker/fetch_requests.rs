@@ -44,7 +44,7 @@ impl FetchRequests {
         self.open.get(&id).map(|(demand, _)| *demand)
     }
 
-    pub(crate) fn met(&mut self, id: LaneId) {
+    pub(crate) fn on_fetch_result(&mut self, id: LaneId) {
         self.open.remove(&id);
     }
 
@@ -111,7 +111,7 @@ impl FetchRequests {
         chosen.collect()
     }
 
-    pub(crate) fn give_up(&mut self, partition: Partition) {
+    pub(crate) fn stop_task(&mut self, partition: Partition) {
         self.open.retain(|id, _| id.partition != partition);
         self.queues
             .iter_mut()
@@ -182,7 +182,7 @@ mod tests {
         [3, 1, 3, 7, 2, 0]
             .into_iter()
             .for_each(|partition| requests.enqueue(lane(partition)));
-        requests.give_up(Partition(2));
+        requests.stop_task(Partition(2));
         assert_eq!(requests.idle(9), [lane(4)], "queued lanes are not idle");
         assert_eq!(
             Vec::from_iter(std::iter::from_fn(|| requests.dequeue())),

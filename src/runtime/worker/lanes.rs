@@ -7,16 +7,16 @@ use redrive_telemetry::blocked::unread;
 
 impl Worker {
     /// The lane's topic was deleted.
-    pub(super) fn vanished(&mut self, lane: Lane) {
+    pub(super) fn on_topic_deleted(&mut self, lane: Lane) {
         let policy = &self.settings.transactor.pipeline.policy;
-        self.reporter.vanished(lane, unread(policy, lane));
+        self.reporter.on_topic_deleted(lane, unread(policy, lane));
         self.due.push_back(Event::Absent { lane });
     }
 
     /// The lane's topic exists again.
-    pub(super) fn back(&mut self, lane: Lane) {
+    pub(super) fn on_topic_available(&mut self, lane: Lane) {
         let policy = &self.settings.transactor.pipeline.policy;
-        self.reporter.back(lane, unread(policy, lane));
+        self.reporter.on_topic_available(lane, unread(policy, lane));
         self.due.push_back(Event::Present { lane });
     }
 }

@@ -21,9 +21,9 @@ pub(crate) enum WorkerMessage {
     Verified(DeliveryId, VerifyResult),
     Transactor(TransactorEvent),
     /// A result from a background reader.
-    Looked(BackgroundResult),
+    Background(BackgroundResult),
     /// New limits and partition counts.
-    Allotted(Box<Limits>, PartitionCounts),
+    LimitsChanged(Box<Limits>, PartitionCounts),
     /// The schema registry has responded.
     Schemas,
     /// Shutdown was requested.

@@ -55,9 +55,9 @@ impl Worker {
         {
             self.restart_task(partition)?;
         }
-        self.look_for_brokers();
+        self.probe_brokers();
         self.reporter
-            .awaits_schemas(self.reading.decoder.hindered());
+            .awaits_schemas(self.reading.decoder.blocked_tasks());
         let corrupt = self
             .reading
             .source
@@ -78,7 +78,7 @@ impl Worker {
             if matches!(met, FetchResult::Nothing) {
                 idle.push(lane);
             }
-            self.met(lane, met);
+            self.on_fetch_result(lane, met);
         }
         for (LaneId { partition, lane }, epoch, next) in self.reading.passed(&idle)? {
             self.due.push_back(Event::Passed {
@@ -93,7 +93,7 @@ impl Worker {
 
     /// The client reports that all brokers are down, but not that one is back, so the restorer
     /// probes for that.
-    fn look_for_brokers(&mut self) {
+    fn probe_brokers(&mut self) {
         let outage = [
             self.reading.source.take_outage(),
             self.reading.tiers.take_outage(),
@@ -174,7 +174,7 @@ impl Worker {
     }
 
     /// Called when the engine has finished with a revoked task.
-    pub(super) fn give_back(&mut self, partition: Partition) -> Result<(), WorkerError> {
+    pub(super) fn release_task(&mut self, partition: Partition) -> Result<(), WorkerError> {
         self.close(partition)?;
         fail_point!(LanesEnded);
         if let Some(revoked) = self.revoked.as_mut() {
@@ -197,8 +197,8 @@ impl Worker {
     fn close(&mut self, partition: Partition) -> Result<(), WorkerError> {
         self.epochs.invalidate(partition);
         self.lookup.forget(partition);
-        self.deliveries.give_up(partition);
-        self.reading.give_up(partition)?;
+        self.deliveries.stop_task(partition);
+        self.reading.stop_task(partition)?;
         self.reporter.closed(partition);
         self.heartbeat_publisher.left(partition);
         Ok(())

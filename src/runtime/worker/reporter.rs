@@ -144,7 +144,7 @@ impl Reporter {
             self.calls
                 .summary(self.telemetry.handler_url(), self.clock.mono()),
         );
-        let (blocked, mut asks) = self.health.hindrances();
+        let (blocked, mut asks) = self.health.blocking_causes();
         let of_all = blocked.into_iter().filter(|by| !self.blocked.has(*by));
         bulletin.blocked = of_all.map(|by| by.as_str().to_owned()).collect();
         bulletin.tasks.retain(|&task, news| {
@@ -488,7 +488,7 @@ impl Reporter {
     }
 
     /// A lane's topic was deleted. The work that depends on it waits until it exists again.
-    pub(crate) fn vanished(&self, lane: Lane, blocks: Option<BlockedBy>) {
+    pub(crate) fn on_topic_deleted(&self, lane: Lane, blocks: Option<BlockedBy>) {
         blocks.into_iter().for_each(|by| self.health.blocked(by));
         self.telemetry.emit(LaneTopicDeleted {
             lane,
@@ -498,7 +498,7 @@ impl Reporter {
     }
 
     /// A lane's topic exists again.
-    pub(crate) fn back(&self, lane: Lane, blocked: Option<BlockedBy>) {
+    pub(crate) fn on_topic_available(&self, lane: Lane, blocked: Option<BlockedBy>) {
         blocked.into_iter().for_each(|by| self.health.unblocked(by));
         self.telemetry.emit(LaneTopicAvailable {
             lane,
@@ -508,7 +508,7 @@ impl Reporter {
     }
 
     /// A lane restarts at the beginning of a recreated topic.
-    pub(crate) fn remade(&self, id: LaneId, left: Offset) {
+    pub(crate) fn recreated(&self, id: LaneId, left: Offset) {
         let LaneId { partition, lane } = id;
         self.telemetry.emit(LaneTopicRecreated {
             partition,

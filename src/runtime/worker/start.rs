@@ -1,6 +1,6 @@
 //! Creates a worker and its clients.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -81,7 +81,7 @@ impl Worker {
         let (answers, abort) = (messages.clone(), AbortOnPanic);
         let (settled, telemetry) = (settings.transactor.clone(), reporter.telemetry());
         let mut starting = CoordinatorWait::begin(&mut reporter, clock, ending);
-        let mut waits = |detail: &str| starting.goes_on(detail);
+        let mut waits = |detail: &str| starting.should_continue(detail);
         let transactor = Transactor::start(
             settled,
             Arc::clone(&epochs),
@@ -101,7 +101,7 @@ impl Worker {
             move |found| {
                 // As above.
                 let _ = &abort;
-                let _ = answers.send(WorkerMessage::Looked(found));
+                let _ = answers.send(WorkerMessage::Background(found));
             }
         };
         let lookup = Restorer::start(
@@ -177,7 +177,7 @@ impl Worker {
             reporter,
             heartbeat_publisher,
             distributor,
-            under_way: None,
+            open_transaction: None,
             watch: TransactionWatchdog::default(),
             reach: BrokerReachability::Found,
         })

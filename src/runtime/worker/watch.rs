@@ -57,7 +57,7 @@ impl Worker {
     }
 
     /// The transactor reported that it is still working.
-    pub(super) fn goes_on(&mut self) {
+    pub(super) fn note_transaction_progress(&mut self) {
         let heard = self.clock.mono();
         self.note_transaction(self.watch.at.map(|at| ActiveTransaction { heard, ..at }));
     }

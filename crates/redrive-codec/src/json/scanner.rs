@@ -60,7 +60,7 @@ impl<'d> Scanner<'d> {
 
     /// Consumes the comma or closing bracket after a value. Returns whether another value follows.
     #[inline]
-    pub(super) fn goes_on(&mut self, close: u8) -> Result<bool, Expected> {
+    pub(super) fn has_more_items(&mut self, close: u8) -> Result<bool, Expected> {
         self.skip_space();
         match self.peek() {
             Some(b',') => {
@@ -141,7 +141,7 @@ impl<'d> Scanner<'d> {
                 let Some(close) = open.last().copied() else {
                     return Ok(());
                 };
-                if self.goes_on(close)? {
+                if self.has_more_items(close)? {
                     if close == b'}' {
                         self.skip_name()?;
                     }

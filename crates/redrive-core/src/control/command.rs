@@ -13,7 +13,7 @@ use crate::case::{CaseId, Change, State};
 use crate::class::UnknownWord;
 use crate::guard::Version;
 use crate::position::{Offset, OffsetRange};
-use crate::time::{Timestamp, in_words};
+use crate::time::{Timestamp, format_duration};
 
 /// Notes are truncated to this many bytes.
 const LONGEST_NOTE: usize = 512;
@@ -219,7 +219,7 @@ impl fmt::Display for Command {
                 change: Change::Claim(lease),
                 ..
             } => {
-                write!(f, " {id} for {}", in_words(*lease))
+                write!(f, " {id} for {}", format_duration(*lease))
             }
             Self::Case {
                 id,

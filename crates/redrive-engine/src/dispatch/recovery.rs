@@ -143,7 +143,7 @@ pub(super) fn restore(task: &mut Task, found: &Restored, cx: &mut Context<'_>) {
         inherited.starts = previous.starts;
         state.standing = Standing::Unproven;
         if previous.starts >= limit {
-            inherited.charge = previous.charge_after();
+            inherited.charge = previous.evidence_after();
             state.standing = Standing::OnTrial;
             state.asking_kills = previous.suspect.is_some() && previous.charge == inherited.charge;
             cx.outbox.report(Report::Trial {

@@ -79,7 +79,9 @@ impl Brokers {
         loop {
             // The timeout grows, to allow for high-latency brokers.
             match self.reach(topic, clock.elapsed().clamp(PAUSE * 5, REQUEST_TIMEOUT / 5)) {
-                Err(AdminError::Unreachable { .. }) if clock.left_of(REQUEST_TIMEOUT).is_some() => {
+                Err(AdminError::Unreachable { .. })
+                    if clock.remaining_of(REQUEST_TIMEOUT).is_some() =>
+                {
                     thread::sleep(PAUSE)
                 }
                 answer => return answer,
@@ -93,7 +95,7 @@ impl Brokers {
         loop {
             match self.describe_once(topic)? {
                 DescribeOutcome::Complete(found) => return Ok(found),
-                DescribeOutcome::Creating(_) if clock.left_of(REQUEST_TIMEOUT).is_some() => {
+                DescribeOutcome::Creating(_) if clock.remaining_of(REQUEST_TIMEOUT).is_some() => {
                     thread::sleep(PAUSE)
                 }
                 DescribeOutcome::Creating(detail) => {
@@ -188,7 +190,7 @@ impl Brokers {
             match group.committed_offsets(list.clone(), REQUEST_TIMEOUT) {
                 Ok(committed) => break committed,
                 // The group coordinator may be moving or loading.
-                Err(_) if clock.left_of(REQUEST_TIMEOUT).is_some() => thread::sleep(PAUSE),
+                Err(_) if clock.remaining_of(REQUEST_TIMEOUT).is_some() => thread::sleep(PAUSE),
                 Err(error) => return Err(self.unreachable(error)),
             }
         };

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use redrive_core::position::TopicName;
-use redrive_core::time::in_words;
+use redrive_core::time::format_duration;
 use redrive_topology::model::{Cleanup, OwnTopic, Pipeline, Tier, Topology};
 
 /// The tiers to be drained, by pipeline.
@@ -68,7 +68,7 @@ impl Drained {
                         cleanup: Cleanup::Delete(delay),
                     };
                     tiers.push(Tier {
-                        label: format!("retry.{}", in_words(delay)),
+                        label: format!("retry.{}", format_duration(delay)),
                         delay,
                         topic,
                     });

@@ -83,7 +83,7 @@ pub fn retry_request<T, E>(ask: impl Fn() -> Result<T, E>) -> Result<T, E> {
     let clock = Stopwatch::start();
     loop {
         match ask() {
-            Err(_) if clock.left_of(WITHIN).is_some() => thread::sleep(PAUSE),
+            Err(_) if clock.remaining_of(WITHIN).is_some() => thread::sleep(PAUSE),
             answer => return answer,
         }
     }

@@ -115,7 +115,7 @@ impl OffsetFetcher {
 
     /// Schedules a new search for drained tiers within a minute. The search lists all topics of the
     /// cluster.
-    pub const fn look_for_tiers(&mut self) {
+    pub const fn discover_tiers(&mut self) {
         self.looks_for_tiers = true;
     }
 
@@ -135,7 +135,7 @@ impl OffsetFetcher {
             match read {
                 Ok(reading) => return Ok(reading),
                 // A leader or the coordinator may be moving.
-                Err(_) if clock.left_of(WITHIN).is_some() => {
+                Err(_) if clock.remaining_of(WITHIN).is_some() => {
                     thread::sleep(clock.elapsed().clamp(PAUSE, WITHIN / 5))
                 }
                 Err(error) => return Err(unreachable(&self.uncommitted, &error)),

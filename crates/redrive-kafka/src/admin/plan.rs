@@ -342,7 +342,7 @@ impl Plan {
 
 impl Step {
     /// Formats the step as one line.
-    pub(crate) fn in_words(&self) -> String {
+    pub(crate) fn format_summary(&self) -> String {
         let Self {
             role,
             topic,
@@ -362,7 +362,7 @@ impl Step {
                     format_drained(*partitions, *waiting)
                 )
             }
-            Change::Create(new) => format!("create {topic} ({role}): {}", new.in_words()),
+            Change::Create(new) => format!("create {topic} ({role}): {}", new.format_summary()),
             Change::Grow { from, to } => {
                 format!("grow {topic} ({role}): from {from} to {to} partitions")
             }
@@ -385,7 +385,7 @@ impl Step {
 
 impl NewTopicSpec {
     /// Formats the partition count and settings.
-    pub fn in_words(&self) -> String {
+    pub fn format_summary(&self) -> String {
         let mut text = format!("{} partitions", self.partitions);
         if let Some(replication) = self.replication {
             text.push_str(&format!(", {replication} replicas"));

@@ -32,7 +32,7 @@ fn fresh(broker: &Kafka) -> Topology {
 }
 
 fn steps(plan: &Plan) -> Vec<String> {
-    plan.steps().iter().map(Step::in_words).collect()
+    plan.steps().iter().map(Step::format_summary).collect()
 }
 
 #[test]

@@ -21,7 +21,7 @@ impl Stopwatch {
     }
 
     /// Returns the remainder of `bound`, or `None` once it has elapsed.
-    pub(crate) fn left_of(self, bound: Duration) -> Option<Duration> {
+    pub(crate) fn remaining_of(self, bound: Duration) -> Option<Duration> {
         bound
             .checked_sub(self.elapsed())
             .filter(|left| !left.is_zero())

@@ -76,7 +76,7 @@ impl Lanes {
                 self.traffic
                     .took(id, records.len(), values.map(bytes::Bytes::len).sum());
             }
-            Fetch::Empty if self.traffic.ran_dry(id) => self.wake.consumer(),
+            Fetch::Empty if self.traffic.record_empty_fetch(id) => self.wake.consumer(),
             Fetch::Empty | Fetch::OutOfRange { .. } => {}
         }
         fetch
@@ -98,9 +98,9 @@ impl Lanes {
             .or_else(|| self.busy.as_ref()?.position(id))
     }
 
-    /// See `Reader::begin_anew`.
-    pub fn begin_anew(&mut self, id: LaneId, offset: Offset) -> Result<(), ClientError> {
-        self.reader(id).begin_anew(id, offset)
+    /// See `Reader::reopen_at`.
+    pub fn reopen_at(&mut self, id: LaneId, offset: Offset) -> Result<(), ClientError> {
+        self.reader(id).reopen_at(id, offset)
     }
 
     /// See `Reader::end`.

@@ -352,7 +352,7 @@ impl Reader {
     }
 
     /// Reopens a lane at another offset.
-    pub(crate) fn begin_anew(&mut self, id: LaneId, offset: Offset) -> Result<(), ClientError> {
+    pub(crate) fn reopen_at(&mut self, id: LaneId, offset: Offset) -> Result<(), ClientError> {
         let Some(OpenLane {
             topic,
             queue: Some(_),
@@ -398,13 +398,13 @@ impl Reader {
         to.begin(vec![begin])?;
         // An out-of-range position stays invalid even if the log grows past it.
         to.open.entry(id).and_modify(|open| open.range = range);
-        // See `begin_anew`.
+        // See `reopen_at`.
         self.wake.lane(id);
         Ok(())
     }
 
     /// Stops reading a task immediately. [`Reader::end`] unassigns its partitions later.
-    pub(crate) fn give_up(&mut self, partition: Partition) {
+    pub(crate) fn stop_task(&mut self, partition: Partition) {
         for (id, open) in &mut self.open {
             if id.partition == partition {
                 open.queue = None;
@@ -512,7 +512,7 @@ impl Reader {
                 id.partition == partition && open.topic.as_str() == topic && open.queue.is_some()
             });
             if let Some((id, next)) = found.map(|(id, open)| (*id, open.next)) {
-                self.begin_anew(id, next)?;
+                self.reopen_at(id, next)?;
             }
         }
         Ok(())

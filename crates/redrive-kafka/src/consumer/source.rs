@@ -288,7 +288,7 @@ impl Source {
             .workers
             .session_timeout
             .saturating_add(NAME_TAKEN_SLACK);
-        if since.left_of(within).is_none() {
+        if since.remaining_of(within).is_none() {
             return Err(self.member.duplicate_instance(detail));
         }
         match name {
@@ -301,7 +301,7 @@ impl Source {
             }
             Name::Taken => {}
         }
-        if last.left_of(NAME_TAKEN_PAUSE).is_none() {
+        if last.remaining_of(NAME_TAKEN_PAUSE).is_none() {
             self.reader = self.member.subscribe()?;
             last = Stopwatch::start();
         }
@@ -375,9 +375,9 @@ impl Source {
         self.reader.passed(idle)
     }
 
-    /// See `Reader::begin_anew`.
-    pub fn begin_anew(&mut self, partition: Partition, offset: Offset) -> Result<(), ClientError> {
-        self.reader.begin_anew(
+    /// See `Reader::reopen_at`.
+    pub fn reopen_at(&mut self, partition: Partition, offset: Offset) -> Result<(), ClientError> {
+        self.reader.reopen_at(
             LaneId {
                 partition,
                 lane: Lane::Source,
@@ -387,8 +387,8 @@ impl Source {
     }
 
     /// Stops reading a partition without releasing it to the group.
-    pub fn give_up(&mut self, partition: Partition) {
-        self.reader.give_up(partition);
+    pub fn stop_task(&mut self, partition: Partition) {
+        self.reader.stop_task(partition);
     }
 
     /// Acknowledges a revocation or loss by unassigning those of `partitions` that are open.

@@ -215,7 +215,11 @@ impl<'a> ControlClient<'a> {
     }
 
     /// Waits up to `patience` for the responses to earlier requests.
-    pub fn ask_again(&self, ids: &[RequestId], timeout: Duration) -> Result<Answers, OpsError> {
+    pub fn await_responses(
+        &self,
+        ids: &[RequestId],
+        timeout: Duration,
+    ) -> Result<Answers, OpsError> {
         let mut starts: BTreeMap<Partition, i64> = BTreeMap::new();
         for (partition, at) in ids.iter().filter_map(RequestId::asked) {
             self.look(&self.pipeline.cases.name, [partition])?;
@@ -295,7 +299,7 @@ impl<'a> ControlClient<'a> {
             .map_err(|error| self.unreachable(&error))?;
         drop(list);
         let (clock, mut answers) = (Stopwatch::start(), Answers::new());
-        while let Some(left) = clock.left_of(timeout).filter(|_| !open.is_empty()) {
+        while let Some(left) = clock.remaining_of(timeout).filter(|_| !open.is_empty()) {
             match self.reader.poll(left.min(Duration::from_millis(200))) {
                 Some(Ok(found)) => {
                     let read = found

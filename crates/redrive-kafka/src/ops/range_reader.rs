@@ -254,7 +254,8 @@ impl RangeReader {
                     .map(|list| self.consumer.incremental_unassign(&list));
             }
             if self.ending.is_cancelled()
-                || silent.is_some_and(|since: Stopwatch| since.left_of(RECORD_TIMEOUT).is_none())
+                || silent
+                    .is_some_and(|since: Stopwatch| since.remaining_of(RECORD_TIMEOUT).is_none())
             {
                 break Err(self.failed(
                     topic,
@@ -312,7 +313,7 @@ impl RangeReader {
     ) -> Result<(), OpsError> {
         let (mut converter, clock) = (Converter::default(), Stopwatch::start());
         // Return to the caller even if records keep arriving.
-        while clock.left_of(wait + PAUSE * 5).is_some() {
+        while clock.remaining_of(wait + PAUSE * 5).is_some() {
             match self.next(topic, &mut converter, std::mem::take(&mut wait))? {
                 Polled::Record(_, record) => each(record),
                 Polled::End(_) => {}
@@ -491,7 +492,7 @@ impl RangeReader {
     }
 
     fn is_over(&self, since: Stopwatch, bound: Duration) -> bool {
-        self.ending.is_cancelled() || since.left_of(bound).is_none()
+        self.ending.is_cancelled() || since.remaining_of(bound).is_none()
     }
 
     fn failed(&self, topic: &TopicName, error: &KafkaError) -> OpsError {

@@ -158,7 +158,7 @@ impl<'a> StateLog<'a> {
                 }
                 None => {}
             }
-            if waited.left_of(RECORD_TIMEOUT).is_none() {
+            if waited.remaining_of(RECORD_TIMEOUT).is_none() {
                 let source = KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut);
                 return Err(self.unreachable(&source));
             }

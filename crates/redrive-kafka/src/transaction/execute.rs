@@ -67,7 +67,7 @@ impl TransactorLoop {
                 }
                 Ok(self.commit(slot))
             }
-            Err(fault) => Ok(self.give_up(slot, fault, clock, group.generation)),
+            Err(fault) => Ok(self.abandon(slot, fault, clock, group.generation)),
         }
     }
 
@@ -200,7 +200,7 @@ impl TransactorLoop {
         code: RDKafkaErrorCode,
     ) -> AbortCause {
         let (target, detail) = (write.target, code.to_string());
-        match fault::blame(code) {
+        match fault::classify_delivery_error(code) {
             ErrorScope::Record(flaw) => {
                 let mut places = producer.refused(code);
                 // Handle one topic at a time. Other topics will reject their records again.
@@ -351,7 +351,7 @@ impl TransactorLoop {
     }
 
     /// Ends a transaction whose commit was never sent.
-    fn give_up(
+    fn abandon(
         &mut self,
         slot: Slot,
         fault: Fault,
@@ -438,7 +438,7 @@ impl TransactorLoop {
     /// Returns whether a call may be retried. After shutdown it may not, and the successor ends the
     /// open transaction.
     fn may_wait(&self, clock: Stopwatch, bound: Duration) -> bool {
-        clock.left_of(bound).is_some() && !self.ending.is_cancelled()
+        clock.remaining_of(bound).is_some() && !self.ending.is_cancelled()
     }
 
     fn topic(&self, target: Target) -> Result<&TopicName, Fault> {
@@ -515,11 +515,11 @@ fn bytes_of(write: &Write) -> usize {
 }
 
 fn refuses_a_topic(abort_code: RDKafkaErrorCode) -> bool {
-    fault::blame(abort_code) == ErrorScope::Topic
+    fault::classify_delivery_error(abort_code) == ErrorScope::Topic
 }
 
 fn ran_out_of_time(code: RDKafkaErrorCode) -> bool {
-    fault::blame(code) == ErrorScope::Unanswered
+    fault::classify_delivery_error(code) == ErrorScope::Unanswered
 }
 
 fn passing(detail: String) -> TransactionResult {

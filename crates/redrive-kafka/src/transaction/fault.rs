@@ -52,7 +52,7 @@ impl From<TransactionCallError> for Fault {
 }
 
 /// Classifies a delivery error.
-pub(super) fn blame(code: RDKafkaErrorCode) -> ErrorScope {
+pub(super) fn classify_delivery_error(code: RDKafkaErrorCode) -> ErrorScope {
     if let Some(flaw) = record_defect(code) {
         return ErrorScope::Record(flaw);
     }

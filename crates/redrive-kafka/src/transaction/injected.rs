@@ -318,13 +318,15 @@ fn ends(rig: &Rig, running: &Running, result: TransactionResult, request: RDKafk
     match (result, rig.remade()) {
         (TransactionResult::Committed, 0) => Ends::Committed,
         (TransactionResult::Aborted(AbortCause::Passing { .. }), 0) => Ends::Passing,
-        (TransactionResult::Aborted(AbortCause::Passing { .. }), 1) => Ends::PassingAndRemade,
+        (TransactionResult::Aborted(AbortCause::Passing { .. }), 1) => {
+            Ends::TransientWithNewProducer
+        }
         (TransactionResult::Aborted(AbortCause::Unwritable { target, .. }), made) => {
             assert_eq!(target, TIER);
             if made == 0 {
                 Ends::Unwritable
             } else {
-                Ends::UnwritableAndRemade
+                Ends::UnwritableWithNewProducer
             }
         }
         (
@@ -337,7 +339,7 @@ fn ends(rig: &Rig, running: &Running, result: TransactionResult, request: RDKafk
             if made == 0 {
                 Ends::Refused
             } else {
-                Ends::RefusedAndRemade
+                Ends::RefusedWithNewProducer
             }
         }
         // A fenced producer is recreated only for the next transaction.

@@ -110,7 +110,7 @@ impl ProducerPair {
             }
             fail_point!(BeforeRemake);
             let clock = Stopwatch::start();
-            let mut waits = |_: &str| match clock.left_of(REINIT_TIMEOUT) {
+            let mut waits = |_: &str| match clock.remaining_of(REINIT_TIMEOUT) {
                 Some(_) if !ending.is_cancelled() => RetryDecision::TryAgain,
                 Some(_) | None => RetryDecision::GiveUp,
             };

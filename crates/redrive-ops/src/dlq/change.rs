@@ -194,7 +194,7 @@ impl DlqClient {
         let obeyed = wishes
             .iter()
             .zip(&responses)
-            .filter(|(_, response)| response.is_obeyed());
+            .filter(|(_, response)| response.is_applied());
         let mut next: Vec<PreparedRequest> = obeyed
             .filter_map(|(prepared, _)| {
                 Some(PreparedRequest {
@@ -324,7 +324,7 @@ impl PreparedRequest {
 }
 
 impl RequestOutcome {
-    pub fn is_obeyed(&self) -> bool {
+    pub fn is_applied(&self) -> bool {
         self.result == RequestStatus::Obeyed.as_str()
     }
 }

@@ -217,7 +217,7 @@ impl WorkerHealth {
     }
 
     /// The causes that block the worker, and the operator commands that its tasks wait for.
-    pub fn hindrances(&self) -> (Vec<BlockedBy>, BTreeMap<Partition, String>) {
+    pub fn blocking_causes(&self) -> (Vec<BlockedBy>, BTreeMap<Partition, String>) {
         self.shared
             .workers
             .get(self.index)

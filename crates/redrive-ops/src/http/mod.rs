@@ -98,11 +98,11 @@ impl Drop for Listener {
 ///
 /// Fails if the address cannot be bound.
 pub fn listen(address: SocketAddr, sources: Sources) -> Result<Listener, ListenError> {
-    listen_beside(address, sources, None)
+    listen_with_admin_link(address, sources, None)
 }
 
 /// Like [`listen`], with a link to the dead letter UI that this process serves at `admin`.
-pub fn listen_beside(
+pub fn listen_with_admin_link(
     address: SocketAddr,
     sources: Sources,
     admin: Option<SocketAddr>,

@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::http::health::{ActiveTransaction, Health, LoopStatus, Membership, Snapshot, Worker};
-use redrive_core::time::{Monotonic, in_words};
+use redrive_core::time::{Monotonic, format_duration};
 use redrive_telemetry::blocked::BlockedBy;
 
 /// A worker that has not finished a loop iteration for this long is stuck. An iteration waits at
@@ -139,7 +139,7 @@ pub fn ready(snapshot: &Snapshot, now: Monotonic) -> Verdict {
             && now.since(transacting.since) > transacting.late_after()
         {
             let seconds = now.since(transacting.since).as_secs();
-            let timeout = in_words(transacting.timeout);
+            let timeout = format_duration(transacting.timeout);
             verdict.notes.push(format!(
                 "worker `{name}` has had a transaction in progress for {seconds} s, which blocks all its tasks \
                  (`transaction-timeout` is {timeout})"

@@ -206,7 +206,7 @@ impl Refresh<'_> {
             gauge.peek(wanted, sample.reading.tasks().count())
         });
         if sample.live_workers.reads_beyond(gauge.pipeline()) {
-            gauge.look_for_tiers();
+            gauge.discover_tiers();
         }
         self.board.note_growth(&lag.pipeline, tracker.saw_growth);
         if is_refused {

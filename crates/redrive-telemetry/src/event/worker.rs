@@ -9,7 +9,7 @@ use crate::Telemetry;
 use crate::blocked::BlockedBy;
 use crate::event::TelemetryEvent;
 use redrive_core::event::StopReason;
-use redrive_core::time::{Monotonic, in_words};
+use redrive_core::time::{Monotonic, format_duration};
 
 /// A worker started.
 #[derive(Clone, Copy, Debug)]
@@ -123,7 +123,7 @@ impl TelemetryEvent for InstanceIdInUse<'_> {
             pipeline = t.pipeline,
             worker = t.worker,
             name = self.name,
-            within = in_words(self.within),
+            within = format_duration(self.within),
             detail = self.detail,
             "group instance id is in use: the previous process was killed and its session has not \
              expired, or another process has the same instance; retrying for the time in \

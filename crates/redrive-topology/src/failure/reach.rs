@@ -16,7 +16,7 @@ use redrive_core::outcome::{Cause, Verdict};
 use redrive_core::policy::Policy;
 use redrive_core::route::{self, Step};
 use redrive_core::rule::{Condition, Rule, Stage};
-use redrive_core::time::{Timestamp, in_words};
+use redrive_core::time::{Timestamp, format_duration};
 
 /// A failure as rules see it.
 type Sample = (Stage, Option<Cause>);
@@ -116,7 +116,7 @@ impl Rules {
             Step::Tier { .. } => {}
             Step::DeadLetter(Reason::Deadline) => {
                 let [deadline, first, timeout] =
-                    [policy.deadline, first, policy.handler_timeout].map(in_words);
+                    [policy.deadline, first, policy.handler_timeout].map(format_duration);
                 let message = format!(
                     "deadline `{deadline}` of pipeline `{}` is shorter than this rule's first tier, `{first}` and one handler timeout, `{timeout}`",
                     policy.name

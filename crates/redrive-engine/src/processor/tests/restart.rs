@@ -15,7 +15,8 @@ fn a_deleted_topic_restarts_tasks_only_if_they_keep_state() {
     assert_eq!(restarts(&mut worker), []);
 
     let mut parking = policy(&[5]);
-    parking.order.while_retrying = redrive_core::policy::WhileRetrying::Park;
+    parking.order.retrying =
+        redrive_core::policy::WhileRetrying::Park(redrive_core::policy::OnExhausted::Continue);
     let mut worker = Worker::new(parking);
     worker.handle(Event::Assigned(vec![P]));
     worker.handle(Event::Absent { lane: TIER });

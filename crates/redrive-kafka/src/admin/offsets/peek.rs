@@ -49,7 +49,7 @@ impl OffsetFetcher {
         let kind = |peek: &Peek| (peek.id.lane, peek.isolation);
         wanted.sort_by_key(kind);
         for alike in wanted.chunk_by(|one, next| kind(one) == kind(next)) {
-            let Some((first, left)) = alike.first().zip(clock.left_of(WITHIN)) else {
+            let Some((first, left)) = alike.first().zip(clock.remaining_of(WITHIN)) else {
                 break;
             };
             let passing = (tasks > MANY)
@@ -96,7 +96,7 @@ impl OffsetFetcher {
         client.incremental_assign(&listed(wanted)?)?;
         // Otherwise librdkafka may take a second to look up the leaders.
         client.fetch_metadata(Some(topic), within)?;
-        while let Some(left) = clock.left_of(within).filter(|_| !open.is_empty()) {
+        while let Some(left) = clock.remaining_of(within).filter(|_| !open.is_empty()) {
             let (partition, peeked) = match client.poll(left) {
                 Some(Ok(record)) if record.topic() == topic => {
                     let stamp =

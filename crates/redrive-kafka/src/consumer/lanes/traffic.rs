@@ -35,7 +35,7 @@ impl Traffic {
     }
 
     /// Records an empty fetch. Returns whether the lane has just become starved.
-    pub(super) fn ran_dry(&mut self, id: LaneId) -> bool {
+    pub(super) fn record_empty_fetch(&mut self, id: LaneId) -> bool {
         let has_room = self.busy.len() + self.starved.len() < MAX_BUSY_LANES;
         has_room
             && self.taken.get(&id) >= Some(&BUSY_FROM)
@@ -82,16 +82,16 @@ mod tests {
     fn a_starved_lane_is_busy_until_a_quiet_period() {
         let mut traffic = Traffic::default();
         traffic.took(lane(0), BUSY_FROM - 1, 0);
-        assert!(!traffic.ran_dry(lane(0)));
+        assert!(!traffic.record_empty_fetch(lane(0)));
         traffic.took(lane(0), 1, 0);
         assert_eq!(
             traffic.next_starved(),
             None,
             "the lane has not run empty yet"
         );
-        assert!(traffic.ran_dry(lane(0)));
+        assert!(traffic.record_empty_fetch(lane(0)));
         assert_eq!(traffic.next_starved(), Some(lane(0)));
-        assert!(!traffic.ran_dry(lane(0)), "it is busy already");
+        assert!(!traffic.record_empty_fetch(lane(0)), "it is busy already");
         assert_eq!(traffic.end_period(), []);
         traffic.took(lane(0), IDLE_BELOW, 0);
         assert_eq!(traffic.end_period(), []);
@@ -104,12 +104,12 @@ mod tests {
         (0..100).for_each(|partition| traffic.took(lane(partition), 1, 1 << 20));
         assert_eq!(
             (0..100)
-                .filter(|partition| traffic.ran_dry(lane(*partition)))
+                .filter(|partition| traffic.record_empty_fetch(lane(*partition)))
                 .count(),
             MAX_BUSY_LANES
         );
         traffic.forget(|id| id == lane(0));
-        assert!(traffic.ran_dry(lane(99)));
+        assert!(traffic.record_empty_fetch(lane(99)));
         assert_eq!(traffic.next_starved(), Some(lane(1)));
     }
 }

@@ -27,7 +27,7 @@ pub enum BackgroundResult {
         /// Offsets that retention deleted before they were read.
         losses: Vec<Loss>,
         /// Lanes whose topics were recreated, with the last position in the old topic.
-        remade: Vec<(LaneId, Offset)>,
+        recreated: Vec<(LaneId, Offset)>,
     },
     /// Answer to [`super::Restorer::lost_position`]. The lane resumes at `loss.to`.
     Position {
@@ -75,11 +75,11 @@ pub enum BackgroundResult {
     /// The source's partition count. Sent every few seconds, even to a worker without tasks.
     Source { partitions: usize },
     /// A lane's topic was deleted.
-    Vanished { lane: Lane },
+    TopicDeleted { lane: Lane },
     /// A lane's topic exists again.
-    Back { lane: Lane },
+    TopicAvailable { lane: Lane },
     /// A lane's topic was recreated. All known offsets refer to the old topic.
-    Remade { lane: Lane },
+    Recreated { lane: Lane },
     /// The progress of a slow state restore. Sent every few seconds.
     Restores(Progress),
     /// A request that blocks a task is slow. Reported once; the request stays pending.

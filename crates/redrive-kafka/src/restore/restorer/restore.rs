@@ -150,7 +150,7 @@ impl RestoreLoop {
             mark_is_gone,
             ..Restored::default()
         };
-        let (mut losses, mut remade) = (Vec::new(), Vec::new());
+        let (mut losses, mut recreated) = (Vec::new(), Vec::new());
         for (lane, id) in lanes.into_iter().zip(ids) {
             if topics.get(&lane) == Some(&Topic::Missing) {
                 task.lanes.push(LaneStart::Absent);
@@ -181,7 +181,7 @@ impl RestoreLoop {
                 continue;
             };
             if id.is_some() && stood.id.is_some() && id != stood.id {
-                remade.push((at, stood.offset));
+                recreated.push((at, stood.offset));
                 task.lanes.push(LaneStart::Fresh(log.start));
                 continue;
             }
@@ -206,7 +206,7 @@ impl RestoreLoop {
         let counts = losses
             .iter()
             .map(|loss| loss.to.since(loss.from))
-            .chain(remade.iter().map(|_| 0));
+            .chain(recreated.iter().map(|_| 0));
         task.deleted = counts.reduce(u64::saturating_add);
         self.watched.borrow_mut().begin(topics);
         Ok(AttemptOutcome::Answered(BackgroundResult::Task {
@@ -214,7 +214,7 @@ impl RestoreLoop {
             epoch,
             found: Box::new(task),
             losses,
-            remade,
+            recreated,
         }))
     }
 

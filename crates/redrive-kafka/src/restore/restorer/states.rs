@@ -163,7 +163,7 @@ impl StateReader {
             return;
         };
         while open > 0 {
-            let Some(left) = clock.left_of(TRY) else {
+            let Some(left) = clock.remaining_of(TRY) else {
                 return;
             };
             match reader.0.poll(if ended > 0 { Duration::ZERO } else { left }) {
@@ -201,7 +201,7 @@ impl StateReader {
     /// Returns the progress of partitions that have not been reported for `every`.
     pub(super) fn progress(&mut self, every: Duration) -> Vec<Progress> {
         let due = |(partition, reading): (&Partition, &mut PartitionRestore)| {
-            let due = reading.stage == Stage::Reads && reading.told.left_of(every).is_none();
+            let due = reading.stage == Stage::Reads && reading.told.remaining_of(every).is_none();
             due.then(|| {
                 reading.told = Stopwatch::start();
                 Progress {
@@ -268,7 +268,7 @@ impl StateReader {
             return Err(NotRead::Yet(String::new()));
         };
         if stable < reading.end {
-            if reading.begun.left_of(LONGEST_END).is_none() {
+            if reading.begun.remaining_of(LONGEST_END).is_none() {
                 // The topic may have been recreated, so fetch its end offset again.
                 self.readings.remove(&partition);
             }

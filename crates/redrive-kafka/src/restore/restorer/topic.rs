@@ -38,7 +38,7 @@ struct Seen {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Presence {
     There,
-    Vanished,
+    TopicDeleted,
 }
 
 impl TopicWatcher {
@@ -51,7 +51,7 @@ impl TopicWatcher {
 
     /// Returns the time until the next check.
     pub(super) fn left(&self) -> Duration {
-        self.looked.left_of(WATCH_EVERY).unwrap_or_default()
+        self.looked.remaining_of(WATCH_EVERY).unwrap_or_default()
     }
 
     /// Records the topics that a task starts with, so that later changes are reported.
@@ -78,9 +78,9 @@ impl TopicWatcher {
                 (None, Topic::Missing) => (
                     Seen {
                         topic,
-                        presence: Presence::Vanished,
+                        presence: Presence::TopicDeleted,
                     },
-                    Some(BackgroundResult::Vanished { lane }),
+                    Some(BackgroundResult::TopicDeleted { lane }),
                 ),
                 (None, Topic::There { .. }) => (
                     Seen {
@@ -98,9 +98,9 @@ impl TopicWatcher {
                 ) => {
                     let seen = Seen {
                         topic: old,
-                        presence: Presence::Vanished,
+                        presence: Presence::TopicDeleted,
                     };
-                    (seen, Some(BackgroundResult::Vanished { lane }))
+                    (seen, Some(BackgroundResult::TopicDeleted { lane }))
                 }
                 (Some(seen), Topic::Missing) => (seen, None),
                 (
@@ -110,12 +110,13 @@ impl TopicWatcher {
                     }),
                     Topic::There { .. },
                 ) => {
-                    if presence == Presence::Vanished {
-                        changes.push(BackgroundResult::Back { lane });
+                    if presence == Presence::TopicDeleted {
+                        changes.push(BackgroundResult::TopicAvailable { lane });
                     }
                     let begun_without = old == Topic::Missing && presence == Presence::There;
-                    let remade = old != Topic::Missing && old.id() != topic.id() || begun_without;
-                    let change = remade.then_some(BackgroundResult::Remade { lane });
+                    let recreated =
+                        old != Topic::Missing && old.id() != topic.id() || begun_without;
+                    let change = recreated.then_some(BackgroundResult::Recreated { lane });
                     (
                         Seen {
                             topic,
@@ -221,15 +222,18 @@ mod tests {
         let word = |found: &BackgroundResult| {
             let known = [
                 (
-                    matches!(found, BackgroundResult::Vanished { lane: Lane::Source }),
+                    matches!(found, BackgroundResult::TopicDeleted { lane: Lane::Source }),
                     "vanished",
                 ),
                 (
-                    matches!(found, BackgroundResult::Back { lane: Lane::Source }),
+                    matches!(
+                        found,
+                        BackgroundResult::TopicAvailable { lane: Lane::Source }
+                    ),
                     "back",
                 ),
                 (
-                    matches!(found, BackgroundResult::Remade { lane: Lane::Source }),
+                    matches!(found, BackgroundResult::Recreated { lane: Lane::Source }),
                     "remade",
                 ),
             ];

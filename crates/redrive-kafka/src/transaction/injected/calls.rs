@@ -45,7 +45,7 @@ fn an_unauthorized_topic_is_unwritable() {
     let found = result(rig.transact(&running, 1, &[b"value"]));
     let found = ends(&rig, &running, found, RDKafkaApiKey::Produce);
     assert!(
-        matches!(found, Ends::Unwritable | Ends::UnwritableAndRemade),
+        matches!(found, Ends::Unwritable | Ends::UnwritableWithNewProducer),
         "{found:?}"
     );
 }
@@ -62,7 +62,7 @@ fn a_partition_without_a_leader_is_unwritable_once_its_records_ran_out_of_time()
     let found = result(rig.transact(&running, 1, &[b"value"]));
     assert_eq!(
         ends(&rig, &running, found, RDKafkaApiKey::Produce),
-        Ends::UnwritableAndRemade
+        Ends::UnwritableWithNewProducer
     );
     rig.cluster()
         .partition_leader(tier(&rig), TASK.0, Some(1))

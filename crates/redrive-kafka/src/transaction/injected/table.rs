@@ -28,15 +28,15 @@ pub(super) enum Ends {
     /// Aborted with a transient cause. The producer is reused.
     Passing,
     /// As [`Self::Passing`], with a new producer.
-    PassingAndRemade,
+    TransientWithNewProducer,
     /// Aborted because of the topic. The producer is reused.
     Unwritable,
     /// As [`Self::Unwritable`], with a new producer.
-    UnwritableAndRemade,
+    UnwritableWithNewProducer,
     /// Aborted because of a record. The producer is reused.
     Refused,
     /// As [`Self::Refused`], with a new producer.
-    RefusedAndRemade,
+    RefusedWithNewProducer,
     /// Fenced, with a new producer.
     Fenced,
     /// The outcome is unknown. The marks are read after the producer is recreated.
@@ -60,10 +60,12 @@ impl Ends {
         match self {
             Self::Committed => kind == Kind::Retried,
             Self::Passing | Self::Unwritable | Self::Refused => kind == Kind::Abortable,
-            Self::UnwritableAndRemade | Self::RefusedAndRemade => kind == Kind::Abortable,
+            Self::UnwritableWithNewProducer | Self::RefusedWithNewProducer => {
+                kind == Kind::Abortable
+            }
             // A failed delivery forces a new producer. A fatal error before the commit looks the
             // same.
-            Self::PassingAndRemade => kind != Kind::Retried,
+            Self::TransientWithNewProducer => kind != Kind::Retried,
             Self::Fenced | Self::UnknownAndReadBack | Self::Fatal | Self::RefusedAtStart => {
                 kind == Kind::Fatal
             }
@@ -280,7 +282,7 @@ pub(super) fn rows() -> Vec<Row> {
         Occasion::Commit,
         FOR_EVER,
         Produce,
-        Ends::PassingAndRemade,
+        Ends::TransientWithNewProducer,
         &[
             RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS,
             RD_KAFKA_RESP_ERR_NOT_LEADER_FOR_PARTITION,
@@ -290,7 +292,7 @@ pub(super) fn rows() -> Vec<Row> {
         Occasion::Commit,
         FOR_EVER,
         AddPartitionsToTxn,
-        Ends::PassingAndRemade,
+        Ends::TransientWithNewProducer,
         &[
             RD_KAFKA_RESP_ERR_CONCURRENT_TRANSACTIONS,
             RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART,
@@ -300,7 +302,7 @@ pub(super) fn rows() -> Vec<Row> {
         Occasion::Commit,
         FOR_EVER,
         AddOffsetsToTxn,
-        Ends::PassingAndRemade,
+        Ends::TransientWithNewProducer,
         &[RD_KAFKA_RESP_ERR_COORDINATOR_LOAD_IN_PROGRESS],
     );
     // librdkafka makes this error abortable on timeout.
@@ -348,7 +350,7 @@ pub(super) fn rows() -> Vec<Row> {
             Occasion::Commit,
             1,
             request,
-            Ends::UnwritableAndRemade,
+            Ends::UnwritableWithNewProducer,
             &[RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED],
         );
     }
@@ -356,7 +358,7 @@ pub(super) fn rows() -> Vec<Row> {
         Occasion::Commit,
         1,
         Produce,
-        Ends::UnwritableAndRemade,
+        Ends::UnwritableWithNewProducer,
         &[
             RD_KAFKA_RESP_ERR_TOPIC_EXCEPTION,
             RD_KAFKA_RESP_ERR_POLICY_VIOLATION,
@@ -368,7 +370,7 @@ pub(super) fn rows() -> Vec<Row> {
         Occasion::Commit,
         1,
         Produce,
-        Ends::RefusedAndRemade,
+        Ends::RefusedWithNewProducer,
         &[
             RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE,
             RD_KAFKA_RESP_ERR_RECORD_LIST_TOO_LARGE,
@@ -382,7 +384,7 @@ pub(super) fn rows() -> Vec<Row> {
         Occasion::Commit,
         1,
         Produce,
-        Ends::PassingAndRemade,
+        Ends::TransientWithNewProducer,
         &[
             RD_KAFKA_RESP_ERR_INVALID_TXN_STATE,
             RD_KAFKA_RESP_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER,
@@ -447,7 +449,7 @@ pub(super) fn rows() -> Vec<Row> {
         Occasion::Abort,
         1,
         EndTxn,
-        Ends::PassingAndRemade,
+        Ends::TransientWithNewProducer,
         &[
             RD_KAFKA_RESP_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
             RD_KAFKA_RESP_ERR_INVALID_TXN_STATE,
@@ -461,14 +463,14 @@ pub(super) fn rows() -> Vec<Row> {
             Occasion::Commit,
             1,
             request,
-            Ends::PassingAndRemade,
+            Ends::TransientWithNewProducer,
             &denied_id,
         );
         add(
             Occasion::Commit,
             1,
             request,
-            Ends::PassingAndRemade,
+            Ends::TransientWithNewProducer,
             &[RD_KAFKA_RESP_ERR_INVALID_TXN_STATE],
         );
     }
@@ -502,7 +504,7 @@ pub(super) fn rows() -> Vec<Row> {
         Occasion::Remake,
         1,
         InitProducerId,
-        Ends::PassingAndRemade,
+        Ends::TransientWithNewProducer,
         &coordinator,
     );
     // Another producer was initialised concurrently. The retry gets a newer epoch.
@@ -511,7 +513,7 @@ pub(super) fn rows() -> Vec<Row> {
         Occasion::Remake,
         1,
         InitProducerId,
-        Ends::PassingAndRemade,
+        Ends::TransientWithNewProducer,
         &fenced,
     );
     rows

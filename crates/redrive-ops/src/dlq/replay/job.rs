@@ -134,7 +134,7 @@ impl JobState {
 
 impl Job {
     /// The number of sent records that have no result yet.
-    pub fn under_way(&self) -> u64 {
+    pub fn in_flight(&self) -> u64 {
         self.sent.saturating_sub(self.results.values().sum())
     }
 
@@ -211,7 +211,7 @@ impl DlqClient {
             return Ok(None);
         };
         // Receipts have the retention of cases. The counts in a job never expire.
-        if job.under_way() > 0 {
+        if job.in_flight() > 0 {
             let expected = job
                 .order
                 .options

@@ -463,7 +463,7 @@ impl Operation<'_> {
         json!({
             "id": job.id, "kind": job.order.kind, "by": job.by, "ticket": job.ticket, "filter": filter,
             "options": job.order.options, "state": job.state, "why": job.why, "success": job.is_success(),
-            "started": job.started, "rate": job.rate, "planned": job.planned, "sent": job.sent, "under_way": job.under_way(),
+            "started": job.started, "rate": job.rate, "planned": job.planned, "sent": job.sent, "under_way": job.in_flight(),
             "results": job.results, "left_out": job.left_out, "left": job.left, "troubles": job.troubles,
             "differences": job.differences,
         })
@@ -476,7 +476,7 @@ fn change_response(mut responses: Vec<RequestOutcome>) -> ApiResponse {
     responses.sort_by_key(|response| {
         (
             response.result != RequestStatus::Refused.as_str(),
-            response.is_obeyed(),
+            response.is_applied(),
         )
     });
     responses.truncate(MAX_LISTED);
@@ -484,7 +484,7 @@ fn change_response(mut responses: Vec<RequestOutcome>) -> ApiResponse {
         Some(first) if first.result == RequestStatus::Refused.as_str() => {
             (StatusCode::CONFLICT, Some(&first.words))
         }
-        Some(first) if !first.is_obeyed() => (StatusCode::ACCEPTED, None),
+        Some(first) if !first.is_applied() => (StatusCode::ACCEPTED, None),
         Some(_) | None => (StatusCode::OK, None),
     };
     ApiResponse::new(
