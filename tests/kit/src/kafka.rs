@@ -8,8 +8,8 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio, id};
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use std::{env, thread};
 
@@ -41,10 +41,12 @@ pub type KeyValue<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
 
 #[allow(dead_code, reason = "every test target takes what it needs")]
 impl Kafka {
-    /// The broker that the tests of this process share.
+    /// A broker that the calling test shares with others. Call it on the test's own thread.
     pub fn shared() -> &'static Self {
-        static SHARED: OnceLock<Kafka> = OnceLock::new();
-        SHARED.get_or_init(Self::start)
+        thread_local! {
+            static LEASE: Arc<SharedBroker> = SharedBroker::lease();
+        }
+        LEASE.with(|lease| lease.0)
     }
 
     /// Starts a dedicated broker.
@@ -246,8 +248,48 @@ impl Kafka {
     }
 }
 
+/// A broker for a limited number of tests, which is removed when the last of them ends.
+///
+/// Tests leave their topics behind. With thousands of partitions, a broker spends most of its CPU
+/// time on retention checks and metadata responses.
+struct SharedBroker(&'static Kafka);
+
+impl SharedBroker {
+    const TESTS: usize = 30;
+
+    fn lease() -> Arc<Self> {
+        static CURRENT: Mutex<Option<(Arc<SharedBroker>, usize)>> = Mutex::new(None);
+        // The test runner names each thread after its test.
+        let is_test = thread::current()
+            .name()
+            .is_some_and(|name| name == "main" || name.contains("::"));
+        assert!(
+            is_test,
+            "pass the test's broker to this thread; it could get another one"
+        );
+        let mut current = CURRENT.lock().unwrap_or_else(PoisonError::into_inner);
+        current.take_if(|(_, tests)| *tests == Self::TESTS);
+        let (broker, tests) =
+            current.get_or_insert_with(|| (Arc::new(Self(Kafka::leaked(&[]))), 0));
+        *tests += 1;
+        Arc::clone(broker)
+    }
+}
+
+impl Drop for SharedBroker {
+    fn drop(&mut self) {
+        self.0.wipe();
+    }
+}
+
 impl Drop for Kafka {
     fn drop(&mut self) {
+        self.wipe();
+    }
+}
+
+impl Kafka {
+    fn wipe(&self) {
         // If this fails, the script's watchdog cleans up.
         let _ = command(&[], "wipe", &self.folder, &[]).status();
     }
