@@ -10,15 +10,8 @@ cargo_demo = cargo build --locked --features broker-tests --bin redrive --exampl
 bench_target = $${CARGO_TARGET_DIR:-target}/bench
 cargo_bench = cargo build --locked --features broker-tests --bin redrive --example bench --release --target-dir $(bench_target)
 run_bench = REDRIVE_KAFKA_JVM="$${REDRIVE_KAFKA_JVM:--Xmx1g}" $(bench_target)/release/examples/bench
-# The full-size tests measure time, so they need all crates optimised.
-optimised = --locked --workspace --features broker-tests --config .cargo/optimised.toml
-cargo_soak = cargo build $(optimised) --bin redrive --example soak --example fuzz
-examples = $${CARGO_TARGET_DIR:-target}/debug/examples
-test_full = REDRIVE_TEST_SIZE=full cargo test $(optimised)
 # Broker tests take minutes, so they run only with a filter.
 quick_targets = $(if $(CRATE),--package $(CRATE) --lib,--workspace --features broker-tests $(or $(TARGETS),--lib --test it --test compat_offline $(if $(TEST),--test broker)))
-# At full size these hold redrive to times that it cannot keep beside another test on a small machine.
-alone = deployed::restarts lag::backlog lag::cost outages::an_outage_under_load
 
 help: ## this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile | while IFS=$$'\t' read -r name text; do printf 'make %-12s %s\n' "$$name" "$$text"; done
@@ -53,15 +46,8 @@ chart: ## pack the Helm chart
 compat: setup ## upgrade from the last release, built from git history, and run both versions in one group
 	@scripts/compat check
 
-soak: ## the upgrade from the last release, the chart with Helm 3, the simulation with 34,000 seeds, the broker tests at full size, ten minutes of each fuzz target, and a million records under chaos; SOAK_MINUTES bounds that
-	@scripts/setup test
-	@scripts/compat check
-	@REDRIVE_HELM=3 $(MAKE) --no-print-directory test-chart
-	$(cargo_soak)
-	REDRIVE_SIM_SEEDS=$${REDRIVE_SIM_SEEDS:-34000} $(test_full) --test sim --test it --test memory --example fuzz --test broker -- $(addprefix --skip ,$(alone))
-	$(test_full) --test broker -- --test-threads 1 $(alone)
-	$(examples)/fuzz $(FUZZ)
-	$(examples)/soak $(SOAK)
+soak: ## 45 minutes of the long tests; SOAK_MINUTES sets the budget; PART=compat, sim, fuzz, broker or chaos runs that part alone
+	@scripts/soak $(PART)
 
 bench: setup ## redrive beside bare loops, and at scale; BENCH=--help tells what can be chosen
 	@$(cargo_bench)

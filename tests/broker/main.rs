@@ -19,7 +19,6 @@ use harness::{
 
 mod harness;
 
-mod bench;
 mod breaker;
 mod bytes_kept;
 mod clocks;
@@ -46,7 +45,6 @@ mod killed;
 mod lag;
 mod lateness;
 mod lethal;
-mod local_cluster;
 mod local_kafka;
 mod lost_verdict;
 mod masks;
@@ -67,6 +65,7 @@ mod rights_http;
 mod run_async;
 mod scheduled;
 mod size_limits;
+mod soak;
 mod source_grows;
 mod stale;
 mod start_offsets;
@@ -80,7 +79,6 @@ mod trouble;
 mod truncated;
 mod twins;
 mod unauthorised;
-mod under_chaos;
 mod unknown;
 mod versions;
 mod waiting;

@@ -48,7 +48,7 @@ impl<C: AnyClient> WatchedClient<C> {
         let mut clients = clients();
         if clients.is_none() {
             thread::Builder::new()
-                .name("mooring".to_owned())
+                .name("rebootstrap".to_owned())
                 .spawn(watch_clients)?;
         }
         clients.get_or_insert_default().push(Watched {

@@ -44,7 +44,7 @@ impl ExpiryScanner {
     ) -> Result<Self, ClientError> {
         let (kafka, pipeline) = (kafka.clone(), Arc::clone(pipeline));
         let started =
-            BackgroundThread::start(format!("{}-sweep", pipeline.name), move |inbox, ending| {
+            BackgroundThread::start(format!("{}-expiry", pipeline.name), move |inbox, ending| {
                 for sweep in inbox {
                     let ExpiryScan {
                         partition, epoch, ..

@@ -58,7 +58,7 @@ impl HeldReader {
     ) -> Result<Self, ClientError> {
         let (kafka, pipeline) = (kafka.clone(), Arc::clone(pipeline));
         let started =
-            BackgroundThread::start(format!("{}-recall", pipeline.name), move |inbox, _| {
+            BackgroundThread::start(format!("{}-held", pipeline.name), move |inbox, _| {
                 let mut work = HeldReaderLoop {
                     kafka,
                     pipeline,

@@ -132,7 +132,7 @@ impl Restorer {
             states: RefCell::default(),
             watched: RefCell::new(TopicWatcher::new()),
         };
-        BackgroundThread::start(format!("{}-lookup", pipeline.name), move |inbox, _| {
+        BackgroundThread::start(format!("{}-restorer", pipeline.name), move |inbox, _| {
             asker.run(&inbox, &answer)
         })
         .map(Self)
