@@ -1,6 +1,6 @@
 //! Inspects, verifies and creates the topics of a topology.
 //!
-//! `wanted` defines the required topics, and [`plan`] compares them with the cluster. This module
+//! `wanted` defines the required topics, and [`mod@plan`] compares them with the cluster. This module
 //! never deletes or shrinks a topic. The only setting that it changes is `max.message.bytes` of
 //! redrive's own topics.
 

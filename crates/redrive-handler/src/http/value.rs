@@ -22,7 +22,7 @@ pub(super) fn text(bytes: &Bytes) -> HeaderValue {
         Cow::Borrowed(text) if text.len() == bytes.len() => {
             HeaderValue::from_maybe_shared(bytes.clone())
         }
-        escaped => HeaderValue::try_from(escaped.into_owned()),
+        escaped @ (Cow::Borrowed(_) | Cow::Owned(_)) => HeaderValue::try_from(escaped.into_owned()),
     };
     value.expect("printable ASCII")
 }
