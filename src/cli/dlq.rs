@@ -12,9 +12,9 @@ use redrive_core::case::Change;
 use redrive_topology::model::Topology;
 
 pub(super) mod change;
-pub(super) mod find;
 mod import;
 mod jobs;
+pub(super) mod list;
 pub(super) mod replay;
 pub(super) mod show;
 
@@ -31,14 +31,14 @@ pub(crate) struct DlqArgs {
 enum DlqCommand {
     /// List dead letters, newest first. Default: open cases, from the last 24 hours if no filter is
     /// given
-    Ls(find::ListArgs),
+    Ls(list::ListArgs),
     /// Count unresolved dead letters by state, class, reason, last failure, detail, origin and
     /// schema ID
-    Groups(find::GroupsArgs),
+    Groups(list::GroupsArgs),
     /// Show a case with its record and history
     Show(show::ShowArgs),
     /// Export unresolved dead letters as NDJSON, which `import` accepts
-    Export(find::FindArgs),
+    Export(list::FindArgs),
     /// Import dead letters from the output of `export`. Dry run without --yes
     Import(import::ImportArgs),
     /// Import dead letters from another system's topic. Dry run without --yes
@@ -64,7 +64,7 @@ impl DlqCommand {
     /// The positional arguments that may name the pipeline.
     fn positional(&self) -> &[String] {
         match self {
-            Self::Ls(find::ListArgs { find, .. }) | Self::Export(find) => &find.terms.cases,
+            Self::Ls(list::ListArgs { find, .. }) | Self::Export(find) => &find.terms.cases,
             Self::Groups(args) => &args.terms.cases,
             Self::Claim(change::ClaimArgs { change, .. })
             | Self::Close(change::CloseArgs { change, .. })
@@ -89,10 +89,10 @@ pub(crate) fn run(
         .common
         .open(topology, args.command.positional(), file)?;
     let done = match &*args.command {
-        DlqCommand::Ls(args) => find::list(args, context, out),
-        DlqCommand::Groups(args) => find::groups(args, context, out),
+        DlqCommand::Ls(args) => list::list(args, context, out),
+        DlqCommand::Groups(args) => list::groups(args, context, out),
         DlqCommand::Show(args) => show::run(args, context, out),
-        DlqCommand::Export(args) => find::export(args, context, out),
+        DlqCommand::Export(args) => list::export(args, context, out),
         DlqCommand::Import(args) => import::from_file(args, context, out),
         DlqCommand::ImportFrom(args) => import::from_topic(args, context, out),
         DlqCommand::Claim(args) => change::claim(args, context, out),

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::cli::args::RequestArgs;
 use crate::cli::context::{DlqCommonArgs, DlqContext, json_line, pipeline_name, without_pipeline};
 use crate::cli::dlq::change::{ask, needs_filter};
-use crate::cli::dlq::find::{RedactionArgs, record_cells, record_head};
+use crate::cli::dlq::list::{RedactionArgs, record_cells, record_head};
 use crate::cli::dlq::show::{print_fields, record_fields};
 use crate::cli::file_flag::FileFlag;
 use crate::cli::print_stderr;
@@ -44,7 +44,7 @@ enum PendingCommand {
         #[command(flatten)]
         selection: PendingFilterArgs,
         #[command(flatten)]
-        sight: RedactionArgs,
+        redaction: RedactionArgs,
     },
     /// Show a waiting record
     #[command(allow_missing_positional = true)]
@@ -55,7 +55,7 @@ enum PendingCommand {
         /// The record as TIER/PARTITION/OFFSET, e.g. retry.10m/3/17
         record: String,
         #[command(flatten)]
-        sight: RedactionArgs,
+        redaction: RedactionArgs,
     },
     /// Retry waiting records now. Dry run without --yes
     Expedite(WithdrawArgs),
@@ -111,20 +111,22 @@ pub(crate) fn run(
         PendingCommand::Ls {
             limit,
             selection,
-            sight,
+            redaction,
         } => {
             let selection = &selection.without_pipeline();
             list(
                 selection,
                 *limit,
-                sight.sight(context, selection.words())?,
+                redaction.redaction(context, selection.words())?,
                 context,
                 out,
             )
         }
-        PendingCommand::Show { record, sight, .. } => show(
+        PendingCommand::Show {
+            record, redaction, ..
+        } => show(
             record,
-            sight.sight(context, vec![record.clone()])?,
+            redaction.redaction(context, vec![record.clone()])?,
             context,
             out,
         ),
@@ -184,7 +186,7 @@ impl PendingFilterArgs {
 fn list(
     selection: &PendingFilterArgs,
     limit: usize,
-    sight: Redaction,
+    redaction: Redaction,
     context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
@@ -200,20 +202,20 @@ fn list(
         return Err(context.nothing("waiting record", "pending ls"));
     }
     let listed = |pending: &Pending| {
-        let line = context.client.line(&pending.letter, sight);
+        let line = context.client.line(&pending.letter, redaction);
         let waiting = vec![
             pending.to_string(),
             due(pending, context),
             line.attempts.to_string(),
         ];
-        [waiting, record_cells(&line, sight)].concat()
+        [waiting, record_cells(&line, redaction)].concat()
     };
     if context.is_json() {
         first
             .values()
-            .try_for_each(|pending| json_line(out, &to_json(pending, sight, context)))?;
+            .try_for_each(|pending| json_line(out, &to_json(pending, redaction, context)))?;
     } else if let Some(soonest) = first.values().next() {
-        let head = [row(&["RECORD", "DUE", "ATTEMPTS"]), record_head(sight)].concat();
+        let head = [row(&["RECORD", "DUE", "ATTEMPTS"]), record_head(redaction)].concat();
         table::print(out, [head].into_iter().chain(first.values().map(listed)))?;
         if all > limit {
             writeln!(out, "{} more", all - limit)?;
@@ -228,7 +230,7 @@ fn list(
 
 fn show(
     name: &str,
-    sight: Redaction,
+    redaction: Redaction,
     context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
@@ -243,7 +245,7 @@ fn show(
     let pending =
         found.ok_or_else(|| context.nothing(&format!("record waits at `{name}`"), "pending ls"))?;
     if context.is_json() {
-        json_line(out, &to_json(&pending, sight, context))?;
+        json_line(out, &to_json(&pending, redaction, context))?;
     } else {
         let head = [
             ("record", Some(pending.to_string())),
@@ -260,7 +262,7 @@ fn show(
         print_fields(
             out,
             head.into_iter().chain(record_fields(
-                &context.client.line(&pending.letter, sight),
+                &context.client.line(&pending.letter, redaction),
                 None,
             )),
         )?;
@@ -275,14 +277,14 @@ fn withdraw(
     context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let (selection, actor, mut wishes) = (
+    let (selection, actor, mut requests) = (
         &args.selection.without_pipeline(),
         &args.request_args.requester()?.0,
         Vec::new(),
     );
     needs_filter(selection.words().is_empty() && !args.all)?;
     selection.each(context, |pending| {
-        wishes.extend(intent.to_request(&pending.to_string()))
+        requests.extend(intent.to_request(&pending.to_string()))
     })?;
     if args.request_args.yes() && selection.words() == selection.terms.cases {
         // Also send requests for named records that are no longer waiting. The owning task responds
@@ -291,9 +293,9 @@ fn withdraw(
             .terms
             .cases
             .iter()
-            .filter(|name| wishes.iter().all(|wish| wish.subject != **name))
+            .filter(|name| requests.iter().all(|wish| wish.subject != **name))
             .collect();
-        wishes.extend(gone.into_iter().filter_map(|name| intent.to_request(name)));
+        requests.extend(gone.into_iter().filter_map(|name| intent.to_request(name)));
     }
     if intent == PendingAction::Cancel
         && matches!(
@@ -312,7 +314,7 @@ fn withdraw(
     };
     ask(
         &action,
-        &wishes,
+        &requests,
         args.request_args.yes(),
         "pending ls",
         context,
@@ -330,8 +332,8 @@ fn due(pending: &Pending, context: &DlqContext) -> String {
 }
 
 /// The JSON of a dead letter, with the waiting record's fields in place of the case fields.
-fn to_json(pending: &Pending, sight: Redaction, context: &DlqContext) -> Value {
-    let mut line = json!(context.client.line(&pending.letter, sight));
+fn to_json(pending: &Pending, redaction: Redaction, context: &DlqContext) -> Value {
+    let mut line = json!(context.client.line(&pending.letter, redaction));
     if let Some(members) = line.as_object_mut() {
         members.retain(|name, _| {
             ![

@@ -49,10 +49,10 @@ pub(crate) mod mailbox;
 mod rebalance;
 pub(crate) mod reporter;
 mod start;
-mod watch;
+mod watchdog;
 
 pub(super) use start::WorkerDependencies;
-use watch::{TransactionEnd, TransactionWatchdog};
+use watchdog::{TransactionEnd, TransactionWatchdog};
 
 /// The consumers are polled at least this often, well within all group protocol timeouts.
 const SERVE_EVERY: Duration = Duration::from_millis(100);

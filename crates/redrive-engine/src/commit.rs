@@ -15,11 +15,11 @@ use redrive_core::position::{
 };
 use redrive_core::time::Monotonic;
 
-use self::backoff::{Backoffs, BlockedTasks, Scope, WriteBackoff};
 use self::bisect::WriteIndex;
 use self::checkpoint::Checkpoint;
 use self::duplicate_instance::DuplicateDetector;
 use self::queue::CommitQueue;
+use self::write_backoff::{Backoffs, BlockedTasks, Scope, WriteBackoff};
 use crate::assignment::Tasks;
 use crate::context::Context;
 use crate::control::case_writer::StagedCases;
@@ -30,7 +30,6 @@ use crate::task::Task;
 use crate::window::Disposition;
 
 mod abort;
-pub(crate) mod backoff;
 mod bisect;
 mod build;
 pub(crate) mod checkpoint;
@@ -39,6 +38,7 @@ pub(crate) mod queue;
 mod refused;
 mod resolve;
 pub(crate) mod write;
+pub(crate) mod write_backoff;
 
 #[derive(Debug)]
 pub(crate) struct Committer {
@@ -163,7 +163,7 @@ impl Committer {
         if self.open.is_some() || cx.now.mono < self.not_before {
             return;
         }
-        if let Some(purpose) = self.due_purpose(tasks, dispatcher, cx) {
+        if let Some(purpose) = self.next_transaction_purpose(tasks, dispatcher, cx) {
             self.begin(purpose, tasks, cx);
         }
         // No transaction has begun if all ready records are behind a suspect.
@@ -275,7 +275,7 @@ impl Committer {
         self.open.iter().flat_map(|open| &open.tasks)
     }
 
-    fn due_purpose(
+    fn next_transaction_purpose(
         &self,
         tasks: &Tasks,
         dispatcher: &Dispatcher,

@@ -10,7 +10,7 @@ use redrive_core::position::{Epoch, Lane, Offset, Partition, TierIndex};
 use redrive_core::time::Monotonic;
 
 use crate::commit::CommitState;
-use crate::commit::backoff::WriteBackoff;
+use crate::commit::write_backoff::WriteBackoff;
 use crate::control::Control;
 use crate::dispatch::DispatchState;
 use crate::ordering::KeyOrder;

@@ -1,6 +1,6 @@
 //! Inspects, verifies and creates the topics of a topology.
 //!
-//! `wanted` defines the required topics, and [`mod@plan`] compares them with the cluster. This module
+//! `topic_spec` defines the required topics, and [`mod@plan`] compares them with the cluster. This module
 //! never deletes or shrinks a topic. The only setting that it changes is `max.message.bytes` of
 //! redrive's own topics.
 
@@ -20,7 +20,7 @@ pub mod group_info;
 pub mod offsets;
 pub mod plan;
 pub mod repartition;
-mod wanted;
+mod topic_spec;
 
 use brokers::Brokers;
 pub(super) use brokers::{ErrorContext, block_on, unreachable};
@@ -297,14 +297,14 @@ fn verify(brokers: &Brokers, topology: &Topology) -> Result<Verified, VerifyErro
         let partitions = found
             .get(&pipeline.source)
             .map_or(0, plan::TopicDescription::partitions);
-        let batch_bytes = wanted::written(pipeline)
+        let batch_bytes = topic_spec::written(pipeline)
             .filter_map(|topic| {
                 found
                     .get(topic)
                     .and_then(plan::TopicDescription::max_message_bytes)
             })
             .min()
-            .unwrap_or(wanted::DEFAULT_MAX_MESSAGE_BYTES);
+            .unwrap_or(topic_spec::DEFAULT_MAX_MESSAGE_BYTES);
         let output_bytes = pipeline
             .output
             .as_ref()
@@ -388,7 +388,7 @@ fn look(brokers: &Brokers, topology: &Topology) -> Result<Inspection, AdminError
 fn compare(brokers: &Brokers, topology: &Topology) -> Result<Inspection, AdminError> {
     let drained = Drained::among(topology, &brokers.topics()?);
     let mut found = Topics::new();
-    for wanted in wanted::topics(topology, &drained) {
+    for wanted in topic_spec::topics(topology, &drained) {
         if !found.contains_key(&wanted.topic) {
             found.insert(wanted.topic.clone(), brokers.look(&wanted.topic)?);
         }

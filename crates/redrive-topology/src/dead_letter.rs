@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use crate::code::Code;
+use crate::field_source::any_pointer;
 use crate::keys;
 use crate::name::header;
 use crate::parser::Parser;
 use crate::section::{Field, Section};
-use crate::source::any_pointer;
 use crate::topics::CENTURY;
 use crate::value::or;
 use redrive_core::mask::Mask;

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::fixed::RestartOnlyValues;
+use crate::restart_only::RestartOnlyValues;
 use redrive_core::pointer::Pointer;
 use redrive_core::policy::Policy;
 use redrive_core::position::{Lane, TierIndex, TopicName};

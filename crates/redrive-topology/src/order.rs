@@ -4,14 +4,14 @@ use toml::de::DeValue;
 
 use crate::code::Code;
 use crate::expiry::ForgetAfter;
+use crate::field_source::source;
+use crate::field_source::{one_of, pointer};
 use crate::holding::{self, ContiguousSettings};
 use crate::keys;
 use crate::model::Format;
 use crate::name::topic;
 use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
-use crate::source::source;
-use crate::source::{one_of, pointer};
 use crate::topics::TopicRef;
 use crate::value::or;
 use redrive_core::policy::{

@@ -128,7 +128,7 @@ fn change(
         &args.request_args.requester()?.0,
     );
     needs_filter(terms.is_empty() && !args.all)?;
-    let wishes =
+    let requests =
         context
             .client
             .prepare_changes(terms, what, (args.claim_version, followers), actor)?;
@@ -139,7 +139,7 @@ fn change(
     };
     ask(
         &action,
-        &wishes,
+        &requests,
         args.request_args.yes(),
         "dlq groups --state any",
         context,
@@ -162,20 +162,20 @@ pub(in crate::cli) fn needs_filter(is_missing: bool) -> Result<(), DlqError> {
 /// current state. The exit code is 0 if all requests were applied.
 pub(in crate::cli) fn ask(
     action: &AuditAction<'_>,
-    wishes: &[PreparedRequest],
+    requests: &[PreparedRequest],
     yes: bool,
     status_command: &str,
     context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     if !yes {
-        return if wishes.is_empty() {
+        return if requests.is_empty() {
             Err(context.nothing("record", status_command))
         } else {
-            print_dry_run(action, wishes, context, out)
+            print_dry_run(action, requests, context, out)
         };
     }
-    let responses = context.client.ask(action, wishes)?;
+    let responses = context.client.ask(action, requests)?;
     let (applied, others): (Vec<&RequestOutcome>, Vec<_>) =
         responses.iter().partition(|response| response.is_applied());
     if context.is_json() {
@@ -209,19 +209,19 @@ pub(in crate::cli) fn ask(
 
 fn print_dry_run(
     action: &AuditAction<'_>,
-    wishes: &[PreparedRequest],
+    requests: &[PreparedRequest],
     context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     if context.is_json() {
         let line = |wish: &PreparedRequest| json!({ "subject": wish.subject, "would_ask": action.what, "obstacle": wish.obstacle, "skips_version": wish.skips() });
-        wishes
+        requests
             .iter()
             .try_for_each(|wish| json_line(out, &line(wish)))?;
         return Ok(ExitCode::SUCCESS);
     }
     let (free, blocked): (Vec<&PreparedRequest>, Vec<_>) =
-        wishes.iter().partition(|wish| wish.obstacle.is_none());
+        requests.iter().partition(|wish| wish.obstacle.is_none());
     let to_row = |wish: &&PreparedRequest| {
         let why = wish
             .obstacle

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 
 use crate::cli::context::{DlqContext, pipeline_name, time};
-use crate::cli::dlq::find::{DlqSourceArgs, RedactionArgs};
+use crate::cli::dlq::list::{DlqSourceArgs, RedactionArgs};
 use crate::cli::table;
 use redrive_core::headers::PREFIX;
 use redrive_ops::dlq::details::{CaseDetails, TimelineEntry};
@@ -23,17 +23,18 @@ pub(super) struct ShowArgs {
     #[command(flatten)]
     dlq_source: DlqSourceArgs,
     #[command(flatten)]
-    sight: RedactionArgs,
+    redaction: RedactionArgs,
 }
 
 /// A label and its value, if known.
 pub(in crate::cli) type Fact = (&'static str, Option<String>);
 
 pub(super) fn run(args: &ShowArgs, context: &DlqContext, out: &mut dyn Write) -> Result<ExitCode> {
-    let sight = args.sight.sight(context, vec![args.case.clone()])?;
-    let dossier = context
-        .client
-        .case_details(&args.dlq_source.dlq_source(), &args.case, sight)?;
+    let redaction = args.redaction.redaction(context, vec![args.case.clone()])?;
+    let dossier =
+        context
+            .client
+            .case_details(&args.dlq_source.dlq_source(), &args.case, redaction)?;
     if context.is_json() {
         context.json_result(out, &dossier)?;
         return Ok(ExitCode::SUCCESS);
@@ -68,7 +69,7 @@ pub(super) fn run(args: &ShowArgs, context: &DlqContext, out: &mut dyn Write) ->
             Some(BytesView::Hidden { .. })
         )
     });
-    let hint = if sight == Redaction::Hidden {
+    let hint = if redaction == Redaction::Hidden {
         "--show-values shows the value"
     } else {
         "the value cannot be read, so its masked fields cannot be found; --unmask shows it"

@@ -9,7 +9,8 @@ use redrive_core::event::{AbortCause, Part, Report, Suspects};
 use redrive_core::position::{Epoch, Partition};
 
 use super::refused::WriteRefusal;
-use super::{Committer, WriteSources, backoff, refused};
+use super::write_backoff;
+use super::{Committer, WriteSources, refused};
 use crate::assignment::Tasks;
 use crate::context::Context;
 use crate::dispatch::Dispatcher;
@@ -134,10 +135,11 @@ impl Committer {
     /// Delays the next transaction after this many consecutive aborts.
     pub(super) fn back_off(&mut self, aborts: u32, cx: &mut Context<'_>) {
         cx.queue.set_consecutive_aborts(aborts);
-        self.not_before =
-            cx.now
-                .mono
-                .plus(backoff::exponential(FIRST_BACKOFF, aborts, MAX_BACKOFF));
+        self.not_before = cx.now.mono.plus(write_backoff::exponential(
+            FIRST_BACKOFF,
+            aborts,
+            MAX_BACKOFF,
+        ));
     }
 }
 

@@ -6,9 +6,9 @@ use redrive_core::envelope::DeliveryId;
 use redrive_core::event::{Action, Part, Target, TaskCommit, Transaction, TransactionId};
 use redrive_core::position::{CommitMark, Lane, Offset, Partition, ResumeState};
 
-use super::backoff::Scope;
 use super::bisect::Bisection;
 use super::queue::CommitQueue;
+use super::write_backoff::Scope;
 use super::{Committer, OpenTask, OpenTransaction, Purpose, checkpoint, write};
 use crate::assignment::Tasks;
 use crate::context::Context;

@@ -21,7 +21,7 @@ use tower::{BoxError, ServiceExt};
 
 use crate::http::client::{IDLE, Request};
 use crate::http::connection::{Connector, Evidence, expiry};
-use crate::http::response::{Body, FullResponse};
+use crate::http::response_body::{Body, FullResponse};
 use crate::http::{CallLimits, not_sent, transport_failure};
 use redrive_core::class::{Class, ReasonName};
 use redrive_core::outcome::{Cause, Failure};

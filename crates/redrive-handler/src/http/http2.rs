@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::http::client::{Pool, Request, pool};
 use crate::http::connection::{Connector, Evidence, expiry};
-use crate::http::response::FullResponse;
+use crate::http::response_body::FullResponse;
 use crate::http::{CallLimits, chain, not_sent, transport_failure};
 use redrive_core::outcome::{Cause, Failure};
 

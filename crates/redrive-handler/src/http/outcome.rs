@@ -7,8 +7,9 @@ use hyper::StatusCode;
 use hyper::header::{HeaderMap, HeaderName};
 use serde_json::Value;
 
-use crate::http::response::{Body, FullResponse};
-use crate::http::{explanation, payload_headers, retry_after, without_bom};
+use crate::http::error_message;
+use crate::http::response_body::{Body, FullResponse};
+use crate::http::{payload_headers, retry_after, without_bom};
 use crate::passthrough::OutputMode;
 use redrive_core::class::Class;
 use redrive_core::classify::classify;
@@ -156,12 +157,12 @@ impl ResponseReader {
             })
         });
         let mut detail = status.to_string();
-        if let Some(code) = code.as_deref().and_then(explanation::one_line) {
+        if let Some(code) = code.as_deref().and_then(error_message::one_line) {
             detail = format!("{detail}, code `{code}`");
         }
         // The body of a 2xx response is a result, not an error message.
         if !status.is_success()
-            && let Some(text) = explanation::of(whole)
+            && let Some(text) = error_message::of(whole)
         {
             detail = format!("{detail}: {text}");
         }

@@ -6,7 +6,8 @@ use std::num::NonZeroU32;
 use serde::Serialize;
 
 use crate::admin::drained::Drained;
-use crate::admin::wanted::{self, Kind, TopicSpec};
+use crate::admin::topic_spec;
+use crate::admin::topic_spec::{Kind, TopicSpec};
 use redrive_core::position::TopicName;
 use redrive_topology::model::{Cleanup, Topology};
 
@@ -159,7 +160,7 @@ impl Plan {
             raises: Vec::new(),
             warnings: Vec::new(),
         };
-        for wanted in wanted::topics(topology, drained) {
+        for wanted in topic_spec::topics(topology, drained) {
             let missing = TopicDescription::Missing;
             let here = found.get(&wanted.topic).unwrap_or(&missing);
             let change = match &wanted.kind {

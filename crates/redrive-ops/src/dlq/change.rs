@@ -51,7 +51,7 @@ pub struct PreparedRequest {
 }
 
 /// Covers each case, its claim version and whether it has an obstacle, in any order of `wishes`.
-pub(crate) fn digest(wishes: &[PreparedRequest]) -> Digest {
+pub(crate) fn digest(requests: &[PreparedRequest]) -> Digest {
     let version = |prepared: &PreparedRequest| {
         if let Command::Case { seen, .. } = prepared.command {
             Some(seen)
@@ -59,7 +59,7 @@ pub(crate) fn digest(wishes: &[PreparedRequest]) -> Digest {
             None
         }
     };
-    let cases: BTreeSet<_> = wishes
+    let cases: BTreeSet<_> = requests
         .iter()
         .map(|prepared| {
             (
@@ -125,7 +125,7 @@ impl DlqClient {
         } else {
             self.no_versions()
         };
-        let mut wishes = Vec::new();
+        let mut requests = Vec::new();
         self.scan(&DlqSource::Own, &filter, |letter| {
             let task = letter.place.partition;
             let missing =
@@ -140,7 +140,7 @@ impl DlqClient {
                         })?;
                         Some(Command::SkipVersions { key, to })
                     });
-            wishes.push(PreparedRequest {
+            requests.push(PreparedRequest {
                 then: missing,
                 ..prepared(task, &letter.id, &letter.case)
             });
@@ -148,9 +148,9 @@ impl DlqClient {
         })?;
         versions.check_decoded()?;
         if filter.states.contains(&State::EvidenceLost)
-            && (filter.cases.is_empty() || wishes.len() < filter.cases.len())
+            && (filter.cases.is_empty() || requests.len() < filter.cases.len())
         {
-            let found: BTreeSet<String> = wishes
+            let found: BTreeSet<String> = requests
                 .iter()
                 .map(|prepared| prepared.subject.clone())
                 .collect();
@@ -158,9 +158,9 @@ impl DlqClient {
                 .without_evidence(&filter)?
                 .into_iter()
                 .map(|(task, id, case)| prepared(task, &id, &case));
-            wishes.extend(lost.filter(|prepared| !found.contains(&prepared.subject)));
+            requests.extend(lost.filter(|prepared| !found.contains(&prepared.subject)));
         }
-        let blocking = wishes
+        let blocking = requests
             .iter()
             .filter(|prepared| prepared.then.is_some())
             .count();
@@ -169,14 +169,16 @@ impl DlqClient {
                 "later versions of the same key wait for {blocking} of these cases\n\
                  hint: pass --skip-version to unblock them, or --keep-blocked to leave them waiting"
             ))),
-            LaterVersions::Unspecified | LaterVersions::Blocked => Ok(wishes
+            LaterVersions::Unspecified | LaterVersions::Blocked => Ok(requests
                 .into_iter()
                 .map(|prepared| PreparedRequest {
                     then: None,
                     ..prepared
                 })
                 .collect()),
-            LaterVersions::Released => check_no_gaps(&wishes, &versions, first).map(|()| wishes),
+            LaterVersions::Released => {
+                check_no_gaps(&requests, &versions, first).map(|()| requests)
+            }
         }
     }
 
@@ -184,14 +186,14 @@ impl DlqClient {
     pub fn ask(
         &self,
         action: &AuditAction<'_>,
-        wishes: &[PreparedRequest],
+        requests: &[PreparedRequest],
     ) -> Result<Vec<RequestOutcome>, DlqError> {
-        if wishes.is_empty() {
+        if requests.is_empty() {
             return Err(self.refuse(action, "nothing matches in a state that allows this action"));
         }
         let control_client = ControlClient::open(&self.topology.kafka, &self.pipeline)?;
-        let mut responses = self.send_batches(&control_client, action.actor, wishes)?;
-        let obeyed = wishes
+        let mut responses = self.send_batches(&control_client, action.actor, requests)?;
+        let obeyed = requests
             .iter()
             .zip(&responses)
             .filter(|(_, response)| response.is_applied());
@@ -211,7 +213,7 @@ impl DlqClient {
                 None
             }
         });
-        let queued = wishes
+        let queued = requests
             .iter()
             .zip(&responses)
             .filter(|(prepared, response)| prepared.skips() && response.result == QUEUED);
@@ -244,14 +246,14 @@ impl DlqClient {
         &self,
         control_client: &ControlClient<'_>,
         actor: &Actor,
-        wishes: &[PreparedRequest],
+        requests: &[PreparedRequest],
     ) -> Result<Vec<RequestOutcome>, DlqError> {
-        let (mut responses, mut timeout) = (Vec::with_capacity(wishes.len()), RESPONSE_TIMEOUT);
-        for wishes in wishes.chunks(REQUEST_BATCH) {
+        let (mut responses, mut timeout) = (Vec::with_capacity(requests.len()), RESPONSE_TIMEOUT);
+        for requests in requests.chunks(REQUEST_BATCH) {
             let (ids, mut answers) = control_client.ask(
                 actor,
                 self.now(),
-                wishes
+                requests
                     .iter()
                     .map(|prepared| (prepared.task, prepared.command.clone())),
                 timeout,
@@ -259,7 +261,7 @@ impl DlqClient {
             if answers.is_empty() {
                 timeout = Duration::ZERO;
             }
-            responses.extend(wishes.iter().zip(ids).map(|(prepared, id)| {
+            responses.extend(requests.iter().zip(ids).map(|(prepared, id)| {
                 let (result, words) = match answers.remove(&id) {
                     Some(Ok(answer)) => (answer.compliance.as_str(), answer.words),
                     Some(Err(bad)) => ("unreadable", bad.to_string()),
@@ -289,12 +291,15 @@ pub fn tally(responses: &[RequestOutcome]) -> BTreeMap<&'static str, u64> {
 /// A skip covers all versions up to the given one. Fails unless the versions in between are closed
 /// too, because they would silently become stale.
 fn check_no_gaps(
-    wishes: &[PreparedRequest],
+    requests: &[PreparedRequest],
     versions: &Versions<'_>,
     first: Option<First>,
 ) -> Result<(), DlqError> {
     let mut closed = BTreeMap::new();
-    for prepared in wishes.iter().filter(|prepared| prepared.obstacle.is_none()) {
+    for prepared in requests
+        .iter()
+        .filter(|prepared| prepared.obstacle.is_none())
+    {
         if let Some(Command::SkipVersions { key, to }) = &prepared.then {
             closed.insert((prepared.task, key, to.0), &prepared.subject);
         }

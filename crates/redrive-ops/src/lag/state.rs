@@ -181,7 +181,7 @@ fn unattended(lag: &PipelineLag, inputs: &StateInputs) -> Option<Finding> {
             .iter()
             .any(|lane| lane.lane == "control" && lane.numbers.due > 0);
         let asked = if is_asked {
-            "; the next one first obeys what is due in `control`, such as a pause"
+            "; the next one first applies the requests in `control`, such as a pause"
         } else {
             ""
         };

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::address;
 use crate::code::Code;
+use crate::field_source::any_pointer;
 use crate::handler::verify;
 use crate::keys;
 use crate::model::{
@@ -14,7 +15,6 @@ use crate::model::{
 };
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::section::{Field, Section};
-use crate::source::any_pointer;
 use crate::value::or;
 use redrive_core::record::HeaderName;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::admin::plan::{
     Change, MAX_MESSAGE_BYTES, NewTopicSpec, Problem, Raise, TopicDescription, hidden,
 };
-use crate::admin::wanted::{DEFAULT_MAX_MESSAGE_BYTES, ROOM_FOR_HEADERS, SMALL_RECORD, Shape};
+use crate::admin::topic_spec::{DEFAULT_MAX_MESSAGE_BYTES, ROOM_FOR_HEADERS, SMALL_RECORD, Shape};
 use redrive_core::position::TopicName;
 use redrive_topology::model::{Cleanup, TopicSettings};
 

@@ -292,26 +292,26 @@ impl Operation<'_> {
                 ApiResponse::ok(&dossier)
             }
             Work::Change(change, seen, Run::Dry) => {
-                let mut wishes = client.prepare_changes(terms, change, *seen, actor)?;
-                wishes.sort_by_key(|wish| wish.obstacle.is_none());
-                let refused = wishes.partition_point(|wish| wish.obstacle.is_some());
-                let named = wishes
+                let mut requests = client.prepare_changes(terms, change, *seen, actor)?;
+                requests.sort_by_key(|wish| wish.obstacle.is_none());
+                let refused = requests.partition_point(|wish| wish.obstacle.is_some());
+                let named = requests
                     .iter()
                     .take(MAX_LISTED)
                     .map(|wish| json!({ "subject": wish.subject, "obstacle": wish.obstacle }));
                 ApiResponse::ok(&json!({
-                    "matched": wishes.len(), "refused": refused, "cases": named.collect::<Vec<_>>(), "digest": digest(&wishes),
+                    "matched": requests.len(), "refused": refused, "cases": named.collect::<Vec<_>>(), "digest": digest(&requests),
                 }))
             }
             Work::Change(change, seen, Run::Real) => {
-                let mut wishes = client.prepare_changes(terms, change, *seen, actor)?;
-                if let Some(why) = digest(&wishes).refusal(call.digest.as_ref()) {
+                let mut requests = client.prepare_changes(terms, change, *seen, actor)?;
+                if let Some(why) = digest(&requests).refusal(call.digest.as_ref()) {
                     return Err(client.refuse(&self.action, &why).into());
                 }
                 // The preview listed these as refused, and a claim can expire before the worker
                 // reads the request.
-                wishes.retain(|wish| call.digest.is_none() || wish.obstacle.is_none());
-                change_response(client.ask(&self.action, &wishes)?)
+                requests.retain(|wish| call.digest.is_none() || wish.obstacle.is_none());
+                change_response(client.ask(&self.action, &requests)?)
             }
             Work::Replay(order, Run::Dry) => {
                 let plan = client.plan(&with_terms(order), &actor.by)?;

@@ -55,7 +55,7 @@ pub(super) struct FindArgs {
     #[command(flatten)]
     dlq_source: DlqSourceArgs,
     #[command(flatten)]
-    sight: RedactionArgs,
+    redaction: RedactionArgs,
 }
 
 #[derive(Debug, clap::Args)]
@@ -106,7 +106,7 @@ impl DlqSourceArgs {
 
 impl RedactionArgs {
     /// Returns the redaction level. Unmasking writes an audit entry with `filter`.
-    pub(in crate::cli) fn sight(
+    pub(in crate::cli) fn redaction(
         &self,
         context: &DlqContext,
         filter: Vec<String>,
@@ -133,7 +133,7 @@ pub(super) fn list(args: &ListArgs, context: &DlqContext, out: &mut dyn Write) -
         FindArgs {
             terms,
             dlq_source,
-            sight,
+            redaction,
         },
         client,
     ) = (&args.find, &context.client);
@@ -155,8 +155,8 @@ pub(super) fn list(args: &ListArgs, context: &DlqContext, out: &mut dyn Write) -
         ..terms.clone()
     }
     .read(states, client.now())?;
-    let (sight, rows) = (
-        sight.sight(context, terms.words())?,
+    let (redaction, rows) = (
+        redaction.redaction(context, terms.words())?,
         usize::from(args.limit),
     );
     let Page {
@@ -166,7 +166,7 @@ pub(super) fn list(args: &ListArgs, context: &DlqContext, out: &mut dyn Write) -
     } = client.newest(&dlq_source.dlq_source(), &filter, rows, None)?;
     let mut lines: Vec<DeadLetterView> = letters
         .iter()
-        .map(|letter| client.line(letter, sight))
+        .map(|letter| client.line(letter, redaction))
         .collect();
     if dlq_source.topic.is_none() && lines.len() < rows {
         let lost = client.lost_lines(&filter)?;
@@ -181,12 +181,12 @@ pub(super) fn list(args: &ListArgs, context: &DlqContext, out: &mut dyn Write) -
     } else if lines.is_empty() {
         writeln!(out, "no open cases in the last 24 hours")?;
     } else {
-        let head = [row(&["CASE", "AGE", "STATE"]), record_head(sight)].concat();
+        let head = [row(&["CASE", "AGE", "STATE"]), record_head(redaction)].concat();
         table::print(
             out,
             [head]
                 .into_iter()
-                .chain(lines.iter().map(|line| listed(line, sight, context))),
+                .chain(lines.iter().map(|line| listed(line, redaction, context))),
         )?;
     }
     let rest = match (more, unread) {
@@ -210,7 +210,7 @@ pub(super) fn list(args: &ListArgs, context: &DlqContext, out: &mut dyn Write) -
     Ok(ExitCode::SUCCESS)
 }
 
-fn listed(line: &DeadLetterView, sight: Redaction, context: &DlqContext) -> Vec<String> {
+fn listed(line: &DeadLetterView, redaction: Redaction, context: &DlqContext) -> Vec<String> {
     let owner = line
         .owner
         .as_ref()
@@ -226,12 +226,12 @@ fn listed(line: &DeadLetterView, sight: Redaction, context: &DlqContext) -> Vec<
         context.age(line.at),
         format!("{}{owner}{lost}", line.state),
     ];
-    [case, record_cells(line, sight)].concat()
+    [case, record_cells(line, redaction)].concat()
 }
 
 /// The headings of [`record_cells`].
-pub(in crate::cli) fn record_head(sight: Redaction) -> Vec<String> {
-    let value: &[&str] = if sight == Redaction::Hidden {
+pub(in crate::cli) fn record_head(redaction: Redaction) -> Vec<String> {
+    let value: &[&str] = if redaction == Redaction::Hidden {
         &[]
     } else {
         &["VALUE"]
@@ -240,10 +240,10 @@ pub(in crate::cli) fn record_head(sight: Redaction) -> Vec<String> {
 }
 
 /// The columns that lists of dead letters and of waiting records share.
-pub(in crate::cli) fn record_cells(line: &DeadLetterView, sight: Redaction) -> Vec<String> {
+pub(in crate::cli) fn record_cells(line: &DeadLetterView, redaction: Redaction) -> Vec<String> {
     let key = BytesView::display(line.decoded_key.as_ref().or(line.key.as_ref()));
     let mut cells = vec![line.class.clone(), line.full_reason(), cut(&key, 36)];
-    if sight != Redaction::Hidden {
+    if redaction != Redaction::Hidden {
         cells.push(cut(
             &BytesView::display(line.decoded_value.as_ref().or(line.value.as_ref())),
             80,
@@ -348,10 +348,10 @@ pub(super) fn export(
     let (client, mut out) = (&context.client, BufWriter::new(out));
     let terms = context.terms(&args.dlq_source.dlq_source(), &args.terms)?;
     let filter = terms.read(AWAITING, client.now())?;
-    let sight = args.sight.sight(context, terms.words())?;
+    let redaction = args.redaction.redaction(context, terms.words())?;
     let (mut written, mut all, mut partial) = (Ok(()), 0_u64, 0_u64);
     client.scan(&args.dlq_source.dlq_source(), &filter, |letter| {
-        let line = client.line(&letter, sight);
+        let line = client.line(&letter, redaction);
         (all, partial) = (all + 1, partial + u64::from(!line.is_whole()));
         written = json_line(&mut out, &line);
         if written.is_ok() {

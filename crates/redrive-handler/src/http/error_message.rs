@@ -3,7 +3,7 @@
 use hyper::header::{CONTENT_TYPE, LOCATION};
 use serde_json::Value;
 
-use crate::http::response::FullResponse;
+use crate::http::response_body::FullResponse;
 use crate::http::without_bom;
 
 /// How much of a message is kept, in characters.
