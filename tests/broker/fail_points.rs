@@ -15,6 +15,7 @@ use crate::group::{expel, members};
 use crate::proxy::{Fault, Proxy};
 use crate::scene::{Plan, TestPipeline};
 use crate::size;
+use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
 /// The number of fail points tested in parallel. A process mostly waits for the broker.
@@ -86,7 +87,7 @@ fn a_kill_at_any_fail_point_loses_duplicates_and_reorders_nothing() {
     let next = || open.lock().unwrap().pop_front();
     thread::scope(|scope| {
         for _ in 0..PARALLELISM {
-            scope.spawn(|| {
+            scope.spawn(Kafka::with_shared(|| {
                 while let Some(point) = next() {
                     let since = Instant::now();
                     // Test every point even if one fails. The panic has printed the cause.
@@ -95,7 +96,7 @@ fn a_kill_at_any_fail_point_loses_duplicates_and_reorders_nothing() {
                     }
                     println!("{point}: {:.1?}", since.elapsed());
                 }
-            });
+            }));
         }
     });
     let failed = failed.into_inner().unwrap();

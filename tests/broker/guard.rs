@@ -218,7 +218,7 @@ fn every_vector_passes_with_a_kill_before_each_arrival_and_regresses_without_a_g
     for some in cases.chunks(5) {
         thread::scope(|scope| {
             for case in some {
-                scope.spawn(|| play(case, &handler.url));
+                scope.spawn(Kafka::with_shared(|| play(case, &handler.url)));
             }
         });
     }
@@ -359,7 +359,7 @@ pub(crate) fn move_tasks(kafka: &Kafka, topology: &Topology, text: &str) -> (i64
         visits * 2
     };
     thread::scope(|scope| {
-        let (guests, mut version) = (scope.spawn(guests), 0);
+        let (guests, mut version) = (scope.spawn(Kafka::with_shared(guests)), 0);
         while !guests.is_finished() {
             version += 1;
             let of_key = |key: usize| {

@@ -67,7 +67,7 @@ fn a_wrong_url_a_dead_handler_and_rejected_records_are_named_everywhere() {
     ];
     thread::scope(|scope| {
         for incident in &incidents {
-            scope.spawn(|| is_visible(incident));
+            scope.spawn(Kafka::with_shared(|| is_visible(incident)));
         }
     });
 }

@@ -90,7 +90,7 @@ fn every_command_that_stops_at_an_open_transaction_names_the_partition() {
             } else {
                 &incident.text
             };
-            scope.spawn(move || {
+            scope.spawn(Kafka::with_shared(move || {
                 let (_, stderr) = ends(text, *code, command);
                 let names = |topic: String| {
                     stderr
@@ -101,7 +101,7 @@ fn every_command_that_stops_at_an_open_transaction_names_the_partition() {
                     topics.iter().all(|topic| names(format!("`{topic}/0`"))),
                     "{command}: {stderr}"
                 );
-            });
+            }));
         }
     });
     writer.abort_transaction(BROKER_TIMEOUT).unwrap();

@@ -88,7 +88,7 @@ fn rolls_without_a_stall(files: &[&str]) {
     let (kafka, group) = (scene.kafka, scene.pipeline.group.clone());
     let has_left = || members(kafka, &group).len() == 2;
     thread::scope(|scope| {
-        let rolling = scope.spawn(|| roll(&release, &mut pods, has_left));
+        let rolling = scope.spawn(Kafka::with_shared(|| roll(&release, &mut pods, has_left)));
         while !rolling.is_finished() {
             scene.send(KEYS, Plan::mixed);
             thread::sleep(Duration::from_millis(100));

@@ -223,7 +223,7 @@ impl Pipeline {
             1.0 / f64::from(u32::try_from(rate).unwrap()),
         );
         thread::scope(|scope| {
-            let (scenario, mut due) = (scope.spawn(scenario), 0.0);
+            let (scenario, mut due) = (scope.spawn(Kafka::with_shared(scenario)), 0.0);
             while !scenario.is_finished() {
                 let (key, value) = self.next_order();
                 producer

@@ -6,6 +6,7 @@
     reason = "a test that cannot reach its broker has failed"
 )]
 
+use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio, id};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -41,12 +42,19 @@ pub type KeyValue<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
 
 #[allow(dead_code, reason = "every test target takes what it needs")]
 impl Kafka {
-    /// A broker that the calling test shares with others. Call it on the test's own thread.
+    /// A broker that the calling test shares with others. A thread that the test spawns needs
+    /// [`Self::with_shared`].
     pub fn shared() -> &'static Self {
-        thread_local! {
-            static LEASE: Arc<SharedBroker> = SharedBroker::lease();
+        SharedBroker::of_this_thread().0
+    }
+
+    /// Wraps `work` so that it gets the calling test's shared broker on another thread.
+    pub fn with_shared<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
+        let broker = SharedBroker::of_this_thread();
+        move || {
+            LEASE.set(Some(broker));
+            work()
         }
-        LEASE.with(|lease| lease.0)
     }
 
     /// Starts a dedicated broker.
@@ -254,8 +262,16 @@ impl Kafka {
 /// time on retention checks and metadata responses.
 struct SharedBroker(&'static Kafka);
 
+thread_local! {
+    static LEASE: RefCell<Option<Arc<SharedBroker>>> = const { RefCell::new(None) };
+}
+
 impl SharedBroker {
     const TESTS: usize = 30;
+
+    fn of_this_thread() -> Arc<Self> {
+        LEASE.with_borrow_mut(|lease| Arc::clone(lease.get_or_insert_with(Self::lease)))
+    }
 
     fn lease() -> Arc<Self> {
         static CURRENT: Mutex<Option<(Arc<SharedBroker>, usize)>> = Mutex::new(None);
@@ -263,10 +279,7 @@ impl SharedBroker {
         let is_test = thread::current()
             .name()
             .is_some_and(|name| name == "main" || name.contains("::"));
-        assert!(
-            is_test,
-            "pass the test's broker to this thread; it could get another one"
-        );
+        assert!(is_test, "wrap this thread's work in `Kafka::with_shared`");
         let mut current = CURRENT.lock().unwrap_or_else(PoisonError::into_inner);
         current.take_if(|(_, tests)| *tests == Self::TESTS);
         let (broker, tests) =
