@@ -6,7 +6,7 @@ SHELL := bash
 .DEFAULT_GOAL := help
 .PHONY: help setup demo quick test lint test-chart image chart compat soak bench bench-quick clean
 
-cargo_demo = cargo build --locked --features broker-tests --bin redrive --example demo
+cargo_demo = cargo build --locked --package redrive --package redrive-testkit --bin redrive --example demo
 bench_target = $${CARGO_TARGET_DIR:-target}/bench
 cargo_bench = cargo build --locked --features broker-tests --bin redrive --example bench --release --target-dir $(bench_target)
 run_bench = REDRIVE_KAFKA_JVM="$${REDRIVE_KAFKA_JVM:--Xmx1g}" $(bench_target)/release/examples/bench
@@ -21,7 +21,7 @@ setup: ## check what the build needs; install it where that may be done
 
 demo: setup ## two processes, a flaky handler, a kill, and the ledger of every record
 	$(cargo_demo)
-	cargo run --quiet --locked --features broker-tests --example demo -- $(DEMO)
+	$${CARGO_TARGET_DIR:-target}/debug/examples/demo $(DEMO)
 
 quick: ## unit and integration tests; TEST=filter selects tests, broker tests too; CRATE=redrive-core runs one crate's unit tests
 	@scripts/setup $(if $(findstring --test broker,$(quick_targets)),test,build)

@@ -52,7 +52,7 @@ impl Stage {
     }
 
     fn of(variables: BTreeMap<&'static str, String>) -> Result<Self> {
-        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(Self::FILE);
+        let file = redrive_testkit::repository_path(Self::FILE);
         let topology = Topology::load(&file, &Variables(&variables))
             .map_err(|problems| anyhow!("{problems}"))?;
         let pipeline = topology
@@ -115,7 +115,7 @@ impl Stage {
         command
             .args(arguments)
             .envs(&self.variables)
-            .current_dir(env!("CARGO_MANIFEST_DIR"));
+            .current_dir(redrive_testkit::repository_path(""));
         Ok(command)
     }
 

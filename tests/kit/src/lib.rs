@@ -27,7 +27,7 @@ pub mod watching;
 use std::path::{Path, PathBuf};
 
 /// Resolves a path relative to the repository root.
-fn repository_path(relative: &str) -> PathBuf {
+pub fn repository_path(relative: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../..")
         .join(relative)
