@@ -295,7 +295,7 @@ fn surprise(number: usize, how: How) -> Option<String> {
     match how {
         How::ByItself(status) if status.success() => None,
         How::ByItself(status) => Some(format!(
-            "process {number} was told to end and did so with {status}"
+            "process {number} received SIGTERM and exited with {status}"
         )),
         How::Killed => {
             let bound = ENDS_WITHIN.as_secs();

@@ -189,7 +189,7 @@ fn a_blocked_task_answers_and_stays_blocked() {
     assert_eq!(
         worker.others.iter().filter(fetches).count(),
         1,
-        "and it goes on to listen"
+        "it keeps fetching requests"
     );
 
     worker.wait(1_000);
@@ -224,7 +224,7 @@ fn unwritable_responses_block_no_records() {
         assert_eq!(
             (source_offset(&first), answers(&first).len()),
             (Offset(1), 0),
-            "the record goes on"
+            "the record is committed"
         );
 
         worker.wait(1_000);

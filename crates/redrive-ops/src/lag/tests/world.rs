@@ -176,7 +176,7 @@ impl World {
                     self.board.ingest(b"pay/0/0", None, now.mono);
                     self.play("killed");
                 }
-                ["look-anew"] => self
+                ["new-tracker"] => self
                     .board
                     .note_growth("pay", std::mem::take(&mut self.tracker).saw_growth),
                 [
