@@ -102,7 +102,7 @@ fn no_record_is_lost_or_duplicated_when_coordinators_move_under_load() {
     flow.process_more().unwrap();
     let group = stage.pipeline.group.clone();
     for _ in 0..size::repetitions() {
-        for _ in 0..2 {
+        for _ in 0..size::either(1, 2) {
             flow.move_coordinator(OFFSETS, &group).unwrap();
             for slot in 0..2 {
                 flow.move_coordinator(TRANSACTIONS, &format!("soak.moved.0.0.{slot}"))

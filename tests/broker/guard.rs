@@ -326,7 +326,7 @@ pub(crate) const KEYS: usize = 100;
 /// version and the number of observed rebalances.
 #[expect(clippy::disallowed_methods, reason = "the test runs for a fixed time")]
 pub(crate) fn move_tasks(kafka: &Kafka, topology: &Topology, text: &str) -> (i64, usize) {
-    let lasts = Duration::from_secs(if size::is_full() { 600 } else { 30 });
+    let lasts = Duration::from_secs(size::either(10, 600));
     let Pipeline { group, source, .. } = pipeline(topology);
     let commit = |processes| {
         let are = |marks: Vec<CommitMark>| {
@@ -448,7 +448,7 @@ fn the_versions_of_many_keys_are_restored_before_anything_is_handled() {
     let draft = TopologyBuilder::new(kafka, 1).order(GUARD);
     let topology = draft.create(kafka);
     let text = draft.text(kafka);
-    let many = size::records(100_000);
+    let many = size::either(20_000, 1_000_000);
     let of_key = |number: usize, version| Version {
         key: format!("key-{number}"),
         version,

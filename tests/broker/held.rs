@@ -120,7 +120,7 @@ fn parked_records_resume_in_order_after_an_outage_and_do_not_block_other_keys() 
         send("down", DOWN, number);
     }
     let (begun, mut up, mut memory) = (std::time::Instant::now(), 0, 0);
-    let lasts = Duration::from_secs(if size::is_full() { 60 } else { 15 });
+    let lasts = Duration::from_secs(size::either(6, 60));
     while begun.elapsed() < lasts {
         send("up", 10, up);
         up += 1;

@@ -71,8 +71,10 @@ fn without_brokers_at_startup_a_process_logs_once_and_waits_for_them() {
 
 #[test]
 fn sigterm_before_any_broker_has_responded_exits_at_once() {
-    let (kafka, draft, _) = stopped_broker();
-    let (process, log) = Binary::run_captured(&draft.text(&kafka), 0);
+    let (kafka, unused) = (Kafka::shared(), Probes::on_free_port());
+    let topology = TopologyBuilder::new(kafka, 1).text(kafka);
+    let topology = topology.replace(kafka.bootstrap(), unused.address());
+    let (process, log) = Binary::run_captured(&topology, 0);
     eventually("the log reports the outage", || {
         log.contents().contains("no broker answers")
     });
