@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 
 use crate::cli::BadInput;
-use crate::cli::check::Output;
+use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::{FileFlag, quoted};
 use crate::cli::response;
 use crate::runtime::clock::Clock;
@@ -84,7 +84,7 @@ impl Requester {
         (topology, pipeline): (&Topology, &Pipeline),
         file: FileFlag<'_>,
         commands: impl IntoIterator<Item = (Partition, Command)>,
-        output: Output,
+        output: OutputFormat,
         out: &mut dyn Write,
     ) -> Result<ExitCode> {
         let (ids, answers) =

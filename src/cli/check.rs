@@ -41,13 +41,13 @@ pub(crate) struct CheckArgs {
     #[arg(long, value_name = "PIPELINE", requires = "explain")]
     pipeline: Option<String>,
     /// Output format
-    #[arg(long, value_enum, default_value_t = Output::Text)]
-    output: Output,
+    #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
+    output: OutputFormat,
 }
 
 /// A command's output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Output {
+pub(crate) enum OutputFormat {
     /// Human-readable text
     Text,
     /// Machine-readable JSON
@@ -91,7 +91,7 @@ enum CheckResult {
 
 fn check(
     file: &Path,
-    output: Output,
+    output: OutputFormat,
     environment: &dyn Environment,
     stdout: &mut dyn Write,
     stderr: &mut dyn Write,
@@ -100,20 +100,20 @@ fn check(
         Topology::load(file, environment).and_then(|topology| payload::checked(file, topology)),
         output,
     ) {
-        (Ok(topology), Output::Text) => {
+        (Ok(topology), OutputFormat::Text) => {
             write!(stdout, "{}", describe_topology(&topology))?;
             if let Some(upgrade) = Upgrade::of(&topology, file, environment) {
                 write!(stdout, "{}", upgrade.to_text())?;
             }
             Ok(CheckResult::Valid)
         }
-        (Ok(topology), Output::Json) => {
+        (Ok(topology), OutputFormat::Json) => {
             let upgrade = Upgrade::of(&topology, file, environment);
             writeln!(stdout, "{:#}", to_json(file, &topology, upgrade.as_ref()))?;
             Ok(CheckResult::Valid)
         }
         (Err(diagnostics), output) => {
-            if output == Output::Json {
+            if output == OutputFormat::Json {
                 writeln!(stdout, "{:#}", problems_to_json(file, &diagnostics))?;
             }
             writeln!(stderr, "{diagnostics}")?;
@@ -123,7 +123,7 @@ fn check(
 }
 
 /// A pipeline's retry schedule, assuming that handler calls take no time.
-struct RetrySchedule {
+struct RetryTimeline {
     /// The waits before the second, third, … attempt.
     waits: Vec<Duration>,
     attempts: u32,
@@ -134,7 +134,7 @@ struct RetrySchedule {
     ended_by: &'static str,
 }
 
-impl RetrySchedule {
+impl RetryTimeline {
     fn of(pipeline: &Pipeline) -> Self {
         let policy = &pipeline.policy;
         let repeats = usize::try_from(policy.ladder.last_tier_repeats.saturating_sub(1))
@@ -245,7 +245,7 @@ fn describe_pipeline(pipeline: &Pipeline, settings: &PipelineSettings) -> String
     if let Some(warning) = order::warning(&pipeline.policy.order) {
         line("warning", warning);
     }
-    let timeline = RetrySchedule::of(pipeline);
+    let timeline = RetryTimeline::of(pipeline);
     let steps = if timeline.waits.is_empty() {
         "no tier".to_owned()
     } else {
@@ -373,7 +373,7 @@ fn to_json(file: &Path, topology: &Topology, upgrade: Option<&Upgrade>) -> Value
 }
 
 fn pipeline_to_json(pipeline: &Pipeline) -> Value {
-    let timeline = RetrySchedule::of(pipeline);
+    let timeline = RetryTimeline::of(pipeline);
     let retention = |topic: &OwnTopic| match topic.cleanup {
         Cleanup::Delete(retention) | Cleanup::CompactDelete(retention) => {
             Some(format_duration(retention))

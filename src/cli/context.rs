@@ -9,7 +9,7 @@ use std::sync::Arc;
 use anyhow::Result;
 use serde::Serialize;
 
-use crate::cli::check::Output;
+use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::{FileFlag, quoted};
 use crate::cli::table::escape_control;
 use crate::cli::{pipeline_of, print_stderr};
@@ -31,15 +31,15 @@ pub(super) struct DlqCommonArgs {
     #[arg(long, global = true, value_name = "PIPELINE", help_heading = "Options")]
     pub(super) pipeline: Option<String>,
     /// Output format; `json` prints one object per line
-    #[arg(long, global = true, value_enum, default_value_t = Output::Text, help_heading = "Options")]
-    pub(super) output: Output,
+    #[arg(long, global = true, value_enum, default_value_t = OutputFormat::Text, help_heading = "Options")]
+    pub(super) output: OutputFormat,
 }
 
 /// The client and output settings of one command.
 #[derive(Debug)]
 pub(super) struct DlqContext {
     pub(super) client: DlqClient,
-    output: Output,
+    output: OutputFormat,
     /// The `--pipeline` and `-f` flags for suggested commands.
     flags: String,
 }
@@ -71,7 +71,7 @@ impl DlqCommonArgs {
 impl DlqContext {
     pub(super) fn open(
         topology: &Topology,
-        (pipeline, output): (Option<&str>, Output),
+        (pipeline, output): (Option<&str>, OutputFormat),
         file: FileFlag<'_>,
     ) -> Result<Self> {
         let (pipeline, clock) = (pipeline_of(topology, pipeline)?, Clock::start());
@@ -113,7 +113,7 @@ impl DlqContext {
     }
 
     pub(super) fn is_json(&self) -> bool {
-        self.output == Output::Json
+        self.output == OutputFormat::Json
     }
 
     /// Builds a suggested command from `words` verbatim and each of `more` shell-quoted.

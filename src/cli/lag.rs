@@ -7,7 +7,7 @@ use std::slice;
 use anyhow::{Result, bail};
 use serde_json::json;
 
-use crate::cli::check::Output;
+use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::lag::report::ReportArgs;
 use crate::cli::pause::PipelineRequestArgs;
@@ -15,7 +15,7 @@ use crate::cli::{BadInput, pipeline_of};
 use redrive_core::control::Command;
 use redrive_core::position::Partition;
 use redrive_core::time::Timestamp;
-use redrive_ops::lag::report::Loss;
+use redrive_ops::lag::report::LossReport;
 use redrive_topology::model::{Pipeline, Topology};
 
 pub(crate) mod report;
@@ -99,7 +99,7 @@ fn acknowledge(
             lag.next
         );
     }
-    let command = |loss: &Loss| {
+    let command = |loss: &LossReport| {
         (
             Partition(loss.partition),
             Command::AcknowledgeLoss(Timestamp::from_millis(loss.at)),
@@ -115,8 +115,8 @@ fn acknowledge(
         );
     }
     match args.output {
-        Output::Json => {
-            let asked = |loss: &Loss| json!({ "partition": loss.partition, "command": command(loss).1.word(), "records": loss.records });
+        OutputFormat::Json => {
+            let asked = |loss: &LossReport| json!({ "partition": loss.partition, "command": command(loss).1.word(), "records": loss.records });
             let asked: Vec<_> = lag.losses.iter().map(asked).collect();
             writeln!(
                 out,
@@ -124,11 +124,11 @@ fn acknowledge(
                 json!({ "pipeline": name, "by": requester.by(), "would_ask": asked })
             )?;
         }
-        Output::Text if lag.losses.is_empty() => writeln!(
+        OutputFormat::Text if lag.losses.is_empty() => writeln!(
             out,
             "`{name}` has no loss to acknowledge\nnext: redrive lag {name}{file}"
         )?,
-        Output::Text => {
+        OutputFormat::Text => {
             for loss in &lag.losses {
                 writeln!(
                     out,
@@ -153,12 +153,12 @@ mod tests {
     use clap::Parser;
 
     use super::*;
-    use crate::cli::{Cli, Command};
+    use crate::cli::{Cli, CliCommand};
 
     #[test]
     fn the_pipeline_can_be_named_before_or_after_ack() {
         let named = |line: &str| {
-            let Command::Lag(args) = Cli::parse_from(line.split(' ')).command else {
+            let CliCommand::Lag(args) = Cli::parse_from(line.split(' ')).command else {
                 panic!("{line}")
             };
             let Some(LagCommand::Ack(ack)) = &args.command else {

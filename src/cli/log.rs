@@ -29,11 +29,11 @@ pub(super) struct LogArgs {
         env = "REDRIVE_LOG_FORMAT",
         default_value = "text"
     )]
-    log_format: Format,
+    log_format: LogFormat,
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
-enum Format {
+enum LogFormat {
     Text,
     Json,
 }
@@ -66,9 +66,9 @@ impl LogArgs {
             fmt::layer().with_writer(|| Escaped(io::stderr())),
         );
         match self.log_format {
-            Format::Text => log.with(lines.with_ansi(io::stderr().is_terminal())).init(),
+            LogFormat::Text => log.with(lines.with_ansi(io::stderr().is_terminal())).init(),
             // Events have a field `target` of their own.
-            Format::Json => log
+            LogFormat::Json => log
                 .with(lines.json().flatten_event(true).with_target(false))
                 .init(),
         }
@@ -79,7 +79,7 @@ impl LogArgs {
     /// Logs the error that ends the process as JSON, if that is the log format.
     pub(super) fn log_fatal_error(&self, error: anyhow::Error) -> anyhow::Result<ExitCode> {
         match self.log_format {
-            Format::Json if tracing::enabled!(tracing::Level::ERROR) => {
+            LogFormat::Json if tracing::enabled!(tracing::Level::ERROR) => {
                 tracing::error!(
                     detail = format_error(&error),
                     exit_code = code(&error),
@@ -87,7 +87,7 @@ impl LogArgs {
                 );
                 Ok(ExitCode::from(code(&error)))
             }
-            Format::Json | Format::Text => Err(error),
+            LogFormat::Json | LogFormat::Text => Err(error),
         }
     }
 }

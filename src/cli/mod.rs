@@ -62,11 +62,11 @@ struct Cli {
     )]
     file: Option<PathBuf>,
     #[command(subcommand)]
-    command: Command,
+    command: CliCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Command {
+enum CliCommand {
     Check(check::CheckArgs),
     Topics(topics::TopicsArgs),
     Run(run::RunArgs),
@@ -176,48 +176,48 @@ fn note_assumed_zones(matches: &ArgMatches) {
     }
 }
 
-fn dispatch(file: Option<&Path>, command: &Command) -> anyhow::Result<ExitCode> {
+fn dispatch(file: Option<&Path>, command: &CliCommand) -> anyhow::Result<ExitCode> {
     let named = || file.ok_or(BadInput::NoFile);
     let out = &mut escaped::Escaped(io::stdout());
     match command {
-        Command::Version(args) => version::run(*args, out),
-        Command::Check(args) => check::run(named()?, args),
-        Command::Topics(args) => {
+        CliCommand::Version(args) => version::run(*args, out),
+        CliCommand::Check(args) => check::run(named()?, args),
+        CliCommand::Topics(args) => {
             with_topology(named()?, |topology| topics::run(args, topology, out))
         }
-        Command::Lag(args) => with_topology(named()?, |topology| {
+        CliCommand::Lag(args) => with_topology(named()?, |topology| {
             lag::run(args, topology, FileFlag(file), out)
         }),
-        Command::Page(args) => with_topology(named()?, |topology| page::run(args, topology)),
-        Command::Status(args) => with_topology(named()?, |topology| {
+        CliCommand::Page(args) => with_topology(named()?, |topology| page::run(args, topology)),
+        CliCommand::Status(args) => with_topology(named()?, |topology| {
             status::run(args, topology, FileFlag(file), out)
         }),
-        Command::Pause(args) => with_topology(named()?, |topology| {
+        CliCommand::Pause(args) => with_topology(named()?, |topology| {
             pause::run(args, topology, FileFlag(file), out)
         }),
-        Command::Resume(args) => with_topology(named()?, |topology| {
+        CliCommand::Resume(args) => with_topology(named()?, |topology| {
             resume::run(args, topology, FileFlag(file), out)
         }),
-        Command::Answer(args) => with_topology(named()?, |topology| {
+        CliCommand::Answer(args) => with_topology(named()?, |topology| {
             response::run(args, topology, FileFlag(file), out)
         }),
-        Command::Versions(args) => with_topology(named()?, |topology| {
+        CliCommand::Versions(args) => with_topology(named()?, |topology| {
             versions::run(args, topology, FileFlag(file), out)
         }),
-        Command::Dlq(args) => with_topology(named()?, |topology| {
+        CliCommand::Dlq(args) => with_topology(named()?, |topology| {
             dlq::run(args, topology, FileFlag(file), out)
         }),
-        Command::Pending(args) => with_topology(named()?, |topology| {
+        CliCommand::Pending(args) => with_topology(named()?, |topology| {
             pending::run(args, topology, FileFlag(file), out)
         }),
-        Command::Trace(args) => with_topology(named()?, |topology| {
+        CliCommand::Trace(args) => with_topology(named()?, |topology| {
             trace::run(args, topology, FileFlag(file), out)
         }),
-        Command::Resend(args) => with_topology(named()?, |topology| {
+        CliCommand::Resend(args) => with_topology(named()?, |topology| {
             dlq::replay::resend(args, topology, FileFlag(file), out)
         }),
-        Command::Run(args) => run::run(args, named()?),
-        Command::Canary(args) => {
+        CliCommand::Run(args) => run::run(args, named()?),
+        CliCommand::Canary(args) => {
             with_topology(named()?, |topology| canary::run(args, topology, out))
         }
     }

@@ -7,7 +7,7 @@ use anyhow::Result;
 use serde_json::json;
 
 use crate::cli::args::RequestArgs;
-use crate::cli::check::Output;
+use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::pipeline_of;
 use crate::cli::response::RequestResult;
@@ -26,8 +26,8 @@ pub(crate) struct PipelineRequestArgs {
     #[command(flatten)]
     pub(super) request_args: RequestArgs,
     /// Output format
-    #[arg(long, value_enum, default_value_t = Output::Text)]
-    pub(super) output: Output,
+    #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
+    pub(super) output: OutputFormat,
 }
 
 /// Pauses every task. The exit code is 0 if all tasks applied the request.
@@ -52,7 +52,7 @@ pub(super) fn send_to_all_tasks(
     let (name, requester) = (&pipeline.name, args.request_args.requester()?);
     if !args.request_args.yes() {
         match args.output {
-            Output::Text => {
+            OutputFormat::Text => {
                 writeln!(
                     out,
                     "would send `{command}` to every task of `{name}`  (by {})",
@@ -64,7 +64,7 @@ pub(super) fn send_to_all_tasks(
                     requester.flags()
                 )?;
             }
-            Output::Json => {
+            OutputFormat::Json => {
                 let asked = [json!({ "partition": null, "command": command.word() })];
                 writeln!(
                     out,
@@ -86,7 +86,7 @@ pub(super) fn send_to_all_tasks(
     let not_asked: Vec<i32> = tasks.unreachable().map(|task| task.0).collect();
     let applied = lines.iter().filter(|line| is_applied(line)).count();
     match args.output {
-        Output::Text => {
+        OutputFormat::Text => {
             writeln!(
                 out,
                 "{command} `{name}`: applied by {applied} of {} tasks",
@@ -104,7 +104,7 @@ pub(super) fn send_to_all_tasks(
                 writeln!(out, "next: redrive topics plan{file}")?;
             }
         }
-        Output::Json => writeln!(
+        OutputFormat::Json => writeln!(
             out,
             "{:#}",
             json!({ "pipeline": name, "answers": lines, "not_asked": not_asked })

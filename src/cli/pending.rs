@@ -21,7 +21,7 @@ use redrive_core::time::lasting;
 use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::audit::AuditAction;
 use redrive_ops::dlq::filter::FilterArgs;
-use redrive_ops::dlq::pending::{Pending, PendingAction};
+use redrive_ops::dlq::pending::{PendingAction, PendingRetry};
 use redrive_ops::dlq::view::Redaction;
 use redrive_topology::model::Topology;
 
@@ -157,7 +157,7 @@ impl PendingFilterArgs {
             .collect()
     }
 
-    fn each(&self, context: &DlqContext, each: impl FnMut(Pending)) -> Result<(), DlqError> {
+    fn each(&self, context: &DlqContext, each: impl FnMut(PendingRetry)) -> Result<(), DlqError> {
         let FilterArgs {
             cases: names,
             group,
@@ -201,7 +201,7 @@ fn list(
     if all == 0 && !selection.words().is_empty() {
         return Err(context.nothing("waiting record", "pending ls"));
     }
-    let listed = |pending: &Pending| {
+    let listed = |pending: &PendingRetry| {
         let line = context.client.line(&pending.letter, redaction);
         let waiting = vec![
             pending.to_string(),
@@ -322,7 +322,7 @@ fn withdraw(
     )
 }
 
-fn due(pending: &Pending, context: &DlqContext) -> String {
+fn due(pending: &PendingRetry, context: &DlqContext) -> String {
     let now = context.client.now();
     if pending.due > now {
         format!("in {}", lasting(pending.due.since(now)))
@@ -332,7 +332,7 @@ fn due(pending: &Pending, context: &DlqContext) -> String {
 }
 
 /// The JSON of a dead letter, with the waiting record's fields in place of the case fields.
-fn to_json(pending: &Pending, redaction: Redaction, context: &DlqContext) -> Value {
+fn to_json(pending: &PendingRetry, redaction: Redaction, context: &DlqContext) -> Value {
     let mut line = json!(context.client.line(&pending.letter, redaction));
     if let Some(members) = line.as_object_mut() {
         members.retain(|name, _| {

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use serde::Serialize;
 
-use crate::cli::check::Output;
+use crate::cli::check::OutputFormat;
 use crate::cli::context::{open_transactions, print_warnings};
 use crate::cli::file_flag::FileFlag;
 use crate::cli::{BadInput, pipeline_of};
@@ -25,8 +25,8 @@ pub(crate) struct AnswerArgs {
     #[arg(long, value_name = "PIPELINE")]
     pipeline: Option<String>,
     /// Output format
-    #[arg(long, value_enum, default_value_t = Output::Text)]
-    output: Output,
+    #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
+    output: OutputFormat,
 }
 
 /// Prints the responses. The exit code is 0 if all requests were applied.
@@ -102,7 +102,7 @@ impl RequestResult {
 
 /// Prints each request's result and the next step. The exit code is 1 unless all were applied.
 pub(super) fn print(
-    output: Output,
+    output: OutputFormat,
     pipeline: &Pipeline,
     file: FileFlag<'_>,
     ids: &[RequestId],
@@ -114,8 +114,8 @@ pub(super) fn print(
         .map(|id| RequestResult::of(id, &mut answers))
         .collect();
     match output {
-        Output::Text => print_text(pipeline, file, &lines, out)?,
-        Output::Json => {
+        OutputFormat::Text => print_text(pipeline, file, &lines, out)?,
+        OutputFormat::Json => {
             let listed = serde_json::json!({ "pipeline": pipeline.name, "answers": lines });
             writeln!(out, "{listed:#}")?;
         }

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 
 use crate::cli::args::Requester;
-use crate::cli::check::Output;
+use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::pause::{PipelineRequestArgs, send_to_all_tasks};
 use crate::cli::{BadInput, pipeline_of};
@@ -104,7 +104,7 @@ fn print_dry_run(
 ) -> std::io::Result<()> {
     let by = requester.by();
     match args.request.output {
-        Output::Text => {
+        OutputFormat::Text => {
             for (Partition(partition), command) in commands {
                 writeln!(out, "task {partition}  would send: {command}  (by {by})")?;
             }
@@ -121,7 +121,7 @@ fn print_dry_run(
                 requester.flags()
             )
         }
-        Output::Json => {
+        OutputFormat::Json => {
             let asked: Vec<_> = commands
                 .iter()
                 .map(|(partition, command)| serde_json::json!({ "partition": partition.0, "command": command.to_string() }))

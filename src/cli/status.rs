@@ -12,7 +12,7 @@ use crate::cli::lag::report::{ReportArgs, labelled};
 use crate::cli::lag::table::{self, Rows};
 use redrive_core::limits::Share;
 use redrive_core::time::Timestamp;
-use redrive_ops::lag::report::{Calls, Paused, PipelineLag, Worker};
+use redrive_ops::lag::report::{Calls, Paused, PipelineLag, WorkerReport};
 use redrive_ops::lag::task_list::named;
 use redrive_topology::model::Topology;
 
@@ -63,7 +63,7 @@ fn lines(lag: &PipelineLag) -> Vec<String> {
             ),
         );
     }
-    for Worker {
+    for WorkerReport {
         name,
         tasks,
         breaker,

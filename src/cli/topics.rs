@@ -11,8 +11,8 @@ use crate::cli::print_stderr;
 use crate::runtime::RunError;
 use redrive_kafka::admin;
 use redrive_kafka::admin::plan::{
-    Change, HOLD_HINT, MAX_MESSAGE_BYTES, Plan, Raise, Step, Verdict, Warning, format_drained,
-    format_held,
+    HOLD_HINT, MAX_MESSAGE_BYTES, PlanVerdict, PlannedChange, Raise, SettingWarning, TopicAction,
+    TopicPlan, format_drained, format_held,
 };
 use redrive_kafka::admin::{AdminError, VerifyError};
 use redrive_topology::model::Topology;
@@ -55,12 +55,12 @@ enum TopicsCommand {
 #[derive(Debug, Args)]
 struct OutputArgs {
     /// Output format
-    #[arg(long, value_enum, default_value_t = Output::Text)]
-    output: Output,
+    #[arg(long, value_enum, default_value_t = PlanFormat::Text)]
+    output: PlanFormat,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Output {
+enum PlanFormat {
     Text,
     Json,
 }
@@ -96,16 +96,16 @@ pub(crate) fn run(
             let plan = admin::plan(topology)?;
             print(&plan, view.output, out)?;
             match plan.verdict() {
-                Verdict::Nothing => Ok(ExitCode::SUCCESS),
-                Verdict::Refused => {
+                PlanVerdict::Nothing => Ok(ExitCode::SUCCESS),
+                PlanVerdict::Refused => {
                     print_outcome(
                         view.output,
                         "no changes applied: resolve the refusals first",
                         out,
                     )?;
-                    Ok(exit_code(Verdict::Refused))
+                    Ok(exit_code(PlanVerdict::Refused))
                 }
-                Verdict::Changes => {
+                PlanVerdict::Changes => {
                     admin::apply(topology, &plan).context(
                         "some changes were not applied; `redrive topics plan` lists them",
                     )?;
@@ -121,7 +121,7 @@ pub(crate) fn run(
 /// brokers.
 fn before_run(
     topology: &Topology,
-    output: Output,
+    output: PlanFormat,
     out: &mut dyn Write,
 ) -> anyhow::Result<ExitCode> {
     let plan = admin::plan(topology);
@@ -141,25 +141,25 @@ fn before_run(
 }
 
 /// Prints the outcome in text mode only. Scripts use the exit code.
-fn print_outcome(output: Output, what: &str, out: &mut dyn Write) -> io::Result<()> {
+fn print_outcome(output: PlanFormat, what: &str, out: &mut dyn Write) -> io::Result<()> {
     match output {
-        Output::Text => writeln!(out, "{what}"),
-        Output::Json => Ok(()),
+        PlanFormat::Text => writeln!(out, "{what}"),
+        PlanFormat::Json => Ok(()),
     }
 }
 
-fn exit_code(verdict: Verdict) -> ExitCode {
+fn exit_code(verdict: PlanVerdict) -> ExitCode {
     match verdict {
-        Verdict::Nothing => ExitCode::SUCCESS,
-        Verdict::Changes => ExitCode::from(1),
-        Verdict::Refused => ExitCode::from(2),
+        PlanVerdict::Nothing => ExitCode::SUCCESS,
+        PlanVerdict::Changes => ExitCode::from(1),
+        PlanVerdict::Refused => ExitCode::from(2),
     }
 }
 
-fn print(plan: &Plan, output: Output, out: &mut dyn Write) -> io::Result<()> {
+fn print(plan: &TopicPlan, output: PlanFormat, out: &mut dyn Write) -> io::Result<()> {
     match output {
-        Output::Text => text(plan, out),
-        Output::Json => {
+        PlanFormat::Text => text(plan, out),
+        PlanFormat::Json => {
             serde_json::to_writer_pretty(&mut *out, &PlanJson::from(plan))?;
             writeln!(out)
         }
@@ -168,14 +168,14 @@ fn print(plan: &Plan, output: Output, out: &mut dyn Write) -> io::Result<()> {
 
 #[derive(Serialize)]
 struct PlanJson<'a> {
-    verdict: Verdict,
-    topics: &'a [Step],
+    verdict: PlanVerdict,
+    topics: &'a [PlannedChange],
     raises: &'a [Raise],
-    warnings: &'a [Warning],
+    warnings: &'a [SettingWarning],
 }
 
-impl<'a> From<&'a Plan> for PlanJson<'a> {
-    fn from(plan: &'a Plan) -> Self {
+impl<'a> From<&'a TopicPlan> for PlanJson<'a> {
+    fn from(plan: &'a TopicPlan) -> Self {
         Self {
             verdict: plan.verdict(),
             topics: plan.steps(),
@@ -185,7 +185,7 @@ impl<'a> From<&'a Plan> for PlanJson<'a> {
     }
 }
 
-fn text(plan: &Plan, out: &mut dyn Write) -> io::Result<()> {
+fn text(plan: &TopicPlan, out: &mut dyn Write) -> io::Result<()> {
     let width = plan
         .steps()
         .iter()
@@ -204,11 +204,11 @@ fn text(plan: &Plan, out: &mut dyn Write) -> io::Result<()> {
             writeln!(out, "  raise   {topic}  {MAX_MESSAGE_BYTES} {from} -> {to}")?;
         }
         match &step.change {
-            Change::Keep { .. } if raise.is_some() => {}
-            Change::Keep { partitions } => {
+            TopicAction::Keep { .. } if raise.is_some() => {}
+            TopicAction::Keep { partitions } => {
                 writeln!(out, "  keep    {topic}  {partitions} partitions")?
             }
-            Change::Drain {
+            TopicAction::Drain {
                 partitions,
                 waiting,
             } => {
@@ -218,15 +218,17 @@ fn text(plan: &Plan, out: &mut dyn Write) -> io::Result<()> {
                     format_drained(*partitions, *waiting)
                 )?;
             }
-            Change::Create(new) => writeln!(out, "  create  {topic}  {}", new.format_summary())?,
-            Change::Grow { from, to } => {
+            TopicAction::Create(new) => {
+                writeln!(out, "  create  {topic}  {}", new.format_summary())?
+            }
+            TopicAction::Grow { from, to } => {
                 writeln!(out, "  grow    {topic}  {from} -> {to} partitions")?
             }
-            Change::Hold { from, to } => {
+            TopicAction::Hold { from, to } => {
                 writeln!(out, "  refuse  {topic}  {}", format_held(*from, *to))?;
                 writeln!(out, "          {:width$}  hint: {HOLD_HINT}", "")?;
             }
-            Change::Refuse(problems) => {
+            TopicAction::Refuse(problems) => {
                 for problem in problems {
                     writeln!(out, "  refuse  {topic}  {}", problem.text)?;
                     if let Some(hint) = &problem.hint {
@@ -239,15 +241,19 @@ fn text(plan: &Plan, out: &mut dyn Write) -> io::Result<()> {
     for warning in plan.warnings() {
         writeln!(out, "warning: {}: {}", warning.topic, warning.text)?;
     }
-    let count = |wanted: fn(&Change) -> bool| {
+    let count = |wanted: fn(&TopicAction) -> bool| {
         plan.steps()
             .iter()
             .filter(|step| wanted(&step.change))
             .count()
     };
-    let is_raised = |step: &Step| plan.raises().iter().any(|raise| raise.topic == step.topic);
-    let is_kept = |step: &&Step| {
-        matches!(step.change, Change::Keep { .. } | Change::Drain { .. }) && !is_raised(step)
+    let is_raised =
+        |step: &PlannedChange| plan.raises().iter().any(|raise| raise.topic == step.topic);
+    let is_kept = |step: &&PlannedChange| {
+        matches!(
+            step.change,
+            TopicAction::Keep { .. } | TopicAction::Drain { .. }
+        ) && !is_raised(step)
     };
     let raises = if plan.raises().is_empty() {
         String::new()
@@ -257,9 +263,9 @@ fn text(plan: &Plan, out: &mut dyn Write) -> io::Result<()> {
     writeln!(
         out,
         "{} to create, {} to grow, {raises}{} refused, {} unchanged",
-        count(|change| matches!(change, Change::Create(_))),
-        count(|change| matches!(change, Change::Grow { .. })),
-        count(|change| matches!(change, Change::Refuse(_) | Change::Hold { .. })),
+        count(|change| matches!(change, TopicAction::Create(_))),
+        count(|change| matches!(change, TopicAction::Grow { .. })),
+        count(|change| matches!(change, TopicAction::Refuse(_) | TopicAction::Hold { .. })),
         plan.steps().iter().filter(is_kept).count(),
     )
 }

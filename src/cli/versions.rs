@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::Subcommand;
 
-use crate::cli::check::Output;
+use crate::cli::check::OutputFormat;
 use crate::cli::context::{open_transactions, print_warnings};
 use crate::cli::file_flag::FileFlag;
 use crate::cli::{BadInput, pipeline_of};
@@ -56,8 +56,8 @@ struct VersionsCommonArgs {
     #[arg(long, global = true, value_name = "PIPELINE")]
     pipeline: Option<String>,
     /// Output format
-    #[arg(long, global = true, value_enum, default_value_t = Output::Text)]
-    output: Output,
+    #[arg(long, global = true, value_enum, default_value_t = OutputFormat::Text)]
+    output: OutputFormat,
 }
 
 impl VersionsCommonArgs {

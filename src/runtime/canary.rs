@@ -17,7 +17,7 @@ use redrive_core::record::Record;
 use redrive_handler::Handlers;
 use redrive_kafka::admin;
 use redrive_kafka::admin::offsets::Isolation;
-use redrive_kafka::admin::plan::Verdict;
+use redrive_kafka::admin::plan::PlanVerdict;
 use redrive_kafka::ops::control_client;
 use redrive_kafka::ops::control_client::OpsError;
 use redrive_kafka::ops::producer::OpsProducer;
@@ -47,7 +47,7 @@ pub(crate) struct Canary {
 
 /// The steps of a canary run, in order.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Step {
+pub(crate) enum CanaryStep {
     Prepared,
     Sent,
     Waited,
@@ -56,7 +56,7 @@ pub(crate) enum Step {
     Left,
 }
 
-impl Step {
+impl CanaryStep {
     const ALL: [Self; 6] = [
         Self::Prepared,
         Self::Sent,
@@ -67,7 +67,7 @@ impl Step {
     ];
 }
 
-impl fmt::Display for Step {
+impl fmt::Display for CanaryStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Prepared => "topics exist",
@@ -80,7 +80,7 @@ impl fmt::Display for Step {
     }
 }
 
-type Progress = Sender<Result<(), RunError>>;
+type ProgressSender = Sender<Result<(), RunError>>;
 
 impl Canary {
     /// Uses the app name and brokers of `given`, and the topic settings of its first pipeline.
@@ -144,7 +144,7 @@ workers.transaction-timeout = "5s"
             admin::provide(topology, topic, pipeline.topics, RETENTION)?;
         }
         let plan = admin::plan(topology)?;
-        if plan.verdict() == Verdict::Refused {
+        if plan.verdict() == PlanVerdict::Refused {
             // Returns an error that lists the refused changes.
             admin::check_runnable(topology, &plan)?;
         }
@@ -160,7 +160,7 @@ workers.transaction-timeout = "5s"
     pub(crate) fn send(
         self,
         within: Duration,
-        mut on_step: impl FnMut(Step, Duration),
+        mut on_step: impl FnMut(CanaryStep, Duration),
     ) -> Result<(), RunError> {
         let ((progress, steps), shutdown, clock) = (unbounded(), Shutdown::new(), Clock::start());
         let (began, thread_shutdown) = (clock.mono(), shutdown.clone());
@@ -176,7 +176,7 @@ workers.transaction-timeout = "5s"
             .spawn(follow)
             .map_err(thread_error)?;
         let elapsed = || clock.mono().since(began);
-        let result = Step::ALL.into_iter().try_for_each(|step| {
+        let result = CanaryStep::ALL.into_iter().try_for_each(|step| {
             steps.recv_timeout(within.saturating_sub(elapsed())).map_err(|_| RunError {
                 ended: Ended::NeedsPerson,
                 detail: format!(
@@ -198,8 +198,8 @@ workers.transaction-timeout = "5s"
         result
     }
 
-    /// Reports each [`Step`] as it is reached. The worker reports the last one.
-    fn follow(&self, progress: &Progress, shutdown: &Shutdown) -> Result<(), RunError> {
+    /// Reports each [`CanaryStep`] as it is reached. The worker reports the last one.
+    fn follow(&self, progress: &ProgressSender, shutdown: &Shutdown) -> Result<(), RunError> {
         let Self {
             topology, pipeline, ..
         } = self;

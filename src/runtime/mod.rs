@@ -44,7 +44,7 @@ use limits::LimitDistributor;
 use worker::heartbeat::HeartbeatPublisher;
 use worker::mailbox::Channel;
 use worker::reporter::Reporter;
-use worker::{Worker, WorkerDependencies, WorkerError, WorkerSettings};
+use worker::{WorkerDependencies, WorkerError, WorkerLoop, WorkerSettings};
 
 pub use error::{Ended, RunError};
 use error::{thread_error, worst};
@@ -309,7 +309,7 @@ fn spawn(
     let ending = Arc::clone(&parts.ending);
     thread::Builder::new().name(id.clone()).spawn(move || {
         let _entered = parts.runtime.clone().enter();
-        let end = match Worker::start(settings, parts).and_then(Worker::run) {
+        let end = match WorkerLoop::start(settings, parts).and_then(WorkerLoop::run) {
             Ok(StopReason::Drained) => Ok(()),
             Ok(StopReason::CutOff { records: 0 }) => Err(RunError {
                 ended: Ended::NeedsPerson,

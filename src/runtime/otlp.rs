@@ -73,7 +73,7 @@ fn resource(app: &str, instance: &str) -> Resource {
 #[derive(Debug)]
 struct OtlpExporter {
     otlp: opentelemetry_otlp::SpanExporter,
-    connection: Arc<Connection>,
+    connection: Arc<CollectorConnection>,
 }
 
 impl OtlpExporter {
@@ -86,7 +86,7 @@ impl OtlpExporter {
             value.set_sensitive(true);
             headers.append(HeaderName::try_from(name)?, value);
         }
-        let connection = Arc::new(Connection {
+        let connection = Arc::new(CollectorConnection {
             pool: client::single(&url, spec.ca_file.as_deref(), TIMEOUT)?,
             headers,
             runtime: Some(
@@ -101,7 +101,7 @@ impl OtlpExporter {
             .with_protocol(Protocol::HttpBinary);
         let builder = builder.with_endpoint(url).with_timeout(TIMEOUT);
         let mut otlp = builder
-            .with_shared_http_client(Arc::<Connection>::clone(&connection))
+            .with_shared_http_client(Arc::<CollectorConnection>::clone(&connection))
             .build()?;
         otlp.set_resource(resource);
         Ok(Self { otlp, connection })
@@ -122,7 +122,7 @@ impl SpanExporter for OtlpExporter {
 }
 
 #[derive(Debug)]
-struct Connection {
+struct CollectorConnection {
     pool: Pool,
     headers: HeaderMap,
     /// Driven by the exporter thread and not shared with handlers. `None` once dropped.
@@ -132,7 +132,7 @@ struct Connection {
 }
 
 #[async_trait::async_trait]
-impl HttpClient for Connection {
+impl HttpClient for CollectorConnection {
     async fn send_bytes(&self, mut request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
         request.headers_mut().extend(self.headers.clone());
         let call = async {
@@ -159,7 +159,7 @@ impl HttpClient for Connection {
     }
 }
 
-impl Drop for Connection {
+impl Drop for CollectorConnection {
     fn drop(&mut self) {
         // Otherwise an unresponsive DNS server would delay process exit.
         if let Some(runtime) = self.runtime.take() {

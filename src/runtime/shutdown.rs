@@ -8,14 +8,14 @@ use signal_hook::iterator::Signals;
 
 /// Makes every worker finish its running calls, commit, and leave its group. Clones share state.
 #[derive(Clone, Default)]
-pub struct Shutdown(Arc<Mutex<State>>);
+pub struct Shutdown(Arc<Mutex<ShutdownState>>);
 
-enum State {
+enum ShutdownState {
     Working(Vec<Box<dyn FnOnce() + Send>>),
     Draining,
 }
 
-impl Default for State {
+impl Default for ShutdownState {
     fn default() -> Self {
         Self::Working(Vec::new())
     }
@@ -59,27 +59,29 @@ impl Shutdown {
 
     /// Starts the shutdown. Further calls have no effect.
     pub fn drain(&self) {
-        let before = std::mem::replace(&mut *self.lock(), State::Draining);
+        let before = std::mem::replace(&mut *self.lock(), ShutdownState::Draining);
         match before {
-            State::Working(listeners) => listeners.into_iter().for_each(|listener| listener()),
-            State::Draining => {}
+            ShutdownState::Working(listeners) => {
+                listeners.into_iter().for_each(|listener| listener())
+            }
+            ShutdownState::Draining => {}
         }
     }
 
     /// Calls `listener` when the shutdown starts, or immediately if it already has.
     pub(super) fn on_drain(&self, listener: impl FnOnce() + Send + 'static) {
         match &mut *self.lock() {
-            State::Working(listeners) => {
+            ShutdownState::Working(listeners) => {
                 listeners.push(Box::new(listener));
                 return;
             }
-            State::Draining => {}
+            ShutdownState::Draining => {}
         }
         listener();
     }
 
     /// Ignores poisoning: the state is never partly updated.
-    fn lock(&self) -> std::sync::MutexGuard<'_, State> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, ShutdownState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

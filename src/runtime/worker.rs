@@ -95,7 +95,7 @@ enum LoopControl {
 /// The state of a worker thread. Field order matters: users of the consumers must be dropped before
 /// the consumers.
 #[derive(Debug)]
-pub(crate) struct Worker {
+pub(crate) struct WorkerLoop {
     processor: Processor,
     due: VecDeque<Event>,
     /// Outcomes of finished calls. They go to the engine in a batch, while their records are still
@@ -150,7 +150,7 @@ struct Revoked {
     open: BTreeSet<Partition>,
 }
 
-impl Worker {
+impl WorkerLoop {
     /// Runs until the engine stops, then leaves the group.
     pub(crate) fn run(mut self) -> Result<StopReason, WorkerError> {
         // Dropped before `self`.

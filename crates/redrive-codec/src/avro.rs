@@ -49,7 +49,7 @@ enum Type {
     Union(Box<[TypeId]>),
     Record {
         name: String,
-        fields: Box<[Field]>,
+        fields: Box<[AvroField]>,
     },
     Enum {
         name: String,
@@ -71,7 +71,7 @@ enum LogicalType {
 }
 
 #[derive(Clone, Debug)]
-struct Field {
+struct AvroField {
     name: String,
     /// The name as a JSON key, including the colon.
     label: String,
@@ -87,7 +87,7 @@ impl Schema {
     }
 }
 
-impl Field {
+impl AvroField {
     fn is_called(&self, name: &str) -> bool {
         self.name == name || self.aliases.iter().any(|alias| alias == name)
     }

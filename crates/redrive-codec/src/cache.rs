@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 
-use crate::schema::Schema;
+use crate::schema::CompiledSchema;
 
 /// The capacity of one generation: 1,024 small schemas, or 8 MiB of schema text.
 const GENERATION: usize = 8 << 20;
@@ -16,8 +16,8 @@ const LEAST_WEIGHT: usize = GENERATION / 1_024;
 /// the entry, and a hit in the young one writes nothing.
 #[derive(Clone, Debug)]
 pub(super) struct Cache<K> {
-    young: HashMap<K, Arc<Schema>>,
-    old: HashMap<K, Arc<Schema>>,
+    young: HashMap<K, Arc<CompiledSchema>>,
+    old: HashMap<K, Arc<CompiledSchema>>,
     weight: usize,
 }
 
@@ -32,7 +32,7 @@ impl<K> Default for Cache<K> {
 }
 
 impl<K: Eq + Hash> Cache<K> {
-    pub(super) fn find(&mut self, name: K) -> Option<Arc<Schema>> {
+    pub(super) fn find(&mut self, name: K) -> Option<Arc<CompiledSchema>> {
         if let Some(schema) = self.young.get(&name) {
             return Some(Arc::clone(schema));
         }
@@ -41,7 +41,7 @@ impl<K: Eq + Hash> Cache<K> {
             .inspect(|schema| self.keep(name, Arc::clone(schema)))
     }
 
-    pub(super) fn keep(&mut self, name: K, schema: Arc<Schema>) {
+    pub(super) fn keep(&mut self, name: K, schema: Arc<CompiledSchema>) {
         if self.weight >= GENERATION {
             (self.old, self.weight) = (mem::take(&mut self.young), 0);
         }
@@ -54,7 +54,7 @@ impl<K: Eq + Hash> Cache<K> {
 mod tests {
     use super::*;
     use crate::frame::SchemaName;
-    use crate::schema::Kind;
+    use crate::schema::SchemaKind;
 
     #[test]
     fn used_entries_stay_and_the_cache_is_bounded_by_count_and_size() {
@@ -63,10 +63,10 @@ mod tests {
             for id in 0..10_000 {
                 cache.keep(
                     SchemaName::Id(id),
-                    Arc::new(Schema {
+                    Arc::new(CompiledSchema {
                         id: None,
                         size,
-                        kind: Kind::Unusable(String::new()),
+                        kind: SchemaKind::Unusable(String::new()),
                     }),
                 );
                 assert!(cache.find(SchemaName::Id(0)).is_some());

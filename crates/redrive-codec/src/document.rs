@@ -9,7 +9,7 @@ use crate::cache::Cache;
 use crate::frame::{Frame, RecordParts, SchemaName, Side};
 use crate::plan::FieldPlan;
 use crate::registry::{Awaited, Registry, SchemaStatus, Subject};
-use crate::schema::{Kind, Schema};
+use crate::schema::{CompiledSchema, SchemaKind};
 use crate::{Codec, avro};
 use redrive_core::class::Reason;
 use redrive_core::decoded::{Decoded, Undecodable};
@@ -21,7 +21,7 @@ use redrive_topology::model::{Format, Pipeline};
 pub(super) struct SchemaResolver {
     keys: Format,
     values: Format,
-    given: BTreeMap<u64, Arc<Schema>>,
+    given: BTreeMap<u64, Arc<CompiledSchema>>,
     seen: Cache<(Side, SchemaName)>,
     key_subject: Subject,
     value_subject: Subject,
@@ -42,14 +42,14 @@ pub(super) enum DecodeError {
 #[derive(Clone, Debug)]
 pub(super) struct Document {
     side: Side,
-    form: Form,
+    form: DocumentFormat,
 }
 
 #[derive(Clone, Debug)]
-enum Form {
+enum DocumentFormat {
     /// With the schema id of its frame, if it had one.
     Json(Bytes, Option<u32>),
-    Framed(Frame, Arc<Schema>),
+    Framed(Frame, Arc<CompiledSchema>),
 }
 
 /// A record's key and value as JSON, for display. `None` if there is no schema.
@@ -72,10 +72,10 @@ impl SchemaResolver {
             let schema = avro::Schema::parse(text, &before).map_err(|bad| (before.len(), bad))?;
             given.insert(
                 schema.fingerprint(),
-                Arc::new(Schema {
+                Arc::new(CompiledSchema {
                     id: None,
                     size: text.len(),
-                    kind: Kind::Avro(schema),
+                    kind: SchemaKind::Avro(schema),
                 }),
             );
             before.push(text.as_str());
@@ -122,7 +122,7 @@ impl SchemaResolver {
         if format == Format::Json {
             return Ok(Some(Document {
                 side,
-                form: Form::Json(bytes.clone(), None),
+                form: DocumentFormat::Json(bytes.clone(), None),
             }));
         }
         let frame = parts
@@ -132,7 +132,7 @@ impl SchemaResolver {
         if format == Format::JsonSchema && !self.validates_json {
             return Ok(Some(Document {
                 side,
-                form: Form::Json(frame.body, name.id()),
+                form: DocumentFormat::Json(frame.body, name.id()),
             }));
         }
         let never = |reason, why: &str| {
@@ -152,7 +152,7 @@ impl SchemaResolver {
             Some(why) => Err(never(Reason::DecodeFailed, &why).into()),
             None => Ok(Some(Document {
                 side,
-                form: Form::Framed(frame, schema),
+                form: DocumentFormat::Framed(frame, schema),
             })),
         }
     }
@@ -188,19 +188,19 @@ impl Document {
     pub(super) fn decoded(&self, plan: &mut FieldPlan) -> Result<Decoded, Undecodable> {
         let mut in_json = |body| plan.in_json(body).map_err(|not| not.to_string());
         let decoded = match &self.form {
-            Form::Json(body, _) => in_json(body),
-            Form::Framed(frame @ Frame { body, .. }, schema) => match &schema.kind {
-                Kind::Json(schema) => {
+            DocumentFormat::Json(body, _) => in_json(body),
+            DocumentFormat::Framed(frame @ Frame { body, .. }, schema) => match &schema.kind {
+                SchemaKind::Json(schema) => {
                     in_json(body).and_then(|decoded| schema.check(body).map(|()| decoded))
                 }
-                Kind::Avro(schema) => {
+                SchemaKind::Avro(schema) => {
                     let outline = schema.outline(body).map_err(|not| not.to_string());
                     outline.map(|outline| plan.in_typed(|place| schema.find(body, &outline, place)))
                 }
-                Kind::Protobuf(schema) => schema
+                SchemaKind::Protobuf(schema) => schema
                     .read(frame)
                     .map(|message| plan.in_typed(|place| message.find(place))),
-                Kind::Unusable(why) => Err(why.clone()),
+                SchemaKind::Unusable(why) => Err(why.clone()),
             },
         };
         decoded
@@ -214,18 +214,18 @@ impl Document {
     /// Converts to JSON. A JSON document is returned unchanged and is not validated again.
     pub(super) fn to_json(&self) -> Result<Bytes, Undecodable> {
         let json = match &self.form {
-            Form::Json(body, _) => Ok(body.clone()),
-            Form::Framed(frame @ Frame { body, .. }, schema) => match &schema.kind {
-                Kind::Json(_) => Ok(body.clone()),
-                Kind::Avro(schema) => schema
+            DocumentFormat::Json(body, _) => Ok(body.clone()),
+            DocumentFormat::Framed(frame @ Frame { body, .. }, schema) => match &schema.kind {
+                SchemaKind::Json(_) => Ok(body.clone()),
+                SchemaKind::Avro(schema) => schema
                     .to_json(body)
                     .map(Bytes::from)
                     .map_err(|not| not.to_string()),
-                Kind::Protobuf(schema) => schema
+                SchemaKind::Protobuf(schema) => schema
                     .read(frame)
                     .and_then(|message| message.to_json())
                     .map(Bytes::from),
-                Kind::Unusable(why) => Err(why.clone()),
+                SchemaKind::Unusable(why) => Err(why.clone()),
             },
         };
         json.map_err(|why| self.is(&why))
@@ -233,8 +233,8 @@ impl Document {
 
     const fn schema_id(&self) -> Option<u32> {
         match &self.form {
-            Form::Json(_, id) => *id,
-            Form::Framed(frame, _) => frame.schema.id(),
+            DocumentFormat::Json(_, id) => *id,
+            DocumentFormat::Framed(frame, _) => frame.schema.id(),
         }
     }
 

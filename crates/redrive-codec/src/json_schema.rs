@@ -26,12 +26,12 @@ const VALIDATION_TIME: Duration = Duration::from_millis(500);
 const EXPLANATION_TIME: Duration = Duration::from_millis(100);
 
 /// A compiled schema.
-pub(super) struct Schema(Validator);
+pub(super) struct CompiledJsonSchema(Validator);
 
 /// A schema and those that it references, with their reference names.
 struct References(Vec<(String, Value)>);
 
-impl Schema {
+impl CompiledJsonSchema {
     pub(super) fn parse(text: &str, referred: &[ReferencedSchema]) -> Result<Self, String> {
         let texts = referred
             .iter()
@@ -86,7 +86,7 @@ impl Schema {
     }
 }
 
-impl fmt::Debug for Schema {
+impl fmt::Debug for CompiledJsonSchema {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("JsonSchema")
     }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use document::{DecodeError, SchemaResolver};
 use frame::Side;
-use output::Encoding;
+use output::OutputEncoding;
 use plan::FieldPlan;
 use redrive_core::decoded::Decoded;
 use redrive_core::mask::Mask;
@@ -57,7 +57,7 @@ pub struct Codec {
     body: Body,
     /// Present if fields are masked in values that have a schema.
     mask: Option<Arc<Mask>>,
-    encoding: Option<Encoding>,
+    encoding: Option<OutputEncoding>,
 }
 
 /// A codec cannot be created. Raised at startup: fix the topology or a file that it names.
@@ -92,7 +92,7 @@ impl Codec {
         let encoding = registry
             .zip(pipeline.payload.encode.as_ref())
             .map(|(registry, schema)| {
-                Encoding::ask(
+                OutputEncoding::ask(
                     registry,
                     schema,
                     pipeline.output.as_ref().unwrap_or(&pipeline.source),
@@ -240,7 +240,7 @@ impl Codec {
 
     /// Switches to a newer output schema, if the registry has returned one.
     pub fn refresh(&mut self) {
-        self.encoding.iter_mut().for_each(Encoding::refresh);
+        self.encoding.iter_mut().for_each(OutputEncoding::refresh);
     }
 }
 

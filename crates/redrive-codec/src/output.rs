@@ -6,23 +6,23 @@ use bytes::Bytes;
 
 use crate::avro::Unfit;
 use crate::frame::MAGIC;
-use crate::registry::{Awaited, Registry, Ticket};
-use crate::schema::{Kind, Schema};
+use crate::registry::{Awaited, LookupHandle, Registry};
+use crate::schema::{CompiledSchema, SchemaKind};
 use redrive_core::position::TopicName;
 use redrive_topology::model::OutputSchema;
 
 /// A worker's latest view of the output schema.
 #[derive(Clone, Debug)]
-pub(super) struct Encoding {
-    ticket: Ticket,
+pub(super) struct OutputEncoding {
+    ticket: LookupHandle,
     writer: Option<Writer>,
 }
 
 /// An Avro schema that has an id.
 #[derive(Clone, Debug)]
-pub(super) struct Writer(Arc<Schema>);
+pub(super) struct Writer(Arc<CompiledSchema>);
 
-impl Encoding {
+impl OutputEncoding {
     pub(super) fn ask(registry: &Registry, schema: &OutputSchema, topic: &TopicName) -> Self {
         Self {
             ticket: registry.of_output(schema, format!("{topic}-value").into()),
@@ -50,9 +50,9 @@ impl Encoding {
 impl Writer {
     /// Encodes JSON in Confluent's wire format. The error never quotes a value.
     pub(super) fn write(&self, json: &[u8]) -> Result<Bytes, String> {
-        let Schema {
+        let CompiledSchema {
             id: Some(id),
-            kind: Kind::Avro(schema),
+            kind: SchemaKind::Avro(schema),
             ..
         } = &*self.0
         else {

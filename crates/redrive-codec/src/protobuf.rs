@@ -22,7 +22,7 @@ mod known;
 
 /// A compiled file. The `json_name` of each field is its name in the `.proto` text.
 #[derive(Debug)]
-pub(super) struct Schema {
+pub(super) struct ProtobufSchema {
     file: FileDescriptor,
     /// The full names of the entry messages that the parser generated for `map<K, V>` fields.
     generated_entries: BTreeSet<String>,
@@ -31,7 +31,7 @@ pub(super) struct Schema {
 /// A decoded message.
 pub(super) struct Message(DynamicMessage);
 
-impl Schema {
+impl ProtobufSchema {
     /// Decodes a frame. The error never quotes its bytes.
     pub(super) fn read(&self, frame: &Frame) -> Result<Message, String> {
         let (kind, rest) = self
@@ -212,7 +212,7 @@ mod tests {
 
     #[test]
     fn deeply_nested_any_is_not_converted_to_json() {
-        let schema = Schema::parse(
+        let schema = ProtobufSchema::parse(
             r#"syntax = "proto3"; import "google/protobuf/any.proto"; message M { google.protobuf.Any a = 2; }"#,
             &[],
         );

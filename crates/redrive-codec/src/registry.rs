@@ -16,8 +16,8 @@ use tokio::sync::{Semaphore, oneshot};
 use crate::CodecError;
 use crate::cache::Cache;
 use crate::frame::SchemaName;
-use crate::schema::Schema;
-use client::Client;
+use crate::schema::CompiledSchema;
+use client::RegistryClient;
 use redrive_topology::model::{OutputSchema, SchemaRegistry};
 
 mod client;
@@ -32,13 +32,13 @@ const STACK: usize = 16 << 20;
 /// A schema registry client. Its thread stops when the last clone is dropped.
 #[derive(Clone)]
 pub struct Registry {
-    shared: Arc<Shared>,
+    shared: Arc<RegistryInner>,
     runtime: Handle,
     _alive: Arc<oneshot::Sender<()>>,
 }
 
-struct Shared {
-    client: Client,
+struct RegistryInner {
+    client: RegistryClient,
     unknown_after: Duration,
     /// Separate from retries, so that failing lookups do not delay a new one.
     first_tries: Semaphore,
@@ -50,7 +50,7 @@ struct Shared {
 #[derive(Default)]
 struct SchemaTable {
     known: Cache<(SchemaName, Subject)>,
-    open: BTreeMap<LookupKey, Ticket>,
+    open: BTreeMap<LookupKey, LookupHandle>,
 }
 
 /// The subject that a schema id is looked up with. Ids are unique only within a registry context, which the subject selects.
@@ -66,7 +66,7 @@ enum LookupKey {
 /// The state of the schema that a record names.
 #[derive(Debug)]
 pub(super) enum SchemaStatus {
-    Known(Arc<Schema>),
+    Known(Arc<CompiledSchema>),
     /// The schema does not exist. The text completes "names schema X, which ...".
     Unknown(&'static str),
     NotYet,
@@ -74,19 +74,19 @@ pub(super) enum SchemaStatus {
 
 /// Keeps a lookup alive, and retains its result even after cache eviction.
 #[derive(Clone, Debug)]
-pub(super) struct Ticket(Arc<SchemaLookup>);
+pub(super) struct LookupHandle(Arc<SchemaLookup>);
 
 #[derive(Debug)]
 struct SchemaLookup {
     wanted: LookupKey,
-    state: Mutex<State>,
+    state: Mutex<LookupState>,
     changed: Condvar,
     /// Whether the schema was requested since the last attempt.
     was_asked: AtomicBool,
 }
 
 #[derive(Clone, Debug)]
-enum State {
+enum LookupState {
     /// The first attempt is in progress.
     Asked,
     /// The last attempt failed with this error.
@@ -95,13 +95,13 @@ enum State {
     Missing(String),
     /// The schema has been missing for `unknown-schema-after`.
     Unknown,
-    Known(Arc<Schema>),
+    Known(Arc<CompiledSchema>),
 }
 
 /// The schemas that some records wait for. Their lookups continue until this is dropped.
 #[derive(Debug, Default)]
 pub struct Awaited {
-    tickets: BTreeMap<LookupKey, Ticket>,
+    tickets: BTreeMap<LookupKey, LookupHandle>,
     /// For operator commands, which wait for one attempt and accept its result.
     is_one_try: bool,
 }
@@ -114,8 +114,8 @@ impl Registry {
     /// Fails if TLS cannot be configured or the thread cannot be started.
     pub fn open(settings: &SchemaRegistry) -> Result<Self, CodecError> {
         let failed = |why: String| CodecError::Registry { why };
-        let shared = Arc::new(Shared {
-            client: Client::new(settings).map_err(failed)?,
+        let shared = Arc::new(RegistryInner {
+            client: RegistryClient::new(settings).map_err(failed)?,
             unknown_after: settings.unknown_after,
             first_tries: Semaphore::new(MAX_CONCURRENT_FETCHES),
             further_tries: Semaphore::new(MAX_CONCURRENT_FETCHES),
@@ -165,18 +165,19 @@ impl Registry {
                 }
             }
         };
-        let is_first = |state: &mut State| awaited.is_one_try && matches!(state, State::Asked);
+        let is_first =
+            |state: &mut LookupState| awaited.is_one_try && matches!(state, LookupState::Asked);
         let state = ticket
             .0
             .changed
             .wait_while(locked(&ticket.0.state), is_first);
         let answer = match &*state.unwrap_or_else(PoisonError::into_inner) {
-            State::Known(schema) => SchemaStatus::Known(Arc::clone(schema)),
-            State::Missing(_) if !awaited.is_one_try => SchemaStatus::NotYet,
-            State::Missing(_) | State::Unknown => {
+            LookupState::Known(schema) => SchemaStatus::Known(Arc::clone(schema)),
+            LookupState::Missing(_) if !awaited.is_one_try => SchemaStatus::NotYet,
+            LookupState::Missing(_) | LookupState::Unknown => {
                 SchemaStatus::Unknown("the registry does not have")
             }
-            State::Asked | State::Unavailable(_) => SchemaStatus::NotYet,
+            LookupState::Asked | LookupState::Unavailable(_) => SchemaStatus::NotYet,
         };
         if matches!(answer, SchemaStatus::NotYet) {
             awaited.add(ticket);
@@ -186,16 +187,16 @@ impl Registry {
 
     /// Fetches an output schema, retrying until it exists. A subject's latest schema is refreshed
     /// every minute.
-    pub(super) fn of_output(&self, schema: &OutputSchema, subject: Subject) -> Ticket {
+    pub(super) fn of_output(&self, schema: &OutputSchema, subject: Subject) -> LookupHandle {
         self.ticket(
             &mut locked(&self.shared.book),
             LookupKey::Output(schema.clone(), subject),
         )
     }
 
-    fn ticket(&self, book: &mut SchemaTable, wanted: LookupKey) -> Ticket {
+    fn ticket(&self, book: &mut SchemaTable, wanted: LookupKey) -> LookupHandle {
         let ticket = book.open.entry(wanted).or_insert_with_key(|wanted| {
-            let (wanted, state) = (wanted.clone(), Mutex::new(State::Asked));
+            let (wanted, state) = (wanted.clone(), Mutex::new(LookupState::Asked));
             let question = Arc::new(SchemaLookup {
                 wanted,
                 state,
@@ -206,7 +207,7 @@ impl Registry {
                 Arc::clone(&self.shared),
                 Arc::clone(&question),
             ));
-            Ticket(question)
+            LookupHandle(question)
         });
         ticket.0.was_asked.store(true, Ordering::Relaxed);
         ticket.clone()
@@ -219,9 +220,9 @@ impl fmt::Debug for Registry {
     }
 }
 
-impl Ticket {
-    pub(super) fn schema(&self) -> Option<Arc<Schema>> {
-        if let State::Known(schema) = &*locked(&self.0.state) {
+impl LookupHandle {
+    pub(super) fn schema(&self) -> Option<Arc<CompiledSchema>> {
+        if let LookupState::Known(schema) = &*locked(&self.0.state) {
             Some(Arc::clone(schema))
         } else {
             None
@@ -243,8 +244,10 @@ impl Awaited {
         self.tickets
             .values()
             .find_map(|ticket| match &*locked(&ticket.0.state) {
-                State::Unavailable(words) | State::Missing(words) => Some(words.clone()),
-                State::Asked | State::Unknown | State::Known(_) => None,
+                LookupState::Unavailable(words) | LookupState::Missing(words) => {
+                    Some(words.clone())
+                }
+                LookupState::Asked | LookupState::Unknown | LookupState::Known(_) => None,
             })
     }
 
@@ -259,7 +262,10 @@ impl Awaited {
     /// Drops completed lookups. Returns whether any remain.
     pub fn retain_pending(&mut self) -> bool {
         self.tickets.retain(|_, ticket| {
-            !matches!(*locked(&ticket.0.state), State::Known(_) | State::Unknown)
+            !matches!(
+                *locked(&ticket.0.state),
+                LookupState::Known(_) | LookupState::Unknown
+            )
         });
         !self.is_empty()
     }
@@ -268,7 +274,7 @@ impl Awaited {
         self.tickets.len()
     }
 
-    pub(super) fn add(&mut self, ticket: Ticket) {
+    pub(super) fn add(&mut self, ticket: LookupHandle) {
         if !self.tickets.contains_key(&ticket.0.wanted) {
             self.tickets.insert(ticket.0.wanted.clone(), ticket);
         }

@@ -16,24 +16,24 @@ pub(super) struct ReferencedSchema {
 }
 
 #[derive(Debug)]
-pub(super) struct Schema {
+pub(super) struct CompiledSchema {
     /// The registry ID, if known.
     pub(super) id: Option<u32>,
     /// The size of its text, including references.
     pub(super) size: usize,
-    pub(super) kind: Kind,
+    pub(super) kind: SchemaKind,
 }
 
 #[derive(Debug)]
-pub(super) enum Kind {
+pub(super) enum SchemaKind {
     Avro(avro::Schema),
-    Json(json_schema::Schema),
-    Protobuf(protobuf::Schema),
+    Json(json_schema::CompiledJsonSchema),
+    Protobuf(protobuf::ProtobufSchema),
     /// The schema cannot be used, for this reason.
     Unusable(String),
 }
 
-impl Schema {
+impl CompiledSchema {
     /// `kind` is the registry's `schemaType`. `referred` lists dependencies first.
     pub(super) fn parse(
         id: Option<u32>,
@@ -53,27 +53,27 @@ impl Schema {
             "AVRO" => {
                 let before: Vec<&str> = referred.iter().map(|other| other.text.as_str()).collect();
                 avro::Schema::parse(text, &before)
-                    .map(Kind::Avro)
+                    .map(SchemaKind::Avro)
                     .map_err(|bad| bad.to_string())
             }
-            "JSON" => json_schema::Schema::parse(text, referred).map(Kind::Json),
-            "PROTOBUF" => protobuf::Schema::parse(text, referred).map(Kind::Protobuf),
+            "JSON" => json_schema::CompiledJsonSchema::parse(text, referred).map(SchemaKind::Json),
+            "PROTOBUF" => protobuf::ProtobufSchema::parse(text, referred).map(SchemaKind::Protobuf),
             other => Err(format!("its type is `{other}`")),
         };
         Self {
             id,
             size,
-            kind: parsed.unwrap_or_else(|why| Kind::Unusable(short(&why))),
+            kind: parsed.unwrap_or_else(|why| SchemaKind::Unusable(short(&why))),
         }
     }
 
     /// Why this schema cannot decode `format`, or `None` if it can.
     pub(super) fn flaw(&self, format: Format) -> Option<String> {
         let own = match &self.kind {
-            Kind::Avro(_) => Format::Avro,
-            Kind::Json(_) => Format::JsonSchema,
-            Kind::Protobuf(_) => Format::Protobuf,
-            Kind::Unusable(why) => return Some(format!("cannot be read: {why}")),
+            SchemaKind::Avro(_) => Format::Avro,
+            SchemaKind::Json(_) => Format::JsonSchema,
+            SchemaKind::Protobuf(_) => Format::Protobuf,
+            SchemaKind::Unusable(why) => return Some(format!("cannot be read: {why}")),
         };
         (own != format).then(|| format!("is {}, not {}", own.as_str(), format.as_str()))
     }

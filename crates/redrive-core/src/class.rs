@@ -131,10 +131,10 @@ pub enum Reason {
 /// A name has 1 to 64 characters from `a-z`, `0-9` and `-`, and starts with a letter. Use
 /// [`Self::from_static`] for a literal and [`str::parse`] for any other string.
 #[derive(Clone, Debug)]
-pub struct ReasonName(Name);
+pub struct ReasonName(ReasonNameRepr);
 
 #[derive(Clone, Debug)]
-enum Name {
+enum ReasonNameRepr {
     Static(&'static str),
     Shared(Arc<str>),
 }
@@ -153,14 +153,14 @@ impl ReasonName {
             is_valid_name(name.as_bytes()),
             "a reason is 1 to 64 characters of a-z, 0-9 and -, first a letter"
         );
-        Self(Name::Static(name))
+        Self(ReasonNameRepr::Static(name))
     }
 
     /// Returns the name as a string.
     pub fn as_str(&self) -> &str {
         match &self.0 {
-            Name::Static(name) => name,
-            Name::Shared(name) => name,
+            ReasonNameRepr::Static(name) => name,
+            ReasonNameRepr::Shared(name) => name,
         }
     }
 }
@@ -210,7 +210,7 @@ impl FromStr for ReasonName {
 
     fn from_str(word: &str) -> Result<Self, UnknownWord> {
         if is_valid_name(word.as_bytes()) {
-            Ok(Self(Name::Shared(Arc::from(word))))
+            Ok(Self(ReasonNameRepr::Shared(Arc::from(word))))
         } else {
             let shown = word.chars().take(Self::LONGEST).collect();
             Err(UnknownWord {

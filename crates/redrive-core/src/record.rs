@@ -13,10 +13,10 @@ use crate::time::Timestamp;
 /// A header name. Always UTF-8, because the Kafka client supports nothing else. Comparison is
 /// case-sensitive.
 #[derive(Clone)]
-pub struct HeaderName(Name);
+pub struct HeaderName(HeaderNameRepr);
 
 #[derive(Clone)]
-enum Name {
+enum HeaderNameRepr {
     Static(&'static str),
     Shared(Arc<str>),
 }
@@ -24,19 +24,19 @@ enum Name {
 impl HeaderName {
     /// Creates a name from a string literal, without allocating.
     pub const fn from_static(name: &'static str) -> Self {
-        Self(Name::Static(name))
+        Self(HeaderNameRepr::Static(name))
     }
 
     /// Creates a name by copying `name`.
     pub fn new(name: &str) -> Self {
-        Self(Name::Shared(Arc::from(name)))
+        Self(HeaderNameRepr::Shared(Arc::from(name)))
     }
 
     /// Returns the name as a string.
     pub fn as_str(&self) -> &str {
         match &self.0 {
-            Name::Static(name) => name,
-            Name::Shared(name) => name,
+            HeaderNameRepr::Static(name) => name,
+            HeaderNameRepr::Shared(name) => name,
         }
     }
 }

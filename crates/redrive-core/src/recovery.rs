@@ -104,7 +104,7 @@ pub struct RecoveryState {
     pub confirmed: Monotonic,
     /// The previous owner crashed again on a lethal record, so verifying it crashes too.
     pub asking_kills: bool,
-    pub standing: Standing,
+    pub standing: CrashSuspicion,
     /// The record that is, or will be, handled in isolation.
     pub suspect: Option<Offset>,
 }
@@ -121,7 +121,7 @@ pub enum Claim {
 
 /// Whether one of the task's records may have crashed its previous owner.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Standing {
+pub enum CrashSuspicion {
     /// No: every lane has made progress or is empty.
     #[default]
     Clear,

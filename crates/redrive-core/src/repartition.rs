@@ -104,11 +104,11 @@ pub struct StateSnapshot {
     pub unreadable: BTreeSet<(Partition, Vec<u8>)>,
     pauses: BTreeMap<Partition, Option<Pause>>,
     clocks: BTreeMap<Partition, Duration>,
-    entries: BTreeMap<(Box<[u8]>, Kind, Partition), Stored>,
+    entries: BTreeMap<(Box<[u8]>, StateEntryKind, Partition), Stored>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind {
+enum StateEntryKind {
     Applied,
     Held(i64),
     Blockers,
@@ -156,9 +156,11 @@ impl StateSnapshot {
             };
         }
         let (of, kind, headers) = match StateEntry::read(Some(key), value) {
-            Ok(StateEntry::Applied { key, .. }) => (key, Kind::Applied, Vec::new()),
-            Ok(StateEntry::Held { key, place, .. }) => (key, Kind::Held(place), headers()),
-            Ok(StateEntry::Blockers { key, .. }) => (key, Kind::Blockers, Vec::new()),
+            Ok(StateEntry::Applied { key, .. }) => (key, StateEntryKind::Applied, Vec::new()),
+            Ok(StateEntry::Held { key, place, .. }) => {
+                (key, StateEntryKind::Held(place), headers())
+            }
+            Ok(StateEntry::Blockers { key, .. }) => (key, StateEntryKind::Blockers, Vec::new()),
             Ok(StateEntry::Clock(clock)) => {
                 self.clocks
                     .insert(on, clock.map_or(Duration::ZERO, |clock| clock.0));
@@ -251,13 +253,13 @@ impl StateSnapshot {
                 entries.next_if(|(id, _)| id.0 == *key)
             {
                 match kind {
-                    Kind::Applied => of
+                    StateEntryKind::Applied => of
                         .applied
                         .extend(Applied::read(value).map(|applied| (*on, applied))),
-                    Kind::Held(place) => of
+                    StateEntryKind::Held(place) => of
                         .held
                         .extend(Held::read(value).map(|held| (*on, *place, held, &**headers))),
-                    Kind::Blockers => of.blockers.push((*on, value)),
+                    StateEntryKind::Blockers => of.blockers.push((*on, value)),
                 }
             }
             Some(self.decide(key, &of, order, layout))

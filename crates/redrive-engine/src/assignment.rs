@@ -13,7 +13,7 @@ use crate::context::Context;
 use crate::dispatch::{Dispatcher, recovery};
 use crate::ordering::{gap, release};
 use crate::outbox::Timer;
-use crate::task::{Phase, Task, WindDown};
+use crate::task::{Task, TaskPhase, WindDown};
 use crate::window::LaneState;
 
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub(crate) struct Assignment {
 #[derive(Debug, Default)]
 pub(crate) struct Tasks {
     by_partition: BTreeMap<Partition, Task>,
-    /// The tasks in [`Phase::Revoking`].
+    /// The tasks in [`TaskPhase::Revoking`].
     revoking: BTreeSet<Partition>,
 }
 
@@ -290,7 +290,7 @@ impl Assignment {
             return;
         };
         let until = cx.now.mono.plus(within);
-        if let Phase::Revoking { until: earlier } = task.phase {
+        if let TaskPhase::Revoking { until: earlier } = task.phase {
             return self.stop_calls(partition, until.min(earlier), dispatcher, cx);
         }
         // The last call to start should have time to complete.
@@ -318,7 +318,7 @@ impl Assignment {
         let Some(task) = self.tasks.by_partition.get_mut(&partition) else {
             return;
         };
-        task.phase = Phase::Revoking { until };
+        task.phase = TaskPhase::Revoking { until };
         task.lanes.iter_mut().for_each(LaneState::clear_buffer);
         self.tasks.revoking.insert(partition);
         cx.queue.cancel_requests(partition);
@@ -350,7 +350,7 @@ impl Assignment {
 }
 
 fn can_release(task: &Task, cx: &Context<'_>) -> bool {
-    let Phase::Revoking { until } = task.phase else {
+    let TaskPhase::Revoking { until } = task.phase else {
         return false;
     };
     // Blocked records do not count as ready. The next owner handles them again.

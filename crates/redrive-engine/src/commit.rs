@@ -19,7 +19,7 @@ use self::bisect::WriteIndex;
 use self::checkpoint::Checkpoint;
 use self::duplicate_instance::DuplicateDetector;
 use self::queue::CommitQueue;
-use self::write_backoff::{Backoffs, BlockedTasks, Scope, WriteBackoff};
+use self::write_backoff::{Backoffs, Scope, UnwritableTasks, WriteBackoff};
 use crate::assignment::Tasks;
 use crate::context::Context;
 use crate::control::case_writer::StagedCases;
@@ -51,7 +51,7 @@ pub(crate) struct Committer {
     /// The size limit of the next transaction. An abort halves it, because what timed out once
     /// would time out again. A commit doubles it.
     max_bytes: usize,
-    blocked: BlockedTasks,
+    blocked: UnwritableTasks,
     duplicates: DuplicateDetector,
     packer: Packer,
     /// Committed records. They are freed after the shell has the next transaction, so that freeing
@@ -81,7 +81,7 @@ pub(crate) struct CommitState {
 
 /// How a transaction has ended for one of its tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ended {
+pub(crate) enum CommitOutcome {
     Committed,
     Aborted,
 }
@@ -145,7 +145,7 @@ impl Committer {
             not_before: Monotonic::default(),
             last_served: None,
             max_bytes: build::MAX_BYTES,
-            blocked: BlockedTasks::default(),
+            blocked: UnwritableTasks::default(),
             duplicates: DuplicateDetector::default(),
             packer: Packer::default(),
             garbage: Vec::new(),

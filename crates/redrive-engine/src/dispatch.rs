@@ -34,7 +34,7 @@ use crate::assignment::Tasks;
 use crate::commit::Committer;
 use crate::context::Context;
 use crate::task::Task;
-use crate::window::{Disposition, Pending, Stage};
+use crate::window::{DeliveryStage, Disposition, PendingDelivery};
 use crate::{failure, invariant};
 
 pub(crate) mod breaker;
@@ -92,7 +92,7 @@ pub(crate) struct DispatchState {
 #[must_use]
 pub(crate) struct Completion {
     pub(crate) id: DeliveryId,
-    pub(crate) pending: Pending,
+    pub(crate) pending: PendingDelivery,
     pub(crate) fate: Disposition,
 }
 
@@ -466,7 +466,7 @@ impl Dispatcher {
             json: None,
         };
         let release = pending.release.filter(|_| is_first);
-        *stage = Stage::Running(pending);
+        *stage = DeliveryStage::Running(pending);
 
         task.dispatch.in_flight = task.dispatch.in_flight.saturating_add(1);
         self.in_flight = self.in_flight.saturating_add(1);

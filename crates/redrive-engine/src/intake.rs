@@ -21,7 +21,7 @@ use crate::dispatch::{Completion, Dispatcher};
 use crate::ordering::release;
 use crate::outbox::Timer;
 use crate::task::Task;
-use crate::window::{Buffered, Disposition, LaneState, Pending, Presence};
+use crate::window::{Buffered, Disposition, LaneState, LaneTopicState, PendingDelivery};
 use crate::{dispatch, ordering};
 
 mod decode;
@@ -159,7 +159,7 @@ pub(crate) fn on_lane_due(task: &mut Task, lane: Lane, cx: &mut Context<'_>) {
 pub(crate) fn set_presence(
     tasks: &mut Tasks,
     lane: Lane,
-    presence: Presence,
+    presence: LaneTopicState,
     cx: &mut Context<'_>,
 ) {
     if lane == Lane::Source {
@@ -205,7 +205,7 @@ fn fetch_more(task: &mut Task, lane: Lane, cx: &mut Context<'_>) {
     let Some(state) = task.lane_mut(lane) else {
         return;
     };
-    if state.presence == Presence::Absent
+    if state.presence == LaneTopicState::Absent
         || state.fetching
         || state.delayed_until(cx.now.mono).is_some()
         || free_slots == 0
@@ -242,10 +242,10 @@ fn enter_window(
         }
         Admission::Deliver { envelope, due } => {
             let key = task.order.key_of(&envelope, order);
-            let pending = Pending {
+            let pending = PendingDelivery {
                 due,
                 release,
-                ..Pending::new(envelope, key)
+                ..PendingDelivery::new(envelope, key)
             };
             ordering::admit(task, id, timestamp, pending, dispatcher, cx);
         }
@@ -263,7 +263,7 @@ fn enter_window(
                 .flatten();
             let completion = Completion {
                 id,
-                pending: Pending::new(envelope, key),
+                pending: PendingDelivery::new(envelope, key),
                 fate,
             };
             ordering::admit_settled(task, timestamp, completion, dispatcher, cx);
@@ -272,9 +272,9 @@ fn enter_window(
             // It does not wait for its key. A record of the key that is in flight is evaluated
             // again when it completes.
             let key = task.order.key_of(&envelope, order);
-            let pending = Pending {
+            let pending = PendingDelivery {
                 in_sequence: true,
-                ..Pending::new(envelope, key)
+                ..PendingDelivery::new(envelope, key)
             };
             let completion = Completion {
                 id,

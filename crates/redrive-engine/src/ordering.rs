@@ -25,7 +25,9 @@ use crate::dispatch::{Completion, Dispatcher};
 use crate::invariant;
 use crate::prefix::LaneOffset;
 use crate::task::Task;
-use crate::window::{Disposition, Form, Pending, Presence, Settled, Stage};
+use crate::window::{
+    CopyForm, DeliveryStage, Disposition, LaneTopicState, PendingDelivery, Settled,
+};
 
 pub(crate) use guard::check_skip;
 
@@ -125,7 +127,7 @@ pub(crate) fn admit(
     task: &mut Task,
     id: DeliveryId,
     timestamp: Timestamp,
-    pending: Pending,
+    pending: PendingDelivery,
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
 ) {
@@ -133,7 +135,7 @@ pub(crate) fn admit(
     let Some(lane) = task.lane_mut(id.lane) else {
         return;
     };
-    lane.push(id.offset, timestamp, Stage::Queued(pending));
+    lane.push(id.offset, timestamp, DeliveryStage::Queued(pending));
     let Some(key) = key else {
         return dispatcher.dispatch(task, id, cx);
     };
@@ -157,7 +159,7 @@ pub(crate) fn admit_settled(
     let Some(lane) = task.lane_mut(completion.id.lane) else {
         return;
     };
-    lane.push(completion.id.offset, timestamp, Stage::Moving);
+    lane.push(completion.id.offset, timestamp, DeliveryStage::Moving);
     settle(task, completion, dispatcher, cx);
 }
 
@@ -177,7 +179,7 @@ pub(crate) fn complete(
     {
         // The record that let it pass the guard has had its fate changed since.
         if let Some(stage) = task.stage_mut(id) {
-            *stage = Stage::Queued(Pending {
+            *stage = DeliveryStage::Queued(PendingDelivery {
                 started_at: None,
                 executions: 0,
                 verification: None,
@@ -259,7 +261,7 @@ fn settle(
     if cases::changes_case(&pending.envelope, &fate) {
         cases::await_loading(task, dispatcher, cx);
     }
-    let Pending {
+    let PendingDelivery {
         envelope,
         key,
         follows,
@@ -276,7 +278,7 @@ fn settle(
         id,
         envelope,
         fate,
-        form: Form::Whole,
+        form: CopyForm::Whole,
         key,
         follows,
         due,
@@ -297,10 +299,12 @@ fn settle(
         return;
     };
     if let Some(entry) = lane.entry(id.offset) {
-        entry.stage = Stage::Settled(settled);
+        entry.stage = DeliveryStage::Settled(settled);
     }
     let grown = lane.extend_settled();
-    if grown > 0 && lane.presence == Presence::Present && task.backoff(Part::of(id.lane)).is_none()
+    if grown > 0
+        && lane.presence == LaneTopicState::Present
+        && task.backoff(Part::of(id.lane)).is_none()
     {
         cx.queue.add_ready(task, grown, cx.now.mono);
     }

@@ -11,7 +11,7 @@
 //! So the prefixes must contain every record that one of their records depends on. After a
 //! re-evaluation, that may be a later record of the same lane.
 
-use crate::window::{LaneState, Presence};
+use crate::window::{LaneState, LaneTopicState};
 use redrive_core::position::{Lane, Offset};
 
 /// Identifies a record within its task.
@@ -33,7 +33,7 @@ pub(crate) fn grow(lanes: &[LaneState], mut counts: Vec<usize>) -> Option<Vec<us
     while let Some((_, (lane, offset), _)) = first_unmet_dependency(lanes, &counts) {
         let state = lanes.get(lane.index())?;
         let place = state.count_through(offset);
-        if place > state.settled || state.presence == Presence::Absent {
+        if place > state.settled || state.presence == LaneTopicState::Absent {
             return None;
         }
         *counts.get_mut(lane.index())? = place;
@@ -98,7 +98,9 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::window::{Disposition, Form, Pending, Settled, Stage, WindowEntry};
+    use crate::window::{
+        CopyForm, DeliveryStage, Disposition, PendingDelivery, Settled, WindowEntry,
+    };
     use redrive_core::envelope::{DeliveryId, Envelope};
     use redrive_core::headers::from_source;
     use redrive_core::policy::IdentityPolicy;
@@ -141,12 +143,12 @@ mod tests {
                 offset,
             };
             let stage = match record {
-                None => Stage::Queued(Pending::new(Arc::new(envelope()), None)),
-                Some(follows) => Stage::Settled(Settled {
+                None => DeliveryStage::Queued(PendingDelivery::new(Arc::new(envelope()), None)),
+                Some(follows) => DeliveryStage::Settled(Settled {
                     id,
                     envelope: Arc::new(envelope()),
                     fate: Disposition::Emit(Vec::new()),
-                    form: Form::Whole,
+                    form: CopyForm::Whole,
                     key: None,
                     follows: *follows,
                     due: None,
@@ -230,7 +232,7 @@ mod tests {
         let mut gone = lanes(&[FREE], &[after(SOURCE, 0)]);
         assert_eq!(smallest(&gone, &[0, 0, 0, 0, 1]), [0, 0, 0, 0, 0]);
         assert_eq!(smallest(&gone, &[1, 0, 0, 0, 1]), [1, 0, 0, 0, 0]);
-        gone[0].presence = Presence::Absent;
+        gone[0].presence = LaneTopicState::Absent;
         assert_eq!(grow(&gone, vec![0, 0, 0, 0, 1]), None);
     }
 

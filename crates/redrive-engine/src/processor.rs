@@ -24,7 +24,7 @@ use crate::intake::Intake;
 use crate::ordering::{expiry, gap, orphan_check, release};
 use crate::outbox::{Outbox, Timer};
 use crate::restart::Restarts;
-use crate::window::Presence;
+use crate::window::LaneTopicState;
 use crate::{commit, intake, ordering, restore};
 
 pub use crate::control::stale::NotAccepted;
@@ -241,13 +241,13 @@ impl Processor {
             } => intake::on_deleted(tasks.current(partition, epoch)?, lane, offsets, cx),
             Event::Absent { lane } => {
                 self.restarts
-                    .on_presence(lane, Presence::Absent, tasks, cx.policy);
-                intake::set_presence(tasks, lane, Presence::Absent, cx);
+                    .on_presence(lane, LaneTopicState::Absent, tasks, cx.policy);
+                intake::set_presence(tasks, lane, LaneTopicState::Absent, cx);
             }
             Event::Present { lane } => {
                 self.restarts
-                    .on_presence(lane, Presence::Present, tasks, cx.policy);
-                intake::set_presence(tasks, lane, Presence::Present, cx);
+                    .on_presence(lane, LaneTopicState::Present, tasks, cx.policy);
+                intake::set_presence(tasks, lane, LaneTopicState::Present, cx);
             }
 
             Event::End {

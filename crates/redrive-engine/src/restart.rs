@@ -6,7 +6,7 @@ use redrive_core::policy::Policy;
 use redrive_core::position::{Lane, Partition};
 
 use crate::assignment::Tasks;
-use crate::window::Presence;
+use crate::window::LaneTopicState;
 
 /// The tasks that wait for the shell to restart them.
 #[derive(Debug, Default)]
@@ -19,16 +19,16 @@ impl Restarts {
     pub(crate) fn on_presence(
         &mut self,
         lane: Lane,
-        presence: Presence,
+        presence: LaneTopicState,
         tasks: &Tasks,
         policy: &Policy,
     ) {
         let is_needed = match presence {
             // The lane's settled records could block others with the same key, or be committed long
             // after them if the topic returns.
-            Presence::Absent => policy.order.keeps_state(),
+            LaneTopicState::Absent => policy.order.keeps_state(),
             // Tasks that were restored while the topic was missing have no position in it.
-            Presence::Present => !policy.needs(lane),
+            LaneTopicState::Present => !policy.needs(lane),
         };
         if is_needed {
             self.request_all(tasks);

@@ -12,7 +12,7 @@ use crate::context::Context;
 use crate::control::{loss, pause, stale, withdrawal};
 use crate::dispatch::Dispatcher;
 use crate::ordering::{expiry, gap, orphan_check};
-use crate::task::{Phase, Task};
+use crate::task::{Task, TaskPhase};
 use crate::window::LaneState;
 
 /// What a restored task does next.
@@ -33,7 +33,7 @@ pub(crate) fn load(
     cx: &mut Context<'_>,
 ) -> Option<Startup> {
     let (partition, epoch) = (task.partition, task.epoch);
-    if task.phase != Phase::Restoring {
+    if task.phase != TaskPhase::Restoring {
         return None;
     }
     if cx.policy.order.keeps_state() && found.keys.is_none() {
@@ -61,7 +61,7 @@ pub(crate) fn load(
     } else if found.lanes.iter().all(is_committed) {
         Startup::Open
     } else {
-        task.phase = Phase::Starting;
+        task.phase = TaskPhase::Starting;
         task.commit.request_checkpoint();
         Startup::CommitFirst
     })
@@ -94,7 +94,7 @@ pub(crate) fn open(
     let Some(task) = tasks.get_mut(partition) else {
         return;
     };
-    task.phase = Phase::Running;
+    task.phase = TaskPhase::Running;
     if !task.control.is_stale() {
         task.commit.mark_started();
     }

@@ -16,13 +16,15 @@ use crate::dispatch::DispatchState;
 use crate::ordering::KeyOrder;
 use crate::prefix;
 use crate::prefix::LaneOffset;
-use crate::window::{LaneState, Pending, Presence, ReadAhead, Settled, Stage};
+use crate::window::{
+    DeliveryStage, LaneState, LaneTopicState, PendingDelivery, ReadAhead, Settled,
+};
 
 #[derive(Debug)]
 pub(crate) struct Task {
     pub(crate) partition: Partition,
     pub(crate) epoch: Epoch,
-    pub(crate) phase: Phase,
+    pub(crate) phase: TaskPhase,
     pub(crate) wind_down: Option<WindDown>,
     /// Whether the worker is draining, as opposed to losing this task in a rebalance.
     pub(crate) draining: bool,
@@ -35,7 +37,7 @@ pub(crate) struct Task {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Phase {
+pub(crate) enum TaskPhase {
     /// Its offsets and state are being read from Kafka.
     Restoring,
     /// Its initial offsets are being committed. Nothing is fetched before that.
@@ -59,7 +61,7 @@ impl Task {
         Self {
             partition,
             epoch,
-            phase: Phase::Restoring,
+            phase: TaskPhase::Restoring,
             wind_down: None,
             draining: false,
             lanes: Vec::new(),
@@ -92,12 +94,12 @@ impl Task {
         lanes.map(|(index, state)| (Lane::at(index), state))
     }
 
-    pub(crate) fn stage_mut(&mut self, id: DeliveryId) -> Option<&mut Stage> {
+    pub(crate) fn stage_mut(&mut self, id: DeliveryId) -> Option<&mut DeliveryStage> {
         Some(&mut self.lane_mut(id.lane)?.entry(id.offset)?.stage)
     }
 
     /// A record in the window that waits for a call.
-    pub(crate) fn waiting(&self, id: DeliveryId) -> Option<&Pending> {
+    pub(crate) fn waiting(&self, id: DeliveryId) -> Option<&PendingDelivery> {
         let lane = self.lane(id.lane)?;
         let index = lane.count_through(id.offset).checked_sub(1)?;
         lane.window.get(index)?.stage.waiting()
@@ -108,11 +110,11 @@ impl Task {
     }
 
     pub(crate) fn is_running(&self) -> bool {
-        self.phase == Phase::Running
+        self.phase == TaskPhase::Running
     }
 
     pub(crate) const fn is_revoking(&self) -> bool {
-        matches!(self.phase, Phase::Revoking { .. })
+        matches!(self.phase, TaskPhase::Revoking { .. })
     }
 
     /// Whether admitted records may go to the handler.
@@ -207,9 +209,9 @@ impl Task {
 
     /// Whether a lane has passed offsets that hold no record, and has not committed that yet.
     pub(crate) fn has_passed_offsets(&self) -> bool {
-        self.lanes
-            .iter()
-            .any(|lane| lane.presence == Presence::Present && lane.offset_after(0) > lane.committed)
+        self.lanes.iter().any(|lane| {
+            lane.presence == LaneTopicState::Present && lane.offset_after(0) > lane.committed
+        })
     }
 
     /// How many records could be committed if all their targets were writable.
@@ -238,7 +240,7 @@ impl Task {
     ) -> impl Iterator<Item = (&LaneState, usize)> {
         let prefix = |(lane, state): (Lane, &LaneState)| {
             let writable =
-                state.presence == Presence::Present && self.backoff(Part::of(lane)).is_none();
+                state.presence == LaneTopicState::Present && self.backoff(Part::of(lane)).is_none();
             let more = if writable { limit(lane, state) } else { 0 };
             state.in_transaction.saturating_add(more)
         };

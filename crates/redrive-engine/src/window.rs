@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::dispatch::breaker::Period;
-use crate::dispatch::concurrency::Ticket;
+use crate::dispatch::concurrency::CallPermit;
 use crate::prefix::LaneOffset;
 use redrive_core::classify::Classified;
 use redrive_core::control::Reply;
@@ -89,7 +89,7 @@ pub(crate) struct Effect {
 
 /// How much of its record a copy or a dead letter carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Form {
+pub(crate) enum CopyForm {
     Whole,
     /// Without `redrive-detail` and `redrive-history`.
     Bare,
@@ -99,7 +99,7 @@ pub(crate) enum Form {
 
 /// A record whose delivery has not ended.
 #[derive(Clone, Debug)]
-pub(crate) struct Pending {
+pub(crate) struct PendingDelivery {
     pub(crate) envelope: Arc<Envelope>,
     /// The hash of its key; `None` for a null key, which has no order.
     pub(crate) key: Option<KeyHash>,
@@ -123,7 +123,7 @@ pub(crate) struct Pending {
     /// The breaker's period when its last call started.
     pub(crate) period: Period,
     /// The concurrency limiter's ticket for its last execution.
-    pub(crate) ticket: Ticket,
+    pub(crate) ticket: CallPermit,
     /// Its last call failed to connect, which costs no attempt.
     pub(crate) awaits_connection: bool,
     /// The verifications since its last execution.
@@ -140,7 +140,7 @@ pub(crate) struct Verification {
     pub(crate) not_applied: bool,
 }
 
-impl Pending {
+impl PendingDelivery {
     /// Whether its next call is a verification.
     pub(crate) fn verifies_first(&self, policy: &Policy) -> bool {
         policy.verifies()
@@ -165,7 +165,7 @@ impl Pending {
             held: None,
             in_sequence: false,
             period: Period::default(),
-            ticket: Ticket::default(),
+            ticket: CallPermit::default(),
             awaits_connection: false,
             verification: None,
         }
@@ -195,8 +195,8 @@ pub(crate) struct Settled {
     pub(crate) id: DeliveryId,
     pub(crate) envelope: Arc<Envelope>,
     pub(crate) fate: Disposition,
-    pub(crate) form: Form,
-    /// This field and the next five are copied from [`Pending`].
+    pub(crate) form: CopyForm,
+    /// This field and the next five are copied from [`PendingDelivery`].
     pub(crate) key: Option<KeyHash>,
     pub(crate) follows: Option<LaneOffset>,
     pub(crate) due: Option<Timestamp>,
@@ -213,22 +213,22 @@ pub(crate) struct Settled {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum Stage {
+pub(crate) enum DeliveryStage {
     /// It waits for its key, and then in the call queue.
-    Queued(Pending),
+    Queued(PendingDelivery),
     /// A handler call is in flight.
-    Running(Pending),
+    Running(PendingDelivery),
     /// It waits for a further call.
-    Backoff(Pending),
+    Backoff(PendingDelivery),
     /// It waits for a transaction, or is in one.
     Settled(Settled),
     /// A placeholder between two stages. It never outlives an event.
     Moving,
 }
 
-impl Stage {
+impl DeliveryStage {
     /// The record, if it waits for a call.
-    pub(crate) const fn waiting(&self) -> Option<&Pending> {
+    pub(crate) const fn waiting(&self) -> Option<&PendingDelivery> {
         match self {
             Self::Queued(pending) | Self::Backoff(pending) => Some(pending),
             Self::Running(_) | Self::Settled(_) | Self::Moving => None,
@@ -236,7 +236,7 @@ impl Stage {
     }
 
     /// Takes the record out, if it waits for a call.
-    pub(crate) fn take_waiting(&mut self) -> Option<Pending> {
+    pub(crate) fn take_waiting(&mut self) -> Option<PendingDelivery> {
         match std::mem::replace(self, Self::Moving) {
             Self::Queued(pending) | Self::Backoff(pending) => Some(pending),
             other @ (Self::Running(_) | Self::Settled(_) | Self::Moving) => {
@@ -267,7 +267,7 @@ pub(crate) struct WindowEntry {
     pub(crate) offset: Offset,
     /// Its timestamp in the topic of its lane.
     pub(crate) timestamp: Timestamp,
-    pub(crate) stage: Stage,
+    pub(crate) stage: DeliveryStage,
 }
 
 /// A record that is fetched and not yet admitted.
@@ -293,7 +293,7 @@ pub(crate) enum Checkpointed {
 
 /// Whether the topic of a lane exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Presence {
+pub(crate) enum LaneTopicState {
     Present,
     /// Committing an offset for it would abort the whole transaction.
     Absent,
@@ -324,7 +324,7 @@ pub(crate) struct LaneState {
     /// for example.
     pub(crate) passed: Offset,
     pub(crate) checkpointed: Checkpointed,
-    pub(crate) presence: Presence,
+    pub(crate) presence: LaneTopicState,
     /// Fetched and not admitted. A record at the front that is not due delays the whole lane.
     pub(crate) buffered: VecDeque<Buffered>,
     /// Admitted and not committed, in offset order.
@@ -357,7 +357,7 @@ impl LaneState {
             next_read: committed,
             passed: committed,
             checkpointed: Checkpointed::Unknown,
-            presence: Presence::Present,
+            presence: LaneTopicState::Present,
             buffered: VecDeque::new(),
             window: VecDeque::new(),
             settled: 0,
@@ -374,7 +374,7 @@ impl LaneState {
     /// A lane whose topic does not exist. Its task runs without it.
     pub(crate) fn absent() -> Self {
         Self {
-            presence: Presence::Absent,
+            presence: LaneTopicState::Absent,
             ..Self::new(Offset(0), None)
         }
     }
@@ -389,7 +389,7 @@ impl LaneState {
 
     /// Whether the first `count` records reach the end offset at the time of the assignment.
     pub(crate) fn has_caught_up(&self, count: usize) -> bool {
-        self.presence == Presence::Absent || self.offset_after(count) >= self.initial_end
+        self.presence == LaneTopicState::Absent || self.offset_after(count) >= self.initial_end
     }
 
     /// Whether the record with this index and offset is among the `first` records that existed at
@@ -413,13 +413,13 @@ impl LaneState {
     /// ahead.
     pub(crate) fn in_flight(&self, read_ahead: ReadAhead) -> usize {
         let ahead = match (read_ahead, self.presence) {
-            (ReadAhead::Allowed, Presence::Present) if self.committed >= self.initial_end => {
+            (ReadAhead::Allowed, LaneTopicState::Present) if self.committed >= self.initial_end => {
                 self.ready()
             }
-            (ReadAhead::Allowed, Presence::Present) => self
+            (ReadAhead::Allowed, LaneTopicState::Present) => self
                 .ready()
                 .min(self.committed_records / COMMITS_PER_READ_AHEAD),
-            (ReadAhead::Denied, _) | (_, Presence::Absent) => 0,
+            (ReadAhead::Denied, _) | (_, LaneTopicState::Absent) => 0,
         };
         self.window
             .len()
@@ -432,7 +432,7 @@ impl LaneState {
         self.settled.saturating_sub(self.in_transaction)
     }
 
-    pub(crate) fn push(&mut self, offset: Offset, timestamp: Timestamp, stage: Stage) {
+    pub(crate) fn push(&mut self, offset: Offset, timestamp: Timestamp, stage: DeliveryStage) {
         self.window.push_back(WindowEntry {
             offset,
             timestamp,
@@ -557,7 +557,7 @@ impl LaneState {
         self.deleted.retain(|(end, _)| *end > offset);
         self.committed_at = Some(now);
         self.window.drain(..count).filter_map(|entry| {
-            if let Stage::Settled(settled) = entry.stage {
+            if let DeliveryStage::Settled(settled) = entry.stage {
                 Some(settled)
             } else {
                 None

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use crate::http::Http;
-use crate::passthrough::{OutputMode, Passthrough};
+use crate::http::EndpointHandler;
+use crate::passthrough::{OutputMode, PassthroughHandler};
 use crate::{AnyHandler, Handlers};
 use redrive_topology::model::{HandlerSpec, HttpOptions, Pipeline};
 
@@ -94,9 +94,11 @@ pub fn build_with(
     };
     match &pipeline.handler {
         HandlerSpec::Http(spec) => {
-            Http::new(app, pipeline, spec, options, answer).map(AnyHandler::new)
+            EndpointHandler::new(app, pipeline, spec, options, answer).map(AnyHandler::new)
         }
-        HandlerSpec::Passthrough(spec) => Ok(AnyHandler::new(Passthrough::new(spec, answer))),
+        HandlerSpec::Passthrough(spec) => {
+            Ok(AnyHandler::new(PassthroughHandler::new(spec, answer)))
+        }
         HandlerSpec::Rust { name } => handlers.find(name).cloned().ok_or_else(|| {
             let names: Vec<_> = handlers.names().map(|name| format!("`{name}`")).collect();
             let registered = (!names.is_empty()).then(|| names.join(", "));

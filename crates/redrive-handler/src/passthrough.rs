@@ -18,12 +18,12 @@ pub(super) enum OutputMode {
 }
 
 #[derive(Debug)]
-pub(super) struct Passthrough {
+pub(super) struct PassthroughHandler {
     fail: Vec<FailRule>,
     answer: OutputMode,
 }
 
-impl Passthrough {
+impl PassthroughHandler {
     pub(super) fn new(spec: &Spec, answer: OutputMode) -> Self {
         Self {
             fail: spec.fail.clone(),
@@ -32,7 +32,7 @@ impl Passthrough {
     }
 }
 
-impl Handler for Passthrough {
+impl Handler for PassthroughHandler {
     /// Ready at its first poll, unless a rule with a delay matches.
     async fn handle(&self, delivery: Delivery) -> Outcome {
         let envelope = &delivery.envelope;

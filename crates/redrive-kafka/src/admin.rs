@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::client::config::SettingsError;
-use crate::client::stopwatch::Stopwatch;
+use crate::client::stopwatch::MonotonicTimer;
 use redrive_core::position::TopicName;
 use redrive_core::time::format_duration;
 use redrive_topology::model::{Pipeline, Protocol, TopicSettings, Topology};
@@ -25,7 +25,7 @@ mod topic_spec;
 use brokers::Brokers;
 pub(super) use brokers::{ErrorContext, block_on, unreachable};
 use drained::Drained;
-use plan::{Change, MAX_MESSAGE_BYTES, Plan, Raise, Step, Warning};
+use plan::{MAX_MESSAGE_BYTES, PlannedChange, Raise, SettingWarning, TopicAction, TopicPlan};
 
 /// Timeout for a new topic to appear in the metadata. This usually takes milliseconds.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(15);
@@ -87,7 +87,7 @@ pub struct Verified {
     /// Tiers that are only drained.
     pub drained: Drained,
     /// Size limits that are too low or unknown.
-    pub warnings: Vec<Warning>,
+    pub warnings: Vec<SettingWarning>,
     /// Keyed by pipeline name.
     pub pipelines: BTreeMap<String, VerifiedPipeline>,
 }
@@ -105,12 +105,12 @@ pub struct VerifiedPipeline {
 }
 
 /// Compares the topology with the brokers' topics.
-pub fn plan(topology: &Topology) -> Result<Plan, AdminError> {
+pub fn plan(topology: &Topology) -> Result<TopicPlan, AdminError> {
     let brokers = Brokers::connect(topology)?;
     brokers.wait_until_reachable(any_source(topology))?;
-    let Inspection { mut plan, .. } = look(&brokers, topology)?;
+    let ClusterInspection { mut plan, .. } = look(&brokers, topology)?;
     for step in plan.steps_mut() {
-        let Change::Drain {
+        let TopicAction::Drain {
             partitions,
             waiting,
         } = &mut step.change
@@ -139,28 +139,32 @@ pub fn plan(topology: &Topology) -> Result<Plan, AdminError> {
 }
 
 /// Applies `plan`, unless it refuses a topic. Returns once the metadata shows the changes.
-pub fn apply(topology: &Topology, plan: &Plan) -> Result<(), AdminError> {
-    if plan.verdict() != plan::Verdict::Changes {
+pub fn apply(topology: &Topology, plan: &TopicPlan) -> Result<(), AdminError> {
+    if plan.verdict() != plan::PlanVerdict::Changes {
         return Ok(());
     }
     let brokers = Brokers::connect(topology)?;
     for step in plan.steps() {
         match &step.change {
-            Change::Keep { .. }
-            | Change::Drain { .. }
-            | Change::Hold { .. }
-            | Change::Refuse(_) => {}
-            Change::Create(new) => brokers.create(&step.topic, new, brokers::ValidateOnly::No)?,
-            Change::Grow { to, .. } => brokers.grow(&step.topic, *to, brokers::ValidateOnly::No)?,
+            TopicAction::Keep { .. }
+            | TopicAction::Drain { .. }
+            | TopicAction::Hold { .. }
+            | TopicAction::Refuse(_) => {}
+            TopicAction::Create(new) => {
+                brokers.create(&step.topic, new, brokers::ValidateOnly::No)?
+            }
+            TopicAction::Grow { to, .. } => {
+                brokers.grow(&step.topic, *to, brokers::ValidateOnly::No)?
+            }
         }
     }
     plan.raises()
         .iter()
         .try_for_each(|raise| brokers.raise(raise, brokers::ValidateOnly::No))?;
-    let clock = Stopwatch::start();
+    let clock = MonotonicTimer::start();
     loop {
-        let Inspection { plan: now, .. } = look(&brokers, topology)?;
-        if now.verdict() == plan::Verdict::Nothing {
+        let ClusterInspection { plan: now, .. } = look(&brokers, topology)?;
+        if now.verdict() == plan::PlanVerdict::Nothing {
             return Ok(());
         }
         if clock.remaining_of(METADATA_TIMEOUT).is_none() {
@@ -182,8 +186,8 @@ pub fn apply(topology: &Topology, plan: &Plan) -> Result<(), AdminError> {
 }
 
 /// Returns the error, if any, with which `redrive run` would refuse to start on these topics.
-pub fn check_runnable(topology: &Topology, plan: &Plan) -> Result<(), VerifyError> {
-    if plan.verdict() != plan::Verdict::Nothing {
+pub fn check_runnable(topology: &Topology, plan: &TopicPlan) -> Result<(), VerifyError> {
+    if plan.verdict() != plan::PlanVerdict::Nothing {
         verify(&Brokers::connect(topology)?, topology)?;
     }
     Ok(())
@@ -220,7 +224,7 @@ pub fn provide(
         };
         brokers.create(topic.as_str(), &new, brokers::ValidateOnly::No)?;
     }
-    let clock = Stopwatch::start();
+    let clock = MonotonicTimer::start();
     while is_missing()? {
         if clock.remaining_of(METADATA_TIMEOUT).is_none() {
             return Err(AdminError::NotSeen {
@@ -276,7 +280,7 @@ fn verify(brokers: &Brokers, topology: &Topology) -> Result<Verified, VerifyErro
     if !inspection.plan.only_grows() {
         validate_changes(brokers, &mut inspection.plan)?;
     }
-    let Inspection {
+    let ClusterInspection {
         plan,
         found,
         drained,
@@ -287,8 +291,8 @@ fn verify(brokers: &Brokers, topology: &Topology) -> Result<Verified, VerifyErro
             .map(|step| format!("\n  {}", step.format_summary()))
             .collect();
         let hint = match plan.verdict() {
-            plan::Verdict::Refused => "fix the refused topics, then run `redrive topics apply`",
-            plan::Verdict::Nothing | plan::Verdict::Changes => "redrive topics apply",
+            plan::PlanVerdict::Refused => "fix the refused topics, then run `redrive topics apply`",
+            plan::PlanVerdict::Nothing | plan::PlanVerdict::Changes => "redrive topics apply",
         };
         return Err(VerifyError::Topics { list, hint });
     }
@@ -329,8 +333,8 @@ fn verify(brokers: &Brokers, topology: &Topology) -> Result<Verified, VerifyErro
     })
 }
 
-fn limit_warnings(plan: &Plan, found: &Topics) -> Vec<Warning> {
-    let too_low = plan.raises().iter().map(|Raise { topic, from, to }| Warning {
+fn limit_warnings(plan: &TopicPlan, found: &TopicDescriptions) -> Vec<SettingWarning> {
+    let too_low = plan.raises().iter().map(|Raise { topic, from, to }| SettingWarning {
         topic: topic.clone(),
         text: format!(
             "`{MAX_MESSAGE_BYTES}` is {from}, so the largest records do not fit; `redrive topics apply` raises it to {to}"
@@ -340,7 +344,7 @@ fn limit_warnings(plan: &Plan, found: &Topics) -> Vec<Warning> {
         let plan::TopicDescription::ConfigHidden { detail, .. } = found else {
             return None;
         };
-        Some(Warning {
+        Some(SettingWarning {
             topic: topic.to_string(),
             text: plan::unknown_limit(detail),
         })
@@ -370,31 +374,31 @@ fn session(
     }
 }
 
-type Topics = BTreeMap<TopicName, plan::TopicDescription>;
+type TopicDescriptions = BTreeMap<TopicName, plan::TopicDescription>;
 
-struct Inspection {
-    plan: Plan,
-    found: Topics,
+struct ClusterInspection {
+    plan: TopicPlan,
+    found: TopicDescriptions,
     drained: Drained,
 }
 
 /// Builds the plan and validates each change with the brokers.
-fn look(brokers: &Brokers, topology: &Topology) -> Result<Inspection, AdminError> {
+fn look(brokers: &Brokers, topology: &Topology) -> Result<ClusterInspection, AdminError> {
     let mut inspection = compare(brokers, topology)?;
     validate_changes(brokers, &mut inspection.plan)?;
     Ok(inspection)
 }
 
-fn compare(brokers: &Brokers, topology: &Topology) -> Result<Inspection, AdminError> {
+fn compare(brokers: &Brokers, topology: &Topology) -> Result<ClusterInspection, AdminError> {
     let drained = Drained::among(topology, &brokers.topics()?);
-    let mut found = Topics::new();
+    let mut found = TopicDescriptions::new();
     for wanted in topic_spec::topics(topology, &drained) {
         if !found.contains_key(&wanted.topic) {
             found.insert(wanted.topic.clone(), brokers.look(&wanted.topic)?);
         }
     }
-    let plan = Plan::of(topology, &drained, &found);
-    Ok(Inspection {
+    let plan = TopicPlan::of(topology, &drained, &found);
+    Ok(ClusterInspection {
         plan,
         found,
         drained,
@@ -402,15 +406,19 @@ fn compare(brokers: &Brokers, topology: &Topology) -> Result<Inspection, AdminEr
 }
 
 /// Sends each change as a validate-only request, since only the broker knows its ACLs and policies.
-fn validate_changes(brokers: &Brokers, plan: &mut Plan) -> Result<(), AdminError> {
+fn validate_changes(brokers: &Brokers, plan: &mut TopicPlan) -> Result<(), AdminError> {
     for step in plan.steps_mut() {
         let tried = match &step.change {
-            Change::Keep { .. }
-            | Change::Drain { .. }
-            | Change::Hold { .. }
-            | Change::Refuse(_) => Ok(()),
-            Change::Create(new) => brokers.create(&step.topic, new, brokers::ValidateOnly::Yes),
-            Change::Grow { to, .. } => brokers.grow(&step.topic, *to, brokers::ValidateOnly::Yes),
+            TopicAction::Keep { .. }
+            | TopicAction::Drain { .. }
+            | TopicAction::Hold { .. }
+            | TopicAction::Refuse(_) => Ok(()),
+            TopicAction::Create(new) => {
+                brokers.create(&step.topic, new, brokers::ValidateOnly::Yes)
+            }
+            TopicAction::Grow { to, .. } => {
+                brokers.grow(&step.topic, *to, brokers::ValidateOnly::Yes)
+            }
         };
         match tried {
             Ok(()) => {}
@@ -427,12 +435,12 @@ fn validate_changes(brokers: &Brokers, plan: &mut Plan) -> Result<(), AdminError
     Ok(())
 }
 
-fn refuse(step: &mut Step, detail: String) {
+fn refuse(step: &mut PlannedChange, detail: String) {
     let problem = plan::Problem {
         text: detail,
         hint: Some("ask the cluster's administrator for the required ACL".to_owned()),
     };
-    step.change = Change::Refuse(vec![problem]);
+    step.change = TopicAction::Refuse(vec![problem]);
 }
 
 #[cfg(test)]

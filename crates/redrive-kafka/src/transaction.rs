@@ -105,9 +105,9 @@ pub enum TransactorError {
 }
 
 /// The handle of a running transactor.
-pub struct Transactor(BackgroundThread<Job>);
+pub struct Transactor(BackgroundThread<TransactorJob>);
 
-enum Job {
+enum TransactorJob {
     Transact(Box<Transaction>, GroupMetadata),
     ReadBack(TransactionId, Vec<Partition>),
 }
@@ -145,13 +145,14 @@ impl Transactor {
     /// Queues a transaction, with the group metadata captured when it was built. The result is
     /// [`TransactorEvent::Transacted`].
     pub fn transact(&self, transaction: Box<Transaction>, group: GroupMetadata) {
-        self.0.order(Job::Transact(transaction, group));
+        self.0.order(TransactorJob::Transact(transaction, group));
     }
 
     /// Resolves [`TransactionResult::Unknown`]: recreates the producer, then fetches the committed
     /// marks. Retries until it succeeds. The result is [`TransactorEvent::ReadBack`].
     pub fn read_back(&self, transaction: TransactionId, partitions: Vec<Partition>) {
-        self.0.order(Job::ReadBack(transaction, partitions));
+        self.0
+            .order(TransactorJob::ReadBack(transaction, partitions));
     }
 
     /// Finishes the queued jobs and stops. Abandons a failing read-back or a hung call.
@@ -176,18 +177,18 @@ struct TransactorLoop {
 }
 
 impl TransactorLoop {
-    fn run(mut self, inbox: &Receiver<Job>, answer: &dyn Fn(TransactorEvent)) {
+    fn run(mut self, inbox: &Receiver<TransactorJob>, answer: &dyn Fn(TransactorEvent)) {
         for job in inbox {
             // Borrowed, so that the records are freed after the result is sent, while the worker
             // builds the next transaction.
             let answered = match job {
-                Job::Transact(ref transaction, ref group) => self
+                TransactorJob::Transact(ref transaction, ref group) => self
                     .execute(transaction, group, answer)
                     .map(|result| TransactorEvent::Transacted {
                         transaction: transaction.id,
                         result,
                     }),
-                Job::ReadBack(transaction, partitions) => {
+                TransactorJob::ReadBack(transaction, partitions) => {
                     match self.marks_of(&partitions, &mut || {
                         answer(TransactorEvent::NotYet { transaction })
                     }) {

@@ -29,18 +29,21 @@ const OUTAGE_FAILURES: u64 = 10;
 
 /// A line to log.
 #[derive(Clone, Debug)]
-pub enum Entry {
+pub enum FailureLogEntry {
     /// The first failures of a kind in this incident.
     First(FailureKind, Failures),
     /// The calls since the previous summary, or since the incident began.
-    Summary { tally: Tally, period: Duration },
+    Summary {
+        tally: SummaryCounts,
+        period: Duration,
+    },
     /// The end of an incident, with all its failures and the time from the first to the last.
     Recovered { failed: u64, lasted: Duration },
 }
 
 /// The calls of one summary.
 #[derive(Clone, Debug, Default)]
-pub struct Tally {
+pub struct SummaryCounts {
     pub(crate) succeeded: u64,
     pub(crate) failed: u64,
     /// At most [`MAX_KINDS`].
@@ -50,13 +53,13 @@ pub struct Tally {
 /// What one worker has logged about failures.
 #[derive(Debug, Default)]
 pub struct FailureLog {
-    incident: Option<Incident>,
+    incident: Option<FailureEpisode>,
     /// When the previous incident ended, and its quiet time.
     recovered: Option<(Monotonic, Duration)>,
 }
 
 #[derive(Debug)]
-struct Incident {
+struct FailureEpisode {
     began: Monotonic,
     last_failure: Monotonic,
     succeeded_since: bool,
@@ -64,20 +67,20 @@ struct Incident {
     failed: u64,
     logged_kinds: BTreeSet<FailureKind>,
     period_began: Monotonic,
-    tally: Tally,
-    /// Whether `tally` has failures that no [`Entry::First`] has reported.
+    tally: SummaryCounts,
+    /// Whether `tally` has failures that no [`FailureLogEntry::First`] has reported.
     has_unreported: bool,
 }
 
 impl FailureLog {
     /// Takes the calls since the previous sample, and returns the lines to log.
-    pub fn record(&mut self, counts: &CallCounts, now: Monotonic) -> Vec<Entry> {
+    pub fn record(&mut self, counts: &CallCounts, now: Monotonic) -> Vec<FailureLogEntry> {
         if self.incident.is_none() && !counts.failed.is_empty() {
             let relapse = self.recovered.filter(|(at, _)| now.since(*at) < MAX_QUIET);
             let quiet = relapse.map_or(MIN_QUIET, |(_, quiet)| {
                 (quiet * QUIET_FACTOR).min(MAX_QUIET)
             });
-            self.incident = Some(Incident::new(now, quiet));
+            self.incident = Some(FailureEpisode::new(now, quiet));
         }
         let Some(incident) = &mut self.incident else {
             return Vec::new();
@@ -88,7 +91,7 @@ impl FailureLog {
         }
         if incident.succeeded_since && now.since(incident.last_failure) >= incident.quiet {
             let lasted = incident.last_failure.since(incident.began);
-            entries.push(Entry::Recovered {
+            entries.push(FailureLogEntry::Recovered {
                 failed: incident.failed,
                 lasted,
             });
@@ -99,12 +102,12 @@ impl FailureLog {
     }
 
     /// Returns the last summary of a worker that stops.
-    pub fn flush(&mut self, now: Monotonic) -> Option<Entry> {
+    pub fn flush(&mut self, now: Monotonic) -> Option<FailureLogEntry> {
         self.incident.as_mut()?.summarise(now)
     }
 }
 
-impl Incident {
+impl FailureEpisode {
     fn new(now: Monotonic, quiet: Duration) -> Self {
         Self {
             began: now,
@@ -114,12 +117,12 @@ impl Incident {
             failed: 0,
             logged_kinds: BTreeSet::new(),
             period_began: now,
-            tally: Tally::default(),
+            tally: SummaryCounts::default(),
             has_unreported: false,
         }
     }
 
-    fn add(&mut self, counts: &CallCounts, now: Monotonic) -> Vec<Entry> {
+    fn add(&mut self, counts: &CallCounts, now: Monotonic) -> Vec<FailureLogEntry> {
         self.tally.succeeded = self.tally.succeeded.saturating_add(counts.succeeded);
         self.succeeded_since |= counts.succeeded > 0;
         let mut entries = Vec::new();
@@ -133,7 +136,7 @@ impl Incident {
                 self.tally.kinds.insert(kind.clone(), failures.clone());
             }
             if self.logged_kinds.len() < MAX_KINDS && self.logged_kinds.insert(kind.clone()) {
-                entries.push(Entry::First(kind.clone(), failures.clone()));
+                entries.push(FailureLogEntry::First(kind.clone(), failures.clone()));
             } else {
                 self.has_unreported = true;
             }
@@ -141,13 +144,14 @@ impl Incident {
         entries
     }
 
-    fn summarise(&mut self, now: Monotonic) -> Option<Entry> {
+    fn summarise(&mut self, now: Monotonic) -> Option<FailureLogEntry> {
         let tally = std::mem::take(&mut self.tally);
         let period = now.since(std::mem::replace(&mut self.period_began, now));
         if tally.failed >= OUTAGE_FAILURES && tally.failed > tally.succeeded {
             self.quiet = MIN_QUIET;
         }
-        std::mem::take(&mut self.has_unreported).then_some(Entry::Summary { tally, period })
+        std::mem::take(&mut self.has_unreported)
+            .then_some(FailureLogEntry::Summary { tally, period })
     }
 }
 
@@ -186,11 +190,11 @@ mod tests {
                 Monotonic::from_start(Duration::from_secs(second)),
             );
             lines.extend(entries.into_iter().map(|entry| match entry {
-                Entry::First(kind, _) => format!("{second} first {}", kind.reason),
-                Entry::Summary { tally, .. } => {
+                FailureLogEntry::First(kind, _) => format!("{second} first {}", kind.reason),
+                FailureLogEntry::Summary { tally, .. } => {
                     format!("{second} summary {}/{}", tally.failed, tally.succeeded)
                 }
-                Entry::Recovered { failed, .. } => format!("{second} recovered {failed}"),
+                FailureLogEntry::Recovered { failed, .. } => format!("{second} recovered {failed}"),
             }));
         }
         lines
@@ -284,8 +288,8 @@ mod tests {
         log.record(&counts(0, &[(500, 2)]), now);
         assert!(matches!(
             log.flush(now),
-            Some(Entry::Summary {
-                tally: Tally { failed: 3, .. },
+            Some(FailureLogEntry::Summary {
+                tally: SummaryCounts { failed: 3, .. },
                 ..
             })
         ));

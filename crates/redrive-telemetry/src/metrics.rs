@@ -46,10 +46,10 @@ const RESTORE_SECONDS: [f64; 9] = [0.005, 0.025, 0.1, 0.25, 1.0, 2.5, 10.0, 30.0
 
 /// All metrics of this process; clones share them.
 #[derive(Clone, Debug)]
-pub struct Metrics(Arc<Shared>);
+pub struct Metrics(Arc<MetricsInner>);
 
 #[derive(Debug)]
-struct Shared {
+struct MetricsInner {
     registry: Registry,
     families: Families,
     named_reasons: Mutex<BTreeSet<String>>,
@@ -115,7 +115,7 @@ impl Metrics {
             ),
         );
         build.with_label_values(&[env!("CARGO_PKG_VERSION")]).set(1);
-        Self(Arc::new(Shared {
+        Self(Arc::new(MetricsInner {
             registry,
             families,
             named_reasons: Mutex::default(),

@@ -25,13 +25,13 @@ use redrive_topology::model::{Pipeline, Tracing};
 
 mod export;
 
-use export::Queue;
 pub use export::SpanExport;
+use export::SpanQueue;
 
 /// Creates the spans of one pipeline.
 #[derive(Debug)]
 pub struct Tracer {
-    queue: Arc<Queue>,
+    queue: Arc<SpanQueue>,
     pipeline: Arc<Pipeline>,
     /// Gives different ids to two pipelines that read the same record.
     seed: u64,
@@ -42,14 +42,14 @@ pub struct Tracer {
 
 /// The kind of handler call.
 #[derive(Clone, Copy, Debug)]
-pub enum Call {
+pub enum CallKind {
     Execution,
     Verification,
 }
 
 impl Tracer {
     fn new(
-        queue: Arc<Queue>,
+        queue: Arc<SpanQueue>,
         spec: &Tracing,
         pipeline: Arc<Pipeline>,
         now: fn() -> SystemTime,
@@ -70,7 +70,7 @@ impl Tracer {
     ///
     /// `delivery` then gets a copy of its envelope with the span as its trace context. The engine's
     /// envelope is unchanged, because retries and dead letters are written from it (G7).
-    pub fn begin(self: &Arc<Self>, call: Call, delivery: &mut Delivery) -> Option<Box<Span>> {
+    pub fn begin(self: &Arc<Self>, call: CallKind, delivery: &mut Delivery) -> Option<Box<Span>> {
         let envelope = &*delivery.envelope;
         let parent = TraceContext::of(&envelope.foreign);
         let trace_id = parent
@@ -81,9 +81,9 @@ impl Tracer {
         }
         let began = (self.now)();
         let number = match call {
-            Call::Execution => envelope.life.executions.into(),
+            CallKind::Execution => envelope.life.executions.into(),
             // Verifications have no counter, and no span links to them.
-            Call::Verification => began
+            CallKind::Verification => began
                 .duration_since(UNIX_EPOCH)
                 .unwrap_or_default()
                 .as_nanos(),
@@ -156,7 +156,7 @@ impl Tracer {
 #[derive(Debug)]
 pub struct Span {
     tracer: Arc<Tracer>,
-    call: Call,
+    call: CallKind,
     delivery: Delivery,
     parent: Option<TraceContext>,
     context: TraceContext,
@@ -190,8 +190,8 @@ impl Span {
 
     fn data(&self) -> SpanData {
         let operation = match self.call {
-            Call::Execution => "process",
-            Call::Verification => "verify",
+            CallKind::Execution => "process",
+            CallKind::Verification => "verify",
         };
         let scope =
             InstrumentationScope::builder("redrive").with_version(env!("CARGO_PKG_VERSION"));

@@ -1,7 +1,7 @@
 //! Parses references to a part of a record: a header, or a path in the value.
 
 use crate::code::Code;
-use crate::keys::Keys;
+use crate::keys::TableKeys;
 use crate::model::Format;
 use crate::name::header;
 use crate::parser::{ParseResult, Parser};
@@ -15,7 +15,7 @@ use redrive_core::policy::Source;
 pub(crate) fn source(
     parser: &Parser<'_>,
     field: &Field<'_>,
-    known: Keys,
+    known: TableKeys,
     values: ParseResult<Format>,
     trusted: Option<&str>,
 ) -> ParseResult<Source> {
@@ -30,7 +30,7 @@ pub(crate) fn source(
 pub(crate) fn one_of<'a>(
     parser: &Parser<'_>,
     field: &Field<'a>,
-    known: Keys,
+    known: TableKeys,
 ) -> ParseResult<Field<'a>> {
     let section = field.section(parser, known)?;
     let mut found = known.names.iter().filter_map(|name| section.field(name));

@@ -2,7 +2,7 @@
 
 /// The keys of one table.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Keys {
+pub(crate) struct TableKeys {
     /// The table's heading in `docs/topology.md`.
     #[cfg_attr(
         not(test),
@@ -12,7 +12,7 @@ pub(crate) struct Keys {
     pub(crate) names: &'static [&'static str],
 }
 
-pub(crate) const TOP: Keys = Keys {
+pub(crate) const TOP: TableKeys = TableKeys {
     table: "top level",
     names: &[
         "edition",
@@ -26,15 +26,15 @@ pub(crate) const TOP: Keys = Keys {
         "pipeline",
     ],
 };
-pub(crate) const KAFKA: Keys = Keys {
+pub(crate) const KAFKA: TableKeys = TableKeys {
     table: "kafka",
     names: &["bootstrap", "protocol", "properties"],
 };
-pub(crate) const HTTP: Keys = Keys {
+pub(crate) const HTTP: TableKeys = TableKeys {
     table: "http",
     names: &["listen", "admin-listen", "tokens-file", "compat"],
 };
-pub(crate) const DEFAULTS: Keys = Keys {
+pub(crate) const DEFAULTS: TableKeys = TableKeys {
     table: "defaults",
     names: &[
         "handler",
@@ -50,7 +50,7 @@ pub(crate) const DEFAULTS: Keys = Keys {
         "workers",
     ],
 };
-pub(crate) const PIPELINE: Keys = Keys {
+pub(crate) const PIPELINE: TableKeys = TableKeys {
     table: "pipeline.NAME",
     names: &[
         "source",
@@ -78,23 +78,23 @@ pub(crate) const PIPELINE: Keys = Keys {
         "workers",
     ],
 };
-pub(crate) const START: Keys = Keys {
+pub(crate) const START: TableKeys = TableKeys {
     table: "pipeline.NAME",
     names: &["group"],
 };
-pub(crate) const SCHEMA_ID: Keys = Keys {
+pub(crate) const SCHEMA_ID: TableKeys = TableKeys {
     table: "pipeline.NAME",
     names: &["id"],
 };
-pub(crate) const DUE: Keys = Keys {
+pub(crate) const DUE: TableKeys = TableKeys {
     table: "pipeline.NAME",
     names: &["header"],
 };
-pub(crate) const HANDLER: Keys = Keys {
+pub(crate) const HANDLER: TableKeys = TableKeys {
     table: "pipeline.NAME.handler",
     names: &["http", "passthrough", "rust"],
 };
-pub(crate) const HANDLER_HTTP: Keys = Keys {
+pub(crate) const HANDLER_HTTP: TableKeys = TableKeys {
     table: "pipeline.NAME.handler.http",
     names: &[
         "url",
@@ -116,7 +116,7 @@ pub(crate) const HANDLER_HTTP: Keys = Keys {
         "verify",
     ],
 };
-pub(crate) const VERIFY: Keys = Keys {
+pub(crate) const VERIFY: TableKeys = TableKeys {
     table: "pipeline.NAME.handler.http.verify",
     names: &[
         "url",
@@ -127,27 +127,27 @@ pub(crate) const VERIFY: Keys = Keys {
         "pending",
     ],
 };
-pub(crate) const HANDLER_PASSTHROUGH: Keys = Keys {
+pub(crate) const HANDLER_PASSTHROUGH: TableKeys = TableKeys {
     table: "pipeline.NAME.handler.passthrough",
     names: &["fail", "body"],
 };
-pub(crate) const FAIL: Keys = Keys {
+pub(crate) const FAIL: TableKeys = TableKeys {
     table: "pipeline.NAME.handler.passthrough",
     names: &["key-prefix", "attempts", "class", "reason", "after"],
 };
-pub(crate) const HANDLER_RUST: Keys = Keys {
+pub(crate) const HANDLER_RUST: TableKeys = TableKeys {
     table: "pipeline.NAME.handler.rust",
     names: &["name", "body"],
 };
-pub(crate) const IDENTITY: Keys = Keys {
+pub(crate) const IDENTITY: TableKeys = TableKeys {
     table: "pipeline.NAME.identity",
     names: &["event-id", "operation-id", "default-id"],
 };
-pub(crate) const IDENTITY_SOURCE: Keys = Keys {
+pub(crate) const IDENTITY_SOURCE: TableKeys = TableKeys {
     table: "pipeline.NAME.identity",
     names: &["header", "json", "avro"],
 };
-pub(crate) const ORDER: Keys = Keys {
+pub(crate) const ORDER: TableKeys = TableKeys {
     table: "pipeline.NAME.order",
     names: &[
         "key",
@@ -166,15 +166,15 @@ pub(crate) const ORDER: Keys = Keys {
         "forget-after",
     ],
 };
-pub(crate) const ORDER_KEY: Keys = Keys {
+pub(crate) const ORDER_KEY: TableKeys = TableKeys {
     table: "pipeline.NAME.order",
     names: &["json", "avro"],
 };
-pub(crate) const VERSION_SOURCE: Keys = Keys {
+pub(crate) const VERSION_SOURCE: TableKeys = TableKeys {
     table: "pipeline.NAME.order",
     names: &["header", "json", "avro"],
 };
-pub(crate) const RETRY: Keys = Keys {
+pub(crate) const RETRY: TableKeys = TableKeys {
     table: "pipeline.NAME.retry",
     names: &[
         "tiers",
@@ -186,29 +186,29 @@ pub(crate) const RETRY: Keys = Keys {
         "crash-limit",
     ],
 };
-pub(crate) const IN_PLACE: Keys = Keys {
+pub(crate) const IN_PLACE: TableKeys = TableKeys {
     table: "pipeline.NAME.retry.in-place",
     names: &["executions", "base", "cap", "budget"],
 };
-pub(crate) const FAILURE: Keys = Keys {
+pub(crate) const FAILURE: TableKeys = TableKeys {
     table: "pipeline.NAME.failure",
     names: &[
         "status", "code", "stage", "sent", "header", "class", "reason", "tiers",
     ],
 };
-pub(crate) const LIMITS: Keys = Keys {
+pub(crate) const LIMITS: TableKeys = TableKeys {
     table: "pipeline.NAME.limits",
     names: &["rate", "group", "site-share", "shares", "breaker", "flood"],
 };
-pub(crate) const SHARES: Keys = Keys {
+pub(crate) const SHARES: TableKeys = TableKeys {
     table: "pipeline.NAME.limits",
     names: &["new", "retry", "replay"],
 };
-pub(crate) const BREAKER: Keys = Keys {
+pub(crate) const BREAKER: TableKeys = TableKeys {
     table: "pipeline.NAME.limits.breaker",
     names: &["failing", "over", "min", "probe-every", "counts"],
 };
-pub(crate) const DEAD_LETTER: Keys = Keys {
+pub(crate) const DEAD_LETTER: TableKeys = TableKeys {
     table: "pipeline.NAME.dead-letter",
     names: &[
         "retention",
@@ -219,11 +219,11 @@ pub(crate) const DEAD_LETTER: Keys = Keys {
         "max-replays",
     ],
 };
-pub(crate) const TOPICS: Keys = Keys {
+pub(crate) const TOPICS: TableKeys = TableKeys {
     table: "pipeline.NAME.topics",
     names: &["replication", "min-isr", "tier-retention", "names"],
 };
-pub(crate) const WORKERS: Keys = Keys {
+pub(crate) const WORKERS: TableKeys = TableKeys {
     table: "pipeline.NAME.workers",
     names: &[
         "threads",
@@ -236,7 +236,7 @@ pub(crate) const WORKERS: Keys = Keys {
         "static-membership",
     ],
 };
-pub(crate) const REGISTRY: Keys = Keys {
+pub(crate) const REGISTRY: TableKeys = TableKeys {
     table: "schema-registry",
     names: &[
         "urls",
@@ -247,19 +247,19 @@ pub(crate) const REGISTRY: Keys = Keys {
         "auto-register",
     ],
 };
-pub(crate) const AUTH: Keys = Keys {
+pub(crate) const AUTH: TableKeys = TableKeys {
     table: "schema-registry",
     names: &["user", "password", "token"],
 };
-pub(crate) const LOG: Keys = Keys {
+pub(crate) const LOG: TableKeys = TableKeys {
     table: "log",
     names: &["level"],
 };
-pub(crate) const TRACING: Keys = Keys {
+pub(crate) const TRACING: TableKeys = TableKeys {
     table: "tracing",
     names: &["endpoint", "headers", "ca-file", "sample", "parent-based"],
 };
-pub(crate) const TEXT: Keys = Keys {
+pub(crate) const TEXT: TableKeys = TableKeys {
     table: "strings",
     names: &["env", "default", "file"],
 };
@@ -268,7 +268,7 @@ pub(crate) const TEXT: Keys = Keys {
 mod tests {
     use super::*;
 
-    const ALL: [Keys; 31] = [
+    const ALL: [TableKeys; 31] = [
         REGISTRY,
         AUTH,
         SCHEMA_ID,
@@ -305,7 +305,7 @@ mod tests {
     #[test]
     fn every_key_is_in_the_document_under_its_table() {
         let document = include_str!("../../../docs/topology.md");
-        for Keys { table, names } in ALL.into_iter().chain([TEXT]) {
+        for TableKeys { table, names } in ALL.into_iter().chain([TEXT]) {
             let section = document.split("\n### ").find(|section| {
                 section.starts_with(&format!("`{table}`\n"))
                     || section.starts_with(&format!("{table}\n"))

@@ -32,7 +32,7 @@ const GUARD_KEYS: [&str; 5] = [
 const MAX_VERSION_SOURCES: usize = 32;
 
 /// The parsed `[pipeline.NAME.order]` table.
-pub(crate) struct Order {
+pub(crate) struct OrderSection {
     pub(crate) policy: OrderPolicy,
     /// The topic for stale records.
     pub(crate) stale_output: Option<TopicRef>,
@@ -48,7 +48,7 @@ enum Mode {
     Contiguous,
 }
 
-impl Order {
+impl OrderSection {
     pub(crate) fn read(
         parser: &Parser<'_>,
         pipeline: &Section<'_>,

@@ -14,7 +14,7 @@ use crate::keys;
 use crate::limits::{self, RateGroupMember};
 use crate::model::{Format, HandlerSpec, Pipeline, PipelineSettings, Protocol, Start};
 use crate::name::{check_part, header, topic};
-use crate::order::Order;
+use crate::order::OrderSection;
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::payload::{self, HasRegistry};
 use crate::retry::Retry;
@@ -93,7 +93,7 @@ pub(crate) fn read(
         decode,
         group.as_deref().unwrap_or_default(),
     );
-    let order = Order::read(parser, &section, decode);
+    let order = OrderSection::read(parser, &section, decode);
     let mut retry = Retry::read(parser, &section);
     retry.check_tiers_for(parser, &order.policy.guard);
     if handler

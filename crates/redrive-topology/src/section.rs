@@ -7,7 +7,7 @@ use toml::de::{DeString, DeTable, DeValue};
 
 use crate::code::Code;
 use crate::environment::Environment;
-use crate::keys::Keys;
+use crate::keys::TableKeys;
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::suggest::nearest;
 
@@ -83,7 +83,7 @@ impl<'a> Layer<'a> {
         Some(self.field_of(key, value))
     }
 
-    fn check(&self, parser: &Parser<'_>, known: Keys) {
+    fn check(&self, parser: &Parser<'_>, known: TableKeys) {
         let mut seen = BTreeMap::new();
         for field in self.fields().take_while(|_| !parser.is_full()) {
             if let Some(name) = known.names.iter().find(|name| spells(field.name, name)) {
@@ -143,7 +143,7 @@ impl<'a> Section<'a> {
     }
 
     /// Reports unknown keys.
-    pub(crate) fn check(&self, parser: &Parser<'_>, known: Keys) {
+    pub(crate) fn check(&self, parser: &Parser<'_>, known: TableKeys) {
         for layer in [&self.own, &self.defaults].into_iter().flatten() {
             layer.check(parser, known);
         }
@@ -177,7 +177,7 @@ impl<'a> Section<'a> {
         &self,
         parser: &Parser<'_>,
         name: &str,
-        known: Keys,
+        known: TableKeys,
     ) -> Option<Self> {
         self.unless_off(name)?;
         let mut outer = self.clone();
@@ -260,7 +260,7 @@ impl<'a> Section<'a> {
     }
 
     /// Returns a subtable, and reports its unknown keys.
-    pub(crate) fn section(&self, parser: &Parser<'_>, name: &str, known: Keys) -> Self {
+    pub(crate) fn section(&self, parser: &Parser<'_>, name: &str, known: TableKeys) -> Self {
         let section = self.open_section(parser, name);
         section.check(parser, known);
         section
@@ -292,7 +292,11 @@ impl<'a> Field<'a> {
     }
 
     /// Returns the value as a table without defaults, and reports its unknown keys.
-    pub(crate) fn section(&self, parser: &Parser<'_>, known: Keys) -> ParseResult<Section<'a>> {
+    pub(crate) fn section(
+        &self,
+        parser: &Parser<'_>,
+        known: TableKeys,
+    ) -> ParseResult<Section<'a>> {
         let table = self.table(parser)?;
         let own = Some(Layer {
             path: self.path.clone(),

@@ -30,15 +30,15 @@ pub fn read(path: &Path, limit: u64) -> Result<String, TextError> {
         .take(limit.saturating_add(1))
         .read_to_end(&mut bytes)?;
     check_size(bytes.len(), limit)?;
-    match Encoding::of(&bytes) {
-        Encoding::Utf8 => String::from_utf8(bytes).map_err(|error| {
+    match TextEncoding::of(&bytes) {
+        TextEncoding::Utf8 => String::from_utf8(bytes).map_err(|error| {
             let before = error
                 .as_bytes()
                 .iter()
                 .take(error.utf8_error().valid_up_to());
             TextError::NotUtf8(before.filter(|byte| **byte == b'\n').count() + 1)
         }),
-        utf16 @ (Encoding::Utf16Le | Encoding::Utf16Be) => utf16.decode(bytes),
+        utf16 @ (TextEncoding::Utf16Le | TextEncoding::Utf16Be) => utf16.decode(bytes),
     }
 }
 
@@ -78,7 +78,7 @@ pub fn lines(
                 (&mut reader).take(1).read_to_end(&mut line)?;
             }
         }
-        let encoding = *known.get_or_insert_with(|| Encoding::of(&line));
+        let encoding = *known.get_or_insert_with(|| TextEncoding::of(&line));
         let end = encoding.line_end();
         while !line.ends_with(end) && (&mut reader).take(STEP).read_until(b'\n', &mut line)? > 0 {
             // Doubling the buffer of a long line would take three times the limit.
@@ -99,13 +99,13 @@ pub fn lines(
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Encoding {
+enum TextEncoding {
     Utf8,
     Utf16Le,
     Utf16Be,
 }
 
-impl Encoding {
+impl TextEncoding {
     /// Detects the encoding from the byte order mark, or from the zero byte of a leading ASCII
     /// character.
     const fn of(start: &[u8]) -> Self {

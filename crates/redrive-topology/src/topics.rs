@@ -27,7 +27,7 @@ const HEARTBEAT_RETENTION: Duration = Duration::from_secs(3_600);
 pub(super) const CENTURY: Duration = Duration::from_secs(36_500 * 86_400);
 
 /// The topics that a pipeline owns.
-pub(crate) struct Topics {
+pub(crate) struct PipelineTopics {
     pub(crate) settings: TopicSettings,
     pub(crate) tiers: Vec<Tier>,
     pub(crate) retired: Vec<Tier>,
@@ -55,7 +55,7 @@ pub(crate) fn read(
     tiers: ParseResult<&[(Duration, ByteRange)]>,
     dead_letters: &DeadLetterPolicy,
     named: &mut Vec<TopicRef>,
-) -> ParseResult<Topics> {
+) -> ParseResult<PipelineTopics> {
     let section = pipeline.section(parser, "topics", keys::TOPICS);
 
     let settings = settings(parser, &section);
@@ -133,7 +133,7 @@ pub(crate) fn read(
     );
     let tiers = topics.into_iter().collect::<ParseResult<_>>()?;
     let retired = retired.into_iter().collect::<ParseResult<_>>()?;
-    Ok(Topics {
+    Ok(PipelineTopics {
         retired,
         settings,
         tiers,

@@ -14,12 +14,12 @@ use redrive_topology::model::{
 
 /// The result of compiling the same file as edition 2.
 pub(super) struct Upgrade {
-    changes: Vec<Change>,
+    changes: Vec<EditionChange>,
     /// Why the file would not compile.
     problems: Vec<String>,
 }
 
-struct Change {
+struct EditionChange {
     pipeline: String,
     key: &'static str,
     from: String,
@@ -58,7 +58,7 @@ impl Upgrade {
                     .zip(values(&upgraded, new));
                 pairs
                     .filter(|(from, to)| from != to)
-                    .map(|((key, from), (_, to))| Change {
+                    .map(|((key, from), (_, to))| EditionChange {
                         pipeline: old.name.clone(),
                         key,
                         from,
@@ -73,7 +73,7 @@ impl Upgrade {
 
     pub(super) fn to_text(&self) -> String {
         let changes = self.changes.iter().map(
-            |Change {
+            |EditionChange {
                  pipeline,
                  key,
                  from,
@@ -93,7 +93,7 @@ impl Upgrade {
 
     pub(super) fn to_json(&self) -> Value {
         let changes = self.changes.iter().map(
-            |Change {
+            |EditionChange {
                  pipeline,
                  key,
                  from,

@@ -9,9 +9,9 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::cli::check::failure::{describe_rule, rule_place};
-use crate::cli::check::{Output, format_all_units};
-use question::Call;
+use crate::cli::check::{OutputFormat, format_all_units};
 pub(super) use question::ExplainQuery;
+use question::ExplainedCall;
 use redrive_core::class::{Class, Reason};
 use redrive_core::classify::{Classified, classify, classify_undecodable, classify_unverified};
 use redrive_core::outcome::{Cause, Failure, Verdict};
@@ -30,20 +30,20 @@ const MAX_ATTEMPTS_SHOWN: usize = 12;
 pub(super) fn print(
     question: &ExplainQuery,
     pipelines: &[Pipeline],
-    output: Output,
+    output: OutputFormat,
     out: &mut dyn Write,
 ) -> io::Result<()> {
     let all = pipelines
         .iter()
         .map(|pipeline| (pipeline, Explanation::of(pipeline, question)));
     match output {
-        Output::Text => {
+        OutputFormat::Text => {
             let texts: Vec<_> = all
                 .map(|(pipeline, explanation)| explanation.to_text(pipeline))
                 .collect();
             writeln!(out, "{}", texts.join("\n\n"))
         }
-        Output::Json => {
+        OutputFormat::Json => {
             let values: Vec<_> = all
                 .map(|(pipeline, explanation)| explanation.to_json(pipeline))
                 .collect();
@@ -100,15 +100,15 @@ impl Explanation {
             ..failure_path(failure)
         };
         Self::Failed(match &question.call {
-            Call::Decoding if !pipeline.decodes() => {
+            ExplainedCall::Decoding if !pipeline.decodes() => {
                 return Self::Plain("impossible", "this pipeline does not decode its values");
             }
-            Call::Decoding => {
+            ExplainedCall::Decoding => {
                 let failure = classify_undecodable(rules, Reason::DecodeFailed);
                 let step = Step::DeadLetter(failure.verdict.reason.clone());
                 no_attempt(failure, step)
             }
-            Call::Execution(answer) => {
+            ExplainedCall::Execution(answer) => {
                 let is_named = matches!(answer.cause, Cause::Named { .. });
                 let failure = classify(rules, answer);
                 // Rules apply to successful responses only with the HTTP handler.
@@ -121,7 +121,7 @@ impl Explanation {
                 }
                 failure_path(failure)
             }
-            Call::Verification(answer) => {
+            ExplainedCall::Verification(answer) => {
                 let Some(verify) = pipeline.handler.verify() else {
                     return Self::Plain("impossible", "this pipeline has no `verify`");
                 };

@@ -47,7 +47,7 @@ order = { key = { json = "/customer" }, co-partitioned = true, guard = "latest",
 retry = { tiers = ["1h"], last-tier-repeats = 100 }
 "#;
 
-fn checked(text: &'static str, output: Output) -> (CheckResult, String, String) {
+fn checked(text: &'static str, output: OutputFormat) -> (CheckResult, String, String) {
     let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
     let verdict = check(
         Path::new("shop.toml"),
@@ -66,7 +66,7 @@ fn checked(text: &'static str, output: Output) -> (CheckResult, String, String) 
 
 #[test]
 fn a_valid_topology_is_summarized_as_text() {
-    let (verdict, stdout, stderr) = checked(SHOP, Output::Text);
+    let (verdict, stdout, stderr) = checked(SHOP, OutputFormat::Text);
     assert_eq!((verdict, stderr.as_str()), (CheckResult::Valid, ""));
     assert_eq!(
         stdout,
@@ -128,7 +128,7 @@ edition 2 would change (upgrade steps: docs/editions.md)
 #[test]
 fn a_timeout_that_is_longer_than_the_drain_time_gets_a_warning() {
     let warns = |text: String| {
-        checked(text.leak(), Output::Text)
+        checked(text.leak(), OutputFormat::Text)
             .1
             .contains("is longer than `workers.drain`")
     };
@@ -143,13 +143,13 @@ fn check_says_if_a_file_would_not_compile_as_edition_2() {
         .replace(", timeout = \"2s\"", "")
         .replace("\"2h\"", "\"20s\"")
         .leak();
-    let (verdict, stdout, _) = checked(text, Output::Text);
+    let (verdict, stdout, _) = checked(text, OutputFormat::Text);
     assert_eq!(verdict, CheckResult::Valid);
     assert!(
         stdout.contains("it would not compile, line 16: deadline `20s` is shorter"),
         "{stdout}"
     );
-    let upgraded = checked(format!("edition = 2\n{SHOP}").leak(), Output::Json).1;
+    let upgraded = checked(format!("edition = 2\n{SHOP}").leak(), OutputFormat::Json).1;
     let upgraded: Value = serde_json::from_str(&upgraded).unwrap();
     assert_eq!(
         (&upgraded["edition"], &upgraded["edition_2"]),
@@ -159,7 +159,7 @@ fn check_says_if_a_file_would_not_compile_as_edition_2() {
 
 #[test]
 fn a_valid_topology_is_printed_as_json_without_secrets() {
-    let (verdict, stdout, _) = checked(SHOP, Output::Json);
+    let (verdict, stdout, _) = checked(SHOP, OutputFormat::Json);
     let printed: Value = serde_json::from_str(&stdout).unwrap();
     assert_eq!(verdict, CheckResult::Valid);
     assert_eq!(printed["valid"], true);
@@ -200,12 +200,12 @@ fn a_valid_topology_is_printed_as_json_without_secrets() {
 
 #[test]
 fn problems_go_to_stderr_and_in_json_to_stdout_too() {
-    let (verdict, stdout, stderr) = checked("app = 5", Output::Text);
+    let (verdict, stdout, stderr) = checked("app = 5", OutputFormat::Text);
     assert_eq!((verdict, stdout.as_str()), (CheckResult::Invalid, ""));
     assert!(stderr.starts_with("error[missing-key]"), "{stderr}");
     assert!(stderr.ends_with("`shop.toml` has 3 problems\n"), "{stderr}");
 
-    let (verdict, stdout, stderr) = checked("app = 5", Output::Json);
+    let (verdict, stdout, stderr) = checked("app = 5", OutputFormat::Json);
     let printed: Value = serde_json::from_str(&stdout).unwrap();
     assert_eq!(
         (verdict, &printed["valid"]),
@@ -220,7 +220,7 @@ fn a_missing_file_is_reported_as_unreadable() {
     let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
     let verdict = check(
         Path::new("no.toml"),
-        Output::Text,
+        OutputFormat::Text,
         &FakeEnvironment(""),
         &mut stdout,
         &mut stderr,
@@ -257,8 +257,8 @@ retry.tiers = ["5s"]
 order = { guard = "contiguous", version = { header = "rev" }, gap-timeout = "1m", first = 1, forget-after = "30d" }
 "#;
     for (output, words) in [
-        (Output::Text, "forgets      a key 30d after"),
-        (Output::Json, r#""forget_after": "30d""#),
+        (OutputFormat::Text, "forgets      a key 30d after"),
+        (OutputFormat::Json, r#""forget_after": "30d""#),
     ] {
         let mut printed = Vec::new();
         check(
@@ -299,7 +299,7 @@ bootstrap = ["a:9092"]
 
 #[test]
 fn the_failure_policy_is_printed_as_text_with_warnings() {
-    let (_, stdout, stderr) = checked(RULED, Output::Text);
+    let (_, stdout, stderr) = checked(RULED, OutputFormat::Text);
     let policy = "
   rule 1       status 429 or 503 → throttled, tiers 1m 10m (line 4)
   rule 2       code no funds or 51, header x-final: yes → permanent, reason declined (line 5)
@@ -326,7 +326,7 @@ fn the_failure_policy_is_printed_as_text_with_warnings() {
 
 #[test]
 fn the_failure_policy_is_printed_as_json_without_secrets() {
-    let (_, stdout, _) = checked(RULED, Output::Json);
+    let (_, stdout, _) = checked(RULED, OutputFormat::Json);
     let printed: Value = serde_json::from_str(&stdout).unwrap();
     for (place, expected) in [
         ("/failure/rules/0/tiers", json!(["1m", "10m"])),

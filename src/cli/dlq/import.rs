@@ -17,7 +17,7 @@ use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::audit::AuditAction;
 use redrive_ops::dlq::filter::{AWAITING, FilterArgs};
 use redrive_ops::dlq::foreign::ForeignSystem;
-use redrive_ops::dlq::import::{Source, file};
+use redrive_ops::dlq::import::{ImportSource, file};
 use redrive_ops::dlq::replay::plan::describe_skip_reason;
 use redrive_ops::dlq::select::DlqSource;
 
@@ -67,7 +67,7 @@ pub(super) fn from_file(
         })
     };
     import(
-        &Source::File(&open),
+        &ImportSource::File(&open),
         (format!("import {}", path.display()), Vec::new()),
         &args.request_args,
         context,
@@ -79,7 +79,7 @@ pub(super) fn from_file(
 fn buffer_stream(reader: impl BufRead) -> Result<Bytes, DlqError> {
     let (mut kept, mut lines) = (String::new(), 0);
     for entry in file::entries(reader) {
-        let file::Entry { number, text, .. } = entry?;
+        let file::ImportLine { number, text, .. } = entry?;
         // Keep blank lines so that later errors have the right line numbers.
         kept.extend((lines + 1..number).map(|_| '\n'));
         kept.push_str(&text);
@@ -94,7 +94,7 @@ pub(super) fn from_topic(
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     let filter = args.terms.read(AWAITING, context.client.now())?;
-    let source = Source::Topic(
+    let source = ImportSource::Topic(
         DlqSource::Foreign(TopicName::new(&args.topic), args.system),
         Box::new(filter),
     );
@@ -109,7 +109,7 @@ pub(super) fn from_topic(
 }
 
 fn import(
-    source: &Source<'_>,
+    source: &ImportSource<'_>,
     (what, filter): (String, Vec<String>),
     request_args: &RequestArgs,
     context: &DlqContext,

@@ -13,7 +13,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
 use crate::cli::args::ActorArgs;
-use crate::cli::check::Output;
+use crate::cli::check::OutputFormat;
 use crate::cli::context::{DlqContext, counts, pipeline_name};
 use crate::cli::dlq::jobs;
 use crate::cli::dlq::show::print_fields;
@@ -104,8 +104,8 @@ pub(crate) struct ResendArgs {
     #[arg(long, value_name = "NAME=VALUE")]
     header: Vec<String>,
     /// Output format
-    #[arg(long, value_enum, default_value_t = Output::Text)]
-    output: Output,
+    #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
+    output: OutputFormat,
     #[command(flatten)]
     job: JobArgs,
 }

@@ -10,7 +10,7 @@ use std::{iter, slice};
 use anyhow::Result;
 use serde::Serialize;
 
-use crate::cli::check::Output;
+use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::pipeline_of;
 use crate::runtime::clock::Clock;
@@ -18,7 +18,7 @@ use redrive_core::time::Timestamp;
 use redrive_ops::lag::cache::HeartbeatCache;
 use redrive_ops::lag::collector::{Collector, Detail};
 use redrive_ops::lag::report::{Incident, Lag, PipelineLag, RecentFailure};
-use redrive_ops::lag::state::{State, span};
+use redrive_ops::lag::state::{PipelineState, span};
 use redrive_topology::model::{Pipeline, Topology};
 
 /// Flags shared by `lag` and `status`.
@@ -34,8 +34,8 @@ pub(crate) struct ReportArgs {
     #[arg(long, conflicts_with = "watch")]
     strict: bool,
     /// Output format
-    #[arg(long, value_enum, default_value_t = Output::Text)]
-    output: Output,
+    #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
+    output: OutputFormat,
 }
 
 #[derive(Serialize)]
@@ -83,10 +83,12 @@ pub(crate) fn show(
         let step = &url_to_check(worst)
             .map_or_else(|| next.clone(), |url| format!("check the handler at {url}"));
         let text = match (args.output, args.watch) {
-            (Output::Json, true) => serde_json::to_string(&LagJson { lag: &lag, next })?,
-            (Output::Json, false) => serde_json::to_string_pretty(&LagJson { lag: &lag, next })?,
-            (Output::Text, false) => to_text(&lag, &lines, step),
-            (Output::Text, true) => {
+            (OutputFormat::Json, true) => serde_json::to_string(&LagJson { lag: &lag, next })?,
+            (OutputFormat::Json, false) => {
+                serde_json::to_string_pretty(&LagJson { lag: &lag, next })?
+            }
+            (OutputFormat::Text, false) => to_text(&lag, &lines, step),
+            (OutputFormat::Text, true) => {
                 let clear = if io::stdout().is_terminal() {
                     "\x1b[H\x1b[2J"
                 } else {
@@ -140,7 +142,11 @@ fn to_text(lag: &Lag, lines: impl Fn(&PipelineLag) -> Vec<String>, next: &str) -
 /// Sorts the pipeline that decides the exit code and the next step first.
 fn urgency(lag: &PipelineLag) -> impl Ord + use<> {
     let primary = primary_incident(lag).is_some();
-    let state = if primary { State::Behind } else { lag.state };
+    let state = if primary {
+        PipelineState::Behind
+    } else {
+        lag.state
+    };
     (
         Reverse(lag.exit_code),
         Reverse(primary && lag.is_failing()),
@@ -168,7 +174,7 @@ fn conditions(lag: &PipelineLag) -> Vec<(&str, &str)> {
     let states = lag
         .findings
         .iter()
-        .filter(|finding| lag.incident.is_none() || finding.state <= State::Behind);
+        .filter(|finding| lag.incident.is_none() || finding.state <= PipelineState::Behind);
     let mut all: Vec<_> = states
         .map(|finding| (finding.state.as_str(), finding.reason.as_str()))
         .collect();

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
-use super::{Output, OutputArgs, exit_code, print_outcome};
+use super::{OutputArgs, PlanFormat, exit_code, print_outcome};
 use crate::cli::{BadInput, pipeline_of};
 use redrive_core::policy::OrderKey;
 use redrive_core::position::{Partition, TopicName};
@@ -26,7 +26,7 @@ use redrive_core::repartition::{
 };
 use redrive_kafka::admin;
 use redrive_kafka::admin::group_info::{GroupInfo, retry_request};
-use redrive_kafka::admin::plan::{Change, Plan, Verdict};
+use redrive_kafka::admin::plan::{PlanVerdict, TopicAction, TopicPlan};
 use redrive_kafka::admin::repartition::RepartitionWriter;
 use redrive_kafka::ops::state_log::StateLog;
 use redrive_topology::model::{Kafka, Pipeline, Topology};
@@ -82,7 +82,7 @@ struct Repartitioning<'a> {
     args: &'a GrowArgs,
     kafka: &'a Kafka,
     pipeline: &'a Pipeline,
-    plan: Plan,
+    plan: TopicPlan,
     group: GroupInfo<'a>,
     layout: Layout,
 }
@@ -109,7 +109,7 @@ pub(super) fn run(
     let plan = admin::plan(&topology)?.released();
     let source = plan
         .kept(&pipeline.source)
-        .filter(|_| plan.verdict() != Verdict::Refused);
+        .filter(|_| plan.verdict() != PlanVerdict::Refused);
     let source = source
         .context("topics do not match the topology\nhint: `redrive topics plan` shows which")?;
     let partitioner = match args.partitioner {
@@ -153,19 +153,19 @@ pub(super) fn run(
     report.print(args.view.output, out)?;
     let (verdict, words) = if !report.refusals.is_empty() {
         (
-            Verdict::Refused,
+            PlanVerdict::Refused,
             "no state moved: resolve the refusals first",
         )
     } else if args.dry_run && !is_done {
-        (Verdict::Changes, "dry run: nothing is written")
+        (PlanVerdict::Changes, "dry run: nothing is written")
     } else if partitions < source {
         (
-            Verdict::Changes,
+            PlanVerdict::Changes,
             "done, but the source has still more partitions: run `redrive topics grow` again",
         )
     } else {
         (
-            Verdict::Nothing,
+            PlanVerdict::Nothing,
             "done: redrive's own topics and the state fit the source; start the workers",
         )
     };
@@ -332,7 +332,7 @@ impl Repartitioning<'_> {
             .plan
             .steps()
             .iter()
-            .filter(|step| !matches!(step.change, Change::Create(_)))
+            .filter(|step| !matches!(step.change, TopicAction::Create(_)))
         {
             if ["source", "control", "replay"].contains(&step.role.as_str())
                 || step.role.starts_with("retry.")
@@ -399,8 +399,8 @@ impl Repartitioning<'_> {
 }
 
 impl GrowReport {
-    fn print(&self, output: Output, out: &mut dyn Write) -> std::io::Result<()> {
-        if output == Output::Json {
+    fn print(&self, output: PlanFormat, out: &mut dyn Write) -> std::io::Result<()> {
+        if output == PlanFormat::Json {
             return writeln!(out, "{}", serde_json::to_string_pretty(self)?);
         }
         let Self {

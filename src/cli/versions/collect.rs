@@ -36,7 +36,7 @@ pub(super) struct StateCollector {
 pub(super) struct CollectedKey {
     pub(super) applied: Option<AppliedVersion>,
     /// By position in the key's queue.
-    pub(super) held: BTreeMap<i64, HeldEntry>,
+    pub(super) held: BTreeMap<i64, HeldRecordInfo>,
     pub(super) blockers: Blockers,
     /// When the blockers last changed.
     pub(super) blocked_since: Option<Timestamp>,
@@ -55,7 +55,7 @@ pub(super) struct AppliedVersion {
 
 /// One held record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct HeldEntry {
+pub(super) struct HeldRecordInfo {
     /// When its entry was written.
     pub(super) since: Timestamp,
     /// The earliest time at which its gap times out, on the task's clock.
@@ -214,7 +214,11 @@ fn applied_version(applied: &Applied<'_>) -> AppliedVersion {
     }
 }
 
-fn held_at(held: &Held<'_>, logged: &StateRecord<'_>, whole: bool) -> Result<HeldEntry, String> {
+fn held_at(
+    held: &Held<'_>,
+    logged: &StateRecord<'_>,
+    whole: bool,
+) -> Result<HeldRecordInfo, String> {
     let origin = match whole {
         true => Some(
             held.envelope((logged.headers)())
@@ -223,7 +227,7 @@ fn held_at(held: &Held<'_>, logged: &StateRecord<'_>, whole: bool) -> Result<Hel
         ),
         false => None,
     };
-    Ok(HeldEntry {
+    Ok(HeldRecordInfo {
         since: logged.at,
         due: held.due,
         origin,

@@ -44,9 +44,9 @@ pub(super) fn origin(offset: i64) -> Origin {
 
 /// A state topic. Entries are stamped a second apart.
 #[derive(Default)]
-pub(super) struct Log(Vec<Entry>);
+pub(super) struct Log(Vec<FixtureRecord>);
 
-struct Entry {
+struct FixtureRecord {
     partition: i32,
     key: Option<Bytes>,
     value: Option<Bytes>,
@@ -60,7 +60,7 @@ impl Log {
         key: impl Into<Bytes>,
         value: Option<Bytes>,
     ) -> Self {
-        self.0.push(Entry {
+        self.0.push(FixtureRecord {
             partition,
             key: Some(key.into()),
             value,
@@ -102,7 +102,7 @@ impl Log {
             ..headers::lenient(record, origin(place))
         };
         let held = Held::of(&envelope, Duration::from_secs(due_seconds));
-        self.0.push(Entry {
+        self.0.push(FixtureRecord {
             partition,
             key: Some(held_key(key.as_bytes(), place)),
             value: Some(held.to_bytes()),
@@ -155,7 +155,7 @@ impl Log {
     pub(super) fn read(&self, mut each: impl FnMut(&StateRecord<'_>)) {
         for (
             offset,
-            Entry {
+            FixtureRecord {
                 partition,
                 key,
                 value,

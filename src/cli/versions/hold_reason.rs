@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::cli::versions::collect::{CollectedKey, HeldEntry};
+use crate::cli::versions::collect::{CollectedKey, HeldRecordInfo};
 use redrive_core::guard::Version;
 use redrive_core::policy::{Contiguous, First, Guard, OrderPolicy};
 use redrive_core::state::{Blocker, DeadPredecessor};
@@ -128,7 +128,7 @@ fn contiguous_reason(rules: &Contiguous, of_key: &CollectedKey, place: i64) -> S
 }
 
 /// The ranges of versions in `next..place` that are not held.
-fn missing(held: &BTreeMap<i64, HeldEntry>, next: i64, place: i64) -> Vec<(i64, i64)> {
+fn missing(held: &BTreeMap<i64, HeldRecordInfo>, next: i64, place: i64) -> Vec<(i64, i64)> {
     let mut runs = Vec::new();
     let mut from = next;
     for there in held
@@ -210,7 +210,7 @@ mod tests {
         let record = |place: &i64| {
             (
                 *place,
-                HeldEntry {
+                HeldRecordInfo {
                     since: at,
                     due: Duration::ZERO,
                     origin: None,

@@ -11,7 +11,7 @@ use super::collect::{CollectedKey, KeySelection, StateCollector};
 use super::keys::KeyDecoder;
 use super::show::{clock_of, millis};
 use super::{VersionsCommonArgs, key_format};
-use crate::cli::check::Output;
+use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::{BadInput, pipeline_of};
 use redrive_core::policy::{Guard, OrderPolicy};
@@ -59,8 +59,8 @@ pub(super) fn run(
         args.limit,
     );
     match common.output {
-        Output::Text => list.print_text(file, out)?,
-        Output::Json => {
+        OutputFormat::Text => list.print_text(file, out)?,
+        OutputFormat::Json => {
             serde_json::to_writer_pretty(&mut *out, &list)?;
             writeln!(out)?;
         }

@@ -8,10 +8,10 @@ use std::time::Duration;
 use anyhow::Result;
 use serde::Serialize;
 
-use super::collect::{AppliedVersion, CollectedKey, HeldEntry, KeySelection, StateCollector};
+use super::collect::{AppliedVersion, CollectedKey, HeldRecordInfo, KeySelection, StateCollector};
 use super::keys::KeyDecoder;
 use super::{VersionsCommonArgs, hold_reason, key_format};
-use crate::cli::check::Output;
+use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::FileFlag;
 use redrive_core::guard::Version;
 use redrive_core::policy::{Guard, OrderPolicy};
@@ -45,8 +45,8 @@ pub(super) fn run(
     decoder.add_decoded(&mut gathered);
     let shown = KeysReport::of(&pipeline.name, &pipeline.policy.order, &wanted, &gathered);
     match common.output {
-        Output::Text => shown.print_text(file, out)?,
-        Output::Json => {
+        OutputFormat::Text => shown.print_text(file, out)?,
+        OutputFormat::Json => {
             serde_json::to_writer_pretty(&mut *out, &shown)?;
             writeln!(out)?;
         }
@@ -389,7 +389,7 @@ impl HeldReport {
     fn of(
         order: &OrderPolicy,
         of_key: &CollectedKey,
-        (place, held): (i64, &HeldEntry),
+        (place, held): (i64, &HeldRecordInfo),
         clock: Duration,
     ) -> Self {
         let counts = matches!(order.guard, Guard::Contiguous(_));

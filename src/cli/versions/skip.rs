@@ -14,7 +14,7 @@ use super::keys::KeyDecoder;
 use super::{VersionsCommonArgs, key_format};
 use crate::cli::BadInput;
 use crate::cli::args::RequestArgs;
-use crate::cli::check::Output;
+use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::FileFlag;
 use redrive_core::control::Command;
 use redrive_core::guard::Version;
@@ -167,7 +167,7 @@ struct SkipPreview<'a> {
 }
 
 impl SkipPreview<'_> {
-    fn print(&self, output: Output, pipeline: &str, out: &mut dyn Write) -> io::Result<()> {
+    fn print(&self, output: OutputFormat, pipeline: &str, out: &mut dyn Write) -> io::Result<()> {
         let Self {
             partition: Partition(partition),
             command,
@@ -182,7 +182,7 @@ impl SkipPreview<'_> {
         let dropped = known.map_or(0, |of_key| of_key.held.range(..=to.0).count());
         let behind = known.map_or(0, |of_key| of_key.held.len().saturating_sub(dropped));
         match output {
-            Output::Text => {
+            OutputFormat::Text => {
                 writeln!(out, "task {partition}  would send: {command}  (by {by})")?;
                 let applied =
                     applied.map_or_else(|| "nothing".to_owned(), |version| version.to_string());
@@ -201,7 +201,7 @@ impl SkipPreview<'_> {
                 }
                 writeln!(out, "next: {next}")
             }
-            Output::Json => {
+            OutputFormat::Json => {
                 let asked = json!({ "partition": partition, "command": command.to_string() });
                 let report = json!({
                     "pipeline": pipeline,
@@ -283,12 +283,12 @@ mod tests {
             String::from_utf8(out).unwrap()
         };
         assert_eq!(
-            printed(Output::Text),
+            printed(OutputFormat::Text),
             "task 3  would send: skip-versions `k` to 7  (by ada)\n\
              applied so far: 4; held up to 7, to be discarded: 1; held behind it: 2\n\
              next: redrive …\n"
         );
-        let report: serde_json::Value = serde_json::from_str(&printed(Output::Json)).unwrap();
+        let report: serde_json::Value = serde_json::from_str(&printed(OutputFormat::Json)).unwrap();
         assert_eq!(
             (&report["applied"], &report["held_behind"]),
             (&4.into(), &2.into())

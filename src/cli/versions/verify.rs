@@ -9,7 +9,7 @@ use anyhow::Result;
 use serde_json::json;
 
 use super::{VersionsCommonArgs, key_format};
-use crate::cli::check::Output;
+use crate::cli::check::OutputFormat;
 use redrive_core::guard::{KeyHash, KeyHasher};
 use redrive_core::position::{Offset, Partition};
 use redrive_kafka::ops::state_log::StateLog;
@@ -69,7 +69,7 @@ fn print(
     let listed = flaws.iter().take(args.limit);
     let left_off = flaws.len().saturating_sub(args.limit);
     match common.output {
-        Output::Text => {
+        OutputFormat::Text => {
             for flaw in listed {
                 writeln!(out, "{}", describe(flaw, pipeline, names))?;
                 writeln!(out, "  next: {}", flaw.next_step())?;
@@ -83,7 +83,7 @@ fn print(
                 _ => writeln!(out, "`{state}`: {keys} keys, problems: {found}"),
             }
         }
-        Output::Json => {
+        OutputFormat::Json => {
             let found: Vec<_> = listed.map(|flaw| to_json(flaw, pipeline, names)).collect();
             let report = json!({ "pipeline": pipeline.name, "keys": keys, "found": found, "left_off": left_off });
             writeln!(out, "{report:#}")

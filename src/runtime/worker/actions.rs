@@ -1,7 +1,7 @@
 //! Executes the actions that the engine emits.
 
 use crate::runtime::worker::fetch_requests::FetchRequest;
-use crate::runtime::worker::{LoopControl, PendingTransaction, Worker, WorkerError};
+use crate::runtime::worker::{LoopControl, PendingTransaction, WorkerError, WorkerLoop};
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::{AbortCause, Action, Delivery, Event, Transaction, TransactionResult};
 use redrive_core::outcome::{Outcome, VerifyResult};
@@ -10,7 +10,7 @@ use redrive_kafka::consumer::reader::LaneId;
 use redrive_kafka::fail_point;
 use redrive_kafka::restore::case_loader::LoadRequest;
 
-impl Worker {
+impl WorkerLoop {
     /// Executes one action. Immediate results are queued as events.
     ///
     /// Actions for a task that has been lost are skipped. They occur in this sequence:

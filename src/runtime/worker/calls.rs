@@ -20,7 +20,7 @@ use redrive_core::trace;
 use redrive_handler::{AnyHandler, Caller, StartedCall};
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::event::{ExecutionEnded, ExecutionStarted};
-use redrive_telemetry::span::{Call, Span, Tracer};
+use redrive_telemetry::span::{CallKind, Span, Tracer};
 
 /// A worker's handler and its calls in flight.
 #[derive(Debug)]
@@ -69,7 +69,7 @@ impl HandlerCalls {
         encoder: Option<Box<OutputEncoder>>,
     ) -> Option<(DeliveryId, Outcome)> {
         let (id, clock) = (delivery.id, self.clock);
-        let span = self.span(Call::Execution, &mut delivery);
+        let span = self.span(CallKind::Execution, &mut delivery);
         let began = clock.mono();
         self.telemetry.emit(ExecutionStarted {
             delivery: &delivery,
@@ -112,7 +112,7 @@ impl HandlerCalls {
     /// Starts a verification.
     pub(crate) fn verify(&mut self, mut delivery: Delivery, encoder: Option<Box<OutputEncoder>>) {
         let (id, messages) = (delivery.id, self.messages.clone());
-        let span = self.span(Call::Verification, &mut delivery);
+        let span = self.span(CallKind::Verification, &mut delivery);
         let work = self.handler.verify(delivery.clone());
         let task = self.runtime.spawn(async move {
             let _abort = AbortOnPanic;
@@ -148,7 +148,7 @@ impl HandlerCalls {
         });
     }
 
-    fn span(&self, call: Call, delivery: &mut Delivery) -> Option<Box<Span>> {
+    fn span(&self, call: CallKind, delivery: &mut Delivery) -> Option<Box<Span>> {
         self.tracer.as_ref()?.begin(call, delivery)
     }
 }

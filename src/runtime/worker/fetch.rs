@@ -8,14 +8,14 @@ use redrive_core::record::Record;
 use redrive_kafka::client::error::ClientError;
 use redrive_kafka::consumer::lanes::Lanes;
 use redrive_kafka::consumer::reader::{Begin, Fetch, LaneId};
-use redrive_kafka::consumer::source::Source;
+use redrive_kafka::consumer::source::SourceConsumer;
 use redrive_kafka::fail_point;
 use redrive_topology::model::Pipeline;
 
 /// The consumers and the engine's pending fetch requests.
 #[derive(Debug)]
 pub(crate) struct Fetcher {
-    pub(crate) source: Source,
+    pub(crate) source: SourceConsumer,
     pub(crate) tiers: Lanes,
     pub(crate) decoder: Decoder,
     pub(crate) requests: FetchRequests,
@@ -36,7 +36,7 @@ pub(crate) enum FetchResult {
 }
 
 impl Fetcher {
-    pub(crate) fn new(source: Source, tiers: Lanes, codec: Codec) -> Self {
+    pub(crate) fn new(source: SourceConsumer, tiers: Lanes, codec: Codec) -> Self {
         Self {
             source,
             tiers,

@@ -13,7 +13,7 @@ pub(crate) struct FetchRequest {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum LaneState {
+enum LaneFetchState {
     /// The lane may have records.
     Queued,
     /// The last fetch was empty, but the position may have advanced, such as past a transaction
@@ -26,7 +26,7 @@ enum LaneState {
 /// client than it can process.
 #[derive(Debug, Default)]
 pub(crate) struct FetchRequests {
-    open: BTreeMap<LaneId, (FetchRequest, LaneState)>,
+    open: BTreeMap<LaneId, (FetchRequest, LaneFetchState)>,
     /// One queue for the source and one for the tiers. They alternate, so that due retries do not
     /// wait for the backlog of all partitions.
     queues: [LaneQueue; 2],
@@ -37,7 +37,7 @@ pub(crate) struct FetchRequests {
 
 impl FetchRequests {
     pub(crate) fn add(&mut self, id: LaneId, demand: FetchRequest) {
-        self.open.insert(id, (demand, LaneState::Quiet));
+        self.open.insert(id, (demand, LaneFetchState::Quiet));
     }
 
     pub(crate) fn of(&self, id: LaneId) -> Option<FetchRequest> {
@@ -51,7 +51,7 @@ impl FetchRequests {
     /// Queues a lane that may have records.
     pub(crate) fn enqueue(&mut self, id: LaneId) {
         if let Some((_, attention)) = self.open.get_mut(&id)
-            && std::mem::replace(attention, LaneState::Queued) != LaneState::Queued
+            && std::mem::replace(attention, LaneFetchState::Queued) != LaneFetchState::Queued
         {
             let [source, tiers] = &mut self.queues;
             if id.lane == Lane::Source {
@@ -84,7 +84,7 @@ impl FetchRequests {
     pub(crate) fn mark_polled(&mut self, id: LaneId) {
         self.open
             .entry(id)
-            .and_modify(|(_, attention)| *attention = LaneState::JustPolled);
+            .and_modify(|(_, attention)| *attention = LaneFetchState::JustPolled);
     }
 
     /// Returns lanes that are not queued: those read since the last call, and up to `quiet` others
@@ -101,10 +101,12 @@ impl FetchRequests {
                 .iter_mut()
                 .enumerate()
                 .filter_map(|(place, (id, (_, attention)))| match attention {
-                    LaneState::Queued => None,
-                    LaneState::Quiet => (from..self.next_quiet).contains(&place).then_some(*id),
-                    LaneState::JustPolled => {
-                        *attention = LaneState::Quiet;
+                    LaneFetchState::Queued => None,
+                    LaneFetchState::Quiet => {
+                        (from..self.next_quiet).contains(&place).then_some(*id)
+                    }
+                    LaneFetchState::JustPolled => {
+                        *attention = LaneFetchState::Quiet;
                         Some(*id)
                     }
                 });

@@ -1,11 +1,11 @@
 //! Handles lanes whose topics are deleted or return.
 
-use crate::runtime::worker::Worker;
+use crate::runtime::worker::WorkerLoop;
 use redrive_core::event::Event;
 use redrive_core::position::Lane;
 use redrive_telemetry::blocked::unread;
 
-impl Worker {
+impl WorkerLoop {
     /// The lane's topic was deleted.
     pub(super) fn on_topic_deleted(&mut self, lane: Lane) {
         let policy = &self.settings.transactor.pipeline.policy;

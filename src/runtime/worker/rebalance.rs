@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::runtime::worker::fetch::FetchResult;
-use crate::runtime::worker::{BrokerReachability, Revoked, SERVE_EVERY, Worker, WorkerError};
+use crate::runtime::worker::{BrokerReachability, Revoked, SERVE_EVERY, WorkerError, WorkerLoop};
 use redrive_core::event::Event;
 use redrive_core::position::Partition;
 use redrive_kafka::GroupChange;
@@ -14,7 +14,7 @@ use redrive_telemetry::event::PartitionsUnassigned;
 /// The number of quiet lanes checked per poll. It bounds the cost of an idle worker.
 const QUIET_LANES: usize = 128;
 
-impl Worker {
+impl WorkerLoop {
     /// Polls the consumers if they were woken or the poll interval has passed.
     pub(super) fn serve(&mut self) -> Result<(), WorkerError> {
         let now = self.clock.mono();

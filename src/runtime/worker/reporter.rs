@@ -13,7 +13,7 @@ use redrive_core::status::WorkerStatus;
 use redrive_core::time::{Monotonic, Now};
 use redrive_kafka::consumer::reader::LaneId;
 use redrive_kafka::consumer::source::NameTaken;
-use redrive_kafka::restore::restorer::{Loss, Progress};
+use redrive_kafka::restore::restorer::{Loss, RestoreProgress};
 use redrive_ops::http::health::{ActiveTransaction, WorkerHealth};
 use redrive_ops::lag::calls::CallHistory;
 use redrive_ops::lag::heartbeat;
@@ -48,14 +48,14 @@ pub(crate) struct Reporter {
     /// The lanes that have stopped at a corrupt batch.
     corrupt: BTreeSet<LaneId>,
     passed: Monotonic,
-    name: Name,
+    name: MemberNameState,
     calls: CallHistory,
     failure_log: FailureLog,
 }
 
 /// Whether another group member uses this worker's member name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Name {
+enum MemberNameState {
     /// No conflict is known.
     Ours,
     Taken,
@@ -81,7 +81,7 @@ impl Reporter {
             blocked,
             corrupt,
             passed,
-            name: Name::Ours,
+            name: MemberNameState::Ours,
             calls,
             failure_log,
         }
@@ -304,11 +304,11 @@ impl Reporter {
     /// Reports the progress of restoring a task's state.
     pub(crate) fn restores(
         &self,
-        Progress {
+        RestoreProgress {
             partition,
             next,
             end,
-        }: Progress,
+        }: RestoreProgress,
     ) {
         if self
             .tasks
@@ -606,7 +606,7 @@ impl Reporter {
     /// The worker cannot join yet because another member uses its name.
     pub(crate) fn name_taken(&mut self, taken: &NameTaken) {
         let now = self.clock.mono();
-        self.name = Name::Taken;
+        self.name = MemberNameState::Taken;
         self.health.blocked(BlockedBy::MemberName);
         self.health.waits_for_name(now.plus(taken.within));
         let NameTaken {
@@ -624,9 +624,9 @@ impl Reporter {
 
     /// Clears a name conflict once the worker has joined.
     fn named(&mut self) {
-        match std::mem::replace(&mut self.name, Name::Ours) {
-            Name::Ours => {}
-            Name::Taken => {
+        match std::mem::replace(&mut self.name, MemberNameState::Ours) {
+            MemberNameState::Ours => {}
+            MemberNameState::Taken => {
                 self.health.unblocked(BlockedBy::MemberName);
                 self.telemetry.emit(InstanceIdAcquired {
                     now: self.clock.mono(),

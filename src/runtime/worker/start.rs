@@ -15,7 +15,7 @@ use crate::runtime::worker::isolation::IsolationHandle;
 use crate::runtime::worker::mailbox::{Channel, Wakes, WorkerMessage};
 use crate::runtime::worker::reporter::Reporter;
 use crate::runtime::worker::{
-    BrokerReachability, TransactionWatchdog, Worker, WorkerError, WorkerSettings,
+    BrokerReachability, TransactionWatchdog, WorkerError, WorkerLoop, WorkerSettings,
 };
 use redrive_codec::Codec;
 use redrive_core::guard::KeyHasher;
@@ -25,7 +25,7 @@ use redrive_handler::AnyHandler;
 use redrive_kafka::consumer::epochs::{Epochs, OwnedEpochs};
 use redrive_kafka::consumer::lanes::Lanes;
 use redrive_kafka::consumer::reader::Wake;
-use redrive_kafka::consumer::source::Source;
+use redrive_kafka::consumer::source::SourceConsumer;
 use redrive_kafka::fail_point;
 use redrive_kafka::restore::case_loader::CaseLoader;
 use redrive_kafka::restore::expiry_scanner::ExpiryScanner;
@@ -56,7 +56,7 @@ pub(crate) struct WorkerDependencies {
     pub(crate) ending: Arc<AtomicBool>,
 }
 
-impl Worker {
+impl WorkerLoop {
     /// Creates the clients. Blocks until the brokers have ended the previous instance's open
     /// transactions, or until shutdown. Subscribes to the source only after that.
     pub(crate) fn start(
@@ -138,7 +138,7 @@ impl Worker {
         let wake = || -> Arc<dyn Wake> { wakes.clone() };
         let tiers = Lanes::new(kafka, pipeline, settings.partitions, wake())?;
         fail_point!(BeforeSubscribe);
-        let source = Source::subscribe(
+        let source = SourceConsumer::subscribe(
             kafka,
             pipeline,
             &settings.transactor.transactional_id,

@@ -3,7 +3,7 @@
 //! A call that never returns stalls all tasks while the event loop keeps running, so no other check
 //! would notice.
 
-use crate::runtime::worker::Worker;
+use crate::runtime::worker::WorkerLoop;
 use redrive_core::time::Monotonic;
 use redrive_ops::http::health::ActiveTransaction;
 
@@ -39,7 +39,7 @@ impl Default for TransactionWatchdog {
     }
 }
 
-impl Worker {
+impl WorkerLoop {
     /// A transaction was handed to the transactor.
     pub(super) fn begun(&mut self, since: Monotonic) {
         let timeout = self

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::{Field, Schema, Type, TypeId};
+use super::{AvroField, Schema, Type, TypeId};
 
 /// The CRC-64-AVRO of empty input, which is also the polynomial.
 const EMPTY: u64 = 0xc15d_213a_a4d7_a795;
@@ -50,7 +50,8 @@ impl Schema {
                 )
             }
             Type::Record { name, fields } => {
-                let field = |field: &Field| named(&field.name, &inner(&field.of), String::new());
+                let field =
+                    |field: &AvroField| named(&field.name, &inner(&field.of), String::new());
                 let fields: Vec<_> = fields.iter().map(field).collect();
                 named(
                     name,

@@ -1,7 +1,7 @@
 //! A cursor over one encoded value, with limits on depth and work.
 
 use super::decimal::MOST_BYTES;
-use super::{Field, LogicalType, Schema, Type, TypeId};
+use super::{AvroField, LogicalType, Schema, Type, TypeId};
 
 /// The nesting limit for records, arrays and maps. Each level takes a stack frame.
 pub(super) const MAX_DEPTH: usize = 512;
@@ -44,14 +44,14 @@ pub(super) enum Item<'a> {
     Symbol(&'a str),
     Array(TypeId),
     Map(TypeId),
-    Record(&'a [Field]),
+    Record(&'a [AvroField]),
 }
 
 /// The number of items left in the current block of an array or map.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Block(u64);
 
-pub(super) struct Cursor<'a> {
+pub(super) struct DatumCursor<'a> {
     schema: &'a Schema,
     rest: &'a [u8],
     length: usize,
@@ -83,7 +83,7 @@ impl Schema {
 
     /// Like [`Self::check`], but also returns the field offsets.
     pub(crate) fn outline(&self, bytes: &[u8]) -> Result<FieldOffsets, NotAvro> {
-        let (mut cursor, mut starts) = (Cursor::new(self, bytes), [0; RECORDED_FIELDS]);
+        let (mut cursor, mut starts) = (DatumCursor::new(self, bytes), [0; RECORDED_FIELDS]);
         let root = cursor.begin(self.root, 0)?;
         if let Type::Record { fields, .. } = root {
             for (place, field) in fields.iter().enumerate() {
@@ -127,7 +127,7 @@ pub(crate) fn zigzag(bytes: &mut &[u8]) -> Option<i64> {
     }
 }
 
-impl<'a> Cursor<'a> {
+impl<'a> DatumCursor<'a> {
     pub(super) const fn new(schema: &'a Schema, bytes: &'a [u8]) -> Self {
         Self {
             schema,
@@ -244,7 +244,11 @@ impl<'a> Cursor<'a> {
         self.item_begun(of).map(drop)
     }
 
-    pub(super) fn skip_fields(&mut self, fields: &[Field], depth: usize) -> Result<(), NotAvro> {
+    pub(super) fn skip_fields(
+        &mut self,
+        fields: &[AvroField],
+        depth: usize,
+    ) -> Result<(), NotAvro> {
         for field in fields {
             self.skip(field.of, depth)?;
         }

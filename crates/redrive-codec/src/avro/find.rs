@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
-use super::cursor::{Block, Cursor, FieldOffsets, Item};
+use super::cursor::{Block, DatumCursor, FieldOffsets, Item};
 use super::{LogicalType, Schema, TypeId};
 use crate::frame::Uuid;
 use crate::plan::TypedField;
@@ -23,7 +23,7 @@ impl Schema {
         outline: &FieldOffsets,
         place: &Pointer,
     ) -> Option<TypedField> {
-        let mut cursor = Cursor::new(self, value);
+        let mut cursor = DatumCursor::new(self, value);
         let mut outline = Some(outline);
         let of = place.steps().iter().try_fold(self.root, |of, step| {
             enter(&mut cursor, of, step, outline.take())
@@ -58,7 +58,7 @@ pub(super) fn format_bytes(bytes: &[u8], meaning: LogicalType) -> String {
 
 /// Advances to the child that `step` selects and returns its type. Only the root has field offsets.
 fn enter(
-    cursor: &mut Cursor<'_>,
+    cursor: &mut DatumCursor<'_>,
     of: TypeId,
     step: &Step,
     outline: Option<&FieldOffsets>,

@@ -11,7 +11,7 @@ use apache_avro::{AvroResult, validator};
 use serde_json::{Value, json};
 
 use super::decimal::MOST_DIGITS;
-use super::{Field, LogicalType, Schema, Type, TypeId};
+use super::{AvroField, LogicalType, Schema, Type, TypeId};
 use crate::schema::parse_json;
 
 /// The attribute that holds a field's default during parsing. The library rejects a default that
@@ -202,8 +202,8 @@ impl Graph {
         }
     }
 
-    fn field(&mut self, field: &RecordField) -> Result<Field, BadSchema> {
-        Ok(Field {
+    fn field(&mut self, field: &RecordField) -> Result<AvroField, BadSchema> {
+        Ok(AvroField {
             name: field.name.clone(),
             label: format!("{}:", Value::from(field.name.as_str())),
             aliases: field.aliases.clone(),

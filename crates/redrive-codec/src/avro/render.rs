@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::cursor::{Block, Cursor, Item, NotAvro};
+use super::cursor::{Block, DatumCursor, Item, NotAvro};
 use super::find::format_bytes;
 use super::{Schema, TypeId};
 
@@ -18,7 +18,7 @@ impl Schema {
     pub fn to_json(&self, bytes: &[u8]) -> Result<Vec<u8>, NotAvro> {
         let json = Vec::with_capacity(bytes.len().saturating_mul(3).min(LARGEST_JSON));
         let mut render = Render {
-            cursor: Cursor::new(self, bytes),
+            cursor: DatumCursor::new(self, bytes),
             json,
         };
         render.value(self.root, 0)?;
@@ -28,7 +28,7 @@ impl Schema {
 }
 
 struct Render<'a> {
-    cursor: Cursor<'a>,
+    cursor: DatumCursor<'a>,
     json: Vec<u8>,
 }
 

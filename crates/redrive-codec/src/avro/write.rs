@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value};
 
 use super::cursor::{MAX_DEPTH, most_values};
-use super::{Field, LARGEST_JSON, LogicalType, Schema, Type, TypeId, decimal};
+use super::{AvroField, LARGEST_JSON, LogicalType, Schema, Type, TypeId, decimal};
 
 /// A non-integer JSON number is parsed as a double, which preserves this many digits.
 const DIGITS_OF_DOUBLE: usize = 15;
@@ -36,7 +36,7 @@ impl Schema {
                 error.column()
             ))
         })?;
-        Write {
+        DatumWriter {
             schema: self,
             avro,
             values_left: most_values(json.len()),
@@ -54,14 +54,14 @@ enum BytesEncoding {
     Default,
 }
 
-struct Write<'a> {
+struct DatumWriter<'a> {
     schema: &'a Schema,
     avro: &'a mut Vec<u8>,
     /// Bounds the work: unions are tried branch by branch, and defaults can be recursive.
     values_left: usize,
 }
 
-impl Write<'_> {
+impl DatumWriter<'_> {
     fn value(
         &mut self,
         of: TypeId,
@@ -179,7 +179,7 @@ impl Write<'_> {
 
     fn record(
         &mut self,
-        fields: &[Field],
+        fields: &[AvroField],
         members: &Map<String, Value>,
         encoding: BytesEncoding,
         depth: usize,

@@ -12,11 +12,11 @@ use serde_json::{Value, json};
 const CHECKPOINT: &str = "x-redrive-checkpoint";
 
 thread_local! {
-    static BUDGET: Cell<Option<Budget>> = const { Cell::new(None) };
+    static BUDGET: Cell<Option<CpuBudget>> = const { Cell::new(None) };
 }
 
 #[derive(Clone, Copy)]
-struct Budget {
+struct CpuBudget {
     /// The thread's CPU time at which the budget is used up. A paused or throttled process must not fail a valid record.
     cpu_limit: Duration,
     /// The budget cannot be used up before this. Reading the CPU clock costs a system call.
@@ -27,12 +27,12 @@ struct Budget {
 struct Expired;
 
 /// Checks the clock, then applies a `pattern` if it has one.
-struct Checkpoint(Option<Validator>);
+struct DeadlineKeyword(Option<Validator>);
 
 /// Runs a validation; `None` if its CPU time exceeds the limit.
 pub(super) fn within<T>(limit: Duration, validate: impl FnOnce() -> T) -> Option<T> {
     // Unwinding would end a program that is built with `panic = "abort"`.
-    BUDGET.set(cfg!(panic = "unwind").then(|| Budget {
+    BUDGET.set(cfg!(panic = "unwind").then(|| CpuBudget {
         cpu_limit: cpu_time() + limit,
         check_at: now() + limit,
     }));
@@ -52,7 +52,7 @@ pub(super) fn options() -> ValidationOptions<'static> {
     let options = [CHECKPOINT, "contentEncoding", "contentMediaType"]
         .into_iter()
         .fold(jsonschema::options(), |options, name| {
-            options.with_keyword(name, |_, _, _| Ok(Box::new(Checkpoint(None))))
+            options.with_keyword(name, |_, _, _| Ok(Box::new(DeadlineKeyword(None))))
         });
     // Custom keywords run last, so a slow pattern that fails would never reach a separate checkpoint.
     options.with_keyword("pattern", |_, pattern, _| {
@@ -68,7 +68,7 @@ pub(super) fn options() -> ValidationOptions<'static> {
                 .and_then(|text| build(&text.replace(r"\w-", r"\w\-").into()).ok())
                 .ok_or(error)
         })?;
-        Ok(Box::new(Checkpoint(Some(validator))))
+        Ok(Box::new(DeadlineKeyword(Some(validator))))
     })
 }
 
@@ -111,7 +111,7 @@ pub(super) fn add_checkpoints(schema: &mut Value) {
     keywords.insert(CHECKPOINT.to_owned(), true.into());
 }
 
-impl<'i> Keyword<'i> for Checkpoint {
+impl<'i> Keyword<'i> for DeadlineKeyword {
     fn validate(&self, instance: &'i Value) -> Result<(), ValidationError<'i>> {
         if self.is_valid(instance) {
             Ok(())
@@ -125,7 +125,7 @@ impl<'i> Keyword<'i> for Checkpoint {
             let Some(left) = budget.cpu_limit.checked_sub(cpu_time()) else {
                 panic::resume_unwind(Box::new(Expired))
             };
-            BUDGET.set(Some(Budget {
+            BUDGET.set(Some(CpuBudget {
                 check_at: now() + left,
                 ..budget
             }));
@@ -159,7 +159,7 @@ mod tests {
         let paused = within(Duration::from_millis(50), || {
             (0..5).all(|_| {
                 std::thread::sleep(Duration::from_millis(30));
-                Checkpoint(None).is_valid(&Value::Null)
+                DeadlineKeyword(None).is_valid(&Value::Null)
             })
         });
         assert_eq!(paused, Some(true));

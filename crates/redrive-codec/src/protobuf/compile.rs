@@ -11,7 +11,7 @@ use prost_reflect::prost_types::{
 use prost_reflect::{FileDescriptor, Kind, MessageDescriptor};
 use protox::file::{File, FileResolver};
 
-use super::{Schema, known};
+use super::{ProtobufSchema, known};
 use crate::schema::ReferencedSchema;
 
 /// The name of the schema's own file.
@@ -22,7 +22,7 @@ const MAX_DEPTH: i32 = 100;
 /// The registered files by their names. One that cannot be parsed matters only if it is imported.
 struct Files(BTreeMap<String, Result<FileDescriptorProto, String>>);
 
-impl Schema {
+impl ProtobufSchema {
     pub(crate) fn parse(text: &str, referred: &[ReferencedSchema]) -> Result<Self, String> {
         let (mut files, mut generated_entries) = (BTreeMap::new(), BTreeSet::new());
         let texts = referred

@@ -10,7 +10,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use super::LookupKey;
 use super::request::{self, Reference, Registered};
 use crate::frame::SchemaName;
-use crate::schema::{Kind, LARGEST, ReferencedSchema, Schema};
+use crate::schema::{CompiledSchema, LARGEST, ReferencedSchema, SchemaKind};
 use redrive_tls::Trust;
 use redrive_topology::model::{Auth, Format, OutputSchema, SchemaRegistry, Token};
 
@@ -31,14 +31,14 @@ pub(super) enum FetchError {
     Unavailable(String),
 }
 
-pub(super) struct Client {
+pub(super) struct RegistryClient {
     settings: SchemaRegistry,
     http: reqwest::Client,
     /// The index of the URL that last responded.
     first: AtomicUsize,
 }
 
-impl Client {
+impl RegistryClient {
     pub(super) fn new(settings: &SchemaRegistry) -> Result<Self, String> {
         let is_plain = settings.urls.iter().all(|url| url.starts_with("http:"));
         let trust = if is_plain {
@@ -62,7 +62,7 @@ impl Client {
         })
     }
 
-    pub(super) async fn fetch(&self, wanted: &LookupKey) -> Result<Schema, FetchError> {
+    pub(super) async fn fetch(&self, wanted: &LookupKey) -> Result<CompiledSchema, FetchError> {
         let (what, fetched) = match wanted {
             LookupKey::Named(name, subject) => {
                 (format!("schema `{name}`"), self.named(*name, subject).await)
@@ -82,7 +82,7 @@ impl Client {
         })
     }
 
-    async fn named(&self, name: SchemaName, subject: &str) -> Result<Schema, FetchError> {
+    async fn named(&self, name: SchemaName, subject: &str) -> Result<CompiledSchema, FetchError> {
         let kind = if name.id().is_some() { "ids" } else { "guids" };
         let path = format!("/schemas/{kind}/{name}?deleted=true");
         let query = name.id().map(|_| format!("&subject={}", escaped(subject)));
@@ -106,7 +106,7 @@ impl Client {
         &self,
         wanted: &OutputSchema,
         topic_subject: &str,
-    ) -> Result<Schema, FetchError> {
+    ) -> Result<CompiledSchema, FetchError> {
         let (subject, found) = match wanted {
             OutputSchema::Id(id) => {
                 return usable(self.named(SchemaName::Id(*id), topic_subject).await?);
@@ -159,7 +159,7 @@ impl Client {
         id: Option<u32>,
         raw: Registered,
         subject: &str,
-    ) -> Result<Schema, FetchError> {
+    ) -> Result<CompiledSchema, FetchError> {
         let kind = raw.schema_type.clone().unwrap_or_else(|| "AVRO".to_owned());
         let (text, references) = parts(raw, subject)?;
         let (mut size, mut seen, mut referred) = (text.len(), BTreeSet::new(), Vec::new());
@@ -182,10 +182,10 @@ impl Client {
                     "it exceeds the limit of {MOST_REFERENCES} references or {} MiB",
                     LARGEST >> 20
                 );
-                return Ok(Schema {
+                return Ok(CompiledSchema {
                     id,
                     size: 0,
-                    kind: Kind::Unusable(why),
+                    kind: SchemaKind::Unusable(why),
                 });
             }
             let path = format!(
@@ -200,13 +200,15 @@ impl Client {
             ));
         }
         // Otherwise a schema that makes a parser panic would leave the lookup pending forever.
-        std::panic::catch_unwind(|| Schema::parse(id, &kind, &text, &referred)).or_else(|_| {
-            Ok(Schema {
-                id,
-                size: 0,
-                kind: Kind::Unusable("its parser has failed".to_owned()),
-            })
-        })
+        std::panic::catch_unwind(|| CompiledSchema::parse(id, &kind, &text, &referred)).or_else(
+            |_| {
+                Ok(CompiledSchema {
+                    id,
+                    size: 0,
+                    kind: SchemaKind::Unusable("its parser has failed".to_owned()),
+                })
+            },
+        )
     }
 
     /// Tries each URL in turn until one succeeds. A request with a body is a POST.
@@ -301,7 +303,7 @@ fn context(subject: &str) -> Option<&str> {
 }
 
 /// An unusable output schema is not the fault of any record, so records wait instead of failing.
-fn usable(schema: Schema) -> Result<Schema, FetchError> {
+fn usable(schema: CompiledSchema) -> Result<CompiledSchema, FetchError> {
     schema.flaw(Format::Avro).map_or(Ok(schema), |why| {
         Err(FetchError::Unavailable(format!(
             "the registered schema {why}"

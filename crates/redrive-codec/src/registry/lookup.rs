@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::client::FetchError;
-use super::{LookupKey, SchemaLookup, Shared, State, locked};
+use super::{LookupKey, LookupState, RegistryInner, SchemaLookup, locked};
 use redrive_topology::model::OutputSchema;
 
 /// The initial backoff, doubled after each failure.
@@ -20,7 +20,7 @@ const UNREQUESTED_RETRIES: u32 = 30;
 /// The refresh interval for a subject's latest schema.
 const LATEST_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
-pub(super) async fn run_lookup(shared: Arc<Shared>, question: Arc<SchemaLookup>) {
+pub(super) async fn run_lookup(shared: Arc<RegistryInner>, question: Arc<SchemaLookup>) {
     let is_output = matches!(question.wanted, LookupKey::Output(..));
     let (mut backoff, mut unwanted, mut is_known) = (FIRST_PAUSE, 0, false);
     // Counts only the time between consecutive "not found" responses, so that outages are excluded.
@@ -37,36 +37,36 @@ pub(super) async fn run_lookup(shared: Arc<Shared>, question: Arc<SchemaLookup>)
         .ok();
         let mut pause = backoff;
         let state = match shared.client.fetch(&question.wanted).await {
-            Ok(schema) => State::Known(Arc::new(schema)),
-            Err(FetchError::Unavailable(message)) => State::Unavailable(message),
+            Ok(schema) => LookupState::Known(Arc::new(schema)),
+            Err(FetchError::Unavailable(message)) => LookupState::Unavailable(message),
             Err(FetchError::NotFound(message)) => {
                 missing_for = missing_for.saturating_add(last_pause);
                 match shared.unknown_after.saturating_sub(missing_for) {
-                    _ if is_output => State::Missing(message),
-                    Duration::ZERO => State::Unknown,
+                    _ if is_output => LookupState::Missing(message),
+                    Duration::ZERO => LookupState::Unknown,
                     left => {
                         pause = pause.min(left);
-                        State::Missing(message)
+                        LookupState::Missing(message)
                     }
                 }
             }
         };
-        let is_away = matches!(state, State::Unavailable(_));
+        let is_away = matches!(state, LookupState::Unavailable(_));
         last_pause = if is_away { Duration::ZERO } else { pause };
         // Keep the permit during the backoff, so that load on a failing registry does not grow with
         // the number of schemas.
         drop(permit.take_if(|_| is_first || !is_away));
-        let lingers = if matches!(state, State::Unknown) {
+        let lingers = if matches!(state, LookupState::Unknown) {
             UNREQUESTED_RETRIES
         } else {
             0
         };
         match (&state, &question.wanted) {
-            (State::Known(_), LookupKey::Output(OutputSchema::Latest { .. }, _)) => {
+            (LookupState::Known(_), LookupKey::Output(OutputSchema::Latest { .. }, _)) => {
                 (pause, is_known) = (LATEST_REFRESH_INTERVAL, true);
                 publish(&shared, &question, state);
             }
-            (State::Known(schema), wanted) => {
+            (LookupState::Known(schema), wanted) => {
                 let mut book = locked(&shared.book);
                 if let LookupKey::Named(name, subject) = wanted {
                     book.known
@@ -96,8 +96,8 @@ pub(super) async fn run_lookup(shared: Arc<Shared>, question: Arc<SchemaLookup>)
 }
 
 /// Publishes the state, and wakes the watchers if records can continue.
-fn publish(shared: &Shared, question: &SchemaLookup, state: State) {
-    let is_answer = matches!(state, State::Known(_) | State::Unknown);
+fn publish(shared: &RegistryInner, question: &SchemaLookup, state: LookupState) {
+    let is_answer = matches!(state, LookupState::Known(_) | LookupState::Unknown);
     *locked(&question.state) = state;
     question.changed.notify_all();
     if is_answer {

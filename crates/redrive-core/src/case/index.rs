@@ -11,11 +11,11 @@ use crate::time::Timestamp;
 /// The latest state of every case in one partition of the cases topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CaseIndex {
-    slots: BTreeMap<Key, Slot>,
+    slots: BTreeMap<Key, IndexedCase>,
     places: Vec<(TopicName, Partition)>,
     holders: Vec<Holder>,
     /// The count and earliest opening time per kind, so that a tally need not scan all cases.
-    kinds: BTreeMap<Kind, (u64, Seconds)>,
+    kinds: BTreeMap<CaseGroup, (u64, Seconds)>,
 }
 
 /// Case counts and ages.
@@ -46,7 +46,7 @@ struct Key {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Slot {
+struct IndexedCase {
     state: State,
     by_reference: bool,
     version: u32,
@@ -63,7 +63,7 @@ struct Seconds(u32);
 
 /// The key by which cases are grouped for counting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Kind {
+struct CaseGroup {
     state: State,
     opened: Option<Seconds>,
     lease_end: Option<Timestamp>,
@@ -92,7 +92,7 @@ impl CaseIndex {
     /// Returns whether this case, or a later one of the same origin, has the source timestamp
     /// `born`.
     pub fn has_record(&self, id: &CaseId, born: Timestamp) -> bool {
-        let is_it = |(_, slot): (&Key, &Slot)| slot.born == Seconds::of(born);
+        let is_it = |(_, slot): (&Key, &IndexedCase)| slot.born == Seconds::of(born);
         self.keys_of(&id.origin, id.number)
             .is_some_and(|keys| self.slots.range(keys).any(is_it))
     }
@@ -122,7 +122,7 @@ impl CaseIndex {
             &mut self.places,
             &(id.origin.topic.clone(), id.origin.partition),
         );
-        let slot = Slot {
+        let slot = IndexedCase {
             state: case.state,
             by_reference: case.by_reference,
             version: case.version,
@@ -209,7 +209,7 @@ impl CaseIndex {
         )
     }
 
-    fn unpack(&self, slot: &Slot) -> Case {
+    fn unpack(&self, slot: &IndexedCase) -> Case {
         Case {
             state: slot.state,
             version: slot.version,
@@ -224,9 +224,9 @@ impl CaseIndex {
         }
     }
 
-    fn kind(&self, slot: &Slot) -> Kind {
+    fn kind(&self, slot: &IndexedCase) -> CaseGroup {
         let awaits = !slot.state.is_finished();
-        Kind {
+        CaseGroup {
             state: slot.state,
             opened: awaits.then(|| slot.opened.minute()),
             lease_end: self.unpack(slot).lease_end(),
@@ -234,7 +234,7 @@ impl CaseIndex {
         }
     }
 
-    fn uncount(&mut self, slot: &Slot) {
+    fn uncount(&mut self, slot: &IndexedCase) {
         let kind = self.kind(slot);
         match self.kinds.get_mut(&kind) {
             Some((count @ 2.., _)) => *count -= 1,

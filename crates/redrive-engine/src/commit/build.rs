@@ -17,8 +17,8 @@ use crate::dispatch::recovery;
 use crate::ordering::state_write::{KeyWrites, NewestEffects};
 use crate::ordering::{expiry, state_write};
 use crate::prefix;
-use crate::task::{Phase, Task};
-use crate::window::{LaneState, Presence, Settled};
+use crate::task::{Task, TaskPhase};
+use crate::window::{LaneState, LaneTopicState, Settled};
 
 /// Larger transactions gain nothing and make an abort expensive.
 pub(super) const MAX_RECORDS: usize = 10_000;
@@ -27,12 +27,12 @@ pub(super) const MAX_RECORDS: usize = 10_000;
 pub(super) const MAX_BYTES: usize = 32 << 20;
 
 /// How much more a transaction may take. It starts above zero, so that one record always fits.
-struct Budget {
+struct TransactionBudget {
     records: usize,
     bytes: usize,
 }
 
-impl Budget {
+impl TransactionBudget {
     fn take(&mut self, settled: &Settled) -> bool {
         let fits = self.records > 0 && self.bytes > 0;
         if fits {
@@ -68,7 +68,7 @@ impl Committer {
             }
         };
 
-        let mut budget = Budget {
+        let mut budget = TransactionBudget {
             records: MAX_RECORDS,
             bytes: self.max_bytes,
         };
@@ -144,7 +144,9 @@ impl Committer {
         let mut chosen = Vec::new();
         for task in next.into_iter().chain(served) {
             let ready = queue.ready_in(task);
-            if task.phase != Phase::Restoring && (ready > 0 || queue.is_requested(task.partition)) {
+            if task.phase != TaskPhase::Restoring
+                && (ready > 0 || queue.is_requested(task.partition))
+            {
                 if records > 0 && records.saturating_add(ready) > MAX_RECORDS {
                     break;
                 }
@@ -253,10 +255,10 @@ fn choose_records(
     scope: Scope,
     tried: &BTreeSet<DeliveryId>,
     bisection: &Bisection,
-    budget: &mut Budget,
+    budget: &mut TransactionBudget,
 ) -> Vec<usize> {
     let count = |(lane, state): (Lane, &LaneState)| {
-        if state.presence != Presence::Present || !scope.includes(Part::of(lane)) {
+        if state.presence != LaneTopicState::Present || !scope.includes(Part::of(lane)) {
             return 0;
         }
         let last_tried = tried
@@ -305,7 +307,7 @@ fn fit_to_dependencies(
 /// The fewest records of a task that can be committed together.
 fn smallest_group(task: &Task, scope: Scope, bisection: &Bisection) -> Vec<usize> {
     let limit = |(lane, state): (Lane, &LaneState)| {
-        if state.presence == Presence::Present && scope.includes(Part::of(lane)) {
+        if state.presence == LaneTopicState::Present && scope.includes(Part::of(lane)) {
             bisection.ready_before_suspects(task, lane, state)
         } else {
             0
@@ -362,7 +364,7 @@ fn offsets_after(task: &Task, counts: &[usize], cx: &Context<'_>) -> Vec<(Lane, 
                 .is_none_or(|at| cx.now.mono.since(at) >= max_age);
         let after = state.offset_after(*count);
         let is_needed = after > state.committed || lane == Lane::Source || is_old;
-        (state.presence == Presence::Present && is_needed).then_some((lane, after))
+        (state.presence == LaneTopicState::Present && is_needed).then_some((lane, after))
     };
     task.lanes().zip(counts).filter_map(offset).collect()
 }

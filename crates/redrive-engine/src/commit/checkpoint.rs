@@ -21,7 +21,7 @@ use crate::context::Context;
 use crate::control::stale;
 use crate::outbox::Timer;
 use crate::task::Task;
-use crate::window::{Checkpointed, Presence};
+use crate::window::{Checkpointed, LaneTopicState};
 
 /// How old a checkpoint may get while its lane moves.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(60);
@@ -94,7 +94,7 @@ pub(super) fn plan(
         || task.ready_count() == counts.iter().sum::<usize>();
     let is_last = task.is_revoking() && task.dispatch.in_flight() == 0 && takes_all;
     lanes()
-        .filter(|((_, state), _)| state.presence == Presence::Present)
+        .filter(|((_, state), _)| state.presence == LaneTopicState::Present)
         .filter_map(|((lane, state), count)| {
             let is_exact = is_due && (is_last || state.is_idle_after(count, now));
             let standing = if is_exact {
@@ -160,6 +160,6 @@ fn all_exact(task: &Task) -> bool {
     task.lanes().all(|(lane, state)| {
         lane == Lane::Held
             || state.checkpointed == Checkpointed::Exact
-            || state.presence == Presence::Absent
+            || state.presence == LaneTopicState::Absent
     })
 }

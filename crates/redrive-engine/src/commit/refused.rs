@@ -16,7 +16,7 @@ use crate::dispatch::Dispatcher;
 use crate::failure;
 use crate::ordering::reevaluate;
 use crate::task::Task;
-use crate::window::{Disposition, Form, Settled};
+use crate::window::{CopyForm, Disposition, Settled};
 
 /// Why the broker has refused a write.
 #[derive(Clone, Copy)]
@@ -28,7 +28,7 @@ pub(super) struct WriteRefusal<'a> {
 
 enum Fallback {
     /// The same fate, in a smaller form.
-    Smaller(Form),
+    Smaller(CopyForm),
     /// A dead letter with the whole record.
     DeadLetter(Class),
 }
@@ -73,7 +73,7 @@ pub(super) fn degrade(
     let verdict = Verdict { class, reason };
     failure::record(&mut settled.envelope, id.lane, &verdict, detail, cx);
     settled.fate = Disposition::DeadLetter(verdict);
-    settled.form = Form::Whole;
+    settled.form = CopyForm::Whole;
     dispatcher.record_fate(&settled.envelope, &settled.fate, cx.now.mono);
     cases::await_loading(task, dispatcher, cx);
     reevaluate::on_dead_lettered(task, id, effect, hold_position, dispatcher, cx);
@@ -94,7 +94,7 @@ fn fallback(settled: &Settled, target: Target) -> Option<Fallback> {
     let life = &settled.envelope.life;
     let last = life.last_failure.as_ref();
     let has_details = !life.history.is_empty() || last.is_some_and(|last| !last.detail.is_empty());
-    let can_strip = settled.form == Form::Whole && has_details;
+    let can_strip = settled.form == CopyForm::Whole && has_details;
     Some(match &settled.fate {
         Disposition::Retry { .. }
         | Disposition::Hop { .. }
@@ -102,7 +102,7 @@ fn fallback(settled: &Settled, target: Target) -> Option<Fallback> {
         | Disposition::DeadLetter(_)
             if can_strip =>
         {
-            Fallback::Smaller(Form::Bare)
+            Fallback::Smaller(CopyForm::Bare)
         }
         // The handler's output, or the copy of a stale record, cannot be written.
         Disposition::Emit(_) | Disposition::Drop(_) => Fallback::DeadLetter(Class::Permanent),
@@ -111,9 +111,9 @@ fn fallback(settled: &Settled, target: Target) -> Option<Fallback> {
             Fallback::DeadLetter(last.map_or(Class::Permanent, |last| last.class))
         }
         Disposition::DeadLetter(_)
-            if settled.form != Form::Reference && settled.envelope.value.is_some() =>
+            if settled.form != CopyForm::Reference && settled.envelope.value.is_some() =>
         {
-            Fallback::Smaller(Form::Reference)
+            Fallback::Smaller(CopyForm::Reference)
         }
         Disposition::DeadLetter(_) | Disposition::Answered(_) => return None,
     })

@@ -10,13 +10,13 @@ use redrive_core::position::{CommitMark, Lane, Partition};
 
 use super::duplicate_instance::Fence;
 use super::queue::CommitQueue;
-use super::{Committer, Ended, OpenTask, OpenTransaction, build, checkpoint};
+use super::{CommitOutcome, Committer, OpenTask, OpenTransaction, build, checkpoint};
 use crate::assignment::Tasks;
 use crate::context::Context;
 use crate::control::stale;
 use crate::dispatch::Dispatcher;
 use crate::ordering::{expiry, gap, state_write};
-use crate::task::{Phase, Task};
+use crate::task::{Task, TaskPhase};
 use crate::window::Disposition;
 use crate::{control, restore};
 
@@ -131,20 +131,20 @@ impl Committer {
                 continue;
             };
             let ended = if is_committed(partition) {
-                Ended::Committed
+                CommitOutcome::Committed
             } else {
-                Ended::Aborted
+                CommitOutcome::Aborted
             };
             expiry::on_transaction_end(task, ended, cx);
             breaches.extend(check_prefix(task, plan, ended));
             cx.outbox.mark_dirty(partition);
-            if ended == Ended::Aborted {
+            if ended == CommitOutcome::Aborted {
                 roll_back(task, plan, cx.queue);
                 continue;
             }
             any_committed = true;
             breaches.extend(self.commit_task(task, plan, &open, &mut fates, cx));
-            if task.phase == Phase::Starting {
+            if task.phase == TaskPhase::Starting {
                 started.push(partition);
             }
             if plan.accepts_repeats {
@@ -255,7 +255,7 @@ fn roll_back(task: &mut Task, plan: &OpenTask, queue: &mut CommitQueue) {
     for lane in &mut task.lanes {
         lane.in_transaction = 0;
     }
-    if task.phase == Phase::Starting || plan.accepts_repeats {
+    if task.phase == TaskPhase::Starting || plan.accepts_repeats {
         queue.require(task.partition);
     } else if task.commit.checkpoint_due
         || plan.key_writes.saves_clock()
@@ -267,11 +267,11 @@ fn roll_back(task: &mut Task, plan: &OpenTask, queue: &mut CommitQueue) {
 
 /// R1 after a commit, R6 after an abort: the records of the transaction are still settled in their
 /// window, and its offsets are those just after them.
-fn check_prefix(task: &Task, plan: &OpenTask, ended: Ended) -> Option<Breach> {
+fn check_prefix(task: &Task, plan: &OpenTask, ended: CommitOutcome) -> Option<Breach> {
     let partition = plan.partition;
     let id = match ended {
-        Ended::Committed => InvariantId::R1,
-        Ended::Aborted => InvariantId::R6,
+        CommitOutcome::Committed => InvariantId::R1,
+        CommitOutcome::Aborted => InvariantId::R6,
     };
     let without_offset = plan.counts.iter().enumerate().find(|(index, count)| {
         **count > 0 && plan.offsets.iter().all(|(lane, _)| lane.index() != *index)

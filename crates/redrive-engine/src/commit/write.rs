@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::control::request;
-use crate::window::{Disposition, Form, Settled};
+use crate::window::{CopyForm, Disposition, Settled};
 use redrive_core::class::Reason;
 use redrive_core::event::{Dropped, Target, Write};
 use redrive_core::headers::{self, Packed, Packer, Payload};
@@ -60,7 +60,7 @@ pub(crate) fn write_fate(
         Disposition::Hold { position, due } => {
             let order_key = policy.order.key_of(envelope).unwrap_or_default();
             let mut headers = packer.of_held(envelope);
-            if settled.form != Form::Whole {
+            if settled.form != CopyForm::Whole {
                 headers = headers::stripped(&headers);
             }
             writes.push(Write {
@@ -181,8 +181,8 @@ const HEADER_BYTES: usize = 512;
 
 fn copy(settled: &Settled, target: Target, now: Timestamp, mut headers: Packed) -> Write {
     match settled.form {
-        Form::Whole => {}
-        Form::Bare | Form::Reference => headers = headers::stripped(&headers),
+        CopyForm::Whole => {}
+        CopyForm::Bare | CopyForm::Reference => headers = headers::stripped(&headers),
     }
     let (key, value) = (settled.envelope.key.clone(), value_of(settled).cloned());
     Write {
@@ -198,8 +198,8 @@ fn copy(settled: &Settled, target: Target, now: Timestamp, mut headers: Packed) 
 /// The value that a copy or a dead letter carries.
 fn value_of(settled: &Settled) -> Option<&Bytes> {
     match settled.form {
-        Form::Whole | Form::Bare => settled.envelope.value.as_ref(),
-        Form::Reference => None,
+        CopyForm::Whole | CopyForm::Bare => settled.envelope.value.as_ref(),
+        CopyForm::Reference => None,
     }
 }
 
@@ -208,7 +208,7 @@ fn lane_due(policy: &Policy, tier: TierIndex, now: Timestamp) -> Timestamp {
 }
 
 pub(crate) fn payload_of(verdict: &Verdict, settled: &Settled) -> Payload {
-    if settled.form == Form::Reference
+    if settled.form == CopyForm::Reference
         || settled.envelope.life.is_by_reference
         || verdict.reason == Reason::BadHeaderName
     {

@@ -123,9 +123,9 @@ impl Scope {
 
 /// The tasks that have an unwritable target.
 #[derive(Debug, Default)]
-pub(super) struct BlockedTasks(BTreeSet<Partition>);
+pub(super) struct UnwritableTasks(BTreeSet<Partition>);
 
-impl BlockedTasks {
+impl UnwritableTasks {
     pub(super) fn backoffs(
         &self,
         tasks: &Tasks,
@@ -206,9 +206,9 @@ mod tests {
     use super::*;
     use redrive_core::position::Epoch;
 
-    fn blocked_on(target: Target) -> (BlockedTasks, Task) {
+    fn blocked_on(target: Target) -> (UnwritableTasks, Task) {
         let (mut blocked, mut task) = (
-            BlockedTasks::default(),
+            UnwritableTasks::default(),
             Task::new(Partition(0), Epoch(1), 1),
         );
         blocked.block(&mut task, Part::Records, target, Monotonic::default());

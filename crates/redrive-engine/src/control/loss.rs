@@ -9,7 +9,7 @@ use redrive_core::time::Timestamp;
 use super::request;
 use crate::context::Context;
 use crate::task::Task;
-use crate::window::Presence;
+use crate::window::LaneTopicState;
 
 /// Adds up the loss in the commit mark, the offsets deleted since, and the held records that the
 /// state topic lacks.
@@ -51,7 +51,7 @@ pub(crate) fn lost_after(task: &Task, counts: &[usize]) -> Option<Lost> {
         .lanes
         .iter()
         .zip(counts)
-        .filter(|(lane, _)| lane.presence == Presence::Present);
+        .filter(|(lane, _)| lane.presence == LaneTopicState::Present);
     let passed = lanes.flat_map(|(lane, count)| {
         lane.deleted
             .iter()

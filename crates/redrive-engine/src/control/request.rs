@@ -25,7 +25,7 @@ use crate::ordering;
 use crate::task::Task;
 use crate::window::Disposition;
 
-pub(crate) struct Response {
+pub(crate) struct ControlResponse {
     pub(crate) reply: Box<Reply>,
     /// The key and the version that count as applied once the response is committed.
     pub(crate) skip: Option<(Bytes, Version)>,
@@ -39,7 +39,7 @@ pub(crate) fn handle(
     staged: Option<&StagedCases>,
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
-) -> Option<Response> {
+) -> Option<ControlResponse> {
     let (head, command) = redrive_core::control::read(record);
     if command
         .as_ref()
@@ -58,7 +58,7 @@ pub(crate) fn handle(
         Ok(message)
     });
     let answer = Answer::new(result, cx.now.wall, cx.writer);
-    Some(Response {
+    Some(ControlResponse {
         reply: Box::new(Reply {
             head,
             place,

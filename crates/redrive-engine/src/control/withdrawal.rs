@@ -21,7 +21,7 @@ use crate::context::Context;
 use crate::ordering::orphan_check;
 use crate::prefix::LaneOffset;
 use crate::task::Task;
-use crate::window::Presence;
+use crate::window::LaneTopicState;
 
 #[derive(Debug, Default)]
 pub(super) struct Withdrawals {
@@ -217,7 +217,7 @@ fn tier_named(name: &str, cx: &Context<'_>) -> Option<Lane> {
 fn check_waiting(task: &Task, (lane, offset): LaneOffset) -> Result<(), String> {
     let present = |lane| {
         task.lane(lane)
-            .filter(|state| state.presence == Presence::Present)
+            .filter(|state| state.presence == LaneTopicState::Present)
     };
     let tier = present(lane).ok_or("the topic of its tier is missing")?;
     present(Lane::Replay).ok_or("the replay topic is missing")?;

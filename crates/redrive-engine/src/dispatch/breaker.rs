@@ -53,12 +53,12 @@ pub(crate) enum Signal {
 pub(crate) struct Period(u32);
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Tally {
+struct BreakerTally {
     calls: u32,
     failed: u32,
 }
 
-impl Tally {
+impl BreakerTally {
     const fn plus(self, other: Self) -> Self {
         Self {
             calls: self.calls.saturating_add(other.calls),
@@ -72,7 +72,7 @@ impl Tally {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-enum Phase {
+enum BreakerPhase {
     #[default]
     Closed,
     Open {
@@ -82,7 +82,7 @@ enum Phase {
     /// `step` concurrent calls, which are evaluated together.
     Closing {
         step: u32,
-        tally: Tally,
+        tally: BreakerTally,
         until: Monotonic,
     },
 }
@@ -93,11 +93,11 @@ pub(crate) struct Breaker {
     counts: BreakerCounts,
     /// This worker's share of the limit.
     flood: Option<Rate>,
-    phase: Phase,
+    phase: BreakerPhase,
     period: Period,
     opened: Monotonic,
     /// The calls within `over`, by the start of each slice.
-    slices: VecDeque<(Monotonic, Tally)>,
+    slices: VecDeque<(Monotonic, BreakerTally)>,
     consecutive_failures: u32,
     /// When the dead letters that count towards a flood were settled.
     dead_letters: VecDeque<Monotonic>,
@@ -148,9 +148,9 @@ impl Breaker {
 
     pub(crate) const fn state(&self) -> BreakerState {
         match self.phase {
-            Phase::Closed => BreakerState::Closed,
-            Phase::Open { trip, .. } => BreakerState::Open(trip),
-            Phase::Closing { .. } => BreakerState::Closing,
+            BreakerPhase::Closed => BreakerState::Closed,
+            BreakerPhase::Open { trip, .. } => BreakerState::Open(trip),
+            BreakerPhase::Closing { .. } => BreakerState::Closing,
         }
     }
 
@@ -176,26 +176,26 @@ impl Breaker {
     ) {
         (self.policy, self.flood) = (policy, flood);
         match self.phase {
-            Phase::Open {
+            BreakerPhase::Open {
                 trip: Trip::Failing,
                 ..
             } if policy.is_none() => self.reset(now),
-            Phase::Open {
+            BreakerPhase::Open {
                 trip: Trip::Flood, ..
             } if flood.is_none() => self.reset(now),
-            Phase::Open { trip, probe_at } => {
-                self.phase = Phase::Open {
+            BreakerPhase::Open { trip, probe_at } => {
+                self.phase = BreakerPhase::Open {
                     trip,
                     probe_at: probe_at.min(self.next_probe(trip, now)),
                 };
             }
-            Phase::Closed | Phase::Closing { .. } => {}
+            BreakerPhase::Closed | BreakerPhase::Closing { .. } => {}
         }
     }
 
     /// When the next probe is allowed; `None` if a call may start now.
     pub(crate) fn blocked_until(&self, now: Monotonic) -> Option<Monotonic> {
-        let Phase::Open { probe_at, .. } = self.phase else {
+        let BreakerPhase::Open { probe_at, .. } = self.phase else {
             return None;
         };
         (probe_at > now).then_some(probe_at)
@@ -203,7 +203,7 @@ impl Breaker {
 
     /// While it is closing: the most concurrent calls, and when that step ends.
     pub(crate) fn ramp_step(&self) -> Option<(usize, Monotonic)> {
-        let Phase::Closing { step, until, .. } = self.phase else {
+        let BreakerPhase::Closing { step, until, .. } = self.phase else {
             return None;
         };
         Some((usize::try_from(step).ok()?, until))
@@ -211,14 +211,14 @@ impl Breaker {
 
     pub(crate) fn tick(&mut self, now: Monotonic) {
         if self.ramp_step().is_some_and(|(_, until)| until <= now) {
-            self.enter(Phase::Closed);
+            self.enter(BreakerPhase::Closed);
         }
     }
 
     /// A call starts. If the breaker is open, that call is the probe.
     pub(crate) fn record_start(&mut self, now: Monotonic) {
-        if let Phase::Open { trip, .. } = self.phase {
-            self.phase = Phase::Open {
+        if let BreakerPhase::Open { trip, .. } = self.phase {
+            self.phase = BreakerPhase::Open {
                 trip,
                 probe_at: self.next_probe(trip, now),
             };
@@ -228,7 +228,7 @@ impl Breaker {
     /// A probe has ended without showing whether the dependency works, so the next is allowed at
     /// once.
     pub(crate) fn probe_again(&mut self, begun: Period, now: Monotonic) {
-        if let Phase::Open { probe_at, .. } = &mut self.phase
+        if let BreakerPhase::Open { probe_at, .. } = &mut self.phase
             && begun == self.period
         {
             *probe_at = now;
@@ -262,26 +262,28 @@ impl Breaker {
             }
             return;
         }
-        let call = Tally {
+        let call = BreakerTally {
             calls: 1,
             failed: u32::from(signal == Signal::Failure),
         };
         match self.phase {
-            Phase::Closed => self.count(call, now),
-            Phase::Open { trip, .. } => match (trip, signal) {
+            BreakerPhase::Closed => self.count(call, now),
+            BreakerPhase::Open { trip, .. } => match (trip, signal) {
                 // The probe was the first step.
                 (_, Signal::Success) | (Trip::Failing, Signal::Refusal) | (Trip::NoToken, _) => {
                     self.enter(step_of(2, now))
                 }
                 (Trip::Failing | Trip::Flood, _) => {}
             },
-            Phase::Closing { step, tally, until } => match tally.plus(call) {
-                tally if tally.calls < step => self.phase = Phase::Closing { step, tally, until },
+            BreakerPhase::Closing { step, tally, until } => match tally.plus(call) {
+                tally if tally.calls < step => {
+                    self.phase = BreakerPhase::Closing { step, tally, until }
+                }
                 tally if self.policy.is_some_and(|policy| tally.fails(&policy)) => {
                     self.open(Trip::Failing, now)
                 }
                 _ if step < LAST_STEP => self.phase = step_of(step * 2, now),
-                _ => self.enter(Phase::Closed),
+                _ => self.enter(BreakerPhase::Closed),
             },
         }
     }
@@ -304,7 +306,7 @@ impl Breaker {
     pub(crate) fn open(&mut self, trip: Trip, now: Monotonic) {
         if self.state() != BreakerState::Open(trip) {
             self.opened = now;
-            self.enter(Phase::Open {
+            self.enter(BreakerPhase::Open {
                 trip,
                 probe_at: self.next_probe(trip, now),
             });
@@ -319,7 +321,7 @@ impl Breaker {
         }
     }
 
-    fn count(&mut self, call: Tally, now: Monotonic) {
+    fn count(&mut self, call: BreakerTally, now: Monotonic) {
         let Some(policy) = self.policy else { return };
         match self
             .slices
@@ -339,7 +341,7 @@ impl Breaker {
                 .slices
                 .iter()
                 .map(|(_, tally)| *tally)
-                .fold(Tally::default(), Tally::plus);
+                .fold(BreakerTally::default(), BreakerTally::plus);
             if all.calls >= policy.min && all.fails(&policy) {
                 self.open(Trip::Failing, now);
             }
@@ -357,7 +359,7 @@ impl Breaker {
         })
     }
 
-    fn enter(&mut self, phase: Phase) {
+    fn enter(&mut self, phase: BreakerPhase) {
         self.phase = phase;
         self.period = Period(self.period.0.wrapping_add(1));
         self.slices.clear();
@@ -365,10 +367,10 @@ impl Breaker {
     }
 }
 
-fn step_of(step: u32, now: Monotonic) -> Phase {
-    Phase::Closing {
+fn step_of(step: u32, now: Monotonic) -> BreakerPhase {
+    BreakerPhase::Closing {
         step,
-        tally: Tally::default(),
+        tally: BreakerTally::default(),
         until: now.plus(MAX_STEP_DURATION),
     }
 }

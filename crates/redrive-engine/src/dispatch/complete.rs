@@ -19,13 +19,13 @@ use redrive_core::time::{Monotonic, Timestamp};
 
 use super::breaker::Signal;
 use super::concurrency::Responsiveness;
-use super::concurrency::{Load, Ticket};
+use super::concurrency::{CallPermit, Load};
 use super::{Completion, Dispatcher};
 use crate::context::Context;
 use crate::failure;
 use crate::outbox::Timer;
 use crate::task::Task;
-use crate::window::{Disposition, Pending, Stage, Verification};
+use crate::window::{DeliveryStage, Disposition, PendingDelivery, Verification};
 
 /// The wait before a call is tried again whose schema is missing.
 const SCHEMA_WAIT: Duration = Duration::from_millis(500);
@@ -100,11 +100,14 @@ impl Dispatcher {
         task: &mut Task,
         id: DeliveryId,
         cx: &mut Context<'_>,
-    ) -> Option<Pending> {
+    ) -> Option<PendingDelivery> {
         let stage = task.stage_mut(id)?;
-        let mut pending = match std::mem::replace(stage, Stage::Moving) {
-            Stage::Running(pending) => pending,
-            other @ (Stage::Queued(_) | Stage::Backoff(_) | Stage::Settled(_) | Stage::Moving) => {
+        let mut pending = match std::mem::replace(stage, DeliveryStage::Moving) {
+            DeliveryStage::Running(pending) => pending,
+            other @ (DeliveryStage::Queued(_)
+            | DeliveryStage::Backoff(_)
+            | DeliveryStage::Settled(_)
+            | DeliveryStage::Moving) => {
                 *stage = other;
                 let detail = format!(
                     "a second answer for {:?} of task {} at {}",
@@ -126,14 +129,14 @@ impl Dispatcher {
         &mut self,
         task: &mut Task,
         id: DeliveryId,
-        pending: Pending,
+        pending: PendingDelivery,
         next: AfterCall,
         cx: &mut Context<'_>,
     ) -> Option<Completion> {
         match next {
             AfterCall::Settle(fate) => return Some(Completion { id, pending, fate }),
             AfterCall::CallAgain(wait) => {
-                *task.stage_mut(id)? = Stage::Backoff(pending);
+                *task.stage_mut(id)? = DeliveryStage::Backoff(pending);
                 cx.outbox
                     .set_timer(cx.now.mono.plus(wait), Timer::Execution(id));
             }
@@ -141,7 +144,7 @@ impl Dispatcher {
                 // If the verification was a probe, the execution is part of that probe. The next
                 // call pays for its token.
                 let is_probe = self.is_breaker_open() && pending.period == self.breaker.period();
-                *task.stage_mut(id)? = Stage::Backoff(pending);
+                *task.stage_mut(id)? = DeliveryStage::Backoff(pending);
                 if is_probe && self.can_call_directly(task, id, cx) {
                     self.start_call(task, id, cx);
                 } else {
@@ -152,7 +155,7 @@ impl Dispatcher {
         None
     }
 
-    fn adapt_concurrency(&mut self, ticket: Ticket, load: Load, now: Monotonic) {
+    fn adapt_concurrency(&mut self, ticket: CallPermit, load: Load, now: Monotonic) {
         let Some(limiter) = &mut self.limiter else {
             return;
         };
@@ -174,7 +177,7 @@ impl Dispatcher {
     fn failed(
         &mut self,
         lane: Lane,
-        pending: &mut Pending,
+        pending: &mut PendingDelivery,
         failure: Failure,
         cx: &Context<'_>,
     ) -> AfterCall {
@@ -227,7 +230,7 @@ impl Dispatcher {
     fn not_called(
         &mut self,
         lane: Lane,
-        pending: &mut Pending,
+        pending: &mut PendingDelivery,
         failure: Failure,
         cx: &Context<'_>,
     ) -> AfterCall {
@@ -245,7 +248,7 @@ impl Dispatcher {
     fn applied(
         &mut self,
         lane: Lane,
-        pending: &mut Pending,
+        pending: &mut PendingDelivery,
         outcome: Outcome,
         cx: &Context<'_>,
     ) -> AfterCall {
@@ -265,7 +268,12 @@ impl Dispatcher {
         }
     }
 
-    fn not_applied(&mut self, lane: Lane, pending: &mut Pending, cx: &Context<'_>) -> AfterCall {
+    fn not_applied(
+        &mut self,
+        lane: Lane,
+        pending: &mut PendingDelivery,
+        cx: &Context<'_>,
+    ) -> AfterCall {
         let verification = pending.verification.get_or_insert_default();
         verification.not_applied = true;
         let (after, most) = (verification.after.take(), cx.policy.in_place.executions);
@@ -296,7 +304,12 @@ impl Dispatcher {
         AfterCall::Execute
     }
 
-    fn undecided(&mut self, lane: Lane, pending: &mut Pending, cx: &Context<'_>) -> AfterCall {
+    fn undecided(
+        &mut self,
+        lane: Lane,
+        pending: &mut PendingDelivery,
+        cx: &Context<'_>,
+    ) -> AfterCall {
         self.breaker.probe_again(pending.period, cx.now.mono);
         let verdict = Verdict {
             class: Class::Unknown,
@@ -312,7 +325,7 @@ impl Dispatcher {
     fn unverified(
         &mut self,
         lane: Lane,
-        pending: &mut Pending,
+        pending: &mut PendingDelivery,
         failure: Failure,
         cx: &Context<'_>,
     ) -> AfterCall {
@@ -343,7 +356,7 @@ impl Dispatcher {
     fn record_failed_call(
         &mut self,
         lane: Lane,
-        pending: &mut Pending,
+        pending: &mut PendingDelivery,
         verdict: &Verdict,
         failure: Failure,
         cx: &Context<'_>,
@@ -361,7 +374,7 @@ impl Dispatcher {
 
     fn retry_or_end_attempt(
         &mut self,
-        pending: &mut Pending,
+        pending: &mut PendingDelivery,
         failure: Classified,
         tries: u32,
         cx: &Context<'_>,
@@ -377,7 +390,7 @@ impl Dispatcher {
     }
 
     /// Whether a delivery may make another call after this wait.
-    fn fits_in_place(&self, pending: &Pending, wait: Duration, cx: &Context<'_>) -> bool {
+    fn fits_in_place(&self, pending: &PendingDelivery, wait: Duration, cx: &Context<'_>) -> bool {
         let spent = pending
             .started_at
             .map(|at| cx.now.mono.since(at))
@@ -388,7 +401,12 @@ impl Dispatcher {
     }
 
     /// The attempt count of a record whose delivery ends with this failure, and where it goes.
-    fn route(&self, pending: &Pending, failure: &Classified, cx: &Context<'_>) -> (u32, Step) {
+    fn route(
+        &self,
+        pending: &PendingDelivery,
+        failure: &Classified,
+        cx: &Context<'_>,
+    ) -> (u32, Step) {
         let life = &pending.envelope.life;
         let after = |attempt| {
             route::after_attempt(cx.policy, failure, attempt, cx.now.wall, life.deadline_at)
@@ -405,7 +423,7 @@ impl Dispatcher {
 
     fn end_attempt(
         &self,
-        pending: &mut Pending,
+        pending: &mut PendingDelivery,
         failure: Classified,
         cx: &Context<'_>,
     ) -> AfterCall {
@@ -423,7 +441,7 @@ impl Dispatcher {
 }
 
 fn settle_failure(
-    pending: &mut Pending,
+    pending: &mut PendingDelivery,
     step: Step,
     verdict: Verdict,
     now: Timestamp,
@@ -446,19 +464,19 @@ fn settle_failure(
 }
 
 /// Queues a record again after an execution that did nothing and says nothing about the record.
-fn requeue_uncounted(pending: &mut Pending) -> AfterCall {
+fn requeue_uncounted(pending: &mut PendingDelivery) -> AfterCall {
     undo_execution(pending);
     undo_start(pending);
     AfterCall::CallAgain(Duration::ZERO)
 }
 
-fn undo_execution(pending: &mut Pending) {
+fn undo_execution(pending: &mut PendingDelivery) {
     pending.executions = pending.executions.saturating_sub(1);
     Arc::make_mut(&mut pending.envelope).life.in_doubt = false;
 }
 
 /// The in-place budget and the deadline do not start with a call that does not count.
-fn undo_start(pending: &mut Pending) {
+fn undo_start(pending: &mut PendingDelivery) {
     if pending.executions == 0 {
         pending.started_at = None;
     }

@@ -56,7 +56,7 @@ pub(crate) enum Load {
 
 /// Returned when a call starts, and passed back when it ends.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Ticket {
+pub(crate) struct CallPermit {
     started: Monotonic,
     round: Option<u32>,
 }
@@ -156,7 +156,7 @@ impl ConcurrencyLimiter {
     }
 
     /// A call starts. `in_flight` includes it.
-    pub(crate) fn start(&mut self, in_flight: usize, now: Monotonic) -> Ticket {
+    pub(crate) fn start(&mut self, in_flight: usize, now: Monotonic) -> CallPermit {
         if in_flight >= self.limit {
             self.full_at = Some(now);
         }
@@ -171,14 +171,14 @@ impl ConcurrencyLimiter {
         if has_room {
             (round.started, round.last_start) = (round.started + 1, now);
         }
-        Ticket {
+        CallPermit {
             started: now,
             round: has_room.then_some(round.id),
         }
     }
 
     /// A call has ended.
-    pub(crate) fn end(&mut self, ticket: Ticket, load: Load, now: Monotonic) -> Responsiveness {
+    pub(crate) fn end(&mut self, ticket: CallPermit, load: Load, now: Monotonic) -> Responsiveness {
         let latency = now.since(ticket.started);
         if self.target.is_none() && load == Load::Success {
             self.set_target_above(latency);

@@ -8,7 +8,7 @@ use redrive_core::event::{LaneStart, Report, Restored};
 use redrive_core::limits::Share;
 use redrive_core::policy::Policy;
 use redrive_core::position::{Lane, Offset};
-use redrive_core::recovery::Standing;
+use redrive_core::recovery::CrashSuspicion;
 use redrive_core::recovery::{Claim, CrashEvidence, RecoveryInfo};
 use redrive_core::time::Monotonic;
 
@@ -20,7 +20,7 @@ use crate::window::{LaneState, WindowEntry};
 impl DispatchState {
     /// Whether the task handles one record at a time, to find the one that crashes the process.
     pub(crate) fn is_isolated(&self) -> bool {
-        self.recovery.standing == Standing::OnTrial
+        self.recovery.standing == CrashSuspicion::OnTrial
     }
 
     /// How many records at the start of each lane an earlier owner may have executed.
@@ -82,7 +82,7 @@ pub(crate) fn info_after(task: &Task, counts: &[usize], policy: &Policy) -> Reco
         ..state.inherited
     };
     // A rebalance proves nothing: processes that crash in turn cause many of them.
-    if state.standing == Standing::Clear || task.draining && ends_cleanly {
+    if state.standing == CrashSuspicion::Clear || task.draining && ends_cleanly {
         (info.starts, info.charge) = (0, None);
     } else if has_claimed && !ends_cleanly {
         info.starts = info.starts.saturating_add(1);
@@ -141,10 +141,10 @@ pub(super) fn restore(task: &mut Task, found: &Restored, cx: &mut Context<'_>) {
     }
     if let Some(limit) = cx.policy.failure.crash_limit {
         inherited.starts = previous.starts;
-        state.standing = Standing::Unproven;
+        state.standing = CrashSuspicion::Unproven;
         if previous.starts >= limit {
             inherited.charge = previous.evidence_after();
-            state.standing = Standing::OnTrial;
+            state.standing = CrashSuspicion::OnTrial;
             state.asking_kills = previous.suspect.is_some() && previous.charge == inherited.charge;
             cx.outbox.report(Report::Trial {
                 partition: task.partition,
@@ -169,13 +169,14 @@ pub(super) fn update(task: &mut Task, cx: &mut Context<'_>) {
     let (partition, now) = (task.partition, cx.now.mono);
     let state = &task.dispatch.recovery;
     let is_cleared = match state.standing {
-        Standing::Clear => false,
-        Standing::Unproven => has_survived(task, 1, now),
-        Standing::OnTrial => {
+        CrashSuspicion::Clear => false,
+        CrashSuspicion::Unproven => has_survived(task, 1, now),
+        CrashSuspicion::OnTrial => {
             state.suspect.is_none() && has_survived(task, cx.policy.flow.window, now)
         }
     };
-    if is_cleared && std::mem::take(&mut task.dispatch.recovery.standing) == Standing::OnTrial {
+    if is_cleared && std::mem::take(&mut task.dispatch.recovery.standing) == CrashSuspicion::OnTrial
+    {
         cx.outbox.report(Report::TrialOver { partition });
         cx.outbox.mark_dirty(partition);
     }
@@ -208,7 +209,7 @@ fn needs_claim(task: &Task, cx: &Context<'_>) -> bool {
 
 /// Whether the next owner would have to know that this one has called the handler.
 fn must_claim(task: &Task, policy: &Policy) -> bool {
-    policy.verifies() || task.dispatch.recovery.standing != Standing::Clear
+    policy.verifies() || task.dispatch.recovery.standing != CrashSuspicion::Clear
 }
 
 /// Whether each lane has committed this many records under this owner, or all that could have

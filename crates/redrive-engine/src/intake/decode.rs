@@ -26,7 +26,7 @@ use super::replay;
 use crate::context::Context;
 use crate::control::case_writer::StagedCases;
 use crate::control::request;
-use crate::control::request::Response;
+use crate::control::request::ControlResponse;
 use crate::control::withdrawal::WithdrawalState;
 use crate::dispatch::Dispatcher;
 use crate::task::Task;
@@ -283,7 +283,7 @@ fn decode_request(
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
 ) -> Admission {
-    let Some(Response { reply, skip }) =
+    let Some(ControlResponse { reply, skip }) =
         request::handle(task, &record, here.clone(), staged, dispatcher, cx)
     else {
         return Admission::poll_again(record);

@@ -16,11 +16,11 @@ use redrive_core::guard::KeyHash;
 use redrive_core::position::{Lane, Offset};
 
 use super::KeyOrder;
-use crate::commit::Ended;
+use crate::commit::CommitOutcome;
 use crate::context::Context;
 use crate::outbox::Timer;
 use crate::task::Task;
-use crate::window::Presence;
+use crate::window::LaneTopicState;
 
 /// The delay of the first scan. It is short, so that keys also expire in a pipeline that restarts
 /// often.
@@ -149,7 +149,7 @@ pub(crate) fn choose_tombstones(task: &mut Task, cx: &mut Context<'_>) {
 }
 
 /// Keys whose tombstones were aborted are left to the next scan.
-pub(crate) fn on_transaction_end(task: &mut Task, ended: Ended, cx: &mut Context<'_>) {
+pub(crate) fn on_transaction_end(task: &mut Task, ended: CommitOutcome, cx: &mut Context<'_>) {
     let Some(store) = task.order.store.as_deref_mut() else {
         return;
     };
@@ -157,7 +157,7 @@ pub(crate) fn on_transaction_end(task: &mut Task, ended: Ended, cx: &mut Context
         return;
     };
     let names = std::mem::take(&mut pass.tombstones);
-    if ended == Ended::Committed && !names.is_empty() {
+    if ended == CommitOutcome::Committed && !names.is_empty() {
         for name in &names {
             store.applied.remove(store.applied.hash(name));
         }
@@ -206,7 +206,7 @@ fn start_pass(task: &mut Task, from: Offset, cx: &mut Context<'_>) {
         return;
     };
     let lanes = task.lanes().filter(|(lane, state)| {
-        matches!(lane, Lane::Source | Lane::Tier(_)) && state.presence == Presence::Present
+        matches!(lane, Lane::Source | Lane::Tier(_)) && state.presence == LaneTopicState::Present
     });
     let lanes = lanes.map(|(lane, state)| (lane, state.committed)).collect();
     let Some(store) = task.order.store.as_deref_mut() else {

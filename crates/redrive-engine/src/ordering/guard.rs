@@ -24,7 +24,7 @@ use crate::context::Context;
 use crate::dispatch::{Completion, Dispatcher};
 use crate::failure;
 use crate::task::Task;
-use crate::window::{Disposition, Pending, Stage};
+use crate::window::{DeliveryStage, Disposition, PendingDelivery};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Evaluation {
@@ -60,9 +60,12 @@ pub(super) fn evaluate(
     let (Some(store), Some(entry)) = (task.order.store.as_deref(), entry) else {
         return Evaluation::Dispatch;
     };
-    let mut pending = match std::mem::replace(&mut entry.stage, Stage::Moving) {
-        Stage::Queued(pending) => pending,
-        other @ (Stage::Running(_) | Stage::Backoff(_) | Stage::Settled(_) | Stage::Moving) => {
+    let mut pending = match std::mem::replace(&mut entry.stage, DeliveryStage::Moving) {
+        DeliveryStage::Queued(pending) => pending,
+        other @ (DeliveryStage::Running(_)
+        | DeliveryStage::Backoff(_)
+        | DeliveryStage::Settled(_)
+        | DeliveryStage::Moving) => {
             entry.stage = other;
             return Evaluation::Dispatch;
         }
@@ -76,12 +79,12 @@ pub(super) fn evaluate(
                 Arc::make_mut(&mut pending.envelope).version = version;
             }
             pending.in_sequence = is_contiguous;
-            entry.stage = Stage::Queued(pending);
+            entry.stage = DeliveryStage::Queued(pending);
             Evaluation::Dispatch
         }
         Decision::Force => {
             pending.in_sequence = false;
-            entry.stage = Stage::Queued(pending);
+            entry.stage = DeliveryStage::Queued(pending);
             Evaluation::Dispatch
         }
         Decision::HoldAgain(position) => {
@@ -112,7 +115,7 @@ pub(super) fn is_out_of_sequence(
     task: &Task,
     key: KeyHash,
     id: DeliveryId,
-    pending: &Pending,
+    pending: &PendingDelivery,
     policy: &Policy,
 ) -> bool {
     let (Guard::Contiguous(rules), Some(store), Some(version)) = (
@@ -213,7 +216,7 @@ fn decide(
     store: &KeyStore,
     key: KeyHash,
     lane: Lane,
-    pending: &Pending,
+    pending: &PendingDelivery,
     newest: Option<Entry>,
     cx: &Context<'_>,
 ) -> Decision {
@@ -234,7 +237,7 @@ fn decide_parking(
     store: &KeyStore,
     key: KeyHash,
     lane: Lane,
-    pending: &Pending,
+    pending: &PendingDelivery,
     cx: &Context<'_>,
 ) -> Option<Decision> {
     let state = store.held.get(key)?;
@@ -260,7 +263,7 @@ fn decide_parking(
     }))
 }
 
-fn decide_latest(rules: &Latest, newest: Option<Entry>, pending: &Pending) -> Decision {
+fn decide_latest(rules: &Latest, newest: Option<Entry>, pending: &PendingDelivery) -> Decision {
     let envelope = &pending.envelope;
     match judge::latest(rules, newest, envelope.version, envelope.value.as_deref()) {
         Judgement::Admitted { version } => Decision::Admit(Some(version)),
@@ -289,7 +292,7 @@ fn decide_contiguous(
     store: &KeyStore,
     key: KeyHash,
     newest: Option<Entry>,
-    pending: &Pending,
+    pending: &PendingDelivery,
     cx: &Context<'_>,
 ) -> Decision {
     // A missing version was rejected when the record was decoded.
@@ -319,7 +322,7 @@ fn decide_gap(
     key: KeyHash,
     newest: Option<Version>,
     version: Version,
-    pending: &Pending,
+    pending: &PendingDelivery,
     cx: &Context<'_>,
 ) -> Decision {
     let state = store.held.get(key);
@@ -376,13 +379,13 @@ const fn reject(reason: Reason, detail: String) -> Decision {
     Decision::Settle(Disposition::DeadLetter(failure::permanent(reason)), detail)
 }
 
-fn is_forced(pending: &Pending) -> bool {
+fn is_forced(pending: &PendingDelivery) -> bool {
     let replay = pending.envelope.life.replay.as_ref();
     replay.is_some_and(|replay| replay.is_forced)
 }
 
 /// When the gap before a record times out at the earliest, on the gap clock.
-fn gap_due(store: &KeyStore, pending: &Pending, cx: &Context<'_>) -> Duration {
+fn gap_due(store: &KeyStore, pending: &PendingDelivery, cx: &Context<'_>) -> Duration {
     let timeout = cx.policy.order.gap_timeout().unwrap_or_default();
     let latest = store.clock.elapsed(cx.now.mono).saturating_add(timeout);
     pending

@@ -29,7 +29,7 @@ use redrive_core::guard::{KeyHash, Version, fingerprint};
 use redrive_core::position::Offset;
 use redrive_core::state::{Blockers, HeldEntry};
 use redrive_core::time::Timestamp;
-use reload::Reload;
+use reload::ReloadQueue;
 
 mod ages;
 mod blocking;
@@ -56,7 +56,7 @@ pub(crate) struct HeldRecords {
     pub(crate) bodies: Bodies,
     /// The offset of the last held record in the state topic.
     last_stored: Option<Offset>,
-    reload: Reload,
+    reload: ReloadQueue,
     pub(crate) orphan_check: Option<OrphanCheck>,
     /// Keys whose entry in the state topic lists more blockers than [`KeyState::committed`], with
     /// their bytes.
@@ -79,7 +79,7 @@ pub(crate) struct KeyState {
 #[derive(Clone, Debug)]
 pub(crate) struct HeldRecord {
     pub(crate) stage: HeldStage,
-    body: Body,
+    body: HeldBytes,
     /// The [`fingerprint`] of its value.
     pub(crate) tag: u64,
     /// Its timestamp in the source.
@@ -88,7 +88,7 @@ pub(crate) struct HeldRecord {
 
 /// Where the bytes of a held record are.
 #[derive(Clone, Debug)]
-enum Body {
+enum HeldBytes {
     /// In memory only, because the offset of its entry is unknown.
     Here(Arc<Envelope>),
     /// At this offset of the state topic, and possibly cached in [`Bodies`].
@@ -161,7 +161,7 @@ impl HeldRecords {
             ages: Ages::default(),
             bodies: Bodies::default(),
             last_stored: None,
-            reload: Reload::default(),
+            reload: ReloadQueue::default(),
             orphan_check: None,
             outdated: BTreeMap::new(),
             next: Offset(0),
@@ -190,7 +190,7 @@ impl HeldRecords {
         self.last_stored = self.last_stored.max(Some(offset));
         let record = HeldRecord {
             stage: HeldStage::Held,
-            body: Body::At { offset, weight },
+            body: HeldBytes::At { offset, weight },
             tag,
             timestamp,
         };
@@ -219,7 +219,7 @@ impl HeldRecords {
     pub(crate) fn on_settled(&mut self, key: KeyHash, settled: &Settled, is_contiguous: bool) {
         if let Disposition::Hold { position, due } = settled.fate {
             let tag = fingerprint(settled.envelope.value.as_deref());
-            let body = Body::Here(Arc::clone(&settled.envelope));
+            let body = HeldBytes::Here(Arc::clone(&settled.envelope));
             let record = HeldRecord {
                 stage: HeldStage::Settled,
                 body,
@@ -297,7 +297,7 @@ impl HeldRecords {
             // A recreated state topic repeats offsets, and each offset must identify one record.
             if let Some(offset) = stored.filter(|_| stored > self.last_stored) {
                 self.last_stored = stored;
-                record.body = Body::At {
+                record.body = HeldBytes::At {
                     offset,
                     weight: settled.envelope.weight(),
                 };
@@ -440,8 +440,8 @@ impl HeldRecords {
     ) -> Option<(Offset, Arc<Envelope>)> {
         let record = self.keys.get_mut(&key)?.records.get_mut(&position)?;
         let envelope = match &record.body {
-            Body::Here(envelope) => Arc::clone(envelope),
-            Body::At { offset, .. } => {
+            HeldBytes::Here(envelope) => Arc::clone(envelope),
+            HeldBytes::At { offset, .. } => {
                 let Some(envelope) = self.bodies.take(*offset) else {
                     self.reload.wanted.insert(*offset, (key, position));
                     return None;

@@ -9,7 +9,7 @@ use redrive_core::position::Lane;
 use crate::context::Context;
 use crate::outbox::Timer;
 use crate::task::Task;
-use crate::window::{LaneState, Presence};
+use crate::window::{LaneState, LaneTopicState};
 
 /// The shortest time between two checks. Each goes over all blocked keys, and makes one request for
 /// each tier.
@@ -27,7 +27,8 @@ pub(crate) fn start(task: &mut Task, cx: &mut Context<'_>) {
         && !task.control.has_uncommitted_withdrawal()
         && store.held.start_orphan_check()
     {
-        for (lane, _) in retry_lanes(task).filter(|(_, state)| state.presence == Presence::Present)
+        for (lane, _) in
+            retry_lanes(task).filter(|(_, state)| state.presence == LaneTopicState::Present)
         {
             cx.outbox.push(Action::FindEnd {
                 partition: task.partition,
@@ -59,11 +60,11 @@ pub(super) fn advance(task: &mut Task, cx: &mut Context<'_>) {
         .and_then(|store| store.held.orphan_check.as_ref());
     let is_finished = check.is_some_and(|check| {
         retry_lanes(task).all(|(lane, state)| match state.presence {
-            Presence::Present => check
+            LaneTopicState::Present => check
                 .ends
                 .get(&lane)
                 .is_some_and(|end| state.committed >= *end),
-            Presence::Absent => !cx.policy.needs(lane),
+            LaneTopicState::Absent => !cx.policy.needs(lane),
         })
     });
     let Some(store) = task.order.store.as_deref_mut() else {

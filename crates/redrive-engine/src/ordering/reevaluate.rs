@@ -14,7 +14,7 @@ use crate::context::Context;
 use crate::dispatch::Dispatcher;
 use crate::prefix::LaneOffset;
 use crate::task::Task;
-use crate::window::{Disposition, Effect, LaneState, Pending, Settled, Stage};
+use crate::window::{DeliveryStage, Disposition, Effect, LaneState, PendingDelivery, Settled};
 
 /// The settled record `id` could not be written, and its fate was changed to a dead letter. It had
 /// `effect` on its key, or was to be held at `hold_position`.
@@ -103,7 +103,7 @@ fn unsettle_dependents(
                 if let Some(position) = settled.fate.hold_position() {
                     store.held.cancel_hold(key, position);
                 }
-                entry.stage = Stage::Queued(Pending::from_settled(settled));
+                entry.stage = DeliveryStage::Queued(PendingDelivery::from_settled(settled));
                 lane.settled = lane.settled.min(index);
             }
         }

@@ -24,7 +24,7 @@ use crate::dispatch::{Completion, Dispatcher};
 use crate::failure;
 use crate::outbox::Timer;
 use crate::task::Task;
-use crate::window::{Disposition, Pending};
+use crate::window::{Disposition, PendingDelivery};
 
 /// Releases the held records of a task that are next for their keys, as far as the window has room.
 pub(crate) fn release_ready(
@@ -182,9 +182,9 @@ fn release_next(task: &mut Task, key: KeyHash, dispatcher: &mut Dispatcher, cx: 
         .get(key)
         .and_then(|state| state.blockers.dead.clone());
     let id = task.delivery_id(Lane::Held, offset);
-    let mut pending = Pending {
+    let mut pending = PendingDelivery {
         held: Some(position),
-        ..Pending::new(envelope, Some(key))
+        ..PendingDelivery::new(envelope, Some(key))
     };
     match next {
         NextRelease::Deliver(_) => super::admit(task, id, cx.now.wall, pending, dispatcher, cx),

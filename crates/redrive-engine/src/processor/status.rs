@@ -9,8 +9,8 @@ use redrive_core::status::{TaskStatus, WorkerStatus};
 use redrive_core::time::Now;
 
 use super::Processor;
-use crate::task::{Phase, Task};
-use crate::window::{LaneState, Stage};
+use crate::task::{Task, TaskPhase};
+use crate::window::{DeliveryStage, LaneState};
 
 impl Processor {
     /// Returns the state of the circuit breaker and the rate limit.
@@ -69,7 +69,7 @@ fn task_status(task: &Task, policy: &Policy, now: Now) -> TaskStatus {
     let heads = topics.filter_map(|(lane, state)| Some((lane, head(lane, state, policy, now)?)));
     let retained_since = now.wall.minus(policy.dead_letters.retention);
     TaskStatus {
-        restoring: matches!(task.phase, Phase::Restoring | Phase::Starting),
+        restoring: matches!(task.phase, TaskPhase::Restoring | TaskPhase::Starting),
         pause: task.control.pause().cloned(),
         on_trial: task.dispatch.is_isolated(),
         source: task
@@ -92,7 +92,7 @@ fn head(lane: Lane, state: &LaneState, policy: &Policy, now: Now) -> Option<Head
         Some(entry) => {
             let queued = matches!(
                 (&entry.stage, state.queued_calls),
-                (Stage::Queued(_), _) | (Stage::Backoff(_), 1..)
+                (DeliveryStage::Queued(_), _) | (DeliveryStage::Backoff(_), 1..)
             );
             (entry.offset, entry.timestamp, queued, None)
         }

@@ -23,7 +23,7 @@ use redrive_topology::model::{HttpHandler, HttpProtocol};
 pub(super) const IDLE: Duration = Duration::from_millis(1500);
 
 #[derive(Debug)]
-pub(super) enum Client {
+pub(super) enum EndpointClient {
     Http1(Box<Http1>),
     Http2(Box<Http2>),
 }
@@ -31,7 +31,7 @@ pub(super) enum Client {
 /// Follows no redirects and uses no proxy. Retries only requests that never reached a connection.
 pub type Pool = legacy::Client<Connector, Full<Bytes>>;
 
-pub(super) type Request = hyper::Request<Full<Bytes>>;
+pub(super) type HttpRequest = hyper::Request<Full<Bytes>>;
 
 /// Creates a client for calls to `url` with the given call timeout.
 pub(super) fn new(
@@ -39,7 +39,7 @@ pub(super) fn new(
     url: &Url,
     timeout: Duration,
     max_age: Option<Duration>,
-) -> Result<Client, BuildHandlerError> {
+) -> Result<EndpointClient, BuildHandlerError> {
     // The connect timeout is shorter than the call timeout, so that an unreachable host is reported
     // as "not sent" instead of as an unknown outcome.
     let connector = Connector::new(
@@ -47,8 +47,8 @@ pub(super) fn new(
         timeout / 2,
     );
     Ok(match spec.protocol {
-        HttpProtocol::Http1 => Client::Http1(Box::new(Http1::new(connector, max_age))),
-        HttpProtocol::Http2 => Client::Http2(Box::new(Http2::new(
+        HttpProtocol::Http1 => EndpointClient::Http1(Box::new(Http1::new(connector, max_age))),
+        HttpProtocol::Http2 => EndpointClient::Http2(Box::new(Http2::new(
             connector,
             spec.concurrency,
             timeout,

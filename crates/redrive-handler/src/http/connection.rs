@@ -28,13 +28,13 @@ const KEEP_ALIVE: Duration = Duration::from_secs(15);
 /// Resolves the host and opens a connection, with TLS if the URL asks for it.
 #[derive(Clone, Debug)]
 pub struct Connector {
-    https: HttpsConnector<HttpConnector<Resolver>>,
+    https: HttpsConnector<HttpConnector<DnsResolver>>,
     timeout: Duration,
 }
 
 impl Connector {
     pub(super) fn new(tls: ClientConfig, timeout: Duration) -> Self {
-        let mut tcp = HttpConnector::new_with_resolver(Resolver::default());
+        let mut tcp = HttpConnector::new_with_resolver(DnsResolver::default());
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
         tcp.set_keepalive(Some(KEEP_ALIVE));
@@ -92,11 +92,11 @@ pub(super) fn expiry(max_age: Option<Duration>) -> Option<Instant> {
 
 /// Resolves a name for every connection, and starts with another of its addresses each time.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Resolver {
+pub(crate) struct DnsResolver {
     lookups: Arc<AtomicUsize>,
 }
 
-impl Service<Name> for Resolver {
+impl Service<Name> for DnsResolver {
     type Response = vec::IntoIter<SocketAddr>;
     type Error = io::Error;
     type Future = BoxFuture<'static, io::Result<Self::Response>>;

@@ -19,9 +19,9 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tower::{BoxError, ServiceExt};
 
-use crate::http::client::{IDLE, Request};
+use crate::http::client::{HttpRequest, IDLE};
 use crate::http::connection::{Connector, Evidence, expiry};
-use crate::http::response_body::{Body, FullResponse};
+use crate::http::response_body::{FullResponse, ResponseBody};
 use crate::http::{CallLimits, not_sent, transport_failure};
 use redrive_core::class::{Class, ReasonName};
 use redrive_core::outcome::{Cause, Failure};
@@ -49,12 +49,12 @@ pub(super) struct Http1 {
 #[derive(Debug, Default)]
 struct Idle {
     /// Oldest first. One that the server has closed stays: its replacement is no growth, and need not wait.
-    connections: VecDeque<(Instant, Connection)>,
+    connections: VecDeque<(Instant, Http1Connection)>,
     has_timer: bool,
 }
 
 #[derive(Debug)]
-struct Connection {
+struct Http1Connection {
     sender: SendRequest<Full<Bytes>>,
     evidence: Evidence,
     expires: Option<Instant>,
@@ -79,7 +79,7 @@ impl Http1 {
     /// Sends one request and reads its response. Repeats it only if a reused connection provably did not carry it.
     pub(super) async fn call(
         &self,
-        request: impl Fn() -> Request,
+        request: impl Fn() -> HttpRequest,
         bounds: CallLimits,
     ) -> Result<FullResponse, Failure> {
         loop {
@@ -132,7 +132,7 @@ impl Http1 {
     /// Reads a response, which may have arrived before the request is written.
     async fn finish(
         &self,
-        mut connection: Connection,
+        mut connection: Http1Connection,
         response: Response<Incoming>,
         bounds: CallLimits,
     ) -> Result<FullResponse, Failure> {
@@ -154,13 +154,17 @@ impl Http1 {
             (Err(_), true) if !status.is_success() => Ok(FullResponse {
                 status,
                 headers: HeaderMap::new(),
-                body: Body::Whole(Bytes::new()),
+                body: ResponseBody::Whole(Bytes::new()),
             }),
             (whole, _) => whole,
         }
     }
 
-    async fn acquire(&self, uri: &Uri, call_timeout: Duration) -> Result<Connection, BoxError> {
+    async fn acquire(
+        &self,
+        uri: &Uri,
+        call_timeout: Duration,
+    ) -> Result<Http1Connection, BoxError> {
         let permit = tokio::select! {
             biased;
             idle = self.next_idle() => match idle {
@@ -187,7 +191,7 @@ impl Http1 {
     }
 
     /// Waits for an idle connection. `None` if that one is closed or too old.
-    async fn next_idle(&self) -> Option<Connection> {
+    async fn next_idle(&self) -> Option<Http1Connection> {
         loop {
             let newest = lock(&self.idle).connections.pop_back();
             if let Some((since, mut connection)) = newest {
@@ -205,7 +209,7 @@ impl Http1 {
         &self,
         uri: &Uri,
         permit: Option<OwnedSemaphorePermit>,
-    ) -> Result<Connection, BoxError> {
+    ) -> Result<Http1Connection, BoxError> {
         let opening = permit.map(|permit| {
             let (opening, accepted) = oneshot::channel();
             tokio::spawn(async move {
@@ -218,7 +222,7 @@ impl Http1 {
         let evidence = stream.evidence.clone();
         let (sender, connection) = http1::handshake(stream).await?;
         let task = tokio::spawn(connection).abort_handle();
-        Ok(Connection {
+        Ok(Http1Connection {
             sender,
             evidence,
             expires: expiry(self.max_age),
@@ -228,7 +232,7 @@ impl Http1 {
         })
     }
 
-    fn release(&self, mut connection: Connection) {
+    fn release(&self, mut connection: Http1Connection) {
         connection.is_reused = true;
         let mut idle = lock(&self.idle);
         idle.connections.push_back((Instant::now(), connection));
@@ -240,7 +244,7 @@ impl Http1 {
     }
 }
 
-impl Drop for Connection {
+impl Drop for Http1Connection {
     fn drop(&mut self) {
         // In these cases its task may never end by itself.
         if self.evidence.abandon_if_incomplete() || self.evidence.has_early_response() {
@@ -268,7 +272,7 @@ fn lock(idle: &Mutex<Idle>) -> MutexGuard<'_, Idle> {
 }
 
 /// Moves the authority from the request target to `Host` (RFC 9112, section 3.2.1).
-fn to_origin_form(request: &mut Request) {
+fn to_origin_form(request: &mut HttpRequest) {
     let uri = std::mem::take(request.uri_mut());
     if let Some(Ok(host)) = uri
         .authority()

@@ -15,7 +15,7 @@ use hyper_util::client::legacy::{Builder, Error, ResponseFuture};
 use hyper_util::rt::TokioTimer;
 use tokio::time::{Instant, timeout_at};
 
-use crate::http::client::{Pool, Request, pool};
+use crate::http::client::{HttpRequest, Pool, pool};
 use crate::http::connection::{Connector, Evidence, expiry};
 use crate::http::response_body::FullResponse;
 use crate::http::{CallLimits, chain, not_sent, transport_failure};
@@ -73,7 +73,7 @@ impl Http2 {
     /// Sends one request and reads its response.
     pub(super) async fn call(
         &self,
-        request: impl Fn() -> Request,
+        request: impl Fn() -> HttpRequest,
         bounds: CallLimits,
     ) -> Result<FullResponse, Failure> {
         let response = timeout_at(bounds.deadline, self.send(request, bounds.timeout / 2)).await;
@@ -84,7 +84,7 @@ impl Http2 {
     /// attempts in turn, so each has its own timeout, `to_connect`.
     async fn send(
         &self,
-        request: impl Fn() -> Request,
+        request: impl Fn() -> HttpRequest,
         to_connect: Duration,
     ) -> Result<Response<Incoming>, Failure> {
         let mut tries = 1..MAX_ATTEMPTS;
@@ -124,7 +124,7 @@ impl Http2 {
         }
     }
 
-    fn on_shared(&self, request: Request) -> ResponseFuture {
+    fn on_shared(&self, request: HttpRequest) -> ResponseFuture {
         let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
         if shared.1.is_some_and(|expires| expires <= Instant::now()) {
             *shared = (

@@ -17,11 +17,11 @@ use hyper::StatusCode;
 use hyper::header::{AUTHORIZATION, HeaderValue};
 use tokio::time::{Instant, timeout_at};
 
-use crate::http::client::{Client, Request};
+use crate::http::client::{EndpointClient, HttpRequest};
 use crate::http::outcome::ResponseReader;
 use crate::http::request::RequestTemplate;
 use crate::http::response_body::FullResponse;
-use crate::http::token::{Renewal, Token};
+use crate::http::token::{BearerToken, Renewal};
 use crate::http::verify::Verifier;
 use crate::passthrough::OutputMode;
 use crate::{BuildHandlerError, Handler};
@@ -45,10 +45,10 @@ mod verify;
 
 /// Calls an HTTP endpoint.
 #[derive(Debug)]
-pub(super) struct Http {
-    client: Client,
+pub(super) struct EndpointHandler {
+    client: EndpointClient,
     form: RequestTemplate,
-    token: Option<Token>,
+    token: Option<BearerToken>,
     timeout: Duration,
     max_response_size: usize,
     reader: ResponseReader,
@@ -63,7 +63,7 @@ struct CallLimits {
     max_response_size: usize,
 }
 
-impl Http {
+impl EndpointHandler {
     /// Prepares everything that is the same for each call. Opens no connection.
     pub(super) fn new(
         app: &str,
@@ -79,7 +79,7 @@ impl Http {
         Ok(Self {
             client: client::new(spec, form.url(), spec.timeout, max_age)?,
             form,
-            token: spec.token.as_ref().map(Token::new).transpose()?,
+            token: spec.token.as_ref().map(BearerToken::new).transpose()?,
             timeout: spec.timeout,
             max_response_size: options
                 .max_response_size
@@ -101,9 +101,9 @@ impl Http {
     /// Makes a call, and repeats it once if the token was rejected and a newer one exists.
     async fn send(
         &self,
-        client: &Client,
+        client: &EndpointClient,
         timeout: Duration,
-        request: impl Fn() -> Request,
+        request: impl Fn() -> HttpRequest,
     ) -> Result<FullResponse, Failure> {
         let bounds = CallLimits {
             timeout,
@@ -133,8 +133,8 @@ impl Http {
 
     async fn call(
         &self,
-        client: &Client,
-        request: &impl Fn() -> Request,
+        client: &EndpointClient,
+        request: &impl Fn() -> HttpRequest,
         bearer: Option<HeaderValue>,
         bounds: CallLimits,
     ) -> Result<FullResponse, Failure> {
@@ -146,9 +146,9 @@ impl Http {
             request
         };
         let mut whole = match client {
-            Client::Http1(client) => client.call(request, bounds).await?,
+            EndpointClient::Http1(client) => client.call(request, bounds).await?,
             // Boxed, so that the future of every HTTP/1.1 call stays small.
-            Client::Http2(client) => Box::pin(client.call(request, bounds)).await?,
+            EndpointClient::Http2(client) => Box::pin(client.call(request, bounds)).await?,
         };
         if !(whole.status.is_success() && self.form.asks_for_coding()) {
             whole.decode(bounds.max_response_size);
@@ -157,7 +157,7 @@ impl Http {
     }
 }
 
-impl Handler for Http {
+impl Handler for EndpointHandler {
     async fn handle(&self, delivery: Delivery) -> Outcome {
         match self
             .send(&self.client, self.timeout, || self.form.request(&delivery))

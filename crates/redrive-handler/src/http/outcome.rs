@@ -8,7 +8,7 @@ use hyper::header::{HeaderMap, HeaderName};
 use serde_json::Value;
 
 use crate::http::error_message;
-use crate::http::response_body::{Body, FullResponse};
+use crate::http::response_body::{FullResponse, ResponseBody};
 use crate::http::{payload_headers, retry_after, without_bom};
 use crate::passthrough::OutputMode;
 use redrive_core::class::Class;
@@ -30,7 +30,7 @@ pub(super) struct ResponseReader {
     code: Option<Pointer>,
     /// The headers that rules name.
     named: BTreeSet<String>,
-    success: Inspection,
+    success: InspectionDepth,
     answer: OutputMode,
     output_headers: OutputHeaders,
     /// Whether the body is converted to another format before it is written.
@@ -39,7 +39,7 @@ pub(super) struct ResponseReader {
 
 /// How much of a 2xx response the rules inspect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Inspection {
+enum InspectionDepth {
     Nothing,
     Head,
     Body,
@@ -65,12 +65,12 @@ impl ResponseReader {
             .filter(|when| when.may_match_success() && when.stage != Some(Stage::Verify))
             .map(|when| {
                 if when.code.is_empty() {
-                    Inspection::Head
+                    InspectionDepth::Head
                 } else {
-                    Inspection::Body
+                    InspectionDepth::Body
                 }
             })
-            .fold(Inspection::Nothing, Ord::max);
+            .fold(InspectionDepth::Nothing, Ord::max);
         Self {
             rules: rules.clone(),
             code,
@@ -85,26 +85,28 @@ impl ResponseReader {
     /// The outcome of a response whose status means that the work is done.
     pub(super) fn result(&self, whole: FullResponse, envelope: &Envelope) -> Outcome {
         let status = whole.status;
-        if self.success != Inspection::Nothing && status.is_success() {
+        if self.success != InspectionDepth::Nothing && status.is_success() {
             let failure = self.failure(&whole);
             if classify(&self.rules, &failure).rule.is_some() {
                 return Outcome::Failed(failure);
             }
         }
         match (whole.body, self.answer) {
-            (Body::Whole(value), OutputMode::Written) if status != StatusCode::NO_CONTENT => {
+            (ResponseBody::Whole(value), OutputMode::Written)
+                if status != StatusCode::NO_CONTENT =>
+            {
                 Outcome::Done(vec![self.output(value, &whole.headers, envelope)])
             }
-            (Body::Whole(_), _) => Outcome::done(),
+            (ResponseBody::Whole(_), _) => Outcome::done(),
             // The body is not needed, unless a rule could match an error code in it.
-            (_, OutputMode::Ignored) if self.success != Inspection::Body => Outcome::done(),
-            (Body::Longer(limit), _) => {
+            (_, OutputMode::Ignored) if self.success != InspectionDepth::Body => Outcome::done(),
+            (ResponseBody::Longer(limit), _) => {
                 let detail = format!(
                     "{status} with a body of more than {limit} bytes: raise `max-response-size` or the output topic's `max.message.bytes`"
                 );
                 Outcome::failed(Class::Permanent, RESPONSE_TOO_LARGE, detail)
             }
-            (Body::Undecodable(why), _) => Outcome::failed(
+            (ResponseBody::Undecodable(why), _) => Outcome::failed(
                 Class::Permanent,
                 ENCODE_FAILED,
                 format!("{status} with a body that cannot be decoded: {why}"),

@@ -14,7 +14,7 @@ use hyper::{Method, Uri};
 use url::Url;
 
 use crate::BuildHandlerError;
-use crate::http::client::Request;
+use crate::http::client::HttpRequest;
 use crate::http::{payload_headers, value};
 use redrive_core::event::Delivery;
 use redrive_core::record::Header;
@@ -137,7 +137,7 @@ impl RequestTemplate {
     }
 
     /// Builds the request for an execution, without copying the value.
-    pub(super) fn request(&self, delivery: &Delivery) -> Request {
+    pub(super) fn request(&self, delivery: &Delivery) -> HttpRequest {
         let mut request = self.head(Method::POST, self.uri.clone(), delivery);
         if !request.headers().contains_key(CONTENT_TYPE)
             && let Some(content_type) = payload_headers::content_type(delivery)
@@ -154,7 +154,7 @@ impl RequestTemplate {
         method: VerifyMethod,
         url: Uri,
         delivery: &Delivery,
-    ) -> Request {
+    ) -> HttpRequest {
         let mut request = self.head(Method::GET, url, delivery);
         // A 404 is cacheable by default (RFC 9110, section 15.1).
         request.headers_mut().append(
@@ -170,9 +170,9 @@ impl RequestTemplate {
         request
     }
 
-    fn head(&self, method: Method, url: Uri, delivery: &Delivery) -> Request {
+    fn head(&self, method: Method, url: Uri, delivery: &Delivery) -> HttpRequest {
         let envelope = &delivery.envelope;
-        let mut request = Request::default();
+        let mut request = HttpRequest::default();
         (*request.method_mut(), *request.uri_mut()) = (method, url);
         let headers = request.headers_mut();
         headers.reserve(self.headers.len() + self.forward.len() + PER_CALL_HEADERS);
@@ -282,7 +282,7 @@ impl RequestTemplate {
     }
 }
 
-fn set_body(request: &mut Request, body: Bytes) {
+fn set_body(request: &mut HttpRequest, body: Bytes) {
     if body.is_empty() {
         // The client omits the header, and some servers then respond with 411 (see RFC 9110,
         // section 8.6).

@@ -18,10 +18,10 @@ use redrive_core::outcome::{Cause, Failure};
 pub(super) struct FullResponse {
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
-    pub(super) body: Body,
+    pub(super) body: ResponseBody,
 }
 
-pub(super) enum Body {
+pub(super) enum ResponseBody {
     Whole(Bytes),
     /// The body exceeds this limit. The rest was not read, so the connection is closed.
     Longer(usize),
@@ -54,8 +54,8 @@ impl FullResponse {
     /// The body; empty if it cannot be used.
     pub(super) fn bytes(&self) -> &[u8] {
         match &self.body {
-            Body::Whole(bytes) => bytes,
-            Body::Longer(_) | Body::Undecodable(_) => &[],
+            ResponseBody::Whole(bytes) => bytes,
+            ResponseBody::Longer(_) | ResponseBody::Undecodable(_) => &[],
         }
     }
 
@@ -87,16 +87,20 @@ impl FullResponse {
                 _ => continue,
             };
             self.body = decoded.unwrap_or_else(|error| {
-                Body::Undecodable(format!("`Content-Encoding: {coding}`: {error}"))
+                ResponseBody::Undecodable(format!("`Content-Encoding: {coding}`: {error}"))
             });
         }
     }
 }
 
-async fn body(mut incoming: Incoming, version: Version, limit: usize) -> Result<Body, BoxError> {
+async fn body(
+    mut incoming: Incoming,
+    version: Version,
+    limit: usize,
+) -> Result<ResponseBody, BoxError> {
     let expected = usize::try_from(incoming.size_hint().lower()).unwrap_or(usize::MAX);
     if expected > limit {
-        return Ok(Body::Longer(limit));
+        return Ok(ResponseBody::Longer(limit));
     }
     // Copy even a single chunk, which would otherwise keep the connection's whole buffer alive
     // until the commit.
@@ -104,7 +108,7 @@ async fn body(mut incoming: Incoming, version: Version, limit: usize) -> Result<
     while let Some(frame) = incoming.frame().await {
         let piece = frame?.into_data().unwrap_or_default();
         if all.len().saturating_add(piece.len()) > limit {
-            return Ok(Body::Longer(limit));
+            return Ok(ResponseBody::Longer(limit));
         }
         all.extend_from_slice(&piece);
     }
@@ -112,17 +116,17 @@ async fn body(mut incoming: Incoming, version: Version, limit: usize) -> Result<
     if version == Version::HTTP_2 && !incoming.is_end_stream() {
         return Err("the stream was reset before the end of the response".into());
     }
-    Ok(Body::Whole(all.into()))
+    Ok(ResponseBody::Whole(all.into()))
 }
 
-fn inflate(decoder: impl Read, limit: usize) -> io::Result<Body> {
+fn inflate(decoder: impl Read, limit: usize) -> io::Result<ResponseBody> {
     let mut all = Vec::new();
     decoder
         .take(u64::try_from(limit).unwrap_or(u64::MAX).saturating_add(1))
         .read_to_end(&mut all)?;
     Ok(if all.len() > limit {
-        Body::Longer(limit)
+        ResponseBody::Longer(limit)
     } else {
-        Body::Whole(all.into())
+        ResponseBody::Whole(all.into())
     })
 }

@@ -10,7 +10,7 @@ use redrive_topology::model::Token as Spec;
 use redrive_topology::text_file;
 
 #[derive(Debug)]
-pub(super) struct Token {
+pub(super) struct BearerToken {
     current: RwLock<HeaderValue>,
     file: Option<PathBuf>,
 }
@@ -24,7 +24,7 @@ pub(super) enum Renewal {
     Unreadable(String),
 }
 
-impl Token {
+impl BearerToken {
     /// Takes the token from the topology, or reads its file.
     pub(super) fn new(spec: &Spec) -> Result<Self, BuildHandlerError> {
         let (current, file) = match spec {

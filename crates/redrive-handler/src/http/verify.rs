@@ -9,8 +9,8 @@ use hyper::Uri;
 use url::Url;
 
 use crate::BuildHandlerError;
-use crate::http::client::Client;
-use crate::http::{Http, client, request, value};
+use crate::http::client::EndpointClient;
+use crate::http::{EndpointHandler, client, request, value};
 use redrive_core::class::{Class, ReasonName};
 use redrive_core::event::Delivery;
 use redrive_core::outcome::{Cause, Failure, VerifyResult};
@@ -26,7 +26,7 @@ const MARK: &str = "~redrive~operation~id~";
 pub(super) struct Verifier {
     spec: Verify,
     /// A separate client, because the scheme and timeout may differ from those of executions.
-    client: Client,
+    client: EndpointClient,
     /// The normalized URL, containing [`MARK`].
     template: Url,
 }
@@ -57,7 +57,7 @@ impl Verifier {
     /// Sends one verification request and interprets the response.
     pub(super) async fn ask(
         &self,
-        http: &Http,
+        http: &EndpointHandler,
         delivery: &Delivery,
     ) -> Result<VerifyResult, Failure> {
         let url = self.url(&delivery.envelope.operation_id()).ok_or_else(|| Failure {

@@ -18,9 +18,9 @@ use rdkafka::{ClientContext, Offset, TopicPartitionList};
 use crate::admin::AdminError;
 use crate::admin::plan::{MAX_MESSAGE_BYTES, NewTopicSpec, Raise, TopicDescription};
 use crate::client::config;
-use crate::client::raw::configs::{self, Request, Resource, Response};
+use crate::client::raw::configs::{self, ConfigRequest, ConfigResponse, Resource};
 use crate::client::rebootstrap::WatchedClient;
-use crate::client::stopwatch::Stopwatch;
+use crate::client::stopwatch::MonotonicTimer;
 use redrive_core::position::TopicName;
 use redrive_topology::model::{Kafka, Pipeline, Topology};
 
@@ -75,7 +75,7 @@ impl Brokers {
 
     /// Waits until a broker responds. Fails immediately on an authentication error.
     pub(super) fn wait_until_reachable(&self, topic: Option<&TopicName>) -> Result<(), AdminError> {
-        let clock = Stopwatch::start();
+        let clock = MonotonicTimer::start();
         loop {
             // The timeout grows, to allow for high-latency brokers.
             match self.reach(topic, clock.elapsed().clamp(PAUSE * 5, REQUEST_TIMEOUT / 5)) {
@@ -91,7 +91,7 @@ impl Brokers {
 
     /// Describes a topic. Waits if the topic is still being created.
     pub(super) fn look(&self, topic: &TopicName) -> Result<TopicDescription, AdminError> {
-        let clock = Stopwatch::start();
+        let clock = MonotonicTimer::start();
         loop {
             match self.describe_once(topic)? {
                 DescribeOutcome::Complete(found) => return Ok(found),
@@ -185,7 +185,7 @@ impl Brokers {
             list.add_partition(topic, partition);
         }
         // Fetch committed offsets first, so that the end offsets cannot be lower.
-        let clock = Stopwatch::start();
+        let clock = MonotonicTimer::start();
         let committed = loop {
             match group.committed_offsets(list.clone(), REQUEST_TIMEOUT) {
                 Ok(committed) => break committed,
@@ -249,7 +249,7 @@ impl Brokers {
         trial: ValidateOnly,
     ) -> Result<(), AdminError> {
         let (value, validate_only) = (to.to_string(), trial == ValidateOnly::Yes);
-        let request = Request::Set {
+        let request = ConfigRequest::Set {
             name: MAX_MESSAGE_BYTES,
             value: &value,
             validate_only,
@@ -295,15 +295,15 @@ impl Brokers {
         Ok(millis.map(Duration::from_millis))
     }
 
-    fn describe(&self, resource: Resource<'_>) -> Result<Response, AdminError> {
-        self.configs(resource, Request::Describe)
+    fn describe(&self, resource: Resource<'_>) -> Result<ConfigResponse, AdminError> {
+        self.configs(resource, ConfigRequest::Describe)
     }
 
     fn configs(
         &self,
         resource: Resource<'_>,
-        request: Request<'_>,
-    ) -> Result<Response, AdminError> {
+        request: ConfigRequest<'_>,
+    ) -> Result<ConfigResponse, AdminError> {
         configs::request(self.client.inner(), resource, request, REQUEST_TIMEOUT)
             .map_err(|error| self.unreachable(error))
     }

@@ -11,7 +11,7 @@ use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 use crate::admin::{AdminError, ErrorContext, unreachable};
 use crate::client::config;
 use crate::client::rebootstrap::WatchedClient;
-use crate::client::stopwatch::Stopwatch;
+use crate::client::stopwatch::MonotonicTimer;
 use redrive_core::position::{Offset, Partition, TopicName};
 use redrive_topology::model::{Kafka, Pipeline};
 
@@ -80,7 +80,7 @@ impl<'a> GroupInfo<'a> {
 
 /// Retries `ask` for up to a minute.
 pub fn retry_request<T, E>(ask: impl Fn() -> Result<T, E>) -> Result<T, E> {
-    let clock = Stopwatch::start();
+    let clock = MonotonicTimer::start();
     loop {
         match ask() {
             Err(_) if clock.remaining_of(WITHIN).is_some() => thread::sleep(PAUSE),

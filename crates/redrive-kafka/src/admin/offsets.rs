@@ -17,7 +17,7 @@ use crate::client::config;
 use crate::client::config::SettingsError;
 use crate::client::raw;
 use crate::client::rebootstrap::WatchedClient;
-use crate::client::stopwatch::Stopwatch;
+use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::reader::LaneId;
 use redrive_core::position::{CommitMark, Lane, Offset, Partition};
 use redrive_core::time::Timestamp;
@@ -40,7 +40,7 @@ const RETENTION_REFRESH: Duration = Duration::from_secs(60);
 /// response, so the cost is quadratic.
 const OFFSET_FETCH_BATCH: usize = 1_000;
 
-type Client = WatchedClient<BaseConsumer<ErrorContext>>;
+type OffsetConsumer = WatchedClient<BaseConsumer<ErrorContext>>;
 
 /// The log offsets and the committed offset of one lane partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,13 +81,13 @@ impl OffsetSnapshot {
 pub struct OffsetFetcher {
     kafka: Kafka,
     pipeline: Pipeline,
-    stable: Client,
+    stable: OffsetConsumer,
     /// Uses `read_uncommitted`, so it does not wait for open transactions.
-    uncommitted: Client,
+    uncommitted: OffsetConsumer,
     /// The leaders at the last snapshot.
     leaders: BTreeMap<Lane, raw::Leaders>,
     retention: BTreeMap<Lane, Retention>,
-    described: Option<Stopwatch>,
+    described: Option<MonotonicTimer>,
     looks_for_tiers: bool,
     /// Whether the last attempt has failed.
     is_failing: bool,
@@ -125,7 +125,7 @@ impl OffsetFetcher {
         &mut self,
         mut now: impl FnMut() -> Timestamp,
     ) -> Result<OffsetSnapshot, AdminError> {
-        let clock = Stopwatch::start();
+        let clock = MonotonicTimer::start();
         loop {
             polls().for_each(|()| {
                 drop([&self.stable, &self.uncommitted].map(|client| client.poll(Duration::ZERO)))
@@ -177,7 +177,7 @@ impl OffsetFetcher {
         if describes {
             self.retention
                 .extend(retention::of(&self.kafka, &self.pipeline));
-            self.described = Some(Stopwatch::start());
+            self.described = Some(MonotonicTimer::start());
         }
         let of_lane = |(&lane, &count)| {
             (0..).take(count).map(move |number| LaneId {
@@ -293,7 +293,7 @@ impl OffsetFetcher {
 
     fn list_offsets(
         &self,
-        client: &Client,
+        client: &OffsetConsumer,
         at: impl Iterator<Item = (LaneId, ClientOffset)>,
     ) -> KafkaResult<BTreeMap<LaneId, Offset>> {
         let leader = |id: LaneId| *self.leaders.get(&id.lane)?.get(&id.partition)?;
@@ -382,7 +382,7 @@ fn client(
     kafka: &Kafka,
     pipeline: &Pipeline,
     isolation: Isolation,
-) -> Result<Client, SettingsError> {
+) -> Result<OffsetConsumer, SettingsError> {
     config::create(
         &config::lag_consumer(kafka, pipeline, isolation),
         ErrorContext::default(),

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::admin::drained::Drained;
 use crate::admin::topic_spec;
-use crate::admin::topic_spec::{Kind, TopicSpec};
+use crate::admin::topic_spec::{TopicKind, TopicSpec};
 use redrive_core::position::TopicName;
 use redrive_topology::model::{Cleanup, Topology};
 
@@ -62,10 +62,10 @@ impl TopicDescription {
 
 /// The planned change for every topic of a topology.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Plan {
-    steps: Vec<Step>,
+pub struct TopicPlan {
+    steps: Vec<PlannedChange>,
     raises: Vec<Raise>,
-    warnings: Vec<Warning>,
+    warnings: Vec<SettingWarning>,
 }
 
 /// One of redrive's own topics whose `max.message.bytes` is too low. The pipeline runs meanwhile.
@@ -78,19 +78,19 @@ pub struct Raise {
 
 /// The planned change for one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Step {
+pub struct PlannedChange {
     pub pipeline: String,
     /// The topic's role in the pipeline.
     pub role: String,
     pub topic: String,
     #[serde(flatten)]
-    pub change: Change,
+    pub change: TopicAction,
 }
 
 /// The action to take on a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "action", content = "detail", rename_all = "kebab-case")]
-pub enum Change {
+pub enum TopicAction {
     /// The topic is correct.
     Keep { partitions: usize },
     /// The topology no longer has this tier. Its records are delivered, and nothing is written to
@@ -130,7 +130,7 @@ pub struct Problem {
 
 /// A setting that works but is not recommended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Warning {
+pub struct SettingWarning {
     /// The topic, or the group.
     pub topic: String,
     pub text: String,
@@ -139,7 +139,7 @@ pub struct Warning {
 /// The overall result of a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Verdict {
+pub enum PlanVerdict {
     /// No change is needed.
     Nothing,
     /// Topics have to be created or altered.
@@ -148,7 +148,7 @@ pub enum Verdict {
     Refused,
 }
 
-impl Plan {
+impl TopicPlan {
     /// Compares the required topics with the existing ones.
     pub(super) fn of(
         topology: &Topology,
@@ -164,9 +164,9 @@ impl Plan {
             let missing = TopicDescription::Missing;
             let here = found.get(&wanted.topic).unwrap_or(&missing);
             let change = match &wanted.kind {
-                Kind::Foreign => foreign(&wanted, here),
-                Kind::Drained(source) => drain(here, found.get(source).unwrap_or(&missing)),
-                Kind::Own {
+                TopicKind::Foreign => foreign(&wanted, here),
+                TopicKind::Drained(source) => drain(here, found.get(source).unwrap_or(&missing)),
+                TopicKind::Own {
                     shape,
                     cleanup,
                     settings,
@@ -182,15 +182,15 @@ impl Plan {
             let is_guarded = topology.pipelines.iter().any(|pipeline| {
                 pipeline.name == wanted.pipeline && pipeline.policy.order.keeps_state()
             });
-            let change = if let Change::Grow { from, to } = change
+            let change = if let TopicAction::Grow { from, to } = change
                 && is_guarded
             {
-                Change::Hold { from, to }
+                TopicAction::Hold { from, to }
             } else {
                 change
             };
             plan.warn(&wanted, here, &change);
-            plan.steps.push(Step {
+            plan.steps.push(PlannedChange {
                 pipeline: wanted.pipeline,
                 role: wanted.role,
                 topic: wanted.topic.as_str().to_owned(),
@@ -198,7 +198,7 @@ impl Plan {
             });
         }
         plan.warnings
-            .extend(drained.shadowed().iter().map(|(topic, other)| Warning {
+            .extend(drained.shadowed().iter().map(|(topic, other)| SettingWarning {
                 topic: topic.as_str().to_owned(),
                 text: format!(
                     "is named like a tier that uses the topic `{other}`; its records are not read"
@@ -210,8 +210,8 @@ impl Plan {
     /// Turns every `Hold` into a `Grow`, for a caller that repartitions the state.
     pub fn released(mut self) -> Self {
         for step in &mut self.steps {
-            if let Change::Hold { from, to } = step.change {
-                step.change = Change::Grow { from, to };
+            if let TopicAction::Hold { from, to } = step.change {
+                step.change = TopicAction::Grow { from, to };
             }
         }
         self
@@ -223,14 +223,14 @@ impl Plan {
             .steps
             .iter()
             .find(|step| step.topic == topic.as_str())?;
-        let Change::Keep { partitions } = step.change else {
+        let TopicAction::Keep { partitions } = step.change else {
             return None;
         };
         NonZeroU32::new(partitions.try_into().ok()?)
     }
 
     /// Every topic, in the topology's order.
-    pub fn steps(&self) -> &[Step] {
+    pub fn steps(&self) -> &[PlannedChange] {
         &self.steps
     }
 
@@ -243,7 +243,7 @@ impl Plan {
     pub(super) fn refuse_raise(&mut self, Raise { topic, from, to }: &Raise, detail: &str) {
         self.raises.retain(|raise| raise.topic != *topic);
         for step in self.steps.iter_mut().filter(|step| step.topic == *topic) {
-            step.change = Change::Refuse(vec![Problem {
+            step.change = TopicAction::Refuse(vec![Problem {
                 text: format!("cannot raise `{MAX_MESSAGE_BYTES}` from {from} to {to}: {detail}"),
                 hint: Some(
                     "grant ALTER_CONFIGS on the topic, or have its owner raise the limit"
@@ -253,55 +253,62 @@ impl Plan {
         }
     }
 
-    pub(super) fn steps_mut(&mut self) -> &mut [Step] {
+    pub(super) fn steps_mut(&mut self) -> &mut [PlannedChange] {
         &mut self.steps
     }
 
-    pub fn warnings(&self) -> &[Warning] {
+    pub fn warnings(&self) -> &[SettingWarning] {
         &self.warnings
     }
 
     /// Returns the steps that need a change or are refused.
-    pub(crate) fn open(&self) -> impl Iterator<Item = &Step> {
-        self.steps
-            .iter()
-            .filter(|step| !matches!(step.change, Change::Keep { .. } | Change::Drain { .. }))
+    pub(crate) fn open(&self) -> impl Iterator<Item = &PlannedChange> {
+        self.steps.iter().filter(|step| {
+            !matches!(
+                step.change,
+                TopicAction::Keep { .. } | TopicAction::Drain { .. }
+            )
+        })
     }
 
     /// Returns whether every pending step only adds partitions to redrive's own topics.
     pub(super) fn only_grows(&self) -> bool {
-        self.open()
-            .all(|step| matches!(step.change, Change::Grow { .. } | Change::Hold { .. }))
+        self.open().all(|step| {
+            matches!(
+                step.change,
+                TopicAction::Grow { .. } | TopicAction::Hold { .. }
+            )
+        })
     }
 
-    pub fn verdict(&self) -> Verdict {
+    pub fn verdict(&self) -> PlanVerdict {
         let least = if self.raises.is_empty() {
-            Verdict::Nothing
+            PlanVerdict::Nothing
         } else {
-            Verdict::Changes
+            PlanVerdict::Changes
         };
         self.open()
             .fold(least, |so_far, step| match (&step.change, so_far) {
-                (Change::Refuse(_) | Change::Hold { .. }, _) | (_, Verdict::Refused) => {
-                    Verdict::Refused
-                }
-                (Change::Keep { .. } | Change::Drain { .. }, so_far) => so_far,
-                (Change::Create(_) | Change::Grow { .. }, Verdict::Nothing | Verdict::Changes) => {
-                    Verdict::Changes
-                }
+                (TopicAction::Refuse(_) | TopicAction::Hold { .. }, _)
+                | (_, PlanVerdict::Refused) => PlanVerdict::Refused,
+                (TopicAction::Keep { .. } | TopicAction::Drain { .. }, so_far) => so_far,
+                (
+                    TopicAction::Create(_) | TopicAction::Grow { .. },
+                    PlanVerdict::Nothing | PlanVerdict::Changes,
+                ) => PlanVerdict::Changes,
             })
     }
 
     pub(super) fn add_warning(&mut self, about: &str, text: String) {
-        self.warnings.push(Warning {
+        self.warnings.push(SettingWarning {
             topic: about.to_owned(),
             text,
         });
     }
 
-    fn warn(&mut self, wanted: &TopicSpec, here: &TopicDescription, change: &Change) {
+    fn warn(&mut self, wanted: &TopicSpec, here: &TopicDescription, change: &TopicAction) {
         if let (
-            Kind::Own {
+            TopicKind::Own {
                 cleanup: Cleanup::Compact,
                 ..
             },
@@ -311,27 +318,28 @@ impl Plan {
             existing::slow_compaction(config)
                 .for_each(|text| self.add_warning(wanted.topic.as_str(), text));
         }
-        if let (Kind::Foreign, TopicDescription::ConfigHidden { detail, .. }) = (&wanted.kind, here)
+        if let (TopicKind::Foreign, TopicDescription::ConfigHidden { detail, .. }) =
+            (&wanted.kind, here)
         {
             self.add_warning(wanted.topic.as_str(), unknown_limit(detail));
         }
         let replicas = match (change, here) {
-            (Change::Create(new), _) => new.replication.map(usize::from),
+            (TopicAction::Create(new), _) => new.replication.map(usize::from),
             (
-                Change::Keep { .. } | Change::Grow { .. } | Change::Hold { .. },
+                TopicAction::Keep { .. } | TopicAction::Grow { .. } | TopicAction::Hold { .. },
                 TopicDescription::Present { replicas, .. },
             ) => Some(*replicas),
             (
-                Change::Keep { .. }
-                | Change::Grow { .. }
-                | Change::Hold { .. }
-                | Change::Refuse(_)
-                | Change::Drain { .. },
+                TopicAction::Keep { .. }
+                | TopicAction::Grow { .. }
+                | TopicAction::Hold { .. }
+                | TopicAction::Refuse(_)
+                | TopicAction::Drain { .. },
                 _,
             ) => None,
         };
         if let Some(replicas) = replicas.filter(|replicas| *replicas < SAFE_REPLICATION) {
-            self.warnings.push(Warning {
+            self.warnings.push(SettingWarning {
                 topic: wanted.topic.as_str().to_owned(),
                 text: format!(
                     "replication factor is {replicas}; {SAFE_REPLICATION} is recommended for production"
@@ -341,7 +349,7 @@ impl Plan {
     }
 }
 
-impl Step {
+impl PlannedChange {
     /// Formats the step as one line.
     pub(crate) fn format_summary(&self) -> String {
         let Self {
@@ -351,10 +359,10 @@ impl Step {
             ..
         } = self;
         match change {
-            Change::Keep { partitions } => {
+            TopicAction::Keep { partitions } => {
                 format!("keep {topic} ({role}): {partitions} partitions")
             }
-            Change::Drain {
+            TopicAction::Drain {
                 partitions,
                 waiting,
             } => {
@@ -363,17 +371,19 @@ impl Step {
                     format_drained(*partitions, *waiting)
                 )
             }
-            Change::Create(new) => format!("create {topic} ({role}): {}", new.format_summary()),
-            Change::Grow { from, to } => {
+            TopicAction::Create(new) => {
+                format!("create {topic} ({role}): {}", new.format_summary())
+            }
+            TopicAction::Grow { from, to } => {
                 format!("grow {topic} ({role}): from {from} to {to} partitions")
             }
-            Change::Hold { from, to } => {
+            TopicAction::Hold { from, to } => {
                 format!(
                     "hold {topic} ({role}): {}; {HOLD_HINT}",
                     format_held(*from, *to)
                 )
             }
-            Change::Refuse(problems) => {
+            TopicAction::Refuse(problems) => {
                 let list: Vec<_> = problems
                     .iter()
                     .map(|problem| problem.text.as_str())
@@ -398,7 +408,7 @@ impl NewTopicSpec {
     }
 }
 
-/// The hint for [`Change::Hold`].
+/// The hint for [`TopicAction::Hold`].
 pub const HOLD_HINT: &str =
     "stop the workers, then `redrive topics grow` with the `--partitioner` of the producers";
 
@@ -427,44 +437,44 @@ pub(super) fn unknown_limit(detail: &str) -> String {
     )
 }
 
-fn drain(here: &TopicDescription, source: &TopicDescription) -> Change {
+fn drain(here: &TopicDescription, source: &TopicDescription) -> TopicAction {
     match here {
         TopicDescription::Present { partitions, .. }
         | TopicDescription::ConfigHidden { partitions, .. } => {
             if *partitions < source.partitions() {
-                Change::Grow {
+                TopicAction::Grow {
                     from: *partitions,
                     to: source.partitions(),
                 }
             } else {
-                Change::Drain {
+                TopicAction::Drain {
                     partitions: *partitions,
                     waiting: None,
                 }
             }
         }
         // The topic was deleted after it was listed.
-        TopicDescription::Missing => Change::Drain {
+        TopicDescription::Missing => TopicAction::Drain {
             partitions: 0,
             waiting: Some(0),
         },
-        TopicDescription::Hidden { detail } => Change::Refuse(vec![hidden(detail)]),
+        TopicDescription::Hidden { detail } => TopicAction::Refuse(vec![hidden(detail)]),
     }
 }
 
-fn foreign(wanted: &TopicSpec, here: &TopicDescription) -> Change {
+fn foreign(wanted: &TopicSpec, here: &TopicDescription) -> TopicAction {
     match here {
         TopicDescription::Present { partitions, .. }
-        | TopicDescription::ConfigHidden { partitions, .. } => Change::Keep {
+        | TopicDescription::ConfigHidden { partitions, .. } => TopicAction::Keep {
             partitions: *partitions,
         },
-        TopicDescription::Missing => Change::Refuse(vec![Problem {
+        TopicDescription::Missing => TopicAction::Refuse(vec![Problem {
             text: format!("the {} topic does not exist", wanted.role),
             hint: Some(
                 "redrive creates only its own topics; create it, or correct its name".to_owned(),
             ),
         }]),
-        TopicDescription::Hidden { detail } => Change::Refuse(vec![hidden(detail)]),
+        TopicDescription::Hidden { detail } => TopicAction::Refuse(vec![hidden(detail)]),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::admin::plan::Verdict;
+use crate::admin::plan::PlanVerdict;
 use crate::fixture;
 use redrive_testkit::kafka::{BROKER_TIMEOUT, Kafka};
 
@@ -31,30 +31,38 @@ fn fresh(broker: &Kafka) -> Topology {
     topology
 }
 
-fn steps(plan: &Plan) -> Vec<String> {
-    plan.steps().iter().map(Step::format_summary).collect()
+fn steps(plan: &TopicPlan) -> Vec<String> {
+    plan.steps()
+        .iter()
+        .map(PlannedChange::format_summary)
+        .collect()
 }
 
 #[test]
 fn apply_executes_the_whole_plan() {
     let topology = fresh(Kafka::shared());
     let first = plan(&topology).unwrap();
-    assert_eq!(first.verdict(), Verdict::Changes, "{:?}", steps(&first));
+    assert_eq!(first.verdict(), PlanVerdict::Changes, "{:?}", steps(&first));
     assert_eq!(plan(&topology).unwrap(), first, "planning changes nothing");
 
     apply(&topology, &first).unwrap();
 
     let second = plan(&topology).unwrap();
-    assert_eq!(second.verdict(), Verdict::Nothing, "{:?}", steps(&second));
+    assert_eq!(
+        second.verdict(),
+        PlanVerdict::Nothing,
+        "{:?}",
+        steps(&second)
+    );
     let (own, shared) = second.steps()[2..].split_last_chunk::<3>().unwrap();
     assert!(
         own.iter()
-            .all(|step| step.change == Change::Keep { partitions: 4 })
+            .all(|step| step.change == TopicAction::Keep { partitions: 4 })
     );
     assert!(
         shared
             .iter()
-            .all(|step| step.change == Change::Keep { partitions: 1 })
+            .all(|step| step.change == TopicAction::Keep { partitions: 1 })
     );
     assert_eq!(
         second.warnings().len(),
@@ -141,7 +149,7 @@ fn topics_follow_a_source_that_grew() {
     assert!(
         grown
             .open()
-            .all(|step| step.change == Change::Grow { from: 4, to: 6 }),
+            .all(|step| step.change == TopicAction::Grow { from: 4, to: 6 }),
         "{:?}",
         steps(&grown)
     );
@@ -155,11 +163,11 @@ fn topics_follow_a_source_that_grew() {
 }
 
 /// A broker may return stale metadata for a few milliseconds.
-fn until_changed(topology: &Topology) -> Plan {
-    let clock = Stopwatch::start();
+fn until_changed(topology: &Topology) -> TopicPlan {
+    let clock = MonotonicTimer::start();
     loop {
         let plan = plan(topology).unwrap();
-        if plan.verdict() == Verdict::Changes && plan.open().count() == 7 {
+        if plan.verdict() == PlanVerdict::Changes && plan.open().count() == 7 {
             return plan;
         }
         assert!(clock.elapsed() < BROKER_TIMEOUT, "{:?}", steps(&plan));
@@ -178,7 +186,7 @@ fn a_misconfigured_topic_is_refused_and_nothing_changes() {
     );
 
     let refused = plan(&topology).unwrap();
-    assert_eq!(refused.verdict(), Verdict::Refused);
+    assert_eq!(refused.verdict(), PlanVerdict::Refused);
     let text = steps(&refused).join("\n");
     assert!(
         text.contains("`cleanup.policy` is `compact`") && text.contains("`retention.ms` is `1000`"),
@@ -197,11 +205,11 @@ fn the_plan_refuses_changes_that_fail_validation() {
 
     let refused = plan(&topology).unwrap();
 
-    assert_eq!(refused.verdict(), Verdict::Refused);
+    assert_eq!(refused.verdict(), PlanVerdict::Refused);
     assert!(
         refused
             .open()
-            .all(|step| matches!(step.change, Change::Refuse(_)))
+            .all(|step| matches!(step.change, TopicAction::Refuse(_)))
     );
 }
 

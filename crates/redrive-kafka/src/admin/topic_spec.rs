@@ -19,12 +19,12 @@ pub(super) struct TopicSpec {
     /// The topic's role: `source`, `output`, `stale-output`, `retry.5s`, `dlq`, `state`, `control`,
     /// `cases`, `replay`, `audit`, `bulletins` or `jobs`.
     pub(super) role: String,
-    pub(super) kind: Kind,
+    pub(super) kind: TopicKind,
 }
 
 /// Who creates a topic, and with which settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum TopicKind {
     /// The user creates it. It must exist.
     Foreign,
     /// A tier that was removed from the retry schedule. Only its partition count follows this
@@ -75,7 +75,7 @@ pub(super) fn topics(topology: &Topology, drained: &Drained) -> Vec<TopicSpec> {
             topic: topic.name.clone(),
             pipeline: String::new(),
             role: role.to_owned(),
-            kind: Kind::Own {
+            kind: TopicKind::Own {
                 shape,
                 cleanup: topic.cleanup,
                 settings: settings?,
@@ -108,28 +108,28 @@ fn of_pipeline(pipeline: &Pipeline, drained: &Drained) -> Vec<TopicSpec> {
         kind,
     };
     let own = |topic: &OwnTopic, role: &str, shape: fn(TopicName) -> Shape| {
-        let kind = Kind::Own {
+        let kind = TopicKind::Own {
             shape: shape(pipeline.source.clone()),
             cleanup: topic.cleanup,
             settings: pipeline.topics,
         };
         wanted(&topic.name, role, kind)
     };
-    let mut all = vec![wanted(&pipeline.source, "source", Kind::Foreign)];
+    let mut all = vec![wanted(&pipeline.source, "source", TopicKind::Foreign)];
     all.extend(
         pipeline
             .output
             .iter()
-            .map(|topic| wanted(topic, "output", Kind::Foreign)),
+            .map(|topic| wanted(topic, "output", TopicKind::Foreign)),
     );
     all.extend(
         pipeline
             .outputs
             .iter()
-            .map(|(name, topic)| wanted(topic, &format!("output {name}"), Kind::Foreign)),
+            .map(|(name, topic)| wanted(topic, &format!("output {name}"), TopicKind::Foreign)),
     );
     let stale = pipeline.policy.order.stale_output();
-    all.extend(stale.map(|topic| wanted(topic, "stale-output", Kind::Foreign)));
+    all.extend(stale.map(|topic| wanted(topic, "stale-output", TopicKind::Foreign)));
     all.extend(
         pipeline
             .tiers
@@ -140,7 +140,7 @@ fn of_pipeline(pipeline: &Pipeline, drained: &Drained) -> Vec<TopicSpec> {
         wanted(
             &tier.topic.name,
             &tier.label,
-            Kind::Drained(pipeline.source.clone()),
+            TopicKind::Drained(pipeline.source.clone()),
         )
     }));
     all.push(own(&pipeline.dead_letter, "dlq", Shape::AsSource));

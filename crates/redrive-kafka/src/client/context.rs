@@ -11,7 +11,7 @@ use rdkafka::types::RDKafkaRespErr;
 use rdkafka::{ClientContext, TopicPartitionList};
 
 use crate::client::raw;
-use crate::client::raw::Membership;
+use crate::client::raw::GroupMembership;
 use crate::client::statistics;
 use redrive_core::position::Partition;
 use redrive_telemetry::event::ClientSampled;
@@ -29,7 +29,7 @@ pub enum GroupChange {
 
 /// Receives a consumer's callbacks on the polling thread.
 #[derive(Debug)]
-pub(crate) struct Context {
+pub(crate) struct CallbackContext {
     client: &'static str,
     changes: Mutex<VecDeque<GroupChange>>,
     sample: Mutex<Option<ClientSampled>>,
@@ -37,7 +37,7 @@ pub(crate) struct Context {
     ending: AtomicBool,
 }
 
-impl Context {
+impl CallbackContext {
     /// `client` names the consumer in logs.
     pub(crate) fn new(client: &'static str) -> Self {
         let changes = Mutex::new(VecDeque::new());
@@ -83,7 +83,7 @@ impl Context {
     }
 }
 
-impl ClientContext for Context {
+impl ClientContext for CallbackContext {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, text: &str) {
         self.count();
         match level {
@@ -114,7 +114,7 @@ impl ClientContext for Context {
     }
 }
 
-impl ConsumerContext for Context {
+impl ConsumerContext for CallbackContext {
     fn rebalance(
         &self,
         consumer: &BaseConsumer<Self>,
@@ -133,7 +133,9 @@ impl ConsumerContext for Context {
             .collect();
         let change = if change == RDKafkaRespErr::RD_KAFKA_RESP_ERR__ASSIGN_PARTITIONS {
             GroupChange::Assigned(partitions)
-        } else if consumer.assignment_lost() || raw::membership(consumer) == Membership::Outside {
+        } else if consumer.assignment_lost()
+            || raw::membership(consumer) == GroupMembership::Outside
+        {
             // An assign between the loss and this callback clears librdkafka's `assignment_lost`
             // flag.
             GroupChange::Lost(partitions)
@@ -153,7 +155,7 @@ impl ConsumerContext for Context {
 /// 1. The consumer starts to close, and a revocation is queued.
 /// 2. A librdkafka thread ends the membership.
 /// 3. The revocation is dequeued. Acknowledging it would wait forever for that thread.
-fn acknowledge_on_close(consumer: &BaseConsumer<Context>, change: RDKafkaRespErr) {
+fn acknowledge_on_close(consumer: &BaseConsumer<CallbackContext>, change: RDKafkaRespErr) {
     if consumer.closed() {
         return;
     }

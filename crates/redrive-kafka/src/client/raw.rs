@@ -86,7 +86,7 @@ fn header<'record>(
 
 /// Whether a consumer is a member of its group at this moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Membership {
+pub(crate) enum GroupMembership {
     /// The consumer has a member id and this generation.
     Member(Generation),
     /// The consumer has not joined, or has left.
@@ -94,13 +94,13 @@ pub(crate) enum Membership {
 }
 
 /// Returns the consumer's current group membership.
-pub(crate) fn membership<C: ConsumerContext>(consumer: &BaseConsumer<C>) -> Membership {
+pub(crate) fn membership<C: ConsumerContext>(consumer: &BaseConsumer<C>) -> GroupMembership {
     // SAFETY: the client lives as long as the consumer; the snapshot is destroyed below and used
     // only before.
     unsafe {
         let snapshot = bindings::rd_kafka_consumer_group_metadata(consumer.client().native_ptr());
         if snapshot.is_null() {
-            return Membership::Outside;
+            return GroupMembership::Outside;
         }
         let member = bindings::rd_kafka_consumer_group_metadata_member_id(snapshot);
         let named = !member.is_null() && !CStr::from_ptr(member).is_empty();
@@ -109,9 +109,9 @@ pub(crate) fn membership<C: ConsumerContext>(consumer: &BaseConsumer<C>) -> Memb
         // A classic group starts at generation 1. Under KIP-848, a client that has generated its id
         // but not joined has 0.
         if named && generation > 0 {
-            Membership::Member(Generation(generation))
+            GroupMembership::Member(Generation(generation))
         } else {
-            Membership::Outside
+            GroupMembership::Outside
         }
     }
 }
@@ -192,7 +192,7 @@ impl<C: ClientContext> Cluster for Client<C> {
 
 /// The result of describing a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Topic {
+pub(crate) enum DescribedTopic {
     There {
         /// `None` if the broker has no topic ids.
         id: Option<TopicId>,
@@ -201,7 +201,7 @@ pub(crate) enum Topic {
     Missing,
 }
 
-impl Topic {
+impl DescribedTopic {
     /// Returns the topic id, if the topic exists and has one.
     pub(crate) const fn id(self) -> Option<TopicId> {
         match self {
@@ -226,11 +226,11 @@ pub(crate) fn topics<C: ConsumerContext>(
     consumer: &BaseConsumer<C>,
     names: &[&TopicName],
     within: Duration,
-) -> KafkaResult<Vec<Topic>> {
+) -> KafkaResult<Vec<DescribedTopic>> {
     let found = describe(consumer, names, within, Description::topic)?;
     Ok(found
         .into_iter()
-        .map(|topic| topic.unwrap_or(Topic::Missing))
+        .map(|topic| topic.unwrap_or(DescribedTopic::Missing))
         .collect())
 }
 
@@ -342,7 +342,7 @@ unsafe fn described<T>(
 struct Description(*const bindings::rd_kafka_TopicDescription_t);
 
 impl Description {
-    fn topic(&self) -> Topic {
+    fn topic(&self) -> DescribedTopic {
         // SAFETY: the description lives, and the id belongs to it.
         let (high, low) = unsafe {
             let id = bindings::rd_kafka_TopicDescription_topic_id(self.0);
@@ -353,7 +353,7 @@ impl Description {
         };
         let bits = (u128::from(high.cast_unsigned()) << 64) | u128::from(low.cast_unsigned());
         // A broker without topic ids returns zero.
-        Topic::There {
+        DescribedTopic::There {
             id: (bits != 0).then(|| TopicId(bits.to_be_bytes())),
             partitions: self.partitions().len(),
         }

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 /// A monotonic timer.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stopwatch(Instant);
+pub(crate) struct MonotonicTimer(Instant);
 
-impl Stopwatch {
+impl MonotonicTimer {
     #[expect(
         clippy::disallowed_methods,
         reason = "only used for broker timeouts, never to decide a record's fate"

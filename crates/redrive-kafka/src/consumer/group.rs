@@ -9,7 +9,7 @@ use redrive_core::event::Generation;
 
 /// The member id and generation of a source consumer when a transaction was built.
 ///
-/// Only [`Source::metadata`](crate::consumer::source::Source::metadata) creates one, and never
+/// Only [`SourceConsumer::metadata`](crate::consumer::source::SourceConsumer::metadata) creates one, and never
 /// without a member id. The broker would accept such offsets without checking ownership.
 pub struct GroupMetadata {
     pub(crate) snapshot: ConsumerGroupMetadata,

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use crate::client::config;
 use crate::client::error::ClientError;
-use crate::client::stopwatch::Stopwatch;
+use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::reader::{Begin, Corrupt, Fetch, LaneId, Reader, Wake};
 use redrive_core::position::{Offset, TopicName};
 use redrive_telemetry::event::ClientSampled;
@@ -31,7 +31,7 @@ pub struct Lanes {
     calm: Reader,
     busy: Option<Reader>,
     traffic: Traffic,
-    period: Stopwatch,
+    period: MonotonicTimer,
     kafka: Kafka,
     pipeline: Arc<Pipeline>,
     wake: Arc<dyn Wake>,
@@ -55,7 +55,7 @@ impl Lanes {
             )?,
             busy: None,
             traffic: Traffic::default(),
-            period: Stopwatch::start(),
+            period: MonotonicTimer::start(),
             kafka: kafka.clone(),
             pipeline: Arc::clone(pipeline),
             wake,
@@ -119,7 +119,7 @@ impl Lanes {
                 .try_for_each(|busy| self.calm.hand_over(id, busy))?;
         }
         if self.period.elapsed() >= PERIOD {
-            self.period = Stopwatch::start();
+            self.period = MonotonicTimer::start();
             for id in self.traffic.end_period() {
                 self.busy
                     .iter_mut()

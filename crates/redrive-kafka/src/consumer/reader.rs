@@ -16,12 +16,12 @@ use rdkafka::message::Message;
 use rdkafka::{ClientConfig, Offset as ClientOffset, TopicPartitionList};
 
 use crate::client::config;
-use crate::client::context::Context;
+use crate::client::context::CallbackContext;
 use crate::client::convert::Converter;
 use crate::client::error::{ClientError, is_corrupt};
 use crate::client::raw;
 use crate::client::rebootstrap::WatchedClient;
-use crate::client::stopwatch::Stopwatch;
+use crate::client::stopwatch::MonotonicTimer;
 use redrive_core::policy::Policy;
 use redrive_core::position::{Lane, Offset, Partition, TopicName};
 use redrive_core::record::Record;
@@ -81,7 +81,7 @@ pub struct Corrupt {
     /// The first offset that was not read.
     offset: Offset,
     error: KafkaError,
-    fetched: Stopwatch,
+    fetched: MonotonicTimer,
 }
 
 impl fmt::Display for Corrupt {
@@ -114,13 +114,13 @@ pub(crate) struct Reader {
     corrupt: BTreeMap<LaneId, Corrupt>,
     outage: Option<String>,
     refusals: Vec<String>,
-    consumer: WatchedClient<BaseConsumer<Context>>,
+    consumer: WatchedClient<BaseConsumer<CallbackContext>>,
 }
 
 struct OpenLane {
     topic: TopicName,
     /// `None` once the task is abandoned. Prefetched records are never read.
-    queue: Option<PartitionQueue<Context>>,
+    queue: Option<PartitionQueue<CallbackContext>>,
     /// The offset after the last returned record or skipped marker.
     next: Offset,
     range: Range,
@@ -160,7 +160,7 @@ impl Reader {
         let wakes = |consumer: &mut BaseConsumer<_>| {
             consumer.set_nonempty_callback(move || waker.consumer())
         };
-        let consumer = config::create_with(&config, Context::new(client), kafka, wakes)?;
+        let consumer = config::create_with(&config, CallbackContext::new(client), kafka, wakes)?;
         let converter = Converter::of_lanes(policy);
         Ok(Self {
             client,
@@ -175,7 +175,7 @@ impl Reader {
         })
     }
 
-    pub(crate) fn consumer(&self) -> &BaseConsumer<Context> {
+    pub(crate) fn consumer(&self) -> &BaseConsumer<CallbackContext> {
         &self.consumer
     }
 
@@ -249,7 +249,7 @@ impl Reader {
                 Some(Err(error)) if is_corrupt(&error) => {
                     open.range = Range::Corrupt;
                     let (topic, partition, fetched) =
-                        (open.topic.clone(), id.partition, Stopwatch::start());
+                        (open.topic.clone(), id.partition, MonotonicTimer::start());
                     self.corrupt.insert(
                         id,
                         Corrupt {

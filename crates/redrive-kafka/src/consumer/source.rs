@@ -19,8 +19,8 @@ use crate::client::config;
 use crate::client::context::GroupChange;
 use crate::client::error::ClientError;
 use crate::client::raw;
-use crate::client::raw::Membership;
-use crate::client::stopwatch::Stopwatch;
+use crate::client::raw::GroupMembership;
+use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::group::GroupMetadata;
 use crate::consumer::reader::{Begin, Corrupt, Fetch, LaneId, Reader, Wake};
 use crate::fail_point;
@@ -45,11 +45,11 @@ const NAME_TAKEN_SLACK: Duration = Duration::from_secs(10);
 
 /// The group's member and the source partitions it reads.
 #[derive(Debug)]
-pub struct Source {
+pub struct SourceConsumer {
     reader: Reader,
     member: Member,
     topic: TopicName,
-    admission: Admission,
+    admission: JoinState,
     /// A conflict that has not been reported yet.
     name_taken: Option<NameTaken>,
     pending_revocation: PendingRevocation,
@@ -75,13 +75,13 @@ struct Member {
 
 /// Whether the member has joined the group.
 #[derive(Clone, Copy, Debug)]
-enum Admission {
+enum JoinState {
     /// The join is pending.
     Asked {
-        since: Stopwatch,
+        since: MonotonicTimer,
         /// When the current client was created.
-        last: Stopwatch,
-        name: Name,
+        last: MonotonicTimer,
+        name: InstanceIdState,
     },
     /// The member has received an assignment, which may be empty.
     Granted,
@@ -89,7 +89,7 @@ enum Admission {
 
 /// Whether another process uses the member's instance id.
 #[derive(Clone, Copy, Debug)]
-enum Name {
+enum InstanceIdState {
     /// No conflict is known.
     Free,
     Taken,
@@ -105,12 +105,12 @@ pub struct NameTaken {
     pub detail: String,
 }
 
-impl Admission {
+impl JoinState {
     fn asked() -> Self {
         Self::Asked {
-            since: Stopwatch::start(),
-            last: Stopwatch::start(),
-            name: Name::Free,
+            since: MonotonicTimer::start(),
+            last: MonotonicTimer::start(),
+            name: InstanceIdState::Free,
         }
     }
 }
@@ -171,7 +171,7 @@ impl fmt::Debug for Member {
     }
 }
 
-impl Source {
+impl SourceConsumer {
     /// Creates the consumer and subscribes it to the source. `name` is the instance id under static
     /// membership. The prefetch per partition shrinks as `partitions` grows.
     pub fn subscribe(
@@ -189,7 +189,7 @@ impl Source {
             wake,
         };
         let reader = member.subscribe()?;
-        let admission = Admission::asked();
+        let admission = JoinState::asked();
         Ok(Self {
             reader,
             member,
@@ -203,7 +203,7 @@ impl Source {
 
     /// Polls for rebalances. Must be called on every wake-up and at least every few hundred
     /// milliseconds. Assignments are acknowledged here; revocations and losses wait for
-    /// [`Source::answer`].
+    /// [`SourceConsumer::answer`].
     pub fn serve(&mut self) -> Result<Vec<GroupChange>, ClientError> {
         match self.reader.listen() {
             Ok(()) => {}
@@ -228,10 +228,10 @@ impl Source {
         while let Some(change) = self.reader.consumer().context().take_change() {
             match &change {
                 GroupChange::Assigned(_) => {
-                    if matches!(self.admission, Admission::Asked { .. }) {
+                    if matches!(self.admission, JoinState::Asked { .. }) {
                         self.assignment_check = self.member.check_assignment()?;
                     }
-                    self.admission = Admission::Granted;
+                    self.admission = JoinState::Granted;
                     let answered = self
                         .reader
                         .consumer()
@@ -274,7 +274,7 @@ impl Source {
     /// predecessor or to a live process, and only the session timeout tells them apart. The error
     /// is fatal to the client, so it is recreated.
     fn retry_join(&mut self, detail: String) -> Result<(), ClientError> {
-        let Admission::Asked {
+        let JoinState::Asked {
             since,
             mut last,
             name,
@@ -292,23 +292,23 @@ impl Source {
             return Err(self.member.duplicate_instance(detail));
         }
         match name {
-            Name::Free => {
+            InstanceIdState::Free => {
                 self.name_taken = Some(NameTaken {
                     name: self.member.name.clone(),
                     within,
                     detail,
                 });
             }
-            Name::Taken => {}
+            InstanceIdState::Taken => {}
         }
         if last.remaining_of(NAME_TAKEN_PAUSE).is_none() {
             self.reader = self.member.subscribe()?;
-            last = Stopwatch::start();
+            last = MonotonicTimer::start();
         }
-        self.admission = Admission::Asked {
+        self.admission = JoinState::Asked {
             since,
             last,
-            name: Name::Taken,
+            name: InstanceIdState::Taken,
         };
         Ok(())
     }
@@ -408,11 +408,11 @@ impl Source {
     pub fn metadata(&self) -> Option<GroupMetadata> {
         let snapshot = self.reader.consumer().group_metadata()?;
         match raw::membership(self.reader.consumer()) {
-            Membership::Member(generation) => Some(GroupMetadata {
+            GroupMembership::Member(generation) => Some(GroupMetadata {
                 snapshot,
                 generation,
             }),
-            Membership::Outside => None,
+            GroupMembership::Outside => None,
         }
     }
 
@@ -425,8 +425,8 @@ impl Source {
         fail_point!(Leaving);
         // librdkafka leaves some time after the last rebalance is served, and a static member does
         // not leave once it is closing.
-        let (consumer, begun) = (self.reader.consumer(), Stopwatch::start());
-        while matches!(raw::membership(consumer), Membership::Member(_))
+        let (consumer, begun) = (self.reader.consumer(), MonotonicTimer::start());
+        while matches!(raw::membership(consumer), GroupMembership::Member(_))
             && begun.elapsed() < timeout
         {
             let _ = consumer.poll(LEAVE_POLL_INTERVAL);

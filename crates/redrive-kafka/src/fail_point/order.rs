@@ -60,7 +60,7 @@ fn names() -> String {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Action {
+enum FailAction {
     Kill,
     Stop,
     Panic,
@@ -68,15 +68,15 @@ enum Action {
 }
 
 #[derive(Debug)]
-struct Order {
+struct FailPointRule {
     point: FailPoint,
     /// The hit that triggers the action, counted from 1.
     at: u32,
-    action: Action,
+    action: FailAction,
     passed: AtomicU32,
 }
 
-static ORDERS: OnceLock<Vec<Order>> = OnceLock::new();
+static ORDERS: OnceLock<Vec<FailPointRule>> = OnceLock::new();
 
 /// Loads the rules from the environment. Must be called before any worker starts.
 pub fn arm() -> Result<(), FailPointRuleError> {
@@ -109,7 +109,7 @@ pub fn pass(point: FailPoint) {
     }
 }
 
-impl Action {
+impl FailAction {
     fn execute(&self, point: FailPoint) {
         match self {
             Self::Kill => signal(SIGKILL),
@@ -134,7 +134,7 @@ fn signal(number: i32) {
     }
 }
 
-fn parsed(text: &str) -> Result<Vec<Order>, FailPointRuleError> {
+fn parsed(text: &str) -> Result<Vec<FailPointRule>, FailPointRuleError> {
     text.split(',')
         .map(str::trim)
         .filter(|order| !order.is_empty())
@@ -142,7 +142,7 @@ fn parsed(text: &str) -> Result<Vec<Order>, FailPointRuleError> {
         .collect()
 }
 
-fn order(text: &str) -> Result<Order, FailPointRuleError> {
+fn order(text: &str) -> Result<FailPointRule, FailPointRuleError> {
     let bad = || FailPointRuleError::Form {
         order: text.to_owned(),
     };
@@ -158,7 +158,7 @@ fn order(text: &str) -> Result<Order, FailPointRuleError> {
     let point = point.ok_or_else(|| FailPointRuleError::Point {
         name: name.to_owned(),
     })?;
-    Ok(Order {
+    Ok(FailPointRule {
         point,
         at,
         action: action_of(action)?,
@@ -166,15 +166,15 @@ fn order(text: &str) -> Result<Order, FailPointRuleError> {
     })
 }
 
-fn action_of(text: &str) -> Result<Action, FailPointRuleError> {
+fn action_of(text: &str) -> Result<FailAction, FailPointRuleError> {
     let file = text
         .strip_prefix("park(")
         .and_then(|rest| rest.strip_suffix(')'));
     match (text, file) {
-        ("kill", _) => Ok(Action::Kill),
-        ("stop", _) => Ok(Action::Stop),
-        ("panic", _) => Ok(Action::Panic),
-        (_, Some(file)) if !file.is_empty() => Ok(Action::Park(PathBuf::from(file))),
+        ("kill", _) => Ok(FailAction::Kill),
+        ("stop", _) => Ok(FailAction::Stop),
+        ("panic", _) => Ok(FailAction::Panic),
+        (_, Some(file)) if !file.is_empty() => Ok(FailAction::Park(PathBuf::from(file))),
         (_, Some(_) | None) => Err(FailPointRuleError::Action {
             action: text.to_owned(),
         }),
@@ -198,10 +198,14 @@ mod tests {
         assert_eq!(
             read,
             [
-                (FailPoint::AfterBegin, 3, Action::Kill),
-                (FailPoint::Lost, 1, Action::Stop),
-                (FailPoint::Formed, 1, Action::Panic),
-                (FailPoint::Drained, 1, Action::Park(PathBuf::from("a b"))),
+                (FailPoint::AfterBegin, 3, FailAction::Kill),
+                (FailPoint::Lost, 1, FailAction::Stop),
+                (FailPoint::Formed, 1, FailAction::Panic),
+                (
+                    FailPoint::Drained,
+                    1,
+                    FailAction::Park(PathBuf::from("a b"))
+                ),
             ]
         );
         assert!(parsed("").unwrap().is_empty());

@@ -14,9 +14,9 @@ use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use crate::admin::AdminError;
 use crate::client::config;
-use crate::client::context::Context;
+use crate::client::context::CallbackContext;
 use crate::client::rebootstrap::WatchedClient;
-use crate::client::stopwatch::Stopwatch;
+use crate::client::stopwatch::MonotonicTimer;
 use crate::restore::start;
 use crate::transaction::producer::{Producer, SendError, TopicState};
 use redrive_core::control::{Answer, BadAnswer, Command, Request, RequestId};
@@ -93,7 +93,7 @@ pub fn random() -> u64 {
 
 /// How many tasks a pipeline has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tasks {
+pub struct TaskCount {
     /// The partition count of the source.
     pub all: usize,
     /// The number of tasks that can receive requests. The others wait until redrive's own topics
@@ -101,7 +101,7 @@ pub struct Tasks {
     pub(crate) reachable: usize,
 }
 
-impl Tasks {
+impl TaskCount {
     /// Returns the tasks that can receive requests.
     pub fn reachable(self) -> impl Iterator<Item = Partition> {
         (0..).take(self.reachable).map(Partition)
@@ -117,7 +117,7 @@ impl Tasks {
 pub struct ControlClient<'a> {
     pipeline: &'a Pipeline,
     producer: Producer,
-    reader: WatchedClient<BaseConsumer<Context>>,
+    reader: WatchedClient<BaseConsumer<CallbackContext>>,
 }
 
 impl fmt::Debug for ControlClient<'_> {
@@ -136,8 +136,8 @@ impl<'a> ControlClient<'a> {
         let mut config = config::lane_consumer(kafka, pipeline);
         config.set("enable.partition.eof", "true");
         let config = config::with_role(config, kafka, pipeline, "response-consumer");
-        let reader =
-            config::create(&config, Context::new("answers"), kafka).map_err(AdminError::from)?;
+        let reader = config::create(&config, CallbackContext::new("answers"), kafka)
+            .map_err(AdminError::from)?;
         Ok(Self {
             pipeline,
             producer,
@@ -146,7 +146,7 @@ impl<'a> ControlClient<'a> {
     }
 
     /// Fetches the current task counts.
-    pub fn tasks(&self) -> Result<Tasks, OpsError> {
+    pub fn tasks(&self) -> Result<TaskCount, OpsError> {
         let count = |topic: &TopicName| match self.state(topic)? {
             TopicState::Known(partitions) => Ok(partitions.len()),
             TopicState::Refused(detail) => Err(OpsError::Topic {
@@ -160,7 +160,7 @@ impl<'a> ControlClient<'a> {
             // An operator may lack the ACL to describe the source.
             TopicState::Refused(_) => own,
         };
-        Ok(Tasks {
+        Ok(TaskCount {
             all,
             reachable: own.min(all),
         })
@@ -298,7 +298,7 @@ impl<'a> ControlClient<'a> {
             .assign(&list)
             .map_err(|error| self.unreachable(&error))?;
         drop(list);
-        let (clock, mut answers) = (Stopwatch::start(), Answers::new());
+        let (clock, mut answers) = (MonotonicTimer::start(), Answers::new());
         while let Some(left) = clock.remaining_of(timeout).filter(|_| !open.is_empty()) {
             match self.reader.poll(left.min(Duration::from_millis(200))) {
                 Some(Ok(found)) => {

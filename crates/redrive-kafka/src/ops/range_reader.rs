@@ -21,9 +21,9 @@ use crate::client::config;
 use crate::client::convert::Converter;
 use crate::client::error::read_failure;
 use crate::client::raw;
-use crate::client::raw::Topic;
+use crate::client::raw::DescribedTopic;
 use crate::client::rebootstrap::WatchedClient;
-use crate::client::stopwatch::Stopwatch;
+use crate::client::stopwatch::MonotonicTimer;
 use crate::ops::control_client::OpsError;
 use crate::ops::state_log::is_refusal;
 use crate::restore::restorer::ends_reading;
@@ -44,13 +44,13 @@ const COMMITTED_WITHIN: Duration = Duration::from_secs(1);
 /// The polling interval.
 const PAUSE: Duration = Duration::from_millis(20);
 
-type Client = WatchedClient<BaseConsumer<ErrorContext>>;
+type RangeConsumer = WatchedClient<BaseConsumer<ErrorContext>>;
 
 /// A reader for the topics of a pipeline, and any other of its cluster.
 pub struct RangeReader {
-    consumer: Client,
+    consumer: RangeConsumer,
     /// A `read_uncommitted` client for high watermarks, created on demand.
-    uncommitted: OnceCell<Client>,
+    uncommitted: OnceCell<RangeConsumer>,
     /// The offsets that open transactions have kept from being read.
     hidden: RefCell<BTreeMap<(TopicName, Partition), OffsetRange>>,
     kafka: Kafka,
@@ -94,8 +94,8 @@ impl RangeReader {
         let found = raw::topics(&self.consumer, &[topic], self.timeout)
             .map_err(|error| self.failed(topic, &error))?;
         Ok(match found.first() {
-            Some(Topic::There { partitions, .. }) => Some(*partitions),
-            Some(Topic::Missing) | None => None,
+            Some(DescribedTopic::There { partitions, .. }) => Some(*partitions),
+            Some(DescribedTopic::Missing) | None => None,
         })
     }
 
@@ -179,7 +179,7 @@ impl RangeReader {
         topic: &TopicName,
         partitions: impl Iterator<Item = Partition>,
     ) -> Result<BTreeMap<Partition, (Offset, Option<CommitMark>)>, OpsError> {
-        let ask = |client: &Client| {
+        let ask = |client: &RangeConsumer| {
             let list = client.committed_offsets(
                 listed(
                     topic,
@@ -240,7 +240,7 @@ impl RangeReader {
                 }
                 Ok(Polled::End(partition)) => Some(partition),
                 Ok(Polled::Nothing) => {
-                    silent.get_or_insert_with(Stopwatch::start);
+                    silent.get_or_insert_with(MonotonicTimer::start);
                     None
                 }
                 Err(error) => break Err(error),
@@ -254,8 +254,9 @@ impl RangeReader {
                     .map(|list| self.consumer.incremental_unassign(&list));
             }
             if self.ending.is_cancelled()
-                || silent
-                    .is_some_and(|since: Stopwatch| since.remaining_of(RECORD_TIMEOUT).is_none())
+                || silent.is_some_and(|since: MonotonicTimer| {
+                    since.remaining_of(RECORD_TIMEOUT).is_none()
+                })
             {
                 break Err(self.failed(
                     topic,
@@ -311,7 +312,7 @@ impl RangeReader {
         mut wait: Duration,
         mut each: impl FnMut(Record),
     ) -> Result<(), OpsError> {
-        let (mut converter, clock) = (Converter::default(), Stopwatch::start());
+        let (mut converter, clock) = (Converter::default(), MonotonicTimer::start());
         // Return to the caller even if records keep arriving.
         while clock.remaining_of(wait + PAUSE * 5).is_some() {
             match self.next(topic, &mut converter, std::mem::take(&mut wait))? {
@@ -408,7 +409,7 @@ impl RangeReader {
             .map(|partition| (*partition, ClientOffset::End));
         let (ends, clock) = (
             self.offsets(self.uncommitted()?, topic, ends)?,
-            Stopwatch::start(),
+            MonotonicTimer::start(),
         );
         let behind = |range: &OffsetRange| {
             let end = ends.get(&range.partition).filter(|end| **end > range.to)?;
@@ -462,11 +463,11 @@ impl RangeReader {
     /// Sends one `ListOffsets` request to each leader. Retries while a leader is moving.
     fn offsets(
         &self,
-        client: &Client,
+        client: &RangeConsumer,
         topic: &TopicName,
         at: impl Iterator<Item = (Partition, ClientOffset)>,
     ) -> Result<BTreeMap<Partition, Offset>, OpsError> {
-        let (at, clock): (Vec<_>, _) = (at.collect(), Stopwatch::start());
+        let (at, clock): (Vec<_>, _) = (at.collect(), MonotonicTimer::start());
         while !at.is_empty() {
             match listed(topic, at.iter().copied())
                 .and_then(|list| found(&client.offsets_for_times(list, self.timeout)?))
@@ -481,7 +482,7 @@ impl RangeReader {
         Ok(BTreeMap::new())
     }
 
-    fn uncommitted(&self) -> Result<&Client, OpsError> {
+    fn uncommitted(&self) -> Result<&RangeConsumer, OpsError> {
         if let Some(client) = self.uncommitted.get() {
             // Serves log events.
             let _ = client.poll(Duration::ZERO);
@@ -491,7 +492,7 @@ impl RangeReader {
         Ok(self.uncommitted.get_or_init(|| made))
     }
 
-    fn is_over(&self, since: Stopwatch, bound: Duration) -> bool {
+    fn is_over(&self, since: MonotonicTimer, bound: Duration) -> bool {
         self.ending.is_cancelled() || since.remaining_of(bound).is_none()
     }
 
@@ -521,7 +522,11 @@ enum Polled {
     Nothing,
 }
 
-fn client(kafka: &Kafka, pipeline: &Pipeline, isolation: Isolation) -> Result<Client, AdminError> {
+fn client(
+    kafka: &Kafka,
+    pipeline: &Pipeline,
+    isolation: Isolation,
+) -> Result<RangeConsumer, AdminError> {
     Ok(config::create(
         &config::range_consumer(kafka, pipeline, isolation),
         ErrorContext::default(),

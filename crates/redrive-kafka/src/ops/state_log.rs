@@ -16,7 +16,7 @@ use crate::client::config;
 use crate::client::convert::Converter;
 use crate::client::error::read_failure;
 use crate::client::rebootstrap::WatchedClient;
-use crate::client::stopwatch::Stopwatch;
+use crate::client::stopwatch::MonotonicTimer;
 use crate::ops::control_client::OpsError;
 use crate::restore::restorer::ends_reading;
 use redrive_core::position::{Offset, Partition, TopicName};
@@ -125,7 +125,7 @@ impl<'a> StateLog<'a> {
         self.consumer
             .assign(&list)
             .map_err(|error| self.unreachable(&error))?;
-        let mut waited = Stopwatch::start();
+        let mut waited = MonotonicTimer::start();
         while !ends.is_empty() {
             let polled = self.consumer.poll(Duration::from_millis(200));
             if let Some((code, detail)) = self.consumer.client().fatal_error() {
@@ -133,7 +133,7 @@ impl<'a> StateLog<'a> {
             }
             match polled {
                 Some(Ok(found)) => {
-                    waited = Stopwatch::start();
+                    waited = MonotonicTimer::start();
                     let (partition, offset) =
                         (Partition(found.partition()), Offset(found.offset()));
                     let Some((_, end)) = ends.get(&partition).copied() else {

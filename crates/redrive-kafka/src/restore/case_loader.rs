@@ -13,7 +13,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError};
 use crate::admin::offsets::Isolation;
 use crate::client::background::{BackgroundThread, CancelFlag};
 use crate::client::error::ClientError;
-use crate::client::stopwatch::Stopwatch;
+use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
 use crate::ops::control_client::OpsError;
 use crate::ops::range_reader::RangeReader;
@@ -86,7 +86,7 @@ impl CaseLoader {
 
 impl CaseLoaderLoop {
     fn run(mut self, inbox: &Receiver<LoadRequest>, answer: &impl Fn(BackgroundResult)) {
-        let mut failing: Option<Stopwatch> = None;
+        let mut failing: Option<MonotonicTimer> = None;
         loop {
             let first = match inbox.recv_timeout(if failing.is_some() { TRY } else { IDLE }) {
                 Err(RecvTimeoutError::Disconnected) => return,
@@ -113,8 +113,8 @@ impl CaseLoaderLoop {
                 continue;
             };
             tracing::debug!(%error, "read failed, retrying");
-            if failing.get_or_insert_with(Stopwatch::start).elapsed() >= LONG {
-                failing = Some(Stopwatch::start());
+            if failing.get_or_insert_with(MonotonicTimer::start).elapsed() >= LONG {
+                failing = Some(MonotonicTimer::start());
                 let waiting = self
                     .cases
                     .keys()

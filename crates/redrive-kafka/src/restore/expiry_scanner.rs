@@ -15,9 +15,9 @@ use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 use crate::client::background::BackgroundThread;
 use crate::client::config;
 use crate::client::error::ClientError;
-use crate::client::stopwatch::Stopwatch;
+use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
-use crate::restore::restorer::{BackgroundResult, Client, TRY, ends_reading};
+use crate::restore::restorer::{BackgroundResult, RestoreConsumer, TRY, ends_reading};
 use redrive_core::expiry::{ExpiryFilter, ExpiryScan, ExpiryScanResult};
 use redrive_core::position::{Offset, TopicName};
 use redrive_core::time::Timestamp;
@@ -73,9 +73,9 @@ impl ExpiryScanner {
 }
 
 struct Pass<'a> {
-    reader: Client,
+    reader: RestoreConsumer,
     /// Fetches high watermarks. The last stable offset can lag behind an acknowledged commit.
-    uncommitted: Client,
+    uncommitted: RestoreConsumer,
     partition: i32,
     wanted: &'a dyn Fn() -> bool,
 }
@@ -87,7 +87,8 @@ impl<'a> Pass<'a> {
         sweep: &ExpiryScan,
         wanted: &'a dyn Fn() -> bool,
     ) -> Result<ExpiryScanResult, String> {
-        let client = |config| Client::new(&config, kafka).map_err(|error| error.to_string());
+        let client =
+            |config| RestoreConsumer::new(&config, kafka).map_err(|error| error.to_string());
         let (reader, partition) = (
             client(config::state_consumer(kafka, pipeline))?,
             sweep.partition.0,
@@ -129,7 +130,7 @@ impl<'a> Pass<'a> {
         from: Offset,
         mut each: impl FnMut(&BorrowedMessage<'_>) -> ControlFlow<()>,
     ) -> KafkaResult<()> {
-        let Client(reader) = &self.reader;
+        let RestoreConsumer(reader) = &self.reader;
         let (start, end) =
             self.uncommitted
                 .0
@@ -165,7 +166,7 @@ impl<'a> Pass<'a> {
                 return Ok(());
             }
             if ends_reading(&error)
-                || silent.get_or_insert_with(Stopwatch::start).elapsed() >= RECORD_TIMEOUT
+                || silent.get_or_insert_with(MonotonicTimer::start).elapsed() >= RECORD_TIMEOUT
             {
                 return Err(error);
             }

@@ -17,9 +17,9 @@ use crate::client::background::BackgroundThread;
 use crate::client::config;
 use crate::client::convert::Converter;
 use crate::client::error::{ClientError, is_corrupt};
-use crate::client::stopwatch::Stopwatch;
+use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
-use crate::restore::restorer::{BackgroundResult, Client, LONG, TRY, ends_reading};
+use crate::restore::restorer::{BackgroundResult, LONG, RestoreConsumer, TRY, ends_reading};
 use redrive_core::position::{Epoch, Offset, Partition};
 use redrive_core::record::Record;
 use redrive_topology::model::{Kafka, Pipeline};
@@ -36,16 +36,16 @@ const FAR_BYTES: usize = 1 << 20;
 
 /// The handle of the reader thread.
 #[derive(Debug)]
-pub struct HeldReader(BackgroundThread<Job>);
+pub struct HeldReader(BackgroundThread<HeldReadJob>);
 
 #[derive(Debug)]
-struct Job {
+struct HeldReadJob {
     partition: Partition,
     epoch: Epoch,
     left: VecDeque<Offset>,
     entries: Vec<Record>,
     /// The job's age. `None` once its delay has been reported.
-    unreported: Option<Stopwatch>,
+    unreported: Option<MonotonicTimer>,
 }
 
 impl HeldReader {
@@ -78,12 +78,12 @@ impl HeldReader {
     /// Queues a read of these ascending offsets, which runs while the epoch is current. The result
     /// is [`BackgroundResult::Entries`].
     pub fn recall(&self, partition: Partition, epoch: Epoch, offsets: Vec<Offset>) {
-        let job = Job {
+        let job = HeldReadJob {
             partition,
             epoch,
             left: offsets.into(),
             entries: Vec::new(),
-            unreported: Some(Stopwatch::start()),
+            unreported: Some(MonotonicTimer::start()),
         };
         self.0.order(job);
     }
@@ -93,8 +93,8 @@ struct HeldReaderLoop {
     kafka: Kafka,
     pipeline: Arc<Pipeline>,
     epochs: Arc<Epochs>,
-    inbox: Receiver<Job>,
-    jobs: VecDeque<Job>,
+    inbox: Receiver<HeldReadJob>,
+    jobs: VecDeque<HeldReadJob>,
 }
 
 impl HeldReaderLoop {
@@ -112,7 +112,7 @@ impl HeldReaderLoop {
                 continue;
             };
             let make = || {
-                Client::new(
+                RestoreConsumer::new(
                     &config::held_consumer(&self.kafka, &self.pipeline),
                     &self.kafka,
                 )
@@ -162,7 +162,11 @@ impl HeldReaderLoop {
     }
 
     /// Reads a job's next run of nearby entries, for one time slice. A missing entry ends the job.
-    fn read(&mut self, Client(consumer): &Client, job: &mut Job) -> Result<(), KafkaError> {
+    fn read(
+        &mut self,
+        RestoreConsumer(consumer): &RestoreConsumer,
+        job: &mut HeldReadJob,
+    ) -> Result<(), KafkaError> {
         let pipeline = Arc::clone(&self.pipeline);
         let (topic, partition) = (pipeline.state.name.as_str(), job.partition.0);
         let Some(Offset(mut at)) = job.left.front().copied() else {
@@ -172,7 +176,7 @@ impl HeldReaderLoop {
         list.add_partition_offset(topic, partition, ClientOffset::Offset(at))?;
         consumer.assign(&list)?;
         let (mut converter, mut silent) = (Converter::default(), None);
-        let (turn, mut passed) = (Stopwatch::start(), 0_usize);
+        let (turn, mut passed) = (MonotonicTimer::start(), 0_usize);
         while let Some(Offset(next)) = job
             .left
             .front()
@@ -214,7 +218,7 @@ impl HeldReaderLoop {
                     return Ok(());
                 }
             }
-            if silent.get_or_insert_with(Stopwatch::start).elapsed() >= RECORD_TIMEOUT
+            if silent.get_or_insert_with(MonotonicTimer::start).elapsed() >= RECORD_TIMEOUT
                 || !self.receive_job(Duration::ZERO)
             {
                 return Err(error);
@@ -257,7 +261,7 @@ mod tests {
             ([0, 3 * FAR, 4 * FAR], 1),
             ([0, 1, 2], 3),
         ] {
-            let (offsets, clock) = (offsets.map(Offset), Stopwatch::start());
+            let (offsets, clock) = (offsets.map(Offset), MonotonicTimer::start());
             recaller.recall(Partition(0), Epoch(1), offsets.to_vec());
             let Ok(BackgroundResult::Entries { entries, .. }) =
                 inbox.recv_timeout(broker::BROKER_TIMEOUT)

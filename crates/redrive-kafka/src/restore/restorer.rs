@@ -16,13 +16,13 @@ use rdkafka::error::KafkaError;
 
 use crate::client::background::BackgroundThread;
 use crate::client::config;
-use crate::client::context::Context;
+use crate::client::context::CallbackContext;
 use crate::client::error::ClientError;
 use crate::client::rebootstrap::WatchedClient;
-use crate::client::stopwatch::Stopwatch;
+use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::reader::LaneId;
 use crate::restore::start;
-use crate::restore::start::{LogRange, Resolver};
+use crate::restore::start::{LogRange, StartResolver};
 use redrive_core::guard::KeyHasher;
 use redrive_core::position::{Epoch, InitialPartitionCount, Offset, Partition, TopicName};
 use redrive_topology::model::{Kafka, Pipeline};
@@ -34,9 +34,9 @@ mod states;
 mod topic;
 
 pub use found::{BackgroundResult, Loss};
-pub use states::Progress;
-pub(crate) use states::{Client, ends_reading};
+pub use states::RestoreProgress;
 use states::{PROGRESS_INTERVAL, StateReader};
+pub(crate) use states::{RestoreConsumer, ends_reading};
 use topic::TopicWatcher;
 
 /// How long one attempt may block other requests.
@@ -51,7 +51,7 @@ pub(crate) const LONG: Duration = Duration::from_secs(30);
 
 /// The handle of the restorer thread.
 #[derive(Debug)]
-pub struct Restorer(BackgroundThread<Order>);
+pub struct Restorer(BackgroundThread<RestorerCommand>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum RestoreRequest {
@@ -74,7 +74,7 @@ enum RestoreRequest {
 }
 
 #[derive(Debug)]
-enum Order {
+enum RestorerCommand {
     Ask(RestoreRequest),
     Forget(Partition),
 }
@@ -121,7 +121,7 @@ impl Restorer {
         answer: impl Fn(BackgroundResult) + Send + 'static,
     ) -> Result<Self, ClientError> {
         let config = config::lane_consumer(kafka, pipeline);
-        let consumer = config::create(&config, Context::new("lookup"), kafka)?;
+        let consumer = config::create(&config, CallbackContext::new("lookup"), kafka)?;
         let asker = RestoreLoop {
             consumer,
             kafka: kafka.clone(),
@@ -144,13 +144,15 @@ impl Restorer {
 
     /// Requests the resume offsets of a task's lanes.
     pub fn restore(&self, partition: Partition, epoch: Epoch) {
-        self.0
-            .order(Order::Ask(RestoreRequest::Task { partition, epoch }));
+        self.0.order(RestorerCommand::Ask(RestoreRequest::Task {
+            partition,
+            epoch,
+        }));
     }
 
     /// Requests the resume offset of a lane whose position `next` is out of range.
     pub fn lost_position(&self, id: LaneId, topic: TopicName, next: Offset, epoch: Epoch) {
-        self.0.order(Order::Ask(RestoreRequest::Position {
+        self.0.order(RestorerCommand::Ask(RestoreRequest::Position {
             id,
             topic,
             next,
@@ -160,35 +162,37 @@ impl Restorer {
 
     /// Requests the high watermark of a lane.
     pub fn find_end(&self, id: LaneId, epoch: Epoch) {
-        self.0.order(Order::Ask(RestoreRequest::End { id, epoch }));
+        self.0
+            .order(RestorerCommand::Ask(RestoreRequest::End { id, epoch }));
     }
 
     /// Requests a notification once any broker responds.
     pub fn reach(&self) {
-        self.0.order(Order::Ask(RestoreRequest::Reach));
+        self.0.order(RestorerCommand::Ask(RestoreRequest::Reach));
     }
 
     /// Asks to be notified once the start offsets of all source partitions are committed, by any
     /// worker.
     pub fn await_start_offsets(&self) {
-        self.0.order(Order::Ask(RestoreRequest::StartOffsets));
+        self.0
+            .order(RestorerCommand::Ask(RestoreRequest::StartOffsets));
     }
 
     /// Cancels all requests for a task.
     pub fn forget(&self, partition: Partition) {
-        self.0.order(Order::Forget(partition));
+        self.0.order(RestorerCommand::Forget(partition));
     }
 }
 
 struct RestoreLoop {
-    consumer: WatchedClient<BaseConsumer<Context>>,
+    consumer: WatchedClient<BaseConsumer<CallbackContext>>,
     kafka: Kafka,
     pipeline: Pipeline,
     /// Hashes the keys whose versions are restored.
     hasher: KeyHasher,
     founding: Cell<Option<InitialPartitionCount>>,
     /// A `read_uncommitted` client for high watermarks, created on demand.
-    uncommitted: RefCell<Option<Client>>,
+    uncommitted: RefCell<Option<RestoreConsumer>>,
     /// The state partitions that are being read.
     states: RefCell<StateReader>,
     /// The lane topics as of the last check.
@@ -199,9 +203,9 @@ type Open = BTreeMap<RequestKey, PendingRequest>;
 
 struct PendingRequest {
     request: RestoreRequest,
-    since: Stopwatch,
+    since: MonotonicTimer,
     /// The time since the task's state was found unusable.
-    unusable_since: Option<Stopwatch>,
+    unusable_since: Option<MonotonicTimer>,
     /// The last reported reason for the delay.
     reported: Option<(Discriminant<BackgroundResult>, Option<String>)>,
 }
@@ -215,7 +219,7 @@ enum AttemptOutcome {
 }
 
 impl RestoreLoop {
-    fn run(self, inbox: &Receiver<Order>, answer: &impl Fn(BackgroundResult)) {
+    fn run(self, inbox: &Receiver<RestorerCommand>, answer: &impl Fn(BackgroundResult)) {
         let mut open = Open::new();
         'asking: loop {
             if open.is_empty() {
@@ -228,7 +232,11 @@ impl RestoreLoop {
             self.watch(answer);
             // Serves log events. This consumer receives no records.
             let _ = self.consumer.poll(Duration::ZERO);
-            let _ = self.uncommitted.borrow().as_ref().map(Client::serve);
+            let _ = self
+                .uncommitted
+                .borrow()
+                .as_ref()
+                .map(RestoreConsumer::serve);
             self.read_states(answer);
             let round: Vec<RequestKey> = open.keys().copied().collect();
             let mut answered = 0_usize;
@@ -267,10 +275,10 @@ impl RestoreLoop {
             .for_each(|progress| answer(BackgroundResult::Restores(progress)));
     }
 
-    fn take(&self, open: &mut Open, order: Order) {
+    fn take(&self, open: &mut Open, order: RestorerCommand) {
         let request = match order {
-            Order::Ask(request) => request,
-            Order::Forget(partition) => {
+            RestorerCommand::Ask(request) => request,
+            RestorerCommand::Forget(partition) => {
                 self.states
                     .borrow_mut()
                     .forget(partition, self.pipeline.state.name.as_str());
@@ -293,7 +301,7 @@ impl RestoreLoop {
                 about,
                 PendingRequest {
                     request,
-                    since: Stopwatch::start(),
+                    since: MonotonicTimer::start(),
                     unusable_since: None,
                     reported: None,
                 },
@@ -332,7 +340,7 @@ impl RestoreLoop {
             }
         };
         asked.unusable_since =
-            matches!(why, Some(BackgroundResult::Unusable { .. })).then(Stopwatch::start);
+            matches!(why, Some(BackgroundResult::Unusable { .. })).then(MonotonicTimer::start);
         if let Some(why) = why.filter(|why| asked.reported != Some(report_key(why))) {
             asked.reported = Some(report_key(&why));
             answer(why);
@@ -375,7 +383,7 @@ impl RestoreLoop {
                     end,
                 }))
             }),
-            RestoreRequest::StartOffsets => self.with_uncommitted(|Client(client)| {
+            RestoreRequest::StartOffsets => self.with_uncommitted(|RestoreConsumer(client)| {
                 Ok(if start::is_committed(client, &self.pipeline, TRY)? {
                     AttemptOutcome::Answered(BackgroundResult::StartOffsets)
                 } else {
@@ -397,14 +405,14 @@ impl RestoreLoop {
     /// Runs `ask` with the `read_uncommitted` client.
     fn with_uncommitted(
         &self,
-        ask: impl FnOnce(&Client) -> Result<AttemptOutcome, KafkaError>,
+        ask: impl FnOnce(&RestoreConsumer) -> Result<AttemptOutcome, KafkaError>,
     ) -> Result<AttemptOutcome, ClientError> {
         let mut slot = self.uncommitted.borrow_mut();
         let uncommitted = match &mut *slot {
             Some(uncommitted) => uncommitted,
             none => {
                 let config = config::uncommitted_consumer(&self.kafka, &self.pipeline);
-                none.insert(Client::new(&config, &self.kafka)?)
+                none.insert(RestoreConsumer::new(&config, &self.kafka)?)
             }
         };
         Ok(ask(uncommitted).unwrap_or_else(|error| not_yet(&error)))
@@ -421,14 +429,14 @@ impl RestoreLoop {
         Ok(founding)
     }
 
-    fn resolver(&self, founding: InitialPartitionCount) -> Resolver<'_> {
+    fn resolver(&self, founding: InitialPartitionCount) -> StartResolver<'_> {
         let Self {
             consumer,
             kafka,
             pipeline,
             ..
         } = self;
-        Resolver {
+        StartResolver {
             consumer,
             kafka,
             pipeline,

@@ -7,7 +7,7 @@ use rdkafka::error::KafkaResult;
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use crate::client::config;
-use crate::client::context::Context;
+use crate::client::context::CallbackContext;
 use crate::client::error::ClientError;
 use crate::client::rebootstrap::WatchedClient;
 use redrive_core::position::{CommitMark, InitialPartitionCount, Offset, Partition, TopicName};
@@ -24,15 +24,15 @@ pub(crate) struct LogRange {
 }
 
 /// Resolves `start` for one source partition.
-pub(crate) struct Resolver<'a> {
-    pub(crate) consumer: &'a BaseConsumer<Context>,
+pub(crate) struct StartResolver<'a> {
+    pub(crate) consumer: &'a BaseConsumer<CallbackContext>,
     pub(crate) kafka: &'a Kafka,
     pub(crate) pipeline: &'a Pipeline,
     pub(crate) founding: InitialPartitionCount,
     pub(crate) timeout: Duration,
 }
 
-impl Resolver<'_> {
+impl StartResolver<'_> {
     /// Returns the start offset. One taken from another group may lie outside `log`.
     pub(crate) fn resolve(
         &self,
@@ -75,8 +75,8 @@ impl Resolver<'_> {
     ) -> Result<Offset, ClientError> {
         let mut config = config::lane_consumer(self.kafka, self.pipeline);
         config.set("group.id", group);
-        let other: WatchedClient<BaseConsumer<Context>> =
-            config::create(&config, Context::new("lookup"), self.kafka)?;
+        let other: WatchedClient<BaseConsumer<CallbackContext>> =
+            config::create(&config, CallbackContext::new("lookup"), self.kafka)?;
         let mut list = TopicPartitionList::with_capacity(1);
         list.add_partition(self.pipeline.source.as_str(), partition.0);
         let found = other
@@ -103,8 +103,8 @@ pub(crate) fn founding(
     timeout: Duration,
 ) -> Result<InitialPartitionCount, ClientError> {
     let config = config::uncommitted_consumer(kafka, pipeline);
-    let consumer: WatchedClient<BaseConsumer<Context>> =
-        config::create(&config, Context::new("lookup"), kafka)?;
+    let consumer: WatchedClient<BaseConsumer<CallbackContext>> =
+        config::create(&config, CallbackContext::new("lookup"), kafka)?;
     let found = group_offsets(&consumer, pipeline, timeout);
     found
         .map(|found| found.founding)
@@ -115,7 +115,7 @@ pub(crate) fn founding(
 /// resolves `start` again and skips the records produced in between. The consumer must use
 /// `read_uncommitted`.
 pub(crate) fn is_committed(
-    consumer: &BaseConsumer<Context>,
+    consumer: &BaseConsumer<CallbackContext>,
     pipeline: &Pipeline,
     timeout: Duration,
 ) -> KafkaResult<bool> {
@@ -132,7 +132,7 @@ struct GroupOffsets {
 }
 
 fn group_offsets(
-    consumer: &BaseConsumer<Context>,
+    consumer: &BaseConsumer<CallbackContext>,
     pipeline: &Pipeline,
     timeout: Duration,
 ) -> KafkaResult<GroupOffsets> {
@@ -171,7 +171,7 @@ fn group_offsets(
 
 /// Returns the first offset with a timestamp of `time` or later, if any.
 pub(crate) fn first_since(
-    consumer: &BaseConsumer<Context>,
+    consumer: &BaseConsumer<CallbackContext>,
     topic: &TopicName,
     partition: Partition,
     time: Timestamp,

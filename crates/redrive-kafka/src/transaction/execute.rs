@@ -10,7 +10,7 @@ use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::topic_partition_list::Offset as ClientOffset;
 
 use crate::client::config;
-use crate::client::stopwatch::Stopwatch;
+use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::group::GroupMetadata;
 use crate::fail_point;
 use crate::transaction::fault::{self, ErrorScope, Fault, ProducerHealth};
@@ -45,7 +45,7 @@ impl TransactorLoop {
             Err(ReinitError::Never(detail)) => return Err(Fatal(detail)),
         }
         let slot = self.slots.next_slot();
-        let clock = Stopwatch::start();
+        let clock = MonotonicTimer::start();
         let Some(producer) = self.slots.producer(slot) else {
             return Ok(passing("the producer was discarded".to_owned()));
         };
@@ -77,7 +77,7 @@ impl TransactorLoop {
         producer: &Producer,
         transaction: &Transaction,
         group: &GroupMetadata,
-        clock: Stopwatch,
+        clock: MonotonicTimer,
     ) -> Result<(), Fault> {
         producer.begin()?;
         fail_point!(AfterBegin);
@@ -323,7 +323,7 @@ impl TransactorLoop {
     /// or after any error, only the committed marks show the outcome.
     fn commit(&mut self, slot: Slot) -> TransactionResult {
         let bound = self.settings.pipeline.policy.flow.transaction_timeout * 2;
-        let clock = Stopwatch::start();
+        let clock = MonotonicTimer::start();
         fail_point!(BeforeCommit);
         let trouble = loop {
             let Some(producer) = self.slots.producer(slot) else {
@@ -355,7 +355,7 @@ impl TransactorLoop {
         &mut self,
         slot: Slot,
         fault: Fault,
-        clock: Stopwatch,
+        clock: MonotonicTimer,
         generation: Generation,
     ) -> TransactionResult {
         let fenced = |detail| {
@@ -413,7 +413,7 @@ impl TransactorLoop {
 
     fn abort(&self, slot: Slot) -> Result<(), TransactionCallError> {
         let bound = self.settings.pipeline.policy.flow.transaction_timeout;
-        let clock = Stopwatch::start();
+        let clock = MonotonicTimer::start();
         fail_point!(BeforeAbort);
         while let Some(producer) = self.slots.producer(slot) {
             match producer.abort(CALL) {
@@ -437,7 +437,7 @@ impl TransactorLoop {
 
     /// Returns whether a call may be retried. After shutdown it may not, and the successor ends the
     /// open transaction.
-    fn may_wait(&self, clock: Stopwatch, bound: Duration) -> bool {
+    fn may_wait(&self, clock: MonotonicTimer, bound: Duration) -> bool {
         clock.remaining_of(bound).is_some() && !self.ending.is_cancelled()
     }
 

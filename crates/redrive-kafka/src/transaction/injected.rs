@@ -58,7 +58,7 @@ struct Rig {
 }
 
 /// A transactor and its results.
-struct Running {
+struct RunningTransactor {
     transactor: Transactor,
     answers: Receiver<TransactorEvent>,
 }
@@ -105,7 +105,7 @@ impl Rig {
         fixture::kafka(&self.bootstrap)
     }
 
-    fn start(&self) -> Result<Running, TransactorError> {
+    fn start(&self) -> Result<RunningTransactor, TransactorError> {
         let settings = TransactorSettings {
             kafka: self.kafka(),
             pipeline: Arc::clone(&self.pipeline),
@@ -124,7 +124,7 @@ impl Rig {
                 let _ = sender.send(answer);
             },
         )?;
-        Ok(Running {
+        Ok(RunningTransactor {
             transactor,
             answers,
         })
@@ -181,7 +181,12 @@ impl Rig {
         count
     }
 
-    fn transact(&self, running: &Running, number: u64, values: &[&[u8]]) -> TransactorEvent {
+    fn transact(
+        &self,
+        running: &RunningTransactor,
+        number: u64,
+        values: &[&[u8]],
+    ) -> TransactorEvent {
         let group = GroupMetadata {
             snapshot: self.outsider.group_metadata().unwrap(),
             generation: Generation(1),
@@ -314,7 +319,12 @@ fn ending(rig: &Rig, row: &Row) -> Ends {
     ends
 }
 
-fn ends(rig: &Rig, running: &Running, result: TransactionResult, request: RDKafkaApiKey) -> Ends {
+fn ends(
+    rig: &Rig,
+    running: &RunningTransactor,
+    result: TransactionResult,
+    request: RDKafkaApiKey,
+) -> Ends {
     match (result, rig.remade()) {
         (TransactionResult::Committed, 0) => Ends::Committed,
         (TransactionResult::Aborted(AbortCause::Passing { .. }), 0) => Ends::Passing,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::client::background::CancelFlag;
 use crate::client::config as client_settings;
-use crate::client::stopwatch::Stopwatch;
+use crate::client::stopwatch::MonotonicTimer;
 use crate::fail_point;
 use crate::transaction::producer::{InitError, Producer};
 use crate::transaction::{TransactorError, TransactorSettings};
@@ -109,7 +109,7 @@ impl ProducerPair {
                 continue;
             }
             fail_point!(BeforeRemake);
-            let clock = Stopwatch::start();
+            let clock = MonotonicTimer::start();
             let mut waits = |_: &str| match clock.remaining_of(REINIT_TIMEOUT) {
                 Some(_) if !ending.is_cancelled() => RetryDecision::TryAgain,
                 Some(_) | None => RetryDecision::GiveUp,
@@ -168,7 +168,7 @@ fn make(
     let id = format!("{transactional_id}.{number}");
     let config = client_settings::transactional_producer(kafka, pipeline, &id, *batch_bytes);
     let config = client_settings::with_statistics(config, kafka);
-    let clock = Stopwatch::start();
+    let clock = MonotonicTimer::start();
     let mut producer = Producer::make(&config, kafka)?;
     loop {
         let detail = match producer.initialise(TRY) {

@@ -40,7 +40,7 @@ const SENT_ALONE_ABOVE: usize = 1_000_000;
 /// Caps imported case numbers. No record fails this often, and later cases still have room.
 const HIGHEST_NUMBER: u32 = 1_000_000;
 
-pub enum Source<'a> {
+pub enum ImportSource<'a> {
     /// NDJSON in the format of `export`. The file is reopened for each pass.
     File(&'a dyn Fn() -> std::io::Result<Box<dyn BufRead>>),
     /// The matching records of a foreign topic.
@@ -72,7 +72,7 @@ struct TaskAssigner<'a> {
 impl DlqClient {
     /// The dry run. Fails at the first dead letter that is incomplete or too large for the replay
     /// topic.
-    pub fn preview_import(&self, source: &Source<'_>) -> Result<ImportSummary, DlqError> {
+    pub fn preview_import(&self, source: &ImportSource<'_>) -> Result<ImportSummary, DlqError> {
         self.preview_within(source, self.replay_topic_limit()?)
     }
 
@@ -85,7 +85,7 @@ impl DlqClient {
 
     fn preview_within(
         &self,
-        source: &Source<'_>,
+        source: &ImportSource<'_>,
         limit: Option<usize>,
     ) -> Result<ImportSummary, DlqError> {
         let id = generate_id("import", self.now());
@@ -104,7 +104,7 @@ impl DlqClient {
     /// Imports, then waits for as long as results keep arriving.
     pub fn import(
         &self,
-        source: &Source<'_>,
+        source: &ImportSource<'_>,
         action: &AuditAction<'_>,
     ) -> Result<ImportSummary, DlqError> {
         // Validate the whole file before sending anything.
@@ -172,7 +172,7 @@ impl DlqClient {
     /// Calls `send` with a description of the position, the task and each dead letter to import.
     fn sort(
         &self,
-        source: &Source<'_>,
+        source: &ImportSource<'_>,
         mut send: impl FnMut(&str, Partition, DeadLetter) -> Result<(), DlqError>,
     ) -> Result<ImportSummary, DlqError> {
         let cases = self.case_ranges(&DlqSource::Own)?;
@@ -215,15 +215,15 @@ impl DlqClient {
             task.map_or(Ok(()), |task| send(location, task, letter))
         };
         match source {
-            Source::File(open) => {
+            ImportSource::File(open) => {
                 let unreadable =
                     |error| DlqError::Input(format!("the file cannot be read: {error}"));
                 for entry in file::entries(open().map_err(unreadable)?) {
-                    let file::Entry { number, letter, .. } = entry?;
+                    let file::ImportLine { number, letter, .. } = entry?;
                     take(&format!("line {number}"), letter)?;
                 }
             }
-            Source::Topic(dlq_source, filter) => {
+            ImportSource::Topic(dlq_source, filter) => {
                 let mut failed = Ok(());
                 self.scan(dlq_source, filter, |letter| {
                     failed = take(&format!("record `{}`", letter.place), letter);

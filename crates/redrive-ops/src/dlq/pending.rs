@@ -16,7 +16,7 @@ use redrive_core::time::Timestamp;
 
 /// A record in a tier that has no fate yet. Displays as `retry.10m/3/17`.
 #[derive(Clone, Debug)]
-pub struct Pending {
+pub struct PendingRetry {
     /// The label of the tier.
     pub(crate) lane: String,
     /// The earliest time of the next attempt.
@@ -38,7 +38,7 @@ impl DlqClient {
         names: &[String],
         lane: Option<&str>,
         filter: &Filter,
-        mut each: impl FnMut(Pending),
+        mut each: impl FnMut(PendingRetry),
     ) -> Result<(), DlqError> {
         let named = |name: &String| {
             Origin::read(name).ok_or_else(|| {
@@ -105,7 +105,7 @@ impl DlqClient {
                         .parsed(&name::DUE)
                         .map_or(lane_due, Timestamp::from_millis)
                         .max(lane_due);
-                    each(Pending {
+                    each(PendingRetry {
                         lane: tier.label.clone(),
                         due,
                         letter,
@@ -171,7 +171,7 @@ impl PendingAction {
     }
 }
 
-impl fmt::Display for Pending {
+impl fmt::Display for PendingRetry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,

@@ -15,10 +15,10 @@ use redrive_telemetry::blocked::BlockedBy;
 
 /// The health of this process; clones share it.
 #[derive(Clone, Debug)]
-pub struct Health(Arc<Shared>);
+pub struct Health(Arc<HealthInner>);
 
 #[derive(Debug)]
-struct Shared {
+struct HealthInner {
     workers: Vec<WorkerState>,
     fatal: OnceLock<String>,
 }
@@ -48,7 +48,7 @@ struct WorkerState {
 /// The handle through which one worker reports its health.
 #[derive(Clone, Debug)]
 pub struct WorkerHealth {
-    shared: Arc<Shared>,
+    shared: Arc<HealthInner>,
     index: usize,
 }
 
@@ -70,7 +70,7 @@ impl Health {
             asks: Mutex::new(BTreeMap::new()),
             restores: Mutex::new(BTreeMap::new()),
         };
-        Self(Arc::new(Shared {
+        Self(Arc::new(HealthInner {
             workers: workers.into_iter().map(state).collect(),
             fatal: OnceLock::new(),
         }))

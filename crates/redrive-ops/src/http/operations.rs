@@ -32,7 +32,7 @@ mod replays;
 mod response;
 pub mod tokens;
 
-use auth::Auth;
+use auth::Authenticator;
 use call::{ApiRequest, Verb};
 use executor::Executor;
 use response::{ApiError, ApiResponse};
@@ -55,7 +55,7 @@ static PAGE: LazyLock<String> =
 #[derive(Debug)]
 pub struct Operations {
     listener: Listener,
-    shared: Arc<Shared>,
+    shared: Arc<OperationsInner>,
 }
 
 /// Why the admin listener did not start.
@@ -82,8 +82,8 @@ pub enum OpenError {
 }
 
 #[derive(Debug)]
-struct Shared {
-    auth: Auth,
+struct OperationsInner {
+    auth: Authenticator,
     executor: Arc<Executor>,
 }
 
@@ -105,10 +105,10 @@ impl Operations {
             return Err(OpenError::NeedsTokens(address));
         }
         let (auth, executor) = (
-            Auth::new(&topology.app, tokens),
+            Authenticator::new(&topology.app, tokens),
             Arc::new(Executor::new(topology, clocks)),
         );
-        let shared = Arc::new(Shared { auth, executor });
+        let shared = Arc::new(OperationsInner { auth, executor });
         match serve(
             "operations",
             address,
@@ -138,7 +138,7 @@ impl Drop for Operations {
     }
 }
 
-fn routes(shared: &Arc<Shared>, lag: Feed) -> Router {
+fn routes(shared: &Arc<OperationsInner>, lag: Feed) -> Router {
     page::numbers(lag)
         .route_layer(middleware::from_fn_with_state(
             Arc::clone(shared),
@@ -162,7 +162,11 @@ async fn whole_page() -> Response {
         .into_response()
 }
 
-async fn require_auth(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
+async fn require_auth(
+    State(shared): State<Arc<OperationsInner>>,
+    request: Request,
+    next: Next,
+) -> Response {
     match shared.auth.admit(request.method(), request.headers()) {
         Ok(_) => next.run(request).await,
         Err(problem) => problem.into_response(),
@@ -180,14 +184,14 @@ async fn add_security_headers(mut response: Response) -> Response {
 }
 
 async fn session(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<Arc<OperationsInner>>,
     request: Request,
 ) -> Result<ApiResponse, ApiError> {
     Ok(shared.session_info(&shared.auth.admit(request.method(), request.headers())?))
 }
 
 async fn sign_in(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<Arc<OperationsInner>>,
     request: Request,
 ) -> Result<Response, ApiError> {
     #[derive(Deserialize)]
@@ -205,7 +209,7 @@ async fn sign_in(
 }
 
 async fn sign_out(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<Arc<OperationsInner>>,
     request: Request,
 ) -> Result<(HeaderMap, ApiResponse), ApiError> {
     shared.auth.check(request.method(), request.headers())?;
@@ -216,10 +220,10 @@ async fn sign_out(
 }
 
 async fn operate(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<Arc<OperationsInner>>,
     request: Request,
 ) -> Result<ApiResponse, ApiError> {
-    let ((head, body), Shared { auth, executor }) = (request.into_parts(), &*shared);
+    let ((head, body), OperationsInner { auth, executor }) = (request.into_parts(), &*shared);
     let (user, asked) = (
         auth.admit(&head.method, &head.headers),
         Verb::of(&head.method, head.uri.path()),
@@ -252,7 +256,7 @@ async fn operate(
     }
 }
 
-impl Shared {
+impl OperationsInner {
     fn session_info(&self, User { name, role }: &User) -> ApiResponse {
         let (tokens, pipelines) = (self.auth.has_tokens(), self.executor.pipelines());
         ApiResponse::ok(

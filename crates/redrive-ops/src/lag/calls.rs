@@ -27,14 +27,14 @@ const MAX_DETAIL_CHARS: usize = 300;
 pub struct CallHistory {
     /// The last [`WINDOW`]. If the latest sample has only failures, the window ends there and not
     /// at the present.
-    samples: VecDeque<Sample>,
+    samples: VecDeque<CallSample>,
     /// The [`WINDOW`] that ends at the latest failure.
     failures: VecDeque<(Monotonic, BTreeMap<FailureKind, Failures>)>,
     consecutive_failures: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Sample {
+struct CallSample {
     at: Monotonic,
     succeeded: u64,
     failed: u64,
@@ -48,7 +48,7 @@ impl CallHistory {
             sum(counts.failed.values().map(|it| it.count)),
         );
         if succeeded > 0 || failed > 0 {
-            self.samples.push_back(Sample {
+            self.samples.push_back(CallSample {
                 at: now,
                 succeeded,
                 failed,

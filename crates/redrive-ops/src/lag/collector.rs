@@ -9,7 +9,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError};
 use crate::lag::cache::HeartbeatCache;
 use crate::lag::heartbeat;
 use crate::lag::report::{Lag, PipelineLag, Upcoming};
-use crate::lag::tracker::{Sample, Tracker};
+use crate::lag::tracker::{PipelineSample, Tracker};
 use crate::lag::workers::LiveWorkers;
 use redrive_core::time::{Now, Timestamp};
 use redrive_kafka::admin::AdminError;
@@ -195,7 +195,7 @@ impl Refresh<'_> {
             .map(|error| error.to_string().replace("\nhint: ", "; "))
             .or_else(|| self.subscriber_error.clone());
         let is_refused = matches!(read, Err(AdminError::Authentication { .. }));
-        let sample = Sample {
+        let sample = PipelineSample {
             pipeline: gauge.pipeline(),
             now,
             reading: &read.unwrap_or_default(),

@@ -9,8 +9,8 @@ use std::fmt;
 
 use crate::lag::cache::HeartbeatCache;
 use crate::lag::incident::IncidentKind;
-use crate::lag::report::{Cases, Held, Lag, LagNumbers, PipelineLag};
-use crate::lag::state::State;
+use crate::lag::report::{Cases, KeyStateReport, Lag, LagNumbers, PipelineLag};
+use crate::lag::state::PipelineState;
 use redrive_core::forecast::approximate;
 
 /// A gauge: its name, help text and value function.
@@ -73,7 +73,7 @@ const COMPAT: [Family<LagNumbers>; 2] = [
     ),
 ];
 
-const OF_TASK: [Family<Held>; 3] = [
+const OF_TASK: [Family<KeyStateReport>; 3] = [
     (
         "redrive_held_records",
         "Records that are held behind their keys.",
@@ -222,7 +222,7 @@ impl fmt::Display for Exposition<'_> {
                     .position(|finding| finding.state == state)
             };
             states.extend(
-                State::ALL
+                PipelineState::ALL
                     .map(|state| (format!(r#"{of},state="{}""#, state.as_str()), place(state))),
             );
             let incident = it.incident.as_ref().map(|incident| incident.kind);

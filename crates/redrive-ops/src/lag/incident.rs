@@ -1,12 +1,12 @@
 //! Decides whether a pipeline has an incident: most of its calls fail, or it has open dead letters.
 //!
-//! A pipeline that dead-letters every record has no lag, so its [`State`] is `OK`. An incident is
+//! A pipeline that dead-letters every record has no lag, so its [`PipelineState`] is `OK`. An incident is
 //! reported beside the state, and changes neither the state nor the exit code.
 
 use serde::Serialize;
 
 use crate::lag::report::{Incident, PipelineLag, RecentCalls};
-use crate::lag::state::{State, span};
+use crate::lag::state::{PipelineState, span};
 use redrive_core::case;
 use redrive_core::class::Class;
 
@@ -67,7 +67,7 @@ pub(super) fn assess(lag: &mut PipelineLag) {
         lag.next.clone_from(&incident.next);
     }
     // For clients that show only `state` and `reason`.
-    if lag.state > State::Behind {
+    if lag.state > PipelineState::Behind {
         lag.reason = format!("{}; {}", lag.reason, incident.reason);
         if let Some(finding) = lag.findings.first_mut() {
             (finding.reason, finding.next) = (lag.reason.clone(), lag.next.clone());
@@ -83,7 +83,7 @@ fn find(lag: &PipelineLag, failing: Option<RecentCalls>, dead_letters: u64) -> O
             kind: IncidentKind::DeadLetters,
             reason: open?,
             next: command("dlq groups"),
-            primary: lag.state > State::Behind,
+            primary: lag.state > PipelineState::Behind,
             check_url: None,
         });
     }
@@ -111,7 +111,7 @@ fn find(lag: &PipelineLag, failing: Option<RecentCalls>, dead_letters: u64) -> O
         kind: IncidentKind::Failing,
         reason,
         next,
-        primary: lag.state >= State::Behind,
+        primary: lag.state >= PipelineState::Behind,
         check_url,
     })
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::lag::incident::IncidentKind;
-use crate::lag::state::State;
+use crate::lag::state::PipelineState;
 
 /// All pipelines of an app.
 #[derive(Clone, Debug, Serialize)]
@@ -58,7 +58,7 @@ pub struct PipelineLag {
     pub at: i64,
     /// How long the broker requests took.
     pub took_seconds: f64,
-    pub state: State,
+    pub state: PipelineState,
     pub reason: String,
     /// 0 unless the state needs an operator.
     pub exit_code: u8,
@@ -82,11 +82,11 @@ pub struct PipelineLag {
     pub total: Option<LagNumbers>,
     /// The source, the tiers by their delay, the replay lane, the control lane.
     pub lanes: Vec<LaneLag>,
-    pub held: Vec<Held>,
+    pub held: Vec<KeyStateReport>,
     /// `None` unless the owners of all tasks have reported their cases.
     pub cases: Option<Cases>,
     /// Unacknowledged losses that workers have skipped past.
-    pub losses: Vec<Loss>,
+    pub losses: Vec<LossReport>,
     /// `None` until every task owner has sent two heartbeats.
     pub forecast: Option<Forecast>,
     /// When the waiting records become due. Computed only while the web UI is open.
@@ -96,7 +96,7 @@ pub struct PipelineLag {
     pub restoring: Vec<i32>,
     /// Tasks that handle records one at a time to find a poison pill that crashes the process.
     pub on_trial: Vec<i32>,
-    pub workers: Vec<Worker>,
+    pub workers: Vec<WorkerReport>,
     /// The calls of all workers.
     pub together: Option<Calls>,
 }
@@ -133,7 +133,7 @@ impl PipelineLag {
 /// A state that applies, and its reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    pub state: State,
+    pub state: PipelineState,
     pub reason: String,
     pub(crate) needs_person: bool,
     pub(crate) next: String,
@@ -245,7 +245,7 @@ pub struct PartitionLag {
 
 /// The per-key state of a task.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub struct Held {
+pub struct KeyStateReport {
     pub(crate) partition: i32,
     /// The number of records held behind their keys.
     pub(crate) records: usize,
@@ -270,7 +270,7 @@ pub struct Cases {
 
 /// The records that a task has lost.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub struct Loss {
+pub struct LossReport {
     pub partition: i32,
     /// Excludes the records of a recreated topic, whose number is unknown.
     pub records: u64,
@@ -319,7 +319,7 @@ pub struct Blocked {
 
 /// A live worker.
 #[derive(Clone, Debug, Serialize)]
-pub struct Worker {
+pub struct WorkerReport {
     /// `<instance>/<thread>`.
     pub name: String,
     pub tasks: Vec<i32>,

@@ -26,7 +26,7 @@ const SAFETY: f64 = 300.0;
 /// The first variant that applies is the state of a pipeline.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(into = "&str")]
-pub enum State {
+pub enum PipelineState {
     Lost,
     #[default]
     Unknown,
@@ -41,7 +41,7 @@ pub enum State {
     Ok,
 }
 
-impl State {
+impl PipelineState {
     pub(super) const ALL: [Self; 11] = [
         Self::Lost,
         Self::Unknown,
@@ -83,8 +83,8 @@ impl State {
     }
 }
 
-impl From<State> for &str {
-    fn from(state: State) -> Self {
+impl From<PipelineState> for &str {
+    fn from(state: PipelineState) -> Self {
         state.as_str()
     }
 }
@@ -107,7 +107,7 @@ pub(super) struct StateInputs {
 /// Sets the findings of a report and the fields derived from the first.
 pub(super) fn judge(lag: &mut PipelineLag, inputs: &StateInputs) {
     let look = format!("lag {} --partitions", lag.pipeline);
-    let found = |state: State, reason: Option<String>| Some(state.found(reason?, &look));
+    let found = |state: PipelineState, reason: Option<String>| Some(state.found(reason?, &look));
     let caveat = if inputs.lacks_retention {
         "; the brokers do not report its retention"
     } else {
@@ -117,14 +117,17 @@ pub(super) fn judge(lag: &mut PipelineLag, inputs: &StateInputs) {
         lost(lag),
         unattended(lag, inputs),
         blocked(lag, inputs),
-        found(State::LsoStuck, pinned(lag)),
+        found(PipelineState::LsoStuck, pinned(lag)),
         breaker(lag).or_else(|| paused(lag)),
-        found(State::Stalled, stalled(lag)),
+        found(PipelineState::Stalled, stalled(lag)),
         found(
-            State::RetentionRisk,
+            PipelineState::RetentionRisk,
             behind(lag).and_then(|_| at_risk(lag, inputs)),
         ),
-        found(State::Behind, behind(lag).map(|reason| reason + caveat)),
+        found(
+            PipelineState::Behind,
+            behind(lag).map(|reason| reason + caveat),
+        ),
     ];
     lag.findings = findings.into_iter().flatten().collect();
     let first = lag
@@ -139,7 +142,7 @@ pub(super) fn judge(lag: &mut PipelineLag, inputs: &StateInputs) {
     let urgent = lag
         .findings
         .get(1)
-        .filter(|second| !lag.losses.is_empty() && second.state < State::Behind);
+        .filter(|second| !lag.losses.is_empty() && second.state < PipelineState::Behind);
     (lag.state, lag.reason, lag.next, lag.exit_code) = (
         first.state,
         first.reason,
@@ -156,7 +159,7 @@ fn lost(lag: &PipelineLag) -> Option<Finding> {
             0 => "a topic was recreated, and its unread records are lost".to_owned(),
             offsets => format!("{offsets} offsets were deleted before they were read"),
         };
-        return Some(State::Lost.found(
+        return Some(PipelineState::Lost.found(
             format!("{}: {what}; the workers' logs say which", named(&tasks)),
             &format!("lag ack {}", lag.pipeline),
         ));
@@ -171,7 +174,7 @@ fn lost(lag: &PipelineLag) -> Option<Finding> {
     } else {
         format!("status {}", lag.pipeline)
     };
-    Some(State::Lost.found(reason, &next))
+    Some(PipelineState::Lost.found(reason, &next))
 }
 
 fn unattended(lag: &PipelineLag, inputs: &StateInputs) -> Option<Finding> {
@@ -188,7 +191,7 @@ fn unattended(lag: &PipelineLag, inputs: &StateInputs) -> Option<Finding> {
         return lag
             .workers
             .is_empty()
-            .then(|| State::Stopped.found(format!("no worker is running{asked}"), "run"));
+            .then(|| PipelineState::Stopped.found(format!("no worker is running{asked}"), "run"));
     };
     let is_told = lag.blocked.iter().any(|blocked| blocked.by != NO_WORKER);
     let all_are_heard = lag.tasks > 0
@@ -198,7 +201,7 @@ fn unattended(lag: &PipelineLag, inputs: &StateInputs) -> Option<Finding> {
             .map(|worker| worker.tasks.len())
             .sum::<usize>()
             >= lag.tasks;
-    (!is_told && !all_are_heard).then(|| State::Unknown.found(why.clone(), "topics plan"))
+    (!is_told && !all_are_heard).then(|| PipelineState::Unknown.found(why.clone(), "topics plan"))
 }
 
 fn blocked(lag: &PipelineLag, inputs: &StateInputs) -> Option<Finding> {
@@ -235,7 +238,7 @@ fn blocked(lag: &PipelineLag, inputs: &StateInputs) -> Option<Finding> {
         0_usize => String::new(),
         more => format!(" (and {more} more blocked)"),
     };
-    Some(State::Blocked.found(format!("{tasks}{}{more}", first.why), &next))
+    Some(PipelineState::Blocked.found(format!("{tasks}{}{more}", first.why), &next))
 }
 
 fn pinned(lag: &PipelineLag) -> Option<String> {
@@ -272,7 +275,7 @@ fn breaker(lag: &PipelineLag) -> Option<Finding> {
         lag.workers.len(),
         trips.join(", ")
     );
-    Some(State::Paused.found(reason, &format!("{next} {}", lag.pipeline)))
+    Some(PipelineState::Paused.found(reason, &format!("{next} {}", lag.pipeline)))
 }
 
 fn paused(lag: &PipelineLag) -> Option<Finding> {
@@ -284,13 +287,13 @@ fn paused(lag: &PipelineLag) -> Option<Finding> {
     if paused == all {
         return Some(Finding {
             needs_person: false,
-            ..State::Paused.found(format!("by {by}"), &format!("resume {name}"))
+            ..PipelineState::Paused.found(format!("by {by}"), &format!("resume {name}"))
         });
     }
     let reason = format!(
         "only partly, {paused} of {all} tasks: the others call the handler; pause again, or resume"
     );
-    Some(State::Paused.found(reason, &format!("pause {name}")))
+    Some(PipelineState::Paused.found(reason, &format!("pause {name}")))
 }
 
 fn stalled(lag: &PipelineLag) -> Option<String> {
@@ -358,11 +361,11 @@ fn healthy(lag: &PipelineLag) -> Finding {
         ..
     } = lag.total.unwrap_or_default();
     let (state, mut reason) = match (due, waiting) {
-        (0, 0) => (State::Ok, "nothing is due".to_owned()),
+        (0, 0) => (PipelineState::Ok, "nothing is due".to_owned()),
         (0, _) => {
             let next = next_due_seconds.map(|next| format!(", the next is due in {}", span(next)));
             (
-                State::Waiting,
+                PipelineState::Waiting,
                 format!(
                     "nothing is due; {waiting} waiting{}",
                     next.unwrap_or_default()
@@ -370,7 +373,7 @@ fn healthy(lag: &PipelineLag) -> Finding {
             )
         }
         _ => (
-            State::Ok,
+            PipelineState::Ok,
             format!(
                 "{due} due, none known to be late by more than {}",
                 span(BEHIND)

@@ -8,7 +8,7 @@ use super::cache::HeartbeatCache;
 use super::exposition::Exposition;
 use super::heartbeat::{Heartbeat, TaskHeartbeat};
 use super::report::{Forecast, Lag, LagNumbers};
-use super::state::{State, StateInputs, judge};
+use super::state::{PipelineState, StateInputs, judge};
 use redrive_core::position::Partition;
 use redrive_core::time::Monotonic;
 
@@ -67,7 +67,7 @@ fn a_long_retry_delay_stays_waiting_and_fetches_no_record() {
         let total = world.lag.total.unwrap();
         assert_eq!(
             (world.lag.state, total.due, total.due_lag_seconds),
-            (State::Waiting, 0, Some(0.0))
+            (PipelineState::Waiting, 0, Some(0.0))
         );
     }
     assert_eq!(

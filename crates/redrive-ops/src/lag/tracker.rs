@@ -1,6 +1,6 @@
 //! Computes the report of a pipeline from offsets, heartbeats and earlier samples.
 //!
-//! It does no I/O. Time comes with each [`Sample`], and the caller fetches missing record
+//! It does no I/O. Time comes with each [`PipelineSample`], and the caller fetches missing record
 //! timestamps.
 
 use std::cmp::Reverse;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::lag::cache::HEARTBEAT_TIMEOUT;
 use crate::lag::heartbeat::HeadSummary;
-use crate::lag::report::{LagNumbers, LaneLag, Loss, PartitionLag, PipelineLag};
+use crate::lag::report::{LagNumbers, LaneLag, LossReport, PartitionLag, PipelineLag};
 use crate::lag::spans::Spans;
 use crate::lag::state::{self, StateInputs};
 use crate::lag::trend::{TaskBacklog, Trend};
@@ -28,7 +28,7 @@ const UNHEARD_FOR: Duration = Duration::from_secs(60);
 
 /// The inputs for one pipeline at one moment.
 #[derive(Debug)]
-pub(super) struct Sample<'a> {
+pub(super) struct PipelineSample<'a> {
     pub(super) pipeline: &'a Pipeline,
     pub(super) now: Now,
     /// Empty if the broker requests failed.
@@ -47,7 +47,7 @@ pub(super) struct Tracker {
     /// When one of those tasks last committed.
     unheard: Option<Monotonic>,
     /// Kept so that they are still shown while the brokers are unreachable.
-    losses: Vec<Loss>,
+    losses: Vec<LossReport>,
     trend: Trend,
     /// Whether this tracker has itself seen the backlog grow for five minutes.
     pub(super) saw_growth: bool,
@@ -70,14 +70,14 @@ struct TrackedPartition {
     /// The end of the records seen to be due, and when they were seen. Kept until the lane reaches
     /// that offset.
     seen_due: Option<(Offset, Monotonic)>,
-    pin: Option<OpenTransaction>,
+    pin: Option<BlockingTransaction>,
     /// When its first record is due.
     first_due: Option<Timestamp>,
 }
 
 /// An open transaction at the last stable offset.
 #[derive(Clone, Copy, Debug)]
-struct OpenTransaction {
+struct BlockingTransaction {
     seen: Monotonic,
     /// The age at `seen`. For a transaction already open at the first sample, only its first record
     /// gives the age.
@@ -97,10 +97,10 @@ impl Tracker {
     /// time.
     pub(super) fn assess(
         &mut self,
-        sample: &Sample<'_>,
+        sample: &PipelineSample<'_>,
         peek: impl FnOnce(Vec<Peek>) -> BTreeMap<Peek, Peeked>,
     ) -> PipelineLag {
-        let Sample {
+        let PipelineSample {
             pipeline,
             now,
             reading,
@@ -143,7 +143,7 @@ impl Tracker {
                 Some((task.0, mark.lost.filter(|lost| lost.is_shown(now.wall))?))
             });
             self.losses = lost
-                .map(|(partition, lost)| Loss {
+                .map(|(partition, lost)| LossReport {
                     partition,
                     records: lost.records,
                     at: lost.at.as_millis(),
@@ -181,7 +181,7 @@ impl Tracker {
             .filter(|(_, spans, _)| spans.due_end < spans.stable)
     }
 
-    fn follow(&mut self, sample: &Sample<'_>) {
+    fn follow(&mut self, sample: &PipelineSample<'_>) {
         let follow = |(id, offsets): (&LaneId, &Offsets)| {
             // The first worker resolves any other `start`. Until then the whole log may be unread.
             let skips = id.lane == Lane::Source
@@ -193,7 +193,7 @@ impl Tracker {
                 before.spans.next == spans.next && spans.next < before.spans.stable
             });
             let same_end = before.filter(|before| before.spans.stable == spans.stable);
-            let new_pin = OpenTransaction {
+            let new_pin = BlockingTransaction {
                 seen: sample.now.mono,
                 age: before.map(|_| Duration::ZERO),
             };
@@ -217,7 +217,7 @@ impl Tracker {
         self.lanes = sample.reading.offsets.iter().map(follow).collect();
     }
 
-    fn wanted(&self, sample: &Sample<'_>) -> Vec<Peek> {
+    fn wanted(&self, sample: &PipelineSample<'_>) -> Vec<Peek> {
         let mut wanted = Vec::new();
         for (
             &id,
@@ -278,7 +278,7 @@ impl Tracker {
                     let began = peeked
                         .map(|(_, stamp)| stamp)
                         .filter(|stamp| is_set(*stamp));
-                    lane.pin = Some(OpenTransaction {
+                    lane.pin = Some(BlockingTransaction {
                         seen: now.mono,
                         age: Some(now.wall.since(began.unwrap_or(now.wall))),
                     });
@@ -289,7 +289,7 @@ impl Tracker {
 
     fn lane(
         &mut self,
-        sample: &Sample<'_>,
+        sample: &PipelineSample<'_>,
         lane: Lane,
         backlogs: &mut BTreeMap<Partition, TaskBacklog>,
     ) -> LaneLag {
@@ -341,7 +341,7 @@ impl Tracker {
     }
 
     /// An error lingers after recovery, because workers also need time to reconnect.
-    fn trouble(&mut self, sample: &Sample<'_>) -> Option<String> {
+    fn trouble(&mut self, sample: &PipelineSample<'_>) -> Option<String> {
         self.last_error_at = sample
             .trouble
             .as_ref()
@@ -359,7 +359,7 @@ impl Tracker {
     }
 
     /// Detects workers that commit but whose heartbeats are missing.
-    fn unheard(&mut self, sample: &Sample<'_>) -> Option<String> {
+    fn unheard(&mut self, sample: &PipelineSample<'_>) -> Option<String> {
         let unowned = sample
             .reading
             .marks
@@ -385,7 +385,7 @@ impl Tracker {
 }
 
 impl TrackedPartition {
-    fn numbers(&mut self, sample: &Sample<'_>, id: LaneId) -> LagNumbers {
+    fn numbers(&mut self, sample: &PipelineSample<'_>, id: LaneId) -> LagNumbers {
         let (now, head, first) = (sample.now, sample.head(id), self.first(sample, id));
         self.first_due = first.as_ref().map(|first| first.due);
         // Only transaction markers and aborted records can precede a waiting record. They count as
@@ -455,7 +455,7 @@ impl TrackedPartition {
         numbers
     }
 
-    fn first(&self, sample: &Sample<'_>, id: LaneId) -> Option<FirstRecord> {
+    fn first(&self, sample: &PipelineSample<'_>, id: LaneId) -> Option<FirstRecord> {
         let now = sample.now.wall;
         let first = match sample.head(id) {
             Some((reported, head)) => {
@@ -497,7 +497,7 @@ impl TrackedPartition {
     }
 }
 
-impl Sample<'_> {
+impl PipelineSample<'_> {
     /// The time of the owner's heartbeat, and the head that it reports for a lane.
     fn head(&self, id: LaneId) -> Option<(Timestamp, HeadSummary)> {
         let (worker, task) = self.live_workers.owner(id.partition)?;

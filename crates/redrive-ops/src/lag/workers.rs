@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::lag::heartbeat::{Heartbeat, PauseSummary, TaskHeartbeat};
-use crate::lag::report::{Blocked, Calls, Held, Paused, PipelineLag, Worker};
+use crate::lag::report::{Blocked, Calls, KeyStateReport, Paused, PipelineLag, WorkerReport};
 use crate::lag::task_list::grouped;
 use crate::lag::{calls, cases};
 use redrive_core::breaker::BreakerState;
@@ -106,7 +106,7 @@ impl<'a> LiveWorkers<'a> {
                 .filter_map(|task| Some((task.0, pause(task)?))),
         );
         let mut tasks = grouped(self.owners.clone());
-        let worker = |(name, heartbeat): (&&'a str, &&Heartbeat)| Worker {
+        let worker = |(name, heartbeat): (&&'a str, &&Heartbeat)| WorkerReport {
             name: (*name).to_owned(),
             tasks: tasks.remove(name).unwrap_or_default(),
             breaker: heartbeat.breaker.clone(),
@@ -153,13 +153,13 @@ impl<'a> LiveWorkers<'a> {
         }
     }
 
-    fn held(&self, task: Partition, reading: &OffsetSnapshot, now: Timestamp) -> Held {
+    fn held(&self, task: Partition, reading: &OffsetSnapshot, now: Timestamp) -> KeyStateReport {
         let keys = self.owner(task).and_then(|(_, news)| news.keys);
         let committed = match reading.marks.get(&task).map(|mark| mark.going) {
             Some(ResumeState::Holding(records)) => records,
             Some(ResumeState::On | ResumeState::Stale) | None => 0,
         };
-        Held {
+        KeyStateReport {
             partition: task.0,
             records: keys.map_or(committed, |keys| keys.held),
             oldest_seconds: keys.map(|keys| {

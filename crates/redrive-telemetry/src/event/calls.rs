@@ -7,12 +7,12 @@ use tracing::{info, warn};
 use crate::Telemetry;
 use crate::cause;
 use crate::event::TelemetryEvent;
-use crate::failure_log::Entry;
+use crate::failure_log::FailureLogEntry;
 use redrive_core::time::lasting;
 
 // A `detail` is the handler's text. As a string field, its control characters are escaped in both
 // log formats.
-impl TelemetryEvent for Entry {
+impl TelemetryEvent for FailureLogEntry {
     fn tell(self, t: &Telemetry) {
         match self {
             Self::First(kind, failures) => {

@@ -33,7 +33,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// The span exporter of a process. Dropping it flushes the queue.
 #[derive(Debug)]
 pub struct SpanExport {
-    queue: Arc<Queue>,
+    queue: Arc<SpanQueue>,
     spec: Tracing,
     now: fn() -> SystemTime,
 }
@@ -69,7 +69,7 @@ impl SpanExport {
             .build();
         let batches = BatchSpanProcessor::new(counted, config);
         Self {
-            queue: Arc::new(Queue { batches, stats }),
+            queue: Arc::new(SpanQueue { batches, stats }),
             spec: spec.clone(),
             now,
         }
@@ -100,12 +100,12 @@ impl Drop for SpanExport {
 
 /// The queue of spans awaiting export.
 #[derive(Debug)]
-pub(super) struct Queue {
+pub(super) struct SpanQueue {
     batches: BatchSpanProcessor,
     stats: Arc<ExportStats>,
 }
 
-impl Queue {
+impl SpanQueue {
     /// Queues a span without blocking. The limit is checked here because the SDK would build the
     /// span first and then drop it without counting it.
     pub(super) fn offer(&self, span: impl FnOnce() -> SpanData) {

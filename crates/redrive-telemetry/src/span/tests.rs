@@ -110,7 +110,7 @@ fn the_parent_flag_overrides_the_sample_ratio_unless_disabled() {
         let rig = rig(keys, unbounded());
         let sampled = [None, Some(0), Some(1)].map(|flags| {
             let mut given = delivery(0, flags);
-            let span = rig.tracer.begin(Call::Execution, &mut given);
+            let span = rig.tracer.begin(CallKind::Execution, &mut given);
             assert_eq!(
                 given == delivery(0, flags),
                 span.is_none(),
@@ -128,7 +128,7 @@ fn every_process_samples_the_same_records() {
         let rig = rig("sample = '10%'", unbounded());
         let spans = (0..5_000).filter_map(|offset| {
             rig.tracer
-                .begin(Call::Execution, &mut delivery(offset, None))
+                .begin(CallKind::Execution, &mut delivery(offset, None))
         });
         spans
             .map(|span| span.context.trace_id)
@@ -141,7 +141,10 @@ fn every_process_samples_the_same_records() {
 #[test]
 fn an_abandoned_call_has_a_span_that_is_flushed_on_shutdown() {
     let rig = rig("", unbounded());
-    drop(rig.tracer.begin(Call::Execution, &mut delivery(0, None)));
+    drop(
+        rig.tracer
+            .begin(CallKind::Execution, &mut delivery(0, None)),
+    );
     drop(rig.export);
     assert!(
         rig.spans
@@ -156,7 +159,10 @@ fn an_abandoned_call_has_a_span_that_is_flushed_on_shutdown() {
 fn a_hung_exporter_does_not_block_and_dropped_spans_are_counted() {
     let rig = rig("", bounded(0));
     for _ in 0..export::QUEUE_CAPACITY + 5 {
-        drop(rig.tracer.begin(Call::Execution, &mut delivery(0, None)));
+        drop(
+            rig.tracer
+                .begin(CallKind::Execution, &mut delivery(0, None)),
+        );
     }
     drop(rig.export);
     assert_eq!(

@@ -19,7 +19,7 @@ use redrive_core::rule::{Condition, Rule, Stage};
 use redrive_core::time::{Timestamp, format_duration};
 
 /// A failure as rules see it.
-type Sample = (Stage, Option<Cause>);
+type SampleFailure = (Stage, Option<Cause>);
 
 impl Rules {
     /// Reports each rule that is ineffective in `pipeline`.
@@ -138,7 +138,7 @@ impl Rules {
 }
 
 /// Generates the failures that a condition matches, using only the codes and headers that it lists.
-fn samples(when: &Condition) -> impl Iterator<Item = Sample> {
+fn samples(when: &Condition) -> impl Iterator<Item = SampleFailure> {
     let codes = when
         .code
         .iter()
@@ -178,7 +178,7 @@ fn samples(when: &Condition) -> impl Iterator<Item = Sample> {
 fn cannot_happen(
     pipeline: &Pipeline,
     rule: &Rule,
-    (stage, cause): &Sample,
+    (stage, cause): &SampleFailure,
 ) -> Option<&'static str> {
     let Some(cause) = cause else {
         return (!pipeline.decodes()).then_some("add `decode = \"json\"`, or remove the rule");

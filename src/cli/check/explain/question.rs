@@ -14,7 +14,7 @@ const PARTS: &str = "like 'status=429 retry-after=90'; the parts are status=, co
 /// A call result and the record's retry progress.
 #[derive(Clone, Debug)]
 pub(crate) struct ExplainQuery {
-    pub(super) call: Call,
+    pub(super) call: ExplainedCall,
     /// The attempt that the call belongs to, from 1.
     pub(super) attempt: u32,
     /// Time since the first attempt began.
@@ -24,7 +24,7 @@ pub(crate) struct ExplainQuery {
 /// The kind of call and its result. A 2xx response is represented as a failure, because a rule can
 /// turn it into one.
 #[derive(Clone, Debug)]
-pub(super) enum Call {
+pub(super) enum ExplainedCall {
     Decoding,
     Execution(Failure),
     Verification(Failure),
@@ -70,15 +70,15 @@ impl FromStr for ExplainQuery {
         }
         let call = match (described, stage, sent) {
             (described, Some(Stage::Verify), _) => {
-                Call::Verification(described.unwrap_or_else(|| bare(Cause::TimedOut)))
+                ExplainedCall::Verification(described.unwrap_or_else(|| bare(Cause::TimedOut)))
             }
-            (Some(failure), _, _) => Call::Execution(failure),
-            (None, Some(Stage::Decode), _) => Call::Decoding,
+            (Some(failure), _, _) => ExplainedCall::Execution(failure),
+            (None, Some(Stage::Decode), _) => ExplainedCall::Decoding,
             (None, Some(Stage::Connect), _) | (None, None, Some(false)) => {
-                Call::Execution(bare(Cause::NotSent))
+                ExplainedCall::Execution(bare(Cause::NotSent))
             }
             (None, Some(Stage::Send), _) | (None, None, Some(true)) => {
-                Call::Execution(bare(Cause::TimedOut))
+                ExplainedCall::Execution(bare(Cause::TimedOut))
             }
             (None, Some(Stage::Response), _) | (None, None, None) => {
                 return Err(ParseExplainError {
@@ -88,9 +88,9 @@ impl FromStr for ExplainQuery {
             }
         };
         let at = match &call {
-            Call::Decoding => Stage::Decode,
-            Call::Execution(failure) => Stage::of(&failure.cause),
-            Call::Verification(_) => Stage::Verify,
+            ExplainedCall::Decoding => Stage::Decode,
+            ExplainedCall::Execution(failure) => Stage::of(&failure.cause),
+            ExplainedCall::Verification(_) => Stage::Verify,
         };
         if stage.is_some_and(|stage| stage != at) || sent.is_some_and(|sent| sent != at.is_sent()) {
             let what = format!(

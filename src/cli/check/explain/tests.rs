@@ -3,7 +3,7 @@ use crate::cli::check::tests::RULED;
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 
-fn explained(topology: &str, question: &str, output: Output) -> String {
+fn explained(topology: &str, question: &str, output: OutputFormat) -> String {
     let topology = Topology::compile(topology, "shop.toml", &Process).unwrap();
     let mut out = Vec::new();
     print(
@@ -19,7 +19,7 @@ fn explained(topology: &str, question: &str, output: Output) -> String {
 #[test]
 fn text_output_shows_class_rule_and_timed_steps() {
     assert_eq!(
-        explained(RULED, "status=429 retry-after=90", Output::Text),
+        explained(RULED, "status=429 retry-after=90", OutputFormat::Text),
         "\
 pipeline payments
   class        throttled, reason http-429
@@ -34,7 +34,7 @@ pipeline payments
 
 #[test]
 fn json_output_shows_class_rule_and_timed_steps() {
-    let printed: Value = explained(RULED, "status=500 attempt=3 elapsed=65", Output::Json)
+    let printed: Value = explained(RULED, "status=500 attempt=3 elapsed=65", OutputFormat::Json)
         .parse()
         .unwrap();
     let expected = json!({
@@ -102,7 +102,7 @@ fn every_part_of_the_argument_affects_the_explanation() {
         ),
         ("class=transient code=flaky", "impossible"),
     ] {
-        let printed = explained(RULED, question, Output::Text);
+        let printed = explained(RULED, question, OutputFormat::Text);
         assert!(printed.contains(expected), "{question}\n{printed}");
     }
 }
@@ -129,7 +129,7 @@ failure = [{ code = "locked", class = "transient" }]"#;
         ("stage=verify", "impossible"),
         ("stage=decode", "impossible"),
     ] {
-        let printed = explained(topology, question, Output::Text);
+        let printed = explained(topology, question, OutputFormat::Text);
         assert!(printed.contains(expected), "{question}\n{printed}");
     }
 }
@@ -160,7 +160,7 @@ fn parts_that_describe_no_call_are_refused() {
 #[test]
 fn a_record_that_is_too_old_for_its_next_attempt_expires() {
     let topology = RULED.replace("3d", "15m");
-    let printed = explained(&topology, "status=429 retry-after=90", Output::Text);
+    let printed = explained(&topology, "status=429 retry-after=90", OutputFormat::Text);
     assert!(
         printed.ends_with("no attempt   at 20m → dead letter (expired)\n"),
         "{printed}"

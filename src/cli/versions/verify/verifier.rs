@@ -117,9 +117,9 @@ pub(super) struct StateVerifier {
     begins_anywhere: bool,
     order: OrderPolicy,
     /// Each key's state on the first partition where it was seen.
-    keys: HashMap<KeyHash, KeySummary, RandomState>,
+    keys: HashMap<KeyHash, PartitionKeyState, RandomState>,
     /// The state of keys on any other partitions.
-    apart: BTreeMap<(KeyHash, Partition), KeySummary>,
+    apart: BTreeMap<(KeyHash, Partition), PartitionKeyState>,
     held: BTreeMap<(KeyHash, Partition, i64), Offset>,
     /// Entries that prevent their task from starting, by key hash. A later record may replace them.
     unusable: BTreeMap<(Partition, KeyHash), (EntryPosition, StateProblem)>,
@@ -128,7 +128,7 @@ pub(super) struct StateVerifier {
 
 /// The state of a key on one partition.
 #[derive(Clone, Copy, Debug)]
-struct KeySummary {
+struct PartitionKeyState {
     partition: Partition,
     /// The number of held records.
     held: u32,
@@ -142,9 +142,9 @@ struct KeySummary {
 
 /// The bytes stored per key, excluding its hash.
 #[cfg(test)]
-pub(super) const BYTES_OF_KEY: usize = size_of::<KeySummary>();
+pub(super) const BYTES_OF_KEY: usize = size_of::<PartitionKeyState>();
 
-impl KeySummary {
+impl PartitionKeyState {
     const fn is_live(&self) -> bool {
         self.held > 0 || self.blocked || self.applies
     }
@@ -255,9 +255,14 @@ impl StateVerifier {
             .extend(flaw.map(|flaw| (of_entry, (here, flaw))));
     }
 
-    fn known(&mut self, key: &[u8], logged: &StateRecord<'_>, is_write: bool) -> &mut KeySummary {
+    fn known(
+        &mut self,
+        key: &[u8],
+        logged: &StateRecord<'_>,
+        is_write: bool,
+    ) -> &mut PartitionKeyState {
         let (hash, partition) = (self.hasher.hash(key), logged.partition);
-        let none = KeySummary {
+        let none = PartitionKeyState {
             partition,
             held: 0,
             blocked: false,
@@ -291,7 +296,7 @@ impl StateVerifier {
     }
 
     fn is_live(&self, key: KeyHash) -> bool {
-        self.keys.get(&key).is_some_and(KeySummary::is_live)
+        self.keys.get(&key).is_some_and(PartitionKeyState::is_live)
     }
 
     /// All problems, ordered by partition and offset.
@@ -318,7 +323,7 @@ impl StateVerifier {
                 .get(&key)
                 .filter(|known| known.partition == *partition);
             let known = first.or_else(|| self.apart.get(&(key, *partition)));
-            match known.and_then(KeySummary::applied) {
+            match known.and_then(PartitionKeyState::applied) {
                 Some(applied) if version <= applied => {
                     flaws.push((
                         place,

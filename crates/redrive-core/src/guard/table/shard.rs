@@ -8,19 +8,19 @@ use crate::guard::hash::KeyHash;
 use crate::guard::table::{Entry, SHARD_BITS};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Slot {
+struct ShardSlot {
     key: KeyHash,
     entry: Entry,
 }
 
 /// `Option` adds no bytes because hashes are non-zero.
 const SLOT_BYTES: usize = 32;
-const _: () = assert!(size_of::<Option<Slot>>() == SLOT_BYTES);
+const _: () = assert!(size_of::<Option<ShardSlot>>() == SLOT_BYTES);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Shard {
     /// The home slots, followed by a few overflow slots.
-    slots: Box<[Option<Slot>]>,
+    slots: Box<[Option<ShardSlot>]>,
     homes: u32,
     len: u32,
 }
@@ -33,7 +33,7 @@ impl Shard {
 
     /// Returns the previous entry.
     pub(super) fn set(&mut self, key: KeyHash, entry: Entry) -> Option<Entry> {
-        let slot = Slot { key, entry };
+        let slot = ShardSlot { key, entry };
         if let Some(place) = self.find(key).ok().and_then(|at| self.slots.get_mut(at)) {
             return place.replace(slot).map(|was| was.entry);
         }
@@ -54,7 +54,7 @@ impl Shard {
         let removed = place.take()?;
         // Shift the displaced entries that follow back by one slot.
         let homes = self.homes;
-        let moves = |(slot, at): (&Option<Slot>, usize)| {
+        let moves = |(slot, at): (&Option<ShardSlot>, usize)| {
             slot.is_some_and(|slot| home(slot.key, homes) < at)
         };
         let moved = behind
@@ -80,7 +80,7 @@ impl Shard {
     fn find(&self, key: KeyHash) -> Result<usize, usize> {
         let from = home(key, self.homes);
         let slots = self.slots.get(from..).unwrap_or_default();
-        let before = |slot: &&Option<Slot>| slot.is_some_and(|slot| slot.key < key);
+        let before = |slot: &&Option<ShardSlot>| slot.is_some_and(|slot| slot.key < key);
         let at = slots.iter().take_while(before).count();
         let found = matches!(slots.get(at), Some(Some(slot)) if slot.key == key);
         let at = from.saturating_add(at);
@@ -88,7 +88,7 @@ impl Shard {
     }
 
     /// Inserts a new key. Returns `false` if no slot is free.
-    fn insert(&mut self, slot: Slot) -> bool {
+    fn insert(&mut self, slot: ShardSlot) -> bool {
         let (Ok(at) | Err(at)) = self.find(slot.key);
         let behind = self.slots.get_mut(at..).unwrap_or_default();
         let gap = behind.iter().position(Option::is_none);

@@ -17,14 +17,14 @@ pub(crate) type HeldAt = (KeyHash, i64);
 
 #[derive(Debug, Default)]
 pub(crate) struct Gaps {
-    stages: BTreeMap<HeldAt, Stage>,
-    by_stage: BTreeSet<(Stage, HeldAt)>,
+    stages: BTreeMap<HeldAt, GapState>,
+    by_stage: BTreeSet<(GapState, HeldAt)>,
     /// Whether a request for the end offset of the source is outstanding.
     requesting: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Stage {
+enum GapState {
     OpenUntil(Duration),
     Due,
     Requested,
@@ -35,14 +35,16 @@ enum Stage {
 impl Gaps {
     /// The gap before a record expires at `due` at the earliest.
     pub(crate) fn open(&mut self, at: HeldAt, due: Duration) {
-        self.set(at, Stage::OpenUntil(due));
+        self.set(at, GapState::OpenUntil(due));
     }
 
     /// When the first gap is due.
     pub(crate) fn first_due(&self) -> Option<Duration> {
         match self.by_stage.first()?.0 {
-            Stage::OpenUntil(due) => Some(due),
-            Stage::Due | Stage::Requested | Stage::ExpiresAt(_) | Stage::Expired => None,
+            GapState::OpenUntil(due) => Some(due),
+            GapState::Due | GapState::Requested | GapState::ExpiresAt(_) | GapState::Expired => {
+                None
+            }
         }
     }
 
@@ -50,12 +52,12 @@ impl Gaps {
     /// requested.
     pub(crate) fn request_end_offset(&mut self, now: Duration) -> bool {
         self.advance(
-            Stage::OpenUntil(Duration::ZERO)..=Stage::OpenUntil(now),
-            Stage::Due,
+            GapState::OpenUntil(Duration::ZERO)..=GapState::OpenUntil(now),
+            GapState::Due,
         );
         let begins = !self.requesting
             && !self
-                .advance(Stage::Due..=Stage::Due, Stage::Requested)
+                .advance(GapState::Due..=GapState::Due, GapState::Requested)
                 .is_empty();
         self.requesting |= begins;
         begins
@@ -63,24 +65,27 @@ impl Gaps {
 
     pub(crate) fn set_end_offset(&mut self, end: Offset) {
         self.requesting = false;
-        self.advance(Stage::Requested..=Stage::Requested, Stage::ExpiresAt(end));
+        self.advance(
+            GapState::Requested..=GapState::Requested,
+            GapState::ExpiresAt(end),
+        );
     }
 
     /// The source is read up to `next`. Returns the gaps that expire with that.
     pub(crate) fn expire_up_to(&mut self, next: Offset) -> Vec<HeldAt> {
         self.advance(
-            Stage::ExpiresAt(Offset(i64::MIN))..=Stage::ExpiresAt(next),
-            Stage::Expired,
+            GapState::ExpiresAt(Offset(i64::MIN))..=GapState::ExpiresAt(next),
+            GapState::Expired,
         )
     }
 
     pub(crate) fn is_expired(&self, at: HeldAt) -> bool {
-        self.stages.get(&at) == Some(&Stage::Expired)
+        self.stages.get(&at) == Some(&GapState::Expired)
     }
 
     /// The positions of a key whose gaps have expired, in ascending order.
     pub(super) fn expired(&self, key: KeyHash) -> impl Iterator<Item = i64> {
-        let at = |position| (Stage::Expired, (key, position));
+        let at = |position| (GapState::Expired, (key, position));
         self.by_stage
             .range(at(i64::MIN)..=at(i64::MAX))
             .map(|(_, (_, position))| *position)
@@ -93,13 +98,13 @@ impl Gaps {
         }
     }
 
-    fn set(&mut self, at: HeldAt, stage: Stage) {
+    fn set(&mut self, at: HeldAt, stage: GapState) {
         self.forget(at);
         self.stages.insert(at, stage);
         self.by_stage.insert((stage, at));
     }
 
-    fn advance(&mut self, from: RangeInclusive<Stage>, to: Stage) -> Vec<HeldAt> {
+    fn advance(&mut self, from: RangeInclusive<GapState>, to: GapState) -> Vec<HeldAt> {
         let onwards = self
             .by_stage
             .range((*from.start(), (KeyHash::MIN, i64::MIN))..);

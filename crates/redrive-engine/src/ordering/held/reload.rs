@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::gaps::HeldAt;
-use super::{Body, HeldRecord, HeldRecords, HeldStage};
+use super::{HeldBytes, HeldRecord, HeldRecords, HeldStage};
 use redrive_core::envelope::Envelope;
 use redrive_core::position::Offset;
 
@@ -13,7 +13,7 @@ const AHEAD: usize = 256;
 
 /// The records to reload, by their offset in the state topic.
 #[derive(Debug, Default)]
-pub(super) struct Reload {
+pub(super) struct ReloadQueue {
     /// Records that are due for release.
     pub(super) wanted: BTreeMap<Offset, HeldAt>,
     requested: BTreeMap<Offset, HeldAt>,
@@ -32,7 +32,7 @@ impl HeldRecords {
         let Self {
             keys,
             bodies,
-            reload: Reload { wanted, requested },
+            reload: ReloadQueue { wanted, requested },
             ..
         } = self;
         if !requested.is_empty() {
@@ -56,7 +56,7 @@ impl HeldRecords {
             };
             if let HeldRecord {
                 stage: HeldStage::Held,
-                body: Body::At { offset, weight },
+                body: HeldBytes::At { offset, weight },
                 ..
             } = *record
                 && !bodies.has(offset)

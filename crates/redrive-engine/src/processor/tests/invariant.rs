@@ -3,7 +3,7 @@
 use super::*;
 use crate::dispatch::Completion;
 use crate::ordering::KeyOrder;
-use crate::window::{Disposition, Stage};
+use crate::window::{DeliveryStage, Disposition};
 use redrive_core::outcome::Verdict;
 
 impl Worker {
@@ -93,7 +93,7 @@ fn r3_a_record_handled_before_it_is_due_is_reported() {
     );
     worker.wait(5_000);
     let later = worker.now().mono.plus(Duration::from_millis(1));
-    let Stage::Queued(second) = &mut worker
+    let DeliveryStage::Queued(second) = &mut worker
         .task()
         .lane_mut(Lane::Tier(TierIndex(0)))
         .unwrap()
@@ -113,7 +113,7 @@ fn r4_a_retry_after_the_last_attempt_is_reported() {
     let mut worker = Worker::running(once(policy(&[5])));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     let most = worker.processor.settings.policy.ladder.most_attempts();
-    let Stage::Running(pending) = &worker.task().lanes[0].window[0].stage else {
+    let DeliveryStage::Running(pending) = &worker.task().lanes[0].window[0].stage else {
         panic!("it runs")
     };
     let mut pending = pending.clone();

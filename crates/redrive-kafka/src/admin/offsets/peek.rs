@@ -8,8 +8,8 @@ use rdkafka::consumer::Consumer;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Message, Offset as ClientOffset};
 
-use super::{Client, OffsetFetcher, client};
-use crate::client::stopwatch::Stopwatch;
+use super::{OffsetConsumer, OffsetFetcher, client};
+use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::reader::LaneId;
 use redrive_core::position::Offset;
 use redrive_core::time::Timestamp;
@@ -44,7 +44,7 @@ pub type Peeked = Option<(Offset, Timestamp)>;
 impl OffsetFetcher {
     /// Returns the results that arrive in time. `tasks` is the pipeline's partition count.
     pub fn peek(&self, mut wanted: Vec<Peek>, tasks: usize) -> BTreeMap<Peek, Peeked> {
-        let (clock, mut found) = (Stopwatch::start(), BTreeMap::new());
+        let (clock, mut found) = (MonotonicTimer::start(), BTreeMap::new());
         // librdkafka's partition EOF does not name the topic.
         let kind = |peek: &Peek| (peek.id.lane, peek.isolation);
         wanted.sort_by_key(kind);
@@ -75,7 +75,7 @@ impl OffsetFetcher {
 
     fn fetch(
         &self,
-        client: &Client,
+        client: &OffsetConsumer,
         topic: &str,
         wanted: &[Peek],
         within: Duration,
@@ -92,7 +92,7 @@ impl OffsetFetcher {
             .iter()
             .map(|peek| (peek.id.partition.0, *peek))
             .collect();
-        let clock = Stopwatch::start();
+        let clock = MonotonicTimer::start();
         client.incremental_assign(&listed(wanted)?)?;
         // Otherwise librdkafka may take a second to look up the leaders.
         client.fetch_metadata(Some(topic), within)?;

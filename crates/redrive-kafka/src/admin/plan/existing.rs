@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::admin::plan::{
-    Change, MAX_MESSAGE_BYTES, NewTopicSpec, Problem, Raise, TopicDescription, hidden,
+    MAX_MESSAGE_BYTES, NewTopicSpec, Problem, Raise, TopicAction, TopicDescription, hidden,
 };
 use crate::admin::topic_spec::{DEFAULT_MAX_MESSAGE_BYTES, ROOM_FOR_HEADERS, SMALL_RECORD, Shape};
 use redrive_core::position::TopicName;
@@ -16,7 +16,7 @@ pub(super) fn own(
     cleanup: Cleanup,
     settings: TopicSettings,
     here: &TopicDescription,
-) -> Change {
+) -> TopicAction {
     let fleeting = *shape == Shape::Fleeting;
     let needed = match source {
         None => Needed {
@@ -34,7 +34,7 @@ pub(super) fn own(
             fleeting,
         },
         Some((source, TopicDescription::Missing | TopicDescription::Hidden { .. })) => {
-            return Change::Refuse(vec![Problem {
+            return TopicAction::Refuse(vec![Problem {
                 text: format!(
                     "needs the partition count of its source `{source}`, which is missing or not accessible"
                 ),
@@ -44,14 +44,14 @@ pub(super) fn own(
     };
     match here {
         TopicDescription::Missing => match required_bytes(shape, source) {
-            Ok(bytes) => Change::Create(needed.new_topic(bytes, settings)),
-            Err(problem) => Change::Refuse(vec![problem]),
+            Ok(bytes) => TopicAction::Create(needed.new_topic(bytes, settings)),
+            Err(problem) => TopicAction::Refuse(vec![problem]),
         },
-        TopicDescription::ConfigHidden { detail, .. } => Change::Refuse(vec![Problem {
+        TopicDescription::ConfigHidden { detail, .. } => TopicAction::Refuse(vec![Problem {
             text: format!("cannot read its settings without the ACL DESCRIBE_CONFIGS: {detail}"),
             hint: Some("grant DESCRIBE_CONFIGS on the topic".to_owned()),
         }]),
-        TopicDescription::Hidden { detail } => Change::Refuse(vec![hidden(detail)]),
+        TopicDescription::Hidden { detail } => TopicAction::Refuse(vec![hidden(detail)]),
         TopicDescription::Present {
             partitions, config, ..
         } => {
@@ -68,12 +68,12 @@ pub(super) fn own(
                 });
             }
             match (problems.is_empty(), *partitions < needed.partitions) {
-                (false, _) => Change::Refuse(problems),
-                (true, true) => Change::Grow {
+                (false, _) => TopicAction::Refuse(problems),
+                (true, true) => TopicAction::Grow {
                     from: *partitions,
                     to: needed.partitions,
                 },
-                (true, false) => Change::Keep {
+                (true, false) => TopicAction::Keep {
                     partitions: *partitions,
                 },
             }

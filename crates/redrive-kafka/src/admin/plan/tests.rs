@@ -25,7 +25,7 @@ fn as_planned() -> BTreeMap<TopicName, TopicDescription> {
         (TopicName::new("p.out"), foreign_topic(12)),
     ]);
     for step in plan(&found).steps {
-        if let Change::Create(NewTopicSpec {
+        if let TopicAction::Create(NewTopicSpec {
             partitions, config, ..
         }) = step.change
         {
@@ -42,15 +42,15 @@ fn as_planned() -> BTreeMap<TopicName, TopicDescription> {
     found
 }
 
-fn plan(found: &BTreeMap<TopicName, TopicDescription>) -> Plan {
-    Plan::of(
+fn plan(found: &BTreeMap<TopicName, TopicDescription>) -> TopicPlan {
+    TopicPlan::of(
         &fixture::topology("unused", fixture::pipeline("p")),
         &Drained::default(),
         found,
     )
 }
 
-fn change_of(topic: &str, found: &BTreeMap<TopicName, TopicDescription>) -> Change {
+fn change_of(topic: &str, found: &BTreeMap<TopicName, TopicDescription>) -> TopicAction {
     plan(found)
         .steps
         .into_iter()
@@ -68,12 +68,12 @@ fn problems_with(topic: &str, name: &str, value: &str) -> Vec<String> {
     };
     config.insert(name.to_owned(), value.to_owned());
     match change_of(topic, &found) {
-        Change::Refuse(problems) => problems.into_iter().map(|problem| problem.text).collect(),
-        Change::Keep { .. } => Vec::new(),
-        other @ (Change::Create(_)
-        | Change::Grow { .. }
-        | Change::Hold { .. }
-        | Change::Drain { .. }) => {
+        TopicAction::Refuse(problems) => problems.into_iter().map(|problem| problem.text).collect(),
+        TopicAction::Keep { .. } => Vec::new(),
+        other @ (TopicAction::Create(_)
+        | TopicAction::Grow { .. }
+        | TopicAction::Hold { .. }
+        | TopicAction::Drain { .. }) => {
             panic!("{other:?}")
         }
     }
@@ -86,7 +86,7 @@ fn missing_topics_of_our_own_are_created_like_their_source() {
         (TopicName::new("p.out"), foreign_topic(12)),
     ]);
 
-    let Change::Create(tier) = change_of("t.p.retry.5s", &found) else {
+    let TopicAction::Create(tier) = change_of("t.p.retry.5s", &found) else {
         panic!()
     };
     assert_eq!(tier.partitions, 3);
@@ -100,18 +100,18 @@ fn missing_topics_of_our_own_are_created_like_their_source() {
             ("retention.ms", "604800000"),
         ])
     );
-    let Change::Create(state) = change_of("t.p.state", &found) else {
+    let TopicAction::Create(state) = change_of("t.p.state", &found) else {
         panic!()
     };
     assert_eq!(state.config.get("cleanup.policy").unwrap(), "compact");
     assert_eq!(state.config.get("retention.ms"), None);
-    assert_eq!(plan(&found).verdict(), Verdict::Changes);
+    assert_eq!(plan(&found).verdict(), PlanVerdict::Changes);
 }
 
 #[test]
 fn topics_created_by_redrive_are_kept() {
     let plan = plan(&as_planned());
-    assert_eq!(plan.verdict(), Verdict::Nothing);
+    assert_eq!(plan.verdict(), PlanVerdict::Nothing);
     assert_eq!(plan.warnings(), []);
 }
 
@@ -119,13 +119,14 @@ fn topics_created_by_redrive_are_kept() {
 fn a_missing_source_or_output_is_refused_and_nothing_is_made_for_a_missing_source() {
     let mut found = as_planned();
     found.insert(TopicName::new("p.out"), TopicDescription::Missing);
-    assert!(matches!(change_of("p.out", &found), Change::Refuse(_)));
+    assert!(matches!(change_of("p.out", &found), TopicAction::Refuse(_)));
 
     let nothing = BTreeMap::new();
-    let refused =
-        |step: &Step| matches!(step.change, Change::Refuse(_)) || step.pipeline.is_empty();
+    let refused = |step: &PlannedChange| {
+        matches!(step.change, TopicAction::Refuse(_)) || step.pipeline.is_empty()
+    };
     assert!(plan(&nothing).steps.iter().all(refused));
-    assert_eq!(plan(&nothing).verdict(), Verdict::Refused);
+    assert_eq!(plan(&nothing).verdict(), PlanVerdict::Refused);
 }
 
 #[test]
@@ -140,20 +141,20 @@ fn a_missing_stale_output_is_refused_and_one_that_is_there_is_kept() {
     let topology = fixture::topology("unused", pipeline);
     let mut found = as_planned();
     let change = |found: &BTreeMap<TopicName, TopicDescription>| {
-        let steps = Plan::of(&topology, &Drained::default(), found).steps;
+        let steps = TopicPlan::of(&topology, &Drained::default(), found).steps;
         steps
             .into_iter()
             .find(|step| step.role == "stale-output")
             .unwrap()
             .change
     };
-    let Change::Refuse(problems) = change(&found) else {
+    let TopicAction::Refuse(problems) = change(&found) else {
         panic!()
     };
     assert_eq!(problems[0].text, "the stale-output topic does not exist");
 
     found.insert(TopicName::new("p.stale"), foreign_topic(7));
-    assert_eq!(change(&found), Change::Keep { partitions: 7 });
+    assert_eq!(change(&found), TopicAction::Keep { partitions: 7 });
 }
 
 #[test]
@@ -162,11 +163,14 @@ fn topics_grow_with_the_source_and_a_smaller_source_is_refused() {
     found.insert(TopicName::new("p.in"), foreign_topic(5));
     assert_eq!(
         change_of("t.p.dlq", &found),
-        Change::Grow { from: 3, to: 5 }
+        TopicAction::Grow { from: 3, to: 5 }
     );
 
     found.insert(TopicName::new("p.in"), foreign_topic(2));
-    assert!(matches!(change_of("t.p.dlq", &found), Change::Refuse(_)));
+    assert!(matches!(
+        change_of("t.p.dlq", &found),
+        TopicAction::Refuse(_)
+    ));
 }
 
 #[test]
@@ -207,7 +211,7 @@ fn a_higher_limit_of_the_source_raises_the_topics_that_hold_its_records() {
     let plan = plan(&found);
     assert_eq!(
         (plan.verdict(), plan.only_grows()),
-        (Verdict::Changes, true),
+        (PlanVerdict::Changes, true),
         "`run` starts"
     );
     assert!(
@@ -255,7 +259,7 @@ fn fewer_than_three_replicas_are_warned_of() {
     };
     *replicas = 2;
     let plan = plan(&found);
-    assert_eq!(plan.verdict(), Verdict::Nothing);
+    assert_eq!(plan.verdict(), PlanVerdict::Nothing);
     assert_eq!(
         plan.warnings()
             .iter()
@@ -274,7 +278,7 @@ fn an_unauthorized_topic_is_refused() {
             detail: "not allowed".to_owned(),
         },
     );
-    let Change::Refuse(problems) = change_of("t.p.dlq", &found) else {
+    let TopicAction::Refuse(problems) = change_of("t.p.dlq", &found) else {
         panic!()
     };
     assert!(problems[0].text.contains("not allowed"));

@@ -22,7 +22,7 @@ pub(crate) enum Resource<'a> {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Request<'a> {
+pub(crate) enum ConfigRequest<'a> {
     Describe,
     /// Changes one setting, or with `validate_only` checks that it can be changed.
     Set {
@@ -32,17 +32,17 @@ pub(crate) enum Request<'a> {
     },
 }
 
-/// The settings of a resource, or the broker's error for it. The response to [`Request::Set`] has
+/// The settings of a resource, or the broker's error for it. The response to [`ConfigRequest::Set`] has
 /// no settings.
-pub(crate) type Response = Result<BTreeMap<String, String>, RDKafkaErrorCode>;
+pub(crate) type ConfigResponse = Result<BTreeMap<String, String>, RDKafkaErrorCode>;
 
 /// Sends a request and waits for the response. The outer error means that no broker responded.
 pub(crate) fn request<C: ClientContext>(
     client: &Client<C>,
     resource: Resource<'_>,
-    request: Request<'_>,
+    request: ConfigRequest<'_>,
     within: Duration,
-) -> KafkaResult<Response> {
+) -> KafkaResult<ConfigResponse> {
     let (kind, name) = match resource {
         Resource::Topic(name) => (
             c::rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_TOPIC,
@@ -58,8 +58,8 @@ pub(crate) fn request<C: ClientContext>(
         ),
     };
     let change = match request {
-        Request::Describe => None,
-        Request::Set {
+        ConfigRequest::Describe => None,
+        ConfigRequest::Set {
             name,
             value,
             validate_only,
@@ -117,8 +117,8 @@ pub(crate) fn request<C: ClientContext>(
 
 /// # Safety
 ///
-/// The event must be null, or the live result of a [`Request`].
-unsafe fn response(event: *mut c::rd_kafka_event_t) -> Result<Response, RDKafkaErrorCode> {
+/// The event must be null, or the live result of a [`ConfigRequest`].
+unsafe fn response(event: *mut c::rd_kafka_event_t) -> Result<ConfigResponse, RDKafkaErrorCode> {
     if event.is_null() {
         return Err(RDKafkaErrorCode::OperationTimedOut);
     }

@@ -24,7 +24,7 @@ fn is_busy(lanes: &Lanes) -> bool {
 }
 
 fn serve_until(lanes: &mut Lanes, mut holds: impl FnMut(&mut Lanes) -> bool) {
-    let clock = Stopwatch::start();
+    let clock = MonotonicTimer::start();
     while !holds(lanes) {
         assert!(clock.elapsed() < BROKER_TIMEOUT, "{lanes:?}");
         std::thread::sleep(Duration::from_millis(1));

@@ -22,8 +22,8 @@ use rdkafka::consumer::Consumer;
 use crate::client::background::BackgroundThread;
 use crate::client::config;
 use crate::client::error::ClientError;
-use crate::client::stopwatch::Stopwatch;
-use crate::restore::restorer::Client;
+use crate::client::stopwatch::MonotonicTimer;
+use crate::restore::restorer::RestoreConsumer;
 use redrive_topology::model::{Kafka, Pipeline};
 
 /// The interval between two checks, and the timeout of each.
@@ -47,7 +47,7 @@ impl AssignmentCheck {
         pipeline: &Pipeline,
         partitions: usize,
     ) -> Result<Self, ClientError> {
-        let client = Client::new(&config::admin(kafka, &pipeline.group), kafka)?;
+        let client = RestoreConsumer::new(&config::admin(kafka, &pipeline.group), kafka)?;
         let (group, flow) = (pipeline.group.clone(), &pipeline.policy.flow);
         // Partitions are also unassigned while a live member completes a revocation.
         let revocation = flow.drain.max(flow.revoke) + flow.transaction_timeout;
@@ -56,12 +56,12 @@ impl AssignmentCheck {
         let thread = BackgroundThread::start(
             format!("{}-assignment", pipeline.name),
             move |dropped, _| {
-                let (mut described, mut unassigned_since) = (Stopwatch::start(), None);
+                let (mut described, mut unassigned_since) = (MonotonicTimer::start(), None);
                 while dropped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
                     match assigned(&client, &group) {
                         Some(count) if count >= partitions => return,
                         Some(_) => {
-                            described = Stopwatch::start();
+                            described = MonotonicTimer::start();
                             if unassigned_since.get_or_insert(described).elapsed() > revocation {
                                 unassigned_since = None;
                                 found.store(true, Ordering::Relaxed);
@@ -90,7 +90,7 @@ impl AssignmentCheck {
 }
 
 /// How many partitions the members own; `None` unless the brokers describe the group as stable.
-fn assigned(Client(client): &Client, group: &str) -> Option<usize> {
+fn assigned(RestoreConsumer(client): &RestoreConsumer, group: &str) -> Option<usize> {
     // Serves the client's logs.
     let _ = client.poll(Duration::ZERO);
     let groups = client.fetch_group_list(Some(group), INTERVAL).ok()?;

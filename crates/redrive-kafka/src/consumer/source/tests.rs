@@ -2,7 +2,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
 use super::*;
-use crate::client::stopwatch::Stopwatch;
+use crate::client::stopwatch::MonotonicTimer;
 use crate::fixture;
 use redrive_testkit::kafka::{self as broker, BROKER_TIMEOUT};
 use redrive_topology::model::Protocol;
@@ -17,21 +17,21 @@ impl Wake for Bell {
     }
 }
 
-fn member(kafka: &Kafka, pipeline: &Pipeline) -> (Source, Receiver<()>) {
+fn member(kafka: &Kafka, pipeline: &Pipeline) -> (SourceConsumer, Receiver<()>) {
     let (bell, rung) = channel();
     (
-        Source::subscribe(kafka, pipeline, "t.p.0.0", 4, Arc::new(Bell(bell))).unwrap(),
+        SourceConsumer::subscribe(kafka, pipeline, "t.p.0.0", 4, Arc::new(Bell(bell))).unwrap(),
         rung,
     )
 }
 
 /// Polls both members until the first one sees a matching rebalance event.
 fn serve_until(
-    first: &mut (Source, Receiver<()>),
-    mut second: Option<&mut (Source, Receiver<()>)>,
+    first: &mut (SourceConsumer, Receiver<()>),
+    mut second: Option<&mut (SourceConsumer, Receiver<()>)>,
     wanted: fn(&GroupChange) -> bool,
 ) -> GroupChange {
-    let clock = Stopwatch::start();
+    let clock = MonotonicTimer::start();
     loop {
         assert!(
             clock.elapsed() < BROKER_TIMEOUT,

@@ -19,7 +19,7 @@ pub(super) type Positions = BTreeMap<String, LanePosition>;
 
 /// A task's state, restored from one partition of the state topic.
 #[derive(Debug, Default)]
-pub(super) struct State {
+pub(super) struct RestoredState {
     pub(super) positions: Positions,
     /// Per-key state. Present only if the pipeline has a guard or holds records.
     pub(super) keys: Option<Box<Keys>>,
@@ -127,12 +127,12 @@ impl Entries {
     }
 
     /// Builds the state, omitting unreadable entries.
-    pub(super) fn into_state(self, order: &OrderPolicy) -> State {
+    pub(super) fn into_state(self, order: &OrderPolicy) -> RestoredState {
         let positions = self.positions.into_iter();
         let positions = positions
             .filter_map(|(lane, position)| Some((lane, position.ok()?)))
             .collect();
-        State {
+        RestoredState {
             positions,
             keys: order.keeps_state().then_some(self.keys),
             gate: self.gate,

@@ -2,7 +2,7 @@
 
 use crate::client::error::ClientError;
 use crate::consumer::reader::LaneId;
-use crate::restore::restorer::Progress;
+use crate::restore::restorer::RestoreProgress;
 use redrive_core::event::{Event, Restored};
 use redrive_core::expiry::ExpiryScanResult;
 use redrive_core::position::{Epoch, Lane, Offset, Partition};
@@ -81,7 +81,7 @@ pub enum BackgroundResult {
     /// A lane's topic was recreated. All known offsets refer to the old topic.
     Recreated { lane: Lane },
     /// The progress of a slow state restore. Sent every few seconds.
-    Restores(Progress),
+    Restores(RestoreProgress),
     /// A request that blocks a task is slow. Reported once; the request stays pending.
     Waits {
         partition: Partition,

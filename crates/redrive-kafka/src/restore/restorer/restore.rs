@@ -9,10 +9,10 @@ use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use crate::admin::plan::HOLD_HINT;
 use crate::client::error::ClientError;
-use crate::client::raw::Topic;
+use crate::client::raw::DescribedTopic;
 use crate::consumer::reader::LaneId;
 use crate::fail_point;
-use crate::restore::restorer::entries::{NotRead, State};
+use crate::restore::restorer::entries::{NotRead, RestoredState};
 use crate::restore::restorer::{AttemptOutcome, BackgroundResult, Loss, RestoreLoop, TRY, not_yet};
 use crate::restore::start::LogRange;
 use redrive_core::event::{LaneStart, Restored};
@@ -92,7 +92,7 @@ impl RestoreLoop {
                 detail,
             }));
         }
-        let State {
+        let RestoredState {
             positions: notes,
             mut keys,
             gate,
@@ -109,7 +109,7 @@ impl RestoreLoop {
                 .borrow_mut()
                 .ask(clients, self.hasher, (partition, epoch))?
         } else {
-            State::default()
+            RestoredState::default()
         };
         if let Some(keys) = keys.as_mut().filter(|keys| !keys.blockers.is_empty()) {
             keys.has_unread_tier = self.has_unread_tier(&notes)?;
@@ -133,7 +133,7 @@ impl RestoreLoop {
         }
         if let Some((lane, _)) = topics
             .iter()
-            .find(|(lane, topic)| **topic == Topic::Missing && policy.needs(**lane))
+            .find(|(lane, topic)| **topic == DescribedTopic::Missing && policy.needs(**lane))
         {
             let topic = self.pipeline.lane_topic(*lane);
             return Err(NotRead::Yet(format!("there is no topic `{topic}`")));
@@ -152,7 +152,7 @@ impl RestoreLoop {
         };
         let (mut losses, mut recreated) = (Vec::new(), Vec::new());
         for (lane, id) in lanes.into_iter().zip(ids) {
-            if topics.get(&lane) == Some(&Topic::Missing) {
+            if topics.get(&lane) == Some(&DescribedTopic::Missing) {
                 task.lanes.push(LaneStart::Absent);
                 task.ends.push(Offset(0));
                 continue;

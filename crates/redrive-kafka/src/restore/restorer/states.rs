@@ -16,12 +16,12 @@ use rdkafka::types::RDKafkaErrorCode;
 use rdkafka::{ClientConfig, Offset as ClientOffset, TopicPartitionList};
 
 use crate::client::config;
-use crate::client::context::Context;
+use crate::client::context::CallbackContext;
 use crate::client::error::{ClientError, is_corrupt};
 use crate::client::rebootstrap::WatchedClient;
-use crate::client::stopwatch::Stopwatch;
+use crate::client::stopwatch::MonotonicTimer;
 use crate::restore::restorer::TRY;
-use crate::restore::restorer::entries::{Entries, NotRead, State};
+use crate::restore::restorer::entries::{Entries, NotRead, RestoredState};
 use redrive_core::guard::KeyHasher;
 use redrive_core::policy::OrderPolicy;
 use redrive_core::position::{Epoch, Offset, Partition};
@@ -44,7 +44,7 @@ pub(super) struct StateReader {
 
 /// The read progress of a state partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Progress {
+pub struct RestoreProgress {
     pub partition: Partition,
     /// The offset that is read next.
     pub next: Offset,
@@ -54,31 +54,31 @@ pub struct Progress {
 
 struct Clients {
     /// Fetches high watermarks.
-    uncommitted: Client,
-    reader: Client,
+    uncommitted: RestoreConsumer,
+    reader: RestoreConsumer,
     /// The partitions that `reader` has been assigned. A client never reads a partition twice,
     /// since it may still hold a stale EOF event.
     begun: BTreeSet<Partition>,
 }
 
 /// An auxiliary consumer that is not a group member. It stops logging when dropped.
-pub(crate) struct Client(pub(crate) WatchedClient<BaseConsumer<Context>>);
+pub(crate) struct RestoreConsumer(pub(crate) WatchedClient<BaseConsumer<CallbackContext>>);
 
 /// The restore of one partition.
 struct PartitionRestore {
     epoch: Epoch,
-    begun: Stopwatch,
+    begun: MonotonicTimer,
     end: Offset,
-    stage: Stage,
+    stage: ReadState,
     entries: Entries,
     /// The key hasher and the ordering policy.
     order: (KeyHasher, OrderPolicy),
     next: Offset,
-    told: Stopwatch,
+    told: MonotonicTimer,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum ReadState {
     /// Transactions before the end may be open.
     Waits,
     Reads,
@@ -95,7 +95,7 @@ impl StateReader {
         (kafka, pipeline): (&Kafka, &Pipeline),
         hasher: KeyHasher,
         (partition, epoch): (Partition, Epoch),
-    ) -> Result<State, NotRead> {
+    ) -> Result<RestoredState, NotRead> {
         let order = (hasher, pipeline.policy.order.clone());
         let topic = pipeline.state.name.as_str();
         if self
@@ -115,10 +115,10 @@ impl StateReader {
             return Err(NotRead::Yet(String::new()));
         };
         match reading.stage {
-            Stage::Waits => self.begin((kafka, pipeline), partition),
-            Stage::Reads => Err(NotRead::Yet(reading.progress_message(topic, partition))),
-            Stage::Ended => self.take(pipeline, partition),
-            Stage::Corrupt => {
+            ReadState::Waits => self.begin((kafka, pipeline), partition),
+            ReadState::Reads => Err(NotRead::Yet(reading.progress_message(topic, partition))),
+            ReadState::Ended => self.take(pipeline, partition),
+            ReadState::Corrupt => {
                 let offset = reading.next;
                 self.forget(partition, topic);
                 Err(NotRead::Unusable(format!(
@@ -139,24 +139,24 @@ impl StateReader {
             .readings
             .get(&partition)
             .filter(|reading| reading.epoch == epoch)?;
-        (reading.stage == Stage::Reads).then(|| reading.progress_message(topic, partition))
+        (reading.stage == ReadState::Reads).then(|| reading.progress_message(topic, partition))
     }
 
     /// Whether anything is being read now.
     pub(super) fn is_reading(&self) -> bool {
         self.readings
             .values()
-            .any(|reading| reading.stage == Stage::Reads)
+            .any(|reading| reading.stage == ReadState::Reads)
     }
 
     /// Polls for at most one time slice. Returns early once a partition has ended and no record is
     /// ready.
     pub(super) fn poll_states(&mut self, topic: &str) {
-        let clock = Stopwatch::start();
+        let clock = MonotonicTimer::start();
         let mut open = self
             .readings
             .values()
-            .filter(|reading| reading.stage == Stage::Reads)
+            .filter(|reading| reading.stage == ReadState::Reads)
             .count();
         let mut ended = 0_usize;
         let Some(Clients { reader, .. }) = &self.clients else {
@@ -169,7 +169,9 @@ impl StateReader {
             match reader.0.poll(if ended > 0 { Duration::ZERO } else { left }) {
                 Some(Ok(found)) => {
                     let reading = self.readings.get_mut(&Partition(found.partition()));
-                    if let Some(reading) = reading.filter(|reading| reading.stage == Stage::Reads) {
+                    if let Some(reading) =
+                        reading.filter(|reading| reading.stage == ReadState::Reads)
+                    {
                         reading.next = Offset(found.offset()).next();
                         reading.entries.take(&found);
                     }
@@ -177,8 +179,10 @@ impl StateReader {
                 // EOF is past everything that was stable when the read began, including `end`.
                 Some(Err(KafkaError::PartitionEOF(partition))) => {
                     let reading = self.readings.get_mut(&Partition(partition));
-                    if let Some(reading) = reading.filter(|reading| reading.stage == Stage::Reads) {
-                        reading.stage = Stage::Ended;
+                    if let Some(reading) =
+                        reading.filter(|reading| reading.stage == ReadState::Reads)
+                    {
+                        reading.stage = ReadState::Ended;
                         open = open.saturating_sub(1);
                         ended = ended.saturating_add(1);
                         reader.leave(topic, Partition(partition));
@@ -199,12 +203,13 @@ impl StateReader {
     }
 
     /// Returns the progress of partitions that have not been reported for `every`.
-    pub(super) fn progress(&mut self, every: Duration) -> Vec<Progress> {
+    pub(super) fn progress(&mut self, every: Duration) -> Vec<RestoreProgress> {
         let due = |(partition, reading): (&Partition, &mut PartitionRestore)| {
-            let due = reading.stage == Stage::Reads && reading.told.remaining_of(every).is_none();
+            let due =
+                reading.stage == ReadState::Reads && reading.told.remaining_of(every).is_none();
             due.then(|| {
-                reading.told = Stopwatch::start();
-                Progress {
+                reading.told = MonotonicTimer::start();
+                RestoreProgress {
                     partition: *partition,
                     next: reading.next,
                     end: reading.end,
@@ -219,7 +224,7 @@ impl StateReader {
         let forgotten = self.readings.remove(&partition);
         if let (
             Some(PartitionRestore {
-                stage: Stage::Reads,
+                stage: ReadState::Reads,
                 ..
             }),
             Some(clients),
@@ -242,8 +247,8 @@ impl StateReader {
             Some(clients) => clients,
             None => {
                 let uncommitted =
-                    Client::new(&config::uncommitted_consumer(kafka, pipeline), kafka)?;
-                let reader = Client::new(&config::state_consumer(kafka, pipeline), kafka)?;
+                    RestoreConsumer::new(&config::uncommitted_consumer(kafka, pipeline), kafka)?;
+                let reader = RestoreConsumer::new(&config::state_consumer(kafka, pipeline), kafka)?;
                 Clients {
                     uncommitted,
                     reader,
@@ -259,7 +264,7 @@ impl StateReader {
         &mut self,
         (kafka, pipeline): (&Kafka, &Pipeline),
         partition: Partition,
-    ) -> Result<State, NotRead> {
+    ) -> Result<RestoredState, NotRead> {
         let topic = pipeline.state.name.as_str();
         let (is_reading, is_serial) = (self.is_reading(), self.saw_corruption);
         let clients = self.clients(kafka, pipeline)?;
@@ -285,7 +290,7 @@ impl StateReader {
                     format!("`{topic}/{partition}` will be read again after the other partitions");
                 return Err(NotRead::Yet(detail));
             }
-            clients.reader = Client::new(&config::state_consumer(kafka, pipeline), kafka)?;
+            clients.reader = RestoreConsumer::new(&config::state_consumer(kafka, pipeline), kafka)?;
             clients.begun.clear();
         }
         clients.begun.insert(partition);
@@ -295,12 +300,16 @@ impl StateReader {
         let Some(reading) = self.readings.get_mut(&partition) else {
             return Err(NotRead::Yet(String::new()));
         };
-        reading.stage = Stage::Reads;
+        reading.stage = ReadState::Reads;
         Err(NotRead::Yet(reading.progress_message(topic, partition)))
     }
 
     /// Removes a finished read and returns its state.
-    fn take(&mut self, pipeline: &Pipeline, partition: Partition) -> Result<State, NotRead> {
+    fn take(
+        &mut self,
+        pipeline: &Pipeline,
+        partition: Partition,
+    ) -> Result<RestoredState, NotRead> {
         let Some(PartitionRestore {
             entries,
             order: (_, order),
@@ -328,9 +337,9 @@ impl StateReader {
         for reading in self
             .readings
             .values_mut()
-            .filter(|reading| reading.stage == Stage::Reads)
+            .filter(|reading| reading.stage == ReadState::Reads)
         {
-            reading.stage = Stage::Corrupt;
+            reading.stage = ReadState::Corrupt;
         }
     }
 
@@ -339,9 +348,9 @@ impl StateReader {
         for reading in self
             .readings
             .values_mut()
-            .filter(|reading| reading.stage == Stage::Reads)
+            .filter(|reading| reading.stage == ReadState::Reads)
         {
-            reading.stage = Stage::Waits;
+            reading.stage = ReadState::Waits;
             reading.next = Offset(0);
             reading.entries = Entries::new(&reading.order);
         }
@@ -352,13 +361,13 @@ impl PartitionRestore {
     fn new(epoch: Epoch, end: Offset, order: (KeyHasher, OrderPolicy)) -> Self {
         Self {
             epoch,
-            begun: Stopwatch::start(),
+            begun: MonotonicTimer::start(),
             end,
-            stage: Stage::Waits,
+            stage: ReadState::Waits,
             entries: Entries::new(&order),
             order,
             next: Offset(0),
-            told: Stopwatch::start(),
+            told: MonotonicTimer::start(),
         }
     }
 
@@ -368,9 +377,13 @@ impl PartitionRestore {
     }
 }
 
-impl Client {
+impl RestoreConsumer {
     pub(crate) fn new(config: &ClientConfig, kafka: &Kafka) -> Result<Self, ClientError> {
-        Ok(Self(config::create(config, Context::new("lookup"), kafka)?))
+        Ok(Self(config::create(
+            config,
+            CallbackContext::new("lookup"),
+            kafka,
+        )?))
     }
 
     /// Serves log events. This client receives no records.
@@ -394,7 +407,7 @@ impl Client {
     }
 }
 
-impl Drop for Client {
+impl Drop for RestoreConsumer {
     fn drop(&mut self) {
         self.0.context().end();
     }

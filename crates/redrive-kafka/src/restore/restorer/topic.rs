@@ -12,8 +12,8 @@ use std::time::Duration;
 use rdkafka::error::KafkaError;
 
 use crate::client::raw;
-use crate::client::raw::Topic;
-use crate::client::stopwatch::Stopwatch;
+use crate::client::raw::DescribedTopic;
+use crate::client::stopwatch::MonotonicTimer;
 use crate::restore::restorer::entries::Positions;
 use crate::restore::restorer::{BackgroundResult, RestoreLoop, TRY};
 use redrive_core::position::{Lane, Partition, TopicName};
@@ -25,18 +25,18 @@ pub(super) const WATCH_EVERY: Duration = Duration::from_secs(3);
 /// The last known state of the lane topics.
 pub(super) struct TopicWatcher {
     seen: BTreeMap<Lane, Seen>,
-    looked: Stopwatch,
+    looked: MonotonicTimer,
 }
 
 #[derive(Clone, Copy)]
 struct Seen {
     /// The topic as of the last time it existed.
-    topic: Topic,
-    presence: Presence,
+    topic: DescribedTopic,
+    presence: TopicPresence,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Presence {
+enum TopicPresence {
     There,
     TopicDeleted,
 }
@@ -45,7 +45,7 @@ impl TopicWatcher {
     pub(super) fn new() -> Self {
         Self {
             seen: BTreeMap::new(),
-            looked: Stopwatch::start(),
+            looked: MonotonicTimer::start(),
         }
     }
 
@@ -55,13 +55,13 @@ impl TopicWatcher {
     }
 
     /// Records the topics that a task starts with, so that later changes are reported.
-    pub(super) fn begin(&mut self, topics: BTreeMap<Lane, Topic>) {
+    pub(super) fn begin(&mut self, topics: BTreeMap<Lane, DescribedTopic>) {
         for (lane, topic) in topics {
             let seen = self.seen.entry(lane).or_insert(Seen {
                 topic,
-                presence: Presence::There,
+                presence: TopicPresence::There,
             });
-            if topic == Topic::Missing && seen.presence == Presence::There {
+            if topic == DescribedTopic::Missing && seen.presence == TopicPresence::There {
                 // The deletion is not reported yet. A task that starts without the topic must
                 // restart when it appears, even with the same id.
                 seen.topic = topic;
@@ -70,57 +70,58 @@ impl TopicWatcher {
     }
 
     /// Returns the changes since the last check.
-    fn changes(&mut self, topics: BTreeMap<Lane, Topic>) -> Vec<BackgroundResult> {
+    fn changes(&mut self, topics: BTreeMap<Lane, DescribedTopic>) -> Vec<BackgroundResult> {
         let mut changes = Vec::new();
         for (lane, topic) in topics {
             let known = self.seen.get(&lane).copied();
             let (seen, change) = match (known, topic) {
-                (None, Topic::Missing) => (
+                (None, DescribedTopic::Missing) => (
                     Seen {
                         topic,
-                        presence: Presence::TopicDeleted,
+                        presence: TopicPresence::TopicDeleted,
                     },
                     Some(BackgroundResult::TopicDeleted { lane }),
                 ),
-                (None, Topic::There { .. }) => (
+                (None, DescribedTopic::There { .. }) => (
                     Seen {
                         topic,
-                        presence: Presence::There,
+                        presence: TopicPresence::There,
                     },
                     None,
                 ),
                 (
                     Some(Seen {
                         topic: old,
-                        presence: Presence::There,
+                        presence: TopicPresence::There,
                     }),
-                    Topic::Missing,
+                    DescribedTopic::Missing,
                 ) => {
                     let seen = Seen {
                         topic: old,
-                        presence: Presence::TopicDeleted,
+                        presence: TopicPresence::TopicDeleted,
                     };
                     (seen, Some(BackgroundResult::TopicDeleted { lane }))
                 }
-                (Some(seen), Topic::Missing) => (seen, None),
+                (Some(seen), DescribedTopic::Missing) => (seen, None),
                 (
                     Some(Seen {
                         topic: old,
                         presence,
                     }),
-                    Topic::There { .. },
+                    DescribedTopic::There { .. },
                 ) => {
-                    if presence == Presence::TopicDeleted {
+                    if presence == TopicPresence::TopicDeleted {
                         changes.push(BackgroundResult::TopicAvailable { lane });
                     }
-                    let begun_without = old == Topic::Missing && presence == Presence::There;
+                    let begun_without =
+                        old == DescribedTopic::Missing && presence == TopicPresence::There;
                     let recreated =
-                        old != Topic::Missing && old.id() != topic.id() || begun_without;
+                        old != DescribedTopic::Missing && old.id() != topic.id() || begun_without;
                     let change = recreated.then_some(BackgroundResult::Recreated { lane });
                     (
                         Seen {
                             topic,
-                            presence: Presence::There,
+                            presence: TopicPresence::There,
                         },
                         change,
                     )
@@ -139,11 +140,11 @@ impl RestoreLoop {
         if !self.watched.borrow().left().is_zero() {
             return;
         }
-        self.watched.borrow_mut().looked = Stopwatch::start();
+        self.watched.borrow_mut().looked = MonotonicTimer::start();
         let lanes: Vec<Lane> = self.pipeline.policy.lanes().collect();
         match self.topics_of(&lanes) {
             Ok(topics) => {
-                if let Some(&Topic::There { partitions, .. }) = topics.get(&Lane::Source) {
+                if let Some(&DescribedTopic::There { partitions, .. }) = topics.get(&Lane::Source) {
                     answer(BackgroundResult::Source { partitions });
                 }
                 self.watched
@@ -161,7 +162,7 @@ impl RestoreLoop {
         &self,
         partition: Partition,
         lanes: &[Lane],
-    ) -> Result<(BTreeMap<Lane, Topic>, Option<String>), KafkaError> {
+    ) -> Result<(BTreeMap<Lane, DescribedTopic>, Option<String>), KafkaError> {
         let pipeline = &self.pipeline;
         let written =
             [&pipeline.dead_letter, &pipeline.state, &pipeline.cases].map(|topic| &topic.name);
@@ -198,11 +199,14 @@ impl RestoreLoop {
         Ok(!unread.is_empty()
             && raw::topics(&self.consumer, &unread, TRY)?
                 .iter()
-                .any(|topic| *topic != Topic::Missing))
+                .any(|topic| *topic != DescribedTopic::Missing))
     }
 
     /// Describes the topics of these lanes.
-    pub(super) fn topics_of(&self, lanes: &[Lane]) -> Result<BTreeMap<Lane, Topic>, KafkaError> {
+    pub(super) fn topics_of(
+        &self,
+        lanes: &[Lane],
+    ) -> Result<BTreeMap<Lane, DescribedTopic>, KafkaError> {
         let names: Vec<&TopicName> = lanes
             .iter()
             .map(|lane| self.pipeline.lane_topic(*lane))
@@ -217,7 +221,7 @@ mod tests {
     use super::*;
     use redrive_core::position::TopicId;
 
-    fn look(watched: &mut TopicWatcher, topic: Topic) -> Vec<&'static str> {
+    fn look(watched: &mut TopicWatcher, topic: DescribedTopic) -> Vec<&'static str> {
         let changes = watched.changes(BTreeMap::from([(Lane::Source, topic)]));
         let word = |found: &BackgroundResult| {
             let known = [
@@ -245,11 +249,11 @@ mod tests {
         changes.iter().map(word).collect()
     }
 
-    const OLD: Topic = Topic::There {
+    const OLD: DescribedTopic = DescribedTopic::There {
         id: Some(TopicId([1; 16])),
         partitions: 1,
     };
-    const NEW: Topic = Topic::There {
+    const NEW: DescribedTopic = DescribedTopic::There {
         id: Some(TopicId([2; 16])),
         partitions: 1,
     };
@@ -258,12 +262,12 @@ mod tests {
     fn each_topic_change_is_reported_once() {
         let mut watched = TopicWatcher::new();
         assert_eq!(look(&mut watched, OLD), [""; 0]);
-        assert_eq!(look(&mut watched, Topic::Missing), ["vanished"]);
-        assert_eq!(look(&mut watched, Topic::Missing), [""; 0]);
+        assert_eq!(look(&mut watched, DescribedTopic::Missing), ["vanished"]);
+        assert_eq!(look(&mut watched, DescribedTopic::Missing), [""; 0]);
         assert_eq!(look(&mut watched, OLD), ["back"]);
         assert_eq!(look(&mut watched, NEW), ["remade"]);
         assert_eq!(look(&mut watched, NEW), [""; 0]);
-        assert_eq!(look(&mut watched, Topic::Missing), ["vanished"]);
+        assert_eq!(look(&mut watched, DescribedTopic::Missing), ["vanished"]);
         assert_eq!(look(&mut watched, OLD), ["back", "remade"]);
     }
 
@@ -271,18 +275,18 @@ mod tests {
     fn a_briefly_missing_topic_counts_as_recreated_for_a_task_that_started_without_it() {
         let mut watched = TopicWatcher::new();
         assert_eq!(look(&mut watched, OLD), [""; 0]);
-        watched.begin(BTreeMap::from([(Lane::Source, Topic::Missing)]));
+        watched.begin(BTreeMap::from([(Lane::Source, DescribedTopic::Missing)]));
         assert_eq!(look(&mut watched, OLD), ["remade"]);
-        watched.begin(BTreeMap::from([(Lane::Source, Topic::Missing)]));
-        assert_eq!(look(&mut watched, Topic::Missing), ["vanished"]);
-        watched.begin(BTreeMap::from([(Lane::Source, Topic::Missing)]));
+        watched.begin(BTreeMap::from([(Lane::Source, DescribedTopic::Missing)]));
+        assert_eq!(look(&mut watched, DescribedTopic::Missing), ["vanished"]);
+        watched.begin(BTreeMap::from([(Lane::Source, DescribedTopic::Missing)]));
         assert_eq!(look(&mut watched, OLD), ["back"]);
     }
 
     #[test]
     fn a_new_topic_is_not_reported_as_recreated() {
         let mut watched = TopicWatcher::new();
-        assert_eq!(look(&mut watched, Topic::Missing), ["vanished"]);
+        assert_eq!(look(&mut watched, DescribedTopic::Missing), ["vanished"]);
         assert_eq!(look(&mut watched, NEW), ["back"]);
         assert_eq!(look(&mut watched, NEW), [""; 0]);
     }

@@ -49,25 +49,25 @@ pub(super) enum Ends {
 
 /// How librdkafka classifies an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum ErrorClass {
     Retried,
     Abortable,
     Fatal,
 }
 
 impl Ends {
-    pub(super) fn is_of(self, kind: Kind) -> bool {
+    pub(super) fn is_of(self, kind: ErrorClass) -> bool {
         match self {
-            Self::Committed => kind == Kind::Retried,
-            Self::Passing | Self::Unwritable | Self::Refused => kind == Kind::Abortable,
+            Self::Committed => kind == ErrorClass::Retried,
+            Self::Passing | Self::Unwritable | Self::Refused => kind == ErrorClass::Abortable,
             Self::UnwritableWithNewProducer | Self::RefusedWithNewProducer => {
-                kind == Kind::Abortable
+                kind == ErrorClass::Abortable
             }
             // A failed delivery forces a new producer. A fatal error before the commit looks the
             // same.
-            Self::TransientWithNewProducer => kind != Kind::Retried,
+            Self::TransientWithNewProducer => kind != ErrorClass::Retried,
             Self::Fenced | Self::UnknownAndReadBack | Self::Fatal | Self::RefusedAtStart => {
-                kind == Kind::Fatal
+                kind == ErrorClass::Fatal
             }
         }
     }
@@ -83,10 +83,10 @@ pub(super) struct Row {
 }
 
 /// The errors that must each have a row in the table.
-pub(super) const LISTED: [(Kind, &[RDKafkaApiKey], &[RDKafkaRespErr]); 11] = [
+pub(super) const LISTED: [(ErrorClass, &[RDKafkaApiKey], &[RDKafkaRespErr]); 11] = [
     // A coordinator that loads, has moved or is busy with the last transaction.
     (
-        Kind::Retried,
+        ErrorClass::Retried,
         &[
             AddPartitionsToTxn,
             AddOffsetsToTxn,
@@ -103,7 +103,7 @@ pub(super) const LISTED: [(Kind, &[RDKafkaApiKey], &[RDKafkaRespErr]); 11] = [
     ),
     // The topic's metadata has not propagated yet.
     (
-        Kind::Retried,
+        ErrorClass::Retried,
         &[
             AddPartitionsToTxn,
             AddOffsetsToTxn,
@@ -114,7 +114,7 @@ pub(super) const LISTED: [(Kind, &[RDKafkaApiKey], &[RDKafkaRespErr]); 11] = [
     ),
     // A leader that has moved, and replicas that lag.
     (
-        Kind::Retried,
+        ErrorClass::Retried,
         &[Produce],
         &[
             RD_KAFKA_RESP_ERR_NOT_LEADER_FOR_PARTITION,
@@ -125,7 +125,7 @@ pub(super) const LISTED: [(Kind, &[RDKafkaApiKey], &[RDKafkaRespErr]); 11] = [
     ),
     // A connection that breaks.
     (
-        Kind::Retried,
+        ErrorClass::Retried,
         &[
             Produce,
             AddPartitionsToTxn,
@@ -138,7 +138,7 @@ pub(super) const LISTED: [(Kind, &[RDKafkaApiKey], &[RDKafkaRespErr]); 11] = [
     ),
     // The member is no longer current.
     (
-        Kind::Abortable,
+        ErrorClass::Abortable,
         &[TxnOffsetCommit],
         &[
             RD_KAFKA_RESP_ERR_ILLEGAL_GENERATION,
@@ -152,7 +152,7 @@ pub(super) const LISTED: [(Kind, &[RDKafkaApiKey], &[RDKafkaRespErr]); 11] = [
     ),
     // ACLs are missing.
     (
-        Kind::Abortable,
+        ErrorClass::Abortable,
         &[AddOffsetsToTxn, TxnOffsetCommit],
         &[
             RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED,
@@ -160,13 +160,13 @@ pub(super) const LISTED: [(Kind, &[RDKafkaApiKey], &[RDKafkaRespErr]); 11] = [
         ],
     ),
     (
-        Kind::Abortable,
+        ErrorClass::Abortable,
         &[AddPartitionsToTxn],
         &[RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED],
     ),
     // Records are rejected.
     (
-        Kind::Abortable,
+        ErrorClass::Abortable,
         &[Produce],
         &[
             RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED,
@@ -179,7 +179,7 @@ pub(super) const LISTED: [(Kind, &[RDKafkaApiKey], &[RDKafkaRespErr]); 11] = [
     ),
     // The producer is fenced: another one has its id, or its transaction timed out.
     (
-        Kind::Fatal,
+        ErrorClass::Fatal,
         &[AddPartitionsToTxn, EndTxn],
         &[
             RD_KAFKA_RESP_ERR_INVALID_PRODUCER_EPOCH,
@@ -188,7 +188,7 @@ pub(super) const LISTED: [(Kind, &[RDKafkaApiKey], &[RDKafkaRespErr]); 11] = [
     ),
     // An id that may not be used.
     (
-        Kind::Fatal,
+        ErrorClass::Fatal,
         &[
             AddPartitionsToTxn,
             AddOffsetsToTxn,
@@ -200,7 +200,7 @@ pub(super) const LISTED: [(Kind, &[RDKafkaApiKey], &[RDKafkaRespErr]); 11] = [
         &[RD_KAFKA_RESP_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED],
     ),
     (
-        Kind::Fatal,
+        ErrorClass::Fatal,
         &[InitProducerId],
         &[RD_KAFKA_RESP_ERR_INVALID_TRANSACTION_TIMEOUT],
     ),

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 use std::thread;
 
 use super::*;
-use crate::client::stopwatch::Stopwatch;
+use crate::client::stopwatch::MonotonicTimer;
 use redrive_testkit::kafka::Kafka as Broker;
 
 /// Results by kind.
@@ -133,7 +133,7 @@ fn settle(rig: &Rig, numbers: std::ops::RangeInclusive<u64>, fates: &mut Fates) 
 
 /// Polls until the member has rejoined, as a worker does after an outage longer than the session.
 fn rejoin(rig: &Rig) {
-    let clock = Stopwatch::start();
+    let clock = MonotonicTimer::start();
     let _ = rig.member.poll(Duration::from_millis(200));
     while rig.member.assignment().unwrap().count() == 0 {
         assert!(

@@ -1,5 +1,5 @@
 use super::*;
-use crate::client::stopwatch::Stopwatch;
+use crate::client::stopwatch::MonotonicTimer;
 
 #[test]
 fn prints_the_throughput_at_a_thousand_records_per_transaction() {
@@ -7,7 +7,7 @@ fn prints_the_throughput_at_a_thousand_records_per_transaction() {
     let value = Bytes::from(vec![b'x'; 200]);
     for (records, transactions) in [(100, 100_u32), (1_000, 50), (10_000, 5)] {
         let template: Vec<Write> = (0..records).map(|_| write(TIER, value.clone())).collect();
-        let clock = Stopwatch::start();
+        let clock = MonotonicTimer::start();
         for number in 1..=u64::from(transactions) {
             assert_eq!(
                 rig.transact(transaction(number, template.clone())),

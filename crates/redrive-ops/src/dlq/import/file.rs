@@ -14,7 +14,7 @@ use redrive_topology::text_file::{self, TextError};
 const LONGEST_LINE: u64 = 32 << 20;
 
 /// One line that is not blank.
-pub struct Entry {
+pub struct ImportLine {
     /// Starts at 1.
     pub number: usize,
     /// Includes the line ending.
@@ -35,12 +35,12 @@ struct Fields {
 }
 
 /// The dead letters of a file. Callers must stop at the first error.
-pub fn entries(reader: impl BufRead) -> impl Iterator<Item = Result<Entry, DlqError>> {
+pub fn entries(reader: impl BufRead) -> impl Iterator<Item = Result<ImportLine, DlqError>> {
     let lines = (1..).zip(text_file::lines(reader, LONGEST_LINE));
     lines.filter_map(|(number, line)| entry(number, line).transpose())
 }
 
-fn entry(number: usize, line: Result<String, TextError>) -> Result<Option<Entry>, DlqError> {
+fn entry(number: usize, line: Result<String, TextError>) -> Result<Option<ImportLine>, DlqError> {
     let text =
         line.map_err(|error| DlqError::Input(format!("line {number} cannot be read: {error}")))?;
     let bad = |why: &dyn Display| {
@@ -75,7 +75,7 @@ fn entry(number: usize, line: Result<String, TextError>) -> Result<Option<Entry>
         ..view::DeadLetterView::default()
     };
     let letter = line.letter().map_err(|why| bad(&why))?;
-    Ok(Some(Entry {
+    Ok(Some(ImportLine {
         number,
         text,
         letter,
@@ -128,7 +128,7 @@ mod tests {
             text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
             text.into_bytes(),
         ] {
-            let read = |entry: Result<Entry, _>| {
+            let read = |entry: Result<ImportLine, _>| {
                 entry.map(|it| (it.number, it.letter.record.key)).unwrap()
             };
             let read: Vec<_> = entries(bytes.as_slice()).map(read).collect();

@@ -7,7 +7,7 @@ use std::ops::{Bound, ControlFlow};
 use bytes::Bytes;
 
 use crate::dlq::dead_letter::DeadLetter;
-use crate::dlq::replay::plan::Plan;
+use crate::dlq::replay::plan::ReplayPlan;
 use crate::dlq::replay::{BATCH_BYTES, ReplayMode, weight};
 use crate::dlq::{DlqClient, DlqError};
 use redrive_core::headers::{PREFIX, foreign, name};
@@ -30,7 +30,7 @@ pub(super) struct PlanReader {
 }
 
 impl PlanReader {
-    pub(super) fn new(Plan { topic, chosen, .. }: Plan, kind: ReplayMode) -> Self {
+    pub(super) fn new(ReplayPlan { topic, chosen, .. }: ReplayPlan, kind: ReplayMode) -> Self {
         Self {
             topic,
             kind,

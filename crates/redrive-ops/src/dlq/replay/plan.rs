@@ -33,7 +33,7 @@ pub(super) const EVIDENCE_LOST: &str = "evidence-lost";
 const HISTORY_LOST: &str = "history-lost";
 
 #[derive(Debug)]
-pub struct Plan {
+pub struct ReplayPlan {
     pub preview: Preview,
     /// The reference for relative times in the filter.
     pub(super) at: Timestamp,
@@ -42,7 +42,7 @@ pub struct Plan {
     pub(super) chosen: BTreeMap<Partition, VecDeque<Offset>>,
 }
 
-impl Plan {
+impl ReplayPlan {
     pub(crate) fn digest(&self) -> Digest {
         Digest::of(&self.chosen)
     }
@@ -132,7 +132,7 @@ struct Planner<'a> {
 
 impl DlqClient {
     /// Plans a replay for the operator `by`.
-    pub fn plan(&self, order: &ReplaySpec, by: &str) -> Result<Plan, DlqError> {
+    pub fn plan(&self, order: &ReplaySpec, by: &str) -> Result<ReplayPlan, DlqError> {
         check(order)?;
         let mask = &self.pipeline.policy.dead_letters.mask;
         if let Some((name, _)) = order
@@ -156,7 +156,7 @@ impl DlqClient {
         by: &str,
         at: Timestamp,
         resumed: Option<&Job>,
-    ) -> Result<Plan, DlqError> {
+    ) -> Result<ReplayPlan, DlqError> {
         let (rules, mut filter) = (
             order.options.read(&self.pipeline)?,
             order.filter.read(AWAITING, at)?,
@@ -461,7 +461,7 @@ impl Planner<'_> {
         rules: &ParsedOptions,
         at: Timestamp,
         topic: &TopicName,
-    ) -> Result<Plan, DlqError> {
+    ) -> Result<ReplayPlan, DlqError> {
         self.versions.check_decoded()?;
         self.failed?;
         let Self {
@@ -549,7 +549,7 @@ impl Planner<'_> {
             }),
         ];
         preview.refusal = refusals.into_iter().flatten().next();
-        Ok(Plan {
+        Ok(ReplayPlan {
             preview,
             at,
             topic: topic.clone(),

@@ -12,13 +12,13 @@ const LOCAL: &str = "localhost";
 
 /// Admits callers with a token, or local callers if no tokens are configured.
 #[derive(Debug)]
-pub(super) struct Auth {
+pub(super) struct Authenticator {
     tokens: Option<Tokens>,
     /// Cookies ignore ports, so two apps on one host need different names.
     cookie: String,
 }
 
-impl Auth {
+impl Authenticator {
     pub(super) fn new(app: &str, tokens: Option<Tokens>) -> Self {
         Self {
             tokens,

@@ -22,17 +22,17 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The replays of this process.
 #[derive(Debug, Default)]
-pub(super) struct Replays(Arc<Running>);
+pub(super) struct Replays(Arc<RunningReplays>);
 
 #[derive(Debug, Default)]
-struct Running {
+struct RunningReplays {
     count: Mutex<usize>,
     fewer: Condvar,
     ending: AtomicBool,
 }
 
 /// Counts as one running replay until dropped.
-struct ReplaySlot(Arc<Running>);
+struct ReplaySlot(Arc<RunningReplays>);
 
 impl Replays {
     /// Waits until the job has started or failed to start. The outer error means that no start was
@@ -108,7 +108,7 @@ impl Replays {
     }
 }
 
-impl Running {
+impl RunningReplays {
     fn count(&self) -> MutexGuard<'_, usize> {
         self.count.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -11,7 +11,7 @@ use crate::lag::exposition::Exposition;
 use crate::lag::heartbeat::{CallSummary, Heartbeat};
 use crate::lag::incident::IncidentKind;
 use crate::lag::report::{Cases, Lag, PipelineLag};
-use crate::lag::state::{State, StateInputs, judge};
+use crate::lag::state::{PipelineState, StateInputs, judge};
 use crate::lag::workers::LiveWorkers;
 use redrive_core::calls::{CallCounts, FailureKind, Failures};
 use redrive_core::class::{Class, Reason};
@@ -110,7 +110,7 @@ fn a_dead_lettered_backlog_is_failing_with_its_cause_long_after_the_last_call() 
     assert!(incident.primary && lag.needs_attention && lag.nothing_succeeds);
     assert_eq!(
         (lag.state, lag.exit_code),
-        (State::Ok, 0),
+        (PipelineState::Ok, 0),
         "released values keep their meaning"
     );
     assert_eq!(lag.next, "redrive dlq groups --pipeline pay");
@@ -200,7 +200,7 @@ fn the_cause_stays_visible_between_the_probes_of_an_open_breaker() {
     let incident = lag.incident.unwrap();
     assert_eq!(
         (lag.state, incident.kind, incident.primary),
-        (State::Paused, IncidentKind::Failing, false)
+        (PipelineState::Paused, IncidentKind::Failing, false)
     );
     assert_eq!(lag.failure.unwrap().reason, "connect");
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::lag::cache::HeartbeatCache;
 use crate::lag::heartbeat::{EVERY, HeadSummary, Heartbeat, PauseSummary, TaskHeartbeat};
 use crate::lag::report::PipelineLag;
-use crate::lag::tracker::{Sample, Tracker};
+use crate::lag::tracker::{PipelineSample, Tracker};
 use crate::lag::workers::LiveWorkers;
 use redrive_core::loss::Lost;
 use redrive_core::position::{CommitMark, Lane, Offset, Partition, ResumeState};
@@ -327,7 +327,7 @@ impl World {
             .find(|switch| self.is(switch))
             .map(str::to_owned);
         let live = self.board.live("pay", now.mono);
-        let sample = Sample {
+        let sample = PipelineSample {
             pipeline: &self.pipeline,
             now,
             reading,

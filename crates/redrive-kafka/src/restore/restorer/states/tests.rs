@@ -14,8 +14,8 @@ fn states() -> StateReader {
         )
     };
     let readings = [
-        (Partition(3), reading(Stage::Reads, 40)),
-        (Partition(4), reading(Stage::Waits, 0)),
+        (Partition(3), reading(ReadState::Reads, 40)),
+        (Partition(4), reading(ReadState::Waits, 0)),
     ]
     .into();
     StateReader {
@@ -28,7 +28,7 @@ fn states() -> StateReader {
 fn restore_progress_is_reported_periodically() {
     let mut states = states();
     assert_eq!(states.progress(LONG), []);
-    let told = Progress {
+    let told = RestoreProgress {
         partition: Partition(3),
         next: Offset(40),
         end: Offset(90),

@@ -5,8 +5,8 @@ use super::*;
 const TOKEN: &str = "s3cret-s3cret-s3cret";
 const JSON: &str = "content-type: application/json; charset=utf-8";
 
-fn locked() -> Auth {
-    Auth::new(
+fn locked() -> Authenticator {
+    Authenticator::new(
         "shop",
         Some(Tokens::read(&format!("[ada]\nrole = 'viewer'\ntoken = '{TOKEN}'")).unwrap()),
     )
@@ -22,7 +22,7 @@ fn headers(lines: &[&str]) -> HeaderMap {
 }
 
 /// The name of the authenticated user, or the error status.
-fn post(auth: &Auth, lines: &[&str]) -> Result<String, u16> {
+fn post(auth: &Authenticator, lines: &[&str]) -> Result<String, u16> {
     auth.admit(&Method::POST, &headers(lines))
         .map(|user| user.name)
         .map_err(|problem| problem.status.as_u16())
@@ -53,7 +53,7 @@ fn a_token_is_accepted_in_the_header_or_in_the_app_cookie() {
 
 #[test]
 fn without_tokens_only_loopback_hosts_are_accepted_and_nobody_is_admin() {
-    let auth = Auth::new("shop", None);
+    let auth = Authenticator::new("shop", None);
     for host in [
         "localhost",
         "LOCALHOST:9401",
