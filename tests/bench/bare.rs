@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::probe::Probes;
 use crate::process::{self, Measured};
-use crate::stage::Stage;
+use crate::stage::Bench;
 pub(crate) use kafka::Loop;
 
 // The row names of the loops, by the number of alternating producers.
@@ -42,7 +42,7 @@ pub(crate) enum Bare {
 }
 
 impl Bare {
-    pub(crate) fn start(self, stage: &Stage) -> Result<Measured> {
+    pub(crate) fn start(self, stage: &Bench) -> Result<Measured> {
         let probes = Probes::on_free_port();
         let mut command = Command::new(std::env::current_exe().context("finding this program")?);
         command

@@ -19,7 +19,7 @@ use crate::process::{DEAD, EMITTED, Series};
 use crate::report::Figure::{LateTimeouts, RecordsPerSecond};
 use crate::report::Wanted::{AtLeast, AtMost};
 use crate::report::{Run, Table};
-use crate::stage::{PARTITIONS, Shape, Stage};
+use crate::stage::{Bench, PARTITIONS, Shape};
 use crate::throughput::REDRIVE;
 
 /// Nominal records per second, and the number of workers that share them.
@@ -36,7 +36,7 @@ const BACKLOG: u32 = 25;
 const TIMED_OUT: Series = ("redrive_executions_seconds_count", "result=\"timed-out\"");
 
 /// One round only: each case is already an average over several seconds.
-pub(crate) fn of_handlers(stage: &Stage) -> Result<Table> {
+pub(crate) fn of_handlers(stage: &Bench) -> Result<Table> {
     let mut table = Table::new("Capacity: a backlog for a handler with fixed workers, timeout 2 s");
     for (rate, workers) in HANDLERS {
         let pool = Pool::new(workers, Duration::from_secs(workers.into()) / rate)?;
@@ -55,7 +55,7 @@ pub(crate) fn of_handlers(stage: &Stage) -> Result<Table> {
     Ok(table)
 }
 
-fn drive(stage: &Stage, pool: Pool, records: u32) -> Result<Run> {
+fn drive(stage: &Bench, pool: Pool, records: u32) -> Result<Run> {
     let listener = stage
         .runtime
         .block_on(TcpListener::bind("127.0.0.1:0"))

@@ -7,10 +7,10 @@ use rdkafka::message::{BorrowedMessage, Headers, Message};
 use crate::bare::writes::{self, COPY, RESULT};
 use crate::found::{self, Isolation};
 use crate::load::{self, VALUE, VERSION};
-use crate::stage::{Stage, TIMEOUT, Topic};
+use crate::stage::{Bench, TIMEOUT, Topic};
 
 /// Checks the output of `records` records. Returns their timestamps, indexed by record number.
-pub(crate) fn results(stage: &Stage, output: &Topic<'_>, records: u32) -> Result<Vec<Option<i64>>> {
+pub(crate) fn results(stage: &Bench, output: &Topic<'_>, records: u32) -> Result<Vec<Option<i64>>> {
     each_once(
         stage,
         &output.name,
@@ -22,7 +22,7 @@ pub(crate) fn results(stage: &Stage, output: &Topic<'_>, records: u32) -> Result
 
 /// Checks the retry copies. Returns the milliseconds from each copy's due time to its output.
 pub(crate) fn copies(
-    stage: &Stage,
+    stage: &Bench,
     tier: &str,
     failing: &str,
     results: &[Option<i64>],
@@ -47,7 +47,7 @@ pub(crate) fn copies(
 }
 
 fn each_once(
-    stage: &Stage,
+    stage: &Bench,
     topic: &str,
     (records, prefix): (u32, &str),
     headers: &[&str],

@@ -13,13 +13,13 @@ use crate::process::{DEAD, Measured, now};
 use crate::report::Figure::{PeakRssMb, Seconds};
 use crate::report::Wanted::AtMost;
 use crate::report::{Run, Table};
-use crate::stage::{PARTITIONS, Shape, Stage, Topic};
+use crate::stage::{Bench, PARTITIONS, Shape, Topic};
 
 const GROUPS: &str = "groups";
 const FIRST_PAGE: &str = "first page, command line";
 const SERVED: &str = "first page, running page";
 
-pub(crate) fn found(stage: &Stage) -> Result<Table> {
+pub(crate) fn found(stage: &Bench) -> Result<Table> {
     let mut table = Table::new(format!("Dead letters: {} of 200 bytes", stage.records));
     let (source, output) = (
         stage.source(stage.records, Guard::Without)?,
@@ -92,7 +92,7 @@ pub(crate) fn found(stage: &Stage) -> Result<Table> {
 
 /// Runs one `redrive dlq` command. Samples its memory while it runs, because Linux reports none
 /// after the exit.
-fn timed(stage: &Stage, output: &Topic<'_>, what: &str) -> Result<(Run, String)> {
+fn timed(stage: &Bench, output: &Topic<'_>, what: &str) -> Result<(Run, String)> {
     let printed = stage.folder.join("printed");
     let mut command: Command =
         stage.command(&["dlq", what, "--output", "json"], output, "127.0.0.1:0");

@@ -9,7 +9,7 @@ use axum::routing::post;
 use tokio::net::TcpListener;
 
 use crate::process::wall;
-use crate::stage::Stage;
+use crate::stage::Bench;
 
 /// A running handler. It stops with the stage's runtime.
 pub(crate) struct Endpoint {
@@ -20,7 +20,7 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
-    pub(crate) fn start(stage: &Stage) -> Result<Self> {
+    pub(crate) fn start(stage: &Bench) -> Result<Self> {
         let listener = stage
             .runtime
             .block_on(TcpListener::bind("127.0.0.1:0"))

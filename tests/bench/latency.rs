@@ -10,16 +10,17 @@ use rdkafka::consumer::BaseConsumer;
 use rdkafka::error::KafkaError;
 use rdkafka::message::Message;
 use rdkafka::producer::BaseRecord;
+use redrive_testkit::load::Sender;
 
 use crate::bare::{Bare, Loop, ONE, TWO};
 use crate::check;
 use crate::found::{self, Isolation};
-use crate::load::{self, Sender, VALUE};
+use crate::load::{self, VALUE};
 use crate::process::{EMITTED, now};
 use crate::report::Figure::{P50Ms, P99Ms};
 use crate::report::Wanted::AtMost;
 use crate::report::{Run, Table, percentiles};
-use crate::stage::{PARTITIONS, Shape, Stage, TIMEOUT};
+use crate::stage::{Bench, PARTITIONS, Shape, TIMEOUT};
 use crate::throughput::REDRIVE;
 
 /// The number of warm-up records. They wait for the process to start and are not counted.
@@ -27,7 +28,7 @@ const FIRST: u32 = 500;
 
 const APART: Duration = Duration::from_millis(1);
 
-pub(crate) fn at_rest(stage: &Stage) -> Result<Table> {
+pub(crate) fn at_rest(stage: &Bench) -> Result<Table> {
     let mut table = Table::new(format!(
         "W5: latency at 1000 records/s, {} records",
         stage.timed_records()
@@ -43,7 +44,7 @@ pub(crate) fn at_rest(stage: &Stage) -> Result<Table> {
     Ok(table)
 }
 
-fn run(stage: &Stage, producers: Option<u32>) -> Result<Run> {
+fn run(stage: &Bench, producers: Option<u32>) -> Result<Run> {
     let (source, output, shape) = (
         stage.topic(PARTITIONS)?,
         stage.topic(PARTITIONS)?,

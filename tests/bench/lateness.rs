@@ -3,13 +3,14 @@
 
 use anyhow::{Context, Result, ensure};
 use rdkafka::producer::BaseRecord;
+use redrive_testkit::load::Sender;
 
 use crate::bare::writes;
 use crate::endpoint::Endpoint;
-use crate::load::{self, Sender, VALUE};
+use crate::load::{self, VALUE};
 use crate::process::{EMITTED, TASKS, wall_millis};
 use crate::report::{Figure, Run, Table, Wanted, percentiles};
-use crate::stage::{PARTITIONS, Shape, Stage, TIMEOUT};
+use crate::stage::{Bench, PARTITIONS, Shape, TIMEOUT};
 use crate::throughput::REDRIVE;
 use crate::{check, found};
 
@@ -21,7 +22,7 @@ const DELAY: i64 = 3_600_000;
 const LEAD: i64 = 5_000;
 const WRITTEN_A_MILLISECOND: u32 = 10;
 
-pub(crate) fn of_waiting(stage: &Stage) -> Result<Table> {
+pub(crate) fn of_waiting(stage: &Bench) -> Result<Table> {
     let (due, waiting) = (stage.timed_records(), stage.records / 10);
     let mut table = Table::new(format!(
         "Lateness: {due} records due at 1000/s, {waiting} more waiting"
@@ -34,7 +35,7 @@ pub(crate) fn of_waiting(stage: &Stage) -> Result<Table> {
     Ok(table)
 }
 
-fn run(stage: &Stage, endpoint: &Endpoint, due: u32, waiting: u32) -> Result<Run> {
+fn run(stage: &Bench, endpoint: &Endpoint, due: u32, waiting: u32) -> Result<Run> {
     let (source, output) = (stage.topic(PARTITIONS)?, stage.topic(PARTITIONS)?);
     let shape = Shape {
         url: Some(endpoint.url.clone()),

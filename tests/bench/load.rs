@@ -1,17 +1,12 @@
 //! The source records: unique 16-byte keys and 200-byte values.
 
-use std::thread;
-use std::time::Duration;
-
-use anyhow::{Context, Result, ensure};
-use rdkafka::ClientConfig;
-use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use anyhow::{Context, Result};
 use rdkafka::message::{Header, OwnedHeaders};
-use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
+use rdkafka::producer::{BaseRecord, Producer};
+use redrive_testkit::load::Sender;
 
 use crate::found;
 use crate::registry::{counted, framed, long};
-use crate::stage::TIMEOUT;
 
 /// The header with the version.
 pub(crate) const VERSION: &str = "rev";
@@ -88,7 +83,7 @@ pub(crate) enum Guard {
 /// Produces records in a transaction that stays open. They become visible at [`Sender::commit`].
 pub(crate) fn prepare(bootstrap: &str, topic: &str, records: u32, guard: Guard) -> Result<Sender> {
     let sender = Sender::transactional(found::client(bootstrap).set("linger.ms", "100"), topic)?;
-    sender.0.begin_transaction().context("beginning")?;
+    sender.producer().begin_transaction().context("beginning")?;
     for key in (0..records).map(key) {
         let version = || {
             OwnedHeaders::new().insert(Header {
@@ -107,57 +102,4 @@ pub(crate) fn prepare(bootstrap: &str, topic: &str, records: u32, guard: Guard) 
     }
     sender.wait();
     Ok(sender)
-}
-
-/// A producer with the same partitioner as redrive.
-pub(crate) struct Sender(pub(crate) ThreadedProducer<DefaultProducerContext>);
-
-impl Sender {
-    pub(crate) fn new(config: &mut ClientConfig) -> Result<Self> {
-        config
-            .set("enable.idempotence", "true")
-            .set("partitioner", "murmur2_random");
-        config.create().context("creating a producer").map(Self)
-    }
-
-    pub(crate) fn transactional(config: &mut ClientConfig, id: &str) -> Result<Self> {
-        let sender = Self::new(config.set("transactional.id", id))?;
-        sender
-            .0
-            .init_transactions(TIMEOUT)
-            .context("initialising")?;
-        Ok(sender)
-    }
-
-    /// Fetches the topic's metadata now. Otherwise the first record may wait up to a second for it.
-    pub(crate) fn find(&self, topic: &str) -> Result<()> {
-        self.0
-            .client()
-            .fetch_metadata(Some(topic), TIMEOUT)
-            .map(drop)
-            .context("asking for metadata")
-    }
-
-    pub(crate) fn send(&self, mut record: BaseRecord<'_, [u8], [u8]>) -> Result<()> {
-        while let Err((error, refused)) = self.0.send(record) {
-            ensure!(
-                error == KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull),
-                "sending: {error}"
-            );
-            self.wait();
-            record = refused;
-        }
-        Ok(())
-    }
-
-    /// Waits until nothing is in flight. The client's own flush polls only every 100 ms.
-    pub(crate) fn wait(&self) {
-        while self.0.in_flight_count() > 0 {
-            thread::sleep(Duration::from_micros(200));
-        }
-    }
-
-    pub(crate) fn commit(&self) -> Result<()> {
-        self.0.commit_transaction(TIMEOUT).context("committing")
-    }
 }

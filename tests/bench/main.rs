@@ -28,7 +28,7 @@ use redrive_testkit::broker::Broker;
 use redrive_testkit::{found, probe, registry};
 
 use crate::report::Table;
-use crate::stage::Stage;
+use crate::stage::Bench;
 
 /// redrive beside bare loops.
 #[derive(Parser, Debug)]
@@ -127,7 +127,7 @@ fn run(options: &Options) -> Result<()> {
             &broker.bootstrap
         }
     };
-    let stage = Stage::new(bootstrap, folder.path(), options)?;
+    let stage = Bench::new(bootstrap, folder.path(), options)?;
     let parts = if options.parts.is_empty() {
         Part::value_variants()
     } else {

@@ -7,9 +7,9 @@ use crate::process::{EMITTED, TASKS, now};
 use crate::report::Figure::{PeakRssMb, Seconds};
 use crate::report::Wanted::AtMost;
 use crate::report::{Run, Table};
-use crate::stage::{PARTITIONS, Shape, Stage};
+use crate::stage::{Bench, PARTITIONS, Shape};
 
-pub(crate) fn of_keys(stage: &Stage) -> Result<Table> {
+pub(crate) fn of_keys(stage: &Bench) -> Result<Table> {
     let (mut table, row) = (
         Table::new("Restore: from the start until all tasks run"),
         format!("{} keys", stage.records),

@@ -10,7 +10,7 @@ use crate::process::{EMITTED, RETRIED, TASKS, now};
 use crate::report::Figure::{CpuSecondsPerMillion, IdleCpuPercent, IdleRssMb, Seconds};
 use crate::report::Wanted::AtMost;
 use crate::report::{Run, Table};
-use crate::stage::{PARTITIONS, Shape, Stage, Topic};
+use crate::stage::{Bench, PARTITIONS, Shape, Topic};
 use crate::{Part, check};
 
 /// The wait for startup work to end after all tasks are running.
@@ -34,7 +34,7 @@ const BASE: Point = Point {
     waiting: None,
 };
 
-pub(crate) fn along(stage: &Stage, axes: &[Part]) -> Result<Table> {
+pub(crate) fn along(stage: &Bench, axes: &[Part]) -> Result<Table> {
     let mut table = Table::new(format!(
         "Scale: {} records; base is 6 partitions, 1 worker, 1 tier, none waiting; seconds to start",
         stage.records
@@ -114,7 +114,7 @@ pub(crate) fn along(stage: &Stage, axes: &[Part]) -> Result<Table> {
 }
 
 /// Measures the points in alternation, because the machine's speed drifts over minutes.
-fn measure(stage: &Stage, table: &mut Table, points: &[(&str, Point)]) -> Result<()> {
+fn measure(stage: &Bench, table: &mut Table, points: &[(&str, Point)]) -> Result<()> {
     let set = |(name, point): &(&str, Point)| set_up(stage, *point).context(name.to_string());
     let topics: Vec<_> = points.iter().map(set).collect::<Result<_>>()?;
     for _ in 0..stage.rounds {
@@ -127,7 +127,7 @@ fn measure(stage: &Stage, table: &mut Table, points: &[(&str, Point)]) -> Result
 }
 
 /// The source and the output of a point.
-fn set_up(stage: &Stage, point: Point) -> Result<(Topic<'_>, Topic<'_>)> {
+fn set_up(stage: &Bench, point: Point) -> Result<(Topic<'_>, Topic<'_>)> {
     let (source, output) = (
         stage.topic(point.partitions)?,
         stage.topic(point.partitions)?,
@@ -167,7 +167,7 @@ fn set_up(stage: &Stage, point: Point) -> Result<(Topic<'_>, Topic<'_>)> {
 }
 
 /// Starts a process, waits until it is idle, then commits all records at once.
-fn run(stage: &Stage, source: &Topic<'_>, output: &Topic<'_>) -> Result<Run> {
+fn run(stage: &Bench, source: &Topic<'_>, output: &Topic<'_>) -> Result<Run> {
     let (begun, mut process) = (now(), stage.redrive(output)?);
     let start = process.until(TASKS, source.partitions)?.at - begun;
     thread::sleep(SETTLE);

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use rdkafka::admin::{AdminClient, AdminOptions};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::{Offset, TopicPartitionList};
-use redrive_testkit::setup::{admin, create_topics};
+use redrive_testkit::setup::{Retry, admin, apply_topics, create_topics, delete_topics};
 use tokio::runtime::Runtime;
 
 use crate::Options;
@@ -28,7 +28,7 @@ pub(crate) const PARTITIONS: i32 = 6;
 pub(crate) const REASON: &str = "flaky";
 
 /// The broker address, the benchmark sizes and a working directory.
-pub(crate) struct Stage {
+pub(crate) struct Bench {
     pub(crate) bootstrap: String,
     pub(crate) records: u32,
     pub(crate) rounds: u32,
@@ -43,7 +43,7 @@ pub(crate) struct Stage {
 
 /// A uniquely named topic. Dropping it deletes the topic and all topics named after it.
 pub(crate) struct Topic<'a> {
-    stage: &'a Stage,
+    stage: &'a Bench,
     pub(crate) name: String,
     pub(crate) partitions: i32,
 }
@@ -77,7 +77,7 @@ impl Default for Shape {
     }
 }
 
-impl Stage {
+impl Bench {
     pub(crate) fn new(bootstrap: &str, folder: &Path, options: &Options) -> Result<Self> {
         let own = std::env::current_exe().context("finding this program")?;
         let beside = own.ancestors().nth(2).unwrap_or(&own).join("redrive");
@@ -220,20 +220,8 @@ workers.threads = {workers}
         );
         std::fs::write(self.folder.join(app), text).context("writing a topology")?;
         let mut apply = self.command(&["topics", "apply"], output, "127.0.0.1:0");
-        let (begun, mut applied) = (now(), apply.output().context("running redrive")?);
         // A slow broker needs longer for thousands of partitions than the command waits.
-        while String::from_utf8_lossy(&applied.stderr).contains("hint: try again")
-            && begun.elapsed() < TIMEOUT
-        {
-            applied = apply.output().context("running redrive")?;
-        }
-        let told = [applied.stdout, applied.stderr].concat();
-        let told = String::from_utf8_lossy(&told);
-        ensure!(
-            applied.status.success(),
-            "redrive topics apply failed ({})\n{told}",
-            applied.status
-        );
+        apply_topics(&mut apply, Retry::WhenHinted(TIMEOUT))?;
         tiers
             .iter()
             .try_for_each(|delay| self.wait_for_leaders(&output.tier(delay), output.partitions))
@@ -296,7 +284,7 @@ impl Topic<'_> {
         let mut ends = TopicPartitionList::new();
         ends.add_partition_range(&self.name, 0, self.partitions - 1);
         ends.set_all_offsets(Offset::End)?;
-        let Stage { runtime, admin, .. } = self.stage;
+        let Bench { runtime, admin, .. } = self.stage;
         runtime
             .block_on(admin.delete_records(&ends, &admin_options()))
             .map(drop)
@@ -304,15 +292,9 @@ impl Topic<'_> {
     }
 
     fn delete(&self) -> Result<()> {
-        let Stage { runtime, admin, .. } = self.stage;
-        let all = admin.inner().fetch_metadata(None, TIMEOUT)?;
-        let names = all.topics().iter().map(|topic| topic.name());
-        let names: Vec<_> = names
-            .filter(|name| name.split('.').next() == Some(&self.name))
-            .collect();
-        Ok(runtime
-            .block_on(admin.delete_topics(&names, &admin_options()))
-            .map(drop)?)
+        let Bench { runtime, admin, .. } = self.stage;
+        let is_own = |topic: &str| topic.split('.').next() == Some(self.name.as_str());
+        delete_topics(admin, runtime, TIMEOUT, &admin_options(), is_own).map(drop)
     }
 }
 

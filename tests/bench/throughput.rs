@@ -13,14 +13,14 @@ use crate::process::Measured;
 use crate::report::Figure::{CpuSecondsPerMillion, RecordsPerSecond, RecordsPerTransaction};
 use crate::report::Wanted::{AtLeast, AtMost};
 use crate::report::{Run, Table, percentiles};
-use crate::stage::{PARTITIONS, Shape, Stage, Topic};
+use crate::stage::{Bench, PARTITIONS, Shape, Topic};
 
 pub(crate) const REDRIVE: &str = "redrive";
 
 /// The default of `commit-interval`.
 const INTERVAL: Duration = Duration::from_millis(50);
 
-pub(crate) fn none_fails(stage: &Stage) -> Result<Table> {
+pub(crate) fn none_fails(stage: &Bench) -> Result<Table> {
     let mut table = Table::new(format!("W1: none fails, {} records", stage.records));
     let work = Work::load(stage, stage.records, Shape::default())?;
     // A warm-up run for the broker's JIT compiler.
@@ -41,7 +41,7 @@ pub(crate) fn none_fails(stage: &Stage) -> Result<Table> {
     Ok(table)
 }
 
-pub(crate) fn retried(stage: &Stage, title: &str, failing: &'static str) -> Result<Table> {
+pub(crate) fn retried(stage: &Bench, title: &str, failing: &'static str) -> Result<Table> {
     let mut table = Table::new(format!(
         "{title}, {} records; ms from due to result",
         stage.records
@@ -62,7 +62,7 @@ pub(crate) fn retried(stage: &Stage, title: &str, failing: &'static str) -> Resu
     Ok(table)
 }
 
-pub(crate) fn over_http(stage: &Stage) -> Result<Table> {
+pub(crate) fn over_http(stage: &Bench) -> Result<Table> {
     const BARE: &str = "bare HTTP loop";
     let (records, endpoint) = (stage.records / 5, Endpoint::start(stage)?);
     let mut table = Table::new(format!("W4: HTTP handler, {records} records, 64 at a time"));
@@ -89,7 +89,7 @@ pub(crate) fn over_http(stage: &Stage) -> Result<Table> {
     Ok(table)
 }
 
-pub(crate) fn guarded(stage: &Stage) -> Result<Table> {
+pub(crate) fn guarded(stage: &Bench) -> Result<Table> {
     const WITHOUT: &str = "without a guard";
     let mut table = Table::new(format!("Guard: `latest`, {} keys", stage.records));
     let work = Work::load(
@@ -109,7 +109,7 @@ pub(crate) fn guarded(stage: &Stage) -> Result<Table> {
     Ok(table)
 }
 
-pub(crate) fn of_avro(stage: &Stage) -> Result<Table> {
+pub(crate) fn of_avro(stage: &Bench) -> Result<Table> {
     let rows = [
         ("from Avro", Guard::InAvro),
         ("from key and header", Guard::Latest),
@@ -147,14 +147,14 @@ pub(crate) fn of_avro(stage: &Stage) -> Result<Table> {
 
 /// A preloaded source and the workload to run on it.
 struct Work<'a> {
-    stage: &'a Stage,
+    stage: &'a Bench,
     source: Topic<'a>,
     records: u32,
     shape: Shape,
 }
 
 impl<'a> Work<'a> {
-    fn load(stage: &'a Stage, records: u32, shape: Shape) -> Result<Self> {
+    fn load(stage: &'a Bench, records: u32, shape: Shape) -> Result<Self> {
         Ok(Self {
             stage,
             source: stage.source(records, shape.guard)?,

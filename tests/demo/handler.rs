@@ -2,30 +2,28 @@
 
 use axum::body::Bytes;
 use axum::http::StatusCode;
-use axum::http::header::CONTENT_TYPE;
+use redrive_testkit::load::{Plan, Responses};
 
-use crate::http::{HandlerResponse, text_response};
-use crate::load::Plan;
+use crate::http::HandlerResponse;
+
+const RESPONSES: Responses = Responses {
+    content_type: "application/json",
+    failure_status: StatusCode::INTERNAL_SERVER_ERROR,
+    fails_for_ever: "still failing",
+    broken: "an order that nobody can fill",
+    no_plan: "not an order",
+};
 
 /// Responds with 200 and the order, 500 for a planned failure, or 422 for an invalid order.
 ///
 /// A 503 would report an outage of the whole handler, and the circuit breaker would wait for it to
 /// end.
 pub(crate) fn answer(attempt: u32, order: Bytes) -> HandlerResponse {
-    match Plan::of_value(&order) {
-        None => text_response(StatusCode::BAD_REQUEST, "not an order"),
-        Some(Plan::Fails { times }) if attempt <= times => {
-            text_response(StatusCode::INTERNAL_SERVER_ERROR, "try later")
-        }
-        Some(Plan::FailsForEver) => {
-            text_response(StatusCode::INTERNAL_SERVER_ERROR, "still failing")
-        }
-        Some(Plan::Broken) => text_response(
-            StatusCode::UNPROCESSABLE_ENTITY,
-            "an order that nobody can fill",
-        ),
-        Some(Plan::Succeeds | Plan::Fails { .. }) => {
-            (StatusCode::OK, [(CONTENT_TYPE, "application/json")], order)
-        }
-    }
+    RESPONSES.respond(parse_plan(&order), attempt, order)
+}
+
+fn parse_plan(order: &[u8]) -> Option<Plan> {
+    let order: serde_json::Value = serde_json::from_slice(order).ok()?;
+    let word = order.get("plan")?.as_str()?;
+    Plan::ALL.into_iter().find(|plan| plan.word() == word)
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use redrive_testkit::process::{Process, log_tail};
 
-use crate::stage::Stage;
+use crate::stage::DemoPipeline;
 
 /// A `redrive run` instance. Its process is killed on drop.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ pub(crate) struct Instance {
 }
 
 impl Instance {
-    pub(crate) fn start(stage: &Stage, instance: usize, log: PathBuf) -> Result<Self> {
+    pub(crate) fn start(stage: &DemoPipeline, instance: usize, log: PathBuf) -> Result<Self> {
         // Assumes that nothing else takes the port before the process binds it.
         let listen = TcpListener::bind("127.0.0.1:0")
             .and_then(|socket| socket.local_addr())
@@ -36,15 +36,15 @@ impl Instance {
     }
 
     /// Starts a process with the same instance id, port and log.
-    pub(crate) fn start_again(&mut self, stage: &Stage) -> Result<()> {
+    pub(crate) fn start_again(&mut self, stage: &DemoPipeline) -> Result<()> {
         let mut command = stage.redrive(&[
             "run",
             "-f",
-            Stage::FILE,
+            DemoPipeline::FILE,
             "--instance",
             &self.instance.to_string(),
         ])?;
-        command.env(Stage::LISTEN, self.listen.to_string());
+        command.env(DemoPipeline::LISTEN, self.listen.to_string());
         self.process = Some(Process::spawn_detached(&mut command, &self.log)?);
         Ok(())
     }

@@ -4,61 +4,18 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
-use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use anyhow::{Context, Result};
 use rdkafka::message::{Header, OwnedHeaders};
-use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
+use rdkafka::producer::BaseRecord;
+use redrive_testkit::load::{Plan, Sender, expected_outcomes};
 
 use crate::found;
 use crate::ledger::Report;
 use crate::progress::grouped;
-use crate::stage::Stage;
+use crate::stage::DemoPipeline;
 
-/// The handler's planned behaviour for an order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Plan {
-    Succeeds,
-    Fails { times: u32 },
-    FailsForEver,
-    Broken,
-}
-
-impl Plan {
-    /// Of 100 orders, 5 fail once, 3 fail twice, 1 always fails, and 1 is invalid.
-    fn of(order: u32) -> Self {
-        match order % 100 {
-            10..15 => Self::Fails { times: 1 },
-            40..43 => Self::Fails { times: 2 },
-            60 => Self::FailsForEver,
-            80 => Self::Broken,
-            _ => Self::Succeeds,
-        }
-    }
-
-    fn word(self) -> &'static str {
-        match self {
-            Self::Succeeds => "succeeds",
-            Self::Fails { times: 1 } => "fails once",
-            Self::Fails { .. } => "fails twice",
-            Self::FailsForEver => "fails for ever",
-            Self::Broken => "is broken",
-        }
-    }
-
-    /// Parses the plan from an order.
-    pub(crate) fn of_value(value: &[u8]) -> Option<Self> {
-        let order: serde_json::Value = serde_json::from_slice(value).ok()?;
-        let word = order.get("plan")?.as_str()?;
-        let plans = [
-            Self::Succeeds,
-            Self::Fails { times: 1 },
-            Self::Fails { times: 2 },
-            Self::FailsForEver,
-            Self::Broken,
-        ];
-        plans.into_iter().find(|plan| plan.word() == word)
-    }
-}
+/// How long the producer's queue may take to drain.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// All records of one demo.
 #[derive(Clone, Copy, Debug)]
@@ -72,11 +29,17 @@ impl Load {
         Self { records, calm }
     }
 
+    /// Of 100 orders, 5 fail once, 3 fail twice, 1 always fails, and 1 is invalid.
     fn plan(self, order: u32) -> Plan {
         if self.calm {
-            Plan::Succeeds
-        } else {
-            Plan::of(order)
+            return Plan::Succeeds;
+        }
+        match order % 100 {
+            10..15 => Plan::FailsOnce,
+            40..43 => Plan::FailsTwice,
+            60 => Plan::FailsForEver,
+            80 => Plan::Broken,
+            _ => Plan::Succeeds,
         }
     }
 
@@ -86,13 +49,8 @@ impl Load {
             .count()
     }
 
-    pub(crate) fn send(self, bootstrap: &str, stage: &Stage) -> Result<()> {
-        let producer: ThreadedProducer<DefaultProducerContext> = found::client(bootstrap)
-            .set("partitioner", "murmur2_random")
-            .set("enable.idempotence", "true")
-            .set("linger.ms", "5")
-            .create()
-            .context("creating a producer")?;
+    pub(crate) fn send(self, bootstrap: &str, stage: &DemoPipeline) -> Result<()> {
+        let sender = Sender::new(found::client(bootstrap).set("linger.ms", "5"))?;
         for order in 0..self.records {
             let key = format!("customer-{}", order % 997);
             let plan = self.plan(order).word();
@@ -111,32 +69,26 @@ impl Load {
                     value: Some(&id),
                 });
             }
-            let mut record = BaseRecord::to(stage.source())
-                .key(&key)
-                .payload(&value)
+            let record = BaseRecord::to(stage.source())
+                .key(key.as_bytes())
+                .payload(value.as_bytes())
                 .headers(headers);
-            while let Err((error, refused)) = producer.send(record) {
-                ensure!(
-                    error == KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull),
-                    "sending order {order}: {error}"
-                );
-                producer.flush(Duration::from_secs(30)).context("sending")?;
-                record = refused;
-            }
+            sender
+                .send_within(record, FLUSH_TIMEOUT)
+                .with_context(|| format!("sending order {order}"))?;
         }
-        producer.flush(Duration::from_secs(30)).context("sending")
+        sender.flush(FLUSH_TIMEOUT)
     }
 
     /// Describes each count in the ledger's report that differs from the plan.
     pub(crate) fn differences(self, report: &Report) -> Vec<String> {
-        let broken = self.count(|plan| plan == Plan::Broken);
-        let for_ever = self.count(|plan| plan == Plan::FailsForEver);
+        let expected = expected_outcomes((0..self.records).map(|order| self.plan(order)));
         let all = usize::try_from(self.records).unwrap_or(usize::MAX);
-        let mut dead = BTreeMap::from([
-            ("exhausted".to_owned(), for_ever),
-            ("http-422".to_owned(), broken),
-        ]);
-        dead.retain(|_, count| *count > 0);
+        let output = expected.get(&None).copied().unwrap_or(0);
+        let dead: BTreeMap<String, usize> = expected
+            .into_iter()
+            .filter_map(|(reason, count)| reason.map(|reason| (reason.to_owned(), count)))
+            .collect();
         let mut found = Vec::new();
         let mut compare = |what: &str, planned: usize, counted: usize| {
             if planned != counted {
@@ -146,7 +98,7 @@ impl Load {
             }
         };
         compare("in", all, report.source);
-        compare("output", all - for_ever - broken, report.output);
+        compare("output", output, report.output);
         for reason in dead.keys().chain(
             report
                 .dead
@@ -172,10 +124,7 @@ impl fmt::Display for Load {
         if self.calm {
             return f.write_str("none fails");
         }
-        let (once, twice) = (
-            counted(Plan::Fails { times: 1 }),
-            counted(Plan::Fails { times: 2 }),
-        );
+        let (once, twice) = (counted(Plan::FailsOnce), counted(Plan::FailsTwice));
         let (for_ever, broken) = (counted(Plan::FailsForEver), counted(Plan::Broken));
         write!(
             f,

@@ -16,7 +16,7 @@ use crate::load::Load;
 use crate::progress::{Progress, grouped};
 use crate::readback;
 use crate::run::Interrupted;
-use crate::stage::Stage;
+use crate::stage::DemoPipeline;
 use crate::watching::LedgerWatch;
 
 /// The timeout, from the start of the processes. Two idle cores need a third of it.
@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct Processing<'a> {
     handler: &'a HttpHandler,
     load: Load,
-    stage: &'a Stage,
+    stage: &'a DemoPipeline,
     processes: Vec<Instance>,
     /// `None` with `--calm`, where a watch would disturb the measurement.
     watching: Option<&'a LedgerWatch>,
@@ -48,7 +48,7 @@ enum Kill {
 impl<'a> Processing<'a> {
     pub(crate) fn new(
         load: Load,
-        stage: &'a Stage,
+        stage: &'a DemoPipeline,
         handler: &'a HttpHandler,
         processes: Vec<Instance>,
         watching: Option<&'a LedgerWatch>,

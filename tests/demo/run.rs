@@ -16,7 +16,7 @@ use crate::load::Load;
 use crate::processing::Processing;
 use crate::progress::{Progress, grouped};
 use crate::readback;
-use crate::stage::Stage;
+use crate::stage::DemoPipeline;
 use crate::watching::LedgerWatch;
 
 /// The result of the demo.
@@ -55,7 +55,7 @@ fn show(options: &Options, folder: &Path, interrupted: &Interrupted) -> Result<V
     let broker = Broker::start(folder.join("kafka"), options.keep)?;
     interrupted.check()?;
     let handler = runtime.block_on(HttpHandler::start("/orders", handler::answer))?;
-    let stage = Stage::set(&broker.bootstrap, &handler.url, &runtime)?;
+    let stage = DemoPipeline::set(&broker.bootstrap, &handler.url, &runtime)?;
     progress.tell(&format!(
         "sending {} records to `{}`: {load}",
         grouped(load.records.into()),
@@ -130,7 +130,7 @@ fn show(options: &Options, folder: &Path, interrupted: &Interrupted) -> Result<V
     })
 }
 
-fn say_where_to_look(options: &Options, broker: &Broker, stage: &Stage) -> Result<()> {
+fn say_where_to_look(options: &Options, broker: &Broker, stage: &DemoPipeline) -> Result<()> {
     println!("Where to look further:");
     if options.keep {
         let dead = stage.topic(Role::DeadLetter)?;

@@ -3,12 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use rdkafka::admin::AdminOptions;
-use redrive_testkit::setup::{DEFAULT_REPLICATION, admin, built_redrive, create_topics};
+use redrive_testkit::setup::{
+    DEFAULT_REPLICATION, Retry, admin, apply_topics, built_redrive, create_topics,
+};
 use redrive_topology::environment::{Environment, Process, Unreadable};
 use redrive_topology::model::Topology;
 use tokio::runtime::Runtime;
@@ -20,14 +22,14 @@ const PARTITIONS: i32 = 6;
 
 /// A topology whose topics exist.
 #[derive(Debug)]
-pub(crate) struct Stage {
+pub(crate) struct DemoPipeline {
     pub(crate) rules: Rules,
     pub(crate) group: String,
     pub(crate) topics: Vec<(Role, String)>,
     variables: BTreeMap<&'static str, String>,
 }
 
-impl Stage {
+impl DemoPipeline {
     /// The shipped topology, relative to the repository root.
     pub(crate) const FILE: &str = "topology/orders.toml";
     /// The topology's variable for the listen address of probes and metrics.
@@ -96,17 +98,8 @@ impl Stage {
             DEFAULT_REPLICATION,
             &options,
         ))?;
-        let applied = self
-            .redrive(&["topics", "apply", "-f", Self::FILE])?
-            .output()
-            .context("running redrive")?;
-        let told = String::from_utf8_lossy(&applied.stderr);
-        ensure!(
-            applied.status.success(),
-            "redrive topics apply failed ({})\n{told}",
-            applied.status
-        );
-        Ok(())
+        let mut apply = self.redrive(&["topics", "apply", "-f", Self::FILE])?;
+        apply_topics(apply.stdout(Stdio::null()), Retry::Never)
     }
 
     /// Builds a command for the `redrive` binary of this build, with the topology's variables.

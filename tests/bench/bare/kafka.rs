@@ -14,13 +14,14 @@ use rdkafka::message::{BorrowedMessage, Message};
 use rdkafka::producer::{BaseRecord, Producer};
 use rdkafka::{Offset, TopicPartitionList};
 use redrive_core::state::applied_key;
+use redrive_testkit::load::Sender;
 use serde::{Deserialize, Serialize};
 
 use super::{EMITTED, RETRIED, TRANSACTIONS, writes};
 use crate::found;
-use crate::load::{Guard, Sender};
+use crate::load::Guard;
 use crate::process::{now, wall_millis};
-use crate::stage::{PARTITIONS, Shape, Stage, TIMEOUT, Topic};
+use crate::stage::{Bench, PARTITIONS, Shape, TIMEOUT, Topic};
 
 /// The tier's delay, in milliseconds.
 const DELAY: i64 = 1_000;
@@ -58,7 +59,7 @@ struct Open<'a> {
 impl Loop {
     /// A loop that does the work of a topology on its topics, and commits after every poll.
     pub(crate) fn like(
-        stage: &Stage,
+        stage: &Bench,
         [source, output]: [&Topic<'_>; 2],
         shape: &Shape,
         producers: u32,
@@ -131,7 +132,7 @@ impl Loop {
         record: &BorrowedMessage<'_>,
     ) -> Result<()> {
         if open.since.is_none() {
-            sender.0.begin_transaction().context("beginning")?;
+            sender.producer().begin_transaction().context("beginning")?;
             open.since = Some(now());
         }
         let (partition, offset) = (record.partition(), record.offset());
@@ -214,7 +215,7 @@ fn commit(sender: &Sender, source: &BaseConsumer, open: &Open<'_>) -> Result<()>
     let group = source.group_metadata().context("the group is not joined")?;
     sender.wait();
     sender
-        .0
+        .producer()
         .send_offsets_to_transaction(&offsets, &group, TIMEOUT)
         .context("sending offsets")?;
     sender.commit()?;

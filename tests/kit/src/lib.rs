@@ -13,6 +13,7 @@ pub mod ends;
 pub mod found;
 pub mod handler;
 pub mod kafka;
+pub mod load;
 pub mod probe;
 pub mod process;
 pub mod random;

@@ -1,10 +1,14 @@
 //! Setup steps that the demo, the benchmarks and the chaos rounds share.
 
 use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
+use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication, TopicResult};
 use rdkafka::client::DefaultClientContext;
+use tokio::runtime::Runtime;
+use tokio::time::Instant;
 
 use crate::found;
 
@@ -51,4 +55,63 @@ pub async fn create_topics(
         result.map_err(|(topic, error)| anyhow!("creating topic `{topic}`: {error}"))?;
     }
     Ok(())
+}
+
+/// When [`apply_topics`] runs a failed command again.
+#[derive(Clone, Copy, Debug)]
+pub enum Retry {
+    Never,
+    /// After any failure, for this long.
+    AnyFailure(Duration),
+    /// While the command prints the hint to try again, for this long.
+    WhenHinted(Duration),
+}
+
+/// Runs the caller's `redrive topics apply` command. The error contains the command's output.
+pub fn apply_topics(apply: &mut Command, retry: Retry) -> Result<()> {
+    let begun = Instant::now();
+    loop {
+        let applied = apply.output().context("running redrive")?;
+        if applied.status.success() {
+            return Ok(());
+        }
+        let stdout = String::from_utf8_lossy(&applied.stdout);
+        let stderr = String::from_utf8_lossy(&applied.stderr);
+        let (again, pause) = match retry {
+            Retry::Never => (false, Duration::ZERO),
+            Retry::AnyFailure(timeout) => (begun.elapsed() < timeout, Duration::from_millis(200)),
+            // The command has already waited before it prints the hint.
+            Retry::WhenHinted(timeout) => (
+                stderr.contains("hint: try again") && begun.elapsed() < timeout,
+                Duration::ZERO,
+            ),
+        };
+        ensure!(
+            again,
+            "redrive topics apply failed ({})\n{stdout}{stderr}",
+            applied.status
+        );
+        std::thread::sleep(pause);
+    }
+}
+
+/// Deletes the topics whose names match, and returns the broker's result for each.
+///
+/// `timeout` limits the request that lists the topics.
+pub fn delete_topics(
+    admin: &AdminClient<DefaultClientContext>,
+    runtime: &Runtime,
+    timeout: Duration,
+    options: &AdminOptions,
+    matches: impl Fn(&str) -> bool,
+) -> Result<Vec<TopicResult>> {
+    let metadata = admin
+        .inner()
+        .fetch_metadata(None, timeout)
+        .context("asking for all topics")?;
+    let names = metadata.topics().iter().map(|topic| topic.name());
+    let names: Vec<&str> = names.filter(|&name| matches(name)).collect();
+    runtime
+        .block_on(admin.delete_topics(&names, options))
+        .context("deleting topics")
 }

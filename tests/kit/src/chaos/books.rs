@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result};
 
 use super::load;
-use super::stage::Stage;
+use super::stage::RoundPipeline;
 use crate::handler::HttpHandler;
 use crate::readback;
 use redrive_ledger::{Kind, Report, audit};
@@ -28,7 +28,12 @@ pub struct AuditResult {
 
 impl AuditResult {
     /// Reads all topics back and audits them. `sent` is the number of source records.
-    pub fn close(stage: &Stage, group: &str, handler: &HttpHandler, sent: usize) -> Result<Self> {
+    pub fn close(
+        stage: &RoundPipeline,
+        group: &str,
+        handler: &HttpHandler,
+        sent: usize,
+    ) -> Result<Self> {
         let topics = readback::topics(&stage.pipeline).context("the pipeline has an output")?;
         let starts = Some(handler.starts());
         let history = readback::history(&stage.bootstrap, group, &topics, starts)?;

@@ -7,7 +7,7 @@ use rdkafka::consumer::BaseConsumer;
 use rdkafka::error::KafkaError;
 use tokio::time::Instant;
 
-use super::stage::Stage;
+use super::stage::RoundPipeline;
 use crate::found::{self, Isolation};
 
 /// If records are duplicated, the count does not show completion. The round is then complete after
@@ -23,7 +23,7 @@ pub struct Fates {
 }
 
 impl Fates {
-    pub fn of(stage: &Stage) -> Result<Self> {
+    pub fn of(stage: &RoundPipeline) -> Result<Self> {
         let topics = [stage.output()?, stage.dead_letters()];
         let reader = found::reader(&stage.bootstrap, &topics, Isolation::Committed)?;
         Ok(Self {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use tokio::time::Instant;
 
-use super::stage::Stage;
+use super::stage::RoundPipeline;
 use crate::process::Process;
 
 /// Builds the command for the process with the given instance number.
@@ -17,7 +17,7 @@ pub type Program = Box<dyn Fn(usize) -> Command>;
 /// A process installs its signal handlers within this time. An earlier SIGTERM would kill it.
 const SIGNAL_HANDLERS_READY: Duration = Duration::from_secs(1);
 /// The time allowed after SIGTERM: draining, leaving the group, and a margin for a busy machine.
-const ENDS_WITHIN: Duration = Duration::from_secs(Stage::DRAIN.as_secs() + 40);
+const ENDS_WITHIN: Duration = Duration::from_secs(RoundPipeline::DRAIN.as_secs() + 40);
 /// The delay before restarting a process that exited by itself, as a supervisor would.
 const BACK_OFF: Duration = Duration::from_secs(1);
 

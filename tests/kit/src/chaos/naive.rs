@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use super::stage::Stage;
+use super::stage::RoundPipeline;
 
 /// The topics, the group and the handler of a naive worker.
 #[derive(clap::Args, Clone, Debug)]
@@ -32,7 +32,7 @@ impl Work {
     /// The subcommand of the soak program.
     pub const COMMAND: &str = "naive-worker";
 
-    pub(super) fn of(stage: &Stage, group: String, handler: &str) -> Result<Self> {
+    pub(super) fn of(stage: &RoundPipeline, group: String, handler: &str) -> Result<Self> {
         Ok(Self {
             bootstrap: stage.bootstrap.clone(),
             group,

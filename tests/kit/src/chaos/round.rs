@@ -18,7 +18,7 @@ use super::fleet::Fleet;
 use super::load::{self, Sender};
 use super::nodes::Nodes;
 use super::schedule::{Fault, Planned, Size, schedule};
-use super::stage::Stage;
+use super::stage::RoundPipeline;
 use super::subject::Subject;
 use crate::cluster::Cluster;
 use crate::handler::HttpHandler;
@@ -98,7 +98,7 @@ impl Round<'_> {
         let runtime = Runtime::new().context("starting a runtime")?;
         let handler = runtime.block_on(HttpHandler::start("/work", load::answer))?;
         let name = format!("{}{}", self.subject.word(), self.number);
-        let stage = Stage::set(
+        let stage = RoundPipeline::set(
             &name,
             self.cluster.bootstrap(),
             &handler.url,
@@ -112,7 +112,7 @@ impl Round<'_> {
             fates: Fates::of(&stage)?,
             fleet: Fleet::start(program, PROCESSES, self.folder)?,
             nodes: Nodes::of(self.cluster),
-            planned: schedule(self.seed, self.number, &self.size, Stage::SESSION).into(),
+            planned: schedule(self.seed, self.number, &self.size, RoundPipeline::SESSION).into(),
             done: Done::default(),
             surprises: Vec::new(),
         };
@@ -150,7 +150,7 @@ impl Round<'_> {
     }
 }
 
-fn to_the_ends(stage: &Stage, group: &str) -> Result<()> {
+fn to_the_ends(stage: &RoundPipeline, group: &str) -> Result<()> {
     let topics = readback::topics(&stage.pipeline).context("the pipeline has no output")?;
     readback::committed_to_the_ends(&stage.bootstrap, group, &topics)
 }

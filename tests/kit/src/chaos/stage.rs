@@ -5,30 +5,30 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow};
 use rdkafka::admin::AdminOptions;
-use rdkafka::consumer::{BaseConsumer, Consumer};
 use redrive_topology::environment::Process;
 use redrive_topology::model::{Pipeline, Topology};
 use tempfile::NamedTempFile;
 use tokio::runtime::Runtime;
-use tokio::time::Instant;
 
-use crate::found;
-use crate::setup::{DEFAULT_REPLICATION, admin, create_topics};
+use crate::setup::{DEFAULT_REPLICATION, Retry, admin, apply_topics, create_topics, delete_topics};
 
 const PARTITIONS: i32 = 6;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A pipeline whose topics exist.
 #[derive(Debug)]
-pub struct Stage {
+pub struct RoundPipeline {
     pub pipeline: Pipeline,
     pub bootstrap: String,
     file: NamedTempFile,
 }
 
-impl Stage {
+/// The name that `tests/broker/coordinators_move.rs` still imports.
+pub type Stage = RoundPipeline;
+
+impl RoundPipeline {
     /// The consumer session timeout.
     pub const SESSION: Duration = Duration::from_secs(6);
     /// The drain timeout of a graceful shutdown.
@@ -95,42 +95,19 @@ impl Stage {
             DEFAULT_REPLICATION,
             &options(),
         ))?;
-        let until = Instant::now() + TIMEOUT;
-        loop {
-            let mut apply = Command::new(redrive);
-            apply.args(["topics", "apply", "-f"]).arg(self.file());
-            let applied = apply.output().context("running redrive")?;
-            if applied.status.success() {
-                return Ok(());
-            }
-            // Retry, because the node's metadata may not have the new topics yet.
-            let told = [applied.stdout, applied.stderr].concat();
-            let told = String::from_utf8_lossy(&told);
-            ensure!(
-                Instant::now() < until,
-                "redrive topics apply failed ({})\n{told}",
-                applied.status
-            );
-            std::thread::sleep(Duration::from_millis(200));
-        }
+        let mut apply = Command::new(redrive);
+        apply.args(["topics", "apply", "-f"]).arg(self.file());
+        // Retry, because the node's metadata may not have the new topics yet.
+        apply_topics(&mut apply, Retry::AnyFailure(TIMEOUT))
     }
 
     /// Deletes the round's topics, so that disk usage does not grow during a long run.
     pub fn delete_topics(self, runtime: &Runtime) -> Result<()> {
         let name = self.pipeline.name.as_str();
         let own = [format!("{name}."), format!("{APP}.{name}.")];
-        let client: BaseConsumer = found::client(&self.bootstrap)
-            .create()
-            .context("creating a client for metadata")?;
-        let metadata = client
-            .fetch_metadata(None, TIMEOUT)
-            .context("asking for all topics")?;
-        let names = metadata.topics().iter().map(|topic| topic.name());
-        let names: Vec<&str> = names
-            .filter(|name| own.iter().any(|own| name.starts_with(own)))
-            .collect();
-        let removed = runtime.block_on(admin(&self.bootstrap)?.delete_topics(&names, &options()));
-        for removed in removed.context("deleting topics")? {
+        let is_own = |topic: &str| own.iter().any(|own| topic.starts_with(own));
+        let admin = admin(&self.bootstrap)?;
+        for removed in delete_topics(&admin, runtime, TIMEOUT, &options(), is_own)? {
             removed.map_err(|(topic, error)| anyhow!("deleting topic `{topic}`: {error}"))?;
         }
         Ok(())
@@ -146,7 +123,10 @@ fn options() -> AdminOptions {
 const APP: &str = "soak";
 
 fn topology(name: &str, bootstrap: &str, handler: &str) -> String {
-    let (session, drain) = (Stage::SESSION.as_secs(), Stage::DRAIN.as_secs());
+    let (session, drain) = (
+        RoundPipeline::SESSION.as_secs(),
+        RoundPipeline::DRAIN.as_secs(),
+    );
     format!(
         r#"app = "{APP}"
 

@@ -7,7 +7,7 @@ use anyhow::Result;
 
 use super::fleet::Program;
 use super::naive::Work;
-use super::stage::Stage;
+use super::stage::RoundPipeline;
 
 /// The program that processes a round's records.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,14 +29,14 @@ impl Subject {
     }
 
     /// The consumer group whose offsets are audited.
-    pub fn group(&self, stage: &Stage) -> String {
+    pub fn group(&self, stage: &RoundPipeline) -> String {
         match self {
             Self::Redrive => stage.pipeline.group.clone(),
             Self::Naive { .. } => format!("{}.naive", stage.pipeline.group),
         }
     }
 
-    pub fn program(&self, stage: &Stage, redrive: &Path, handler: &str) -> Result<Program> {
+    pub fn program(&self, stage: &RoundPipeline, redrive: &Path, handler: &str) -> Result<Program> {
         match self {
             Self::Redrive => {
                 let (redrive, file) = (redrive.to_owned(), stage.file().to_owned());
