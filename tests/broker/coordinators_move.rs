@@ -12,7 +12,7 @@ use crate::chaos::books::AuditResult;
 use crate::chaos::fates::Fates;
 use crate::chaos::fleet::Fleet;
 use crate::chaos::load::{self, Sender};
-use crate::chaos::stage::Stage;
+use crate::chaos::stage::RoundPipeline;
 use crate::cluster::{Cluster, wait};
 use crate::handler::HttpHandler;
 use crate::leaders::{end, leader, move_leader, partition_of};
@@ -82,7 +82,7 @@ fn no_record_is_lost_or_duplicated_when_coordinators_move_under_load() {
         .block_on(HttpHandler::start("/work", load::answer))
         .unwrap();
     let redrive = Path::new(env!("CARGO_BIN_EXE_redrive"));
-    let stage = Stage::set(
+    let stage = RoundPipeline::set(
         "moved",
         cluster.bootstrap(),
         &handler.url,

@@ -25,9 +25,6 @@ pub struct RoundPipeline {
     file: NamedTempFile,
 }
 
-/// The name that `tests/broker/coordinators_move.rs` still imports.
-pub type Stage = RoundPipeline;
-
 impl RoundPipeline {
     /// The consumer session timeout.
     pub const SESSION: Duration = Duration::from_secs(6);
