@@ -5,11 +5,16 @@ use std::time::Duration;
 use redrive_topology::environment::Process as Environment;
 use redrive_topology::model::Topology;
 
+use crate::binary::Binary;
+use crate::handler::now;
 use crate::process::{Process, eventually};
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
 const RECORDS: usize = 40;
+/// How long before a due time a process starts, in milliseconds. An early delivery falls in this
+/// interval.
+const LEAD: i64 = 5_000;
 
 /// Compiles a changed topology without creating its topics.
 fn compile(draft: &TopologyBuilder, kafka: &Kafka) -> Topology {
@@ -52,8 +57,21 @@ fn due(kafka: &Kafka, tier: &str) -> Vec<(Option<Vec<u8>>, i64)> {
         .collect()
 }
 
-/// Waits for all outputs, and asserts that each occurs once and not before its due time.
-fn assert_all_delivered(kafka: &Kafka, topology: &Topology, due: &[(Option<Vec<u8>>, i64)]) {
+/// Starts a process whose clock is shortly before the last due time. Also returns the clock skew.
+fn run_shortly_before(text: &str, due: &[(Option<Vec<u8>>, i64)]) -> (Binary, i64) {
+    let last = due.iter().map(|(_, due)| *due).max().unwrap();
+    let skew = last - LEAD - now();
+    (Binary::run_with_clock_skew(text, 0, skew), skew)
+}
+
+/// Waits for all outputs, and asserts that each occurs once and not before its due time. The
+/// process's clock is `skew` ahead, but output timestamps are not skewed.
+fn assert_all_delivered(
+    kafka: &Kafka,
+    topology: &Topology,
+    due: &[(Option<Vec<u8>>, i64)],
+    skew: i64,
+) {
     eventually("every record is delivered", || {
         kafka.read(output(topology)).len() >= RECORDS
     });
@@ -67,7 +85,10 @@ fn assert_all_delivered(kafka: &Kafka, topology: &Topology, due: &[(Option<Vec<u
         else {
             panic!("{value:?} must have exactly one output")
         };
-        assert!(output.timestamp.unwrap() >= *due, "{value:?} is early");
+        assert!(
+            output.timestamp.unwrap() + skew >= *due,
+            "{value:?} is early"
+        );
     }
 }
 
@@ -81,7 +102,7 @@ fn plan(draft: &TopologyBuilder, kafka: &Kafka) -> String {
 fn a_removed_tier_is_drained_when_due_and_gets_no_new_records() {
     let kafka = Kafka::shared();
     let draft = TopologyBuilder::new(kafka, 2)
-        .tiers(&["6s", "10m"])
+        .tiers(&["20m", "30m"])
         .fail("old", Some(1), "transient")
         .fail("new", None, "transient");
     let before = draft.create(kafka);
@@ -90,21 +111,21 @@ fn a_removed_tier_is_drained_when_due_and_gets_no_new_records() {
     fill_first_tier(kafka, &before);
     let due = due(kafka, tier.as_str());
 
-    let draft = draft.tiers(&["10m"]);
+    let draft = draft.tiers(&["30m"]);
     let after = compile(&draft, kafka);
     let planned = plan(&draft, kafka);
     assert!(planned.contains(&format!("drain   {tier}")), "{planned}");
     assert!(planned.contains("records wait"), "{planned}");
-    let process = Process::start(&after, "a");
+    let (process, skew) = run_shortly_before(&draft.text(kafka), &due);
     send(kafka, &after, "new");
-    assert_all_delivered(kafka, &after, &due);
+    assert_all_delivered(kafka, &after, &due, skew);
     eventually("the new records wait in the remaining tier", || {
         kafka
             .read(after.pipelines[0].tiers[0].topic.name.as_str())
             .len()
             == RECORDS
     });
-    process.end().expect("a graceful shutdown");
+    assert_eq!(process.end().code(), Some(0));
 
     assert_eq!(
         kafka.read(tier.as_str()).len(),
@@ -122,7 +143,7 @@ fn a_removed_tier_is_drained_when_due_and_gets_no_new_records() {
 fn waiting_records_are_delivered_when_due_after_a_tier_is_added() {
     let kafka = Kafka::shared();
     let draft = TopologyBuilder::new(kafka, 2)
-        .tiers(&["6s"])
+        .tiers(&["20m"])
         .fail("old", Some(1), "transient");
     let before = draft.create(kafka);
     let tier = before.pipelines[0].tiers[0].topic.name.clone();
@@ -130,7 +151,7 @@ fn waiting_records_are_delivered_when_due_after_a_tier_is_added() {
     fill_first_tier(kafka, &before);
     let due = due(kafka, tier.as_str());
 
-    let draft = draft.tiers(&["1s", "6s"]);
+    let draft = draft.tiers(&["1s", "20m"]);
     let after = compile(&draft, kafka);
     let refused = Process::start(&after, "a")
         .wait()
@@ -141,9 +162,9 @@ fn waiting_records_are_delivered_when_due_after_a_tier_is_added() {
         "{refused}"
     );
     draft.apply(kafka);
-    let process = Process::start(&after, "a");
-    assert_all_delivered(kafka, &after, &due);
-    process.end().expect("a graceful shutdown");
+    let (process, skew) = run_shortly_before(&draft.text(kafka), &due);
+    assert_all_delivered(kafka, &after, &due, skew);
+    assert_eq!(process.end().code(), Some(0));
 }
 
 #[test]
@@ -163,7 +184,7 @@ fn a_removed_tier_can_be_deleted_once_it_is_empty() {
     let after = compile(&draft, kafka);
     let process = Process::start(&after, "a");
     send(kafka, &after, "good");
-    assert_all_delivered(kafka, &after, &[]);
+    assert_all_delivered(kafka, &after, &[], 0);
     process.end().expect("a graceful shutdown");
     assert!(!plan(&draft, kafka).contains("drain"));
 }
