@@ -5,10 +5,13 @@ use std::collections::BTreeSet;
 
 use redrive_core::position::Lane;
 use redrive_topology::model::Pipeline;
+use tokio::runtime::Runtime;
 
 use crate::binary::Binary;
 use crate::expired::{committed, outputs};
 use crate::found::FetchedRecord;
+use crate::guard::answer;
+use crate::handler::HttpHandler;
 use crate::ledger::Role;
 use crate::positions::delete_before;
 use crate::probe::Probes;
@@ -18,8 +21,12 @@ use crate::scene::{Plan, TestPipeline};
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
+/// Longer than any test. Its records are due only for a process whose clock is [`AHEAD`].
+const TIER: &str = "30m";
+const AHEAD: i64 = 31 * 60_000;
+
 /// Uses small fetches, so that most deleted records have not been fetched.
-fn short_fetches(draft: TopologyBuilder) -> TopologyBuilder {
+pub(crate) fn short_fetches(draft: TopologyBuilder) -> TopologyBuilder {
     draft
         .property("fetch.message.max.bytes", "10000")
         .property("batch.num.messages", "100")
@@ -91,10 +98,10 @@ fn end_of(all: &[FetchedRecord], partition: i32) -> i64 {
 fn records_deleted_while_stopped_are_counted_once_per_lane() {
     let kafka = Kafka::shared();
     let probes = Probes::on_free_port();
-    let draft = TopologyBuilder::new(kafka, 1)
-        .tiers(&["10s"])
-        .fail("", Some(1), "transient");
-    let draft = draft.listen(probes.address());
+    let succeeding = TopologyBuilder::new(kafka, 1)
+        .tiers(&[TIER])
+        .listen(probes.address());
+    let draft = succeeding.clone().fail("", Some(1), "transient");
     let (topology, text) = (draft.create(kafka), draft.text(kafka));
     let pipeline = topology.pipelines.first().unwrap();
     let (source, tier) = (
@@ -114,13 +121,14 @@ fn records_deleted_while_stopped_are_counted_once_per_lane() {
     write(kafka, pipeline, 100..150);
     delete_before(kafka, source, 0, 120);
     delete_before(kafka, tier, 0, waiting[60].offset);
-    let process = Binary::run(&text, 0);
+    // The new source records must succeed, or they would wait for the whole delay.
+    let process = Binary::run_with_clock_skew(&succeeding.text(kafka), 0, AHEAD);
     eventually("the remaining records are handled", || {
         outputs(kafka, pipeline).len() >= 70
     });
     // Transaction markers occupy offsets in a tier and are included in the count.
     assert_eq!(lost(&probes, "source"), [(0, 20)]);
-    assert_eq!(lost(&probes, "retry.10s"), [(0, waiting[60].offset - from)]);
+    assert_eq!(lost(&probes, "retry.30m"), [(0, waiting[60].offset - from)]);
     assert_eq!(process.end().code(), Some(0));
     let kept: BTreeSet<usize> = (120..150).chain(waiting[60..].iter().map(number)).collect();
     assert_eq!(
@@ -229,19 +237,33 @@ fn tier_records_deleted_while_running_are_counted() {
     let kafka = Kafka::shared();
     let probes = Probes::on_free_port();
     let draft = short_fetches(TopologyBuilder::new(kafka, 1).listen(probes.address()));
-    let draft = draft.tiers(&["8s"]).fail("", Some(1), "transient");
+    let draft = draft.tiers(&[TIER]).fail("", Some(1), "transient");
     let (topology, text) = (draft.create(kafka), draft.text(kafka));
     let pipeline = topology.pipelines.first().unwrap();
     let tier = pipeline.tiers[0].topic.name.as_str();
-    write(kafka, pipeline, 0..2_000);
+    // More than the window and the largest fetch queue of a lane (2,000 records) hold.
+    write(kafka, pipeline, 0..4_000);
     let process = Binary::run(&text, 0);
     eventually("all records are in the tier", || {
-        kafka.read(tier).len() == 2_000
+        kafka.read(tier).len() == 4_000
     });
+    assert_eq!(process.end().code(), Some(0));
     let waiting = kafka.read(tier);
-    let kept = waiting[1_900].offset;
+    let kept = waiting[3_900].offset;
+
+    // The records are due for the next process, but its handler does not respond until they are
+    // deleted.
+    let runtime = Runtime::new().unwrap();
+    let handler = runtime
+        .block_on(HttpHandler::start("/work", answer))
+        .unwrap();
+    handler.hold();
+    let draft = draft.http(&handler.url).workers("window", "64");
+    let process = Binary::run_with_clock_skew(&draft.text(kafka), 0, AHEAD);
+    eventually("some are being handled", || handler.unanswered() > 0);
     delete_before(kafka, tier, 0, kept);
-    let last = number(&waiting[1_999]);
+    handler.release();
+    let last = number(&waiting[3_999]);
     eventually("the last record is handled", || {
         outputs(kafka, pipeline).contains(&last)
     });
@@ -258,8 +280,8 @@ fn tier_records_deleted_while_running_are_counted() {
             .rfind(|found| found.offset < gone[0])
             .map_or(0, |f| f.offset + 1),
     );
-    let [(0, count)] = lost(&probes, "retry.8s")[..] else {
-        panic!("{:?}", lost(&probes, "retry.8s"))
+    let [(0, count)] = lost(&probes, "retry.30m")[..] else {
+        panic!("{:?}", lost(&probes, "retry.30m"))
     };
     // Transaction markers count too. Whether the lane had passed the marker before the first lost
     // record depends on timing.
@@ -267,7 +289,7 @@ fn tier_records_deleted_while_running_are_counted() {
         (kept - first..=kept - before).contains(&count),
         "{count} of {before}, {first} to {kept}"
     );
-    assert_eq!(handled.len() + gone.len(), 2_000, "no record is duplicated");
+    assert_eq!(handled.len() + gone.len(), 4_000, "no record is duplicated");
     assert_eq!(process.end().code(), Some(0));
 }
 
