@@ -7,10 +7,15 @@ use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use redrive_topology::model::Pipeline;
+use tokio::runtime::Runtime;
 
+use crate::binary::Binary;
+use crate::guard::answer;
+use crate::handler::{HttpHandler, now};
 use crate::process::{Process, eventually};
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
+use crate::truncated::short_fetches;
 
 fn write(kafka: &Kafka, pipeline: &Pipeline, partition: i32, values: std::ops::Range<usize>) {
     let values: Vec<String> = values.map(|number| format!("{number}")).collect();
@@ -178,10 +183,10 @@ fn a_lane_resumes_after_records_that_were_deleted_while_it_was_stopped() {
 #[test]
 fn a_waiting_lane_resumes_after_records_that_were_deleted_while_it_ran() {
     let kafka = Kafka::shared();
-    let topology = TopologyBuilder::new(kafka, 1)
-        .tiers(&["5s"])
-        .fail("", Some(1), "transient")
-        .create(kafka);
+    let draft = short_fetches(TopologyBuilder::new(kafka, 1))
+        .tiers(&["30m"])
+        .fail("", Some(1), "transient");
+    let topology = draft.create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     // More than the lane's fetch queue holds, so that the deleted records have not been fetched.
     let filler = "x".repeat(4000);
@@ -197,9 +202,25 @@ fn a_waiting_lane_resumes_after_records_that_were_deleted_while_it_ran() {
     let process = Process::start(&topology, "a");
     let tier = pipeline.tiers.first().unwrap().topic.name.as_str();
     eventually("all wait in the tier", || kafka.read(tier).len() == 2000);
-    let last = kafka.read(tier).last().unwrap().offset;
-    let kept = kafka.read(tier)[1900].offset;
+    process.end().expect("a graceful shutdown");
+    let waiting = kafka.read(tier);
+    let (last, kept) = (waiting[1999].offset, waiting[1900].offset);
+
+    // The next process starts 5 s before the first record is due. If the deletion takes longer, the
+    // lane waits for the handler instead.
+    let runtime = Runtime::new().unwrap();
+    let handler = runtime
+        .block_on(HttpHandler::start("/work", answer))
+        .unwrap();
+    handler.hold();
+    let draft = draft.http(&handler.url).workers("window", "64");
+    // The call for this record shows that the task is running.
+    write(kafka, pipeline, 0, 2000..2001);
+    let skew = waiting[0].number("redrive-due") - now() - 5_000;
+    let process = Binary::run_with_clock_skew(&draft.text(kafka), 0, skew);
+    eventually("the task is running", || handler.unanswered() > 0);
     delete_before(kafka, tier, 0, kept);
+    handler.release();
     let output = pipeline.output.as_ref().unwrap().as_str();
     eventually("the last record is handled", || {
         kafka
@@ -207,7 +228,7 @@ fn a_waiting_lane_resumes_after_records_that_were_deleted_while_it_ran() {
             .iter()
             .any(|found| found.key == Some(b"01999".to_vec()))
     });
-    process.end().expect("a graceful shutdown");
+    assert_eq!(process.end().code(), Some(0));
 
     let handled = kafka.read(output);
     let mut keys: Vec<_> = handled
