@@ -6,6 +6,7 @@ use redrive_topology::model::{Pipeline, Topology};
 use tokio::runtime::Runtime;
 
 use crate::binary::Binary;
+use crate::control::redrive;
 use crate::expired::committed_of;
 use crate::guard::answer;
 use crate::guard::{FAILS, output, pipeline};
@@ -17,8 +18,8 @@ use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
 const PARK: &str = "while-retrying = \"park\"\n";
-/// Longer than any test. The key waits until its retry copy is deleted or a process runs with its
-/// clock ahead.
+/// Longer than any test. The key waits until its retry copy is deleted or expedited, or a process
+/// runs with its clock ahead.
 const TIER: &str = "30m";
 const AHEAD: i64 = 31 * 60_000;
 
@@ -31,14 +32,14 @@ struct Parking {
 }
 
 impl Parking {
-    fn new(tier: &str, more: &str) -> Self {
+    fn new(more: &str) -> Self {
         let (kafka, runtime) = (Kafka::shared(), Runtime::new().unwrap());
         let handler = runtime
             .block_on(HttpHandler::start("/work", answer))
             .unwrap();
         let draft = TopologyBuilder::new(kafka, 1)
             .http(&handler.url)
-            .tiers(&[tier])
+            .tiers(&[TIER])
             .order(&format!("{PARK}{more}"));
         let parking = Self {
             kafka,
@@ -52,7 +53,7 @@ impl Parking {
 
     /// A pipeline with `a` and `b` parked and no running process.
     fn stopped() -> Self {
-        let parking = Self::new(TIER, "");
+        let parking = Self::new("");
         parking.send("k", &["a", "b"]);
         let process = Binary::run(&parking.text(), 0);
         parking.wait_for_source_offset(3);
@@ -103,9 +104,14 @@ fn large(count: usize) -> Vec<String> {
 
 #[test]
 fn records_evicted_from_memory_are_read_again_intact_and_in_order() {
-    let (parking, values) = (Parking::new("10s", "held-bytes = \"1MiB\"\n"), large(200));
+    let (parking, values) = (Parking::new("held-bytes = \"1MiB\"\n"), large(200));
     parking.send("k", &values);
     let (_process, log) = Binary::run_captured(&parking.text(), 0);
+    parking.wait_for_source_offset(201);
+    // A restart would restore the records instead of evicting them. The exit code is ignored,
+    // because the request also applies after the command has stopped waiting for the response.
+    let expedited = redrive(&parking.text(), &["pending", "expedite", "--all", "--yes"]);
+    println!("{expedited:?}");
     assert!(parking.outputs(201)[1..] == values);
     let state = parking.kafka.read(parking.pipeline().state.name.as_str());
     let held: usize = state
@@ -124,7 +130,7 @@ fn records_evicted_from_memory_are_read_again_intact_and_in_order() {
 #[test]
 fn parked_records_stay_within_the_memory_limit_also_after_a_restore() {
     const COUNT: usize = 6_000;
-    let mut parking = Parking::new(TIER, "held-bytes = \"1MiB\"\n");
+    let mut parking = Parking::new("held-bytes = \"1MiB\"\n");
     parking.draft = parking.draft.workers("window", "64");
     parking.send("k", &large(COUNT));
     for run in 1..=2 {
@@ -140,10 +146,7 @@ fn parked_records_stay_within_the_memory_limit_also_after_a_restore() {
 
 #[test]
 fn a_task_reports_that_it_has_reached_the_held_record_limit() {
-    let (parking, probes) = (
-        Parking::new(TIER, "held-per-key = 2\n"),
-        Probes::on_free_port(),
-    );
+    let (parking, probes) = (Parking::new("held-per-key = 2\n"), Probes::on_free_port());
     parking.send("k", &["a", "b"]);
     let _process = Binary::run(
         &parking
