@@ -2,14 +2,23 @@
 
 use redrive_core::class::Class;
 use serde_json::json;
+use tokio::runtime::Runtime;
 
 use super::incident::{Incident, NONE_FAILS, assert_contains};
+use crate::binary::Binary;
 use crate::control::redrive;
+use crate::guard::answer;
+use crate::handler::HttpHandler;
 use crate::process::eventually;
+use crate::support::Kafka;
+
+/// Longer than any test. Its records are due only for a process whose clock is [`AHEAD`].
+const TIER: &str = "30m";
+const AHEAD: i64 = 31 * 60_000;
 
 #[test]
 fn an_expedited_or_cancelled_record_is_skipped_by_its_tier() {
-    let mut incident = Incident::begin(1, |draft| draft.tiers(&["25s"]));
+    let mut incident = Incident::begin(1, |draft| draft.tiers(&[TIER]));
     incident.set_failures(|_| Some(Class::Transient));
     incident.send(3);
     eventually("all records are pending", || {
@@ -57,11 +66,20 @@ fn an_expedited_or_cancelled_record_is_skipped_by_its_tier() {
         &incident.run(1, &format!("pending expedite {second} --yes")),
         &["too late"],
     );
-    eventually("the tier is read to its end", || {
-        let (_, lag, _) = redrive(&incident.text, &["pending", "ls"]);
-        lag.starts_with("0 records") && incident.outputs().len() >= 2
+    // Only the binary can run with a skewed clock, and it needs an HTTP handler to count calls.
+    let (kafka, runtime) = (Kafka::shared(), Runtime::new().unwrap());
+    let handler = runtime
+        .block_on(HttpHandler::start("/work", answer))
+        .unwrap();
+    incident.restart_after(|draft| {
+        let text = draft.clone().http(&handler.url).text(kafka);
+        let process = Binary::run_with_clock_skew(&text, 0, AHEAD);
+        eventually("the tier is read to its end", || {
+            let (_, lag, _) = redrive(&text, &["pending", "ls"]);
+            lag.starts_with("0 records") && kafka.read(&draft.output_topic()).len() >= 2
+        });
+        assert_eq!(process.end().code(), Some(0));
     });
-    incident.restart();
     assert_contains(
         &incident.run(1, &format!("pending cancel {third} --yes")),
         &["too late"],
@@ -69,7 +87,7 @@ fn an_expedited_or_cancelled_record_is_skipped_by_its_tier() {
     assert_eq!(
         (
             incident.outputs().len(),
-            incident.calls().len(),
+            incident.calls().len() + handler.starts().len(),
             incident.dead_letters().len()
         ),
         (2, 2, 1)
