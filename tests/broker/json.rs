@@ -81,7 +81,7 @@ fn json_fields_survive_a_retry_and_a_crash_and_invalid_values_are_dead_lettered(
     );
     let draft = TopologyBuilder::new(kafka, 1)
         .http(&handler.url)
-        .tiers(&["3s"])
+        .tiers(&["30m"])
         .order(&order);
     let draft = draft
         .key("decode", "\"json\"")
@@ -100,9 +100,9 @@ fn json_fields_survive_a_retry_and_a_crash_and_invalid_values_are_dead_lettered(
     eventually("every source record is committed", || {
         committed_of(kafka, pipeline, Lane::Source) >= all
     });
-    // A new process must read the fields from the retry copies.
+    // A new process must read the fields from the retry copies. They are due only by its clock.
     process.kill();
-    let process = Binary::run(&text, 0);
+    let process = Binary::run_with_clock_skew(&text, 0, 31 * 60_000);
     eventually("each copy has its fate", || {
         committed_of(kafka, pipeline, Lane::Tier(TierIndex(0))) >= 2
     });
