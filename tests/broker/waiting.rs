@@ -43,10 +43,10 @@ fn by_partition(found: &[FetchedRecord]) -> Vec<Vec<Option<Vec<u8>>>> {
 #[test]
 fn after_downtime_longer_than_the_delay_overdue_records_run_once_in_lane_order() {
     let kafka = Kafka::shared();
-    let topology = TopologyBuilder::new(kafka, 2)
-        .tiers(&["3s"])
-        .fail("", Some(1), "transient")
-        .create(kafka);
+    let draft = TopologyBuilder::new(kafka, 2)
+        .tiers(&["30m"])
+        .fail("", Some(1), "transient");
+    let topology = draft.create(kafka);
     let count = size::records(400);
     send(kafka, &topology, count);
     let process = Process::start(&topology, "a");
@@ -54,27 +54,18 @@ fn after_downtime_longer_than_the_delay_overdue_records_run_once_in_lane_order()
         kafka.read(tier(&topology)).len() >= count
     });
     process.end().expect("a graceful shutdown");
-    let before = kafka.read(output(&topology)).len();
+    assert!(kafka.read(output(&topology)).is_empty(), "none is due yet");
     let waiting = kafka.read(tier(&topology));
-    let last_due = waiting
-        .iter()
-        .map(|found| found.number("redrive-due"))
-        .max()
-        .unwrap();
-    eventually("all records are overdue", || now() > last_due);
 
-    let process = Process::start(&topology, "a");
+    // By this process's clock, the downtime has lasted 31 minutes.
+    let process = Binary::run_with_clock_skew(&draft.text(kafka), 0, 31 * 60_000);
     eventually("all records are handled", || {
         kafka.read(output(&topology)).len() >= count
     });
-    process.end().expect("a graceful shutdown");
+    assert_eq!(process.end().code(), Some(0));
 
     let outputs = kafka.read(output(&topology));
-    assert_eq!(
-        outputs.len(),
-        count,
-        "{before} had run before, and none runs twice"
-    );
+    assert_eq!(outputs.len(), count, "none runs twice");
     assert_eq!(
         by_partition(&outputs),
         by_partition(&waiting),
