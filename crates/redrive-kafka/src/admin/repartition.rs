@@ -87,7 +87,7 @@ impl<'a> RepartitionWriter<'a> {
             }
         }
         // The commit reports delivery failures.
-        let _ = self.producer.wait_for_deliveries(TRANSACTION_TIMEOUT);
+        let _ = self.producer.wait_within_transaction(TRANSACTION_TIMEOUT);
         fail_point!(BeforeCommit);
         self.producer.commit(WITHIN).map_err(trouble)
     }

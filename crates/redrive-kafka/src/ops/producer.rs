@@ -162,7 +162,11 @@ impl OpsProducer {
                 }
             }
         }
-        let delivered = self.producer.wait_for_deliveries(DELIVERY_TIMEOUT + REPORT);
+        let bound = DELIVERY_TIMEOUT + REPORT;
+        let delivered = match self.id {
+            Some(_) => self.producer.wait_within_transaction(bound),
+            None => self.producer.wait_for_deliveries(bound),
+        };
         let failure = self.producer.delivery_failure();
         if let Some((failure, (topic, ..))) =
             failure.and_then(|failure| Some((failure, lines.get(failure.index)?)))
@@ -201,7 +205,7 @@ impl Undelivered<'_> {
 
 impl fmt::Debug for OpsProducer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Scribe")
+        f.debug_struct("OpsProducer")
             .field("id", &self.id)
             .finish_non_exhaustive()
     }

@@ -146,7 +146,7 @@ impl TransactorLoop {
         transaction: &Transaction,
         bound: Duration,
     ) -> Result<(), Fault> {
-        if let Err(left) = producer.wait_for_deliveries(bound) {
+        if let Err(left) = producer.wait_within_transaction(bound) {
             return Err(Fault::Broken(format!(
                 "`{}` records without a delivery report",
                 left.0

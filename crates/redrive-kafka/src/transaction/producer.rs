@@ -7,12 +7,13 @@ use rdkafka::TopicPartitionList;
 use rdkafka::config::ClientConfig;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{Header as ClientHeader, OwnedHeaders};
-use rdkafka::producer::{BaseRecord, Producer as _, ThreadedProducer};
+use rdkafka::producer::{BaseRecord, Producer as _, PurgeConfig, ThreadedProducer};
 
 use crate::client::config;
 use crate::client::config::SettingsError;
 use crate::client::raw;
 use crate::client::rebootstrap::WatchedClient;
+use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::group::GroupMetadata;
 use redrive_core::event::Write;
 use redrive_core::position::{Offset, Partition};
@@ -25,6 +26,10 @@ mod topic;
 use delivery_reports::DeliveryReports;
 pub(crate) use delivery_reports::{DeliveryFailure, record_defect};
 pub(crate) use topic::TopicState;
+
+/// How often a wait for deliveries checks whether the transaction has failed. Most waits are
+/// shorter, and so cost no check.
+const FAILURE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A transactional or plain producer. If it is dropped with an open transaction, the next producer
 /// with the same id ends that transaction.
@@ -182,6 +187,24 @@ impl Producer {
         } else {
             Err(StillInFlight(self.client.in_flight_count()))
         }
+    }
+
+    /// Like [`Self::wait_for_deliveries`], during a transaction. Does not wait for records that
+    /// can no longer be sent because the transaction has failed.
+    pub(crate) fn wait_within_transaction(&self, bound: Duration) -> Result<(), StillInFlight> {
+        let clock = MonotonicTimer::start();
+        while let Some(left) = clock.remaining_of(bound) {
+            if raw::flush(self.client.client(), left.min(FAILURE_CHECK_INTERVAL)) {
+                return Ok(());
+            }
+            // 1. A batch is rejected. librdkafka fails the transaction and purges its queue.
+            // 2. Another batch, already in flight, gets a retriable error and is queued again.
+            // 3. Nothing is sent in a failed transaction, so that batch stays until it times out.
+            if self.transaction_error().is_some() {
+                self.client.purge(PurgeConfig::default().queue());
+            }
+        }
+        Err(StillInFlight(self.client.in_flight_count()))
     }
 
     /// Takes the write index and offset of each held record in this transaction.

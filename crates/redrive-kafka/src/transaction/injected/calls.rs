@@ -161,3 +161,43 @@ fn an_error_without_flags_breaks_the_producer() {
         "{found:?}"
     );
 }
+
+#[test]
+fn a_batch_that_is_retried_after_its_transaction_failed_does_not_wait_for_the_message_timeout() {
+    let rig = Rig::of_brokers(2);
+    let coordinator = MockCoordinator::Transaction("late".to_owned());
+    rig.cluster().coordinator(coordinator, 2).unwrap();
+    for (partition, leader) in [(0, BROKER), (1, 2)] {
+        let moved = rig
+            .cluster()
+            .partition_leader(tier(&rig), partition, Some(leader));
+        moved.unwrap();
+    }
+    let mut config = config::transactional_producer(&rig.kafka(), &rig.pipeline, "late", 1_000);
+    config
+        .set("transaction.timeout.ms", "600000")
+        .set("message.timeout.ms", "600000");
+    let producer = Producer::make(&config, &rig.kafka()).unwrap();
+    producer.initialise(PATIENCE).unwrap();
+    producer.begin().unwrap();
+    let write = transaction(1, &[b"value"]).writes.remove(0);
+    let send = |partition| producer.send(tier(&rig), Some(Partition(partition)), 0, &write);
+
+    let retriable = RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS;
+    rig.answer(RDKafkaApiKey::Produce, retriable, Duration::from_secs(2));
+    send(0).unwrap();
+    redrive_testkit::wait::eventually("the first batch is in flight", || {
+        rig.not_given(RDKafkaApiKey::Produce) == 0
+    });
+    let too_large = RDKafkaRespErr::RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE;
+    rig.cluster()
+        .request_errors(RDKafkaApiKey::Produce, &[too_large]);
+    send(1).unwrap();
+
+    producer.wait_within_transaction(PATIENCE / 6).unwrap();
+    assert_eq!(
+        producer.delivery_failure().unwrap().code,
+        rdkafka::error::RDKafkaErrorCode::MessageSizeTooLarge
+    );
+    producer.abort(PATIENCE).unwrap();
+}
