@@ -73,7 +73,7 @@ pub(crate) struct TestPipeline {
 
 impl fmt::Debug for TestPipeline {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Scene")
+        f.write_str("TestPipeline")
     }
 }
 

@@ -9,11 +9,17 @@ use crate::size::wait_timeout;
 #[allow(clippy::disallowed_methods, reason = "the bound of a test's wait")]
 pub fn eventually(what: &str, mut is: impl FnMut() -> bool) {
     let (started, wait_timeout) = (Instant::now(), wait_timeout());
-    while !is() {
+    loop {
+        let before = Instant::now();
+        if is() {
+            return;
+        }
         assert!(
             started.elapsed() < wait_timeout,
             "not within {wait_timeout:?}: {what}"
         );
-        thread::sleep(Duration::from_millis(50));
+        // Checks that read a topic are expensive, and would take the CPU from what they wait for.
+        let pause = before.elapsed() * 2;
+        thread::sleep(pause.clamp(Duration::from_millis(50), Duration::from_millis(400)));
     }
 }

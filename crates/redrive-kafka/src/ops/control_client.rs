@@ -122,7 +122,7 @@ pub struct ControlClient<'a> {
 
 impl fmt::Debug for ControlClient<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Desk")
+        f.debug_struct("ControlClient")
             .field("pipeline", &self.pipeline.name)
             .finish_non_exhaustive()
     }

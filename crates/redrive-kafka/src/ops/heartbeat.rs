@@ -78,7 +78,7 @@ impl HeartbeatProducer {
 
 impl fmt::Debug for HeartbeatProducer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Publisher")
+        f.debug_struct("HeartbeatProducer")
             .field("topic", &self.topic)
             .finish_non_exhaustive()
     }

@@ -509,7 +509,7 @@ impl RangeReader {
 
 impl fmt::Debug for RangeReader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Logs")
+        f.debug_struct("RangeReader")
             .field("pipeline", &self.pipeline.name)
             .finish_non_exhaustive()
     }

@@ -42,7 +42,7 @@ pub struct StateRecord<'a> {
 
 impl fmt::Debug for StateRecord<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Logged")
+        f.debug_struct("StateRecord")
             .field("partition", &self.partition)
             .field("offset", &self.offset)
             .finish()

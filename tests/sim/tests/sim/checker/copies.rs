@@ -273,7 +273,7 @@ impl Checker {
         (place, offset): (TopicPartition, i64),
         by: &CommitAuthor<'_>,
     ) -> Result<(), Breach> {
-        debug_assert_eq!(place.topic, Topic::DeadLetter);
+        assert_eq!(place.topic, Topic::DeadLetter);
         let source = consumed.source;
         let Some(copy) = cluster.log(place).at(offset) else {
             return Ok(());
