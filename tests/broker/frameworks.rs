@@ -46,14 +46,18 @@ fn a_backlog_causes_no_timeouts_in_a_handler_with_one_worker() {
 }
 
 #[test]
-fn a_backlog_does_not_overflow_the_listen_queue_of_the_readme_handler() {
-    no_call_fails(Framework::Readme, Edition::One, size::either(500, 3_000));
+fn a_backlog_does_not_overflow_the_listen_queue_of_http_server() {
+    no_call_fails(
+        Framework::HttpServer,
+        Edition::One,
+        size::either(500, 3_000),
+    );
 }
 
 #[test]
 fn a_handler_that_starts_listening_after_the_retry_schedule_gets_every_record() {
     let (tiers, late) = size::either((r#"["300ms", "700ms"]"#, 3), (r#"["5s", "15s"]"#, 40));
-    let mut app = App::new(Framework::Readme, Duration::ZERO);
+    let mut app = App::new(Framework::HttpServer, Duration::ZERO);
     let pipeline = Quickstart::new(Edition::Two, &app.url())
         .set("retry", "tiers", tiers)
         .create();

@@ -154,7 +154,7 @@ fn say_where_to_look(options: &Options, broker: &Broker, stage: &DemoPipeline) -
         );
     }
     println!("  topology/orders.toml     what ran");
-    println!("  README.md                your own topology in 10 minutes");
+    println!("  README.md                how to start your own pipeline");
     Ok(())
 }
 

@@ -1,5 +1,4 @@
-//! Runs a handler of `tests/frameworks`, or the README's, on a port that stays the same across
-//! restarts.
+//! Runs a handler of `tests/frameworks` on a port that stays the same across restarts.
 
 use std::net::{Ipv4Addr, TcpStream};
 use std::process::{Command, Stdio};
@@ -8,7 +7,6 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio::net::TcpSocket;
 
-use super::quickstart::readme_block;
 use crate::binary::{Binary, CapturedLog};
 use crate::process::eventually;
 use crate::size;
@@ -23,14 +21,14 @@ pub(super) enum Framework {
     /// On gunicorn.
     Flask,
     /// Python's `http.server`. It ignores the time per call.
-    Readme,
+    HttpServer,
 }
 
 impl Framework {
     /// How many calls the server handles at once, up to redrive's default `concurrency`.
     pub(super) const fn parallel_calls(self) -> usize {
         match self {
-            Self::Express | Self::Readme => 64,
+            Self::Express | Self::HttpServer => 64,
             // The size of the thread pool for endpoints that are not `async`.
             Self::FastApi => 40,
             Self::Flask => 1,
@@ -41,7 +39,7 @@ impl Framework {
     pub(super) fn load(self) -> usize {
         match self {
             Self::Express | Self::FastApi => size::either(30, 500),
-            Self::Flask | Self::Readme => size::either(30, 50),
+            Self::Flask | Self::HttpServer => size::either(30, 50),
         }
     }
 
@@ -49,7 +47,7 @@ impl Framework {
     pub(super) fn time_per_call_under_load(self) -> Duration {
         match self {
             Self::Express | Self::FastApi => Duration::from_millis(size::either(100, 30)),
-            Self::Flask | Self::Readme => Duration::from_millis(10),
+            Self::Flask | Self::HttpServer => Duration::from_millis(10),
         }
     }
 }
@@ -136,7 +134,7 @@ impl App {
         let venv = |program: &str| format!("{FOLDER}/.venv/bin/{program}");
         let mut command = Command::new(match self.framework {
             Framework::Express => "node".to_owned(),
-            Framework::FastApi | Framework::Flask | Framework::Readme => venv("python"),
+            Framework::FastApi | Framework::Flask | Framework::HttpServer => venv("python"),
         });
         match self.framework {
             Framework::Express => command
@@ -148,9 +146,7 @@ impl App {
             Framework::Flask => command
                 .args(["-m", "gunicorn", "flask_app:app"])
                 .arg(format!("-b127.0.0.1:{port}")),
-            Framework::Readme => {
-                command.args(["-c", &readme_block("python").replace("8080", &port)])
-            }
+            Framework::HttpServer => command.args(["-m", "http_server_app"]).env("PORT", port),
         };
         if self.framework == Framework::Flask {
             command

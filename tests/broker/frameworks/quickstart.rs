@@ -395,7 +395,7 @@ impl Fates {
 }
 
 /// The first code block of the README in this language.
-pub(super) fn readme_block(language: &str) -> &'static str {
+fn readme_block(language: &str) -> &'static str {
     let (_, rest) = include_str!("../../../README.md")
         .split_once(&format!("```{language}\n"))
         .unwrap();
