@@ -1,5 +1,5 @@
-# One Apache Kafka node for trying redrive: `docker compose up -d`, then bootstrap = ["localhost:9092"].
-# Not for data that matters: one node, one replica.
+# A single Apache Kafka broker for local development. Run `docker compose up -d`, and set bootstrap = ["localhost:9092"].
+# Do not use it in production: it has no replication.
 services:
   kafka:
     image: apache/kafka:4.4.0
