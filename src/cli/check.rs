@@ -67,7 +67,13 @@ pub(crate) fn run(file: &Path, args: &CheckArgs) -> anyhow::Result<ExitCode> {
             Some(name) => std::slice::from_ref(pipeline_of(&topology, Some(name))?),
             None => &topology.pipelines,
         };
-        explain::print(question, pipelines, args.output, &mut io::stdout().lock())?;
+        explain::print(
+            question,
+            &topology,
+            pipelines,
+            args.output,
+            &mut io::stdout().lock(),
+        )?;
         return Ok(ExitCode::SUCCESS);
     }
     let verdict = check(

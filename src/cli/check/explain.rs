@@ -14,12 +14,13 @@ pub(super) use question::ExplainQuery;
 use question::ExplainedCall;
 use redrive_core::class::{Class, Reason};
 use redrive_core::classify::{Classified, classify, classify_undecodable, classify_unverified};
+use redrive_core::options::BreakerCounts;
 use redrive_core::outcome::{Cause, Failure, Verdict};
 use redrive_core::policy::Policy;
 use redrive_core::position::Lane;
 use redrive_core::route::{self, Next, Step};
 use redrive_core::time::{Timestamp, format_duration};
-use redrive_topology::model::{HandlerSpec, Pipeline, VerifyStatus};
+use redrive_topology::model::{HandlerSpec, Pipeline, Topology, VerifyStatus};
 
 mod question;
 
@@ -29,13 +30,14 @@ const MAX_ATTEMPTS_SHOWN: usize = 12;
 /// Prints the explanation for each pipeline.
 pub(super) fn print(
     question: &ExplainQuery,
+    topology: &Topology,
     pipelines: &[Pipeline],
     output: OutputFormat,
     out: &mut dyn Write,
 ) -> io::Result<()> {
     let all = pipelines
         .iter()
-        .map(|pipeline| (pipeline, Explanation::of(pipeline, question)));
+        .map(|pipeline| (pipeline, Explanation::of(topology, pipeline, question)));
     match output {
         OutputFormat::Text => {
             let texts: Vec<_> = all
@@ -66,6 +68,8 @@ struct FailurePath {
     /// The longest wait before each further call within one attempt.
     in_place: Vec<Duration>,
     steps: Vec<TimedStep>,
+    /// The record is retried until the last step, without using up attempts.
+    repeats: bool,
 }
 
 struct TimedStep {
@@ -77,8 +81,10 @@ struct TimedStep {
 }
 
 impl Explanation {
-    fn of(pipeline: &Pipeline, question: &ExplainQuery) -> Self {
+    fn of(topology: &Topology, pipeline: &Pipeline, question: &ExplainQuery) -> Self {
         let policy = &pipeline.policy;
+        let counts_outages = policy.limits.breaker.is_some()
+            && topology.settings(pipeline).engine.breaker_counts == BreakerCounts::Outages;
         let rules = &policy.failure.rules;
         let is_2xx = |failure: &Failure| {
             matches!(
@@ -119,7 +125,12 @@ impl Explanation {
                 if is_named && is_http {
                     return Self::Plain("impossible", "an HTTP handler cannot return a class");
                 }
-                failure_path(failure)
+                let path = failure_path(failure);
+                if counts_outages && answer.cause == Cause::NotSent {
+                    path.awaiting_connection(policy, question)
+                } else {
+                    path
+                }
             }
             ExplainedCall::Verification(answer) => {
                 let Some(verify) = pipeline.handler.verify() else {
@@ -188,6 +199,7 @@ impl Explanation {
             verifies,
             in_place,
             steps,
+            repeats,
         } = match self {
             Self::Plain(word, _) => return json!({ "name": pipeline.name, "outcome": word }),
             Self::Failed(failure_path) => failure_path,
@@ -209,6 +221,7 @@ impl Explanation {
             "rule": failure.rule.map(|place| json!({ "number": place + 1, "line": pipeline.rule_lines.get(place).filter(|line| **line > 0) })),
             "verifies": verifies,
             "in_place": in_place.iter().copied().map(format_duration).collect::<Vec<_>>(),
+            "repeats": repeats,
             "steps": steps.collect::<Vec<_>>(),
         })
     }
@@ -257,7 +270,50 @@ impl FailurePath {
             verifies: class == Class::Unknown && policy.verifies(),
             in_place: in_place.collect(),
             steps,
+            repeats: false,
         }
+    }
+
+    /// A failed connection uses up no attempt: the record repeats its tier until the deadline. Only
+    /// the first and the last step are kept.
+    fn awaiting_connection(mut self, policy: &Policy, question: &ExplainQuery) -> Self {
+        let deadline = Some(timestamp_at(policy.deadline));
+        let attempt = question.attempt.saturating_sub(1).max(1);
+        let after =
+            |at| route::after_attempt(policy, &self.failure, attempt, timestamp_at(at), deadline);
+        let (mut at, mut steps) = (question.elapsed, Vec::new());
+        let reason = loop {
+            match after(at) {
+                step @ Step::Tier { wait, .. } => {
+                    if steps.is_empty() {
+                        steps.push(TimedStep {
+                            attempt: None,
+                            at,
+                            step,
+                        });
+                    }
+                    at = at.saturating_add(wait);
+                }
+                // Without a tier, the record is retried in place.
+                Step::DeadLetter(Reason::Exhausted) => {
+                    at = at.max(policy.deadline);
+                    break Reason::Deadline;
+                }
+                Step::DeadLetter(Reason::Deadline) => break Reason::Deadline,
+                // A rule has made the failure permanent.
+                Step::DeadLetter(_) => return self,
+            }
+            if policy.failure.expires_after.is_some_and(|limit| at > limit) {
+                break Reason::Expired;
+            }
+        };
+        steps.push(TimedStep {
+            attempt: None,
+            at,
+            step: Step::DeadLetter(reason),
+        });
+        (self.steps, self.repeats) = (steps, true);
+        self
     }
 
     fn write_lines(&self, pipeline: &Pipeline, mut line: impl FnMut(&str, String)) {
@@ -313,6 +369,12 @@ impl FailurePath {
                 }
                 Step::DeadLetter(reason) => format!("dead letter ({reason})"),
             };
+            if self.repeats && number == self.steps.len() {
+                line(
+                    "…",
+                    "retried until the handler accepts a connection".to_owned(),
+                );
+            }
             if number < MAX_ATTEMPTS_SHOWN || number == self.steps.len() {
                 line(&label, format!("at {} → {then}", format_all_units(*at)));
             } else if number == MAX_ATTEMPTS_SHOWN {

@@ -8,6 +8,7 @@ fn explained(topology: &str, question: &str, output: OutputFormat) -> String {
     let mut out = Vec::new();
     print(
         &question.parse().unwrap(),
+        &topology,
         &topology.pipelines,
         output,
         &mut out,
@@ -39,7 +40,7 @@ fn json_output_shows_class_rule_and_timed_steps() {
         .unwrap();
     let expected = json!({
         "name": "payments", "outcome": "failure", "class": "transient", "reason": "http-500",
-        "rule": { "number": 3, "line": 6 }, "verifies": false, "in_place": ["200ms", "400ms"],
+        "rule": { "number": 3, "line": 6 }, "verifies": false, "in_place": ["200ms", "400ms"], "repeats": false,
         "steps": [
             { "attempt": 3, "at": "65s", "to": "retry.10m", "wait": "10m" },
             { "attempt": 4, "at": "665s", "to": "dlq", "reason": "exhausted" },
@@ -165,4 +166,22 @@ fn a_record_that_is_too_old_for_its_next_attempt_expires() {
         printed.ends_with("no attempt   at 20m → dead letter (expired)\n"),
         "{printed}"
     );
+}
+
+#[test]
+fn in_edition_2_a_failed_connection_is_retried_until_the_deadline() {
+    let topology = include_str!("../../../../topology/minimal.toml");
+    let text = explained(
+        &format!("{topology}deadline = '1h'"),
+        "sent=false",
+        OutputFormat::Text,
+    );
+    let expected = "  no attempt   at 0ms → retry.5s, waits 5s
+  …            retried until the handler accepts a connection
+  no attempt   at 59m 30s → dead letter (deadline)
+";
+    assert!(text.ends_with(expected), "{text}");
+    let first_edition = topology.replace("edition = 2", "");
+    let text = explained(&first_edition, "sent=false", OutputFormat::Text);
+    assert!(text.ends_with("dead letter (exhausted)\n"), "{text}");
 }
