@@ -1,4 +1,4 @@
-# For a pipeline that is to go on while a node or a zone is lost. Give it before your own values:
+# High availability: processing continues when a node or a zone fails. Pass this file before your own values:
 #   helm install shop ./helm -f helm/values-ha.yaml -f shop.yaml
 replicas: 3
 hpa:

@@ -1,110 +1,116 @@
-# Made from values.schema.json: REDRIVE_REGENERATE=1 make test-chart
+# Generated from values.schema.json. To update: REDRIVE_REGENERATE=1 make test-chart
 
-# The topology, as the text of its TOML file: `--set-file topology=shop.toml`. Required.
+# The contents of the topology's TOML file. Required. Pass it with `--set-file topology=shop.toml`.
 topology: ''
 
-# Pods, unless `hpa` or `keda` decides. More workers than the source has partitions stand idle.
+# Number of worker pods. Ignored if `hpa` or `keda` is enabled. Workers beyond the source's partition count are
+# idle.
 replicas: 2
 
-# The ordinal, and so the instance, of the first pod. Two releases of one `app` on one Kafka must have no
-# instance in common.
+# Ordinal of the first pod. A pod's ordinal is its instance number. Two releases with the same `app` on one
+# Kafka cluster must not share an instance number.
 firstInstance: 0
 
-# Adds `static-membership = true` to `[defaults.workers]` of the topology: a container that has crashed gets its
-# tasks back at once instead of after the session timeout. With `edition = 2` and the classic protocol, pods are
-# static members without this value.
+# Add `static-membership = true` to `[defaults.workers]` in the topology. A crashed container then gets its
+# tasks back as soon as it restarts, without waiting for the session timeout. With `edition = 2` and the classic
+# group protocol, pods are static members even without this value.
 staticMembership: false
 
-# 0 takes the longest `drain` plus `transaction-timeout` of the topology, and 20 s for calls to brokers: by
-# default 65 s with `edition = 2`, else 50 s. Less than the first two is refused.
+# Time allowed for a graceful shutdown. With 0, the chart uses the topology's largest sum of `drain` and
+# `transaction-timeout`, and adds 20 s for broker requests. By default that is 65 s with `edition = 2` and 50 s
+# with edition 1. A value below `drain` plus `transaction-timeout` is rejected.
 terminationGracePeriodSeconds: 0
 
-# For how long a pod is ready before an upgrade goes on to the next.
+# How long a pod must be ready before a rolling upgrade continues with the next pod.
 minReadySeconds: 5
 
-# Instead of the chart's name.
+# Replaces the chart name in object names and labels.
 nameOverride: ''
 
-# Instead of the name that is made of the release's and the chart's. One over 45 characters is cut, and ends
-# with a hash.
+# Replaces the generated object name, which combines the release name and the chart name. A name longer than 45
+# characters is truncated and gets a hash suffix.
 fullnameOverride: ''
 
-# The image that `make image` builds.
+# The container image. Build it with `make image`.
 image:
-  # Where you have pushed it.
+  # The repository that you pushed the image to.
   repository: redrive
-  # The chart's `appVersion` where it is empty.
+  # Image tag. If empty, the chart's `appVersion` is used.
   tag: ''
-  # Goes before `tag`.
+  # Image digest. Takes precedence over `tag`.
   digest: ''
-  # When it is pulled.
+  # Image pull policy.
   pullPolicy: IfNotPresent
-  # Names of Secrets for its registry.
+  # Names of image pull Secrets.
   pullSecrets: []
 
-# The log, on stderr.
+# Logging. Logs are written to stderr.
 log:
-  # As `--log-level`.
+  # Log level, with the same values as `--log-level`.
   level: info
-  # As `--log-format`.
+  # Log format.
   format: json
 
-# What the topology takes from outside its file.
+# Secrets that the topology reads from environment variables or files.
 secrets:
-  # Variables from Secrets that exist, for `{ env = "KAFKA_PASSWORD" }`: `KAFKA_PASSWORD: {name: kafka, key:
-  # password}`.
+  # Environment variables from existing Secrets. For example, `KAFKA_PASSWORD: {name: kafka, key: password}`
+  # provides `{ env = "KAFKA_PASSWORD" }` in the topology.
   env: {}
-  # Names of Secrets that exist. Each is mounted at `/etc/redrive/secrets/NAME`, for `{ file = … }` and
-  # `ssl.ca.location`.
+  # Names of existing Secrets to mount at `/etc/redrive/secrets/NAME`. Refer to their files with `{ file = … }`
+  # or, for TLS, `ssl.ca.location`.
   files: []
-  # Variables for which the chart makes a Secret: `KAFKA_PASSWORD: …`. Helm keeps them with the release.
+  # Environment variables that the chart stores in a new Secret, such as `KAFKA_PASSWORD: …`. Helm also stores
+  # these values with the release.
   values: {}
 
-# The Job that runs `redrive topics apply` before an install, an upgrade or a rollback.
+# The Job that runs `redrive topics apply` before each install, upgrade and rollback.
 topics:
-  # Off where somebody else makes the topics.
+  # Run the Job. Disable it if you create the topics in another way.
   enabled: true
-  # Only lists what is to be done. If there is anything, the install or upgrade fails before it changes a pod.
+  # Only list the required topic changes. If there are any, the install or upgrade fails before it changes a pod.
   dryRun: false
-  # As `secrets.env`, and before it: for a login that may create topics.
+  # Environment variables for a Kafka login that has the ACLs to create topics. They have the format of
+  # `secrets.env` and take precedence over it.
   secretEnv: {}
-  # Then it fails: less than Helm's `--timeout`.
+  # Time limit of the Job. Keep it below Helm's `--timeout`.
   timeoutSeconds: 280
 
-# Whether a pod runs `redrive topics plan --before-run` before it starts.
+# Run `redrive topics plan --before-run` in an init container of each worker pod.
 checkTopics: true
 
-# The pod of `helm test`, which runs `redrive canary`.
+# The pod that `helm test` starts. It runs `redrive canary`.
 canary:
-  # Makes it.
+  # Include the test pod.
   enabled: true
-  # Then it fails.
+  # Time limit of the canary.
   timeoutSeconds: 55
 
-# Where the topology has the process listen.
+# Container ports. They must match the listen addresses in the topology.
 ports:
-  # That of `http.listen`: probes, page, metrics, `/scale`.
+  # The port of `http.listen`. It serves the probes, the web UI, the metrics and `/scale`.
   http: 9400
-  # That of `http.admin-listen`, to have it in the Service. With 0 it is reached by `kubectl port-forward` alone.
+  # The port of `http.admin-listen`. Set it to expose the admin API in the Service. With 0, use `kubectl
+  # port-forward` to reach the admin API.
   admin: 0
 
-# The Service of the page and the metrics.
+# The Service for the web UI and the metrics.
 service:
-  # Its type.
+  # Service type.
   type: ClusterIP
-  # Of the Service.
+  # Annotations for the Service.
   annotations: {}
 
-# The account of all pods. Its token is not mounted.
+# The ServiceAccount of the pods. Its token is not mounted.
 serviceAccount:
-  # Makes it, and `NAME-topics` for the Job.
+  # Create the ServiceAccount, and a second one named `NAME-topics` for the topics Job.
   create: true
-  # The release's full name where it is made, else `default`.
+  # Name of the ServiceAccount. If empty, it is the release's full name when `create` is true, and `default`
+  # otherwise.
   name: ''
-  # Of both, as for a workload identity.
+  # Annotations for both ServiceAccounts, for example for workload identity.
   annotations: {}
 
-# Of a worker's pod. A limit of CPU makes records late.
+# Resource requests and limits of the worker container. A CPU limit causes throttling, which adds latency.
 resources:
   requests:
     cpu: 250m
@@ -112,7 +118,7 @@ resources:
   limits:
     memory: 1Gi
 
-# Of the topics Job and the canary.
+# Resource requests and limits of the topics Job and the canary.
 jobResources:
   requests:
     cpu: 50m
@@ -120,7 +126,7 @@ jobResources:
   limits:
     memory: 256Mi
 
-# Of all pods. On OpenShift set the three numbers to `null`.
+# Security context of all pods. On OpenShift, set `runAsUser`, `runAsGroup` and `fsGroup` to `null`.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532
@@ -129,7 +135,7 @@ podSecurityContext:
   seccompProfile:
     type: RuntimeDefault
 
-# Of all containers.
+# Security context of all containers.
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
@@ -137,103 +143,105 @@ securityContext:
     drop:
       - ALL
 
-# For drains of nodes.
+# Limits how many worker pods a node drain may evict at the same time.
 podDisruptionBudget:
-  # Makes it.
+  # Create a PodDisruptionBudget.
   enabled: true
-  # A number of pods, or a part like `25%`.
+  # Maximum number of unavailable pods, or a percentage such as `25%`.
   maxUnavailable: 1
 
-# Scaling by CPU.
+# Autoscaling on CPU usage.
 hpa:
-  # Makes a HorizontalPodAutoscaler. Not with `keda`.
+  # Create a HorizontalPodAutoscaler. Cannot be combined with `keda`.
   enabled: false
-  # The fewest pods.
+  # Minimum number of pods.
   minReplicas: 1
-  # The most pods.
+  # Maximum number of pods.
   maxReplicas: 6
-  # Of the request.
+  # Target CPU usage, as a percentage of the CPU request.
   cpuPercent: 70
-  # Its `behavior`. Every step moves tasks.
+  # The autoscaler's `behavior` field. Every scaling step causes a rebalance.
   behavior:
     scaleDown:
       stabilizationWindowSeconds: 600
 
-# Scaling by what is due. What only waits adds no pod.
+# Autoscaling on consumer lag. Only due records count, so records that wait for a retry add no pods.
 keda:
-  # Makes a ScaledObject. Needs KEDA; not with `hpa`.
+  # Create a ScaledObject. Requires KEDA. Cannot be combined with `hpa`.
   enabled: false
-  # The fewest pods. Never 0: pods answer the scaler, and commit the offsets of idle lanes.
+  # Minimum number of pods. It cannot be 0, because the pods serve the scaling metric and commit the offsets of
+  # idle lanes.
   minReplicas: 1
-  # The most pods.
+  # Maximum number of pods.
   maxReplicas: 6
-  # One pod for so many due records of a pipeline.
+  # Target number of due records per pod, for each pipeline.
   dueRecordsPerReplica: 10000
-  # Those that count; all where it is empty.
+  # The pipelines to scale on. If empty, all pipelines are used.
   pipelines: []
-  # Seconds between two questions.
+  # KEDA's polling interval, in seconds.
   pollingInterval: 15
-  # As `hpa.behavior`.
+  # The autoscaler's `behavior` field. See `hpa.behavior`.
   behavior:
     scaleDown:
       stabilizationWindowSeconds: 600
 
-# Scraping by the Service. Not with `podMonitor`.
+# Prometheus scraping through the Service. Cannot be combined with `podMonitor`.
 serviceMonitor:
-  # Makes it. Needs the Prometheus operator.
+  # Create a ServiceMonitor. Requires the Prometheus Operator.
   enabled: false
-  # What the selector of your Prometheus asks for.
+  # Labels that match the `serviceMonitorSelector` of your Prometheus.
   labels: {}
-  # Between two scrapes.
+  # Scrape interval.
   interval: 15s
-  # To drop or change series.
+  # Relabeling rules that drop or change series.
   metricRelabelings: []
 
-# Scraping by the pods. Not with `serviceMonitor`.
+# Prometheus scraping of the pods directly. Cannot be combined with `serviceMonitor`.
 podMonitor:
-  # Makes it. Needs the Prometheus operator.
+  # Create a PodMonitor. Requires the Prometheus Operator.
   enabled: false
-  # What the selector of your Prometheus asks for.
+  # Labels that match the `podMonitorSelector` of your Prometheus.
   labels: {}
-  # Between two scrapes.
+  # Scrape interval.
   interval: 15s
-  # To drop or change series.
+  # Relabeling rules that drop or change series.
   metricRelabelings: []
 
-# The alerts, for the `app` of the topology in the release's namespace.
+# Alerting rules. They match only the topology's `app` in the release's namespace.
 prometheusRule:
-  # Makes it. Needs the Prometheus operator.
+  # Create a PrometheusRule. Requires the Prometheus Operator.
   enabled: false
-  # What the `ruleSelector` of your Prometheus asks for.
+  # Labels that match the `ruleSelector` of your Prometheus.
   labels: {}
-  # Added to every alert, for routing.
+  # Labels to add to every alert, for routing.
   alertLabels: {}
-  # Where your copy of redrive's repository is read: put before `docs/runbooks/…`.
+  # Base URL of your copy of the redrive repository. It is prepended to the `docs/runbooks/…` path of each alert.
   runbookUrl: ''
-  # Names of alerts that are left out.
+  # Names of alerts to omit.
   disabled: []
 
-# The three dashboards, as ConfigMaps for Grafana's sidecar. One release for each Grafana is enough.
+# The three Grafana dashboards, as ConfigMaps for Grafana's sidecar. Enable them in only one release per
+# Grafana.
 dashboards:
-  # Makes them.
+  # Create the dashboard ConfigMaps.
   enabled: false
-  # That of the release where it is empty.
+  # Namespace of the ConfigMaps. If empty, the release's namespace is used.
   namespace: ''
-  # What the sidecar looks for.
+  # Labels that Grafana's sidecar selects.
   labels:
     grafana_dashboard: '1'
-  # Such as their folder.
+  # Annotations for the ConfigMaps, for example to set the Grafana folder.
   annotations: {}
 
-# Denies all that is not listed here. Probes come from the node, which no policy keeps out.
+# A NetworkPolicy that denies all traffic not listed here. Probes need no rule, because they come from the node.
 networkPolicy:
-  # Makes it. Then `egress.kafka` is required.
+  # Create the NetworkPolicy. Requires `egress.kafka`.
   enabled: false
-  # Lists of rules with `to` and `ports`, as in a NetworkPolicy.
+  # Allowed outgoing traffic. Each value is a list of NetworkPolicy egress rules with `to` and `ports`.
   egress:
-    # To the brokers.
+    # Egress rules for the Kafka brokers.
     kafka: []
-    # To the cluster's DNS.
+    # Egress rules for the cluster's DNS.
     dns:
       - to:
           - namespaceSelector:
@@ -244,74 +252,76 @@ networkPolicy:
             protocol: UDP
           - port: 53
             protocol: TCP
-    # To whoever issues tokens for the brokers.
+    # Egress rules for the OAuth/OIDC provider that issues tokens for the brokers.
     oidc: []
-    # To the handlers.
+    # Egress rules for the HTTP handlers.
     handler: []
-    # To the schema registry.
+    # Egress rules for the schema registry.
     registry: []
-    # To the collector of spans.
+    # Egress rules for the OpenTelemetry collector.
     otlp: []
-  # Lists of peers, as under `from` in a NetworkPolicy.
+  # Allowed incoming traffic. Each value is a list of NetworkPolicy peers, as in `from`.
   ingress:
-    # Who scrapes. Required with a monitor.
+    # Peers that scrape the metrics. Required with `serviceMonitor` or `podMonitor`.
     prometheus: []
-    # KEDA's operator. Required with `keda`.
+    # Peers that select the KEDA operator. Required with `keda`.
     keda: []
-    # Who else may reach `ports.http`: people, or probes where the network needs that.
+    # Other peers that may reach `ports.http`, such as users of the web UI. Add the nodes if your network plugin
+    # blocks probes.
     page: []
-    # Who may reach `ports.admin`.
+    # Peers that may reach `ports.admin`.
     admin: []
 
-# How the workers' pods are spread, unless `topologySpreadConstraints` says it.
+# How worker pods are spread across nodes and zones. Ignored if `topologySpreadConstraints` is set.
 spread:
-  # Over nodes; `none` leaves it out.
+  # `whenUnsatisfiable` of the constraint for nodes. `none` omits the constraint.
   nodes: ScheduleAnyway
-  # Over zones; `none` leaves it out.
+  # `whenUnsatisfiable` of the constraint for zones. `none` omits the constraint.
   zones: ScheduleAnyway
 
-# Of the workers' pods. One without a `labelSelector` gets theirs.
+# Topology spread constraints of the worker pods. A constraint without a `labelSelector` selects the worker
+# pods.
 topologySpreadConstraints: []
 
-# Of the workers' pods.
+# Affinity of the worker pods.
 affinity: {}
 
-# Of all pods.
+# Node selector of all pods.
 nodeSelector: {}
 
-# Of all pods.
+# Tolerations of all pods.
 tolerations: []
 
-# Of all pods.
+# Priority class of all pods.
 priorityClassName: ''
 
-# Of all objects and pods.
+# Additional labels for all objects and pods.
 commonLabels: {}
 
-# Of all pods.
+# Additional labels for all pods.
 podLabels: {}
 
-# Of all pods.
+# Additional annotations for all pods.
 podAnnotations: {}
 
-# Further variables of all containers, as in a pod.
+# Additional `env` entries for all redrive containers.
 extraEnv: []
 
-# Further `envFrom` of all containers. What it names must exist before the install.
+# Additional `envFrom` entries for all redrive containers. The referenced objects must exist before the install.
 extraEnvFrom: []
 
-# Further volumes of all pods. What they name must exist before the install.
+# Additional volumes for all pods. The referenced objects must exist before the install.
 extraVolumes: []
 
-# Further mounts of all containers.
+# Additional volume mounts for all redrive containers.
 extraVolumeMounts: []
 
-# Further containers of the workers' pods, such as a handler. They start before redrive and end after it
-# (Kubernetes 1.29).
+# Additional containers in the worker pods, such as a handler. They start before redrive and stop after it.
+# Requires Kubernetes 1.29.
 sidecars: []
 
-# Further objects, each a template.
+# Additional Kubernetes objects. Each one is rendered as a Helm template.
 extraObjects: []
 
-# Of a parent chart. Not used.
+# Global values of a parent chart. This chart does not use them.
 global: {}

@@ -1,4 +1,4 @@
-# Made from alerts.yaml: see docs/metrics.md.
+# Generated from alerts.yaml: see docs/metrics.md.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
@@ -15,7 +15,7 @@ spec:
             severity: critical
           annotations:
             summary: "{{ $labels.app }}/{{ $labels.pipeline }} has lost records"
-            description: "Records were deleted before they had a fate."
+            description: "Records were deleted from Kafka before redrive processed them."
             runbook_url: docs/runbooks/records-lost.md
         - alert: RedriveRetentionRisk
           expr: max by (namespace, app, pipeline) (redrive_pipeline_condition{state="RETENTION_RISK"}) == 1
@@ -24,7 +24,7 @@ spec:
             severity: critical
           annotations:
             summary: "{{ $labels.app }}/{{ $labels.pipeline }} may lose records to retention"
-            description: "A backlog will not drain before retention, keeps growing, or stands still with half of its retention gone."
+            description: "The backlog will not drain before retention deletes it, keeps growing, or is halted with half of its retention time used."
             runbook_url: docs/runbooks/retention-risk.md
         - alert: RedriveStopped
           expr: max by (namespace, app, pipeline) (redrive_pipeline_condition{state="STOPPED"}) == 1
@@ -32,10 +32,10 @@ spec:
           labels:
             severity: critical
           annotations:
-            summary: "{{ $labels.app }}/{{ $labels.pipeline }} has no live worker"
-            description: "No worker of the pipeline has been heard for 2 minutes."
+            summary: "{{ $labels.app }}/{{ $labels.pipeline }} has no running worker"
+            description: "No worker of the pipeline has sent a heartbeat for 2 minutes."
             runbook_url: docs/runbooks/stopped.md
-        # With the last process its series go, and no other alert can fire.
+        # When the last process stops, its series disappear and no other alert can fire.
         - alert: RedriveMetricsGone
           expr: |
             max by (namespace, app) (max_over_time(redrive_build_info[1d]))
@@ -44,7 +44,7 @@ spec:
           labels:
             severity: critical
           annotations:
-            summary: "No process of {{ $labels.app }} is scraped"
+            summary: "No metrics from any process of {{ $labels.app }}"
             description: "An app that was scraped within the last day has had no metrics for 5 minutes."
             runbook_url: docs/runbooks/metrics-gone.md
         - alert: RedriveBlocked
@@ -53,8 +53,8 @@ spec:
           labels:
             severity: critical
           annotations:
-            summary: "{{ $labels.app }}/{{ $labels.pipeline }} has tasks that cannot go on"
-            description: "Tasks have been blocked for 5 minutes."
+            summary: "{{ $labels.app }}/{{ $labels.pipeline }} has blocked tasks"
+            description: "At least one task has been blocked for 5 minutes."
             runbook_url: docs/runbooks/blocked.md
         - alert: RedriveStalled
           expr: |
@@ -64,8 +64,8 @@ spec:
           labels:
             severity: critical
           annotations:
-            summary: "{{ $labels.app }}/{{ $labels.pipeline }} commits nothing of what is due"
-            description: "Records have been due for 3 minutes without a commit, and no stop, block or pause explains it."
+            summary: "{{ $labels.app }}/{{ $labels.pipeline }} has due records but is not committing"
+            description: "Records have been due for 3 minutes without a commit, although the pipeline is not stopped, blocked or paused."
             runbook_url: docs/runbooks/stalled.md
         - alert: RedriveLsoStuck
           expr: max by (namespace, app, pipeline) (redrive_pipeline_condition{state="LSO_STUCK"}) == 1
@@ -73,10 +73,10 @@ spec:
           labels:
             severity: critical
           annotations:
-            summary: "{{ $labels.app }}/{{ $labels.pipeline }} has a lane that an open transaction pins"
-            description: "One open transaction has held the last stable offset of a lane for 3 minutes."
+            summary: "{{ $labels.app }}/{{ $labels.pipeline }} cannot read past an open transaction"
+            description: "An open transaction has kept the last stable offset (LSO) of a partition from advancing for 3 minutes."
             runbook_url: docs/runbooks/lso-stuck.md
-        # Over a minute, since one that tries to close and fails is still open. That of a worker without tasks pauses nothing.
+        # The 1m range covers a circuit breaker that tries to close and reopens. PAUSED excludes workers without tasks.
         - alert: RedriveBreakerOpen
           expr: |
             max by (namespace, app, pipeline, state) (max_over_time(redrive_breaker_state{state!~"closed|closing"}[1m])) == 1
@@ -85,8 +85,8 @@ spec:
           labels:
             severity: critical
           annotations:
-            summary: "{{ $labels.app }}/{{ $labels.pipeline }} has an open breaker: {{ $labels.state }}"
-            description: "A breaker has been open, or has opened again and again, for more than 2 minutes."
+            summary: "{{ $labels.app }}/{{ $labels.pipeline }} has an open circuit breaker: {{ $labels.state }}"
+            description: "A circuit breaker has been open, or has kept reopening, for more than 2 minutes."
             runbook_url: docs/runbooks/breaker-open.md
         # A gauge, not a rate: a whole backlog can fail before the first scrape, and an open circuit breaker makes few calls.
         - alert: RedriveNothingSucceeds
@@ -98,33 +98,33 @@ spec:
             summary: "{{ $labels.app }}/{{ $labels.pipeline }}: the last {{ $value }} calls failed"
             description: "At least 10 calls in a row have failed, and no call has succeeded for 2 minutes."
             runbook_url: docs/runbooks/nothing-succeeds.md
-        # Not a rise: a breach may come before the first scrape.
+        # Uses the value, not increase(): a violation can happen before the first scrape.
         - alert: RedriveInvariantBroken
           expr: max by (namespace, app, pipeline, instance, id) (max_over_time(redrive_invariant_violations_total[15m])) > 0
           labels:
             severity: critical
           annotations:
-            summary: "{{ $labels.app }}/{{ $labels.pipeline }} broke invariant {{ $labels.id }} on {{ $labels.instance }}"
-            description: "A check of redrive on itself has failed."
+            summary: "{{ $labels.app }}/{{ $labels.pipeline }} violated invariant {{ $labels.id }} on {{ $labels.instance }}"
+            description: "An internal consistency check failed. This is a bug in redrive."
             runbook_url: docs/runbooks/invariant-broken.md
-        # Cases are told only while every task has an owner that has read them: `last_over_time` bridges a rebalance.
+        # Case metrics exist only while every task has an owner that has loaded its cases. last_over_time covers a rebalance.
         - alert: RedriveEvidenceExpires
           expr: min by (namespace, app, pipeline) (last_over_time(redrive_case_evidence_expires_seconds[10m])) < 48 * 3600
           labels:
             severity: critical
           annotations:
-            summary: "{{ $labels.app }}/{{ $labels.pipeline }} may lose the evidence of a case in {{ $value | humanizeDuration }}"
-            description: "Within 48 hours retention may delete the dead letter of an unfinished case, or the source record that it refers to."
+            summary: "{{ $labels.app }}/{{ $labels.pipeline }} may lose an unresolved dead letter to retention in {{ $value | humanizeDuration }}"
+            description: "Within 48 hours, retention may delete the dead letter of an unresolved case or the source record that it refers to."
             runbook_url: docs/runbooks/evidence-expires.md
         - alert: RedriveEvidenceLost
           expr: max by (namespace, app, pipeline) (last_over_time(redrive_cases{state="evidence-lost"}[10m])) > 0
           labels:
             severity: critical
           annotations:
-            summary: "{{ $labels.app }}/{{ $labels.pipeline }} has lost the evidence of {{ $value }} cases"
-            description: "The evidence of unfinished cases is older than its retention."
+            summary: "{{ $labels.app }}/{{ $labels.pipeline }} has unresolved dead letters past their retention: {{ $value }}"
+            description: "The dead letter of an unresolved case, or the source record that it refers to, is past its retention."
             runbook_url: docs/runbooks/evidence-lost.md
-        # Not by state, or a claim would end one alert and begin another.
+        # Not grouped by state: claiming a case would resolve one alert and start another.
         - alert: RedriveCaseTooOld
           expr: |
             max by (namespace, app, pipeline) (
@@ -133,8 +133,8 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: "{{ $labels.app }}/{{ $labels.pipeline }} has a case that is {{ $value | humanizeDuration }} old"
-            description: "A dead letter has awaited a person for more than 3 days."
+            summary: "{{ $labels.app }}/{{ $labels.pipeline }} has an unresolved dead letter that is {{ $value | humanizeDuration }} old"
+            description: "A dead letter has been unresolved for more than 3 days."
             runbook_url: docs/runbooks/case-too-old.md
         - alert: RedriveDueLagHigh
           expr: max by (namespace, app, pipeline, lane) (redrive_due_lag_seconds) > 120
@@ -143,7 +143,7 @@ spec:
             severity: warning
           annotations:
             summary: "{{ $labels.app }}/{{ $labels.pipeline }} is {{ $value | humanizeDuration }} behind in {{ $labels.lane }}"
-            description: "For 5 minutes, the oldest due record of a lane has been due for more than 2 minutes."
+            description: "The consumer lag of a lane, counting only due records, has been above 2 minutes for 5 minutes."
             runbook_url: docs/runbooks/due-lag-high.md
         - alert: RedriveLatenessHigh
           expr: |
@@ -155,9 +155,9 @@ spec:
             severity: warning
           annotations:
             summary: "{{ $labels.app }}/{{ $labels.pipeline }} runs retries late in {{ $labels.lane }}"
-            description: "For 10 minutes, more than 1 % of the deliveries of a tier have begun over 30 s after their due time."
+            description: "For 10 minutes, more than 1% of a tier's retries have started over 30 s after their due time."
             runbook_url: docs/runbooks/lateness-high.md
-        # By fate, since a series of redrive_dead_letters_total begins with its first records, which is no rise.
+        # Uses the fate label: a redrive_dead_letters_total series starts above 0, so rate() misses its first records.
         - alert: RedriveDeadLetterRate
           expr: |
             sum by (namespace, app, pipeline) (rate(redrive_records_total{fate="dead-letter"}[10m]))
@@ -166,8 +166,8 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: "{{ $labels.app }}/{{ $labels.pipeline }} gives up {{ $value | humanizePercentage }} of its records"
-            description: "More than 1 % of the records that ended within 10 minutes are dead letters."
+            summary: "{{ $labels.app }}/{{ $labels.pipeline }} sends {{ $value | humanizePercentage }} of its records to the DLQ"
+            description: "More than 1% of the records that finished in the last 10 minutes went to the DLQ."
             runbook_url: docs/runbooks/dead-letter-rate.md
         - alert: RedriveWorkerNotReady
           expr: min by (namespace, app, instance) (redrive_ready) == 0
@@ -176,7 +176,7 @@ spec:
             severity: warning
           annotations:
             summary: "{{ $labels.instance }} of {{ $labels.app }} is not ready"
-            description: "A process has answered scrapes for 5 minutes without being ready."
+            description: "A running process has failed its readiness check for 5 minutes."
             runbook_url: docs/runbooks/worker-not-ready.md
         - alert: RedriveProducerReinits
           expr: sum by (namespace, app, pipeline, instance) (increase(redrive_producer_reinits_total[15m])) > 5
@@ -184,10 +184,10 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: "{{ $labels.app }}/{{ $labels.pipeline }} keeps making producers anew on {{ $labels.instance }}"
-            description: "A process has made more than 5 producers of a pipeline anew within 15 minutes."
+            summary: "{{ $labels.app }}/{{ $labels.pipeline }} keeps recreating its producers on {{ $labels.instance }}"
+            description: "A process has recreated a pipeline's transactional producers more than 5 times in 15 minutes."
             runbook_url: docs/runbooks/producer-reinits.md
-        # By tasks, since redrive_restore_seconds tells of a restore only once it is over.
+        # Uses redrive_tasks: redrive_restore_seconds records a restore only after it has finished.
         - alert: RedriveRestoreSlow
           expr: sum by (namespace, app, pipeline, instance) (redrive_tasks{state="restoring"}) > 0
           for: 5m
@@ -195,9 +195,9 @@ spec:
             severity: warning
           annotations:
             summary: "{{ $labels.app }}/{{ $labels.pipeline }} is still restoring tasks on {{ $labels.instance }}"
-            description: "A process has had tasks that restore for 5 minutes."
+            description: "A process has been restoring task state for 5 minutes."
             runbook_url: docs/runbooks/restore-slow.md
-        # The brokers do not answer, the numbers are old, or there are none: the count of losses is there only with offsets.
+        # The brokers are unreachable, the measurement is old, or there is none (the lost-records gauge needs offsets).
         - alert: RedriveLagNotMeasured
           expr: |
             max by (namespace, app, pipeline, instance) (redrive_pipeline_condition{state="UNKNOWN"}) == 1
@@ -210,5 +210,5 @@ spec:
             severity: warning
           annotations:
             summary: "{{ $labels.instance }} cannot measure the lag of {{ $labels.app }}/{{ $labels.pipeline }}"
-            description: "A process has had no fresh numbers from the brokers for 5 minutes."
+            description: "A process has been unable to measure consumer lag for 5 minutes."
             runbook_url: docs/runbooks/lag-not-measured.md

@@ -3,8 +3,8 @@
 {{- end -}}
 
 {{/*
-What every object is called by. A StatefulSet's name leaves 11 of a label's 63 characters to its revision, and a Service's has no dot and
-begins with a letter. Two releases whose names differ only in what is cut or replaced differ in the hash.
+The base name of every object. A label has at most 63 characters, and a StatefulSet needs 11 of them for its revision. A Service name must
+start with a letter and contain no dot. A name that is truncated or changed gets a hash suffix, so that similar release names stay distinct.
 */}}
 {{- define "redrive.fullname" -}}
 {{- $name := include "redrive.name" . -}}
@@ -16,19 +16,19 @@ begins with a letter. Two releases whose names differ only in what is cut or rep
 {{- end -}}
 {{- end -}}
 
-{{/* All pods of the release. These can never change: they are in the StatefulSet's selector. */}}
+{{/* Labels of all pods in the release. They must never change, because the StatefulSet's selector is immutable. */}}
 {{- define "redrive.releaseLabels" -}}
 app.kubernetes.io/name: {{ include "redrive.name" . | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
-{{/* Takes the root and a component. */}}
+{{/* Selector labels. Arguments: a list of the root context and a component. */}}
 {{- define "redrive.selector" -}}
 {{ include "redrive.releaseLabels" (first .) }}
 app.kubernetes.io/component: {{ last . }}
 {{- end -}}
 
-{{/* Takes the root, a component and further labels. None replaces one of the selector. */}}
+{{/* All labels. Arguments: a list of the root context, a component and extra labels. Selector labels take precedence. */}}
 {{- define "redrive.labels" -}}
 {{- $root := index . 0 -}}
 {{- $chart := printf "%s-%s" $root.Chart.Name $root.Chart.Version | replace "+" "_" | trunc 63 | trimAll "-_." -}}
@@ -36,7 +36,7 @@ app.kubernetes.io/component: {{ last . }}
 {{- merge (include "redrive.selector" (list $root (index . 1)) | fromYaml) (index . 2) $root.Values.commonLabels $own | toYaml -}}
 {{- end -}}
 
-{{/* Takes `root` and `component`, and perhaps `suffix` or `name`, `namespace`, `labels` and `annotations`. */}}
+{{/* Object metadata. Required: `root`, `component`. Optional: `suffix` or `name`, `namespace`, `labels`, `annotations`. */}}
 {{- define "redrive.metadata" -}}
 metadata:
   name: {{ .name | default (print (include "redrive.fullname" .root) (.suffix | default "")) | quote }}

@@ -1,4 +1,4 @@
-{{/* The ConfigMap, and the Secret where there is one. Takes what `redrive.metadata` takes. */}}
+{{/* The ConfigMap, and the Secret if `secrets.values` is set. Arguments: as for `redrive.metadata`. */}}
 {{- define "redrive.configuration" -}}
 apiVersion: v1
 kind: ConfigMap
@@ -16,7 +16,7 @@ data:
 {{- end }}
 {{- end -}}
 
-{{/* What the specs of all pods have. Takes `root`, `account`, and as `configuration` the name of the ConfigMap and Secret. */}}
+{{/* Fields shared by all pod specs. Arguments: `root`, `account` and `configuration` (the name of the ConfigMap and the Secret). */}}
 {{- define "redrive.pod" -}}
 {{- $values := .root.Values -}}
 serviceAccountName: {{ quote .account }}
@@ -47,7 +47,7 @@ volumes:
   {{- end }}
 {{- end -}}
 
-{{/* A container of redrive. Takes what `redrive.pod` takes, `name`, `args` and `resources`, and perhaps `secretEnv` and `isWorker`. */}}
+{{/* A redrive container. Required: the arguments of `redrive.pod`, `name`, `args`, `resources`. Optional: `secretEnv`, `isWorker`. */}}
 {{- define "redrive.container" -}}
 {{- $values := .root.Values -}}
 - name: {{ .name }}

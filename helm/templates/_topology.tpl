@@ -1,13 +1,13 @@
-{{/* The text of the topology as it is mounted. It is never written anew from what was parsed: lines, comments and numbers stay. */}}
+{{/* The topology text to mount. It is edited as text and never re-serialised, to preserve line numbers, comments and number formats. */}}
 {{- define "redrive.topology" -}}
-{{- /* With the end of its last line, which YAML would add or drop by what follows it. */ -}}
+{{- /* Always end with one newline. YAML would otherwise add or drop it, depending on what follows. */ -}}
 {{- $text := print (regexReplaceAll `\s+$` .Values.topology "") "\n" -}}
 {{- if not (trim $text) -}}
-{{- fail "topology: there is none; hint: --set-file topology=shop.toml" -}}
+{{- fail "topology: a value is required; hint: pass --set-file topology=shop.toml" -}}
 {{- end -}}
 {{- $given := fromToml $text -}}
 {{- with $given.Error -}}
-{{- fail (printf "topology: it is no TOML that Helm reads: %s; hint: `redrive check -f FILE` says more" .) -}}
+{{- fail (printf "topology: Helm cannot parse it as TOML: %s; hint: run `redrive check -f FILE` for details" .) -}}
 {{- end -}}
 {{- $workers := dig "defaults" "workers" dict $given -}}
 {{- if and .Values.staticMembership (not (or (hasKey $workers "static-membership") (hasKey $workers "static_membership"))) -}}
@@ -15,7 +15,7 @@
 {{- if regexMatch $head $text -}}
 {{- $text = regexReplaceAll $head $text "${1}\nstatic-membership = true" -}}
 {{- else if hasKey ($given.defaults | default dict) "workers" -}}
-{{- fail "staticMembership: `defaults.workers` of the topology has no heading to add it under; hint: set `static-membership` there yourself" -}}
+{{- fail "staticMembership: `defaults.workers` in the topology has no `[defaults.workers]` header, so the chart cannot add the key; hint: set `static-membership` in the topology" -}}
 {{- else -}}
 {{- $text = printf "%s\n[defaults.workers]\nstatic-membership = true\n" $text -}}
 {{- end -}}
@@ -23,7 +23,7 @@
 {{- $text -}}
 {{- end -}}
 
-{{/* A duration of the topology in whole seconds, rounded up; nothing where it comes from outside the file, or has an unknown unit. */}}
+{{/* Converts a topology duration to seconds, rounded up. Empty if the value comes from outside the file or has an unknown unit. */}}
 {{- define "redrive.seconds" -}}
 {{- $text := ternary (toString . | trim | lower | trimPrefix "+") "" (kindIs "string" .) -}}
 {{- if hasPrefix "p" $text -}}
@@ -49,7 +49,7 @@
 {{- end -}}
 {{- end -}}
 
-{{/* The defaults are redrive's own, for the topology's edition. Calls to brokers that are away take up to 20 s beyond both times. */}}
+{{/* The grace period. The defaults match redrive's for the topology's edition. Requests to unreachable brokers can take 20 s more. */}}
 {{- define "redrive.gracePeriod" -}}
 {{- $topology := include "redrive.topology" . | fromToml -}}
 {{- $given := int64 .Values.terminationGracePeriodSeconds -}}
@@ -64,14 +64,14 @@
 {{- end -}}
 {{- $seconds := include "redrive.seconds" $value -}}
 {{- if not (or $seconds $given) -}}
-{{- fail (printf "terminationGracePeriodSeconds: `pipeline.%s.workers.%s` of the topology is no time that the chart can read; hint: write it like \"20s\", or give the grace period" $name $key) -}}
+{{- fail (printf "terminationGracePeriodSeconds: `pipeline.%s.workers.%s` in the topology is not a duration that the chart can parse; hint: write it like \"20s\", or set terminationGracePeriodSeconds" $name $key) -}}
 {{- end -}}
 {{- $sum = add $sum (atoi $seconds) -}}
 {{- end -}}
 {{- $needed = max $needed $sum -}}
 {{- end -}}
 {{- if and $given (lt $given $needed) -}}
-{{- fail (printf "terminationGracePeriodSeconds: %d is less than `drain` plus `transaction-timeout` of the topology, %d; hint: 0 takes what it needs" $given $needed) -}}
+{{- fail (printf "terminationGracePeriodSeconds: %d is less than `drain` plus `transaction-timeout` in the topology (%d s); hint: set it to 0 to derive it from the topology" $given $needed) -}}
 {{- end -}}
 {{- $given | default (add $needed 20) -}}
 {{- end -}}

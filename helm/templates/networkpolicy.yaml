@@ -1,7 +1,7 @@
 {{- if .Values.networkPolicy.enabled -}}
 {{- $in := .Values.networkPolicy.ingress -}}
 {{- $ingress := list -}}
-{{- /* A rule without peers would let everybody in. */ -}}
+{{- /* Skip rules without peers, because they would allow all sources. */ -}}
 {{- range $port, $peers := dict "http" (concat $in.prometheus $in.keda $in.page) "admin" $in.admin -}}
 {{- if and $peers (get $.Values.ports $port) -}}
 {{- $ingress = append $ingress (dict "from" $peers "ports" (list (dict "port" (get $.Values.ports $port) "protocol" "TCP"))) -}}

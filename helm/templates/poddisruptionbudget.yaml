@@ -4,7 +4,7 @@ kind: PodDisruptionBudget
 {{ include "redrive.metadata" (dict "root" . "component" "worker") }}
 spec:
   maxUnavailable: {{ toJson .Values.podDisruptionBudget.maxUnavailable }}
-  {{- /* While the brokers are away no pod is ready, which is no reason to hold up a node. */}}
+  {{- /* No pod is ready during a broker outage. That must not block a node drain. */}}
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:

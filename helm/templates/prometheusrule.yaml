@@ -1,6 +1,6 @@
 {{- if .Values.prometheusRule.enabled -}}
 {{- $settings := .Values.prometheusRule -}}
-{{- /* Or every release would fire for all the others, too. */ -}}
+{{- /* Limit the rules to this release. Otherwise every release would also alert on all the others. */ -}}
 {{- $scope := printf "namespace=%q," .Release.Namespace -}}
 {{- $app := (include "redrive.topology" . | fromToml).app -}}
 {{- if kindIs "string" $app -}}
@@ -21,7 +21,7 @@
 {{- end -}}
 {{- end -}}
 {{- with $unknown -}}
-{{- fail (printf "prometheusRule.disabled: there is no alert `%s`; hint: files/alerts.yaml has them" (first .)) -}}
+{{- fail (printf "prometheusRule.disabled: unknown alert `%s`; hint: files/alerts.yaml lists the alerts" (first .)) -}}
 {{- end -}}
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule

@@ -1,4 +1,4 @@
-{{- /* Before an install nothing of the release exists, and before an upgrade only what is old: the Job has all it needs as hooks of its own. */ -}}
+{{- /* Hooks run before Helm creates or updates the release's objects. The Job therefore gets its own copies of them, also as hooks. */ -}}
 {{- if .Values.topics.enabled -}}
 {{- $name := print (include "redrive.fullname" .) "-topics" -}}
 {{- $before := dict "helm.sh/hook" "pre-install,pre-upgrade,pre-rollback" "helm.sh/hook-weight" "-1" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" -}}
@@ -37,7 +37,7 @@ spec:
   backoffLimit: {{ ternary 0 3 .Values.topics.dryRun }}
   activeDeadlineSeconds: {{ int64 .Values.topics.timeoutSeconds }}
   ttlSecondsAfterFinished: 86400
-  {{- /* Bad configuration does not get better. */}}
+  {{- /* Exit code 2 means invalid configuration, which a retry cannot fix. */}}
   podFailurePolicy:
     rules:
       - action: FailJob
@@ -45,7 +45,7 @@ spec:
           containerName: topics
           operator: In
           values: [2]
-        {{- /* The schema of Kubernetes 1.28 wants it. */}}
+        {{- /* The Kubernetes 1.28 schema requires this field. */}}
         onPodConditions: []
   template:
     metadata:

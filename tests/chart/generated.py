@@ -10,12 +10,12 @@ from render import CHART
 SCHEMA = json.loads((CHART / "values.schema.json").read_text())
 
 HEAD = """\
-# The chart redrive
+# redrive Helm chart
 
-<!-- Made from values.schema.json: REDRIVE_REGENERATE=1 make test-chart -->
+<!-- Generated from values.schema.json. To update: REDRIVE_REGENERATE=1 make test-chart -->
 
-One release runs one topology. It needs Kubernetes 1.28 and Helm 3.19, or later ones. `docs/operations.md` of redrive tells how to
-install, upgrade and scale it.
+This chart runs one redrive topology per release. It requires Kubernetes 1.28 or later and Helm 3.19 or later. See `docs/kubernetes.md`
+in the redrive repository for installation, upgrades and scaling.
 
 ```sh
 helm install shop ./helm --set-file topology=shop.toml --set image.repository=REGISTRY/redrive
@@ -24,7 +24,7 @@ helm test shop --logs
 
 ## Values
 
-A key that is not listed here is refused.
+The chart rejects keys that are not listed here.
 
 | key | default | meaning |
 |---|---|---|
@@ -49,7 +49,7 @@ def readme():
 
 
 def defaults():
-    text = "# Made from values.schema.json: REDRIVE_REGENERATE=1 make test-chart\n"
+    text = "# Generated from values.schema.json. To update: REDRIVE_REGENERATE=1 make test-chart\n"
     for path, value in values():
         comment = "".join(f"# {line}\n" for line in textwrap.wrap(value["description"], 110, break_on_hyphens=False))
         entry = yaml.dump({path[-1]: value["default"]}, Dumper=Indented, sort_keys=False) if "default" in value else path[-1] + ":\n"

@@ -1,4 +1,4 @@
-# What Helm must say, and the arguments of `text` in render.py for which it does.
+# Each key is an expected Helm error. Its value holds the arguments of `text` in render.py that cause the error.
 "additional properties 'replicaCount'": {values: {replicaCount: 3}}
 "at '/keda': additional properties 'enable'": {values: {keda: {enable: true}}}
 "at '/networkPolicy/egress/kafka/0': additional properties 'port'": {values: {networkPolicy: {egress: {kafka: [{port: 9092}]}}}}
@@ -11,25 +11,25 @@
 "at '/image/digest'": {values: {image: {digest: latest}}}
 "at '/keda/minReplicas'": {values: {keda: {minReplicas: 0}}}
 "at '/log/format'": {values: {log: {format: yaml}}}
-"topology: there is none": {values: {topology: ""}}
-"topology: it is no TOML that Helm reads: toml: line": {values: {topology: "app = 'shop'\n[pipeline.orders\nsource = 1\n"}}
-"topology: it has no `[pipeline.NAME]`": {values: {topology: "app = 'shop'"}}
-"ports.http: nothing answers at 9400": {values: {topology: "http.listen = '127.0.0.1:9400'\n[pipeline.a]\nsource = 'a'"}}
-"`http.listen` of the topology is `localhost:9400`": {values: {topology: "http.listen = 'localhost:9400'\n[pipeline.a]\nsource = 'a'"}}
-"`pipeline.b.workers.drain` of the topology is no time": {values: {topology: "[pipeline.b]\nworkers.drain = '1mo 5s'"}}
-"ports.admin: nothing answers at 9401": {values: {ports: {admin: 9401}}}
+"topology: a value is required": {values: {topology: ""}}
+"topology: Helm cannot parse it as TOML: toml: line": {values: {topology: "app = 'shop'\n[pipeline.orders\nsource = 1\n"}}
+"topology: no `[pipeline.NAME]` table": {values: {topology: "app = 'shop'"}}
+"ports.http: port 9400 is not reachable": {values: {topology: "http.listen = '127.0.0.1:9400'\n[pipeline.a]\nsource = 'a'"}}
+"`http.listen` in the topology is `localhost:9400`": {values: {topology: "http.listen = 'localhost:9400'\n[pipeline.a]\nsource = 'a'"}}
+"`pipeline.b.workers.drain` in the topology is not a duration": {values: {topology: "[pipeline.b]\nworkers.drain = '1mo 5s'"}}
+"ports.admin: port 9401 is not reachable": {values: {ports: {admin: 9401}}}
 "staticMembership: `defaults.workers`": {values: {staticMembership: true, topology: "defaults.workers.drain = '1s'\n[pipeline.a]\nsource = 'a'"}}
 "terminationGracePeriodSeconds: 44 is less": {values: {terminationGracePeriodSeconds: 44}}
-"terminationGracePeriodSeconds: 29 is less than `drain` plus `transaction-timeout` of the topology, 30": {values: {terminationGracePeriodSeconds: 29, topology: "[pipeline.a]\nsource = 'a'"}}
+"terminationGracePeriodSeconds: 29 is less than `drain` plus `transaction-timeout` in the topology (30 s)": {values: {terminationGracePeriodSeconds: 29, topology: "[pipeline.a]\nsource = 'a'"}}
 "terminationGracePeriodSeconds: `pipeline.a.workers.drain`": {values: {topology: "[pipeline.a]\nworkers.drain.env = 'DRAIN'"}}
-"hpa.enabled: not together": {values: {hpa: {enabled: true}, keda: {enabled: true}}}
-"hpa.minReplicas: 7 is more": {values: {hpa: {enabled: true, minReplicas: 7}}}
+"hpa.enabled: cannot be combined": {values: {hpa: {enabled: true}, keda: {enabled: true}}}
+"hpa.minReplicas: 7 is greater": {values: {hpa: {enabled: true, minReplicas: 7}}}
 "keda.pipelines: the topology has no pipeline `order`": {values: {keda: {enabled: true, pipelines: [order]}}}
-"podMonitor.enabled: not together": {values: {podMonitor: {enabled: true}, serviceMonitor: {enabled: true}}}
-"prometheusRule.disabled: there is no alert `Lag`": {values: {prometheusRule: {enabled: true, disabled: [Lag]}}}
-"networkPolicy.egress.kafka: there is no rule": {values: {networkPolicy: {enabled: true}}}
+"podMonitor.enabled: cannot be combined": {values: {podMonitor: {enabled: true}, serviceMonitor: {enabled: true}}}
+"prometheusRule.disabled: unknown alert `Lag`": {values: {prometheusRule: {enabled: true, disabled: [Lag]}}}
+"networkPolicy.egress.kafka: no rule is set": {values: {networkPolicy: {enabled: true}}}
 "networkPolicy.ingress.keda": {values: {keda: {enabled: true}, networkPolicy: &open {enabled: true, egress: {kafka: [{ports: [{port: 9092}]}]}}}}
 "networkPolicy.ingress.prometheus": {values: {podMonitor: {enabled: true}, networkPolicy: *open}}
-"extraEnv: with REDRIVE_INSTANCE": {values: {extraEnv: [{name: REDRIVE_INSTANCE, value: 1}]}}
+"extraEnv: REDRIVE_INSTANCE would give": {values: {extraEnv: [{name: REDRIVE_INSTANCE, value: 1}]}}
 "kubeVersion: >=1.28.0-0": {kubernetes: 1.27.0}
-"sidecars: they need Kubernetes 1.29": {kubernetes: 1.28.0, values: {sidecars: [{name: handler}]}}
+"sidecars: Kubernetes 1.29 or later is required": {kubernetes: 1.28.0, values: {sidecars: [{name: handler}]}}

@@ -7,7 +7,7 @@ use super::grafana::{DASHBOARDS, dashboard, panels};
 use super::{RULES, alerts_of, between, path, read};
 
 const RESOURCE: &str = "\
-# Made from alerts.yaml: see docs/metrics.md.
+# Generated from alerts.yaml: see docs/metrics.md.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
@@ -87,11 +87,7 @@ fn every_alert_has_a_runbook_whose_commands_exist() {
             "{name}"
         );
         let headings: Vec<_> = between(&page, "\n## ", "\n").collect();
-        assert_eq!(
-            headings,
-            ["What it means", "Look", "Decide", "Act"],
-            "{name}"
-        );
+        assert_eq!(headings, ["What it means", "Diagnose", "Fix"], "{name}");
         let whole_lines = page
             .lines()
             .filter_map(|line| line.strip_prefix("redrive "));

@@ -1,7 +1,7 @@
 apiVersion: v1
 data:
   topology.toml: |
-    # The smallest topology: records of `orders` are posted to a handler; what fails waits and is tried again.
+    # A minimal topology: POST each record of `orders` to an HTTP handler, and retry failures after 5s, 1m and 10m.
 
     edition = 2
     app     = "shop"
@@ -33,7 +33,7 @@ metadata:
 apiVersion: v1
 data:
   topology.toml: |
-    # The smallest topology: records of `orders` are posted to a handler; what fails waits and is tried again.
+    # A minimal topology: POST each record of `orders` to an HTTP handler, and retry failures after 5s, 1m and 10m.
 
     edition = 2
     app     = "shop"
@@ -340,7 +340,7 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/topology: a13d4fe15641aa57d57f373fd304e36aaacbe71b435ff8788b8129882a567122
+        checksum/topology: 4070bd8e0e96d8a332ac712a453743b93ff902ee03a9c5acd5f7b1c63f81702d
         kubectl.kubernetes.io/default-container: redrive
       labels:
         app.kubernetes.io/component: worker
