@@ -1,11 +1,11 @@
 //! Parses references to a part of a record: a header, or a path in the value.
 
 use crate::code::Code;
-use crate::keys::TableKeys;
 use crate::model::Format;
 use crate::name::header;
 use crate::parser::{ParseResult, Parser};
 use crate::section::Field;
+use crate::shape::TableKeys;
 use crate::value::ResolvedString;
 use redrive_core::pointer::{BadPointer, Pointer};
 use redrive_core::policy::Source;
@@ -33,8 +33,8 @@ pub(crate) fn one_of<'a>(
     known: TableKeys,
 ) -> ParseResult<Field<'a>> {
     let section = field.section(parser, known)?;
-    let mut found = known.names.iter().filter_map(|name| section.field(name));
-    let names = known.names.join("`, `");
+    let mut found = known.names().filter_map(|name| section.field(name));
+    let names = known.joined_names();
     match (found.next(), found.next()) {
         (Some(only), None) => Ok(only),
         (Some(one), Some(other)) => {
@@ -49,7 +49,7 @@ pub(crate) fn one_of<'a>(
             let hint = format!(
                 "write `{} = {{ {} = \"…\" }}`",
                 field.name,
-                known.names.first().unwrap_or(&"")
+                known.names().next().unwrap_or_default()
             );
             Err(parser.report_with_hint(Code::MissingKey, &section.key_at, message, hint))
         }

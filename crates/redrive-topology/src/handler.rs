@@ -23,7 +23,7 @@ pub(crate) fn read(parser: &Parser<'_>, pipeline: &Section<'_>) -> ParseResult<H
     let chosen: Vec<_> = section
         .chosen()
         .into_iter()
-        .filter(|field| keys::HANDLER.names.contains(&field.name))
+        .filter(|field| keys::HANDLER.contains(field.name))
         .collect();
     let [kind] = chosen.as_slice() else {
         let names: Vec<_> = chosen

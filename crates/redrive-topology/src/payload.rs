@@ -105,7 +105,7 @@ fn body(parser: &Parser<'_>, pipeline: &Section<'_>, values: ParseResult<Format>
     let kind = handler
         .chosen()
         .into_iter()
-        .find(|kind| keys::HANDLER.names.contains(&kind.name));
+        .find(|kind| keys::HANDLER.contains(kind.name));
     or(
         kind.and_then(|kind| handler.open_section(parser, kind.name).field("body")),
         Body::Raw,

@@ -7,8 +7,8 @@ use toml::de::{DeString, DeTable, DeValue};
 
 use crate::code::Code;
 use crate::environment::Environment;
-use crate::keys::TableKeys;
 use crate::parser::{ByteRange, ParseResult, Parser};
+use crate::shape::TableKeys;
 use crate::suggest::nearest;
 
 /// A table as a pipeline sees it: its own fields, falling back to those of `defaults`.
@@ -86,7 +86,7 @@ impl<'a> Layer<'a> {
     fn check(&self, parser: &Parser<'_>, known: TableKeys) {
         let mut seen = BTreeMap::new();
         for field in self.fields().take_while(|_| !parser.is_full()) {
-            if let Some(name) = known.names.iter().find(|name| spells(field.name, name)) {
+            if let Some(name) = known.names().find(|name| spells(field.name, name)) {
                 if let Some(other) = seen.insert(name, field.name) {
                     let message =
                         format!("duplicate key: `{}` is the same as `{other}`", field.name);
@@ -104,12 +104,9 @@ impl<'a> Layer<'a> {
             } else {
                 format!(" in `{}`", self.path)
             };
-            let hint = match nearest(
-                &field.name.to_ascii_lowercase(),
-                known.names.iter().copied(),
-            ) {
+            let hint = match nearest(&field.name.to_ascii_lowercase(), known.names()) {
                 Some(meant) => format!("did you mean `{meant}`?"),
-                None => format!("known here: `{}`", known.names.join("`, `")),
+                None => format!("known here: `{}`", known.joined_names()),
             };
             let message = format!("unknown key `{}`{table}", field.name);
             parser.report_with_hint(Code::UnknownKey, &field.key_at, message, hint);

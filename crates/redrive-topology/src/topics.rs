@@ -72,7 +72,7 @@ pub(crate) fn read(
     let known: Vec<&str> = labels
         .iter()
         .map(String::as_str)
-        .chain(["dlq", "state", "control", "cases", "replay"])
+        .chain(keys::TOPIC_NAMES.keys.iter().map(|key| key.name))
         .collect();
     let mut retired = Vec::new();
     for field in names

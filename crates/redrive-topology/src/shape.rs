@@ -1,0 +1,92 @@
+//! The types that describe a key of a topology file and the values that it takes.
+
+/// The keys of one table.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TableKeys {
+    /// The unique name of the table's definition in the JSON Schema.
+    pub(crate) id: &'static str,
+    /// The table's heading in `docs/topology.md`.
+    #[cfg_attr(
+        not(test),
+        expect(dead_code, reason = "only the documentation test reads it")
+    )]
+    pub(crate) table: &'static str,
+    pub(crate) keys: &'static [Key],
+}
+
+impl TableKeys {
+    pub(crate) fn names(self) -> impl Iterator<Item = &'static str> {
+        self.keys.iter().map(|key| key.name)
+    }
+
+    pub(crate) fn contains(self, name: &str) -> bool {
+        self.names().any(|known| known == name)
+    }
+
+    /// The names for a message, which supplies the first and the last backtick.
+    pub(crate) fn joined_names(self) -> String {
+        self.names().collect::<Vec<_>>().join("`, `")
+    }
+}
+
+/// One key of a table.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Key {
+    pub(crate) name: &'static str,
+    pub(crate) shape: Shape,
+    /// One line, which editors show on hover.
+    pub(crate) description: &'static str,
+    /// Whether the table itself must have the key. False if `defaults` can supply it.
+    pub(crate) is_required: bool,
+}
+
+/// Describes an optional key.
+pub(crate) const fn key(name: &'static str, shape: Shape, description: &'static str) -> Key {
+    Key {
+        name,
+        shape,
+        description,
+        is_required: false,
+    }
+}
+
+/// Describes a required key.
+pub(crate) const fn required(name: &'static str, shape: Shape, description: &'static str) -> Key {
+    Key {
+        is_required: true,
+        ..key(name, shape, description)
+    }
+}
+
+/// The values that a key takes. The variants from `Text` to `Words` also take a reference:
+/// `{ env = … }` or `{ file = … }`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Shape {
+    Text,
+    Integer,
+    Boolean,
+    Duration,
+    Size,
+    Rate,
+    /// `0.5` or `"50%"`.
+    Fraction,
+    Timestamp,
+    Words(&'static [&'static str]),
+    /// A value of this JSON type that is written in the file itself.
+    Literal(&'static str),
+    /// An edition number, also as a string.
+    Edition,
+    Table(&'static TableKeys),
+    /// A table with exactly one of its keys.
+    Choice(&'static TableKeys),
+    /// A table whose keys the user chooses.
+    Map(&'static Shape),
+    /// A table of librdkafka properties.
+    ClientProperties,
+    /// A table that also takes a topic name for each tier, under a key such as `"retry.5s"`.
+    TableWithTiers(&'static TableKeys),
+    List(&'static Shape),
+    /// A list, or one item by itself.
+    OneOrMore(&'static Shape),
+    AnyOf(&'static [Shape]),
+}
