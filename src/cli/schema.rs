@@ -1,0 +1,15 @@
+//! `redrive schema`: the JSON Schema of the topology file.
+
+use std::io::Write;
+use std::process::ExitCode;
+
+use redrive_topology::schema::json_schema;
+
+/// Print the JSON Schema of the topology file, for completion and validation in editors
+#[derive(Debug, clap::Args)]
+pub(crate) struct SchemaArgs {}
+
+pub(crate) fn run(_: &SchemaArgs, out: &mut dyn Write) -> anyhow::Result<ExitCode> {
+    writeln!(out, "{}", serde_json::to_string_pretty(&json_schema())?)?;
+    Ok(ExitCode::SUCCESS)
+}
