@@ -2,6 +2,9 @@ use clap::CommandFactory;
 
 use super::*;
 
+mod examples;
+mod reference;
+
 #[test]
 fn the_clap_definition_is_valid() {
     Cli::command().debug_assert();
