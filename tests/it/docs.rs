@@ -1,0 +1,101 @@
+//! The documentation: its TOML examples compile, its links resolve, and the README stays short.
+
+mod examples;
+mod links;
+mod markdown;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+const MAX_README_LINES: usize = 150;
+
+fn project() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+}
+
+/// The files under `root` as relative paths, without build output and installed packages.
+pub(crate) fn files(root: &Path) -> Vec<PathBuf> {
+    const SKIPPED: [&str; 5] = [".git", ".cache", ".venv", "node_modules", "my-kafka"];
+    let (mut files, mut folders) = (Vec::new(), vec![root.to_path_buf()]);
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(folder).unwrap() {
+            let path = entry.unwrap().path();
+            let is_skipped = SKIPPED.iter().any(|name| path.ends_with(name));
+            if is_skipped || path.is_symlink() || path.join("CACHEDIR.TAG").exists() {
+                continue;
+            }
+            if path.is_dir() {
+                folders.push(path);
+            } else {
+                files.push(path.strip_prefix(root).unwrap().to_path_buf());
+            }
+        }
+    }
+    files.sort();
+    files
+}
+
+fn is_markdown(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "md")
+}
+
+/// Creates a project with the given files, for tests of the checks themselves.
+fn project_with(files: &[(&str, &str)]) -> tempfile::TempDir {
+    let root = tempfile::tempdir().unwrap();
+    for (name, text) in files {
+        let path = root.path().join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+    root
+}
+
+#[track_caller]
+fn assert_none(problems: &[String]) {
+    assert!(problems.is_empty(), "\n{}\n", problems.join("\n"));
+}
+
+fn readme_problems(root: &Path) -> Vec<String> {
+    let readme = fs::read_to_string(root.join("README.md")).unwrap();
+    let mut problems = Vec::new();
+    let lines = readme.lines().count();
+    if lines > MAX_README_LINES {
+        problems.push(format!(
+            "README.md has {lines} lines; the limit is {MAX_README_LINES}"
+        ));
+    }
+    let links = markdown::Page::parse(&readme).links;
+    for page in files(&root.join("docs")) {
+        let target = format!("docs/{}", page.display());
+        let is_linked = links
+            .iter()
+            .any(|link| link.text.split('#').next() == Some(&target));
+        if is_markdown(&page) && page.components().count() == 1 && !is_linked {
+            problems.push(format!("README.md does not link {target}"));
+        }
+    }
+    problems
+}
+
+#[test]
+fn the_readme_is_short_and_links_every_page() {
+    assert_none(&readme_problems(project()));
+}
+
+#[test]
+fn a_long_readme_and_an_unlinked_page_are_reported() {
+    let readme = format!("[a](docs/a.md#top) `docs/b.md`{}", "\n".repeat(151));
+    let root = project_with(&[
+        ("README.md", &readme),
+        ("docs/a.md", ""),
+        ("docs/b.md", ""),
+        ("docs/runbooks/c.md", ""),
+    ]);
+    assert_eq!(
+        readme_problems(root.path()),
+        [
+            "README.md has 151 lines; the limit is 150",
+            "README.md does not link docs/b.md"
+        ]
+    );
+}
