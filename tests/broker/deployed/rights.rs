@@ -1,4 +1,4 @@
-//! The ACLs listed in docs/operations.md suffice on a broker that denies everything else.
+//! The ACLs listed in docs/security.md suffice on a broker that denies everything else.
 
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::bindings::rd_kafka_AclOperation_t::{

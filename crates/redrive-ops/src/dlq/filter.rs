@@ -82,7 +82,7 @@ pub struct FilterArgs {
     /// stale, wont-fix, cancelled, evidence-lost; or awaiting, closed, any
     #[arg(long)]
     pub state: Option<String>,
-    /// Claimed by this person
+    /// Claimed by this operator
     #[arg(long, value_name = "WHO")]
     pub owner: Option<String>,
     /// Sent by this replay, in any state
