@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use crate::http::EndpointHandler;
+use crate::http::recording::Recording;
 use crate::passthrough::{OutputMode, PassthroughHandler};
 use crate::{AnyHandler, Handlers};
 use redrive_topology::model::{HandlerSpec, HttpOptions, Pipeline};
@@ -88,13 +89,29 @@ pub fn build_with(
     options: HttpOptions,
     handlers: &Handlers,
 ) -> Result<AnyHandler, BuildHandlerError> {
+    build_recording(app, pipeline, options, handlers, None)
+}
+
+/// As [`build_with`]. An HTTP handler also adds its requests and responses to `recording`.
+///
+/// # Errors
+///
+/// As [`build`].
+pub fn build_recording(
+    app: &str,
+    pipeline: &Pipeline,
+    options: HttpOptions,
+    handlers: &Handlers,
+    recording: Option<Recording>,
+) -> Result<AnyHandler, BuildHandlerError> {
     let answer = match pipeline.output {
         Some(_) => OutputMode::Written,
         None => OutputMode::Ignored,
     };
     match &pipeline.handler {
         HandlerSpec::Http(spec) => {
-            EndpointHandler::new(app, pipeline, spec, options, answer).map(AnyHandler::new)
+            EndpointHandler::new(app, pipeline, spec, options, answer, recording)
+                .map(AnyHandler::new)
         }
         HandlerSpec::Passthrough(spec) => {
             Ok(AnyHandler::new(PassthroughHandler::new(spec, answer)))

@@ -272,7 +272,7 @@ fn lock(idle: &Mutex<Idle>) -> MutexGuard<'_, Idle> {
 }
 
 /// Moves the authority from the request target to `Host` (RFC 9112, section 3.2.1).
-fn to_origin_form(request: &mut HttpRequest) {
+pub(super) fn to_origin_form(request: &mut HttpRequest) {
     let uri = std::mem::take(request.uri_mut());
     if let Some(Ok(host)) = uri
         .authority()

@@ -19,6 +19,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::http::client::{EndpointClient, HttpRequest};
 use crate::http::outcome::ResponseReader;
+use crate::http::recording::Recording;
 use crate::http::request::RequestTemplate;
 use crate::http::response_body::FullResponse;
 use crate::http::token::{BearerToken, Renewal};
@@ -36,6 +37,7 @@ mod http1;
 mod http2;
 mod outcome;
 mod payload_headers;
+pub mod recording;
 mod request;
 mod response_body;
 mod retry_after;
@@ -53,6 +55,7 @@ pub(super) struct EndpointHandler {
     max_response_size: usize,
     reader: ResponseReader,
     verifier: Option<Verifier>,
+    recording: Option<Recording>,
 }
 
 /// The limits of one call.
@@ -71,6 +74,7 @@ impl EndpointHandler {
         spec: &HttpHandler,
         options: HttpOptions,
         answer: OutputMode,
+        recording: Option<Recording>,
     ) -> Result<Self, BuildHandlerError> {
         let (form, max_age) = (
             RequestTemplate::new(app, pipeline, spec, options.cloudevents)?,
@@ -95,6 +99,7 @@ impl EndpointHandler {
                 .as_ref()
                 .map(|verify| Verifier::new(spec, verify, max_age))
                 .transpose()?,
+            recording,
         })
     }
 
@@ -145,15 +150,20 @@ impl EndpointHandler {
             }
             request
         };
-        let mut whole = match client {
-            EndpointClient::Http1(client) => client.call(request, bounds).await?,
+        let mut result = match client {
+            EndpointClient::Http1(client) => client.call(request, bounds).await,
             // Boxed, so that the future of every HTTP/1.1 call stays small.
-            EndpointClient::Http2(client) => Box::pin(client.call(request, bounds)).await?,
+            EndpointClient::Http2(client) => Box::pin(client.call(request, bounds)).await,
         };
-        if !(whole.status.is_success() && self.form.asks_for_coding()) {
+        if let Ok(whole) = &mut result
+            && !(whole.status.is_success() && self.form.asks_for_coding())
+        {
             whole.decode(bounds.max_response_size);
         }
-        Ok(whole)
+        if let Some(recording) = &self.recording {
+            recording.add(client, request(), result.as_ref().ok());
+        }
+        result
     }
 }
 

@@ -1,0 +1,91 @@
+//! Records the requests and responses of a handler, for `redrive try`. Workers record nothing.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use http_body_util::{BodyExt, Collected};
+use hyper::header::{CONTENT_LENGTH, HeaderMap};
+use hyper::{Method, StatusCode, Uri};
+use percent_encoding::percent_decode;
+
+use crate::http::client::{EndpointClient, HttpRequest};
+use crate::http::http1::to_origin_form;
+use crate::http::response_body::{FullResponse, ResponseBody};
+
+/// The exchanges of one handler, oldest first. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct Recording(Arc<Mutex<Vec<Exchange>>>);
+
+/// One request and its response.
+#[derive(Clone, Debug)]
+pub struct Exchange {
+    pub method: Method,
+    pub url: Uri,
+    /// Includes those that the client adds. Tokens and secret headers are marked as sensitive.
+    pub headers: HeaderMap,
+    pub body: Bytes,
+    /// `None` if no complete response arrived.
+    pub response: Option<RecordedResponse>,
+}
+
+/// A response, after its content coding is removed.
+#[derive(Clone, Debug)]
+pub struct RecordedResponse {
+    pub status: StatusCode,
+    pub headers: HeaderMap,
+    /// The body, or why it is unusable.
+    pub body: Result<Bytes, String>,
+}
+
+impl Recording {
+    /// Removes and returns the exchanges so far.
+    pub fn take(&self) -> Vec<Exchange> {
+        std::mem::take(&mut self.exchanges())
+    }
+
+    pub(super) fn add(
+        &self,
+        client: &EndpointClient,
+        mut request: HttpRequest,
+        response: Option<&FullResponse>,
+    ) {
+        let url = request.uri().clone();
+        if matches!(client, EndpointClient::Http1(_)) {
+            to_origin_form(&mut request);
+        }
+        let (mut head, body) = request.into_parts();
+        // The body is in memory, so it is ready at the first poll.
+        let body = body.collect().now_or_never().and_then(Result::ok);
+        let body = body.map(Collected::to_bytes).unwrap_or_default();
+        if !body.is_empty() {
+            // hyper adds this header as it writes the request.
+            head.headers.insert(CONTENT_LENGTH, body.len().into());
+        }
+        let response = response.map(|response| RecordedResponse {
+            status: response.status,
+            headers: response.headers.clone(),
+            body: match &response.body {
+                ResponseBody::Whole(bytes) => Ok(bytes.clone()),
+                ResponseBody::Longer(limit) => Err(format!("more than {limit} bytes")),
+                ResponseBody::Undecodable(why) => Err(why.clone()),
+            },
+        });
+        self.exchanges().push(Exchange {
+            method: head.method,
+            url,
+            headers: head.headers,
+            body,
+            response,
+        });
+    }
+
+    fn exchanges(&self) -> MutexGuard<'_, Vec<Exchange>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Removes the percent-encoding that ids and CloudEvents attributes have in headers and URLs.
+pub fn percent_decoded(encoded: &[u8]) -> Vec<u8> {
+    percent_decode(encoded).collect()
+}
