@@ -10,11 +10,15 @@ use crate::dlq::filter::Filter;
 use crate::dlq::{DlqClient, DlqError};
 use redrive_codec::Rendered;
 use redrive_core::case::{Case, CaseId, State};
-use redrive_core::headers::{PREFIX, name};
-use redrive_core::mask::{MASKED, Mask, Secrets};
+use redrive_core::headers::name;
+use redrive_core::mask::{Mask, Secrets};
 use redrive_core::position::Origin;
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::time::Timestamp;
+
+pub use redactor::Redactor;
+
+mod redactor;
 
 /// How much of a record is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,76 +135,19 @@ impl DeadLetterView {
         redaction: Redaction,
         now: Timestamp,
     ) -> Self {
-        let (
-            DeadLetter {
-                id,
-                case,
-                record,
-                place,
-                ..
-            },
-            none,
-        ) = (letter, Mask::default());
-        let mask = if redaction == Redaction::Plain {
-            &none
-        } else {
-            mask
-        };
-        let Rendered {
-            key: key_json,
-            value: json,
-            why_not,
-        } = rendered;
-        let secrets = mask.secrets(json.as_deref().or(record.value.as_deref()), &record.headers);
-        // Without decoding, the masked fields are unknown, and the key or the ids may repeat them.
-        let is_blind = why_not.is_some() && !mask.is_empty();
-        let hides_key = is_blind || key_json.as_deref().is_some_and(|key| secrets.are_in(key));
-        let decoded =
-            |json: &Option<Bytes>| json.clone().filter(|_| redaction != Redaction::Hidden);
-        let has_masked_fields = is_blind
-            || json.as_deref().is_some_and(|json| {
-                !mask.pointers.is_empty() || mask.value(json, &secrets).as_deref() != Some(json)
-            });
-        let is_safe = |text: &str| !is_blind || Origin::read(text).is_some();
-        let text = |name| {
-            letter.text(name).map(|text| {
-                if is_safe(text) {
-                    secrets.scrub(text.to_owned())
-                } else {
-                    MASKED.to_owned()
-                }
-            })
-        };
-        let detail = secrets.scrub_cut(letter.text(&name::DETAIL).unwrap_or_default().to_owned());
+        let DeadLetter {
+            id,
+            case,
+            record,
+            place,
+            ..
+        } = letter;
+        let redactor = Redactor::new(record, rendered, mask, redaction);
+        let text = |name| letter.text(name).map(|text| redactor.id(text));
+        let detail = redactor.detail(letter.text(&name::DETAIL).unwrap_or_default());
         let header = |Header { name, value }: &Header| {
-            let shown = value.as_deref().map(|value| match redaction {
-                _ if mask.hides(name.as_str()) => BytesView::Masked {
-                    masked: MASKED.to_owned(),
-                },
-                _ if *name == name::DETAIL && str::from_utf8(value).is_ok() => {
-                    BytesView::detail(value, &secrets)
-                }
-                // These headers hold only numbers and redrive's own constants.
-                _ if name.as_str().starts_with(PREFIX) && !FROM_THE_RECORD.contains(name) => {
-                    BytesView::of(value)
-                }
-                Redaction::Hidden if !name.as_str().starts_with(PREFIX) => BytesView::hidden(value),
-                _ if is_blind => BytesView::hidden(value),
-                Redaction::Hidden | Redaction::Masked | Redaction::Plain => {
-                    BytesView::scrubbed(value, &secrets)
-                }
-            });
+            let shown = value.as_deref().map(|value| redactor.header(name, value));
             (name.as_str().to_owned(), shown)
-        };
-        let value = |value: &[u8]| match (redaction != Redaction::Hidden)
-            .then(|| mask.value(value, &secrets))
-            .flatten()
-        {
-            Some(shown) if shown == value => BytesView::of(value),
-            Some(shown) => BytesView::Masked {
-                masked: String::from_utf8_lossy(&shown).into_owned(),
-            },
-            None => BytesView::hidden(value),
         };
         Self {
             case: id.to_string(),
@@ -226,27 +173,21 @@ impl DeadLetterView {
             version: text(&name::VERSION).and_then(|version| version.parse().ok()),
             schema_id: letter.schema_id(),
             payload_ref: letter.text(&name::PAYLOAD_REF).map(str::to_owned),
-            key: record.key.as_deref().map(|key| {
-                if hides_key {
-                    BytesView::hidden(key)
-                } else {
-                    BytesView::scrubbed(key, &secrets)
-                }
-            }),
-            decoded_key: key_json
-                .as_ref()
-                .filter(|_| !is_blind && (redaction != Redaction::Hidden || !hides_key))
-                .map(|key| BytesView::scrubbed(key, &secrets)),
-            decoded_value: decoded(json).as_deref().map(value),
-            not_decoded: why_not.clone().filter(|_| redaction != Redaction::Hidden),
-            // The encoded bytes may happen to be JSON with nothing at the masked paths.
-            value: record.value.as_deref().map(|bytes| {
-                if has_masked_fields {
-                    BytesView::hidden(bytes)
-                } else {
-                    value(bytes)
-                }
-            }),
+            key: record.key.as_deref().map(|key| redactor.key(key)),
+            decoded_key: rendered
+                .key
+                .as_deref()
+                .and_then(|key| redactor.decoded_key(key)),
+            decoded_value: rendered
+                .value
+                .as_deref()
+                .filter(|_| redaction != Redaction::Hidden)
+                .map(|json| redactor.document(json)),
+            not_decoded: rendered
+                .why_not
+                .clone()
+                .filter(|_| redaction != Redaction::Hidden),
+            value: record.value.as_deref().map(|value| redactor.value(value)),
             headers: record.headers.iter().map(header).collect(),
         }
     }
@@ -306,14 +247,6 @@ impl DeadLetterView {
     }
 }
 
-/// The control headers that may contain record data.
-const FROM_THE_RECORD: [HeaderName; 4] = [
-    name::EVENT_ID,
-    name::OPERATION_ID,
-    name::DETAIL,
-    name::VERSION,
-];
-
 impl BytesView {
     /// Formats a value for display.
     pub fn display(shown: Option<&Self>) -> String {
@@ -327,7 +260,8 @@ impl BytesView {
         }
     }
 
-    fn of(bytes: &[u8]) -> Self {
+    /// The bytes as they are.
+    pub fn of(bytes: &[u8]) -> Self {
         str::from_utf8(bytes).map_or_else(
             |_| Self::Binary {
                 b64: STANDARD.encode(bytes),
@@ -336,7 +270,8 @@ impl BytesView {
         )
     }
 
-    fn scrubbed(bytes: &[u8], secrets: &Secrets) -> Self {
+    /// The bytes without any of the secrets.
+    pub fn scrubbed(bytes: &[u8], secrets: &Secrets) -> Self {
         if secrets.are_in(bytes) {
             Self::Masked {
                 masked: secrets.scrub(String::from_utf8_lossy(bytes).into_owned()),
