@@ -1,11 +1,12 @@
-//! Checks whether the source record still exists for dead letters that hold a payload reference.
+//! Finds the source record of a dead letter that holds a payload reference.
 
 use std::collections::BTreeMap;
 
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::{DlqClient, DlqError};
-use redrive_core::headers::name;
+use redrive_core::headers::{PREFIX, foreign, name};
 use redrive_core::position::{Offset, Origin, Partition, TopicName};
+use redrive_core::record::Record;
 
 /// Caches the log start offsets of source topics. Each is fetched once and lazily, because the
 /// caller may lack the ACLs.
@@ -53,5 +54,42 @@ impl<'a> PayloadRefChecker<'a> {
         }
         let starts = self.starts.get(topic).and_then(Option::as_ref);
         Ok(starts.is_some_and(|starts| starts.get(partition).is_none_or(|start| offset < start)))
+    }
+}
+
+impl DlqClient {
+    /// Fetches the payload if the dead letter holds only a reference. `None` if it is deleted.
+    pub(super) fn with_payload(
+        &self,
+        mut letter: DeadLetter,
+    ) -> Result<Option<DeadLetter>, DlqError> {
+        if letter.text(&name::PAYLOAD_REF).is_none() {
+            return Ok(Some(letter));
+        }
+        let origin = &letter.id.origin;
+        let is_there = self.logs.partitions(&origin.topic)?.is_some_and(|count| {
+            usize::try_from(origin.partition.0).is_ok_and(|number| number < count)
+        });
+        let found = if is_there {
+            self.logs
+                .record(&origin.topic, origin.partition, origin.offset)?
+        } else {
+            None
+        };
+        // A recreated topic has a different record at that offset. Not every foreign system records
+        // the origin timestamp.
+        let is_it = |record: &Record| {
+            record.timestamp == letter.case.born || letter.parsed::<u32>(&name::REPLAYS) == Some(0)
+        };
+        let Some(found) = found.filter(is_it) else {
+            return Ok(None);
+        };
+        (letter.record.key, letter.record.value) = (found.key, found.value);
+        letter
+            .record
+            .headers
+            .retain(|header| header.name.as_str().starts_with(PREFIX));
+        letter.record.headers.splice(..0, foreign(found.headers));
+        Ok(Some(letter))
     }
 }

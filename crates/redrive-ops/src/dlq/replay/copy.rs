@@ -1,8 +1,14 @@
 //! Builds the copy of a record for the replay lane.
 
+use std::ops::ControlFlow;
+
 use crate::dlq::dead_letter::{DeadLetter, header, origin_headers, record};
+use crate::dlq::filter::FilterArgs;
 use crate::dlq::replay::job::Job;
 use crate::dlq::replay::{ParsedOptions, ReplayMode};
+use crate::dlq::select::DlqSource;
+use crate::dlq::{DlqClient, DlqError};
+use redrive_core::case::CaseId;
 use redrive_core::class::{Class, Reason};
 use redrive_core::headers::{self, name};
 use redrive_core::record::{Header, HeaderName, Record};
@@ -29,27 +35,8 @@ pub(super) fn of(
     rules: &ParsedOptions,
     now: Timestamp,
 ) -> Record {
-    // With these reasons the operation id header holds only the event id as a fallback. The task
-    // owner extracts the real one again.
-    let is_named = !matches!(
-        letter.parsed(&name::REASON),
-        Some(Reason::NoOperationId | Reason::DecodeFailed | Reason::UnknownSchema)
-    );
-    let is_kept = |header: &&Header| {
-        KEPT.contains(&header.name)
-            || is_named && header.name == name::OPERATION_ID
-            || order.kind != ReplayMode::Edit && OF_VALUE.contains(&header.name)
-    };
-    let in_doubt = letter.parsed(&name::CLASS) == Some(Class::Unknown)
-        || letter.parsed(&name::IN_DOUBT) == Some(true);
-    let mut own: Vec<Header> = letter
-        .record
-        .headers
-        .iter()
-        .filter(is_kept)
-        .cloned()
-        .collect();
-    own.extend(origin_headers(&letter.id.origin, letter.case.born));
+    let in_doubt = is_in_doubt(&letter);
+    let mut own = kept_headers(&letter, order.kind);
     own.extend([
         header(name::REPLAY_ID, id),
         header(name::REPLAYS, letter.replays().saturating_add(1)),
@@ -74,4 +61,81 @@ pub(super) fn of(
     let mut all = headers::foreign(headers);
     all.extend(own);
     record(now, key, order.value.clone().or(value), all)
+}
+
+impl DlqClient {
+    /// Builds the replay lane's copy of a dead letter, without writing it. Returns it with the case
+    /// id. The copy belongs to no job and reserves no case. `verified` is as in a replay.
+    pub fn unsent_copy(&self, case: &str, verified: bool) -> Result<(CaseId, Record), DlqError> {
+        let terms = FilterArgs {
+            cases: vec![case.to_owned()],
+            ..FilterArgs::default()
+        };
+        let filter = self
+            .with_case_numbers(&DlqSource::Own, &terms)?
+            .read(&[], self.now())?;
+        let mut found = None;
+        self.scan(&DlqSource::Own, &filter, |letter| {
+            found = Some(letter);
+            ControlFlow::Break(())
+        })?;
+        let letter = found.ok_or_else(|| {
+            DlqError::Input(format!(
+                "there is no dead letter for case `{case}`\nhint: redrive dlq ls --state any"
+            ))
+        })?;
+        if letter.parsed(&name::REASON) == Some(Reason::BadHeaderName) {
+            return Err(DlqError::Refused(format!(
+                "case `{case}` has a header name that is not UTF-8, so no handler can receive it"
+            )));
+        }
+        let is_unknown = letter.parsed(&name::CLASS) == Some(Class::Unknown);
+        if is_unknown && !self.pipeline.policy.verifies() && !verified {
+            return Err(DlqError::Input(format!(
+                "case `{case}` has the class `unknown`: the handler may already have processed it\n\
+                 hint: check that and pass --verified"
+            )));
+        }
+        let letter = self.with_payload(letter)?.ok_or_else(|| {
+            DlqError::NotFound(format!(
+                "case `{case}` only refers to its source record, which has been deleted"
+            ))
+        })?;
+        let mut all = headers::foreign(letter.record.headers.clone());
+        all.extend(kept_headers(&letter, ReplayMode::Replay));
+        all.extend([header(name::REPLAY_ID, "unsent"), header(name::REPLAYS, 1)]);
+        all.extend((is_in_doubt(&letter) && !verified).then(|| header(name::IN_DOUBT, true)));
+        let Record { key, value, .. } = letter.record;
+        Ok((letter.id, record(self.now(), key, value, all)))
+    }
+}
+
+/// The control headers that identify the record and its first failure.
+fn kept_headers(letter: &DeadLetter, kind: ReplayMode) -> Vec<Header> {
+    // With these reasons the operation id header holds only the event id as a fallback. The task
+    // owner extracts the real one again.
+    let is_named = !matches!(
+        letter.parsed(&name::REASON),
+        Some(Reason::NoOperationId | Reason::DecodeFailed | Reason::UnknownSchema)
+    );
+    let is_kept = |header: &&Header| {
+        KEPT.contains(&header.name)
+            || is_named && header.name == name::OPERATION_ID
+            || kind != ReplayMode::Edit && OF_VALUE.contains(&header.name)
+    };
+    let mut own: Vec<Header> = letter
+        .record
+        .headers
+        .iter()
+        .filter(is_kept)
+        .cloned()
+        .collect();
+    own.extend(origin_headers(&letter.id.origin, letter.case.born));
+    own
+}
+
+/// Whether an earlier call may have taken effect.
+fn is_in_doubt(letter: &DeadLetter) -> bool {
+    letter.parsed(&name::CLASS) == Some(Class::Unknown)
+        || letter.parsed(&name::IN_DOUBT) == Some(true)
 }

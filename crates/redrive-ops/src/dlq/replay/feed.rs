@@ -10,7 +10,6 @@ use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::replay::plan::ReplayPlan;
 use crate::dlq::replay::{BATCH_BYTES, ReplayMode, weight};
 use crate::dlq::{DlqClient, DlqError};
-use redrive_core::headers::{PREFIX, foreign, name};
 use redrive_core::position::{Offset, OffsetRange, Partition, TopicName};
 use redrive_core::record::Record;
 
@@ -87,7 +86,11 @@ impl PlanReader {
             let Some(letter) = (bytes < BATCH_BYTES).then(|| self.next()).flatten() else {
                 break;
             };
-            if let Some(letter) = self.with_payload(client, letter)? {
+            let whole = match self.kind {
+                ReplayMode::Replay => client.with_payload(letter)?,
+                ReplayMode::Edit | ReplayMode::Resend => Some(letter),
+            };
+            if let Some(letter) = whole {
                 bytes += weight(&letter.record);
                 letters.push(letter);
             } else {
@@ -125,43 +128,6 @@ impl PlanReader {
         }
         self.served = Some(task);
         letter
-    }
-
-    /// Fetches the payload if the dead letter holds only a reference.
-    fn with_payload(
-        &self,
-        client: &DlqClient,
-        mut letter: DeadLetter,
-    ) -> Result<Option<DeadLetter>, DlqError> {
-        if self.kind != ReplayMode::Replay || letter.text(&name::PAYLOAD_REF).is_none() {
-            return Ok(Some(letter));
-        }
-        let origin = &letter.id.origin;
-        let is_there = client.logs.partitions(&origin.topic)?.is_some_and(|count| {
-            usize::try_from(origin.partition.0).is_ok_and(|number| number < count)
-        });
-        let found = if is_there {
-            client
-                .logs
-                .record(&origin.topic, origin.partition, origin.offset)?
-        } else {
-            None
-        };
-        // A recreated topic has a different record at that offset. Not every foreign system records
-        // the origin timestamp.
-        let is_it = |record: &Record| {
-            record.timestamp == letter.case.born || letter.parsed::<u32>(&name::REPLAYS) == Some(0)
-        };
-        let Some(found) = found.filter(is_it) else {
-            return Ok(None);
-        };
-        (letter.record.key, letter.record.value) = (found.key, found.value);
-        letter
-            .record
-            .headers
-            .retain(|header| header.name.as_str().starts_with(PREFIX));
-        letter.record.headers.splice(..0, foreign(found.headers));
-        Ok(Some(letter))
     }
 
     fn read_ahead(&mut self, client: &DlqClient) -> Result<(), DlqError> {
