@@ -1,0 +1,154 @@
+//! `redrive try`: sends one record to the handler and prints what a worker would do next.
+//!
+//! The record passes through the same codec, engine and handler as in a worker. Only Kafka and the
+//! clock are simulated, so this module has no rules of its own about ids, classes or retries.
+
+use std::io::Write;
+use std::process::ExitCode;
+
+use anyhow::Result;
+
+use crate::cli::check::OutputFormat;
+use crate::cli::context::json_line;
+use crate::cli::{pipeline_of, print_stderr};
+use crate::runtime::clock::Clock;
+use redrive_ops::dlq::DlqError;
+use redrive_ops::dlq::view::{Redaction, Redactor};
+use redrive_topology::model::{HandlerSpec, Pipeline, Topology};
+
+use self::caller::Caller;
+use self::input::{Input, InputArgs, Provenance};
+use self::redact::CallRedactor;
+use self::report::Report;
+
+mod caller;
+mod input;
+mod redact;
+mod report;
+mod simulation;
+mod text;
+
+/// Send one record to the handler and show what would happen next. The handler is really called
+///
+/// Prints the request, the response, the failure class and the next step: an output record, a retry
+/// or a dead letter. The handler's side effects are real. It is called at most once, and so is
+/// `verify` before and after it where a worker would verify.
+///
+/// Writes nothing to Kafka and registers no schema. Connects to the brokers only for --offset and
+/// --dead-letter.
+///
+/// Exits with 0 if the record would succeed, 1 if it would be retried or dead-lettered, and 2 for
+/// invalid input.
+#[derive(Debug, clap::Args)]
+pub(crate) struct TryArgs {
+    #[command(flatten)]
+    input: InputArgs,
+    /// Send the record as attempt N, as if the earlier attempts had failed with a transient error
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    attempt: u32,
+    /// For a record from Kafka, show bodies and headers, except those masked by `dead-letter.mask`
+    #[arg(long)]
+    show_values: bool,
+    /// Pipeline name. Optional if the topology has only one pipeline
+    #[arg(long, value_name = "PIPELINE")]
+    pipeline: Option<String>,
+    /// Output format
+    #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
+    output: OutputFormat,
+}
+
+pub(crate) fn run(args: &TryArgs, topology: &Topology, out: &mut dyn Write) -> Result<ExitCode> {
+    let pipeline = pipeline_of(topology, args.pipeline.as_deref())?;
+    check_supported(args, pipeline)?;
+    let mut caller = Caller::new(topology, pipeline)?;
+    let clock = Clock::start();
+    let input = args.input.read(topology, pipeline, clock)?;
+    let redaction = match (&input.provenance, args.show_values) {
+        (Provenance::Flags, _) => Redaction::Plain,
+        (Provenance::Source(_) | Provenance::DeadLetter(_), true) => Redaction::Masked,
+        (Provenance::Source(_) | Provenance::DeadLetter(_), false) => Redaction::Hidden,
+    };
+
+    let options = topology.settings(pipeline).engine;
+    let fate = simulation::run(
+        pipeline,
+        &options,
+        &input,
+        args.attempt,
+        clock.now().wall,
+        &mut caller,
+    )?;
+
+    let (rendered, mask) = (
+        caller.render(&input.record),
+        &pipeline.policy.dead_letters.mask,
+    );
+    let redactor = Redactor::new(&input.record, &rendered, mask, redaction);
+    let redactor = CallRedactor::new(redactor, &input.record, pipeline, caller.calls());
+    let notes = notes(pipeline, &input, redaction, &caller);
+    let report = Report::new(pipeline, &input, caller.calls(), &fate, &redactor, notes);
+    match args.output {
+        OutputFormat::Json => json_line(out, &report)?,
+        OutputFormat::Text => {
+            text::print(out, &report)?;
+            for note in &report.notes {
+                print_stderr(format_args!("note: {note}"));
+            }
+        }
+    }
+    Ok(if report.next.is_failure() {
+        ExitCode::FAILURE
+    } else {
+        ExitCode::SUCCESS
+    })
+}
+
+fn check_supported(args: &TryArgs, pipeline: &Pipeline) -> Result<(), DlqError> {
+    if let HandlerSpec::Rust { name } = &pipeline.handler {
+        return Err(DlqError::Input(format!(
+            "pipeline `{}` uses the Rust handler `{name}`, which this binary does not contain\n\
+             hint: call the handler in a unit test, with a record from `Delivery::builder()`",
+            pipeline.name
+        )));
+    }
+    let most = pipeline.policy.ladder.most_attempts();
+    if args.attempt > most {
+        return Err(DlqError::Input(format!(
+            "pipeline `{}` has no attempt {}\nhint: its retry schedule ends with --attempt {most}",
+            pipeline.name, args.attempt
+        )));
+    }
+    Ok(())
+}
+
+/// How this run differs from a worker's, and what to do about it.
+fn notes(pipeline: &Pipeline, input: &Input, redaction: Redaction, caller: &Caller) -> Vec<String> {
+    let (policy, was_called) = (&pipeline.policy, !caller.calls().is_empty());
+    let is_from_flags = matches!(input.provenance, Provenance::Flags);
+    let notes = [
+        (
+            policy.order.keeps_state(),
+            "guard state and held records were not consulted; a worker might instead hold this \
+             record, drop it as stale or duplicate, or dead-letter it for its version",
+        ),
+        (
+            was_called && is_from_flags && policy.identity != Default::default(),
+            "the topology reads ids from the record; an id that a real record also has gives the \
+             same Idempotency-Key",
+        ),
+        (
+            !was_called && is_from_flags && pipeline.decode.has_schema(),
+            "the value must be encoded as it is in Kafka; pass such bytes with --value-file",
+        ),
+        (
+            was_called && matches!(input.provenance, Provenance::DeadLetter(_)),
+            "the case is unchanged; a replay sends the record again with the same Idempotency-Key",
+        ),
+        (
+            was_called && redaction == Redaction::Hidden,
+            "bodies and header values are hidden; --show-values shows them, and calls the handler again",
+        ),
+    ];
+    let notes = notes.into_iter().filter(|(applies, _)| *applies);
+    notes.map(|(_, note)| note.to_owned()).collect()
+}

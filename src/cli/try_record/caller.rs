@@ -1,0 +1,184 @@
+//! Decodes the record and makes the real calls. A call that the engine repeats gets its first result
+//! again, so that the handler's side effects happen once.
+
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use tokio::runtime::{Builder, Runtime};
+
+use crate::cli::print_stderr;
+use crate::runtime::RunError;
+use crate::runtime::clock::Clock;
+use redrive_codec::{Awaited, Codec, OutputEncoder, Registry, Rendered};
+use redrive_core::event::Delivery;
+use redrive_core::outcome::{Failure, Outcome, VerifyResult};
+use redrive_core::position::Lane;
+use redrive_core::record::Record;
+use redrive_core::trace;
+use redrive_handler::http::recording::{Exchange, Recording};
+use redrive_handler::{AnyHandler, Handlers, build_recording};
+use redrive_topology::model::{Pipeline, SchemaRegistry, Topology};
+
+/// How often a schema lookup is checked. The registry's `timeout` ends it.
+const SCHEMA_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+#[derive(Debug)]
+pub(super) struct Caller {
+    handler: AnyHandler,
+    recording: Recording,
+    codec: Codec,
+    runtime: Runtime,
+    calls: Vec<Call>,
+}
+
+/// A call that was really made.
+#[derive(Debug)]
+pub(super) struct Call {
+    /// Two if a rejected token was renewed, and none for the passthrough handler.
+    pub(super) exchanges: Vec<Exchange>,
+    pub(super) result: CallResult,
+    pub(super) took: Duration,
+}
+
+#[derive(Debug)]
+pub(super) enum CallResult {
+    Handled(Outcome),
+    Verified(VerifyResult),
+}
+
+impl Caller {
+    pub(super) fn new(topology: &Topology, pipeline: &Pipeline) -> Result<Self> {
+        let (settings, recording) = (topology.settings(pipeline), Recording::default());
+        let handler = build_recording(
+            &topology.app,
+            pipeline,
+            settings.http,
+            &Handlers::new(),
+            Some(recording.clone()),
+        );
+        let handler = handler.map_err(RunError::from)?;
+        let registry = topology
+            .schema_registry
+            .as_ref()
+            .filter(|_| pipeline.uses_schemas());
+        let read_only = registry.map(|registry| SchemaRegistry {
+            auto_register: false,
+            ..registry.clone()
+        });
+        let registry = read_only
+            .as_ref()
+            .map(Registry::open)
+            .transpose()
+            .map_err(RunError::from)?;
+        let codec = Codec::new(pipeline, registry.as_ref()).map_err(RunError::from)?;
+        let runtime = Builder::new_current_thread().enable_all().build();
+        Ok(Self {
+            handler,
+            recording,
+            codec: codec.with_settings(&settings),
+            runtime: runtime.context("cannot start the async runtime")?,
+            calls: Vec::new(),
+        })
+    }
+
+    pub(super) fn calls(&self) -> &[Call] {
+        &self.calls
+    }
+
+    pub(super) fn render(&mut self, record: &Record) -> Rendered {
+        self.codec.render(record)
+    }
+
+    /// Extracts the fields that the engine needs. Fails where a worker would wait for the registry.
+    pub(super) fn decode(&mut self, lane: Lane, record: &mut Record) -> Result<()> {
+        let mut awaited = Awaited::one_try();
+        while self
+            .codec
+            .decode(lane, std::slice::from_mut(record), &mut awaited)
+            == 0
+        {
+            if let Some(why) = awaited.hindrance() {
+                bail!(
+                    "{why}\nhint: the handler was not called; a worker would wait for the schema, \
+                     and `redrive try` registers none"
+                );
+            }
+            thread::sleep(SCHEMA_POLL_INTERVAL);
+        }
+        Ok(())
+    }
+
+    /// Returns the handler's outcome and the duration of the call.
+    pub(super) fn handle(&mut self, mut delivery: Delivery) -> (Outcome, Duration) {
+        for call in &self.calls {
+            if let CallResult::Handled(outcome) = &call.result {
+                return (outcome.clone(), call.took);
+            }
+        }
+        let encoder = match self.prepare(&mut delivery) {
+            Ok(encoder) => encoder,
+            Err(failure) => return (Outcome::Failed(failure), Duration::ZERO),
+        };
+        print_stderr(format_args!(
+            "note: calling the handler; its side effects are real, but nothing is written to Kafka"
+        ));
+        let clock = Clock::start();
+        let began = clock.mono();
+        let mut outcome = self.runtime.block_on(self.handler.handle(delivery.clone()));
+        if let Some(encoder) = encoder {
+            encoder.handled(&mut outcome);
+        }
+        trace::pass_on(&delivery.envelope.foreign, &mut outcome);
+        let took = clock.mono().since(began);
+        self.record(CallResult::Handled(outcome.clone()), took);
+        (outcome, took)
+    }
+
+    /// Returns the result of `verify` and the duration of the call. A result from before the handler
+    /// call is not reused after it.
+    pub(super) fn verify(&mut self, mut delivery: Delivery) -> (VerifyResult, Duration) {
+        if let Some(Call {
+            result: CallResult::Verified(result),
+            took,
+            ..
+        }) = self.calls.last()
+        {
+            return (result.clone(), *took);
+        }
+        let encoder = match self.prepare(&mut delivery) {
+            Ok(encoder) => encoder,
+            Err(failure) => return (VerifyResult::NoAnswer(failure), Duration::ZERO),
+        };
+        print_stderr(format_args!(
+            "note: calling the handler's `verify` endpoint"
+        ));
+        let clock = Clock::start();
+        let began = clock.mono();
+        let mut result = self.runtime.block_on(self.handler.verify(delivery.clone()));
+        if let Some(encoder) = encoder {
+            encoder.verified(&mut result);
+        }
+        if let VerifyResult::Applied(outcome) = &mut result {
+            trace::pass_on(&delivery.envelope.foreign, outcome);
+        }
+        let took = clock.mono().since(began);
+        self.record(CallResult::Verified(result.clone()), took);
+        (result, took)
+    }
+
+    fn prepare(&mut self, delivery: &mut Delivery) -> Result<Option<Box<OutputEncoder>>, Failure> {
+        // A dead letter enters the engine as a replay, but no replay job exists.
+        Arc::make_mut(&mut delivery.envelope).life.replay = None;
+        self.codec.prepare(delivery, &mut Awaited::one_try())
+    }
+
+    fn record(&mut self, result: CallResult, took: Duration) {
+        self.calls.push(Call {
+            exchanges: self.recording.take(),
+            result,
+            took,
+        });
+    }
+}

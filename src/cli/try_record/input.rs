@@ -1,0 +1,211 @@
+//! Builds the record to try from flags, or reads it from the source or the dead letter topic.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::runtime::clock::Clock;
+use redrive_core::case::CaseId;
+use redrive_core::position::{Lane, Offset, Origin, Partition, TopicName};
+use redrive_core::record::{Header, HeaderName, Record};
+use redrive_kafka::admin::offsets::Isolation;
+use redrive_kafka::ops::control_client::random;
+use redrive_kafka::ops::range_reader::RangeReader;
+use redrive_ops::dlq::{DlqClient, DlqError};
+use redrive_topology::model::{Pipeline, Topology};
+
+/// The default of the broker's `socket.request.max.bytes`, which no record can exceed.
+const MAX_VALUE_BYTES: usize = 100 << 20;
+
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("record").required(true))]
+pub(super) struct InputArgs {
+    /// Use this text as the record's value
+    #[arg(
+        long,
+        group = "record",
+        value_name = "TEXT",
+        allow_negative_numbers = true
+    )]
+    value: Option<String>,
+    /// Use the bytes of this file, unchanged, as the record's value; `-` reads standard input
+    #[arg(long, group = "record", value_name = "FILE")]
+    value_file: Option<PathBuf>,
+    /// Use a record with a null value
+    #[arg(long, group = "record")]
+    tombstone: bool,
+    /// Read the record from the source topic (read_committed), e.g. 3:17
+    #[arg(long, group = "record", value_name = "PARTITION:OFFSET", value_parser = position)]
+    offset: Option<(Partition, Offset)>,
+    /// Read the record from a dead letter, e.g. 'orders/3/17#1', or orders/3/17 if that record has
+    /// only one case
+    #[arg(long, group = "record", value_name = "CASE-ID")]
+    dead_letter: Option<String>,
+    /// Confirm that a dead letter of class `unknown` was not processed, as for `dlq replay`
+    #[arg(long, conflicts_with_all = ["value", "value_file", "tombstone", "offset"])]
+    verified: bool,
+    /// The record's key [default: null]
+    #[arg(long, value_name = "TEXT", allow_negative_numbers = true, conflicts_with_all = ["offset", "dead_letter"])]
+    key: Option<String>,
+    /// Add a Kafka header to the record; can be repeated
+    #[arg(long = "header", value_name = "NAME=VALUE", value_parser = header, conflicts_with_all = ["offset", "dead_letter"])]
+    headers: Vec<Header>,
+}
+
+/// A record, and the place where the engine reads it.
+#[derive(Debug)]
+pub(super) struct Input {
+    pub(super) provenance: Provenance,
+    pub(super) record: Record,
+    /// The topic name in the record's origin, from which default ids are derived.
+    pub(super) source: TopicName,
+    pub(super) partition: Partition,
+    pub(super) lane: Lane,
+}
+
+#[derive(Debug)]
+pub(super) enum Provenance {
+    Flags,
+    Source(Origin),
+    DeadLetter(CaseId),
+}
+
+impl InputArgs {
+    pub(super) fn read(
+        &self,
+        topology: &Topology,
+        pipeline: &Pipeline,
+        clock: Clock,
+    ) -> Result<Input, DlqError> {
+        if let Some((partition, offset)) = self.offset {
+            return read_source(topology, pipeline, partition, offset);
+        }
+        if let Some(case) = &self.dead_letter {
+            let client = DlqClient::open(topology, pipeline, Arc::new(move || clock.now()))?;
+            let (case, record) = client.unsent_copy(case, self.verified)?;
+            return Ok(Input {
+                partition: case.origin.partition,
+                provenance: Provenance::DeadLetter(case),
+                record,
+                source: pipeline.source.clone(),
+                lane: Lane::Replay,
+            });
+        }
+        let value = match &self.value_file {
+            Some(path) => Some(read_file(path)?),
+            None => self.value.clone().map(Bytes::from),
+        };
+        Ok(Input {
+            provenance: Provenance::Flags,
+            record: Record {
+                offset: Offset(0),
+                timestamp: clock.now().wall,
+                key: self.key.clone().map(Bytes::from),
+                value,
+                headers: self.headers.clone(),
+                unnamed_headers: 0,
+                decoded: None,
+            },
+            // Kafka allows no `~` in a topic name, so no real record has this origin. Otherwise an
+            // idempotent handler would skip the next try, or the real record.
+            source: TopicName::new(&format!("try~{:016x}", random())),
+            partition: Partition(0),
+            lane: Lane::Source,
+        })
+    }
+}
+
+fn read_source(
+    topology: &Topology,
+    pipeline: &Pipeline,
+    partition: Partition,
+    offset: Offset,
+) -> Result<Input, DlqError> {
+    let topic = &pipeline.source;
+    let reader = RangeReader::open(&topology.kafka, pipeline, Isolation::Committed)?;
+    let ranges = reader.bounds(topic)?;
+    let Some(range) = ranges.iter().find(|range| range.partition == partition) else {
+        return Err(DlqError::Input(format!(
+            "topic `{topic}` has no partition {partition}\nhint: its last partition is {}",
+            ranges.len().saturating_sub(1)
+        )));
+    };
+    let record = reader.record(topic, partition, offset)?;
+    let record = record
+        .filter(|record| record.offset == offset)
+        .ok_or_else(|| {
+            let hint = if (range.from..range.to).contains(&offset) {
+                "the offset is a transaction marker, or its record was aborted or compacted"
+                    .to_owned()
+            } else {
+                format!(
+                    "the log start offset is {}, and the last stable offset is {}",
+                    range.from, range.to
+                )
+            };
+            DlqError::Input(format!(
+                "topic `{topic}` has no committed record at {partition}:{offset}\nhint: {hint}"
+            ))
+        })?;
+    Ok(Input {
+        provenance: Provenance::Source(Origin {
+            topic: topic.clone(),
+            partition,
+            offset,
+        }),
+        record,
+        source: topic.clone(),
+        partition,
+        lane: Lane::Source,
+    })
+}
+
+fn read_file(path: &Path) -> Result<Bytes, DlqError> {
+    let read = || -> io::Result<Bytes> {
+        let reader: Box<dyn Read> = if path == Path::new("-") {
+            Box::new(io::stdin())
+        } else {
+            Box::new(File::open(path)?)
+        };
+        let (mut value, limit) = (
+            Vec::new(),
+            u64::try_from(MAX_VALUE_BYTES + 1).unwrap_or(u64::MAX),
+        );
+        if reader.take(limit).read_to_end(&mut value)? > MAX_VALUE_BYTES {
+            return Err(io::Error::other(format!(
+                "it is larger than {} MiB",
+                MAX_VALUE_BYTES >> 20
+            )));
+        }
+        Ok(value.into())
+    };
+    read().map_err(|error| {
+        DlqError::Input(format!(
+            "cannot read `{}`: {error}\nhint: --value-file takes a file with one record value, or `-` for standard input",
+            path.display()
+        ))
+    })
+}
+
+fn position(text: &str) -> Result<(Partition, Offset), &'static str> {
+    let parse = || {
+        let (partition, offset) = text.split_once(':')?;
+        let (partition, offset) = (partition.parse().ok()?, offset.parse().ok()?);
+        (partition >= 0 && offset >= 0).then_some((Partition(partition), Offset(offset)))
+    };
+    parse().ok_or("expected a partition and an offset, such as 3:17")
+}
+
+fn header(text: &str) -> Result<Header, &'static str> {
+    let (name, value) = text
+        .split_once('=')
+        .filter(|(name, _)| !name.is_empty())
+        .ok_or("expected NAME=VALUE, such as tenant=shop")?;
+    Ok(Header {
+        name: HeaderName::new(name),
+        value: Some(value.to_owned().into()),
+    })
+}

@@ -1,0 +1,296 @@
+//! The redacted result of a try, in the form that `--output json` prints.
+
+use hyper::HeaderMap;
+use hyper::header::HeaderValue;
+use serde::Serialize;
+
+use super::caller::{Call, CallResult};
+use super::input::{Input, Provenance};
+use super::redact::CallRedactor;
+use super::simulation::Fate;
+use redrive_core::classify::{Classified, classify, classify_unverified};
+use redrive_core::event::{FateKind, Target, Write};
+use redrive_core::headers::name;
+use redrive_core::outcome::{Failure, Outcome, VerifyResult};
+use redrive_core::position::TopicName;
+use redrive_handler::http::recording::Exchange;
+use redrive_ops::dlq::view::BytesView;
+use redrive_topology::model::Pipeline;
+
+/// Names and values, in order. Only a Kafka header can be null.
+pub(super) type Headers = Vec<(String, Option<BytesView>)>;
+
+#[derive(Debug, Serialize)]
+pub(super) struct Report {
+    pipeline: String,
+    /// The origin or the case id of a record from Kafka.
+    record: Option<String>,
+    attempt: u32,
+    pub(super) calls: Vec<CallView>,
+    /// The further calls of this attempt, if each has the same result.
+    pub(super) in_place_retries: u32,
+    pub(super) next: Next,
+    pub(super) notes: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct CallView {
+    /// `handler` or `verify`.
+    pub(super) kind: &'static str,
+    pub(super) exchanges: Vec<ExchangeView>,
+    pub(super) duration_ms: u128,
+    /// `success` or `failure`; for `verify`, `applied`, `not-applied`, `pending` or `failure`.
+    pub(super) outcome: &'static str,
+    #[serde(flatten)]
+    pub(super) failure: Option<FailureView>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct ExchangeView {
+    pub(super) request: RequestView,
+    pub(super) response: Option<ResponseView>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct RequestView {
+    pub(super) method: String,
+    pub(super) url: String,
+    pub(super) headers: Headers,
+    pub(super) body: BytesView,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct ResponseView {
+    pub(super) status: u16,
+    pub(super) headers: Headers,
+    pub(super) body: BytesView,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct FailureView {
+    pub(super) class: &'static str,
+    pub(super) reason: String,
+    pub(super) detail: String,
+    /// The number of the matching failure rule, from 1.
+    pub(super) rule: Option<usize>,
+}
+
+/// What a worker would do with the record.
+#[derive(Debug, Serialize)]
+#[serde(tag = "action", rename_all = "kebab-case")]
+pub(super) enum Next {
+    Commit {
+        outputs: Vec<OutputView>,
+    },
+    Retry {
+        #[serde(flatten)]
+        wait: TierWait,
+        attempt: u32,
+        verifies_first: bool,
+    },
+    /// The record's due header is in the future.
+    Delay(TierWait),
+    DeadLetter {
+        topic: String,
+        class: &'static str,
+        reason: String,
+        detail: String,
+    },
+    /// The record stays at its offset, and the worker repeats the call.
+    Wait,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct TierWait {
+    pub(super) tier: String,
+    pub(super) topic: String,
+    pub(super) delay_ms: u64,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct OutputView {
+    pub(super) topic: String,
+    pub(super) key: Option<BytesView>,
+    pub(super) value: Option<BytesView>,
+    pub(super) headers: Headers,
+}
+
+impl Report {
+    pub(super) fn new(
+        pipeline: &Pipeline,
+        input: &Input,
+        calls: &[Call],
+        fate: &Fate,
+        redactor: &CallRedactor<'_>,
+        notes: Vec<String>,
+    ) -> Self {
+        let next = Next::of(pipeline, fate, redactor);
+        Self {
+            pipeline: pipeline.name.clone(),
+            record: match &input.provenance {
+                Provenance::Flags => None,
+                Provenance::Source(origin) => Some(origin.to_string()),
+                Provenance::DeadLetter(case) => Some(case.to_string()),
+            },
+            attempt: fate.attempt,
+            calls: calls
+                .iter()
+                .map(|call| CallView::of(pipeline, call, redactor))
+                .collect(),
+            in_place_retries: if matches!(next, Next::Wait) {
+                0
+            } else {
+                fate.executions.saturating_sub(1)
+            },
+            next,
+            notes,
+        }
+    }
+}
+
+impl CallView {
+    fn of(pipeline: &Pipeline, call: &Call, redactor: &CallRedactor<'_>) -> Self {
+        let rules = &pipeline.policy.failure.rules;
+        let view = |failure: &Failure, Classified { verdict, rule, .. }| FailureView {
+            class: verdict.class.as_str(),
+            reason: verdict.reason.to_string(),
+            detail: redactor.detail(&failure.detail),
+            rule: rule.map(|index| index + 1),
+        };
+        let failure_in = |outcome: &Outcome| match outcome {
+            Outcome::Done(_) => None,
+            Outcome::Failed(failure) => Some(view(failure, classify(rules, failure))),
+        };
+        let (kind, outcome, failure) = match &call.result {
+            CallResult::Handled(Outcome::Done(_)) => ("handler", "success", None),
+            CallResult::Handled(failed) => ("handler", "failure", failure_in(failed)),
+            CallResult::Verified(VerifyResult::Applied(outcome)) => {
+                ("verify", "applied", failure_in(outcome))
+            }
+            CallResult::Verified(VerifyResult::NotApplied) => ("verify", "not-applied", None),
+            CallResult::Verified(VerifyResult::Pending) => ("verify", "pending", None),
+            CallResult::Verified(VerifyResult::NoAnswer(failure)) => (
+                "verify",
+                "failure",
+                Some(view(failure, classify_unverified(rules, failure))),
+            ),
+        };
+        Self {
+            kind,
+            exchanges: call
+                .exchanges
+                .iter()
+                .map(|exchange| ExchangeView::of(exchange, redactor))
+                .collect(),
+            duration_ms: call.took.as_millis(),
+            outcome,
+            failure,
+        }
+    }
+}
+
+impl ExchangeView {
+    fn of(exchange: &Exchange, redactor: &CallRedactor<'_>) -> Self {
+        let request = RequestView {
+            method: exchange.method.to_string(),
+            url: redactor.url(&exchange.url),
+            headers: http_headers(&exchange.headers, |name, value| {
+                redactor.request_header(name, value)
+            }),
+            body: redactor.payload(&exchange.body),
+        };
+        let response = exchange.response.as_ref().map(|response| ResponseView {
+            status: response.status.as_u16(),
+            headers: http_headers(&response.headers, |name, value| {
+                redactor.response_header(name, value)
+            }),
+            body: match &response.body {
+                Ok(body) => redactor.payload(body),
+                Err(why) => BytesView::Hidden {
+                    hidden: format!("<unusable: {why}>"),
+                },
+            },
+        });
+        Self { request, response }
+    }
+}
+
+impl Next {
+    pub(super) const fn is_failure(&self) -> bool {
+        !matches!(self, Self::Commit { .. } | Self::Delay(_))
+    }
+
+    fn of(pipeline: &Pipeline, fate: &Fate, redactor: &CallRedactor<'_>) -> Self {
+        let wait = fate.retry_copy().map(|(lane, copy, due)| TierWait {
+            tier: pipeline.policy.word(lane),
+            topic: pipeline.lane_topic(lane).to_string(),
+            delay_ms: u64::try_from(due.since(copy.timestamp).as_millis()).unwrap_or(u64::MAX),
+        });
+        match (&fate.kind, wait) {
+            (Some(FateKind::Emit), _) => {
+                let writes = fate
+                    .writes
+                    .iter()
+                    .filter(|write| write.target == Target::Output);
+                let outputs = writes.filter_map(|write| {
+                    Some(OutputView::of(pipeline.output.as_ref()?, write, redactor))
+                });
+                Self::Commit {
+                    outputs: outputs.collect(),
+                }
+            }
+            (Some(FateKind::Retry(_)), Some(wait)) => {
+                let completed = fate
+                    .header(&name::ATTEMPT)
+                    .and_then(|text| text.parse::<u32>().ok());
+                Self::Retry {
+                    wait,
+                    attempt: completed.unwrap_or(fate.attempt).saturating_add(1),
+                    verifies_first: pipeline.policy.verifies()
+                        && fate.header(&name::IN_DOUBT).is_some(),
+                }
+            }
+            (Some(FateKind::Hop), Some(wait)) => Self::Delay(wait),
+            (Some(FateKind::DeadLetter(verdict)), _) => Self::DeadLetter {
+                topic: pipeline.dead_letter.name.to_string(),
+                class: verdict.class.as_str(),
+                reason: verdict.reason.to_string(),
+                detail: redactor.detail(fate.header(&name::DETAIL).unwrap_or_default()),
+            },
+            // The other fates need per-key state or an operator's request.
+            _ => Self::Wait,
+        }
+    }
+}
+
+impl OutputView {
+    fn of(topic: &TopicName, write: &Write, redactor: &CallRedactor<'_>) -> Self {
+        // A dead letter enters the engine as a replay, but no replay job exists.
+        let is_of_replay = |header: &str| {
+            [name::REPLAY_ID, name::REPLAYS]
+                .iter()
+                .any(|name| name.as_str() == header)
+        };
+        let headers = write.headers.iter().filter(|(name, _)| !is_of_replay(name));
+        Self {
+            topic: topic.to_string(),
+            key: write.key.as_deref().map(|key| redactor.key(key)),
+            value: write.value.as_deref().map(|value| redactor.payload(value)),
+            headers: headers
+                .map(|(name, value)| {
+                    (
+                        name.to_owned(),
+                        value.map(|value| redactor.record_header(name, value)),
+                    )
+                })
+                .collect(),
+        }
+    }
+}
+
+fn http_headers(headers: &HeaderMap, redact: impl Fn(&str, &HeaderValue) -> BytesView) -> Headers {
+    let header = |(name, value): (&hyper::header::HeaderName, _)| {
+        (name.to_string(), Some(redact(name.as_str(), value)))
+    };
+    headers.iter().map(header).collect()
+}

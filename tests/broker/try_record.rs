@@ -1,0 +1,156 @@
+//! `redrive try` with records from the source topic and from dead letters.
+
+use rdkafka::message::{Header, OwnedHeaders};
+use serde_json::{Value, json};
+
+use crate::binary::Binary;
+use crate::control::redrive;
+use crate::process::eventually;
+use crate::support::Kafka;
+use crate::topology::TopologyBuilder;
+use redrive_testkit::server::{RecordedRequest, Server, answer};
+
+const CARD: &str = "4111 2222 3333 4444";
+
+#[test]
+fn a_record_from_kafka_is_sent_as_the_worker_sent_it_and_is_redacted() {
+    let (kafka, runtime) = (Kafka::shared(), tokio::runtime::Runtime::new().unwrap());
+    let quotes_the_record = |request: RecordedRequest| async move {
+        answer(422, &["content-type: application/json"], &request.body)
+    };
+    let server = runtime.block_on(Server::start(quotes_the_record));
+    let draft = TopologyBuilder::new(kafka, 2)
+        .http_with(&server.url, "2m", &["forward-headers = ['tenant']"])
+        .tiers(&["1m"])
+        .key("identity.operation-id", "{ header = 'operation' }")
+        .key("dead-letter.mask", "['card']");
+    let (topology, text) = (
+        draft.create(kafka),
+        format!("edition = 2\n{}", draft.text(kafka)),
+    );
+    let pipeline = &topology.pipelines[0];
+    let (key, value) = (
+        format!("of {CARD}"),
+        json!({ "card": CARD, "item": "teapot" }).to_string(),
+    );
+    let header = |key, value| Header {
+        key,
+        value: Some(value),
+    };
+    let headers = OwnedHeaders::new()
+        .insert(header("tenant", "north"))
+        .insert(header("operation", key.as_str()));
+    kafka.produce_with_headers(
+        pipeline.source.as_str(),
+        Some(1),
+        [(Some(key.as_bytes()), Some(value.as_bytes()), headers)],
+    );
+    let worker = Binary::run(&text, 0);
+    eventually("the record is a dead letter", || {
+        kafka.read(pipeline.dead_letter.name.as_str()).len() == 1
+    });
+    worker.end();
+    let (by_worker, case) = (server.only(), format!("{}/1/0", pipeline.source));
+
+    for (index, source) in [["--dead-letter", &case], ["--offset", "1:0"]]
+        .iter()
+        .enumerate()
+    {
+        let (code, hidden, stderr) = redrive(&text, &[&["try"], &source[..]].concat());
+        assert_eq!(code, Some(1), "{stderr}");
+        let sent = &server.seen()[2 * index + 1];
+        assert_eq!(
+            (&sent.line, &sent.headers, &sent.body),
+            (&by_worker.line, &by_worker.headers, &by_worker.body)
+        );
+        assert!(
+            !hidden.contains("teapot") && !hidden.contains("north"),
+            "{hidden}"
+        );
+
+        let (_, shown, _) = redrive(
+            &text,
+            &[&["try", "--show-values", "--output", "json"], &source[..]].concat(),
+        );
+        assert!(
+            shown.contains("teapot") && shown.contains("north"),
+            "{shown}"
+        );
+        assert_eq!(
+            serde_json::from_str::<Value>(&shown).unwrap()["next"]["reason"],
+            "http-422"
+        );
+        for secret in [
+            CARD,
+            by_worker.header("idempotency-key").unwrap(),
+            by_worker.header("redrive-key").unwrap(),
+        ] {
+            assert!(
+                !hidden.contains(secret) && !shown.contains(secret),
+                "{secret}: {hidden}{shown}"
+            );
+        }
+    }
+
+    for (source, message) in [
+        (["--offset", "1:1"], "no committed record"),
+        (["--offset", "2:0"], "no partition 2"),
+        (["--dead-letter", &format!("{case}#2")], "no dead letter"),
+    ] {
+        let (code, _, stderr) = redrive(&text, &[&["try"], &source[..]].concat());
+        assert!(code == Some(2) && stderr.contains(message), "{stderr}");
+    }
+    assert_eq!(
+        kafka
+            .read_uncommitted(pipeline.dead_letter.name.as_str())
+            .len(),
+        1
+    );
+    assert!(
+        kafka
+            .read_uncommitted(pipeline.replay.name.as_str())
+            .is_empty()
+    );
+}
+
+#[test]
+fn a_dead_letter_with_an_unknown_outcome_is_sent_only_with_verified() {
+    let (kafka, runtime) = (Kafka::shared(), tokio::runtime::Runtime::new().unwrap());
+    let server = runtime.block_on(Server::start(|_| async { answer(504, &[], b"") }));
+    let draft = TopologyBuilder::new(kafka, 1)
+        .http(&server.url)
+        .tiers(&["1m"])
+        .retry("unknown", "'dead-letter'");
+    let (topology, text) = (
+        draft.create(kafka),
+        format!("edition = 2\n{}", draft.text(kafka)),
+    );
+    let pipeline = &topology.pipelines[0];
+    kafka.produce(pipeline.source.as_str(), None, &[(None, Some(b"{}"))]);
+    let worker = Binary::run(&text, 0);
+    eventually("the record is a dead letter", || {
+        kafka.read(pipeline.dead_letter.name.as_str()).len() == 1
+    });
+    worker.end();
+
+    let case = format!("{}/0/0#1", pipeline.source);
+    let (code, _, stderr) = redrive(&text, &["try", "--dead-letter", &case]);
+    assert!(
+        code == Some(2) && stderr.contains("pass --verified"),
+        "{stderr}"
+    );
+    let by_worker = server.only();
+
+    redrive(&text, &["try", "--dead-letter", &case, "--verified"]);
+    redrive(&text, &["try", "--offset", "0:0"]);
+    let sent: Vec<_> = server
+        .seen()
+        .into_iter()
+        .map(|request| request.headers)
+        .collect();
+    assert_eq!(
+        sent,
+        vec![by_worker.headers; 3],
+        "the default ids are the worker's"
+    );
+}
