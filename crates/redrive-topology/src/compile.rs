@@ -14,7 +14,7 @@ use crate::environment::Environment;
 use crate::http;
 use crate::kafka;
 use crate::keys;
-use crate::model::{Edition, Pipeline, PipelineSettings, Protocol, Topology};
+use crate::model::{Edition, Kafka, Pipeline, PipelineSettings, Protocol, Topology};
 use crate::name::check_part;
 use crate::parser::{ParseResult, Parser};
 use crate::payload::HasRegistry;
@@ -35,6 +35,9 @@ const MAX_PIPELINES: usize = 500;
 /// one every few bytes.
 const MAX_RECOVERY_SIZE: usize = 64 << 10;
 
+/// Parses the `[kafka]` table.
+pub(crate) type ReadKafka = fn(&Parser<'_>, &Section<'_>) -> ParseResult<Kafka>;
+
 impl Topology {
     /// Compiles the text of a topology file. `file` is its name in diagnostics.
     ///
@@ -46,14 +49,15 @@ impl Topology {
         file: &str,
         environment: &dyn Environment,
     ) -> Result<Self, Diagnostics> {
-        Self::compile_as(text, file, environment, None)
+        Self::compile_as(text, file, environment, None, kafka::read)
     }
 
-    fn compile_as(
+    pub(crate) fn compile_as(
         text: &str,
         file: &str,
         environment: &dyn Environment,
         edition: Option<Edition>,
+        read_kafka: ReadKafka,
     ) -> Result<Self, Diagnostics> {
         text_file::check_size(text.len(), MAX_FILE_SIZE)
             .map_err(|error| unreadable(file, &error))?;
@@ -76,7 +80,7 @@ impl Topology {
             Ok(table) => {
                 let top = Section::root(table.get_ref(), environment);
                 parser.edition = edition.unwrap_or_else(|| edition::read(&parser, &top));
-                topology(&parser, text, &top)
+                topology(&parser, text, &top, read_kafka)
             }
         };
         parser.finish(topology)
@@ -99,14 +103,18 @@ impl Topology {
         edition: Option<Edition>,
     ) -> Result<Self, Diagnostics> {
         let name = file.display().to_string();
-        let text = environment
-            .file_within(file, MAX_FILE_SIZE)
-            .map_err(|error| unreadable(&name, &error))?;
-        Self::compile_as(&text, &name, environment, edition)
+        let text = read_file(file, environment)?;
+        Self::compile_as(&text, &name, environment, edition, kafka::read)
     }
 }
 
-fn unreadable(file: &str, why: &dyn Display) -> Diagnostics {
+pub(crate) fn read_file(file: &Path, environment: &dyn Environment) -> Result<String, Diagnostics> {
+    environment
+        .file_within(file, MAX_FILE_SIZE)
+        .map_err(|error| unreadable(&file.display().to_string(), &error))
+}
+
+pub(crate) fn unreadable(file: &str, why: &dyn Display) -> Diagnostics {
     let message = format!("file `{file}` cannot be read: {why}");
     Diagnostics::new(
         file,
@@ -114,7 +122,12 @@ fn unreadable(file: &str, why: &dyn Display) -> Diagnostics {
     )
 }
 
-fn topology(parser: &Parser<'_>, text: &str, top: &Section<'_>) -> ParseResult<Topology> {
+fn topology(
+    parser: &Parser<'_>,
+    text: &str,
+    top: &Section<'_>,
+    read_kafka: ReadKafka,
+) -> ParseResult<Topology> {
     top.check(parser, keys::TOP);
     let app = top
         .required(parser, "app", "app = \"…\"")
@@ -130,7 +143,7 @@ fn topology(parser: &Parser<'_>, text: &str, top: &Section<'_>) -> ParseResult<T
         telemetry::log_level(parser, top),
         telemetry::tracing(parser, top),
     );
-    let kafka = kafka::read(parser, top);
+    let kafka = read_kafka(parser, top);
     let http = http::read(parser, top);
     let protocol = kafka.as_ref().ok().map(|kafka| kafka.protocol);
     let named = app

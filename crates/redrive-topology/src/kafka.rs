@@ -182,9 +182,7 @@ const PROTOCOLS: [(&str, Protocol); 2] = [
 
 pub(crate) fn read(parser: &Parser<'_>, top: &Section<'_>) -> ParseResult<Kafka> {
     let section = top.section(parser, "kafka", keys::KAFKA);
-    let protocol = or(section.field("protocol"), Protocol::Classic, |field| {
-        field.word(parser, &PROTOCOLS)
-    });
+    let protocol = protocol(parser, &section);
     let mut properties = BTreeMap::<String, Text>::new();
     let fields = section.open_section(parser, "properties").fields();
     // A plugin brings properties of its own.
@@ -206,6 +204,24 @@ pub(crate) fn read(parser: &Parser<'_>, top: &Section<'_>) -> ParseResult<Kafka>
         bootstrap: bootstrap?,
         protocol,
         properties,
+    })
+}
+
+/// Reads only `protocol`, on which the validation of the pipelines depends.
+pub(crate) fn read_without_connection(
+    parser: &Parser<'_>,
+    top: &Section<'_>,
+) -> ParseResult<Kafka> {
+    Ok(Kafka {
+        bootstrap: Vec::new(),
+        protocol: protocol(parser, &top.section(parser, "kafka", keys::KAFKA)),
+        properties: BTreeMap::new(),
+    })
+}
+
+fn protocol(parser: &Parser<'_>, section: &Section<'_>) -> Protocol {
+    or(section.field("protocol"), Protocol::Classic, |field| {
+        field.word(parser, &PROTOCOLS)
     })
 }
 

@@ -24,6 +24,7 @@ mod http;
 pub mod kafka;
 mod keys;
 mod limits;
+pub mod local;
 pub mod name;
 mod order;
 mod parser;
