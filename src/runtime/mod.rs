@@ -30,6 +30,7 @@ pub(crate) mod clock;
 mod error;
 pub(crate) mod http;
 mod limits;
+pub(crate) mod observer;
 mod otlp;
 mod panic;
 mod reload;
@@ -41,6 +42,7 @@ mod worker;
 use clock::Clock;
 use http::HttpServers;
 use limits::LimitDistributor;
+use observer::{Observation, Observer};
 use worker::heartbeat::HeartbeatPublisher;
 use worker::mailbox::Channel;
 use worker::reporter::Reporter;
@@ -76,6 +78,7 @@ pub fn run(
         handlers,
         instance,
         shutdown,
+        None,
     )
 }
 
@@ -96,7 +99,25 @@ pub fn run_reloading(
     let _serving = reload
         .serve(topology.clone(), distributor.clone())
         .map_err(thread_error)?;
-    run_within(&distributor, topology, handlers, instance, shutdown)
+    run_within(&distributor, topology, handlers, instance, shutdown, None)
+}
+
+/// Like [`run`], for `redrive dev`. Sends each worker's activity to `observations`, with the index
+/// of its pipeline.
+pub(crate) fn run_observed(
+    topology: &Topology,
+    shutdown: &Shutdown,
+    observations: &Sender<(usize, Observation)>,
+) -> Result<(), RunError> {
+    let distributor = LimitDistributor::new(&topology.pipelines);
+    run_within(
+        &distributor,
+        topology,
+        &Handlers::new(),
+        "0",
+        shutdown,
+        Some(observations),
+    )
 }
 
 fn run_within(
@@ -105,6 +126,7 @@ fn run_within(
     handlers: &Handlers,
     instance: &str,
     shutdown: &Shutdown,
+    observations: Option<&Sender<(usize, Observation)>>,
 ) -> Result<(), RunError> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -135,7 +157,8 @@ fn run_within(
     let Some(verified) = startup::until_verified(topology, &mut waiting, clock, shutdown)? else {
         return Ok(());
     };
-    for warning in &verified.warnings {
+    // Advice on production settings does not apply to the temporary broker of `redrive dev`.
+    for warning in verified.warnings.iter().filter(|_| observations.is_none()) {
         TopicWarning {
             topic: &warning.topic,
             detail: &warning.text,
@@ -157,7 +180,7 @@ fn run_within(
     let (ends, ended) = crossbeam_channel::unbounded();
     let publisher = Arc::new(HeartbeatProducer::open(topology).map_err(AdminError::from)?);
     let mut workers = Vec::new();
-    for (pipeline, codec) in pipelines.into_iter().zip(codecs) {
+    for (index, (pipeline, codec)) in pipelines.into_iter().zip(codecs).enumerate() {
         let pipeline = Arc::new(pipeline);
         let partitions = verified
             .pipelines
@@ -188,6 +211,7 @@ fn run_within(
                 runtime: runtime.handle().clone(),
                 clock,
                 reporter,
+                observer: observations.map(|sender| Observer::new(index, sender.clone())),
                 channel: Channel::new(),
                 ending: Arc::default(),
                 distributor: distributor.clone(),

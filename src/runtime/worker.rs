@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use crate::runtime::clock::Clock;
 use crate::runtime::limits::LimitDistributor;
+use crate::runtime::observer::Observer;
 use crate::runtime::panic::AbortOnPanic;
 use crate::runtime::worker::calls::HandlerCalls;
 use crate::runtime::worker::fetch::{FetchResult, Fetcher};
@@ -122,6 +123,7 @@ pub(crate) struct WorkerLoop {
     wakes: Arc<Wakes>,
     settings: WorkerSettings,
     reporter: Reporter,
+    observer: Option<Observer>,
     heartbeat_publisher: HeartbeatPublisher,
     distributor: LimitDistributor,
     /// The transaction in flight.
@@ -275,6 +277,9 @@ impl WorkerLoop {
 
     fn act(&mut self) -> Result<LoopControl, WorkerError> {
         while let Some(action) = self.processor.poll_action() {
+            if let Some(observer) = &self.observer {
+                observer.action(&action);
+            }
             if let stop @ LoopControl::Stop(_) = self.execute_action(action)? {
                 return Ok(stop);
             }
@@ -354,6 +359,9 @@ impl WorkerLoop {
             FetchResult::Records { epoch, records } => {
                 let LaneId { partition, lane } = id;
                 self.reporter.fetched(lane, &records);
+                if let Some(observer) = &self.observer {
+                    observer.fetched(id, &records);
+                }
                 self.due.push_back(Event::Fetched {
                     partition,
                     epoch,

@@ -201,6 +201,40 @@ pub fn provide(
     settings: TopicSettings,
     retention: Duration,
 ) -> Result<(), AdminError> {
+    let mut config =
+        BTreeMap::from([("retention.ms".to_owned(), retention.as_millis().to_string())]);
+    config.extend(
+        settings
+            .min_isr
+            .map(|least| ("min.insync.replicas".to_owned(), least.to_string())),
+    );
+    let new = plan::NewTopicSpec {
+        partitions: 1,
+        replication: settings.replication,
+        config,
+    };
+    create_if_missing(topology, topic, &new)
+}
+
+/// Like [`provide`], for a topic with the brokers' default settings and any partition count.
+pub fn provide_with_defaults(
+    topology: &Topology,
+    topic: &TopicName,
+    partitions: usize,
+) -> Result<(), AdminError> {
+    let new = plan::NewTopicSpec {
+        partitions,
+        replication: None,
+        config: BTreeMap::new(),
+    };
+    create_if_missing(topology, topic, &new)
+}
+
+fn create_if_missing(
+    topology: &Topology,
+    topic: &TopicName,
+    new: &plan::NewTopicSpec,
+) -> Result<(), AdminError> {
     let brokers = Brokers::connect(topology)?;
     brokers.wait_until_reachable(Some(topic))?;
     let is_missing = || {
@@ -210,19 +244,7 @@ pub fn provide(
         ))
     };
     if is_missing()? {
-        let mut config =
-            BTreeMap::from([("retention.ms".to_owned(), retention.as_millis().to_string())]);
-        config.extend(
-            settings
-                .min_isr
-                .map(|least| ("min.insync.replicas".to_owned(), least.to_string())),
-        );
-        let new = plan::NewTopicSpec {
-            partitions: 1,
-            replication: settings.replication,
-            config,
-        };
-        brokers.create(topic.as_str(), &new, brokers::ValidateOnly::No)?;
+        brokers.create(topic.as_str(), new, brokers::ValidateOnly::No)?;
     }
     let clock = MonotonicTimer::start();
     while is_missing()? {

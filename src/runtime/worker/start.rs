@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 
 use crate::runtime::clock::Clock;
 use crate::runtime::limits::LimitDistributor;
+use crate::runtime::observer::Observer;
 use crate::runtime::panic::AbortOnPanic;
 use crate::runtime::startup::CoordinatorWait;
 use crate::runtime::worker::calls::HandlerCalls;
@@ -48,6 +49,8 @@ pub(crate) struct WorkerDependencies {
     pub(crate) runtime: tokio::runtime::Handle,
     pub(crate) clock: Clock,
     pub(crate) reporter: Reporter,
+    /// Present only in `redrive dev`.
+    pub(crate) observer: Option<Observer>,
     pub(crate) heartbeat_publisher: HeartbeatPublisher,
     /// Receives the source's partition count.
     pub(crate) distributor: LimitDistributor,
@@ -71,6 +74,7 @@ impl WorkerLoop {
             runtime,
             clock,
             mut reporter,
+            observer,
             heartbeat_publisher,
             distributor,
             channel: Channel { messages, inbox },
@@ -175,6 +179,7 @@ impl WorkerLoop {
             wakes,
             settings,
             reporter,
+            observer,
             heartbeat_publisher,
             distributor,
             open_transaction: None,
