@@ -1,0 +1,203 @@
+//! `redrive dev`: runs a topology on a temporary local Kafka broker, with records from stdin.
+//!
+//! Every process and file belongs to a value that cleans up on drop, so each exit path is a return.
+
+use std::ffi::OsString;
+use std::io::Write;
+use std::net::{Ipv4Addr, TcpListener};
+use std::num::NonZeroU32;
+use std::path::Path;
+use std::process::ExitCode;
+
+use anyhow::{Context, Result};
+use clap::builder::NonEmptyStringValueParser;
+
+use crate::cli::file_flag::FileFlag;
+use crate::cli::log::LogArgs;
+use crate::cli::{pipeline_of, print_stderr};
+use redrive_topology::environment::Process;
+use redrive_topology::local::{LocalAddresses, LocalTopology};
+use redrive_topology::model::{AdminListen, HandlerSpec, Pipeline, Topology};
+
+mod broker;
+mod command;
+mod handler;
+mod input;
+mod interrupt;
+mod outcome;
+mod process_group;
+mod session;
+mod source;
+mod tracker;
+mod workers;
+
+use broker::Broker;
+use handler::Handler;
+use interrupt::{Interrupt, Interrupted};
+use session::Session;
+use source::Source;
+use workers::Workers;
+
+/// Run the topology on a temporary local Kafka broker, with records from stdin
+///
+/// Needs Java 17 or later and Maven, or Docker. The first start downloads Kafka. The brokers in the
+/// topology file are never contacted, and all data is deleted on exit.
+///
+/// Each line of stdin is the value of one record, and each committed outcome is printed to stdout.
+/// A line that starts with / is a redrive command, such as `/dlq ls` or `/help`. Piped input waits
+/// for the outcomes of earlier records before each command and at its end.
+#[derive(Debug, clap::Args)]
+#[command(mut_arg("log_level", |arg| arg.default_value("warn").help(
+    "Log level: error, warn, info, debug or trace. `log.level` in the topology is ignored"
+)))]
+pub(crate) struct DevArgs {
+    /// Pipeline whose source topic receives the records. Optional if the topology has only one
+    /// pipeline
+    #[arg(long, value_name = "PIPELINE")]
+    pipeline: Option<String>,
+    /// Split each line into key and value at the first occurrence of this text. A line without it
+    /// has no key
+    #[arg(short = 'K', long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+    key_separator: Option<String>,
+    /// Partition count of the source and output topics, up to 100
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100))]
+    partitions: u32,
+    #[command(flatten)]
+    log: LogArgs,
+    /// Command that starts the handler. It is stopped on exit
+    #[arg(last = true, value_name = "HANDLER_COMMAND")]
+    handler: Vec<OsString>,
+}
+
+/// Invalid input (exit code 2). The text includes a hint.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct InvalidInput(String);
+
+pub(crate) fn run(args: &DevArgs, file: &Path, out: &mut dyn Write) -> Result<ExitCode> {
+    let local = match LocalTopology::load(file, &Process) {
+        Ok(local) => local,
+        Err(diagnostics) => {
+            print_stderr(format_args!("{diagnostics}"));
+            return Ok(ExitCode::from(2));
+        }
+    };
+    match run_locally(args, &local, out) {
+        Err(error) if error.is::<Interrupted>() => Ok(ExitCode::SUCCESS),
+        Err(error) if error.is::<InvalidInput>() => {
+            print_stderr(format_args!("error: {error}"));
+            Ok(ExitCode::from(2))
+        }
+        result => result,
+    }
+}
+
+fn run_locally(args: &DevArgs, local: &LocalTopology, out: &mut dyn Write) -> Result<ExitCode> {
+    let written = local.topology();
+    let selected = select_pipeline(written, args.pipeline.as_deref())?;
+    reject_rust_handlers(written)?;
+    let interrupt = Interrupt::on_signals().context("cannot install signal handlers")?;
+    // The handler starts first, so that a mistyped command fails immediately.
+    let mut handler = Handler::start(&args.handler, selected)?;
+
+    let listener = reserve(written.http.listen.port())?;
+    let admin_listener = match written.http.admin_listen {
+        AdminListen::Off => None,
+        AdminListen::IfFree(address) | AdminListen::At(address) => Some(reserve(address.port())?),
+    };
+    print_stderr(format_args!("starting a temporary Kafka broker"));
+    let broker = Broker::create()?;
+    let addresses = LocalAddresses {
+        broker: broker.start(&interrupt)?,
+        listen: listener.local_addr()?,
+        admin_listen: admin_listener
+            .as_ref()
+            .map(TcpListener::local_addr)
+            .transpose()?,
+    };
+    let file = broker.directory().join("topology.toml");
+    std::fs::write(&file, local.to_toml(addresses))
+        .with_context(|| format!("cannot write `{}`", file.display()))?;
+    let topology = Topology::load(&file, &Process)
+        .map_err(|diagnostics| anyhow::anyhow!("the local topology is invalid\n{diagnostics}"))?;
+    drop(args.log.start(&topology)?);
+    let partitions = NonZeroU32::new(args.partitions).unwrap_or(NonZeroU32::MIN);
+    broker::create_topics(&topology, partitions)?;
+    handler.wait_until_listening(&interrupt)?;
+
+    let pipeline = pipeline_of(&topology, Some(&selected.name))?;
+    let source = Source::open(&topology.kafka, pipeline, partitions)?;
+    drop((listener, admin_listener));
+    let workers = Workers::start(&topology)?;
+    let mut session = Session::new(&topology, workers, handler, interrupt, out);
+    let result = session.wait_until_running().and_then(|()| {
+        print_overview(&topology, pipeline, addresses, &file);
+        session.process_input(source, args.key_separator.clone(), &file)
+    });
+    let stopped = session.stop();
+    result.and_then(|code| stopped.map(|()| code))
+}
+
+fn select_pipeline<'a>(topology: &'a Topology, name: Option<&str>) -> Result<&'a Pipeline> {
+    if name.is_none() && topology.pipelines.len() > 1 {
+        let flag = |pipeline: &Pipeline| format!("--pipeline {}", pipeline.name);
+        let flags: Vec<_> = topology.pipelines.iter().map(flag).collect();
+        anyhow::bail!(InvalidInput(format!(
+            "this topology has {} pipelines\nhint: select the one that receives stdin: {}",
+            flags.len(),
+            flags.join(" or ")
+        )));
+    }
+    Ok(pipeline_of(topology, name)?)
+}
+
+fn reject_rust_handlers(topology: &Topology) -> Result<(), InvalidInput> {
+    let is_rust = |pipeline: &&Pipeline| matches!(pipeline.handler, HandlerSpec::Rust { .. });
+    topology
+        .pipelines
+        .iter()
+        .find(is_rust)
+        .map_or(Ok(()), |pipeline| {
+            Err(InvalidInput(format!(
+                "pipeline `{}` has a Rust handler, which only your own binary contains\n\
+             hint: `redrive dev` runs `handler.http` and `handler.passthrough`",
+                pipeline.name
+            )))
+        })
+}
+
+/// Binds `port` on the loopback interface, or a free port if that fails.
+fn reserve(port: u16) -> Result<TcpListener> {
+    TcpListener::bind((Ipv4Addr::LOCALHOST, port))
+        .or_else(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))
+        .context("cannot listen on 127.0.0.1")
+}
+
+fn print_overview(
+    topology: &Topology,
+    pipeline: &Pipeline,
+    addresses: LocalAddresses,
+    file: &Path,
+) {
+    print_stderr(format_args!("Kafka broker:      {}", addresses.broker));
+    print_stderr(format_args!(
+        "Web UI:            http://{}/",
+        addresses.listen
+    ));
+    if let Some(address) = addresses.admin_listen {
+        print_stderr(format_args!("Dead letter UI:    http://{address}/"));
+    }
+    if topology.schema_registry.is_some() {
+        print_stderr(format_args!(
+            "Schema registry:   the one in your topology file, not a temporary one"
+        ));
+    }
+    print_stderr(format_args!(
+        "Another terminal:  redrive{} dlq ls",
+        FileFlag(Some(file))
+    ));
+    print_stderr(format_args!(
+        "Ready. Each line becomes a record in `{}`. Type /help for commands, or press Ctrl-C to stop.",
+        pipeline.source.as_str()
+    ));
+}

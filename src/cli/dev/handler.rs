@@ -1,0 +1,140 @@
+//! The user's handler process.
+
+use std::ffi::OsString;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
+use std::process::Command;
+use std::time::Duration;
+use std::{io, thread};
+
+use anyhow::{Result, bail};
+use url::{Host, Url};
+
+use super::InvalidInput;
+use super::interrupt::{Interrupt, POLL_INTERVAL};
+use super::process_group::ProcessGroup;
+use crate::cli::print_stderr;
+use redrive_topology::model::{HandlerSpec, Pipeline};
+
+/// A connection to the loopback interface takes far less.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(super) struct Handler {
+    /// `None` if there is no command, or if it has exited.
+    process: Option<ProcessGroup>,
+    /// Empty unless the handler's URL refers to this machine.
+    addresses: Vec<SocketAddr>,
+}
+
+impl Handler {
+    /// Starts `command`, unless it is empty. Its output goes to stderr.
+    pub(super) fn start(command: &[OsString], pipeline: &Pipeline) -> Result<Self, InvalidInput> {
+        let addresses = match &pipeline.handler {
+            HandlerSpec::Http(http) => loopback_addresses(&http.url),
+            HandlerSpec::Passthrough(_) | HandlerSpec::Rust { .. } => Vec::new(),
+        };
+        let mut handler = Self {
+            process: None,
+            addresses,
+        };
+        let Some((program, arguments)) = command.split_first() else {
+            return Ok(handler);
+        };
+        if let Some(port) = handler.port().filter(|_| handler.is_listening()) {
+            return Err(InvalidInput(format!(
+                "the handler's port {port} is already in use\nhint: stop the other process or change the \
+                 handler's URL; if your handler is already running, omit the command"
+            )));
+        }
+        let process =
+            ProcessGroup::spawn(Command::new(program).args(arguments).stdout(io::stderr()));
+        handler.process = Some(process.map_err(|error| {
+            InvalidInput(format!(
+                "cannot start the handler command `{}`: {error}\nhint: pass the program and its arguments as \
+                 separate words, such as `-- node server.js`",
+                program.display()
+            ))
+        })?);
+        Ok(handler)
+    }
+
+    /// Waits until the handler's port accepts connections. Without a command, it only warns.
+    pub(super) fn wait_until_listening(&mut self, interrupt: &Interrupt) -> Result<()> {
+        self.check()?;
+        let Some(port) = self.port().filter(|_| !self.is_listening()) else {
+            return Ok(());
+        };
+        if self.process.is_none() {
+            print_stderr(format_args!(
+                "warning: nothing listens on the handler's port {port}\nhint: start the handler, or pass its \
+                 command after `--`"
+            ));
+            return Ok(());
+        }
+        print_stderr(format_args!(
+            "waiting for the handler to listen on port {port}"
+        ));
+        while !self.is_listening() {
+            interrupt.check()?;
+            self.check()?;
+            thread::sleep(POLL_INTERVAL);
+        }
+        Ok(())
+    }
+
+    /// Fails once, after the command has exited.
+    pub(super) fn check(&mut self) -> Result<()> {
+        if let Some(process) = &mut self.process
+            && let Some(status) = process.try_wait()?
+        {
+            self.process = None;
+            bail!("the handler command exited ({status})");
+        }
+        Ok(())
+    }
+
+    fn port(&self) -> Option<u16> {
+        self.addresses.first().map(SocketAddr::port)
+    }
+
+    fn is_listening(&self) -> bool {
+        let accepts = |address| TcpStream::connect_timeout(address, CONNECT_TIMEOUT).is_ok();
+        self.addresses.iter().any(accepts)
+    }
+}
+
+fn loopback_addresses(url: &str) -> Vec<SocketAddr> {
+    let Ok(url) = Url::parse(url) else {
+        return Vec::new();
+    };
+    let hosts: Vec<IpAddr> = match url.host() {
+        Some(Host::Domain("localhost")) => {
+            vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()]
+        }
+        Some(Host::Ipv4(address)) => vec![address.into()],
+        Some(Host::Ipv6(address)) => vec![address.into()],
+        Some(Host::Domain(_)) | None => Vec::new(),
+    };
+    hosts
+        .into_iter()
+        .filter(|host| host.is_loopback() || host.is_unspecified())
+        .filter_map(|host| Some(SocketAddr::new(host, url.port_or_known_default()?)))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_ports_of_this_machine_are_awaited() {
+        let addresses = |url| format!("{:?}", loopback_addresses(url));
+        assert_eq!(
+            addresses("http://localhost:81/a"),
+            "[127.0.0.1:81, [::1]:81]"
+        );
+        assert_eq!(addresses("https://127.0.0.1/a"), "[127.0.0.1:443]");
+        assert_eq!(addresses("http://orders.example/a"), "[]");
+        assert_eq!(addresses("http://192.0.2.1/a"), "[]");
+    }
+}

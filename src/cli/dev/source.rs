@@ -1,0 +1,72 @@
+//! Produces the records from stdin to a source topic.
+
+use std::num::NonZeroU32;
+
+use anyhow::Result;
+use bytes::Bytes;
+
+use super::InvalidInput;
+use crate::runtime::clock::Clock;
+use redrive_core::position::{Offset, Partition, TopicName};
+use redrive_core::record::Record;
+use redrive_core::repartition::Partitioner;
+use redrive_kafka::ops::control_client::OpsError;
+use redrive_kafka::ops::producer::{OpsProducer, WriteError};
+use redrive_topology::model::{Kafka, Pipeline};
+
+#[derive(Debug)]
+pub(super) struct Source {
+    producer: OpsProducer,
+    topic: TopicName,
+    partitions: NonZeroU32,
+    /// The partition of the next record without a key.
+    next_partition: u32,
+}
+
+impl Source {
+    pub(super) fn open(kafka: &Kafka, pipeline: &Pipeline, partitions: NonZeroU32) -> Result<Self> {
+        Ok(Self {
+            producer: OpsProducer::plain(kafka, pipeline)?,
+            topic: pipeline.source.clone(),
+            partitions,
+            next_partition: 0,
+        })
+    }
+
+    pub(super) const fn topic(&self) -> &TopicName {
+        &self.topic
+    }
+
+    /// Partitions by key as the Java client does, and round-robin without a key. Fails with
+    /// [`InvalidInput`] if Kafka rejects the record.
+    pub(super) fn send(&mut self, key: Option<Bytes>, value: Bytes) -> Result<()> {
+        let by_key = key
+            .as_ref()
+            .and_then(|key| Partitioner::Java.place(key, self.partitions));
+        let partition = by_key.unwrap_or(Partition(self.next_partition.try_into()?));
+        if by_key.is_none() {
+            self.next_partition = (self.next_partition + 1) % self.partitions;
+        }
+        let size = value.len();
+        let record = Record {
+            offset: Offset(0),
+            timestamp: Clock::start().now().wall,
+            key,
+            value: Some(value),
+            headers: Vec::new(),
+            unnamed_headers: 0,
+            decoded: None,
+        };
+        self.producer
+            .try_write(&[(&self.topic, partition, record)])
+            .map_err(|error| {
+                match error {
+            WriteError::Refused { detail, .. } => InvalidInput(format!(
+                "Kafka rejected a record of {size} bytes: {detail}\nhint: the limit is about 1 MB"
+            ))
+            .into(),
+            WriteError::Failed(_) => OpsError::from(error).into(),
+        }
+            })
+    }
+}
