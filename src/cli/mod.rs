@@ -25,13 +25,16 @@ use redrive_topology::timestamp::ParsedTimestamp;
 mod args;
 mod canary;
 mod check;
+mod completions;
 mod context;
+mod dev;
 mod dlq;
 mod escaped;
 mod file_flag;
 #[cfg(feature = "broker-tests")]
 #[doc(hidden)]
 pub mod fuzz;
+mod init;
 mod lag;
 mod log;
 mod log_targets;
@@ -41,10 +44,12 @@ mod pending;
 mod response;
 mod resume;
 mod run;
+mod schema;
 mod status;
 mod table;
 mod topics;
 mod trace;
+mod try_record;
 mod version;
 mod versions;
 
@@ -67,6 +72,9 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum CliCommand {
+    Init(init::InitArgs),
+    Try(Box<try_record::TryArgs>),
+    Dev(dev::DevArgs),
     Check(check::CheckArgs),
     Topics(topics::TopicsArgs),
     Run(run::RunArgs),
@@ -87,6 +95,8 @@ enum CliCommand {
     Resend(Box<dlq::replay::ResendArgs>),
     Answer(response::AnswerArgs),
     Versions(versions::VersionsArgs),
+    Schema(schema::SchemaArgs),
+    Completions(completions::CompletionsArgs),
     Version(version::VersionArgs),
 }
 
@@ -181,6 +191,13 @@ fn dispatch(file: Option<&Path>, command: &CliCommand) -> anyhow::Result<ExitCod
     let out = &mut escaped::Escaped(io::stdout());
     match command {
         CliCommand::Version(args) => version::run(*args, out),
+        CliCommand::Init(args) => init::run(args, out),
+        CliCommand::Schema(args) => schema::run(args, out),
+        CliCommand::Completions(args) => completions::run(args, out),
+        CliCommand::Dev(args) => dev::run(args, named()?, out),
+        CliCommand::Try(args) => {
+            with_topology(named()?, |topology| try_record::run(args, topology, out))
+        }
         CliCommand::Check(args) => check::run(named()?, args),
         CliCommand::Topics(args) => {
             with_topology(named()?, |topology| topics::run(args, topology, out))

@@ -10,10 +10,19 @@
 mod admin;
 #[cfg(feature = "runtime")]
 mod cli;
+#[cfg(feature = "runtime")]
+mod docs;
 mod fail_points;
 #[cfg(feature = "runtime")]
 mod handlers;
 #[cfg(feature = "runtime")]
+mod init;
+#[cfg(feature = "runtime")]
 mod payloads;
+mod project;
+#[cfg(feature = "runtime")]
+mod schema;
 mod shipped;
 mod topologies;
+#[cfg(feature = "runtime")]
+mod try_record;
