@@ -109,7 +109,7 @@ pub use compat::{admin, codec, fail_point, handler, lag, telemetry};
 #[doc(hidden)]
 pub use compat::{core, topology};
 
-/// Runs the examples of the README as doctests.
+/// Runs the examples of the Rust handler guide as doctests.
 #[cfg(all(doctest, feature = "runtime"))]
-#[doc = include_str!("../README.md")]
-pub struct Readme;
+#[doc = include_str!("../docs/rust-handler.md")]
+pub struct RustHandlerGuide;

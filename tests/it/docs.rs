@@ -5,34 +5,14 @@ mod links;
 mod markdown;
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+
+use crate::project::files;
 
 const MAX_README_LINES: usize = 150;
 
 fn project() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
-}
-
-/// The files under `root` as relative paths, without build output and installed packages.
-pub(crate) fn files(root: &Path) -> Vec<PathBuf> {
-    const SKIPPED: [&str; 5] = [".git", ".cache", ".venv", "node_modules", "my-kafka"];
-    let (mut files, mut folders) = (Vec::new(), vec![root.to_path_buf()]);
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).unwrap() {
-            let path = entry.unwrap().path();
-            let is_skipped = SKIPPED.iter().any(|name| path.ends_with(name));
-            if is_skipped || path.is_symlink() || path.join("CACHEDIR.TAG").exists() {
-                continue;
-            }
-            if path.is_dir() {
-                folders.push(path);
-            } else {
-                files.push(path.strip_prefix(root).unwrap().to_path_buf());
-            }
-        }
-    }
-    files.sort();
-    files
 }
 
 fn is_markdown(path: &Path) -> bool {

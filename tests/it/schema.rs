@@ -15,7 +15,7 @@ use redrive_topology::model::Topology;
 use serde_json::{Value, json};
 use toml::Table;
 
-use crate::docs::files;
+use crate::project::files;
 
 static SCHEMA: LazyLock<Value> =
     LazyLock::new(|| serde_json::from_str(&redrive(&["schema"])).unwrap());

@@ -1,7 +1,9 @@
 //! No file of the project has a home directory path, an unfinished-work marker or a disabled test.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+
+use crate::project::files;
 
 /// Written in parts, because this file is checked too.
 const FORBIDDEN: [[&str; 2]; 9] = [
@@ -26,40 +28,17 @@ fn forbidden_in(line: &str) -> Option<String> {
     })
 }
 
-/// All files under `root`, except version control data, installed packages and build output.
-fn project_files(root: &Path) -> Vec<PathBuf> {
-    let (mut files, mut folders) = (Vec::new(), vec![root.to_path_buf()]);
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).unwrap() {
-            let path = entry.unwrap().path();
-            let is_skipped = [".git", ".cache", ".venv", "node_modules", "my-kafka"]
-                .iter()
-                .any(|name| path.ends_with(name));
-            // Build directories carry this tag: https://bford.info/cachedir/
-            if is_skipped || path.is_symlink() || path.join("CACHEDIR.TAG").exists() {
-                continue;
-            }
-            if path.is_dir() {
-                folders.push(path);
-            } else {
-                files.push(path);
-            }
-        }
-    }
-    files
-}
-
 #[test]
 fn no_file_has_forbidden_text() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let files = project_files(root);
+    let files = files(root);
     assert!(
-        files.contains(&root.join("src/lib.rs")),
+        files.contains(&"src/lib.rs".into()),
         "the project was not read"
     );
     let mut found = Vec::new();
     for path in files {
-        let Ok(text) = String::from_utf8(fs::read(&path).unwrap()) else {
+        let Ok(text) = String::from_utf8(fs::read(root.join(&path)).unwrap()) else {
             continue;
         };
         for (number, line) in (1..).zip(text.lines()) {

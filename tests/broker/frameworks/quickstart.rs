@@ -20,6 +20,7 @@ use crate::found::Isolation;
 use crate::found::reader;
 use crate::probe::Probes;
 use crate::process::eventually;
+use crate::readme;
 use crate::size;
 use crate::stopwatch::Stopwatch;
 use crate::support::{BROKER_TIMEOUT, FetchedRecord, Kafka};
@@ -47,7 +48,10 @@ impl Quickstart {
     pub(super) fn new(edition: Edition, url: &str) -> Self {
         let (kafka, lines) = (
             Kafka::shared(),
-            readme_block("toml").lines().map(str::to_owned).collect(),
+            readme::blocks("toml")[0]
+                .lines()
+                .map(str::to_owned)
+                .collect(),
         );
         let name = kafka.name("shop");
         let mut topology = Self {
@@ -392,14 +396,6 @@ impl Fates {
         }
         &self.keys
     }
-}
-
-/// The first code block of the README in this language.
-fn readme_block(language: &str) -> &'static str {
-    let (_, rest) = include_str!("../../../README.md")
-        .split_once(&format!("```{language}\n"))
-        .unwrap();
-    rest.split_once("```").unwrap().0
 }
 
 /// Lets a fault last. The duration is part of the scenario; nothing is expected to finish within

@@ -1,0 +1,150 @@
+//! Runs the README's commands and its handler.
+//!
+//! The gate takes Python's packages from `tests/frameworks`. The soak runs the installation commands
+//! too.
+
+use std::fs::{self, File};
+use std::net::Ipv4Addr;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use tempfile::TempDir;
+use tokio::net::TcpSocket;
+
+use crate::binary::Binary;
+use crate::probe::Probes;
+use crate::process::eventually;
+
+const REDRIVE: &str = env!("CARGO_BIN_EXE_redrive");
+const VENV: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/frameworks/.venv");
+
+/// The README's code blocks in this language.
+pub(crate) fn blocks(language: &str) -> Vec<&'static str> {
+    include_str!("../../README.md")
+        .split(&format!("```{language}\n"))
+        .skip(1)
+        .map(|rest| rest.split_once("```").unwrap().0)
+        .collect()
+}
+
+fn commands_with(text: &str) -> &'static str {
+    let found = blocks("sh").into_iter().find(|block| block.contains(text));
+    found.unwrap_or_else(|| panic!("the README has no commands with `{text}`"))
+}
+
+/// Binds a port without listening, so that only a server that is given the number can take it.
+fn reserve_port() -> (TcpSocket, String) {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind((Ipv4Addr::UNSPECIFIED, 0).into()).unwrap();
+    let port = socket.local_addr().unwrap().port();
+    (socket, port.to_string())
+}
+
+/// Packs the binary under test as `make dist` lays it out.
+fn write_archive(folder: &Path) {
+    let name = concat!("redrive-", env!("CARGO_PKG_VERSION"), "-test");
+    let content = TempDir::new().unwrap();
+    fs::create_dir(content.path().join(name)).unwrap();
+    symlink(REDRIVE, content.path().join(name).join("redrive")).unwrap();
+    let packed = Command::new("tar")
+        .arg("-czf")
+        .arg(folder.join(format!("{name}.tar.gz")))
+        .arg(name)
+        .current_dir(&content)
+        .status();
+    assert!(packed.unwrap().success());
+}
+
+/// Installs the archive, runs `commands`, and types the README's lines into `redrive dev`.
+fn assert_retries_and_replays(commands: &str) {
+    let (folder, (_reserved, port)) = (TempDir::new().unwrap(), reserve_port());
+    write_archive(folder.path());
+    let input = folder.path().join("input");
+    fs::write(&input, blocks("text")[0]).unwrap();
+    let on_free_port = format!("sed -i.old s/8080/{port}/ topology.toml\nredrive dev <../input");
+    let script = commands_with("tar -x").to_owned()
+        + &commands
+            .replace("8080", &port)
+            .replace("redrive dev", &on_free_port);
+
+    let output = Command::new("bash")
+        .args(["-ec", &script])
+        .env("PORT", &port)
+        .current_dir(&folder)
+        .output()
+        .unwrap();
+
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{stdout}{stderr}");
+    let outcomes = |offset: u32| -> Vec<&str> {
+        let origin = format!("orders/0/{offset}  ");
+        let lines = stdout.lines().filter_map(|line| line.strip_prefix(&origin));
+        lines.filter_map(|line| line.split("  ").next()).collect()
+    };
+    assert_eq!(outcomes(0), ["output"], "{stdout}");
+    assert_eq!(outcomes(1), ["retry", "output"], "{stdout}");
+    assert_eq!(outcomes(2), ["dead letter", "output"], "{stdout}");
+}
+
+#[test]
+fn the_python_commands_retry_one_order_and_replay_another() {
+    let commands: String = commands_with("--lang python")
+        .replace("python3 -m venv", &format!("ln -s '{VENV}'"))
+        .split_inclusive('\n')
+        .filter(|line| !line.contains("pip install"))
+        .collect();
+    assert_retries_and_replays(&commands);
+}
+
+#[test]
+fn the_handler_stores_a_repeated_order_once_and_rejects_an_invalid_one() {
+    let (folder, (_reserved, port)) = (TempDir::new().unwrap(), reserve_port());
+    let path = |name: &str| folder.path().join(name);
+    fs::write(path("app.py"), blocks("python")[0]).unwrap();
+    let topology = blocks("toml")[0].replace("8080", &port);
+    let same_key = "[pipeline.orders.identity]\noperation-id = { header = 'id' }";
+    fs::write(path("topology.toml"), topology + same_key).unwrap();
+    let mut uvicorn = Command::new(format!("{VENV}/bin/python"));
+    uvicorn
+        .args(["-m", "uvicorn", "app:app", "--port", &port])
+        .current_dir(&folder)
+        .stdout(Stdio::null())
+        .stderr(File::create(path("log")).unwrap());
+    let _handler = Binary::spawn(&mut uvicorn, None);
+    let address = Probes::at(format!("127.0.0.1:{port}").parse().unwrap());
+    eventually("the handler listens", || address.ask("/").is_some());
+
+    let next_action = |value: &str| {
+        let output = Command::new(REDRIVE)
+            .args(["try", "-f", "topology.toml", "--output", "json"])
+            .args(["--header", "id=order-1", "--value", value])
+            .current_dir(&folder)
+            .output()
+            .unwrap();
+        let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+        report["next"]["action"].clone()
+    };
+    assert_eq!(next_action(r#"{"id": 1}"#), "commit");
+    assert_eq!(next_action(r#"{"id": 1}"#), "commit");
+    assert_eq!(next_action(r#"{"id": "one"}"#), "dead-letter");
+    let database = rusqlite::Connection::open(path("shop.db")).unwrap();
+    let rows = database.query_row("SELECT count(*) FROM orders", [], |row| row.get(0));
+    assert_eq!(rows, Ok(1));
+}
+
+mod soak {
+    use super::{assert_retries_and_replays, commands_with};
+
+    #[test]
+    fn the_python_commands_work_as_written() {
+        assert_retries_and_replays(commands_with("--lang python"));
+    }
+
+    #[test]
+    fn the_node_commands_work_as_written() {
+        assert_retries_and_replays(commands_with("--lang node"));
+    }
+}
