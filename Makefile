@@ -4,7 +4,7 @@
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help setup demo quick test lint test-chart image chart compat soak bench bench-quick clean
+.PHONY: help setup demo quick test lint test-chart image chart dist compat soak bench bench-quick clean
 
 cargo_demo = cargo build --locked --package redrive --package redrive-testkit --bin redrive --example demo
 bench_target = $${CARGO_TARGET_DIR:-target}/bench
@@ -42,6 +42,9 @@ image: ## build the container image, start it and check it; IMAGE=NAME:TAG names
 
 chart: ## pack the Helm chart
 	@scripts/package $${CARGO_TARGET_DIR:-target}/chart
+
+dist: ## build the release archive for this machine, with its checksum
+	@scripts/dist
 
 compat: setup ## upgrade from the last release, built from git history, and run both versions in one group
 	@scripts/compat check
