@@ -1,9 +1,10 @@
-# `make image` builds this, starts it, and checks it. Pin the two bases by digest with --build-arg where you need that.
+# `make image` builds and tests this image. To pin the base images by digest, pass --build-arg.
+# The release workflow builds the archives with the Rust version of BUILDER.
 ARG BUILDER=rust:1.95-bookworm
 ARG BASE=debian:bookworm-slim
 
 FROM ${BUILDER} AS build
-# The Kafka client has OIDC only where cmake builds it.
+# librdkafka supports OIDC only when CMake builds it.
 # hadolint ignore=DL3008
 RUN apt-get update && apt-get install -y --no-install-recommends cmake && rm -rf /var/lib/apt/lists/*
 WORKDIR /redrive
@@ -26,8 +27,9 @@ LABEL org.opencontainers.image.title="redrive" \
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY LICENSE /usr/share/doc/redrive/
 COPY --from=build /usr/local/bin/redrive /usr/local/bin/
+# librdkafka needs SSL_CERT_FILE to verify the certificate of an OIDC token endpoint.
 ENV REDRIVE_TOPOLOGY=/etc/redrive/topology/topology.toml SSL_CERT_FILE=/etc/ssl/certs/ca-certificates.crt
-# A number, so that Kubernetes can tell that it is not root. redrive writes no file.
+# Kubernetes can verify `runAsNonRoot` only for a numeric user. `redrive run` writes no files.
 USER 65532:65532
 EXPOSE 9400
 ENTRYPOINT ["redrive"]
