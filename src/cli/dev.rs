@@ -3,7 +3,7 @@
 //! Every process and file belongs to a value that cleans up on drop, so each exit path is a return.
 
 use std::ffi::OsString;
-use std::io::Write;
+use std::io::{self, IsTerminal, Write};
 use std::net::{Ipv4Addr, TcpListener};
 use std::num::NonZeroU32;
 use std::path::Path;
@@ -83,7 +83,12 @@ pub(crate) fn run(args: &DevArgs, file: &Path, out: &mut dyn Write) -> Result<Ex
         }
     };
     match run_locally(args, &local, out) {
-        Err(error) if error.is::<Interrupted>() => Ok(ExitCode::SUCCESS),
+        // Ctrl-C is the normal end of an interactive session, but leaves a script unfinished.
+        Err(error) if error.is::<Interrupted>() => Ok(if io::stdin().is_terminal() {
+            ExitCode::SUCCESS
+        } else {
+            ExitCode::FAILURE
+        }),
         Err(error) if error.is::<InvalidInput>() => {
             print_stderr(format_args!("error: {error}"));
             Ok(ExitCode::from(2))

@@ -14,7 +14,7 @@ use redrive_topology::model::{LogLevel, Topology};
 #[derive(Debug, clap::Args)]
 pub(super) struct LogArgs {
     /// Log level: error, warn, info, debug or trace, or a filter such as
-    /// `info,redrive::kafka=debug`. `log.level` in the topology takes precedence
+    /// `info,redrive_kafka=debug`. `log.level` in the topology takes precedence
     #[arg(
         long,
         value_name = "LEVEL",

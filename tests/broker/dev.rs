@@ -172,7 +172,7 @@ fn a_signal_during_startup_stops_the_launcher_and_the_handler() {
     eventually("both processes run", || {
         files.iter().all(|file| project.is_running(file))
     });
-    assert!(dev.stop().unwrap().success());
+    assert_eq!(dev.stop().unwrap().code(), Some(1));
     eventually("both processes have stopped", || {
         !files.iter().any(|file| project.is_running(file))
     });
@@ -274,7 +274,8 @@ mod soak {
             } else {
                 dev.reload().unwrap();
                 eventually("dev has exited", || dev.try_wait().unwrap().is_some());
-                assert!(dev.wait().unwrap().success() && project.is_clean());
+                assert_eq!(dev.wait().unwrap().code(), Some(1));
+                assert!(project.is_clean());
             }
             eventually("nothing is left", || {
                 project.is_clean() && !files.iter().any(|file| project.is_running(file))

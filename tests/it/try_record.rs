@@ -259,7 +259,11 @@ fn credentials_are_not_printed_even_if_the_handler_echoes_them() {
         );
         answer(
             400,
-            &["content-type: text/plain", &format!("x-echo: {echo}")],
+            &[
+                "content-type: text/plain",
+                &format!("x-echo: {echo}"),
+                &format!("redrive-reason: {TOKEN}"),
+            ],
             echo.as_bytes(),
         )
     });

@@ -52,7 +52,7 @@ impl LocalTopology {
     }
 
     /// Returns the text of a topology file that uses `addresses`, the broker's replication
-    /// defaults, no access tokens and no log level.
+    /// defaults and unique ids. It has no access tokens and no log level, and registers no schema.
     pub fn to_toml(&self, addresses: LocalAddresses) -> String {
         let mut top = self.table.clone();
         top.remove("log");
@@ -67,10 +67,17 @@ impl LocalTopology {
             let admin = addresses
                 .admin_listen
                 .map_or("off".to_owned(), |address| address.to_string());
-            http.remove("tokens-file");
+            remove(http, "tokens-file");
+            remove(http, "admin-listen");
             http.insert("listen".into(), addresses.listen.to_string().into());
             http.insert("admin-listen".into(), admin.into());
         });
+        // A registered schema would outlive the session in a registry that others use.
+        for name in ["schema-registry", "schema_registry"] {
+            if let Some(Value::Table(registry)) = top.get_mut(name) {
+                remove(registry, "auto-register");
+            }
+        }
         if let Some(Value::Table(defaults)) = top.get_mut("defaults") {
             remove_replication(defaults);
         }
@@ -82,6 +89,11 @@ impl LocalTopology {
                 remove_replication(pipeline);
                 // The topics are new, and any other start could skip the first records.
                 pipeline.insert("start".into(), "earliest".into());
+                // Offsets start at 0 in every session, so ids from the origin alone would repeat.
+                edit(pipeline, "identity", |identity| {
+                    remove(identity, "default-id");
+                    identity.insert("default-id".into(), "unique".into());
+                });
             }
         });
         top.to_string()
@@ -95,16 +107,23 @@ fn edit(parent: &mut Table, name: &str, change: impl FnOnce(&mut Table)) {
     }
 }
 
+/// Removes a key in both of its spellings, with hyphens and with underscores.
+fn remove(table: &mut Table, name: &str) {
+    table.retain(|key, _| key.replace('_', "-") != name);
+}
+
 fn remove_replication(pipeline: &mut Table) {
     if let Some(Value::Table(topics)) = pipeline.get_mut("topics") {
         topics.remove("replication");
-        topics.remove("min-isr");
+        remove(topics, "min-isr");
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use redrive_core::options::DefaultId;
+
     use crate::environment::Process;
     use crate::model::{AdminListen, Protocol, Start};
 
@@ -160,5 +179,41 @@ mod tests {
             (None, None, None)
         );
         assert_eq!(pipelines[0].start, Start::Earliest);
+    }
+
+    #[test]
+    fn a_local_topology_registers_no_schema_and_has_unique_ids_in_either_spelling() {
+        let with_hyphens = "app = 'shop'
+            kafka.bootstrap = 'kafka:9092'
+            http = { admin-listen = '0.0.0.0:9401', tokens-file = '/run/tokens' }
+            schema-registry = { urls = ['http://registry'], auto-register = true }
+            [pipeline.orders]
+            source = 'orders'
+            start = 'latest'
+            handler.passthrough = {}
+            retry.tiers = ['5s']
+            identity = { default-id = 'origin', event-id = { header = 'id' } }
+            topics.min-isr = 2";
+        for text in [with_hyphens.to_owned(), with_hyphens.replace('-', "_")] {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&file, text).unwrap();
+            let address = "127.0.0.1:1".parse().unwrap();
+            let addresses = LocalAddresses {
+                broker: address,
+                listen: address,
+                admin_listen: None,
+            };
+            let text = LocalTopology::load(file.path(), &Process)
+                .unwrap()
+                .to_toml(addresses);
+
+            let local = Topology::compile(&text, "local", &Process).unwrap();
+            let pipeline = &local.pipelines[0];
+            let default_id = local.settings(pipeline).engine.default_id;
+            assert!(matches!(default_id, DefaultId::Unique { .. }));
+            assert_eq!(pipeline.topics.min_isr, None);
+            assert_eq!(local.http.tokens_file, None);
+            assert!(!local.schema_registry.unwrap().auto_register);
+        }
     }
 }

@@ -153,7 +153,7 @@ impl CallView {
         let rules = &pipeline.policy.failure.rules;
         let view = |failure: &Failure, Classified { verdict, rule, .. }| FailureView {
             class: verdict.class.as_str(),
-            reason: verdict.reason.to_string(),
+            reason: redactor.detail(&verdict.reason.to_string()),
             detail: redactor.detail(&failure.detail),
             rule: rule.map(|index| index + 1),
         };
@@ -254,7 +254,7 @@ impl Next {
             (Some(FateKind::DeadLetter(verdict)), _) => Self::DeadLetter {
                 topic: pipeline.dead_letter.name.to_string(),
                 class: verdict.class.as_str(),
-                reason: verdict.reason.to_string(),
+                reason: redactor.detail(&verdict.reason.to_string()),
                 detail: redactor.detail(fate.header(&name::DETAIL).unwrap_or_default()),
             },
             // The other fates need per-key state or an operator's request.
