@@ -62,6 +62,7 @@ struct Cli {
         short = 'f',
         long = "file",
         value_name = "FILE",
+        value_hint = clap::ValueHint::FilePath,
         env = "REDRIVE_TOPOLOGY",
         global = true
     )]

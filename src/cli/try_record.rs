@@ -12,11 +12,12 @@ use crate::cli::check::OutputFormat;
 use crate::cli::context::json_line;
 use crate::cli::{pipeline_of, print_stderr};
 use crate::runtime::clock::Clock;
+use redrive_core::outcome::{Cause, Outcome};
 use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::view::{Redaction, Redactor};
 use redrive_topology::model::{HandlerSpec, Pipeline, Topology};
 
-use self::caller::Caller;
+use self::caller::{CallResult, Caller};
 use self::input::{Input, InputArgs, Provenance};
 use self::redact::CallRedactor;
 use self::report::Report;
@@ -125,7 +126,14 @@ fn check_supported(args: &TryArgs, pipeline: &Pipeline) -> Result<(), DlqError> 
 fn notes(pipeline: &Pipeline, input: &Input, redaction: Redaction, caller: &Caller) -> Vec<String> {
     let (policy, was_called) = (&pipeline.policy, !caller.calls().is_empty());
     let is_from_flags = matches!(input.provenance, Provenance::Flags);
+    let was_unreachable = caller.calls().iter().any(|call| {
+        matches!(&call.result, CallResult::Handled(Outcome::Failed(failure)) if failure.cause == Cause::NotSent)
+    });
     let notes = [
+        (
+            was_unreachable,
+            "the request did not reach the handler; start it, or check `handler.http.url`",
+        ),
         (
             policy.order.keeps_state(),
             "guard state and held records were not consulted; a worker might instead hold this \

@@ -10,6 +10,7 @@ use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 use redrive_testkit::server::{RecordedRequest, Server, answer};
 
+const REPLAY_ID: &str = "redrive-replay-id";
 const CARD: &str = "4111 2222 3333 4444";
 
 #[test]
@@ -58,7 +59,10 @@ fn a_record_from_kafka_is_sent_as_the_worker_sent_it_and_is_redacted() {
     {
         let (code, hidden, stderr) = redrive(&text, &[&["try"], &source[..]].concat());
         assert_eq!(code, Some(1), "{stderr}");
-        let sent = &server.seen()[2 * index + 1];
+        let mut sent = server.seen().remove(2 * index + 1);
+        let replay_id = (source[0] == "--dead-letter").then_some("try");
+        assert_eq!(sent.header(REPLAY_ID), replay_id);
+        sent.headers.retain(|(name, _)| name != REPLAY_ID);
         assert_eq!(
             (&sent.line, &sent.headers, &sent.body),
             (&by_worker.line, &by_worker.headers, &by_worker.body)
@@ -146,7 +150,10 @@ fn a_dead_letter_with_an_unknown_outcome_is_sent_only_with_verified() {
     let sent: Vec<_> = server
         .seen()
         .into_iter()
-        .map(|request| request.headers)
+        .map(|mut request| {
+            request.headers.retain(|(name, _)| name != REPLAY_ID);
+            request.headers
+        })
         .collect();
     assert_eq!(
         sent,

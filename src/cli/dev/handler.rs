@@ -49,9 +49,13 @@ impl Handler {
         let process =
             ProcessGroup::spawn(Command::new(program).args(arguments).stdout(io::stderr()));
         handler.process = Some(process.map_err(|error| {
+            let hint = if program.as_encoded_bytes().contains(&b' ') {
+                "pass the program and its arguments as separate words, such as `-- npm start`"
+            } else {
+                "check the working directory, and install the handler's dependencies"
+            };
             InvalidInput(format!(
-                "cannot start the handler command `{}`: {error}\nhint: pass the program and its arguments as \
-                 separate words, such as `-- node server.js`",
+                "cannot start the handler command `{}`: {error}\nhint: {hint}",
                 program.display()
             ))
         })?);
@@ -88,7 +92,9 @@ impl Handler {
             && let Some(status) = process.try_wait()?
         {
             self.process = None;
-            bail!("the handler command exited ({status})");
+            bail!(
+                "the handler command exited ({status})\nhint: see its output above, and check that its dependencies are installed"
+            );
         }
         Ok(())
     }

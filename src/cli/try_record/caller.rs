@@ -1,7 +1,6 @@
 //! Decodes the record and makes the real calls. A call that the engine repeats gets its first result
 //! again, so that the handler's side effects happen once.
 
-use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -169,8 +168,6 @@ impl Caller {
     }
 
     fn prepare(&mut self, delivery: &mut Delivery) -> Result<Option<Box<OutputEncoder>>, Failure> {
-        // A dead letter enters the engine as a replay, but no replay job exists.
-        Arc::make_mut(&mut delivery.envelope).life.replay = None;
         self.codec.prepare(delivery, &mut Awaited::one_try())
     }
 

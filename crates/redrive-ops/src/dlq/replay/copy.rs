@@ -103,7 +103,7 @@ impl DlqClient {
         })?;
         let mut all = headers::foreign(letter.record.headers.clone());
         all.extend(kept_headers(&letter, ReplayMode::Replay));
-        all.extend([header(name::REPLAY_ID, "unsent"), header(name::REPLAYS, 1)]);
+        all.extend([header(name::REPLAY_ID, "try"), header(name::REPLAYS, 1)]);
         all.extend((is_in_doubt(&letter) && !verified).then(|| header(name::IN_DOUBT, true)));
         let Record { key, value, .. } = letter.record;
         Ok((letter.id, record(self.now(), key, value, all)))
