@@ -216,7 +216,7 @@ fn report(state: &State) -> Verdict {
     };
     if !goal::is_reached(done) {
         println!(
-            "\n  Not the whole schedule: the next `make soak` goes on with round {}.",
+            "\n  Not the whole schedule: the next `make soak` continues with round {}.",
             rounds + 1
         );
     }
