@@ -111,7 +111,10 @@ fn an_address_in_use_is_reported_and_is_released_afterwards() {
     );
     assert!(error.contains("\nhint: "), "{error}");
     drop(listener);
-    assert_eq!(listen(address, sources()).unwrap().address(), address);
+    // A child that another test has just forked shares the socket until it calls exec.
+    redrive_testkit::wait::eventually("the address is released", || {
+        listen(address, sources()).is_ok()
+    });
 }
 
 /// The value of a series, with its labels in any order, or `None` if the series does not exist.
