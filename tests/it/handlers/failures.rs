@@ -86,9 +86,10 @@ async fn only_human_readable_bodies_appear_in_the_detail() {
 
 #[tokio::test]
 async fn a_refused_connection_counts_as_not_sent() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}/", listener.local_addr().unwrap());
-    drop(listener);
+    // Bound but never listening. A closed listener could live on in a child that another test forks.
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let url = format!("http://{}/", socket.local_addr().unwrap());
     let failure = failure(&writing(http(&url))).await;
     assert_eq!(failure.cause, Cause::NotSent);
     assert!(failure.detail.contains("refused"), "{}", failure.detail);
