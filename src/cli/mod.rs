@@ -52,6 +52,7 @@ mod trace;
 mod try_record;
 mod version;
 mod versions;
+mod write_header;
 
 /// Exactly-once retries, delays and dead letters for Kafka
 #[derive(Debug, Parser)]

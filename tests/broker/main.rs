@@ -13,7 +13,7 @@ use redrive_testkit::{
 };
 
 use harness::{
-    bank, binary, group, leaders, payments, process, produce, program, proxy, rights, scene,
+    bank, binary, group, leaders, payments, port, process, produce, program, proxy, rights, scene,
     small_disk, stopwatch, topology, watermarks,
 };
 

@@ -13,6 +13,7 @@ use tempfile::TempDir;
 use tokio::net::TcpSocket;
 
 use crate::binary::Binary;
+use crate::port;
 use crate::probe::Probes;
 use crate::process::eventually;
 
@@ -33,11 +34,8 @@ fn commands_with(text: &str) -> &'static str {
     found.unwrap_or_else(|| panic!("the README has no commands with `{text}`"))
 }
 
-/// Binds a port without listening, so that only a server that is given the number can take it.
 fn reserve_port() -> (TcpSocket, String) {
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.set_reuseaddr(true).unwrap();
-    socket.bind((Ipv4Addr::UNSPECIFIED, 0).into()).unwrap();
+    let socket = port::reserve(Ipv4Addr::UNSPECIFIED);
     let port = socket.local_addr().unwrap().port();
     (socket, port.to_string())
 }

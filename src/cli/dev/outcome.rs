@@ -5,6 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 
 use crate::cli::table::{cut, escape_control};
+use crate::cli::write_header::header;
 use redrive_core::event::{Dropped, Target, Write};
 use redrive_core::headers::name;
 use redrive_core::position::{Lane, Offset, Origin, Partition, TopicName};
@@ -111,12 +112,4 @@ impl fmt::Display for Outcome {
         };
         write!(f, "{}  {label:11}  {text}", self.origin)
     }
-}
-
-pub(super) fn header<'a>(write: &'a Write, name: &HeaderName) -> Option<&'a [u8]> {
-    write
-        .headers
-        .iter()
-        .find(|(found, _)| *found == name.as_str())?
-        .1
 }

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::outcome::{Outcome, OutcomeKind, header};
+use super::outcome::{Outcome, OutcomeKind};
+use crate::cli::write_header::header;
 use crate::runtime::observer::Observation;
 use redrive_core::event::{Action, Delivery, Fate, FateKind, Report, Target, Transaction, Write};
 use redrive_core::headers::{self, name};

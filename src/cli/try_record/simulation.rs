@@ -9,6 +9,7 @@ use anyhow::{Result, bail};
 
 use super::caller::Caller;
 use super::input::Input;
+use crate::cli::write_header::header;
 use redrive_core::class::{Class, ReasonName};
 use redrive_core::event::{
     Action, Event, FateKind, LaneStart, Report, Restored, Target, TransactionResult, Write,
@@ -116,12 +117,7 @@ impl Fate {
 
     /// A control header of [`Self::copy`].
     pub(super) fn header(&self, wanted: &HeaderName) -> Option<&str> {
-        let (_, value) = self
-            .copy()?
-            .headers
-            .iter()
-            .find(|(name, _)| *name == wanted.as_str())?;
-        str::from_utf8(value?).ok()
+        str::from_utf8(header(self.copy()?, wanted)?).ok()
     }
 
     /// The tier, the copy as a worker would fetch it, and its due time.

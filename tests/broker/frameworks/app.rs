@@ -8,6 +8,7 @@ use tempfile::TempDir;
 use tokio::net::TcpSocket;
 
 use crate::binary::{Binary, CapturedLog};
+use crate::port;
 use crate::process::eventually;
 use crate::size;
 
@@ -67,9 +68,7 @@ pub(super) struct App {
 impl App {
     /// Reserves a port. Nothing listens before [`Self::start`].
     pub(super) fn new(framework: Framework, time_per_call: Duration) -> Self {
-        let reserved = TcpSocket::new_v4().unwrap();
-        reserved.set_reuseaddr(true).unwrap();
-        reserved.bind((Ipv4Addr::UNSPECIFIED, 0).into()).unwrap();
+        let reserved = port::reserve(Ipv4Addr::UNSPECIFIED);
         Self {
             framework,
             time_per_call,

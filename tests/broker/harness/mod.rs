@@ -5,6 +5,7 @@ pub(crate) mod binary;
 pub(crate) mod group;
 pub(crate) mod leaders;
 pub(crate) mod payments;
+pub(crate) mod port;
 pub(crate) mod process;
 pub(crate) mod produce;
 pub(crate) mod program;

@@ -10,6 +10,7 @@ use redrive_testkit::process::{Process, log_tail};
 use tempfile::TempDir;
 use tokio::net::TcpSocket;
 
+use crate::port;
 use crate::process::eventually;
 
 const DEV: &str = "redrive dev -f topology.toml -- ";
@@ -63,9 +64,7 @@ impl Project {
 
     /// Starts the handler on a free port and waits until it listens.
     pub(super) fn start(&self) -> Handler {
-        let reserved = TcpSocket::new_v4().unwrap();
-        reserved.set_reuseaddr(true).unwrap();
-        reserved.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+        let reserved = port::reserve(Ipv4Addr::LOCALHOST);
         let address = reserved.local_addr().unwrap();
         let port = address.port().to_string();
 
