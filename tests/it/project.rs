@@ -5,7 +5,15 @@ use std::path::{Path, PathBuf};
 
 /// The files under `root` as relative paths, without build output and installed packages.
 pub(crate) fn files(root: &Path) -> Vec<PathBuf> {
-    const SKIPPED: [&str; 5] = [".git", ".cache", ".venv", "node_modules", "my-kafka"];
+    // Cargo does not tag `target` if `make bench` or `make soak` has created it.
+    const SKIPPED: [&str; 6] = [
+        "target",
+        ".git",
+        ".cache",
+        ".venv",
+        "node_modules",
+        "my-kafka",
+    ];
     let (mut files, mut folders) = (Vec::new(), vec![root.to_path_buf()]);
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder).unwrap() {
