@@ -14,6 +14,7 @@ use oauth2::{
 };
 use reqwest::StatusCode;
 use reqwest::header::HeaderValue;
+use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::tls::Trust;
@@ -240,7 +241,22 @@ impl<'c> AsyncHttpClient<'c> for TokenServer {
                 }
                 whole.body_mut().extend_from_slice(&chunk);
             }
+            if let Some(body) = with_integer_lifetime(whole.body()) {
+                *whole.body_mut() = body;
+            }
             Ok(whole)
         })
     }
+}
+
+/// Some servers send `expires_in` as a string or with a fraction, and the `oauth2` crate accepts
+/// only an integer. Returns `None` if the response has no such number.
+fn with_integer_lifetime(body: &[u8]) -> Option<Vec<u8>> {
+    let mut response: Value = serde_json::from_slice(body).ok()?;
+    let lifetime = response.get_mut("expires_in")?;
+    let seconds = lifetime
+        .as_f64()
+        .or_else(|| lifetime.as_str()?.parse().ok())?;
+    *lifetime = Duration::try_from_secs_f64(seconds).ok()?.as_secs().into();
+    serde_json::to_vec(&response).ok()
 }

@@ -76,3 +76,34 @@ impl<T> fmt::Debug for Reloaded<T> {
         write!(f, "Reloaded({})", self.key)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::thread;
+
+    use super::*;
+
+    #[test]
+    fn a_stalled_reload_blocks_no_other_caller() {
+        let ((started, starts), (contents, file)) = (mpsc::channel(), mpsc::channel());
+        let file = Mutex::new(file);
+        let load = move || {
+            started.send(()).unwrap();
+            let read = file.lock().unwrap().recv_timeout(Duration::from_secs(30));
+            read.map_err(|error| error.to_string())
+        };
+        contents.send("old").unwrap();
+        let secret = Reloaded::new("secret", load).unwrap();
+        starts.recv().unwrap();
+        secret.state().loaded_at = Some(Instant::now() - MAX_AGE);
+
+        thread::scope(|scope| {
+            let reloading = scope.spawn(|| secret.current());
+            starts.recv().unwrap();
+            assert_eq!(*secret.current(), "old");
+            contents.send("new").unwrap();
+            assert_eq!(*reloading.join().unwrap(), "new");
+        });
+    }
+}

@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::fmt;
 
+use serde::de::{Deserialize, Deserializer, Visitor};
 use serde_json::value::RawValue;
 
 use crate::class::{Reason, ReasonName};
@@ -145,20 +146,40 @@ fn scalar_at<'a>(json: &'a [u8], pointer: &Pointer) -> Option<Cow<'a, [u8]>> {
             let items: Vec<_> = serde_json::from_str(text).ok()?;
             items.into_iter().nth(step.item?)?
         } else {
-            let mut members: HashMap<String, _> = serde_json::from_str(text).ok()?;
-            members.remove(&*step.name)?
+            let mut members: HashMap<JsonString, _> = serde_json::from_str(text).ok()?;
+            members.remove(&JsonString(step.name.as_bytes().to_vec()))?
         };
         text = child.get();
     }
     match text.bytes().next()? {
-        b'"' => Some(
-            serde_json::from_str::<String>(text)
-                .ok()?
-                .into_bytes()
-                .into(),
-        ),
+        b'"' => Some(serde_json::from_str::<JsonString>(text).ok()?.0.into()),
         b'{' | b'[' | b'n' => None,
         _ => Some(text.as_bytes().into()),
+    }
+}
+
+/// An unescaped JSON string. Unlike `String`, it accepts an unpaired surrogate, which a producer
+/// writes when it truncates text within an emoji.
+#[derive(PartialEq, Eq, Hash)]
+struct JsonString(Vec<u8>);
+
+impl<'de> Deserialize<'de> for JsonString {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct BytesVisitor;
+
+        impl Visitor<'_> for BytesVisitor {
+            type Value = JsonString;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a string")
+            }
+
+            fn visit_bytes<E>(self, bytes: &[u8]) -> Result<JsonString, E> {
+                Ok(JsonString(bytes.to_vec()))
+            }
+        }
+
+        deserializer.deserialize_bytes(BytesVisitor)
     }
 }
 
@@ -227,6 +248,18 @@ mod tests {
         );
         for missing in ["/a/b!/4", "/a/b!/5", "/a/b!", "/a", "/b", "/a/b!/0/c"] {
             assert_eq!(read(missing), None, "{missing}");
+        }
+    }
+
+    #[test]
+    fn an_unpaired_surrogate_does_not_make_a_field_count_as_missing() {
+        let filter = Filter::Compare(field("/title"), Comparison::Prefix, "sale".into());
+        for json in [
+            r#"{"title": "sale \ud83d"}"#,
+            r#"{"title": "sale", "\ud83d": 1}"#,
+        ] {
+            let record = view(ValueView::Json(json.as_bytes()));
+            assert_eq!(filter.matches(&record), Some(true), "{json}");
         }
     }
 

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use futures_util::future::join_all;
 use redrive_core::outcome::{Cause, Outcome};
 use redrive_handler::AnyHandler;
+use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
 use super::place::{cause, declared, deliver, failure, status, until};
@@ -20,7 +21,8 @@ pub(crate) struct TokenServer {
 }
 
 impl TokenServer {
-    pub(crate) async fn start(expires_in: u32) -> Self {
+    pub(crate) async fn start(expires_in: impl Into<Value>) -> Self {
+        let expires_in = expires_in.into();
         let (is_up, issued) = (Arc::new(AtomicBool::new(true)), AtomicUsize::new(0));
         let flag = Arc::clone(&is_up);
         let server = Server::start(move |_| {
@@ -124,13 +126,16 @@ async fn a_401_for_a_new_token_is_the_outcome_of_the_call() {
 
 #[tokio::test]
 async fn a_token_is_replaced_before_it_expires_without_being_rejected() {
-    let (tokens, server) = (TokenServer::start(1).await, rejecting("none").await);
-    let handler = tokens.client_of(&server, "");
-    until("a newer token is used", async || {
-        assert_eq!(deliver(&handler, b"{}").await, Outcome::done());
-        last_token(&server) != "Bearer token-1"
-    })
-    .await;
+    for expires_in in [json!(1), json!("1"), json!(1.5)] {
+        let tokens = TokenServer::start(expires_in).await;
+        let server = rejecting("none").await;
+        let handler = tokens.client_of(&server, "");
+        until("a newer token is used", async || {
+            assert_eq!(deliver(&handler, b"{}").await, Outcome::done());
+            last_token(&server) != "Bearer token-1"
+        })
+        .await;
+    }
 }
 
 #[tokio::test]
