@@ -170,6 +170,11 @@ impl Cause {
         matches!(self, Self::NoSchema | Self::Undecodable(_))
     }
 
+    /// Returns whether no request was sent because the record cannot fill its route's URL.
+    pub fn is_unroutable(&self) -> bool {
+        matches!(self, Self::Named { reason, .. } if *reason == UNROUTABLE)
+    }
+
     /// Returns whether the handler succeeded and only its output cannot be written.
     pub fn follows_success(&self) -> bool {
         matches!(self, Self::Named { reason, .. } if AFTER_SUCCESS.contains(reason))
@@ -178,6 +183,9 @@ impl Cause {
 
 /// The server closed the connection before it had received the whole request.
 pub const INCOMPLETE_REQUEST: ReasonName = ReasonName::from_static("incomplete-request");
+
+/// The record cannot fill the URL of its route, so no request was sent.
+pub const UNROUTABLE: ReasonName = ReasonName::from_static("unroutable");
 
 /// The response to a batch has no usable result for the record.
 pub const NO_RESULT: ReasonName = ReasonName::from_static("no-result");

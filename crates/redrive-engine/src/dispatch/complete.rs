@@ -205,8 +205,12 @@ impl Dispatcher {
         {
             return requeue_uncounted(pending);
         }
-        let signal = self.breaker.signal_of(class, &failure.cause);
-        self.breaker.record_call(pending.period, signal, now.mono);
+        if failure.cause.is_unroutable() {
+            self.breaker.probe_again(pending.period, now.mono);
+        } else {
+            let signal = self.breaker.signal_of(class, &failure.cause);
+            self.breaker.record_call(pending.period, signal, now.mono);
+        }
         self.record_failed_call(lane, pending, &classified.verdict, failure, cx);
         let life = &mut Arc::make_mut(&mut pending.envelope).life;
         life.executions = life
@@ -531,7 +535,7 @@ fn check_outputs(outcome: Outcome, policy: &Policy) -> Outcome {
     Outcome::failed(Class::Permanent, NO_OUTPUT, detail)
 }
 
-pub(super) const fn load_of(outcome: &Outcome) -> Load {
+pub(super) fn load_of(outcome: &Outcome) -> Load {
     let Outcome::Failed(Failure {
         cause, retry_after, ..
     }) = outcome
@@ -539,6 +543,7 @@ pub(super) const fn load_of(outcome: &Outcome) -> Load {
         return Load::Success;
     };
     match cause {
+        _ if cause.is_unroutable() => Load::NoInformation,
         Cause::Status { status: 503, .. } if retry_after.is_none() => Load::Unavailable,
         Cause::Status {
             status: 429 | 503, ..

@@ -115,8 +115,17 @@ impl Intake {
             // The held lane has no topic, so nothing is fetched for it.
             Lane::Held | Lane::Tier(_) => decode_retry(task, id.lane, record, here, cx),
         };
+        // Only a filtered record succeeds without a call.
+        let is_filtered = matches!(
+            admission,
+            Admission::Settle {
+                fate: Disposition::Emit(_),
+                ..
+            }
+        );
         // A request gets a response and nothing else, whatever it contains.
         if bad_names > 0
+            && !is_filtered
             && id.lane != Lane::Control
             && let Admission::Deliver { mut envelope, .. } | Admission::Settle { mut envelope, .. } =
                 admission

@@ -9,14 +9,11 @@ use url::{Origin, Url};
 use crate::BuildHandlerError;
 use crate::http::client::EndpointClient;
 use crate::http::url_template::UrlTemplate;
-use redrive_core::class::{Class, ReasonName};
+use redrive_core::class::Class;
 use redrive_core::event::Delivery;
 use redrive_core::filter::{RecordView, ValueView};
-use redrive_core::outcome::Outcome;
+use redrive_core::outcome::{Outcome, UNROUTABLE};
 use redrive_topology::model::{Placeholder, Route};
-
-/// The record cannot fill the URL of its route.
-const UNROUTABLE: ReasonName = ReasonName::from_static("unroutable");
 
 #[derive(Debug)]
 pub(super) struct Routes(Vec<Endpoint>);

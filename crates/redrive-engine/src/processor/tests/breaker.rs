@@ -7,6 +7,7 @@ use redrive_core::breaker::BreakerState::{Closed, Closing, Open};
 use redrive_core::breaker::Trip;
 use redrive_core::control::Command;
 use redrive_core::limits::{BreakerPolicy, Fraction, PartitionCounts, Rate};
+use redrive_core::outcome::UNROUTABLE;
 use redrive_core::policy::UnknownOutcome;
 use redrive_core::rule::{Condition, Rule};
 
@@ -113,6 +114,19 @@ fn verifications_from_before_the_breaker_opened_use_no_probes() {
     deployment.answers(done());
     deployment.run(1_000);
     assert_eq!(deployment.breaker(), Closed);
+}
+
+#[test]
+fn an_unroutable_record_does_not_count_as_a_successful_probe() {
+    let mut deployment = Deployment::new(breaking(), 1);
+    deployment.answers(status(503));
+    deployment.send(20);
+    deployment.run(500);
+    deployment.answers(Outcome::failed(Class::Permanent, UNROUTABLE, "no key"));
+    deployment.send(5);
+    deployment.run(2_000);
+    assert!(deployment.to(Target::DeadLetter).len() >= 5);
+    assert_eq!(deployment.breaker(), Open(Trip::Failing));
 }
 
 #[test]

@@ -58,6 +58,20 @@ fn a_filtered_record_is_counted_at_its_commit_and_needs_no_token() {
 }
 
 #[test]
+fn a_filtered_record_may_have_a_header_name_that_is_not_utf_8() {
+    let mut worker = Worker::running(policy(&[5]));
+    worker.exclude([0]);
+    let record = Record {
+        unnamed_headers: 1,
+        ..record(0, "a")
+    };
+    worker.fetch(Lane::Source, vec![record]);
+
+    let transaction = worker.end(TransactionResult::Committed);
+    assert_eq!((transaction.writes.len(), worker.filtered()), (0, 1));
+}
+
+#[test]
 fn with_latest_a_filtered_record_needs_no_version_and_makes_no_other_stale() {
     let mut fixture = GuardFixture::new(guarded(latest()));
     fixture.apply(10);
