@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use crate::document::{DecodeError, Document};
 use crate::frame::Side;
 use crate::output::Writer;
@@ -132,6 +134,12 @@ impl OutputEncoder {
             *value = writer.write(value)?;
         }
         Ok(())
+    }
+
+    /// The decoded value, if it may have masked fields that its bytes do not show.
+    pub fn json_to_mask(&self) -> Option<Bytes> {
+        let (_, document) = self.masked.as_ref()?;
+        document.to_json().ok()
     }
 
     /// Removes the record's masked fields from the detail.

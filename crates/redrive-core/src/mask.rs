@@ -188,6 +188,11 @@ impl Secrets {
         })
     }
 
+    /// Like [`Self::are_in`], and much faster for text.
+    pub fn are_in_text(&self, text: &str) -> bool {
+        self.texts.iter().any(|secret| text.contains(secret))
+    }
+
     /// Matches all secrets against the original text. Replacing one first could hide a longer
     /// secret that contains it.
     fn without(&self, text: String, is_cut: impl Fn(&str, &str) -> bool) -> String {

@@ -11,7 +11,7 @@ use crate::runtime::worker::mailbox::WorkerMessage;
 use redrive_codec::OutputEncoder;
 use redrive_core::batch::{BatchId, BatchResult, OutcomeScope};
 use redrive_core::event::Delivery;
-use redrive_core::mask::Mask;
+use redrive_core::mask::{Mask, Secrets};
 use redrive_core::outcome::{Cause, Failure, Outcome};
 use redrive_core::position::Partition;
 use redrive_telemetry::event::{BatchSent, ExecutionEnded, ExecutionStarted};
@@ -32,6 +32,20 @@ struct Member {
     delivery: Delivery,
     encoder: Option<Box<OutputEncoder>>,
     span: Option<Box<Span>>,
+}
+
+impl Member {
+    fn secrets(&self, mask: &Mask) -> Secrets {
+        let envelope = &self.delivery.envelope;
+        let json = self
+            .encoder
+            .as_deref()
+            .and_then(OutputEncoder::json_to_mask);
+        mask.secrets(
+            json.as_deref().or(envelope.value.as_deref()),
+            &envelope.foreign,
+        )
+    }
 }
 
 impl HandlerCalls {
@@ -83,7 +97,10 @@ impl HandlerCalls {
             let took = clock.mono().since(began);
             let (results, scope) = match result {
                 None => (vec![cut(); members.len()], OutcomeScope::Cancelled),
-                Some(Ok(results)) => (results, OutcomeScope::Record),
+                Some(Ok(results)) => (
+                    masked_results(results, &members, &mask),
+                    OutcomeScope::Record,
+                ),
                 Some(Err(failure)) => (
                     vec![masked(failure, &members, &mask); members.len()],
                     OutcomeScope::Call,
@@ -151,3 +168,28 @@ fn masked(mut failure: Failure, members: &[Member], mask: &Mask) -> Outcome {
     }
     Outcome::Failed(failure)
 }
+
+/// A record's result may quote another record, as the error of a bulk insert does.
+fn masked_results(mut results: Vec<Outcome>, members: &[Member], mask: &Mask) -> Vec<Outcome> {
+    if mask.is_empty()
+        || results
+            .iter()
+            .all(|result| matches!(result, Outcome::Done(_)))
+    {
+        return results;
+    }
+    let all: Vec<_> = members.iter().map(|member| member.secrets(mask)).collect();
+    for (result, own) in results.iter_mut().zip(&all) {
+        if let Outcome::Failed(Failure { detail, .. }) = result {
+            // Searching for partial quotes of every record would take minutes in the largest batch.
+            let quoted = all.iter().filter(|secrets| secrets.are_in_text(detail));
+            *detail = std::iter::once(own)
+                .chain(quoted)
+                .fold(detail.clone(), |text, secrets| secrets.scrub_cut(text));
+        }
+    }
+    results
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,118 @@
+use std::sync::mpsc::{Receiver, channel};
+use std::time::Duration;
+
+use tokio::runtime::Runtime;
+use tokio::sync::Semaphore;
+
+use super::*;
+use crate::runtime::clock::Clock;
+use redrive_core::class::{Class, ReasonName};
+use redrive_core::record::HeaderName;
+use redrive_handler::{AnyHandler, Handler};
+use redrive_telemetry::Telemetry;
+use redrive_telemetry::metrics::Metrics;
+use redrive_topology::environment::Process;
+use redrive_topology::model::Topology;
+
+/// Waits for a permit, then fails with a message that quotes the record of partition 0.
+struct Conflict(Arc<Semaphore>);
+
+impl Handler for Conflict {
+    async fn handle(&self, _: Delivery) -> Outcome {
+        let _permit = self.0.acquire().await;
+        let reason = ReasonName::from_static("conflict");
+        Outcome::failed(Class::Permanent, reason, "ann@shop.example exists")
+    }
+}
+
+struct Fixture {
+    calls: HandlerCalls,
+    permits: Arc<Semaphore>,
+    messages: Receiver<WorkerMessage>,
+    _runtime: Runtime,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let text = include_str!("../../../../../topology/minimal.toml");
+        let topology = Topology::compile(text, "minimal.toml", &Process).unwrap();
+        let telemetry = Telemetry::new(&Metrics::new("shop"), &topology.pipelines[0], 0);
+        let (sender, messages) = channel();
+        let runtime = Runtime::new().unwrap();
+        let permits = Arc::new(Semaphore::new(0));
+        let calls = HandlerCalls::new(
+            AnyHandler::new(Conflict(Arc::clone(&permits))),
+            None,
+            runtime.handle().clone(),
+            sender,
+            Arc::new(telemetry),
+            Clock::start(),
+            Mask {
+                pointers: Vec::new(),
+                headers: vec![HeaderName::new("email")],
+            },
+        );
+        Self {
+            calls,
+            permits,
+            messages,
+            _runtime: runtime,
+        }
+    }
+
+    /// Starts a batch with one record of each partition.
+    fn begin(&mut self, id: BatchId, partitions: [i32; 2]) {
+        let records = partitions.map(|partition| {
+            let email = if partition == 0 {
+                "ann@shop.example"
+            } else {
+                "bob@mail.test"
+            };
+            let value = format!(r#"{{"email": "{email}"}}"#);
+            let mut delivery = Delivery::builder().value(value).build();
+            delivery.id.partition = Partition(partition);
+            (delivery, Ok(None))
+        });
+        self.calls.begin_batch(id, records.into());
+    }
+
+    fn next_result(&self) -> BatchResult {
+        let message = self.messages.recv_timeout(Duration::from_secs(30));
+        let Ok(WorkerMessage::BatchEnded(result)) = message else {
+            panic!("{message:?}");
+        };
+        result
+    }
+}
+
+#[test]
+fn losing_a_partition_cancels_only_the_batches_that_have_its_records() {
+    let mut fixture = Fixture::new();
+    fixture.begin(BatchId(1), [0, 1]);
+    fixture.begin(BatchId(2), [1, 2]);
+
+    fixture.calls.stop_task(Partition(0));
+    let cancelled = fixture.next_result();
+    fixture.permits.add_permits(1);
+    let other = fixture.next_result();
+
+    assert_eq!(
+        [cancelled, other].map(|result| (result.id, result.scope, result.outcomes.len())),
+        [
+            (BatchId(1), OutcomeScope::Cancelled, 2),
+            (BatchId(2), OutcomeScope::Record, 2)
+        ]
+    );
+}
+
+#[test]
+fn the_detail_of_a_result_does_not_quote_a_masked_field_of_another_record() {
+    let mut fixture = Fixture::new();
+    fixture.permits.add_permits(1);
+    fixture.begin(BatchId(1), [0, 1]);
+
+    let Some((_, Outcome::Failed(failure))) = fixture.next_result().outcomes.pop() else {
+        panic!("the last record has not failed");
+    };
+    assert_eq!(failure.detail, "*** exists");
+}
