@@ -86,7 +86,7 @@ pub(crate) fn run(args: &TryArgs, topology: &Topology, out: &mut dyn Write) -> R
     );
     let redactor = Redactor::new(&input.record, &rendered, mask, redaction);
     let routes = topology.settings(pipeline).http.routes;
-    let redactor = CallRedactor::new(redactor, &input.record, (pipeline, &routes), caller.calls());
+    let redactor = CallRedactor::new(redactor, &input.record, pipeline, &routes, caller.calls());
     let notes = notes(pipeline, &input, redaction, &caller);
     let report = Report::new(pipeline, &input, caller.calls(), &fate, &redactor, notes);
     match args.output {

@@ -152,6 +152,31 @@ fn record_data_in_the_url_of_a_route_or_in_base64_outputs_is_redacted() {
 }
 
 #[test]
+fn a_masked_key_is_redacted_in_a_response_that_repeats_the_batch() {
+    let (kafka, runtime) = (Kafka::shared(), tokio::runtime::Runtime::new().unwrap());
+    let echo = |request: RecordedRequest| async move { answer(200, &[], &request.body) };
+    let server = runtime.block_on(Server::start(echo));
+    let draft = TopologyBuilder::new(kafka, 1)
+        .http_with(&server.url, "2m", &["batch = {}"])
+        .key("dead-letter.mask", "['card']");
+    let source = draft.create(kafka).pipelines[0].source.clone();
+    let value = json!({ "card": CARD }).to_string();
+    kafka.produce(
+        source.as_str(),
+        Some(0),
+        &[(Some(CARD.as_bytes()), Some(value.as_bytes()))],
+    );
+
+    let arguments = ["try", "--offset", "0:0", "--show-values"];
+    let (_, shown, stderr) = redrive(&draft.text(kafka), &arguments);
+
+    assert!(
+        shown.contains("< 200 OK") && !shown.contains(&STANDARD.encode(CARD)),
+        "{shown}{stderr}"
+    );
+}
+
+#[test]
 fn a_dead_letter_with_an_unknown_outcome_is_sent_only_with_verified() {
     let (kafka, runtime) = (Kafka::shared(), tokio::runtime::Runtime::new().unwrap());
     let server = runtime.block_on(Server::start(|_| async { answer(504, &[], b"") }));

@@ -401,3 +401,19 @@ fn a_token_server_that_does_not_respond_is_a_wait() {
     let (code, report) = fixture.json(&["--value", "{}"]);
     assert_eq!((code, &report["next"]["action"]), (1, &json!("wait")));
 }
+
+#[test]
+fn the_detail_of_a_dead_letter_is_printed_once_even_if_the_call_succeeded() {
+    let fixture = Fixture::new(TIERS, |request| match request.body.as_slice() {
+        b"refuse" => answer(422, &[], b""),
+        _ => {
+            let list = "content-type: application/vnd.redrive.outputs+json";
+            answer(200, &[list], br#"[{"value": 1, "to": "refunds"}]"#)
+        }
+    });
+    for (value, detail) in [("refuse", "422"), ("accept", "refunds")] {
+        let text = fixture.run(&["--value", value]).stdout;
+        let is_it = |line: &&str| line.trim_start().starts_with("detail") && line.contains(detail);
+        assert_eq!(text.lines().filter(is_it).count(), 1, "{text}");
+    }
+}

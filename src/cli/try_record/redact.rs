@@ -6,14 +6,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hyper::Uri;
-use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::header::HeaderValue;
 
 use super::caller::Call;
 use redrive_core::headers::PREFIX;
 use redrive_core::mask::{MASKED, Mask, Secrets};
 use redrive_core::record::{Header, HeaderName, Record};
-use redrive_handler::http::BATCH_MEDIA_TYPE;
-use redrive_handler::http::recording::{Exchange, percent_decoded};
+use redrive_handler::http::recording::{BodyFormat, percent_decoded};
 use redrive_ops::dlq::view::{BytesView, Redactor};
 use redrive_topology::model::{HandlerSpec, Pipeline, Route};
 
@@ -42,7 +41,8 @@ impl<'a> CallRedactor<'a> {
     pub(super) fn new(
         redactor: Redactor,
         record: &'a Record,
-        (pipeline, routes): (&'a Pipeline, &'a [Route]),
+        pipeline: &'a Pipeline,
+        routes: &'a [Route],
         calls: &[Call],
     ) -> Self {
         let exchanges = calls.iter().flat_map(|call| &call.exchanges);
@@ -151,22 +151,10 @@ impl<'a> CallRedactor<'a> {
         self.redactor.key(key)
     }
 
-    /// A batch has the key, and a value that is not JSON, in base64, where no mask would find them.
-    pub(super) fn request_body(&self, exchange: &Exchange) -> BytesView {
-        let is_batch = exchange
-            .headers
-            .get(CONTENT_TYPE)
-            .is_some_and(|value| value == BATCH_MEDIA_TYPE);
-        if is_batch && self.redacts_record() {
-            let hidden = format!("<a batch of one record, {} bytes>", exchange.body.len());
-            return BytesView::Hidden { hidden };
-        }
-        self.payload(&exchange.body)
-    }
-
-    /// A list of outputs may repeat the record in base64.
-    pub(super) fn response_body(&self, body: &[u8]) -> BytesView {
-        if self.redacts_record() && String::from_utf8_lossy(body).contains("_base64\"") {
+    /// The body of a request or a response.
+    pub(super) fn body(&self, body: &[u8], format: BodyFormat) -> BytesView {
+        // No mask would find a key or a value in base64.
+        if format == BodyFormat::Records && !body.is_empty() && self.redacts_record() {
             let hidden = format!("<{} bytes>", body.len());
             return BytesView::Hidden { hidden };
         }
@@ -182,7 +170,7 @@ impl<'a> CallRedactor<'a> {
         views.any(|view| matches!(view, BytesView::Masked { .. } | BytesView::Hidden { .. }))
     }
 
-    /// The body of a request or a response, or the value of an output record.
+    /// A plain body, or the value of an output record.
     pub(super) fn payload(&self, payload: &[u8]) -> BytesView {
         self.without_credentials(match payload {
             [] => BytesView::of(payload),

@@ -199,7 +199,7 @@ impl ExchangeView {
             headers: http_headers(&exchange.headers, |name, value| {
                 redactor.request_header(name, value)
             }),
-            body: redactor.request_body(exchange),
+            body: redactor.body(&exchange.body, exchange.format),
         };
         let response = exchange.response.as_ref().map(|response| ResponseView {
             status: response.status.as_u16(),
@@ -207,7 +207,7 @@ impl ExchangeView {
                 redactor.response_header(name, value)
             }),
             body: match &response.body {
-                Ok(body) => redactor.response_body(body),
+                Ok(body) => redactor.body(body, response.format),
                 Err(why) => BytesView::Hidden {
                     hidden: format!("<unusable: {why}>"),
                 },

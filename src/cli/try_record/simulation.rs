@@ -30,9 +30,9 @@ use redrive_topology::model::Pipeline;
 /// A fixed seed gives the same backoff jitter, and so the same prediction, on every run.
 const SEED: u64 = 1;
 
-/// Ends the simulation of a record that a worker would keep indefinitely. An attempt needs a few
-/// timers for each in-place retry.
-const MAX_TIMERS: u32 = 2_000;
+/// Ends the simulation of a record that a worker would keep indefinitely. A step is an action or a
+/// timer, and an attempt needs a few for each in-place retry.
+const MAX_STEPS: u32 = 10_000;
 
 /// How an attempt ended.
 #[derive(Debug)]
@@ -167,22 +167,19 @@ impl Worker<'_> {
     fn run(mut self, partition: Partition) -> Result<Fate> {
         self.processor
             .handle(Event::Assigned(vec![partition]), self.now);
-        for _ in 0..MAX_TIMERS {
-            while let Some(action) = self.processor.poll_action() {
+        for _ in 0..MAX_STEPS {
+            if let Some(action) = self.processor.poll_action() {
                 if let Some(event) = self.execute(action)? {
                     self.processor.handle(event, self.now);
                 }
-                // A call that takes longer than the wait after it is repeated without a timer.
-                if self.fate.executions >= MAX_TIMERS {
-                    return Ok(self.fate);
-                }
-            }
-            let wait = self.processor.poll_timeout(self.now);
-            let Some(wait) = wait.filter(|_| self.fate.kind.is_none()) else {
+            } else if self.fate.kind.is_none()
+                && let Some(wait) = self.processor.poll_timeout(self.now)
+            {
+                self.advance(wait);
+                self.processor.handle(Event::Tick, self.now);
+            } else {
                 break;
-            };
-            self.advance(wait);
-            self.processor.handle(Event::Tick, self.now);
+            }
         }
         Ok(self.fate)
     }

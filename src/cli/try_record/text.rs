@@ -85,6 +85,7 @@ fn call_fields(call: &CallView) -> Vec<Fact> {
 }
 
 fn next_fields(report: &Report) -> Vec<Fact> {
+    let last_failure = report.calls.last().and_then(|call| call.failure.as_ref());
     let (action, details) = match &report.next {
         Next::Commit { outputs } if outputs.is_empty() => (
             "commit the offset; there is no output record".to_owned(),
@@ -140,8 +141,8 @@ fn next_fields(report: &Report) -> Vec<Fact> {
                 ("topic", Some(topic.clone())),
                 ("class", Some((*class).to_owned())),
                 ("reason", Some(reason.clone())),
-                // Otherwise it is printed with its call.
-                ("detail", report.calls.is_empty().then(|| detail.clone())),
+                // A failed call is printed with its own detail.
+                ("detail", last_failure.is_none().then(|| detail.clone())),
             ],
         ),
         Next::Wait => (

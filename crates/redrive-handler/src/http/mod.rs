@@ -58,7 +58,7 @@ pub use batch_response::read_batch_response;
 pub use proxy::needs_tunnel;
 
 /// The content type of a request that carries a batch.
-pub const BATCH_MEDIA_TYPE: &str = "application/cloudevents-batch+json";
+const BATCH_MEDIA_TYPE: &str = "application/cloudevents-batch+json";
 
 /// Calls an HTTP endpoint.
 #[derive(Debug)]

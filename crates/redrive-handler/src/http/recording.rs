@@ -3,10 +3,11 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use hyper::header::{CONTENT_LENGTH, HeaderMap};
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap};
 use hyper::{Method, StatusCode, Uri};
 use percent_encoding::percent_decode;
 
+use crate::http::BATCH_MEDIA_TYPE;
 use crate::http::client::{EndpointClient, HttpRequest, body_of};
 use crate::http::response_body::{FullResponse, ResponseBody};
 
@@ -22,6 +23,7 @@ pub struct Exchange {
     /// Includes those that the client adds. Tokens and secret headers are marked as sensitive.
     pub headers: HeaderMap,
     pub body: Bytes,
+    pub format: BodyFormat,
     /// `None` if no complete response arrived.
     pub response: Option<RecordedResponse>,
 }
@@ -33,6 +35,16 @@ pub struct RecordedResponse {
     pub headers: HeaderMap,
     /// The body, or why it is unusable.
     pub body: Result<Bytes, String>,
+    pub format: BodyFormat,
+}
+
+/// How a body carries record data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BodyFormat {
+    /// The body is one value, or an error message.
+    Plain,
+    /// A batch, the response to one, or a list of outputs. Keys and values may be in base64.
+    Records,
 }
 
 impl Recording {
@@ -56,7 +68,16 @@ impl Recording {
             // hyper adds this header as it writes the request.
             head.headers.insert(CONTENT_LENGTH, body.len().into());
         }
+        let format = match head.headers.get(CONTENT_TYPE) {
+            Some(declared) if declared == BATCH_MEDIA_TYPE => BodyFormat::Records,
+            Some(_) | None => BodyFormat::Plain,
+        };
         let response = response.map(|response| RecordedResponse {
+            format: if response.has_outputs() {
+                BodyFormat::Records
+            } else {
+                format
+            },
             status: response.status,
             headers: response.headers.clone(),
             body: match &response.body {
@@ -70,6 +91,7 @@ impl Recording {
             url,
             headers: head.headers,
             body,
+            format,
             response,
         });
     }
