@@ -245,6 +245,13 @@ fn warnings(pipeline: &Pipeline) -> Vec<String> {
              and the next owner then calls for the same key while it still runs; raise `drain` above `timeout`"
         ));
     }
+    if matches!(&pipeline.handler, HandlerSpec::Http(http) if has_placeholder(&http.url)) {
+        warnings.push(
+            "the handler's `url` is sent as it is written, because placeholders such as `{key}` work only in `routes`: \
+             move its path to `routes = [{ url = \"/users/{key}\" }]`"
+                .to_owned(),
+        );
+    }
     let uses_default_id =
         policy.identity.operation_id.is_none() && policy.identity.event_id.is_none();
     if uses_default_id
@@ -288,6 +295,12 @@ fn warnings(pipeline: &Pipeline) -> Vec<String> {
         }
     }
     warnings
+}
+
+/// JSON in a query has braces too, but no letter follows them.
+fn has_placeholder(url: &str) -> bool {
+    let mut after_braces = url.split('{').skip(1);
+    after_braces.any(|rest| rest.starts_with(char::is_alphabetic) && rest.contains('}'))
 }
 
 fn describe_verify(

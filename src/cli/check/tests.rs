@@ -143,6 +143,21 @@ fn a_timeout_that_is_longer_than_the_drain_time_gets_a_warning() {
 }
 
 #[test]
+fn a_placeholder_in_the_url_of_the_handler_gets_a_warning() {
+    for (end, warns) in [
+        ("/{key}", true),
+        ("?tenant={header:tenant}", true),
+        ("/{id}", true),
+        ("?filter={}", false),
+        ("", false),
+    ] {
+        let topology = SHOP.replace("?key=hunter3", end);
+        let text = checked(topology.leak(), OutputFormat::Text).1;
+        assert_eq!(text.contains("only in `routes`"), warns, "{text}");
+    }
+}
+
+#[test]
 fn check_says_if_a_file_would_not_compile_as_edition_2() {
     let text = SHOP
         .replace(", timeout = \"2s\"", "")
