@@ -108,6 +108,19 @@ fn missing_topics_a_refusing_registry_and_a_stopped_handler_are_reported_togethe
 }
 
 #[test]
+fn a_connection_to_a_forwarding_proxy_is_not_reported_as_one_to_the_handler() {
+    let broker = SecuredBroker::shared();
+    let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
+    let key = format!("proxy = 'http://{}'", proxy.local_addr().unwrap());
+    let draft =
+        TopologyBuilder::new(broker.kafka, 1).http_with("http://orders.invalid", "5s", &[&key]);
+
+    let (_, findings) = doctor(broker, &draft);
+
+    assert_finding(&findings, "ok handler:", "only a request would show");
+}
+
+#[test]
 fn a_running_worker_is_not_disturbed_and_the_test_record_is_aborted() {
     let broker = SecuredBroker::shared();
     let (kafka, draft) = (broker.kafka, TopologyBuilder::new(broker.kafka, 1));

@@ -11,7 +11,7 @@ use redrive_core::outcome::{Cause, Failure, Outcome};
 use redrive_handler::{AnyHandler, Handler};
 use serde_json::{Value, json};
 
-use super::place::{declared, delivery, envelope, header, in_edition};
+use super::place::{cause, declared, delivery, envelope, header, in_edition};
 use super::server::{Server, bytes};
 
 /// Deliveries with the event ids `a`, `b` and `c`.
@@ -170,6 +170,28 @@ async fn a_rule_can_match_a_business_code_in_a_result() {
 }
 
 #[tokio::test]
+async fn a_rule_applies_to_the_call_if_the_response_has_no_results() {
+    let keys = "handler.http.code = '/code'\nfailure = [{ code = 'busy', class = 'throttled' }]";
+    let failure = outcomes_with(keys, 200, r#"{"code": "busy"}"#)
+        .await
+        .unwrap_err();
+    assert!(failure.detail.contains("code `busy`"), "{failure:?}");
+}
+
+#[tokio::test]
+async fn the_retry_after_header_applies_to_failed_results_without_their_own() {
+    let body = br#"{"results": [{"id": "a", "status": 429},
+        {"id": "b", "status": 429, "retry-after": 5}, {"id": "c", "status": 200}]}"#;
+    let server = Server::with_response(bytes(207, &["retry-after: 60"], body)).await;
+    let outcomes = declared(&server.url, "").handle_batch(three()).await;
+    let waits = outcomes.unwrap().into_iter().map(|outcome| match outcome {
+        Outcome::Failed(failure) => failure.retry_after.map(|wait| wait.as_secs()),
+        Outcome::Done(_) => None,
+    });
+    assert_eq!(waits.collect::<Vec<_>>(), [Some(60), Some(5), None]);
+}
+
+#[tokio::test]
 async fn a_204_means_that_all_succeeded_and_an_error_applies_to_the_call() {
     assert_eq!(
         outcomes_with("", 204, "").await,
@@ -180,6 +202,24 @@ async fn a_204_means_that_all_succeeded_and_an_error_applies_to_the_call() {
         outcomes_with("", 413, all_well).await.unwrap_err().cause,
         Cause::status(413)
     );
+}
+
+/// uvicorn is about to close it, and the halves of a batch are sent at once.
+#[tokio::test]
+async fn a_connection_is_not_reused_after_a_500_from_uvicorn() {
+    for (status, name, expected) in [
+        (500, "server: uvicorn", [0, 1, 2]),
+        (503, "server: uvicorn", [0, 0, 0]),
+        (500, "server: nginx", [0, 0, 0]),
+    ] {
+        let server = Server::with_response(bytes(status, &[name], b"")).await;
+        let handler = declared(&server.url, "");
+        handler.handle_batch(three()).await.unwrap_err();
+        assert_eq!(cause(&handler).await, Cause::status(status));
+        handler.handle_batch(three()).await.unwrap_err();
+        let connections: Vec<_> = server.seen().iter().map(|seen| seen.connection).collect();
+        assert_eq!(connections, expected);
+    }
 }
 
 #[tokio::test]

@@ -66,6 +66,29 @@ async fn each_entry_of_a_list_is_an_output_record() {
 }
 
 #[tokio::test]
+async fn a_new_key_does_not_inherit_the_schema_of_the_source_key() {
+    let list = br#"[{"value": null, "key": "other"}, {"value": null, "key": "customer-7"}]"#;
+    let server = Server::with_response(bytes(200, &[LIST], list)).await;
+    let mut record = envelope(Some(b"{}"));
+    let names = ["__key_schema_id", "__Key_TypeId__", "apicurio.key.globalId"];
+    record
+        .foreign
+        .extend(names.map(|name| header(name, Some(b"1"))));
+    let expected = Outcome::Done(vec![
+        Output {
+            key: Some("other".into()),
+            ..output(None)
+        },
+        Output {
+            headers: record.foreign.clone(),
+            ..output(None)
+        },
+    ]);
+    let handler = in_edition(2, &server.url, "output = 'out'");
+    assert_eq!(handler.handle(delivery(record)).await, expected);
+}
+
+#[tokio::test]
 async fn an_invalid_list_writes_nothing_and_names_the_cause() {
     for (list, cause) in [
         (r#"{"value": "secret"}"#, "its outputs are not a JSON list"),

@@ -6,8 +6,8 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::mutual_tls;
-use super::place::{declared, deliver, failure};
-use super::server::{Server, bytes, request};
+use super::place::{declared, deliver, failure, status};
+use super::server::{Reply, Server, bytes, request};
 use super::tls::fixture;
 
 /// The `proxy` key with the login `shop:s3cret`, and the file of the password.
@@ -37,6 +37,21 @@ async fn plain_http_is_forwarded_with_its_whole_url() {
         seen.header("proxy-authorization"),
         Some("Basic c2hvcDpzM2NyZXQ=")
     );
+}
+
+#[tokio::test]
+async fn a_refused_login_keeps_its_status_if_the_proxy_cuts_off_the_body() {
+    for (code, expected) in [(401, status(401)), (407, status(407)), (500, Cause::Cut)] {
+        let proxy = Server::start(move |_| async move {
+            let mut response = bytes(code, &[], b"<html>");
+            response.pop();
+            Reply::SendAndClose(response)
+        })
+        .await;
+        let (key, _password) = proxy_key(&proxy.url);
+        let failure = failure(&declared("http://localhost:1/pay", &key)).await;
+        assert_eq!(failure.cause, expected);
+    }
 }
 
 #[tokio::test]

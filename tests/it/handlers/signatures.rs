@@ -2,6 +2,7 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use redrive_core::outcome::Outcome;
+use redrive_handler::AnyHandler;
 use tempfile::NamedTempFile;
 
 use super::place::{declared, deliver, delivery, envelope, until};
@@ -11,17 +12,18 @@ fn secret(byte: u8) -> String {
     format!("whsec_{}\n", BASE64_STANDARD.encode([byte; 32]))
 }
 
+/// A handler that signs with one secret, its server, and the file of the secret.
+async fn signing_handler() -> (AnyHandler, Server, NamedTempFile) {
+    let server = Server::with_response(bytes(204, &[], b"")).await;
+    let file = NamedTempFile::new().unwrap();
+    std::fs::write(&file, secret(1)).unwrap();
+    let key = format!("handler.http.signing-secrets.file = {:?}", file.path());
+    (declared(&server.url, &key), server, file)
+}
+
 #[tokio::test]
 async fn a_new_secret_in_the_file_adds_a_signature_without_a_restart() {
-    let (server, file) = (
-        Server::with_response(bytes(204, &[], b"")).await,
-        NamedTempFile::new().unwrap(),
-    );
-    std::fs::write(&file, secret(1)).unwrap();
-    let handler = declared(
-        &server.url,
-        &format!("handler.http.signing-secrets.file = {:?}", file.path()),
-    );
+    let (handler, server, file) = signing_handler().await;
     let signatures = async || {
         assert_eq!(deliver(&handler, b"{}").await, Outcome::done());
         let request = server.seen().pop().unwrap();
@@ -38,15 +40,7 @@ async fn a_new_secret_in_the_file_adds_a_signature_without_a_restart() {
 
 #[tokio::test]
 async fn the_message_id_is_that_of_the_operation_and_has_no_dot() {
-    let (server, file) = (
-        Server::with_response(bytes(204, &[], b"")).await,
-        NamedTempFile::new().unwrap(),
-    );
-    std::fs::write(&file, secret(1)).unwrap();
-    let handler = declared(
-        &server.url,
-        &format!("handler.http.signing-secrets.file = {:?}", file.path()),
-    );
+    let (handler, server, _file) = signing_handler().await;
     for (operation, attempt) in [("a.1", 1), ("a.1", 2), ("a.2", 1)] {
         let mut record = envelope(Some(b"{}"));
         record.identity.operation_id = Some(operation.into());

@@ -4,9 +4,9 @@
 //! handler may have done its work, so the outcome is unknown.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
 
 use bytes::Bytes;
+use hashbrown::HashMap;
 use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, RETRY_AFTER};
 use serde::Deserialize;
@@ -68,7 +68,7 @@ pub fn read_batch_response(pipeline: &Pipeline, body: &[u8], ids: &[&str]) -> Ve
     let deliveries = vec![Delivery::builder().build(); ids.len()];
     reader
         .batch_result(&whole, &ids, &deliveries)
-        .unwrap_or_default()
+        .unwrap_or_else(|failure| vec![Outcome::Failed(failure); ids.len()])
 }
 
 impl ResponseReader {
@@ -83,13 +83,17 @@ impl ResponseReader {
         if !status.is_success() {
             return Err(self.failure(whole));
         }
+        // Without results, the failure rules apply to the response itself.
+        let for_all = |outcome| match self.failure_by_rule(whole) {
+            Some(failure) => Err(failure),
+            None => Ok(vec![outcome; ids.len()]),
+        };
         if status == StatusCode::NO_CONTENT {
-            let done = || vec![Outcome::done(); deliveries.len()];
-            return self.failure_by_rule(whole).map_or_else(|| Ok(done()), Err);
+            return for_all(Outcome::done());
         }
         let results = match results(whole) {
             Ok(results) => results,
-            Err(why) => return Ok(vec![no_result(format!("{status} with {why}")); ids.len()]),
+            Err(why) => return for_all(no_result(format!("{status} with {why}"))),
         };
         let mut by_id = HashMap::with_capacity(results.len());
         for text in &results {
@@ -201,7 +205,9 @@ fn as_response(status: StatusCode, result: &RawValue, shared: &HeaderMap) -> Ful
         };
         match text.and_then(|text| HeaderValue::try_from(text).ok()) {
             Some(value) => headers.insert(header, value),
-            None => headers.remove(header),
+            // The response's wait and reason are those of its failed records.
+            None if status.is_success() => headers.remove(header),
+            None => None,
         };
     }
     FullResponse {

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper::header::{HOST, HeaderMap, HeaderValue, PROXY_AUTHORIZATION};
-use hyper::{Response, Uri};
+use hyper::header::{HOST, HeaderMap, HeaderValue, PROXY_AUTHORIZATION, SERVER};
+use hyper::{Response, StatusCode, Uri};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -155,6 +155,9 @@ impl Http1 {
         bounds: CallLimits,
     ) -> Result<FullResponse, Failure> {
         connection.opening = None;
+        if may_close_unannounced(&response) {
+            connection.expires = Some(Instant::now());
+        }
         let status = response.status();
         let whole = FullResponse::read(response, bounds).await;
         if status.is_success() && whole.is_ok() {
@@ -163,17 +166,27 @@ impl Http1 {
                 .await
                 .map_err(|_| bounds.timed_out())?;
         }
+        // A proxy does not read the body of a request whose login it refuses. Tinyproxy sends 401.
+        let is_refused_by_proxy = self.connector.forwarder.is_some()
+            && matches!(
+                status,
+                StatusCode::UNAUTHORIZED | StatusCode::PROXY_AUTHENTICATION_REQUIRED
+            );
         match (whole, connection.evidence.abandon_if_incomplete()) {
             (Ok(whole), false) if !connection.evidence.has_early_response() => {
                 self.release(connection);
                 Ok(whole)
             }
             // A server that refuses a request unread resets the connection, which can cut its response.
-            (Err(_), true) if !status.is_success() => Ok(FullResponse {
-                status,
-                headers: HeaderMap::new(),
-                body: ResponseBody::Whole(Bytes::new()),
-            }),
+            (Err(_), is_incomplete)
+                if is_refused_by_proxy || is_incomplete && !status.is_success() =>
+            {
+                Ok(FullResponse {
+                    status,
+                    headers: HeaderMap::new(),
+                    body: ResponseBody::Whole(Bytes::new()),
+                })
+            }
             (whole, _) => whole,
         }
     }
@@ -269,6 +282,18 @@ impl Drop for Http1Connection {
             self.task.abort();
         }
     }
+}
+
+/// After an exception, uvicorn responds with 500, logs the traceback and closes the connection
+/// without `Connection: close`. A request that is sent meanwhile has an unknown outcome.
+///
+/// Other servers keep their connection: one for each 500 of a fast server could use up the ports.
+fn may_close_unannounced(response: &Response<Incoming>) -> bool {
+    response.status() == StatusCode::INTERNAL_SERVER_ERROR
+        && response
+            .headers()
+            .get(SERVER)
+            .is_some_and(|name| name == "uvicorn")
 }
 
 /// Closes connections as they reach the idle timeout. Ends when none is idle.

@@ -125,6 +125,9 @@ fn output(entry: &RawValue, envelope: &Envelope, format: OutputFormat) -> Result
             }
             Payload::Json(text) => Some(Bytes::copy_from_slice(text.as_bytes())),
         };
+        if format.headers == OutputHeaders::DescribeResponse && output.key != envelope.key {
+            payload_headers::remove_key_descriptions(&mut output.headers);
+        }
     }
     for (name, value) in headers.into_iter().flatten() {
         // The Kafka client takes a header's name as a C string.
@@ -172,6 +175,8 @@ fn typed<T: DeserializeOwned>(
     name: &str,
     expected: &str,
 ) -> Result<Option<T>, String> {
-    let text = members.remove(name).map_or("null", RawValue::get);
-    serde_json::from_str(text).map_err(|_| format!("has a `{name}` that is not {expected}"))
+    let Some(text) = members.remove(name) else {
+        return Ok(None);
+    };
+    serde_json::from_str(text.get()).map_err(|_| format!("has a `{name}` that is not {expected}"))
 }

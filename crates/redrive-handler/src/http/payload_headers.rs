@@ -109,6 +109,16 @@ pub(super) fn remove_descriptions(headers: &mut Vec<Header>) {
     });
 }
 
+/// Removes the headers that name the schema or type of the source record's key: those of
+/// Confluent, Spring and Apicurio.
+pub(super) fn remove_key_descriptions(headers: &mut Vec<Header>) {
+    headers.retain(|header| {
+        let name = header.name.as_str().to_ascii_lowercase();
+        !["__key_schema_id", "__key_typeid__"].contains(&name.as_str())
+            && !name.starts_with("apicurio.key.")
+    });
+}
+
 /// Adds the content type and coding of a response, unless the record has them.
 pub(super) fn add_content_type(headers: &mut Vec<Header>, response: &HeaderMap) {
     for name in [CONTENT_TYPE, CONTENT_ENCODING] {

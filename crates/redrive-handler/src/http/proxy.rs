@@ -96,8 +96,11 @@ impl Service<Uri> for Transport {
                     tunnel.oneshot(server).await.map_err(Into::into)
                 }
             };
-            connected
-                .map_err(|error| format!("proxy {proxy}: {}", format_error_chain(&*error)).into())
+            connected.map_err(|error| {
+                let cause = format_error_chain(&*error);
+                format!("proxy {proxy}: {cause}; check the proxy's address, login and access rules")
+                    .into()
+            })
         })
     }
 }

@@ -5,13 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use base64::display::Base64Display;
+use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hyper::Method;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use percent_encoding::percent_decode;
-use serde::{Serialize, Serializer};
+use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::{RequestTemplate, add_defaults, set_body};
@@ -51,7 +51,7 @@ struct Event<'a> {
     time: Option<String>,
     idempotencykey: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
-    redrivekey: Option<Base64<'a>>,
+    redrivekey: Option<String>,
     redriveattempt: u32,
     redriveexecution: u32,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -62,16 +62,6 @@ struct Event<'a> {
     datacontenttype: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     data: Option<&'a RawValue>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    data_base64: Option<Base64<'a>>,
-}
-
-struct Base64<'a>(&'a [u8]);
-
-impl Serialize for Base64<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(&Base64Display::new(self.0, &STANDARD))
-    }
 }
 
 impl RequestTemplate {
@@ -79,7 +69,7 @@ impl RequestTemplate {
         &self,
         deliveries: &[Delivery],
     ) -> serde_json::Result<BatchBody> {
-        let size = |delivery: &Delivery| delivery.body().map_or(0, Bytes::len) + 384;
+        let size = |delivery: &Delivery| delivery.body().map_or(0, Bytes::len) / 3 * 4 + 384;
         let mut bytes = Vec::with_capacity(deliveries.iter().map(size).sum());
         let mut ids = Vec::with_capacity(deliveries.len());
         bytes.push(b'[');
@@ -141,16 +131,18 @@ impl RequestTemplate {
             r#type: kind.as_deref().unwrap_or(text(own_type)),
             time,
             idempotencykey: text(operation_id.as_ref().unwrap_or(&event_id)),
-            redrivekey: envelope.key.as_deref().map(Base64),
+            redrivekey: envelope.key.as_ref().map(|key| STANDARD.encode(key)),
             redriveattempt: delivery.attempt,
             redriveexecution: delivery.execution,
             redrivetombstone: body.is_none(),
             others,
             datacontenttype,
             data,
-            data_base64: body.filter(|_| data.is_none()).map(|body| Base64(body)),
         };
-        serde_json::to_writer(out, &event)?;
+        serde_json::to_writer(&mut *out, &event)?;
+        if let (Some(body), None) = (body, data) {
+            add_data_base64(out, body);
+        }
         Ok(id)
     }
 
@@ -222,6 +214,15 @@ impl RequestTemplate {
         attributes.extend(own.filter_map(|(name, value)| Some((name.to_owned(), value?))));
         attributes
     }
+}
+
+/// Adds the member to the object that `json` ends with. `serde_json` would search the text for
+/// characters to escape, which takes longer than encoding it.
+fn add_data_base64(json: &mut Vec<u8>, data: &[u8]) {
+    json.pop();
+    json.extend_from_slice(br#","data_base64":""#);
+    json.extend_from_slice(STANDARD.encode(data).as_bytes());
+    json.extend_from_slice(br#""}"#);
 }
 
 /// For values from [`value::text`], which are ASCII.
