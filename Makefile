@@ -58,7 +58,8 @@ compat: setup ## upgrade from the last release, built from git history, and run 
 soak: ## 45 minutes of the long tests; SOAK_MINUTES sets the budget; PART=compat, cluster, k8s, sim, fuzz, broker or chaos runs that part alone
 	@scripts/soak $(PART)
 
-bench: setup ## redrive beside bare loops, and at scale; BENCH=--help tells what can be chosen
+bench: ## redrive beside bare loops, and at scale; BENCH=--help tells what can be chosen
+	@scripts/setup bench
 	@$(cargo_bench)
 	@$(run_bench) $(BENCH)
 

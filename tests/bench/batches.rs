@@ -41,14 +41,22 @@ fn shapes(batches: String, single: String) -> [(&'static str, Shape); 2] {
 
 pub(crate) fn throughput(stage: &Bench) -> Result<Table> {
     const BARE: &str = "bare HTTP loop of batches";
-    let (records, endpoint) = (stage.records / 200 * 100, Endpoint::start(stage)?);
-    let mut table = Table::new(format!("Batches: W4's handler, {records} records"));
+    // The bare loop has no Kafka. This row shows what Kafka alone allows on the same cores.
+    const PASSTHROUGH: &str = "passthrough, without HTTP";
+    let (records, endpoint) = (stage.records / 100 * 100, Endpoint::start(stage)?);
+    let single_records = stage.records / 5;
+    let mut table = Table::new(format!(
+        "Batches: W4's handler, {records} records, or {single_records} in single calls"
+    ));
     let work = Work::load(stage, records, Shape::default())?;
+    let w4 = Work::load(stage, single_records, Shape::default())?;
+    let [(_, batches), (_, single)] = shapes(endpoint.batch_url.clone(), endpoint.url.clone());
     for _ in 0..stage.rounds {
-        for (name, shape) in shapes(endpoint.batch_url.clone(), endpoint.url.clone()) {
-            table.add(name, work.by_redrive(&shape)?);
-            endpoint.had(records)?;
-        }
+        table.add(PASSTHROUGH, work.by_redrive(&Shape::default())?);
+        table.add(BATCHES, work.by_redrive(&batches)?);
+        endpoint.had(records)?;
+        table.add(SINGLE, w4.by_redrive(&single)?);
+        endpoint.had(single_records)?;
         let (url, source) = (endpoint.batch_url.clone(), work.source.name.clone());
         table.add(
             BARE,
@@ -64,6 +72,7 @@ pub(crate) fn throughput(stage: &Bench) -> Result<Table> {
     }
     table.ratio(BATCHES, SINGLE, &[(RecordsPerSecond, AtLeast(4.0))]);
     table.ratio(BATCHES, BARE, &[(RecordsPerSecond, AtLeast(0.8))]);
+    table.ratio(PASSTHROUGH, BARE, &[]);
     Ok(table)
 }
 
@@ -82,11 +91,15 @@ pub(crate) fn at_rest(stage: &Bench) -> Result<Table> {
 }
 
 pub(crate) fn with_sqlite(stage: &Bench) -> Result<Table> {
-    let records = stage.records / 25;
-    let mut table = Table::new(format!("Batches: FastAPI and SQLite, {records} records"));
-    let source = stage.source(records, Guard::Without)?;
+    // Each run then takes a few seconds.
+    let (in_batches, singly) = (stage.records / 10, stage.records / 200);
+    let mut table = Table::new(format!(
+        "Batches: FastAPI and SQLite, {in_batches} records, or {singly} in single calls"
+    ));
     for _ in 0..stage.rounds {
         for (name, mut shape) in shapes("/batch".to_owned(), "/one".to_owned()) {
+            let records = if shape.batch { in_batches } else { singly };
+            let source = stage.source(records, Guard::Without)?;
             let (app, output) = (SqliteApp::start(stage)?, stage.topic(PARTITIONS)?);
             shape.url = shape
                 .url
@@ -134,7 +147,7 @@ impl SqliteApp {
             .env("DATABASE", &database)
             .stderr(Stdio::null());
         let mut process =
-            Process::spawn(&mut command).context("starting uvicorn; run `scripts/setup test`")?;
+            Process::spawn(&mut command).context("starting uvicorn; run `scripts/setup bench`")?;
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
             ensure!(process.try_wait()?.is_none(), "uvicorn has exited");
             thread::sleep(Duration::from_millis(20));
