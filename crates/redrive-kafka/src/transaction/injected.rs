@@ -71,8 +71,7 @@ impl Rig {
 
     fn of_brokers(count: i32) -> Self {
         let mut pipeline = fixture::pipeline("mock");
-        // The client waits half a second before it asks a coordinator again.
-        pipeline.policy.flow.transaction_timeout = Duration::from_millis(2_500);
+        pipeline.policy.flow.transaction_timeout = PATIENCE / 4;
         let pipeline = Arc::new(pipeline);
         let unused = fixture::kafka("127.0.0.1:1");
         let mut config = config::lane_consumer(&unused, &pipeline);
@@ -95,6 +94,23 @@ impl Rig {
             epochs,
             outsider,
             metrics: Metrics::new("t"),
+        }
+    }
+
+    /// Only for tests that wait for a timeout. In others it would race with the client's backoffs.
+    fn with_short_timeout() -> Self {
+        let mut rig = Self::new();
+        let flow = &mut Arc::make_mut(&mut rig.pipeline).policy.flow;
+        // The client waits half a second before it asks a coordinator again.
+        flow.transaction_timeout = Duration::from_millis(2_500);
+        rig
+    }
+
+    fn for_row(row: &Row) -> Self {
+        if row.times == FOR_EVER {
+            Self::with_short_timeout()
+        } else {
+            Self::new()
         }
     }
 
@@ -387,7 +403,7 @@ fn ends(
 #[test]
 fn every_injected_error_has_the_expected_outcome() {
     check_rows(rows(), |row| {
-        let found = ending(&Rig::new(), row);
+        let found = ending(&Rig::for_row(row), row);
         (found != row.ends).then_some(found)
     });
 }

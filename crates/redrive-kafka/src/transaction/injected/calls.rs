@@ -52,7 +52,7 @@ fn an_unauthorized_topic_is_unwritable() {
 
 #[test]
 fn a_partition_without_a_leader_is_unwritable_once_its_records_ran_out_of_time() {
-    let rig = Rig::new();
+    let rig = Rig::with_short_timeout();
     // Before the client knows a leader: the mock crashes on a Produce request for a partition
     // without one.
     rig.cluster()
@@ -115,7 +115,7 @@ fn a_commit_that_is_answered_late_is_waited_for_on_the_same_producer() {
 
 #[test]
 fn a_commit_without_an_answer_is_read_back() {
-    let rig = Rig::new();
+    let rig = Rig::with_short_timeout();
     let running = rig.start().unwrap();
     // Longer than the brokers may take to decide; the client asks a second time by itself.
     for _ in 0..10 {

@@ -48,7 +48,7 @@ fn an_error_has_the_same_cause_as_in_sequence() {
             && overlapped.contains(&row.request)
     });
     check_rows(rows, |row| {
-        let rig = Rig::new();
+        let rig = Rig::for_row(row);
         let found = ending_after_start(&rig, &start_distant(&rig), row);
         // Refused offsets purge the record if it is still queued.
         let is_purged = (row.ends, found) == (Ends::Passing, Ends::TransientWithNewProducer);
@@ -82,11 +82,7 @@ fn the_offsets_of_a_lost_task_are_not_sent() {
 
 #[test]
 fn a_task_that_is_lost_between_the_offsets_and_the_delivery_aborts_the_transaction() {
-    let mut rig = Rig::of_brokers(2);
-    Arc::make_mut(&mut rig.pipeline)
-        .policy
-        .flow
-        .transaction_timeout = PATIENCE;
+    let rig = Rig::of_brokers(2);
     let group = MockCoordinator::Group(rig.pipeline.group.clone());
     rig.cluster().coordinator(group, BROKER).unwrap();
     let tier = rig.pipeline.tiers[0].topic.name.as_str();
