@@ -152,6 +152,29 @@ fn record_data_in_the_url_of_a_route_or_in_base64_outputs_is_redacted() {
 }
 
 #[test]
+fn base64_outputs_without_their_content_type_are_redacted() {
+    let (kafka, runtime) = (Kafka::shared(), tokio::runtime::Runtime::new().unwrap());
+    let server = runtime.block_on(Server::start(|request: RecordedRequest| async move {
+        let outputs = json!([{ "value_base64": STANDARD.encode(&request.body) }]);
+        answer(200, &[], outputs.to_string().as_bytes())
+    }));
+    let draft = TopologyBuilder::new(kafka, 1)
+        .http(&server.url)
+        .key("dead-letter.mask", "['card']");
+    let source = draft.create(kafka).pipelines[0].source.clone();
+    let value = json!({ "card": CARD }).to_string();
+    kafka.produce(source.as_str(), Some(0), &[(None, Some(value.as_bytes()))]);
+
+    let arguments = ["try", "--offset", "0:0", "--show-values"];
+    let (_, shown, stderr) = redrive(&draft.text(kafka), &arguments);
+
+    assert!(
+        shown.contains("< 200 OK") && !shown.contains(&STANDARD.encode(&value)),
+        "{shown}{stderr}"
+    );
+}
+
+#[test]
 fn a_masked_key_is_redacted_in_a_response_that_repeats_the_batch() {
     let (kafka, runtime) = (Kafka::shared(), tokio::runtime::Runtime::new().unwrap());
     let echo = |request: RecordedRequest| async move { answer(200, &[], &request.body) };

@@ -155,8 +155,7 @@ impl<'a> CallRedactor<'a> {
     pub(super) fn body(&self, body: &[u8], format: BodyFormat) -> BytesView {
         // No mask would find a key or a value in base64.
         if format == BodyFormat::Records && !body.is_empty() && self.redacts_record() {
-            let hidden = format!("<{} bytes>", body.len());
-            return BytesView::Hidden { hidden };
+            return hidden(body);
         }
         self.payload(body)
     }
@@ -175,6 +174,8 @@ impl<'a> CallRedactor<'a> {
         self.without_credentials(match payload {
             [] => BytesView::of(payload),
             _ if self.record.value.as_deref() == Some(payload) => self.redactor.value(payload),
+            // Outputs that lack their content type are a plain body, and then an output's value.
+            _ if has_base64_member(payload) && self.redacts_record() => hidden(payload),
             _ => self.redactor.derived(payload),
         })
     }
@@ -211,6 +212,16 @@ fn encoded(sent: &[u8], redact: impl Fn(&[u8]) -> BytesView) -> BytesView {
     match (redact(sent), redact(&percent_decoded(sent))) {
         (_, decoded @ BytesView::Masked { .. }) => decoded,
         (as_sent, _) => as_sent,
+    }
+}
+
+fn has_base64_member(json: &[u8]) -> bool {
+    String::from_utf8_lossy(json).contains("_base64\"")
+}
+
+fn hidden(bytes: &[u8]) -> BytesView {
+    BytesView::Hidden {
+        hidden: format!("<{} bytes>", bytes.len()),
     }
 }
 
