@@ -181,16 +181,12 @@ impl Secrets {
 
     /// Returns whether any secret occurs in `bytes`.
     pub fn are_in(&self, bytes: &[u8]) -> bool {
-        self.texts.iter().any(|secret| {
-            bytes
-                .windows(secret.len())
-                .any(|part| part == secret.as_bytes())
+        // A secret is valid UTF-8, so it lies within one valid chunk.
+        bytes.utf8_chunks().any(|chunk| {
+            self.texts
+                .iter()
+                .any(|secret| chunk.valid().contains(secret))
         })
-    }
-
-    /// Like [`Self::are_in`], and much faster for text.
-    pub fn are_in_text(&self, text: &str) -> bool {
-        self.texts.iter().any(|secret| text.contains(secret))
     }
 
     /// Matches all secrets against the original text. Replacing one first could hide a longer

@@ -100,22 +100,23 @@ pub(super) fn cloud_event(delivery: &Delivery) -> Option<Vec<(HeaderName, Header
 
 /// Removes the headers that describe the value of the source record.
 pub(super) fn remove_descriptions(headers: &mut Vec<Header>) {
-    headers.retain(|header| {
-        let name = header.name.as_str().to_ascii_lowercase();
-        !DESCRIBE_VALUE.contains(&name.as_str())
-            && !DESCRIBE_VALUE_PREFIXES
-                .iter()
-                .any(|prefix| name.starts_with(prefix))
-    });
+    remove(headers, &DESCRIBE_VALUE, &DESCRIBE_VALUE_PREFIXES);
 }
 
 /// Removes the headers that name the schema or type of the source record's key: those of
 /// Confluent, Spring and Apicurio.
 pub(super) fn remove_key_descriptions(headers: &mut Vec<Header>) {
+    remove(
+        headers,
+        &["__key_schema_id", "__key_typeid__"],
+        &["apicurio.key."],
+    );
+}
+
+fn remove(headers: &mut Vec<Header>, names: &[&str], prefixes: &[&str]) {
     headers.retain(|header| {
         let name = header.name.as_str().to_ascii_lowercase();
-        !["__key_schema_id", "__key_typeid__"].contains(&name.as_str())
-            && !name.starts_with("apicurio.key.")
+        !names.contains(&name.as_str()) && !prefixes.iter().any(|prefix| name.starts_with(prefix))
     });
 }
 

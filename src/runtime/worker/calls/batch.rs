@@ -182,7 +182,9 @@ fn masked_results(mut results: Vec<Outcome>, members: &[Member], mask: &Mask) ->
     for (result, own) in results.iter_mut().zip(&all) {
         if let Outcome::Failed(Failure { detail, .. }) = result {
             // Searching for partial quotes of every record would take minutes in the largest batch.
-            let quoted = all.iter().filter(|secrets| secrets.are_in_text(detail));
+            let quoted = all
+                .iter()
+                .filter(|secrets| secrets.are_in(detail.as_bytes()));
             *detail = std::iter::once(own)
                 .chain(quoted)
                 .fold(detail.clone(), |text, secrets| secrets.scrub_cut(text));
