@@ -138,8 +138,8 @@ pub enum Cause {
     /// The call was not made because a schema is not available yet. The record waits and is not
     /// charged with a failure.
     NoSchema,
-    /// The call was not made because the record cannot be converted to the configured body format.
-    /// Poison by default.
+    /// The call was not made because the record cannot be converted to the configured body format,
+    /// or cannot fill the URL of its route. Poison by default.
     Undecodable(Reason),
     /// A complete HTTP response that is not 2xx, or that a failure rule matches.
     Status {
@@ -170,11 +170,6 @@ impl Cause {
         matches!(self, Self::NoSchema | Self::Undecodable(_))
     }
 
-    /// Returns whether no request was sent because the record cannot fill its route's URL.
-    pub fn is_unroutable(&self) -> bool {
-        matches!(self, Self::Named { reason, .. } if *reason == UNROUTABLE)
-    }
-
     /// Returns whether the handler succeeded and only its output cannot be written.
     pub fn follows_success(&self) -> bool {
         matches!(self, Self::Named { reason, .. } if AFTER_SUCCESS.contains(reason))
@@ -185,7 +180,8 @@ impl Cause {
 pub const INCOMPLETE_REQUEST: ReasonName = ReasonName::from_static("incomplete-request");
 
 /// The record cannot fill the URL of its route, so no request was sent.
-pub const UNROUTABLE: ReasonName = ReasonName::from_static("unroutable");
+pub const UNROUTABLE: Cause =
+    Cause::Undecodable(Reason::Named(ReasonName::from_static("unroutable")));
 
 /// The response to a batch has no usable result for the record.
 pub const NO_RESULT: ReasonName = ReasonName::from_static("no-result");

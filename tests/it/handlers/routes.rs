@@ -88,7 +88,7 @@ async fn a_record_that_cannot_fill_its_url_is_refused_without_a_request() {
         let (request, outcome) = call(record, 204).await;
         let found = describe(&outcome);
         assert!(
-            found.starts_with("permanent unroutable: ") && found.contains(cause),
+            found.starts_with("poison unroutable: ") && found.contains(cause),
             "{found}"
         );
         assert_eq!(request, None);

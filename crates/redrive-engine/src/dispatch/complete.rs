@@ -205,12 +205,8 @@ impl Dispatcher {
         {
             return requeue_uncounted(pending);
         }
-        if failure.cause.is_unroutable() {
-            self.breaker.probe_again(pending.period, now.mono);
-        } else {
-            let signal = self.breaker.signal_of(class, &failure.cause);
-            self.breaker.record_call(pending.period, signal, now.mono);
-        }
+        let signal = self.breaker.signal_of(class, &failure.cause);
+        self.breaker.record_call(pending.period, signal, now.mono);
         self.record_failed_call(lane, pending, &classified.verdict, failure, cx);
         let life = &mut Arc::make_mut(&mut pending.envelope).life;
         life.executions = life
@@ -248,7 +244,7 @@ impl Dispatcher {
         self.breaker.open(Trip::NoToken, cx.now.mono);
     }
 
-    /// The codec has prevented the call, temporarily or permanently.
+    /// The codec or a route has prevented the call, temporarily or permanently.
     fn not_called(
         &mut self,
         lane: Lane,
@@ -543,7 +539,6 @@ pub(super) fn load_of(outcome: &Outcome) -> Load {
         return Load::Success;
     };
     match cause {
-        _ if cause.is_unroutable() => Load::NoInformation,
         Cause::Status { status: 503, .. } if retry_after.is_none() => Load::Unavailable,
         Cause::Status {
             status: 429 | 503, ..

@@ -9,10 +9,9 @@ use url::{Origin, Url};
 use crate::BuildHandlerError;
 use crate::http::client::EndpointClient;
 use crate::http::url_template::UrlTemplate;
-use redrive_core::class::Class;
 use redrive_core::event::Delivery;
 use redrive_core::filter::{RecordView, ValueView};
-use redrive_core::outcome::{Outcome, UNROUTABLE};
+use redrive_core::outcome::{Failure, Outcome, UNROUTABLE};
 use redrive_topology::model::{Placeholder, Route};
 
 #[derive(Debug)]
@@ -82,7 +81,11 @@ impl Endpoint {
         let unroutable = |why: String| {
             let url = self.spec.url.split('?').next().unwrap_or_default();
             let detail = format!("cannot fill the URL of `{} {url}`: {why}", self.method);
-            Outcome::failed(Class::Permanent, UNROUTABLE, detail)
+            Outcome::Failed(Failure {
+                cause: UNROUTABLE,
+                detail,
+                retry_after: None,
+            })
         };
         let value = |(index, placeholder): (usize, &Placeholder)| {
             let (name, value): (&dyn std::fmt::Display, _) = match placeholder {

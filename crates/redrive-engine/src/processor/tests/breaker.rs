@@ -122,11 +122,24 @@ fn an_unroutable_record_does_not_count_as_a_successful_probe() {
     deployment.answers(status(503));
     deployment.send(20);
     deployment.run(500);
-    deployment.answers(Outcome::failed(Class::Permanent, UNROUTABLE, "no key"));
+    deployment.answers(Outcome::Failed(failure(UNROUTABLE)));
     deployment.send(5);
     deployment.run(2_000);
     assert!(deployment.to(Target::DeadLetter).len() >= 5);
     assert_eq!(deployment.breaker(), Open(Trip::Failing));
+}
+
+#[test]
+fn a_refusal_counts_as_a_successful_probe_even_if_the_handler_names_it_unroutable() {
+    let mut deployment = Deployment::new(breaking(), 1);
+    deployment.answers(status(503));
+    deployment.send(20);
+    deployment.run(500);
+    let reason = redrive_core::class::ReasonName::from_static("unroutable");
+    deployment.answers(Outcome::failed(Class::Permanent, reason, "no such bank"));
+    deployment.send(5);
+    deployment.run(2_000);
+    assert_ne!(deployment.breaker(), Open(Trip::Failing));
 }
 
 #[test]
