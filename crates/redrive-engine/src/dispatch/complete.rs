@@ -252,7 +252,12 @@ impl Dispatcher {
         failure: Failure,
         cx: &Context<'_>,
     ) -> AfterCall {
-        self.breaker.probe_again(pending.period, cx.now.mono);
+        let is_dead_letter =
+            matches!(failure.cause, Cause::Undecodable(_)) && failure.cause != FILTERED_OUT;
+        // During a flood, a dead letter is a failed probe.
+        if !(is_dead_letter && self.breaker.is_flooded()) {
+            self.breaker.probe_again(pending.period, cx.now.mono);
+        }
         undo_start(pending);
         if failure.cause == FILTERED_OUT {
             self.bucket.refund();

@@ -193,6 +193,18 @@ fn records_that_always_fail_are_exhausted_even_if_no_others_arrive() {
 }
 
 #[test]
+fn a_flood_of_unroutable_records_adds_one_dead_letter_per_probe() {
+    let mut deployment = flooding();
+    deployment.answers(Outcome::Failed(failure(UNROUTABLE)));
+    deployment.send(500);
+    deployment.run(1_000);
+    assert_eq!(deployment.breaker(), Open(Trip::Flood));
+    let before = deployment.to(Target::DeadLetter).len();
+    deployment.run(45_000);
+    assert_eq!(deployment.to(Target::DeadLetter).len(), before + 1);
+}
+
+#[test]
 fn a_flood_stops_at_its_limit_and_spares_the_calls_in_flight() {
     let mut deployment = flooding();
     deployment.send(100);
