@@ -273,8 +273,10 @@ fn enter_window(
             let key = is_ordered
                 .then(|| task.order.key_of(&envelope, order))
                 .flatten();
-            // Other records of its key may be held behind it.
-            let tracked = key.filter(|_| task.order.holds_records());
+            // Other records of its key may be held behind it, unless the filter has excluded it from
+            // the start.
+            let may_block = !(is_filtered && id.lane == Lane::Source);
+            let tracked = key.filter(|_| may_block && task.order.holds_records());
             let pending = PendingDelivery {
                 is_filtered,
                 ..PendingDelivery::new(envelope, tracked)

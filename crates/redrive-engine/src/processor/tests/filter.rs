@@ -1,11 +1,12 @@
 //! Records that the filter excludes.
 
-use super::guard_fixture::{GuardFixture, contiguous, echo, guarded, latest, versioned};
+use super::guard_fixture::{GuardFixture, contiguous, echo, guarded, latest, parking, versioned};
 use super::*;
 use redrive_core::decoded::Undecodable;
 use redrive_core::event::FateKind;
 use redrive_core::filter::FILTERED_OUT;
 use redrive_core::limits::Rate;
+use redrive_core::policy::OnExhausted;
 
 impl Worker {
     fn exclude(&mut self, offsets: impl IntoIterator<Item = i64>) {
@@ -69,6 +70,21 @@ fn a_filtered_record_may_have_a_header_name_that_is_not_utf_8() {
 
     let transaction = worker.end(TransactionResult::Committed);
     assert_eq!((transaction.writes.len(), worker.filtered()), (0, 1));
+}
+
+#[test]
+fn with_park_a_filtered_record_does_not_delay_an_earlier_record_of_its_key() {
+    let mut worker = GuardFixture::new(parking(OnExhausted::Continue)).worker;
+    worker.exclude([2]);
+    worker.fetch(
+        Lane::Source,
+        vec![record(0, "a"), record(1, "slow"), record(2, "a")],
+    );
+    worker.answer(done());
+    worker.wait(1_000);
+
+    let transaction = worker.end(TransactionResult::Committed);
+    assert_eq!(source_offset(&transaction), Offset(1));
 }
 
 #[test]
