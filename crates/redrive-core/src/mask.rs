@@ -1,5 +1,7 @@
 //! `dead-letter.mask`: redacts sensitive fields from records and from error texts.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use crate::pointer::Pointer;
@@ -99,11 +101,8 @@ impl Mask {
         let encoded = |text: &String| crate::url::encode(text.as_bytes());
         let forms = texts.iter().flat_map(|text| [quoted(text), encoded(text)]);
         texts.extend(forms.collect::<Vec<_>>());
-        texts.retain(|text| !text.is_empty());
-        texts.sort_by(|one, other| other.len().cmp(&one.len()).then(one.cmp(other)));
-        texts.dedup();
         Secrets {
-            texts,
+            texts: longest_first(texts),
             written: value.map(|value| {
                 (
                     String::from_utf8_lossy(value).into_owned(),
@@ -136,6 +135,18 @@ impl Mask {
 }
 
 impl Secrets {
+    /// Adds those secrets of other records that occur whole in `text`. They must be redacted in one
+    /// pass, because a partly redacted secret is no longer found.
+    #[must_use]
+    pub fn with_quoted(&self, others: &[Self], text: &str) -> Self {
+        let others = others.iter().flat_map(|other| &other.texts);
+        let quoted: BTreeSet<_> = others.filter(|secret| text.contains(*secret)).collect();
+        Self {
+            texts: longest_first(self.texts.iter().chain(quoted).cloned().collect()),
+            written: self.written.clone(),
+        }
+    }
+
     /// Redacts the secrets in `text`.
     pub fn scrub(&self, text: String) -> String {
         self.without(text, |_, _| false)
@@ -230,6 +241,13 @@ impl Secrets {
             Value::Null | Value::Bool(_) | Value::Number(_) => {}
         }
     }
+}
+
+fn longest_first(mut texts: Vec<String>) -> Vec<String> {
+    texts.retain(|text| !text.is_empty());
+    texts.sort_by(|one, other| other.len().cmp(&one.len()).then(one.cmp(other)));
+    texts.dedup();
+    texts
 }
 
 fn is_separator(letter: char) -> bool {

@@ -155,14 +155,13 @@ fn cut() -> Outcome {
 
 /// The failure of a whole batch may quote any of its records, and is stored with each of them.
 fn masked(mut failure: Failure, members: &[Member], mask: &Mask) -> Outcome {
-    for Member {
-        delivery, encoder, ..
-    } in members
-    {
-        let envelope = &delivery.envelope;
-        let secrets = mask.secrets(envelope.value.as_deref(), &envelope.foreign);
+    let all: Vec<_> = members.iter().map(|member| member.secrets(mask)).collect();
+    let quoted = Secrets::default().with_quoted(&all, &failure.detail);
+    failure.detail = quoted.scrub(failure.detail);
+    for (member, secrets) in members.iter().zip(&all) {
         failure.detail = secrets.scrub_cut(failure.detail);
-        if let Some(encoder) = encoder {
+        // This withholds the detail if the value cannot be searched.
+        if let Some(encoder) = &member.encoder {
             encoder.scrub(&mut failure);
         }
     }
@@ -182,12 +181,7 @@ fn masked_results(mut results: Vec<Outcome>, members: &[Member], mask: &Mask) ->
     for (result, own) in results.iter_mut().zip(&all) {
         if let Outcome::Failed(Failure { detail, .. }) = result {
             // Searching for partial quotes of every record would take minutes in the largest batch.
-            let quoted = all
-                .iter()
-                .filter(|secrets| secrets.are_in(detail.as_bytes()));
-            *detail = std::iter::once(own)
-                .chain(quoted)
-                .fold(detail.clone(), |text, secrets| secrets.scrub_cut(text));
+            *detail = own.with_quoted(&all, detail).scrub_cut(detail.clone());
         }
     }
     results

@@ -116,3 +116,27 @@ fn the_detail_of_a_result_does_not_quote_a_masked_field_of_another_record() {
     };
     assert_eq!(failure.detail, "*** exists");
 }
+
+#[test]
+fn a_quoted_header_is_masked_whole_even_if_it_resembles_that_of_another_record() {
+    let mask = Mask {
+        pointers: Vec::new(),
+        headers: vec![HeaderName::new("email")],
+    };
+    let members = ["bob@warehouse.example", "ann.lee@warehouse.example"].map(|email| Member {
+        delivery: Delivery::builder().header("email", email).build(),
+        encoder: None,
+        span: None,
+    });
+    let failure = |detail: &str| Failure {
+        cause: Cause::status(409),
+        detail: detail.to_owned(),
+        retry_after: None,
+    };
+    let quoting = failure("ann.lee@warehouse.example exists");
+    let expected = Outcome::Failed(failure("*** exists"));
+
+    let results = vec![Outcome::Failed(quoting.clone()), Outcome::done()];
+    assert_eq!(masked_results(results, &members, &mask)[0], expected);
+    assert_eq!(masked(quoting, &members, &mask), expected);
+}
