@@ -90,16 +90,7 @@ impl Mask {
                 .flat_map(|text| credentials::within(text))
                 .collect::<Vec<_>>(),
         );
-        // Also match the JSON-escaped form, which a handler may quote.
-        let quoted = |text: &String| {
-            Value::from(text.as_str())
-                .to_string()
-                .trim_matches('"')
-                .to_owned()
-        };
-        // And the form in which a route sends it.
-        let encoded = |text: &String| crate::url::encode(text.as_bytes());
-        let forms = texts.iter().flat_map(|text| [quoted(text), encoded(text)]);
+        let forms = texts.iter().flat_map(|text| escaped_forms(text));
         texts.extend(forms.collect::<Vec<_>>());
         Secrets {
             texts: longest_first(texts),
@@ -135,12 +126,12 @@ impl Mask {
 }
 
 impl Secrets {
-    /// Adds those secrets of other records that occur whole in `text`. They must be redacted in one
-    /// pass, because a partly redacted secret is no longer found.
+    /// Adds those secrets of other records that `text` quotes, whole or up to its end. They must be
+    /// redacted in one pass, because a partly redacted secret is no longer found.
     #[must_use]
     pub fn with_quoted(&self, others: &[Self], text: &str) -> Self {
         let others = others.iter().flat_map(|other| &other.texts);
-        let quoted: BTreeSet<_> = others.filter(|secret| text.contains(*secret)).collect();
+        let quoted: BTreeSet<_> = others.filter(|secret| quotes(text, secret)).collect();
         Self {
             texts: longest_first(self.texts.iter().chain(quoted).cloned().collect()),
             written: self.written.clone(),
@@ -243,6 +234,33 @@ impl Secrets {
     }
 }
 
+/// The forms in which a handler may quote a secret: as JSON, as JSON in ASCII, between single
+/// quotes, and as a route has sent it.
+fn escaped_forms(secret: &str) -> [String; 4] {
+    let json = Value::from(secret).to_string().trim_matches('"').to_owned();
+    let mut ascii = String::with_capacity(json.len());
+    for unit in json.encode_utf16() {
+        match u8::try_from(unit).ok().filter(u8::is_ascii) {
+            Some(byte) => ascii.push(byte.into()),
+            None => ascii.push_str(&format!("\\u{unit:04x}")),
+        }
+    }
+    [
+        json,
+        ascii,
+        secret.replace('\'', "\\'"),
+        crate::url::encode(secret.as_bytes()),
+    ]
+}
+
+fn quotes(text: &str, secret: &str) -> bool {
+    let prefixes = (HARMLESS + 1..secret.len()).filter_map(|end| secret.get(..end));
+    text.contains(secret)
+        || prefixes
+            .take_while(|prefix| text.contains(prefix))
+            .any(|prefix| text.ends_with(prefix))
+}
+
 fn longest_first(mut texts: Vec<String>) -> Vec<String> {
     texts.retain(|text| !text.is_empty());
     texts.sort_by(|one, other| other.len().cmp(&one.len()).then(one.cmp(other)));
@@ -307,6 +325,20 @@ mod tests {
             }],
         );
         (mask, secrets)
+    }
+
+    #[test]
+    fn a_secret_of_another_record_is_redacted_if_it_is_truncated_or_escaped() {
+        let (mask, own) = mask();
+        let value = r#"{"card": ["1234-0567-0891", "Zoë \"Z\" O'Neil 🙂"]}"#;
+        let others = [mask.secrets(Some(value.as_bytes()), &[])];
+        let scrubbed = [
+            "exists: 1234-0567-08",
+            r#"exists: Zo\u00eb \"Z\" O'Neil \ud83d\ude42"#,
+            r#"exists: Zoë "Z" O\'Neil 🙂"#,
+        ]
+        .map(|text| own.with_quoted(&others, text).scrub_cut(text.to_owned()));
+        assert_eq!(scrubbed, ["exists: ***"; 3]);
     }
 
     #[test]

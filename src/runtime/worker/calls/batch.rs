@@ -157,7 +157,7 @@ fn cut() -> Outcome {
 fn masked(mut failure: Failure, members: &[Member], mask: &Mask) -> Outcome {
     let all: Vec<_> = members.iter().map(|member| member.secrets(mask)).collect();
     let quoted = Secrets::default().with_quoted(&all, &failure.detail);
-    failure.detail = quoted.scrub(failure.detail);
+    failure.detail = quoted.scrub_cut(failure.detail);
     for (member, secrets) in members.iter().zip(&all) {
         failure.detail = secrets.scrub_cut(failure.detail);
         // This withholds the detail if the value cannot be searched.
