@@ -10,7 +10,10 @@ use crate::binary::Binary;
 use crate::group::{is_balanced, members};
 use crate::probe::Probes;
 use crate::process::eventually;
-use crate::proxy::{CONSUMER_GROUP_HEARTBEAT, Fault, Proxy, TRANSACTION_COORDINATOR};
+use crate::proxy::{
+    CONSUMER_GROUP_HEARTBEAT, Fault, Proxy, TRANSACTION_COORDINATOR,
+    TRANSACTION_COORDINATOR_AND_METADATA,
+};
 use crate::scene::{Plan, TestPipeline};
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
@@ -58,6 +61,28 @@ fn a_worker_without_its_transaction_coordinator_leaves_the_group_and_returns_wit
     assert_eq!(healthy.end().code(), Some(0));
     let report = scene.audit();
     assert!(report.is_clean(), "{report}");
+}
+
+#[test]
+fn a_worker_that_gets_no_metadata_from_its_transaction_coordinator_still_leaves_the_group() {
+    let (proxy, probes) = (Proxy::shared(), Probes::on_free_port());
+    let mut scene = TestPipeline::on(&proxy.kafka, |draft| draft.tiers(&["300ms"]));
+    let client = proxy.kafka.name("no-metadata");
+    let (_process, log) = Binary::run_captured(&observed(&scene, &probes, &client), 0);
+    scene.send(20, Plan::mixed);
+    scene.drain();
+
+    let _fault = proxy.fault(
+        &client,
+        Fault::LoseApis(TRANSACTION_COORDINATOR_AND_METADATA),
+    );
+    scene.send(20, Plan::mixed);
+
+    eventually("the worker leaves the group", || {
+        let log = log.contents();
+        assert!(!log.contains("no broker answers"), "{log}");
+        log.contains(OUTSIDE)
+    });
 }
 
 #[test]

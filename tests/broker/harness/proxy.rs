@@ -18,6 +18,8 @@ const METADATA: i16 = 3;
 pub(crate) const CONSUMER_GROUP_HEARTBEAT: i16 = 68;
 /// InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn and EndTxn.
 pub(crate) const TRANSACTION_COORDINATOR: &[i16] = &[22, 24, 25, END_TXN];
+/// What a client loses if it also sends its metadata requests to that coordinator.
+pub(crate) const TRANSACTION_COORDINATOR_AND_METADATA: &[i16] = &[22, 24, 25, END_TXN, METADATA];
 
 /// A fault that the proxy injects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

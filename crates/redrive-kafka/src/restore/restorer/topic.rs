@@ -9,6 +9,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use rdkafka::TopicPartitionList;
+use rdkafka::consumer::Consumer;
 use rdkafka::error::KafkaError;
 
 use crate::client::raw;
@@ -186,9 +188,22 @@ impl RestoreLoop {
             .elapsed();
         if silent >= UNREACHABLE_AFTER {
             *failing_since = None;
-            let detail = format!("no response for {} s: {error}", silent.as_secs());
-            answer(BackgroundResult::NoBroker { detail });
+            if !self.group_coordinator_responds() {
+                let detail = format!("no response for {} s: {error}", silent.as_secs());
+                answer(BackgroundResult::NoBroker { detail });
+            }
         }
+    }
+
+    /// librdkafka sends metadata requests to the broker that it used last, even if that one is
+    /// silent. The group coordinator has its own connection.
+    fn group_coordinator_responds(&self) -> bool {
+        // The group has no offsets for this topic, so no open transaction delays the response.
+        let mut list = TopicPartitionList::new();
+        list.add_partition(self.pipeline.state.name.as_str(), 0);
+        self.consumer
+            .committed_offsets(list, MEASURE_TIMEOUT)
+            .is_ok()
     }
 
     /// Adapts the request timeout to the duration of a check, which is `None` if the check failed.
