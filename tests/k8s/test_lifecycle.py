@@ -104,8 +104,8 @@ class Lifecycle(unittest.TestCase):
     def refused_upgrade(self) -> None:
         before = resource("statefulset/shop-redrive")["spec"]
         with self.assertRaisesRegex(CommandError, "pre-upgrade hooks failed"):
-            self.deploy(topology=UPGRADED + '[http]\ntokens-file = "/missing.toml"\n')
-        self.assertIn("`/missing.toml` cannot be read", kubectl("logs", "job/shop-redrive-topics"))
+            self.deploy(topology=UPGRADED + "retry.teirs = []\n")
+        self.assertIn("unknown key `teirs`", kubectl("logs", "job/shop-redrive-topics"))
         self.assertEqual(resource("statefulset/shop-redrive")["spec"], before)
 
     def failed_upgrade_and_kill(self) -> None:
