@@ -55,7 +55,7 @@ dist: ## build the release archive for this machine, with its checksum
 compat: setup ## upgrade from the last release, built from git history, and run both versions in one group
 	@scripts/compat check
 
-soak: ## 45 minutes of the long tests; SOAK_MINUTES sets the budget; PART=compat, cluster, k8s, sim, fuzz, broker or chaos runs that part alone
+soak: ## the long tests, about an hour; SOAK_MINUTES sets the budget; PART=compat, cluster, k8s, sim, fuzz, broker or chaos runs that part alone
 	@scripts/soak $(PART)
 
 bench: ## redrive beside bare loops, and at scale; BENCH=--help tells what can be chosen
