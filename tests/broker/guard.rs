@@ -329,9 +329,16 @@ pub(crate) const KEYS: usize = 100;
 
 /// Repeatedly produces the next version of every key, while a second process keeps joining the
 /// group and then shuts down or is killed. Runs for ten minutes at full size. Returns the last
-/// version and the number of observed rebalances.
+/// version and the number of observed rebalances. `finished` counts the records that have a fate.
 #[expect(clippy::disallowed_methods, reason = "the test runs for a fixed time")]
-pub(crate) fn move_tasks(kafka: &Kafka, topology: &Topology, text: &str) -> (i64, usize) {
+pub(crate) fn move_tasks(
+    kafka: &Kafka,
+    topology: &Topology,
+    text: &str,
+    finished: impl Fn() -> usize,
+) -> (i64, usize) {
+    // Beside other tests, rebalances take longer and workers are slower. Both add to the backlog.
+    let max_backlog = size::either(20 * KEYS, usize::MAX);
     let lasts = Duration::from_secs(size::either(10, 600));
     let Pipeline { group, source, .. } = pipeline(topology);
     let commit = |processes| {
@@ -366,7 +373,16 @@ pub(crate) fn move_tasks(kafka: &Kafka, topology: &Topology, text: &str) -> (i64
     };
     thread::scope(|scope| {
         let (guests, mut version) = (scope.spawn(Kafka::with_shared(guests)), 0);
+        let mut backlog = 0;
         while !guests.is_finished() {
+            if backlog >= max_backlog {
+                let sent = KEYS * usize::try_from(version).unwrap();
+                eventually("the workers catch up", || {
+                    backlog = sent.saturating_sub(finished());
+                    backlog < max_backlog
+                });
+            }
+            backlog += KEYS;
             version += 1;
             let of_key = |key: usize| {
                 let fails = if (key + usize::try_from(version).unwrap()).is_multiple_of(7) {
@@ -406,11 +422,10 @@ fn versions_only_increase_and_the_newest_is_applied_during_rebalances() {
     let topology = draft.create(kafka);
     let text = draft.text(kafka);
     let settled = Binary::run(&text, 0);
-    let (version, moves) = move_tasks(kafka, &topology, &text);
+    let finished = || output(kafka, &topology).len() + kafka.read(&stale).len();
+    let (version, moves) = move_tasks(kafka, &topology, &text, finished);
     let sent = KEYS * usize::try_from(version).unwrap();
-    eventually("every record has its fate", || {
-        output(kafka, &topology).len() + kafka.read(&stale).len() >= sent
-    });
+    eventually("every record has its fate", || finished() >= sent);
     assert_eq!(settled.end().code(), Some(0));
 
     let mut newest: BTreeMap<Vec<u8>, i64> = BTreeMap::new();

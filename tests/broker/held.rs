@@ -51,11 +51,10 @@ fn contiguous_versions_are_applied_once_and_in_order_during_rebalances() {
     let topology = draft.create(kafka);
     let text = draft.text(kafka);
     let settled = Binary::run(&text, 0);
-    let (version, moves) = move_tasks(kafka, &topology, &text);
+    let finished = || output(kafka, &topology).len();
+    let (version, moves) = move_tasks(kafka, &topology, &text, finished);
     let sent = KEYS * usize::try_from(version).unwrap();
-    eventually("every version has its effect", || {
-        output(kafka, &topology).len() >= sent
-    });
+    eventually("every version has its effect", || finished() >= sent);
     assert_eq!(settled.end().code(), Some(0));
 
     let keys = by_key(&output(kafka, &topology));
@@ -89,8 +88,8 @@ fn fail_while_down(_: u32, value: Bytes) -> HandlerResponse {
     reason = "the outage lasts for a fixed time"
 )]
 fn parked_records_resume_in_order_after_an_outage_and_do_not_block_other_keys() {
-    const DOWN: usize = 1_000;
     const EACH: usize = 5;
+    let down = size::either(200, 1_000);
     let kafka = Kafka::shared();
     let runtime = Runtime::new().unwrap();
     let handler = runtime
@@ -117,7 +116,7 @@ fn parked_records_resume_in_order_after_an_outage_and_do_not_block_other_keys() 
     };
     IS_DOWN.store(true, Ordering::SeqCst);
     for number in 0..EACH {
-        send("down", DOWN, number);
+        send("down", down, number);
     }
     let (begun, mut up, mut memory) = (std::time::Instant::now(), 0, 0);
     let lasts = Duration::from_secs(size::either(6, 60));
@@ -131,14 +130,14 @@ fn parked_records_resume_in_order_after_an_outage_and_do_not_block_other_keys() 
         memory = memory.max(process.memory());
     }
     IS_DOWN.store(false, Ordering::SeqCst);
-    let sent = DOWN * EACH + up * 10;
+    let sent = down * EACH + up * 10;
     eventually("every record has its effect", || {
         output(kafka, &topology).len() >= sent
     });
     assert_eq!(process.end().code(), Some(0));
 
     let keys = by_key(&output(kafka, &topology));
-    assert_eq!(keys.len(), DOWN + 10);
+    assert_eq!(keys.len(), down + 10);
     for (key, numbers) in keys {
         let all = i64::try_from(if key.starts_with(b"down") { EACH } else { up }).unwrap();
         assert_eq!(
@@ -150,7 +149,7 @@ fn parked_records_resume_in_order_after_an_outage_and_do_not_block_other_keys() 
     }
     println!(
         "{} parked keys, {up} rounds of others, {} MB resident",
-        DOWN,
+        down,
         memory >> 20
     );
     assert!(memory < 400 << 20, "{memory} bytes");
