@@ -1,12 +1,13 @@
 //! Batches of 100 beside single calls: with an echo handler, with FastAPI and SQLite, and at rest.
 
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use redrive_testkit::port::free_address;
 use redrive_testkit::process::Process;
 
 use crate::bare::Bare;
@@ -129,7 +130,7 @@ struct SqliteApp {
 impl SqliteApp {
     fn start(stage: &Bench) -> Result<Self> {
         const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/frameworks");
-        let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+        let port = free_address().port();
         let database = tempfile::tempdir_in(&stage.folder)?
             .keep()
             .join("orders.db");

@@ -4,7 +4,6 @@
 //! Each broker advertises a delaying proxy for its TLS listener. Replication, loading and checking
 //! use the plaintext listeners, without a delay.
 
-use std::net::TcpListener;
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
@@ -12,6 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use redrive_testkit::cluster::{CA_FILE, Cluster, TlsListener};
 use redrive_testkit::load::Sender;
+use redrive_testkit::port::free_address;
 use redrive_testkit::{delay, repository_path};
 
 use crate::bare::{Bare, Loop, TWO};
@@ -36,7 +36,7 @@ const RECORDS_PER_ROUND: u32 = 11;
 pub(crate) fn start(folder: &Path, options: &Options) -> Result<(Cluster, Bench)> {
     let cluster = Cluster::start(folder.join("cluster"))?;
     let listener = || -> Result<TlsListener> {
-        let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+        let address = free_address();
         let proxy = delay::proxy(address, ROUND_TRIP).context("starting a proxy")?;
         Ok(TlsListener {
             address,

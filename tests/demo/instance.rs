@@ -1,10 +1,11 @@
 //! One redrive instance, which can be killed and restarted.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
+use redrive_testkit::port::free_address;
 use redrive_testkit::process::{Process, log_tail};
 
 use crate::stage::DemoPipeline;
@@ -21,13 +22,9 @@ pub(crate) struct Instance {
 
 impl Instance {
     pub(crate) fn start(stage: &DemoPipeline, instance: usize, log: PathBuf) -> Result<Self> {
-        // Assumes that nothing else takes the port before the process binds it.
-        let listen = TcpListener::bind("127.0.0.1:0")
-            .and_then(|socket| socket.local_addr())
-            .context("finding a port")?;
         let mut process = Self {
             instance,
-            listen,
+            listen: free_address(),
             log,
             process: None,
         };

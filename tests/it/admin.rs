@@ -102,8 +102,8 @@ fn an_address_in_use_is_reported_and_is_released_afterwards() {
         metrics: Metrics::new("shop"),
         now: Arc::new(|| at(0)),
     };
-    let listener = listen(FREE, sources()).unwrap();
-    let address = listener.address();
+    let address = redrive_testkit::port::free_address();
+    let listener = listen(address, sources()).unwrap();
     let error = listen(address, sources()).unwrap_err().to_string();
     assert!(
         error.starts_with(&format!("`http.listen` cannot listen on `{address}`: ")),

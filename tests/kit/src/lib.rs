@@ -16,6 +16,7 @@ pub mod handler;
 pub mod kafka;
 pub mod listener;
 pub mod load;
+pub mod port;
 pub mod probe;
 pub mod process;
 pub mod random;

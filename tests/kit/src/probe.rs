@@ -1,8 +1,7 @@
 //! A minimal HTTP client for the probes, metrics and admin routes of a running redrive.
-#![allow(clippy::expect_used, reason = "a test may panic")]
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 /// The address of one of redrive's HTTP listeners.
@@ -19,8 +18,7 @@ pub struct ProbeResponse {
 impl Probes {
     /// Picks a free local port.
     pub fn on_free_port() -> Self {
-        let free = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        Self::at(free.local_addr().expect("its address"))
+        Self::at(crate::port::free_address())
     }
 
     pub fn at(address: SocketAddr) -> Self {
