@@ -9,6 +9,7 @@ use crate::record::{Header, HeaderName};
 
 mod credentials;
 mod fields;
+mod forms;
 
 /// The replacement for a masked field.
 pub const MASKED: &str = "***";
@@ -83,6 +84,7 @@ impl Mask {
         let value = value.filter(|value| self.applies_to(value, json.as_ref()));
         if let Some(json) = &mut json {
             fields::visit(self, json, &mut |field| leaves(&field.take(), &mut texts));
+            texts.extend(forms::raw(value.unwrap_or_default(), &texts));
         }
         texts.extend(
             texts
@@ -90,7 +92,7 @@ impl Mask {
                 .flat_map(|text| credentials::within(text))
                 .collect::<Vec<_>>(),
         );
-        let forms = texts.iter().flat_map(|text| escaped_forms(text));
+        let forms = texts.iter().flat_map(|text| forms::escaped(text));
         texts.extend(forms.collect::<Vec<_>>());
         Secrets {
             texts: longest_first(texts),
@@ -234,25 +236,6 @@ impl Secrets {
     }
 }
 
-/// The forms in which a handler may quote a secret: as JSON, as JSON in ASCII, between single
-/// quotes, and as a route has sent it.
-fn escaped_forms(secret: &str) -> [String; 4] {
-    let json = Value::from(secret).to_string().trim_matches('"').to_owned();
-    let mut ascii = String::with_capacity(json.len());
-    for unit in json.encode_utf16() {
-        match u8::try_from(unit).ok().filter(u8::is_ascii) {
-            Some(byte) => ascii.push(byte.into()),
-            None => ascii.push_str(&format!("\\u{unit:04x}")),
-        }
-    }
-    [
-        json,
-        ascii,
-        secret.replace('\'', "\\'"),
-        crate::url::encode(secret.as_bytes()),
-    ]
-}
-
 fn quotes(text: &str, secret: &str) -> bool {
     let prefixes = (HARMLESS + 1..secret.len()).filter_map(|end| secret.get(..end));
     text.contains(secret)
@@ -339,6 +322,22 @@ mod tests {
         ]
         .map(|text| own.with_quoted(&others, text).scrub_cut(text.to_owned()));
         assert_eq!(scrubbed, ["exists: ***"; 3]);
+    }
+
+    #[test]
+    fn a_secret_of_another_record_is_redacted_in_its_raw_form_and_on_one_line() {
+        let (mask, own) = mask();
+        let value = r#"{"at": "1\/2", "card": ["17\/03\/1984", "\u002B4915112",
+            89490200001234567891, "12 Elm Street\nSpringfield", "\n"]}"#;
+        let others = [mask.secrets(Some(value.as_bytes()), &[])];
+        let scrubbed = [
+            r"17\/03\/1984 at 1\/2",
+            r"\u002B4915112 at 1\/2",
+            r"89490200001234567891 at 1\/2",
+            r"12 Elm Street Springfield at 1\/2",
+        ]
+        .map(|text| own.with_quoted(&others, text).scrub_cut(text.to_owned()));
+        assert_eq!(scrubbed, [r"*** at 1\/2"; 4]);
     }
 
     #[test]
