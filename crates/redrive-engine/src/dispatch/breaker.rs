@@ -158,6 +158,12 @@ impl Breaker {
         self.state() == BreakerState::Open(Trip::Flood)
     }
 
+    /// Whether a flood has opened the breaker after a call began in `period`. Such a call must not
+    /// add a dead letter, or all calls in flight would exceed the limit.
+    pub(crate) fn is_flooded_since(&self, period: Period) -> bool {
+        self.is_flooded() && period != self.period
+    }
+
     /// Whether a retry that fails now costs no attempt.
     pub(crate) fn preserves_attempts(&self, now: Monotonic) -> bool {
         self.state().is_open() && now.since(self.opened) < GRACE_PERIOD

@@ -196,9 +196,7 @@ impl Dispatcher {
         let classified = classify(&policy.failure.rules, &failure);
         let class = classified.verdict.class;
         let may_be_applied = class == Class::Unknown || failure.cause.follows_success();
-        // Otherwise every call that was in flight when a flood was stopped would add a dead letter.
-        if self.breaker.is_flooded()
-            && pending.period != self.breaker.period()
+        if self.breaker.is_flooded_since(pending.period)
             && !may_be_applied
             && failure.had_no_effect()
             && failure.retry_after.is_none()
@@ -267,6 +265,9 @@ impl Dispatcher {
         let Cause::Undecodable(reason) = failure.cause else {
             return AfterCall::CallAgain(SCHEMA_WAIT);
         };
+        if self.breaker.is_flooded_since(pending.period) {
+            return AfterCall::CallAgain(Duration::ZERO);
+        }
         let verdict = classify_undecodable(&cx.policy.failure.rules, reason).verdict;
         failure::record_masked(&mut pending.envelope, lane, &verdict, failure.detail, cx);
         self.count_failure(&pending.envelope, None);

@@ -199,9 +199,9 @@ fn a_flood_of_unroutable_records_adds_one_dead_letter_per_probe() {
     deployment.send(500);
     deployment.run(1_000);
     assert_eq!(deployment.breaker(), Open(Trip::Flood));
-    let before = deployment.to(Target::DeadLetter).len();
+    assert_eq!(deployment.to(Target::DeadLetter).len(), 21);
     deployment.run(45_000);
-    assert_eq!(deployment.to(Target::DeadLetter).len(), before + 1);
+    assert_eq!(deployment.to(Target::DeadLetter).len(), 22);
 }
 
 #[test]
