@@ -32,8 +32,8 @@ mod text;
 /// Send one record to the handler and show what would happen next. The handler is really called
 ///
 /// Prints the request, the response, the failure class and the next step: an output record, a retry
-/// or a dead letter. The handler's side effects are real. It is called at most once, and so is
-/// `verify` before and after it where a worker would verify.
+/// or a dead letter. The handler's side effects are real. A call is repeated only after a rejected
+/// token. `verify` is called before and after it where a worker would verify.
 ///
 /// Writes nothing to Kafka and registers no schema. Connects to the brokers only for --offset and
 /// --dead-letter.
@@ -133,7 +133,8 @@ fn notes(pipeline: &Pipeline, input: &Input, redaction: Redaction, caller: &Call
     let notes = [
         (
             was_unreachable,
-            "the request did not reach the handler; start it, or check `handler.http.url`",
+            "the request did not reach the handler; start it, or check `handler.http.url` and any \
+             `ca-file`, `cert-file` or `proxy` that it needs",
         ),
         (
             policy.order.keeps_state(),
