@@ -240,7 +240,7 @@ fn quotes(text: &str, secret: &str) -> bool {
     let prefixes = (HARMLESS + 1..secret.len()).filter_map(|end| secret.get(..end));
     text.contains(secret)
         || prefixes
-            .take_while(|prefix| text.contains(prefix))
+            .take_while(|prefix| prefix.len() <= text.len())
             .any(|prefix| text.ends_with(prefix))
 }
 
@@ -273,9 +273,10 @@ fn is_part_of(word: &str, compact_secrets: &[String]) -> bool {
     }
 }
 
-/// The parser rejects nesting deeper than 128 levels.
+/// The parser rejects nesting deeper than 128 levels. A byte order mark is ignored, as it is when a
+/// value is sent in a batch.
 fn parsed(value: &[u8]) -> Option<Value> {
-    serde_json::from_slice(value).ok()
+    serde_json::from_slice(value.strip_prefix(b"\xef\xbb\xbf").unwrap_or(value)).ok()
 }
 
 fn leaves(json: &Value, texts: &mut Vec<String>) {
@@ -338,6 +339,17 @@ mod tests {
         ]
         .map(|text| own.with_quoted(&others, text).scrub_cut(text.to_owned()));
         assert_eq!(scrubbed, [r"*** at 1\/2"; 4]);
+    }
+
+    #[test]
+    fn a_secret_of_another_record_is_redacted_after_a_byte_order_mark_and_inside_a_string() {
+        let (mask, own) = mask();
+        let with_mark = "\u{feff}{\"card\": \"ann@shop.example\"}";
+        let outbox = r#""{\"card\": [89490200001234567892, \"18\\/04\"]}""#;
+        let others = [with_mark, outbox].map(|value| mask.secrets(Some(value.as_bytes()), &[]));
+        let scrubbed = ["ann@shop.example", "89490200001234567892", r"18\/04"]
+            .map(|text| own.with_quoted(&others, text).scrub_cut(text.to_owned()));
+        assert_eq!(scrubbed, [MASKED; 3]);
     }
 
     #[test]

@@ -12,7 +12,7 @@ pub(super) const WILDCARD: &str = "*";
 
 /// JSON that is nested in more strings is masked whole. Writing it back would double its escapes at
 /// each level.
-const DEEPEST_STRING: usize = 3;
+pub(super) const DEEPEST_STRING: usize = 3;
 
 /// Calls `found` with every masked field.
 pub(super) fn visit(mask: &Mask, json: &mut Value, found: &mut dyn FnMut(&mut Value)) {
@@ -47,6 +47,11 @@ pub(super) fn occurs_in(name: &str, text: &[u8]) -> bool {
     let (name, text): (Vec<u8>, Vec<u8>) =
         (letters(name.as_bytes()).collect(), letters(text).collect());
     !name.is_empty() && text.windows(name.len()).any(|part| part == name)
+}
+
+/// Whether a string starts like a JSON object or list.
+pub(super) fn may_hold_json(text: &str) -> bool {
+    text.trim_start().starts_with(['{', '['])
 }
 
 fn is_same_name(one: &str, other: &str) -> bool {
@@ -114,9 +119,7 @@ impl Search<'_> {
 
     /// Searches the JSON that a string holds, as the payload of an outbox event does.
     fn within_string(&mut self, string: &mut Value, search: impl FnOnce(&mut Self, &mut Value)) {
-        let text = string
-            .as_str()
-            .filter(|text| text.trim_start().starts_with(['{', '[']));
+        let text = string.as_str().filter(|text| may_hold_json(text));
         let Some(original) = text.and_then(|text| serde_json::from_str::<Value>(text).ok()) else {
             return;
         };

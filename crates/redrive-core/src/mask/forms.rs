@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use serde_json::{Deserializer, Value};
 
+use super::fields::{DEEPEST_STRING, may_hold_json};
+
 /// The forms in which a handler may quote a secret: as JSON, as JSON in ASCII, between single
 /// quotes, on one line, and as a route has sent it.
 pub(super) fn escaped(secret: &str) -> [String; 5] {
@@ -26,12 +28,19 @@ pub(super) fn escaped(secret: &str) -> [String; 5] {
 
 /// The secrets as the JSON document `json` writes them, where that differs from the parsed text:
 /// with the producer's escapes, or with more digits than a number holds.
-pub(super) fn raw(mut json: &[u8], secrets: &[String]) -> Vec<String> {
-    let secrets: BTreeSet<_> = secrets.iter().collect();
+pub(super) fn raw(json: &[u8], secrets: &[String]) -> Vec<String> {
+    raw_within(json, &secrets.iter().collect(), 0)
+}
+
+/// `strings` is the number of strings that enclose `json`.
+fn raw_within(mut json: &[u8], secrets: &BTreeSet<&String>, strings: usize) -> Vec<String> {
     let mut forms = Vec::new();
     while let Some((text, literal, rest)) = next_literal(json) {
         if literal != text && secrets.contains(&text) {
             forms.push(literal.to_owned());
+        }
+        if strings < DEEPEST_STRING && may_hold_json(&text) {
+            forms.extend(raw_within(text.as_bytes(), secrets, strings + 1));
         }
         json = rest;
     }
