@@ -16,7 +16,7 @@ pub fn describe(class: &str, reason: &str, status: Option<u16>) -> String {
 pub fn hint(reason: &Reason, status: Option<u16>) -> Option<&'static str> {
     Some(match (reason, status) {
         (Reason::Connect, _) => {
-            "cannot connect to the handler; check that it is running at `handler.http.url`"
+            "cannot connect to the handler; check that it is running at `handler.http.url`, and any TLS or proxy settings"
         }
         (Reason::Timeout, _) => "the handler does not respond within its timeout",
         (Reason::Cut, _) => "the handler closed the connection before the response was complete",

@@ -55,6 +55,25 @@ async fn a_refused_login_keeps_its_status_if_the_proxy_cuts_off_the_body() {
 }
 
 #[tokio::test]
+async fn a_request_whose_login_the_proxy_refuses_counts_as_not_sent() {
+    let challenge = || bytes(407, &["proxy-authenticate: Basic realm=squid"], b"");
+    let proxy = Server::with_response(challenge()).await;
+    let (key, _password) = proxy_key(&proxy.url);
+    let refused = failure(&declared("http://localhost:1/pay", &key)).await;
+    assert_eq!(refused.cause, Cause::NotSent);
+    let detail = refused.detail;
+    assert!(
+        detail.starts_with("proxy http://127.0.0.1:") && detail.contains("407"),
+        "{detail}"
+    );
+
+    // Without a `proxy`, the same response is the handler's.
+    let handler = Server::with_response(challenge()).await;
+    let response = failure(&declared(&handler.url, "")).await;
+    assert_eq!(response.cause, status(407));
+}
+
+#[tokio::test]
 async fn tls_passes_through_a_tunnel() {
     let ((url, _), listener) = (
         mutual_tls::serve(),

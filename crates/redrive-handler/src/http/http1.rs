@@ -155,6 +155,10 @@ impl Http1 {
         bounds: CallLimits,
     ) -> Result<FullResponse, Failure> {
         connection.opening = None;
+        let proxy = self.connector.forwarder.as_ref();
+        if let Some(detail) = proxy.and_then(|proxy| proxy.refused_login(&response)) {
+            return Err(not_sent(detail));
+        }
         if may_close_unannounced(&response) {
             connection.expires = Some(Instant::now());
         }
@@ -167,7 +171,7 @@ impl Http1 {
                 .map_err(|_| bounds.timed_out())?;
         }
         // A proxy does not read the body of a request whose login it refuses. Tinyproxy sends 401.
-        let is_refused_by_proxy = self.connector.forwarder.is_some()
+        let is_refused_by_proxy = proxy.is_some()
             && matches!(
                 status,
                 StatusCode::UNAUTHORIZED | StatusCode::PROXY_AUTHENTICATION_REQUIRED

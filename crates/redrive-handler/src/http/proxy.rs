@@ -1,12 +1,13 @@
 //! Opens TCP connections directly or through an HTTP proxy.
 
+use std::fmt::Display;
 use std::task::{Context, Poll};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::future::BoxFuture;
-use hyper::Uri;
-use hyper::header::HeaderValue;
+use hyper::header::{HeaderValue, PROXY_AUTHENTICATE};
+use hyper::{Response, StatusCode, Uri};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::rt::TokioIo;
@@ -54,6 +55,19 @@ impl ProxyHop {
     pub(super) const fn is_forwarded(&self) -> bool {
         self.tunnel.is_none()
     }
+
+    /// Describes a response that proves that the proxy did not forward the request. Only a proxy
+    /// sends this challenge (RFC 9110, section 15.5.8); a bare 407 may come from the server.
+    pub(super) fn refused_login<B>(&self, response: &Response<B>) -> Option<String> {
+        let status = response.status();
+        let is_challenge = status == StatusCode::PROXY_AUTHENTICATION_REQUIRED
+            && response.headers().contains_key(PROXY_AUTHENTICATE);
+        is_challenge.then(|| describe_failure(&self.proxy, status))
+    }
+}
+
+fn describe_failure(proxy: &Uri, cause: impl Display) -> String {
+    format!("proxy {proxy}: {cause}; check the proxy's address, login and access rules")
 }
 
 /// Whether a proxy connects to the server before the first request.
@@ -96,11 +110,7 @@ impl Service<Uri> for Transport {
                     tunnel.oneshot(server).await.map_err(Into::into)
                 }
             };
-            connected.map_err(|error| {
-                let cause = format_error_chain(&*error);
-                format!("proxy {proxy}: {cause}; check the proxy's address, login and access rules")
-                    .into()
-            })
+            connected.map_err(|error| describe_failure(&proxy, format_error_chain(&*error)).into())
         })
     }
 }
