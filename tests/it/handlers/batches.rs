@@ -235,6 +235,14 @@ async fn a_missing_repeated_or_malformed_result_is_unknown_for_that_record_only(
             "several results",
         ),
         (
+            r#", {"id": "b", "status": 200, "status": 503}, {"id": "b", "status": 200}"#,
+            "several results",
+        ),
+        (
+            r#", {"id": "b", "status": 503, "status": 200}"#,
+            "its result repeats a field",
+        ),
+        (
             r#", {"id": "b", "status": "ok"}"#,
             "`status` of its result is not a number",
         ),

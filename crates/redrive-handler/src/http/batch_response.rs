@@ -14,8 +14,9 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::http::outcome::{REDRIVE_REASON, ResponseReader};
+use crate::http::outputs::{self, Members};
 use crate::http::response_body::{FullResponse, ResponseBody};
-use crate::http::{outputs, without_bom};
+use crate::http::without_bom;
 use crate::passthrough::OutputMode;
 use redrive_core::class::Class;
 use redrive_core::envelope::Envelope;
@@ -43,7 +44,24 @@ struct RecordResult<'a> {
 /// The results that name one record.
 enum Named<'a> {
     Once(RecordResult<'a>, &'a RawValue),
+    /// By one result that has a field twice.
+    Ambiguously,
     Repeatedly,
+}
+
+impl<'a> Named<'a> {
+    /// Reads one result, and the id that it names. `None` if it has no id.
+    fn read(text: &'a RawValue) -> Option<(Cow<'a, str>, Self)> {
+        // serde would also read the struct from a list.
+        let object = Some(text.get()).filter(|text| text.starts_with('{'))?;
+        if let Ok(result) = serde_json::from_str::<RecordResult<'_>>(object) {
+            return Some((result.id.clone(), Self::Once(result, text)));
+        }
+        // Ignoring it would let another result with the same id decide.
+        let members: Members<'_> = serde_json::from_str(object).ok()?;
+        let id = serde_json::from_str(members.get("id")?.get()).ok()?;
+        Some((Cow::Owned(id), Self::Ambiguously))
+    }
 }
 
 /// The outcomes that a 200 with this body gives records with these ids. For the fuzz target.
@@ -96,15 +114,11 @@ impl ResponseReader {
             Err(why) => return for_all(no_result(format!("{status} with {why}"))),
         };
         let mut by_id = HashMap::with_capacity(results.len());
-        for text in &results {
-            if let Ok(result) = serde_json::from_str::<RecordResult<'_>>(text.get())
-                && text.get().starts_with('{')
-            {
-                by_id
-                    .entry(result.id.clone())
-                    .and_modify(|named| *named = Named::Repeatedly)
-                    .or_insert(Named::Once(result, text));
-            }
+        for (id, named) in results.iter().copied().filter_map(Named::read) {
+            by_id
+                .entry(id)
+                .and_modify(|earlier| *earlier = Named::Repeatedly)
+                .or_insert(named);
         }
         // Ids that differ in the record can be equal as text, if they are not UTF-8.
         let mut sent = HashMap::with_capacity(ids.len());
@@ -118,6 +132,7 @@ impl ResponseReader {
             Some(Named::Once(result, text)) => {
                 self.outcome(whole, result, text, &delivery.envelope)
             }
+            Some(Named::Ambiguously) => no_result("its result repeats a field".to_owned()),
             Some(Named::Repeatedly) => {
                 no_result("the response has several results for its `id`".to_owned())
             }

@@ -20,7 +20,7 @@ use redrive_topology::model::OutputHeaders;
 pub(super) const MEDIA_TYPE: &str = "application/vnd.redrive.outputs+json";
 
 /// The members of a JSON object, as their source text.
-type Members<'a> = BTreeMap<String, &'a RawValue>;
+pub(super) type Members<'a> = BTreeMap<String, &'a RawValue>;
 
 /// The settings that decide the headers of an output record.
 #[derive(Clone, Copy, Debug)]
