@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
+use crate::invisible::without_bom;
 use crate::pointer::Pointer;
 use crate::record::{Header, HeaderName};
 
@@ -276,7 +277,7 @@ fn is_part_of(word: &str, compact_secrets: &[String]) -> bool {
 /// The parser rejects nesting deeper than 128 levels. A byte order mark is ignored, as it is when a
 /// value is sent in a batch.
 fn parsed(value: &[u8]) -> Option<Value> {
-    serde_json::from_slice(value.strip_prefix(b"\xef\xbb\xbf").unwrap_or(value)).ok()
+    serde_json::from_slice(without_bom(value)).ok()
 }
 
 fn leaves(json: &Value, texts: &mut Vec<String>) {

@@ -253,11 +253,6 @@ const fn no_token(detail: String) -> Failure {
     }
 }
 
-/// JSON parsers may ignore a byte order mark (RFC 8259, section 8.1).
-fn without_bom(json: &[u8]) -> &[u8] {
-    json.strip_prefix(b"\xef\xbb\xbf").unwrap_or(json)
-}
-
 /// An error and its sources.
 fn chain<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
     std::iter::successors(Some(error), |&error| error.source())

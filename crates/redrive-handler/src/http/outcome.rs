@@ -10,11 +10,12 @@ use crate::http::error_message;
 use crate::http::outputs::{self, OutputFormat};
 use crate::http::request::TOMBSTONE;
 use crate::http::response_body::{FullResponse, ResponseBody};
-use crate::http::{retry_after, without_bom};
+use crate::http::retry_after;
 use crate::passthrough::OutputMode;
 use redrive_core::class::Class;
 use redrive_core::classify::classify;
 use redrive_core::envelope::Envelope;
+use redrive_core::invisible::without_bom;
 use redrive_core::outcome::{
     Cause, ENCODE_FAILED, Failure, Outcome, OutputName, RESPONSE_TOO_LARGE,
 };

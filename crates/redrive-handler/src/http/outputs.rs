@@ -9,9 +9,10 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
-use crate::http::{error_message, payload_headers, without_bom};
+use crate::http::{error_message, payload_headers};
 use redrive_core::class::Class;
 use redrive_core::envelope::Envelope;
+use redrive_core::invisible::without_bom;
 use redrive_core::outcome::{ENCODE_FAILED, Outcome, Output, OutputName};
 use redrive_core::record::{Header, HeaderName};
 use redrive_topology::model::OutputHeaders;

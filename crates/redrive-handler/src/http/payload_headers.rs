@@ -7,8 +7,9 @@ use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, Heade
 use percent_encoding::percent_decode;
 use serde::de::IgnoredAny;
 
-use crate::http::{value, without_bom};
+use crate::http::value;
 use redrive_core::event::Delivery;
+use redrive_core::invisible::without_bom;
 use redrive_core::record::{self, Header};
 
 /// Headers of a Kafka record that describe its value, in lower case: those of HTTP, Spring and Confluent.
