@@ -4,9 +4,8 @@
 //! [`Committer`] decides when a transaction begins, and owns it until its result is known.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
-use redrive_core::envelope::{DeliveryId, Envelope};
+use redrive_core::envelope::DeliveryId;
 use redrive_core::event::{Part, Restored, Target, TransactionId};
 use redrive_core::finished::OffsetMetadata;
 use redrive_core::headers::Packer;
@@ -24,7 +23,7 @@ use crate::commit_queue::CommitQueue;
 use crate::commit_queue::bisect::WriteIndex;
 use crate::context::Context;
 use crate::control::case_writer::StagedCases;
-use crate::delivery::Disposition;
+use crate::delivery::Settled;
 use crate::ordering::state_write::KeyWrites;
 use crate::outbox::Timer;
 use crate::task::Task;
@@ -56,7 +55,8 @@ pub(crate) struct Committer {
     reports_records: bool,
     /// Committed records. They are freed after the runtime has the next transaction, so that freeing
     /// them does not delay it.
-    garbage: Vec<(Arc<Envelope>, Disposition)>,
+    #[expect(clippy::vec_box, reason = "unboxing would copy and free each record")]
+    garbage: Vec<Box<Settled>>,
 }
 
 /// The committer's state in one task.

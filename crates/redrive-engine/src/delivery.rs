@@ -273,30 +273,31 @@ impl Settled {
     }
 }
 
+/// The stages are boxed because a record is moved about ten times before its commit.
 #[derive(Clone, Debug)]
 pub(crate) enum DeliveryStage {
     /// It waits for its key, and then in the call queue.
-    Queued(PendingDelivery),
+    Queued(Box<PendingDelivery>),
     /// A handler call is in flight.
-    Running(PendingDelivery),
+    Running(Box<PendingDelivery>),
     /// It waits for a further call.
-    Backoff(PendingDelivery),
+    Backoff(Box<PendingDelivery>),
     /// It waits for a transaction, or is in one.
-    Settled(Settled),
+    Settled(Box<Settled>),
     /// A placeholder between two stages. It never outlives an event.
     Moving,
 }
 
 impl DeliveryStage {
     /// The record, if it waits for a call.
-    pub(crate) const fn waiting(&self) -> Option<&PendingDelivery> {
+    pub(crate) fn waiting(&self) -> Option<&PendingDelivery> {
         match self {
             Self::Queued(pending) | Self::Backoff(pending) => Some(pending),
             Self::Running(_) | Self::Settled(_) | Self::Moving => None,
         }
     }
 
-    pub(crate) const fn waiting_mut(&mut self) -> Option<&mut PendingDelivery> {
+    pub(crate) fn waiting_mut(&mut self) -> Option<&mut PendingDelivery> {
         match self {
             Self::Queued(pending) | Self::Backoff(pending) => Some(pending),
             Self::Running(_) | Self::Settled(_) | Self::Moving => None,
@@ -304,7 +305,7 @@ impl DeliveryStage {
     }
 
     /// Takes the record out, if it waits for a call.
-    pub(crate) fn take_waiting(&mut self) -> Option<PendingDelivery> {
+    pub(crate) fn take_waiting(&mut self) -> Option<Box<PendingDelivery>> {
         match std::mem::replace(self, Self::Moving) {
             Self::Queued(pending) | Self::Backoff(pending) => Some(pending),
             other @ (Self::Running(_) | Self::Settled(_) | Self::Moving) => {
@@ -314,7 +315,7 @@ impl DeliveryStage {
         }
     }
 
-    pub(crate) const fn settled_mut(&mut self) -> Option<&mut Settled> {
+    pub(crate) fn settled_mut(&mut self) -> Option<&mut Settled> {
         if let Self::Settled(settled) = self {
             Some(settled)
         } else {
@@ -322,7 +323,7 @@ impl DeliveryStage {
         }
     }
 
-    pub(crate) const fn settled(&self) -> Option<&Settled> {
+    pub(crate) fn settled(&self) -> Option<&Settled> {
         match self {
             Self::Settled(settled) => Some(settled),
             Self::Queued(_) | Self::Running(_) | Self::Backoff(_) | Self::Moving => None,

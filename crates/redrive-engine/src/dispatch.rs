@@ -112,7 +112,7 @@ enum CallKind {
 #[must_use]
 pub(crate) struct Completion {
     pub(crate) id: DeliveryId,
-    pub(crate) pending: PendingDelivery,
+    pub(crate) pending: Box<PendingDelivery>,
     pub(crate) fate: Disposition,
 }
 

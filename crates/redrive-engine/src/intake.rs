@@ -287,12 +287,12 @@ fn enter_window(
         }
         Admission::Deliver { envelope, due } => {
             let key = task.order.key_of(&envelope, order);
-            let pending = PendingDelivery {
+            let pending = Box::new(PendingDelivery {
                 due,
                 release,
                 is_filtered,
                 ..PendingDelivery::new(envelope, key)
-            };
+            });
             ordering::admit(task, id, timestamp, pending, dispatcher, cx);
         }
         Admission::Settle { envelope, fate } => {
@@ -309,10 +309,10 @@ fn enter_window(
             // the start.
             let may_block = !(is_filtered && id.lane == Lane::Source);
             let tracked = key.filter(|_| may_block && task.order.holds_records());
-            let pending = PendingDelivery {
+            let pending = Box::new(PendingDelivery {
                 is_filtered,
                 ..PendingDelivery::new(envelope, tracked)
-            };
+            });
             let completion = Completion { id, pending, fate };
             ordering::admit_decided(task, timestamp, key, completion, dispatcher, cx);
         }
@@ -320,10 +320,10 @@ fn enter_window(
             // It does not wait for its key. A record of the key that is in flight is evaluated
             // again when it completes.
             let key = task.order.key_of(&envelope, order);
-            let pending = PendingDelivery {
+            let pending = Box::new(PendingDelivery {
                 in_sequence: true,
                 ..PendingDelivery::new(envelope, key)
-            };
+            });
             let completion = Completion {
                 id,
                 pending,

@@ -136,7 +136,7 @@ pub(crate) fn admit(
     task: &mut Task,
     id: DeliveryId,
     timestamp: Timestamp,
-    pending: PendingDelivery,
+    pending: Box<PendingDelivery>,
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
 ) {
@@ -186,10 +186,10 @@ pub(crate) fn admit_decided(
     };
     let Completion { id, pending, fate } = completion;
     let bytes = pending.envelope.weight();
-    let stage = DeliveryStage::Queued(PendingDelivery {
+    let stage = DeliveryStage::Queued(Box::new(PendingDelivery {
         decided: Some(Box::new(fate)),
-        ..pending
-    });
+        ..*pending
+    }));
     push(task, id, timestamp, stage, bytes, cx);
     enqueue(task, key, id);
 }
@@ -222,13 +222,13 @@ pub(crate) fn complete(
     {
         // The record that let it pass the guard has had its fate changed since.
         if let Some(stage) = task.stage_mut(id) {
-            *stage = DeliveryStage::Queued(PendingDelivery {
+            *stage = DeliveryStage::Queued(Box::new(PendingDelivery {
                 started_at: None,
                 executions: 0,
                 verification: None,
                 in_sequence: false,
-                ..completion.pending
-            });
+                ..*completion.pending
+            }));
         }
         return run_owner(task, key, id, dispatcher, cx);
     }
@@ -374,10 +374,10 @@ fn settle(
         is_filtered,
         reach,
         ..
-    } = pending;
+    } = *pending;
     // A failure depends on no other record, unless the guard caused it.
     let follows = follows.filter(|_| life_before_guard.is_some() || fate.is_success());
-    let mut settled = Settled {
+    let mut settled = Box::new(Settled {
         id,
         envelope,
         fate,
@@ -394,7 +394,7 @@ fn settle(
         dead: None,
         order: 0,
         at: cx.now.mono,
-    };
+    });
     cx.queue.register(&mut settled);
     if let Some(store) = &mut task.order.store {
         store.stage(&mut settled, &cx.policy.order);

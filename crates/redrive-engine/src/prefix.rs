@@ -146,8 +146,10 @@ mod tests {
                 offset,
             };
             let stage = match record {
-                None => DeliveryStage::Queued(PendingDelivery::new(Arc::new(envelope()), None)),
-                Some(follows) => DeliveryStage::Settled(Settled {
+                None => {
+                    DeliveryStage::Queued(PendingDelivery::new(Arc::new(envelope()), None).into())
+                }
+                Some(follows) => DeliveryStage::Settled(Box::new(Settled {
                     id,
                     envelope: Arc::new(envelope()),
                     fate: Disposition::Emit(Vec::new()),
@@ -164,7 +166,7 @@ mod tests {
                     dead: None,
                     order: 0,
                     at: Monotonic::default(),
-                }),
+                })),
             };
             state.admit(WindowEntry {
                 bytes: 0,

@@ -170,7 +170,7 @@ impl Window {
         all.sort_by_key(|entry| entry.offset);
         for mut entry in all {
             if let Some(settled) = entry.stage.settled().filter(|settled| is_chosen(settled)) {
-                entry.stage = DeliveryStage::Queued(PendingDelivery::from_settled(settled));
+                entry.stage = DeliveryStage::Queued(PendingDelivery::from_settled(settled).into());
             }
             let (offset, is_settled) = (entry.offset, entry.stage.settled().is_some());
             self.open.push(entry);

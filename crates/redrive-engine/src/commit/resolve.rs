@@ -253,9 +253,7 @@ impl Committer {
             &cx.policy.order,
         );
         if !task.order.holds_records() {
-            let records = committed.into_iter();
-            self.garbage
-                .extend(records.map(|settled| (settled.envelope, settled.fate)));
+            self.garbage.append(&mut committed);
         }
 
         // A lane may have passed further offsets while the transaction was open.

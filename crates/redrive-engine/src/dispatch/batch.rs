@@ -378,7 +378,7 @@ impl Dispatcher {
 fn requeue(
     task: &mut Task,
     id: DeliveryId,
-    pending: PendingDelivery,
+    pending: Box<PendingDelivery>,
     wait: Option<Duration>,
     cx: &mut Context<'_>,
 ) -> Option<()> {

@@ -116,7 +116,7 @@ impl Dispatcher {
         task: &mut Task,
         id: DeliveryId,
         cx: &mut Context<'_>,
-    ) -> Option<PendingDelivery> {
+    ) -> Option<Box<PendingDelivery>> {
         let stage = task.stage_mut(id)?;
         let mut pending = match std::mem::replace(stage, DeliveryStage::Moving) {
             DeliveryStage::Running(pending) => pending,
@@ -148,7 +148,7 @@ impl Dispatcher {
         &mut self,
         task: &mut Task,
         id: DeliveryId,
-        pending: PendingDelivery,
+        pending: Box<PendingDelivery>,
         next: AfterCall,
         cx: &mut Context<'_>,
     ) -> Option<Completion> {

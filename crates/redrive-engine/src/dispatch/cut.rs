@@ -117,10 +117,10 @@ pub(super) fn delay(
 ) -> Option<()> {
     let wait = random.up_to(cx.policy.lane_delay(id.lane)?.min(SPREAD));
     let stage = task.stage_mut(id)?;
-    *stage = DeliveryStage::Backoff(PendingDelivery {
+    *stage = DeliveryStage::Backoff(Box::new(PendingDelivery {
         separation: Separation::Spread,
-        ..stage.take_waiting()?
-    });
+        ..*stage.take_waiting()?
+    }));
     cx.outbox
         .set_timer(cx.now.mono.plus(wait), Timer::Execution(id));
     Some(())

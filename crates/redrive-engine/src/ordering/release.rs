@@ -177,10 +177,10 @@ fn release_next(task: &mut Task, key: KeyHash, dispatcher: &mut Dispatcher, cx: 
         .get(key)
         .and_then(|state| state.blockers.dead.clone());
     let id = task.delivery_id(Lane::Held, offset);
-    let mut pending = PendingDelivery {
+    let mut pending = Box::new(PendingDelivery {
         held: Some(position),
         ..PendingDelivery::new(envelope, Some(key))
-    };
+    });
     match next {
         NextRelease::Deliver(_) => super::admit(task, id, cx.now.wall, pending, dispatcher, cx),
         NextRelease::FollowDead(_) => {

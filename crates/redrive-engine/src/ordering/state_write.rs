@@ -232,7 +232,7 @@ pub(crate) fn write_task(task: &Task, plan: KeyWrites, now: Now, writes: &mut Ve
 pub(crate) fn on_committed(
     task: &mut Task,
     plan: KeyWrites,
-    committed: &[Settled],
+    committed: &[Box<Settled>],
     stored: &BTreeMap<DeliveryId, Offset>,
     order: &OrderPolicy,
 ) -> Vec<Breach> {
@@ -247,7 +247,7 @@ pub(crate) fn on_committed(
             pass.renew(key);
         }
     });
-    let committed = write::in_settled_order(committed.iter().collect());
+    let committed = write::in_settled_order(committed.iter().map(Box::as_ref).collect());
     for settled in &committed {
         store.drop_dependency(settled);
         let DeliveryId { lane, offset, .. } = settled.id;
