@@ -70,14 +70,13 @@ impl Packer {
             event_id.as_ref(),
             operation_id.as_ref().or(event_id.as_ref()),
         ];
-        envelope.origin.with_text_parts(|origin| {
-            for (name, id) in [name::EVENT_ID, name::OPERATION_ID].iter().zip(ids) {
-                match id {
-                    Some(id) => self.add(name, id),
-                    None => self.joined(name, &origin.map(str::as_bytes)),
-                }
+        for (name, id) in [name::EVENT_ID, name::OPERATION_ID].iter().zip(ids) {
+            match id {
+                Some(id) => self.add(name, id),
+                None => (envelope.origin)
+                    .with_text_parts(|origin| self.joined(name, &origin.map(str::as_bytes))),
             }
-        });
+        }
         if let Some(replay) = &envelope.life.replay {
             self.add(&name::REPLAY_ID, replay.id.as_str());
             self.number(&name::REPLAYS, replay.count);

@@ -5,10 +5,12 @@
 
 use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime};
+use jiff::fmt::temporal::DateTimePrinter;
 
 use crate::time::Timestamp;
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+const MILLISECONDS: DateTimePrinter = DateTimePrinter::new().precision(Some(3));
 
 /// See [`Timestamp::from_rfc3339`].
 pub(super) fn parse(text: &[u8]) -> Option<Timestamp> {
@@ -48,7 +50,13 @@ const MINUTES_OF_DAY: i64 = 24 * 60;
 pub(super) fn write(time: Timestamp) -> String {
     let millis = time.as_millis();
     match EPOCH.checked_add(SignedDuration::from_millis(millis)) {
-        Ok(time) if time.year() >= 0 => format!("{time:.3}Z"),
+        Ok(time) if time.year() >= 0 => {
+            // Every handler call has a timestamp. With the exact capacity it takes one allocation.
+            let mut text = String::with_capacity("1970-01-01T00:00:00.000Z".len());
+            // Writing to a string cannot fail.
+            let _ = MILLISECONDS.print_datetime(&time, &mut text);
+            text + "Z"
+        }
         Ok(_) | Err(_) => format!("{millis} ms"),
     }
 }

@@ -1,6 +1,7 @@
 //! Builds output records from a response: its body, a tombstone, or a list of outputs in JSON.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -19,6 +20,11 @@ use redrive_topology::model::OutputHeaders;
 
 /// The media type of a response that is a list of outputs.
 pub(super) const MEDIA_TYPE: &str = "application/vnd.redrive.outputs+json";
+
+/// Describes a JSON value in a list of outputs.
+static JSON_HEADERS: LazyLock<HeaderMap> = LazyLock::new(|| {
+    HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))])
+});
 
 /// The members of a JSON object, as their source text.
 pub(super) type Members<'a> = BTreeMap<String, &'a RawValue>;
@@ -74,10 +80,8 @@ pub(super) fn read_body(body: &[u8], envelope: &Envelope, format: OutputFormat) 
 
 /// Reads a list of outputs. If one is invalid, none is written. Details never quote a value.
 pub(super) fn read(list: &str, envelope: &Envelope, format: OutputFormat) -> Outcome {
-    let entries = serde_json::from_str::<Vec<&RawValue>>(list)
-        .map_err(|_| "its outputs are not a JSON list".to_owned());
-    let outputs = entries.and_then(|entries| {
-        let read = |(number, entry): (usize, &RawValue)| {
+    let outputs = entries(list).and_then(|entries| {
+        let read = |(number, entry): (usize, Option<Members<'_>>)| {
             output(entry, envelope, format).map_err(|why| format!("output {number} {why}"))
         };
         (1..).zip(entries).map(read).collect()
@@ -88,9 +92,24 @@ pub(super) fn read(list: &str, envelope: &Envelope, format: OutputFormat) -> Out
     })
 }
 
-fn output(entry: &RawValue, envelope: &Envelope, format: OutputFormat) -> Result<Output, String> {
-    let mut members: Members<'_> =
-        serde_json::from_str(entry.get()).map_err(|_| "is not an object")?;
+/// The entries of a list, with `None` for one that is not an object. A valid list is parsed once.
+fn entries(list: &str) -> Result<Vec<Option<Members<'_>>>, String> {
+    serde_json::from_str(list).or_else(|_| {
+        let entries: Vec<&RawValue> =
+            serde_json::from_str(list).map_err(|_| "its outputs are not a JSON list")?;
+        let entries = entries.into_iter();
+        Ok(entries
+            .map(|entry| serde_json::from_str(entry.get()).ok())
+            .collect())
+    })
+}
+
+fn output(
+    entry: Option<Members<'_>>,
+    envelope: &Envelope,
+    format: OutputFormat,
+) -> Result<Output, String> {
+    let mut members = entry.ok_or("is not an object")?;
     let to = typed::<String>(&mut members, "to", "a string")?;
     let value = payload(&mut members, "value", "value_base64")?;
     let key = payload(&mut members, "key", "key_base64")?;
@@ -102,19 +121,17 @@ fn output(entry: &RawValue, envelope: &Envelope, format: OutputFormat) -> Result
         return Err(format!("has the unknown field `{name}`"));
     }
 
-    let mut described = HeaderMap::new();
-    let value = match value.ok_or("has neither `value` nor `value_base64`")? {
-        Payload::Null => None,
-        Payload::Binary(bytes) => Some(bytes),
-        Payload::Json(text) => {
-            if format.headers == OutputHeaders::DescribeResponse {
-                described.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-            }
-            Some(Bytes::copy_from_slice(text.as_bytes()))
-        }
+    let undescribed = &HeaderMap::new();
+    let (value, described) = match value.ok_or("has neither `value` nor `value_base64`")? {
+        Payload::Null => (None, undescribed),
+        Payload::Binary(bytes) => (Some(bytes), undescribed),
+        Payload::Json(text) => (
+            Some(Bytes::copy_from_slice(text.as_bytes())),
+            &*JSON_HEADERS,
+        ),
     };
     let to = to.map_or(OutputName::Main, |name| OutputName::Named(name.into()));
-    let mut output = format.output(to, value, &described, envelope);
+    let mut output = format.output(to, value, described, envelope);
     if let Some(key) = key {
         output.key = match key {
             Payload::Null => None,
