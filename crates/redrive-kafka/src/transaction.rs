@@ -36,6 +36,7 @@ mod marks;
 mod overlap;
 pub(crate) mod producer;
 mod producer_pair;
+mod send_order;
 
 pub use coordinator::CoordinatorOutage;
 use coordinator::CoordinatorStatus;

@@ -15,9 +15,9 @@ use crate::consumer::group::GroupMetadata;
 use crate::consumer::lease::MembershipEnd;
 use crate::fail_point;
 use crate::transaction::fault::{self, ErrorScope, Fault, ProducerHealth};
-use crate::transaction::overlap;
 use crate::transaction::producer::{Producer, SendError, TransactionCallError};
 use crate::transaction::producer_pair::ReinitError;
+use crate::transaction::send_order::first_of_each_group_first;
 use crate::transaction::{Fatal, TransactorEvent, TransactorLoop};
 use redrive_core::event::{
     AbortCause, Generation, RecordDefect, Slot, Suspects, Target, Transaction, TransactionResult,
@@ -208,13 +208,10 @@ impl TransactorLoop {
 
     /// Queues all records.
     fn produce(&self, producer: &Producer, transaction: &Transaction) -> Result<(), Fault> {
-        let mut writes: Vec<_> = transaction.writes.iter().enumerate().collect();
-        if self.overlap.is_enabled() {
-            // Only the records of one task in one topic have an order.
-            writes = overlap::first_of_each_group_first(writes, |(_, write)| {
-                (write.partition, self.topic(write.target).ok())
-            });
-        }
+        // Only the records of one task in one topic have an order.
+        let writes = first_of_each_group_first(&transaction.writes, |write| {
+            (write.partition, self.settings.topic(write.target))
+        });
         for (index, write) in writes {
             let topic = self.topic(write.target)?;
             let partition = explicit_partition(write);

@@ -10,7 +10,6 @@
 //!   librdkafka then retries `AddOffsetsToTxn` after 100 ms, but `AddPartitionsToTxn` after 20 ms.
 //! - Refused offsets purge the records that are still queued, and the producer must be recreated.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::client::config::LINGER;
@@ -45,21 +44,6 @@ impl Overlap {
     }
 }
 
-/// Moves the first item of each group to the front. Keeps the order within each group.
-///
-/// librdkafka sends `AddPartitionsToTxn` a millisecond after the first record is queued. A partition
-/// that gets its first record later waits for a second request, which costs another round trip.
-pub(super) fn first_of_each_group_first<T, K: Ord>(
-    items: Vec<T>,
-    group: impl Fn(&T) -> K,
-) -> Vec<T> {
-    let mut seen = BTreeSet::new();
-    let (mut ordered, rest): (Vec<T>, Vec<T>) =
-        items.into_iter().partition(|item| seen.insert(group(item)));
-    ordered.extend(rest);
-    ordered
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -77,11 +61,5 @@ mod tests {
         assert!(overlap.is_enabled());
         overlap.on_failure();
         assert!(!overlap.is_enabled());
-    }
-
-    #[test]
-    fn every_group_starts_at_the_front_and_keeps_its_order() {
-        let ordered = first_of_each_group_first(vec![10, 11, 20, 12, 21, 30], |item| item / 10);
-        assert_eq!(ordered, [10, 20, 30, 11, 12, 21]);
     }
 }
