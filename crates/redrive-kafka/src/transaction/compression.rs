@@ -76,6 +76,17 @@ impl Levels {
             .get(topic)
             .is_some_and(|level| *level != Level::Normal)
     }
+
+    fn set(&mut self, topic: &TopicName, level: Level, cause: &str) {
+        if self.0.insert(topic.clone(), level) != Some(level) {
+            let compression = match level {
+                Level::Normal => "gzip level 3",
+                Level::Fast => "gzip level 1",
+                Level::Off => "none",
+            };
+            tracing::info!(%topic, compression, cause, "output compression changed");
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -139,10 +150,8 @@ impl OutputCompression {
                 }
             }
             if bytes.len() >= SAMPLE_BYTES {
-                let level = Level::of(bytes);
-                if self.levels.0.insert(topic.clone(), level) != Some(level) {
-                    tracing::info!(%topic, ?level, "output compression changed");
-                }
+                self.levels
+                    .set(topic, Level::of(bytes), "sample of records");
                 *sample = Sample::Measured(MonotonicTimer::start());
             }
         }
@@ -151,7 +160,7 @@ impl OutputCompression {
     /// The topic has records that may fit only when compressed. Its level is never reduced again.
     pub(super) fn require(&mut self, topic: &TopicName) {
         if self.samples.remove(topic).is_some() {
-            self.levels.0.insert(topic.clone(), Level::Normal);
+            self.levels.set(topic, Level::Normal, "large record");
         }
     }
 }
