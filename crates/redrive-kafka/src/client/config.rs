@@ -145,7 +145,7 @@ pub(crate) fn session_consumer(
 
 /// A consumer that has the pipeline's group id but never subscribes.
 pub(crate) fn lane_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
-    let config = without_telemetry(idle_lane_consumer(kafka, pipeline, 1));
+    let config = idle_lane_consumer(kafka, pipeline, 1);
     with_role(config, kafka, pipeline, "offset-consumer")
 }
 
@@ -157,6 +157,7 @@ pub(crate) fn idle_lane_consumer(
 ) -> ClientConfig {
     let lanes = partitions.saturating_mul(pipeline.policy.tiers.len() + 2);
     Layers::of(kafka, &pipeline.group, "idle-lane-consumer")
+        .without_telemetry()
         .consumer_defaults(kafka)
         // librdkafka has no fetch sessions, so every fetch lists every lane. A new record ends the
         // wait. The prefetch of an idle lane lasts at least 400 ms.
@@ -176,6 +177,7 @@ pub(crate) fn idle_lane_consumer(
 /// Like [`lane_consumer`], tuned for lanes with a backlog.
 pub(crate) fn backlog_lane_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
     Layers::of(kafka, &pipeline.group, "backlog-lane-consumer")
+        .without_telemetry()
         .consumer_defaults(kafka)
         .default("fetch.wait.max.ms", "10")
         .default("queued.min.messages", "2000")
@@ -246,10 +248,11 @@ pub(crate) fn log_offset_consumer(kafka: &Kafka, app: &str, isolation: Isolation
         Isolation::Uncommitted => "read_uncommitted",
     };
     let layers = Layers::of(kafka, app, "lag-consumer")
+        .without_telemetry()
         .consumer_defaults(kafka)
         .user(kafka);
     let config = layers.enforce("isolation.level", level).done(kafka);
-    with_disconnects(without_telemetry(config))
+    with_disconnects(config)
 }
 
 /// Fetches single records for a lag report.
@@ -385,18 +388,11 @@ pub(crate) fn request_producer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConf
 
 /// An admin client without a group.
 pub(crate) fn admin(kafka: &Kafka, name: &str) -> ClientConfig {
-    let config = Layers::of(kafka, name, "admin").user(kafka).done(kafka);
-    with_disconnects(without_telemetry(config))
-}
-
-/// Stops an auxiliary client from pushing metrics to the brokers (KIP-714), unless the user asks for
-/// it. Their histograms take about 0.5 MB per client.
-fn without_telemetry(mut config: ClientConfig) -> ClientConfig {
-    const PUSH: &str = "enable.metrics.push";
-    if config.get(PUSH).is_none() {
-        config.set(PUSH, "false");
-    }
-    config
+    let config = Layers::of(kafka, name, "admin")
+        .without_telemetry()
+        .user(kafka)
+        .done(kafka);
+    with_disconnects(config)
 }
 
 /// Makes the client log closed connections, the only sign of a listener with another protocol.
@@ -527,6 +523,12 @@ impl Layers {
             .default("metadata.recovery.strategy", "none")
     }
 
+    /// Stops an auxiliary client from pushing metrics to the brokers (KIP-714). Their histograms take
+    /// about 0.5 MB per client.
+    fn without_telemetry(self) -> Self {
+        self.default("enable.metrics.push", "false")
+    }
+
     fn consumer_defaults(mut self, kafka: &Kafka) -> Self {
         // librdkafka rejects a receive limit below these properties, but raises its own default to
         // match them.
@@ -569,7 +571,12 @@ impl Layers {
         self.default(fetch_bytes(kafka), &bytes.to_string())
     }
 
-    fn consumer(self, group: &str) -> Self {
+    fn consumer(mut self, group: &str) -> Self {
+        // Each consumer would log that it ignores the user's codec.
+        self.0
+            .remove("compression.type")
+            .remove("compression.codec")
+            .remove("compression.level");
         self.enforce("group.id", group)
             // Offsets are committed in transactions only.
             .enforce("enable.auto.commit", "false")

@@ -179,8 +179,19 @@ fn only_auxiliary_clients_push_no_metrics_by_default() {
         with(push, "true", Shown::Plain),
     );
     assert_eq!(source_consumer(&unset, pipeline, "0", 1).get(push), None);
-    assert_eq!(state_consumer(&unset, pipeline).get(push), Some("false"));
-    assert_eq!(state_consumer(&set, pipeline).get(push), Some("true"));
+    for consumer in [state_consumer, backlog_lane_consumer] {
+        assert_eq!(consumer(&unset, pipeline).get(push), Some("false"));
+        assert_eq!(consumer(&set, pipeline).get(push), Some("true"));
+    }
+}
+
+#[test]
+fn the_users_codec_reaches_producers_but_not_consumers() {
+    let (codec, pipeline) = ("compression.type", &fixture::pipeline("p"));
+    let kafka = &with(codec, "lz4", Shown::Plain);
+    let producer = transactional_producer(kafka, pipeline, "id", 1000);
+    assert_eq!(producer.get(codec), Some("lz4"));
+    assert_eq!(source_consumer(kafka, pipeline, "0", 1).get(codec), None);
 }
 
 #[test]
