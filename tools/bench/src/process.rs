@@ -13,8 +13,9 @@ use crate::probe::Probes;
 use crate::report::{Figure, Run};
 use crate::stage::{Bench, TIMEOUT};
 
-/// The interval between scrapes. Each scrape costs the process CPU time.
+/// The shortest and longest interval between scrapes. Each scrape costs the process CPU time.
 const POLL_INTERVAL: Duration = Duration::from_millis(40);
+const LONGEST_POLL_INTERVAL: Duration = Duration::from_millis(400);
 
 /// Selects series by metric name and a substring of the labels.
 pub(crate) type Series = (&'static str, &'static str);
@@ -129,7 +130,7 @@ impl Measured {
     /// Waits until a count is reached.
     pub(crate) fn until(&mut self, series: Series, count: impl Into<f64>) -> Result<Sample> {
         let count = count.into();
-        let reached = self.watch(|sample| sample.sum(series) >= count);
+        let reached = self.watch(|sample| count - sample.sum(series));
         reached
             .map(|(_, after)| after)
             .with_context(|| format!("waiting for `{count}` of {series:?}"))
@@ -150,7 +151,7 @@ impl Measured {
 
     /// Like [`Self::work`], until `series` has counted `records`.
     pub(crate) fn work_until(&mut self, series: Series, records: u32) -> Result<Run> {
-        let (first, _) = self.watch(|sample| sample.fates() > 0.0)?;
+        let (first, _) = self.watch(|sample| 1.0 - sample.fates())?;
         let last = self.until(series, records)?;
         self.between(&Sample { cpu: 0.0, ..first }, &last)
     }
@@ -207,8 +208,9 @@ impl Measured {
         Ok(())
     }
 
-    /// Returns the samples just before and after `holds` became true.
-    fn watch(&mut self, holds: impl Fn(&Sample) -> bool) -> Result<(Sample, Sample)> {
+    /// Returns the samples just before and after `remaining` reached zero. Scrapes rarely until
+    /// that is near.
+    fn watch(&mut self, remaining: impl Fn(&Sample) -> f64) -> Result<(Sample, Sample)> {
         let (mut before, mut moved) = (
             Sample {
                 at: now(),
@@ -220,7 +222,8 @@ impl Measured {
         );
         loop {
             let after = self.sample()?;
-            if holds(&after) {
+            let left = remaining(&after);
+            if left <= 0.0 {
                 return Ok((before, after));
             }
             if after.fates() > before.fates() {
@@ -232,8 +235,14 @@ impl Measured {
                 after.fates(),
                 self.last_log_lines()
             );
+            let interval = after.at - before.at;
+            let rate = (remaining(&before) - left) / interval.as_secs_f64();
+            // Only records advance steadily enough for an estimate.
+            let estimate = Duration::try_from_secs_f64(left / rate).ok();
+            let estimate = estimate.filter(|_| moved == after.at).unwrap_or_default();
+            let pause = (estimate / 4).min(interval * 3 / 2);
             before = after;
-            thread::sleep(POLL_INTERVAL);
+            thread::sleep(pause.clamp(POLL_INTERVAL, LONGEST_POLL_INTERVAL));
         }
     }
 
