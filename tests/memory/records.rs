@@ -33,7 +33,7 @@ fn record(offset: i64) -> Record {
 }
 
 #[test]
-fn nothing_is_allocated_for_a_record_but_its_envelope_and_the_result_of_its_handler() {
+fn a_record_allocates_only_its_envelope_its_two_stages_and_its_result() {
     let policy = Arc::new(
         Topology::compile(TOPOLOGY, "t.toml", &Process)
             .unwrap()
@@ -122,5 +122,5 @@ fn nothing_is_allocated_for_a_record_but_its_envelope_and_the_result_of_its_hand
     }
     let allocations = count().allocations - before.allocations;
     assert_eq!(committed, 100_000);
-    assert!(allocations < 210_000, "{allocations}");
+    assert!(allocations < 410_000, "{allocations}");
 }
