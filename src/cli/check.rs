@@ -13,6 +13,7 @@ use crate::cli::per_pipeline::PerPipeline;
 use crate::cli::pipeline_of;
 use redrive_core::class::{Class, Reason};
 use redrive_core::classify::Classified;
+use redrive_core::guard::Precision;
 use redrive_core::outcome::Verdict;
 use redrive_core::position::TopicName;
 use redrive_core::route::{self, Step};
@@ -32,6 +33,7 @@ mod login;
 mod mask;
 mod order;
 mod payload;
+mod unwrap;
 
 /// Validate a topology file, and print its errors or a summary
 #[derive(Clone, Debug, clap::Args)]
@@ -255,7 +257,7 @@ fn describe_pipeline(config: &PipelineConfig) -> String {
         .into_iter()
         .for_each(|(name, what)| line(name, what));
     line("source", pipeline.source.to_string());
-    payload::describe(pipeline).for_each(|(name, what)| line(name, what));
+    payload::describe(config).for_each(|(name, what)| line(name, what));
     for tier in &pipeline.tiers {
         line(&tier.label, own_topic(&tier.topic));
     }
@@ -274,6 +276,12 @@ fn describe_pipeline(config: &PipelineConfig) -> String {
     }
     if let Some(order) = order::describe(&pipeline.policy.order) {
         line("order", order);
+    }
+    if config.engine.version_precision == Precision::Microseconds {
+        line(
+            "versions",
+            "timestamps are compared in microseconds".to_owned(),
+        );
     }
     if let Some(forgetting) = order::describe_expiry(&pipeline.policy.order) {
         line("forgets", forgetting);
@@ -470,6 +478,15 @@ fn pipeline_to_json(config: &PipelineConfig) -> Value {
         },
     });
     if let Some(fields) = value.as_object_mut() {
+        if let Some(unwrap) = config.unwrap {
+            fields.insert("unwrap".to_owned(), unwrap.as_str().into());
+        }
+        if let Some(pointer) = &config.http.body_part {
+            fields.insert("body_part".to_owned(), pointer.as_str().into());
+        }
+        if config.engine.version_precision == Precision::Microseconds {
+            fields.insert("version_precision".to_owned(), "microseconds".into());
+        }
         fields.extend(handler::to_json(config).map(|(name, value)| (name.to_owned(), value)));
     }
     value

@@ -16,7 +16,7 @@ use redrive_core::outcome::{Cause, Outcome};
 use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::view::{Redaction, Redactor};
 use redrive_topology::config::PipelineConfig;
-use redrive_topology::model::{HandlerSpec, Pipeline, Topology};
+use redrive_topology::model::{HandlerSpec, Pipeline, Topology, Unwrap};
 
 use self::caller::{CallResult, Caller};
 use self::input::{Input, InputArgs, Provenance};
@@ -82,7 +82,12 @@ pub(crate) fn run(args: &TryArgs, topology: &Topology, out: &mut dyn Write) -> R
     let routes = &config.http.routes;
     let redactor = CallRedactor::new(redactor, &input.record, pipeline, routes, caller.calls());
     let notes = notes(pipeline, &input, redaction, &caller);
-    let report = Report::new(pipeline, &input, caller.calls(), &fate, &redactor, notes);
+    let mut report = Report::new(pipeline, &input, caller.calls(), &fate, &redactor, notes);
+    if config.unwrap == Some(Unwrap::Debezium) && matches!(report.next, report::Next::Filter) {
+        let note = "Debezium's heartbeats, messages, schema changes and transaction markers are \
+                    always filtered";
+        report.notes.push(note.to_owned());
+    }
     match args.output {
         OutputFormat::Json => json_line(out, &report)?,
         OutputFormat::Text => {

@@ -1,5 +1,8 @@
 //! `redrive try` with records from flags. The topology names no reachable broker.
 
+mod fields;
+mod unwrap;
+
 use std::io::Write;
 use std::process::{Command, Stdio};
 

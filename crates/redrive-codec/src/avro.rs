@@ -4,11 +4,15 @@
 //! Validating a value or finding a field does not allocate. Lengths and counts are not trusted
 //! until their bytes are read. Depth and work are bounded for any schema and input.
 
+use std::sync::Arc;
+
 use serde_json::Value;
+
+use crate::connect;
 
 mod canonical;
 mod cursor;
-mod decimal;
+pub(crate) mod decimal;
 mod find;
 mod parse;
 mod render;
@@ -25,6 +29,8 @@ pub use write::Unfit;
 pub struct Schema {
     types: Vec<Type>,
     root: TypeId,
+    /// The logical types that `unwrap` makes readable.
+    pub(crate) connect: Arc<connect::Types>,
 }
 
 /// An index into a schema's types.

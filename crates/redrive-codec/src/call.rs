@@ -8,12 +8,13 @@ use crate::document::{DecodeError, Document};
 use crate::frame::Side;
 use crate::output::Writer;
 use crate::registry::Awaited;
+use crate::unwrap::Unwrapped;
 use crate::{Codec, filter};
 use redrive_core::class::Class;
 use redrive_core::decoded::AsJson;
 use redrive_core::envelope::Envelope;
 use redrive_core::event::Delivery;
-use redrive_core::filter::FILTERED_OUT;
+use redrive_core::filter::{DECODED_KEY, FILTERED_OUT};
 use redrive_core::mask::Mask;
 use redrive_core::outcome::{
     Cause, ENCODE_FAILED, Failure, Outcome, Output, OutputName, VerifyResult,
@@ -30,6 +31,8 @@ pub struct OutputEncoder {
     writer: Option<Writer>,
     /// The engine cannot decode this value to mask it, and a handler's error may quote it.
     masked: Option<(Arc<Mask>, Document)>,
+    /// The unwrapped key and the original, which an output keeps so that it stays in its partition.
+    keys: Option<(Bytes, Bytes)>,
 }
 
 impl Codec {
@@ -57,20 +60,35 @@ impl Codec {
         awaited: &mut Awaited,
     ) -> Result<Option<Box<OutputEncoder>>, Failure> {
         let parts = (&*delivery.envelope).into();
-        if let Some(filter) = self
+        let unwrapped = self
+            .resolver
+            .unwrap
+            .map(|_| Unwrapped::read(&mut self.resolver, parts, awaited))
+            .transpose()?;
+        let filter = self
             .filter
-            .as_ref()
-            .filter(|_| delivery.id.lane == Lane::Held)
-            && filter::excludes(filter, &mut self.resolver, parts, awaited)?
-        {
+            .as_deref()
+            .filter(|_| delivery.id.lane == Lane::Held);
+        let is_excluded = match (&unwrapped, filter) {
+            (Some(unwrapped), _) => unwrapped.is_excluded(filter),
+            (None, Some(filter)) => filter::excludes(filter, &mut self.resolver, parts, awaited)?,
+            (None, None) => false,
+        };
+        if is_excluded {
             return Err(Failure {
                 cause: FILTERED_OUT,
                 detail: String::new(),
                 retry_after: None,
             });
         }
-        let reads = self.body == Body::Json || self.mask.is_some();
-        if !reads && self.encoding.is_none() {
+        let route_key = self.route_key(parts, awaited)?;
+        // The engine masks a value whose bytes are its JSON.
+        let mask = self
+            .mask
+            .as_ref()
+            .filter(|_| self.resolver.renders(Side::Value));
+        let reads = self.body == Body::Json || mask.is_some() || unwrapped.is_some();
+        if !reads && route_key.is_none() && self.encoding.is_none() {
             return Ok(None);
         }
         let writer = self
@@ -78,21 +96,29 @@ impl Codec {
             .as_ref()
             .map(|encoding| encoding.writer(awaited).ok_or(DecodeError::NotYet))
             .transpose()?;
-        let value = if reads {
+        let mut value = if reads && unwrapped.is_none() {
             self.resolver.open(Side::Value, parts, awaited)?
         } else {
             None
         };
         if let Some(value) = value.as_ref().filter(|_| self.body == Body::Json) {
-            let key = self
-                .resolver
-                .open(Side::Key, parts, awaited)?
-                .map(|key| key.to_json())
-                .transpose()?;
+            let key = self.resolver.key_json(parts, awaited)?;
             delivery.json = Some(Arc::new(AsJson {
                 key,
                 value: value.to_json()?,
             }));
+        }
+        let mut keys = None;
+        if let Some(unwrapped) = unwrapped {
+            let original = delivery.envelope.key.clone();
+            value = unwrapped.deliver(delivery)?;
+            keys = delivery.envelope.key.clone().zip(original);
+        }
+        if route_key.is_some() {
+            Arc::make_mut(&mut delivery.envelope).foreign.push(Header {
+                name: DECODED_KEY,
+                value: route_key,
+            });
         }
         let headers = delivery
             .envelope
@@ -106,7 +132,8 @@ impl Codec {
         Ok(Some(Box::new(OutputEncoder {
             stale,
             writer,
-            masked: self.mask.clone().zip(value),
+            masked: mask.cloned().zip(value),
+            keys,
         })))
     }
 }
@@ -136,10 +163,16 @@ impl OutputEncoder {
     }
 
     fn finish(&self, output: &mut Output) -> Result<(), String> {
+        if let Some((unwrapped, original)) = &self.keys
+            && output.key.as_ref() == Some(unwrapped)
+        {
+            output.key = Some(original.clone());
+        }
         let writer = self
             .writer
             .as_ref()
             .filter(|_| output.to == OutputName::Main);
+        output.headers.retain(|header| header.name != DECODED_KEY);
         // Consumers would prefer a stale schema ID header to the ID in the value.
         output.headers.retain(|header| {
             !(writer.is_some() && names_schema(header) || self.stale.contains(header))

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::cache::Cache;
+use crate::connect::{EmbeddedSchemas, Payload};
 use crate::frame::{Frame, RecordParts, SchemaName, Side};
 use crate::plan::FieldPlan;
 use crate::registry::{Awaited, Registry, SchemaStatus, Subject};
@@ -13,8 +14,9 @@ use crate::schema::{CompiledSchema, SchemaKind};
 use crate::{Codec, avro};
 use redrive_core::class::Reason;
 use redrive_core::decoded::{Decoded, Undecodable};
+use redrive_core::position::TopicName;
 use redrive_core::record::Record;
-use redrive_topology::model::{Format, Pipeline};
+use redrive_topology::model::{Format, Pipeline, Unwrap};
 
 /// Resolves the schemas of a pipeline's keys and values. Recently used schemas need no lock.
 #[derive(Clone, Debug)]
@@ -27,6 +29,9 @@ pub(super) struct SchemaResolver {
     value_subject: Subject,
     /// Whether `json-schema` documents are validated. If not, their schemas are not fetched.
     pub(super) validates_json: bool,
+    pub(super) unwrap: Option<Unwrap>,
+    pub(super) source: TopicName,
+    embedded: EmbeddedSchemas,
     registry: Option<Registry>,
 }
 
@@ -50,9 +55,11 @@ enum DocumentFormat {
     /// With the schema id of its frame, if it had one.
     Json(Bytes, Option<u32>),
     Framed(Frame, Arc<CompiledSchema>),
+    /// With `unwrap`: the payload of either of the others, and its schema id.
+    Connect(Payload, Option<u32>),
 }
 
-/// A record's key and value as JSON, for display. `None` if there is no schema.
+/// A record's key and value as JSON, for display. `None` if there is no schema and no `unwrap`.
 #[derive(Clone, Debug, Default)]
 pub struct Rendered {
     pub key: Option<Bytes>,
@@ -89,6 +96,9 @@ impl SchemaResolver {
             key_subject: format!("{}-key", pipeline.source).into(),
             value_subject: format!("{}-value", pipeline.source).into(),
             validates_json: true,
+            unwrap: None,
+            source: pipeline.source.clone(),
+            embedded: EmbeddedSchemas::default(),
             registry,
         })
     }
@@ -108,8 +118,38 @@ impl SchemaResolver {
         }
     }
 
-    /// Returns `None` for a null and for the `bytes` format.
+    /// Whether the JSON form can differ from the bytes.
+    pub(super) fn renders(&self, side: Side) -> bool {
+        self.format(side).has_schema() || self.unwrap.is_some() && self.reads(side)
+    }
+
+    /// Returns `None` for a null and for the `bytes` format. With `unwrap`, removes Connect's envelope.
     pub(super) fn open(
+        &mut self,
+        side: Side,
+        parts: RecordParts<'_>,
+        awaited: &mut Awaited,
+    ) -> Result<Option<Document>, DecodeError> {
+        let document = match self.open_wrapped(side, parts, awaited)? {
+            Some(document) if self.unwrap.is_some() => document,
+            other => return Ok(other),
+        };
+        let json = document.to_json()?;
+        let payload = if let DocumentFormat::Framed(_, schema) = &document.form
+            && let SchemaKind::Avro(schema) = &schema.kind
+        {
+            let types = Arc::clone(&schema.connect);
+            Payload { json, types }
+        } else {
+            self.embedded
+                .split(&json)
+                .map_err(|why| document.is(&why))?
+        };
+        let form = DocumentFormat::Connect(payload, document.schema_id());
+        Ok(Some(Document { side, form }))
+    }
+
+    fn open_wrapped(
         &mut self,
         side: Side,
         parts: RecordParts<'_>,
@@ -186,9 +226,10 @@ impl SchemaResolver {
 impl Document {
     /// Validates the whole document and extracts the plan's fields.
     pub(super) fn decoded(&self, plan: &mut FieldPlan) -> Result<Decoded, Undecodable> {
-        let mut in_json = |body| plan.in_json(body).map_err(|not| not.to_string());
+        let mut in_json = |body: &Bytes| plan.in_json(body).map_err(|not| not.to_string());
         let decoded = match &self.form {
             DocumentFormat::Json(body, _) => in_json(body),
+            DocumentFormat::Connect(payload, _) => payload.readable().and_then(|it| in_json(&it)),
             DocumentFormat::Framed(frame @ Frame { body, .. }, schema) => match &schema.kind {
                 SchemaKind::Json(schema) => {
                     in_json(body).and_then(|decoded| schema.check(body).map(|()| decoded))
@@ -215,6 +256,7 @@ impl Document {
     pub(super) fn to_json(&self) -> Result<Bytes, Undecodable> {
         let json = match &self.form {
             DocumentFormat::Json(body, _) => Ok(body.clone()),
+            DocumentFormat::Connect(payload, _) => payload.readable(),
             DocumentFormat::Framed(frame @ Frame { body, .. }, schema) => match &schema.kind {
                 SchemaKind::Json(_) => Ok(body.clone()),
                 SchemaKind::Avro(schema) => schema
@@ -231,14 +273,22 @@ impl Document {
         json.map_err(|why| self.is(&why))
     }
 
-    const fn schema_id(&self) -> Option<u32> {
+    /// `None` without `unwrap`.
+    pub(super) const fn payload(&self) -> Option<&Payload> {
         match &self.form {
-            DocumentFormat::Json(_, id) => *id,
+            DocumentFormat::Connect(payload, _) => Some(payload),
+            DocumentFormat::Json(..) | DocumentFormat::Framed(..) => None,
+        }
+    }
+
+    pub(super) const fn schema_id(&self) -> Option<u32> {
+        match &self.form {
+            DocumentFormat::Json(_, id) | DocumentFormat::Connect(_, id) => *id,
             DocumentFormat::Framed(frame, _) => frame.schema.id(),
         }
     }
 
-    fn is(&self, what: &str) -> Undecodable {
+    pub(super) fn is(&self, what: &str) -> Undecodable {
         undecodable(
             self.side,
             self.schema_id(),
@@ -253,7 +303,9 @@ impl Codec {
     pub fn render(&mut self, record: &Record) -> Rendered {
         let mut rendered = Rendered::default();
         for side in [Side::Key, Side::Value] {
-            if record.value.is_none() || !self.resolver.format(side).has_schema() {
+            let is_decoded =
+                record.value.is_some() || self.resolver.unwrap.is_some() || self.reads_key_field();
+            if !is_decoded || !self.resolver.renders(side) {
                 continue;
             }
             let mut awaited = Awaited::one_try();

@@ -12,7 +12,7 @@ use redrive_core::pointer::{Pointer, Step};
 use scanner::{Expected, Scanner};
 
 mod scanner;
-mod text;
+pub(crate) mod text;
 
 /// A JSON syntax error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -2,7 +2,7 @@
 //!
 //! Decoding never changes a record: retry copies and dead letters carry the original bytes.
 //! Extracted fields go to the engine with the record ([`redrive_core::decoded`]). Tombstones and
-//! their keys are not decoded.
+//! their keys are not decoded, except with `unwrap`.
 //!
 //! A record is undecodable only if its bytes are invalid or the registry keeps reporting that its
 //! schema does not exist. After any other failure it waits ([`Awaited`]).
@@ -20,11 +20,15 @@ use redrive_core::policy::Guard;
 use redrive_core::position::{Lane, Offset};
 use redrive_core::record::Record;
 use redrive_topology::config::PipelineConfig;
-use redrive_topology::model::{Body, Format, OutputSchema, Pipeline, PipelineSettings, Topology};
+use redrive_topology::model::{
+    Body, Format, OutputSchema, Pipeline, PipelineSettings, Route, Topology,
+};
+use unwrap::Unwrapped;
 
 pub mod avro;
 mod cache;
 mod call;
+mod connect;
 mod document;
 mod filter;
 mod frame;
@@ -36,6 +40,7 @@ mod plan;
 mod protobuf;
 mod registry;
 mod schema;
+mod unwrap;
 
 pub use call::OutputEncoder;
 pub use document::Rendered;
@@ -59,10 +64,12 @@ pub struct Codec {
     /// Only validates.
     keys: FieldPlan,
     body: Body,
-    /// Present if fields are masked in values that have a schema.
+    /// Present if fields are masked.
     mask: Option<Arc<Mask>>,
     encoding: Option<OutputEncoding>,
     filter: Option<Arc<Filter>>,
+    /// Whether a route has a key field in its condition or its URL.
+    routes_read_key: bool,
     /// Whether the guard needs the version of a record that the filter excludes.
     counts_versions: bool,
     /// See [`Self::take_filtered`].
@@ -95,7 +102,7 @@ pub fn build_all(configs: &[PipelineConfig]) -> Result<Vec<Codec>, CodecError> {
     let registry = configs.iter().find_map(open_registry).transpose()?;
     let build = |config: &PipelineConfig| {
         let codec = Codec::new(&config.pipeline, registry.as_ref())?;
-        Ok(codec.with(config.filter.clone(), config.skips_schema_validation))
+        Ok(codec.with_settings(&config.clone().into_settings()))
     };
     configs.iter().map(build).collect()
 }
@@ -130,13 +137,15 @@ impl Codec {
 
     /// Applies the pipeline's [`Topology::settings`].
     #[must_use]
-    pub fn with_settings(self, settings: &PipelineSettings) -> Self {
-        self.with(settings.filter.clone(), settings.skips_schema_validation)
-    }
-
-    fn with(mut self, filter: Option<Filter>, skips_schema_validation: bool) -> Self {
-        self.resolver.validates_json = !skips_schema_validation;
-        self.filter = filter.map(Arc::new);
+    pub fn with_settings(mut self, settings: &PipelineSettings) -> Self {
+        // A program may have turned decoding off after compiling the topology.
+        self.resolver.unwrap = settings.unwrap.filter(|_| self.source.is_some());
+        self.resolver.validates_json = !settings.skips_schema_validation;
+        self.filter = settings.filter.clone().map(Arc::new);
+        self.routes_read_key = settings.http.routes.iter().any(Route::reads_key_field);
+        for plan in self.source.iter_mut().chain(&mut self.tiers) {
+            plan.precision = settings.engine.version_precision;
+        }
         if self.filter.is_some() && self.source.is_some() {
             self.tiers.get_or_insert_with(FieldPlan::nothing);
         }
@@ -147,7 +156,7 @@ impl Codec {
     pub fn for_operators(topology: &Topology, pipeline: &Pipeline) -> Result<Self, CodecError> {
         let config = PipelineConfig::of(topology, pipeline);
         let codec = Self::reading(pipeline, open_registry(&config).transpose()?.as_ref())?;
-        Ok(codec.with(config.filter, config.skips_schema_validation))
+        Ok(codec.with_settings(&config.into_settings()))
     }
 
     fn reading(pipeline: &Pipeline, registry: Option<&Registry>) -> Result<Self, CodecError> {
@@ -169,8 +178,8 @@ impl Codec {
         let resolver = SchemaResolver::new(pipeline, registry)
             .map_err(|(at, why)| bad(format!("decode-schemas[{at}]"), why))?;
         let mask = &policy.dead_letters.mask;
-        let mask = (decode.has_schema() && !mask.is_empty()).then(|| Arc::new(mask.clone()));
-        let is_for_calls = payload.body == Body::Json || mask.is_some();
+        let mask = (!mask.is_empty()).then(|| Arc::new(mask.clone()));
+        let is_for_calls = payload.body == Body::Json || decode.has_schema() && mask.is_some();
         Ok(Self {
             resolver,
             source: (*decode != Format::Bytes).then(|| FieldPlan::of_source(policy)),
@@ -181,6 +190,7 @@ impl Codec {
             mask,
             encoding: None,
             filter: None,
+            routes_read_key: false,
             counts_versions: matches!(policy.order.guard, Guard::Contiguous(_)),
             filtered: Vec::new(),
         })
@@ -189,6 +199,7 @@ impl Codec {
     /// Decodes a lane's records in order, stopping at the first one that must wait for a schema.
     /// Returns the number decoded. Pass the same `awaited` again with the remaining records.
     pub fn decode(&mut self, lane: Lane, records: &mut [Record], awaited: &mut Awaited) -> usize {
+        let reads_key_field = self.reads_key_field();
         let Self {
             resolver,
             source,
@@ -207,7 +218,7 @@ impl Codec {
             Lane::Source | Lane::Replay => (source.as_mut(), resolver.reads(Side::Key)),
             Lane::Tier(_) => (
                 tiers.as_mut(),
-                resolver.reads(Side::Key) && *body == Body::Json,
+                resolver.reads(Side::Key) && (*body == Body::Json || reads_key_field),
             ),
             // These lanes carry internal records, not source values.
             Lane::Control | Lane::Held => return records.len(),
@@ -223,7 +234,14 @@ impl Codec {
             return records.len();
         }
         let awaited_before = awaited.len();
+        let unwraps = resolver.unwrap.is_some();
+        // Returns the fields, and whether the record is excluded.
         let mut read = |record: &Record, resolver: &mut SchemaResolver, awaited: &mut Awaited| {
+            if unwraps {
+                let unwrapped = Unwrapped::read(resolver, record.into(), awaited)?;
+                let decoded = unwrapped.decoded(values.as_deref_mut());
+                return Ok((decoded, unwrapped.is_excluded(filter.as_deref())));
+            }
             let mut of =
                 |side, plan: &mut FieldPlan| match resolver.open(side, record.into(), awaited)? {
                     Some(document) => document.decoded(plan).map_err(DecodeError::from),
@@ -232,29 +250,29 @@ impl Codec {
             let decoded = values
                 .as_mut()
                 .map_or_else(|| Ok(Decoded::default()), |plan| of(Side::Value, plan))?;
-            match reads_keys.then(|| of(Side::Key, keys)) {
-                Some(Err(unread)) => Err(unread.beside(decoded.schema_id)),
-                Some(Ok(_)) | None => Ok(decoded),
+            if let Some(Err(unread)) = reads_keys.then(|| of(Side::Key, keys)) {
+                return Err(unread.beside(decoded.schema_id));
             }
+            let excludes = |filter| filter::excludes(filter, resolver, record.into(), awaited);
+            let is_excluded = filter.as_deref().map(excludes).transpose()?;
+            Ok((Ok(decoded), is_excluded == Some(true)))
         };
         let waits = records.iter_mut().position(|record| {
-            let is_excluded = filter
-                .as_ref()
-                .is_some_and(|filter| filter::excludes_undecoded(filter, (&*record).into()));
+            let is_excluded = filter.as_ref().is_some_and(|filter| {
+                if unwraps {
+                    unwrap::matches_wrapped(filter, (&*record).into()) == Some(false)
+                } else {
+                    filter::excludes_undecoded(filter, (&*record).into())
+                }
+            });
             // A topic may have records of other formats, whose schemas must not be waited for.
             let is_skipped = is_excluded && lane == Lane::Source && !*counts_versions;
-            let decoding = (decodes && !is_skipped && record.value.is_some()).then(|| {
-                let decoded = read(record, resolver, awaited)?;
-                let excludes =
-                    |filter| filter::excludes(filter, resolver, (&*record).into(), awaited);
-                Ok((
-                    decoded,
-                    filter.as_deref().map(excludes).transpose()? == Some(true),
-                ))
-            });
+            let decoding =
+                (decodes && !is_skipped && (unwraps || reads_key_field || record.value.is_some()))
+                    .then(|| read(record, resolver, awaited));
             let (decoding, is_excluded) = match decoding {
                 None => (None, is_excluded),
-                Some(Ok((decoded, is_excluded))) => (Some(Ok(decoded)), is_excluded),
+                Some(Ok((decoded, is_excluded))) => (Some(decoded), is_excluded),
                 Some(Err(DecodeError::Never(undecodable))) => (Some(Err(undecodable)), is_excluded),
                 Some(Err(DecodeError::NotYet)) => return true,
             };

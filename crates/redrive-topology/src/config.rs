@@ -4,7 +4,7 @@
 use crate::handler::{self, routes::origin};
 use crate::model::{
     ClientLogin, HandlerSpec, HttpOptions, Pipeline, RegistryOptions, SchemaRegistry, TopicConfig,
-    Topology,
+    Topology, Unwrap,
 };
 use redrive_core::filter::Filter;
 use redrive_core::options::{DefaultId, Options};
@@ -24,6 +24,8 @@ pub struct PipelineConfig {
     pub static_needs_name: bool,
     /// Whether `json-schema` keys and values are read without validation.
     pub skips_schema_validation: bool,
+    /// The envelope that is removed from keys and values.
+    pub unwrap: Option<Unwrap>,
     /// The overrides for the settings of internal topics.
     pub topic_config: TopicConfig,
     /// `None` if the topology has no registry or the pipeline uses no schema.
@@ -100,6 +102,7 @@ impl PipelineConfig {
             http: HttpOptions::default(),
             static_needs_name: false,
             skips_schema_validation: false,
+            unwrap: None,
             topic_config: TopicConfig::default(),
             registry: None,
         }
@@ -143,7 +146,9 @@ impl PipelineConfig {
         let has_login = http.login != ClientLogin::default() || !http.signing_secrets.is_empty();
         let setting = match matches!(new.handler, HandlerSpec::Http(_)) {
             _ if self.filter.is_some() => "filter",
+            _ if self.unwrap.is_some() => "`unwrap` setting",
             true if !http.routes.is_empty() => "routes",
+            true if http.body_part.is_some() => "body",
             true if has_login => "login settings",
             _ => return Ok(()),
         };

@@ -101,6 +101,10 @@ pub(crate) const HTTP: TableKeys = TableKeys {
 pub(crate) const DEFAULTS: TableKeys = TableKeys {
     id: "defaults",
     keys: &[
+        START_KEY,
+        DECODE_KEY,
+        DECODE_KEY_KEY,
+        UNWRAP_KEY,
         HANDLER_KEY,
         IDENTITY_KEY,
         ORDER_TABLE_KEY,
@@ -118,11 +122,7 @@ pub(crate) const PIPELINE: TableKeys = TableKeys {
     id: "pipeline",
     keys: &[
         required("source", Text, "The topic to consume."),
-        required(
-            "start",
-            AnyOf(&[Words(&["earliest", "latest"]), Timestamp, Table(&START)]),
-            "Where to start if the group has no committed offset.",
-        ),
+        START_KEY,
         key(
             "output",
             Text,
@@ -138,16 +138,9 @@ pub(crate) const PIPELINE: TableKeys = TableKeys {
             Table(&FILTER),
             "Only records that match this condition reach the handler.",
         ),
-        key(
-            "decode",
-            FORMAT,
-            r#"The [format](payloads.md) of source values. Retries and dead letters always keep the original bytes. Default: `"bytes"`."#,
-        ),
-        key(
-            "decode-key",
-            FORMAT,
-            r#"The format of source keys. Default: `"bytes"`."#,
-        ),
+        DECODE_KEY,
+        DECODE_KEY_KEY,
+        UNWRAP_KEY,
         key(
             "decode-schemas",
             OneOrMore(&Text),
@@ -315,7 +308,11 @@ pub(crate) const HANDLER_HTTP: TableKeys = TableKeys {
             Boolean,
             "Sends [`traceparent` and `tracestate`](tracing.md). Default: `true`.",
         ),
-        BODY_KEY,
+        key(
+            "body",
+            AnyOf(&[Words(&["raw", "json"]), Choice(&BODY_PART)]),
+            r#"Whether the handler receives the value's bytes, the [decoded value as JSON](payloads.md#json-for-the-handler), or [a part of it](routing.md#sending-a-part-of-the-value). Default: `"raw"`."#,
+        ),
         key(
             "code",
             Text,
@@ -348,6 +345,10 @@ pub(crate) const BATCH: TableKeys = TableKeys {
         ),
     ],
 };
+pub(crate) const BODY_PART: TableKeys = TableKeys {
+    id: "body-part",
+    keys: &[JSON_KEY],
+};
 pub(crate) const ROUTE: TableKeys = TableKeys {
     id: "route",
     keys: &[
@@ -364,7 +365,7 @@ pub(crate) const ROUTE: TableKeys = TableKeys {
         required(
             "url",
             Text,
-            "A URL or a path, which may have placeholders such as `{key}`, `{header:NAME}` and `{json:/id}`. A path replaces the path and query of the handler's `url`.",
+            "A URL or a path, which may have placeholders such as `{key}`, `{key:/id}`, `{header:NAME}` and `{json:/id}`. A path replaces the path and query of the handler's `url`.",
         ),
         key(
             "success-statuses",
@@ -410,8 +411,8 @@ pub(crate) const OPERANDS: TableKeys = TableKeys {
     keys: &[
         key(
             "key",
-            OPERAND,
-            "The text for the record key. A list matches any of its texts.",
+            AnyOf(&[OPERAND, Map(&OPERAND)]),
+            "The text for the record key, or texts by JSON pointer into the decoded key. A list matches any of its texts.",
         ),
         key("header", Map(&OPERAND), "Texts by header name."),
         key(
@@ -592,8 +593,13 @@ pub(crate) const ORDER: TableKeys = TableKeys {
         ),
         key(
             "version",
-            OneOrMore(&Choice(&VERSION_SOURCE)),
-            "The header, JSON pointer or [Avro path](payloads.md#places) of the record's version. With a list of up to 32, the first location that the record has is used. Required with a guard.",
+            AnyOf(&[Words(&["offset"]), OneOrMore(&Choice(&VERSION_SOURCE))]),
+            "[`\"offset\"`](ordering.md#the-offset-as-the-version), or the header, JSON pointer or [Avro path](payloads.md#places) of the record's version. With a list of up to 32, the first location that the record has is used. Required with a guard.",
+        ),
+        key(
+            "version-precision",
+            Words(&["milliseconds", "microseconds"]),
+            r#"The precision of versions that are timestamps, with `guard = "latest"`. Read [how to change it](topology-changes.md#change-the-precision-of-versions) first. Default: `"milliseconds"`."#,
         ),
         key(
             "guard",
@@ -648,7 +654,7 @@ pub(crate) const ORDER: TableKeys = TableKeys {
         key(
             "forget-after",
             AnyOf(&[Duration, Words(&["never"])]),
-            r#"A guard [forgets a key](operations.md#forgetting-keys) this long after its last applied or attempted version. Must exceed `retry.deadline` plus `dead-letter.retention`. Default: `"never"`."#,
+            r#"A guard [forgets a key](operations.md#forgetting-keys) this long after its last applied or attempted version. Must exceed `retry.deadline` plus `dead-letter.retention`. Default: `"never"`; with offsets, that sum plus 7 days."#,
         ),
     ],
 };
@@ -1132,6 +1138,26 @@ pub(crate) const TEXT: TableKeys = TableKeys {
 };
 
 // Keys that several tables have.
+const START_KEY: Key = key(
+    "start",
+    AnyOf(&[Words(&["earliest", "latest"]), Timestamp, Table(&START)]),
+    "Where to start if the group has no committed offset. Required.",
+);
+const DECODE_KEY: Key = key(
+    "decode",
+    FORMAT,
+    r#"The [format](payloads.md) of source values. Retries and dead letters always keep the original bytes. Default: `"bytes"`."#,
+);
+const DECODE_KEY_KEY: Key = key(
+    "decode-key",
+    FORMAT,
+    r#"The format of source keys. Default: `"bytes"`; with `unwrap`: as `decode`."#,
+);
+const UNWRAP_KEY: Key = key(
+    "unwrap",
+    Words(&["connect", "debezium", "off"]),
+    r#"[Removes the envelope](unwrap.md) of Kafka Connect or Debezium, so that the handler receives the row as JSON. Default: `"off"`."#,
+);
 const HANDLER_KEY: Key = key(
     "handler",
     Table(&HANDLER),

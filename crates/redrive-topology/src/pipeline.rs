@@ -14,16 +14,18 @@ use crate::filter::{self, Readable};
 use crate::handler;
 use crate::keys;
 use crate::limits::{self, RateGroupMember};
-use crate::model::{Body, Format, HandlerSpec, Pipeline, Protocol, Start};
+use crate::model::{Body, Format, HandlerSpec, Pipeline, Protocol, Start, Unwrap};
 use crate::name::{check_part, header, topic};
 use crate::order::OrderSection;
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::payload::{self, HasRegistry};
+use crate::precision;
 use crate::retry::Retry;
 use crate::section::{Field, Section};
 use crate::timestamp;
 use crate::timestamp::ParsedTimestamp;
 use crate::topics::{self, CENTURY, TopicRef};
+use crate::unwrap;
 use crate::value::{ResolvedString, or};
 use crate::workers::{self, StaticMembership};
 use redrive_core::options::{DefaultId, Options};
@@ -81,13 +83,14 @@ pub(crate) fn read(
     let handler = handler::read(parser, &section);
     let named_outputs = outputs(parser, &section, &handler);
     let decode = payload::format(parser, &section, "decode");
-    let payload = payload::read(
+    let mut payload = payload::read(
         parser,
         &section,
         decode,
         output.as_ref().map(|output| &output.name),
         registry,
     );
+    let unwrap = unwrap::read(parser, &section, decode, &mut payload);
     let (identity, default_id) = identity(
         parser,
         &section,
@@ -130,11 +133,13 @@ pub(crate) fn read(
     let (workers, flow, static_membership, commit_order) =
         workers::read(parser, &section, protocol, batch);
     let readable = Readable {
-        keys: payload
-            .as_ref()
-            .map_or(Format::Bytes, |payload| payload.decode_key),
+        keys: match payload.as_ref().map(|payload| payload.decode_key) {
+            Ok(format) if format.has_schema() && unwrap.is_some() => Format::Json,
+            format => format.unwrap_or_default(),
+        },
         values: decode,
         has_json: true,
+        unwraps: unwrap.is_some(),
     };
     let (http, adaptive_concurrency) = match &handler {
         Ok(HandlerSpec::Http(spec)) => {
@@ -154,13 +159,15 @@ pub(crate) fn read(
         }
         Ok(HandlerSpec::Passthrough(_) | HandlerSpec::Rust { .. }) | Err(_) => Default::default(),
     };
-    let engine = Options::default()
+    let mut engine = Options::default()
         .with_adaptive_concurrency(adaptive_concurrency)
         .with_breaker_counts(breaker_counts)
         .with_breaker_rule(breaker_rule)
         .with_commit_order(commit_order)
+        .with_version_precision(precision::read(parser, &section, &order.policy))
         .with_default_id(default_id)
         .with_batch(batch);
+    engine.partial_rows = unwrap == Some(Unwrap::Debezium);
     let filter = section
         .field("filter")
         .and_then(|field| filter::read(parser, &field, readable).ok());
@@ -218,7 +225,7 @@ pub(crate) fn read(
             due,
             flow,
         };
-        let pipeline = Pipeline {
+        let mut pipeline = Pipeline {
             name: name.clone(),
             group: group?,
             source,
@@ -241,8 +248,13 @@ pub(crate) fn read(
             topics: topics.settings,
             workers,
         };
+        if let Some(unwrap) = unwrap {
+            unwrap::apply(unwrap, &mut pipeline);
+        }
         if let Some(forget) = &order.forget {
             forget.check(parser, &pipeline);
+        } else if order.has_default_expiry {
+            pipeline.policy.order.forget_after = crate::expiry::after_dead_letters(&pipeline);
         }
         rules.check(parser, &pipeline);
         Ok(PipelineConfig {
@@ -253,6 +265,7 @@ pub(crate) fn read(
             http,
             static_needs_name: static_membership == StaticMembership::IfNamed,
             skips_schema_validation,
+            unwrap,
             topic_config: topics.config,
             registry: None,
         })

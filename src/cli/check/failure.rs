@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use serde_json::{Map, Value, json};
 
-use crate::cli::check::{handler, redact_query};
+use crate::cli::check::{handler, redact_query, unwrap};
 use redrive_core::class::{Class, ReasonName};
 use redrive_core::classify::classify;
 use redrive_core::limits::{ByShare, Fraction, Limits};
@@ -303,6 +303,7 @@ fn warnings(config: &PipelineConfig) -> Vec<String> {
         }
     }
     warnings.extend(handler::warnings(config));
+    warnings.extend(unwrap::warnings(config));
     warnings
 }
 

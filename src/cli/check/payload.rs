@@ -7,10 +7,9 @@ use serde_json::{Value, json};
 use redrive_codec::Codec;
 use redrive_core::time;
 use redrive_topology::code::Code;
+use redrive_topology::config::PipelineConfig;
 use redrive_topology::diagnostic::{Diagnostic, Diagnostics};
-use redrive_topology::model::{
-    Body, Format, OutputSchema, Payload, Pipeline, SchemaRegistry, Topology,
-};
+use redrive_topology::model::{Body, Format, OutputSchema, Payload, SchemaRegistry, Topology};
 
 /// Validates the topology's inline schemas without contacting a registry.
 pub(super) fn checked(file: &Path, topology: Topology) -> Result<Topology, Diagnostics> {
@@ -38,7 +37,8 @@ pub(super) fn describe_registry(registry: &SchemaRegistry) -> String {
 }
 
 /// Labelled lines for the payload settings that differ from raw bytes.
-pub(super) fn describe(pipeline: &Pipeline) -> impl Iterator<Item = (&'static str, String)> {
+pub(super) fn describe(config: &PipelineConfig) -> impl Iterator<Item = (&'static str, String)> {
+    let pipeline = &config.pipeline;
     let Payload {
         decode_key,
         schemas,
@@ -49,6 +49,7 @@ pub(super) fn describe(pipeline: &Pipeline) -> impl Iterator<Item = (&'static st
     let lines = [
         ("decode", name_of(pipeline.decode)),
         ("decode-key", name_of(*decode_key)),
+        ("unwrap", config.unwrap.map(|it| it.as_str().to_owned())),
         (
             "schemas",
             (!schemas.is_empty()).then(|| format!("{} for single-object encoding", schemas.len())),

@@ -26,13 +26,27 @@ pub(super) fn routing(config: &PipelineConfig, mut codec: Codec) -> Option<(usiz
         }
     }
     let router: Router = Box::new(move |record| {
+        if let Some(record) = codec.unwrapped(record) {
+            let row = record.value.as_deref();
+            let value = row.map_or(ValueView::Tombstone, ValueView::Json);
+            return first_match(&rules, &record, record.key.as_deref(), value).unwrap_or(0);
+        }
         let value = record
             .value
             .as_ref()
             .map_or(ValueView::Tombstone, |_| ValueView::Undecoded);
+        let key = codec.key_of(record);
+        let key = key.as_deref();
         // A record that cannot be decoded is not sent anywhere.
-        first_match(&rules, record, value)
-            .or_else(|| first_match(&rules, record, ValueView::Json(&codec.body_of(record)?)))
+        first_match(&rules, record, key, value)
+            .or_else(|| {
+                first_match(
+                    &rules,
+                    record,
+                    key,
+                    ValueView::Json(&codec.body_of(record)?),
+                )
+            })
             .unwrap_or(0)
     });
     (servers.len() > 1).then_some((servers.len(), router))
@@ -42,10 +56,11 @@ pub(super) fn routing(config: &PipelineConfig, mut codec: Codec) -> Option<(usiz
 fn first_match(
     rules: &[(Option<Filter>, usize)],
     record: &Envelope,
+    key: Option<&[u8]>,
     value: ValueView<'_>,
 ) -> Option<usize> {
     let view = RecordView {
-        key: record.key.as_deref(),
+        key,
         headers: &record.foreign,
         value,
     };

@@ -13,6 +13,7 @@ mod target;
 #[cfg(test)]
 mod tests;
 mod text;
+mod unwrap;
 
 use std::fmt::Debug;
 use std::time::{Duration, Instant, SystemTime};

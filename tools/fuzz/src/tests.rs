@@ -10,6 +10,7 @@ fn changed_samples_are_read_or_refused_readably() {
         Parser::Tokens,
         Parser::Import,
         Parser::BatchResponse,
+        Parser::Unwrap,
     ] {
         let (samples, mut totals) = (parser.samples(), Totals::default());
         (0..500).for_each(|seed| parser.run(&samples, seed, &mut totals));

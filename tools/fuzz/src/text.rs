@@ -1,5 +1,5 @@
-//! The fuzz targets for the topology, tokens, import and batch response parsers: mutates samples
-//! and checks each parser's invariants.
+//! The fuzz targets for the topology, tokens, import, batch response and envelope parsers: mutates
+//! samples and checks each parser's invariants.
 
 use std::panic::catch_unwind;
 use std::path::Path;
@@ -9,7 +9,7 @@ use redrive::cli::fuzz;
 use redrive_topology::environment::{Environment, Unreadable};
 use redrive_topology::model::Topology;
 
-use crate::batch_response;
+use crate::{batch_response, unwrap};
 use redrive_testkit::allocator::count;
 use redrive_testkit::random::Random;
 
@@ -51,6 +51,7 @@ pub(crate) enum Parser {
     Tokens,
     Import,
     BatchResponse,
+    Unwrap,
 }
 
 #[derive(Debug, Default)]
@@ -106,6 +107,7 @@ impl Parser {
             Self::Tokens => vec![TOKENS.into()],
             Self::Import => vec![IMPORT.into()],
             Self::BatchResponse => vec![batch_response::SAMPLE.into()],
+            Self::Unwrap => unwrap::SAMPLES.map(Vec::from).into(),
         }
     }
 
@@ -154,6 +156,7 @@ impl Parser {
             Self::Tokens => fuzz::tokens(&text),
             Self::Import => fuzz::import(input).map(drop),
             Self::BatchResponse => batch_response::parse(input),
+            Self::Unwrap => unwrap::parse(input),
         }
     }
 
@@ -167,7 +170,7 @@ impl Parser {
             Self::Topology => "--> f:",
             Self::Tokens | Self::Import => "line ",
             // The detail is stored with its record.
-            Self::BatchResponse => "",
+            Self::BatchResponse | Self::Unwrap => "",
         };
         // A mutation may turn a token into a user name, which is shown in backticks.
         let shows_secret = refusal

@@ -3,12 +3,12 @@
 use num_bigint::{BigInt, Sign};
 
 /// PostgreSQL's limit, the highest of the common databases.
-pub(super) const MOST_DIGITS: usize = 1_000;
+pub(crate) const MOST_DIGITS: usize = 1_000;
 /// Enough for that many digits. Formatting takes time quadratic in the length.
-pub(super) const MOST_BYTES: usize = 512;
+pub(crate) const MOST_BYTES: usize = 512;
 
 /// Formats a decimal with exactly `scale` fractional digits.
-pub(super) fn digits(bytes: &[u8], scale: usize) -> String {
+pub(crate) fn digits(bytes: &[u8], scale: usize) -> String {
     let number = BigInt::from_signed_bytes_be(bytes);
     let sign = if number.sign() == Sign::Minus {
         "-"

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::decimal::MOST_DIGITS;
 use super::{AvroField, LogicalType, Schema, Type, TypeId};
+use crate::connect::Types;
 use crate::schema::parse_json;
 
 /// The attribute that holds a field's default during parsing. The library rejects a default that
@@ -61,6 +62,7 @@ impl Schema {
         Ok(Self {
             types: graph.types,
             root,
+            connect: Types::of_avro(fields.iter().map(|field| &field["type"])).into(),
         })
     }
 }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 /// Unescapes the content of a well-formed string. `None` if it has an unpaired surrogate.
-pub(super) fn unescaped(written: &str) -> Option<Cow<'_, str>> {
+pub(crate) fn unescaped(written: &str) -> Option<Cow<'_, str>> {
     let Some((plain, mut rest)) = written.split_once('\\') else {
         return Some(Cow::Borrowed(written));
     };

@@ -49,6 +49,26 @@ impl Format {
     }
 }
 
+/// The envelope that is removed from keys and values before they reach the handler.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Unwrap {
+    /// Kafka Connect's `schema` and `payload`.
+    Connect,
+    /// Debezium's change event, and Connect's envelope around it.
+    Debezium,
+}
+
+impl Unwrap {
+    /// Returns the name used in topology files.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Connect => "connect",
+            Self::Debezium => "debezium",
+        }
+    }
+}
+
 /// The payload settings of a pipeline, other than the value format.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Payload {

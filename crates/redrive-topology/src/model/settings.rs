@@ -7,9 +7,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::config::PipelineConfig;
-use crate::model::{ClientLogin, Pipeline, Route, Token, TopicConfig, Topology};
+use crate::model::{ClientLogin, Pipeline, Route, Token, TopicConfig, Topology, Unwrap};
 use redrive_core::filter::Filter;
 use redrive_core::options::Options;
+use redrive_core::pointer::Pointer;
 
 /// The set of defaults that a topology file chooses with `edition`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -46,6 +47,8 @@ pub struct PipelineSettings {
     pub static_needs_name: bool,
     /// Whether `json-schema` keys and values are read without validation.
     pub skips_schema_validation: bool,
+    /// The envelope that is removed from keys and values.
+    pub unwrap: Option<Unwrap>,
     /// The overrides for the settings of internal topics.
     pub topic_config: TopicConfig,
 }
@@ -65,6 +68,8 @@ pub struct HttpOptions {
     pub max_response_size: Option<usize>,
     /// The first route that matches a record gets it. Other records are posted to `url`.
     pub routes: Vec<Route>,
+    /// The part of the value that is sent. `None`: all of it.
+    pub body_part: Option<Pointer>,
     /// How the handler is reached.
     pub login: ClientLogin,
     /// The secrets of Standard Webhooks signatures. Each may hold several, separated by whitespace.
@@ -110,6 +115,7 @@ impl Default for HttpOptions {
             max_connection_age: Some(Self::MAX_CONNECTION_AGE),
             max_response_size: None,
             routes: Vec::new(),
+            body_part: None,
             login: ClientLogin::default(),
             signing_secrets: Vec::new(),
         }
@@ -143,13 +149,15 @@ impl Topology {
 }
 
 impl PipelineConfig {
-    fn into_settings(self) -> PipelineSettings {
+    /// The part that library users can read.
+    pub fn into_settings(self) -> PipelineSettings {
         PipelineSettings {
             engine: self.engine,
             filter: self.filter,
             http: self.http,
             static_needs_name: self.static_needs_name,
             skips_schema_validation: self.skips_schema_validation,
+            unwrap: self.unwrap,
             topic_config: self.topic_config,
         }
     }

@@ -1,0 +1,232 @@
+//! `unwrap`: the form of a Connect or Debezium record that filters, routes and handlers see.
+//!
+//! The engine keeps the original record, and never sees this form.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::Codec;
+use crate::connect::text;
+use crate::document::{DecodeError, Document, SchemaResolver};
+use crate::frame::{RecordParts, Side};
+use crate::plan::FieldPlan;
+use crate::registry::Awaited;
+use redrive_core::cdc;
+use redrive_core::class::{Reason, ReasonName};
+use redrive_core::decoded::{AsJson, Decoded, Undecodable};
+use redrive_core::envelope::Envelope;
+use redrive_core::event::Delivery;
+use redrive_core::filter::{Filter, RecordPart, RecordView, ValueView};
+use redrive_core::record::Header;
+use redrive_topology::model::Unwrap;
+
+mod debezium;
+
+pub(super) use debezium::ORIGINAL_TOPIC;
+
+const INCOMPLETE_ROW: Reason = Reason::Named(ReasonName::from_static("cdc-incomplete-row"));
+const TRUNCATE: Reason = Reason::Named(ReasonName::from_static("cdc-truncate"));
+
+/// A record without its envelopes.
+pub(super) struct Unwrapped {
+    /// The JSON of the key, the content of a string, or the bytes if keys are not decoded.
+    key: Option<Bytes>,
+    key_json: Option<Bytes>,
+    event: Event,
+    /// What masks are applied to: the value with both rows, or the key of a tombstone.
+    document: Option<Document>,
+    schema_id: Option<u32>,
+}
+
+struct Event {
+    change: Change,
+    headers: Vec<Header>,
+    /// The JSON of Debezium's `source` block.
+    source: Option<Bytes>,
+}
+
+enum Change {
+    Row(Bytes),
+    /// A new row without some columns. The service has no earlier row that could supply them.
+    Incomplete {
+        row: Bytes,
+        missing: String,
+    },
+    Delete,
+    Truncate,
+    /// A heartbeat or another event that changes no row.
+    None,
+}
+
+impl From<Change> for Event {
+    fn from(change: Change) -> Self {
+        Self {
+            change,
+            headers: Vec::new(),
+            source: None,
+        }
+    }
+}
+
+impl Codec {
+    /// The record as routes see it, with the row as its value. `None` without `unwrap`, or if the
+    /// record cannot be decoded now.
+    pub fn unwrapped(&mut self, envelope: &Envelope) -> Option<Envelope> {
+        self.resolver.unwrap?;
+        let record =
+            Unwrapped::read(&mut self.resolver, envelope.into(), &mut Awaited::default()).ok()?;
+        Some(Envelope {
+            value: record.row().ok()?.cloned(),
+            key: record.key,
+            foreign: record.event.headers,
+            ..envelope.clone()
+        })
+    }
+}
+
+impl Unwrapped {
+    pub(super) fn read(
+        resolver: &mut SchemaResolver,
+        parts: RecordParts<'_>,
+        awaited: &mut Awaited,
+    ) -> Result<Self, DecodeError> {
+        let is_debezium = resolver.unwrap == Some(Unwrap::Debezium);
+        let value = resolver.open(Side::Value, parts, awaited)?;
+        let schema_id = value.as_ref().and_then(Document::schema_id);
+        let of_key = |mut error: DecodeError| {
+            if let DecodeError::Never(Undecodable { detail, .. }) = &mut error {
+                detail.push_str("; if keys have another format, set `decode-key`");
+            }
+            error.beside(schema_id)
+        };
+        let key = resolver.open(Side::Key, parts, awaited).map_err(of_key)?;
+        let key_json = key.as_ref().map(Document::to_json).transpose();
+        let key_json = key_json.map_err(|error| of_key(error.into()))?;
+        // To Connect, a null payload is a tombstone.
+        let value = value.filter(|value| value.payload().is_some_and(|it| it.text() != "null"));
+        let mut event = match value.as_ref().and_then(|it| Some((it, it.payload()?))) {
+            Some((value, payload)) if is_debezium => {
+                debezium::event(payload).map_err(|why| value.is(&why))?
+            }
+            Some((value, _)) => Change::Row(value.to_json()?).into(),
+            None if is_debezium => debezium::tombstone(
+                key.as_ref().and_then(Document::payload),
+                resolver.source.as_str(),
+            ),
+            None => Change::Delete.into(),
+        };
+        let own = parts.view().headers.iter();
+        let own = own.filter(|header| !(is_debezium && debezium::is_reserved(&header.name)));
+        event.headers.extend(own.cloned());
+        let key_text = key_json
+            .as_ref()
+            .and_then(|json| text(str::from_utf8(json).ok()?));
+        Ok(Self {
+            key: key_text
+                .map(|text| text.into_owned().into())
+                .or_else(|| key_json.as_ref().or(parts.bytes(Side::Key)).cloned()),
+            key_json,
+            event,
+            document: value.or(key),
+            schema_id,
+        })
+    }
+
+    /// Whether the record ends as filtered, without a call.
+    pub(super) fn is_excluded(&self, filter: Option<&Filter>) -> bool {
+        let view = |value| RecordView {
+            key: self.key.as_deref(),
+            headers: &self.event.headers,
+            value,
+        };
+        let matches = match (&self.event.change, filter) {
+            (Change::None, _) => Some(false),
+            (_, None) => Some(true),
+            (Change::Row(row) | Change::Incomplete { row, .. }, Some(filter)) => {
+                filter.matches(&view(ValueView::Json(row)))
+            }
+            (Change::Delete, Some(filter)) => filter.matches(&view(ValueView::Tombstone)),
+            // A condition on a column must not hide a truncate.
+            (Change::Truncate, Some(filter)) => {
+                filter.matches_undecoded_key(&view(ValueView::Undecoded))
+            }
+        };
+        matches == Some(false)
+    }
+
+    /// Extracts the ids, the version and the order key from the row and from `__source`.
+    ///
+    /// The old row of a delete is not read. It has the ids and the version of the change before, so
+    /// the delete would be dropped as a duplicate.
+    pub(super) fn decoded(&self, plan: Option<&mut FieldPlan>) -> Result<Decoded, Undecodable> {
+        let row = self.row()?;
+        let found = plan.filter(|plan| !plan.is_empty()).and_then(|plan| {
+            let Some(source) = &self.event.source else {
+                return plan.in_json(row?).ok();
+            };
+            let columns = row.and_then(|row| row.strip_prefix(b"{")).unwrap_or(b"}");
+            let comma = if columns == b"}" { "" } else { "," };
+            let start = format!("{{\"{}\":", cdc::SOURCE_FIELD);
+            let fields = [start.as_bytes(), source, comma.as_bytes(), columns].concat();
+            plan.in_json(&fields.into()).ok()
+        });
+        Ok(Decoded {
+            schema_id: self.schema_id,
+            ..found.unwrap_or_default()
+        })
+    }
+
+    /// Puts this form into a delivery. Returns the document in which to find masked fields.
+    pub(super) fn deliver(self, delivery: &mut Delivery) -> Result<Option<Document>, Undecodable> {
+        let (row, key) = (self.row()?.cloned(), self.key_json);
+        let envelope = Arc::make_mut(&mut delivery.envelope);
+        (envelope.key, envelope.foreign) = (self.key, self.event.headers);
+        envelope.value.take_if(|_| row.is_none());
+        delivery.json = row.map(|value| Arc::new(AsJson { key, value }));
+        Ok(self.document)
+    }
+
+    fn row(&self) -> Result<Option<&Bytes>, Undecodable> {
+        let (reason, detail) = match &self.event.change {
+            Change::Row(row) => return Ok(Some(row)),
+            Change::Delete | Change::None => return Ok(None),
+            Change::Incomplete { missing, .. } => (
+                INCOMPLETE_ROW,
+                format!(
+                    "the new row lacks `{missing}`, as after a change of its primary key; set \
+                     REPLICA IDENTITY FULL, and send the row with an incremental snapshot"
+                ),
+            ),
+            Change::Truncate => (
+                TRUNCATE,
+                "the table was truncated; remove the older rows from the service and close this \
+                 case, or exclude `cdc-op` `truncate` with `filter`"
+                    .to_owned(),
+            ),
+        };
+        Err(Undecodable {
+            detail,
+            reason,
+            schema_id: self.schema_id,
+        })
+    }
+}
+
+/// Applies a filter before unwrapping. `None` unless the record's own headers decide.
+pub(super) fn matches_wrapped(filter: &Filter, parts: RecordParts<'_>) -> Option<bool> {
+    let first_with = |decisive: bool, filters: &[Filter]| {
+        let results = filters.iter().map(|filter| matches_wrapped(filter, parts));
+        let others = results.filter(|result| *result != Some(!decisive));
+        others.reduce(Option::or).unwrap_or(Some(!decisive))
+    };
+    match filter {
+        Filter::Compare(RecordPart::Header(name), ..) if !debezium::is_reserved(name) => {
+            filter.matches(&parts.view())
+        }
+        Filter::Compare(..) | Filter::Tombstone(_) => None,
+        Filter::All(filters) => first_with(false, filters),
+        Filter::Any(filters) => first_with(true, filters),
+        Filter::Not(filter) => matches_wrapped(filter, parts).map(|matches| !matches),
+    }
+}

@@ -1,0 +1,114 @@
+//! Reads Debezium's events: the operation, the table and the new row.
+
+use bytes::Bytes;
+
+use super::{Change, Event};
+use crate::connect::{Object, Payload};
+use crate::schema::short;
+use redrive_core::cdc;
+use redrive_core::record::{Header, HeaderName};
+
+/// The key field in which Debezium's topic router keeps the name of the original topic.
+pub(crate) const ORIGINAL_TOPIC: &str = "__dbz__physicalTableIdentifier";
+
+/// The error continues "the value is", and quotes no data.
+pub(super) fn event(payload: &Payload) -> Result<Event, String> {
+    let invalid = |why: &str| format!("not a Debezium change event: {why}");
+    let envelope = Object::parse(payload.text()).ok_or_else(|| invalid("it is not an object"))?;
+    let has = |name| envelope.get(name).is_some();
+    if !has("op") {
+        let is_heartbeat = has("ts_ms") && envelope.members.len() == 1;
+        let is_schema_change = has("source") && (has("ddl") || has("tableChanges"));
+        let is_transaction = matches!(envelope.text("status").as_deref(), Some("BEGIN" | "END"))
+            && has("event_count");
+        return (is_heartbeat || is_schema_change || is_transaction)
+            .then(|| Change::None.into())
+            .ok_or_else(|| {
+                invalid("it has no `op`; for flattened rows, set `unwrap = \"connect\"`")
+            });
+    }
+    let (code, mut headers) = (envelope.text("op"), Vec::new());
+    let mut row = || -> Result<Change, String> {
+        let after = envelope.get("after").and_then(Object::parse);
+        let after = after.ok_or_else(|| invalid("`after` is missing or not an object"))?;
+        let (missing, columns): (Vec<_>, Vec<_>) = after
+            .members
+            .into_iter()
+            .partition(|it| cdc::is_unavailable(it.json));
+        let of = payload.types.member(payload.types.root, "after");
+        let row = payload.readable_struct(&columns, of)?;
+        if !missing.is_empty() {
+            let names: Vec<_> = missing.into_iter().map(|column| column.name).collect();
+            headers.push(header(cdc::UNAVAILABLE, &names.join(",")));
+            if code.as_deref() != Some("u") {
+                let missing = short(&names.join("`, `"));
+                return Ok(Change::Incomplete { row, missing });
+            }
+        }
+        Ok(Change::Row(row))
+    };
+    let (op, change) = match code.as_deref() {
+        Some("c") => ("insert", row()?),
+        Some("u") => ("update", row()?),
+        Some("r") => ("snapshot", row()?),
+        // A flattened row with a column `op` must not be taken for a delete, or be skipped.
+        Some("d" | "t" | "m") if !has("source") && !has("before") => {
+            return Err(invalid("it has no `source`"));
+        }
+        Some("d") => ("delete", Change::Delete),
+        Some("t") => ("truncate", Change::Truncate),
+        Some("m") => return Ok(Change::None.into()),
+        _ => return Err(invalid("`op` is none of `c`, `u`, `d`, `r`, `t` and `m`")),
+    };
+    headers.push(header(cdc::OP, op));
+    let source = envelope.get("source");
+    let origin = source.and_then(Object::parse).unwrap_or_default();
+    for (name, field) in [
+        (cdc::TABLE, "table"),
+        (cdc::SCHEMA, "schema"),
+        (cdc::DATABASE, "db"),
+    ] {
+        headers.extend(origin.text(field).map(|text| header(name, &text)));
+    }
+    Ok(Event {
+        change,
+        headers,
+        source: source.map(|json| payload.json.slice_ref(json.as_bytes())),
+    })
+}
+
+/// A tombstone has no `source`, so its table comes from a name of the form `prefix.schema.table`.
+pub(super) fn tombstone(key: Option<&Payload>, topic: &str) -> Event {
+    let routed = key.and_then(|key| Object::parse(key.text())?.text(ORIGINAL_TOPIC));
+    let of_schema = key
+        .and_then(|key| key.types.name.as_ref()?.strip_suffix(".Key"))
+        // Avro names have `_` in place of `-`, so the topic has the better spelling.
+        .filter(|name| *name != topic.replace('-', "_"));
+    let mut parts = routed.as_deref().or(of_schema).unwrap_or(topic).rsplit('.');
+    let mut headers = vec![header(cdc::OP, "delete")];
+    if let (Some(table), Some(schema), Some(_prefix)) = (parts.next(), parts.next(), parts.next()) {
+        headers.extend([header(cdc::TABLE, table), header(cdc::SCHEMA, schema)]);
+    }
+    Event {
+        headers,
+        ..Change::Delete.into()
+    }
+}
+
+/// Whether a record's own header could pass for a `cdc-*` header. HTTP ignores letter case, and a
+/// batch turns both `cdc_op` and `ce_cdcop` into the attribute `cdcop`.
+pub(super) fn is_reserved(name: &HeaderName) -> bool {
+    fn letters(name: &str) -> impl Iterator<Item = u8> {
+        name.bytes().filter(u8::is_ascii_alphanumeric)
+    }
+    let name = name.as_str().to_ascii_lowercase();
+    let name = name.strip_prefix("ce_").unwrap_or(&name);
+    cdc::HEADERS
+        .iter()
+        .any(|own| letters(own.as_str()).eq(letters(name)))
+}
+
+fn header(name: HeaderName, text: &str) -> Header {
+    let value = Some(Bytes::copy_from_slice(text.as_bytes()));
+    Header { name, value }
+}

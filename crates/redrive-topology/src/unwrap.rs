@@ -1,0 +1,104 @@
+//! Parses `unwrap`, and applies what it implies to the other settings of a pipeline.
+
+use crate::code::Code;
+use crate::model::{Body, Format, HandlerSpec, Payload, Pipeline, Unwrap};
+use crate::parser::{ParseResult, Parser};
+use crate::section::Section;
+use redrive_core::cdc;
+use redrive_core::mask::Mask;
+use redrive_core::record::HeaderName;
+
+/// Parses `unwrap`. It gives the handler JSON, and keys the format of values by default.
+pub(crate) fn read(
+    parser: &Parser<'_>,
+    pipeline: &Section<'_>,
+    values: ParseResult<Format>,
+    payload: &mut ParseResult<Payload>,
+) -> Option<Unwrap> {
+    let field = pipeline.field("unwrap")?;
+    let [connect, debezium] = [Unwrap::Connect, Unwrap::Debezium].map(|it| (it.as_str(), Some(it)));
+    let unwrap = field
+        .word(parser, &[connect, debezium, ("off", None)])
+        .ok()??;
+    let (values, payload) = (values.ok()?, payload.as_mut().ok()?);
+    if !matches!(values, Format::Json | Format::Avro) {
+        let message = format!(
+            "`{}` needs JSON or Avro, but the values of `{}` are {}",
+            field.path,
+            pipeline.path,
+            values.as_str()
+        );
+        let hint = "set `decode = \"json\"` or `decode = \"avro\"`, or `unwrap = \"off\"`";
+        parser.report_with_hint(Code::NeedsDecode, &field.at, message, hint);
+    }
+    let handler = pipeline.open_section(parser, "handler");
+    for kind in handler.chosen() {
+        let body = handler.open_section(parser, kind.name).field("body");
+        if let Some(body) = body.filter(|body| body.is_word("raw")) {
+            let message = format!("`{}` asks for bytes, but `unwrap` sends JSON", body.path);
+            parser.report_with_hint(Code::NoEffect, &body.at, message, "remove one of the two");
+        }
+    }
+    payload.body = Body::Json;
+    if pipeline.field("decode-key").is_none() {
+        payload.decode_key = values;
+    }
+    Some(unwrap)
+}
+
+/// Forwards the `cdc-*` headers, and extends the mask to every place where a column can be.
+pub(crate) fn apply(unwrap: Unwrap, pipeline: &mut Pipeline) {
+    if let (Unwrap::Debezium, HandlerSpec::Http(http)) = (unwrap, &mut pipeline.handler) {
+        add_missing(&mut http.forward_headers, cdc::HEADERS);
+    }
+    let rows: &[&str] = match unwrap {
+        Unwrap::Connect => &["", "/payload"],
+        Unwrap::Debezium => &["", "/before", "/after", "/payload/before", "/payload/after"],
+    };
+    extend_mask(&mut pipeline.policy.dead_letters.mask, rows);
+}
+
+/// `rows` are the places of a row. An entry that starts at one of them applies at all of them.
+fn extend_mask(mask: &mut Mask, rows: &[&str]) {
+    let Mask { pointers, headers } = mask.clone();
+    for pointer in &pointers {
+        for column in rows.iter().filter_map(|row| below(row, pointer.as_str())) {
+            let places = rows.iter().map(|row| format!("{row}{column}"));
+            add_missing(&mut mask.pointers, places.filter_map(|it| it.parse().ok()));
+        }
+    }
+    // A name matches at any depth, so `after.card` only needs `card` beside it.
+    for name in &headers {
+        let path = format!("/{}", name.as_str().replace('.', "/"));
+        let envelopes = rows.iter().filter(|row| !row.is_empty());
+        let columns = envelopes.filter_map(|row| below(row, &path));
+        let names = columns.map(|column| HeaderName::new(column.trim_start_matches('/')));
+        add_missing(&mut mask.headers, names);
+    }
+    // Tools show a change event without its `payload` wrapper.
+    let unwrapped = pointers
+        .iter()
+        .filter_map(|it| below("/payload", it.as_str()));
+    add_missing(
+        &mut mask.pointers,
+        unwrapped.filter_map(|it| it.parse().ok()),
+    );
+}
+
+/// The rest of a mask's `path` after `prefix`. A path that ends there covers every column.
+fn below<'a>(prefix: &str, mut path: &'a str) -> Option<&'a str> {
+    for wanted in prefix.split('/').skip(1) {
+        let steps = path.strip_prefix('/')?;
+        let (step, rest) = steps.split_at(steps.find('/').unwrap_or(steps.len()));
+        path = (step == "*" || step.eq_ignore_ascii_case(wanted)).then_some(rest)?;
+    }
+    Some(if path.is_empty() { "/*" } else { path })
+}
+
+fn add_missing<T: PartialEq>(list: &mut Vec<T>, items: impl IntoIterator<Item = T>) {
+    for item in items {
+        if !list.contains(&item) {
+            list.push(item);
+        }
+    }
+}

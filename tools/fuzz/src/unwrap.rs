@@ -1,0 +1,96 @@
+//! The fuzz target for Connect and Debezium envelopes.
+
+use std::sync::LazyLock;
+
+use redrive_codec::json::Finder;
+use redrive_codec::{Awaited, Codec};
+use redrive_core::cdc;
+use redrive_core::event::Delivery;
+use redrive_core::position::{Lane, Offset};
+use redrive_core::record::Record;
+use redrive_core::time::Timestamp;
+use redrive_topology::environment::Process;
+use redrive_topology::model::Topology;
+
+pub(crate) const SAMPLES: [&str; 3] = [
+    r#"{"schema":{"type":"struct","name":"db.public.t.Key","fields":[{"field":"after","type":"struct","fields":[
+{"field":"a","type":"bytes","name":"org.apache.kafka.connect.data.Decimal","parameters":{"scale":"2"}},
+{"field":"b","type":"struct","name":"io.debezium.data.VariableScaleDecimal"},
+{"field":"c","type":"array","items":{"type":"int64","name":"io.debezium.time.NanoTimestamp"}},
+{"field":"d","type":"map","keys":{"type":"int32","name":"io.debezium.time.Date"},"values":{"type":"int64","name":"io.debezium.time.MicroTime"}}
+]}]},"payload":{"op":"c","source":{"table":"t","lsn":7},"after":{
+"a":"BOI=","b":{"scale":-3,"value":"/w=="},"c":[1,-9223372036854775808,null],"d":[[1,2],[-3,-4]],
+"card":"s3cret-s3cret-s3cret"}}}"#,
+    r#"{"op":"u","source":{"db":"d","schema":"s","table":"t","lsn":8},"after":{"card":"s3cret-s3cret-s3cret",
+"a":[95,95,100,101,98,101,122,105,117,109,95,117,110,97,118,97,105,108,97,98,108,101,95,118,97,108,117,101]}}"#,
+    r#"{"schema":null,"payload":{"op":"d","before":{"a":"__debezium_unavailable_value"},"after":null,"source":{}}}"#,
+];
+
+static TOPOLOGY: LazyLock<Topology> = LazyLock::new(|| {
+    let text = "app = 'a'\nkafka.bootstrap = 'k:1'\n\
+                pipeline.c = { source = 'c', unwrap = 'connect' }\npipeline.d = { source = 'd', unwrap = 'debezium' }\n\
+                [defaults]\nstart = 'latest'\ndecode = 'json'\nretry.tiers = []\nhandler.passthrough = {}\n\
+                identity.event-id.json = '/__source/lsn'";
+    Topology::compile(text, "f", &Process).unwrap()
+});
+
+/// Reads the input in both modes, as a value and as the key of a tombstone. Returns the first
+/// detail of a dead letter.
+pub(crate) fn parse(input: &[u8]) -> Result<(), String> {
+    let mut result = Ok(());
+    for pipeline in &TOPOLOGY.pipelines {
+        let mut codec = Codec::for_operators(&TOPOLOGY, pipeline).unwrap();
+        let (value, key) = (
+            Delivery::builder().value(input.to_vec()),
+            Delivery::builder().key(input.to_vec()),
+        );
+        for delivery in [value, key] {
+            result = result.and(deliver(&mut codec, delivery.build()));
+        }
+    }
+    result
+}
+
+/// Panics unless an admitted record reaches the handler as JSON, and the engine's search finds
+/// every partial row.
+fn deliver(codec: &mut Codec, mut delivery: Delivery) -> Result<(), String> {
+    let mut records = [Record {
+        offset: Offset(0),
+        timestamp: Timestamp::from_millis(0),
+        key: delivery.envelope.key.clone(),
+        value: delivery.envelope.value.clone(),
+        headers: Vec::new(),
+        unnamed_headers: 0,
+        decoded: None,
+    }];
+    assert_eq!(
+        codec.decode(Lane::Source, &mut records, &mut Awaited::default()),
+        1
+    );
+    let [record] = records;
+    if let Some(Err(undecodable)) = record.decoded.as_deref() {
+        return Err(undecodable.detail.clone());
+    }
+    let is_prepared = codec
+        .prepare(&mut delivery, &mut Awaited::default())
+        .is_ok();
+    assert_eq!(is_prepared, codec.take_filtered().is_empty());
+    let rendered = codec.render(&record);
+    for json in delivery
+        .body()
+        .into_iter()
+        .chain(&rendered.key)
+        .chain(&rendered.value)
+    {
+        assert!(Finder::new(Vec::new()).read(json).is_ok(), "invalid JSON");
+    }
+    if delivery
+        .envelope
+        .foreign
+        .iter()
+        .any(|it| it.name == cdc::UNAVAILABLE)
+    {
+        assert!(cdc::has_unavailable_column(&record.value.unwrap()));
+    }
+    Ok(())
+}
