@@ -5,6 +5,7 @@
 
 mod app;
 mod batches;
+mod cdc;
 mod defaults;
 mod hung;
 mod ids;

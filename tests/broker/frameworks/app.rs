@@ -1,6 +1,6 @@
 //! Runs a handler of `tests/frameworks` on a port that stays the same across restarts.
 
-use std::net::{Ipv4Addr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -20,6 +20,8 @@ pub(super) enum Framework {
     Express,
     /// Express with a handler that fails on request and keeps a [`Journal`].
     ExpressFailing,
+    /// Express with a REST API that fails some calls and loses some responses.
+    ExpressRest,
     /// On uvicorn.
     FastApi,
     /// FastAPI with a handler for batches. It ignores the time per call.
@@ -34,7 +36,7 @@ impl Framework {
     /// How many calls the server handles at once, up to redrive's default `concurrency`.
     pub(super) const fn parallel_calls(self) -> usize {
         match self {
-            Self::Express | Self::ExpressFailing | Self::HttpServer => 64,
+            Self::Express | Self::ExpressFailing | Self::ExpressRest | Self::HttpServer => 64,
             // The size of the thread pool for endpoints that are not `async`.
             Self::FastApi | Self::FastApiBatches => 40,
             Self::Flask => 1,
@@ -44,9 +46,11 @@ impl Framework {
     /// Records per second that the server can sustain; in the gate, also on a busy machine.
     pub(super) fn load(self) -> usize {
         match self {
-            Self::Express | Self::ExpressFailing | Self::FastApi | Self::FastApiBatches => {
-                size::either(30, 500)
-            }
+            Self::Express
+            | Self::ExpressFailing
+            | Self::ExpressRest
+            | Self::FastApi
+            | Self::FastApiBatches => size::either(30, 500),
             Self::Flask | Self::HttpServer => size::either(30, 50),
         }
     }
@@ -54,9 +58,11 @@ impl Framework {
     /// Keeps the server busy at [`Self::load`], so that a restart interrupts calls.
     pub(super) fn time_per_call_under_load(self) -> Duration {
         match self {
-            Self::Express | Self::ExpressFailing | Self::FastApi | Self::FastApiBatches => {
-                Duration::from_millis(size::either(100, 30))
-            }
+            Self::Express
+            | Self::ExpressFailing
+            | Self::ExpressRest
+            | Self::FastApi
+            | Self::FastApiBatches => Duration::from_millis(size::either(100, 30)),
             Self::Flask | Self::HttpServer => Duration::from_millis(10),
         }
     }
@@ -87,6 +93,10 @@ impl App {
             home: TempDir::new().unwrap(),
             journal: NamedTempFile::new().unwrap(),
         }
+    }
+
+    pub(super) fn address(&self) -> SocketAddr {
+        (Ipv4Addr::LOCALHOST, self.port()).into()
     }
 
     pub(super) fn url(&self) -> String {
@@ -157,7 +167,9 @@ impl App {
         let port = self.port().to_string();
         let venv = |program: &str| format!("{FOLDER}/.venv/bin/{program}");
         let mut command = Command::new(match self.framework {
-            Framework::Express | Framework::ExpressFailing => "node".to_owned(),
+            Framework::Express | Framework::ExpressFailing | Framework::ExpressRest => {
+                "node".to_owned()
+            }
             Framework::FastApi
             | Framework::FastApiBatches
             | Framework::Flask
@@ -170,6 +182,9 @@ impl App {
             Framework::ExpressFailing => command
                 .arg(format!("{FOLDER}/failing_app.js"))
                 .env("JOURNAL", self.journal.path())
+                .env("PORT", port),
+            Framework::ExpressRest => command
+                .arg(format!("{FOLDER}/rest_app.js"))
                 .env("PORT", port),
             Framework::FastApi => {
                 command.args(["-m", "uvicorn", "fastapi_app:app", "--port", &port])

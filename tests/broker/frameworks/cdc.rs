@@ -1,0 +1,41 @@
+//! The topologies of docs/cdc.md keep an unreliable Express service in step with three tables.
+
+mod debezium;
+mod replica;
+mod soak;
+mod stream;
+
+use std::fs;
+
+use redrive_testkit::repository_path;
+
+use self::replica::{Layout, Replica};
+use self::stream::Recording;
+use crate::process::eventually;
+use crate::support::Kafka;
+
+#[test]
+fn a_recorded_stream_of_three_tables_on_one_topic_leaves_every_row_equal() {
+    let Recording { changes, rows } = Recording::load();
+    stream::assert_every_situation(&changes);
+    let replica = Replica::start(Layout::OneTopic);
+    let records: Vec<_> = changes.iter().map(stream::Change::as_record).collect();
+    Kafka::shared().produce(&format!("{}.tables", replica.prefix), None, &records);
+    // Each step has its own timeout, so that a slow machine only has to make progress.
+    for calls in (0..u64::try_from(records.len()).unwrap()).step_by(10) {
+        eventually("the service gets more calls", || replica.calls() > calls);
+    }
+    replica.await_rows("the stream", &rows);
+
+    replica.resend_first_half(0);
+    replica.await_rows("a resend", &rows);
+    replica.finish(&rows);
+}
+
+/// The first code block in this language under a heading of docs/cdc.md.
+fn recipe(heading: &str, language: &str) -> String {
+    let page = fs::read_to_string(repository_path("docs/cdc.md")).unwrap();
+    let (_, section) = page.split_once(&format!("# {heading}\n")).expect(heading);
+    let (_, block) = section.split_once(&format!("```{language}\n")).unwrap();
+    block.split_once("```").unwrap().0.to_owned()
+}

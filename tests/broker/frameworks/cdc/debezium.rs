@@ -1,0 +1,188 @@
+//! The sending side: PostgreSQL and Debezium, which `scripts/debezium` runs.
+
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::process::{Child, Command, Stdio};
+
+use redrive_testkit::repository_path;
+use tempfile::TempDir;
+
+use super::recipe;
+use super::replica::{Layout, Replica, Rows};
+use crate::binary::CapturedLog;
+use crate::process::eventually;
+use crate::support::Kafka;
+
+/// A PostgreSQL server with the tables of `shop.sql`.
+pub(super) struct Database {
+    port: String,
+    _server: Script,
+}
+
+impl Database {
+    pub(super) fn start(rows_per_table: usize) -> Self {
+        let (mut server, mut port) = (Script::run(["postgres"]), String::new());
+        BufReader::new(server.child.stdout.take().unwrap())
+            .read_line(&mut port)
+            .unwrap();
+        assert!(
+            !port.is_empty(),
+            "PostgreSQL did not start; was `scripts/setup soak` run?"
+        );
+        let database = Self {
+            port: port.trim().to_owned(),
+            _server: server,
+        };
+        let schema = repository_path("tests/broker/frameworks/cdc/shop.sql");
+        database.sql(&fs::read_to_string(schema).unwrap());
+        database.sql(&format!("CALL fill({rows_per_table})"));
+        database
+    }
+
+    pub(super) fn sql(&self, statement: &str) -> String {
+        let output = Command::new("psql")
+            .args([
+                "-XqAt",
+                "-h",
+                "127.0.0.1",
+                "-U",
+                "postgres",
+                "-d",
+                "postgres",
+            ])
+            .args(["-p", &self.port, "-c", statement])
+            .env("PGCLIENTENCODING", "UTF8")
+            .output()
+            .expect("run psql");
+        assert!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+        String::from_utf8(output.stdout).unwrap().trim().to_owned()
+    }
+
+    /// Whether this `FROM` clause yields a row.
+    pub(super) fn has(&self, from: &str) -> bool {
+        self.sql(&format!("SELECT EXISTS (SELECT FROM {from})")) == "t"
+    }
+
+    pub(super) fn rows(&self) -> Rows {
+        serde_json::from_str(&self.sql("SELECT jsonb_object_agg(path, body) FROM documents"))
+            .unwrap()
+    }
+}
+
+/// Debezium with the recipe's settings.
+pub(super) struct Connector<'a> {
+    database: &'a Database,
+    signals: String,
+    arguments: Vec<String>,
+    process: Script,
+    _offsets: TempDir,
+}
+
+impl<'a> Connector<'a> {
+    pub(super) fn start(database: &'a Database, replica: &Replica) -> Self {
+        let (kafka, offsets) = (Kafka::shared(), TempDir::new().unwrap());
+        let signals = format!("{}.public.signals", replica.prefix);
+        kafka.create(&signals, 1, &[]);
+        let mut settings = recipe("Connector settings", "properties");
+        if replica.layout == Layout::OneTopic {
+            settings += &recipe("Many tables on one topic", "properties");
+        }
+        let settings = settings.replace("=db", &format!("={}", replica.prefix));
+        let command = [
+            "connect",
+            offsets.path().to_str().unwrap(),
+            kafka.bootstrap(),
+            &database.port,
+        ];
+        let arguments: Vec<_> = command
+            .into_iter()
+            .chain(settings.lines())
+            .map(str::to_owned)
+            .collect();
+        let process = Script::run(arguments.iter().map(String::as_str));
+        Self {
+            database,
+            signals,
+            arguments,
+            process,
+            _offsets: offsets,
+        }
+    }
+
+    pub(super) fn kill_and_restart(mut self) -> Self {
+        drop(self.process);
+        self.process = Script::run(self.arguments.iter().map(String::as_str));
+        self
+    }
+
+    /// Starts an incremental snapshot.
+    pub(super) fn snapshot(&self, table: &str) {
+        self.signal(
+            "execute-snapshot",
+            &format!(r#"{{"data-collections":["public.{table}"]}}"#),
+        );
+    }
+
+    /// Waits until the connector has read all changes so far.
+    pub(super) fn catch_up(&self) {
+        let id = self.signal("log", r#"{"message":"caught up"}"#);
+        eventually("Debezium has caught up", || {
+            let mut keys = Kafka::shared()
+                .read(&self.signals)
+                .into_iter()
+                .filter_map(|record| record.key);
+            keys.any(|key| String::from_utf8_lossy(&key).contains(&id))
+        });
+    }
+
+    /// Waits until the connector stores its position. It repeats later changes if it is killed
+    /// before it does so again.
+    pub(super) fn await_stored_offset(&self) {
+        let lsn = self.database.sql("SELECT pg_current_wal_lsn()");
+        // An event's offset confirms only the transaction before its own.
+        self.catch_up();
+        self.catch_up();
+        eventually("Debezium stores its offset", || {
+            self.database.has(&format!(
+                "pg_replication_slots WHERE confirmed_flush_lsn >= '{lsn}'"
+            ))
+        });
+    }
+
+    fn signal(&self, kind: &str, data: &str) -> String {
+        self.database.sql(&format!(
+            "INSERT INTO signals VALUES (gen_random_uuid(), '{kind}', '{data}') RETURNING id"
+        ))
+    }
+}
+
+/// A running `scripts/debezium`. It kills its server on drop, or when this process exits.
+struct Script {
+    child: Child,
+    _log: CapturedLog,
+}
+
+impl Script {
+    fn run<'a>(arguments: impl IntoIterator<Item = &'a str>) -> Self {
+        let (log, stderr) = CapturedLog::capture();
+        let child = Command::new(repository_path("scripts/debezium"))
+            .args(arguments)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(stderr)
+            .spawn()
+            .expect("run scripts/debezium");
+        Self { child, _log: log }
+    }
+}
+
+impl Drop for Script {
+    fn drop(&mut self) {
+        // `wait` closes stdin first.
+        let _ = self.child.wait();
+    }
+}

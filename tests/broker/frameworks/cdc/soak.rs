@@ -1,0 +1,132 @@
+//! Real PostgreSQL and real Debezium. Only `make soak` runs these tests.
+
+use std::thread;
+
+use super::debezium::{Connector, Database};
+use super::replica::{Layout, Replica};
+use super::stream::{Change, Recording, assert_every_situation};
+use crate::process::eventually;
+use crate::support::Kafka;
+
+/// The rows are compared after each step, because later changes would repair a wrong row.
+#[test]
+fn every_column_of_every_row_ends_equal_despite_failures_and_kills() {
+    let database = Database::start(120);
+    let mut replica = Replica::start(Layout::TopicPerTable);
+    let mut connector = write_during_the_snapshot(&database, &replica);
+    database.sql("CALL change()");
+    replica.await_rows("the snapshot", &database.rows());
+
+    for _ in 0..2 {
+        let calls = replica.calls();
+        database.sql("CALL change()");
+        eventually("redrive is amid the changes", || {
+            replica.calls() > calls + 300
+        });
+        replica = replica.kill_and_restart();
+        replica.await_rows("a kill of redrive", &database.rows());
+
+        connector = repeat_changes(&database, connector);
+        replica.await_rows("a kill of the connector", &database.rows());
+    }
+
+    connector.snapshot("orders");
+    database.sql("CALL change()");
+    await_incremental_snapshot(&replica);
+    replica.await_rows("an incremental snapshot", &database.rows());
+
+    replica.resend_first_half(0);
+    replica.await_rows("a resend", &database.rows());
+
+    thread::scope(|scope| {
+        scope.spawn(Kafka::with_shared(|| replica.resend_first_half(1)));
+        database.sql("CALL change()");
+    });
+    replica.await_rows("a resend during changes", &database.rows());
+
+    assert_every_situation(&replica.changes());
+    replica.finish(&database.rows());
+}
+
+/// With `REDRIVE_CDC_RECORD=1`, this test records the stream that the gate plays.
+#[test]
+fn three_tables_on_one_topic_end_equal() {
+    let database = Database::start(6);
+    let replica = Replica::start(Layout::OneTopic);
+    let connector = write_during_the_snapshot(&database, &replica);
+    connector.snapshot("order_lines");
+    await_incremental_snapshot(&replica);
+    let _connector = repeat_changes(&database, connector);
+    replica.await_rows("a kill of the connector", &database.rows());
+
+    let (changes, rows) = (replica.changes(), database.rows());
+    assert_every_situation(&changes);
+    replica.finish(&rows);
+    #[expect(clippy::disallowed_methods, reason = "a switch of this test")]
+    if std::env::var("REDRIVE_CDC_RECORD").is_ok_and(|value| value == "1") {
+        Recording { changes, rows }.save();
+    }
+}
+
+/// No event has the column: the old key's row is deleted, and the new key's insert lacks it.
+#[test]
+fn a_key_change_with_an_unavailable_column_is_a_dead_letter_that_a_snapshot_repairs() {
+    let database = Database::start(2);
+    let replica = Replica::start(Layout::OneTopic);
+    let connector = Connector::start(&database, &replica);
+    replica.await_rows("the snapshot", &database.rows());
+
+    database.sql("UPDATE orders SET id = 8 WHERE id = 2");
+    eventually("a dead letter", || !replica.dead_letters().is_empty());
+    let reason = replica.dead_letters()[0].text("redrive-reason");
+    assert_eq!(reason, "cdc-incomplete-row");
+    assert_eq!(replica.rows().get("/orders/8"), None);
+
+    connector.snapshot("orders");
+    eventually("the row is repaired", || replica.rows() == database.rows());
+}
+
+/// Starts the connector so that an update is written before its snapshot and committed after it.
+///
+/// PostgreSQL waits for open transactions while it creates the replication slot. Each one that it
+/// waits for is therefore replaced by a new one, until the slot exists.
+fn write_during_the_snapshot<'a>(database: &'a Database, replica: &Replica) -> Connector<'a> {
+    let begin = |id| {
+        database.sql(&format!(
+            "BEGIN; CALL update_rows({id}); PREPARE TRANSACTION '{id}'"
+        ))
+    };
+    let commit = |id| database.sql(&format!("COMMIT PREPARED '{id}'"));
+    let (mut open, mut next) = (1, 2);
+    begin(open);
+    let connector = Connector::start(database, replica);
+    eventually("the replication slot exists", || {
+        if database
+            .has("pg_locks JOIN pg_prepared_xacts ON transactionid = transaction WHERE NOT granted")
+        {
+            begin(next);
+            commit(open);
+            (open, next) = (next, open);
+        }
+        database.has("pg_replication_slots WHERE confirmed_flush_lsn IS NOT NULL")
+    });
+    commit(open);
+    connector
+}
+
+/// Makes a round of changes, which the connector sends before and again after a kill.
+fn repeat_changes<'a>(database: &Database, connector: Connector<'a>) -> Connector<'a> {
+    connector.await_stored_offset();
+    database.sql("CALL change()");
+    connector.catch_up();
+    let connector = connector.kill_and_restart();
+    connector.catch_up();
+    connector
+}
+
+fn await_incremental_snapshot(replica: &Replica) {
+    let is_incremental = |change: &Change| change.event()["source"]["snapshot"] == "incremental";
+    eventually("the incremental snapshot is in Kafka", || {
+        replica.changes().iter().any(is_incremental)
+    });
+}
