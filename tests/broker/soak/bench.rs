@@ -33,6 +33,7 @@ fn the_benchmark_compares_redrive_with_bare_loops_that_write_the_same_records() 
         "restore",
         "avro",
         "guard-keys",
+        "offset-guard",
         "expedite",
         "transactions",
         "--output",

@@ -10,6 +10,9 @@ use crate::load::{self, VERSION};
 use crate::peer;
 use crate::stage::{Bench, TIMEOUT, Topic};
 
+/// Headers that only some guards and handlers cause.
+const OPTIONAL_HEADERS: [&str; 3] = [VERSION, "redrive-version", "content-type"];
+
 /// Checks the output of `records` records. Returns their timestamps, indexed by record number.
 pub(crate) fn results(stage: &Bench, output: &Topic<'_>, records: u32) -> Result<Vec<Option<i64>>> {
     each_once(
@@ -125,7 +128,7 @@ fn each_once(
             .into_iter()
             .flat_map(Headers::iter)
             .map(|header| header.key);
-        let names = names.filter(|name| ![VERSION, "content-type"].contains(name));
+        let names = names.filter(|name| !OPTIONAL_HEADERS.contains(name));
         let alike = headers.is_none_or(|headers| names.eq(headers.iter().copied()));
         ensure!(alike, "{} has other headers than {headers:?}", place());
         count += 1;

@@ -82,13 +82,18 @@ pub(crate) enum Guard {
     Latest,
     /// The key and version come from the Avro value. The records also have the header.
     InAvro,
+    /// The source offset is the version, so the records have no header.
+    Offset,
     Without,
 }
 
 /// Produces records in a transaction that stays open. They become visible at [`Sender::commit`].
 pub(crate) fn prepare(stage: &Bench, topic: &str, records: u32, guard: Guard) -> Result<Sender> {
     let sender = Sender::transactional(
-        found::client(&stage.bootstrap).set("linger.ms", "100"),
+        found::client(&stage.bootstrap)
+            .set("linger.ms", "100")
+            // Ten million records can take more than the default of a minute.
+            .set("transaction.timeout.ms", "600000"),
         topic,
     )?;
     sender.producer().begin_transaction().context("beginning")?;
@@ -99,7 +104,7 @@ pub(crate) fn prepare(stage: &Bench, topic: &str, records: u32, guard: Guard) ->
                 value: Some("7"),
             })
         };
-        let headers = (guard != Guard::Without).then(version);
+        let headers = matches!(guard, Guard::Latest | Guard::InAvro).then(version);
         let value = if guard == Guard::InAvro {
             avro(number)
         } else {

@@ -21,6 +21,7 @@ mod latency;
 mod lateness;
 mod load;
 mod memory;
+mod offset_guard;
 mod peer;
 mod planned;
 mod process;
@@ -149,6 +150,8 @@ enum Part {
     Guard,
     /// The same with distinct keys, 16 hot keys, and 16 hot keys with 1% failures.
     GuardKeys,
+    /// What `version = "offset"` costs, and its memory with ten times the keys.
+    OffsetGuard,
     /// What it costs to take key and version out of Avro.
     Avro,
     /// How long its keys take to be restored.
@@ -299,6 +302,10 @@ fn run(options: &Options) -> Result<()> {
             Part::Lateness => tell(lateness::of_waiting(&stage)?),
             Part::Guard => tell(throughput::guarded(&stage)?),
             Part::GuardKeys => tell(guard_keys::throughput(&stage)?),
+            Part::OffsetGuard => {
+                tell(offset_guard::throughput(&stage)?);
+                tell(offset_guard::memory(&stage)?);
+            }
             Part::Avro => tell(throughput::of_avro(&stage)?),
             Part::Restore => tell(restore::of_keys(&stage)?),
             Part::DeadLetters => tell(dead_letters::found(&stage)?),

@@ -313,6 +313,7 @@ impl Bench {
                     registry.url
                 )
             }
+            Guard::Offset => "order.guard = \"latest\"\norder.version = \"offset\"".to_owned(),
             Guard::Without => String::new(),
         };
         // Workers discover each other five times per session timeout. They need their shares of the
