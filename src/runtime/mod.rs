@@ -213,7 +213,8 @@ fn run_with(
                 audit: topology.audit.name.clone(),
                 transactional_id: format!("{}.{}.{instance}.{thread}", topology.app, pipeline.name),
                 batch_bytes,
-                topology: StoredTopology::of(&pipeline, &config.engine.default_id),
+                topology: StoredTopology::of(&pipeline, &config.engine.default_id)
+                    .with_precision(config.engine.version_precision),
             };
             let setup = WorkerSetup {
                 transactor,

@@ -229,3 +229,25 @@ fn stored_versions_are_not_compared_with_those_of_another_field() {
     it.draft.apply(it.kafka);
     it.run_until(&changed, 2);
 }
+
+#[test]
+fn versions_can_become_finer_but_not_coarser() {
+    let it = Deployment::with(|draft| draft.key("decode", "'json'").order(BY_REV));
+    let send = |micros: u32| {
+        it.send(
+            "k",
+            &format!(r#"{{"rev":"2024-02-29T12:00:00.{micros:06}Z"}}"#),
+        )
+    };
+    send(5_500);
+    it.run_until(&it.text(), 1);
+    let finer = format!("{BY_REV}\nversion-precision = 'microseconds'");
+
+    [4_000, 6_100, 6_400].into_iter().for_each(send);
+    it.run_until(&it.changed(|draft| draft.order(&finer)), 3);
+
+    it.assert_refused(
+        &it.text(),
+        "from field `rev` in microseconds to field `rev`",
+    );
+}

@@ -7,7 +7,7 @@ use redrive_core::filter::{Filter, RecordView, ValueView};
 
 /// Whether the key and the headers alone exclude a record.
 pub(super) fn excludes_undecoded(filter: &Filter, parts: RecordParts<'_>) -> bool {
-    filter.matches(&parts.view()) == Some(false)
+    filter.matches_undecoded_key(&parts.view()) == Some(false)
 }
 
 /// Whether the filter excludes a record whose value, if it has one, is valid.
@@ -18,6 +18,18 @@ pub(super) fn excludes(
     awaited: &mut Awaited,
 ) -> Result<bool, DecodeError> {
     let view = parts.view();
+    if let Some(matches) = filter.matches_undecoded_key(&view) {
+        return Ok(!matches);
+    }
+    let key = if filter.reads_key_field() {
+        resolver.key_json(parts, awaited)?
+    } else {
+        None
+    };
+    let view = RecordView {
+        key: key.as_deref().or(view.key),
+        ..view
+    };
     if let Some(matches) = filter.matches(&view) {
         return Ok(!matches);
     }

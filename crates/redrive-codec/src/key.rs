@@ -1,24 +1,69 @@
-//! Record keys with a schema, in the form that operators read and type.
+//! Decoded record keys, for routes and in the form that operators read and type.
 
 use bytes::Bytes;
 use serde_json::Value;
 
 use crate::Codec;
-use crate::document::{DecodeError, Rendered};
+use crate::document::{DecodeError, Rendered, SchemaResolver};
 use crate::frame::{RecordParts, Side};
 use crate::registry::Awaited;
+use crate::unwrap::ORIGINAL_TOPIC;
+use redrive_core::envelope::Envelope;
 use redrive_core::record::{Header, Record};
 
 /// The JSON of a key.
 #[derive(Clone, Debug)]
 pub struct DecodedKey(Bytes);
 
+impl SchemaResolver {
+    /// `None` for a null key, and if keys are not decoded.
+    pub(super) fn key_json(
+        &mut self,
+        parts: RecordParts<'_>,
+        awaited: &mut Awaited,
+    ) -> Result<Option<Bytes>, DecodeError> {
+        let document = self.open(Side::Key, parts, awaited)?;
+        Ok(document.map(|key| key.to_json()).transpose()?)
+    }
+}
+
 impl Codec {
+    /// The JSON of a key, if routes need it and cannot read it from the key that they get.
+    pub(super) fn route_key(
+        &mut self,
+        parts: RecordParts<'_>,
+        awaited: &mut Awaited,
+    ) -> Result<Option<Bytes>, DecodeError> {
+        if !self.routes_read_key || self.resolver.unwrap.is_some() || !self.renders_keys() {
+            return Ok(None);
+        }
+        self.resolver.key_json(parts, awaited)
+    }
+
+    /// The key as routes read it without `unwrap`. `None` if it is null or cannot be decoded now.
+    pub fn key_of(&mut self, envelope: &Envelope) -> Option<Bytes> {
+        let json = self
+            .route_key(envelope.into(), &mut Awaited::default())
+            .ok()?;
+        json.or_else(|| envelope.key.clone())
+    }
+
+    /// If so, the keys of tombstones are decoded too.
+    pub(super) fn reads_key_field(&self) -> bool {
+        self.routes_read_key || self.filter.as_ref().is_some_and(|it| it.reads_key_field())
+    }
+
+    /// Whether the JSON of a key can differ from its bytes.
+    pub fn renders_keys(&self) -> bool {
+        self.resolver.renders(Side::Key)
+    }
+
     /// [`Self::render`] without the value.
     pub fn render_key(&mut self, record: &Record) -> Rendered {
         let decoded = record
             .key
             .as_ref()
+            .filter(|_| self.renders_keys())
             .and_then(|key| self.decode_key(key, &record.headers).ok()?);
         Rendered {
             key: decoded.map(|decoded| decoded.0),
@@ -26,7 +71,7 @@ impl Codec {
         }
     }
 
-    /// Decodes a key, blocking for one request to the registry. `None` if keys have no schema or this one does not fit its schema.
+    /// Decodes a key, blocking for one request to the registry. `None` if keys are not decoded or this one does not fit its schema.
     ///
     /// Fails with the registry's error if the schema cannot be fetched.
     pub fn decode_key(
@@ -34,17 +79,12 @@ impl Codec {
         key: &Bytes,
         headers: &[Header],
     ) -> Result<Option<DecodedKey>, String> {
-        if !self.resolver.format(Side::Key).has_schema() {
-            return Ok(None);
-        }
         let mut awaited = Awaited::one_try();
         match self
             .resolver
-            .open(Side::Key, RecordParts::of_key(key, headers), &mut awaited)
+            .key_json(RecordParts::of_key(key, headers), &mut awaited)
         {
-            Ok(document) => Ok(document
-                .and_then(|document| document.to_json().ok())
-                .map(DecodedKey)),
+            Ok(json) => Ok(json.map(DecodedKey)),
             Err(DecodeError::Never(_)) => Ok(None),
             Err(DecodeError::NotYet) => Err(awaited
                 .hindrance()
@@ -66,11 +106,16 @@ impl DecodedKey {
             return false;
         };
         let typed_json = serde_json::from_slice::<Value>(typed).ok();
-        let only_field = key
+        // Debezium's topic router adds the table to each key.
+        let mut columns = key.clone();
+        if let Some(fields) = columns.as_object_mut() {
+            fields.remove(ORIGINAL_TOPIC);
+        }
+        let only_field = columns
             .as_object()
             .filter(|fields| fields.len() == 1)
             .and_then(|fields| fields.values().next());
-        only_field.into_iter().chain([&key]).any(|value| {
+        only_field.into_iter().chain([&key, &columns]).any(|value| {
             typed_json.as_ref() == Some(value)
                 || value.as_str().is_some_and(|text| text.as_bytes() == typed)
         })
@@ -89,6 +134,11 @@ mod tests {
             (r#""b""#, "bb", false),
             (r#""7""#, "7", true),
             ("7", "7", true),
+            (
+                r#"{"id":7,"__dbz__physicalTableIdentifier":"a"}"#,
+                "7",
+                true,
+            ),
             (r#"{"id":7}"#, "7", true),
             (
                 r#"{"id":7,"shop":"a"}"#,

@@ -6,7 +6,8 @@ use bytes::Bytes;
 
 use crate::json::{Finder, NotJson, Scalar};
 use redrive_core::decoded::{Decoded, Found};
-use redrive_core::guard::Version;
+use redrive_core::guard::extract::is_null;
+use redrive_core::guard::{Precision, Version};
 use redrive_core::pointer::Pointer;
 use redrive_core::policy::{OrderKey, Policy, Source};
 
@@ -15,6 +16,7 @@ use redrive_core::policy::{OrderKey, Policy, Source};
 pub(super) struct FieldPlan {
     places: Vec<(Pointer, Use)>,
     finder: Finder,
+    pub(super) precision: Precision,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,10 +32,11 @@ enum Use {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum TypedField {
     Text(Bytes),
-    /// `digits` is used as an ID or key. In `version`, timestamps are converted to milliseconds.
+    /// `digits` is used as an ID or key. A timestamp finer than milliseconds takes its version from
+    /// `micros`.
     Whole {
         digits: i128,
-        version: Option<i64>,
+        micros: Option<i128>,
     },
     /// Unusable as an ID, key or version. Holds a description of the type.
     Unfit(&'static str),
@@ -41,10 +44,9 @@ pub(super) enum TypedField {
 
 impl TypedField {
     pub(super) fn whole(number: impl Into<i128>) -> Self {
-        let digits = number.into();
         Self::Whole {
-            digits,
-            version: digits.try_into().ok(),
+            digits: number.into(),
+            micros: None,
         }
     }
 }
@@ -81,6 +83,7 @@ impl FieldPlan {
         Self {
             finder: Finder::new(places.iter().map(|(place, _)| place.clone()).collect()),
             places,
+            precision: Precision::default(),
         }
     }
 
@@ -107,21 +110,25 @@ impl FieldPlan {
                 (None, _) => continue,
                 (Some(TypedField::Text(text)), _) => Found::Text(text),
                 (Some(TypedField::Unfit(words)), _) => Found::Unfit(words),
-                (
-                    Some(TypedField::Whole {
-                        version: Some(version),
-                        ..
-                    }),
-                    Use::Version(_),
-                ) => Found::Version(Version(version)),
-                (Some(TypedField::Whole { digits, .. }), _) => Found::Whole(
-                    Bytes::copy_from_slice(itoa::Buffer::new().format(digits).as_bytes()),
-                ),
+                (Some(TypedField::Whole { digits, micros }), Use::Version(_)) => {
+                    let version = match micros {
+                        Some(micros) => self.precision.version_at(micros),
+                        None => digits.try_into().ok().map(Version),
+                    };
+                    version.map_or_else(|| in_digits(digits), Found::Version)
+                }
+                (Some(TypedField::Whole { digits, .. }), _) => in_digits(digits),
             };
             put(&mut decoded, *used, found);
         }
         decoded
     }
+}
+
+fn in_digits(number: i128) -> Found {
+    Found::Whole(Bytes::copy_from_slice(
+        itoa::Buffer::new().format(number).as_bytes(),
+    ))
 }
 
 fn place(source: &Source) -> Option<Pointer> {
@@ -136,8 +143,11 @@ fn put(decoded: &mut Decoded, used: Use, found: Found) {
         Use::EventId => decoded.event_id = Some(found),
         Use::OperationId => decoded.operation_id = Some(found),
         Use::OrderKey => decoded.order_key = Some(found),
-        // The first version source that is present wins.
-        Use::Version(at) => drop(decoded.version.get_or_insert((at, found))),
+        // The first version source with a value wins. Until then, a null is kept for the error.
+        Use::Version(at) => {
+            decoded.version.take_if(|(_, earlier)| is_null(earlier));
+            decoded.version.get_or_insert((at, found));
+        }
     }
 }
 

@@ -149,16 +149,17 @@ fn typed(value: &Value, field: &FieldDescriptor) -> TypedField {
     }
 }
 
-/// Converts a timestamp to milliseconds, and unwraps wrapper types.
+/// Reads a timestamp, and unwraps wrapper types.
 fn well_known(message: &DynamicMessage) -> Option<TypedField> {
     let kind = message.descriptor();
     match kind.full_name().strip_prefix("google.protobuf.")? {
         "Timestamp" => {
             let seconds = i128::from(message.get_field_by_name("seconds")?.as_i64()?);
             let nanos = i128::from(message.get_field_by_name("nanos")?.as_i32()?);
-            Some(TypedField::whole(
-                seconds * 1_000 + nanos.div_euclid(1_000_000),
-            ))
+            Some(TypedField::Whole {
+                digits: seconds * 1_000 + nanos.div_euclid(1_000_000),
+                micros: Some(seconds * 1_000_000 + nanos.div_euclid(1_000)),
+            })
         }
         name => {
             let field = kind

@@ -98,8 +98,9 @@ fn the_first_present_version_is_returned_with_its_index() {
         version(r#"{"old":9}"#),
         Some((2, Found::Whole(Bytes::from_static(b"9"))))
     );
+    assert_eq!(version(r#"{"old":9,"new":null}"#), version(r#"{"old":9}"#));
     assert_eq!(
-        version(r#"{"old":9,"new":null}"#),
+        version(r#"{"new":null}"#),
         Some((0, Found::Other(Bytes::from_static(b"null"))))
     );
     assert_eq!(version("{}"), None);

@@ -20,6 +20,10 @@ use crate::record::{Header, HeaderName};
 pub const FILTERED_OUT: Cause =
     Cause::Undecodable(Reason::Named(ReasonName::from_static("filtered")));
 
+/// Carries the JSON form of a key with a schema from the codec to the routes of an HTTP handler,
+/// because a tombstone has no `Delivery::json`. It is never written to Kafka.
+pub const DECODED_KEY: HeaderName = HeaderName::from_static("redrive-decoded-key");
+
 /// A condition on a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Filter {
@@ -43,6 +47,8 @@ pub enum Comparison {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecordPart {
     Key,
+    /// A string, a number or a boolean in the JSON form of the key.
+    KeyField(Pointer),
     /// The last header with this name.
     Header(HeaderName),
     /// A string, a number or a boolean in the JSON form of the value.
@@ -52,6 +58,7 @@ pub enum RecordPart {
 /// The record that a condition is applied to.
 #[derive(Clone, Copy, Debug)]
 pub struct RecordView<'a> {
+    /// In its JSON form, if a field of it is read.
     pub key: Option<&'a [u8]>,
     pub headers: &'a [Header],
     pub value: ValueView<'a>,
@@ -69,7 +76,28 @@ pub enum ValueView<'a> {
 impl Filter {
     /// Returns `None` if the result depends on a field of a value that is not decoded.
     pub fn matches(&self, record: &RecordView<'_>) -> Option<bool> {
+        self.evaluate(record, |_| true)
+    }
+
+    /// Also returns `None` if the result depends on a field of the key.
+    pub fn matches_undecoded_key(&self, record: &RecordView<'_>) -> Option<bool> {
+        self.evaluate(record, |part| !matches!(part, RecordPart::KeyField(_)))
+    }
+
+    /// Whether any comparison needs the decoded key.
+    pub fn reads_key_field(&self) -> bool {
         match self {
+            Self::Compare(part, ..) => matches!(part, RecordPart::KeyField(_)),
+            Self::Tombstone(_) => false,
+            Self::All(filters) | Self::Any(filters) => filters.iter().any(Self::reads_key_field),
+            Self::Not(filter) => filter.reads_key_field(),
+        }
+    }
+
+    fn evaluate(&self, record: &RecordView<'_>, is_known: fn(&RecordPart) -> bool) -> Option<bool> {
+        let evaluate = |filter: &Self| filter.evaluate(record, is_known);
+        match self {
+            Self::Compare(part, ..) if !is_known(part) => None,
             Self::Compare(RecordPart::Field(_), ..)
                 if matches!(record.value, ValueView::Undecoded) =>
             {
@@ -82,18 +110,18 @@ impl Filter {
             Self::Tombstone(wanted) => {
                 Some(matches!(record.value, ValueView::Tombstone) == *wanted)
             }
-            Self::All(filters) => first_with(false, filters, record),
-            Self::Any(filters) => first_with(true, filters, record),
-            Self::Not(filter) => filter.matches(record).map(|matches| !matches),
+            Self::All(filters) => first_with(false, filters.iter().map(evaluate)),
+            Self::Any(filters) => first_with(true, filters.iter().map(evaluate)),
+            Self::Not(filter) => evaluate(filter).map(|matches| !matches),
         }
     }
 }
 
 /// Returns `decisive` as soon as one filter has that result.
-fn first_with(decisive: bool, filters: &[Filter], record: &RecordView<'_>) -> Option<bool> {
+fn first_with(decisive: bool, results: impl Iterator<Item = Option<bool>>) -> Option<bool> {
     let mut result = Some(!decisive);
-    for filter in filters {
-        match filter.matches(record) {
+    for next in results {
+        match next {
             Some(matches) if matches == decisive => return Some(decisive),
             Some(_) => {}
             None => result = None,
@@ -128,6 +156,7 @@ impl RecordPart {
     pub fn read<'a>(&self, record: &RecordView<'a>) -> Option<Cow<'a, [u8]>> {
         match (self, record.value) {
             (Self::Key, _) => record.key.map(Cow::Borrowed),
+            (Self::KeyField(pointer), _) => scalar_at(record.key?, pointer),
             (Self::Header(name), _) => {
                 let header = record.headers.iter().rfind(|header| header.name == *name)?;
                 header.value.as_deref().map(Cow::Borrowed)
@@ -138,8 +167,8 @@ impl RecordPart {
     }
 }
 
-/// Works on the source text, so that a number keeps all its digits.
-fn scalar_at<'a>(json: &'a [u8], pointer: &Pointer) -> Option<Cow<'a, [u8]>> {
+/// Returns the source text of a part of a document, so that a number keeps all its digits.
+pub fn json_at<'a>(json: &'a [u8], pointer: &Pointer) -> Option<&'a str> {
     let mut text = str::from_utf8(json).ok()?.trim_ascii();
     for step in pointer.steps() {
         let child: &RawValue = if text.starts_with('[') {
@@ -151,6 +180,11 @@ fn scalar_at<'a>(json: &'a [u8], pointer: &Pointer) -> Option<Cow<'a, [u8]>> {
         };
         text = child.get();
     }
+    Some(text)
+}
+
+fn scalar_at<'a>(json: &'a [u8], pointer: &Pointer) -> Option<Cow<'a, [u8]>> {
+    let text = json_at(json, pointer)?;
     match text.bytes().next()? {
         b'"' => Some(serde_json::from_str::<JsonString>(text).ok()?.0.into()),
         b'{' | b'[' | b'n' => None,
@@ -187,6 +221,7 @@ impl fmt::Display for RecordPart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Key => f.write_str("the key"),
+            Self::KeyField(pointer) => write!(f, "key field `{}`", pointer.as_str().escape_debug()),
             Self::Header(name) => write!(f, "header `{}`", name.as_str().escape_debug()),
             Self::Field(pointer) => write!(f, "field `{}`", pointer.as_str().escape_debug()),
         }

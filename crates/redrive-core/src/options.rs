@@ -1,6 +1,7 @@
 //! Engine settings that [`Policy`](crate::policy::Policy) has no field for.
 
 use crate::batch::BatchLimits;
+use crate::guard::Precision;
 
 /// Further settings of a processor. The default turns all of them off.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -17,12 +18,16 @@ pub struct Options {
     pub default_id: DefaultId,
     /// Which earlier records a finished record waits for before it is committed.
     pub commit_order: CommitOrder,
+    /// The precision of versions that are timestamps.
+    pub version_precision: Precision,
     /// The bounds of [`CommitOrder::Key`].
     pub out_of_order: OutOfOrderLimits,
     /// The bytes that the worker's admitted records, results and held records may take.
     pub memory_bytes: Option<usize>,
     /// If set, executions are emitted as batches instead of one by one.
     pub batch: Option<BatchLimits>,
+    /// Whether a value can be a change event that lacks unchanged columns.
+    pub partial_rows: bool,
 }
 
 impl Options {
@@ -57,6 +62,15 @@ impl Options {
     #[must_use]
     pub fn with_default_id(self, default_id: DefaultId) -> Self {
         Self { default_id, ..self }
+    }
+
+    /// Sets [`Self::version_precision`].
+    #[must_use]
+    pub fn with_version_precision(self, version_precision: Precision) -> Self {
+        Self {
+            version_precision,
+            ..self
+        }
     }
 
     /// Sets [`Self::commit_order`].

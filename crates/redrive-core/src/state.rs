@@ -12,6 +12,7 @@ pub use blockers::{Blocker, Blockers, DeadPredecessor, blockers_key};
 pub use held::{Held, TaskClock, clock_key, held_key, is_held_key};
 pub use keys::{HeldEntry, Keys};
 pub use latest::{LatestState, SourceOrder};
+pub use offset_base::{OFFSET_BASE_KEY, OffsetBase, OffsetState};
 pub use pause::{PAUSE_KEY, Pause};
 pub use withdrawn::{Withdrawn, withdrawn_key, withdrawn_value};
 
@@ -21,6 +22,7 @@ mod blockers;
 mod held;
 mod keys;
 mod latest;
+mod offset_base;
 mod pause;
 mod withdrawn;
 
@@ -169,6 +171,7 @@ impl<'a> StateEntry<'a> {
         let mut rest = PartReader(key.unwrap_or_default());
         match rest.part().ok_or(BadStateEntry::Key)? {
             POSITION if key.is_some_and(is_finished_key) => Ok(Self::Unknown),
+            POSITION if key == Some(crate::guard::MICROSECONDS_KEY) => Ok(Self::Unknown),
             POSITION => {
                 let lane = rest
                     .part()

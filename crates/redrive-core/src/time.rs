@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-mod rfc3339;
+pub(crate) mod rfc3339;
 
 /// Milliseconds since the Unix epoch, as in Kafka record timestamps. Producers set these, so any
 /// value can occur, including negative ones.

@@ -1,7 +1,7 @@
 //! Parses the conditions of `filter` and of routes.
 
 use crate::code::Code;
-use crate::field_source::pointer_in;
+use crate::field_source::{any_pointer, pointer_in};
 use crate::keys;
 use crate::model::Format;
 use crate::name::header;
@@ -17,6 +17,8 @@ pub(crate) struct Readable {
     pub(crate) values: ParseResult<Format>,
     /// Whether the JSON form of a value is available where the condition is applied.
     pub(crate) has_json: bool,
+    /// With `unwrap`, a key that is a string is plain text, not JSON.
+    pub(crate) unwraps: bool,
 }
 
 /// Parses a table of operators, all of which must hold.
@@ -58,11 +60,12 @@ impl Readable {
             return Ok(RecordPart::Key);
         }
         let message = format!("keys are {} here, which is not text", self.keys.as_str());
-        let hint = "use a header or a field of the value";
+        let hint =
+            "name a field of the key, like `{key:/id}` in a URL or `key.\"/id\"` in a condition";
         Err(parser.report_with_hint(Code::NeedsDecode, at, message, hint))
     }
 
-    /// Parses the name of a `header`, or the path of a `json` or `avro` field.
+    /// Parses the name of a `header`, or the path of a `key`, `json` or `avro` field.
     pub(crate) fn part(
         self,
         parser: &Parser<'_>,
@@ -72,6 +75,21 @@ impl Readable {
     ) -> ParseResult<RecordPart> {
         if kind == "header" {
             return header(parser, name, None).map(RecordPart::Header);
+        }
+        if kind == "key" {
+            let pointer = any_pointer(parser, field, name)?;
+            if self.unwraps && pointer.steps().is_empty() {
+                return Ok(RecordPart::Key);
+            }
+            if self.keys != Format::Bytes {
+                return Ok(RecordPart::KeyField(pointer));
+            }
+            let message = format!(
+                "`{}` reads a key field, but keys are bytes here",
+                field.path
+            );
+            let hint = "set their format in the pipeline, like `decode-key = \"json\"`";
+            return Err(parser.report_with_hint(Code::NeedsDecode, &name.at, message, hint));
         }
         let pointer = pointer_in(parser, field, kind, name, self.values)?;
         if !self.has_json {
@@ -99,11 +117,15 @@ fn comparisons(
         non_empty(parser, field, alternatives.collect()).map(|any| joined(any, Filter::Any))
     };
     let mut filters = Vec::new();
-    if let Some(field) = section.field("key") {
+    let whole_key = section
+        .field("key")
+        .filter(|field| !field.value.is_table() || field.is_reference());
+    let key_fields = whole_key.is_none().then_some("key");
+    if let Some(field) = whole_key {
         let part = readable.key(parser, &field.key_at);
         filters.push(part.and_then(|part| compare(part, &field)));
     }
-    for kind in ["header", "json", "avro"] {
+    for kind in key_fields.into_iter().chain(["header", "json", "avro"]) {
         let operands = section.open_section(parser, kind);
         filters.extend(operands.valid_table.err().map(Err));
         for field in operands.fields() {

@@ -4,6 +4,7 @@
 use serde_json::Value;
 
 use crate::code::Code;
+use crate::handler::http::is_body_part;
 use crate::keys;
 use crate::model::{Body, Format, OutputSchema, Payload};
 use crate::parser::{ParseResult, Parser};
@@ -106,11 +107,16 @@ fn body(parser: &Parser<'_>, pipeline: &Section<'_>, values: ParseResult<Format>
         .chosen()
         .into_iter()
         .find(|kind| keys::HANDLER.contains(kind.name));
+    let is_http = kind.as_ref().is_some_and(|kind| kind.name == "http");
     or(
         kind.and_then(|kind| handler.open_section(parser, kind.name).field("body")),
         Body::Raw,
         |field| {
-            let body = field.word(parser, &[("raw", Body::Raw), ("json", Body::Json)])?;
+            let body = if is_http && is_body_part(&field) {
+                Body::Json
+            } else {
+                field.word(parser, &[("raw", Body::Raw), ("json", Body::Json)])?
+            };
             if body == Body::Json && values == Ok(Format::Bytes) {
                 let message = format!("`{}` asks for JSON, but values are not decoded", field.path);
                 let hint = "set their format with `decode`";

@@ -24,6 +24,8 @@ pub(super) fn describe(config: &PipelineConfig) -> Vec<(&'static str, String)> {
         .routes
         .iter()
         .map(|route| ("route", describe_route(route)));
+    let part = config.http.body_part.iter();
+    let part = part.map(|pointer| ("sends", format!("only `{pointer}` of the value")));
     let batch = config
         .engine
         .batch
@@ -39,6 +41,7 @@ pub(super) fn describe(config: &PipelineConfig) -> Vec<(&'static str, String)> {
         .map(|proxy| ("proxy", proxy.url.clone()));
     filter
         .chain(routes)
+        .chain(part)
         .chain(batch)
         .chain(logins)
         .chain(proxy)

@@ -1,7 +1,7 @@
-//! Order keys with a schema (`decode-key`). The state topic stores their bytes; operators read and
+//! Decoded order keys (`decode-key`). The state topic stores their bytes; operators read and
 //! type their decoded form.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, bail};
 use bytes::Bytes;
@@ -12,17 +12,17 @@ use redrive_codec::{Codec, DecodedKey};
 use redrive_core::policy::OrderKey;
 use redrive_core::state::StateEntry;
 use redrive_kafka::ops::state_log::StateLog;
-use redrive_topology::model::{Pipeline, Topology};
+use redrive_topology::model::{Format, Pipeline, Topology};
 
-/// Decodes order keys, if they are record keys with a schema.
+/// Decodes order keys, if they are record keys with a format.
 pub(super) struct KeyDecoder(Option<Codec>);
 
 impl KeyDecoder {
     pub(super) fn open(topology: &Topology, pipeline: &Pipeline) -> Result<Self> {
-        let has_schema = pipeline.payload.decode_key.has_schema()
+        let has_format = pipeline.payload.decode_key != Format::Bytes
             && matches!(pipeline.policy.order.key, OrderKey::Record);
         Ok(Self(
-            has_schema
+            has_format
                 .then(|| Codec::for_operators(topology, pipeline))
                 .transpose()?,
         ))
@@ -33,8 +33,13 @@ impl KeyDecoder {
         self.0.is_some() && !common.base64
     }
 
+    /// Whether a key's decoded form can differ from its bytes. That of plain JSON does not.
+    pub(super) fn renders(&self) -> bool {
+        self.0.as_ref().is_some_and(Codec::renders_keys)
+    }
+
     /// Resolves key arguments to stored keys, one for each schema that a key was written with. An
-    /// argument without a match is used verbatim.
+    /// argument that is a stored key itself, or has no match, is used verbatim.
     pub(super) fn resolve(
         &mut self,
         texts: &[String],
@@ -48,20 +53,24 @@ impl KeyDecoder {
         if !self.applies(common) {
             return Ok(typed);
         }
-        let (mut unmatched, mut found, mut unavailable) = (typed.clone(), BTreeSet::new(), None);
+        let mut found: BTreeMap<_, _> = typed
+            .into_iter()
+            .map(|text| (text, BTreeSet::new()))
+            .collect();
+        let mut unavailable = None;
         log.read(|logged| {
             let entry = StateEntry::read(logged.key, logged.value);
             let Some(key) = key_of(logged, &entry).filter(|_| unavailable.is_none()) else {
                 return;
             };
             match self.decode(key) {
-                Ok(Some(decoded)) => {
-                    for text in typed.iter().filter(|text| decoded.matches(text)) {
-                        unmatched.remove(text);
-                        found.insert(key.to_vec());
+                Ok(decoded) => {
+                    for (text, keys) in &mut found {
+                        if text == key || decoded.as_ref().is_some_and(|it| it.matches(text)) {
+                            keys.insert(key.to_vec());
+                        }
                     }
                 }
-                Ok(None) => {}
                 Err(error) => unavailable = Some(error),
             }
         })?;
@@ -70,13 +79,22 @@ impl KeyDecoder {
                 "cannot decode keys: {error}\nhint: try again later, or pass the key's bytes with --base64"
             );
         }
-        found.append(&mut unmatched);
-        Ok(found)
+        let resolved = found.into_iter().flat_map(|(text, keys)| {
+            if keys.is_empty() || keys.contains(&text) {
+                BTreeSet::from([text])
+            } else {
+                keys
+            }
+        });
+        Ok(resolved.collect())
     }
 
     /// Adds the decoded form of the gathered keys. While the registry is unavailable, keys are
     /// shown as bytes.
     pub(super) fn add_decoded(&mut self, gathered: &mut StateCollector) {
+        if !self.renders() {
+            return;
+        }
         for (key, _) in gathered.keys.keys() {
             match self.decode(key) {
                 Ok(decoded) => gathered

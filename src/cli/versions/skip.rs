@@ -67,7 +67,8 @@ pub(super) fn run(
     )?));
     super::warn_of_open_transactions(topology, pipeline);
     log.read(|logged| gathered.take(logged))?;
-    let key = if decoder.applies(common) {
+    // A plain JSON key without state is taken as typed, for `--partition`.
+    let key = if decoder.applies(common) && (decoder.renders() || !gathered.keys.is_empty()) {
         only_key(&gathered, &args.key)?
     } else {
         common.key(&args.key)?

@@ -1,6 +1,8 @@
-//! Keys with a schema are shown and entered in their decoded form.
+//! Keys are routed, shown and entered in their decoded form.
 
+use redrive_testkit::server::{Server, answer};
 use serde_json::Value;
+use tokio::runtime::Runtime;
 
 use super::at_least;
 use crate::binary::Binary;
@@ -87,4 +89,80 @@ fn avro_keys_are_shown_and_matched_decoded() {
             .contains("cannot decode keys")
     );
     assert!(versions(1, "b").1.contains("cannot decode keys"));
+}
+
+#[test]
+fn json_and_connect_keys_are_listed_and_found_by_their_field() {
+    const KEY: &str = r#"{"id":1010}"#;
+    let wrapped = format!(r#"{{"schema":{{"type":"struct","fields":[]}},"payload":{KEY}}}"#);
+    for (setting, value, key) in [
+        ("unwrap", "'connect'", &*wrapped),
+        ("decode-key", "'json'", KEY),
+    ] {
+        let (kafka, runtime) = (Kafka::shared(), Runtime::new().unwrap());
+        let server = runtime.block_on(Server::start(|_| async { answer(503, &[], b"") }));
+        let draft = TopologyBuilder::new(kafka, 1)
+            .http_with(&server.url, "10s", &[])
+            .key("decode", "'json'")
+            .key(setting, value)
+            .tiers(&["20m"])
+            .order("while-retrying = 'park'");
+        let (pipeline, text) = (draft.create(kafka).pipelines.remove(0), draft.text(kafka));
+        let records = ["no JSON", "{}"].map(|value| (Some(key.as_bytes()), Some(value.as_bytes())));
+        kafka.produce(&draft.source_topic(), Some(0), &records);
+        let _process = Binary::run(&text, 0);
+        at_least(1, pipeline.dead_letter.name.as_str());
+        at_least(1, pipeline.tiers[0].topic.name.as_str());
+
+        for command in [
+            "dlq ls --key 1010",
+            "pending ls --key 1010",
+            "versions 1010",
+            "versions ls --held",
+        ] {
+            let shown = ends(&text, 0, command).0;
+            assert!(shown.contains(KEY) && !shown.contains("struct"), "{shown}");
+        }
+        ends(&text, 1, "dlq ls --key 101");
+        let line = lines(&text, 0, "dlq ls").remove(0);
+        assert_eq!(line["key"], key);
+        assert_eq!(line["decoded_key"].as_str(), (key != KEY).then_some(KEY));
+    }
+}
+
+#[test]
+fn fields_of_an_avro_key_filter_and_route_retried_and_held_records_and_tombstones() {
+    let (kafka, registry, runtime) = (Kafka::shared(), Stub::start(), Runtime::new().unwrap());
+    registry.has(
+        1,
+        r#"{"type":"record","name":"K","fields":[{"name":"id","type":"string"}]}"#,
+    );
+    let server = runtime.block_on(Server::start(|request| async move {
+        let fails = request.body == b"raw" && request.header("redrive-attempt") == Some("1");
+        answer(if fails { 503 } else { 200 }, &[], b"done")
+    }));
+    let routes = "routes = [{ when.prefix.key.'/id' = 'a', url = '/{key:/id}' }]";
+    let draft = TopologyBuilder::new(kafka, 1)
+        .http_with(&server.url, "10s", &[routes])
+        .registry(&registry.url, "")
+        .key("decode-key", "'avro'")
+        .key("filter", "{ suffix.key.'/id' = 'b' }")
+        .tiers(&["1s"])
+        .order("while-retrying = 'park'");
+    draft.create(kafka);
+    let [key, other] = ["a b", "a c"].map(|id| framed(1, &counted(id)));
+    let records = [
+        (Some(&*other), None),
+        (Some(&*key), Some(&b"raw"[..])),
+        (Some(&*key), None),
+    ];
+    kafka.produce(&draft.source_topic(), Some(0), &records);
+    let _process = Binary::run(&draft.text(kafka), 0);
+
+    let outputs = format!("{:?}", at_least(2, &draft.output_topic()));
+    assert!(!outputs.contains("decoded-key"), "{outputs}");
+    for request in server.seen() {
+        assert_eq!(request.line, "POST /a%20b HTTP/1.1");
+        assert_eq!(request.header("redrive-key"), Some("AAAAAAEGYSBi"));
+    }
 }

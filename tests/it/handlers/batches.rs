@@ -362,3 +362,26 @@ async fn a_rust_handler_gets_a_batch_record_by_record_unless_it_takes_batches() 
         3
     );
 }
+
+#[tokio::test]
+async fn a_record_without_the_body_part_is_left_out_of_its_batch() {
+    let server = Server::with_response(bytes(204, &[], b"")).await;
+    let handler = declared(
+        &server.url,
+        "decode = 'json'\nhandler.http.body.json = '/a'",
+    );
+    let values = [r#"{"a":1}"#, "{}", r#"{"a":[3]}"#];
+    let batch = values.map(|value| delivery(envelope(Some(value.as_bytes()))));
+    let outcomes = handler.handle_batch(batch.into()).await.unwrap();
+
+    let refused = "poison unroutable: cannot fill the body: field `/a` is missing or null";
+    assert_eq!(
+        Vec::from_iter(outcomes.iter().map(describe)),
+        ["done", refused, "done"]
+    );
+    let events: Vec<Value> = serde_json::from_slice(&server.only().body).unwrap();
+    assert_eq!(
+        Value::from_iter(events.iter().map(|it| it["data"].clone())),
+        json!([1, [3]])
+    );
+}

@@ -9,7 +9,7 @@ use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::repartition::Partitioner;
 use serde_json::{Value, json};
 
-use super::registry::{Stub, counted, framed};
+use super::registry::{Stub, counted, framed, long};
 use super::{Lab, record, text, told};
 
 const WHOLE: &str = "decode = \"avro\"\nidentity.event-id.avro = \"\"";
@@ -254,6 +254,54 @@ fn keys_are_partitioned_like_the_java_client() {
                 expected.as_i64(),
                 "{key} of {partitions}"
             );
+        }
+    }
+}
+
+#[test]
+fn typed_timestamps_keep_their_microseconds_only_as_versions_and_on_request() {
+    const MICROS: i64 = 1_709_208_000_000_300;
+    let registry = Stub::start();
+    registry.has(1, r#"{"type":"long","logicalType":"timestamp-micros"}"#);
+    registry.has(2, r#"{"type":"long","logicalType":"timestamp-nanos"}"#);
+    let proto = r#"syntax = "proto3"; import "google/protobuf/timestamp.proto"; message M { google.protobuf.Timestamp at = 1; }"#;
+    registry.answers(
+        "/schemas/ids/3",
+        json!({ "schemaType": "PROTOBUF", "schema": proto }),
+    );
+    // Avro doubles a number before it writes the varint.
+    let message = [
+        vec![0, 0x0a, 10, 0x08],
+        long(1_709_208_000 / 2),
+        vec![0x10],
+        long(300_000 / 2),
+    ]
+    .concat();
+    for (format, place, value, id) in [
+        ("avro", "avro = ''", framed(1, &long(MICROS)), MICROS),
+        (
+            "avro",
+            "avro = ''",
+            framed(2, &long(MICROS * 1_000)),
+            MICROS * 1_000,
+        ),
+        (
+            "protobuf",
+            "json = '/at'",
+            framed(3, &message),
+            MICROS / 1_000,
+        ),
+    ] {
+        for (precision, version) in [("milliseconds", MICROS / 1_000), ("microseconds", MICROS)] {
+            let keys = format!(
+                "decode = '{format}'\nidentity.event-id.{place}\n\
+                 order = {{ guard = 'latest', version.{place}, version-precision = '{precision}' }}"
+            );
+            let decoded = Lab::new(&keys, &[&registry.url], "")
+                .read(record(value.clone()))
+                .unwrap();
+            assert_eq!(decoded.version, Some((0, Found::Version(Version(version)))));
+            assert_eq!(decoded.event_id, Some(Found::Whole(id.to_string().into())));
         }
     }
 }

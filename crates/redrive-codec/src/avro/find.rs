@@ -32,7 +32,8 @@ impl Schema {
             Item::Null => return None,
             Item::Whole { number, per_milli } => TypedField::Whole {
                 digits: number.into(),
-                version: Some(number.div_euclid(per_milli)),
+                micros: (per_milli > 1)
+                    .then(|| (i128::from(number) * 1_000).div_euclid(per_milli.into())),
             },
             Item::Text(text) => TypedField::Text(value.slice_ref(text.as_bytes())),
             Item::Symbol(symbol) => TypedField::Text(Bytes::copy_from_slice(symbol.as_bytes())),

@@ -2,7 +2,7 @@
 
 use crate::decoded::{Decoded, Found};
 use crate::envelope::Envelope;
-use crate::guard::Version;
+use crate::guard::{Precision, Version};
 use crate::policy::{OrderKey, Source};
 use crate::record::Header;
 
@@ -15,26 +15,34 @@ enum RawVersion<'a> {
     InValue(&'a Found),
 }
 
-/// Returns a record's version. The first source that is present decides, even if it is invalid.
+/// Returns a record's version. The first source that is present and not null decides, even if it is
+/// invalid.
 pub fn version_of(
+    precision: Precision,
     sources: &[Source],
     envelope: &Envelope,
     decoded: Option<&Decoded>,
 ) -> Option<Version> {
     match find_version(sources, envelope, decoded)? {
-        (_, RawVersion::InHeader(header)) => Version::from_header(header.value.as_ref()?),
+        (_, RawVersion::InHeader(header)) => precision.parse(header.value.as_ref()?),
+        (_, RawVersion::InValue(Found::Text(text))) => precision.parse(text),
         (_, RawVersion::InValue(found)) => found.version(),
     }
 }
 
-/// Finds the first source that is present. If a header is repeated, the last one wins, as in
-/// Kafka's own clients.
+/// Whether a field is JSON's `null`. Other formats report a null as a missing field.
+pub fn is_null(found: &Found) -> bool {
+    matches!(found, Found::Other(text) if text == "null")
+}
+
+/// Finds the first source that has a value, or else a null one. If a header is repeated, the last
+/// one wins, as in Kafka's own clients.
 fn find_version<'a>(
     sources: &'a [Source],
     envelope: &'a Envelope,
     decoded: Option<&'a Decoded>,
 ) -> Option<(&'a Source, RawVersion<'a>)> {
-    sources.iter().enumerate().find_map(|(place, source)| {
+    let mut present = sources.iter().enumerate().filter_map(|(place, source)| {
         let raw = match source {
             Source::Header(name) => envelope
                 .foreign
@@ -50,7 +58,12 @@ fn find_version<'a>(
             }
         };
         raw.map(|raw| (source, raw))
-    })
+    });
+    let with_value = present.clone().find(|(_, raw)| match raw {
+        RawVersion::InHeader(header) => header.value.is_some(),
+        RawVersion::InValue(found) => !is_null(found),
+    });
+    with_value.or_else(|| present.next())
 }
 
 /// Explains why a record has no version.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::time::Timestamp;
+use crate::guard::Precision;
 
 /// The version of a record within its key. A newer record has a greater version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -10,14 +10,11 @@ pub struct Version(pub i64);
 
 impl Version {
     /// Parses a header value: a decimal integer with an optional sign, or an RFC 3339 timestamp,
-    /// which becomes Unix milliseconds ([`Timestamp::from_rfc3339`]).
+    /// which becomes Unix milliseconds ([`crate::time::Timestamp::from_rfc3339`]).
     ///
     /// Returns `None` for anything else, including integers that overflow an `i64`.
     pub fn from_header(value: &[u8]) -> Option<Self> {
-        let number = str::from_utf8(value).ok()?.parse().ok();
-        number
-            .or_else(|| Timestamp::from_rfc3339(value).map(Timestamp::as_millis))
-            .map(Self)
+        Precision::Milliseconds.parse(value)
     }
 
     /// Reinterprets the bits as the tag of an [entry](crate::guard::Entry).

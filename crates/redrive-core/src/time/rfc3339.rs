@@ -14,6 +14,11 @@ const MILLISECONDS: DateTimePrinter = DateTimePrinter::new().precision(Some(3));
 
 /// See [`Timestamp::from_rfc3339`].
 pub(super) fn parse(text: &[u8]) -> Option<Timestamp> {
+    parse_micros(text).map(|micros| Timestamp::from_millis(micros.div_euclid(1_000)))
+}
+
+/// Returns Unix microseconds.
+pub(crate) fn parse_micros(text: &[u8]) -> Option<i64> {
     let (date, text) = text.split_first_chunk::<10>()?;
     let [y0, y1, y2, y3, b'-', m0, m1, b'-', d0, d1] = *date else {
         return None;
@@ -29,7 +34,7 @@ pub(super) fn parse(text: &[u8]) -> Option<Timestamp> {
         return None;
     };
     let (hour, minute, second) = (number([h0, h1])?, number([m0, m1])?, number([s0, s1])?);
-    let (millis, offset) = fraction(text)?;
+    let (micros, offset) = fraction(text)?;
     let offset = minutes_east(offset)?;
     if hour > 23 || minute > 59 || second > 60 {
         return None;
@@ -39,9 +44,7 @@ pub(super) fn parse(text: &[u8]) -> Option<Timestamp> {
     if second == 60 && minutes.rem_euclid(MINUTES_OF_DAY) != MINUTES_OF_DAY - 1 {
         return None;
     }
-    Some(Timestamp::from_millis(
-        (minutes * 60 + second) * 1_000 + millis,
-    ))
+    Some((minutes * 60 + second) * 1_000_000 + micros)
 }
 
 const MINUTES_OF_DAY: i64 = 24 * 60;
@@ -61,7 +64,7 @@ pub(super) fn write(time: Timestamp) -> String {
     }
 }
 
-/// Parses an optional fraction of a second. Returns its milliseconds and the remaining text.
+/// Parses an optional fraction of a second. Returns its microseconds and the remaining text.
 fn fraction(text: &[u8]) -> Option<(i64, &[u8])> {
     let Some(text) = text.strip_prefix(b".") else {
         return Some((0, text));
@@ -70,12 +73,11 @@ fn fraction(text: &[u8]) -> Option<(i64, &[u8])> {
     let (digits, rest) = text
         .split_at_checked(digits)
         .filter(|(digits, _)| !digits.is_empty())?;
-    let mut three = [b'0'; 3];
-    three
-        .iter_mut()
+    let mut six = [b'0'; 6];
+    six.iter_mut()
         .zip(digits)
         .for_each(|(place, digit)| *place = *digit);
-    Some((number(three)?, rest))
+    Some((number(six)?, rest))
 }
 
 /// Parses a UTC offset into minutes.

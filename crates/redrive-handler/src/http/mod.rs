@@ -33,10 +33,12 @@ use crate::{BuildHandlerError, Handler};
 use redrive_auth::CallId;
 use redrive_core::event::Delivery;
 use redrive_core::outcome::{Cause, Failure, Outcome, VerifyResult};
+use redrive_core::pointer::Pointer;
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::{HttpHandler, HttpOptions};
 
 mod batch_response;
+mod body_part;
 pub mod client;
 mod connection;
 mod error_message;
@@ -69,6 +71,7 @@ pub(super) struct EndpointHandler {
     client: Arc<EndpointClient>,
     template: RequestTemplate,
     routes: Routes,
+    body_part: Option<Pointer>,
     token: Option<BearerToken>,
     signer: Option<Signer>,
     timeout: Duration,
@@ -100,6 +103,7 @@ impl EndpointHandler {
         let client = Arc::new(connect(template.url())?);
         Ok(Self {
             routes: Routes::new(&options.routes, (template.url(), &client), connect)?,
+            body_part: options.body_part.clone(),
             client,
             template,
             token: BearerToken::new(spec, &options.login)?,
@@ -165,6 +169,20 @@ impl EndpointHandler {
         Ok(response)
     }
 
+    async fn send_batch(&self, deliveries: &[Delivery]) -> Result<Vec<Outcome>, Failure> {
+        let body = self.template.batch_body(deliveries);
+        let body = body.map_err(|error| not_sent(error.to_string()))?;
+        let request = || self.template.batch_request(&body);
+        let origins: Vec<_> = deliveries.iter().map(|it| &it.envelope.origin).collect();
+        let subject = (self.template.uri(), origins);
+        let mut response = self
+            .send(&self.client, self.timeout, subject, request)
+            .await?;
+        // The results are read, whatever `Accept-Encoding` the topology sets.
+        response.decode(self.max_response_size);
+        self.reader.batch_result(&response, &body.ids, deliveries)
+    }
+
     async fn call(
         &self,
         client: &EndpointClient,
@@ -202,13 +220,20 @@ impl EndpointHandler {
 }
 
 impl Handler for EndpointHandler {
-    async fn handle(&self, delivery: Delivery) -> Outcome {
+    async fn handle(&self, mut delivery: Delivery) -> Outcome {
         let route = self.routes.find(&delivery);
         let (client, method, url) = match route.map(|route| (route, route.url(&delivery))) {
             None => (&self.client, Method::POST, self.template.uri().clone()),
             Some((route, Ok(url))) => (&route.client, route.method.clone(), url),
             Some((_, Err(unroutable))) => return unroutable,
         };
+        let part = self
+            .body_part
+            .as_ref()
+            .filter(|_| request::has_body(&method));
+        if let Err(unroutable) = body_part::select(part, &mut delivery) {
+            return unroutable;
+        }
         let request = || {
             self.template
                 .request(method.clone(), url.clone(), &delivery)
@@ -237,18 +262,23 @@ impl Handler for EndpointHandler {
         Outcome::Failed(failure)
     }
 
-    async fn handle_batch(&self, deliveries: Vec<Delivery>) -> Result<Vec<Outcome>, Failure> {
-        let body = self.template.batch_body(&deliveries);
-        let body = body.map_err(|error| not_sent(error.to_string()))?;
-        let request = || self.template.batch_request(&body);
-        let origins: Vec<_> = deliveries.iter().map(|it| &it.envelope.origin).collect();
-        let subject = (self.template.uri(), origins);
-        let mut response = self
-            .send(&self.client, self.timeout, subject, request)
-            .await?;
-        // The results are read, whatever `Accept-Encoding` the topology sets.
-        response.decode(self.max_response_size);
-        self.reader.batch_result(&response, &body.ids, &deliveries)
+    async fn handle_batch(&self, mut deliveries: Vec<Delivery>) -> Result<Vec<Outcome>, Failure> {
+        if self.body_part.is_none() {
+            return self.send_batch(&deliveries).await;
+        }
+        let mut refusals = Vec::with_capacity(deliveries.len());
+        deliveries.retain_mut(|delivery| {
+            let refusal = body_part::select(self.body_part.as_ref(), delivery).err();
+            let is_sent = refusal.is_none();
+            refusals.push(refusal);
+            is_sent
+        });
+        let mut sent = match deliveries.as_slice() {
+            [] => Vec::new().into_iter(),
+            deliveries => self.send_batch(deliveries).await?.into_iter(),
+        };
+        let outcome = |refusal: Option<Outcome>| refusal.or_else(|| sent.next());
+        Ok(refusals.into_iter().filter_map(outcome).collect())
     }
 
     async fn verify(&self, delivery: Delivery) -> VerifyResult {

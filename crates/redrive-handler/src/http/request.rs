@@ -144,7 +144,7 @@ impl RequestTemplate {
 
     /// Builds the request for an execution, without copying the value.
     pub(super) fn request(&self, method: Method, url: Uri, delivery: &Delivery) -> HttpRequest {
-        let has_body = ![Method::GET, Method::DELETE].contains(&method);
+        let has_body = has_body(&method);
         let mut request = self.head(method, url, delivery);
         if !has_body {
             return request;
@@ -287,6 +287,10 @@ impl RequestTemplate {
             || self.trace_context && [TRACEPARENT, TRACESTATE].contains(&name);
         (!is_taken).then_some(name)
     }
+}
+
+pub(super) fn has_body(method: &Method) -> bool {
+    ![Method::GET, Method::DELETE].contains(method)
 }
 
 fn add_defaults(headers: &mut HeaderMap) {

@@ -10,7 +10,7 @@ use crate::BuildHandlerError;
 use crate::http::client::EndpointClient;
 use crate::http::url_template::UrlTemplate;
 use redrive_core::event::Delivery;
-use redrive_core::filter::{RecordView, ValueView};
+use redrive_core::filter::{DECODED_KEY, RecordView, ValueView};
 use redrive_core::outcome::{Failure, Outcome, UNROUTABLE};
 use redrive_topology::model::{Placeholder, Route};
 
@@ -116,9 +116,11 @@ impl Endpoint {
 
 /// A topology can name a field only if the body is JSON.
 fn view(delivery: &Delivery) -> RecordView<'_> {
+    let envelope = &delivery.envelope;
+    let decoded = envelope.foreign.last().filter(|it| it.name == DECODED_KEY);
     RecordView {
-        key: delivery.envelope.key.as_deref(),
-        headers: &delivery.envelope.foreign,
+        key: decoded.map_or(&envelope.key, |it| &it.value).as_deref(),
+        headers: &envelope.foreign,
         value: delivery
             .body()
             .map_or(ValueView::Tombstone, |body| ValueView::Json(body)),

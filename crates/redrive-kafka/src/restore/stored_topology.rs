@@ -11,7 +11,8 @@ use std::fmt;
 use bytes::Bytes;
 
 use redrive_core::event::{Target, Transaction, Write};
-use redrive_core::guard::fingerprint;
+use redrive_core::guard::{MICROSECONDS_KEY, Precision, fingerprint};
+use redrive_core::headers::name::ORIGIN_OFFSET;
 use redrive_core::options::DefaultId;
 use redrive_core::pointer::Pointer;
 use redrive_core::policy::{OrderKey, Source};
@@ -20,6 +21,8 @@ use redrive_topology::model::Pipeline;
 
 /// The format byte of an entry. The setting follows as text, with one line per list item.
 const FORMAT: u8 = 1;
+/// Follows each location of the version.
+const IN_MICROSECONDS: &str = " in microseconds";
 const FIELD: &str = "topology=";
 
 /// What a worker stores about its topology.
@@ -27,6 +30,7 @@ const FIELD: &str = "topology=";
 pub struct StoredTopology {
     pub(crate) hashes: Hashes,
     pub(crate) settings: Settings,
+    precision: Precision,
 }
 
 /// The word `topology=<stores>.<lanes>.<ids>` of the offset metadata.
@@ -83,7 +87,18 @@ impl StoredTopology {
                 ids: hash([ids.as_str()]),
             },
             settings: Settings(settings),
+            precision: Precision::default(),
         }
+    }
+
+    #[must_use]
+    pub fn with_precision(mut self, precision: Precision) -> Self {
+        if precision == Precision::Microseconds
+            && let Some(text) = self.settings.0.get_mut(&Setting::Version)
+        {
+            *text = text.replace('\n', &format!("{IN_MICROSECONDS}\n")) + IN_MICROSECONDS;
+        }
+        Self { precision, ..self }
     }
 
     /// Adds the settings for each task that the transaction checkpoints. An owner writes a checkpoint
@@ -105,6 +120,14 @@ impl StoredTopology {
                 ..checkpoint.clone()
             });
             transaction.writes.extend(entries);
+            if self.precision == Precision::Microseconds {
+                transaction.writes.push(Write {
+                    key: Some(Bytes::from_static(MICROSECONDS_KEY)),
+                    // No lane position has this format.
+                    value: Some(Bytes::from_static(&[u8::MAX])),
+                    ..checkpoint
+                });
+            }
         }
     }
 
@@ -157,11 +180,19 @@ impl Settings {
         }
     }
 
+    pub(crate) fn uses_offsets(&self) -> bool {
+        self.0.get(&Setting::Version) == Some(&location(&Source::Header(ORIGIN_OFFSET)))
+    }
+
     /// Describes the change of a setting, if both sides have it. Lists that share an item count as
-    /// unchanged, which lets a version move to another location.
+    /// unchanged, which lets a version move to another location. Its precision can only become finer.
     pub(crate) fn change_to(&self, new: &Self, setting: Setting) -> Option<String> {
         let (old, new) = (self.0.get(&setting)?, new.0.get(&setting)?);
-        let overlaps = old.lines().any(|item| new.lines().any(|it| it == item));
+        let continues =
+            |old, new: &str| matches!(new.strip_prefix(old), Some("" | IN_MICROSECONDS));
+        let overlaps = old
+            .lines()
+            .any(|old| new.lines().any(|new| continues(old, new)));
         (!overlaps).then(|| format!("from {old} to {new}").replace('\n', " or "))
     }
 }

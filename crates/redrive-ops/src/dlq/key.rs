@@ -1,4 +1,4 @@
-//! Matches `--key` against keys that have a schema (`decode-key`).
+//! Matches `--key` against decoded keys (`decode-key`, `unwrap`).
 
 use crate::dlq::DlqClient;
 use crate::dlq::dead_letter::DeadLetter;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::address;
 use crate::code::Code;
-use crate::field_source::any_pointer;
+use crate::field_source::{any_pointer, one_of};
 use crate::filter::Readable;
 use crate::handler::{routes, verify};
 use crate::model::{
@@ -147,6 +147,10 @@ pub(crate) fn options(
                 .map(|size| usize::try_from(size).ok())
         }),
         routes: routes::read(parser, &section, &spec.url, readable),
+        body_part: or(section.field("body").filter(is_body_part), None, |field| {
+            let json = one_of(parser, &field, keys::BODY_PART)?;
+            any_pointer(parser, &json, &json.resolved(parser)?).map(Some)
+        }),
         login: login::read(parser, &section),
         signing_secrets: section
             .field("signing-secrets")
@@ -161,6 +165,11 @@ pub(crate) fn options(
             field.switch(parser, false, true)
         }),
     )
+}
+
+/// Whether `body` has the form `{ json = "/pointer" }`.
+pub(crate) fn is_body_part(body: &Field<'_>) -> bool {
+    body.value.is_table() && !body.is_reference()
 }
 
 fn signing_secret(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Token> {

@@ -76,8 +76,8 @@ fn template(
     url: &ResolvedString,
     readable: Readable,
 ) -> ParseResult<(Vec<String>, Vec<Placeholder>)> {
-    const KNOWN: &str = "the placeholders are `{key}`, `{header:NAME}`, `{json:/pointer}`, \
-                         `{avro:path}`, `{event-id}` and `{operation-id}`";
+    const KNOWN: &str = "the placeholders are `{key}`, `{key:/pointer}`, `{header:NAME}`, \
+                         `{json:/pointer}`, `{avro:path}`, `{event-id}` and `{operation-id}`";
     let refuse = |what: &str, hint: &str| {
         let message = format!("`{}` has {what}", field.path);
         parser.report_with_hint(Code::BadUrl, &url.at, message, hint)
@@ -99,7 +99,7 @@ fn template(
             ("key", _) => Placeholder::Part(readable.key(parser, &url.at)?),
             ("event-id", _) => Placeholder::EventId,
             ("operation-id", _) => Placeholder::OperationId,
-            (_, Some((kind @ ("header" | "json" | "avro"), text))) => {
+            (_, Some((kind @ ("key" | "header" | "json" | "avro"), text))) => {
                 let name = ResolvedString {
                     text: text.to_owned(),
                     ..url.clone()

@@ -19,6 +19,14 @@ pub struct Route {
     pub success_statuses: Vec<u16>,
 }
 
+impl Route {
+    /// Whether its condition or its URL needs the decoded key.
+    pub fn reads_key_field(&self) -> bool {
+        let is_key_field = |it| matches!(it, &Placeholder::Part(RecordPart::KeyField(_)));
+        self.when.iter().any(Filter::reads_key_field) || self.placeholders.iter().any(is_key_field)
+    }
+}
+
 /// A part of a route's URL that comes from the record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Placeholder {

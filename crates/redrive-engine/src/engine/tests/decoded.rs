@@ -255,8 +255,8 @@ fn the_first_version_source_that_exists_wins_in_header_or_value() {
         Some(1_000)
     );
     assert_eq!(decided(None, Some("8")), Some(8));
-    // A field that exists wins, whether or not it is usable.
-    assert_eq!(decided(Some((0, null())), Some("8")), None);
+    // A null is skipped. Any other value wins, whether or not it is usable.
+    assert_eq!(decided(Some((0, null())), Some("8")), Some(8));
     assert_eq!(decided(Some((2, whole("7"))), Some("x")), None);
 }
 

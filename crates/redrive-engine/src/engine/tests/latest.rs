@@ -10,6 +10,7 @@ use redrive_core::fate::Fate;
 use redrive_core::guard::{Entry, Version, fingerprint};
 use redrive_core::policy::{Equal, Latest, TombstoneVersion};
 use redrive_core::position::TopicName;
+use redrive_core::record::HeaderName;
 
 #[test]
 fn the_latest_guard_matches_every_test_vector_and_state_regresses_without_it() {
@@ -409,4 +410,22 @@ fn the_fingerprint_of_a_value_is_kept_with_its_version() {
             tag: fingerprint(Some(b"five"))
         })
     );
+}
+
+#[test]
+fn a_null_header_falls_through_to_the_next_location_and_an_invalid_one_does_not() {
+    for (value, applied) in [(None, Some(7)), (Some("soon".into()), None)] {
+        let (name, mut rules) = (HeaderName::from_static("first"), latest());
+        rules
+            .version
+            .insert(0, redrive_core::policy::Source::Header(name.clone()));
+        let (mut fixture, mut record) = (
+            GuardFixture::new(guarded(rules)),
+            versioned(0, 7, Some("v")),
+        );
+        record.headers.push(Header { name, value });
+        fixture.fetch(Lane::Source, record);
+        fixture.run(|_| done());
+        assert_eq!(fixture.applied(), applied);
+    }
 }
