@@ -470,6 +470,7 @@ impl WorkerLoop {
             BackgroundResult::Record(at, record) => {
                 self.inputs.push_back(Input::RecordRead { at, record })
             }
+            BackgroundResult::SourceScan(scan) => self.inputs.push_back(Input::SourceScanned(scan)),
             BackgroundResult::Swept {
                 partition,
                 epoch,

@@ -193,15 +193,7 @@ impl Table {
     }
 
     fn rewind(&self, offset: i64) {
-        let Pipeline { group, source, .. } = &self.pipeline;
-        let client: BaseConsumer = self.kafka.config().set("group.id", group).create().unwrap();
-        let mut offsets = TopicPartitionList::new();
-        offsets
-            .add_partition_offset(source.as_str(), 0, Offset::Offset(offset))
-            .unwrap();
-        eventually("the group is rewound", || {
-            client.commit(&offsets, CommitMode::Sync).is_ok()
-        });
+        rewind(self.kafka, &self.pipeline, offset);
     }
 
     /// Checks the versions of the live rows in both models.
@@ -234,4 +226,16 @@ impl Table {
             .map(|letter| letter.text("redrive-reason"))
             .collect()
     }
+}
+
+/// Sets the group's offset in the first source partition, as an operator's tool does.
+pub(crate) fn rewind(kafka: &Kafka, Pipeline { group, source, .. }: &Pipeline, offset: i64) {
+    let client: BaseConsumer = kafka.config().set("group.id", group).create().unwrap();
+    let mut offsets = TopicPartitionList::new();
+    offsets
+        .add_partition_offset(source.as_str(), 0, Offset::Offset(offset))
+        .unwrap();
+    eventually("the group is rewound", || {
+        client.commit(&offsets, CommitMode::Sync).is_ok()
+    });
 }

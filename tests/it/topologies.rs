@@ -6,6 +6,7 @@ mod edited;
 mod editions;
 mod failure;
 mod forms;
+mod offsets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

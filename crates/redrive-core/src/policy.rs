@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::envelope::Envelope;
 use crate::event::Target;
 use crate::guard::Version;
+use crate::headers::name::ORIGIN_OFFSET;
 use crate::limits::Limits;
 use crate::outcome::OutputName;
 use crate::pointer::Pointer;
@@ -219,6 +220,12 @@ impl OrderPolicy {
             Guard::None => false,
             Guard::Latest(_) | Guard::Contiguous(_) => true,
         }
+    }
+
+    /// Returns whether the version is the source offset. Its location is then the header
+    /// `redrive-origin-offset`, which a topology cannot name.
+    pub fn uses_offsets(&self) -> bool {
+        matches!(self.versions(), [Source::Header(name)] if *name == ORIGIN_OFFSET)
     }
 
     /// Whether records are held behind their key, by version or by arrival.

@@ -218,6 +218,10 @@ impl Engine {
                 epoch,
                 found,
             } => expiry::on_scanned(tasks.current(partition, epoch)?, found, cx),
+            Input::SourceScanned(scan) => {
+                let task = tasks.current(scan.partition, scan.epoch)?;
+                ordering::source_index::on_scanned(task, *scan, cx)?;
+            }
 
             Input::CasesLoaded {
                 partition,

@@ -12,6 +12,7 @@ use redrive_core::options::BreakerRule;
 use redrive_core::outcome::{Outcome, VerifyResult};
 use redrive_core::position::{CommitMark, Epoch, Lane, Offset, Partition};
 use redrive_core::record::Record;
+use redrive_core::source_scan::SourceScan;
 
 #[cfg(doc)]
 use crate::Output;
@@ -108,6 +109,8 @@ pub enum Input {
         epoch: Epoch,
         found: ExpiryScanResult,
     },
+    /// Response to [`Output::ScanSource`].
+    SourceScanned(Box<SourceScan>),
     /// Responses to [`Output::Handle`]. Each task advances once for all of them.
     Handled(Vec<(DeliveryId, Outcome)>),
     /// Response to [`Output::Batch`].

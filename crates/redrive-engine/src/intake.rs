@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use redrive_core::envelope::DeliveryId;
-use redrive_core::event::{Dropped, Part};
+use redrive_core::event::Part;
 use redrive_core::invariant::InvariantId;
 use redrive_core::loss::Lost;
 use redrive_core::position::{Lane, Offset, TierIndex};
@@ -300,7 +300,7 @@ fn enter_window(
                 dispatcher.count_failure(&envelope, None);
             }
             let is_ordered = id.lane != Lane::Control
-                && fate != Disposition::Drop(Dropped::Withdrawn)
+                && !matches!(fate, Disposition::Drop(_))
                 && !cases::is_import(&envelope);
             let key = is_ordered
                 .then(|| task.order.key_of(&envelope, order))

@@ -9,16 +9,17 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry as KeyEntry;
 use redrive_core::envelope::{DeliveryId, Envelope};
-use redrive_core::event::Part;
+use redrive_core::event::{Part, Restored};
 use redrive_core::guard::{KeyHash, KeyHasher};
 use redrive_core::options::CommitOrder;
-use redrive_core::policy::OrderPolicy;
+use redrive_core::policy::{OrderPolicy, Policy};
 use redrive_core::position::{Lane, Offset};
 use redrive_core::state::Keys;
 use redrive_core::status::KeyStatus;
 use redrive_core::time::Timestamp;
 
 use self::guard::Evaluation;
+use self::offsets::OffsetVersions;
 use self::store::KeyStore;
 use crate::context::Context;
 use crate::delivery::{CopyForm, DeliveryStage, PendingDelivery, Settled};
@@ -37,9 +38,11 @@ pub(crate) mod expiry;
 pub(crate) mod gap;
 mod guard;
 mod held;
+pub(crate) mod offsets;
 pub(crate) mod orphan_check;
 pub(crate) mod reevaluate;
 pub(crate) mod release;
+pub(crate) mod source_index;
 pub(crate) mod state_write;
 mod store;
 mod tombstone;
@@ -66,8 +69,27 @@ impl KeyOrder {
         }
     }
 
-    pub(crate) fn restore(&mut self, keys: Keys, order: &OrderPolicy) {
-        self.store = Some(Box::new(KeyStore::new(keys, order, self.seed)));
+    pub(crate) fn restore(&mut self, keys: Keys, found: &Restored, policy: &Policy) {
+        let offsets = keys.offsets.as_ref().map(|state| {
+            let base = state.resume(found, &policy.source);
+            OffsetVersions {
+                base,
+                is_saved: state.stored == Some(base),
+                index: None,
+            }
+        });
+        self.store = Some(Box::new(KeyStore::new(
+            keys,
+            offsets,
+            &policy.order,
+            self.seed,
+        )));
+    }
+
+    /// Whether offsets have a base that the state topic does not have yet.
+    pub(crate) fn has_new_base(&self) -> bool {
+        let offsets = self.store.as_ref().and_then(|store| store.offsets.as_ref());
+        offsets.is_some_and(|offsets| !offsets.is_saved)
     }
 
     /// The hash of a record's order key; `None` for a null key.
@@ -124,7 +146,10 @@ impl KeyOrder {
 
     pub(crate) fn status(&self) -> Option<KeyStatus> {
         self.store.as_deref().map(|store| KeyStatus {
-            versions: store.applied.len(),
+            versions: match store.offsets {
+                Some(_) => store.attempts.len(),
+                None => store.applied.len(),
+            },
             held: store.held.count(),
             oldest_held: store.held.ages.oldest(),
         })

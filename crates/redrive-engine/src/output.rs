@@ -9,6 +9,7 @@ use redrive_core::expiry::ExpiryScan;
 use redrive_core::fate::FateCounts;
 use redrive_core::finished::OffsetMetadata;
 use redrive_core::position::{Epoch, Lane, Offset, Partition};
+use redrive_core::source_scan::SourceScan;
 
 use crate::delivery::Disposition;
 
@@ -71,6 +72,8 @@ pub enum Output {
     },
     /// Scan for expired keys in the background. At most one scan is pending per task.
     ScanExpiry(Box<ExpiryScan>),
+    /// Read a range of the source in the background. At most one scan is pending per task.
+    ScanSource(Box<SourceScan>),
     /// Call the handler once.
     Handle(Delivery),
     /// Call the handler once for several records. The runtime may cancel the call only when all of

@@ -37,6 +37,8 @@ pub struct Processor {
     actions: VecDeque<Action>,
     batches: VecDeque<Batch>,
     restarts: BTreeSet<Partition>,
+    /// No action scans the source. These responses find nothing, so such a replay is a dead letter.
+    empty_scans: Vec<Input>,
     filtered: BTreeMap<Lane, u64>,
 }
 
@@ -60,6 +62,7 @@ impl Processor {
             actions: VecDeque::new(),
             batches: VecDeque::new(),
             restarts: BTreeSet::new(),
+            empty_scans: Vec::new(),
             filtered: BTreeMap::new(),
         }
     }
@@ -249,7 +252,9 @@ impl Processor {
     }
 
     fn forward(&mut self, input: Input, now: Now) {
-        self.engine.handle(input, now);
+        for input in self.empty_scans.drain(..).chain([input]) {
+            self.engine.handle(input, now);
+        }
         self.collect_outputs();
     }
 
@@ -381,6 +386,10 @@ impl Processor {
             let action = match output {
                 Output::Batch(batch) => {
                     self.batches.push_back(batch);
+                    continue;
+                }
+                Output::ScanSource(scan) => {
+                    self.empty_scans.push(Input::SourceScanned(scan));
                     continue;
                 }
                 Output::Restart(partition) => {

@@ -39,7 +39,11 @@ pub(crate) fn start(
     task.commit.restore(&mut found);
     loss::restore(task, &found, cx);
     if let Some(keys) = found.keys.take() {
-        task.order.restore(*keys, &cx.policy.order);
+        task.order.restore(*keys, &found, cx.policy);
+    }
+    if task.order.has_new_base() {
+        // With the old checkpoint, the next owner would raise the base again.
+        task.commit.request_checkpoint();
     }
     task.lanes = lanes_of(&found, cx.options.commit_order, cx.now.mono);
     finished::restore(task, finished, cx);

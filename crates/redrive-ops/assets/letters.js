@@ -396,6 +396,7 @@ function replayForm({ found, preview: result }) {
         ['Rate', preview.rate == null ? 'as fast as they are handled' : `${rate(preview.rate)}, for about ${span(preview.seconds)}`],
         ['Predicted', counts(preview.foreseen)], ['Replayed before', preview.replayed_before ? count(preview.replayed_before) : null],
         ['Left out', counts(preview.left_out, word => `as ${why[word]}`)]]),
+      preview.overwrite_warning && !refusal && told('warn', preview.overwrite_warning),
       refusal ? told('warn', refusal, hint) : h('div', button(`Replay ${count(preview.to_send)}`, 'start', 'main'))));
 }
 

@@ -54,3 +54,13 @@ impl ForgetAfter {
         }
     }
 }
+
+/// The expiry time with `version = "offset"`, where only retries and dead letters need state.
+pub(crate) fn after_dead_letters(pipeline: &Pipeline) -> Option<Duration> {
+    /// Retention deletes whole segments, which Kafka rolls weekly by default.
+    const MARGIN: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+    let Cleanup::Delete(retention) = pipeline.dead_letter.cleanup else {
+        return None;
+    };
+    retention.checked_add(pipeline.policy.deadline + MARGIN)
+}

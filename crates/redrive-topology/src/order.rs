@@ -14,6 +14,7 @@ use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
 use crate::topics::TopicRef;
 use crate::value::or;
+use redrive_core::headers::name::ORIGIN_OFFSET;
 use redrive_core::policy::{
     Contiguous, Equal, Guard, HeldBounds, Latest, OrderKey, OrderPolicy, Source, TombstoneVersion,
     WhileRetrying,
@@ -38,6 +39,8 @@ pub(crate) struct OrderSection {
     pub(crate) stale_output: Option<TopicRef>,
     /// The key expiry time.
     pub(crate) forget: Option<ForgetAfter>,
+    /// Whether keys expire with their dead letters.
+    pub(crate) has_default_expiry: bool,
 }
 
 /// The values of `guard`.
@@ -100,11 +103,19 @@ impl OrderSection {
         }
         let version = version.and_then(ParseResult::ok).unwrap_or_default();
         let stale = stale_output.as_ref().map(|topic| topic.name.clone());
+        let uses_offsets = version == [Source::Header(ORIGIN_OFFSET)];
+        if uses_offsets && let Ok(mode) = mode {
+            check_offset_keys(parser, &section, mode);
+        }
         let guard = match mode {
             Ok(Mode::Latest) => Guard::Latest(Latest {
                 version,
                 equal,
-                tombstone,
+                tombstone: if uses_offsets {
+                    TombstoneVersion::default()
+                } else {
+                    tombstone
+                },
                 stale_output: stale,
             }),
             Ok(Mode::Contiguous) => {
@@ -134,6 +145,9 @@ impl OrderSection {
         let forget = ForgetAfter::read(parser, &section).filter(|_| guard != Guard::None);
         let forget_after = forget.as_ref().map(|forget| forget.time);
         Self {
+            has_default_expiry: uses_offsets
+                && guard != Guard::None
+                && section.field("forget-after").is_none(),
             policy: OrderPolicy {
                 key,
                 guard,
@@ -147,12 +161,16 @@ impl OrderSection {
     }
 }
 
-/// Parses one version source or a list. The first source present in a record wins.
+/// Parses `"offset"`, one version source or a list. The first source present in a record wins.
 fn versions(
     parser: &Parser<'_>,
     field: &Field<'_>,
     values: ParseResult<Format>,
 ) -> ParseResult<Vec<Source>> {
+    if field.value.is_str() || field.is_reference() {
+        field.word(parser, &[("offset", ())])?;
+        return Ok(vec![Source::Header(ORIGIN_OFFSET)]);
+    }
     let version = |field: &Field<'_>| source(parser, field, keys::VERSION_SOURCE, values, None);
     let DeValue::Array(_) = field.value else {
         return version(field).map(|source| vec![source]);
@@ -224,8 +242,27 @@ fn report_missing_version(parser: &Parser<'_>, section: &Section<'_>) {
         .field("guard")
         .map_or_else(|| section.key_at.clone(), |field| field.at);
     let message = format!("`{}` has a guard and no `version`", section.path);
-    let hint = "set the source of a record's version: `version = { header = \"…\" }`";
+    let hint = "set the source of a record's version: `version = \"offset\"` or `version = { header = \"…\" }`";
     parser.report_with_hint(Code::GuardWithoutVersion, &at, message, hint);
+}
+
+/// Reports keys that do not work with `version = "offset"`.
+fn check_offset_keys(parser: &Parser<'_>, section: &Section<'_>, mode: Mode) {
+    if let Some(field) = section
+        .field("version")
+        .filter(|_| mode == Mode::Contiguous)
+    {
+        let message = format!("`{}`: the offsets of a key are not consecutive", field.path);
+        let hint = "to handle every record in order, set `guard = \"latest\"` and `while-retrying = \"park\"`";
+        parser.report_with_hint(Code::GuardWithoutVersion, &field.at, message, hint);
+    }
+    for name in ["equal", "tombstone-without-version"] {
+        if let Some(field) = section.own_field(name).filter(|_| mode == Mode::Latest) {
+            let message = format!("`{}` has no effect with `version = \"offset\"`", field.path);
+            let hint = "every record has its own offset: remove this key";
+            parser.report_with_hint(Code::NoEffect, &field.key_at, message, hint);
+        }
+    }
 }
 
 /// Reports keys that the `contiguous` guard ignores.

@@ -41,6 +41,9 @@ pub(super) fn describe(order: &OrderPolicy) -> Option<String> {
                 "{key}, contiguous versions in {version} from {first} on, gaps wait {gap}"
             ))
         }
+        Guard::Latest(_) if order.uses_offsets() => {
+            Some(format!("{key}, latest source offset{parks}"))
+        }
         Guard::Latest(Latest {
             version,
             equal,
@@ -70,13 +73,51 @@ pub(super) fn describe(order: &OrderPolicy) -> Option<String> {
 /// Describes when key state expires and how a returning key is treated.
 pub(super) fn describe_expiry(order: &OrderPolicy) -> Option<String> {
     let after = format_duration(order.forget_after?);
+    if order.uses_offsets() {
+        return Some(format!(
+            "a key when its latest record succeeds, or {after} after its last failure"
+        ));
+    }
     Some(format!(
         "a key {after} after its last effect; from then on it is a new key, and old versions count as new"
     ))
 }
 
-/// Warns about `forget-after` with the contiguous guard, which is valid but rarely intended.
+/// Warns about settings that are valid but rarely intended.
 pub(super) fn warning(order: &OrderPolicy) -> Option<String> {
+    let unsafe_version = order.versions().iter().find_map(version_warning);
+    unsafe_version.or_else(|| expiry_warning(order))
+}
+
+/// Recognises the positions and times of Debezium, also under the names that its transforms use.
+fn version_warning(source: &Source) -> Option<String> {
+    let path = match source {
+        Source::Header(name) => name.as_str(),
+        Source::Value(pointer) => pointer.as_str(),
+    };
+    let path = format!(
+        "_{}",
+        path.to_ascii_lowercase().replace(['/', '.', '-'], "_")
+    );
+    let is = |names: &[&str]| names.iter().any(|name| path.ends_with(name));
+    let cause = if is(&["_lsn", "_scn"]) {
+        "a snapshot row can have a higher log position than a later change, or none"
+    } else if is(&["source_pos"]) {
+        "a binlog position starts again in each file"
+    } else if is(&["source_txid"]) {
+        "transactions do not commit in the order of their ids"
+    } else if is(&["_ts_ms", "_ts_us", "_ts_ns"]) {
+        "changes can share this time, and a connector can repeat them with a new one"
+    } else {
+        return None;
+    };
+    Some(format!(
+        "{} is not a safe version, because {cause}: use `version = \"offset\"`",
+        describe_source(source)
+    ))
+}
+
+fn expiry_warning(order: &OrderPolicy) -> Option<String> {
     let after = format_duration(order.forget_after?);
     let Guard::Contiguous(rules) = &order.guard else {
         return None;
@@ -116,6 +157,9 @@ pub(super) fn to_json(order: &OrderPolicy) -> Value {
         OnExhausted::Follow => "follow",
     });
     if let Some(table) = value.as_object_mut() {
+        if order.uses_offsets() {
+            table.insert("version".to_owned(), json!(["offset"]));
+        }
         let retrying = on_exhausted.map_or("overtake", |_| "park");
         table.insert("while_retrying".to_owned(), json!(retrying));
         if let Some(on_exhausted) = on_exhausted {
@@ -177,5 +221,30 @@ fn source_to_json(source: &Source) -> Value {
     match source {
         Source::Header(name) => json!({ "header": name.as_str() }),
         Source::Value(pointer) => json!({ pointer.notation().as_str(): pointer.as_str() }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use redrive_core::record::HeaderName;
+
+    use super::*;
+
+    #[test]
+    fn log_positions_and_connector_times_are_unsafe_versions() {
+        let warns = |path: &str| version_warning(&Source::Value(path.parse().unwrap())).is_some();
+        let known = [
+            "/payload/source/lsn",
+            "/__source/pos",
+            "/source/txId",
+            "/ts_ms",
+            "/__lsn",
+        ];
+        assert_eq!(known.map(warns), [true; 5]);
+        assert_eq!(
+            ["/rev", "/pos", "/updated_at", "/lsn/rev"].map(warns),
+            [false; 4]
+        );
+        assert!(version_warning(&Source::Header(HeaderName::new("__lsn"))).is_some());
     }
 }

@@ -324,6 +324,7 @@ fn print_preview(preview: &Preview, out: &mut dyn Write) -> io::Result<()> {
         .map(|takes| format!(", so it takes {}", lasting(takes)))
         .unwrap_or_default();
     all.push(("rate", Some(format!("{}{takes}", jobs::rate(preview.rate)))));
+    all.push(("warning", preview.overwrite_warning.clone()));
     print_fields(out, all)
 }
 

@@ -154,12 +154,17 @@ impl Worker {
         unread: (Lane, Record, Vec<Offset>),
         start: Timestamp,
     ) -> Self {
+        let mut policy = Arc::clone(policy);
+        // Without the state of its key, a retry or a replay would count as superseded.
+        if policy.order.uses_offsets() && unread.0 != Lane::Source {
+            Arc::make_mut(&mut policy).order.guard = Guard::None;
+        }
         // The responder sends the record as a batch of one.
-        let mut config = EngineConfig::new(Arc::clone(policy), options.clone().with_batch(None));
+        let mut config = EngineConfig::new(Arc::clone(&policy), options.clone().with_batch(None));
         config.reports_records = true;
         Self {
             engine: Engine::new(config, None, WriterId(0), SEED),
-            policy: Arc::clone(policy),
+            policy,
             start,
             unread: Some(unread),
             fate: Fate::default(),
@@ -255,6 +260,7 @@ impl Worker {
             | Output::ReadRecord { .. }
             | Output::HeldMissing { .. }
             | Output::ScanExpiry(_)
+            | Output::ScanSource(_)
             | Output::Batch(_)
             | Output::ReadBack { .. }
             | Output::Release { .. }

@@ -77,6 +77,7 @@ impl WorkerLoop {
                 lane,
                 offset,
             }))?,
+            Output::ScanSource(scan) => self.case_loader.read(LoadRequest::SourceScan(scan))?,
             Output::HeldMissing {
                 partition,
                 epoch,

@@ -4,6 +4,7 @@ mod cases;
 mod fidelity;
 pub(crate) mod incident;
 mod killed;
+mod offsets;
 mod pending;
 mod refused;
 mod replays;

@@ -326,9 +326,12 @@ fn a_source_range_is_resent_only_to_this_pipeline() {
             .run(0, &format!("resend --origin {source}/0/0-30"))
             .contains("20 to ")
     });
-    assert_eq!(
-        incident.json(0, "resend --since 1h --until 0s")["to_send"],
-        20
+    assert_contains(
+        &incident.run(0, "resend --since 1h --until 0s"),
+        &[
+            "20 to ",
+            "can overwrite newer data: the pipeline has no guard",
+        ],
     );
 
     incident.set_failures(|value| (value == "order-6").then_some(Class::Permanent));

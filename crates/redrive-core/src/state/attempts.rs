@@ -108,13 +108,35 @@ impl Attempts {
 
     /// Adds a version that can be retried or replayed. Returns whether anything has changed.
     pub fn add_outstanding(&mut self, version: Version) -> bool {
-        if self.covers(version) {
-            return false;
-        }
+        !self.covers(version) && self.insert(version, 0)
+    }
+
+    /// Like [`Self::add_outstanding`], for a key without an applied version. A full list keeps its
+    /// lowest version, because anything below it is stale.
+    pub fn add_pending(&mut self, version: Version) -> bool {
+        let floor = self.floor_version();
+        self.outstanding.retain(|other| Some(*other) >= floor);
+        Some(version) >= floor && !self.outstanding.contains(&version) && self.insert(version, 1)
+    }
+
+    /// Returns whether a retry or replay may be handled, for a key without an applied version.
+    pub fn is_pending(&self, version: Version) -> bool {
+        let lowest = self.floor_version().or(self.outstanding.first().copied());
+        lowest.is_some_and(|lowest| lowest <= version) && Some(version) <= self.highest()
+    }
+
+    /// Returns the listed outstanding versions that are not stale, in ascending order.
+    pub fn outstanding(&self) -> impl Iterator<Item = Version> {
+        let floor = self.floor_version();
+        let all = self.outstanding.iter().copied();
+        all.filter(move |version| Some(*version) >= floor)
+    }
+
+    fn insert(&mut self, version: Version, evicted: usize) -> bool {
         let index = self.outstanding.partition_point(|other| *other < version);
         self.outstanding.insert(index, version);
         if self.outstanding.len() > MAX_OUTSTANDING {
-            self.outstanding.remove(0);
+            self.outstanding.remove(evicted);
         }
         true
     }

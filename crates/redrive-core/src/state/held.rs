@@ -116,6 +116,9 @@ impl<'a> Held<'a> {
         let of_key = matches!(order.key, OrderKey::Value(_)) || order.key_of(envelope) == Some(key);
         let judged = match order.guard {
             Guard::None => true,
+            Guard::Latest(_) if order.uses_offsets() => {
+                envelope.version.is_some() || envelope.life.replay.is_some()
+            }
             Guard::Latest(_) => envelope.version.is_some() || envelope.value.is_none(),
             Guard::Contiguous(_) => envelope.version == Some(Version(place)),
         };

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{
-    Applied, BadStateEntry, Blockers, GuardKey, LatestState, StateEntry, TaskClock, is_held_key,
+    Applied, BadStateEntry, Blockers, GuardKey, LatestState, OFFSET_BASE_KEY, OffsetBase,
+    OffsetState, StateEntry, StoredAttempts, TaskClock, is_held_key, read_value,
 };
 use crate::guard::{Entry, KeyHasher, VersionTable, fingerprint};
 use crate::policy::{Guard, OrderPolicy};
@@ -30,6 +31,9 @@ pub struct Keys {
     /// Present under `guard = "latest"`.
     #[doc(hidden)]
     pub latest: Option<LatestState>,
+    /// Present with `version = "offset"`.
+    #[doc(hidden)]
+    pub offsets: Option<OffsetState>,
     /// Whether repartitioning has moved keys since a task last recorded a position.
     has_grown: bool,
     order: OrderPolicy,
@@ -67,6 +71,7 @@ impl Keys {
                 Guard::Latest(rules) => Some(LatestState::new(hasher, rules)),
                 Guard::None | Guard::Contiguous(_) => None,
             },
+            offsets: order.uses_offsets().then(OffsetState::default),
             has_grown: false,
             order: order.clone(),
             bad: BTreeMap::new(),
@@ -114,6 +119,16 @@ impl Keys {
             {
                 self.bad.insert(key.unwrap_or_default().to_vec(), bad);
             }
+            if let Some((offsets, GuardKey::Attempts(_))) = self.offsets.as_mut().zip(Some(of)) {
+                let stored = value.and_then(StoredAttempts::read);
+                offsets.highest = offsets
+                    .highest
+                    .max(stored.and_then(|it| it.attempts.highest()));
+            }
+            return Ok(None);
+        }
+        if key == Some(OFFSET_BASE_KEY) {
+            self.take_base(value);
             return Ok(None);
         }
         match entry {
@@ -124,6 +139,9 @@ impl Keys {
                 held: Some(held),
             } => match held.envelope(headers()) {
                 Ok(envelope) => {
+                    if let Some(offsets) = &mut self.offsets {
+                        offsets.highest = offsets.highest.max(envelope.version);
+                    }
                     let entry = HeldEntry {
                         offset,
                         weight: envelope.weight(),
@@ -165,6 +183,14 @@ impl Keys {
             other @ (StateEntry::Position { .. } | StateEntry::Pause(_) | StateEntry::Unknown) => {
                 self.has_grown =
                     key == Some(PLACED_KEY) || self.has_grown && other == StateEntry::Unknown;
+                if let Some(offsets) = &mut self.offsets {
+                    offsets.has_grown |= key == Some(PLACED_KEY);
+                    if let StateEntry::Position { lane, position } = &other
+                        && lane == "source"
+                    {
+                        offsets.checkpoint.clone_from(position);
+                    }
+                }
                 return Ok(Some(other));
             }
         }
@@ -188,6 +214,22 @@ impl Keys {
     /// release out of order.
     pub fn misfits(&self) -> usize {
         self.held.values().filter(|entry| !entry.fits).count()
+    }
+
+    fn take_base(&mut self, value: Option<&[u8]>) {
+        let Some(offsets) = &mut self.offsets else {
+            return;
+        };
+        let key = OFFSET_BASE_KEY.to_vec();
+        let bad = |format, length| BadStateEntry::Applied {
+            key,
+            format,
+            length,
+        };
+        match read_value(value, OffsetBase::read, bad) {
+            Ok(stored) => (offsets.stored, offsets.has_grown) = (stored, false),
+            Err(bad) => drop(self.bad.insert(OFFSET_BASE_KEY.to_vec(), bad)),
+        }
     }
 
     fn apply(&mut self, key: &[u8], applied: Option<Applied<'_>>) {

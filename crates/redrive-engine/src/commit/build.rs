@@ -99,7 +99,12 @@ impl Committer {
                 last_with_records = Some(partition);
             }
             if let Some(plan) = plan_task(task, counts, scope, probe, cx) {
-                task.order.on_commit_planned(plan.key_writes, &plan.counts);
+                state_write::on_commit_planned(
+                    task,
+                    plan.key_writes,
+                    &plan.counts,
+                    &cx.policy.order,
+                );
                 open.tasks.push(plan);
             }
         }
@@ -177,7 +182,7 @@ impl Committer {
         };
         let taken = planned().flat_map(|(task, plan)| all_taken(task, &plan.counts));
         let taken = write::in_settled_order(taken.collect());
-        let newest = NewestEffects::of(&taken);
+        let newest = NewestEffects::of(&taken, &cx.policy.order);
         let mut writes = Vec::with_capacity(taken.len() + newest.count());
         let (mut case_writes, mut last_target) = (Vec::new(), None);
         for settled in taken.iter().copied() {

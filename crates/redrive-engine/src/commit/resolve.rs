@@ -16,7 +16,7 @@ use crate::context::Context;
 use crate::control;
 use crate::delivery::{DeliveryStage, Disposition};
 use crate::dispatch::Dispatcher;
-use crate::ordering::{expiry, gap, state_write, write_ahead};
+use crate::ordering::{expiry, gap, source_index, state_write, write_ahead};
 use crate::task::{Task, TaskPhase};
 use crate::tasks::Tasks;
 use crate::{Committed, Output};
@@ -252,6 +252,7 @@ impl Committer {
             &open.stored,
             &cx.policy.order,
         );
+        source_index::drop_if_idle(task, cx.now.mono);
         if !task.order.holds_records() {
             self.garbage.append(&mut committed);
         }

@@ -29,6 +29,7 @@ use crate::control::request::ControlResponse;
 use crate::control::withdrawal::WithdrawalState;
 use crate::delivery::Disposition;
 use crate::dispatch::Dispatcher;
+use crate::ordering::offsets;
 use crate::task::Task;
 use crate::{dispatch, failure};
 
@@ -112,6 +113,12 @@ pub(super) fn decode(
         // The held lane has no topic, so nothing is fetched for it.
         Lane::Held | Lane::Tier(_) => decode_retry(task, id.lane, record, here, cx),
     };
+    if matches!(id.lane, Lane::Tier(_) | Lane::Replay)
+        && let Admission::Deliver { envelope, .. } | Admission::Settle { envelope, .. } =
+            &mut admission
+    {
+        offsets::on_retry(task, envelope, cx);
+    }
     let is_filtered = matches!(
         admission,
         Admission::Settle {
@@ -173,14 +180,20 @@ pub(super) fn decode(
     admission
 }
 
-fn decode_source(task: &Task, mut record: Record, origin: Origin, cx: &Context<'_>) -> Admission {
+fn decode_source(
+    task: &mut Task,
+    mut record: Record,
+    origin: Origin,
+    cx: &Context<'_>,
+) -> Admission {
     let found = Inspection::take(task, Lane::Source, &mut record);
     let decoded = found
         .decoding
         .as_deref()
         .and_then(|decoded| decoded.as_ref().ok());
-    let (envelope, operation_id) =
+    let (mut envelope, operation_id) =
         headers::from_source(record, decoded, origin, &cx.policy.identity);
+    offsets::on_source_record(task, &mut envelope, cx);
     first_delivery(Lane::Source, Arc::new(envelope), operation_id, found, cx)
 }
 
@@ -431,13 +444,15 @@ fn read_order(
     }
     let (sources, tombstone_is_next) = match &order.guard {
         Guard::None => return Admission::Deliver { envelope, due },
+        Guard::Latest(_) if order.uses_offsets() => return Admission::Deliver { envelope, due },
         Guard::Latest(rules) => (&rules.version, rules.tombstone == TombstoneVersion::Next),
         Guard::Contiguous(rules) => (&rules.version, false),
     };
     // A retry keeps the version that it was given before.
-    Arc::make_mut(&mut envelope).version = envelope
-        .version
-        .or_else(|| version_of(sources, &envelope, decoded));
+    let precision = cx.options.version_precision;
+    Arc::make_mut(&mut envelope).version = precision.reread(envelope.version, || {
+        version_of(precision, sources, &envelope, decoded)
+    });
     let takes_next_version = envelope.value.is_none() && tombstone_is_next;
     if envelope.version.is_none() && !takes_next_version {
         let detail = no_version(sources, &envelope, decoded);

@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redrive_core::class::{Class, Reason};
+use redrive_core::event::Dropped;
 use redrive_core::headers::Copied;
 use redrive_core::outcome::Verdict;
 use redrive_core::position::{Lane, Origin};
 use redrive_core::record::Record;
 use redrive_core::replay::ReplayKind;
+use redrive_core::source_scan::SourceRank;
 use redrive_core::{headers, route};
 
 use super::decode::{Admission, Inspection, bad_control_header, dead_letter, order_key_in, screen};
@@ -17,6 +19,7 @@ use crate::control::case_writer::StagedCases;
 use crate::control::cases::Reservation;
 use crate::delivery::Disposition;
 use crate::failure;
+use crate::ordering::offsets::{self, ReplayOrder};
 use crate::ordering::write_ahead;
 use crate::task::Task;
 
@@ -25,7 +28,7 @@ pub(super) fn decode(
     mut record: Record,
     here: Origin,
     staged: Option<&StagedCases>,
-    cx: &Context<'_>,
+    cx: &mut Context<'_>,
 ) -> Admission {
     let Copied {
         mut envelope,
@@ -37,10 +40,14 @@ pub(super) fn decode(
         Ok(copied) => copied,
         Err(bad) => return bad_control_header(Lane::Replay, record, here, &bad, cx),
     };
+    let mut order = ReplayOrder::Guarded;
     if matches!(kind, ReplayKind::Replay | ReplayKind::Edit) {
         envelope.order_key = order_key_in(&record.decoded);
         let decoded = record.decoded.as_deref().and_then(|it| it.as_ref().ok());
-        if write_ahead::replay_must_wait(task, &envelope, decoded, cx) {
+        order = offsets::order_replay(task, &mut envelope, cx);
+        if order == ReplayOrder::Undecided
+            || write_ahead::replay_must_wait(task, &envelope, decoded, cx)
+        {
             return Admission::poll_again(record);
         }
     }
@@ -65,6 +72,8 @@ pub(super) fn decode(
     let found = Inspection::take(task, Lane::Replay, &mut record);
     match kind {
         ReplayKind::Import => {
+            // Its version may come from the offsets of another topic.
+            envelope.version.take_if(|_| cx.policy.order.uses_offsets());
             if let Some(id) = cx.options.default_id.of(&envelope) {
                 envelope.identity.event_id = Some(id);
             }
@@ -99,7 +108,46 @@ pub(super) fn decode(
                 cx,
             );
             let wait = due.map(|due| due.since(record.timestamp));
+            let admission = apply_order(task, admission, order, cx);
             schedule(task, admission, wait, cx)
+        }
+    }
+}
+
+/// With offsets as versions, stops a replay unless it is known to be the last record of its key.
+fn apply_order(
+    task: &mut Task,
+    admission: Admission,
+    order: ReplayOrder,
+    cx: &Context<'_>,
+) -> Admission {
+    let envelope = match &admission {
+        Admission::Settle {
+            fate: Disposition::Filtered,
+            ..
+        }
+        | Admission::Wait { .. }
+        | Admission::SkipVersions { .. } => return admission,
+        Admission::Deliver { envelope, .. } | Admission::Settle { envelope, .. } => {
+            Arc::clone(envelope)
+        }
+    };
+    match order {
+        ReplayOrder::Guarded | ReplayOrder::Undecided => admission,
+        ReplayOrder::Unfinished => Admission::withdrawn(envelope),
+        ReplayOrder::Ranked(SourceRank::Last) => {
+            offsets::register(task, &envelope, cx);
+            admission
+        }
+        ReplayOrder::Ranked(SourceRank::Superseded) => Admission::Settle {
+            envelope,
+            fate: Disposition::Drop(Dropped::Stale),
+        },
+        ReplayOrder::Ranked(SourceRank::Unknown) => {
+            let detail = "the source does not show whether its key has a later record; check the \
+                          handler's data, then replay it with --force-version or close its case";
+            let verdict = failure::permanent(Reason::NoVersion);
+            dead_letter(Lane::Replay, envelope, verdict, detail.to_owned(), cx)
         }
     }
 }

@@ -12,6 +12,9 @@
 //!
 //! So while an older version is outstanding, the floor is committed before the call. A key whose
 //! records all succeed has no entry here.
+//!
+//! With [offsets](super::offsets), no applied version makes an entry redundant. The transaction of a
+//! success therefore deletes the entry, or stores that version as the floor.
 
 use std::collections::BTreeMap;
 
@@ -21,6 +24,8 @@ use redrive_core::guard::{KeyHash, SourcePosition, Version};
 use redrive_core::policy::{OrderKey, OrderPolicy};
 use redrive_core::state::{Attempts, Floor, GuardKey, StoredAttempts};
 use redrive_core::time::Timestamp;
+
+use crate::delivery::{Effect, Settled};
 
 /// Redundant entries that a task deletes in one transaction, besides one for each of its records.
 /// A rollback can leave any number of them.
@@ -35,6 +40,8 @@ pub(super) struct AttemptedVersions {
     redundant: BTreeMap<KeyHash, Bytes>,
     /// The entries in the open transaction, each with its floor.
     sent: Vec<(KeyHash, Names, Option<Version>)>,
+    /// With offsets, the newest success of each of those keys in the open transaction.
+    successes: BTreeMap<KeyHash, Floor>,
 }
 
 #[derive(Debug, Default)]
@@ -44,6 +51,8 @@ struct Tracked {
     announced: Option<Floor>,
     /// The next owner would restore at least this floor.
     committed: Option<Version>,
+    /// With offsets: a first delivery has superseded all retries and replays.
+    is_overtaken: bool,
 }
 
 #[derive(Debug)]
@@ -69,6 +78,7 @@ impl AttemptedVersions {
         let tracked = |attempts: Attempts| Tracked {
             committed: attempts.floor_version(),
             announced: None,
+            is_overtaken: false,
             attempts,
         };
         Self {
@@ -105,6 +115,18 @@ impl AttemptedVersions {
         });
     }
 
+    /// With offsets, announces a record of a tracked key. After a first delivery, the next ones need
+    /// no commit, because they would be repeated in order.
+    pub(super) fn announce_offset(&mut self, record: Unapplied<'_>, is_first_delivery: bool) {
+        if let Some(tracked) = self.keys.get_mut(&record.key)
+            && !(is_first_delivery && tracked.is_overtaken)
+        {
+            tracked.is_overtaken =
+                is_first_delivery && tracked.attempts.highest() <= Some(record.version);
+            self.announce(record);
+        }
+    }
+
     /// The delivery of a record has ended, and it may have taken effect. The entry is up to date.
     pub(super) fn confirm(&mut self, key: KeyHash) {
         if let Some(tracked) = self.keys.get_mut(&key)
@@ -119,6 +141,7 @@ impl AttemptedVersions {
         if self.keys.contains_key(&record.key) {
             self.update(record, |tracked| {
                 tracked.committed = tracked.committed.min(tracked.attempts.floor_version());
+                tracked.is_overtaken = false;
                 tracked.announced.take().is_some()
             });
         }
@@ -136,13 +159,56 @@ impl AttemptedVersions {
     }
 
     pub(super) fn raise(&mut self, record: Unapplied<'_>) {
-        self.update(record, |tracked| tracked.attempts.raise(record.floor()));
+        self.update(record, |tracked| {
+            tracked.is_overtaken = false;
+            tracked.attempts.raise(record.floor())
+        });
     }
 
     pub(super) fn add_outstanding(&mut self, record: Unapplied<'_>) {
         self.update(record, |tracked| {
-            tracked.attempts.add_outstanding(record.version)
+            tracked.is_overtaken = false;
+            if record.order.uses_offsets() {
+                tracked.attempts.add_pending(record.version)
+            } else {
+                tracked.attempts.add_outstanding(record.version)
+            }
         });
+    }
+
+    /// Writes the entry of a key again, which postpones its expiry.
+    pub(super) fn renew(&mut self, record: Unapplied<'_>) {
+        self.update(record, |_| true);
+    }
+
+    /// With offsets: the transaction that is being built takes this success.
+    pub(super) fn take_success(&mut self, record: Unapplied<'_>) {
+        if self.keys.contains_key(&record.key) {
+            self.renew(record);
+            let newest = self
+                .successes
+                .entry(record.key)
+                .or_insert_with(|| record.floor());
+            if newest.version < record.version {
+                *newest = record.floor();
+            }
+        }
+    }
+
+    /// With offsets: a success was committed.
+    pub(super) fn on_succeeded(&mut self, record: Unapplied<'_>) {
+        let Some(tracked) = self.keys.get_mut(&record.key) else {
+            return;
+        };
+        match tracked.after(record.floor()) {
+            Some(attempts) => tracked.attempts = attempts,
+            // If the entry has changed since, the next transaction deletes it.
+            None => drop(self.keys.remove(&record.key)),
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.keys.len()
     }
 
     /// A version was committed as applied.
@@ -196,18 +262,21 @@ impl AttemptedVersions {
     /// The keys and values of the entries that [`Self::begin`] has just taken.
     pub(super) fn entries(&self, at: Timestamp) -> impl Iterator<Item = (Bytes, Option<Bytes>)> {
         self.sent.iter().map(move |(key, names, _)| {
-            let value = self.keys.get(key).map(|tracked| {
-                let mut attempts = tracked.attempts.clone();
+            let value = self.keys.get(key).and_then(|tracked| {
+                let mut attempts = match self.successes.get(key) {
+                    Some(success) => tracked.after(*success)?,
+                    None => tracked.attempts.clone(),
+                };
                 if let Some(floor) = tracked.announced {
                     attempts.raise(floor);
                 }
                 let record_key = names.record_key.as_deref();
-                StoredAttempts {
+                let stored = StoredAttempts {
                     attempts,
                     at,
                     record_key,
-                }
-                .to_bytes()
+                };
+                Some(stored.to_bytes())
             });
             (GuardKey::Attempts(&names.order_key).to_bytes(), value)
         })
@@ -215,6 +284,7 @@ impl AttemptedVersions {
 
     /// Calls `written` for each key whose entry the transaction has written.
     pub(super) fn on_committed(&mut self, mut written: impl FnMut(KeyHash)) {
+        self.successes.clear();
         for (key, _, floor) in std::mem::take(&mut self.sent) {
             if let Some(tracked) = self.keys.get_mut(&key) {
                 tracked.committed = floor.min(tracked.stored_floor());
@@ -224,6 +294,7 @@ impl AttemptedVersions {
     }
 
     pub(super) fn on_aborted(&mut self) {
+        self.successes.clear();
         for (key, names, _) in std::mem::take(&mut self.sent) {
             if self.keys.contains_key(&key) {
                 self.changed.entry(key).or_insert(names);
@@ -244,13 +315,35 @@ impl AttemptedVersions {
 }
 
 impl Tracked {
+    /// With offsets, what is left after a success. `None` if nothing is pending any more.
+    fn after(&self, success: Floor) -> Option<Attempts> {
+        let highest = self.attempts.highest().max(self.stored_floor());
+        (highest > Some(success.version)).then(|| {
+            let mut attempts = self.attempts.clone();
+            attempts.remove_through(success.version);
+            attempts.raise(success);
+            attempts
+        })
+    }
+
     fn stored_floor(&self) -> Option<Version> {
         let announced = self.announced.map(|floor| floor.version);
         self.attempts.floor_version().max(announced)
     }
 }
 
-impl Unapplied<'_> {
+impl<'a> Unapplied<'a> {
+    /// `None` if the record does not change the version of its key.
+    pub(super) fn with_effect(settled: &'a Settled, order: &'a OrderPolicy) -> Option<Self> {
+        let Effect { key, newest } = settled.effect?;
+        Some(Self {
+            key,
+            version: newest.version,
+            envelope: &settled.envelope,
+            order,
+        })
+    }
+
     fn floor(self) -> Floor {
         Floor {
             version: self.version,

@@ -8,13 +8,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::class::Reason;
+use redrive_core::cdc::has_unavailable_column;
+use redrive_core::class::{Reason, ReasonName};
 use redrive_core::envelope::{DeliveryId, Envelope};
 use redrive_core::event::{Dropped, Part};
 use redrive_core::guard::Entry;
 use redrive_core::guard::judge;
 use redrive_core::guard::judge::{Counted, Judgement};
-use redrive_core::guard::{KeyHash, Version, fingerprint};
+use redrive_core::guard::{KeyHash, Precision, Version, fingerprint};
 use redrive_core::policy::{Contiguous, Guard, Latest, Policy};
 use redrive_core::position::{Lane, Offset, TierIndex};
 use redrive_core::state::Attempts;
@@ -24,12 +25,14 @@ use super::held::{HeldStage, KeyState};
 use super::store::{KeyStore, OrderMode};
 use super::tombstone::Placement;
 use super::write_ahead::is_forced;
-use super::{tombstone, write_ahead};
+use super::{offsets, tombstone, write_ahead};
 use crate::context::Context;
 use crate::delivery::{DeliveryStage, Disposition, PendingDelivery, Reach};
 use crate::dispatch::{Completion, Dispatcher};
 use crate::failure;
 use crate::task::Task;
+
+const PARTIAL_ROW: ReasonName = ReasonName::from_static("partial-row");
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Evaluation {
@@ -78,6 +81,14 @@ pub(super) fn evaluate(
     };
     let (newest, follows) = store.newest(key, (id.lane, id.offset));
     pending.follows = follows;
+    if let Some(version) = pending.envelope.version
+        && cx.options.version_precision == Precision::Microseconds
+    {
+        let floor = store.attempts.get(key).and_then(Attempts::floor_version);
+        let highest = floor.max(newest.map(|entry| entry.version));
+        Arc::make_mut(&mut pending.envelope).version =
+            Some(Precision::Microseconds.align(version, highest));
+    }
     let is_contiguous = store.mode == OrderMode::Contiguous;
     match decide(store, key, id.lane, &pending, newest, cx) {
         Decision::Admit(version) => {
@@ -239,7 +250,15 @@ fn decide(
     }
     match &cx.policy.order.guard {
         Guard::None => Decision::Admit(None),
-        Guard::Latest(rules) => decide_latest(rules, store, (key, lane), newest, pending),
+        Guard::Latest(rules) => {
+            let decision = match store.offsets {
+                Some(_) => decide_offset(store, (key, lane), newest, &pending.envelope),
+                None => decide_latest(rules, store, (key, lane), newest, pending),
+            };
+            let is_checked = cx.options.partial_rows && matches!(decision, Decision::Admit(_));
+            let rejection = is_checked.then(|| reject_partial_row(store, key, newest, pending, cx));
+            rejection.flatten().unwrap_or(decision)
+        }
         Guard::Contiguous(rules) => decide_contiguous(rules, store, key, newest, pending, cx),
     }
 }
@@ -256,10 +275,17 @@ fn decide_parking(
     if let Some(position) = pending.held {
         return (!state.blockers.waiting.is_empty()).then_some(Decision::HoldAgain(position));
     }
-    if state.blockers.waits(&pending.envelope.origin)
-        || (state.blockers.waiting.is_empty() && !state.has_unreleased())
-    {
+    let (envelope, uses_offsets) = (&pending.envelope, store.offsets.is_some());
+    // After a rewind, a source record can have the origin of the retry.
+    let is_blocker =
+        state.blockers.waits(&envelope.origin) && !(uses_offsets && lane == Lane::Source);
+    if is_blocker || (state.blockers.waiting.is_empty() && !state.has_unreleased()) {
         return None;
+    }
+    if uses_offsets && lane != Lane::Source && envelope.life.replay.is_none() {
+        // Once it is held, a scheduled record would look like one in source order.
+        let is_current = offsets::is_current(store, (key, lane), envelope);
+        return overflow(cx).filter(|_| is_current).map(settle_as);
     }
     let hold = Disposition::Hold {
         position: state.next_position(),
@@ -273,6 +299,53 @@ fn decide_parking(
         // depend on one of those.
         Lane::Source | Lane::Control | Lane::Held | Lane::Replay | Lane::Tier(_) => hold,
     }))
+}
+
+/// `staged` is the newest uncommitted success of the key.
+fn decide_offset(
+    store: &KeyStore,
+    at: (KeyHash, Lane),
+    staged: Option<Entry>,
+    envelope: &Envelope,
+) -> Decision {
+    let (version, staged) = (envelope.version, staged.map(|entry| entry.version));
+    if (staged.is_none() || staged < version) && offsets::is_current(store, at, envelope) {
+        Decision::Admit(version)
+    } else if is_forced(envelope) {
+        Decision::Force
+    } else if staged.is_some() && staged == version {
+        settle_as(Disposition::Drop(Dropped::Duplicate))
+    } else {
+        settle_as(Disposition::Drop(Dropped::Stale))
+    }
+}
+
+/// A row without some of its columns must not supersede a failed record, which may have them.
+fn reject_partial_row(
+    store: &KeyStore,
+    key: KeyHash,
+    newest: Option<Entry>,
+    pending: &PendingDelivery,
+    cx: &Context<'_>,
+) -> Option<Decision> {
+    let (envelope, newest) = (&pending.envelope, newest.map(|entry| entry.version));
+    let is_earlier =
+        |version: &Version| newest < Some(*version) && Some(*version) < envelope.version;
+    let failed = store.attempts.get(key)?.outstanding().find(is_earlier)?;
+    if pending.is_filtered
+        || is_forced(envelope)
+        || !has_unavailable_column(envelope.value.as_deref()?)
+    {
+        return None;
+    }
+    let next = match cx.policy.order.parks() {
+        Some(_) => "replay all dead letters of the key together",
+        None => "replay this record after it, and set `order.while-retrying = \"park\"`",
+    };
+    let detail = format!(
+        "the row lacks an unchanged column, and version {failed} of its key has not succeeded; {next}"
+    );
+    Some(reject(Reason::Named(PARTIAL_ROW), detail))
 }
 
 fn decide_latest(

@@ -12,11 +12,13 @@ use redrive_core::invariant::{Breach, InvariantId};
 use redrive_core::policy::{Guard, OrderKey, OrderPolicy};
 use redrive_core::position::{Lane, Offset, Partition};
 use redrive_core::state::{
-    Applied, GuardKey, TaskClock, applied_key, blockers_key, clock_key, held_key, late_value,
+    Applied, GuardKey, OFFSET_BASE_KEY, TaskClock, applied_key, blockers_key, clock_key, held_key,
+    late_value,
 };
 use redrive_core::time::{Now, Timestamp};
 
 use super::KeyOrder;
+use super::attempts::Unapplied;
 use super::held::HeldRecords;
 use crate::context::Context;
 use crate::delivery::{Arrival, Effect, Settled};
@@ -28,6 +30,7 @@ use crate::write;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KeyWrites {
     saves_clock: bool,
+    saves_base: bool,
     /// How many blocker entries it corrects after an orphan check.
     corrections: usize,
     /// Whether it takes the changes of the attempted versions.
@@ -50,6 +53,7 @@ impl KeyWrites {
             || lanes.any(|((lane, _), count)| *count > 0 && Part::of(lane) == Part::Records);
         Self {
             saves_attempts,
+            saves_base: task.order.has_new_base() && (saves_attempts || task.can_write_state()),
             is_awaited: saves_attempts && !store.waiting.is_empty() && store.attempts.has_changes(),
             // While a gap depends on the clock, every commit of records saves it.
             saves_clock: store.clock_save_due
@@ -78,7 +82,10 @@ pub(crate) struct NewestEffects(HashMap<(Partition, KeyHash), u64, FixedState>);
 
 impl NewestEffects {
     /// `taken` must be in the order in which it was settled.
-    pub(crate) fn of(taken: &[&Settled]) -> Self {
+    pub(crate) fn of(taken: &[&Settled], order: &OrderPolicy) -> Self {
+        if order.uses_offsets() {
+            return Self::default();
+        }
         let effects = || {
             taken.iter().filter_map(|settled| {
                 Some(((settled.id.partition, settled.effect?.key), settled.order))
@@ -135,14 +142,27 @@ impl NewestEffects {
     }
 }
 
-impl KeyOrder {
-    /// The task is part of the transaction that is being built.
-    pub(crate) fn on_commit_planned(&mut self, plan: KeyWrites, counts: &[usize]) {
-        if let Some(store) = self.store.as_mut().filter(|_| plan.saves_attempts) {
-            store.attempts.begin(counts.iter().sum());
+/// The task is part of the transaction that is being built.
+pub(crate) fn on_commit_planned(
+    task: &mut Task,
+    plan: KeyWrites,
+    counts: &[usize],
+    order: &OrderPolicy,
+) {
+    let Some(store) = task.order.store.as_mut().filter(|_| plan.saves_attempts) else {
+        return;
+    };
+    if store.offsets.is_some() && store.attempts.len() > 0 {
+        let lanes = task.lanes.iter().zip(counts);
+        let taken = lanes.flat_map(|(lane, count)| lane.window.ready_records().take(*count));
+        for record in taken.filter_map(|settled| Unapplied::with_effect(settled, order)) {
+            store.attempts.take_success(record);
         }
     }
+    store.attempts.begin(counts.iter().sum());
+}
 
+impl KeyOrder {
     pub(crate) fn on_commit_aborted(&mut self) {
         if let Some(store) = &mut self.store {
             store.attempts.on_aborted();
@@ -209,7 +229,7 @@ pub(crate) fn write_blockers(
     }
 }
 
-/// Adds the gap clock, the attempted versions and the tombstones of expired keys.
+/// Adds the gap clock, the offset base, the attempted versions and the tombstones of expired keys.
 pub(crate) fn write_task(task: &Task, plan: KeyWrites, now: Now, writes: &mut Vec<Write>) {
     let Some(store) = task.order.store.as_deref() else {
         return;
@@ -218,6 +238,9 @@ pub(crate) fn write_task(task: &Task, plan: KeyWrites, now: Now, writes: &mut Ve
     if plan.saves_clock {
         let clock = TaskClock(store.clock.elapsed(now.mono));
         writes.push(entry(clock_key(), Some(clock.to_bytes())));
+    }
+    if let Some(offsets) = store.offsets.as_ref().filter(|_| plan.saves_base) {
+        writes.push(entry(OFFSET_BASE_KEY.into(), Some(offsets.base.to_bytes())));
     }
     let attempts = store.attempts.entries(now.wall);
     writes.extend(attempts.map(|(key, value)| entry(key, value)));
@@ -242,6 +265,9 @@ pub(crate) fn on_committed(
         return breaches;
     };
     store.clock_save_due &= !plan.saves_clock;
+    if let Some(offsets) = &mut store.offsets {
+        offsets.is_saved |= plan.saves_base;
+    }
     store.attempts.on_committed(|key| {
         if let Some(pass) = &mut store.expiry {
             pass.renew(key);
@@ -252,8 +278,8 @@ pub(crate) fn on_committed(
         store.drop_dependency(settled);
         let DeliveryId { lane, offset, .. } = settled.id;
         if let Some(effect) = settled.effect
-            && let Some(name) = order.key_of(&settled.envelope)
-            && let Some(before) = store.apply((lane, offset), name, effect)
+            && let Some(record) = Unapplied::with_effect(settled, order)
+            && let Some(before) = store.apply((lane, offset), record, effect)
             && before.version > effect.newest.version
         {
             let (before, after) = (before.version, effect.newest.version);

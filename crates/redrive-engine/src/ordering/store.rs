@@ -10,19 +10,22 @@ use redrive_core::policy::{Guard, OnExhausted, OrderPolicy};
 use redrive_core::state::{DeadPredecessor, GuardKey, Keys, SourceOrder, applied_key};
 use redrive_core::time::Monotonic;
 
-use super::attempts::AttemptedVersions;
+use super::attempts::{AttemptedVersions, Unapplied};
 use super::clock::GapClock;
 use super::expiry::ExpiryPass;
 use super::held::HeldRecords;
-use super::write_ahead::WaitingCalls;
+use super::offsets::{self, OffsetVersions};
+use super::write_ahead::{WaitingCalls, is_forced};
 use crate::delivery::{Disposition, Effect, Settled};
 use crate::prefix::LaneOffset;
 
 #[derive(Debug)]
 pub(super) struct KeyStore {
     pub(super) mode: OrderMode,
-    /// The newest committed version of each key.
+    /// The newest committed version of each key. Empty if versions are offsets.
     pub(super) applied: Box<VersionTable>,
+    /// Present if versions are offsets.
+    pub(super) offsets: Option<OffsetVersions>,
     /// The keys that have a settled, uncommitted record.
     pub(super) staged: HashMap<KeyHash, Staged, FixedState>,
     /// Empty unless the guard is `latest`.
@@ -81,7 +84,12 @@ impl OrderMode {
 
 impl KeyStore {
     /// Builds the store from the content of the state topic.
-    pub(super) fn new(keys: Keys, order: &OrderPolicy, seed: u64) -> Self {
+    pub(super) fn new(
+        keys: Keys,
+        offsets: Option<OffsetVersions>,
+        order: &OrderPolicy,
+        seed: u64,
+    ) -> Self {
         let mode = match order.guard {
             Guard::Contiguous(_) => OrderMode::Contiguous,
             Guard::None | Guard::Latest(_) if order.parks().is_some() => OrderMode::Arrival,
@@ -114,6 +122,7 @@ impl KeyStore {
         Self {
             mode,
             applied: Box::new(versions),
+            offsets,
             staged: HashMap::with_hasher(FixedState::with_seed(seed)),
             attempts: AttemptedVersions::new(latest.attempts, latest.redundant),
             source_order: latest.source_order,
@@ -209,9 +218,15 @@ impl KeyStore {
     pub(super) fn apply(
         &mut self,
         at: LaneOffset,
-        name: &[u8],
+        record: Unapplied<'_>,
         Effect { key, newest }: Effect,
     ) -> Option<Entry> {
+        if self.offsets.is_some() {
+            self.attempts.on_succeeded(record);
+            self.unstage(key, at);
+            return None;
+        }
+        let name = record.order.key_of(record.envelope)?;
         let before = self.applied.set(key, newest);
         if let Some(pass) = &mut self.expiry
             && (before.is_some_and(|before| before.version == newest.version)
@@ -308,10 +323,17 @@ impl KeyStore {
                 if !is_applied || is_forced_back() {
                     return None;
                 }
-                Entry {
-                    version,
-                    tag: fingerprint(envelope.value.as_deref()),
-                }
+                let tag = match self.offsets {
+                    None => fingerprint(envelope.value.as_deref()),
+                    Some(_)
+                        if is_forced(envelope)
+                            && !offsets::is_current(self, (key, settled.id.lane), envelope) =>
+                    {
+                        return None;
+                    }
+                    Some(_) => 0,
+                };
+                Entry { version, tag }
             }
             Guard::Contiguous(_) if !settled.in_sequence => return None,
             Guard::Contiguous(rules) => {

@@ -16,6 +16,7 @@ use redrive_core::policy::{Guard, OrderPolicy};
 use redrive_core::position::{Lane, Offset};
 
 use super::attempts::Unapplied;
+use super::offsets;
 use super::store::KeyStore;
 use crate::commit_queue::MAX_RECORDS;
 use crate::context::Context;
@@ -70,9 +71,13 @@ pub(super) fn on_admitted(
     if !is_redelivery(lane) && store.attempts.get(key).is_none() {
         return;
     }
-    let Some(record) = unapplied(store, key, envelope, order) else {
+    let Some(record) = unapplied(store, (key, lane), envelope, order) else {
         return;
     };
+    if store.offsets.is_some() {
+        let is_first = offsets::is_first_delivery(lane, envelope);
+        return store.attempts.announce_offset(record, is_first);
+    }
     // A tombstone that was assigned its version also supersedes higher ones.
     let supersedes = match (&envelope.value, &store.source_order) {
         (None, Some(_)) => Version(i64::MAX),
@@ -109,7 +114,7 @@ pub(super) fn on_settled(task: &mut Task, settled: &Settled, reach: Reach, order
     if settled.effect.is_some() && reach != Reach::NotAdmitted {
         return store.attempts.confirm(key);
     }
-    let Some(record) = unapplied(store, key, &settled.envelope, order) else {
+    let Some(record) = unapplied(store, (key, lane), &settled.envelope, order) else {
         return;
     };
     match reach {
@@ -122,6 +127,14 @@ pub(super) fn on_settled(task: &mut Task, settled: &Settled, reach: Reach, order
         Reach::NoEffect | Reach::Handler => store.attempts.retract(record),
     }
     if !is_outstanding {
+        return;
+    }
+    if store.offsets.is_some() {
+        store.attempts.add_outstanding(record);
+        // A record would be stale without its entry. Only retries are bounded by the deadline.
+        if !matches!(settled.fate, Disposition::Retry { .. }) {
+            store.attempts.renew(record);
+        }
         return;
     }
     // An import or a delayed resend was unknown when earlier calls of its key started. A
@@ -143,7 +156,7 @@ pub(super) fn on_settled(task: &mut Task, settled: &Settled, reach: Reach, order
 pub(super) fn on_refused(
     store: &mut KeyStore,
     lanes: &[LaneState],
-    (key, envelope): (KeyHash, &Envelope),
+    (key, lane, envelope): (KeyHash, Lane, &Envelope),
     effect: Option<Effect>,
     order: &OrderPolicy,
 ) {
@@ -155,7 +168,7 @@ pub(super) fn on_refused(
     {
         store.waiting.predecessors.insert(key, last.at);
     }
-    let Some(record) = unapplied(store, key, envelope, order) else {
+    let Some(record) = unapplied(store, (key, lane), envelope, order) else {
         return;
     };
     store.attempts.add_outstanding(record);
@@ -167,7 +180,8 @@ pub(super) fn on_refused(
 
 /// Raises the floor of a key to its uncommitted successes and its call in progress.
 fn raise_to_admitted(store: &mut KeyStore, lanes: &[LaneState], key: KeyHash, order: &OrderPolicy) {
-    for entry in lanes.iter().flat_map(|lane| lane.window.iter()) {
+    let lanes = (0..).map(Lane::at).zip(lanes);
+    for (lane, entry) in lanes.flat_map(|(lane, of)| of.window.iter().map(move |it| (lane, it))) {
         let (of, envelope, is_admitted) = match &entry.stage {
             DeliveryStage::Queued(it) | DeliveryStage::Running(it) | DeliveryStage::Backoff(it) => {
                 (it.key, &it.envelope, it.reach != Reach::NotAdmitted)
@@ -177,7 +191,7 @@ fn raise_to_admitted(store: &mut KeyStore, lanes: &[LaneState], key: KeyHash, or
         };
         if of == Some(key)
             && is_admitted
-            && let Some(record) = unapplied(store, key, envelope, order)
+            && let Some(record) = unapplied(store, (key, lane), envelope, order)
         {
             store.attempts.raise(record);
         }
@@ -241,13 +255,15 @@ pub(crate) fn replay_must_wait(
     };
     let is_read = repeats_end(task, Lane::Source, cx).is_none() || source.has_caught_up(0);
     // A paused source may wait for an expedited retry that is behind this replay.
-    if is_read || store.pauses_source() || is_forced(envelope) {
+    if is_read || store.offsets.is_some() || store.pauses_source() || is_forced(envelope) {
         return false;
     }
-    let version = envelope
-        .version
-        .or_else(|| version_of(&rules.version, envelope, decoded));
+    let precision = cx.options.version_precision;
+    let version = precision.reread(envelope.version, || {
+        version_of(precision, &rules.version, envelope, decoded)
+    });
     let is_known = |(key, version): (KeyHash, Version)| {
+        let version = precision.align(version, store.newest_version(key));
         store.newest_version(key) >= Some(version)
             || store.attempts.get(key).is_some_and(|of| of.covers(version))
     };
@@ -280,15 +296,18 @@ pub(super) const fn is_redelivery(lane: Lane) -> bool {
 
 fn unapplied<'a>(
     store: &KeyStore,
-    key: KeyHash,
+    (key, lane): (KeyHash, Lane),
     envelope: &'a Envelope,
     order: &'a OrderPolicy,
 ) -> Option<Unapplied<'a>> {
     let version = envelope
         .version
         .filter(|_| matches!(order.guard, Guard::Latest(_)))?;
-    let applied = store.applied.get(key).map(|entry| entry.version);
-    (applied < Some(version)).then_some(Unapplied {
+    let is_unapplied = match store.offsets {
+        Some(_) => offsets::is_current(store, (key, lane), envelope),
+        None => store.applied.get(key).map(|entry| entry.version) < Some(version),
+    };
+    is_unapplied.then_some(Unapplied {
         key,
         version,
         envelope,

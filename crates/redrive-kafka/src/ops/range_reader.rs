@@ -207,14 +207,10 @@ impl RangeReader {
         topic: &TopicName,
         partitions: impl Iterator<Item = Partition>,
     ) -> Result<GroupOffsets, OpsError> {
-        let ask = |client: &RangeConsumer| {
-            let list = client.committed_offsets(
-                listed(
-                    topic,
-                    partitions.map(|partition| (partition, ClientOffset::Invalid)),
-                )?,
-                self.timeout,
-            )?;
+        let (client, partitions) = (self.uncommitted()?, Vec::from_iter(partitions));
+        self.with_retries(topic, || {
+            let at = partitions.iter().map(|it| (*it, ClientOffset::Invalid));
+            let list = client.committed_offsets(listed(topic, at)?, self.timeout)?;
             let mut metadata: BTreeMap<_, _> = list
                 .elements()
                 .iter()
@@ -227,8 +223,7 @@ impl RangeReader {
                 )
             };
             Ok(found(&list)?.into_iter().map(with_metadata).collect())
-        };
-        ask(self.uncommitted()?).map_err(|error| self.failed(topic, &error))
+        })
     }
 
     /// Passes the records in these ranges of one topic to `each`, in order per partition, until it
@@ -496,7 +491,7 @@ impl RangeReader {
         }
     }
 
-    fn ranges_of(
+    pub(crate) fn ranges_of(
         &self,
         topic: &TopicName,
         partitions: &[Partition],
@@ -527,26 +522,38 @@ impl RangeReader {
         partitions.iter().map(range).collect()
     }
 
-    /// Sends one `ListOffsets` request to each leader. Retries while a leader is moving.
+    /// Sends one `ListOffsets` request to each leader.
     fn offsets(
         &self,
         client: &RangeConsumer,
         topic: &TopicName,
         at: impl Iterator<Item = (Partition, ClientOffset)>,
     ) -> Result<BTreeMap<Partition, Offset>, OpsError> {
-        let (at, clock): (Vec<_>, _) = (at.collect(), MonotonicTimer::start());
-        while !at.is_empty() {
-            match listed(topic, at.iter().copied())
-                .and_then(|list| found(&client.offsets_for_times(list, self.timeout)?))
-            {
-                Ok(offsets) => return Ok(offsets),
+        let at = Vec::from_iter(at);
+        if at.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        self.with_retries(topic, || {
+            found(&client.offsets_for_times(listed(topic, at.iter().copied())?, self.timeout)?)
+        })
+    }
+
+    /// Retries a request while a leader or a coordinator is moving or loading.
+    fn with_retries<T>(
+        &self,
+        topic: &TopicName,
+        ask: impl Fn() -> KafkaResult<T>,
+    ) -> Result<T, OpsError> {
+        let clock = MonotonicTimer::start();
+        loop {
+            match ask() {
+                Ok(response) => return Ok(response),
                 Err(error) if is_refusal(&error) || self.is_over(clock, self.timeout) => {
                     return Err(self.failed(topic, &error));
                 }
                 Err(_) => thread::sleep(PAUSE * 5),
             }
         }
-        Ok(BTreeMap::new())
     }
 
     fn uncommitted(&self) -> Result<&RangeConsumer, OpsError> {
@@ -617,4 +624,27 @@ fn listed(
             .set_offset(offset)?;
     }
     Ok(list)
+}
+
+#[cfg(test)]
+mod tests {
+    use rdkafka::mocking::MockCluster;
+    use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
+
+    use super::*;
+    use crate::fixture;
+
+    #[test]
+    fn group_offsets_are_fetched_although_the_coordinator_is_moving() {
+        let (cluster, pipeline) = (MockCluster::new(1).unwrap(), fixture::pipeline("p"));
+        cluster
+            .create_topic(pipeline.source.as_str(), 1, 1)
+            .unwrap();
+        let moved = [RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_COORDINATOR; 4];
+        cluster.request_errors(RDKafkaApiKey::OffsetFetch, &moved);
+        let kafka = fixture::kafka(&cluster.bootstrap_servers());
+        let reader = RangeReader::open(&kafka, &pipeline, Isolation::Committed).unwrap();
+        let committed = reader.committed(&pipeline.source, [Partition(0)].into_iter());
+        assert_eq!(committed.unwrap(), BTreeMap::new());
+    }
 }

@@ -1,9 +1,10 @@
-//! Loads the cases of newly assigned tasks, and the records that operators expedite or cancel.
+//! Loads the cases of newly assigned tasks, the records that operators expedite or cancel, and the
+//! source ranges that decide on their replays.
 //!
 //! A dedicated thread does this, so that it delays neither restores nor records. The thread and
 //! its clients exist only while there is work.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +23,7 @@ use redrive_core::case::{CaseIndex, Step};
 use redrive_core::envelope::DeliveryId;
 use redrive_core::position::{Epoch, Offset, Partition};
 use redrive_core::record::Record;
+use redrive_core::source_scan::SourceScan;
 use redrive_topology::model::{Kafka, Pipeline};
 
 /// An idle thread exits after this time. Assignments and requests come in bursts.
@@ -39,12 +41,14 @@ const ALL_LOOKUP_BYTES: usize = 4 << 20;
 pub struct CaseLoader(OnDemandThread<LoadRequest>);
 
 /// A load request. It is dropped when its epoch is no longer current.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub enum LoadRequest {
     /// Answered by [`BackgroundResult::Cases`].
     Cases(Partition, Epoch),
     /// Answered by [`BackgroundResult::Record`], after one for each record that was read ahead.
     Record(DeliveryId),
+    /// Answered by [`BackgroundResult::SourceScan`].
+    SourceScan(Box<SourceScan>),
 }
 
 struct CaseLoaderLoop {
@@ -55,6 +59,7 @@ struct CaseLoaderLoop {
     logs: Option<RangeReader>,
     cases: BTreeMap<Partition, Epoch>,
     records: Vec<DeliveryId>,
+    scans: VecDeque<SourceScan>,
 }
 
 impl CaseLoader {
@@ -76,6 +81,7 @@ impl CaseLoader {
                 logs: None,
                 cases: BTreeMap::new(),
                 records: Vec::new(),
+                scans: VecDeque::new(),
             };
             work.run(inbox, &answer);
         }))
@@ -94,7 +100,12 @@ impl CaseLoaderLoop {
     fn run(mut self, inbox: &Receiver<LoadRequest>, answer: &impl Fn(BackgroundResult)) {
         let mut failing: Option<MonotonicTimer> = None;
         loop {
-            let first = match inbox.recv_timeout(if failing.is_some() { TRY } else { IDLE }) {
+            let wait = match failing {
+                Some(_) => TRY,
+                None if self.scans.is_empty() => IDLE,
+                None => Duration::ZERO,
+            };
+            let first = match inbox.recv_timeout(wait) {
                 Err(RecvTimeoutError::Disconnected) => return,
                 heard => heard.ok(),
             };
@@ -104,13 +115,16 @@ impl CaseLoaderLoop {
                         self.cases.insert(partition, epoch);
                     }
                     LoadRequest::Record(at) => self.records.push(at),
+                    LoadRequest::SourceScan(scan) => self.scans.push_back(*scan),
                 }
             }
             self.cases
                 .retain(|partition, epoch| self.epochs.is_current(*partition, *epoch));
             self.records
                 .retain(|at| self.epochs.is_current(at.partition, at.epoch));
-            if self.cases.is_empty() && self.records.is_empty() {
+            self.scans
+                .retain(|scan| self.epochs.is_current(scan.partition, scan.epoch));
+            if self.cases.is_empty() && self.records.is_empty() && self.scans.is_empty() {
                 return;
             }
             let Err(error) = self.attempt(answer) else {
@@ -128,6 +142,7 @@ impl CaseLoaderLoop {
                     .keys()
                     .copied()
                     .chain(self.records.iter().map(|at| at.partition))
+                    .chain(self.scans.iter().map(|scan| scan.partition))
                     .next();
                 let detail = format!(
                     "cannot load cases; dead letters, replays and their requests are delayed: {error}"
@@ -194,8 +209,33 @@ impl CaseLoaderLoop {
             let cases = indexes.remove(&partition).unwrap_or_default();
             answer(BackgroundResult::Cases(partition, epoch, cases));
         }
+        // One scan at a time, because a task's records can be waiting for its cases.
+        if let Some(scan) = self.scans.front() {
+            let scan = scan_source(logs, &self.pipeline, scan.clone())?;
+            self.scans.pop_front();
+            answer(BackgroundResult::SourceScan(Box::new(scan)));
+        }
         Ok(())
     }
+}
+
+fn scan_source(
+    logs: &RangeReader,
+    pipeline: &Pipeline,
+    mut scan: SourceScan,
+) -> Result<SourceScan, OpsError> {
+    let (topic, partition) = (&pipeline.source, [scan.partition]);
+    let mut ranges = logs.ranges_of(topic, &partition)?;
+    for range in &mut ranges {
+        (range.from, range.to) = (range.from.max(scan.offsets.start), scan.offsets.end);
+    }
+    logs.read(&ranges, |_, record| {
+        scan.take(&pipeline.policy.order.key, &record);
+        ControlFlow::Continue(())
+    })?;
+    let kept = logs.ranges_of(topic, &partition)?;
+    scan.is_truncated = kept.iter().any(|kept| kept.from > scan.offsets.start);
+    Ok(scan)
 }
 
 /// The requested record comes last, because the engine resumes its requests with it.

@@ -24,6 +24,7 @@ use redrive_topology::rate;
 mod copy;
 mod feed;
 pub mod job;
+mod overwrite;
 pub mod plan;
 pub(crate) mod results;
 pub mod run;

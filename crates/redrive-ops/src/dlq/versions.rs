@@ -12,13 +12,17 @@ use redrive_core::decoded::Decoded;
 use redrive_core::envelope::Envelope;
 use redrive_core::guard::extract::version_of;
 use redrive_core::guard::judge::{self, Counted, Judgement};
-use redrive_core::guard::{Entry, KeyHash, KeyHasher, SourcePosition, Version, fingerprint};
+use redrive_core::guard::{
+    Entry, KeyHash, KeyHasher, Precision, SourcePosition, Version, fingerprint,
+};
 use redrive_core::headers::{self, name};
 use redrive_core::options::DefaultId;
 use redrive_core::policy::{Guard, Latest, OrderKey, Source};
-use redrive_core::position::{Lane, Partition};
+use redrive_core::position::{Lane, Offset, Partition};
 use redrive_core::replay::ReplayResult;
+use redrive_core::source_scan::is_scannable;
 use redrive_core::state::{Attempts, Floor, Keys};
+use redrive_core::time::Timestamp;
 use redrive_kafka::ops::control_client::random;
 use redrive_topology::model::Pipeline;
 
@@ -26,10 +30,21 @@ use redrive_topology::model::Pipeline;
 pub(super) struct Versions<'a> {
     pipeline: &'a Pipeline,
     codec: Codec,
+    precision: Precision,
     /// The schema registry's error, if it kept a needed value from being decoded.
     registry_error: Option<String>,
     tasks: BTreeMap<Partition, Keys>,
     hasher: KeyHasher,
+}
+
+/// How a replay is ordered with `version = "offset"`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OffsetOrder {
+    Pending,
+    Stale,
+    /// A scan of the source decides.
+    Scanned,
+    Unknown,
 }
 
 impl DlqClient {
@@ -60,6 +75,7 @@ impl DlqClient {
         Versions {
             pipeline,
             codec: self.codec().clone(),
+            precision: self.topology.settings(pipeline).engine.version_precision,
             registry_error: None,
             tasks: BTreeMap::new(),
             hasher: KeyHasher::new(random()),
@@ -113,8 +129,17 @@ impl Versions<'_> {
             letter.id.origin.clone(),
             &policy.identity,
         );
-        let found = || version_of(policy.order.versions(), &envelope, decoded.as_ref());
-        envelope.version = letter.parsed(&name::VERSION).map(Version).or_else(found);
+        let found = || {
+            version_of(
+                self.precision,
+                policy.order.versions(),
+                &envelope,
+                decoded.as_ref(),
+            )
+        };
+        envelope.version = self
+            .precision
+            .reread(letter.parsed(&name::VERSION).map(Version), found);
         envelope.order_key = decoded.and_then(|decoded| decoded.order_key?.name().cloned());
         envelope
     }
@@ -122,8 +147,10 @@ impl Versions<'_> {
     /// The ordering key and the version, if the pipeline has a guard.
     pub(super) fn key_of(&mut self, letter: &DeadLetter) -> Option<(Bytes, Option<Version>)> {
         let order = &self.pipeline.policy.order;
+        let reads_version =
+            letter.text(&name::VERSION).is_none() || self.precision == Precision::Microseconds;
         let needs_value = matches!(order.key, OrderKey::Value(_))
-            || letter.text(&name::VERSION).is_none() && order.versions().iter().any(is_in_value);
+            || reads_version && order.versions().iter().any(is_in_value);
         let envelope = order
             .is_guarded()
             .then(|| self.envelope(letter, needs_value.then_some(Lane::Source)))?;
@@ -180,8 +207,10 @@ impl Versions<'_> {
         match &self.pipeline.policy.order.guard {
             Guard::None => None,
             Guard::Latest(rules) => {
+                let applied = self.applied(key, task).map(|(_, entry)| entry.version);
+                let highest = applied.max(self.attempted(key, task));
                 let record = Envelope {
-                    version,
+                    version: version.map(|it| self.precision.align(it, highest)),
                     ..self.envelope(letter, None)
                 };
                 predict_latest(rules, self.of_task(task), hash, &record)
@@ -202,6 +231,51 @@ impl Versions<'_> {
                 }
             }
         }
+    }
+
+    /// With `version = "offset"`, how a worker would order a replay that is not forced.
+    pub(super) fn order_by_offset(
+        &mut self,
+        key: &[u8],
+        letter: &DeadLetter,
+        now: Timestamp,
+    ) -> Option<OffsetOrder> {
+        let (policy, task) = (&self.pipeline.policy, letter.place.partition);
+        let (record, hash) = (
+            policy
+                .order
+                .uses_offsets()
+                .then(|| self.envelope(letter, None))?,
+            self.hasher.hash(key),
+        );
+        let keys = &*self.of_task(task);
+        let (state, attempts) = (keys.offsets.as_ref()?, attempts(keys, hash));
+        let failed_at = letter
+            .parsed(&name::FIRST_FAILED_AT)
+            .map_or(letter.case.born, Timestamp::from_millis);
+        let expiry = (now, policy.order.forget_after);
+        if state
+            .stored
+            .is_some_and(|base| base.covers_dead_letter(&record, attempts, failed_at, expiry))
+        {
+            let is_pending = attempts
+                .zip(record.version)
+                .is_some_and(|(of, it)| of.is_pending(it));
+            return Some(if is_pending {
+                OffsetOrder::Pending
+            } else {
+                OffsetOrder::Stale
+            });
+        }
+        let grown_at = match state.stored {
+            _ if state.has_grown => Offset(i64::MAX),
+            stored => stored.map_or(Offset(0), |base| base.grown_at),
+        };
+        Some(if is_scannable(&record.origin, policy, task, grown_at) {
+            OffsetOrder::Scanned
+        } else {
+            OffsetOrder::Unknown
+        })
     }
 
     fn of_task(&mut self, task: Partition) -> &mut Keys {

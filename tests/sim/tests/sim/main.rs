@@ -268,6 +268,21 @@ fn batches_hold_under_every_seed_with_every_order_mode() {
 }
 
 #[test]
+fn offsets_as_versions_hold_under_every_seed() {
+    let seeds = number_from("REDRIVE_SIM_SEEDS").unwrap_or(SEEDS);
+    let from = versions::FIRST_OFFSET_SEED - 1 + number_from("REDRIVE_SIM_FROM").unwrap_or(1);
+    // Every combination of runtime inputs, batches, commit order, operators and a failure policy.
+    for kind in 0..32 {
+        let first = from + kind * (runtime_inputs::FIRST_SEED - 1);
+        if let (_, Some(failure)) = run_many(first, seeds / 200, None) {
+            panic!("{failure}");
+        }
+    }
+    let (_, failure) = run_many(from, 20, Some(Bug::AttemptsForgotten));
+    assert!(failure.is_some(), "a planted bug goes unnoticed");
+}
+
+#[test]
 fn every_input_of_the_engine_is_generated() {
     let seeds = number_from("REDRIVE_SIM_SEEDS").unwrap_or(SEEDS);
     let from = runtime_inputs::FIRST_SEED - 1 + number_from("REDRIVE_SIM_FROM").unwrap_or(1);

@@ -23,7 +23,11 @@ macro_rules! input_names {
         pub(crate) const INPUTS: &[&str] = &[$(stringify!($variant)),*];
 
         pub(crate) const fn name_of(input: &Input) -> &'static str {
-            match input { $(Input::$variant { .. } => stringify!($variant)),* }
+            match input {
+                $(Input::$variant { .. } => stringify!($variant),)*
+                // The engine's tests of offsets resend records.
+                Input::SourceScanned(_) => "SourceScanned",
+            }
         }
     };
 }

@@ -97,7 +97,9 @@ pub(crate) fn record(plan: &Plan, random: &mut Random, timestamp: Timestamp) -> 
         unnamed_headers,
         decoded: None,
     };
-    if versions::rules(&plan.policy.order).is_some() {
+    if plan.policy.order.uses_offsets() {
+        versions::add_offset(&mut record);
+    } else if versions::rules(&plan.policy.order).is_some() {
         versions::add(&mut record, random, now);
     }
     record

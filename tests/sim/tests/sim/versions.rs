@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use redrive_core::event::Target;
 use redrive_core::guard::{Entry, KeyHasher, Version, VersionTable, fingerprint};
+use redrive_core::headers::name::ORIGIN_OFFSET;
 use redrive_core::policy::{Equal, Guard, Latest, OrderKey, OrderPolicy, Source, TombstoneVersion};
 use redrive_core::position::{Lane, TopicName};
 use redrive_core::record::{Header, HeaderName, Record};
@@ -24,20 +25,30 @@ use super::world::World;
 /// The header with the version.
 pub(crate) const VERSION: &str = "rev";
 
+/// The first seed with offsets as versions. Seeds at the same distance from the first seed of any
+/// other kind have them too.
+pub(crate) const FIRST_OFFSET_SEED: u64 = 31_250_001;
+
 /// The order policy of a seed. Uses its own random stream, so the rest of the plan does not change.
 pub(crate) fn order(seed: u64) -> OrderPolicy {
     let mut random = Random::new(mix(seed ^ 0x7e57));
-    if !random.chance(40) {
+    let uses_offsets = seed % (2 * (FIRST_OFFSET_SEED - 1)) >= FIRST_OFFSET_SEED;
+    if !random.chance(40) && !uses_offsets {
         return holding(OrderPolicy::default(), seed);
     }
-    let guard = Guard::Latest(Latest {
+    let mut rules = Latest {
         version: vec![Source::Header(HeaderName::from_static(VERSION))],
         equal: *random.pick(&[Equal::Conflict, Equal::Conflict, Equal::Apply, Equal::Drop]),
         tombstone: *random.pick(&[TombstoneVersion::DeadLetter, TombstoneVersion::Next]),
         stale_output: random
             .chance(50)
             .then(|| TopicName::new(&lineage::topic_name(Topic::StaleOutput))),
-    });
+    };
+    if uses_offsets {
+        rules.version = vec![Source::Header(ORIGIN_OFFSET)];
+        (rules.equal, rules.tombstone) = Default::default();
+    }
+    let guard = Guard::Latest(rules);
     let key = if random.chance(15) {
         OrderKey::Partition
     } else {
@@ -106,6 +117,14 @@ pub(crate) fn add(record: &mut Record, random: &mut Random, now: Timestamp) {
     });
 }
 
+/// Tells the checker that the version of a source record is its offset.
+pub(crate) fn add_offset(record: &mut Record) {
+    record.headers.push(Header {
+        name: HeaderName::from_static(VERSION),
+        value: Some(Bytes::from_static(b"offset")),
+    });
+}
+
 /// The version that a source record declares.
 pub(crate) fn version_of(record: &Record) -> Option<i64> {
     let header = record
@@ -113,6 +132,9 @@ pub(crate) fn version_of(record: &Record) -> Option<i64> {
         .iter()
         .rev()
         .find(|header| header.name.as_str() == VERSION)?;
+    if header.value.as_deref() == Some(b"offset") {
+        return Some(record.offset.0);
+    }
     std::str::from_utf8(header.value.as_ref()?)
         .ok()?
         .parse()

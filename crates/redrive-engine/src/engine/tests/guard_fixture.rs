@@ -76,6 +76,9 @@ pub(super) fn versioned(offset: i64, version: impl ToString, value: Option<&str>
 /// A worker with task 0, and its state topic.
 pub(super) struct GuardFixture {
     pub(super) policy: Policy,
+    pub(super) options: Options,
+    /// Whether the next owner finds offsets that a tool has set.
+    pub(super) is_reset: bool,
     pub(super) worker: Worker,
     /// The committed writes to the state topic.
     pub(super) state: Vec<Write>,
@@ -102,6 +105,8 @@ impl GuardFixture {
         let worker = Worker::new(policy.clone());
         let mut fixture = Self {
             policy,
+            options: Options::default(),
+            is_reset: false,
             worker,
             state: Vec::new(),
             reloads: Vec::new(),
@@ -121,7 +126,7 @@ impl GuardFixture {
     /// Replaces the worker with a new one that restores from Kafka.
     pub(super) fn reassign(&mut self) {
         let millis = self.worker.millis;
-        self.worker = Worker::new(self.policy.clone());
+        self.worker = Worker::with_options(self.policy.clone(), self.options.clone());
         self.worker.millis = millis;
         self.worker.checkpoint_only = EndedBy::Fixture;
         self.worker.handle(Input::Assigned(vec![P]));
@@ -153,6 +158,7 @@ impl GuardFixture {
             topics: Vec::new(),
             keys,
             ends: vec![self.source_end],
+            mark_is_gone: self.is_reset,
             ..Restored::default()
         }
     }

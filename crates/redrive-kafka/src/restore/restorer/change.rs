@@ -90,6 +90,8 @@ impl RestoreLoop {
                 || keys.latest.iter().any(|it| !it.attempts.is_empty())
                 || keys.blockers.values().any(Blockers::in_tiers)
         });
+        // With offsets, a key without state can still have retries and dead letters with versions.
+        let has_keys = has_keys || state.settings.uses_offsets();
         for (setting, name) in [(Setting::Key, "key"), (Setting::Version, "version")] {
             let change = state.settings.change_to(&self.topology.settings, setting);
             if let Some(change) = change.filter(|_| has_keys) {

@@ -11,6 +11,7 @@ use redrive_core::expiry::ExpiryScanResult;
 use redrive_core::finished::RestoredFinished;
 use redrive_core::position::{Epoch, Lane, Offset, Partition};
 use redrive_core::record::Record;
+use redrive_core::source_scan::SourceScan;
 
 /// A result or report from a background thread.
 #[derive(Debug)]
@@ -58,6 +59,8 @@ pub enum BackgroundResult {
     Cases(Partition, Epoch, Box<CaseIndex>),
     /// The committed record at a position of a tier, if any.
     Record(DeliveryId, Option<Box<Record>>),
+    /// The last record of each key in a range of the source.
+    SourceScan(Box<SourceScan>),
     /// The task cannot start, because redrive's own topics have fewer partitions than the source.
     /// Reported once; the request stays pending.
     TooFewPartitions {

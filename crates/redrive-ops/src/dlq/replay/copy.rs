@@ -11,6 +11,7 @@ use crate::dlq::{DlqClient, DlqError};
 use redrive_core::case::CaseId;
 use redrive_core::class::{Class, Reason};
 use redrive_core::headers::{self, name};
+use redrive_core::policy::OrderPolicy;
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::replay::ReplayKind;
 use redrive_core::time::Timestamp;
@@ -33,10 +34,18 @@ pub(super) fn of(
     letter: DeadLetter,
     Job { id, by, order, .. }: &Job,
     rules: &ParsedOptions,
+    policy: &OrderPolicy,
     now: Timestamp,
 ) -> Record {
     let in_doubt = is_in_doubt(&letter);
     let mut own = kept_headers(&letter, order.kind);
+    if order.kind == ReplayMode::Edit && policy.uses_offsets() {
+        own.extend(
+            letter
+                .text(&name::VERSION)
+                .map(|it| header(name::VERSION, it)),
+        );
+    }
     own.extend([
         header(name::REPLAY_ID, id),
         header(name::REPLAYS, letter.replays().saturating_add(1)),

@@ -11,9 +11,10 @@ use crate::dlq::digest::Digest;
 use crate::dlq::filter::{AWAITING, Filter, FilterArgs};
 use crate::dlq::payload_ref::PayloadRefChecker;
 use crate::dlq::replay::job::Job;
+use crate::dlq::replay::overwrite::{self, Unranked};
 use crate::dlq::replay::{ParsedOptions, ReplayMode, ReplaySpec};
 use crate::dlq::select::DlqSource;
-use crate::dlq::versions::Versions;
+use crate::dlq::versions::{OffsetOrder, Versions};
 use crate::dlq::{DlqClient, DlqError};
 use redrive_core::case::{Case, State};
 use redrive_core::class::{Class, Reason};
@@ -69,6 +70,8 @@ pub struct Preview {
     /// Records per second. `None` means as fast as they are handled.
     pub rate: Option<f64>,
     pub seconds: Option<f64>,
+    /// Why the replay could overwrite newer data.
+    pub overwrite_warning: Option<String>,
     /// Why the replay would be refused.
     pub refusal: Option<String>,
 }
@@ -92,6 +95,9 @@ pub fn describe_skip_reason(why: &str) -> &'static str {
         }
         "moved" => {
             "their key moved to another partition when the source grew; use `export` and `import` to send them there"
+        }
+        "unordered" => {
+            "later records of their keys cannot be found, because the source has grown or `order.key` is in the value; --force-version sends them"
         }
         "not-read-yet" => "the pipeline has not read them yet",
         "limit" => "they are beyond --limit",
@@ -126,6 +132,8 @@ struct Planner<'a> {
     failed: Result<(), DlqError>,
     groups: BTreeMap<String, u32>,
     candidates: Vec<Candidate>,
+    unranked: Unranked,
+    has_unknown_keys: bool,
     preview: Preview,
 }
 
@@ -175,6 +183,8 @@ impl DlqClient {
             committed: None,
             groups: BTreeMap::new(),
             candidates: Vec::new(),
+            unranked: Unranked::new(),
+            has_unknown_keys: false,
             preview: Preview::default(),
         };
         if order.kind != ReplayMode::Resend {
@@ -339,16 +349,18 @@ impl Planner<'_> {
         self.preview.matched += 1;
         if let Some(value) = &self.order.value {
             letter.record.value = Some(value.clone());
-            letter
-                .record
-                .headers
-                .retain(|header| header.name != name::VERSION);
+            let is_kept = self.client.pipeline.policy.order.uses_offsets();
+            let headers = &mut letter.record.headers;
+            headers.retain(|header| is_kept || header.name != name::VERSION);
         }
         let (task, keyed) = (letter.place.partition, self.versions.key_of(&letter));
-        let has_moved = keyed
-            .as_ref()
-            .and_then(|(key, _)| self.versions.task_of(key, task))
-            .is_some_and(|known_to| known_to != task);
+        let key = keyed.as_ref().map(|(key, _)| key);
+        let known_to = key.and_then(|key| self.versions.task_of(key, task));
+        let has_moved = known_to.is_some_and(|known_to| known_to != task);
+        let by_offset = key
+            .filter(|_| !self.order.options.force_version)
+            .and_then(|key| self.versions.order_by_offset(key, &letter, self.now));
+        let is_unordered = by_offset == Some(OffsetOrder::Unknown) && self.committed.is_some();
         let is_lost = match (self.order.kind == ReplayMode::Replay)
             .then(|| self.referred.is_gone(&letter))
             .transpose()
@@ -363,6 +375,7 @@ impl Planner<'_> {
             .obstacle(&letter)
             .or(is_lost.then_some(EVIDENCE_LOST))
             .or(has_moved.then_some("moved"))
+            .or(is_unordered.then_some("unordered"))
         {
             *self.preview.left_out.entry(why).or_default() += 1;
             if self.preview.left_out_first.len() < MAX_LISTED {
@@ -381,6 +394,12 @@ impl Planner<'_> {
             format!("{} {}", letter.class(), letter.reason())
         };
         let next = u32::try_from(self.groups.len()).unwrap_or(u32::MAX);
+        self.has_unknown_keys |= key.is_some() && known_to.is_none();
+        if let Some(key) =
+            key.filter(|_| by_offset == Some(OffsetOrder::Scanned) && !self.is_resumed)
+        {
+            self.unranked.add(self.candidates.len(), key, &letter);
+        }
         // The verdict is unknown for a dead letter that holds only a payload reference.
         let judged = keyed.filter(|_| {
             !self.order.options.force_version && letter.text(&name::PAYLOAD_REF).is_none()
@@ -390,8 +409,14 @@ impl Planner<'_> {
             offset: letter.place.offset,
             task,
             group: *self.groups.entry(name).or_insert(next),
-            foreseen: judged
-                .and_then(|(key, version)| self.versions.predict(task, (&key, version), &letter)),
+            foreseen: match by_offset {
+                Some(OffsetOrder::Pending | OffsetOrder::Scanned) => None,
+                Some(OffsetOrder::Stale) => Some(ReplayResult::Stale),
+                Some(OffsetOrder::Unknown) => Some(ReplayResult::Failed),
+                None => judged.and_then(|(key, version)| {
+                    self.versions.predict(task, (&key, version), &letter)
+                }),
+            },
             was_replayed: letter.replays() > 0,
             is_unknown: letter.parsed(&name::CLASS) == Some(Class::Unknown),
         });
@@ -465,6 +490,14 @@ impl Planner<'_> {
             mut preview,
             ..
         } = self;
+        for (index, result) in self
+            .unranked
+            .predict(client, order.kind != ReplayMode::Resend)?
+        {
+            if let Some(candidate) = candidates.get_mut(index) {
+                candidate.foreseen = Some(result);
+            }
+        }
         let limit = order.options.limit.map_or(usize::MAX, |limit| {
             usize::try_from(limit).unwrap_or(usize::MAX)
         });
@@ -522,6 +555,12 @@ impl Planner<'_> {
             rules.rate,
             rules.rate.map(|rate| approximate(preview.to_send) / rate),
         );
+        preview.overwrite_warning = overwrite::warning(
+            &policy.order,
+            order.options.force_version,
+            self.has_unknown_keys,
+        )
+        .filter(|_| preview.to_send > 0);
         let refusals = [
             (order.kind == ReplayMode::Edit && !policy.dead_letters.allow_edit).then(|| {
                 format!("pipeline `{}` allows no edits\nhint: `allow-edit = true` under [pipeline.{}.dead-letter]", policy.name, policy.name)

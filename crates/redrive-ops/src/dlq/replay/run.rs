@@ -283,7 +283,13 @@ impl<'a> Runner<'a> {
             (
                 replay,
                 letter.place.partition,
-                copy::of(letter.clone(), &self.job, &self.rules, now),
+                copy::of(
+                    letter.clone(),
+                    &self.job,
+                    &self.rules,
+                    &client.pipeline.policy.order,
+                    now,
+                ),
             )
         };
         let lines: Vec<OutgoingRecord<'_>> = letters.iter().map(copy).collect();

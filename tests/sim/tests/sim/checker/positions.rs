@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use redrive_core::invariant::{Breach, InvariantId};
-use redrive_core::state::{GuardKey, LanePosition, Standing, StateEntry};
+use redrive_core::state::{GuardKey, LanePosition, OFFSET_BASE_KEY, Standing, StateEntry};
 
 use super::super::cluster::transactions::TxnNumber;
 use super::super::cluster::{Cluster, Topic, TopicPartition};
@@ -32,6 +32,7 @@ impl Checker {
             };
             let is_entry = record.key.as_deref().and_then(entry_lane).is_some();
             if is_entry
+                || record.key.as_deref() == Some(OFFSET_BASE_KEY)
                 || record.key.as_deref().and_then(GuardKey::read).is_some()
                 || read.as_ref().is_ok_and(of_keys)
                 || self.noted_place(place, record).is_some()

@@ -88,7 +88,11 @@ impl Checker {
         let Some(rules) = rules(&policy.order) else {
             return Ok(());
         };
-        let before = self.newest_before(cluster, serial)?;
+        let mut before = self.newest_before(cluster, serial)?;
+        if policy.order.uses_offsets() {
+            assert!(before.is_empty(), "offsets need no applied versions");
+            before = self.newest_emitted_before(cluster, consumed);
+        }
         self.check_entries_have_effects(cluster, before.keys(), consumed)?;
         self.take_emitted(cluster, &before, consumed);
         self.take_unapplied(cluster, serial);
@@ -311,6 +315,36 @@ impl Checker {
             }
         }
         Ok(before)
+    }
+
+    /// Like [`Self::newest_before`], where the state topic has no applied versions.
+    fn newest_emitted_before(
+        &mut self,
+        cluster: &Cluster,
+        consumed: &[Consumed],
+    ) -> BTreeMap<TaskKey, Option<AppliedVersion>> {
+        let mut before = BTreeMap::new();
+        for record in consumed {
+            let OrderingInfo {
+                key, fingerprint, ..
+            } = self.known_of(cluster, record);
+            let (origin, version) = (record.source, record.source.offset);
+            let was = self.versions.newest.get(&key).copied();
+            if self.histories[&origin].state == State::Emitted
+                && was.is_none_or(|it| it.version < version)
+            {
+                before.entry(key.clone()).or_insert(was);
+                self.versions.newest.insert(
+                    key,
+                    AppliedVersion {
+                        version,
+                        fingerprint,
+                        origin,
+                    },
+                );
+            }
+        }
+        before
     }
 
     /// R5: every version stored as applied has an effect in the same transaction.

@@ -95,6 +95,7 @@ fn write_event(f: &mut Formatter<'_>, event: &Input) -> fmt::Result {
                 cases.cases().count()
             )
         }
+        Input::SourceScanned(scan) => write!(f, "SourceScanned {:?}", scan.offsets),
         Input::RecordRead { at, record } => {
             write!(f, "Sought {}: {}", delivery(at), record.is_some())
         }
@@ -103,7 +104,11 @@ fn write_event(f: &mut Formatter<'_>, event: &Input) -> fmt::Result {
             epoch,
             found,
             ..
-        } => write!(f, "Restored p{partition} e{} {found:?}", epoch.0),
+        } => {
+            // The hash of a trace does not depend on state that its pipeline cannot have.
+            let found = format!("{found:?}").replace(" offsets: None,", "");
+            write!(f, "Restored p{partition} e{} {found}", epoch.0)
+        }
         Input::Shutdown(reads) => {
             f.write_str("Shutdown ")?;
             reads.iter().try_for_each(|read| write_event(f, read))

@@ -219,6 +219,7 @@ fn event_of(input: Input, processor: &mut Processor) -> Event {
             result,
         },
         Input::ReadBack { transaction, marks } => Event::ReadBack { transaction, marks },
+        Input::SourceScanned(_) => unreachable!("no action scans the source"),
         Input::Tick => Event::Tick,
     }
 }

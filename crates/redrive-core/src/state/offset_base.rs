@@ -1,0 +1,209 @@
+//! Turns source offsets into versions, for `version = "offset"`.
+//!
+//! A version is a task's *base* plus the offset. The base starts at 0. It rises above all earlier
+//! versions whenever offsets start again or keys arrive from other partitions.
+
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use super::{Attempts, LanePosition, PartReader};
+use crate::envelope::Envelope;
+use crate::event::{LaneStart, Restored};
+use crate::guard::Version;
+use crate::position::{Offset, TopicName};
+use crate::time::Timestamp;
+
+/// The key of the state entry.
+pub const OFFSET_BASE_KEY: &[u8] = b"\0\0\0\x01o";
+const FORMAT: u8 = 1;
+
+/// Every base is a multiple of this, so that the offset stays readable in a version.
+const STEP: i64 = 1_000_000_000_000;
+/// More offsets than a task reads between two checkpoints.
+const MARGIN: i64 = 1_000_000_000;
+
+/// The state entry. It is written only when it changes, so it is lost together with the entries of
+/// the keys if the state topic is recreated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OffsetBase {
+    base: i64,
+    /// The state covers all failed records from this version on.
+    first: Version,
+    /// The keys of earlier source records may have moved to other partitions.
+    pub grown_at: Offset,
+}
+
+/// What a state partition says about the base.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OffsetState {
+    /// The stored entry.
+    pub stored: Option<OffsetBase>,
+    /// Whether repartitioning has run since it was written.
+    pub has_grown: bool,
+    pub(super) checkpoint: Option<LanePosition>,
+    /// The highest version in any entry.
+    pub(super) highest: Option<Version>,
+}
+
+impl OffsetBase {
+    /// Returns the version of a record of the current source.
+    pub const fn version(self, offset: Offset) -> Version {
+        Version(self.base.saturating_add(offset.0))
+    }
+
+    /// Returns whether the version of a retry or replay can have come from this task.
+    pub fn has_assigned(self, envelope: &Envelope) -> bool {
+        let offset = envelope.origin.offset.0;
+        let base = envelope.version.and_then(|it| it.0.checked_sub(offset));
+        base.is_some_and(|base| (0..=self.base).contains(&base) && base % STEP == 0)
+    }
+
+    /// Returns whether the state decides on a retry: it is pending, or else it was superseded.
+    pub fn covers_retry(self, envelope: &Envelope, attempts: Option<&Attempts>) -> bool {
+        self.has_assigned(envelope)
+            && (envelope.version >= Some(self.first) || is_pending(envelope, attempts))
+    }
+
+    /// Like [`Self::covers_retry`] for a dead letter, whose entry may have expired.
+    pub fn covers_dead_letter(
+        self,
+        envelope: &Envelope,
+        attempts: Option<&Attempts>,
+        failed_at: Timestamp,
+        (now, forget_after): (Timestamp, Option<Duration>),
+    ) -> bool {
+        let is_recent = forget_after.is_none_or(|age| now.since(failed_at) < age);
+        self.covers_retry(envelope, attempts) && (is_recent || is_pending(envelope, attempts))
+    }
+
+    /// Encodes the value of the state entry.
+    pub fn to_bytes(self) -> Bytes {
+        let mut value = BytesMut::new();
+        value.put_u8(FORMAT);
+        for number in [self.base, self.first.0, self.grown_at.0] {
+            value.put_i64(number);
+        }
+        value.freeze()
+    }
+
+    pub(super) fn read(value: &[u8]) -> Option<Self> {
+        let mut rest = PartReader(value.strip_prefix(&[FORMAT])?);
+        let mut number = || rest.array().map(i64::from_be_bytes);
+        let entry = Self {
+            base: number()?,
+            first: Version(number()?),
+            grown_at: Offset(number()?),
+        };
+        rest.0.is_empty().then_some(entry)
+    }
+}
+
+fn is_pending(envelope: &Envelope, attempts: Option<&Attempts>) -> bool {
+    let both = attempts.zip(envelope.version);
+    both.is_some_and(|(attempts, version)| attempts.is_pending(version))
+}
+
+impl OffsetState {
+    /// Returns the base of a task that starts as `found` says.
+    pub fn resume(&self, found: &Restored, source: &TopicName) -> OffsetBase {
+        let lane = found.lanes.first().copied();
+        let start = lane.map_or(Offset(0), LaneStart::offset);
+        let id = found.topics.first().copied().flatten();
+        let checkpoint = self.checkpoint.as_ref();
+        let is_replaced = checkpoint.is_some_and(|old| {
+            old.topic != *source || old.id.zip(id).is_some_and(|(old, new)| old != new)
+        });
+        let read_to = checkpoint.map_or(Offset(0), |old| old.offset);
+        // A tool that sets the group's offsets removes the commit mark.
+        let is_reset =
+            start < read_to || found.mark_is_gone && matches!(lane, Some(LaneStart::Committed(_)));
+        if let Some(stored) = self.stored
+            && !(is_replaced || is_reset || self.has_grown)
+        {
+            return stored;
+        }
+        let highest = self.highest.max(self.stored.map(|it| it.version(read_to)));
+        let base = highest.map_or(0, |Version(highest)| {
+            (highest.max(0).saturating_add(MARGIN) / STEP + 1).saturating_mul(STEP)
+        });
+        let first = Version(base.saturating_add(start.0));
+        OffsetBase {
+            base,
+            first: self.stored.map_or(first, |stored| stored.first),
+            grown_at: match self.stored {
+                _ if is_replaced => Offset(0),
+                _ if self.has_grown => start.max(read_to),
+                Some(stored) => stored.grown_at,
+                None => Offset(0),
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::position::{InitialPartitionCount, TopicId};
+    use crate::state::{Standing, StateEntry};
+
+    const STORED: OffsetBase = OffsetBase {
+        base: 0,
+        first: Version(2),
+        grown_at: Offset(3),
+    };
+
+    /// The base and `grown_at` of a task that has checkpointed offset 50 and committed offset 60.
+    fn resume(change: impl FnOnce(&mut OffsetState, &mut Restored)) -> (i64, i64) {
+        let (topic, id) = (TopicName::new("in"), Some(TopicId([1; 16])));
+        let mut state = OffsetState {
+            stored: Some(STORED),
+            checkpoint: Some(LanePosition {
+                offset: Offset(50),
+                standing: Standing::AtLeast,
+                at: Timestamp::from_millis(0),
+                founding: InitialPartitionCount(1),
+                topic: topic.clone(),
+                id,
+            }),
+            ..OffsetState::default()
+        };
+        let mut found = Restored {
+            lanes: vec![LaneStart::Committed(Offset(60))],
+            topics: vec![id],
+            ..Restored::default()
+        };
+        change(&mut state, &mut found);
+        let resumed = state.resume(&found, &topic);
+        (resumed.base, resumed.grown_at.0)
+    }
+
+    #[test]
+    fn the_base_rises_only_when_offsets_stop_being_comparable() {
+        assert_eq!(resume(|_, _| {}), (0, 3));
+        assert_eq!(resume(|state, _| state.stored = None), (0, 0));
+        assert_eq!(resume(|_, found| found.mark_is_gone = true), (STEP, 3));
+        let rewound = vec![LaneStart::Committed(Offset(49))];
+        assert_eq!(resume(|_, found| found.lanes = rewound), (STEP, 3));
+        let recreated = vec![Some(TopicId([2; 16]))];
+        assert_eq!(resume(|_, found| found.topics = recreated), (STEP, 0));
+        let replaced = resume(|state, _| {
+            state.checkpoint.as_mut().unwrap().topic = TopicName::new("old");
+        });
+        assert_eq!(replaced, (STEP, 0));
+        let grown = resume(|state, _| {
+            (state.has_grown, state.highest) = (true, Some(Version(4 * STEP + 7)));
+        });
+        assert_eq!(grown, (5 * STEP, 60));
+    }
+
+    #[test]
+    fn the_stored_format_is_fixed_and_unknown_to_released_readers() {
+        let value = [&[1], [0_i64, 2, 3].map(i64::to_be_bytes).as_flattened()].concat();
+        assert_eq!(STORED.to_bytes(), value);
+        assert_eq!(OffsetBase::read(&value), Some(STORED));
+        assert_eq!(OffsetBase::read(&value[..24]), None);
+        let entry = StateEntry::read(Some(OFFSET_BASE_KEY), Some(&value));
+        assert_eq!(entry, Ok(StateEntry::Unknown));
+    }
+}

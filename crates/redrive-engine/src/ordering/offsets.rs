@@ -1,0 +1,157 @@
+//! Implements `version = "offset"`.
+//!
+//! The source delivers the records of a key in order, so no applied version is stored. A key has only
+//! its [attempts](super::attempts), from a failure until that record or a later one succeeds. A retry
+//! or replay is handled only while they show it as *pending*. The [source index](super::source_index)
+//! decides on replays that they never covered, such as resent records.
+
+use std::sync::Arc;
+
+use redrive_core::envelope::Envelope;
+use redrive_core::guard::{KeyHash, Version};
+use redrive_core::position::Lane;
+use redrive_core::source_scan::{SourceRank, is_scannable};
+use redrive_core::state::{Attempts, OffsetBase};
+
+use super::attempts::Unapplied;
+use super::source_index::{self, SourceIndex};
+use super::store::KeyStore;
+use super::write_ahead::is_forced;
+use crate::context::Context;
+use crate::task::Task;
+
+#[derive(Debug)]
+pub(super) struct OffsetVersions {
+    pub(super) base: OffsetBase,
+    /// Whether the state topic has that base.
+    pub(super) is_saved: bool,
+    pub(super) index: Option<SourceIndex>,
+}
+
+/// What is known about a replay before it passes the guard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReplayOrder {
+    /// The guard decides.
+    Guarded,
+    /// The source is being scanned, or the original is not committed.
+    Undecided,
+    /// The original is in a tier, is held or is a dead letter.
+    Unfinished,
+    /// A record that is the last of its key must be [registered](register).
+    Ranked(SourceRank),
+}
+
+/// Whether a record comes in source order, so that no later record of its key is committed.
+pub(super) const fn is_first_delivery(lane: Lane, envelope: &Envelope) -> bool {
+    matches!(lane, Lane::Source | Lane::Held) && envelope.life.replay.is_none()
+}
+
+/// Whether no later record of the key is known to have reached the handler.
+pub(super) fn is_current(
+    store: &KeyStore,
+    (key, lane): (KeyHash, Lane),
+    envelope: &Envelope,
+) -> bool {
+    let attempts = store.attempts.get(key);
+    match envelope.version {
+        Some(version) if !is_first_delivery(lane, envelope) => {
+            attempts.is_some_and(|of| of.is_pending(version))
+        }
+        // A retry without a version is older than the guard, and than any floor.
+        version => version >= attempts.and_then(Attempts::floor_version),
+    }
+}
+
+/// Gives a source record its version.
+pub(crate) fn on_source_record(task: &mut Task, envelope: &mut Envelope, cx: &Context<'_>) {
+    let store = task.order.store.as_deref_mut();
+    let Some(offsets) = store.and_then(|store| store.offsets.as_mut()) else {
+        return;
+    };
+    envelope.version = Some(offsets.base.version(envelope.origin.offset));
+    if let Some(index) = &mut offsets.index {
+        index.on_source_record(envelope, &cx.policy.order);
+    }
+}
+
+/// Removes the version of a retry that the state does not cover. It would count as stale.
+pub(crate) fn on_retry(task: &Task, envelope: &mut Arc<Envelope>, cx: &Context<'_>) {
+    if let Some((base, attempts)) = state_of(task, envelope, cx)
+        && !base.covers_retry(envelope, attempts)
+        // A replay was checked on the replay lane, and can be older than the state.
+        && !(envelope.life.replay.is_some() && base.has_assigned(envelope))
+    {
+        Arc::make_mut(envelope).version = None;
+    }
+}
+
+/// Checks a replayed, edited or resent record, and sets its version.
+pub(crate) fn order_replay(
+    task: &mut Task,
+    envelope: &mut Envelope,
+    cx: &mut Context<'_>,
+) -> ReplayOrder {
+    let order = &cx.policy.order;
+    let Some(((base, attempts), key)) =
+        state_of(task, envelope, cx).zip(task.order.key_of(envelope, order))
+    else {
+        return ReplayOrder::Guarded;
+    };
+    let failure = envelope.life.first_failure.as_ref();
+    let failed_at = failure.map_or(envelope.origin_timestamp, |first| first.at);
+    if base.covers_dead_letter(
+        envelope,
+        attempts,
+        failed_at,
+        (cx.now.wall, order.forget_after),
+    ) {
+        return ReplayOrder::Guarded;
+    }
+    envelope.version = None;
+    if is_forced(envelope) {
+        return ReplayOrder::Guarded;
+    }
+    let (offset, version) = (envelope.origin.offset, base.version(envelope.origin.offset));
+    let is_outstanding = attempts.is_some_and(|of| of.outstanding().any(|other| other >= version));
+    let is_scannable = is_scannable(&envelope.origin, cx.policy, task.partition, base.grown_at);
+    let rank = match task.lane(Lane::Source).filter(|_| is_scannable) {
+        Some(source) if source.is_committed(offset) => source_index::rank(task, envelope, cx),
+        Some(source) if offset < source.first_unadmitted() => None,
+        Some(_) | None => Some(SourceRank::Unknown),
+    };
+    let is_parked = (task.order.store.as_ref()).is_some_and(|store| store.held.get(key).is_some());
+    match rank {
+        None => ReplayOrder::Undecided,
+        Some(SourceRank::Last) if is_outstanding || is_parked => ReplayOrder::Unfinished,
+        Some(rank) => {
+            envelope.version = (rank != SourceRank::Unknown).then_some(version);
+            ReplayOrder::Ranked(rank)
+        }
+    }
+}
+
+/// Makes a replay pending, so that the next record of its key supersedes it.
+pub(crate) fn register(task: &mut Task, envelope: &Envelope, cx: &Context<'_>) {
+    let order = &cx.policy.order;
+    let record: Option<(KeyHash, Version)> =
+        task.order.key_of(envelope, order).zip(envelope.version);
+    if let Some(((key, version), store)) = record.zip(task.order.store.as_deref_mut()) {
+        store.attempts.raise(Unapplied {
+            key,
+            version,
+            envelope,
+            order,
+        });
+    }
+}
+
+fn state_of<'a>(
+    task: &'a Task,
+    envelope: &Envelope,
+    cx: &Context<'_>,
+) -> Option<(OffsetBase, Option<&'a Attempts>)> {
+    let store = task.order.store.as_deref()?;
+    let base = store.offsets.as_ref()?.base;
+    let key = task.order.key_of(envelope, &cx.policy.order);
+    Some((base, key.and_then(|key| store.attempts.get(key))))
+}

@@ -1,0 +1,147 @@
+//! Finds out whether a replayed record is the last of its key in the source.
+//!
+//! 1. A scan reads the keys of a section that starts at the record. A resend continues there.
+//! 2. From then on, each source record that the task reads updates these keys.
+//! 3. Further scans cover everything that this or an earlier owner can have read before step 2.
+//!
+//! So no record falls between the scans and the decision, and the source never pauses.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use redrive_core::envelope::Envelope;
+use redrive_core::guard::{KeyHash, KeyHasher};
+use redrive_core::policy::OrderPolicy;
+use redrive_core::position::{Lane, Offset};
+use redrive_core::source_scan::{LastRecord, SourceRank, SourceScan};
+use redrive_core::time::Monotonic;
+
+use crate::Output;
+use crate::context::Context;
+use crate::task::Task;
+
+/// The offsets of a section, and of one scan. Their keys take at most about 3 MB.
+const SECTION: i64 = 50_000;
+
+/// An unused index is dropped with the next commit after this time.
+const MAX_IDLE: Duration = Duration::from_secs(60);
+
+#[derive(Debug)]
+pub(super) struct SourceIndex {
+    section: Range<Offset>,
+    /// While it is not empty, a scan from its start is pending.
+    unscanned: Range<Offset>,
+    hasher: KeyHasher,
+    last: BTreeMap<KeyHash, LastRecord>,
+    used_at: Monotonic,
+}
+
+impl SourceIndex {
+    pub(super) fn on_source_record(&mut self, envelope: &Envelope, order: &OrderPolicy) {
+        if let Some(key) = order.key_of(envelope) {
+            self.update(self.hasher.hash(key), envelope.into());
+        }
+    }
+
+    fn update(&mut self, key: KeyHash, record: LastRecord) {
+        if let Some(last) = self.last.get_mut(&key) {
+            *last = record.max(*last);
+        }
+    }
+}
+
+/// Returns `None` until the scans have ended. The record's origin must be committed.
+pub(super) fn rank(
+    task: &mut Task,
+    envelope: &Envelope,
+    cx: &mut Context<'_>,
+) -> Option<SourceRank> {
+    let (offset, end, hasher) = (envelope.origin.offset, read_end(task)?, task.order.hasher);
+    match slot(task)? {
+        Some(index) if !index.unscanned.is_empty() => None,
+        Some(index) if index.section.contains(&offset) => {
+            index.used_at = cx.now.mono;
+            let key = hasher.hash(cx.policy.order.key_of(envelope)?);
+            let has_case = envelope
+                .life
+                .replay
+                .as_ref()
+                .is_some_and(|it| it.case.is_some());
+            Some(SourceRank::of(
+                envelope.into(),
+                index.last.get(&key).copied(),
+                has_case,
+            ))
+        }
+        slot @ (Some(_) | None) => {
+            *slot = Some(SourceIndex {
+                section: first_section(offset..end),
+                unscanned: offset..end,
+                hasher,
+                last: BTreeMap::new(),
+                used_at: cx.now.mono,
+            });
+            request_scan(task, offset..end, cx);
+            None
+        }
+    }
+}
+
+pub(crate) fn on_scanned(task: &mut Task, scan: SourceScan, cx: &mut Context<'_>) -> Option<()> {
+    let end = read_end(task)?;
+    let index = slot(task)?.as_mut()?;
+    if scan.offsets == index.section {
+        (index.last, index.unscanned.end) = (scan.last, end);
+    } else if scan.is_truncated {
+        // Any key may have had a later record among the deleted ones.
+        index.last.clear();
+    } else {
+        for (key, record) in scan.last {
+            index.update(key, record);
+        }
+    }
+    index.used_at = cx.now.mono;
+    index.unscanned.start = if index.last.is_empty() {
+        end
+    } else {
+        scan.offsets.end
+    };
+    let rest = index.unscanned.clone();
+    if !rest.is_empty() {
+        request_scan(task, rest, cx);
+    }
+    Some(())
+}
+
+pub(crate) fn drop_if_idle(task: &mut Task, now: Monotonic) {
+    if let Some(slot) = slot(task) {
+        slot.take_if(|index| index.unscanned.is_empty() && now.since(index.used_at) >= MAX_IDLE);
+    }
+}
+
+fn request_scan(task: &Task, offsets: Range<Offset>, cx: &mut Context<'_>) {
+    cx.outbox.push(Output::ScanSource(Box::new(SourceScan {
+        partition: task.partition,
+        epoch: task.epoch,
+        offsets: first_section(offsets),
+        hasher: task.order.hasher,
+        last: BTreeMap::new(),
+        is_truncated: false,
+    })));
+}
+
+fn first_section(Range { start, end }: Range<Offset>) -> Range<Offset> {
+    start..end.min(Offset(start.0.saturating_add(SECTION)))
+}
+
+/// No owner has read the source beyond this offset.
+fn read_end(task: &Task) -> Option<Offset> {
+    let source = task.lane(Lane::Source)?;
+    let committed = source.finished.end().unwrap_or(source.committed);
+    Some(source.next_read.max(source.initial_end).max(committed))
+}
+
+fn slot(task: &mut Task) -> Option<&mut Option<SourceIndex>> {
+    Some(&mut task.order.store.as_deref_mut()?.offsets.as_mut()?.index)
+}

@@ -1,0 +1,114 @@
+//! Replays and resends with `version = "offset"`, also after offsets have stopped being comparable.
+
+use redrive_core::class::Class;
+use serde_json::{Value, json};
+
+use super::incident::{Incident, NONE_FAILS, assert_contains, ends};
+use crate::handler_data::rewind;
+use crate::process::eventually;
+use crate::source_grows::grow;
+use crate::support::Kafka;
+
+/// Values that end with `!` are rejected.
+fn begin() -> Incident {
+    let incident = Incident::begin(1, |draft| {
+        draft.order("guard = \"latest\"\nversion = \"offset\"\n")
+    });
+    incident.set_failures(|value| value.ends_with('!').then_some(Class::Permanent));
+    incident
+}
+
+/// The key of a value is its first letter.
+fn send(incident: &Incident, partition: i32, values: &str) {
+    let records = values
+        .split(' ')
+        .map(|value| (Some(&value.as_bytes()[..1]), Some(value.as_bytes())));
+    Kafka::shared().produce(
+        incident.pipeline().source.as_str(),
+        Some(partition),
+        &Vec::from_iter(records),
+    );
+}
+
+/// Waits for these outputs, which are grouped by key.
+#[track_caller]
+fn assert_handled(incident: &Incident, values: &str) {
+    eventually(values, || {
+        incident.outputs().len() >= values.split(' ').count()
+    });
+    let mut outputs = incident.outputs();
+    outputs.sort_by_key(|output| output.key.clone());
+    let texts = outputs
+        .iter()
+        .map(|output| String::from_utf8_lossy(output.value.as_ref().unwrap()));
+    assert_eq!(Vec::from_iter(texts).join(" "), values);
+}
+
+/// Checks that the preview predicts the stale records. Returns the results.
+#[track_caller]
+fn run(incident: &Incident, command: &str) -> Value {
+    let preview = incident.json(0, command);
+    let report = incident.json(0, &format!("{command} --ticket OPS-1 --yes"));
+    assert_eq!(preview["foreseen"]["stale"], report["results"]["stale"]);
+    assert_eq!(preview["overwrite_warning"], Value::Null);
+    report["results"].clone()
+}
+
+#[test]
+fn nothing_overwrites_a_later_record_across_a_rewind_and_a_recreated_source() {
+    let (mut incident, kafka) = (begin(), Kafka::shared());
+    let pipeline = incident.pipeline().clone();
+    let source = pipeline.source.as_str();
+    send(&incident, 0, "a1 b1! c1! a2 d1 d2");
+    assert_handled(&incident, "a1 a2 d1 d2");
+    incident.restart_after(|_| rewind(kafka, &pipeline, 4));
+    assert_handled(&incident, "a1 a2 d1 d2 d1 d2");
+
+    let resend = format!("resend --origin {source}/0/0-4");
+    assert_eq!(
+        run(&incident, &resend),
+        json!({ "recovered": 1, "stale": 1 })
+    );
+    assert_contains(
+        &incident.run(0, &format!("{resend} --force-version")),
+        &["can overwrite newer data"],
+    );
+
+    incident.restart_after(|_| {
+        kafka.delete(source);
+        kafka.create(source, 1, &[]);
+    });
+    send(&incident, 0, "c2");
+    assert_handled(&incident, "a1 a2 a2 c2 d1 d2 d1 d2");
+    incident.set_failures(NONE_FAILS);
+    assert_eq!(
+        run(&incident, "dlq replay --all"),
+        json!({ "recovered": 1, "stale": 1 })
+    );
+    assert_handled(&incident, "a1 a2 a2 b1! c2 d1 d2 d1 d2");
+}
+
+#[test]
+fn a_key_that_moves_to_a_new_partition_continues_at_lower_offsets() {
+    let (mut incident, kafka) = (begin(), Kafka::shared());
+    let (source, text) = (incident.pipeline().source.clone(), incident.text.clone());
+    incident.set_failures(|value| (value == "d2").then_some(Class::Unknown));
+    send(&incident, 0, "d1 d2");
+    incident.await_dead_letters(1);
+    incident.restart_after(|_| {
+        grow(kafka, source.as_str(), 2);
+        ends(&text, 0, "topics grow --partitioner java");
+    });
+    assert_eq!(
+        incident.json(1, "dlq replay --all --verified")["left_out"],
+        json!({ "moved": 1 })
+    );
+    send(&incident, 1, "d3");
+    assert_handled(&incident, "d1 d3");
+    assert_eq!(
+        run(&incident, "dlq replay --all --verified"),
+        json!({ "stale": 1 })
+    );
+    let preview = incident.json(1, &format!("resend --origin {source}/0/0-1"));
+    assert_eq!(preview["left_out"], json!({ "unordered": 1 }));
+}

@@ -1,0 +1,45 @@
+//! `order.version = "offset"`.
+
+use redrive_core::policy::OrderPolicy;
+use redrive_core::time::format_duration;
+
+fn order(keys: &str) -> Result<OrderPolicy, String> {
+    let text = format!(
+        "app = 'a'\nkafka.bootstrap = ['localhost:9092']\n[pipeline.p]\nsource = 'in'\nstart = 'earliest'\n\
+         handler.passthrough = {{}}\nretry.tiers = ['5s']\norder = {{ {keys} }}"
+    );
+    let mut topology = super::compile("t.toml", &text).map_err(|problems| problems.to_string())?;
+    Ok(topology.pipelines.remove(0).policy.order)
+}
+
+#[test]
+fn keys_expire_a_week_after_their_dead_letters_by_default() {
+    for (more, expiry) in [("", Some("22d")), (", forget-after = 'never'", None)] {
+        let order = order(&format!("guard = 'latest', version = 'offset'{more}")).unwrap();
+        assert!(order.uses_offsets());
+        assert_eq!(order.forget_after.map(format_duration).as_deref(), expiry);
+    }
+}
+
+#[test]
+fn settings_that_do_not_fit_offsets_are_refused() {
+    for (keys, message) in [
+        (
+            "guard = 'contiguous', version = 'offset'",
+            "not consecutive",
+        ),
+        (
+            "guard = 'latest', version = 'offset', equal = 'drop'",
+            "has no effect",
+        ),
+        ("guard = 'latest', version = 'offsets'", "`offset`"),
+        (
+            "guard = 'latest', version.header = 'redrive-origin-offset'",
+            "reserved-header",
+        ),
+        ("version = 'offset'", "without a guard"),
+    ] {
+        let problems = order(keys).unwrap_err();
+        assert!(problems.contains(message), "{problems}");
+    }
+}
