@@ -19,9 +19,13 @@ use redrive_topology::model::{Kafka, Pipeline};
 /// Every replay topic accepts batches of this size, which is its allowance for headers.
 const BATCH_BYTES: usize = 64 * 1024;
 
-/// What the client reports for the records of a transaction that meets a gap in the sequence
-/// numbers.
-const SEQUENCE_GAP: [RDKafkaErrorCode; 3] = [
+/// How often an aborted transaction is sent again after a [transient](TRANSIENT) error.
+const RETRIES: usize = 2;
+
+/// A slow broker, or a gap in the sequence numbers. A refused batch leaves such a gap, which fails
+/// the next transaction in its partition. The client starts new sequences when that is aborted.
+const TRANSIENT: [RDKafkaErrorCode; 4] = [
+    RDKafkaErrorCode::MessageTimedOut,
     RDKafkaErrorCode::OutOfOrderSequenceNumber,
     RDKafkaErrorCode::PurgeQueue,
     RDKafkaErrorCode::PurgeInflight,
@@ -108,18 +112,15 @@ impl OpsProducer {
                 },
             })
         };
-        let mut is_retry = false;
+        let mut retries = 0;
         loop {
             self.producer.begin().map_err(failed)?;
             let Err(undelivered) = self.send(lines) else {
                 return self.producer.commit(WITHIN).map_err(failed);
             };
             let undelivered = self.forbidden_topic(lines).unwrap_or(undelivered);
-            // A refused batch leaves a gap in the sequence numbers of its partition, which fails
-            // the next transaction there. The client starts new sequences when that transaction is
-            // aborted.
-            let has_gap =
-                matches!(undelivered, Undelivered::Record(_, code) if SEQUENCE_GAP.contains(&code));
+            let is_transient =
+                matches!(undelivered, Undelivered::Record(_, code) if TRANSIENT.contains(&code));
             let bound = if matches!(undelivered, Undelivered::Record(..)) {
                 WITHIN
             } else {
@@ -127,7 +128,7 @@ impl OpsProducer {
             };
             // An open transaction would block the workers until it times out.
             match self.producer.abort(bound) {
-                Ok(()) if has_gap && !is_retry => is_retry = true,
+                Ok(()) if is_transient && retries < RETRIES => retries += 1,
                 Ok(()) => return Err(undelivered.into_error()),
                 Err(fenced @ TransactionCallError::Fenced(_)) => return Err(failed(fenced)),
                 Err(_) => return Err(WriteError::Failed(undelivered.into_error().into())),
@@ -224,5 +225,50 @@ impl fmt::Debug for OpsProducer {
         f.debug_struct("OpsProducer")
             .field("id", &self.id)
             .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use rdkafka::mocking::MockCluster;
+    use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
+    use redrive_core::position::Offset;
+    use redrive_core::time::Timestamp;
+    use redrive_topology::model::{Shown, Text};
+
+    use super::*;
+    use crate::fixture;
+
+    #[test]
+    fn a_transaction_whose_records_have_timed_out_is_written_again() {
+        let (cluster, mut pipeline) = (MockCluster::new(1).unwrap(), fixture::pipeline("p"));
+        pipeline.policy.flow.transaction_timeout = Duration::from_secs(3);
+        let topic = &pipeline.replay.name;
+        cluster.create_topic(topic.as_str(), 1, 1).unwrap();
+        let mut kafka = fixture::kafka(&cluster.bootstrap_servers());
+        // Four retries outlast the delivery timeout.
+        kafka.properties.insert(
+            "retry.backoff.ms".to_owned(),
+            Text {
+                plain: "1000".to_owned(),
+                shown: Shown::Plain,
+            },
+        );
+        let busy = [RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS; 4];
+        cluster.request_errors(RDKafkaApiKey::Produce, &busy);
+        let record = Record {
+            offset: Offset(0),
+            timestamp: Timestamp::from_millis(1),
+            key: None,
+            value: None,
+            headers: Vec::new(),
+            unnamed_headers: 0,
+            decoded: None,
+        };
+        let producer = OpsProducer::transactional(&kafka, &pipeline, "id".to_owned()).unwrap();
+        let written = producer.try_write(&[(topic, Partition(0), record)]);
+        assert!(written.is_ok(), "{written:?}");
     }
 }

@@ -5,6 +5,7 @@ use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Offset, TopicPartitionList};
 
 use crate::admin::ErrorContext;
+use crate::admin::group_info::retry_request;
 use crate::admin::probe::{ClusterProbe, REQUEST_TIMEOUT};
 use crate::client::config;
 use crate::client::rebootstrap::WatchedClient;
@@ -73,7 +74,18 @@ impl ClusterProbe<'_> {
             offset.set_offset(Offset::Offset(0))?;
             offset.set_metadata("-".repeat(bytes));
             // A new cluster creates its offsets topic first, and only a consumer waits for that.
-            consumer.committed_offsets(offsets.clone(), REQUEST_TIMEOUT)?;
+            retry_request(|| {
+                match consumer.committed_offsets(offsets.clone(), REQUEST_TIMEOUT) {
+                    Err(
+                        moving @ KafkaError::MetadataFetch(
+                            RDKafkaErrorCode::NotCoordinator
+                            | RDKafkaErrorCode::CoordinatorLoadInProgress
+                            | RDKafkaErrorCode::CoordinatorNotAvailable,
+                        ),
+                    ) => Err(moving),
+                    response => Ok(response),
+                }
+            })??;
             Ok((
                 offsets,
                 consumer.group_metadata().ok_or(KafkaError::Canceled)?,
