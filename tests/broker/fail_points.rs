@@ -100,9 +100,12 @@ fn kill_at_each(points: &[FailPoint], calls: Calls) {
             scope.spawn(Kafka::with_shared(|| {
                 while let Some(point) = next() {
                     let since = Instant::now();
-                    // Test every point even if one fails. The panic has printed the cause.
-                    if catch_unwind(AssertUnwindSafe(|| killed_at(point, calls))).is_err() {
-                        failed.lock().unwrap().push(point);
+                    // Test every point even if one fails.
+                    if let Err(panic) = catch_unwind(AssertUnwindSafe(|| killed_at(point, calls))) {
+                        failed
+                            .lock()
+                            .unwrap()
+                            .push((point, panic.downcast::<String>()));
                     }
                     println!("{point}: {:.1?}", since.elapsed());
                 }
@@ -190,14 +193,13 @@ fn kill(scene: &mut TestPipeline, point: FailPoint) {
         Scenario::Refused => {
             let process = start_under_load(scene, &actions);
             configure_output(scene, &[("max.message.bytes", "100")]);
-            scene.send(LOAD, Plan::mixed);
-            await_kill(scene, process, point);
+            await_kill_under_load(scene, process, point);
             configure_output(scene, &[]);
         }
         Scenario::InDoubt => {
             let process = start_under_load(scene, &actions);
             let fault = Proxy::shared().fault(&scene.pipeline.group, Fault::LoseAnswer);
-            await_kill(scene, process, point);
+            await_kill_under_load(scene, process, point);
             assert!(fault.hits() > 0);
         }
     }
@@ -231,6 +233,12 @@ fn start_under_load(scene: &mut TestPipeline, actions: &str) -> Binary {
 fn await_kill(scene: &TestPipeline, mut process: Binary, point: FailPoint) {
     assert!(process.was_killed(), "expected a kill at `{point}`");
     expel_members(scene);
+}
+
+/// The process may have finished its records before the fault took effect.
+fn await_kill_under_load(scene: &mut TestPipeline, mut process: Binary, point: FailPoint) {
+    scene.wait_under_load(&format!("a kill at `{point}`"), |_| !process.is_running());
+    await_kill(scene, process, point);
 }
 
 fn expel_members(scene: &TestPipeline) {

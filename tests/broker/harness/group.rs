@@ -7,16 +7,16 @@ use std::net::TcpStream;
 use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use redrive_core::position::CommitMark;
+use redrive_kafka::admin::group_info::retry_request;
 
 use crate::support::{BROKER_TIMEOUT, Kafka};
 
 /// The ids of the group's members.
 pub(crate) fn members(kafka: &Kafka, group: &str) -> Vec<String> {
     let client: BaseConsumer = kafka.config().create().expect("make a client");
-    let groups = client
-        .fetch_group_list(Some(group), BROKER_TIMEOUT)
-        .expect("describe the group");
-    groups
+    // The coordinator of a freshly started broker may still be loading.
+    retry_request(|| client.fetch_group_list(Some(group), BROKER_TIMEOUT))
+        .expect("describe the group")
         .groups()
         .iter()
         .flat_map(|group| group.members())
@@ -126,9 +126,9 @@ pub(crate) fn expel(kafka: &Kafka, group: &str, member: &str) {
     // Length, correlation, throttle time, error code.
     let mut answer = [0; 14];
     stream.read_exact(&mut answer).expect("an answer");
-    assert_eq!(
-        answer[12..],
-        [0, 0],
-        "the broker refuses to let {member} go"
+    // UNKNOWN_MEMBER_ID: the member has left, or its session has expired, since it was listed.
+    assert!(
+        matches!(answer[12..], [0, 0 | 25]),
+        "the broker refuses to let {member} go: {answer:?}"
     );
 }

@@ -19,6 +19,7 @@ use rdkafka::types::RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR;
 use serde_json::Value;
 
 use crate::dead_letters::incident::ends;
+use crate::process::eventually;
 use crate::refused::SASL_SETTINGS;
 use crate::support::{BROKER_TIMEOUT, Kafka};
 
@@ -222,6 +223,17 @@ fn bind(
             "the rule is refused"
         );
         c::rd_kafka_event_destroy(event);
+        // The controller responds before the broker has the rule. A binding is also a filter.
+        eventually("the broker applies the rule", || {
+            c::rd_kafka_DescribeAcls(rk, acl, ptr::null(), queue);
+            let event = c::rd_kafka_queue_poll(queue, millis());
+            assert!(!event.is_null(), "no answer");
+            assert_eq!(c::rd_kafka_event_error(event), RD_KAFKA_RESP_ERR_NO_ERROR);
+            let result = c::rd_kafka_event_DescribeAcls_result(event);
+            c::rd_kafka_DescribeAcls_result_acls(result, &raw mut count);
+            c::rd_kafka_event_destroy(event);
+            count > 0
+        });
         c::rd_kafka_queue_destroy(queue);
         c::rd_kafka_AclBinding_destroy(acl);
     }
