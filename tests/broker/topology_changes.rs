@@ -224,6 +224,19 @@ fn stored_versions_are_not_compared_with_those_of_another_field() {
         &changed,
         "`order.version` has changed from field `rev` to field `seq`",
     );
+    // Unwrapping turns a timestamp in microseconds into text, which is read in milliseconds.
+    it.assert_refused(
+        &it.changed(|draft| draft.key("unwrap", "'connect'")),
+        "from field `rev` to unwrapped field `rev`",
+    );
+    // Version 0.2.0 stores no settings.
+    let setting = (Some(&b"\0\0\0\x01t\0\0\0\x07version"[..]), None);
+    it.kafka
+        .produce(it.pipeline.state.name.as_str(), Some(0), &[setting]);
+    it.assert_refused(
+        &it.changed(|draft| draft.order("guard = 'latest'\nversion = 'offset'")),
+        "`order.version` has changed to the offset",
+    );
 
     it.kafka.delete(it.pipeline.state.name.as_str());
     it.draft.apply(it.kafka);

@@ -15,7 +15,7 @@ use redrive_core::decoded::AsJson;
 use redrive_core::envelope::Envelope;
 use redrive_core::event::Delivery;
 use redrive_core::filter::{DECODED_KEY, FILTERED_OUT};
-use redrive_core::mask::Mask;
+use redrive_core::mask::{Mask, Secrets};
 use redrive_core::outcome::{
     Cause, ENCODE_FAILED, Failure, Outcome, Output, OutputName, VerifyResult,
 };
@@ -29,8 +29,8 @@ pub struct OutputEncoder {
     /// Schema ID headers of the source value. They do not apply if the handler received JSON.
     stale: Vec<Header>,
     writer: Option<Writer>,
-    /// The engine cannot decode this value to mask it, and a handler's error may quote it.
-    masked: Option<(Arc<Mask>, Document)>,
+    /// The engine cannot decode these parts to mask them, and a handler's error may quote them.
+    masked: Option<(Arc<Mask>, Vec<Document>)>,
     /// The unwrapped key and the original, which an output keeps so that it stays in its partition.
     keys: Option<(Bytes, Bytes)>,
 }
@@ -96,7 +96,7 @@ impl Codec {
             .as_ref()
             .map(|encoding| encoding.writer(awaited).ok_or(DecodeError::NotYet))
             .transpose()?;
-        let mut value = if reads && unwrapped.is_none() {
+        let value = if reads && unwrapped.is_none() {
             self.resolver.open(Side::Value, parts, awaited)?
         } else {
             None
@@ -108,10 +108,10 @@ impl Codec {
                 value: value.to_json()?,
             }));
         }
-        let mut keys = None;
+        let (mut documents, mut keys) = (Vec::from_iter(value.filter(|_| mask.is_some())), None);
         if let Some(unwrapped) = unwrapped {
             let original = delivery.envelope.key.clone();
-            value = unwrapped.deliver(delivery)?;
+            documents = unwrapped.deliver(delivery)?;
             keys = delivery.envelope.key.clone().zip(original);
         }
         if route_key.is_some() {
@@ -132,7 +132,7 @@ impl Codec {
         Ok(Some(Box::new(OutputEncoder {
             stale,
             writer,
-            masked: mask.cloned().zip(value),
+            masked: (mask.filter(|_| !documents.is_empty()).cloned()).map(|it| (it, documents)),
             keys,
         })))
     }
@@ -183,22 +183,23 @@ impl OutputEncoder {
         Ok(())
     }
 
-    /// The decoded value, if it may have masked fields that its bytes do not show.
-    pub fn json_to_mask(&self) -> Option<Bytes> {
-        let (_, document) = self.masked.as_ref()?;
-        document.to_json().ok()
+    /// The masked fields that the record's bytes may not show. `None` if its bytes show all, or if it
+    /// cannot be converted.
+    pub fn secrets(&self) -> Option<Secrets> {
+        let (mask, documents) = self.masked.as_ref()?;
+        documents.iter().try_fold(Secrets::default(), |all, it| {
+            Some(all.merged(mask.secrets(Some(&it.to_json().ok()?), &[])))
+        })
     }
 
     /// Removes the record's masked fields from the detail.
     pub fn scrub(&self, failure: &mut Failure) {
-        let Some((mask, document)) = &self.masked else {
+        if self.masked.is_none() {
             return;
-        };
-        failure.detail = match document.to_json() {
-            Ok(json) => mask
-                .secrets(Some(&json), &[])
-                .scrub_cut(std::mem::take(&mut failure.detail)),
-            Err(_) => "withheld: the value cannot be converted to JSON to find its masked fields"
+        }
+        failure.detail = match self.secrets() {
+            Some(secrets) => secrets.scrub_cut(std::mem::take(&mut failure.detail)),
+            None => "withheld: the value cannot be converted to JSON to find its masked fields"
                 .to_owned(),
         };
     }

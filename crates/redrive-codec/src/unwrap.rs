@@ -34,8 +34,8 @@ pub(super) struct Unwrapped {
     key: Option<Bytes>,
     key_json: Option<Bytes>,
     event: Event,
-    /// What masks are applied to: the value with both rows, or the key of a tombstone.
-    document: Option<Document>,
+    /// What masks are applied to: the value with both rows, and the key.
+    documents: Vec<Document>,
     schema_id: Option<u32>,
 }
 
@@ -44,14 +44,16 @@ struct Event {
     headers: Vec<Header>,
     /// The JSON of Debezium's `source` block.
     source: Option<Bytes>,
+    /// The columns whose values the database did not log.
+    unavailable: Vec<String>,
 }
 
 enum Change {
     Row(Bytes),
-    /// A new row without some columns. The service has no earlier row that could supply them.
+    /// A row without some columns, which cannot be merged into an earlier one.
     Incomplete {
         row: Bytes,
-        missing: String,
+        detail: String,
     },
     Delete,
     Truncate,
@@ -65,6 +67,7 @@ impl From<Change> for Event {
             change,
             headers: Vec::new(),
             source: None,
+            unavailable: Vec::new(),
         }
     }
 }
@@ -109,7 +112,7 @@ impl Unwrapped {
             Some((value, payload)) if is_debezium => {
                 debezium::event(payload).map_err(|why| value.is(&why))?
             }
-            Some((value, _)) => Change::Row(value.to_json()?).into(),
+            Some((value, payload)) => debezium::flattened(payload, value.to_json()?),
             None if is_debezium => debezium::tombstone(
                 key.as_ref().and_then(Document::payload),
                 resolver.source.as_str(),
@@ -128,7 +131,7 @@ impl Unwrapped {
                 .or_else(|| key_json.as_ref().or(parts.bytes(Side::Key)).cloned()),
             key_json,
             event,
-            document: value.or(key),
+            documents: value.into_iter().chain(key).collect(),
             schema_id,
         })
     }
@@ -144,7 +147,7 @@ impl Unwrapped {
             (Change::None, _) => Some(false),
             (_, None) => Some(true),
             (Change::Row(row) | Change::Incomplete { row, .. }, Some(filter)) => {
-                filter.matches(&view(ValueView::Json(row)))
+                filter.matches_known(&view(ValueView::Json(row)), &|part| self.is_available(part))
             }
             (Change::Delete, Some(filter)) => filter.matches(&view(ValueView::Tombstone)),
             // A condition on a column must not hide a truncate.
@@ -155,13 +158,24 @@ impl Unwrapped {
         matches == Some(false)
     }
 
+    fn is_available(&self, part: &RecordPart) -> bool {
+        let RecordPart::Field(pointer) = part else {
+            return true;
+        };
+        let column = pointer.steps().first().map(|step| &*step.name);
+        !(self.event.unavailable.iter()).any(|name| Some(name.as_str()) == column)
+    }
+
     /// Extracts the ids, the version and the order key from the row and from `__source`.
     ///
     /// The old row of a delete is not read. It has the ids and the version of the change before, so
-    /// the delete would be dropped as a duplicate.
+    /// the delete would be dropped as a duplicate. Its order key comes from the record key.
     pub(super) fn decoded(&self, plan: Option<&mut FieldPlan>) -> Result<Decoded, Undecodable> {
         let row = self.row()?;
-        let found = plan.filter(|plan| !plan.is_empty()).and_then(|plan| {
+        let mut plan = plan.filter(|plan| !plan.is_empty());
+        let in_key = (plan.as_mut().filter(|_| row.is_none()))
+            .and_then(|plan| plan.in_json(self.key_json.as_ref()?).ok()?.order_key);
+        let found = plan.and_then(|plan| {
             let Some(source) = &self.event.source else {
                 return plan.in_json(row?).ok();
             };
@@ -171,33 +185,29 @@ impl Unwrapped {
             let fields = [start.as_bytes(), source, comma.as_bytes(), columns].concat();
             plan.in_json(&fields.into()).ok()
         });
+        let found = found.unwrap_or_default();
         Ok(Decoded {
             schema_id: self.schema_id,
-            ..found.unwrap_or_default()
+            order_key: found.order_key.or(in_key),
+            ..found
         })
     }
 
-    /// Puts this form into a delivery. Returns the document in which to find masked fields.
-    pub(super) fn deliver(self, delivery: &mut Delivery) -> Result<Option<Document>, Undecodable> {
+    /// Puts this form into a delivery. Returns the documents in which to find masked fields.
+    pub(super) fn deliver(self, delivery: &mut Delivery) -> Result<Vec<Document>, Undecodable> {
         let (row, key) = (self.row()?.cloned(), self.key_json);
         let envelope = Arc::make_mut(&mut delivery.envelope);
         (envelope.key, envelope.foreign) = (self.key, self.event.headers);
         envelope.value.take_if(|_| row.is_none());
         delivery.json = row.map(|value| Arc::new(AsJson { key, value }));
-        Ok(self.document)
+        Ok(self.documents)
     }
 
     fn row(&self) -> Result<Option<&Bytes>, Undecodable> {
         let (reason, detail) = match &self.event.change {
             Change::Row(row) => return Ok(Some(row)),
             Change::Delete | Change::None => return Ok(None),
-            Change::Incomplete { missing, .. } => (
-                INCOMPLETE_ROW,
-                format!(
-                    "the new row lacks `{missing}`, as after a change of its primary key; set \
-                     REPLICA IDENTITY FULL, and send the row with an incremental snapshot"
-                ),
-            ),
+            Change::Incomplete { detail, .. } => (INCOMPLETE_ROW, detail.clone()),
             Change::Truncate => (
                 TRUNCATE,
                 "the table was truncated; remove the older rows from the service and close this \

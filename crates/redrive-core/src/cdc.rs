@@ -7,10 +7,12 @@ pub const OP: HeaderName = HeaderName::from_static("cdc-op");
 pub const TABLE: HeaderName = HeaderName::from_static("cdc-table");
 pub const SCHEMA: HeaderName = HeaderName::from_static("cdc-schema");
 pub const DATABASE: HeaderName = HeaderName::from_static("cdc-database");
+/// `true` if columns are left out of the row, so that a route can merge it instead of replacing it.
+pub const PARTIAL: HeaderName = HeaderName::from_static("cdc-partial");
 /// The columns that are left out of the row, separated by commas.
 pub const UNAVAILABLE: HeaderName = HeaderName::from_static("cdc-unavailable");
 /// The headers that `unwrap = "debezium"` sets.
-pub const HEADERS: [HeaderName; 5] = [OP, TABLE, SCHEMA, DATABASE, UNAVAILABLE];
+pub const HEADERS: [HeaderName; 6] = [OP, TABLE, SCHEMA, DATABASE, PARTIAL, UNAVAILABLE];
 
 /// The name under which ids and versions find an event's `source` block beside the columns.
 pub const SOURCE_FIELD: &str = "__source";

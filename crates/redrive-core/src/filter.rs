@@ -76,12 +76,12 @@ pub enum ValueView<'a> {
 impl Filter {
     /// Returns `None` if the result depends on a field of a value that is not decoded.
     pub fn matches(&self, record: &RecordView<'_>) -> Option<bool> {
-        self.evaluate(record, |_| true)
+        self.matches_known(record, &|_| true)
     }
 
     /// Also returns `None` if the result depends on a field of the key.
     pub fn matches_undecoded_key(&self, record: &RecordView<'_>) -> Option<bool> {
-        self.evaluate(record, |part| !matches!(part, RecordPart::KeyField(_)))
+        self.matches_known(record, &|part| !matches!(part, RecordPart::KeyField(_)))
     }
 
     /// Whether any comparison needs the decoded key.
@@ -94,8 +94,13 @@ impl Filter {
         }
     }
 
-    fn evaluate(&self, record: &RecordView<'_>, is_known: fn(&RecordPart) -> bool) -> Option<bool> {
-        let evaluate = |filter: &Self| filter.evaluate(record, is_known);
+    /// Also returns `None` if the result depends on a part that is not known.
+    pub fn matches_known(
+        &self,
+        record: &RecordView<'_>,
+        is_known: &impl Fn(&RecordPart) -> bool,
+    ) -> Option<bool> {
+        let evaluate = |filter: &Self| filter.matches_known(record, is_known);
         match self {
             Self::Compare(part, ..) if !is_known(part) => None,
             Self::Compare(RecordPart::Field(_), ..)

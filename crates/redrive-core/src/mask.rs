@@ -129,6 +129,15 @@ impl Mask {
 }
 
 impl Secrets {
+    /// Adds the secrets of another part of the same record, such as its decoded key.
+    #[must_use]
+    pub fn merged(self, other: Self) -> Self {
+        Self {
+            texts: longest_first([self.texts, other.texts].concat()),
+            written: self.written.or(other.written),
+        }
+    }
+
     /// Adds those secrets of other records that `text` quotes, whole or up to its end. They must be
     /// redacted in one pass, because a partly redacted secret is no longer found.
     #[must_use]

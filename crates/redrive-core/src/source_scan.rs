@@ -87,6 +87,16 @@ impl SourceRank {
             Some(_) | None => Self::Unknown,
         }
     }
+
+    /// Adjusts the rank of a dead letter in a pipeline with partial rows. A later row may lack its
+    /// columns, and its own row may lack those of an earlier dead letter.
+    #[must_use]
+    pub const fn among_partial_rows(self, is_partial: bool) -> Self {
+        match self {
+            Self::Last if !is_partial => self,
+            Self::Last | Self::Superseded | Self::Unknown => Self::Unknown,
+        }
+    }
 }
 
 /// Returns the order key of a record, unless it is in the value.

@@ -106,7 +106,12 @@ fn version_warning(source: &Source) -> Option<String> {
         "a binlog position starts again in each file"
     } else if is(&["source_txid"]) {
         "transactions do not commit in the order of their ids"
-    } else if is(&["_ts_ms", "_ts_us", "_ts_ns"]) {
+    } else if ["ms", "us", "ns"].iter().any(|unit| {
+        // An application's own field can end like these, as `event_ts_ms` does.
+        let field = path.strip_suffix(&format!("_ts_{unit}"));
+        let parent = field.map(|it| it.rsplit('_').next().unwrap_or_default());
+        matches!(parent, Some("" | "source" | "payload"))
+    }) {
         "changes can share this time, and a connector can repeat them with a new one"
     } else {
         return None;
@@ -242,8 +247,8 @@ mod tests {
         ];
         assert_eq!(known.map(warns), [true; 5]);
         assert_eq!(
-            ["/rev", "/pos", "/updated_at", "/lsn/rev"].map(warns),
-            [false; 4]
+            ["/rev", "/pos", "/updated_at", "/lsn/rev", "/event_ts_ms"].map(warns),
+            [false; 5]
         );
         assert!(version_warning(&Source::Header(HeaderName::new("__lsn"))).is_some());
     }

@@ -28,6 +28,14 @@ pub(super) fn warnings(config: &PipelineConfig) -> Vec<String> {
                 .to_owned(),
         );
     }
+    let identity = &config.pipeline.policy.identity;
+    if identity.operation_id.as_ref().is_some_and(is_column) {
+        warnings.push(
+            "the operation id is read from the row, so every delete becomes a dead letter \
+             `no-operation-id`; remove `identity.operation-id`"
+                .to_owned(),
+        );
+    }
     // Unlike a missing id or version, a condition that never holds causes no error.
     let routes = config.http.routes.iter().filter_map(|it| it.when.as_ref());
     for pointer in config.filter.iter().chain(routes).flat_map(pointers) {

@@ -10,8 +10,8 @@ use crate::source_grows::grow;
 use crate::support::Kafka;
 
 /// Values that end with `!` are rejected.
-fn begin() -> Incident {
-    let incident = Incident::begin(1, |draft| {
+fn begin(partitions: i32) -> Incident {
+    let incident = Incident::begin(partitions, |draft| {
         draft.order("guard = \"latest\"\nversion = \"offset\"\n")
     });
     incident.set_failures(|value| value.ends_with('!').then_some(Class::Permanent));
@@ -56,7 +56,7 @@ fn run(incident: &Incident, command: &str) -> Value {
 
 #[test]
 fn nothing_overwrites_a_later_record_across_a_rewind_and_a_recreated_source() {
-    let (mut incident, kafka) = (begin(), Kafka::shared());
+    let (mut incident, kafka) = (begin(1), Kafka::shared());
     let pipeline = incident.pipeline().clone();
     let source = pipeline.source.as_str();
     send(&incident, 0, "a1 b1! c1! a2 d1 d2");
@@ -90,7 +90,7 @@ fn nothing_overwrites_a_later_record_across_a_rewind_and_a_recreated_source() {
 
 #[test]
 fn a_key_that_moves_to_a_new_partition_continues_at_lower_offsets() {
-    let (mut incident, kafka) = (begin(), Kafka::shared());
+    let (mut incident, kafka) = (begin(1), Kafka::shared());
     let (source, text) = (incident.pipeline().source.clone(), incident.text.clone());
     incident.set_failures(|value| (value == "d2").then_some(Class::Unknown));
     send(&incident, 0, "d1 d2");
@@ -111,4 +111,21 @@ fn a_key_that_moves_to_a_new_partition_continues_at_lower_offsets() {
     );
     let preview = incident.json(1, &format!("resend --origin {source}/0/0-1"));
     assert_eq!(preview["left_out"], json!({ "unordered": 1 }));
+}
+
+#[test]
+fn a_resend_skips_a_key_that_moved_before_the_pipeline_had_state() {
+    let incident = begin(2);
+    let source = incident.pipeline().source.clone();
+    send(&incident, 0, "a1 b1");
+    assert_handled(&incident, "a1 b1");
+    send(&incident, 1, "a2");
+    assert_handled(&incident, "a1 a2 b1");
+    let resend = format!("resend --origin {source}/0/0-2");
+    assert_eq!(
+        incident.json(0, &resend)["left_out"],
+        json!({ "unordered": 1 })
+    );
+    assert_eq!(run(&incident, &resend), json!({ "recovered": 1 }));
+    assert_handled(&incident, "a1 a2 b1 b1");
 }

@@ -270,7 +270,8 @@ fn every_form_of_an_unavailable_column_is_left_out_and_found_in_the_bytes() {
         let event = json!({"op": "u", "after": {"bio": form, "n": 1}});
         for value in [format!("{event}"), format!("{event:#}")] {
             assert!(has_unavailable_column(value.as_bytes()), "{value}");
-            let expected = ["-", r#"{"n":1}"#, "cdc-unavailable=bio cdc-op=update"];
+            let headers = "cdc-partial=true cdc-unavailable=bio cdc-op=update";
+            let expected = ["-", r#"{"n":1}"#, headers];
             assert_eq!(seen(&mut lab, record(value.into())), expected, "{form}");
         }
     }
@@ -291,6 +292,43 @@ fn an_insert_with_an_unavailable_column_is_a_dead_letter() {
         detail.starts_with("cdc-incomplete-row: the new row lacks `bio`"),
         "{detail}"
     );
+}
+
+#[test]
+fn a_flattened_row_with_an_unavailable_column_is_a_dead_letter() {
+    let row = json!({"bio": PLACEHOLDER, "n": 1}).to_string();
+    let detail = told(connect().read(record(row.into())));
+    assert!(
+        detail.starts_with("cdc-incomplete-row: the row lacks `bio`"),
+        "{detail}"
+    );
+}
+
+#[test]
+fn a_condition_on_an_unavailable_column_does_not_exclude_the_update() {
+    let update = || event("u", Value::Null, json!({"bio": PLACEHOLDER, "n": 1}));
+    let filters = [
+        "filter.prefix.json.'/bio' = 'a'",
+        "filter.not.prefix.json.'/bio' = 'a'",
+        "filter.exact.json = { '/bio' = 'a', '/n' = 2 }",
+    ];
+    assert_eq!(
+        filters.map(|it| is_filtered(&mut debezium(it), update())),
+        [false, false, true]
+    );
+}
+
+#[test]
+fn a_delete_has_the_order_key_of_its_primary_key() {
+    let mut lab =
+        debezium("order = { key.json = '/id', co-partitioned = true, while-retrying = 'park' }");
+    for delete in [
+        event("d", Value::Null, Value::Null),
+        tombstone(json!({"id": 7})),
+    ] {
+        let key = lab.read(delete).unwrap().order_key;
+        assert_eq!(key, Some(Found::Whole("7".into())));
+    }
 }
 
 /// Schema 1 is an envelope whose rows have the columns `a` and `b`. Schema 2 is a key with a date.
@@ -508,7 +546,12 @@ fn a_mask_covers_the_row_both_sides_of_the_envelope_and_errors() {
             &topology.pipelines[0].policy.dead_letters.mask,
             debezium(&key),
         );
-        for record in [update.clone(), tombstone(json!({"total": "76543.21"}))] {
+        let in_key = tombstone(json!({"total": "76543.21"}));
+        let only_in_key = Record {
+            key: in_key.key.clone(),
+            ..event("u", Value::Null, json!({}))
+        };
+        for record in [update.clone(), in_key, only_in_key] {
             let (delivery, encoder) = deliver(&mut lab, record.clone());
             let mut outcome = Outcome::failed(
                 Class::Permanent,

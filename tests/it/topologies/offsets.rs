@@ -2,13 +2,16 @@
 
 use redrive_core::policy::OrderPolicy;
 use redrive_core::time::format_duration;
+use redrive_topology::environment::Process;
+use redrive_topology::model::Topology;
 
 fn order(keys: &str) -> Result<OrderPolicy, String> {
     let text = format!(
         "app = 'a'\nkafka.bootstrap = ['localhost:9092']\n[pipeline.p]\nsource = 'in'\nstart = 'earliest'\n\
          handler.passthrough = {{}}\nretry.tiers = ['5s']\norder = {{ {keys} }}"
     );
-    let mut topology = super::compile("t.toml", &text).map_err(|problems| problems.to_string())?;
+    let mut topology =
+        Topology::compile(&text, "t.toml", &Process).map_err(|problems| problems.to_string())?;
     Ok(topology.pipelines.remove(0).policy.order)
 }
 

@@ -92,10 +92,12 @@ fn check_warns_about_settings_that_lose_changes() {
         "can lose them",
         "every delete event",
         "conditions see only the row",
+        "`no-operation-id`",
     ];
     for (keys, expected) in [
         (
-            "order = { guard = 'latest', version.json = '/n' }\nfilter.exact.json.'/after/n' = 1",
+            "order = { guard = 'latest', version.json = '/n' }\nfilter.exact.json.'/after/n' = 1\n\
+             identity.operation-id.json = '/id'",
             true,
         ),
         (
@@ -119,7 +121,7 @@ fn check_warns_about_settings_that_lose_changes() {
         assert!(text.contains("unwrap       debezium"), "{text}");
         assert_eq!(
             warnings.map(|it| text.contains(it)),
-            [expected; 3],
+            [expected; 4],
             "{text}"
         );
     }

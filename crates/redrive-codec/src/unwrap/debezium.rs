@@ -27,7 +27,7 @@ pub(super) fn event(payload: &Payload) -> Result<Event, String> {
                 invalid("it has no `op`; for flattened rows, set `unwrap = \"connect\"`")
             });
     }
-    let (code, mut headers) = (envelope.text("op"), Vec::new());
+    let (code, mut headers, mut unavailable) = (envelope.text("op"), Vec::new(), Vec::new());
     let mut row = || -> Result<Change, String> {
         let after = envelope.get("after").and_then(Object::parse);
         let after = after.ok_or_else(|| invalid("`after` is missing or not an object"))?;
@@ -38,11 +38,16 @@ pub(super) fn event(payload: &Payload) -> Result<Event, String> {
         let of = payload.types.member(payload.types.root, "after");
         let row = payload.readable_struct(&columns, of)?;
         if !missing.is_empty() {
-            let names: Vec<_> = missing.into_iter().map(|column| column.name).collect();
-            headers.push(header(cdc::UNAVAILABLE, &names.join(",")));
+            unavailable.extend(missing.into_iter().map(|column| column.name.into_owned()));
+            headers.push(header(cdc::PARTIAL, "true"));
+            headers.push(header(cdc::UNAVAILABLE, &unavailable.join(",")));
             if code.as_deref() != Some("u") {
-                let missing = short(&names.join("`, `"));
-                return Ok(Change::Incomplete { row, missing });
+                let detail = format!(
+                    "the new row lacks `{}`, as after a change of its primary key; set REPLICA \
+                     IDENTITY FULL, and send the row with an incremental snapshot",
+                    short(&unavailable.join("`, `"))
+                );
+                return Ok(Change::Incomplete { row, detail });
             }
         }
         Ok(Change::Row(row))
@@ -74,7 +79,30 @@ pub(super) fn event(payload: &Payload) -> Result<Event, String> {
         change,
         headers,
         source: source.map(|json| payload.json.slice_ref(json.as_bytes())),
+        unavailable,
     })
+}
+
+/// A row of `unwrap = "connect"`. If Debezium's placeholder reached the handler, it would replace
+/// the column's value.
+pub(super) fn flattened(payload: &Payload, row: Bytes) -> Event {
+    let columns = Object::parse(payload.text()).unwrap_or_default().members;
+    let missing = columns
+        .into_iter()
+        .filter(|it| cdc::is_unavailable(it.json));
+    let unavailable: Vec<_> = missing.map(|column| column.name.into_owned()).collect();
+    if unavailable.is_empty() {
+        return Change::Row(row).into();
+    }
+    let detail = format!(
+        "the row lacks `{}`, which the database did not log; set REPLICA IDENTITY FULL, or send \
+         whole events to a pipeline with `unwrap = \"debezium\"`",
+        short(&unavailable.join("`, `"))
+    );
+    Event {
+        unavailable,
+        ..Change::Incomplete { row, detail }.into()
+    }
 }
 
 /// A tombstone has no `source`, so its table comes from a name of the form `prefix.schema.table`.

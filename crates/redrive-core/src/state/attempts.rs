@@ -17,6 +17,10 @@ const FORMAT: u8 = 1;
 /// Bounds the entry of a key with many dead letters. Beyond it, calls may wait for a needless commit.
 const MAX_OUTSTANDING: usize = 8;
 
+/// The bound with offsets, where the list also orders the replays of partial rows. The stored count
+/// has one byte.
+const MAX_PENDING: usize = 255;
+
 /// The versions of a key that are newer than its applied one and have not succeeded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attempts {
@@ -108,15 +112,17 @@ impl Attempts {
 
     /// Adds a version that can be retried or replayed. Returns whether anything has changed.
     pub fn add_outstanding(&mut self, version: Version) -> bool {
-        !self.covers(version) && self.insert(version, 0)
+        !self.covers(version) && self.insert(version, MAX_OUTSTANDING, 0)
     }
 
     /// Like [`Self::add_outstanding`], for a key without an applied version. A full list keeps its
-    /// lowest version, because anything below it is stale.
+    /// lowest versions, which are replayed first, and its highest.
     pub fn add_pending(&mut self, version: Version) -> bool {
         let floor = self.floor_version();
         self.outstanding.retain(|other| Some(*other) >= floor);
-        Some(version) >= floor && !self.outstanding.contains(&version) && self.insert(version, 1)
+        Some(version) >= floor
+            && !self.outstanding.contains(&version)
+            && self.insert(version, MAX_PENDING, MAX_PENDING - 1)
     }
 
     /// Returns whether a retry or replay may be handled, for a key without an applied version.
@@ -132,10 +138,10 @@ impl Attempts {
         all.filter(move |version| Some(*version) >= floor)
     }
 
-    fn insert(&mut self, version: Version, evicted: usize) -> bool {
+    fn insert(&mut self, version: Version, most: usize, evicted: usize) -> bool {
         let index = self.outstanding.partition_point(|other| *other < version);
         self.outstanding.insert(index, version);
-        if self.outstanding.len() > MAX_OUTSTANDING {
+        if self.outstanding.len() > most {
             self.outstanding.remove(evicted);
         }
         true

@@ -11,8 +11,9 @@ use super::{Attempts, LanePosition, PartReader};
 use crate::envelope::Envelope;
 use crate::event::{LaneStart, Restored};
 use crate::guard::Version;
+use crate::policy::{OrderKey, OrderPolicy};
 use crate::position::{Offset, TopicName};
-use crate::time::Timestamp;
+use crate::replay::ReplayKind;
 
 /// The key of the state entry.
 pub const OFFSET_BASE_KEY: &[u8] = b"\0\0\0\x01o";
@@ -65,16 +66,18 @@ impl OffsetBase {
             && (envelope.version >= Some(self.first) || is_pending(envelope, attempts))
     }
 
-    /// Like [`Self::covers_retry`] for a dead letter, whose entry may have expired.
+    /// Like [`Self::covers_retry`] for a dead letter of this age. Its entry may have expired, or be
+    /// under the key that the value had before an edit.
     pub fn covers_dead_letter(
         self,
         envelope: &Envelope,
         attempts: Option<&Attempts>,
-        failed_at: Timestamp,
-        (now, forget_after): (Timestamp, Option<Duration>),
+        (age, kind): (Duration, &ReplayKind),
+        order: &OrderPolicy,
     ) -> bool {
-        let is_recent = forget_after.is_none_or(|age| now.since(failed_at) < age);
-        self.covers_retry(envelope, attempts) && (is_recent || is_pending(envelope, attempts))
+        let may_lack_entry = order.forget_after.is_some_and(|expiry| age >= expiry)
+            || *kind == ReplayKind::Edit && matches!(order.key, OrderKey::Value(_));
+        self.covers_retry(envelope, attempts) && (!may_lack_entry || is_pending(envelope, attempts))
     }
 
     /// Encodes the value of the state entry.
@@ -146,6 +149,7 @@ mod tests {
     use super::*;
     use crate::position::{InitialPartitionCount, TopicId};
     use crate::state::{Standing, StateEntry};
+    use crate::time::Timestamp;
 
     const STORED: OffsetBase = OffsetBase {
         base: 0,

@@ -113,11 +113,9 @@ pub(super) fn decode(
         // The held lane has no topic, so nothing is fetched for it.
         Lane::Held | Lane::Tier(_) => decode_retry(task, id.lane, record, here, cx),
     };
-    if matches!(id.lane, Lane::Tier(_) | Lane::Replay)
-        && let Admission::Deliver { envelope, .. } | Admission::Settle { envelope, .. } =
-            &mut admission
+    if let Admission::Deliver { envelope, .. } | Admission::Settle { envelope, .. } = &mut admission
     {
-        offsets::on_retry(task, envelope, cx);
+        offsets::on_decoded(task, id.lane, envelope, cx);
     }
     let is_filtered = matches!(
         admission,

@@ -44,7 +44,7 @@ pub(super) fn decode(
     if matches!(kind, ReplayKind::Replay | ReplayKind::Edit) {
         envelope.order_key = order_key_in(&record.decoded);
         let decoded = record.decoded.as_deref().and_then(|it| it.as_ref().ok());
-        order = offsets::order_replay(task, &mut envelope, cx);
+        order = offsets::order_replay(task, &mut envelope, &kind, cx);
         if order == ReplayOrder::Undecided
             || write_ahead::replay_must_wait(task, &envelope, decoded, cx)
         {
@@ -144,7 +144,7 @@ fn apply_order(
             fate: Disposition::Drop(Dropped::Stale),
         },
         ReplayOrder::Ranked(SourceRank::Unknown) => {
-            let detail = "the source does not show whether its key has a later record; check the \
+            let detail = "the source does not show whether a later record replaces it; check the \
                           handler's data, then replay it with --force-version or close its case";
             let verdict = failure::permanent(Reason::NoVersion);
             dead_letter(Lane::Replay, envelope, verdict, detail.to_owned(), cx)

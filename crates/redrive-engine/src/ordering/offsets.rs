@@ -10,6 +10,7 @@ use std::sync::Arc;
 use redrive_core::envelope::Envelope;
 use redrive_core::guard::{KeyHash, Version};
 use redrive_core::position::Lane;
+use redrive_core::replay::ReplayKind;
 use redrive_core::source_scan::{SourceRank, is_scannable};
 use redrive_core::state::{Attempts, OffsetBase};
 
@@ -35,7 +36,7 @@ pub(crate) enum ReplayOrder {
     Guarded,
     /// The source is being scanned, or the original is not committed.
     Undecided,
-    /// The original is in a tier, is held or is a dead letter.
+    /// Its key is parked.
     Unfinished,
     /// A record that is the last of its key must be [registered](register).
     Ranked(SourceRank),
@@ -74,13 +75,21 @@ pub(crate) fn on_source_record(task: &mut Task, envelope: &mut Envelope, cx: &Co
     }
 }
 
-/// Removes the version of a retry that the state does not cover. It would count as stale.
-pub(crate) fn on_retry(task: &Task, envelope: &mut Arc<Envelope>, cx: &Context<'_>) {
-    if let Some((base, attempts)) = state_of(task, envelope, cx)
-        && !base.covers_retry(envelope, attempts)
-        // A replay was checked on the replay lane, and can be older than the state.
-        && !(envelope.life.replay.is_some() && base.has_assigned(envelope))
-    {
+/// Removes a version that the state does not cover, because the record would count as stale.
+pub(crate) fn on_decoded(task: &Task, lane: Lane, envelope: &mut Arc<Envelope>, cx: &Context<'_>) {
+    let order = &cx.policy.order;
+    let is_uncovered = match lane {
+        Lane::Control | Lane::Held => false,
+        // Nothing is stored for a record whose key is missing or cannot be decoded.
+        _ if order.key_of(envelope).is_none() => order.uses_offsets(),
+        Lane::Source => false,
+        Lane::Tier(_) | Lane::Replay => state_of(task, envelope, cx).is_some_and(|(base, of)| {
+            // A replay was checked on the replay lane, and can be older than the state.
+            let is_checked = envelope.life.replay.is_some() && base.has_assigned(envelope);
+            !is_checked && !base.covers_retry(envelope, of)
+        }),
+    };
+    if is_uncovered {
         Arc::make_mut(envelope).version = None;
     }
 }
@@ -89,6 +98,7 @@ pub(crate) fn on_retry(task: &Task, envelope: &mut Arc<Envelope>, cx: &Context<'
 pub(crate) fn order_replay(
     task: &mut Task,
     envelope: &mut Envelope,
+    kind: &ReplayKind,
     cx: &mut Context<'_>,
 ) -> ReplayOrder {
     let order = &cx.policy.order;
@@ -99,12 +109,8 @@ pub(crate) fn order_replay(
     };
     let failure = envelope.life.first_failure.as_ref();
     let failed_at = failure.map_or(envelope.origin_timestamp, |first| first.at);
-    if base.covers_dead_letter(
-        envelope,
-        attempts,
-        failed_at,
-        (cx.now.wall, order.forget_after),
-    ) {
+    let age = cx.now.wall.since(failed_at);
+    if base.covers_dead_letter(envelope, attempts, (age, kind), order) {
         return ReplayOrder::Guarded;
     }
     envelope.version = None;
@@ -122,7 +128,12 @@ pub(crate) fn order_replay(
     let is_parked = (task.order.store.as_ref()).is_some_and(|store| store.held.get(key).is_some());
     match rank {
         None => ReplayOrder::Undecided,
-        Some(SourceRank::Last) if is_outstanding || is_parked => ReplayOrder::Unfinished,
+        Some(SourceRank::Last) if is_parked => ReplayOrder::Unfinished,
+        // It is pending already, such as a dead letter whose case was closed.
+        Some(SourceRank::Last) if is_outstanding => {
+            envelope.version = Some(version);
+            ReplayOrder::Guarded
+        }
         Some(rank) => {
             envelope.version = (rank != SourceRank::Unknown).then_some(version);
             ReplayOrder::Ranked(rank)

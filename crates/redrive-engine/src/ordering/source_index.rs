@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use redrive_core::cdc::has_unavailable_column;
 use redrive_core::envelope::Envelope;
 use redrive_core::guard::{KeyHash, KeyHasher};
 use redrive_core::policy::OrderPolicy;
@@ -68,11 +69,13 @@ pub(super) fn rank(
                 .replay
                 .as_ref()
                 .is_some_and(|it| it.case.is_some());
-            Some(SourceRank::of(
-                envelope.into(),
-                index.last.get(&key).copied(),
-                has_case,
-            ))
+            let rank = SourceRank::of(envelope.into(), index.last.get(&key).copied(), has_case);
+            Some(if has_case && cx.options.partial_rows {
+                let value = envelope.value.as_deref();
+                rank.among_partial_rows(value.is_some_and(has_unavailable_column))
+            } else {
+                rank
+            })
         }
         slot @ (Some(_) | None) => {
             *slot = Some(SourceIndex {

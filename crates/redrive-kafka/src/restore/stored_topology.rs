@@ -17,7 +17,7 @@ use redrive_core::options::DefaultId;
 use redrive_core::pointer::Pointer;
 use redrive_core::policy::{OrderKey, Source};
 use redrive_core::state::StateEntry;
-use redrive_topology::model::Pipeline;
+use redrive_topology::model::{Pipeline, Unwrap};
 
 /// The format byte of an entry. The setting follows as text, with one line per list item.
 const FORMAT: u8 = 1;
@@ -56,7 +56,13 @@ pub(crate) enum Setting {
 pub(crate) struct Settings(BTreeMap<Setting, String>);
 
 impl StoredTopology {
-    pub fn of(pipeline: &Pipeline, default_id: &DefaultId) -> Self {
+    pub fn of(
+        pipeline: &Pipeline,
+        default_id: &DefaultId,
+        precision: Precision,
+        unwrap: Option<Unwrap>,
+    ) -> Self {
+        let location = |source| location(source, unwrap);
         let (policy, order) = (&pipeline.policy, &pipeline.policy.order);
         let stores = [&pipeline.state, &pipeline.cases, &pipeline.dead_letter];
         let lanes: BTreeSet<_> = policy.lanes().map(|it| policy.topic(it).as_str()).collect();
@@ -72,12 +78,17 @@ impl StoredTopology {
             let key = match &order.key {
                 OrderKey::Record => "the record key".to_owned(),
                 OrderKey::Partition => "the partition".to_owned(),
-                OrderKey::Value(pointer) => field(pointer),
+                OrderKey::Value(pointer) => field(pointer, unwrap),
             };
             settings.insert(Setting::Key, key);
         }
         if order.is_guarded() {
-            let locations: Vec<_> = order.versions().iter().map(location).collect();
+            let unit = match precision {
+                Precision::Milliseconds => "",
+                Precision::Microseconds => IN_MICROSECONDS,
+            };
+            let locations = order.versions().iter().map(|it| location(it) + unit);
+            let locations = Vec::from_iter(locations);
             settings.insert(Setting::Version, locations.join("\n"));
         }
         Self {
@@ -87,18 +98,8 @@ impl StoredTopology {
                 ids: hash([ids.as_str()]),
             },
             settings: Settings(settings),
-            precision: Precision::default(),
+            precision,
         }
-    }
-
-    #[must_use]
-    pub fn with_precision(mut self, precision: Precision) -> Self {
-        if precision == Precision::Microseconds
-            && let Some(text) = self.settings.0.get_mut(&Setting::Version)
-        {
-            *text = text.replace('\n', &format!("{IN_MICROSECONDS}\n")) + IN_MICROSECONDS;
-        }
-        Self { precision, ..self }
     }
 
     /// Adds the settings for each task that the transaction checkpoints. An owner writes a checkpoint
@@ -181,7 +182,7 @@ impl Settings {
     }
 
     pub(crate) fn uses_offsets(&self) -> bool {
-        self.0.get(&Setting::Version) == Some(&location(&Source::Header(ORIGIN_OFFSET)))
+        self.0.get(&Setting::Version) == Some(&location(&Source::Header(ORIGIN_OFFSET), None))
     }
 
     /// Describes the change of a setting, if both sides have it. Lists that share an item count as
@@ -198,17 +199,19 @@ impl Settings {
 }
 
 /// This text is stored, so it must not change.
-fn location(source: &Source) -> String {
+fn location(source: &Source, unwrap: Option<Unwrap>) -> String {
     match source {
         Source::Header(name) => format!("header `{}`", name.as_str()),
-        Source::Value(pointer) => field(pointer),
+        Source::Value(pointer) => field(pointer, unwrap),
     }
 }
 
-/// A JSON pointer and an Avro path to the same field have the same text.
-fn field(pointer: &Pointer) -> String {
+/// A JSON pointer and an Avro path to the same field have the same text. An unwrapped field is
+/// another one, because a time or a decimal becomes text.
+fn field(pointer: &Pointer, unwrap: Option<Unwrap>) -> String {
     let names: Vec<_> = pointer.steps().iter().map(|step| &*step.name).collect();
-    format!("field `{}`", names.join("/"))
+    let form = unwrap.map_or("", |_| "unwrapped ");
+    format!("{form}field `{}`", names.join("/"))
 }
 
 /// Has 32 bits, to keep the offset metadata short.
@@ -226,7 +229,8 @@ mod tests {
     #[test]
     fn the_stored_forms_do_not_change() {
         let scope = "t.p".to_owned();
-        let stored = StoredTopology::of(&fixture::pipeline("p"), &DefaultId::Unique { scope });
+        let (pipeline, id) = (fixture::pipeline("p"), DefaultId::Unique { scope });
+        let stored = StoredTopology::of(&pipeline, &id, Precision::default(), None);
         let metadata = stored.add_hashes("");
         assert_eq!(metadata, "1 topology=b68ff8e9.f559f8cb.84926548");
         assert_eq!(Hashes::read(&metadata), Some(stored.hashes));
@@ -234,9 +238,9 @@ mod tests {
         settings.take(Some(b"\0\0\0\x01t\0\0\0\x05group"), Some(b"\x01`t.p`"));
         assert_eq!(settings, stored.settings);
         let header = Source::Header(HeaderName::from_static("rev"));
-        assert_eq!(location(&header), "header `rev`");
+        assert_eq!(location(&header, None), "header `rev`");
         for pointer in ["/a/b".parse(), Pointer::dotted("a.b")] {
-            assert_eq!(field(&pointer.unwrap()), "field `a/b`");
+            assert_eq!(field(&pointer.unwrap(), None), "field `a/b`");
         }
     }
 }

@@ -19,7 +19,7 @@ use redrive_core::headers::{self, name};
 use redrive_core::options::DefaultId;
 use redrive_core::policy::{Guard, Latest, OrderKey, Source};
 use redrive_core::position::{Lane, Offset, Partition};
-use redrive_core::replay::ReplayResult;
+use redrive_core::replay::{ReplayKind, ReplayResult};
 use redrive_core::source_scan::is_scannable;
 use redrive_core::state::{Attempts, Floor, Keys};
 use redrive_core::time::Timestamp;
@@ -238,6 +238,7 @@ impl Versions<'_> {
         &mut self,
         key: &[u8],
         letter: &DeadLetter,
+        kind: &ReplayKind,
         now: Timestamp,
     ) -> Option<OffsetOrder> {
         let (policy, task) = (&self.pipeline.policy, letter.place.partition);
@@ -253,10 +254,10 @@ impl Versions<'_> {
         let failed_at = letter
             .parsed(&name::FIRST_FAILED_AT)
             .map_or(letter.case.born, Timestamp::from_millis);
-        let expiry = (now, policy.order.forget_after);
+        let replay = (now.since(failed_at), kind);
         if state
             .stored
-            .is_some_and(|base| base.covers_dead_letter(&record, attempts, failed_at, expiry))
+            .is_some_and(|base| base.covers_dead_letter(&record, attempts, replay, &policy.order))
         {
             let is_pending = attempts
                 .zip(record.version)

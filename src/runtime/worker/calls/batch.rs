@@ -39,14 +39,10 @@ struct Member {
 impl Member {
     fn secrets(&self, mask: &Mask) -> Secrets {
         let envelope = &self.delivery.envelope;
-        let json = self
-            .encoder
-            .as_deref()
-            .and_then(OutputEncoder::json_to_mask);
-        mask.secrets(
-            json.as_deref().or(envelope.value.as_deref()),
-            &envelope.foreign,
-        )
+        match self.encoder.as_deref().and_then(OutputEncoder::secrets) {
+            Some(decoded) => decoded.merged(mask.secrets(None, &envelope.foreign)),
+            None => mask.secrets(envelope.value.as_deref(), &envelope.foreign),
+        }
     }
 }
 

@@ -4,8 +4,9 @@ use super::attempts::NONE;
 use super::guard_fixture::{GuardFixture, guarded, latest, word};
 use super::replay::copy_of;
 use super::*;
+use redrive_core::decoded::{Decoded, Found};
 use redrive_core::headers::name::ORIGIN_OFFSET;
-use redrive_core::policy::{Latest, OnExhausted, Source, WhileRetrying};
+use redrive_core::policy::{Latest, OnExhausted, OrderKey, Source, WhileRetrying};
 use redrive_core::record::HeaderName;
 
 const PARTIAL: &str = r#"{"after":{"note":"__debezium_unavailable_value"}}"#;
@@ -301,4 +302,65 @@ fn only_a_full_row_overtakes_a_retry() {
     assert_eq!(scene.sends(PARTIAL, done()), NONE);
     scene.arrives("k", Some("full"));
     assert_eq!(scene.sends(PARTIAL, done()), [2, 3]);
+}
+
+#[test]
+fn a_partial_row_is_not_replayed_before_any_earlier_one() {
+    let mut scene = Scene::new(true);
+    scene.sends("insert", fails(Class::Permanent));
+    for _ in 0..20 {
+        scene.sends(PARTIAL, done());
+    }
+    assert_eq!(scene.replay(0, &[]), [0]);
+    assert_eq!(scene.replay(2, &[]), NONE);
+    assert_eq!(scene.replay(1, &[]), [1]);
+}
+
+#[test]
+fn without_their_state_an_insert_and_its_partial_row_need_an_operator() {
+    let mut scene = Scene::new(true);
+    scene.sends("insert", fails(Class::Permanent));
+    scene.sends(PARTIAL, done());
+    scene.task.state.clear();
+    scene.task.reassign();
+    assert_eq!([scene.replay(0, &[]), scene.replay(1, &[])], [NONE; 2]);
+    assert_eq!(
+        scene.task.dead()[2..],
+        [0, 1].map(|offset| ("no-version".to_owned(), offset))
+    );
+}
+
+#[test]
+fn a_last_record_that_was_a_dead_letter_can_be_resent() {
+    for mut scene in [false, true].map(Scene::new) {
+        scene.sends("a", fails(Class::Permanent));
+        scene.resend(0, &[]);
+        assert_eq!(scene.calls(done()), [0]);
+        assert_eq!(scene.stored_keys(), 0);
+    }
+}
+
+#[test]
+fn a_dead_letter_is_not_stale_because_its_key_was_unknown_or_is_edited() {
+    let with_key = |record, key: Option<&'static str>| Record {
+        decoded: Some(Box::new(Ok(Decoded {
+            order_key: key.map(|key| Found::Text(key.into())),
+            ..Decoded::default()
+        }))),
+        ..record
+    };
+    for (key, errand) in [(None, "replay"), (Some("wrong"), "edit")] {
+        let mut scene = Scene::new(false);
+        scene.task.policy.order.key = OrderKey::Value("/id".parse().unwrap());
+        scene.task.reassign();
+        scene
+            .task
+            .fetch(Lane::Source, with_key(record(0, "k"), key));
+        scene.calls(fails(Class::Permanent));
+        let copy = copy_of(&scene.task.letters[0], "r", &[("errand", errand)]);
+        scene.submit(with_key(copy, Some("right")));
+        scene.calls(done());
+        let reasons: Vec<_> = scene.task.dead().into_iter().map(|it| it.0).collect();
+        assert_eq!(reasons[1..], ["no-version"], "{errand}");
+    }
 }

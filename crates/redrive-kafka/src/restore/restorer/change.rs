@@ -92,8 +92,15 @@ impl RestoreLoop {
         });
         // With offsets, a key without state can still have retries and dead letters with versions.
         let has_keys = has_keys || state.settings.uses_offsets();
+        // Offsets store no applied versions. These come from a release that stores no settings.
+        let has_versions = state.keys.iter().any(|keys| !keys.versions.is_empty());
+        let to_offsets = has_versions && self.topology.settings.uses_offsets();
         for (setting, name) in [(Setting::Key, "key"), (Setting::Version, "version")] {
-            let change = state.settings.change_to(&self.topology.settings, setting);
+            let change = if setting == Setting::Version && to_offsets {
+                Some("to the offset".to_owned())
+            } else {
+                state.settings.change_to(&self.topology.settings, setting)
+            };
             if let Some(change) = change.filter(|_| has_keys) {
                 return refuse(&format!(
                     "`order.{name}` has changed {change}, but the stored versions and held records depend \

@@ -1,13 +1,15 @@
 //! Tells a preview whether its records could overwrite newer data.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use crate::dlq::dead_letter::DeadLetter;
+use crate::dlq::replay::ReplayMode;
 use crate::dlq::{DlqClient, DlqError};
+use redrive_core::cdc::has_unavailable_column;
 use redrive_core::guard::{KeyHash, KeyHasher};
-use redrive_core::policy::{Equal, Guard, OrderPolicy};
-use redrive_core::position::{Offset, Partition};
+use redrive_core::policy::{Equal, Guard, OrderKey, OrderPolicy};
+use redrive_core::position::{OffsetRange, Origin, Partition};
 use redrive_core::replay::ReplayResult;
 use redrive_core::source_scan::{LastRecord, SourceRank, undecoded_key};
 use redrive_kafka::ops::control_client::random;
@@ -39,69 +41,114 @@ pub(super) fn warning(
 /// With `version = "offset"`, the records for which a worker would scan the source.
 pub(super) struct Unranked {
     hasher: KeyHasher,
-    /// Each with its index in the plan.
-    records: Vec<(usize, (Partition, KeyHash), LastRecord)>,
-    /// The lowest origin offset in each partition.
-    starts: BTreeMap<Partition, Offset>,
+    are_dead_letters: bool,
+    has_partial_rows: bool,
+    records: Vec<Replayed>,
+}
+
+struct Replayed {
+    /// Its index in the plan.
+    index: usize,
+    key: KeyHash,
+    partition: Partition,
+    own: LastRecord,
+    is_partial: bool,
+}
+
+/// Why a record would not reach the handler, or must not.
+pub(super) enum Prediction {
+    Result(ReplayResult),
+    /// Its key has a later record in another partition, which its task's scan would not find.
+    Unordered(Origin),
 }
 
 impl Unranked {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(client: &DlqClient, mode: ReplayMode) -> Self {
+        let are_dead_letters = mode != ReplayMode::Resend;
+        let options = &client.topology.settings(&client.pipeline).engine;
         Self {
             hasher: KeyHasher::new(random()),
+            are_dead_letters,
+            has_partial_rows: are_dead_letters && options.partial_rows,
             records: Vec::new(),
-            starts: BTreeMap::new(),
         }
     }
 
     pub(super) fn add(&mut self, index: usize, key: &[u8], letter: &DeadLetter) {
-        let (partition, offset) = (letter.id.origin.partition, letter.id.origin.offset);
-        let start = self.starts.entry(partition).or_insert(offset);
-        *start = offset.min(*start);
-        let own = LastRecord {
-            offset,
-            timestamp: letter.case.born,
-        };
-        self.records
-            .push((index, (partition, self.hasher.hash(key)), own));
+        let value = letter.record.value.as_deref();
+        self.records.push(Replayed {
+            index,
+            key: self.hasher.hash(key),
+            partition: letter.id.origin.partition,
+            own: LastRecord {
+                offset: letter.id.origin.offset,
+                timestamp: letter.case.born,
+            },
+            is_partial: self.has_partial_rows && value.is_some_and(has_unavailable_column),
+        });
     }
 
-    /// Reads the source to its end. Returns the result of each record that would not be handled.
+    /// Reads the source to its end. Returns the predictions by index in the plan.
     pub(super) fn predict(
         &self,
         client: &DlqClient,
-        are_dead_letters: bool,
-    ) -> Result<Vec<(usize, ReplayResult)>, DlqError> {
-        if self.records.is_empty() {
-            return Ok(Vec::new());
-        }
-        let mut last: BTreeMap<_, _> = self
-            .records
-            .iter()
-            .map(|(_, key, _)| (*key, None))
-            .collect();
-        let mut ranges = client.logs.ranges(&client.pipeline.source)?;
-        for range in &mut ranges {
-            range.from = range
-                .from
-                .max(*self.starts.get(&range.partition).unwrap_or(&range.to));
-        }
-        client.logs.read(&ranges, |partition, record| {
-            let key = undecoded_key(&client.pipeline.policy.order.key, &record);
-            if let Some(last) =
-                key.and_then(|key| last.get_mut(&(partition, self.hasher.hash(key))))
-            {
-                *last = Some(LastRecord::from(&record));
+    ) -> Result<BTreeMap<usize, Prediction>, DlqError> {
+        let (source, order) = (&client.pipeline.source, &client.pipeline.policy.order);
+        let keys: BTreeSet<_> = self.records.iter().map(|record| record.key).collect();
+        let mut last = BTreeMap::new();
+        client
+            .logs
+            .read(&self.ranges(client)?, |partition, record| {
+                let key = undecoded_key(&order.key, &record).map(|key| self.hasher.hash(key));
+                if let Some(key) = key.filter(|key| keys.contains(key)) {
+                    last.insert((key, partition), LastRecord::from(&record));
+                }
+                ControlFlow::Continue(())
+            })?;
+        let has_moved = |it: &Replayed| {
+            let mut of_key = last.range((it.key, Partition(0))..=(it.key, Partition(i32::MAX)));
+            order.key == OrderKey::Record
+                && of_key.any(|((_, partition), other)| {
+                    *partition != it.partition && other.timestamp >= it.own.timestamp
+                })
+        };
+        let predictions = self.records.iter().filter_map(|it| {
+            let last = last.get(&(it.key, it.partition)).copied();
+            let mut rank = SourceRank::of(it.own, last, self.are_dead_letters);
+            if self.has_partial_rows {
+                rank = rank.among_partial_rows(it.is_partial);
             }
-            ControlFlow::Continue(())
-        })?;
-        let results = self.records.iter().filter_map(|(index, key, own)| {
-            match SourceRank::of(*own, *last.get(key)?, are_dead_letters) {
-                SourceRank::Last => None,
-                SourceRank::Superseded => Some((*index, ReplayResult::Stale)),
-                SourceRank::Unknown => Some((*index, ReplayResult::Failed)),
-            }
+            let prediction = match rank {
+                SourceRank::Last if has_moved(it) => Prediction::Unordered(Origin {
+                    topic: source.clone(),
+                    partition: it.partition,
+                    offset: it.own.offset,
+                }),
+                SourceRank::Last => return None,
+                SourceRank::Superseded => Prediction::Result(ReplayResult::Stale),
+                SourceRank::Unknown => Prediction::Result(ReplayResult::Failed),
+            };
+            Some((it.index, prediction))
         });
-        Ok(results.collect())
+        Ok(predictions.collect())
+    }
+
+    /// The records, and everything in any partition that can be later than one of them.
+    fn ranges(&self, client: &DlqClient) -> Result<Vec<OffsetRange>, DlqError> {
+        let Some(oldest) = self.records.iter().map(|it| it.own.timestamp).min() else {
+            return Ok(Vec::new());
+        };
+        let mut starts = BTreeMap::new();
+        for Replayed { partition, own, .. } in &self.records {
+            let start = starts.entry(*partition).or_insert(own.offset);
+            *start = own.offset.min(*start);
+        }
+        let retained = client.logs.ranges(&client.pipeline.source)?;
+        let mut ranges = client.logs.since(retained.clone(), |_| oldest)?;
+        for (range, retained) in ranges.iter_mut().zip(retained) {
+            let start = starts.get(&range.partition).unwrap_or(&range.from);
+            range.from = range.from.min(*start).max(retained.from);
+        }
+        Ok(ranges)
     }
 }

@@ -11,7 +11,7 @@ use crate::dlq::digest::Digest;
 use crate::dlq::filter::{AWAITING, Filter, FilterArgs};
 use crate::dlq::payload_ref::PayloadRefChecker;
 use crate::dlq::replay::job::Job;
-use crate::dlq::replay::overwrite::{self, Unranked};
+use crate::dlq::replay::overwrite::{self, Prediction, Unranked};
 use crate::dlq::replay::{ParsedOptions, ReplayMode, ReplaySpec};
 use crate::dlq::select::DlqSource;
 use crate::dlq::versions::{OffsetOrder, Versions};
@@ -21,7 +21,7 @@ use redrive_core::class::{Class, Reason};
 use redrive_core::forecast::approximate;
 use redrive_core::headers::name;
 use redrive_core::position::{Lane, Offset, OffsetRange, Partition, TopicName};
-use redrive_core::replay::ReplayResult;
+use redrive_core::replay::{ReplayKind, ReplayResult};
 use redrive_core::time::Timestamp;
 use redrive_kafka::ops::progress::LaneProgress;
 
@@ -29,6 +29,7 @@ use redrive_kafka::ops::progress::LaneProgress;
 const MAX_LISTED: usize = 20;
 /// Skip reason: the record changed or was deleted after planning.
 pub(super) const CHANGED: &str = "changed";
+const UNORDERED: &str = "unordered";
 /// Skip reason: the referenced payload is deleted.
 pub(super) const EVIDENCE_LOST: &str = "evidence-lost";
 /// Skip reason: the case may already be recovered or closed.
@@ -96,13 +97,22 @@ pub fn describe_skip_reason(why: &str) -> &'static str {
         "moved" => {
             "their key moved to another partition when the source grew; use `export` and `import` to send them there"
         }
-        "unordered" => {
-            "later records of their keys cannot be found, because the source has grown or `order.key` is in the value; --force-version sends them"
+        UNORDERED => {
+            "their keys may have later records in another partition, or `order.key` is in the value; --force-version sends them"
         }
         "not-read-yet" => "the pipeline has not read them yet",
         "limit" => "they are beyond --limit",
         "there-already" => "they are dead letters of this pipeline already",
         _ => "they were changed or deleted after the replay started",
+    }
+}
+
+impl Preview {
+    fn leave_out(&mut self, why: &'static str, name: impl FnOnce() -> String) {
+        *self.left_out.entry(why).or_default() += 1;
+        if self.left_out_first.len() < MAX_LISTED {
+            self.left_out_first.push((name(), why));
+        }
     }
 }
 
@@ -183,7 +193,7 @@ impl DlqClient {
             committed: None,
             groups: BTreeMap::new(),
             candidates: Vec::new(),
-            unranked: Unranked::new(),
+            unranked: Unranked::new(self, order.kind),
             has_unknown_keys: false,
             preview: Preview::default(),
         };
@@ -357,9 +367,13 @@ impl Planner<'_> {
         let key = keyed.as_ref().map(|(key, _)| key);
         let known_to = key.and_then(|key| self.versions.task_of(key, task));
         let has_moved = known_to.is_some_and(|known_to| known_to != task);
+        let kind = match self.order.kind {
+            ReplayMode::Edit => ReplayKind::Edit,
+            ReplayMode::Replay | ReplayMode::Resend => ReplayKind::Replay,
+        };
         let by_offset = key
             .filter(|_| !self.order.options.force_version)
-            .and_then(|key| self.versions.order_by_offset(key, &letter, self.now));
+            .and_then(|key| self.versions.order_by_offset(key, &letter, &kind, self.now));
         let is_unordered = by_offset == Some(OffsetOrder::Unknown) && self.committed.is_some();
         let is_lost = match (self.order.kind == ReplayMode::Replay)
             .then(|| self.referred.is_gone(&letter))
@@ -375,17 +389,12 @@ impl Planner<'_> {
             .obstacle(&letter)
             .or(is_lost.then_some(EVIDENCE_LOST))
             .or(has_moved.then_some("moved"))
-            .or(is_unordered.then_some("unordered"))
+            .or(is_unordered.then_some(UNORDERED))
         {
-            *self.preview.left_out.entry(why).or_default() += 1;
-            if self.preview.left_out_first.len() < MAX_LISTED {
-                let name = if self.committed.is_some() {
-                    letter.place.to_string()
-                } else {
-                    letter.id.to_string()
-                };
-                self.preview.left_out_first.push((name, why));
-            }
+            self.preview.leave_out(why, || match self.committed {
+                Some(_) => letter.place.to_string(),
+                None => letter.id.to_string(),
+            });
             return ControlFlow::Continue(());
         }
         let name = if self.committed.is_some() {
@@ -395,9 +404,7 @@ impl Planner<'_> {
         };
         let next = u32::try_from(self.groups.len()).unwrap_or(u32::MAX);
         self.has_unknown_keys |= key.is_some() && known_to.is_none();
-        if let Some(key) =
-            key.filter(|_| by_offset == Some(OffsetOrder::Scanned) && !self.is_resumed)
-        {
+        if let Some(key) = key.filter(|_| by_offset == Some(OffsetOrder::Scanned)) {
             self.unranked.add(self.candidates.len(), key, &letter);
         }
         // The verdict is unknown for a dead letter that holds only a payload reference.
@@ -490,14 +497,18 @@ impl Planner<'_> {
             mut preview,
             ..
         } = self;
-        for (index, result) in self
-            .unranked
-            .predict(client, order.kind != ReplayMode::Resend)?
-        {
-            if let Some(candidate) = candidates.get_mut(index) {
-                candidate.foreseen = Some(result);
+        let (predictions, mut index) = (self.unranked.predict(client)?, 0..);
+        candidates.retain_mut(|candidate| {
+            match index.next().and_then(|index| predictions.get(&index)) {
+                Some(Prediction::Unordered(origin)) => {
+                    preview.leave_out(UNORDERED, || origin.to_string());
+                    return false;
+                }
+                Some(Prediction::Result(result)) => candidate.foreseen = Some(*result),
+                None => {}
             }
-        }
+            true
+        });
         let limit = order.options.limit.map_or(usize::MAX, |limit| {
             usize::try_from(limit).unwrap_or(usize::MAX)
         });

@@ -40,8 +40,10 @@ impl Redactor {
             mask.clone()
         };
         let (key, json) = (rendered.key.as_deref(), rendered.value.as_deref());
-        // The decoded key of a tombstone has columns of the deleted row.
-        let secrets = mask.secrets(json.or(record.value.as_deref()).or(key), &record.headers);
+        // A decoded key can have columns that the value lacks.
+        let secrets = mask
+            .secrets(json.or(record.value.as_deref()), &record.headers)
+            .merged(mask.secrets(key, &[]));
         let is_blind = rendered.why_not.is_some() && !mask.is_empty();
         Self {
             hides_key: is_blind || key.is_some_and(|key| secrets.are_in(key)),
