@@ -14,6 +14,9 @@ pub const UNAVAILABLE: HeaderName = HeaderName::from_static("cdc-unavailable");
 /// The headers that `unwrap = "debezium"` sets.
 pub const HEADERS: [HeaderName; 6] = [OP, TABLE, SCHEMA, DATABASE, PARTIAL, UNAVAILABLE];
 
+/// The reason of a partial row that follows a failed record of its key.
+pub const PARTIAL_ROW: &str = "partial-row";
+
 /// The name under which ids and versions find an event's `source` block beside the columns.
 pub const SOURCE_FIELD: &str = "__source";
 

@@ -167,9 +167,14 @@ fn versions(
     field: &Field<'_>,
     values: ParseResult<Format>,
 ) -> ParseResult<Vec<Source>> {
-    if field.value.is_str() || field.is_reference() {
-        field.word(parser, &[("offset", ())])?;
+    if field.is_word("offset") {
         return Ok(vec![Source::Header(ORIGIN_OFFSET)]);
+    }
+    if field.value.is_str() || field.is_reference() {
+        let resolved = field.resolved(parser)?;
+        let message = format!("`{}` does not accept {resolved}", field.path);
+        let hint = "write `\"offset\"`, `{ header = \"…\" }` or `{ json = \"/…\" }`";
+        return Err(parser.report_with_hint(Code::UnknownWord, &resolved.at, message, hint));
     }
     let version = |field: &Field<'_>| source(parser, field, keys::VERSION_SOURCE, values, None);
     let DeValue::Array(_) = field.value else {

@@ -1,68 +1,158 @@
-//! The warnings of `redrive check` about `unwrap = "debezium"`.
+//! The warnings of `redrive check` about `unwrap`. Most of these mistakes cause no error at run time.
 
-use redrive_core::cdc::SOURCE_FIELD;
-use redrive_core::filter::{Filter, RecordPart};
+use redrive_core::cdc::{self, SOURCE_FIELD};
+use redrive_core::filter::{Filter, RecordPart, RecordView, ValueView};
 use redrive_core::pointer::Pointer;
 use redrive_core::policy::{Guard, Source};
+use redrive_core::record::{Header, HeaderName};
 use redrive_topology::config::PipelineConfig;
-use redrive_topology::model::Unwrap;
+use redrive_topology::model::{Format, Placeholder, Route, Unwrap};
 
 pub(super) fn warnings(config: &PipelineConfig) -> Vec<String> {
-    let (order, mut warnings) = (&config.pipeline.policy.order, Vec::new());
-    if config.unwrap != Some(Unwrap::Debezium) {
-        return warnings;
+    let Some(unwrap) = config.unwrap else {
+        return Vec::new();
+    };
+    let routes = &config.http.routes;
+    let conditions = (config.filter.iter()).chain(routes.iter().filter_map(|it| it.when.as_ref()));
+    let parts = conditions.flat_map(parts).chain(placeholders(routes));
+    let mut warnings: Vec<_> = parts.filter_map(|it| of_part(it, unwrap)).collect();
+    if unwrap == Unwrap::Debezium {
+        let all = of_order(config).into_iter().chain(of_requests(config));
+        let found = all.filter(|(applies, _)| *applies);
+        warnings.extend(found.map(|(_, text)| text.to_owned()));
     }
-    if order.parks().is_none() || !matches!(order.guard, Guard::Latest(_)) {
-        warnings.push(
+    warnings.sort();
+    warnings.dedup();
+    warnings
+}
+
+fn of_order(config: &PipelineConfig) -> [(bool, &'static str); 3] {
+    let (order, identity) = (
+        &config.pipeline.policy.order,
+        &config.pipeline.policy.identity,
+    );
+    let is_column = |source: &Source| matches!(source, Source::Value(pointer) if names(pointer).first() != Some(&SOURCE_FIELD));
+    [
+        (
+            order.parks().is_none() || !matches!(order.guard, Guard::Latest(_)),
             "Debezium leaves unchanged large columns out of an update, so an update that overtakes \
              a failed record can lose them; set \
-             `order = { guard = \"latest\", version = \"offset\", while-retrying = \"park\" }`"
-                .to_owned(),
-        );
-    }
-    let is_column = |source: &Source| matches!(source, Source::Value(pointer) if names(pointer).first() != Some(&SOURCE_FIELD));
-    if !order.versions().is_empty() && order.versions().iter().all(is_column) {
-        warnings.push(
+             `order = { guard = \"latest\", version = \"offset\", while-retrying = \"park\" }`",
+        ),
+        (
+            !order.versions().is_empty() && order.versions().iter().all(is_column),
             "the version is read from the row, so every delete event becomes a dead letter \
-             `no-version`; set `order.version = \"offset\"`"
-                .to_owned(),
-        );
-    }
-    let identity = &config.pipeline.policy.identity;
-    if identity.operation_id.as_ref().is_some_and(is_column) {
-        warnings.push(
+             `no-version`; set `order.version = \"offset\"`",
+        ),
+        (
+            identity.operation_id.as_ref().is_some_and(is_column),
             "the operation id is read from the row, so every delete becomes a dead letter \
-             `no-operation-id`; remove `identity.operation-id`"
-                .to_owned(),
-        );
-    }
-    // Unlike a missing id or version, a condition that never holds causes no error.
-    let routes = config.http.routes.iter().filter_map(|it| it.when.as_ref());
-    for pointer in config.filter.iter().chain(routes).flat_map(pointers) {
-        if let [
-            "payload" | "before" | "after" | "source" | SOURCE_FIELD,
-            _,
-            ..,
-        ] = *names(pointer)
-        {
-            warnings.push(format!(
-                "a condition reads `{}`, but conditions see only the row; name a column or a `cdc-*` header",
-                pointer.as_str().escape_debug()
-            ));
+             `no-operation-id`; remove `identity.operation-id`",
+        ),
+    ]
+}
+
+fn of_requests(config: &PipelineConfig) -> [(bool, &'static str); 4] {
+    let routes = &config.http.routes;
+    let reads = |route: &Route, names: &[HeaderName]| {
+        let mut parts = route.when.iter().flat_map(parts);
+        parts.any(|part| matches!(part, RecordPart::Header(name) if names.contains(name)))
+    };
+    let patches = || routes.iter().filter(|route| route.method == "PATCH");
+    let partial = [cdc::PARTIAL, cdc::UNAVAILABLE];
+    [
+        (
+            config.pipeline.payload.decode_key != Format::Bytes
+                && placeholders(routes).any(|part| *part == RecordPart::Key),
+            "`{key}` is a JSON object, such as `{\"id\":7}`; name its column, as in `{key:/id}`",
+        ),
+        (
+            routes.iter().any(|route| route.method == "PUT")
+                && !patches().any(|route| reads(route, &partial) || reads(route, &[cdc::OP])),
+            "a PUT erases the large columns that an update leaves out; unless every table has \
+             REPLICA IDENTITY FULL, add a PATCH route with `when.exact.header.cdc-partial = \"true\"`",
+        ),
+        (
+            patches().any(|it| it.success_statuses.contains(&404) && !reads(it, &partial)),
+            "a PATCH that accepts 404 loses a row whose insert has failed; restrict it with \
+             `when.exact.header.cdc-partial = \"true\"`, and send other updates as PUT",
+        ),
+        (
+            config.filter.as_ref().is_some_and(drops_deletes_by_column),
+            "a delete has no columns, so the filter excludes every delete; write \
+             `filter.any = [{ tombstone = true }, {…}]`",
+        ),
+    ]
+}
+
+fn of_part(part: &RecordPart, unwrap: Unwrap) -> Option<String> {
+    match part {
+        RecordPart::Header(name) => {
+            let text = name.as_str().to_ascii_lowercase();
+            let is_set = unwrap == Unwrap::Debezium && cdc::HEADERS.contains(name);
+            (!is_set && (text.starts_with("cdc-") || text.starts_with("cdc_"))).then(|| {
+                format!(
+                    "`unwrap = \"{}\"` sets no header `{}`; \"debezium\" sets `{}`",
+                    unwrap.as_str(),
+                    name.as_str().escape_debug(),
+                    cdc::HEADERS.each_ref().map(HeaderName::as_str).join("`, `")
+                )
+            })
         }
+        RecordPart::Field(pointer) | RecordPart::KeyField(pointer) => {
+            let is_in_envelope = matches!(
+                *names(pointer),
+                [
+                    "payload" | "before" | "after" | "source" | SOURCE_FIELD,
+                    _,
+                    ..
+                ]
+            );
+            (is_in_envelope && unwrap == Unwrap::Debezium).then(|| {
+                format!(
+                    "`{}` is in the envelope, but URLs and conditions see only the row and the key; name a \
+                     column or a `cdc-*` header",
+                    pointer.as_str().escape_debug()
+                )
+            })
+        }
+        RecordPart::Key => None,
     }
-    warnings
+}
+
+/// A filter that excludes deletes whatever their columns are does so on purpose.
+fn drops_deletes_by_column(filter: &Filter) -> bool {
+    let delete = RecordView {
+        key: None,
+        headers: &[Header {
+            name: cdc::OP,
+            value: Some("delete".into()),
+        }],
+        value: ValueView::Tombstone,
+    };
+    let is_op = |part: &RecordPart| *part == RecordPart::Header(cdc::OP);
+    let is_op_or_column = |part: &RecordPart| is_op(part) || matches!(part, RecordPart::Field(_));
+    filter.matches_known(&delete, &is_op_or_column) == Some(false)
+        && filter.matches_known(&delete, &is_op).is_none()
 }
 
 fn names(pointer: &Pointer) -> Vec<&str> {
     pointer.steps().iter().map(|step| &*step.name).collect()
 }
 
-fn pointers(filter: &Filter) -> Vec<&Pointer> {
+fn parts(filter: &Filter) -> Vec<&RecordPart> {
     match filter {
-        Filter::Compare(RecordPart::Field(pointer), ..) => vec![pointer],
-        Filter::Compare(..) | Filter::Tombstone(_) => Vec::new(),
-        Filter::All(inner) | Filter::Any(inner) => inner.iter().flat_map(pointers).collect(),
-        Filter::Not(inner) => pointers(inner),
+        Filter::Compare(part, ..) => vec![part],
+        Filter::Tombstone(_) => Vec::new(),
+        Filter::All(inner) | Filter::Any(inner) => inner.iter().flat_map(parts).collect(),
+        Filter::Not(inner) => parts(inner),
     }
+}
+
+fn placeholders(routes: &[Route]) -> impl Iterator<Item = &RecordPart> {
+    let all = routes.iter().flat_map(|route| &route.placeholders);
+    all.filter_map(|placeholder| match placeholder {
+        Placeholder::Part(part) => Some(part),
+        Placeholder::EventId | Placeholder::OperationId => None,
+    })
 }

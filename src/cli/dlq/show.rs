@@ -8,6 +8,7 @@ use anyhow::Result;
 use crate::cli::context::{DlqContext, pipeline_name, time};
 use crate::cli::dlq::list::{DlqSourceArgs, RedactionArgs};
 use crate::cli::table;
+use redrive_core::cdc::PARTIAL_ROW;
 use redrive_core::headers::PREFIX;
 use redrive_ops::dlq::details::{CaseDetails, TimelineEntry};
 use redrive_ops::dlq::view::{BytesView, DeadLetterView, Redaction};
@@ -93,6 +94,12 @@ pub(super) fn run(args: &ShowArgs, context: &DlqContext, out: &mut dyn Write) ->
         (Some(topic), _) => context.next(out, "dlq import-from", &[topic.to_owned()])?,
         (None, _) if state == "evidence-lost" => {
             context.next(out, "dlq close --as failed --note NOTE", &[case])?
+        }
+        // It fails again unless the earlier dead letters of its key are replayed too.
+        (None, Some(("open" | "claimed", _)))
+            if letter.is_some_and(|line| line.full_reason() == PARTIAL_ROW) =>
+        {
+            context.next(out, "dlq replay --key KEY", &[])?
         }
         (None, Some(("open" | "claimed", _))) => context.next(out, "dlq replay", &[case])?,
         (None, Some(("failed", Some(_)))) => {

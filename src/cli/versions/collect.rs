@@ -25,6 +25,8 @@ pub(super) enum KeySelection {
 #[derive(Debug)]
 pub(super) struct StateCollector {
     wanted: KeySelection,
+    /// With offsets as versions, a key has no other state than its unresolved ones.
+    pub(super) uses_offsets: bool,
     /// By order key and task.
     pub(super) keys: BTreeMap<(Vec<u8>, Partition), CollectedKey>,
     /// Each task's last recorded processing time.
@@ -39,6 +41,8 @@ pub(super) struct CollectedKey {
     pub(super) applied: Option<AppliedVersion>,
     /// The newest version that may have taken effect. The applied version may have passed it.
     pub(super) attempted: Option<Version>,
+    /// With offsets, the versions that wait in a tier or are dead letters, and are not stale.
+    pub(super) unresolved: Vec<Version>,
     /// By position in the key's queue.
     pub(super) held: BTreeMap<i64, HeldRecordInfo>,
     pub(super) blockers: Blockers,
@@ -72,6 +76,7 @@ impl CollectedKey {
     fn is_empty(&self) -> bool {
         self.applied.is_none()
             && self.attempted.is_none()
+            && self.unresolved.is_empty()
             && self.held.is_empty()
             && self.blockers.is_empty()
             && self.unreadable.is_empty()
@@ -107,10 +112,21 @@ impl StateCollector {
     pub(super) fn new(wanted: KeySelection) -> Self {
         Self {
             wanted,
+            uses_offsets: false,
             keys: BTreeMap::new(),
             clocks: BTreeMap::new(),
             decoded: BTreeMap::new(),
         }
+    }
+
+    /// The keys with state, and the wanted keys without.
+    pub(super) fn all_keys(&self) -> BTreeSet<Vec<u8>> {
+        let mut keys = match &self.wanted {
+            KeySelection::Keys(wanted) => wanted.clone(),
+            KeySelection::Held => BTreeSet::new(),
+        };
+        keys.extend(self.keys.keys().map(|(key, _)| key.clone()));
+        keys
     }
 
     /// Formats a key for display.
@@ -176,6 +192,10 @@ impl StateCollector {
                     of_key.unreadable.insert(entry_key.to_vec(), problem);
                     None
                 });
+                let stored = logged.value.filter(|_| self.uses_offsets);
+                let stored = stored.and_then(StoredAttempts::read);
+                of_key.unresolved =
+                    (stored.iter().flat_map(|it| it.attempts.outstanding())).collect();
             }
             Ok(StateEntry::Position { .. } | StateEntry::Clock(_) | StateEntry::Pause(_)) => {}
             Err(bad) => {

@@ -95,11 +95,11 @@ impl KeyDecoder {
         if !self.renders() {
             return;
         }
-        for (key, _) in gathered.keys.keys() {
-            match self.decode(key) {
+        for key in gathered.all_keys() {
+            match self.decode(&key) {
                 Ok(decoded) => gathered
                     .decoded
-                    .extend(decoded.map(|decoded| (key.clone(), decoded.text()))),
+                    .extend(decoded.map(|decoded| (key, decoded.text()))),
                 Err(_) => return,
             }
         }

@@ -22,7 +22,7 @@ use redrive_core::time::{Timestamp, format_duration};
 use redrive_kafka::ops::state_log::StateLog;
 use redrive_topology::model::Topology;
 
-/// Maximum number of held records per key in text output.
+/// Maximum number of held records, and of failed versions, per key in text output.
 const MAX_HELD_SHOWN: usize = 20;
 
 /// Prints the state of the keys. The exit code is 1 if any key has no state.
@@ -40,6 +40,7 @@ pub(super) fn run(
     );
     let wanted = decoder.resolve(keys, common, &log)?;
     let mut gathered = StateCollector::new(KeySelection::Keys(wanted.clone()));
+    gathered.uses_offsets = pipeline.policy.order.uses_offsets();
     super::warn_of_open_transactions(topology, pipeline);
     log.read(|logged| gathered.take(logged))?;
     decoder.add_decoded(&mut gathered);
@@ -66,6 +67,8 @@ struct KeysReport {
     unknown: Vec<UnknownKey>,
     #[serde(skip_serializing_if = "Option::is_none")]
     forget_after: Option<String>,
+    #[serde(skip)]
+    uses_offsets: bool,
 }
 
 /// A key without state.
@@ -84,6 +87,9 @@ struct KeyReport {
     applied: Option<AppliedReport>,
     /// A version above the applied one that may have taken effect. Older versions are stale.
     attempted_version: Option<i64>,
+    /// With offsets, the versions that have failed and that no later record has replaced.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unresolved: Vec<i64>,
     /// The earliest time at which the key's state can expire.
     #[serde(skip_serializing_if = "Option::is_none")]
     kept_until: Option<i64>,
@@ -139,7 +145,7 @@ impl KeysReport {
         let known: BTreeSet<&Vec<u8>> = gathered.keys.keys().map(|(key, _)| key).collect();
         let unknown = wanted.iter().filter(|key| !known.contains(key));
         let unknown = unknown.map(|key| UnknownKey {
-            key: key_format::shown(key),
+            key: gathered.shown(key),
             key_base64: key_format::base64(key),
         });
         let keys = gathered.keys.iter();
@@ -151,12 +157,13 @@ impl KeysReport {
             keys: keys.collect(),
             unknown: unknown.collect(),
             forget_after: order.forget_after.map(format_duration),
+            uses_offsets: order.uses_offsets(),
         }
     }
 
     fn print_text(&self, file: FileFlag<'_>, out: &mut dyn Write) -> io::Result<()> {
         for key in &self.keys {
-            key.print_text(&self.pipeline, file, out)?;
+            key.print_text(self, file, out)?;
         }
         let forgets = self
             .forget_after
@@ -169,7 +176,14 @@ impl KeysReport {
                 forgets.as_deref().unwrap_or_default()
             )?;
         }
-        if !self.unknown.is_empty() {
+        if self.uses_offsets && !self.unknown.is_empty() {
+            writeln!(
+                out,
+                "next: with `version = \"offset\"`, only a key with a failed record has state; \
+                 `redrive trace --key KEY --pipeline {}{file}` shows the records of any key",
+                self.pipeline
+            )?;
+        } else if !self.unknown.is_empty() {
             writeln!(
                 out,
                 "next: check the spelling; --base64 takes keys that are not text, and `redrive versions ls --held \
@@ -211,6 +225,7 @@ impl KeyReport {
             partition: partition.0,
             applied: of_key.applied.as_ref().map(AppliedReport::of),
             attempted_version: attempted.map(|version| version.0),
+            unresolved: of_key.unresolved.iter().map(|it| it.0).collect(),
             kept_until: of_key
                 .applied
                 .as_ref()
@@ -253,12 +268,14 @@ impl KeyReport {
 
     fn print_text(
         &self,
-        pipeline: &str,
+        report: &KeysReport,
         file: FileFlag<'_>,
         out: &mut dyn Write,
     ) -> io::Result<()> {
+        let pipeline = &report.pipeline;
         writeln!(out, "`{}`  task {}", self.key, self.partition)?;
         match &self.applied {
+            None if report.uses_offsets => {}
             None => writeln!(out, "  applied  nothing")?,
             Some(AppliedReport {
                 version: Some(version),
@@ -294,6 +311,12 @@ impl KeyReport {
             writeln!(
                 out,
                 "  attempted  version {version} may have taken effect, so older versions are stale"
+            )?;
+        }
+        for version in self.unresolved.iter().take(MAX_HELD_SHOWN) {
+            writeln!(
+                out,
+                "  failed   version {version}, in a tier or a dead letter"
             )?;
         }
         if let Some(until) = self.kept_until.map(Timestamp::from_millis) {

@@ -129,3 +129,26 @@ fn a_resend_skips_a_key_that_moved_before_the_pipeline_had_state() {
     assert_eq!(run(&incident, &resend), json!({ "recovered": 1 }));
     assert_handled(&incident, "a1 a2 b1 b1");
 }
+
+#[test]
+fn the_dead_letters_of_a_key_are_replayed_in_order_after_a_failed_replay() {
+    let incident = begin(1);
+    send(&incident, 0, "a1! a2! b1!");
+    incident.await_dead_letters(3);
+    assert_contains(
+        &incident.run(1, "versions a c"),
+        &[
+            "failed   version 0",
+            "failed   version 1",
+            "only a key with a failed record has state",
+        ],
+    );
+    let first = incident.case(0, 1);
+    incident.run(1, &format!("dlq replay {first} --ticket OPS-1 --yes"));
+    incident.set_failures(NONE_FAILS);
+    incident.run(
+        0,
+        "dlq replay --all --force-version --ticket OPS-1 --yes=force-version",
+    );
+    assert_handled(&incident, "a1! a2! b1!");
+}

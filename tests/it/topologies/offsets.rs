@@ -35,7 +35,10 @@ fn settings_that_do_not_fit_offsets_are_refused() {
             "guard = 'latest', version = 'offset', equal = 'drop'",
             "has no effect",
         ),
-        ("guard = 'latest', version = 'offsets'", "`offset`"),
+        (
+            "guard = 'latest', version = 'offsets'",
+            "write `\"offset\"`",
+        ),
         (
             "guard = 'latest', version.header = 'redrive-origin-offset'",
             "reserved-header",

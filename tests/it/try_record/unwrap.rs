@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use redrive_testkit::repository_path;
 use redrive_testkit::server::{Reply, answer};
 use serde_json::Value;
 
@@ -87,41 +88,62 @@ fn a_verification_has_the_headers_of_the_call() {
 }
 
 #[test]
-fn check_warns_about_settings_that_lose_changes() {
-    let warnings = [
-        "can lose them",
-        "every delete event",
-        "conditions see only the row",
-        "`no-operation-id`",
-    ];
-    for (keys, expected) in [
-        (
-            "order = { guard = 'latest', version.json = '/n' }\nfilter.exact.json.'/after/n' = 1\n\
-             identity.operation-id.json = '/id'",
-            true,
-        ),
-        (
-            "order = { guard = 'latest', version.json = '/__source/ts_us', while-retrying = 'park' }",
-            false,
-        ),
-    ] {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(
-            &file,
-            Fixture::new(&format!("{KEYS}{keys}"), accepts).topology,
-        )
+fn check_warns_about_each_edit_of_the_recipe_that_loses_changes() {
+    let page = std::fs::read_to_string(repository_path("docs/cdc.md")).unwrap();
+    let recipe = page
+        .split("```")
+        .nth(1)
+        .unwrap()
+        .strip_prefix("toml")
         .unwrap();
+    let check = |topology: &str| {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, topology).unwrap();
         let mut check = Command::new(env!("CARGO_BIN_EXE_redrive"));
-        let output = check
-            .args(["check", "-f"])
-            .arg(file.path())
-            .output()
-            .unwrap();
-        let text = String::from_utf8(output.stdout).unwrap();
-        assert!(text.contains("unwrap       debezium"), "{text}");
-        assert_eq!(
-            warnings.map(|it| text.contains(it)),
-            [expected; 4],
+        let output = check.args(["check", "-f"]).arg(file.path()).output();
+        String::from_utf8(output.unwrap().stdout).unwrap()
+    };
+    let clean = check(recipe);
+    assert!(clean.contains("unwrap       debezium"), "{clean}");
+    let partial = r#"cdc-partial = "true""#;
+    for (old, new, warning) in [
+        (r#", while-retrying = "park""#, "", "can lose them"),
+        (r#""offset""#, "{ json = '/n' }", "every delete event"),
+        (
+            "start ",
+            "identity.operation-id.json = '/id'\nstart",
+            "`no-operation-id`",
+        ),
+        (
+            "start ",
+            "filter.exact.json.'/after/n' = 1\nstart",
+            "is in the envelope",
+        ),
+        (
+            "start ",
+            "filter.exact.json.'/n' = 1\nstart",
+            "excludes every delete",
+        ),
+        ("{key:/id}", "{key:/payload/id}", "is in the envelope"),
+        ("{key:/id}", "{key}", "name its column"),
+        (r#""PATCH""#, "'PUT'", "a PUT erases"),
+        (partial, "cdc-op = 'update'", "a PATCH that accepts 404"),
+        (partial, "cdc_partial = 'true'", "no header `cdc_partial`"),
+        (r#""debezium""#, "'connect'", "no header `cdc-partial`"),
+    ] {
+        let text = check(&recipe.replace(old, new));
+        assert!(
+            text.contains(warning) && !clean.contains(warning),
+            "{new}: {text}"
+        );
+    }
+    for filter in [
+        "any = [{ tombstone = true }, { exact.json.'/n' = 1 }]",
+        "tombstone = false",
+    ] {
+        let text = check(&recipe.replace("start ", &format!("filter.{filter}\nstart")));
+        assert!(
+            text.contains("filter") && !text.contains("every delete"),
             "{text}"
         );
     }

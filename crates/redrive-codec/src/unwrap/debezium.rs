@@ -44,7 +44,7 @@ pub(super) fn event(payload: &Payload) -> Result<Event, String> {
             if code.as_deref() != Some("u") {
                 let detail = format!(
                     "the new row lacks `{}`, as after a change of its primary key; set REPLICA \
-                     IDENTITY FULL, and send the row with an incremental snapshot",
+                     IDENTITY FULL, send the row with an incremental snapshot, and close this case",
                     short(&unavailable.join("`, `"))
                 );
                 return Ok(Change::Incomplete { row, detail });

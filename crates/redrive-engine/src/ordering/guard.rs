@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::cdc::has_unavailable_column;
+use redrive_core::cdc::{PARTIAL_ROW, has_unavailable_column};
 use redrive_core::class::{Reason, ReasonName};
 use redrive_core::envelope::{DeliveryId, Envelope};
 use redrive_core::event::{Dropped, Part};
@@ -31,8 +31,6 @@ use crate::delivery::{DeliveryStage, Disposition, PendingDelivery, Reach};
 use crate::dispatch::{Completion, Dispatcher};
 use crate::failure;
 use crate::task::Task;
-
-const PARTIAL_ROW: ReasonName = ReasonName::from_static("partial-row");
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Evaluation {
@@ -339,13 +337,19 @@ fn reject_partial_row(
         return None;
     }
     let next = match cx.policy.order.parks() {
-        Some(_) => "replay all dead letters of the key together",
+        Some(_) => {
+            "replay the key's dead letters together with --key, after reopening that case if it is \
+             closed, or send the whole row with a snapshot"
+        }
         None => "replay this record after it, and set `order.while-retrying = \"park\"`",
     };
     let detail = format!(
         "the row lacks an unchanged column, and version {failed} of its key has not succeeded; {next}"
     );
-    Some(reject(Reason::Named(PARTIAL_ROW), detail))
+    Some(reject(
+        Reason::Named(ReasonName::from_static(PARTIAL_ROW)),
+        detail,
+    ))
 }
 
 fn decide_latest(

@@ -10,6 +10,8 @@ use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::replay::plan::ReplayPlan;
 use crate::dlq::replay::{BATCH_BYTES, ReplayMode, weight};
 use crate::dlq::{DlqClient, DlqError};
+use redrive_core::headers::name;
+use redrive_core::policy::OrderKey;
 use redrive_core::position::{Offset, OffsetRange, Partition, TopicName};
 use redrive_core::record::Record;
 
@@ -47,11 +49,8 @@ impl PlanReader {
     /// The offset range of the remaining records in each partition.
     pub(super) fn ranges(&self) -> Vec<OffsetRange> {
         let ready = self.ready.iter().filter_map(|(task, letters)| {
-            Some((
-                *task,
-                letters.front()?.place.offset,
-                letters.back()?.place.offset,
-            ))
+            let offsets = || letters.iter().map(|letter| letter.place.offset);
+            Some((*task, offsets().min()?, offsets().max()?))
         });
         let unread = self
             .unread
@@ -175,8 +174,33 @@ impl PlanReader {
             });
         }
         self.unread.retain(|_, offsets| !offsets.is_empty());
+        let order = &client.pipeline.policy.order;
+        for letters in self.ready.values_mut().filter(|_| order.is_guarded()) {
+            sort_by_version(letters, &order.key);
+        }
         Ok(())
     }
+}
+
+/// Reorders the dead letters of each key among themselves. A failed replay moves a record to the end
+/// of the topic, behind the later ones of its key.
+fn sort_by_version(letters: &mut VecDeque<DeadLetter>, key: &OrderKey) {
+    let mut keys = BTreeMap::<_, Vec<(i64, usize)>>::new();
+    for (index, letter) in letters.iter().enumerate() {
+        let key = (letter.record.key.as_ref()).filter(|_| *key != OrderKey::Partition);
+        let version = letter.parsed(&name::VERSION);
+        (keys.entry(key).or_default()).extend(version.map(|version| (version, index)));
+    }
+    let mut moves = BTreeMap::new();
+    for of_key in keys.values() {
+        let mut sorted = of_key.clone();
+        sorted.sort_unstable();
+        moves.extend(sorted.iter().zip(of_key).map(|(from, to)| (from.1, to.1)));
+    }
+    let moved = (letters.drain(..).enumerate())
+        .map(|(index, letter)| (moves.get(&index).copied().unwrap_or(index), letter));
+    let moved: BTreeMap<_, _> = moved.collect();
+    letters.extend(moved.into_values());
 }
 
 /// Copies the bytes. Otherwise the record keeps the buffer of its whole fetch alive.
