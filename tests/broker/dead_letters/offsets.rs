@@ -3,7 +3,7 @@
 use redrive_core::class::Class;
 use serde_json::{Value, json};
 
-use super::incident::{Incident, NONE_FAILS, assert_contains, ends};
+use super::incident::{Incident, NONE_FAILS, assert_contains, ends, spawn};
 use crate::handler_data::rewind;
 use crate::process::eventually;
 use crate::source_grows::grow;
@@ -132,7 +132,7 @@ fn a_resend_skips_a_key_that_moved_before_the_pipeline_had_state() {
 
 #[test]
 fn the_dead_letters_of_a_key_are_replayed_in_order_after_a_failed_replay() {
-    let incident = begin(1);
+    let mut incident = begin(1);
     send(&incident, 0, "a1! a2! b1!");
     incident.await_dead_letters(3);
     assert_contains(
@@ -145,10 +145,29 @@ fn the_dead_letters_of_a_key_are_replayed_in_order_after_a_failed_replay() {
     );
     let first = incident.case(0, 1);
     incident.run(1, &format!("dlq replay {first} --ticket OPS-1 --yes"));
+    send(&incident, 0, "c1!");
+    incident.await_dead_letters(5);
     incident.set_failures(NONE_FAILS);
-    incident.run(
-        0,
-        "dlq replay --all --force-version --ticket OPS-1 --yes=force-version",
+
+    // The job is interrupted after its first record, and resumed before a worker has read that.
+    let (text, replays) = (
+        incident.text.clone(),
+        incident.pipeline().replay.name.clone(),
     );
-    assert_handled(&incident, "a1! a2! b1!");
+    let (jobs, mut resumed) = (incident.topology.jobs.name.clone(), None);
+    let replay = "dlq replay --replay-id r --ticket OPS-1 --yes=force-version";
+    incident.restart_after(|_| {
+        let count = |topic: &str| Kafka::shared().read(topic).len();
+        let first = spawn(
+            &text,
+            "ada",
+            &format!("{replay} --all --force-version --batch 1"),
+        );
+        eventually("a record is sent", || count(replays.as_str()) == 2);
+        first.kill();
+        let entries = count(jobs.as_str());
+        resumed = Some(spawn(&text, "ada", replay));
+        eventually("the job is resumed", || count(jobs.as_str()) > entries);
+    });
+    assert_handled(&incident, "a1! a2! b1! c1!");
 }

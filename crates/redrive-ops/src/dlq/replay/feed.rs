@@ -1,7 +1,7 @@
 //! Reads the records of a plan ahead and yields them round-robin by partition, so that all tasks
 //! have work.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
@@ -26,6 +26,8 @@ pub(super) struct PlanReader {
     unread: BTreeMap<Partition, VecDeque<Offset>>,
     ready: BTreeMap<Partition, VecDeque<DeadLetter>>,
     served: Option<Partition>,
+    /// The records that are sent out of offset order, by this process or an earlier one.
+    reordered: BTreeSet<(Partition, Offset)>,
     /// The number of records skipped because their referenced payload is deleted.
     pub(super) lost: u64,
 }
@@ -38,8 +40,33 @@ impl PlanReader {
             unread: chosen,
             ready: BTreeMap::new(),
             served: None,
+            reordered: BTreeSet::new(),
             lost: 0,
         }
+    }
+
+    /// Leaves out what an earlier process has reported as [sent ahead](Self::sent_ahead).
+    pub(super) fn without(mut self, sent: &[(i32, i64)]) -> Self {
+        let sent = sent.iter().map(|at| (Partition(at.0), Offset(at.1)));
+        self.reordered.extend(sent);
+        self.unread.retain(|task, offsets| {
+            offsets.retain(|offset| !self.reordered.contains(&(*task, *offset)));
+            !offsets.is_empty()
+        });
+        self
+    }
+
+    /// The records in [`Self::ranges`] that are sent already.
+    pub(super) fn sent_ahead(&mut self, ranges: &[OffsetRange]) -> Vec<(i32, i64)> {
+        let starts: BTreeMap<_, _> = ranges.iter().map(|it| (it.partition, it.from)).collect();
+        (self.reordered).retain(|(task, offset)| starts.get(task).is_some_and(|it| it <= offset));
+        if self.reordered.is_empty() {
+            return Vec::new();
+        }
+        let ready = self.ready.values().flatten().map(|letter| &letter.place);
+        let ready: BTreeSet<_> = ready.map(|at| (at.partition, at.offset)).collect();
+        let sent = self.reordered.difference(&ready);
+        sent.map(|(task, offset)| (task.0, offset.0)).collect()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -177,17 +204,22 @@ impl PlanReader {
         let order = &client.pipeline.policy.order;
         for letters in self.ready.values_mut().filter(|_| order.is_guarded()) {
             sort_by_version(letters, &order.key);
+            if !letters.iter().is_sorted_by_key(|it| it.place.offset) {
+                let places = letters.iter().map(|letter| &letter.place);
+                (self.reordered).extend(places.map(|at| (at.partition, at.offset)));
+            }
         }
         Ok(())
     }
 }
 
 /// Reorders the dead letters of each key among themselves. A failed replay moves a record to the end
-/// of the topic, behind the later ones of its key.
+/// of the topic, behind the later ones of its key. Unless the order key is the record key, all count
+/// as one key.
 fn sort_by_version(letters: &mut VecDeque<DeadLetter>, key: &OrderKey) {
     let mut keys = BTreeMap::<_, Vec<(i64, usize)>>::new();
     for (index, letter) in letters.iter().enumerate() {
-        let key = (letter.record.key.as_ref()).filter(|_| *key != OrderKey::Partition);
+        let key = (letter.record.key.as_ref()).filter(|_| *key == OrderKey::Record);
         let version = letter.parsed(&name::VERSION);
         (keys.entry(key).or_default()).extend(version.map(|version| (version, index)));
     }

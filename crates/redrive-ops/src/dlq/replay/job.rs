@@ -59,6 +59,9 @@ pub struct Job {
     pub left_out: BTreeMap<String, u64>,
     /// The unsent ranges, as `topic/partition/from-to`.
     pub left: Vec<String>,
+    /// The partitions and offsets in those ranges that were sent before their turn.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) sent_ahead: Vec<(i32, i64)>,
     /// The number of finished records, by result.
     pub results: BTreeMap<String, u64>,
     /// Messages for the first records that failed or were dropped.

@@ -91,7 +91,7 @@ impl DlqClient {
                     Timestamp::from_millis(job.started),
                     Some(&job),
                 )?;
-                let feed = PlanReader::new(plan, job.order.kind);
+                let feed = PlanReader::new(plan, job.order.kind).without(&job.sent_ahead);
                 (job, feed)
             }
         };
@@ -416,6 +416,7 @@ impl<'a> Runner<'a> {
         } else {
             self.feed.ranges()
         };
+        self.job.sent_ahead = self.feed.sent_ahead(&left);
         self.job.left = left.iter().map(ToString::to_string).collect();
         self.client.entry("job", &self.id, &self.job)
     }
