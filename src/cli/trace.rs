@@ -1,73 +1,153 @@
-//! `redrive trace`: follows one event through the source, tiers, output, dead letters and cases.
+//! `redrive trace`: prints the timeline and the verdict of each record with a key or an id.
 
-use std::io::Write;
+use std::io::{self, Write};
+use std::num::NonZeroUsize;
 use std::process::ExitCode;
 
 use anyhow::Result;
+use serde::Serialize;
 
 use crate::cli::context::{DlqCommonArgs, json_line, pipeline_name};
 use crate::cli::dlq::show::print_timeline;
 use crate::cli::file_flag::FileFlag;
+use crate::cli::print_stderr;
+use crate::cli::table::escape_control;
 use redrive_core::case::CaseId;
+use redrive_core::position::Origin;
 use redrive_ops::dlq::DlqError;
+use redrive_ops::dlq::details::TimelineEntry;
 use redrive_ops::dlq::filter::time_of;
+use redrive_ops::dlq::trace::{TraceRequest, TraceSubject, TracedRecord, Verdict};
 use redrive_topology::model::Topology;
 
-/// Trace one event through the source, retry tiers, output, dead letters and cases
+/// Find records by key or id, and show what happened to each
 #[derive(Debug, clap::Args)]
-#[command(allow_missing_positional = true)]
 pub(crate) struct TraceArgs {
-    /// Pipeline name (same as --pipeline)
-    #[arg(value_name = "PIPELINE", value_parser = pipeline_name)]
-    pipeline_name: Option<String>,
-    /// The event's `redrive-event-id` header, e.g. orders/3/17-9f86d081884c7d65
-    event_id: String,
+    /// Pipeline name (same as --pipeline). Can be omitted before an event id
+    #[arg(value_name = "PIPELINE")]
+    first: Option<String>,
+    /// The `redrive-event-id` header, e.g. orders/3/17-9f86d081884c7d65, or an origin, e.g. orders/3/17
+    #[arg(value_name = "EVENT_ID", group = "subject")]
+    second: Option<String>,
+    /// Find the records with this key, as text or as base64:…
+    #[arg(long, group = "subject", allow_hyphen_values = true)]
+    key: Option<String>,
+    /// Find the records with this operation id (`Idempotency-Key`)
+    #[arg(long, value_name = "ID", group = "subject")]
+    operation_id: Option<String>,
     /// Start reading at this age (2h) or time ('2026-05-01 03:00', UTC unless it has an offset)
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
+    /// Show at most this many records, the newest
+    #[arg(long, value_name = "COUNT", default_value = "20")]
+    limit: NonZeroUsize,
     #[command(flatten)]
     common: DlqCommonArgs,
 }
 
-/// The exit code is 1 if the event is not found.
+/// One line of JSON output. Only the last line of a record has the verdict.
+#[derive(Serialize)]
+struct Line<'a> {
+    #[serde(flatten)]
+    entry: &'a TimelineEntry,
+    origin: Option<String>,
+    verdict: Option<Verdict>,
+    verdict_detail: Option<&'a str>,
+}
+
+/// The exit code is 1 if no record is found.
 pub(crate) fn run(
     args: &TraceArgs,
     topology: &Topology,
     file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let context = args.common.open(topology, &args.pipeline_name, file)?;
-    let since = args
-        .since
-        .as_deref()
-        .map(|text| time_of("since", text, context.client.now()))
-        .transpose()?;
-    let way = context.client.trace(&args.event_id, since)?;
+    let (pipeline, subject) = args.pipeline_and_subject()?;
+    let context = args.common.open(topology, pipeline, file)?;
+    let since = args.since.as_deref();
+    let since = since.map(|text| time_of("since", text, context.client.now()));
+    let request = TraceRequest {
+        subject,
+        since: since.transpose()?,
+        limit: args.limit.get(),
+    };
+    let trace = context.client.trace(&request)?;
     context.warn();
-    if way.is_empty() {
-        if args.event_id.parse::<CaseId>().is_ok() {
-            let show = context.command("dlq show", std::slice::from_ref(&args.event_id));
+    let (what, flag, text) = match &request.subject {
+        TraceSubject::EventId(id) if Origin::read(id).is_some() => ("event id", "origin", id),
+        TraceSubject::EventId(id) => ("event id", "event-id", id),
+        TraceSubject::OperationId(id) => ("operation id", "operation-id", id),
+        TraceSubject::Key(key) => ("key", "key", key),
+    };
+    if trace.records.is_empty() {
+        if matches!(request.subject, TraceSubject::EventId(_)) && text.parse::<CaseId>().is_ok() {
+            let show = context.command("dlq show", std::slice::from_ref(text));
             return Err(DlqError::NotFound(format!(
                 "nothing matches: that is a case id, not an event id\nhint: {show}"
             ))
             .into());
         }
-        return Err(context.nothing(
-            &format!("record has the event id `{}`", args.event_id),
-            "dlq ls --state any",
+        let range = request
+            .since
+            .map(|at| format!(" since {}", at.to_rfc3339()));
+        let what = format!(
+            "record{} has the {what} `{text}`",
+            range.unwrap_or_default()
+        );
+        return Err(context.nothing(&what, "dlq ls --state any"));
+    }
+    for (index, record) in trace.records.iter().enumerate() {
+        if context.is_json() {
+            print_json(out, record)?;
+        } else {
+            out.write_all(if index > 0 { b"\n" } else { b"" })?;
+            print_timeline(out, &record.timeline)?;
+            writeln!(out, "verdict: {}", escape_control(&record.detail))?;
+        }
+    }
+    if trace.has_older {
+        print_stderr(format_args!(
+            "older records also match\nhint: raise --limit"
         ));
     }
-    if context.is_json() {
-        way.iter().try_for_each(|moment| json_line(out, moment))?;
-    } else {
-        print_timeline(out, &way)?;
+    let has = |verdict| trace.records.iter().any(|record| record.verdict == verdict);
+    let next = [
+        (Verdict::Dead, "dlq ls --state any"),
+        (Verdict::Waiting, "pending ls"),
+    ];
+    if let Some((_, command)) = next.into_iter().find(|(verdict, _)| has(*verdict)) {
+        context.next(out, command, &[format!("--{flag}={text}")])?;
     }
-    let is_dead = way.iter().any(|moment| moment.place.starts_with("case #"));
-    let next = if is_dead {
-        "dlq ls --state any"
-    } else {
-        "pending ls"
-    };
-    context.next(out, next, &[format!("--event-id={}", args.event_id)])?;
     Ok(ExitCode::SUCCESS)
+}
+
+impl TraceArgs {
+    fn pipeline_and_subject(&self) -> Result<(Option<&String>, TraceSubject), DlqError> {
+        let subject = (self.second.clone().map(TraceSubject::EventId))
+            .or_else(|| self.key.clone().map(TraceSubject::Key))
+            .or_else(|| self.operation_id.clone().map(TraceSubject::OperationId));
+        let problem = match (&self.first, subject) {
+            (Some(id), None) => return Ok((None, TraceSubject::EventId(id.clone()))),
+            (None, None) => "nothing to search for",
+            (Some(word), Some(_)) if pipeline_name(word).is_err() => "more than one search term",
+            (pipeline, Some(subject)) => return Ok((pipeline.as_ref(), subject)),
+        };
+        Err(DlqError::Input(format!(
+            "{problem}\nhint: pass one of an event id, --key KEY and --operation-id ID"
+        )))
+    }
+}
+
+fn print_json(out: &mut dyn Write, record: &TracedRecord) -> io::Result<()> {
+    for (number, entry) in (1..).zip(&record.timeline) {
+        let is_last = number == record.timeline.len();
+        let line = Line {
+            entry,
+            origin: record.origin.as_ref().map(ToString::to_string),
+            verdict: is_last.then_some(record.verdict),
+            verdict_detail: is_last.then_some(&record.detail),
+        };
+        json_line(out, &line)?;
+    }
+    Ok(())
 }

@@ -301,6 +301,11 @@ impl Codec {
         first
     }
 
+    /// Whether a record can end as filtered.
+    pub const fn filters(&self) -> bool {
+        self.filter.is_some() || self.resolver.unwrap.is_some()
+    }
+
     /// Returns the offsets of the records that the filter has excluded in the last [`Self::decode`].
     pub fn take_filtered(&mut self) -> Vec<Offset> {
         std::mem::take(&mut self.filtered)

@@ -20,6 +20,9 @@ use crate::record::{Header, HeaderName};
 pub const FILTERED_OUT: Cause =
     Cause::Undecodable(Reason::Named(ReasonName::from_static("filtered")));
 
+/// The note of a case that a replay has recovered without a call. It is stored, and `trace` reads it.
+pub const FILTERED_NOTE: &str = "the filter excludes it; the handler was not called";
+
 /// Carries the JSON form of a key with a schema from the codec to the routes of an HTTP handler,
 /// because a tombstone has no `Delivery::json`. It is never written to Kafka.
 pub const DECODED_KEY: HeaderName = HeaderName::from_static("redrive-decoded-key");

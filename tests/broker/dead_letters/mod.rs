@@ -9,4 +9,5 @@ mod pending;
 mod refused;
 mod replays;
 mod selection;
+mod trace;
 pub(crate) mod warnings;

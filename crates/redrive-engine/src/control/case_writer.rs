@@ -13,6 +13,7 @@ use redrive_core::class::Reason;
 use redrive_core::control::Trace;
 use redrive_core::envelope::Envelope;
 use redrive_core::event::{Dropped, Report, Target, Write};
+use redrive_core::filter::FILTERED_NOTE;
 use redrive_core::headers::Payload;
 use redrive_core::outcome::Verdict;
 use redrive_core::position::{Lane, Origin, Partition};
@@ -177,7 +178,7 @@ impl CaseWriter<'_> {
             Disposition::Filtered => (
                 ReplayResult::Recovered,
                 Some(State::Recovered),
-                "the filter excludes it; the handler was not called".to_owned(),
+                FILTERED_NOTE.to_owned(),
             ),
             Disposition::Emit(_) => (
                 ReplayResult::Recovered,

@@ -13,6 +13,7 @@ use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::message::Message;
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
+use crate::admin::drained::Drained;
 use crate::admin::group_info::found;
 use crate::admin::offsets::{Isolation, WITHIN};
 use crate::admin::{AdminError, ErrorContext, unreachable};
@@ -32,7 +33,7 @@ use crate::restore::restorer::ends_reading;
 use redrive_core::position::{CommitMark, Offset, OffsetRange, Partition, TopicName};
 use redrive_core::record::Record;
 use redrive_core::time::Timestamp;
-use redrive_topology::model::{Kafka, Pipeline};
+use redrive_topology::model::{Kafka, Pipeline, Tier};
 
 /// Timeout for the next record or the end of the partition.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -109,6 +110,15 @@ impl RangeReader {
             Some(DescribedTopic::There { partitions, .. }) => Some(*partitions),
             Some(DescribedTopic::Missing) | None => None,
         })
+    }
+
+    /// Returns the tiers that are not in the retry schedule, but whose topics exist.
+    pub fn removed_tiers(&self) -> Result<Vec<Tier>, OpsError> {
+        let all = self.with_retries(&self.pipeline.source, || {
+            self.consumer.fetch_metadata(None, self.timeout)
+        })?;
+        let names = all.topics().iter().map(|topic| topic.name().to_owned());
+        Ok(Drained::tiers_among(&self.pipeline, &names.collect()))
     }
 
     /// Returns the readable range of each partition, in order. Waits briefly for open transactions,

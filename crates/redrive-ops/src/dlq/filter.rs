@@ -164,9 +164,6 @@ impl FilterArgs {
 
     /// Parses the filter, resolving relative times against `now`. `default_states` holds the default states.
     pub fn read(&self, default_states: &[State], now: Timestamp) -> Result<Filter, DlqError> {
-        let bad = |flag: &str, text: &str, wanted: &str| {
-            DlqError::Input(format!("`--{flag}`: `{text}` is not {wanted}"))
-        };
         let time = |flag, text: &Option<String>| {
             text.as_deref()
                 .map(|text| time_of(flag, text, now))
@@ -197,12 +194,6 @@ impl FilterArgs {
                 State::ALL.to_vec()
             }
             None => default_states.to_vec(),
-        };
-        let key = |text: &String| match text.strip_prefix("base64:") {
-            Some(coded) => STANDARD
-                .decode(coded)
-                .map_err(|_| bad("key", text, "base64")),
-            None => Ok(text.clone().into_bytes()),
         };
         let header = |text: &String| {
             let (name, value) = text
@@ -238,13 +229,27 @@ impl FilterArgs {
             since: time("since", &self.since)?,
             until: time("until", &self.until)?,
             origin: self.origin.as_ref().map(origin).transpose()?,
-            key: self.key.as_ref().map(key).transpose()?,
+            key: self.key.as_deref().map(parse_key).transpose()?,
             attempts: self.attempts.as_ref().map(attempts).transpose()?,
             headers: self.header.iter().map(header).collect::<Result<_, _>>()?,
             detail: self.detail_matches.as_ref().map(detail).transpose()?,
             terms: self.clone(),
             now,
         })
+    }
+}
+
+fn bad(flag: &str, text: &str, wanted: &str) -> DlqError {
+    DlqError::Input(format!("`--{flag}`: `{text}` is not {wanted}"))
+}
+
+/// Parses a key that is given as text or as `base64:…`.
+pub(super) fn parse_key(text: &str) -> Result<Vec<u8>, DlqError> {
+    match text.strip_prefix("base64:") {
+        Some(coded) => STANDARD
+            .decode(coded)
+            .map_err(|_| bad("key", text, "base64")),
+        None => Ok(text.into()),
     }
 }
 

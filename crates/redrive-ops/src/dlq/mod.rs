@@ -32,7 +32,7 @@ mod payload_ref;
 pub mod pending;
 pub mod replay;
 pub mod select;
-pub(crate) mod trace;
+pub mod trace;
 mod versions;
 pub mod view;
 pub mod warning;

@@ -93,18 +93,29 @@ impl Versions<'_> {
         })
     }
 
-    /// The event id that a worker would give a record of the source.
-    pub(super) fn event_id(&mut self, letter: &DeadLetter, default_id: &DefaultId) -> Bytes {
-        let source = self.pipeline.policy.identity.event_id.as_ref();
-        let envelope = self.envelope(
-            letter,
-            source
-                .filter(|source| is_in_value(source))
-                .map(|_| Lane::Source),
-        );
-        default_id
-            .of(&envelope)
-            .unwrap_or_else(|| envelope.event_id())
+    /// The event ids that a worker would give a record of the source, with and without `default_id`,
+    /// and its own operation id.
+    pub(super) fn ids(
+        &mut self,
+        letter: &DeadLetter,
+        default_id: &DefaultId,
+    ) -> ([Bytes; 2], Option<Bytes>) {
+        let identity = &self.pipeline.policy.identity;
+        let mut sources = identity.event_id.iter().chain(&identity.operation_id);
+        let envelope = self.envelope(letter, sources.any(is_in_value).then_some(Lane::Source));
+        let plain = envelope.event_id();
+        let event_ids = [default_id.of(&envelope).unwrap_or(plain.clone()), plain];
+        (event_ids, envelope.identity.operation_id)
+    }
+
+    /// Whether a record of the source would end as filtered. `None` while its schema is unavailable.
+    pub(super) fn is_filtered(&mut self, letter: &DeadLetter) -> Option<bool> {
+        if !self.codec.filters() {
+            return Some(false);
+        }
+        let mut records = [letter.record.clone()];
+        let decoded = (self.codec).decode(Lane::Source, &mut records, &mut Awaited::one_try());
+        (decoded > 0).then(|| !self.codec.take_filtered().is_empty())
     }
 
     /// The envelope that a worker would build. A version header takes precedence. The value is

@@ -1,0 +1,270 @@
+//! What a search has found about one record, and the verdict that follows from it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::{TracedRecord, Verdict};
+use crate::dlq::dead_letter::DeadLetter;
+use crate::dlq::details::TimelineEntry;
+use redrive_core::case::{Case, CaseId, State, Step};
+use redrive_core::filter::FILTERED_NOTE;
+use redrive_core::headers::name;
+use redrive_core::position::Origin;
+use redrive_core::replay::ReplayKind;
+use redrive_core::time::Timestamp;
+
+/// A source record. The timestamp tells it from a record at the same offset of a recreated topic.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct RecordId {
+    pub(super) written: Timestamp,
+    pub(super) origin: Option<Origin>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SourceState {
+    Unfinished,
+    Finished,
+    /// Finished, and the filter excludes it.
+    Filtered,
+    /// Finished, and the filter cannot be applied now.
+    Undecoded,
+}
+
+/// Where redrive has written a copy of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    /// With the tier's delay.
+    Tier(Duration),
+    Held,
+    Replay,
+    DeadLetter,
+    Stale,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Evidence {
+    /// `None` if the source record is deleted or outside the searched range.
+    pub(super) source: Option<SourceState>,
+    /// The ids that its outputs can have.
+    pub(super) event_ids: BTreeSet<Bytes>,
+    pub(super) held_behind: Option<String>,
+    timeline: Vec<TimelineEntry>,
+    /// The unfinished copies in tiers, each with its timestamp and due time.
+    retries: Vec<(Timestamp, Timestamp)>,
+    has_unfinished_replay: bool,
+    /// A worker has written its latest dead letter, but the cases topic has nothing about it.
+    lacks_history: bool,
+    /// The latest case, with the operator's or the replay's note.
+    case: Option<(CaseId, Case, Option<String>)>,
+    /// The following are the timestamps of the last of each kind.
+    copied: Option<Timestamp>,
+    /// `pending expedite` and `cancel` replace a retry, which stays in its tier.
+    withdrawn: Option<Timestamp>,
+    resent: Option<Timestamp>,
+    dead: Option<Timestamp>,
+    stale: Option<Timestamp>,
+    output: Option<Timestamp>,
+}
+
+impl RecordId {
+    pub(super) fn of(letter: &DeadLetter) -> Self {
+        Self {
+            written: letter.case.born,
+            origin: Some(letter.id.origin.clone()),
+        }
+    }
+}
+
+impl Evidence {
+    pub(super) const fn has_copies(&self) -> bool {
+        self.copied.is_some()
+    }
+
+    pub(super) fn add_copy(&mut self, place: Place, copy: &DeadLetter, is_finished: bool) {
+        let at = copy.record.timestamp;
+        let attempt = copy.parsed::<u32>(&name::ATTEMPT).filter(|it| *it > 0);
+        let failure = [
+            attempt.map(|attempt| format!(" after attempt {attempt}")),
+            (copy.text(&name::REASON)).map(|reason| format!(": {} {reason}", copy.class())),
+        ];
+        let failure: String = failure.into_iter().flatten().collect();
+        let what = match place {
+            Place::Tier(delay) => {
+                let due = copy.parsed(&name::DUE).map(Timestamp::from_millis);
+                let due = due.unwrap_or(at).max(at.plus(delay));
+                self.retries.extend((!is_finished).then_some((at, due)));
+                format!("waits until {}{failure}", due.to_rfc3339())
+            }
+            Place::Held => "held behind its key".to_owned(),
+            Place::Replay => {
+                self.has_unfinished_replay |= !is_finished;
+                match copy.parsed(&name::ERRAND) {
+                    Some(ReplayKind::Expedite | ReplayKind::Cancel(_)) => {
+                        self.withdrawn = self.withdrawn.max(Some(at));
+                    }
+                    _ if copy.text(&name::CASE).is_none() => {
+                        self.resent = self.resent.max(Some(at));
+                    }
+                    Some(ReplayKind::Replay | ReplayKind::Edit | ReplayKind::Import) | None => {}
+                }
+                let kind = copy.text(&name::ERRAND).map(|kind| format!(": {kind}"));
+                format!("sent again{}", kind.unwrap_or_default())
+            }
+            Place::DeadLetter => {
+                self.dead = self.dead.max(Some(at));
+                if self.set_case(&copy.id, &copy.case, None) {
+                    self.lacks_history = copy.is_from_worker();
+                }
+                format!("dead letter {}{failure}", copy.id)
+            }
+            Place::Stale => {
+                self.stale = self.stale.max(Some(at));
+                "stale".to_owned()
+            }
+        };
+        self.copied = self.copied.max(Some(at));
+        let event_id = copy.text(&name::EVENT_ID).map(str::as_bytes);
+        self.event_ids.extend(event_id.map(Bytes::copy_from_slice));
+        self.add_entry(copy, &what);
+    }
+
+    /// An output proves nothing if another record may have the same event id.
+    pub(super) fn add_output(&mut self, output: &DeadLetter, is_own: bool) {
+        if is_own {
+            self.output = self.output.max(Some(output.record.timestamp));
+            self.add_entry(output, "handled");
+        } else {
+            self.add_entry(output, "handled, or another record with its event id was");
+        }
+    }
+
+    /// Ignores the steps of other records.
+    pub(super) fn add_step(&mut self, id: &RecordId, step: &Step, entry: &TimelineEntry) {
+        let is_known = self.case.as_ref().is_some_and(|(own, ..)| *own == step.id);
+        if is_known || id.origin.as_ref() == Some(&step.id.origin) && id.written == step.case.born {
+            self.dead = self.dead.max(Some(step.case.opened));
+            self.lacks_history &= !self.set_case(&step.id, &step.case, step.story().note);
+            self.timeline.push(entry.clone());
+        }
+    }
+
+    /// `alternatives` are what may have happened instead of a success that has left no output. They
+    /// are `None` if the group's offsets do not show what is finished.
+    pub(super) fn into_record(
+        mut self,
+        id: RecordId,
+        alternatives: Option<&[&str]>,
+        now: Timestamp,
+    ) -> TracedRecord {
+        let unfinished = self.unfinished(now).filter(|_| alternatives.is_some());
+        let known = unfinished.or_else(|| self.outcome(now));
+        let (verdict, detail) = known.unwrap_or_else(|| match alternatives {
+            Some([]) => (Verdict::Succeeded, "succeeded".to_owned()),
+            Some(others) => unknown(&format!("it succeeded, or {}", others.join(", or "))),
+            None => {
+                unknown("the group's offsets have expired, or belong to an earlier source topic")
+            }
+        });
+        self.timeline.sort_by_key(|entry| entry.at);
+        // The source timestamp is arbitrary, so that entry comes first.
+        let written = id.origin.as_ref().map(|origin| TimelineEntry {
+            at: id.written.as_millis(),
+            place: origin.to_string(),
+            what: "written to the source".to_owned(),
+        });
+        TracedRecord {
+            origin: id.origin,
+            timeline: written.into_iter().chain(self.timeline).collect(),
+            verdict,
+            detail,
+        }
+    }
+
+    fn unfinished(&self, now: Timestamp) -> Option<(Verdict, String)> {
+        let retries = (self.retries.iter()).filter(|(at, _)| Some(*at) > self.withdrawn);
+        if let Some(blocker) = &self.held_behind {
+            Some((Verdict::Held, format!("held behind {blocker}")))
+        } else if let Some((_, due)) = retries.max() {
+            let when = if *due > now { "until" } else { "and due since" };
+            let detail = format!("waiting {when} {}", due.to_rfc3339());
+            Some((Verdict::Waiting, detail))
+        } else if self.has_unfinished_replay {
+            let detail = "sent again, and not yet handled";
+            Some((Verdict::NotYetHandled, detail.to_owned()))
+        } else {
+            (self.source == Some(SourceState::Unfinished))
+                .then(|| (Verdict::NotYetHandled, "not yet handled".to_owned()))
+        }
+    }
+
+    /// `None` if a finished record has left no outcome in Kafka.
+    fn outcome(&self, now: Timestamp) -> Option<(Verdict, String)> {
+        let dropped = |why: &str| Some((Verdict::Dropped, format!("dropped {why}")));
+        let is_open = (self.case.as_ref())
+            .is_some_and(|(_, case, _)| case.state.awaits_person() && !self.lacks_history);
+        if self.output > self.dead && !is_open {
+            return Some((Verdict::Succeeded, "succeeded".to_owned()));
+        }
+        let Some((id, case, note)) = &self.case else {
+            return match self.stale {
+                // A resent record can be stale although it had succeeded.
+                Some(_) if self.resent.is_none() => dropped("as stale"),
+                _ if self.source == Some(SourceState::Filtered) => dropped("by the filter"),
+                Some(_) | None => None,
+            };
+        };
+        let is_by_replay = case.replay().is_some();
+        let is_filtered = note.as_ref().is_some_and(|it| it.contains(FILTERED_NOTE));
+        match case.state {
+            _ if self.lacks_history => Some(unknown(&format!(
+                "it became the dead letter {id}, whose history is lost"
+            ))),
+            State::Recovered if is_filtered => dropped("by the filter"),
+            State::Recovered => Some((Verdict::Succeeded, "succeeded in a replay".to_owned())),
+            State::Stale | State::Duplicate if is_by_replay => {
+                dropped(&format!("as {} in a replay", case.state.as_str()))
+            }
+            State::Replaying => Some((Verdict::NotYetHandled, "being replayed".to_owned())),
+            state if state.is_closed() && self.resent > Some(case.changed) => None,
+            State::Open
+            | State::Claimed
+            | State::Failed
+            | State::Compensated
+            | State::Duplicate
+            | State::Stale
+            | State::WontFix
+            | State::Cancelled
+            | State::EvidenceLost => {
+                let note = note.as_ref().map(|note| format!(": {note}"));
+                let (state, note) = (case.in_words(now), note.unwrap_or_default());
+                Some((Verdict::Dead, format!("dead letter {id}, {state}{note}")))
+            }
+        }
+    }
+
+    /// Returns whether this is the latest known state.
+    fn set_case(&mut self, id: &CaseId, case: &Case, note: Option<String>) -> bool {
+        let known = (self.case.as_ref()).map(|(id, case, _)| (id.number, case.version));
+        let is_latest = known <= Some((id.number, case.version));
+        if is_latest {
+            self.case = Some((id.clone(), case.clone(), note));
+        }
+        is_latest
+    }
+
+    fn add_entry(&mut self, record: &DeadLetter, what: &str) {
+        let replay = record.text(&name::REPLAY_ID);
+        let replay = replay.map(|id| format!(" (replay {id})"));
+        self.timeline.push(TimelineEntry {
+            at: record.record.timestamp.as_millis(),
+            place: record.place.to_string(),
+            what: format!("{what}{}", replay.unwrap_or_default()),
+        });
+    }
+}
+
+fn unknown(why: &str) -> (Verdict, String) {
+    (Verdict::Unknown, format!("unknown: {why}"))
+}

@@ -1,0 +1,140 @@
+//! The committed offsets at the start of a search, and what they leave open about a record.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::evidence::{Evidence, RecordId, SourceState};
+use crate::dlq::{DlqClient, DlqError};
+use redrive_core::position::{Lane, Offset, OffsetRange, Origin, Partition, TopicName};
+use redrive_core::time::Timestamp;
+use redrive_kafka::ops::progress::LaneProgress;
+use redrive_topology::model::{Cleanup, Start, Tier};
+
+pub(super) struct Snapshot {
+    pub(super) source: Progress,
+    pub(super) replays: Progress,
+    /// Includes the tiers that were removed from the retry schedule.
+    pub(super) tiers: Vec<(Tier, Progress)>,
+    /// The tasks whose offsets have expired, or are beyond the end of a recreated source.
+    unusable: BTreeSet<Partition>,
+    /// The tasks that have lost records.
+    lossy: BTreeSet<Partition>,
+}
+
+/// The committed offsets of one lane.
+pub(super) struct Progress {
+    committed: BTreeMap<Partition, LaneProgress>,
+    retained: Vec<OffsetRange>,
+}
+
+impl Progress {
+    pub(super) fn is_committed(&self, at: &Origin) -> bool {
+        let of_task = self.committed.get(&at.partition);
+        of_task.is_some_and(|it| it.is_committed(at.offset))
+    }
+
+    fn of(client: &DlqClient, lane: &str, topic: &TopicName) -> Result<Self, DlqError> {
+        let partitions = client.logs.partitions(topic)?.unwrap_or(0);
+        let partitions: Vec<_> = (0..).take(partitions).map(Partition).collect();
+        Ok(Self {
+            committed: client.logs.progress(lane, topic, &partitions)?,
+            // These come second, so that no valid offset is beyond them.
+            retained: client.logs.bounds(topic)?,
+        })
+    }
+
+    /// Each retained range with the group's offset.
+    fn positions(&self) -> impl Iterator<Item = (&OffsetRange, Option<Offset>)> {
+        let next = |range: &OffsetRange| Some(self.committed.get(&range.partition)?.next);
+        self.retained.iter().map(move |range| (range, next(range)))
+    }
+}
+
+impl Snapshot {
+    pub(super) fn take(client: &DlqClient) -> Result<Self, DlqError> {
+        let (pipeline, policy, logs) = (&client.pipeline, &client.pipeline.policy, &client.logs);
+        // A task commits offsets no later than its first state entry.
+        let states = logs.bounds(&pipeline.state.name)?;
+        let has_run = |task| (states.iter()).any(|it| it.partition == task && it.to > Offset(0));
+        let source = Progress::of(client, &policy.word(Lane::Source), &pipeline.source)?;
+        let replays = Progress::of(client, &policy.word(Lane::Replay), &pipeline.replay.name)?;
+        let mut tiers = Vec::new();
+        for tier in [pipeline.tiers.clone(), logs.removed_tiers()?].concat() {
+            let progress = Progress::of(client, &tier.label, &tier.topic.name)?;
+            tiers.push((tier, progress));
+        }
+        let unusable = source
+            .positions()
+            .filter(|(range, next)| next.map_or(has_run(range.partition), |it| it > range.to));
+        let deleted = (tiers.iter().flat_map(|(_, progress)| progress.positions()))
+            .filter(|(range, next)| next.is_some_and(|next| next < range.from));
+        let marks = logs.committed(&pipeline.source, source.committed.keys().copied())?;
+        let reported = (marks.into_iter())
+            .filter(|(_, (_, mark))| mark.is_some_and(|mark| mark.lost.is_some()));
+        let lossy = (deleted.map(|(range, _)| range.partition))
+            .chain(reported.map(|(partition, _)| partition));
+        Ok(Self {
+            unusable: unusable.map(|(range, _)| range.partition).collect(),
+            lossy: lossy.collect(),
+            source,
+            replays,
+            tiers,
+        })
+    }
+
+    /// Besides a success, what may have happened to a record that has left no outcome. `None` if the
+    /// offsets do not show whether it is finished.
+    pub(super) fn alternatives(
+        &self,
+        client: &DlqClient,
+        (id, evidence): (&RecordId, &Evidence),
+        since: Option<Timestamp>,
+    ) -> Option<Vec<&'static str>> {
+        let (pipeline, policy) = (&client.pipeline, &client.pipeline.policy);
+        let is_in = |tasks: &BTreeSet<_>| id.origin.iter().any(|it| tasks.contains(&it.partition));
+        if is_in(&self.unusable) {
+            return None;
+        }
+        let age = client.now().since(id.written);
+        let outlives =
+            |tier: &Tier| matches!(tier.topic.cleanup, Cleanup::Delete(kept) if age > kept);
+        let may_have_copies = evidence.has_copies() || pipeline.tiers.iter().any(outlives);
+        let may_precede_start = match &pipeline.start {
+            Start::Earliest => false,
+            Start::At(start) => id.written < *start,
+            Start::Latest | Start::Group(_) => true,
+        };
+        let is_internal = |topic: &TopicName| {
+            let mut outputs = pipeline.output.iter().chain(pipeline.outputs.values());
+            *topic != pipeline.source && !outputs.any(|output| output == topic)
+        };
+        let all = [
+            (
+                policy.order.is_guarded() && (may_have_copies || !policy.order.uses_offsets()),
+                "the guard dropped it",
+            ),
+            (
+                evidence.source == Some(SourceState::Undecoded),
+                "the filter excluded it (the schema registry is unavailable)",
+            ),
+            (
+                may_precede_start && !evidence.has_copies(),
+                "it precedes the pipeline's `start`",
+            ),
+            (
+                since.is_some_and(|since| id.written < since),
+                "its state is older than the searched time range",
+            ),
+            (
+                age > policy.dead_letters.cases_retention(),
+                "it became a dead letter that has expired",
+            ),
+            (is_in(&self.lossy), "it is among the lost records"),
+            (
+                (client.logs.hidden().iter()).any(|range| is_internal(&range.topic)),
+                "an open transaction hides its outcome",
+            ),
+        ];
+        let possible = all.into_iter().filter(|(is_possible, _)| *is_possible);
+        Some(possible.map(|(_, text)| text).collect())
+    }
+}
