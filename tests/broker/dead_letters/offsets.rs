@@ -133,8 +133,8 @@ fn a_resend_skips_a_key_that_moved_before_the_pipeline_had_state() {
 #[test]
 fn the_dead_letters_of_a_key_are_replayed_in_order_after_a_failed_replay() {
     let mut incident = begin(1);
-    send(&incident, 0, "a1! a2! b1!");
-    incident.await_dead_letters(3);
+    send(&incident, 0, "a1! a2!");
+    incident.await_dead_letters(2);
     assert_contains(
         &incident.run(1, "versions a c"),
         &[
@@ -146,7 +146,7 @@ fn the_dead_letters_of_a_key_are_replayed_in_order_after_a_failed_replay() {
     let first = incident.case(0, 1);
     incident.run(1, &format!("dlq replay {first} --ticket OPS-1 --yes"));
     send(&incident, 0, "c1!");
-    incident.await_dead_letters(5);
+    incident.await_dead_letters(4);
     incident.set_failures(NONE_FAILS);
 
     // The job is interrupted after its first record, and resumed before a worker has read that.
@@ -169,5 +169,11 @@ fn the_dead_letters_of_a_key_are_replayed_in_order_after_a_failed_replay() {
         resumed = Some(spawn(&text, "ada", replay));
         eventually("the job is resumed", || count(jobs.as_str()) > entries);
     });
-    assert_handled(&incident, "a1! a2! b1! c1!");
+    let mut job = Value::Null;
+    eventually("the job is done", || {
+        job = incident.json(0, "dlq jobs show r");
+        job["state"] == "done"
+    });
+    assert_eq!(job["results"], json!({ "recovered": 3 }), "{job}");
+    assert_handled(&incident, "a1! a2! c1!");
 }
