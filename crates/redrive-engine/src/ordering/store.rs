@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
+use hashbrown::hash_map::Entry as MapEntry;
 use redrive_core::class::Reason;
 use redrive_core::guard::Entry;
 use redrive_core::guard::{KeyHash, Version, VersionTable, fingerprint};
@@ -160,14 +161,13 @@ impl KeyStore {
         key: KeyHash,
         (lane, offset): LaneOffset,
     ) -> (Option<Entry>, Option<LaneOffset>) {
+        // With offsets the table is empty, but a lookup would still miss the CPU cache.
+        let applied = || self.offsets.is_none().then(|| self.applied.get(key))?;
         let Some(Staged { at, newest }) = self.staged.get(&key) else {
-            return (self.applied.get(key), None);
+            return (applied(), None);
         };
         let precedes = at.0 == lane && at.1 < offset;
-        (
-            newest.or_else(|| self.applied.get(key)),
-            (!precedes).then_some(*at),
-        )
+        (newest.or_else(applied), (!precedes).then_some(*at))
     }
 
     /// The newest version of a key, committed or not.
@@ -267,8 +267,10 @@ impl KeyStore {
     /// The record at this offset is committed.
     pub(super) fn unstage(&mut self, key: KeyHash, at: LaneOffset) {
         self.waiting.remove_predecessor(key, at);
-        if self.staged.get(&key).is_some_and(|staged| staged.at == at) {
-            self.staged.remove(&key);
+        if let MapEntry::Occupied(staged) = self.staged.entry(key)
+            && staged.get().at == at
+        {
+            staged.remove();
         }
     }
 
