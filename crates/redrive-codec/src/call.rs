@@ -183,6 +183,12 @@ impl OutputEncoder {
         Ok(())
     }
 
+    /// The decoded value, if it may have masked fields that its bytes do not show.
+    pub fn json_to_mask(&self) -> Option<Bytes> {
+        let (_, documents) = self.masked.as_ref()?;
+        documents.first()?.to_json().ok()
+    }
+
     /// The masked fields that the record's bytes may not show. `None` if its bytes show all, or if it
     /// cannot be converted.
     pub fn secrets(&self) -> Option<Secrets> {
