@@ -81,6 +81,7 @@ def main(target: str, *, zig: bool) -> None:
     entries = [
         *(entry for crate in crates for entry in vendored_entries(crate, packages)),
         *toolchain_entries(zig=zig),
+        Entry("JavaScript libraries of the web console", read(PROJECT / "crates/redrive-ops/assets/licenses.txt")),
         *(entry for crate in crates for entry in crate_entries(crate)),
     ]
     sys.stdout.buffer.write(render(entries, target).encode())

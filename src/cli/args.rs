@@ -12,7 +12,7 @@ use crate::cli::response;
 use crate::runtime::clock::Clock;
 use redrive_core::control::{Command, is_name};
 use redrive_core::position::Partition;
-use redrive_kafka::ops::control_client::{Actor, ControlClient, OpsError, Responses};
+use redrive_kafka::ops::control_client::{Actor, ControlClient};
 use redrive_topology::model::{Pipeline, Topology};
 
 /// Identifies the operator in the audit log.
@@ -85,17 +85,12 @@ impl Requester {
         output: OutputFormat,
         out: &mut dyn Write,
     ) -> Result<ExitCode> {
-        let responses = self.send(&ControlClient::open(topology, pipeline)?, commands)?;
+        let (client, now) = (
+            ControlClient::open(topology, pipeline)?,
+            Clock::start().now(),
+        );
+        let responses = client.ask(&self.0, now.wall, commands, |_| ())?;
         response::print(output, pipeline, file, responses, out)
-    }
-
-    /// Sends the requests and waits for the responses.
-    pub(super) fn send(
-        &self,
-        desk: &ControlClient<'_>,
-        commands: impl IntoIterator<Item = (Partition, Command)>,
-    ) -> Result<Responses, OpsError> {
-        desk.ask(&self.0, Clock::start().now().wall, commands, |_| ())
     }
 }
 

@@ -125,7 +125,7 @@ fn run_locally(args: &DevArgs, local: &LocalTopology, out: &mut dyn Write) -> Re
         .with_context(|| format!("cannot write `{}`", file.display()))?;
     let topology = Topology::load(&file, &Process)
         .map_err(|diagnostics| anyhow::anyhow!("the local topology is invalid\n{diagnostics}"))?;
-    drop(args.log.start(&topology)?);
+    drop(args.log.without_failed_calls().start(&topology)?);
     let partitions = NonZeroU32::new(args.partitions).unwrap_or(NonZeroU32::MIN);
     broker::create_topics(&topology, partitions)?;
     handler.wait_until_listening(&interrupt)?;
@@ -184,14 +184,10 @@ fn print_overview(
     addresses: LocalAddresses,
     file: &Path,
 ) {
+    // The admin port has everything that the other port shows.
+    let console = addresses.admin_listen.unwrap_or(addresses.listen);
+    print_stderr(format_args!("Console:           http://{console}/"));
     print_stderr(format_args!("Kafka broker:      {}", addresses.broker));
-    print_stderr(format_args!(
-        "Web UI:            http://{}/",
-        addresses.listen
-    ));
-    if let Some(address) = addresses.admin_listen {
-        print_stderr(format_args!("Dead letter UI:    http://{address}/"));
-    }
     if topology.schema_registry.is_some() {
         print_stderr(format_args!(
             "Schema registry:   the one in your topology file, not a temporary one"

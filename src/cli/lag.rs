@@ -4,7 +4,7 @@ use std::io::Write;
 use std::process::ExitCode;
 use std::slice;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow};
 use serde_json::json;
 
 use crate::cli::check::OutputFormat;
@@ -12,9 +12,8 @@ use crate::cli::file_flag::FileFlag;
 use crate::cli::lag::report::ReportArgs;
 use crate::cli::pause::PipelineRequestArgs;
 use crate::cli::{BadInput, pipeline_of};
-use redrive_core::control::Command;
-use redrive_core::position::Partition;
 use redrive_core::time::Timestamp;
+use redrive_ops::control;
 use redrive_ops::lag::report::LossReport;
 use redrive_topology::model::{Pipeline, Topology};
 
@@ -92,19 +91,8 @@ fn acknowledge(
         .flat_map(|lag| lag.pipelines)
         .next()
         .unwrap_or_default();
-    if lag.losses.is_empty() && lag.total.is_none_or(|total| total.lost > 0) {
-        bail!(
-            "cannot acknowledge losses of `{name}`: {}\nhint: {}{file}",
-            lag.reason,
-            lag.next
-        );
-    }
-    let command = |loss: &LossReport| {
-        (
-            Partition(loss.partition),
-            Command::AcknowledgeLoss(Timestamp::from_millis(loss.at)),
-        )
-    };
+    control::check_losses_are_known(&lag).map_err(|error| anyhow!("{error}{file}"))?;
+    let command = control::acknowledgement;
     if args.request_args.yes() && !lag.losses.is_empty() {
         return requester.ask(
             (topology, pipeline),

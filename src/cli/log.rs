@@ -39,6 +39,19 @@ enum LogFormat {
 }
 
 impl LogArgs {
+    /// Leaves out the warnings about failed calls at the level `warn`, for a command that prints each
+    /// outcome itself.
+    pub(super) fn without_failed_calls(&self) -> Self {
+        let log_level = match self.log_level.as_str() {
+            "warn" => "warn,redrive_telemetry::event::calls=off",
+            other => other,
+        };
+        Self {
+            log_level: log_level.to_owned(),
+            ..*self
+        }
+    }
+
     /// Starts logging to stderr. The returned function applies the level of a reloaded topology.
     pub(super) fn start(
         &self,

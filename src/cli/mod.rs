@@ -143,19 +143,9 @@ enum BadInput {
     /// `versions ls` was run without `--held`.
     #[error("no keys selected\nhint: pass --held")]
     WhichKeys,
-    /// `versions skip` was run on a pipeline without the contiguous guard.
-    #[error(
-        "pipeline `{name}` has no version gaps to skip\nhint: keys wait for missing versions only with `guard = \"contiguous\"`"
-    )]
-    NotCounted { name: String },
-    /// The task that owns a key cannot be determined.
-    #[error("{what}\nhint: {hint}")]
-    WhichTask { what: String, hint: String },
     /// A flag's value does not fit the topology or the other flags.
     #[error("{what}\nhint: {hint}")]
     Flag { what: String, hint: String },
-    #[error("`{text}` is not valid base64\nhint: omit --base64 if the key is text")]
-    NoBase64 { text: String },
     #[error("`{filter}` is not a valid log level: {why}\nhint: error, warn, info, debug or trace")]
     LogLevel { filter: String, why: String },
 }
@@ -320,8 +310,10 @@ fn code(error: &anyhow::Error) -> u8 {
         return error.ended.code();
     }
     let desk = match error.downcast_ref::<DlqError>() {
-        Some(DlqError::Input(_)) => return 2,
-        Some(DlqError::Refused(_) | DlqError::NotFound(_)) => return 1,
+        Some(DlqError::Input(_) | DlqError::LaterVersions(_)) => return 2,
+        Some(DlqError::Refused(_) | DlqError::SelectionChanged(_) | DlqError::NotFound(_)) => {
+            return 1;
+        }
         Some(DlqError::Kafka(error)) => Some(error),
         None => error.downcast_ref::<OpsError>(),
     };

@@ -23,7 +23,7 @@ pub(crate) struct PageArgs {
     /// Listen address, e.g. 127.0.0.1:9410. Default: `http.listen` in the topology
     #[arg(long, value_name = "ADDRESS", value_parser = parse_listener)]
     listen: Option<SocketAddr>,
-    /// Listen address of the dead letter UI, e.g. 127.0.0.1:9411. Default: `http.admin-listen` in
+    /// Listen address of the admin port, e.g. 127.0.0.1:9411. Default: `http.admin-listen` in
     /// the topology
     #[arg(long, value_name = "ADDRESS", value_parser = parse_listener)]
     admin_listen: Option<SocketAddr>,
@@ -50,7 +50,7 @@ pub(crate) fn run(args: &PageArgs, topology: &Topology) -> Result<ExitCode> {
         front.address()
     ));
     if let Some(address) = front.admin_address() {
-        print_stderr(format_args!("the dead letter UI is at http://{address}/"));
+        print_stderr(format_args!("search and actions are at http://{address}/"));
     }
     signals.forever().find(|signal| *signal != SIGHUP);
     Ok(ExitCode::SUCCESS)

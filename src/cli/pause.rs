@@ -11,8 +11,10 @@ use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::pipeline_of;
 use crate::cli::response::RequestResult;
+use crate::runtime::clock::Clock;
 use redrive_core::control::{Command, RequestStatus};
-use redrive_kafka::ops::control_client::{ControlClient, QUEUED};
+use redrive_kafka::ops::control_client::QUEUED;
+use redrive_ops::control::{self, TOO_FEW_PARTITIONS};
 use redrive_ops::lag::task_list::{grouped, named};
 use redrive_topology::model::Topology;
 
@@ -74,9 +76,9 @@ pub(super) fn send_to_all_tasks(
         }
         return Ok(ExitCode::SUCCESS);
     }
-    let desk = ControlClient::open(topology, pipeline)?;
-    let tasks = desk.tasks()?;
-    let responses = requester.send(&desk, tasks.reachable().map(|task| (task, command.clone())))?;
+    let now = Clock::start().now().wall;
+    let (tasks, responses) =
+        control::send_to_all_tasks((topology, pipeline), command, &requester.0, now)?;
     let lines: Vec<RequestResult> = responses.into_iter().map(RequestResult::of).collect();
     let not_asked: Vec<i32> = tasks.unreachable().map(|task| task.0).collect();
     let applied = lines.iter().filter(|line| is_applied(line)).count();
@@ -107,9 +109,6 @@ pub(super) fn send_to_all_tasks(
     }
     Ok(ExitCode::from(u8::from(applied < tasks.all)))
 }
-
-/// Why no request can be sent to a task.
-const TOO_FEW_PARTITIONS: &str = "the source has more partitions than redrive's own topics";
 
 fn is_applied(line: &RequestResult) -> bool {
     line.result == RequestStatus::Obeyed.as_str()

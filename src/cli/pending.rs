@@ -1,6 +1,5 @@
 //! `redrive pending`: records that wait in tiers.
 
-use std::collections::BTreeMap;
 use std::io::Write;
 use std::process::ExitCode;
 
@@ -16,12 +15,10 @@ use crate::cli::dlq::show::{print_fields, record_fields};
 use crate::cli::file_flag::FileFlag;
 use crate::cli::print_stderr;
 use crate::cli::table::{self, row};
-use redrive_core::policy::Guard;
 use redrive_core::time::lasting;
-use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::audit::AuditAction;
 use redrive_ops::dlq::filter::FilterArgs;
-use redrive_ops::dlq::pending::{PendingAction, PendingRetry};
+use redrive_ops::dlq::pending::{PendingAction, PendingRetry, PendingSelection};
 use redrive_ops::dlq::view::Redaction;
 use redrive_topology::model::Topology;
 
@@ -142,62 +139,22 @@ pub(crate) fn run(
 }
 
 impl PendingFilterArgs {
-    fn without_pipeline(&self) -> Self {
-        Self {
+    fn without_pipeline(&self) -> PendingSelection {
+        PendingSelection {
             terms: without_pipeline(&self.terms),
             lane: self.lane.clone(),
         }
     }
-
-    fn words(&self) -> Vec<String> {
-        self.terms
-            .words()
-            .into_iter()
-            .chain(self.lane.iter().map(|lane| format!("--lane={lane}")))
-            .collect()
-    }
-
-    fn each(&self, context: &DlqContext, each: impl FnMut(PendingRetry)) -> Result<(), DlqError> {
-        let FilterArgs {
-            cases: names,
-            group,
-            state,
-            owner,
-            replayed_by,
-            ..
-        } = &self.terms;
-        if !group.is_empty() || state.is_some() || owner.is_some() || replayed_by.is_some() {
-            return Err(DlqError::Input(
-                "a waiting record has no case\nhint: leave out --group, --state, --owner and --replayed-by"
-                    .to_owned(),
-            ));
-        }
-        let filter = FilterArgs {
-            cases: Vec::new(),
-            ..self.terms.clone()
-        }
-        .read(&[], context.client.now())?;
-        context
-            .client
-            .pending(names, self.lane.as_deref(), &filter, each)
-    }
 }
 
 fn list(
-    selection: &PendingFilterArgs,
+    selection: &PendingSelection,
     limit: usize,
     redaction: Redaction,
     context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let (mut first, mut all) = (BTreeMap::new(), 0_usize);
-    selection.each(context, |pending| {
-        all += 1;
-        first.insert((pending.due, all), pending);
-        if first.len() > limit {
-            first.pop_last();
-        }
-    })?;
+    let (first, all) = context.client.first_pending(selection, limit)?;
     if all == 0 && !selection.words().is_empty() {
         return Err(context.nothing("waiting record", "pending ls"));
     }
@@ -212,11 +169,11 @@ fn list(
     };
     if context.is_json() {
         first
-            .values()
+            .iter()
             .try_for_each(|pending| json_line(out, &to_json(pending, redaction, context)))?;
-    } else if let Some(soonest) = first.values().next() {
+    } else if let Some(soonest) = first.first() {
         let head = [row(&["RECORD", "DUE", "ATTEMPTS"]), record_head(redaction)].concat();
-        table::print(out, [head].into_iter().chain(first.values().map(listed)))?;
+        table::print(out, [head].into_iter().chain(first.iter().map(listed)))?;
         if all > limit {
             writeln!(out, "{} more", all - limit)?;
         }
@@ -234,16 +191,13 @@ fn show(
     context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let (terms, mut found) = (
-        FilterArgs {
-            cases: vec![name.to_owned()],
-            ..FilterArgs::default()
-        },
-        None,
-    );
-    PendingFilterArgs { terms, lane: None }.each(context, |pending| found = Some(pending))?;
-    let pending =
-        found.ok_or_else(|| context.nothing(&format!("record waits at `{name}`"), "pending ls"))?;
+    let terms = FilterArgs {
+        cases: vec![name.to_owned()],
+        ..FilterArgs::default()
+    };
+    let selection = PendingSelection { terms, lane: None };
+    let pending = (context.client.first_pending(&selection, 1)?.0.pop())
+        .ok_or_else(|| context.nothing(&format!("record waits at `{name}`"), "pending ls"))?;
     if context.is_json() {
         json_line(out, &to_json(&pending, redaction, context))?;
     } else {
@@ -277,15 +231,12 @@ fn withdraw(
     context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let (selection, actor, mut requests) = (
+    let (selection, actor) = (
         &args.selection.without_pipeline(),
         &args.request_args.requester()?.0,
-        Vec::new(),
     );
     needs_filter(selection.words().is_empty() && !args.all)?;
-    selection.each(context, |pending| {
-        requests.extend(intent.to_request(&pending.to_string()))
-    })?;
+    let mut requests = context.client.prepare_withdrawals(selection, intent)?;
     if args.request_args.yes() && selection.words() == selection.terms.cases {
         // Also send requests for named records that are no longer waiting. The owning task responds
         // that it is too late.
@@ -297,12 +248,7 @@ fn withdraw(
             .collect();
         requests.extend(gone.into_iter().filter_map(|name| intent.to_request(name)));
     }
-    if intent == PendingAction::Cancel
-        && matches!(
-            context.client.pipeline().policy.order.guard,
-            Guard::Contiguous(_)
-        )
-    {
+    if context.client.leaves_keys_blocked(intent) {
         print_stderr(format_args!(
             "warning: later versions of these keys stay blocked\nhint: `redrive versions skip KEY --to N` releases them"
         ));

@@ -85,6 +85,7 @@ fn lines(lag: &PipelineLag) -> Vec<String> {
         concurrency_limit,
         hung,
         calls,
+        ..
     } in &lag.workers
     {
         let open = if *open { "open: " } else { "" };

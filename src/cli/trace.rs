@@ -1,23 +1,29 @@
 //! `redrive trace`: prints the timeline and the verdict of each record with a key or an id.
 
+use std::fmt;
 use std::io::{self, Write};
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::Result;
+use indicatif::{ProgressBar, ProgressState, ProgressStyle};
 use serde::Serialize;
 
-use crate::cli::context::{DlqCommonArgs, json_line, pipeline_name};
+use crate::cli::context::{DlqCommonArgs, json_line, pipeline_name, time};
 use crate::cli::dlq::show::print_timeline;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::print_stderr;
 use crate::cli::table::escape_control;
 use redrive_core::case::CaseId;
 use redrive_core::position::Origin;
+use redrive_kafka::ops::scan::{Scan, ScanProgress};
 use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::details::TimelineEntry;
 use redrive_ops::dlq::filter::time_of;
-use redrive_ops::dlq::trace::{TraceRequest, TraceSubject, TracedRecord, Verdict};
+use redrive_ops::dlq::trace::{
+    Coverage, TopicCoverage, TraceRequest, TraceSubject, TracedRecord, Verdict,
+};
 use redrive_topology::model::Topology;
 
 /// Find records by key or id, and show what happened to each
@@ -50,7 +56,7 @@ pub(crate) struct TraceArgs {
 struct Line<'a> {
     #[serde(flatten)]
     entry: &'a TimelineEntry,
-    origin: Option<String>,
+    origin: Option<&'a str>,
     verdict: Option<Verdict>,
     verdict_detail: Option<&'a str>,
 }
@@ -71,13 +77,19 @@ pub(crate) fn run(
         since: since.transpose()?,
         limit: args.limit.get(),
     };
-    let trace = context.client.trace(&request)?;
+    let scan = Scan::default();
+    context.client.set_scan(scan.clone());
+    let bar = progress_bar(scan);
+    let trace = context.client.trace(&request);
+    bar.finish_and_clear();
+    let trace = trace?;
     context.warn();
+    print_coverage(&trace.coverage);
     let (what, flag, text) = match &request.subject {
         TraceSubject::EventId(id) if Origin::read(id).is_some() => ("event id", "origin", id),
         TraceSubject::EventId(id) => ("event id", "event-id", id),
         TraceSubject::OperationId(id) => ("operation id", "operation-id", id),
-        TraceSubject::Key(key) => ("key", "key", key),
+        TraceSubject::Key(key) | TraceSubject::Any(key) => ("key", "key", key),
     };
     if trace.records.is_empty() {
         if matches!(request.subject, TraceSubject::EventId(_)) && text.parse::<CaseId>().is_ok() {
@@ -138,12 +150,39 @@ impl TraceArgs {
     }
 }
 
+/// It is drawn on stderr, and only if that is a terminal.
+fn progress_bar(scan: Scan) -> ProgressBar {
+    let text = move |_: &ProgressState, out: &mut dyn fmt::Write| {
+        let ScanProgress { topic, read, total } = scan.progress();
+        let _ = write!(out, "{topic}  {read} of {total} offsets");
+    };
+    let style = ProgressStyle::with_template("{spinner} {elapsed}  {scan}");
+    let style = style.unwrap_or_else(|_| ProgressStyle::default_spinner());
+    let bar = ProgressBar::new_spinner().with_style(style.with_key("scan", text));
+    bar.enable_steady_tick(Duration::from_millis(200));
+    bar
+}
+
+fn print_coverage(coverage: &Coverage) {
+    let offsets: u64 = coverage.topics.iter().map(|topic| topic.read).sum();
+    let since = (coverage.since).map_or("the oldest retained record".to_owned(), time);
+    print_stderr(format_args!(
+        "searched {offsets} offsets of {} topics, from {since} to {}",
+        coverage.topics.len(),
+        time(coverage.until)
+    ));
+    for TopicCoverage { topic, error, .. } in coverage.incomplete() {
+        let error = error.as_deref().unwrap_or_default();
+        print_stderr(format_args!("warning: cannot read `{topic}`: {error}"));
+    }
+}
+
 fn print_json(out: &mut dyn Write, record: &TracedRecord) -> io::Result<()> {
     for (number, entry) in (1..).zip(&record.timeline) {
         let is_last = number == record.timeline.len();
         let line = Line {
             entry,
-            origin: record.origin.as_ref().map(ToString::to_string),
+            origin: record.origin.as_deref(),
             verdict: is_last.then_some(record.verdict),
             verdict_detail: is_last.then_some(&record.detail),
         };

@@ -12,14 +12,10 @@ use crate::cli::check::OutputFormat;
 use crate::cli::context::{open_transactions, print_warnings};
 use crate::cli::file_flag::FileFlag;
 use crate::cli::{BadInput, pipeline_of};
+use redrive_ops::keys::KeyReader;
+use redrive_ops::keys::key_format::KeyEncoding;
 use redrive_topology::model::{Pipeline, Topology};
 
-mod collect;
-#[cfg(test)]
-mod fixture;
-mod hold_reason;
-mod key_format;
-mod keys;
 mod list;
 mod show;
 mod skip;
@@ -61,9 +57,12 @@ struct VersionsCommonArgs {
 }
 
 impl VersionsCommonArgs {
-    /// Parses a key argument.
-    fn key(&self, text: &str) -> Result<Vec<u8>, BadInput> {
-        key_format::key(text, self.base64)
+    const fn encoding(&self) -> KeyEncoding {
+        if self.base64 {
+            KeyEncoding::Base64
+        } else {
+            KeyEncoding::Text
+        }
     }
 
     /// Finds the pipeline and checks that it has per-key state.
@@ -75,6 +74,10 @@ impl VersionsCommonArgs {
                 name: pipeline.name.clone(),
             }),
         }
+    }
+
+    fn open<'a>(&self, topology: &'a Topology) -> Result<KeyReader<'a>> {
+        Ok(KeyReader::open(topology, self.pipeline(topology)?)?)
     }
 }
 

@@ -156,6 +156,8 @@ impl From<&OpsError> for Ended {
             OpsError::Topic { .. }
             | OpsError::NotWritten { .. }
             | OpsError::Transaction { .. }
+            | OpsError::Cancelled
+            | OpsError::TimeLimit { .. }
             | OpsError::Fenced { .. } => Self::NeedsPerson,
         }
     }

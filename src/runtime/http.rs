@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::runtime::RunError;
 use crate::runtime::clock::Clock;
 use crate::runtime::error::thread_error;
+use redrive_kafka::ops::heartbeat::HeartbeatProducer;
 use redrive_ops::http::health::Health;
 use redrive_ops::http::operations::Operations;
 use redrive_ops::http::{Listener, Sources, listen_with_admin_link};
@@ -25,14 +26,15 @@ pub(crate) struct HttpServers {
 }
 
 impl HttpServers {
-    /// `own` holds the heartbeats of this process's workers, if it has any.
+    /// `workers` has the heartbeats of this process's workers and their producer, if it has any.
     pub(crate) fn open(
         topology: &Topology,
         health: Health,
         metrics: Metrics,
-        own: Option<HeartbeatCache>,
+        workers: Option<(HeartbeatCache, Arc<HeartbeatProducer>)>,
         clock: Clock,
     ) -> Result<Self, RunError> {
+        let (own, producer) = workers.unzip();
         let feed = Feed::new(&topology.http, own.clone());
         let sources = Sources {
             health,
@@ -55,7 +57,7 @@ impl HttpServers {
         Ok(Self {
             listener,
             operations,
-            _monitor: Monitor::start(collector, feed).map_err(thread_error)?,
+            _monitor: Monitor::start(topology, collector, feed, producer).map_err(thread_error)?,
         })
     }
 

@@ -167,11 +167,12 @@ fn run_with(
     });
     let health = Health::new(names, clock.mono());
     let heartbeats = HeartbeatCache::default();
+    let publisher = Arc::new(HeartbeatProducer::open(topology).map_err(AdminError::from)?);
     let _servers = HttpServers::open(
         topology,
         health.clone(),
         metrics.clone(),
-        Some(heartbeats.clone()),
+        Some((heartbeats.clone(), Arc::clone(&publisher))),
         clock,
     )?;
     let mut waiting = reporters(&configs, &metrics, &health, clock);
@@ -197,7 +198,6 @@ fn run_with(
     let mut reporters = reporters(&configs, &metrics, &health, clock).into_iter();
 
     let (results, ended) = crossbeam_channel::unbounded();
-    let publisher = Arc::new(HeartbeatProducer::open(topology).map_err(AdminError::from)?);
     let mut workers = Vec::new();
     for (index, (config, codec)) in configs.into_iter().zip(codecs).enumerate() {
         let pipeline = Arc::new(config.pipeline.clone());

@@ -20,6 +20,7 @@ use harness::{
 mod harness;
 
 mod acls;
+mod admin_api;
 mod breaker;
 mod bytes_kept;
 mod clocks;

@@ -86,7 +86,7 @@ fn the_web_ui_follows_a_real_pipeline_whose_reports_match_the_fixtures() {
     browser.wait_for_text("● Live .* OK .* Due 0 .* Waiting 0 .* breaker off .* limit 50/s");
     send(b"fails", 3);
     browser
-        .wait_for_text("FAILING .* recent failure: .* Due 0 .* 2 behind their keys .* [1-9] until 20m .* λ arrivals");
+        .wait_for_text("FAILING .* recent failure: .* Due 0 .* Waiting 1 not late .* 2 behind their keys .* 1 until 20m .* λ arrivals");
     assert_eq!(
         worker.end().code(),
         Some(0),
@@ -98,12 +98,12 @@ fn the_web_ui_follows_a_real_pipeline_whose_reports_match_the_fixtures() {
     let probes = Probes::on_free_port();
     let _page = Binary::page(&text, probes.address());
     browser.open(&probes);
-    browser.wait_for_text("STOPPED .* Due 7 .* Stuck Everything");
+    browser.wait_for_text("STOPPED .* Due ≤ 7 .* Stuck Everything");
 
     // Cause every problem at once, so that the report has each kind of entry.
     delete_before(kafka, &source, 0, 8);
     let _worker = Binary::run(&text, 0);
-    browser.wait_for_text("At risk 5 lost .* Lost · task 0");
+    browser.wait_for_text("At risk ≤ 5 lost .* Lost · task 0");
     eventually("the pipeline is paused", || {
         redrive(&text, &["pause", "--ticket", "OPS-1", "--yes"]).0 == Some(0)
     });

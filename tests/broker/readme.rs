@@ -1,12 +1,10 @@
 //! Runs the README's commands and its handler.
 //!
-//! The gate takes Python's packages from `tests/frameworks`. The soak runs the installation commands
-//! too.
+//! The gate takes Python's packages from `tests/frameworks`. The soak installs them as the README does.
 
 use std::fs::{self, File};
 use std::net::Ipv4Addr;
 use std::os::unix::fs::symlink;
-use std::path::Path;
 use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
@@ -40,29 +38,15 @@ fn reserve_port() -> (TcpSocket, String) {
     (socket, port.to_string())
 }
 
-/// Packs the binary under test as `make dist` lays it out.
-fn write_archive(folder: &Path) {
-    let name = concat!("redrive-", env!("CARGO_PKG_VERSION"), "-test");
-    let content = TempDir::new().unwrap();
-    fs::create_dir(content.path().join(name)).unwrap();
-    symlink(REDRIVE, content.path().join(name).join("redrive")).unwrap();
-    let packed = Command::new("tar")
-        .arg("-czf")
-        .arg(folder.join(format!("{name}.tar.gz")))
-        .arg(name)
-        .current_dir(&content)
-        .status();
-    assert!(packed.unwrap().success());
-}
-
-/// Installs the archive, runs `commands`, and types the README's lines into `redrive dev`.
+/// Runs `commands` with the binary under test in place of `cargo install`, and types the README's
+/// lines into `redrive dev`.
 fn assert_retries_and_replays(commands: &str) {
     let (folder, (_reserved, port)) = (TempDir::new().unwrap(), reserve_port());
-    write_archive(folder.path());
+    symlink(REDRIVE, folder.path().join("redrive")).unwrap();
     let input = folder.path().join("input");
     fs::write(&input, blocks("text")[0]).unwrap();
     let on_free_port = format!("sed -i.old s/8080/{port}/ topology.toml\nredrive dev <../input");
-    let script = commands_with("tar -x").to_owned()
+    let script = "PATH=$PWD:$PATH\n".to_owned()
         + &commands
             .replace("8080", &port)
             .replace("redrive dev", &on_free_port);
@@ -85,6 +69,11 @@ fn assert_retries_and_replays(commands: &str) {
     assert_eq!(outcomes(0), ["output"], "{stdout}");
     assert_eq!(outcomes(1), ["retry", "output"], "{stdout}");
     assert_eq!(outcomes(2), ["dead letter", "output"], "{stdout}");
+    assert_eq!(stderr.matches("Console: ").count(), 1, "{stderr}");
+    assert!(
+        !stderr.contains("simulated"),
+        "each failure is printed once: {stderr}"
+    );
 }
 
 #[test]
@@ -139,10 +128,5 @@ mod soak {
     #[test]
     fn the_python_commands_work_as_written() {
         assert_retries_and_replays(commands_with("--lang python"));
-    }
-
-    #[test]
-    fn the_node_commands_work_as_written() {
-        assert_retries_and_replays(commands_with("--lang node"));
     }
 }

@@ -9,6 +9,7 @@ use redrive_topology::model::Topology;
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
+use crate::admin_api::token;
 use crate::binary::Binary;
 use crate::control::{audits, redrive};
 use crate::dead_letters::warnings::open_transaction;
@@ -31,10 +32,6 @@ struct Shop {
     without_admin: String,
     admin: Probes,
     _tokens: NamedTempFile,
-}
-
-fn token(name: &str) -> String {
-    format!("token-of-the-tests-for-{name}")
 }
 
 fn with_http(text: &str, keys: &str) -> String {
@@ -98,7 +95,7 @@ impl Shop {
     fn run(&self, text: &str) -> Binary {
         let worker = Binary::run(text, 0);
         eventually("operations are served", || {
-            self.admin.responds_with("/", 200, "Sign in")
+            self.admin.responds_with("/", 200, "console.min.js")
         });
         worker
     }
@@ -155,8 +152,13 @@ impl Shop {
     }
 }
 
+pub(crate) fn exchange(at: &Probes, what: &str, headers: &str, body: &str) -> (u16, Value) {
+    let (status, text) = exchange_text(at, what, headers, body);
+    (status, serde_json::from_str(&text).expect(&text))
+}
+
 /// Like [`Probes::call`], but with any `Host` header and a timeout long enough for broker requests.
-fn exchange(at: &Probes, what: &str, headers: &str, body: &str) -> (u16, Value) {
+pub(crate) fn exchange_text(at: &Probes, what: &str, headers: &str, body: &str) -> (u16, String) {
     let (mut connection, mut response) = (TcpStream::connect(at.address()).unwrap(), String::new());
     connection
         .set_read_timeout(Some(crate::size::wait_timeout()))
@@ -171,7 +173,7 @@ fn exchange(at: &Probes, what: &str, headers: &str, body: &str) -> (u16, Value) 
     let (head, body) = response.split_once("\r\n\r\n").expect("a response");
     (
         head.split(' ').nth(1).unwrap().parse().unwrap(),
-        serde_json::from_str(body).expect(body),
+        body.to_owned(),
     )
 }
 
@@ -429,6 +431,10 @@ fn roles_limit_access_and_each_action_or_refusal_has_one_audit_record() {
         );
         expected.push("(unknown) claim refused".to_owned());
     }
+
+    assert_eq!(shop.post("olga", "jobs/a.b/pause", &json!({})).0, 400);
+    assert_eq!(shop.post("olga", "jobs/a/pause/more", &json!({})).0, 404);
+    assert_eq!(shop.get("olga", "jobs/a/cancel")["code"], "not-found");
 
     // Dry runs and malformed requests are not audited.
     assert_eq!(

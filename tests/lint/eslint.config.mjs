@@ -4,6 +4,6 @@ import globals from "globals";
 // A `.js` file may be CommonJS or an ES module. Both parse as a module, given the globals of Node.js.
 export default [
   js.configs.recommended,
-  { ignores: ["crates/*/assets/**"], languageOptions: { globals: globals.node } },
-  { files: ["crates/*/assets/**", "tests/page/**"], languageOptions: { globals: globals.browser } },
+  { languageOptions: { globals: globals.node } },
+  { files: ["tests/page/**"], languageOptions: { globals: globals.browser } },
 ];

@@ -80,3 +80,14 @@ export async function inEveryLook(page, name) {
     await audit?.(page, where);
   }
 }
+
+/** The two looks that axe checks. */
+export async function inTwoLooks(page, name) {
+  for (const [width, scheme] of [[400, 'dark'], [1280, 'light']]) {
+    const where = `${name}-${width}-${scheme}`;
+    await look(page, width, scheme);
+    await screenshot(page, where);
+    await assertFits(page, where);
+    await assertAccessible(page, where);
+  }
+}

@@ -31,7 +31,7 @@ function lane(pipeline, name, tasks, { retention = WEEK, ...load } = {}) {
   });
   return {
     lane: name, topic: name === 'source' ? pipeline : `shop.${pipeline}.${name}`, delay_seconds: DELAYS[name],
-    retention_seconds: retention, lateness_seconds: load.waiting ? 0.012 : null, ...total(partitions), partitions,
+    retention_seconds: retention, lateness_seconds: load.waiting ? 0.012 : null, waiting_records: load.waiting ? null : 0, ...total(partitions), partitions,
   };
 }
 

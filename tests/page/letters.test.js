@@ -32,7 +32,7 @@ const PINNED = { cases: [], reason: 'http-422', until: '2026-12-26T14:03:26.000Z
 const person = role => ({ name: 'ada', role, tokens: true, pipelines: ['payments', 'refunds'] });
 const usual = () => ({
   'GET session': [200, person('operator')],
-  'POST ls': [200, { letters: [letter(), letter({ case: 'payments/3/16#2', state: 'claimed', owner: 'bob', key: null })], without_evidence: [], more: 1198, unread: 0, next: 'c-1' }],
+  'POST list': [200, { letters: [letter(), letter({ case: 'payments/3/16#2', state: 'claimed', owner: 'bob', key: null })], without_evidence: [], more: 1198, unread: 0, next: 'c-1' }],
   'POST select': [200, { filter: PINNED, total: 1200, groups: group('http-422: no such customer (#)'), letters: [letter()] }],
   'POST groups': [200, {
     total: 1200, by: { 'class': group('permanent'), 'reason': group('http-422'), 'detail': group('http-422: no such customer (#)'), 'origin': group('payments/3'), 'schema-id': [], 'last-failure': [] },
@@ -55,7 +55,7 @@ describe('the section of dead letters', () => {
   const test = (name, body) => it(name, async () => {
     [answers, asked] = [usual(), []];
     server = await serve((request, sent) => {
-      const what = request.replace('dlq/payments/', '');
+      const what = request.replace(/api\/v1\/pipelines\/payments\/(dead-letters\/)?/, '');
       asked.push([what, sent]);
       const answer = answers[what] ?? [404, { error: `there is no ${what}` }];
       return Array.isArray(answer) ? answer : answer();
@@ -85,22 +85,22 @@ describe('the section of dead letters', () => {
   }
 
   test('asks for a token, says why one is refused, and leads from the cases of a pipeline to its list and groups', async () => {
-    answers['GET session'] = answers['POST session'] = [401, { error: 'the token is not known', hint: null }];
+    answers['GET session'] = answers['POST session'] = [401, { code: 'unauthenticated', error: 'the token is not known', hint: null }];
     await open();
     await fill('Token', 'wrong');
     await click('Sign in');
     await says(page, /the token is not known/);
     answers['POST session'] = [200, person('operator')];
     await click('Sign in');
-    await click('1,204 open');
+    await click('1,204 dead');
     await shows('list', /1–2 of 1,200 .* payments\/3\/17#1 open .* c-17 no such customer .* claimed bob .* absent/);
-    assert.deepEqual(last('POST ls'), { filter: { state: 'open' }, rows: 50 });
+    assert.deepEqual(last('POST list'), { filter: { state: 'open' }, rows: 50 });
 
     await click('Groups');
     await says(page, /1,200 dead letters/);
     await click('http-422: no such customer (#)');
     await says(page, /All 1,200 in this group/);
-    assert.deepEqual(last('POST ls').filter, { state: 'open', group: ['detail-00000000000000ab'] });
+    assert.deepEqual(last('POST list').filter, { state: 'open', group: ['detail-00000000000000ab'] });
 
     // Neither another filter term nor the action loses the group, and times go to the server as they are typed.
     await fill('Since', '2026-12-26 14:03:26 UTC');
@@ -109,25 +109,25 @@ describe('the section of dead letters', () => {
     await page.locator('.actions a[href*="since="]', { hasText: 'Replay' }).click();
     await shows('replay', /Replay: 1,200 dead letters selected .* written before 2026-12-26 14:03:26 UTC/);
     assert.deepEqual(last('POST select').filter, { state: 'open', since: '2026-12-26 14:03:26 UTC', group: ['detail-00000000000000ab'] });
-    const examples = await page.$$eval('[placeholder]', all => all.map(input => input.placeholder).filter(Boolean));
+    const examples = await page.$$eval('main [placeholder]', all => all.map(input => input.placeholder).filter(Boolean));
     assert(examples.length > 0 && examples.every(text => text.startsWith('e.g. ')), String(examples));
   });
 
   test('keeps selected rows across pages, and closes exactly those that were previewed', async () => {
-    const [first, older] = [answers['POST ls'], 'payments/0/1#1'];
+    const [first, older] = [answers['POST list'], 'payments/0/1#1'];
     const box = id => page.getByLabel(`Select ${id}`, { exact: true });
     await open('list');
     await box(ID).check();
-    answers['POST ls'] = [200, { letters: [letter({ case: older })], without_evidence: [], more: 0, unread: 0, next: null }];
+    answers['POST list'] = [200, { letters: [letter({ case: older })], without_evidence: [], more: 0, unread: 0, next: null }];
     await click('Older');
     await says(page, /1 selected: .* 51–51 of 51 Newer Case/);
-    assert.equal(last('POST ls').after, 'c-1');
+    assert.equal(last('POST list').after, 'c-1');
     assert.equal(await box(older).isChecked(), false);
     await box('this page').check();
-    answers['POST ls'] = first;
+    answers['POST list'] = first;
     await click('Newer');
     await says(page, /2 selected: .* 1–2 of/);
-    assert.deepEqual([await box(ID).isChecked(), await box('this page').isChecked(), last('POST ls').after], [true, false, undefined]);
+    assert.deepEqual([await box(ID).isChecked(), await box('this page').isChecked(), last('POST list').after], [true, false, undefined]);
 
     const filter = { cases: [ID, older] };
     answers['POST select'] = [200, { ...answers['POST select'][1], filter, total: 2, groups: [] }];
@@ -147,7 +147,7 @@ describe('the section of dead letters', () => {
     await open('replay?reason=http-422');
     await click('Preview');
     await says(page, /would be sent/);
-    answers['POST replay'] = [409, { error: 'the selection has changed since the preview', hint: 'preview it again' }];
+    answers['POST replay'] = [409, { code: 'selection-changed', error: 'the selection has changed since the preview', hint: 'preview it again' }];
     await click('Replay 1,197');
     await says(page, /selection has changed/);
     assert.deepEqual(await buttons(), ['Preview']);
@@ -175,7 +175,7 @@ describe('the section of dead letters', () => {
 
   test('shows the reason and the whole detail on a phone without scrolling sideways', async () => {
     const detail = `500 Internal Server Error: ${'at some.deep.Frame '.repeat(8)}the cause`;
-    answers['POST ls'][1].letters = [letter({ reason: 'exhausted', last_failure: 'http-500', detail })];
+    answers['POST list'][1].letters = [letter({ reason: 'exhausted', last_failure: 'http-500', detail })];
     await look(page, 400, 'light');
     await open('list');
     await says(page, /exhausted \(http-500\)/);
@@ -188,7 +188,7 @@ describe('the section of dead letters', () => {
   test('escapes bidirectional and other invisible characters in keys, details and headers', async () => {
     const [raw, escaped] = ['a\u202eb\u2066\u200b\u061c\x1b\u{e0041}ü', String.raw`a\u{202e}b\u{2066}\u{200b}\u{61c}\u{1b}\u{e0041}ü`];
     const fields = { key: raw, detail: raw, headers: [[raw, raw]] };
-    answers['POST ls'][1].letters = [letter(fields)];
+    answers['POST list'][1].letters = [letter(fields)];
     answers['POST show'] = [200, dossier({}, fields)];
     answers['POST groups'][1].by.detail = group(raw);
     for (const [view, told, times] of [['list', /Select this page/, 2], ['groups', /1,200 dead/, 1], ['case?id=x', /Timeline/, 4]]) {
@@ -215,7 +215,7 @@ describe('the section of dead letters', () => {
     assert.deepEqual(last('POST close'), { 'filter': { cases: [ID] }, 'claim-version': 4, 'as': 'wont-fix', 'note': 'refunded by hand', 'yes': true });
     assert.equal(last('POST claim'), undefined);
 
-    answers['POST release'] = [202, { error: null, responses: [{ result: 'queued', words: 'no worker is running', request: 'r-1' }] }];
+    answers['POST release'] = [202, { error: null, counts: { queued: 1 }, responses: [{ result: 'queued', words: 'no worker is running', request: 'r-1' }] }];
     await click('Release');
     await says(page, /Not done yet, queued: no worker is running. redrive answer r-1/);
   });
@@ -237,7 +237,7 @@ describe('the section of dead letters', () => {
       { filter: PINNED, options: { canary: 50, verified: false }, digest: 'd-1', ticket: 'OPS-1', yes: true });
 
     await fill('New rate', '5/s');
-    for (const [label, verb, state] of [['Pause', 'pause', 'paused'], ['Resume', 'resume', 'interrupted'], ['Resume here', 'go-on', 'running']]) {
+    for (const [label, verb, state] of [['Pause', 'pause', 'paused'], ['Resume', 'resume', 'interrupted'], ['Resume here', 'take-over', 'running']]) {
       answers[`POST jobs/replay-1/${verb}`] = () => answers['GET jobs/replay-1'] = [200, job({ state })];
       await click(label);
       await says(page, new RegExp(`replay-1 ${state}`));

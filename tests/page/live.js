@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { createInterface } from 'node:readline';
-import { assertWhole, launch, says, tab } from './browser.js';
+import { assertWhole, inTwoLooks, launch, says, tab } from './browser.js';
 import { STATES } from './fixtures.js';
 
 /** The path and type of each value in it. */
@@ -26,6 +26,8 @@ try {
   const verbs = {
     open: url => page.goto(url),
     click: name => page.getByRole('button', { name, exact: true }).or(page.getByRole('link', { name, exact: true })).first().click(),
+    reload: () => page.reload(),
+    screenshot: name => inTwoLooks(page, name),
     check: label => page.getByLabel(label, { exact: true }).check(),
     /** Presses a button, and expects a file with so many lines: `lines=button`. */
     async download(what) {
@@ -43,6 +45,7 @@ try {
     async see(pattern) {
       await says(page, new RegExp(pattern));
       await assertWhole(page);
+      assert.equal(await page.locator('img').count(), 0);
       assert.deepEqual(faults, []);
     },
     /** Every field of the fixtures was sent, and all that was sent is in them with its type. */

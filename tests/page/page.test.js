@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
-import { SCREENSHOTS, assertFits, assertWhole, inEveryLook, launch, look, says, tab, unfold, words } from './browser.js';
+import { SCREENSHOTS, assertFits, assertWhole, inEveryLook, inTwoLooks, launch, look, says, tab, unfold, words } from './browser.js';
 import { NOW, STATES, busy, callsHung, deadLetters, empty, failing, keyBlocked, lag, pausedByOperator, stalled, waitingOnly } from './fixtures.js';
 import { serve } from './server.js';
 
@@ -12,8 +12,8 @@ const RENDER_GOAL_MS = 200;
 const TOLD = {
   'failing': [/1 pipeline needs attention/, /payments ✕ FAILING needs attention the last 2000 calls failed/, /Next redrive dlq groups/,
     /recent failure: http-422 \(permanent\) · 2,000 times, last 8s ago The handler rejects/, /breaker off/, /Nothing succeeds/],
-  'busy': [/payments ▲ BEHIND .* also ▲ DEAD_LETTERS 1208 open dead letters Next redrive dlq groups/, /breaker closed/, /Due 51,026 the oldest for 42s/, /Drained in 1m 22s/, /λ arrivals 1,240\/s μ completions 2,150\/s/,
-    /2,389\/s, limit 3,000\/s/, /38 behind their keys/, /source \/ 7 has 6,200 due/, /replay 0 due/,
+  'busy': [/payments ▲ BEHIND .* also ▲ DEAD_LETTERS 1208 open dead letters Next redrive dlq groups/, /breaker closed/, /Due ≤ 51,026 the oldest for 42s/, /Drained in 1m 22s/, /λ arrivals 1,240\/s μ completions 2,150\/s/,
+    /2,389\/s, limit 3,000\/s/, /38 behind their keys/, /source \/ 7 has ≤ 6,200 due/, /replay 0 due/,
     /1,204 open, the oldest 2h 3 claimed, the oldest 10m 40 replaying 1 evidence-lost 880 recovered 2 wont-fix/,
     /▲ Retention may delete the dead letter of a case in 1d 1h.* Owned by team-payments. Runbook/],
   'waiting-only': [/Due 0 nothing is late/, /not late; the next is due in 2s/, /Stuck Nothing/, /At risk Nothing/, /5.3K until 20m/, /Keeps up/],
@@ -22,13 +22,17 @@ const TOLD = {
     /also ✕ FAILING .* recent failure: connect \(transient\) · once, 12s ago/],
   'retention-risk': [/At risk in 25m/, /source ▲ 25m left of 6h/, /Drained in 2h/],
   'empty': [/No pipeline needs attention/, /✓ OK nothing is due/, /Due 0 .* Waiting 0 .* Stuck Nothing .* At risk Nothing/],
-  'lost': [/At risk 1,204 lost/, /Lost · task 3/, /Next redrive lag ack payments/],
+  'lost': [/At risk ≤ 1,204 lost/, /Lost · task 3/, /Next redrive lag ack payments/],
   'stopped': [/Stuck Everything/, /Handler No worker is alive/, /Forecast Needs a worker heartbeat/,
     /Dead letter cases Not known/],
   'unknown': [/did not answer/, /Due Not known .* Waiting Not known .* Stuck Not known .* At risk Not known/],
-  'several': [/2 pipelines need attention/, /Stuck 1 task blocked: dlq/, /Stuck for 3m [\d,]+ behind an open transaction/,
-    /Paused · tasks 1, 2 · by on-call .* ticket OPS-1/, /Restoring · task 5 Isolating · task 6/,
-    /payments ❚❚ PAUSED .* Stuck 2 tasks paused by an operator/, /Dead letters · blocked/, /source \/ 7 has 500 uncommitted/],
+  'several': [/2 pipelines need attention/, /BLOCKED refunds 0 due .* LSO_STUCK invoices .* PAUSED payments/],
+};
+/** The same for each pipeline of the state `several`. */
+const PAGES = {
+  refunds: /Stuck 1 task blocked: dlq .* Restoring · task 5 Isolating · task 6 .* Dead letters · blocked/,
+  invoices: /Stuck for 3m [\d,]+ behind an open transaction .* source \/ 7 has ≤ 500 uncommitted/,
+  payments: /payments ❚❚ PAUSED .* Stuck 2 tasks paused by an operator .* Paused · tasks 1, 2 · by on-call .* ticket OPS-1/,
 };
 
 /** Runs in the browser: its time passes only by `pass`, and each event is timed until its frame is painted. */
@@ -107,6 +111,10 @@ describe('the page', () => {
       const text = await words(page);
       for (const pattern of TOLD[name]) assert.match(text, pattern, `${name} lacks ${pattern}: ${text}`);
     }
+    for (const [name, pattern] of Object.entries(PAGES)) {
+      await page.goto(`${server.url}#pipeline-${name}`);
+      await says(page, pattern);
+    }
     await show(STATES['breaker-open']);
     await unfold(page);
     await inEveryLook(page, 'unfolded');
@@ -147,23 +155,22 @@ describe('the page', () => {
 
   test('puts first what needs a person, then the worse state', async () => {
     await show(lag(empty({ name: 'a' }), waitingOnly({ name: 'b' }), pausedByOperator({ name: 'c' }), stalled({ name: 'd' })));
-    assert.deepEqual(await page.locator('h2').allTextContents(), ['d', 'c', 'b', 'a']);
+    assert.deepEqual(await page.locator('.overview a').allTextContents(), ['d', 'c', 'b', 'a']);
     assert.equal(await page.title(), 'STALLED · shop · redrive');
   });
 
   test('never shows a pipeline with an incident as OK, and puts it before healthy ones', async () => {
     await show(lag(empty({ name: 'a' }), deadLetters({ name: 'b' }), failing({ name: 'c' })));
-    assert.deepEqual(await page.locator('nav .badge').allTextContents(), ['✕ FAILING', '▲ DEAD_LETTERS', '✓ OK']);
-    assert.deepEqual(await page.locator('section .badge').allTextContents(), ['✕ FAILING', '▲ DEAD_LETTERS', '✓ OK']);
+    assert.deepEqual(await page.locator('.overview .badge').allTextContents(), ['✕ FAILING', '▲ DEAD_LETTERS', '✓ OK']);
     assert.equal(await page.title(), 'FAILING · shop · redrive');
   });
 
   test('is used by keyboard in the order in which it is read', async () => {
-    await show(lag(empty({ name: 'refunds' }), stalled()));
+    await show(lag(stalled()));
     const steps = [
-      ['Tab', /STALLEDpayments/], ['Tab', /OKrefunds/], ['Tab', /^Copy redrive lag payments/], ['Enter', /^Copied/],
+      ['Tab', /^Copy redrive lag payments/], ['Enter', /^Copied/], ['Tab', /^15 minutes/], ['Tab', /^1 hour/], ['Tab', /^24 hours/],
       ['Tab', /^Worst partitions$/], ['Enter', /^Worst partitions$/], ['Tab', /^Worst partitions of payments$/], ['Tab', /^Lanes$/], ['Tab', /^Workers$/],
-      ['Tab', /^Copy redrive lag --watch/], ['Tab', /^Worst/], ['Tab', /^Lanes/], ['Tab', /^Workers/], ['Tab', /^JSON/], ['Tab', /^metrics/],
+      ['Tab', /^JSON/], ['Tab', /^Metrics/],
     ];
     for (const [key, reached] of steps) {
       await page.keyboard.press(key);
@@ -176,21 +183,49 @@ describe('the page', () => {
 
   test('keeps focus, selection and what is unfolded while numbers, states and places change', async () => {
     await show(lag(busy({ name: 'refunds' }), waitingOnly()));
-    await page.locator('#pipeline-payments summary').first().press('Enter');
-    await page.$eval('#pipeline-payments .answers b', ({ firstChild: due }) => getSelection().setBaseAndExtent(due, 0, due, due.length));
+    await page.getByRole('link', { name: 'payments' }).focus();
     for (const payments of [stalled(), waitingOnly()]) {
       await show(lag(busy({ name: 'refunds' }), payments));
-      assert.equal(await words(page, 'h2'), payments.exit_code ? 'payments' : 'refunds');
-      assert.equal(await focused(), 'Worst partitions');
-      assert.equal(await selection(), payments.total.due.toLocaleString('en'));
-      assert.equal(await page.locator('#pipeline-payments details[open]').count(), 1);
+      assert.equal(await words(page, '.overview a'), payments.exit_code ? 'payments' : 'refunds');
+      assert.equal(await focused(), 'payments');
     }
+    await page.keyboard.press('Enter');
+    await page.locator('summary').first().press('Enter');
+    await page.$eval('h2', ({ firstChild: name }) => getSelection().setBaseAndExtent(name, 0, name, name.length));
+    for (const payments of [stalled(), busy(), waitingOnly()]) {
+      await show(lag(busy({ name: 'refunds' }), payments));
+      assert.deepEqual([await focused(), await selection(), await page.locator('details[open]').count()], ['Worst partitions', 'payments', 1]);
+    }
+  });
+
+  test('lists 50 pipelines, the worst first', async () => {
+    const healthy = Array.from({ length: 48 }, (_, number) => waitingOnly({ name: `orders-${number}`, size: 2 }));
+    await show(lag(...healthy, busy({ name: 'refunds' }), stalled()));
+    const names = await page.locator('.overview a').allTextContents();
+    assert.deepEqual([names.length, ...names.slice(0, 3)], [50, 'payments', 'refunds', 'orders-0']);
+    await inTwoLooks(page, 'overview');
+  });
+
+  test('names the periods of the history in each range, and shows an empty history as gaps', async () => {
+    await show(STATES.busy);
+    await says(page, /Lag from 09:12:00 until now, and 1 earlier Failures from 08:48:00 until 08:52:00 Paused from .* Breaker open from 08:52:00 until 09:06:00 Replay from/);
+    await page.getByRole('button', { name: '15 minutes' }).click();
+    await says(page, /Lag before 09:15:10 until now Paused before 09:15:10 until 09:16:00 Replay/);
+    await page.getByRole('button', { name: '24 hours' }).click();
+    await says(page, /Failures from 08:50:00 .* in steps of 5m/);
+    server.clearHistory();
+    await pass(5);
+    await says(page, /24 hours Due lag now due \(≤\) – age of the oldest –/);
+    await inTwoLooks(page, 'no-history');
   });
 
   test('shows markup in any text as text, however long', async () => {
     const markup = `"'><img src=x>\`<img src=x>\`${'w'.repeat(250)}`;
     await look(page, 400, 'light');
     await show(JSON.parse(JSON.stringify(STATES.several), (field, value) => typeof value === 'string' && !['state', 'label'].includes(field) ? value + markup : value));
+    await assertFits(page, 'long names');
+    await page.locator('.overview a').first().click();
+    await says(page, /Workers/);
     await unfold(page);
     assert.equal(await words(page, 'h2'), `refunds${markup}`);
     assert.equal(await page.locator('img').count(), 0);

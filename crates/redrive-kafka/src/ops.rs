@@ -6,5 +6,6 @@ pub mod producer;
 pub mod progress;
 pub mod range_reader;
 mod request_window;
+pub mod scan;
 pub mod silence;
 pub mod state_log;

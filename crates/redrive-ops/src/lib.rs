@@ -1,5 +1,8 @@
-//! Operator tools: dead letters, lag, and the HTTP API with the web UI.
+//! The operations on a running pipeline, which the command line prints and the admin API serves,
+//! and the HTTP listeners with the web console.
 
+pub mod control;
 pub mod dlq;
 pub mod http;
+pub mod keys;
 pub mod lag;

@@ -43,7 +43,7 @@ pub use limits::{Reloaded, StatsSampled, WorkerSampled};
 pub use memory::{BudgetOrigin, MemoryBudgeted};
 pub use partitions::{APPLY, PartitionsAdded, TooFewPartitions};
 pub use process::TopicWarning;
-pub use process::{AdminEvent, HeartbeatEvent, ReadinessProbed};
+pub use process::{AdminEvent, HeartbeatEvent, ReadinessProbed, TokensEvent};
 pub use registry::{SchemasAwaited, SchemasResolved};
 pub use report::{EngineReported, FatesCommitted};
 pub use resume::{ResumeWarning, SourcesUnchecked};

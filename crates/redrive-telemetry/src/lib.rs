@@ -12,6 +12,7 @@ use crate::change_log::ChangeLog;
 use crate::guard::GuardSeries;
 use crate::metrics::Metrics;
 use crate::series::{LaneSeries, WorkerSeries};
+use redrive_core::event::Dropped;
 use redrive_core::mask::Mask;
 use redrive_core::position::{Lane, OffsetRange, Partition};
 use redrive_core::time::Monotonic;
@@ -47,6 +48,18 @@ pub struct Telemetry {
     changes: Mutex<ChangeLog>,
     /// The partitions and lanes that have a `lost_records_total` series.
     lost: Mutex<BTreeSet<(Partition, Lane)>>,
+}
+
+/// The committed records of a pipeline by outcome, and its handler calls, since the process started.
+#[derive(Clone, Debug)]
+pub struct Totals {
+    pub succeeded: u64,
+    pub retried: u64,
+    pub dead: u64,
+    /// Filtered, stale or duplicate.
+    pub dropped: u64,
+    /// One count for each bucket of [`metrics::CALL_SECONDS`], and one for longer calls.
+    pub calls: Vec<u64>,
 }
 
 impl Telemetry {
@@ -108,6 +121,22 @@ impl Telemetry {
                     lane.lateness.get_sample_sum(),
                 ),
             )
+        })
+    }
+
+    /// Returns the pipeline's counters in this process. Its workers share them, so only the first
+    /// one gets them.
+    pub fn totals(&self) -> Option<Totals> {
+        let sum = |count: fn(&LaneSeries) -> u64| self.lanes.iter().map(count).sum();
+        (self.worker == 0).then(|| Totals {
+            succeeded: sum(|lane| lane.emitted.get()),
+            retried: sum(|lane| lane.retried.get()),
+            dead: sum(|lane| lane.dead.get()),
+            dropped: sum(|lane| {
+                let [stale, duplicate] = [Dropped::Stale, Dropped::Duplicate];
+                lane.filtered.get() + lane.dropped(stale).get() + lane.dropped(duplicate).get()
+            }),
+            calls: self.series.executions.by_duration(),
         })
     }
 

@@ -22,7 +22,7 @@ use redrive_topology::model::Topology;
 const MAX_NAMED_REASONS: usize = 100;
 
 /// Buckets from a local call to a typical maximum timeout.
-const CALL_SECONDS: [f64; 13] = [
+pub const CALL_SECONDS: [f64; 13] = [
     0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 30.0,
 ];
 

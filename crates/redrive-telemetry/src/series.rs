@@ -2,11 +2,12 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use prometheus::core::Metric as _;
 use prometheus::{Counter, Histogram, IntCounter, IntGauge};
 
 use crate::blocked::BlockedBy;
 use crate::event::{Rebalance, RecreateCause, TaskState};
-use crate::metrics::Metrics;
+use crate::metrics::{CALL_SECONDS, Metrics};
 use redrive_core::class::Class;
 use redrive_core::event::Dropped;
 use redrive_core::invariant::InvariantId;
@@ -174,6 +175,29 @@ impl Executions {
             cut: result("cut"),
             status: result("status"),
         }
+    }
+
+    /// The calls that were sent, in each bucket of [`CALL_SECONDS`] and above them.
+    pub(super) fn by_duration(&self) -> Vec<u64> {
+        let mut calls = vec![0_u64; CALL_SECONDS.len() + 1];
+        for histogram in [
+            &self.done,
+            &self.failed,
+            &self.timed_out,
+            &self.cut,
+            &self.status,
+        ] {
+            let metric = histogram.metric();
+            let (counted, mut below) = (metric.get_histogram(), 0);
+            let buckets = counted.get_bucket().iter().map(|it| it.cumulative_count());
+            for (sum, count) in calls
+                .iter_mut()
+                .zip(buckets.chain([counted.get_sample_count()]))
+            {
+                *sum += count.saturating_sub(std::mem::replace(&mut below, count));
+            }
+        }
+        calls
     }
 
     /// Returns the duration histogram for this kind of outcome.

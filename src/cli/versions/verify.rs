@@ -8,11 +8,12 @@ use std::process::ExitCode;
 use anyhow::Result;
 use serde_json::json;
 
-use super::{VersionsCommonArgs, key_format};
+use super::VersionsCommonArgs;
 use crate::cli::check::OutputFormat;
 use redrive_core::guard::{KeyHash, KeyHasher};
 use redrive_core::position::{Offset, Partition};
 use redrive_kafka::ops::state_log::StateLog;
+use redrive_ops::keys::key_format;
 use redrive_topology::model::{Pipeline, Topology};
 
 mod verifier;

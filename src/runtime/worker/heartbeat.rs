@@ -14,7 +14,7 @@ use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_kafka::ops::heartbeat::HeartbeatProducer;
 use redrive_ops::lag::cache::HeartbeatCache;
 use redrive_ops::lag::heartbeat::{
-    CaseSummary, HeadSummary, Heartbeat, KeySummary, PauseSummary, Progress, TaskHeartbeat,
+    CaseSummary, HeadSummary, Heartbeat, KeySummary, PauseSummary, Progress, TaskHeartbeat, Totals,
 };
 use redrive_ops::lag::report::HungCalls;
 use redrive_telemetry::Telemetry;
@@ -31,6 +31,8 @@ pub(crate) struct HeartbeatPublisher {
     /// The value of [`Telemetry::lateness`] at the last heartbeat.
     lateness: BTreeMap<String, (u64, f64)>,
     is_failing: bool,
+    /// The time of the first heartbeat.
+    started: Option<Timestamp>,
 }
 
 impl HeartbeatPublisher {
@@ -48,6 +50,7 @@ impl HeartbeatPublisher {
             last: None,
             lateness: BTreeMap::new(),
             is_failing: false,
+            started: None,
         }
     }
 
@@ -59,7 +62,9 @@ impl HeartbeatPublisher {
         now: Now,
     ) {
         let telemetry = reporter.telemetry();
+        let started = *self.started.get_or_insert(now.wall);
         let mut heartbeat = Heartbeat {
+            totals: telemetry.totals().map(|it| Totals::new(started, it)),
             at: now.wall.as_millis(),
             writer: self.writer.0,
             hung,

@@ -1,6 +1,7 @@
 //! The CLI commands for dead letters and pending retries, against a real broker.
 
 mod cases;
+mod console;
 mod fidelity;
 pub(crate) mod incident;
 mod killed;

@@ -2,9 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use redrive_core::class::Class;
+use redrive_core::time::{Monotonic, Now, Timestamp};
+use redrive_kafka::ops::scan::Scan;
+use redrive_ops::dlq::DlqClient;
+use redrive_ops::dlq::trace::{TraceRequest, TraceSubject, Verdict};
 use serde_json::Value;
 
 use super::incident::{Incident, NONE_FAILS, assert_contains, lines};
@@ -170,4 +175,53 @@ fn the_output_of_a_repeated_event_is_not_that_of_its_dead_letter() {
     });
     let first = format!("{}/0/0", incident.pipeline().source);
     assert_eq!(words(&incident.text, &first), ["dead"]);
+}
+
+#[test]
+fn a_search_that_is_cancelled_or_out_of_time_gives_no_wrong_verdict() {
+    let incident = Incident::begin(1, |draft| draft);
+    incident.send_dead_letters(1);
+    let search = |scan: Scan| {
+        let now = Now {
+            wall: Timestamp::from_millis(crate::handler::now()),
+            mono: Monotonic::default(),
+        };
+        let client = DlqClient::open(
+            &incident.topology,
+            incident.pipeline(),
+            Arc::new(move || now),
+        );
+        let client = client.unwrap();
+        client.set_scan(scan);
+        client.trace(&TraceRequest {
+            subject: TraceSubject::Any("order-0".to_owned()),
+            since: None,
+            limit: 5,
+        })
+    };
+    assert_eq!(
+        search(Scan::default()).unwrap().records[0].verdict,
+        Verdict::Dead
+    );
+
+    let late = search(Scan::default().limited_to(Duration::ZERO)).unwrap();
+    let incomplete = Vec::from_iter(late.coverage.incomplete().map(|it| it.topic.as_str()));
+    let pipeline = incident.pipeline();
+    assert_eq!(
+        incomplete,
+        [pipeline.source.as_str(), pipeline.dead_letter.name.as_str()]
+    );
+
+    let cancelled = Scan::default();
+    cancelled.cancel();
+    assert_eq!(
+        search(cancelled).unwrap_err().to_string(),
+        "the scan was cancelled"
+    );
+
+    // The dead letter topic is the only evidence against a success.
+    let other = incident
+        .text
+        .replace("replication = 1", "replication = 1\nnames.dlq = 'missing'");
+    assert_eq!(words(&other, "--key order-0"), ["unknown"]);
 }

@@ -33,6 +33,10 @@ pub(crate) struct TopologyBuilder {
     /// Additional keys of `workers`. They may override the default session timeout.
     workers: Vec<String>,
     listen: String,
+    /// Further keys of `http`.
+    http: String,
+    /// The line that sets the edition, if any.
+    edition: String,
     partitions: i32,
 }
 
@@ -57,6 +61,8 @@ impl TopologyBuilder {
             protocol: "classic",
             workers: Vec::new(),
             listen: "127.0.0.1:0".to_owned(),
+            http: String::new(),
+            edition: String::new(),
             partitions,
         }
     }
@@ -159,6 +165,17 @@ impl TopologyBuilder {
         self
     }
 
+    /// Further keys of `http`, as TOML.
+    pub(crate) fn http_keys(mut self, lines: &str) -> Self {
+        self.http = format!("{lines}\n");
+        self
+    }
+
+    pub(crate) fn edition(mut self, edition: u32) -> Self {
+        self.edition = format!("edition = {edition}\n");
+        self
+    }
+
     /// Sets the start position, as TOML.
     pub(crate) fn start(mut self, start: &str) -> Self {
         start.clone_into(&mut self.start);
@@ -198,6 +215,8 @@ impl TopologyBuilder {
             order,
             drain,
             listen,
+            http,
+            edition,
             protocol,
             registry,
             ..
@@ -221,7 +240,7 @@ impl TopologyBuilder {
         );
         let keys = self.keys.concat();
         format!(
-            r#"app = "{app}"
+            r#"{edition}app = "{app}"
 
 [kafka]
 bootstrap = ["{bootstrap}"]
@@ -230,7 +249,7 @@ protocol = "{protocol}"
 [kafka.properties]
 {properties}
 [http]
-listen = "{listen}"
+{http}listen = "{listen}"
 {registry}
 
 [pipeline.{name}]

@@ -104,6 +104,14 @@ pub enum OpsError {
         "transactional id `{id}` is fenced: another process uses it, or this one stalled for too long"
     )]
     Fenced { id: String },
+    /// The [`Scan`](crate::ops::scan::Scan) was cancelled.
+    #[error("the scan was cancelled")]
+    Cancelled,
+    /// The [`Scan`](crate::ops::scan::Scan) ran out of time.
+    #[error(
+        "the time limit was reached while reading `{topic}`\nhint: narrow the request, or use the command line, which has no time limit"
+    )]
+    TimeLimit { topic: TopicName },
     /// librdkafka reported a fatal error.
     #[error("the client reported a fatal error: {code}: {detail}")]
     Fatal {

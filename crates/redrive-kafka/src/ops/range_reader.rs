@@ -28,6 +28,7 @@ use crate::client::round_trip::{self, MEASURE_TIMEOUT};
 use crate::client::stopwatch::MonotonicTimer;
 use crate::ops::control_client::OpsError;
 use crate::ops::progress::GroupOffsets;
+use crate::ops::scan::Scan;
 use crate::ops::state_log::is_refusal;
 use crate::restore::restorer::ends_reading;
 use redrive_core::position::{CommitMark, Offset, OffsetRange, Partition, TopicName};
@@ -47,6 +48,9 @@ const COMMITTED_WITHIN: Duration = Duration::from_secs(1);
 /// The polling interval.
 const PAUSE: Duration = Duration::from_millis(20);
 
+/// A read reports its progress, and can be stopped, after this many records.
+pub(super) const REPORT_EVERY: u64 = 64;
+
 type RangeConsumer = WatchedClient<BaseConsumer<ErrorContext>>;
 
 /// A reader for the topics of a pipeline, and any other of its cluster.
@@ -61,6 +65,7 @@ pub struct RangeReader {
     /// Timeout of one request. The first request also has to connect.
     timeout: Duration,
     ending: CancelFlag,
+    scan: RefCell<Scan>,
 }
 
 impl RangeReader {
@@ -80,7 +85,17 @@ impl RangeReader {
             pipeline,
             timeout,
             ending: CancelFlag::default(),
+            scan: RefCell::default(),
         })
+    }
+
+    /// Makes `scan` control all further reads.
+    pub fn set_scan(&self, scan: Scan) {
+        self.scan.replace(scan);
+    }
+
+    pub fn scan(&self) -> Scan {
+        self.scan.borrow().clone()
     }
 
     /// Limits every call to `patience` once `ending` is set.
@@ -253,28 +268,32 @@ impl RangeReader {
         ranges: &[OffsetRange],
         mut each: impl FnMut(Partition, Record) -> ControlFlow<Stop>,
     ) -> Result<(), OpsError> {
-        let mut open: BTreeMap<Partition, &OffsetRange> = ranges
-            .iter()
-            .filter(|range| range.from < range.to)
-            .map(|range| (range.partition, range))
-            .collect();
-        let Some(topic) = open.values().next().map(|range| &range.topic) else {
+        let filled = || ranges.iter().filter(|range| range.from < range.to);
+        let Some(topic) = filled().next().map(|range| &range.topic) else {
             return Ok(());
         };
-        self.follow(
-            topic,
-            open.values().map(|range| (range.partition, range.from)),
-        )?;
+        // The unread offsets of each partition.
+        let mut open: BTreeMap<Partition, Range<Offset>> = filled()
+            .map(|range| (range.partition, range.from..range.to))
+            .collect();
+        let (scan, mut read, mut records) = (self.scan(), 0_u64, 0_u64);
+        scan.begin(topic, open.values().map(|it| it.end.since(it.start)).sum());
+        scan.advance(read)?;
+        self.follow(topic, open.iter().map(|(at, unread)| (*at, unread.start)))?;
         let (mut converter, mut silent) = (Converter::passing(), None);
         let result = loop {
             let ended = match self.next(topic, &mut converter, PAUSE * 5) {
                 Ok(Polled::Record(partition, record)) => {
-                    silent = None;
-                    let Some(range) = open.get(&partition) else {
+                    (silent, records) = (None, records + 1);
+                    let Some(unread) = open.get_mut(&partition) else {
                         continue;
                     };
-                    let is_last = record.offset.next() >= range.to;
-                    let is_wanted = (range.from..range.to).contains(&record.offset);
+                    let is_last = record.offset.next() >= unread.end;
+                    let is_wanted = unread.contains(&record.offset);
+                    if is_wanted {
+                        read += record.offset.next().since(unread.start);
+                        unread.start = record.offset.next();
+                    }
                     match is_wanted.then(|| each(partition, record)) {
                         Some(ControlFlow::Break(Stop::All)) => break Ok(()),
                         Some(ControlFlow::Break(Stop::Partition)) => Some(partition),
@@ -288,13 +307,19 @@ impl RangeReader {
                 }
                 Err(error) => break Err(error),
             };
-            if let Some(partition) = ended.filter(|partition| open.remove(partition).is_some()) {
+            if let Some((partition, unread)) = ended.and_then(|at| open.remove_entry(&at)) {
+                read += unread.end.since(unread.start);
                 if open.is_empty() {
-                    break Ok(());
+                    break scan.advance(read);
                 }
                 // Otherwise the rest of the partition would be fetched.
                 let _ = listed(topic, [(partition, ClientOffset::Invalid)].into_iter())
                     .map(|list| self.consumer.incremental_unassign(&list));
+            }
+            if (silent.is_some() || records % REPORT_EVERY == 0)
+                && let Err(stopped) = scan.advance(read)
+            {
+                break Err(stopped);
             }
             if self.ending.is_cancelled()
                 || silent.is_some_and(|since: MonotonicTimer| {

@@ -18,6 +18,8 @@ use crate::client::error::read_failure;
 use crate::client::rebootstrap::WatchedClient;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::ops::control_client::OpsError;
+use crate::ops::range_reader::REPORT_EVERY;
+use crate::ops::scan::Scan;
 use crate::restore::restorer::ends_reading;
 use redrive_core::position::{Offset, Partition, TopicName};
 use redrive_core::record::Header;
@@ -54,6 +56,7 @@ pub struct StateLog<'a> {
     pipeline: &'a Pipeline,
     topic: &'a TopicName,
     consumer: WatchedClient<BaseConsumer<ErrorContext>>,
+    scan: Scan,
 }
 
 impl fmt::Debug for StateLog<'_> {
@@ -83,7 +86,14 @@ impl<'a> StateLog<'a> {
             pipeline,
             topic,
             consumer,
+            scan: Scan::default(),
         })
+    }
+
+    /// Makes `scan` control all reads.
+    #[must_use]
+    pub fn with_scan(self, scan: Scan) -> Self {
+        Self { scan, ..self }
     }
 
     /// Passes every record that is committed at the time of the call to `each`, in order per
@@ -100,7 +110,14 @@ impl<'a> StateLog<'a> {
         let config = config::uncommitted_consumer(kafka, self.pipeline);
         let consumer =
             config::create(&config, ErrorContext::default(), kafka).map_err(AdminError::from)?;
-        let is_settled = Self { consumer, ..*self }.ends()? == self.ends()?;
+        let scan = Scan::default();
+        let is_settled = Self {
+            consumer,
+            scan,
+            ..*self
+        }
+        .ends()?
+            == self.ends()?;
         is_settled
             .then_some(())
             .ok_or_else(|| self.cannot("a transaction that writes it is open".to_owned()))
@@ -125,9 +142,20 @@ impl<'a> StateLog<'a> {
         self.consumer
             .assign(&list)
             .map_err(|error| self.unreachable(&error))?;
+        let unread = |ends: &BTreeMap<Partition, (Offset, Offset)>| {
+            ends.values()
+                .map(|(next, end)| end.since(*next))
+                .sum::<u64>()
+        };
+        let (total, mut polls) = (unread(&ends), 0_u64);
+        self.scan.begin(self.topic, total);
         let mut waited = MonotonicTimer::start();
         while !ends.is_empty() {
             let polled = self.consumer.poll(Duration::from_millis(200));
+            polls += 1;
+            if polled.is_none() || polls % REPORT_EVERY == 0 {
+                self.scan.advance(total.saturating_sub(unread(&ends)))?;
+            }
             if let Some((code, detail)) = self.consumer.client().fatal_error() {
                 return Err(OpsError::Fatal { code, detail });
             }
@@ -136,9 +164,11 @@ impl<'a> StateLog<'a> {
                     waited = MonotonicTimer::start();
                     let (partition, offset) =
                         (Partition(found.partition()), Offset(found.offset()));
-                    let Some((_, end)) = ends.get(&partition).copied() else {
+                    let Some((next, end)) = ends.get_mut(&partition) else {
                         continue;
                     };
+                    let end = *end;
+                    *next = offset.next();
                     if offset < end {
                         hand_over(&found, &mut each);
                     }

@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 
 use serde::Serialize;
 use serde_json::json;
+use utoipa::ToSchema;
 
 use crate::dlq::audit::AuditAction;
 use crate::dlq::digest::Digest;
@@ -13,10 +14,10 @@ use crate::dlq::select::DlqSource;
 use crate::dlq::versions::Versions;
 use crate::dlq::{DlqClient, DlqError};
 use redrive_core::case::{Case, CaseId, Change, State};
-use redrive_core::control::{Command, RequestStatus};
+use redrive_core::control::{Command, RequestId, RequestStatus};
 use redrive_core::policy::{First, Guard};
 use redrive_core::position::Partition;
-use redrive_kafka::ops::control_client::{Actor, ControlClient, NOT_SENT, QUEUED};
+use redrive_kafka::ops::control_client::{Actor, ControlClient, NOT_SENT, QUEUED, RequestState};
 
 /// What closing a case does under the contiguous guard, where later versions of the key wait for
 /// it.
@@ -67,7 +68,7 @@ pub(crate) fn digest(requests: &[PreparedRequest]) -> Digest {
 }
 
 /// The outcome of one control request.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct RequestOutcome {
     pub subject: String,
     /// `obeyed`, `refused`, `queued`, `not-sent` or `unreadable`. `not-skipped` reports a version
@@ -159,7 +160,7 @@ impl DlqClient {
             .filter(|prepared| prepared.then.is_some())
             .count();
         match followers {
-            LaterVersions::Unspecified if blocking > 0 => Err(DlqError::Input(format!(
+            LaterVersions::Unspecified if blocking > 0 => Err(DlqError::LaterVersions(format!(
                 "later versions of the same key wait for {blocking} of these cases\n\
                  hint: pass --skip-version to unblock them, or --keep-blocked to leave them waiting"
             ))),
@@ -249,22 +250,8 @@ impl DlqClient {
             .iter()
             .map(|prepared| (prepared.task, prepared.command.clone()));
         let responses = control_client.ask(actor, self.now(), commands, progress)?;
-        let outcomes = requests
-            .iter()
-            .zip(responses)
-            .map(|(prepared, (id, state))| {
-                let (result, words) = state.describe();
-                RequestOutcome {
-                    subject: prepared.subject.clone(),
-                    result,
-                    words,
-                    request: if result == NOT_SENT {
-                        String::new()
-                    } else {
-                        id.to_string()
-                    },
-                }
-            });
+        let outcomes = (requests.iter().zip(responses))
+            .map(|(prepared, response)| RequestOutcome::of(prepared.subject.clone(), response));
         Ok(outcomes.collect())
     }
 }
@@ -319,6 +306,20 @@ impl PreparedRequest {
 }
 
 impl RequestOutcome {
+    pub(crate) fn of(subject: String, (id, state): (RequestId, RequestState)) -> Self {
+        let (result, words) = state.describe();
+        Self {
+            subject,
+            result,
+            words,
+            request: if result == NOT_SENT {
+                String::new()
+            } else {
+                id.to_string()
+            },
+        }
+    }
+
     pub fn is_applied(&self) -> bool {
         self.result == RequestStatus::Obeyed.as_str()
     }

@@ -257,7 +257,7 @@ pub(super) const fn record(
     }
 }
 
-fn text<'a>(record: &'a Record, name: &HeaderName) -> Option<&'a str> {
+pub(super) fn text<'a>(record: &'a Record, name: &HeaderName) -> Option<&'a str> {
     str::from_utf8(
         record
             .headers

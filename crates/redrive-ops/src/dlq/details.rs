@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::FilterArgs;
@@ -15,7 +16,7 @@ use redrive_core::class::Reason;
 use redrive_core::headers::name;
 use redrive_core::history::{Entry, History};
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct CaseDetails {
     pub case: String,
     /// The state and its owner as text. `evidence-lost` if the case needs attention and its dead
@@ -36,7 +37,7 @@ pub struct CaseDetails {
 }
 
 /// One timeline entry.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct TimelineEntry {
     /// Epoch milliseconds.
     pub at: i64,

@@ -8,6 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use regex_lite::Regex;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
@@ -23,9 +24,10 @@ use redrive_core::unique_id;
 use redrive_topology::timestamp;
 
 /// An unparsed filter. All given conditions must match.
-#[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 #[command(next_help_heading = "Filter")]
+#[schema(as = Filter)]
 pub struct FilterArgs {
     /// These cases in any state, like 'orders/3/17#1', or orders/3/17 if that record has one case.
     /// A pipeline name selects the pipeline
@@ -244,7 +246,7 @@ fn bad(flag: &str, text: &str, wanted: &str) -> DlqError {
 }
 
 /// Parses a key that is given as text or as `base64:…`.
-pub(super) fn parse_key(text: &str) -> Result<Vec<u8>, DlqError> {
+pub(crate) fn parse_key(text: &str) -> Result<Vec<u8>, DlqError> {
     match text.strip_prefix("base64:") {
         Some(coded) => STANDARD
             .decode(coded)

@@ -10,6 +10,7 @@ use std::fmt;
 use std::ops::ControlFlow;
 
 use serde::Serialize;
+use utoipa::ToSchema;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::dlq::dead_letter::{DeadLetter, http_status};
@@ -48,7 +49,7 @@ pub(super) struct GroupId {
     hash: u64,
 }
 
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, ToSchema)]
 pub struct Groups {
     pub total: u64,
     /// Keyed by [`GroupKind`], largest first.
@@ -56,7 +57,7 @@ pub struct Groups {
 }
 
 /// Dead letters that share a property. Times are epoch milliseconds.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct Group {
     /// The value for `--group`. The overflow group has none.
     pub id: Option<String>,

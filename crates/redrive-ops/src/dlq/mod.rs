@@ -15,6 +15,7 @@ use redrive_core::time::{Now, Timestamp};
 use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::ops::control_client::OpsError;
 use redrive_kafka::ops::range_reader::RangeReader;
+use redrive_kafka::ops::scan::Scan;
 use redrive_kafka::ops::silence::Silence;
 use redrive_topology::model::{Pipeline, Topology};
 
@@ -23,6 +24,7 @@ pub mod change;
 pub(crate) mod dead_letter;
 pub mod details;
 pub(crate) mod digest;
+mod due;
 pub mod filter;
 pub mod foreign;
 pub mod group;
@@ -62,6 +64,12 @@ pub enum DlqError {
     /// The request is valid but not allowed.
     #[error("{0}")]
     Refused(String),
+    /// The selection differs from that of the preview.
+    #[error("{0}")]
+    SelectionChanged(String),
+    /// Closing the cases needs a decision about the later versions that wait for them.
+    #[error("{0}")]
+    LaterVersions(String),
     /// The subject does not exist.
     #[error("{0}")]
     NotFound(String),
@@ -97,6 +105,15 @@ impl DlqClient {
 
     pub fn now(&self) -> Timestamp {
         (self.clocks)().wall
+    }
+
+    pub const fn topology(&self) -> &Topology {
+        &self.topology
+    }
+
+    /// Makes `scan` control all further reads.
+    pub fn set_scan(&self, scan: Scan) {
+        self.logs.set_scan(scan);
     }
 
     /// Finds out why workers have not responded.

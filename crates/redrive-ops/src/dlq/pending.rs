@@ -6,10 +6,11 @@ use std::ops::ControlFlow;
 
 use crate::dlq::change::PreparedRequest;
 use crate::dlq::dead_letter::DeadLetter;
-use crate::dlq::filter::Filter;
+use crate::dlq::filter::FilterArgs;
 use crate::dlq::{DlqClient, DlqError};
 use redrive_core::control::Command;
 use redrive_core::headers::name;
+use redrive_core::policy::Guard;
 use redrive_core::position::{Offset, Origin, Partition};
 use redrive_core::state::Withdrawn;
 use redrive_core::time::Timestamp;
@@ -31,15 +32,77 @@ pub enum PendingAction {
     Cancel,
 }
 
+/// Selects pending records, by the conditions of a dead letter filter that apply to them.
+#[derive(Clone, Debug, Default)]
+pub struct PendingSelection {
+    /// Its `cases` are the names of pending records.
+    pub terms: FilterArgs,
+    pub lane: Option<String>,
+}
+
+impl PendingSelection {
+    /// The selection as unquoted command-line arguments.
+    pub fn words(&self) -> Vec<String> {
+        let lane = self.lane.iter().map(|lane| format!("--lane={lane}"));
+        self.terms.words().into_iter().chain(lane).collect()
+    }
+}
+
 impl DlqClient {
-    /// Calls `each` for the matching pending records, restricted to `names` and `lane` if given.
-    pub fn pending(
+    /// The `limit` selected records that are due first, and the number of all selected ones.
+    pub fn first_pending(
         &self,
-        names: &[String],
-        lane: Option<&str>,
-        filter: &Filter,
+        selection: &PendingSelection,
+        limit: usize,
+    ) -> Result<(Vec<PendingRetry>, usize), DlqError> {
+        let (mut first, mut all) = (BTreeMap::new(), 0_usize);
+        self.pending(selection, |pending| {
+            all += 1;
+            first.insert((pending.due, all), pending);
+            if first.len() > limit {
+                first.pop_last();
+            }
+        })?;
+        Ok((first.into_values().collect(), all))
+    }
+
+    /// Prepares a request for each selected record.
+    pub fn prepare_withdrawals(
+        &self,
+        selection: &PendingSelection,
+        action: PendingAction,
+    ) -> Result<Vec<PreparedRequest>, DlqError> {
+        let mut requests = Vec::new();
+        self.pending(selection, |pending| {
+            requests.extend(action.to_request(&pending.to_string()));
+        })?;
+        Ok(requests)
+    }
+
+    /// Whether later versions of a record's key keep waiting after this action.
+    pub fn leaves_keys_blocked(&self, action: PendingAction) -> bool {
+        action == PendingAction::Cancel
+            && matches!(self.pipeline.policy.order.guard, Guard::Contiguous(_))
+    }
+
+    pub(crate) fn pending(
+        &self,
+        PendingSelection { terms, lane }: &PendingSelection,
         mut each: impl FnMut(PendingRetry),
     ) -> Result<(), DlqError> {
+        let of_case = [&terms.state, &terms.owner, &terms.replayed_by];
+        if !terms.group.is_empty() || of_case.iter().any(|term| term.is_some()) {
+            return Err(DlqError::Input(
+                "a waiting record has no case\nhint: leave out --group, --state, --owner and --replayed-by"
+                    .to_owned(),
+            ));
+        }
+        let (names, lane) = (&terms.cases, lane.as_deref());
+        let conditions = FilterArgs {
+            cases: Vec::new(),
+            ..terms.clone()
+        };
+        let filter = &conditions.read(&[], self.now())?;
         let named = |name: &String| {
             Origin::read(name).ok_or_else(|| {
                 DlqError::Input(format!(
@@ -48,7 +111,7 @@ impl DlqClient {
             })
         };
         let names: Vec<Origin> = names.iter().map(named).collect::<Result<_, _>>()?;
-        let tiers = &self.pipeline.tiers;
+        let tiers = [self.pipeline.tiers.clone(), self.logs.removed_tiers()?].concat();
         let mut asked = lane
             .into_iter()
             .chain(names.iter().map(|name| name.topic.as_str()));

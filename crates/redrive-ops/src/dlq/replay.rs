@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::dlq::digest::Digest;
 use crate::dlq::filter::FilterArgs;
@@ -50,7 +51,7 @@ pub struct ReplaySpec {
 }
 
 /// The origin of the records to send.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ReplayMode {
     /// Dead letters.
@@ -63,7 +64,7 @@ pub enum ReplayMode {
 }
 
 /// Unparsed replay options.
-#[derive(Clone, Debug, Default, PartialEq, clap::Args, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, clap::Args, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 #[command(next_help_heading = "Replay")]
 pub struct ReplayOptions {

@@ -9,10 +9,12 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use serde::Serialize;
+use utoipa::ToSchema;
 
+pub use self::coverage::{Coverage, TopicCoverage};
 use self::evidence::{Evidence, Place, RecordId, SourceState};
 use self::snapshot::{Progress, Snapshot};
-use crate::dlq::dead_letter::DeadLetter;
+use crate::dlq::dead_letter::{DeadLetter, text};
 use crate::dlq::details::TimelineEntry;
 use crate::dlq::filter::parse_key;
 use crate::dlq::versions::Versions;
@@ -21,12 +23,13 @@ use redrive_core::case::CaseId;
 use redrive_core::headers::name;
 use redrive_core::options::DefaultId;
 use redrive_core::position::{Origin, Partition, TopicName};
-use redrive_core::record::Record;
+use redrive_core::record::{HeaderName, Record};
 use redrive_core::state::{Blockers, StateEntry};
 use redrive_core::time::Timestamp;
 use redrive_core::unique_id;
 use redrive_topology::config::PipelineConfig;
 
+mod coverage;
 mod evidence;
 mod snapshot;
 
@@ -37,6 +40,32 @@ pub enum TraceSubject {
     EventId(String),
     OperationId(String),
     Key(String),
+    /// Any of these.
+    Any(String),
+}
+
+impl TraceSubject {
+    fn event_id(&self) -> Option<&str> {
+        match self {
+            Self::EventId(id) | Self::Any(id) => Some(id),
+            Self::OperationId(_) | Self::Key(_) => None,
+        }
+    }
+
+    fn operation_id(&self) -> Option<&str> {
+        match self {
+            Self::OperationId(id) | Self::Any(id) => Some(id),
+            Self::EventId(_) | Self::Key(_) => None,
+        }
+    }
+
+    fn key(&self) -> Result<Option<Vec<u8>>, DlqError> {
+        Ok(match self {
+            Self::Key(text) => Some(parse_key(text)?),
+            Self::Any(text) => Some(parse_key(text).unwrap_or_else(|_| text.clone().into())),
+            Self::EventId(_) | Self::OperationId(_) => None,
+        })
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -48,18 +77,19 @@ pub struct TraceRequest {
     pub limit: usize,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct Trace {
     /// Oldest first.
     pub records: Vec<TracedRecord>,
     /// Whether the limit has left out older records.
     pub has_older: bool,
+    pub coverage: Coverage,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct TracedRecord {
     /// `None` if only its output is left.
-    pub origin: Option<Origin>,
+    pub origin: Option<String>,
     /// Oldest first.
     pub timeline: Vec<TimelineEntry>,
     pub verdict: Verdict,
@@ -68,7 +98,7 @@ pub struct TracedRecord {
 }
 
 /// The state of a record when the search started.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
     NotYetHandled,
@@ -85,16 +115,19 @@ struct Search<'a> {
     client: &'a DlqClient,
     request: &'a TraceRequest,
     since: Option<Timestamp>,
-    /// The bytes of a wanted key.
-    key: Vec<u8>,
+    key: Option<Vec<u8>>,
+    /// The wanted event id, if it names a source record.
+    origin: Option<Origin>,
     default_id: DefaultId,
     versions: Versions<'a>,
     found: BTreeMap<RecordId, Evidence>,
     has_older: bool,
+    coverage: Coverage,
 }
 
 impl DlqClient {
     /// Reads every topic of the pipeline. Memory depends only on the limit and on the parked keys.
+    /// The result names the topics that could not be read, or not within the time limit of the scan.
     pub fn trace(&self, request: &TraceRequest) -> Result<Trace, DlqError> {
         let (pipeline, policy) = (&self.pipeline, &self.pipeline.policy);
         let config = PipelineConfig::of(&self.topology, pipeline);
@@ -102,41 +135,55 @@ impl DlqClient {
             client: self,
             request,
             since: request.since,
-            key: match &request.subject {
-                TraceSubject::Key(text) => parse_key(text)?,
-                TraceSubject::EventId(_) | TraceSubject::OperationId(_) => Vec::new(),
-            },
+            key: request.subject.key()?,
+            origin: request.subject.event_id().and_then(Origin::read),
             default_id: config.engine.default_id,
             versions: self.no_versions(),
             found: BTreeMap::new(),
             has_older: false,
+            coverage: Coverage {
+                since: request.since.map(Timestamp::as_millis),
+                until: self.now().as_millis(),
+                topics: Vec::new(),
+            },
         };
-        let snapshot = Snapshot::take(self)?;
-        search.read_source(&snapshot.source)?;
+        let (snapshot, scan) = (Snapshot::take(self)?, self.logs.scan());
+        // The records that are found in the source need time for their verdicts.
+        self.set_scan(scan.first_half());
+        let of_source = search.cover(&pipeline.source, |it| it.read_source(&snapshot.source));
+        self.set_scan(scan);
+        of_source?;
         // A record that its id names can be older than `since`.
         if let Some((since, oldest)) = search.since.as_mut().zip(search.found.keys().next()) {
             *since = oldest.written.min(*since);
         }
         if policy.order.holds() {
-            search.read_held()?;
+            search.cover(&pipeline.state.name, Search::read_held)?;
         }
-        for (tier, progress) in &snapshot.tiers {
-            search.read_copies(&tier.topic.name, Place::Tier(tier.delay), Some(progress))?;
+        let tiers = (snapshot.tiers.iter())
+            .map(|(tier, progress)| (&tier.topic.name, Place::Tier(tier.delay), Some(progress)));
+        let others = [
+            (
+                &pipeline.replay.name,
+                Place::Replay,
+                Some(&snapshot.replays),
+            ),
+            (&pipeline.dead_letter.name, Place::DeadLetter, None),
+        ];
+        for (topic, place, progress) in tiers.chain(others) {
+            search.cover(topic, |it| it.read_copies(topic, place, progress))?;
         }
-        search.read_copies(
-            &pipeline.replay.name,
-            Place::Replay,
-            Some(&snapshot.replays),
-        )?;
-        search.read_copies(&pipeline.dead_letter.name, Place::DeadLetter, None)?;
+        search.cover(&pipeline.cases.name, Search::read_cases)?;
+        // A verdict needs neither the source nor the topics that follow.
+        let unread = (search.coverage.incomplete().map(|it| it.topic.clone()))
+            .find(|topic| topic != pipeline.source.as_str());
         if let Some(topic) = policy.order.stale_output() {
-            search.read_copies(topic, Place::Stale, None)?;
+            search.cover(topic, |it| it.read_copies(topic, Place::Stale, None))?;
         }
-        search.read_cases()?;
         for topic in BTreeSet::from_iter(pipeline.output.iter().chain(pipeline.outputs.values())) {
-            search.read_outputs(topic)?;
+            search.cover(topic, |it| it.read_outputs(topic))?;
         }
-        search.finish(&snapshot)
+        search.finish(&snapshot, unread.as_deref())
     }
 
     fn each_record(
@@ -157,20 +204,25 @@ impl DlqClient {
 }
 
 impl Search<'_> {
+    fn cover(
+        &mut self,
+        topic: &TopicName,
+        read: impl FnOnce(&mut Self) -> Result<(), DlqError>,
+    ) -> Result<(), DlqError> {
+        let result = read(self);
+        self.coverage.add(self.client, topic, result)
+    }
+
     /// Reads only one record if the id names its offset.
     fn read_source(&mut self, progress: &Progress) -> Result<(), DlqError> {
-        let (client, request) = (self.client, self.request);
+        let (client, subject) = (self.client, &self.request.subject);
         let (source, identity) = (&client.pipeline.source, &client.pipeline.policy.identity);
-        let (id, is_default) = match &request.subject {
-            TraceSubject::Key(_) => ("", false),
-            TraceSubject::EventId(id) => (id.as_str(), identity.event_id.is_none()),
-            TraceSubject::OperationId(id) => {
-                let custom = identity.operation_id.as_ref();
-                (id.as_str(), custom.or(identity.event_id.as_ref()).is_none())
-            }
-        };
+        let id = subject.event_id().or(subject.operation_id());
+        // A default id always names its offset.
+        let compares_ids = id.is_some() && identity.event_id.is_some()
+            || subject.operation_id().is_some() && identity.operation_id.is_some();
         let partitions = client.logs.partitions(source)?.unwrap_or(0);
-        let origin = unique_id::origin_in(id).filter(|origin| {
+        let origin = id.and_then(unique_id::origin_in).filter(|origin| {
             origin.topic == *source
                 && usize::try_from(origin.partition.0).is_ok_and(|number| number < partitions)
         });
@@ -181,26 +233,29 @@ impl Search<'_> {
         {
             self.take_source(partition, record, progress);
         }
-        if is_default || !self.found.is_empty() {
+        if !self.found.is_empty() || !compares_ids && self.key.is_none() {
             return Ok(());
         }
         client.each_record(source, self.since, |partition, record| {
-            self.take_source(partition, record, progress);
+            if compares_ids || self.has_key(&record) {
+                self.take_source(partition, record, progress);
+            }
         })
     }
 
     fn take_source(&mut self, partition: Partition, record: Record, progress: &Progress) {
-        if matches!(self.request.subject, TraceSubject::Key(_)) && !self.has_key(&record) {
-            return;
-        }
         let letter = DeadLetter::outside(&self.client.pipeline.source, partition, record);
         let (event_ids, operation_id) = self.versions.ids(&letter, &self.default_id);
-        let is_event = |id: &String| event_ids.iter().any(|own| own == id);
-        let is_wanted = match &self.request.subject {
-            TraceSubject::Key(_) => true,
-            TraceSubject::EventId(id) => is_event(id) || is_origin(&letter, id),
-            TraceSubject::OperationId(id) => operation_id.map_or(is_event(id), |own| own == id),
-        };
+        let is_event = |id: &str| event_ids.iter().any(|own| own == id);
+        let is_operation = |id: &str| operation_id.as_ref().map_or(is_event(id), |own| own == id);
+        let is_wanted = self.request.subject.event_id().is_some_and(is_event)
+            || self
+                .request
+                .subject
+                .operation_id()
+                .is_some_and(is_operation)
+            || self.origin.as_ref() == Some(&letter.place)
+            || self.has_key(&letter.record);
         if !is_wanted {
             return;
         }
@@ -226,8 +281,8 @@ impl Search<'_> {
     ) -> Result<(), DlqError> {
         let client = self.client;
         client.each_record(topic, self.since, |partition, record| {
-            let letter = DeadLetter::new(topic, partition, record);
-            if self.is_wanted(&letter) {
+            if self.is_wanted(&record) {
+                let letter = DeadLetter::new(topic, partition, record);
                 let is_finished = progress.is_none_or(|it| it.is_committed(&letter.place));
                 self.add(RecordId::of(&letter), |evidence| {
                     evidence.add_copy(place, &letter, is_finished);
@@ -257,7 +312,7 @@ impl Search<'_> {
                     let Some(entry) = entry else { return };
                     let key = entry.record_key.map(Bytes::copy_from_slice);
                     let letter = DeadLetter::new(topic, partition, Record { key, ..record });
-                    if self.is_wanted(&letter) {
+                    if self.is_wanted(&letter.record) {
                         let id = RecordId::of(&letter);
                         self.add(id.clone(), |it| it.add_copy(Place::Held, &letter, true));
                         held.insert(slot, id);
@@ -309,8 +364,7 @@ impl Search<'_> {
 
     /// An output has only the ids of its record.
     fn read_outputs(&mut self, topic: &TopicName) -> Result<(), DlqError> {
-        let is_key = matches!(self.request.subject, TraceSubject::Key(_));
-        if is_key && self.found.is_empty() {
+        if matches!(self.request.subject, TraceSubject::Key(_)) && self.found.is_empty() {
             return Ok(());
         }
         let mut by_event = BTreeMap::<Bytes, Vec<RecordId>>::new();
@@ -323,12 +377,21 @@ impl Search<'_> {
         // A producer can repeat its own id, in a record that this search has not kept.
         let has_all = self.since.is_none()
             && !self.has_older
-            && !matches!(&self.request.subject, TraceSubject::EventId(id) if Origin::read(id).is_some());
+            && self.origin.is_none()
+            && self
+                .coverage
+                .incomplete()
+                .all(|it| it.topic != client.pipeline.source.as_str());
         let is_complete = identity.event_id.is_none() || has_all;
         client.each_record(topic, self.since, |partition, record| {
+            let event = text(&record, &name::EVENT_ID).unwrap_or_default();
+            let is_known = by_event.contains_key(event.as_bytes());
+            if !is_known && !self.has_id(&record) {
+                return;
+            }
             let output = DeadLetter::new(topic, partition, record);
             let event = output.text(&name::EVENT_ID).unwrap_or_default();
-            if !is_key && !by_event.contains_key(event.as_bytes()) && self.is_wanted(&output) {
+            if !is_known {
                 let id = RecordId {
                     written: output.record.timestamp,
                     origin: None,
@@ -351,20 +414,31 @@ impl Search<'_> {
     }
 
     /// For a record that redrive has written.
-    fn is_wanted(&self, letter: &DeadLetter) -> bool {
-        match &self.request.subject {
-            TraceSubject::Key(_) => self.has_key(&letter.record),
-            TraceSubject::OperationId(id) => letter.text(&name::OPERATION_ID) == Some(id),
-            TraceSubject::EventId(id) => {
-                let own = letter.text(&name::EVENT_ID);
-                own.is_some_and(|own| unique_id::is_named_by(own, id))
-                    || letter.text(&name::ORIGIN_OFFSET).is_some() && is_origin(letter, id)
-            }
-        }
+    fn is_wanted(&self, record: &Record) -> bool {
+        self.has_id(record) || self.has_key(record)
+    }
+
+    fn has_id(&self, record: &Record) -> bool {
+        let (subject, header) = (&self.request.subject, |name: &HeaderName| {
+            text(record, name)
+        });
+        let is_event =
+            |id| header(&name::EVENT_ID).is_some_and(|it| unique_id::is_named_by(it, id));
+        let is_origin = |origin: &Origin| {
+            header(&name::ORIGIN_OFFSET).and_then(|it| it.parse().ok()) == Some(origin.offset.0)
+                && header(&name::ORIGIN_PARTITION).and_then(|it| it.parse().ok())
+                    == Some(origin.partition.0)
+                && header(&name::ORIGIN_TOPIC) == Some(origin.topic.as_str())
+        };
+        subject.event_id().is_some_and(is_event)
+            || (subject.operation_id()).is_some_and(|id| header(&name::OPERATION_ID) == Some(id))
+            || self.origin.as_ref().is_some_and(is_origin)
     }
 
     fn has_key(&self, record: &Record) -> bool {
-        record.key.as_deref() == Some(&self.key) || self.client.has_decoded_key(record, &self.key)
+        self.key.as_deref().is_some_and(|key| {
+            record.key.as_deref() == Some(key) || self.client.has_decoded_key(record, key)
+        })
     }
 
     fn add(&mut self, id: RecordId, change: impl FnOnce(&mut Evidence)) {
@@ -375,22 +449,20 @@ impl Search<'_> {
         }
     }
 
-    fn finish(mut self, snapshot: &Snapshot) -> Result<Trace, DlqError> {
+    /// `unread` is a topic that verdicts depend on, and that was not read to its end.
+    fn finish(mut self, snapshot: &Snapshot, unread: Option<&str>) -> Result<Trace, DlqError> {
         self.versions.check_decoded()?;
         let found = std::mem::take(&mut self.found).into_iter();
         let records = found.map(|(id, evidence)| {
             let alternatives = snapshot.alternatives(self.client, (&id, &evidence), self.since);
-            evidence.into_record(id, alternatives.as_deref(), self.client.now())
+            evidence.into_record(id, alternatives.as_deref(), unread, self.client.now())
         });
         Ok(Trace {
             records: records.collect(),
             has_older: self.has_older,
+            coverage: self.coverage,
         })
     }
-}
-
-fn is_origin(letter: &DeadLetter, text: &str) -> bool {
-    Origin::read(text).is_some_and(|origin| origin == letter.id.origin)
 }
 
 fn first_blocker(blockers: Blockers) -> Option<Origin> {

@@ -4,6 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::dlq::dead_letter::{DeadLetter, record};
 use crate::dlq::filter::Filter;
@@ -32,7 +33,7 @@ pub enum Redaction {
 }
 
 /// Bytes in JSON. A Kafka null is `null` instead of a `BytesView`, and empty bytes are `""`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(untagged)]
 pub enum BytesView {
     /// Valid UTF-8.
@@ -47,21 +48,29 @@ pub enum BytesView {
 
 /// One dead letter. An import uses `state`, `key`, `value` and `headers`. The derived fields are
 /// informational.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
+#[schema(as = DeadLetter)]
 pub struct DeadLetterView {
+    #[schema(required)]
     pub case: String,
+    #[schema(required)]
     pub state: String,
+    #[schema(required)]
     pub(crate) claim_version: u32,
     pub owner: Option<String>,
     pub(crate) lease_until: Option<i64>,
     /// The replay that holds or finished the case.
     pub replay_id: Option<String>,
     /// The write time in epoch milliseconds.
+    #[schema(required)]
     pub at: i64,
     /// The position, as `topic/partition/offset`.
+    #[schema(required)]
     pub place: String,
+    #[schema(required)]
     pub class: String,
+    #[schema(required)]
     pub(crate) reason: String,
     /// The reason of the last attempt, if it ran out of retries.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -69,10 +78,13 @@ pub struct DeadLetterView {
     /// Whether `state` is unreliable because the cases topic has lost the history of the case.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub history_lost: bool,
+    #[schema(required)]
     pub detail: String,
     pub event_id: Option<String>,
     pub operation_id: Option<String>,
+    #[schema(required)]
     pub attempts: u32,
+    #[schema(required)]
     pub replays: u32,
     pub version: Option<i64>,
     pub schema_id: Option<u32>,
@@ -89,6 +101,7 @@ pub struct DeadLetterView {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub not_decoded: Option<String>,
     /// All headers, in order.
+    #[schema(required)]
     pub headers: Vec<(String, Option<BytesView>)>,
 }
 

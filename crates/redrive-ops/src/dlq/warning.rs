@@ -5,14 +5,17 @@ use std::fmt;
 
 use serde::Serialize;
 use serde_json::{Value, json};
+use utoipa::ToSchema;
 
 use crate::dlq::DlqClient;
-use redrive_core::position::OffsetRange;
+use redrive_core::position::{OffsetRange, TopicName};
 use redrive_core::time::Timestamp;
+use redrive_kafka::ops::control_client::OpsError;
 
 /// One such reason.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
+#[schema(as = WarningCause)]
 pub enum Warning {
     /// The offsets from the last stable offset `from` up to the high watermark `to` could not be
     /// read.
@@ -61,6 +64,11 @@ impl DlqClient {
                 .map(|error| Warning::KeysNotDecoded { error }),
         );
         warnings
+    }
+
+    /// Adds a warning if an open transaction hides the end of a topic that another reader reads.
+    pub(crate) fn note_open_transactions(&self, topic: &TopicName) -> Result<(), OpsError> {
+        self.logs.ranges(topic).map(drop)
     }
 
     pub fn clear_warnings(&self) {
@@ -139,15 +147,24 @@ impl fmt::Display for Warning {
     }
 }
 
+/// A warning with its text.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = Warning)]
+pub(crate) struct DescribedWarning {
+    #[serde(flatten)]
+    cause: Warning,
+    message: String,
+    hint: &'static str,
+}
+
 /// Adds the field `warnings` to a JSON object, if there are any.
 pub fn attach(warnings: &[Warning], result: &mut Value) {
     let described = |warning: &Warning| {
-        let mut fields = json!(warning);
-        if let Some(fields) = fields.as_object_mut() {
-            fields.insert("message".to_owned(), warning.to_string().into());
-            fields.insert("hint".to_owned(), warning.hint().into());
-        }
-        fields
+        json!(DescribedWarning {
+            cause: warning.clone(),
+            message: warning.to_string(),
+            hint: warning.hint(),
+        })
     };
     if let Some(fields) = result.as_object_mut().filter(|_| !warnings.is_empty()) {
         fields.insert(

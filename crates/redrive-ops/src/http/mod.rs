@@ -19,6 +19,7 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::JoinError;
 
+use crate::http::console::AdminPort;
 use crate::http::health::Health;
 use crate::http::probe::Verdict;
 use crate::lag::Feed;
@@ -26,10 +27,11 @@ use redrive_core::time::Monotonic;
 use redrive_telemetry::event::ReadinessProbed;
 use redrive_telemetry::metrics::Metrics;
 
+mod console;
 pub mod health;
 pub mod operations;
-mod page;
 pub mod probe;
+mod report;
 mod scale;
 
 /// Reads the monotonic clock.
@@ -101,7 +103,7 @@ pub fn listen(address: SocketAddr, sources: Sources) -> Result<Listener, ListenE
     listen_with_admin_link(address, sources, None)
 }
 
-/// Like [`listen`], with a link to the dead letter UI that this process serves at `admin`.
+/// Like [`listen`], with a link to the admin port that this process serves at `admin`.
 pub fn listen_with_admin_link(
     address: SocketAddr,
     sources: Sources,
@@ -147,7 +149,8 @@ fn routes(sources: Sources, admin: Option<SocketAddr>) -> Router {
         .route("/ready", get(ready))
         .route("/metrics", get(metrics))
         .route("/metrics/process", get(process_metrics))
-        .merge(page::routes(sources.lag.clone(), admin))
+        .merge(report::routes(sources.lag.clone()))
+        .merge(console::routes(admin.map_or(AdminPort::Off, AdminPort::At)))
         .merge(scale::routes(sources.lag.clone()))
         .with_state(sources)
 }

@@ -1,58 +1,58 @@
-//! The admin listener for dead letter operations, separate from probes and metrics.
+//! The admin listener: the web console and its API, separate from probes and metrics.
 //!
-//! `auth` identifies the caller. `call` parses the request and determines the required role.
-//! `executor` runs it through [`crate::dlq`], or audits the refusal. `docs/admin-http.md` specifies
-//! the API.
+//! `auth` identifies the caller. `routes` lists the operations of `api` with the roles that they
+//! require. `executor` runs an operation, or audits the refusal. `docs/admin-http.md` describes the
+//! API, and `openapi` specifies it.
 
-use std::io;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use axum::Router;
 use axum::body::{Body, Bytes};
-use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, Request, State};
+use axum::http::{HeaderMap, HeaderValue, Method, header};
 use axum::middleware::{self, Next};
-use axum::response::{Html, IntoResponse, Response};
-use axum::routing::get;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{MethodFilter, get, on};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use utoipa::ToSchema;
 
 use crate::dlq::Clocks;
-use crate::http::{Listener, page, serve};
+use crate::http::console::{self, AdminPort};
+use crate::http::{Listener, report, run_blocking, serve};
 use crate::lag::Feed;
+use crate::lag::report::RecentFailure;
+use redrive_core::replay::ReplayId;
+use redrive_kafka::ops::scan::Scan;
 use redrive_telemetry::event::AdminEvent;
 use redrive_topology::model::{AdminListen, Topology};
 
+mod api;
 mod auth;
-mod call;
 mod executor;
+mod openapi;
 mod replays;
-mod response;
+pub(super) mod response;
+mod roles;
+pub(super) mod routes;
+mod stream;
 pub mod tokens;
 
 use auth::Authenticator;
-use call::{ApiRequest, Verb};
-use executor::Executor;
-use response::{ApiError, ApiResponse};
-use tokens::{Role, Tokens, TokensError, User};
+use executor::{Executor, Target};
+use response::{ApiError, ApiResponse, ErrorCode};
+use routes::{MAX_BODY, PREFIX, RELEASED_PREFIX, Route};
+use tokens::{Role, Tokens, TokensError, TokensFile, User};
 
-/// The body limit in bytes. It fits a filter with a thousand cases.
-const LONGEST_BODY: usize = 64 << 10;
-/// The body limit of an edit. It fits a record of the broker's default maximum size in base64.
-const LONGEST_EDIT: usize = 2 << 20;
 /// Limits how long a slow upload can hold memory.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The line of `page.html` that the dead letter section replaces.
-const SLOT: &str = "// letters.js\n";
-
-static PAGE: LazyLock<String> =
-    LazyLock::new(|| page::PAGE.replacen(SLOT, include_str!("../../assets/letters.js"), 1));
-
 /// Serves until dropped. Its replays are then interrupted, and any process can resume them.
-#[derive(Debug)]
 pub struct Operations {
     listener: Listener,
     shared: Arc<OperationsInner>,
@@ -80,10 +80,25 @@ pub enum OpenError {
     },
 }
 
-#[derive(Debug)]
 struct OperationsInner {
     auth: Authenticator,
     executor: Arc<Executor>,
+}
+
+/// The caller, and what it can operate.
+#[derive(Debug, Serialize, ToSchema)]
+struct Session {
+    name: String,
+    role: Role,
+    /// Whether a tokens file is configured.
+    tokens: bool,
+    pipelines: Vec<String>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+struct Failure {
+    /// Null if no call has failed recently.
+    failure: Option<RecentFailure>,
 }
 
 impl Operations {
@@ -98,22 +113,17 @@ impl Operations {
             .http
             .tokens_file
             .as_deref()
-            .map(Tokens::load)
+            .map(|path| TokensFile::open(path, clocks().mono))
             .transpose()?;
         if tokens.is_none() && !address.ip().is_loopback() {
             return Err(OpenError::NeedsTokens(address));
         }
         let (auth, executor) = (
-            Authenticator::new(&topology.app, tokens),
-            Arc::new(Executor::new(topology, clocks)),
+            Authenticator::new(&topology.app, tokens, Arc::clone(&clocks)),
+            Arc::new(Executor::new(topology, lag, clocks)),
         );
         let shared = Arc::new(OperationsInner { auth, executor });
-        match serve(
-            "operations",
-            address,
-            executor::THREADS,
-            routes(&shared, lag),
-        ) {
+        match serve("operations", address, executor::THREADS, router(&shared)) {
             Ok(listener) => {
                 AdminEvent::Listening(listener.address()).tell();
                 Ok(Some(Self { listener, shared }))
@@ -147,28 +157,49 @@ impl Drop for Operations {
     }
 }
 
-fn routes(shared: &Arc<OperationsInner>, lag: Feed) -> Router {
-    page::numbers(lag)
+impl fmt::Debug for Operations {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Operations")
+            .field("listener", &self.listener)
+            .finish_non_exhaustive()
+    }
+}
+
+fn router(shared: &Arc<OperationsInner>) -> Router {
+    let document = || async { ApiResponse::ok(&run_blocking(openapi::document).await) };
+    let mut router = report::routes(shared.executor.lag.clone())
+        .route(&format!("{PREFIX}failure"), get(failure))
         .route_layer(middleware::from_fn_with_state(
             Arc::clone(shared),
             require_auth,
         ))
-        .route("/", get(whole_page))
-        .route("/session", get(session).post(sign_in).delete(sign_out))
-        .fallback(operate)
+        // These hold no data, and any site may link to them.
+        .merge(console::routes(AdminPort::This))
+        .route("/api/v1/openapi.json", get(document))
+        .route("/api/v1/session", get(session))
+        .route("/session", get(session).post(sign_in).delete(sign_out));
+    for route in routes::all().into_iter().map(Arc::new) {
+        let method = if route.method == Method::GET {
+            MethodFilter::GET
+        } else {
+            MethodFilter::POST
+        };
+        let released = route
+            .released_path
+            .map(|path| format!("{RELEASED_PREFIX}{path}"));
+        for path in released
+            .into_iter()
+            .chain([format!("{PREFIX}{}", route.path)])
+        {
+            let route = Arc::clone(&route);
+            let handler = move |shared, path, request| operate(route, shared, path, request);
+            router = router.route(&path, on(method, handler).fallback(unknown_route));
+        }
+    }
+    router
+        .fallback(unknown_route)
         .layer(middleware::map_response(add_security_headers))
         .with_state(Arc::clone(shared))
-}
-
-/// Needs no authentication: the page holds no data, and any site may link to it.
-async fn whole_page() -> Response {
-    // Prevents clickjacking.
-    let policy = format!("{}; frame-ancestors 'none'", page::POLICY);
-    (
-        [(header::CONTENT_SECURITY_POLICY, policy)],
-        Html(PAGE.as_str()),
-    )
-        .into_response()
 }
 
 async fn require_auth(
@@ -209,9 +240,9 @@ async fn sign_in(
         token: String,
     }
     let (head, body) = request.into_parts();
-    let body = read(body, LONGEST_BODY).await?;
+    let body = read(body, MAX_BODY).await?;
     shared.auth.check(&head.method, &head.headers)?;
-    let SignIn { token } = call::parsed(&body)?;
+    let SignIn { token } = serde_json::from_slice(&body).map_err(routes::unreadable)?;
     let user = shared.auth.holder(Some(&token))?;
     let cookie = shared.auth.cookie(Some(&token), &head.headers);
     Ok((cookie, shared.session_info(&user)).into_response())
@@ -228,49 +259,87 @@ async fn sign_out(
     ))
 }
 
-async fn operate(
+async fn failure(
     State(shared): State<Arc<OperationsInner>>,
-    request: Request,
+    pipeline: Result<Path<String>, PathRejection>,
 ) -> Result<ApiResponse, ApiError> {
+    let Path(pipeline) = pipeline?;
+    shared.executor.pool(&pipeline)?;
+    let failure = shared.executor.lag.failure(&pipeline);
+    Ok(ApiResponse::ok(&Failure { failure }))
+}
+
+async fn operate(
+    route: Arc<Route>,
+    State(shared): State<Arc<OperationsInner>>,
+    path: Result<Path<BTreeMap<String, String>>, PathRejection>,
+    request: Request,
+) -> Result<Response, ApiError> {
     let ((head, body), OperationsInner { auth, executor }) = (request.into_parts(), &*shared);
-    let (user, asked) = (
-        auth.admit(&head.method, &head.headers),
-        Verb::of(&head.method, head.uri.path()),
-    );
-    let is_edit = matches!(
-        (&user, &asked),
-        (
-            Ok(User {
-                role: Role::Admin,
-                ..
-            }),
-            Ok((_, Verb::Edit))
-        )
-    );
+    let user = auth.admit(&head.method, &head.headers);
+    let is_permitted = (user.as_ref()).is_ok_and(|user| user.role >= route.permission.role);
     // Read the body of a rejected request too. Closing with unread bytes resets the connection, and
     // the response is lost.
-    let body = read(body, if is_edit { LONGEST_EDIT } else { LONGEST_BODY }).await;
-    let asked = asked.and_then(|(pipeline, verb)| Ok((executor.pool(pipeline)?, verb)));
-    match (user, asked) {
-        (Ok(user), Ok((pool, verb))) => {
-            executor
-                .execute(pool, user, ApiRequest::read(verb, &body?)?)
-                .await
+    let body = read(
+        body,
+        if is_permitted {
+            route.max_body
+        } else {
+            MAX_BODY
+        },
+    )
+    .await;
+    let target = path.map_err(ApiError::from).and_then(|Path(mut path)| {
+        let id = path.remove("id");
+        if let Some(Err(error)) = id.as_deref().map(str::parse::<ReplayId>) {
+            return Err(ApiError::input(error.to_string()));
         }
-        (Err(problem), Ok((pool, verb))) => {
-            Err(executor.reject_unauthenticated(pool, &verb, problem).await)
+        let pool = executor.pool(&path.remove("pipeline").unwrap_or_default())?;
+        Ok(Target { route, pool, id })
+    });
+    let (user, target) = match (user, target) {
+        (Ok(user), Ok(target)) => (user, target),
+        (Err(problem), Ok(target)) => {
+            return Err(executor.reject_unauthenticated(target, problem).await);
         }
         // Do not reveal the pipelines to an unauthenticated caller.
-        (Err(problem), Err(_)) | (Ok(_), Err(problem)) => Err(problem),
-    }
+        (Err(problem), Err(_)) | (Ok(_), Err(problem)) => return Err(problem),
+    };
+    let (call, scan) = (target.route.parse(&body?)?, Scan::default());
+    let is_scan = target.route.is_scan;
+    let result = Arc::clone(executor).execute(target, user, call, scan.clone());
+    Ok(if is_scan {
+        stream::respond(&head.headers, scan, result).await
+    } else {
+        result.await.into_response()
+    })
+}
+
+async fn unknown_route(State(shared): State<Arc<OperationsInner>>, request: Request) -> ApiError {
+    let (head, body) = request.into_parts();
+    drop(read(body, MAX_BODY).await);
+    let words = format!(
+        "there is no `{} {:.200}`\nhint: `GET /api/v1/openapi.json` lists the routes",
+        head.method,
+        head.uri.path()
+    );
+    let refusal = shared.auth.admit(&head.method, &head.headers).err();
+    refusal.unwrap_or_else(|| ApiError::new(ErrorCode::NotFound, words))
 }
 
 impl OperationsInner {
-    fn session_info(&self, User { name, role }: &User) -> ApiResponse {
-        let (tokens, pipelines) = (self.auth.has_tokens(), self.executor.pipelines());
-        ApiResponse::ok(
-            &json!({ "name": name, "role": role.as_str(), "tokens": tokens, "pipelines": pipelines }),
-        )
+    fn session_info(&self, user: &User) -> ApiResponse {
+        ApiResponse::ok(&Session {
+            name: user.name.clone(),
+            role: user.role,
+            tokens: self.auth.has_tokens(),
+            pipelines: self
+                .executor
+                .pipelines()
+                .into_iter()
+                .map(str::to_owned)
+                .collect(),
+        })
     }
 }
 
@@ -278,11 +347,11 @@ async fn read(body: Body, most: usize) -> Result<Bytes, ApiError> {
     match tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, most)).await {
         Ok(Ok(bytes)) => Ok(bytes),
         Ok(Err(_)) => Err(ApiError::new(
-            StatusCode::PAYLOAD_TOO_LARGE,
+            ErrorCode::BodyTooLarge,
             format!("the body is truncated or longer than {most} bytes"),
         )),
         Err(_) => Err(ApiError::new(
-            StatusCode::REQUEST_TIMEOUT,
+            ErrorCode::BodyTimeout,
             "timed out reading the request body",
         )),
     }

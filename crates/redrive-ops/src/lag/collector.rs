@@ -8,14 +8,17 @@ use crossbeam_channel::{Receiver, RecvTimeoutError};
 
 use crate::lag::cache::HeartbeatCache;
 use crate::lag::heartbeat;
+use crate::lag::history::Histories;
 use crate::lag::report::{Lag, PipelineLag, Upcoming};
 use crate::lag::tracker::{PipelineSample, Tracker};
+use crate::lag::waiting::{self, WaitingCounter};
 use crate::lag::workers::LiveWorkers;
 use redrive_core::time::{Now, Timestamp};
 use redrive_kafka::admin::AdminError;
 use redrive_kafka::admin::offsets::OffsetFetcher;
 use redrive_kafka::ops::heartbeat::HeartbeatConsumer;
-use redrive_topology::model::{Pipeline, Topology};
+use redrive_kafka::ops::scan::Scan;
+use redrive_topology::model::{Kafka, Pipeline, Topology};
 
 /// The refresh interval spans at least two heartbeats and at most a typical scrape interval.
 const LEAST_PAUSE: Duration = Duration::from_secs(2);
@@ -39,17 +42,22 @@ pub(crate) type Clocks = Arc<dyn Fn() -> Now + Send + Sync>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Detail {
     Numbers,
-    /// Costs one more request for each bucket in which records may be due.
+    /// Costs one more request for each bucket in which records may be due, and reads the waiting
+    /// records if there are few.
     Timeline,
 }
 
 /// Produces periodic lag reports for the pipelines of one app.
 pub struct Collector {
     app: String,
+    kafka: Kafka,
     pipelines: Vec<(OffsetFetcher, Tracker)>,
     subscriber: HeartbeatConsumer,
     board: HeartbeatCache,
-    clocks: Clocks,
+    /// Receives the histories on the heartbeat topic.
+    pub(super) histories: Histories,
+    waiting: WaitingCounter,
+    pub(super) clocks: Clocks,
     /// The delay until the next refresh. `None` before the first.
     pause: Option<Duration>,
 }
@@ -68,6 +76,9 @@ impl Collector {
             .collect();
         Ok(Self {
             app: topology.app.clone(),
+            kafka: topology.kafka.clone(),
+            histories: Histories::default(),
+            waiting: WaitingCounter::default(),
             pipelines,
             subscriber: HeartbeatConsumer::open(topology)?,
             board,
@@ -102,6 +113,8 @@ impl Collector {
                     .any(|(gauge, _)| key.starts_with(gauge.pipeline().name.as_bytes()))
                 {
                     self.board.ingest(key, value, now);
+                } else {
+                    self.histories.ingest(key, value, now);
                 }
             });
             if now >= until {
@@ -119,7 +132,7 @@ impl Collector {
             subscriber_error: self.subscriber.trouble(),
             detail,
         };
-        let pipelines: Vec<PipelineLag> = thread::scope(|scope| {
+        let mut pipelines: Vec<PipelineLag> = thread::scope(|scope| {
             let threads: Vec<_> = self
                 .pipelines
                 .iter_mut()
@@ -134,6 +147,10 @@ impl Collector {
                 })
                 .collect()
         });
+        match detail {
+            Detail::Numbers => self.waiting = WaitingCounter::default(),
+            Detail::Timeline => self.count_waiting(&mut pipelines),
+        }
         let times = |each: Duration, count: usize| {
             each.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX))
         };
@@ -154,6 +171,20 @@ impl Collector {
             app: self.app.clone(),
             refresh_seconds: pause.as_secs_f64(),
             pipelines,
+        }
+    }
+
+    fn count_waiting(&mut self, reports: &mut [PipelineLag]) {
+        let scan = Scan::default().limited_to(waiting::TIME_LIMIT);
+        for ((fetcher, tracker), lag) in self.pipelines.iter().zip(reports) {
+            let ranges =
+                (tracker.waiting()).map(|(id, spans, _)| (id, spans.due_end..spans.stable));
+            (self.waiting).count(
+                (&self.kafka, fetcher.pipeline()),
+                &ranges.collect(),
+                &scan,
+                lag,
+            );
         }
     }
 }

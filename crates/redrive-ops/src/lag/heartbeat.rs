@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use redrive_core::breaker::BreakerState;
 use redrive_core::limits::Share;
@@ -51,10 +52,43 @@ pub struct Heartbeat {
     /// The mean lateness since the last heartbeat, in seconds by lane.
     pub lateness: BTreeMap<String, f64>,
     pub tasks: BTreeMap<i32, TaskHeartbeat>,
+    /// Only from the first worker of a process. Older workers do not report it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub totals: Option<Totals>,
+}
+
+/// See [`redrive_telemetry::Totals`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Totals {
+    /// When the counters started.
+    pub(crate) since: i64,
+    pub(crate) succeeded: u64,
+    pub(crate) retried: u64,
+    pub(crate) dead: u64,
+    pub(crate) dropped: u64,
+    pub(crate) calls: Vec<u64>,
+}
+
+impl Totals {
+    pub fn new(since: Timestamp, totals: redrive_telemetry::Totals) -> Self {
+        Self {
+            since: since.as_millis(),
+            succeeded: totals.succeeded,
+            retried: totals.retried,
+            dead: totals.dead,
+            dropped: totals.dropped,
+            calls: totals.calls,
+        }
+    }
+
+    pub(super) const fn outcomes(&self) -> [u64; 4] {
+        [self.succeeded, self.retried, self.dead, self.dropped]
+    }
 }
 
 /// A live worker.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct WorkerReport {
     /// `<instance>/<thread>`.
     pub name: String,
@@ -71,6 +105,9 @@ pub struct WorkerReport {
     pub hung: Option<HungCalls>,
     #[serde(flatten)]
     pub calls: Calls,
+    /// With the time of the heartbeat.
+    #[serde(skip)]
+    pub(super) totals: Option<(i64, Totals)>,
 }
 
 impl WorkerReport {
@@ -87,22 +124,26 @@ impl WorkerReport {
             concurrency_limit: heartbeat.concurrency_limit,
             hung: heartbeat.hung,
             calls: heartbeat.calls.clone(),
+            totals: heartbeat.totals.clone().map(|it| (heartbeat.at, it)),
         }
     }
 }
 
 /// The calls of a worker that have been running for 10 seconds or more. A batch is one call.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct HungCalls {
+    #[schema(required)]
     pub calls: usize,
+    #[schema(required)]
     pub oldest_seconds: f64,
     /// Whether they leave no room for another call.
+    #[schema(required)]
     pub all_slots: bool,
 }
 
 /// The calls of one worker, or of all.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct Calls {
     /// Calls per second. `None` if a worker has no limit.
     pub rate: Option<f64>,
@@ -112,7 +153,7 @@ pub struct Calls {
 }
 
 /// The calls of one share.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct ShareUsage {
     pub calls: u64,
     pub per_second: f64,

@@ -4,6 +4,7 @@
 //! reported beside the state, and changes neither the state nor the exit code.
 
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::lag::report::{Incident, PipelineLag, RecentCalls};
 use crate::lag::state::{PipelineState, span};
@@ -22,8 +23,8 @@ const IDLE_SECONDS: f64 = 60.0;
 const FAILURE_SHOWN_SECONDS: f64 = 300.0;
 
 /// The first that applies is the incident of a pipeline.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(into = "&str")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum IncidentKind {
     Failing,
     DeadLetters,
@@ -37,12 +38,6 @@ impl IncidentKind {
             Self::Failing => "FAILING",
             Self::DeadLetters => "DEAD_LETTERS",
         }
-    }
-}
-
-impl From<IncidentKind> for &str {
-    fn from(kind: IncidentKind) -> Self {
-        kind.as_str()
     }
 }
 

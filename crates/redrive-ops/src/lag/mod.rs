@@ -4,7 +4,8 @@
 //! `collector` fetches offsets and worker heartbeats. The pure `tracker` turns them into the
 //! `report` that every interface shows. `spans` computes the counts, `trend` the forecast, `state`
 //! the state, `calls` and `incident` the failures, and `warning` hung calls and blocked keys.
-//! `monitor` keeps the latest report in a [`Feed`]. Nothing here affects the fate of a record.
+//! `monitor` keeps the latest report and the `history` in a [`Feed`].
+//! Nothing here affects the fate of a record.
 
 pub mod cache;
 pub mod calls;
@@ -12,6 +13,7 @@ mod cases;
 pub mod collector;
 mod exposition;
 pub mod heartbeat;
+pub(crate) mod history;
 pub(crate) mod incident;
 pub mod monitor;
 pub mod report;
@@ -21,6 +23,7 @@ pub mod state;
 pub mod task_list;
 mod tracker;
 mod trend;
+mod waiting;
 pub mod warning;
 mod workers;
 

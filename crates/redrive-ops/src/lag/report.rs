@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use utoipa::ToSchema;
 
 pub use crate::lag::heartbeat::{Calls, HungCalls, ShareUsage, WorkerReport};
 use crate::lag::incident::IncidentKind;
@@ -14,7 +15,7 @@ use crate::lag::state::PipelineState;
 use crate::lag::warning::WarningKind;
 
 /// All pipelines of an app.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct Lag {
     pub(crate) app: String,
     /// The approximate time until the next report.
@@ -53,7 +54,7 @@ impl Lag {
 }
 
 /// One pipeline at one moment.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, ToSchema)]
 pub struct PipelineLag {
     pub pipeline: String,
     pub group: String,
@@ -134,13 +135,13 @@ impl PipelineLag {
             .fold(0, usize::saturating_add)
     }
 
-    pub(super) fn paused_tasks(&self) -> usize {
+    pub(crate) fn paused_tasks(&self) -> usize {
         self.paused.iter().map(|paused| paused.tasks.len()).sum()
     }
 }
 
 /// A state that applies, and its reason.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Finding {
     pub state: PipelineState,
     /// The name to display: that of `state`, or `BREAKER_OPEN` if a circuit breaker causes `PAUSED`.
@@ -151,7 +152,7 @@ pub struct Finding {
 }
 
 /// A problem that lag does not show.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Incident {
     pub kind: IncidentKind,
     /// Never has the handler's text.
@@ -166,7 +167,8 @@ pub struct Incident {
 }
 
 /// A reason why records wait that neither the state nor an incident shows.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[schema(as = LagWarning)]
 pub struct Warning {
     pub kind: WarningKind,
     pub reason: String,
@@ -176,7 +178,7 @@ pub struct Warning {
 
 /// The calls of the last 30 seconds. If the last calls failed, they are those of the 30 seconds
 /// before the last.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, ToSchema)]
 pub struct RecentCalls {
     pub(crate) succeeded: u64,
     /// Includes failed verifications, and records that were dead-lettered without a call.
@@ -188,7 +190,7 @@ pub struct RecentCalls {
 }
 
 /// The most frequent kind of failure in the 30 seconds before the latest failure.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, ToSchema)]
 pub struct RecentFailure {
     pub(crate) class: String,
     pub(crate) reason: String,
@@ -201,16 +203,16 @@ pub struct RecentFailure {
     pub summary: String,
     /// The usual explanation, in redrive's own words.
     pub hint: Option<&'static str>,
-    /// The handler's or the client's text, masked. Only on the command line.
+    /// The handler's or the client's text, masked. Never in the lag report of a listener.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
-    /// The handler's URL without credentials and query. Only on the command line.
+    /// The handler's URL without credentials and query. Never in the lag report of a listener.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub url: Option<String>,
 }
 
 /// The records that the live workers have dropped as stale since they started.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct StaleRecords {
     /// Source records, including held ones.
     pub source: Option<StaleDrops>,
@@ -221,7 +223,7 @@ pub struct StaleRecords {
 }
 
 /// One kind of stale record.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Serialize, ToSchema)]
 pub struct StaleDrops {
     pub count: u64,
     /// Since the last one.
@@ -230,7 +232,7 @@ pub struct StaleDrops {
 
 /// The lag of one partition of a lane. An aggregate has the sum of the counts and the worst of the
 /// other values.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, ToSchema)]
 pub struct LagNumbers {
     pub due: u64,
     pub waiting: u64,
@@ -260,7 +262,7 @@ pub struct LagNumbers {
     pub pinned_seconds: f64,
 }
 
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, ToSchema)]
 pub struct LaneLag {
     /// `source`, `retry.5s`, `control`.
     pub lane: String,
@@ -271,12 +273,15 @@ pub struct LaneLag {
     pub retention_seconds: Option<f64>,
     /// Handler start − due time: the mean over the last second, for the worst worker.
     pub lateness_seconds: Option<f64>,
+    /// `waiting` in records instead of offsets. Counted only while the web UI is open, and only if
+    /// few records of the pipeline wait.
+    pub waiting_records: Option<u64>,
     #[serde(flatten)]
     pub numbers: LagNumbers,
     pub partitions: Vec<PartitionLag>,
 }
 
-#[derive(Clone, Copy, Debug, Default, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize, ToSchema)]
 pub struct PartitionLag {
     pub partition: i32,
     pub log_start: i64,
@@ -289,7 +294,7 @@ pub struct PartitionLag {
 }
 
 /// The per-key state of a task.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Serialize, ToSchema)]
 pub struct KeyStateReport {
     pub(crate) partition: i32,
     /// The number of records held behind their keys.
@@ -302,7 +307,7 @@ pub struct KeyStateReport {
     pub(crate) version_keys: Option<usize>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, ToSchema)]
 pub struct Cases {
     /// The count by state name. Every state is present.
     pub states: BTreeMap<&'static str, u64>,
@@ -316,7 +321,7 @@ pub struct Cases {
 }
 
 /// The records that a task has lost.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Serialize, ToSchema)]
 pub struct LossReport {
     pub partition: i32,
     /// Excludes the records of a recreated topic, whose number is unknown.
@@ -326,7 +331,7 @@ pub struct LossReport {
 }
 
 /// Arrival and completion rates over about ten seconds.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, ToSchema)]
 pub struct Forecast {
     pub arrivals_per_second: f64,
     /// Counts only successes.
@@ -340,14 +345,14 @@ pub struct Forecast {
 }
 
 /// The records due in one bucket of the next hour. A bucket begins where the previous one ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Upcoming {
     pub(crate) within_seconds: u64,
     pub(crate) records: u64,
 }
 
 /// Tasks that one request has paused.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct Paused {
     pub tasks: Vec<i32>,
     pub by: Option<String>,
@@ -356,7 +361,7 @@ pub struct Paused {
 }
 
 /// Tasks that are blocked by the same cause.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct Blocked {
     pub tasks: Vec<i32>,
     /// As in `redrive_blocked_seconds_total`, or `no-worker`.

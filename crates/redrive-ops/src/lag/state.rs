@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::lag::report::{Finding, LagNumbers, PipelineLag};
 use crate::lag::task_list::named;
@@ -24,8 +25,8 @@ const PINNED: f64 = 60.0;
 const SAFETY: f64 = 300.0;
 
 /// The first variant that applies is the state of a pipeline.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(into = "&str")]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum PipelineState {
     Lost,
     #[default]
@@ -81,12 +82,6 @@ impl PipelineState {
             needs_person: self < Self::Behind,
             next: format!("redrive {next}"),
         }
-    }
-}
-
-impl From<PipelineState> for &str {
-    fn from(state: PipelineState) -> Self {
-        state.as_str()
     }
 }
 
@@ -381,7 +376,7 @@ fn healthy(lag: &PipelineLag) -> Finding {
             (
                 PipelineState::Waiting,
                 format!(
-                    "nothing is due; {waiting} waiting{}",
+                    "nothing is due; retries are waiting{}",
                     next.unwrap_or_default()
                 ),
             )

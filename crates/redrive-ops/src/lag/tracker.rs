@@ -352,6 +352,7 @@ impl Tracker {
                 .lane_delay(lane)
                 .map(|delay| delay.as_secs_f64()),
             retention_seconds: sample.retention_seconds(lane),
+            waiting_records: None,
             lateness_seconds: sample.live_workers.lateness(label),
             numbers: partitions
                 .iter()

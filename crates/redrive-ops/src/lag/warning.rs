@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::lag::report::{HungCalls, PipelineLag, Warning};
 use crate::lag::state::{PipelineState, span};
@@ -19,8 +20,8 @@ const HUNG_AFTER: Duration = Duration::from_secs(10);
 const BLOCKED_SECONDS: f64 = 300.0;
 
 /// The most urgent first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(into = "&str")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum WarningKind {
     CallsHung,
     KeyBlocked,
@@ -32,12 +33,6 @@ impl WarningKind {
             Self::CallsHung => "CALLS_HUNG",
             Self::KeyBlocked => "KEY_BLOCKED",
         }
-    }
-}
-
-impl From<WarningKind> for &str {
-    fn from(kind: WarningKind) -> Self {
-        kind.as_str()
     }
 }
 

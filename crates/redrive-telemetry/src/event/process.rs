@@ -89,6 +89,27 @@ impl AdminEvent<'_> {
     }
 }
 
+/// The tokens file of the admin API has changed.
+#[derive(Clone, Copy, Debug)]
+pub enum TokensEvent<'a> {
+    Reloaded,
+    /// The file is invalid, for this reason.
+    Kept(&'a str),
+}
+
+impl TokensEvent<'_> {
+    /// Logs the event.
+    pub fn tell(self) {
+        match self {
+            Self::Reloaded => info!("tokens file reloaded"),
+            Self::Kept(detail) => tracing::error!(
+                detail,
+                "cannot reload the tokens file: the previous tokens stay valid"
+            ),
+        }
+    }
+}
+
 /// An event of a worker's heartbeat publisher.
 #[derive(Clone, Copy, Debug)]
 pub enum HeartbeatEvent<'a> {

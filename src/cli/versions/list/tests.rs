@@ -1,8 +1,9 @@
 //! Tests of `versions ls --held`.
 
-use super::super::fixture::{AT, Log, counting};
 use super::*;
 use redrive_core::policy::First;
+use redrive_ops::keys::collect::{KeySelection, StateCollector};
+use redrive_ops::keys::fixture::{AT, Log, counting};
 
 fn list(log: &Log, limit: usize) -> HeldKeyList {
     let mut gathered = StateCollector::new(KeySelection::Held);
@@ -12,7 +13,7 @@ fn list(log: &Log, limit: usize) -> HeldKeyList {
 
 fn text(list: &HeldKeyList) -> String {
     let mut out = Vec::new();
-    list.print_text(FileFlag::default(), &mut out).unwrap();
+    print_text(list, FileFlag::default(), &mut out).unwrap();
     String::from_utf8(out).unwrap()
 }
 

@@ -1,8 +1,12 @@
 //! Tests of the exact output of `versions KEY`.
 
-use super::super::fixture::{AT, Log, counting, latest};
+use std::collections::BTreeSet;
+
 use super::*;
+use redrive_core::policy::OrderPolicy;
 use redrive_core::policy::{First, OnExhausted, WhileRetrying};
+use redrive_ops::keys::collect::{KeySelection, StateCollector};
+use redrive_ops::keys::fixture::{AT, Log, counting, latest};
 
 fn shown(order: &OrderPolicy, keys: &[&str], log: &Log) -> KeysReport {
     let wanted: BTreeSet<Vec<u8>> = keys.iter().map(|key| key.as_bytes().to_vec()).collect();
@@ -13,7 +17,7 @@ fn shown(order: &OrderPolicy, keys: &[&str], log: &Log) -> KeysReport {
 
 fn text(shown: &KeysReport) -> String {
     let mut out = Vec::new();
-    shown.print_text(FileFlag::default(), &mut out).unwrap();
+    print_text(shown, FileFlag::default(), &mut out).unwrap();
     String::from_utf8(out).unwrap()
 }
 

@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 
-use super::super::fixture::{Log, counting, latest};
 use super::*;
 use redrive_core::guard::Version;
 use redrive_core::policy::{First, OrderKey, OrderPolicy};
 use redrive_core::repartition::{STAGE_KEY, Stage};
 use redrive_core::state::{GuardKey, applied_key, clock_key, position_key};
+use redrive_ops::keys::fixture::{Log, counting, latest};
 
 fn survey(log: &Log, order: &OrderPolicy) -> StateVerifier {
     let mut survey = StateVerifier::new(KeyHasher::new(7), order);

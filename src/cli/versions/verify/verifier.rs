@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 
-use crate::cli::versions::collect::{attempted_version, attempts_key, key_of};
 use redrive_core::guard::{KeyHash, KeyHasher, Version};
 use redrive_core::policy::{Contiguous, First, Guard, OrderKey, OrderPolicy};
 use redrive_core::position::{Offset, Partition};
 use redrive_core::repartition::STAGE_KEY;
 use redrive_core::state::{BadStateEntry, StateEntry};
 use redrive_kafka::ops::state_log::StateRecord;
+use redrive_ops::keys::collect::{attempted_version, attempts_key, key_of};
 
 /// The position of a record in the state topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::digest::Digest;
@@ -52,7 +53,8 @@ impl ReplayPlan {
 }
 
 /// What the dry run shows.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, ToSchema)]
+#[schema(as = ReplayPlan)]
 pub struct Preview {
     pub matched: u64,
     pub to_send: u64,

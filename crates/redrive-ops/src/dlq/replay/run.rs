@@ -142,12 +142,9 @@ impl DlqClient {
         action: &AuditAction<'_>,
     ) -> Result<(Job, PlanReader), DlqError> {
         let plan = self.plan(order, &action.actor.by)?;
-        if let Some(why) = plan
-            .digest()
-            .refusal(order.digest.as_ref())
-            .or_else(|| plan.preview.refusal.clone())
-        {
-            return Err(self.refuse(action, &why));
+        self.check_digest(action, order.digest.as_ref(), &plan.digest())?;
+        if let Some(why) = &plan.preview.refusal {
+            return Err(self.refuse(action, why));
         }
         let job = Job {
             id: id.to_string(),

@@ -151,15 +151,20 @@ impl Evidence {
     }
 
     /// `alternatives` are what may have happened instead of a success that has left no output. They
-    /// are `None` if the group's offsets do not show what is finished.
+    /// are `None` if the group's offsets do not show what is finished. The topic `unread` may hide
+    /// any outcome.
     pub(super) fn into_record(
         mut self,
         id: RecordId,
         alternatives: Option<&[&str]>,
+        unread: Option<&str>,
         now: Timestamp,
     ) -> TracedRecord {
         let unfinished = self.unfinished(now).filter(|_| alternatives.is_some());
-        let known = unfinished.or_else(|| self.outcome(now));
+        let known = match unread.filter(|_| self.source != Some(SourceState::Unfinished)) {
+            Some(topic) => Some(unknown(&format!("`{topic}` was not read to its end"))),
+            None => unfinished.or_else(|| self.outcome(now)),
+        };
         let (verdict, detail) = known.unwrap_or_else(|| match alternatives {
             Some([]) => (Verdict::Succeeded, "succeeded".to_owned()),
             Some(others) => unknown(&format!("it succeeded, or {}", others.join(", or "))),
@@ -175,7 +180,7 @@ impl Evidence {
             what: "written to the source".to_owned(),
         });
         TracedRecord {
-            origin: id.origin,
+            origin: id.origin.map(|origin| origin.to_string()),
             timeline: written.into_iter().chain(self.timeline).collect(),
             verdict,
             detail,

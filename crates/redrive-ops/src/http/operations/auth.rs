@@ -2,25 +2,27 @@
 
 use std::net::IpAddr;
 
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, Method};
 
-use crate::http::operations::response::ApiError;
-use crate::http::operations::tokens::{Role, Tokens, User};
+use crate::dlq::Clocks;
+use crate::http::operations::response::{ApiError, ErrorCode};
+use crate::http::operations::tokens::{Role, TokensFile, User};
 
 /// The audit name when no tokens are configured. It covers any local user, so it is not an admin.
 const LOCAL: &str = "localhost";
 
 /// Admits callers with a token, or local callers if no tokens are configured.
-#[derive(Debug)]
 pub(super) struct Authenticator {
-    tokens: Option<Tokens>,
+    tokens: Option<TokensFile>,
+    clocks: Clocks,
     /// Cookies ignore ports, so two apps on one host need different names.
     cookie: String,
 }
 
 impl Authenticator {
-    pub(super) fn new(app: &str, tokens: Option<Tokens>) -> Self {
+    pub(super) fn new(app: &str, tokens: Option<TokensFile>, clocks: Clocks) -> Self {
         Self {
+            clocks,
             tokens,
             cookie: format!("redrive-{app}"),
         }
@@ -61,7 +63,7 @@ impl Authenticator {
         if self.tokens.is_none() && (is_relayed || !is_loopback(host)) {
             let words = "without tokens, only this machine may connect, as `localhost` or by a loopback address\n\
                          hint: set `http.tokens-file` to allow another host name or a proxy";
-            return Err(ApiError::new(StatusCode::FORBIDDEN, words));
+            return Err(ApiError::new(ErrorCode::CrossSite, words));
         }
         // Browsers send `Sec-Fetch-Site` only over HTTPS and to loopback
         // (https://www.w3.org/TR/fetch-metadata/), and `Origin` with every POST. Other clients send
@@ -76,7 +78,7 @@ impl Authenticator {
         };
         if !is_own {
             let words = "the request is cross-site\nhint: open the web UI directly at this address; a proxy must forward the `Host` header";
-            return Err(ApiError::new(StatusCode::FORBIDDEN, words));
+            return Err(ApiError::new(ErrorCode::CrossSite, words));
         }
         // A form cannot send this content type, and a script needs a CORS preflight, which is never
         // granted.
@@ -85,7 +87,7 @@ impl Authenticator {
             && !kind.is_some_and(|kind| kind.trim().eq_ignore_ascii_case("application/json"))
         {
             let words = "the request is not JSON, and so may be cross-site\nhint: `Content-Type: application/json`";
-            return Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, words));
+            return Err(ApiError::new(ErrorCode::NotJson, words));
         }
         Ok(())
     }
@@ -98,16 +100,20 @@ impl Authenticator {
                 role: Role::Operator,
             });
         };
-        let refused = |words| ApiError::new(StatusCode::UNAUTHORIZED, words);
+        let refused = |words| ApiError::new(ErrorCode::Unauthenticated, words);
         let token = token.ok_or_else(|| {
             refused(
                 "there is no token\nhint: send `Authorization: Bearer TOKEN`, or sign in to the web UI",
             )
         })?;
         let unknown = || {
-            refused("the token is not known\nhint: `http.tokens-file` is read when redrive starts")
+            refused(
+                "the token is not known\nhint: tokens are in `http.tokens-file`; the log shows whether a change to it was loaded",
+            )
         };
-        tokens.holder(token).cloned().ok_or_else(unknown)
+        tokens
+            .holder(token, (self.clocks)().mono)
+            .ok_or_else(unknown)
     }
 
     /// The header that stores a valid token in a session cookie, or clears the cookie.

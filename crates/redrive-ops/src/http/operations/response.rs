@@ -1,24 +1,104 @@
 //! JSON responses and errors of the admin API.
 
+use axum::extract::rejection::PathRejection;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use serde_json::{Value, json};
+use utoipa::ToSchema;
 
 use crate::dlq::DlqError;
 use crate::dlq::warning::{Warning, attach};
 use redrive_core::invisible;
+use redrive_kafka::ops::control_client::OpsError;
+
+/// The result of an operation.
+pub(super) trait Reply: Serialize + ToSchema {
+    fn status(&self) -> StatusCode {
+        StatusCode::OK
+    }
+}
 
 /// A status and a JSON body.
 #[derive(Debug)]
-pub(super) struct ApiResponse(StatusCode, Value);
+pub(in crate::http) struct ApiResponse(StatusCode, Value);
 
 /// An error response.
 #[derive(Debug)]
-pub(super) struct ApiError {
-    pub(super) status: StatusCode,
+pub(in crate::http) struct ApiError {
+    pub(super) code: ErrorCode,
     /// The message. A next step follows on its own line as `hint: …`.
     pub(super) words: String,
+}
+
+/// The kind of an error. Unlike its message, it does not change between versions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(in crate::http) enum ErrorCode {
+    InvalidRequest,
+    LaterVersionsWait,
+    Unauthenticated,
+    Forbidden,
+    CrossSite,
+    NotFound,
+    BodyTimeout,
+    Refused,
+    SelectionChanged,
+    BodyTooLarge,
+    NotJson,
+    TooManyScans,
+    Kafka,
+    NotReady,
+    NotSent,
+    ScanTimeout,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = Error)]
+pub(super) struct ErrorBody {
+    code: ErrorCode,
+    /// The cause.
+    error: String,
+    /// The next step.
+    hint: Option<String>,
+}
+
+impl ErrorCode {
+    pub(super) const ALL: [Self; 16] = [
+        Self::InvalidRequest,
+        Self::LaterVersionsWait,
+        Self::Unauthenticated,
+        Self::Forbidden,
+        Self::CrossSite,
+        Self::NotFound,
+        Self::BodyTimeout,
+        Self::Refused,
+        Self::SelectionChanged,
+        Self::BodyTooLarge,
+        Self::NotJson,
+        Self::TooManyScans,
+        Self::Kafka,
+        Self::NotReady,
+        Self::NotSent,
+        Self::ScanTimeout,
+    ];
+
+    pub(super) const fn status(self) -> StatusCode {
+        match self {
+            Self::InvalidRequest | Self::LaterVersionsWait => StatusCode::BAD_REQUEST,
+            Self::Unauthenticated => StatusCode::UNAUTHORIZED,
+            Self::Forbidden | Self::CrossSite => StatusCode::FORBIDDEN,
+            Self::NotFound => StatusCode::NOT_FOUND,
+            Self::BodyTimeout => StatusCode::REQUEST_TIMEOUT,
+            Self::Refused | Self::SelectionChanged => StatusCode::CONFLICT,
+            Self::BodyTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+            Self::NotJson => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            Self::TooManyScans => StatusCode::TOO_MANY_REQUESTS,
+            Self::Kafka => StatusCode::BAD_GATEWAY,
+            Self::NotReady => StatusCode::SERVICE_UNAVAILABLE,
+            Self::NotSent | Self::ScanTimeout => StatusCode::GATEWAY_TIMEOUT,
+        }
+    }
 }
 
 impl ApiResponse {
@@ -35,12 +115,17 @@ impl ApiResponse {
     pub(super) fn ok(body: &impl Serialize) -> Self {
         Self::new(StatusCode::OK, body)
     }
+
+    /// The body on one line.
+    pub(super) fn text(&self) -> String {
+        invisible::escape(&self.1.to_string()).to_string()
+    }
 }
 
 impl ApiError {
-    pub(super) fn new(status: StatusCode, words: impl Into<String>) -> Self {
+    pub(in crate::http) fn new(code: ErrorCode, words: impl Into<String>) -> Self {
         Self {
-            status,
+            code,
             words: words.into(),
         }
     }
@@ -57,48 +142,79 @@ impl ApiError {
         }
     }
 
-    /// A 400 response.
     pub(super) fn input(words: impl Into<String>) -> Self {
-        Self::new(StatusCode::BAD_REQUEST, words)
+        Self::new(ErrorCode::InvalidRequest, words)
+    }
+
+    pub(in crate::http) fn not_ready() -> Self {
+        let words = "the first lag report is not ready yet\nhint: retry in a few seconds";
+        Self::new(ErrorCode::NotReady, words)
+    }
+
+    pub(in crate::http) fn no_pipeline(name: &str, known: &[&str]) -> Self {
+        let words = format!(
+            "there is no pipeline `{name:.200}`\nhint: available pipelines: `{}`",
+            known.join("`, `")
+        );
+        Self::new(ErrorCode::NotFound, words)
     }
 }
 
 impl From<DlqError> for ApiError {
     fn from(error: DlqError) -> Self {
-        let status = match error {
-            DlqError::Input(_) => StatusCode::BAD_REQUEST,
-            DlqError::Refused(_) => StatusCode::CONFLICT,
-            DlqError::NotFound(_) => StatusCode::NOT_FOUND,
-            DlqError::Kafka(_) => StatusCode::BAD_GATEWAY,
+        let code = match error {
+            DlqError::Input(_) => ErrorCode::InvalidRequest,
+            DlqError::LaterVersions(_) => ErrorCode::LaterVersionsWait,
+            DlqError::Refused(_) => ErrorCode::Refused,
+            DlqError::SelectionChanged(_) => ErrorCode::SelectionChanged,
+            DlqError::NotFound(_) => ErrorCode::NotFound,
+            DlqError::Kafka(OpsError::TimeLimit { .. }) => ErrorCode::ScanTimeout,
+            DlqError::Kafka(_) => ErrorCode::Kafka,
         };
-        Self::new(status, error.to_string())
+        Self::new(code, error.to_string())
+    }
+}
+
+impl From<PathRejection> for ApiError {
+    fn from(_: PathRejection) -> Self {
+        Self::new(ErrorCode::NotFound, "the path is not valid UTF-8")
+    }
+}
+
+impl From<OpsError> for ApiError {
+    fn from(error: OpsError) -> Self {
+        DlqError::from(error).into()
+    }
+}
+
+impl From<ApiError> for ApiResponse {
+    fn from(ApiError { code, words }: ApiError) -> Self {
+        let (hints, error): (Vec<&str>, Vec<&str>) =
+            words.lines().partition(|line| line.starts_with("hint: "));
+        let hint = hints.first().and_then(|line| line.strip_prefix("hint: "));
+        let body = ErrorBody {
+            code,
+            error: error.join("; "),
+            hint: hint.map(str::to_owned),
+        };
+        Self(code.status(), json!(body))
     }
 }
 
 impl IntoResponse for ApiResponse {
     fn into_response(self) -> Response {
-        let body = format!("{}\n", invisible::escape(&self.1.to_string()));
-        (self.0, [(header::CONTENT_TYPE, "application/json")], body).into_response()
+        let json = [(header::CONTENT_TYPE, "application/json")];
+        let mut response = (self.0, json, self.text() + "\n").into_response();
+        if self.0 == StatusCode::UNAUTHORIZED {
+            let scheme = HeaderValue::from_static("Bearer");
+            (response.headers_mut()).insert(header::WWW_AUTHENTICATE, scheme);
+        }
+        response
     }
 }
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        let (hints, error): (Vec<&str>, Vec<&str>) = self
-            .words
-            .lines()
-            .partition(|line| line.starts_with("hint: "));
-        let hint = hints.first().and_then(|line| line.strip_prefix("hint: "));
-        let mut response = ApiResponse::new(
-            self.status,
-            &json!({ "error": error.join("; "), "hint": hint }),
-        )
-        .into_response();
-        if self.status == StatusCode::UNAUTHORIZED {
-            response
-                .headers_mut()
-                .insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-        }
-        response
+        ApiResponse::from(self).into_response()
     }
 }

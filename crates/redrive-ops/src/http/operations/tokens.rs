@@ -7,14 +7,20 @@ use std::fmt;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use serde::Serialize;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 use toml::de::{DeTable, DeValue};
+use utoipa::ToSchema;
 
 use redrive_core::control::{LONGEST_NAME, is_name};
 use redrive_topology::diagnostic::{MAX_SHOWN, pasted_character, shortened};
 use redrive_topology::text_file::{self, TextError};
 use redrive_topology::toml_size;
+
+mod file;
+
+pub(super) use file::TokensFile;
 
 /// The size limit of a Kubernetes Secret.
 const LARGEST_FILE: u64 = 1 << 20;
@@ -26,7 +32,8 @@ const LONGEST_TOKEN: usize = 512;
 const FORM: &str = "each user is a table: `[ada]`, then `role = \"operator\"` and `token = \"…\"`";
 
 /// Each role includes the permissions of those before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
 pub(super) enum Role {
     /// Sees cases and replays, without values.
     Viewer,
@@ -73,13 +80,8 @@ impl Role {
 
 impl Tokens {
     pub(super) fn load(path: &Path) -> Result<Self, TokensError> {
-        let text = text_file::read(path, LARGEST_FILE).map_err(|error| match error {
-            TextError::Io(error) => format!(
-                "cannot be read: {error}\nhint: a relative path is resolved against the working directory"
-            ),
-            TextError::TooLarge(_) | TextError::Encoding | TextError::NotUtf8(_) => format!("cannot be read: {error}"),
-        });
-        text.and_then(|text| Self::read(&text))
+        read_text(path)
+            .and_then(|text| Self::read(&text))
             .map_err(|words| TokensError {
                 path: path.to_owned(),
                 words,
@@ -162,6 +164,17 @@ impl fmt::Debug for Tokens {
             .entries(self.0.iter().map(|(_, user)| user))
             .finish()
     }
+}
+
+fn read_text(path: &Path) -> Result<String, String> {
+    text_file::read(path, LARGEST_FILE).map_err(|error| match error {
+        TextError::Io(error) => format!(
+            "cannot be read: {error}\nhint: a relative path is resolved against the working directory"
+        ),
+        TextError::TooLarge(_) | TextError::Encoding | TextError::NotUtf8(_) => {
+            format!("cannot be read: {error}")
+        }
+    })
 }
 
 fn entry(

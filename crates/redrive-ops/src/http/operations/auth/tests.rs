@@ -1,15 +1,27 @@
+use std::sync::Arc;
+
 use axum::http::HeaderName;
 
 use super::*;
+use redrive_core::time::{Monotonic, Now, Timestamp};
 
 const TOKEN: &str = "s3cret-s3cret-s3cret";
 const JSON: &str = "content-type: application/json; charset=utf-8";
 
+fn open(tokens: Option<TokensFile>) -> Authenticator {
+    let now = Now {
+        wall: Timestamp::from_millis(0),
+        mono: Monotonic::default(),
+    };
+    Authenticator::new("shop", tokens, Arc::new(move || now))
+}
+
 fn locked() -> Authenticator {
-    Authenticator::new(
-        "shop",
-        Some(Tokens::read(&format!("[ada]\nrole = 'viewer'\ntoken = '{TOKEN}'")).unwrap()),
-    )
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, format!("[ada]\nrole = 'viewer'\ntoken = '{TOKEN}'")).unwrap();
+    open(Some(
+        TokensFile::open(file.path(), Monotonic::default()).unwrap(),
+    ))
 }
 
 fn headers(lines: &[&str]) -> HeaderMap {
@@ -25,7 +37,7 @@ fn headers(lines: &[&str]) -> HeaderMap {
 fn post(auth: &Authenticator, lines: &[&str]) -> Result<String, u16> {
     auth.admit(&Method::POST, &headers(lines))
         .map(|user| user.name)
-        .map_err(|problem| problem.status.as_u16())
+        .map_err(|problem| problem.code.status().as_u16())
 }
 
 #[test]
@@ -53,7 +65,7 @@ fn a_token_is_accepted_in_the_header_or_in_the_app_cookie() {
 
 #[test]
 fn without_tokens_only_loopback_hosts_are_accepted_and_nobody_is_admin() {
-    let auth = Authenticator::new("shop", None);
+    let auth = open(None);
     for host in [
         "localhost",
         "LOCALHOST:9401",

@@ -1,0 +1,45 @@
+//! Lists the source records that have no outcome yet.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use crate::dlq::dead_letter::DeadLetter;
+use crate::dlq::{DlqClient, DlqError};
+use redrive_core::position::{Lane, Offset};
+use redrive_topology::model::Start;
+
+impl DlqClient {
+    /// The `limit` oldest among the first unfinished records of each partition.
+    pub(crate) fn first_due(&self, limit: usize) -> Result<Vec<DeadLetter>, DlqError> {
+        let source = &self.pipeline.source;
+        let mut ranges = self.logs.ranges(source)?;
+        let partitions: Vec<_> = ranges.iter().map(|range| range.partition).collect();
+        let lane = self.pipeline.policy.word(Lane::Source);
+        let progress = self.logs.progress(&lane, source, &partitions)?;
+        if progress.is_empty() && self.pipeline.start == Start::Latest {
+            return Ok(Vec::new());
+        }
+        for range in &mut ranges {
+            let of_task = progress.get(&range.partition);
+            range.from = of_task.map_or(range.from, |it| it.next.max(range.from));
+            // Each record may be followed by a transaction marker.
+            range.to = (range.from.0..range.to.0)
+                .map(Offset)
+                .filter(|offset| of_task.is_none_or(|it| !it.is_committed(*offset)))
+                .nth(limit.saturating_mul(2))
+                .unwrap_or(range.to);
+        }
+        let mut first = BTreeMap::new();
+        self.logs.read(&ranges, |task, record| {
+            if (progress.get(&task)).is_none_or(|it| !it.is_committed(record.offset)) {
+                let order = (record.timestamp, task, record.offset);
+                first.insert(order, DeadLetter::outside(source, task, record));
+                if first.len() > limit {
+                    first.pop_last();
+                }
+            }
+            ControlFlow::Continue(())
+        })?;
+        Ok(first.into_values().collect())
+    }
+}

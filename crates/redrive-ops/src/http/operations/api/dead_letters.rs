@@ -1,0 +1,251 @@
+//! Lists, groups, exports and shows dead letters.
+
+use std::ops::ControlFlow;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{Context, DEFAULT_ROWS, MAX_LISTED, Request, rows};
+use crate::dlq::details::CaseDetails;
+use crate::dlq::filter::{AWAITING, Filter, FilterArgs};
+use crate::dlq::group::{Group, GroupKind, Groups};
+use crate::dlq::select::{Cursor, DlqSource};
+use crate::dlq::view::{DeadLetterView, Redaction};
+use crate::http::operations::response::{ApiError, Reply};
+use crate::http::operations::roles::{self, Permission};
+use redrive_core::invisible;
+
+/// An export is held in memory until it is sent. The command line streams larger ones.
+const EXPORT_MIB: usize = 32;
+
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(in crate::http::operations) struct ListRequest {
+    filter: FilterArgs,
+    /// 50 by default.
+    #[schema(minimum = 1, maximum = 500)]
+    rows: Option<usize>,
+    /// The `next` of the previous page.
+    after: Option<String>,
+    /// Shows values and headers, with the mask applied.
+    values: bool,
+    /// Shows everything, and is audited.
+    unmask: bool,
+}
+
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(in crate::http::operations) struct FilterRequest {
+    filter: FilterArgs,
+}
+
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(in crate::http::operations) struct ExportRequest {
+    filter: FilterArgs,
+    values: bool,
+    unmask: bool,
+}
+
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(in crate::http::operations) struct ShowRequest {
+    /// Like `orders/3/17#1`.
+    case: String,
+    #[serde(default)]
+    values: bool,
+    #[serde(default)]
+    unmask: bool,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub(in crate::http::operations) struct DeadLetterPage {
+    /// Newest first.
+    letters: Vec<DeadLetterView>,
+    /// The cases whose dead letter is deleted, if the filter names the state `evidence-lost`.
+    without_evidence: Vec<String>,
+    /// The number of further matches that were found.
+    more: u64,
+    /// The number of offsets that were not searched.
+    unread: u64,
+    /// The `after` of the next page.
+    next: Option<String>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub(in crate::http::operations) struct Selection {
+    /// The same filter with absolute times, which excludes later dead letters.
+    filter: FilterArgs,
+    total: u64,
+    /// The 100 largest by detail.
+    groups: Vec<Group>,
+    /// The newest 50.
+    letters: Vec<DeadLetterView>,
+}
+
+#[derive(Debug, Default, Serialize, ToSchema)]
+pub(in crate::http::operations) struct Export {
+    exported: usize,
+    /// The number of records with hidden or masked parts.
+    partial: usize,
+    /// The output of `redrive dlq export`, up to 32 MiB.
+    ndjson: String,
+}
+
+pub(in crate::http::operations) fn list(
+    request: ListRequest,
+    context: &Context<'_>,
+) -> Result<DeadLetterPage, ApiError> {
+    let (client, rows) = (context.client, rows(request.rows)?);
+    let cursor = |text: &String| {
+        Cursor::parse(text).ok_or_else(|| {
+            ApiError::input("`after` is not a cursor\nhint: pass the `next` of the previous page")
+        })
+    };
+    let after = request.after.as_ref().map(cursor).transpose()?;
+    let filter = parse(&request.filter, context)?;
+    let page = client.newest(&DlqSource::Own, &filter, rows, after)?;
+    // Finding these reads all cases, so do it only on request.
+    let lost = if filter.names_evidence_lost() && after.is_none() {
+        client.without_evidence(&filter)?
+    } else {
+        Vec::new()
+    };
+    let redaction = redaction(request.values, request.unmask);
+    context.audit_unmasking(redaction, page.letters.len())?;
+    let unlisted = u64::try_from(lost.len().saturating_sub(rows)).unwrap_or(u64::MAX);
+    Ok(DeadLetterPage {
+        letters: (page.letters.iter().map(|it| client.line(it, redaction))).collect(),
+        without_evidence: (lost.iter().take(rows).map(|(_, id, _)| id.to_string())).collect(),
+        more: page.more.saturating_add(unlisted),
+        unread: page.unread,
+        next: page.next().map(|cursor| cursor.to_string()),
+    })
+}
+
+pub(in crate::http::operations) fn groups(
+    request: FilterRequest,
+    context: &Context<'_>,
+) -> Result<Groups, ApiError> {
+    let filter = parse(&request.filter, context)?;
+    let mut groups = context.client.groups(&DlqSource::Own, &filter)?;
+    for of_kind in groups.by.values_mut() {
+        of_kind.truncate(MAX_LISTED);
+    }
+    Ok(groups)
+}
+
+pub(in crate::http::operations) fn select(
+    request: FilterRequest,
+    context: &Context<'_>,
+) -> Result<Selection, ApiError> {
+    let (client, pinned) = (context.client, parse(&request.filter, context)?.pinned());
+    let filter = pinned.read(AWAITING, client.now())?;
+    let mut groups = client.groups(&DlqSource::Own, &filter)?;
+    let by_detail = groups.by.remove(GroupKind::Detail.as_str());
+    let page = client.newest(&DlqSource::Own, &filter, DEFAULT_ROWS, None)?;
+    let line = |letter| client.line(letter, Redaction::Hidden);
+    Ok(Selection {
+        filter: pinned,
+        total: groups.total,
+        groups: by_detail.into_iter().flatten().take(MAX_LISTED).collect(),
+        letters: page.letters.iter().map(line).collect(),
+    })
+}
+
+pub(in crate::http::operations) fn export(
+    request: ExportRequest,
+    context: &Context<'_>,
+) -> Result<Export, ApiError> {
+    let (client, filter) = (context.client, parse(&request.filter, context)?);
+    let (mut export, redaction) = (Export::default(), redaction(request.values, request.unmask));
+    let is_too_large = |export: &Export| export.ndjson.len() > EXPORT_MIB << 20;
+    client.scan(&DlqSource::Own, &filter, |letter| {
+        let line = client.line(&letter, redaction);
+        export.exported += 1;
+        export.partial += usize::from(!line.is_whole());
+        export.ndjson += &invisible::escape(&serde_json::to_string(&line).unwrap_or_default());
+        export.ndjson.push('\n');
+        if is_too_large(&export) {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
+    })?;
+    if is_too_large(&export) {
+        return Err(ApiError::input(format!(
+            "the export is larger than the limit of {EXPORT_MIB} MiB\nhint: narrow the filter, or use `redrive dlq export`"
+        )));
+    }
+    context.audit_unmasking(redaction, export.exported)?;
+    Ok(export)
+}
+
+pub(in crate::http::operations) fn show(
+    request: ShowRequest,
+    context: &Context<'_>,
+) -> Result<CaseDetails, ApiError> {
+    let redaction = redaction(request.values, request.unmask);
+    let details = (context.client).case_details(&DlqSource::Own, &request.case, redaction)?;
+    context.audit_unmasking(redaction, 1)?;
+    Ok(details)
+}
+
+fn parse(filter: &FilterArgs, context: &Context<'_>) -> Result<Filter, ApiError> {
+    Ok(context
+        .terms(filter)?
+        .read(AWAITING, context.client.now())?)
+}
+
+const fn redaction(values: bool, unmask: bool) -> Redaction {
+    match (unmask, values) {
+        (true, _) => Redaction::Plain,
+        (false, true) => Redaction::Masked,
+        (false, false) => Redaction::Hidden,
+    }
+}
+
+impl Request for ListRequest {
+    fn filter(&self) -> FilterArgs {
+        self.filter.clone()
+    }
+
+    fn permission(&self) -> Option<Permission> {
+        roles::to_see(redaction(self.values, self.unmask))
+    }
+}
+
+impl Request for FilterRequest {
+    fn filter(&self) -> FilterArgs {
+        self.filter.clone()
+    }
+}
+
+impl Request for ExportRequest {
+    fn filter(&self) -> FilterArgs {
+        self.filter.clone()
+    }
+
+    fn permission(&self) -> Option<Permission> {
+        roles::to_see(redaction(self.values, self.unmask))
+    }
+}
+
+impl Request for ShowRequest {
+    fn filter(&self) -> FilterArgs {
+        FilterArgs {
+            cases: vec![self.case.clone()],
+            ..FilterArgs::default()
+        }
+    }
+
+    fn permission(&self) -> Option<Permission> {
+        roles::to_see(redaction(self.values, self.unmask))
+    }
+}
+
+impl Reply for DeadLetterPage {}
+impl Reply for Groups {}
+impl Reply for Selection {}
+impl Reply for Export {}
+impl Reply for CaseDetails {}

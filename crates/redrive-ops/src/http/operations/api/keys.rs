@@ -1,0 +1,254 @@
+//! Shows why keys are held, and skips missing versions.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::outcomes::{Outcomes, by_task, preview_or_outcomes};
+use super::{Context, Request, rows};
+use crate::dlq::filter::{FilterArgs, parse_key};
+use crate::dlq::view::Redaction;
+use crate::http::operations::response::{ApiError, Reply};
+use crate::http::operations::roles::{self, Permission};
+use crate::keys::KeyReader;
+use crate::keys::key_format::{self, KeyEncoding};
+use crate::keys::report::KeyReport;
+use redrive_core::guard::Version;
+use redrive_core::position::Partition;
+use redrive_kafka::ops::control_client::ControlClient;
+
+/// The maximum number of held records, and of waiting ones, that are listed for a key.
+const MAX_RECORDS: usize = 20;
+
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(in crate::http::operations) struct KeysRequest {
+    /// An order key, as text or `base64:…`. The default is the keys that have been held for longest.
+    key: Option<String>,
+    #[schema(minimum = 1, maximum = 500)]
+    rows: Option<usize>,
+    /// Shows keys and versions although the pipeline has a mask, and is audited.
+    unmask: bool,
+}
+
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(in crate::http::operations) struct SkipRequest {
+    /// An order key, as text or `base64:…`.
+    key: String,
+    /// The last version to skip. It is text, because not every client can hold 64 bits in a number.
+    #[schema(pattern = "^-?[0-9]+$")]
+    to: String,
+    /// Needed for a key that has no state yet, or has state in several tasks.
+    partition: Option<i32>,
+    /// Applies the change. The default is a preview.
+    #[serde(default)]
+    yes: bool,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub(in crate::http::operations) struct Keys {
+    /// Oldest first.
+    keys: Vec<KeyState>,
+    /// The number of further keys with held or waiting records.
+    more: usize,
+    /// Whether keys and versions are left out. The state topic does not show which of them repeat a
+    /// masked field.
+    masked: bool,
+}
+
+/// One key in one task. Versions are text, like `to` of a skip.
+#[derive(Debug, Serialize, ToSchema)]
+struct KeyState {
+    key: Option<String>,
+    key_base64: Option<String>,
+    partition: i32,
+    applied_version: Option<String>,
+    /// The version to skip to, if missing versions block the key and none waits in a tier.
+    skip_to: Option<String>,
+    /// The origins of up to 20 records that wait in a tier.
+    waiting: Vec<String>,
+    /// The origin of a dead letter that blocks the key.
+    dead: Option<String>,
+    held_count: usize,
+    /// The first 20.
+    held: Vec<HeldRecord>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+struct HeldRecord {
+    origin: Option<String>,
+    version: Option<String>,
+    since: i64,
+    why: String,
+    /// An upper bound on the processing time until its gap times out.
+    gap_left_ms: Option<u64>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub(in crate::http::operations) struct SkipPreview {
+    partition: i32,
+    /// The held records up to `to`, which are discarded.
+    held_and_skipped: usize,
+    held_behind: usize,
+    /// Whether it would be refused, because a later version is applied.
+    too_low: bool,
+}
+
+preview_or_outcomes!(SkipReply, SkipPreview);
+
+pub(in crate::http::operations) fn list(
+    request: KeysRequest,
+    context: &Context<'_>,
+) -> Result<Keys, ApiError> {
+    let (rows, mut reader) = (rows(request.rows)?, open(context)?);
+    let (wanted, more) = match &request.key {
+        Some(key) => {
+            let (text, encoding) = typed(key)?;
+            (reader.resolve(&[text.to_owned()], encoding)?, 0)
+        }
+        None => {
+            let list = reader.held(rows)?;
+            let keys = list.keys.iter();
+            let keys = keys.map(|it| key_format::key(&it.key_base64, KeyEncoding::Base64));
+            (keys.collect::<Result<BTreeSet<_>, _>>()?, list.left_off)
+        }
+    };
+    let mut reports = if wanted.is_empty() {
+        Vec::new()
+    } else {
+        reader.show(&wanted)?.keys
+    };
+    reports.sort_by_key(|it| {
+        it.held
+            .iter()
+            .map(|held| held.since)
+            .min()
+            .unwrap_or(i64::MAX)
+    });
+    context.audit_unmasking(request.redaction(), reports.len())?;
+    let masked = !request.unmask && *context.mask() != Default::default();
+    let keys = reports.into_iter().map(KeyState::of);
+    Ok(Keys {
+        keys: keys
+            .map(|key| if masked { key.masked() } else { key })
+            .collect(),
+        more,
+        masked,
+    })
+}
+
+pub(in crate::http::operations) fn skip(
+    request: SkipRequest,
+    context: &Context<'_>,
+) -> Result<SkipReply, ApiError> {
+    let to = (request.to.parse().map(Version))
+        .map_err(|_| ApiError::input("`to` is not an integer of 64 bits"))?;
+    let (client, key) = (context.client, typed(&request.key)?);
+    let mut reader = open(context)?;
+    reader.check_skippable()?;
+    let control = ControlClient::open(client.topology(), client.pipeline())?;
+    let partition = request.partition.map(Partition);
+    if let Some(task) = partition
+        && !control.tasks()?.reachable().any(|it| it == task)
+    {
+        return Err(ApiError::input(format!("there is no task {task}")));
+    }
+    let skip = reader.prepare_skip(key, partition, to)?;
+    if !request.yes {
+        return Ok(SkipReply::Preview(SkipPreview {
+            partition: skip.partition.0,
+            held_and_skipped: skip.held_and_skipped,
+            held_behind: skip.held_behind,
+            too_low: skip.is_too_low(),
+        }));
+    }
+    let commands = [(skip.partition, skip.command())];
+    let responses = control.ask(context.action.actor, client.now(), commands, |_| ())?;
+    Ok(SkipReply::Sent(Outcomes::of(by_task(responses).collect())))
+}
+
+fn open<'a>(context: &Context<'a>) -> Result<KeyReader<'a>, ApiError> {
+    let client = context.client;
+    client.note_open_transactions(&client.pipeline().state.name)?;
+    Ok(KeyReader::open(client.topology(), client.pipeline())?.with_scan(context.scan.clone()))
+}
+
+fn typed(key: &str) -> Result<(&str, KeyEncoding), ApiError> {
+    parse_key(key)?;
+    let coded = key.strip_prefix("base64:");
+    Ok(coded.map_or((key, KeyEncoding::Text), |it| (it, KeyEncoding::Base64)))
+}
+
+impl KeyState {
+    fn of(report: KeyReport) -> Self {
+        let text = |version: Option<i64>| version.map(|it| it.to_string());
+        let held_count = report.held.len();
+        let held = report
+            .held
+            .into_iter()
+            .take(MAX_RECORDS)
+            .map(|it| HeldRecord {
+                origin: it.origin,
+                version: text(it.version),
+                since: it.since,
+                why: it.why,
+                gap_left_ms: it.gap_left_ms,
+            });
+        let waiting = report.waiting.into_iter().take(MAX_RECORDS);
+        Self {
+            key: Some(report.key),
+            key_base64: Some(report.key_base64),
+            partition: report.partition,
+            applied_version: text(report.applied.and_then(|applied| applied.version)),
+            skip_to: text(report.skip_to),
+            waiting: waiting.map(|it| it.origin).collect(),
+            dead: report.dead.map(|it| it.origin),
+            held_count,
+            held: held.collect(),
+        }
+    }
+
+    fn masked(mut self) -> Self {
+        for held in &mut self.held {
+            // Only the reasons of the contiguous guard name versions.
+            if held.version.take().is_some() {
+                "it waits for earlier versions".clone_into(&mut held.why);
+            }
+        }
+        Self {
+            key: None,
+            key_base64: None,
+            applied_version: None,
+            skip_to: None,
+            ..self
+        }
+    }
+}
+
+impl KeysRequest {
+    const fn redaction(&self) -> Redaction {
+        if self.unmask {
+            Redaction::Plain
+        } else {
+            Redaction::Hidden
+        }
+    }
+}
+
+impl Request for KeysRequest {
+    fn filter(&self) -> FilterArgs {
+        FilterArgs {
+            key: self.key.clone(),
+            ..FilterArgs::default()
+        }
+    }
+
+    fn permission(&self) -> Option<Permission> {
+        roles::to_see(self.redaction())
+    }
+}
+
+impl Request for SkipRequest {}
+impl Reply for Keys {}

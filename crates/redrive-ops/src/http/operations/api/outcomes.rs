@@ -1,0 +1,83 @@
+//! The reply of operations that send control requests to the task owners.
+
+use std::collections::BTreeMap;
+
+use axum::http::StatusCode;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::MAX_LISTED;
+use crate::dlq::change::{RequestOutcome, tally};
+use crate::http::operations::response::ErrorCode;
+use redrive_core::control::RequestStatus;
+use redrive_kafka::ops::control_client::{NOT_SENT, Responses};
+
+/// The responses of the task owners.
+#[derive(Debug, Serialize, ToSchema)]
+pub(in crate::http::operations) struct Outcomes {
+    /// Set if a request was refused or not sent.
+    code: Option<ErrorCode>,
+    error: Option<String>,
+    /// The number of requests by result.
+    counts: BTreeMap<&'static str, u64>,
+    /// Up to 100, those that were not applied first.
+    responses: Vec<RequestOutcome>,
+}
+
+impl Outcomes {
+    pub(super) fn of(mut responses: Vec<RequestOutcome>) -> Self {
+        let counts = tally(&responses);
+        let code = |response: &RequestOutcome| match response.result {
+            NOT_SENT => Some(ErrorCode::NotSent),
+            result => (result == RequestStatus::Refused.as_str()).then_some(ErrorCode::Refused),
+        };
+        responses.sort_by_key(|it| (it.result != NOT_SENT, code(it).is_none(), it.is_applied()));
+        responses.truncate(MAX_LISTED);
+        let failed = responses.first().filter(|first| code(first).is_some());
+        Self {
+            code: failed.and_then(code),
+            error: failed.map(|first| first.words.clone()),
+            counts,
+            responses,
+        }
+    }
+
+    pub(super) fn status(&self) -> StatusCode {
+        match self.code {
+            Some(code) => code.status(),
+            None if self.responses.iter().all(RequestOutcome::is_applied) => StatusCode::OK,
+            None => StatusCode::ACCEPTED,
+        }
+    }
+}
+
+/// The outcomes of requests whose subjects are their tasks.
+pub(super) fn by_task(responses: Responses) -> impl Iterator<Item = RequestOutcome> {
+    responses.into_iter().map(|(id, state)| {
+        let subject = id.asked().map(|(task, _)| format!("task {task}"));
+        RequestOutcome::of(subject.unwrap_or_default(), (id, state))
+    })
+}
+
+/// Defines the reply of an operation that is a dry run without `yes`.
+macro_rules! preview_or_outcomes {
+    ($name:ident, $preview:ident) => {
+        /// A preview without `yes`, and the responses of the task owners with it.
+        #[derive(Debug, serde::Serialize, utoipa::ToSchema)]
+        #[serde(untagged)]
+        pub(in crate::http::operations) enum $name {
+            Preview($preview),
+            Sent(Outcomes),
+        }
+
+        impl crate::http::operations::response::Reply for $name {
+            fn status(&self) -> axum::http::StatusCode {
+                match self {
+                    Self::Preview(_) => axum::http::StatusCode::OK,
+                    Self::Sent(outcomes) => outcomes.status(),
+                }
+            }
+        }
+    };
+}
+pub(super) use preview_or_outcomes;

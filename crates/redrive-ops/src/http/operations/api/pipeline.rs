@@ -1,0 +1,132 @@
+//! Pauses and resumes a pipeline, and acknowledges its losses.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::outcomes::{Outcomes, by_task, preview_or_outcomes};
+use super::{Context, Request};
+use crate::control::{self, TOO_FEW_PARTITIONS};
+use crate::dlq::change::RequestOutcome;
+use crate::dlq::digest::Digest;
+use crate::http::operations::response::ApiError;
+use crate::lag::report::{LossReport, PipelineLag};
+use redrive_core::control::Command;
+use redrive_kafka::ops::control_client::{ControlClient, NOT_SENT};
+
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(in crate::http::operations) struct PauseRequest {
+    /// Applies the change. The default is a preview.
+    yes: bool,
+}
+
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(in crate::http::operations) struct AcknowledgeRequest {
+    /// Acknowledges only the losses of the preview with this digest.
+    digest: Option<Digest>,
+    /// Applies the change. The default is a preview.
+    yes: bool,
+}
+
+/// The state of the tasks in the latest lag report.
+#[derive(Debug, Serialize, ToSchema)]
+pub(in crate::http::operations) struct PausePreview {
+    tasks: usize,
+    paused: usize,
+    /// The number of workers whose circuit breaker a resume would close.
+    open_breakers: usize,
+    /// Without a worker, the request is queued.
+    workers: usize,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub(in crate::http::operations) struct LossPreview {
+    losses: Vec<LossReport>,
+    digest: Digest,
+}
+
+preview_or_outcomes!(PauseReply, PausePreview);
+preview_or_outcomes!(AcknowledgeReply, LossPreview);
+
+pub(in crate::http::operations) fn pause(
+    request: PauseRequest,
+    context: &Context<'_>,
+) -> Result<PauseReply, ApiError> {
+    request.run(&Command::Pause, context)
+}
+
+pub(in crate::http::operations) fn resume(
+    request: PauseRequest,
+    context: &Context<'_>,
+) -> Result<PauseReply, ApiError> {
+    request.run(&Command::Resume, context)
+}
+
+pub(in crate::http::operations) fn acknowledge(
+    request: AcknowledgeRequest,
+    context: &Context<'_>,
+) -> Result<AcknowledgeReply, ApiError> {
+    let (client, action, lag) = (context.client, &context.action, latest_report(context)?);
+    control::check_losses_are_known(&lag)?;
+    let losses = lag.losses;
+    let digest = Digest::of(&Vec::from_iter(
+        losses.iter().map(|it| (it.partition, it.at)),
+    ));
+    if !request.yes {
+        return Ok(AcknowledgeReply::Preview(LossPreview { losses, digest }));
+    }
+    client.check_digest(action, request.digest.as_ref(), &digest)?;
+    if losses.is_empty() {
+        return Err(client
+            .refuse(action, "there is no loss to acknowledge")
+            .into());
+    }
+    let commands = losses.iter().map(control::acknowledgement);
+    let control = ControlClient::open(client.topology(), client.pipeline())?;
+    let responses = control.ask(action.actor, client.now(), commands, |_| ())?;
+    Ok(AcknowledgeReply::Sent(Outcomes::of(
+        by_task(responses).collect(),
+    )))
+}
+
+impl PauseRequest {
+    fn run(self, command: &Command, context: &Context<'_>) -> Result<PauseReply, ApiError> {
+        if !self.yes {
+            let lag = latest_report(context)?;
+            return Ok(PauseReply::Preview(PausePreview {
+                tasks: lag.tasks,
+                paused: lag.paused_tasks(),
+                open_breakers: lag.workers.iter().filter(|worker| worker.open).count(),
+                workers: lag.workers.len(),
+            }));
+        }
+        let (client, actor) = (context.client, context.action.actor);
+        let pipeline = (client.topology(), client.pipeline());
+        let (tasks, responses) =
+            control::send_to_all_tasks(pipeline, command, actor, client.now())?;
+        let unsent = tasks.unreachable().map(|task| RequestOutcome {
+            subject: format!("task {task}"),
+            result: NOT_SENT,
+            words: TOO_FEW_PARTITIONS.to_owned(),
+            request: String::new(),
+        });
+        Ok(PauseReply::Sent(Outcomes::of(
+            by_task(responses).chain(unsent).collect(),
+        )))
+    }
+}
+
+fn latest_report(context: &Context<'_>) -> Result<PipelineLag, ApiError> {
+    let lag = context
+        .executor
+        .lag
+        .latest()
+        .ok_or_else(ApiError::not_ready)?;
+    let name = &context.client.pipeline().name;
+    let own = lag.pipelines.iter().find(|it| it.pipeline == *name);
+    own.cloned().ok_or_else(ApiError::not_ready)
+}
+
+impl Request for PauseRequest {}
+impl Request for AcknowledgeRequest {}

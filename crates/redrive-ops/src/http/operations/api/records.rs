@@ -1,0 +1,252 @@
+//! Finds records, lists the due and the waiting ones, and expedites or cancels retries.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::outcomes::{Outcomes, preview_or_outcomes};
+use super::{Context, Request, rows};
+use crate::dlq::audit::AuditAction;
+use crate::dlq::filter::{FilterArgs, time_of};
+use crate::dlq::pending::{PendingAction, PendingRetry, PendingSelection};
+use crate::dlq::trace::{Trace, TraceRequest, TraceSubject};
+use crate::dlq::view::{BytesView, Redaction};
+use crate::http::operations::response::{ApiError, Reply};
+use redrive_core::position::Origin;
+
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(in crate::http::operations) struct SearchRequest {
+    /// A key (as text or `base64:…`), an event id, an operation id, or an origin like `orders/3/17`.
+    text: Option<String>,
+    /// Instead of `text`: only an origin, which every role may search for.
+    origin: Option<String>,
+    /// An age like `2h`, or a time. The default is all retained records.
+    since: Option<String>,
+    /// How many of the newest matches to return; 50 by default.
+    #[schema(minimum = 1, maximum = 500)]
+    rows: Option<usize>,
+}
+
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(in crate::http::operations) struct DueRequest {
+    #[schema(minimum = 1, maximum = 500)]
+    rows: Option<usize>,
+}
+
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(in crate::http::operations) struct WaitingRequest {
+    /// Its `cases` are the names of waiting records, like `retry.10m/3/17`.
+    filter: FilterArgs,
+    /// Only this tier, like `retry.10m`.
+    lane: Option<String>,
+    #[schema(minimum = 1, maximum = 500)]
+    rows: Option<usize>,
+}
+
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(in crate::http::operations) struct WithdrawRequest {
+    /// Its `cases` are the names of waiting records, like `retry.10m/3/17`.
+    filter: FilterArgs,
+    lane: Option<String>,
+    /// Required without a filter and a lane.
+    all: bool,
+    /// Applies the change. The default is a preview.
+    yes: bool,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub(in crate::http::operations) struct DueRecords {
+    /// The first source records without an outcome, oldest first.
+    records: Vec<DueRecord>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+struct DueRecord {
+    origin: String,
+    at: i64,
+    key: Option<BytesView>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub(in crate::http::operations) struct WaitingRecords {
+    total: usize,
+    /// Earliest due time first.
+    records: Vec<WaitingRecord>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+struct WaitingRecord {
+    /// Like `retry.10m/3/17`.
+    record: String,
+    origin: String,
+    due: i64,
+    attempts: u32,
+    class: String,
+    reason: String,
+    detail: String,
+    key: Option<BytesView>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub(in crate::http::operations) struct WithdrawPreview {
+    matched: usize,
+    /// The number of records by tier.
+    tiers: BTreeMap<String, usize>,
+    /// The same filter with absolute times, which excludes records that fail later.
+    filter: Box<FilterArgs>,
+    /// Whether later versions of these keys stay blocked until their versions are skipped.
+    leaves_keys_blocked: bool,
+}
+
+preview_or_outcomes!(WithdrawReply, WithdrawPreview);
+
+pub(in crate::http::operations) fn search(
+    request: SearchRequest,
+    context: &Context<'_>,
+) -> Result<Trace, ApiError> {
+    let since = (request.since.as_deref()).map(|text| time_of("since", text, context.client.now()));
+    let subject = match (request.text, request.origin) {
+        (Some(text), None) => TraceSubject::Any(text),
+        (None, Some(origin)) if Origin::read(&origin).is_some() => TraceSubject::EventId(origin),
+        _ => {
+            let why =
+                "nothing to search for\nhint: set either `text`, or an `origin` like `orders/3/17`";
+            return Err(ApiError::input(why));
+        }
+    };
+    Ok(context.client.trace(&TraceRequest {
+        subject,
+        since: since.transpose()?,
+        limit: rows(request.rows)?,
+    })?)
+}
+
+pub(in crate::http::operations) fn due(
+    request: DueRequest,
+    context: &Context<'_>,
+) -> Result<DueRecords, ApiError> {
+    let first = context.client.first_due(rows(request.rows)?)?;
+    let records = first.iter().map(|letter| {
+        let line = context.client.line(letter, Redaction::Hidden);
+        DueRecord {
+            origin: line.place,
+            at: line.at,
+            key: line.decoded_key.or(line.key),
+        }
+    });
+    Ok(DueRecords {
+        records: records.collect(),
+    })
+}
+
+pub(in crate::http::operations) fn waiting(
+    request: WaitingRequest,
+    context: &Context<'_>,
+) -> Result<WaitingRecords, ApiError> {
+    let selection = PendingSelection {
+        terms: request.filter,
+        lane: request.lane,
+    };
+    let (first, total) = context
+        .client
+        .first_pending(&selection, rows(request.rows)?)?;
+    let record = |pending: &PendingRetry| {
+        let line = context.client.line(&pending.letter, Redaction::Hidden);
+        WaitingRecord {
+            record: pending.to_string(),
+            origin: pending.letter.id.origin.to_string(),
+            due: pending.due.as_millis(),
+            attempts: line.attempts,
+            class: line.class,
+            reason: line.reason,
+            detail: line.detail,
+            key: line.decoded_key.or(line.key),
+        }
+    };
+    Ok(WaitingRecords {
+        total,
+        records: first.iter().map(record).collect(),
+    })
+}
+
+pub(in crate::http::operations) fn expedite(
+    request: WithdrawRequest,
+    context: &Context<'_>,
+) -> Result<WithdrawReply, ApiError> {
+    request.run(PendingAction::Expedite, context)
+}
+
+pub(in crate::http::operations) fn cancel(
+    request: WithdrawRequest,
+    context: &Context<'_>,
+) -> Result<WithdrawReply, ApiError> {
+    request.run(PendingAction::Cancel, context)
+}
+
+impl WithdrawRequest {
+    fn run(self, action: PendingAction, context: &Context<'_>) -> Result<WithdrawReply, ApiError> {
+        if self.filter.is_empty() && self.lane.is_none() && !self.all {
+            return Err(ApiError::input(
+                "there is no `filter`\nhint: set one, or `all`",
+            ));
+        }
+        let client = context.client;
+        let mut selection = PendingSelection {
+            terms: self.filter,
+            lane: self.lane,
+        };
+        if self.yes {
+            let requests = client.prepare_withdrawals(&selection, action)?;
+            let audited = AuditAction {
+                filter: selection.words(),
+                ..context.action.clone()
+            };
+            let responses = client.ask(&audited, &requests, |_| ())?;
+            return Ok(WithdrawReply::Sent(Outcomes::of(responses)));
+        }
+        if selection.terms.cases.is_empty() {
+            selection.terms = selection.terms.read(&[], client.now())?.pinned();
+        }
+        let mut tiers = BTreeMap::new();
+        client.pending(&selection, |it| *tiers.entry(it.lane).or_default() += 1)?;
+        Ok(WithdrawReply::Preview(WithdrawPreview {
+            matched: tiers.values().sum(),
+            tiers,
+            filter: Box::new(selection.terms),
+            leaves_keys_blocked: client.leaves_keys_blocked(action),
+        }))
+    }
+}
+
+impl Request for SearchRequest {
+    /// Whether a key or an id matches reveals it.
+    fn filter(&self) -> FilterArgs {
+        FilterArgs {
+            key: self.text.clone(),
+            ..FilterArgs::default()
+        }
+    }
+}
+
+impl Request for DueRequest {}
+
+impl Request for WaitingRequest {
+    fn filter(&self) -> FilterArgs {
+        self.filter.clone()
+    }
+}
+
+impl Request for WithdrawRequest {
+    fn filter(&self) -> FilterArgs {
+        self.filter.clone()
+    }
+}
+
+impl Reply for Trace {}
+impl Reply for DueRecords {}
+impl Reply for WaitingRecords {}

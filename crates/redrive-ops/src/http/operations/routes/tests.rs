@@ -1,0 +1,217 @@
+use std::sync::Arc;
+
+use super::*;
+use crate::http::operations::executor::{Executor, Target};
+use crate::http::operations::response::ErrorCode;
+use crate::http::operations::roles::filter_for_role;
+use crate::http::operations::tokens::{Role, User};
+use crate::lag::Feed;
+use redrive_core::record::HeaderName;
+use redrive_core::time::{Monotonic, Now, Timestamp};
+use redrive_kafka::ops::scan::Scan;
+
+fn route(path: &str) -> Route {
+    let path = path.replace("/j/", "/{id}/");
+    let is_named = |route: &Route| route.path == path || route.released_path == Some(&path);
+    all().into_iter().find(is_named).expect(&path)
+}
+
+fn permission(path: &str, body: &str, mask: &Mask) -> Permission {
+    let route = route(path);
+    route.permission_for(&route.parse(body.as_bytes()).unwrap(), mask)
+}
+
+/// The error of a request that is rejected before it needs a broker.
+async fn rejection(path: &str, body: &str) -> ApiError {
+    let route = Arc::new(route(path));
+    let call = match route.parse(body.as_bytes()) {
+        Ok(call) => call,
+        Err(error) => return error,
+    };
+    let text = "edition = 2\napp = 'shop'\nkafka.bootstrap = ['127.0.0.1:1']\n\
+                [pipeline.orders]\nsource = 'orders'\nstart = 'earliest'\nhandler.passthrough = {}\n\
+                retry = { tiers = ['5s'], deadline = '1h' }";
+    let environment = redrive_topology::environment::Process;
+    let topology =
+        redrive_topology::model::Topology::compile(text, "test.toml", &environment).unwrap();
+    let now = Now {
+        wall: Timestamp::from_millis(0),
+        mono: Monotonic::default(),
+    };
+    let executor = Arc::new(Executor::new(
+        &topology,
+        Feed::default(),
+        Arc::new(move || now),
+    ));
+    let (pool, id) = (executor.pool("orders").unwrap(), None);
+    let user = User {
+        name: "ada".to_owned(),
+        role: Admin,
+    };
+    let result = executor.execute(Target { route, pool, id }, user, call, Scan::default());
+    result.await.unwrap_err()
+}
+
+fn mask() -> Mask {
+    Mask {
+        pointers: Vec::new(),
+        headers: vec![HeaderName::new("Token")],
+    }
+}
+
+#[test]
+fn each_request_requires_the_highest_role_that_any_part_needs() {
+    let calls = [
+        ("ls", "", Role::Viewer),
+        (
+            "groups",
+            r#"{"filter":{"class":"poison","detail-matches":"x","since":"1h"}}"#,
+            Role::Viewer,
+        ),
+        ("show", r#"{"case":"a/0/1#1"}"#, Role::Viewer),
+        (
+            "show",
+            r#"{"case":"a/0/1#1","values":true}"#,
+            Role::Operator,
+        ),
+        (
+            "groups",
+            r#"{"filter":{"header":["tenant=a"]}}"#,
+            Role::Operator,
+        ),
+        ("ls", r#"{"filter":{"key":"a"}}"#, Role::Operator),
+        ("claim", r#"{"filter":{"state":"open"}}"#, Role::Operator),
+        (
+            "close",
+            r#"{"filter":{"state":"open"},"as":"wont-fix","note":"n","keep-blocked":true}"#,
+            Role::Operator,
+        ),
+        ("replay", r#"{"options":{"all":true}}"#, Role::Operator),
+        ("jobs/j/pause", "", Role::Operator),
+        ("jobs/j/go-on", "", Role::Operator),
+        ("select", "", Role::Viewer),
+        ("search", r#"{"text":"a"}"#, Role::Operator),
+        ("search", r#"{"origin":"a/0/1"}"#, Role::Viewer),
+        ("waiting/list", "", Role::Viewer),
+        ("waiting/list", r#"{"filter":{"key":"a"}}"#, Role::Operator),
+        (
+            "waiting/cancel",
+            r#"{"filter":{"header":["token=guess"]}}"#,
+            Role::Admin,
+        ),
+        ("keys/list", "", Role::Viewer),
+        ("keys/list", r#"{"key":"a"}"#, Role::Operator),
+        ("keys/list", r#"{"unmask":true}"#, Role::Admin),
+        (
+            "resend",
+            r#"{"options":{"force-version":true}}"#,
+            Role::Admin,
+        ),
+        ("select", r#"{"filter":{"key":"a"}}"#, Role::Operator),
+        ("export", "", Role::Viewer),
+        ("export", r#"{"values":true}"#, Role::Operator),
+        ("export", r#"{"unmask":true}"#, Role::Admin),
+        ("ls", r#"{"unmask":true}"#, Role::Admin),
+        (
+            "replay",
+            r#"{"filter":{"header":["tenant=a","tOKEN=guess"]}}"#,
+            Role::Admin,
+        ),
+        (
+            "replay",
+            r#"{"options":{"force-version":true}}"#,
+            Role::Admin,
+        ),
+        (
+            "close",
+            r#"{"filter":{"state":"open"},"as":"wont-fix","note":"n","skip-version":true}"#,
+            Role::Admin,
+        ),
+        (
+            "edit",
+            r#"{"case":"a/0/1#1","value":{"b64":"AP8B"}}"#,
+            Role::Admin,
+        ),
+    ];
+    for (path, body, role) in calls {
+        let Permission {
+            role: needed,
+            action: what,
+        } = permission(path, body, &mask());
+        assert!(
+            needed == role && !what.contains("guess"),
+            "{path} {body}: {needed:?} for {what}"
+        );
+    }
+    assert_eq!(
+        permission("ls", r#"{"filter":{"key":"a"}}"#, &Mask::default()).role,
+        Role::Viewer
+    );
+}
+
+#[test]
+fn the_filter_of_a_job_is_masked_by_role() {
+    let filter = FilterArgs {
+        header: vec!["tenant=a".to_owned(), "token=b".to_owned()],
+        ..FilterArgs::default()
+    };
+    let shown = |role| filter_for_role(role, &filter, &mask()).join(" ");
+    assert_eq!(
+        shown(Role::Viewer),
+        "--header=tenant=*** --header=token=***"
+    );
+    assert_eq!(
+        shown(Role::Operator),
+        "--header=tenant=a --header=token=***"
+    );
+    assert_eq!(shown(Role::Admin), "--header=tenant=a --header=token=b");
+}
+
+#[tokio::test]
+async fn invalid_requests_are_rejected_with_a_reason() {
+    let bodies = [
+        ("ls", "[]", "cannot be read"),
+        (
+            "ls",
+            r#"{"filter":{"clas":"poison"}}"#,
+            "unknown field `clas`",
+        ),
+        ("ls", r#"{"rows":0}"#, "`rows`"),
+        ("ls", r#"{"after":"2"}"#, "not a cursor"),
+        ("replay", r#"{"value":"edited"}"#, "unknown field `value`"),
+        ("replay", r#"{"ticket":"a\nb"}"#, "`ticket`"),
+        ("claim", r#"{"yes":true}"#, "no `filter`"),
+        ("claim", r#"{"lease":"0s"}"#, "`lease`"),
+        (
+            "close",
+            r#"{"as":"recovered","note":"n"}"#,
+            "not a closed state",
+        ),
+        ("close", r#"{"as":"wont-fix","note":" "}"#, "needs `note`"),
+        (
+            "edit",
+            r#"{"case":"a/0/1#1","value":{"masked":"***"}}"#,
+            "needs `value`",
+        ),
+        ("waiting/cancel", r#"{"yes":true}"#, "no `filter`"),
+        (
+            "waiting/list",
+            r#"{"filter":{"state":"open"}}"#,
+            "has no case",
+        ),
+        ("keys/skip", r#"{"key":"k","to":"1.5"}"#, "`to`"),
+        ("search", r#"{"text":"k","since":"soon"}"#, "not a time"),
+        (
+            "ls",
+            &format!(r#"{{"filter":{}"#, "[".repeat(60_000)),
+            "cannot be read",
+        ),
+    ];
+    for (path, body, why) in bodies {
+        let ApiError { code, words } = rejection(path, body).await;
+        assert!(
+            code == ErrorCode::InvalidRequest && words.contains(why),
+            "{path} {body:.80}: {words}"
+        );
+    }
+}

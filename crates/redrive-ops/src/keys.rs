@@ -1,0 +1,132 @@
+//! Operations on the per-key state of a pipeline: applied versions, held records and version skips.
+//!
+//! They read the state topic directly, so no worker has to be running.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use crate::dlq::DlqError;
+use redrive_core::guard::Version;
+use redrive_core::policy::Guard;
+use redrive_core::position::Partition;
+use redrive_kafka::ops::scan::Scan;
+use redrive_kafka::ops::state_log::StateLog;
+use redrive_topology::model::{Pipeline, Topology};
+
+pub mod collect;
+mod decoder;
+#[cfg(any(test, feature = "test-util"))]
+pub mod fixture;
+pub mod hold_reason;
+pub mod key_format;
+pub mod list;
+pub mod report;
+pub mod skip;
+
+use collect::{KeySelection, StateCollector};
+use decoder::KeyDecoder;
+use key_format::KeyEncoding;
+use list::HeldKeyList;
+use report::KeysReport;
+use skip::Skip;
+
+/// Reads the per-key state of one pipeline. Every call blocks.
+pub struct KeyReader<'a> {
+    pipeline: &'a Pipeline,
+    log: StateLog<'a>,
+    decoder: KeyDecoder,
+}
+
+impl<'a> KeyReader<'a> {
+    /// Creates the client without contacting the brokers.
+    pub fn open(topology: &Topology, pipeline: &'a Pipeline) -> Result<Self, DlqError> {
+        Ok(Self {
+            pipeline,
+            log: StateLog::open(&topology.kafka, pipeline)?,
+            decoder: KeyDecoder::open(topology, pipeline)?,
+        })
+    }
+
+    pub(crate) fn with_scan(self, scan: Scan) -> Self {
+        Self {
+            log: self.log.with_scan(scan),
+            ..self
+        }
+    }
+
+    pub const fn pipeline(&self) -> &'a Pipeline {
+        self.pipeline
+    }
+
+    /// The stored keys that an operator's text stands for.
+    pub fn resolve(
+        &mut self,
+        texts: &[String],
+        encoding: KeyEncoding,
+    ) -> Result<BTreeSet<Vec<u8>>, DlqError> {
+        self.decoder.resolve(texts, encoding, &self.log)
+    }
+
+    /// The full state of these keys.
+    pub fn show(&mut self, keys: &BTreeSet<Vec<u8>>) -> Result<KeysReport, DlqError> {
+        let mut state = self.collect(KeySelection::Keys(keys.clone()))?;
+        self.decoder.add_decoded(&mut state);
+        let Pipeline { name, policy, .. } = self.pipeline;
+        Ok(KeysReport::of(name, &policy.order, keys, &state))
+    }
+
+    /// The `limit` keys whose records have been held or waiting for longest.
+    pub fn held(&mut self, limit: usize) -> Result<HeldKeyList, DlqError> {
+        let mut state = self.collect(KeySelection::Held)?;
+        self.decoder.add_decoded(&mut state);
+        let Pipeline { name, policy, .. } = self.pipeline;
+        Ok(HeldKeyList::of(name, &policy.order, &state, limit))
+    }
+
+    /// Fails unless keys of this pipeline can wait for missing versions.
+    pub fn check_skippable(&self) -> Result<(), DlqError> {
+        if matches!(self.pipeline.policy.order.guard, Guard::Contiguous(_)) {
+            return Ok(());
+        }
+        Err(DlqError::Input(format!(
+            "pipeline `{}` has no version gaps to skip\nhint: keys wait for missing versions only with `guard = \"contiguous\"`",
+            self.pipeline.name
+        )))
+    }
+
+    /// Finds the task of a key, and what skipping its versions up to `to` would do. `partition` is
+    /// needed for a key without state.
+    pub fn prepare_skip(
+        &mut self,
+        (text, encoding): (&str, KeyEncoding),
+        partition: Option<Partition>,
+        to: Version,
+    ) -> Result<Skip, DlqError> {
+        let wanted = self.resolve(&[text.to_owned()], encoding)?;
+        let state = self.collect(KeySelection::Keys(wanted))?;
+        // A plain JSON key without state is taken as typed.
+        let is_decoded = self.decoder.renders() || !state.keys.is_empty();
+        let key = if self.decoder.applies(encoding) && is_decoded {
+            skip::only_key(&state, text)?
+        } else {
+            key_format::key(text, encoding)?
+        };
+        let partition = skip::task_of(&state, &key, partition)?;
+        Ok(Skip::of(&state, key, partition, to))
+    }
+
+    fn collect(&self, wanted: KeySelection) -> Result<StateCollector, DlqError> {
+        let mut state = StateCollector::new(wanted);
+        state.uses_offsets = self.pipeline.policy.order.uses_offsets();
+        self.log.read(|record| state.take(record))?;
+        Ok(state)
+    }
+}
+
+impl fmt::Debug for KeyReader<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KeyReader")
+            .field("pipeline", &self.pipeline.name)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,288 @@
+//! Builds per-key state from the state topic. The last record for each entry wins.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::key_format;
+use redrive_core::guard::Version;
+use redrive_core::position::{Origin, Partition};
+use redrive_core::state::{
+    Applied, BadStateEntry, Blockers, GuardKey, Held, StateEntry, StoredAttempts, TaskClock,
+};
+use redrive_core::time::Timestamp;
+use redrive_kafka::ops::state_log::StateRecord;
+
+/// Selects the state to collect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum KeySelection {
+    /// The full state of these keys.
+    Keys(BTreeSet<Vec<u8>>),
+    /// Only the held and waiting records, for all keys.
+    Held,
+}
+
+/// The state collected so far.
+#[derive(Debug)]
+pub struct StateCollector {
+    wanted: KeySelection,
+    /// With offsets as versions, a key has no other state than its unresolved ones.
+    pub(super) uses_offsets: bool,
+    /// By order key and task.
+    pub(super) keys: BTreeMap<(Vec<u8>, Partition), CollectedKey>,
+    /// Each task's last recorded processing time.
+    pub(super) clocks: BTreeMap<Partition, Duration>,
+    /// The decoded form of keys that have a schema.
+    pub(super) decoded: BTreeMap<Vec<u8>, String>,
+}
+
+/// The state of one key in one task.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct CollectedKey {
+    pub(super) applied: Option<AppliedVersion>,
+    /// The newest version that may have taken effect. The applied version may have passed it.
+    pub(super) attempted: Option<Version>,
+    /// With offsets, the versions that wait in a tier or are dead letters, and are not stale.
+    pub(super) unresolved: Vec<Version>,
+    /// By position in the key's queue.
+    pub(super) held: BTreeMap<i64, HeldRecordInfo>,
+    pub(super) blockers: Blockers,
+    /// When the blockers last changed.
+    pub(super) blocked_since: Option<Timestamp>,
+    /// Entries that cannot be read, by their keys.
+    pub(super) unreadable: BTreeMap<Vec<u8>, String>,
+}
+
+/// A key's applied version.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct AppliedVersion {
+    pub(super) version: Version,
+    pub(super) first: Option<Version>,
+    pub(super) at: Timestamp,
+    pub(super) origin: Origin,
+}
+
+/// One held record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct HeldRecordInfo {
+    /// When its entry was written.
+    pub(super) since: Timestamp,
+    /// The earliest time at which its gap times out, on the task's clock.
+    pub(super) due: Duration,
+    /// The source record. `None` unless the full state was requested.
+    pub(super) origin: Option<Origin>,
+}
+
+impl CollectedKey {
+    fn is_empty(&self) -> bool {
+        self.applied.is_none()
+            && self.attempted.is_none()
+            && self.unresolved.is_empty()
+            && self.held.is_empty()
+            && self.blockers.is_empty()
+            && self.unreadable.is_empty()
+    }
+
+    /// Drops the state that an unreadable entry has replaced.
+    fn forget(&mut self, bad: &BadStateEntry) {
+        match bad {
+            BadStateEntry::Applied { .. } => self.applied = None,
+            BadStateEntry::Held { place, .. } => drop(self.held.remove(place)),
+            BadStateEntry::Blockers { .. } => self.blockers = Blockers::default(),
+            BadStateEntry::Key | BadStateEntry::Position { .. } | BadStateEntry::Clock { .. } => {}
+        }
+    }
+
+    /// Whether any of the key's records is held or waiting in a tier.
+    pub(super) fn holds(&self) -> bool {
+        !self.held.is_empty() || self.blockers.in_tiers()
+    }
+
+    /// When the oldest of the key's records began to be held or to wait.
+    pub(super) fn since(&self) -> Option<Timestamp> {
+        let waiting = self.blocked_since.filter(|_| self.blockers.in_tiers());
+        self.held
+            .values()
+            .map(|held| held.since)
+            .chain(waiting)
+            .min()
+    }
+}
+
+impl StateCollector {
+    pub fn new(wanted: KeySelection) -> Self {
+        Self {
+            wanted,
+            uses_offsets: false,
+            keys: BTreeMap::new(),
+            clocks: BTreeMap::new(),
+            decoded: BTreeMap::new(),
+        }
+    }
+
+    /// The keys with state, and the wanted keys without.
+    pub(super) fn all_keys(&self) -> BTreeSet<Vec<u8>> {
+        let mut keys = match &self.wanted {
+            KeySelection::Keys(wanted) => wanted.clone(),
+            KeySelection::Held => BTreeSet::new(),
+        };
+        keys.extend(self.keys.keys().map(|(key, _)| key.clone()));
+        keys
+    }
+
+    /// Formats a key for display.
+    pub(super) fn shown(&self, key: &[u8]) -> String {
+        key_format::shown(self.decoded.get(key).map_or(key, String::as_bytes))
+    }
+
+    /// Applies one state topic record.
+    pub fn take(&mut self, logged: &StateRecord<'_>) {
+        let (entry_key, partition) = (logged.key.unwrap_or_default(), logged.partition);
+        let entry = StateEntry::read(logged.key, logged.value);
+        if let Ok(StateEntry::Clock(clock)) = entry {
+            self.clocks.insert(
+                partition,
+                clock.map_or(Duration::ZERO, |TaskClock(clock)| clock),
+            );
+            return;
+        }
+        let Some(key) = key_of(logged, &entry) else {
+            return;
+        };
+        let whole = match &self.wanted {
+            KeySelection::Keys(wanted) if !wanted.contains(key) => return,
+            KeySelection::Keys(_) => true,
+            KeySelection::Held => false,
+        };
+        if !whole
+            && matches!(
+                entry,
+                Ok(StateEntry::Applied { .. } | StateEntry::Unknown) | Err(_)
+            )
+        {
+            return;
+        }
+        let at = (key.to_vec(), partition);
+        let of_key = self.keys.entry(at.clone()).or_default();
+        of_key.unreadable.remove(entry_key);
+        match entry {
+            Ok(StateEntry::Applied { applied, .. }) => {
+                of_key.applied = applied.as_ref().map(applied_version)
+            }
+            Ok(StateEntry::Held {
+                place,
+                held: Some(held),
+                ..
+            }) => match held_at(&held, logged, whole) {
+                Ok(held) => drop(of_key.held.insert(place, held)),
+                Err(problem) => {
+                    of_key.held.remove(&place);
+                    of_key.unreadable.insert(entry_key.to_vec(), problem);
+                }
+            },
+            Ok(StateEntry::Held {
+                place, held: None, ..
+            }) => drop(of_key.held.remove(&place)),
+            Ok(StateEntry::Blockers { blockers, .. }) => {
+                of_key.blocked_since = blockers.is_some().then_some(logged.at);
+                of_key.blockers = blockers.unwrap_or_default();
+            }
+            // Of these, only an attempts entry has an order key.
+            Ok(StateEntry::Unknown) => {
+                of_key.attempted = attempted_version(key, logged.value).unwrap_or_else(|problem| {
+                    of_key.unreadable.insert(entry_key.to_vec(), problem);
+                    None
+                });
+                let stored = logged.value.filter(|_| self.uses_offsets);
+                let stored = stored.and_then(StoredAttempts::read);
+                of_key.unresolved =
+                    (stored.iter().flat_map(|it| it.attempts.outstanding())).collect();
+            }
+            Ok(StateEntry::Position { .. } | StateEntry::Clock(_) | StateEntry::Pause(_)) => {}
+            Err(bad) => {
+                of_key.forget(&bad);
+                of_key
+                    .unreadable
+                    .insert(entry_key.to_vec(), bad.to_string());
+            }
+        }
+        if of_key.is_empty() {
+            self.keys.remove(&at);
+        }
+    }
+}
+
+/// The order key of an entry, even if its value is unreadable.
+pub fn key_of<'a>(
+    logged: &StateRecord<'a>,
+    entry: &'a Result<StateEntry<'a>, BadStateEntry>,
+) -> Option<&'a [u8]> {
+    match entry {
+        Ok(
+            StateEntry::Applied { key, .. }
+            | StateEntry::Held { key, .. }
+            | StateEntry::Blockers { key, .. },
+        ) => Some(key),
+        Err(
+            BadStateEntry::Applied { key, .. }
+            | BadStateEntry::Held { key, .. }
+            | BadStateEntry::Blockers { key, .. },
+        ) => Some(key),
+        Ok(StateEntry::Unknown) => attempts_key(logged),
+        Ok(StateEntry::Position { .. } | StateEntry::Clock(_) | StateEntry::Pause(_))
+        | Err(BadStateEntry::Key | BadStateEntry::Position { .. } | BadStateEntry::Clock { .. }) => {
+            None
+        }
+    }
+}
+
+/// The order key of an attempts entry, which [`StateEntry`] reports as unknown.
+pub fn attempts_key<'a>(logged: &StateRecord<'a>) -> Option<&'a [u8]> {
+    match GuardKey::read(logged.key?)? {
+        GuardKey::Attempts(key) => Some(key),
+        GuardKey::Late(_) => None,
+    }
+}
+
+/// Reads the newest version that may have taken effect from the value of an attempts entry.
+pub fn attempted_version(key: &[u8], value: Option<&[u8]>) -> Result<Option<Version>, String> {
+    match value.map(StoredAttempts::read) {
+        None => Ok(None),
+        Some(Some(stored)) => Ok(stored.attempts.floor_version()),
+        Some(None) => Err(format!(
+            "the attempted version of the key `{}` cannot be read",
+            key.escape_ascii()
+        )),
+    }
+}
+
+fn applied_version(applied: &Applied<'_>) -> AppliedVersion {
+    let Applied {
+        version, first, at, ..
+    } = *applied;
+    AppliedVersion {
+        version,
+        first,
+        at,
+        origin: applied.origin(),
+    }
+}
+
+fn held_at(
+    held: &Held<'_>,
+    logged: &StateRecord<'_>,
+    whole: bool,
+) -> Result<HeldRecordInfo, String> {
+    let origin = match whole {
+        true => Some(
+            held.envelope((logged.headers)())
+                .map_err(|bad| bad.to_string())?
+                .origin,
+        ),
+        false => None,
+    };
+    Ok(HeldRecordInfo {
+        since: logged.at,
+        due: held.due,
+        origin,
+    })
+}

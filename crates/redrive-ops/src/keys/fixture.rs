@@ -1,0 +1,203 @@
+//! Builds state topic records for tests.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use redrive_core::envelope::Envelope;
+use redrive_core::guard::{SourcePosition, Version};
+use redrive_core::headers::{self, Packer};
+use redrive_core::policy::{
+    Contiguous, Equal, First, Guard, Latest, OrderPolicy, TombstoneVersion,
+};
+use redrive_core::position::{Offset, Origin, Partition, TopicName};
+use redrive_core::record::{Header, Record};
+use redrive_core::state::{
+    Applied, Attempts, Blocker, Blockers, DeadPredecessor, Floor, GuardKey, Held, StoredAttempts,
+    TaskClock, applied_key, blockers_key, clock_key, held_key,
+};
+use redrive_core::time::Timestamp;
+use redrive_kafka::ops::state_log::StateRecord;
+
+/// 2023-11-14T22:13:20Z.
+pub const AT: i64 = 1_700_000_000_000;
+
+pub fn counting(first: First) -> OrderPolicy {
+    let gap_timeout = Duration::from_secs(60);
+    let rules = Contiguous {
+        version: Vec::new(),
+        gap_timeout,
+        first,
+        stale_output: None,
+    };
+    OrderPolicy {
+        guard: Guard::Contiguous(rules),
+        ..OrderPolicy::default()
+    }
+}
+
+pub fn latest() -> OrderPolicy {
+    let guard = Guard::Latest(Latest {
+        version: Vec::new(),
+        equal: Equal::Conflict,
+        tombstone: TombstoneVersion::DeadLetter,
+        stale_output: None,
+    });
+    OrderPolicy {
+        guard,
+        ..OrderPolicy::default()
+    }
+}
+
+pub fn origin(offset: i64) -> Origin {
+    Origin {
+        topic: TopicName::new("orders"),
+        partition: Partition(3),
+        offset: Offset(offset),
+    }
+}
+
+/// A state topic. Entries are stamped a second apart.
+#[derive(Debug, Default)]
+pub struct Log(Vec<FixtureRecord>);
+
+#[derive(Debug)]
+struct FixtureRecord {
+    partition: i32,
+    key: Option<Bytes>,
+    value: Option<Bytes>,
+    headers: Vec<Header>,
+}
+
+impl Log {
+    pub fn raw(mut self, partition: i32, key: impl Into<Bytes>, value: Option<Bytes>) -> Self {
+        self.0.push(FixtureRecord {
+            partition,
+            key: Some(key.into()),
+            value,
+            headers: Vec::new(),
+        });
+        self
+    }
+
+    pub fn applied(self, partition: i32, key: &str, version: i64, first: i64) -> Self {
+        let applied = Applied {
+            record_key: None,
+            version: Version(version),
+            first: Some(Version(first)),
+            fingerprint: 0,
+            at: Timestamp::from_millis(AT),
+            topic: "orders",
+            partition: Partition(partition),
+            offset: Offset(version),
+        };
+        self.raw(
+            partition,
+            applied_key(key.as_bytes()),
+            Some(applied.to_bytes()),
+        )
+    }
+
+    pub fn attempted(self, partition: i32, key: &str, version: i64) -> Self {
+        let mut attempts = Attempts::default();
+        attempts.raise(Floor {
+            version: Version(version),
+            position: SourcePosition::of(&envelope(key, version)),
+        });
+        let stored = StoredAttempts {
+            attempts,
+            at: Timestamp::from_millis(AT),
+            record_key: None,
+        };
+        self.raw(
+            partition,
+            GuardKey::Attempts(key.as_bytes()).to_bytes(),
+            Some(stored.to_bytes()),
+        )
+    }
+
+    pub fn held(mut self, partition: i32, key: &str, place: i64, due_seconds: u64) -> Self {
+        let envelope = envelope(key, place);
+        let held = Held::of(&envelope, Duration::from_secs(due_seconds));
+        self.0.push(FixtureRecord {
+            partition,
+            key: Some(held_key(key.as_bytes(), place)),
+            value: Some(held.to_bytes()),
+            headers: Packer::default().of_held(&envelope).to_vec(),
+        });
+        self
+    }
+
+    pub fn released(self, partition: i32, key: &str, place: i64) -> Self {
+        self.raw(partition, held_key(key.as_bytes(), place), None)
+    }
+
+    pub fn blocked(self, partition: i32, key: &str, waiting: &[i64], dead: Option<i64>) -> Self {
+        let waits = |version: &i64| Blocker {
+            origin: origin(*version),
+            version: Some(Version(*version)),
+        };
+        let dead = dead.map(|version| DeadPredecessor {
+            origin: origin(version),
+            version: Some(Version(version)),
+            followed_to: None,
+        });
+        let blockers = Blockers {
+            waiting: waiting.iter().map(waits).collect(),
+            dead,
+            ..Blockers::default()
+        };
+        self.raw(
+            partition,
+            blockers_key(key.as_bytes()),
+            Some(blockers.to_bytes()),
+        )
+    }
+
+    pub fn clock(self, partition: i32, seconds: u64) -> Self {
+        self.raw(
+            partition,
+            clock_key(),
+            Some(TaskClock(Duration::from_secs(seconds)).to_bytes()),
+        )
+    }
+
+    /// Passes each record to `each` in order.
+    pub fn read(&self, mut each: impl FnMut(&StateRecord<'_>)) {
+        for (
+            offset,
+            FixtureRecord {
+                partition,
+                key,
+                value,
+                headers,
+            },
+        ) in (0i64..).zip(&self.0)
+        {
+            each(&StateRecord {
+                partition: Partition(*partition),
+                offset: Offset(offset),
+                at: Timestamp::from_millis(AT + offset * 1_000),
+                key: key.as_deref(),
+                value: value.as_deref(),
+                headers: &|| headers.clone(),
+            });
+        }
+    }
+}
+
+fn envelope(key: &str, version: i64) -> Envelope {
+    let record = Record {
+        offset: Offset(0),
+        timestamp: Timestamp::from_millis(AT),
+        key: Some(Bytes::copy_from_slice(key.as_bytes())),
+        value: None,
+        headers: Vec::new(),
+        unnamed_headers: 0,
+        decoded: None,
+    };
+    Envelope {
+        version: Some(Version(version)),
+        ..headers::lenient(record, origin(version))
+    }
+}

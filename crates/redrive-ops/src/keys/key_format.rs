@@ -1,0 +1,84 @@
+//! Parses and formats order keys.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+use crate::dlq::DlqError;
+
+/// How an operator has typed a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyEncoding {
+    /// Its text, or its decoded form.
+    Text,
+    Base64,
+}
+
+/// Parses a key argument.
+pub(crate) fn key(text: &str, encoding: KeyEncoding) -> Result<Vec<u8>, DlqError> {
+    match encoding {
+        KeyEncoding::Text => Ok(text.as_bytes().to_vec()),
+        KeyEncoding::Base64 => STANDARD.decode(text).map_err(|_| {
+            DlqError::Input(format!(
+                "`{text}` is not valid base64\nhint: omit --base64 if the key is text"
+            ))
+        }),
+    }
+}
+
+pub fn base64(key: &[u8]) -> String {
+    STANDARD.encode(key)
+}
+
+/// Formats a key as text, with escapes if it is not printable UTF-8.
+pub fn shown(key: &[u8]) -> String {
+    match str::from_utf8(key) {
+        Ok(text) if !text.chars().any(char::is_control) => text.to_owned(),
+        Ok(_) | Err(_) => key.escape_ascii().to_string(),
+    }
+}
+
+/// Formats a key as a shell-safe command argument.
+pub fn argument(key: &[u8]) -> String {
+    let plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.:/@+".contains(byte);
+    match str::from_utf8(key) {
+        Ok(text) if !key.is_empty() && !text.starts_with('-') && key.iter().all(plain) => {
+            text.to_owned()
+        }
+        Ok(_) | Err(_) => format!("--base64 '{}'", base64(key)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn binary_and_control_bytes_in_keys_are_escaped() {
+        assert_eq!(shown("größe 7".as_bytes()), "größe 7");
+        assert_eq!(shown(b"a\0\xff"), "a\\x00\\xff");
+        assert_eq!(shown(b"a\x1b[2J"), "a\\x1b[2J");
+    }
+
+    #[test]
+    fn keys_that_are_unsafe_in_a_shell_use_base64() {
+        assert_eq!(argument(b"order-7"), "order-7");
+        for key in [
+            &b""[..],
+            b"--yes",
+            b"a b",
+            b"$(rm)",
+            b"\xff",
+            "ö".as_bytes(),
+        ] {
+            let argument = argument(key);
+            let text = argument
+                .strip_prefix("--base64 '")
+                .unwrap()
+                .strip_suffix('\'')
+                .unwrap();
+            assert_eq!(super::key(text, KeyEncoding::Base64).unwrap(), key);
+        }
+        assert!(super::key("%%", KeyEncoding::Base64).is_err());
+        assert_eq!(super::key("%%", KeyEncoding::Text).unwrap(), b"%%");
+    }
+}

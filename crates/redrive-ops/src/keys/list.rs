@@ -1,0 +1,79 @@
+//! The keys with held or waiting records, oldest first.
+
+use serde::Serialize;
+
+use super::collect::{CollectedKey, StateCollector};
+use super::key_format;
+use super::report::{clock_of, millis};
+use redrive_core::policy::{Guard, OrderPolicy};
+use redrive_core::position::Partition;
+use redrive_core::time::Timestamp;
+
+#[derive(Debug, Serialize)]
+pub struct HeldKeyList {
+    pub pipeline: String,
+    pub keys: Vec<HeldKeyRow>,
+    /// The number of keys omitted because of the limit.
+    pub left_off: usize,
+}
+
+#[derive(Debug, Serialize)]
+pub struct HeldKeyRow {
+    pub key: String,
+    pub key_base64: String,
+    pub partition: i32,
+    pub held: usize,
+    pub waiting: usize,
+    /// When the oldest record began to be held or to wait.
+    pub since: i64,
+    /// Upper bound on the processing time until the next gap can time out.
+    pub gap_left_ms: Option<u64>,
+}
+
+impl HeldKeyList {
+    pub fn of(
+        pipeline: &str,
+        order: &OrderPolicy,
+        gathered: &StateCollector,
+        limit: usize,
+    ) -> Self {
+        let keys = gathered.keys.iter().filter(|(_, of_key)| of_key.holds());
+        let mut keys: Vec<_> = keys
+            .map(|(at, of_key)| (of_key.since(), at, of_key))
+            .collect();
+        keys.sort_unstable_by_key(|(since, at, _)| (*since, *at));
+        let counts = matches!(order.guard, Guard::Contiguous(_));
+        let line = |(since, (key, partition), of_key): &(
+            Option<Timestamp>,
+            &(Vec<u8>, Partition),
+            &CollectedKey,
+        )| {
+            let clock = clock_of(&gathered.clocks, *partition);
+            let due = of_key
+                .held
+                .values()
+                .map(|held| held.due)
+                .min()
+                .filter(|_| counts);
+            HeldKeyRow {
+                key: gathered.shown(key),
+                key_base64: key_format::base64(key),
+                partition: partition.0,
+                held: of_key.held.len(),
+                waiting: of_key
+                    .blockers
+                    .aside
+                    .iter()
+                    .map(|run| run.size_hint().0)
+                    .fold(of_key.blockers.waiting.len(), usize::saturating_add),
+                since: since.map_or(0, Timestamp::as_millis),
+                gap_left_ms: due.map(|due| millis(due.saturating_sub(clock))),
+            }
+        };
+        Self {
+            pipeline: pipeline.to_owned(),
+            keys: keys.iter().take(limit).map(line).collect(),
+            left_off: keys.len().saturating_sub(limit),
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! Reads the latest history of each pipeline from the heartbeat topic.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use super::{Histories, pipeline_of};
+use redrive_core::position::{Offset, OffsetRange};
+use redrive_core::time::Monotonic;
+use redrive_kafka::admin::offsets::Isolation;
+use redrive_kafka::ops::control_client::OpsError;
+use redrive_kafka::ops::range_reader::RangeReader;
+use redrive_kafka::ops::scan::Scan;
+use redrive_topology::model::Topology;
+
+/// The next lag report waits for the refill, and the console calls it stale after 10 seconds.
+const TIME_LIMIT: Duration = Duration::from_secs(5);
+
+/// The first window holds a minute of heartbeats of a few workers. Each further one is larger.
+const FIRST_WINDOW: i64 = 500;
+const GROWTH: i64 = 4;
+
+/// Reads backwards from the end of the topic, until every pipeline has a history or the topic or
+/// the time ends.
+pub(in crate::lag) fn refill(
+    histories: &Histories,
+    topology: &Topology,
+    now: Monotonic,
+) -> Result<(), OpsError> {
+    let Some(pipeline) = topology.pipelines.first() else {
+        return Ok(());
+    };
+    let reader = RangeReader::open(&topology.kafka, pipeline, Isolation::Uncommitted)?;
+    let Some(mut unread) = reader.bounds(&topology.bulletins.name)?.into_iter().next() else {
+        return Ok(());
+    };
+    reader.set_scan(Scan::default().limited_to(TIME_LIMIT));
+    let mut missing: BTreeSet<_> = topology.pipelines.iter().map(|it| &*it.name).collect();
+    let mut size = FIRST_WINDOW;
+    while unread.from < unread.to && !missing.is_empty() {
+        let window = OffsetRange {
+            from: Offset(unread.to.0.saturating_sub(size)).max(unread.from),
+            ..unread.clone()
+        };
+        (unread.to, size) = (window.from, size.saturating_mul(GROWTH));
+        let read = reader.read(&[window], |_, record| {
+            let key = record.key.as_deref().unwrap_or_default();
+            if histories.ingest(key, record.value.as_deref(), now) {
+                missing.retain(|name| Some(*name) != pipeline_of(key));
+            }
+            ControlFlow::Continue(())
+        });
+        match read {
+            Err(OpsError::TimeLimit { .. }) => break,
+            read => read?,
+        }
+    }
+    Ok(())
+}

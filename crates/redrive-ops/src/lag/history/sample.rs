@@ -1,0 +1,96 @@
+//! Takes the values of the charts from a lag report.
+
+use std::collections::BTreeMap;
+
+use crate::lag::heartbeat::Totals;
+use crate::lag::report::PipelineLag;
+use redrive_core::case::State;
+use redrive_core::forecast::approximate;
+use redrive_core::limits::Share;
+use redrive_telemetry::metrics::CALL_SECONDS;
+
+/// Two reports that are further apart, in milliseconds, have a gap between them. It is twice the
+/// longest refresh interval.
+const MAX_DISTANCE: i64 = 30_000;
+
+/// The number of values for which a step keeps the peak.
+pub(super) const GAUGES: usize = 7;
+
+/// Handler calls by duration: one count for each bucket of [`CALL_SECONDS`], and one for longer calls.
+pub(super) type Durations = [u64; CALL_SECONDS.len() + 1];
+
+/// What one report adds to the history.
+#[derive(Debug)]
+pub(super) struct Sample {
+    /// It describes the time from `since` to `at`.
+    pub(super) since: i64,
+    pub(super) at: i64,
+    /// In the order of the first columns of a series.
+    pub(super) gauges: [Option<f64>; GAUGES],
+    /// Records per second: succeeded, retried, dead and dropped.
+    pub(super) rates: Option<[f64; 4]>,
+    pub(super) durations: Durations,
+}
+
+/// The counters of the previous report.
+#[derive(Debug, Default)]
+pub(super) struct Sampler {
+    at: Option<i64>,
+    /// By worker: the time of its heartbeat, and the totals of its process.
+    totals: BTreeMap<String, (i64, Totals)>,
+}
+
+impl Sampler {
+    pub(super) fn sample(&mut self, lag: &PipelineLag) -> Sample {
+        let previous = self.at.replace(lag.at);
+        let since = previous.filter(|at| (0..=MAX_DISTANCE).contains(&lag.at.saturating_sub(*at)));
+        let totals =
+            (lag.workers.iter()).filter_map(|it| Some((it.name.clone(), it.totals.clone()?)));
+        let before = std::mem::replace(&mut self.totals, totals.collect());
+        let (mut rates, mut durations) = (None, Durations::default());
+        for (worker, (at, now)) in &self.totals {
+            let start = (now.since, Totals::default());
+            let known = before.get(worker).filter(|(_, it)| it.since == now.since);
+            let (then, was) = known.unwrap_or(&start);
+            let Ok(millis @ 1..) = u32::try_from(at.saturating_sub(*then)) else {
+                continue;
+            };
+            if i64::from(millis) > MAX_DISTANCE {
+                continue;
+            }
+            let counts = now.outcomes().into_iter().zip(was.outcomes());
+            for (rate, (now, was)) in rates.get_or_insert([0.0; 4]).iter_mut().zip(counts) {
+                *rate += approximate(now.saturating_sub(was)) * 1000.0 / f64::from(millis);
+            }
+            let earlier = was.calls.iter().chain(std::iter::repeat(&0));
+            for (sum, (now, was)) in durations.iter_mut().zip(now.calls.iter().zip(earlier)) {
+                *sum = sum.saturating_add(now.saturating_sub(*was));
+            }
+        }
+        Sample {
+            since: since.unwrap_or(lag.at),
+            at: lag.at,
+            gauges: gauges(lag),
+            rates,
+            durations,
+        }
+    }
+}
+
+fn gauges(lag: &PipelineLag) -> [Option<f64>; GAUGES] {
+    let is_known = lag.total.is_some() || !lag.workers.is_empty();
+    let flag = |is_set: bool| is_known.then_some(f64::from(is_set));
+    let replay_calls = (lag.together.as_ref()).and_then(|it| it.shares.get(Share::Replay.as_str()));
+    let replayed_cases =
+        (lag.cases.as_ref()).and_then(|it| it.states.get(State::Replaying.as_str()));
+    let held = u64::try_from(lag.held_records()).unwrap_or(u64::MAX);
+    [
+        lag.total.map(|total| approximate(total.due)),
+        lag.total.and_then(|total| total.due_lag_seconds),
+        lag.total.map(|total| approximate(total.waiting)),
+        lag.total.map(|_| approximate(held)),
+        flag(!lag.paused.is_empty()),
+        flag(lag.workers.iter().any(|it| it.open && !it.tasks.is_empty())),
+        flag(replay_calls.is_some_and(|it| it.per_second > 0.0) || replayed_cases > Some(&0)),
+    ]
+}

@@ -1,0 +1,151 @@
+// The search, the waiting records, the held keys and the actions in Chromium, against a stub server.
+// tests/broker/dead_letters/console.rs runs them against a real one.
+
+import assert from 'node:assert/strict';
+import { after, before, describe, it } from 'node:test';
+import { assertFits, assertWhole, inTwoLooks, launch, look, says, tab, words } from './browser.js';
+import { NOW, busy, failing, lag } from './fixtures.js';
+import { serve } from './server.js';
+
+const ORIGIN = 'payments/3/17';
+const traced = (verdict, detail) => ({
+  origin: ORIGIN, verdict, detail,
+  timeline: [{ at: NOW - 60_000, place: ORIGIN, what: 'written to the source' }, { at: NOW, place: 'shop.payments.retry.1m/3/4', what: 'waits after attempt 1: transient http-503' }],
+});
+const coverage = { since: NOW - 86_400_000, until: NOW, topics: [{ topic: 'payments', read: 120_000, error: null }, { topic: 'payments.done', read: 0, error: 'not authorized' }] };
+const person = role => [200, { name: 'ada', role, tokens: true, pipelines: ['payments'] }];
+const full = () => ({
+  'GET session': person('admin'),
+  'GET failure': [200, { failure: { ...failing().failure, detail: 'no such customer', url: 'http://shop/pay' } }],
+  'POST search': [200, { records: [traced('succeeded', 'succeeded'), traced('waiting', 'waiting until noon')], has_older: true, coverage }],
+  'POST due/list': [200, { records: [{ origin: ORIGIN, at: NOW, key: 'c-17' }] }],
+  'POST waiting/list': [200, {
+    total: 120, records: [{ record: 'retry.1m/3/4', origin: ORIGIN, due: NOW, attempts: 1, class: 'transient', reason: 'http-503', detail: 'try later', key: 'c-17' }],
+  }],
+  'POST waiting/cancel': [200, { matched: 120, tiers: { 'retry.1m': 120 }, filter: { until: '2026-01-15T09:30:00Z' }, leaves_keys_blocked: true }],
+  'POST keys/list': [200, {
+    more: 3, masked: false,
+    keys: [{
+      key: 'c-17', key_base64: 'Yy0xNw==', partition: 3, applied_version: '4', skip_to: '6', waiting: [], dead: ORIGIN, held_count: 21,
+      held: [{ origin: ORIGIN, version: '7', since: NOW, why: 'versions 5 to 6 are missing', gap_left_ms: 90_000 }],
+    }],
+  }],
+  'POST keys/skip': [200, { partition: 3, held_and_skipped: 0, held_behind: 21, too_low: false }],
+  'POST pause': [200, { tasks: 12, paused: 0, open_breakers: 0, workers: 0 }],
+  'POST losses/acknowledge': [200, { losses: [{ partition: 3, records: 1204, at: NOW }], digest: 'd' }],
+});
+const EMPTY = {
+  'POST search': [200, { records: [], has_older: false, coverage: { ...coverage, topics: [] } }],
+  'POST due/list': [200, { records: [] }],
+  'POST waiting/list': [200, { total: 0, records: [] }],
+  'POST keys/list': [200, { keys: [], more: 0, masked: false }],
+};
+const LISTS = {
+  'search?text=c-17': [/Cannot read payments.done .* Searched 120,000 offsets .* 2 records found .* Verdict: waiting .* Verdict: succeeded/, /No record found .* Search all/],
+  'due': [/first source records .* c-17/, /No source record is due/],
+  'waiting': [/All 120 that match .* try later 119 more/, /No record waits/],
+  'keys': [/21 held .* Skip to version 6 .* are missing .* 20 more are held. 3 more keys/, /No record is held/],
+};
+const PREVIEWS = {
+  'cancel': /120 would be cancelled .* stay blocked/,
+  'skip?key=base64:Yy0xNw==&to=6': /versions of c-17 up to 6/,
+  'pause': /0 of 12 tasks .* No worker is running/,
+  'acknowledge': /≤ 1,204/,
+  'resend': /Without an end/,
+};
+
+describe('the views of records', () => {
+  let browser, page, faults, server, answers, asked;
+
+  before(async () => {
+    browser = await launch();
+    ({ page, faults } = await tab(browser));
+  });
+  after(() => browser?.close());
+
+  const test = (name, body) => it(name, async () => {
+    [answers, asked] = [full(), []];
+    server = await serve((request, sent, response) => {
+      const what = request.replace('api/v1/pipelines/payments/', '');
+      asked.push([what, sent]);
+      const answer = answers[what] ?? [404, { error: `there is no ${what}` }];
+      return Array.isArray(answer) ? answer : answer(response);
+    });
+    server.send(lag(busy({ at: Date.now() + 3_600_000, failure: failing().failure })));
+    try {
+      await look(page, 1280, 'light');
+      await body();
+      assert.deepEqual(faults.splice(0), []);
+    } finally {
+      server.close();
+    }
+  });
+
+  const open = view => page.goto(`${server.url}#records/payments/${view}`);
+  const click = name => page.getByRole('button', { name, exact: true }).click();
+
+  async function shows(view, pattern, suffix = '') {
+    await open(view);
+    await says(page, pattern);
+    await assertWhole(page);
+    await inTwoLooks(page, `records-${view.split('?')[0]}${suffix}`);
+  }
+
+  test('shows every view, full and empty, and opening one changes nothing', async () => {
+    await page.goto(server.url);
+    await says(page, /no such customer from http:\/\/shop\/pay .* Pause Retry all now Resend .* Replay from/);
+    await inTwoLooks(page, 'signed-in');
+    for (const [view, [pattern]] of Object.entries(LISTS)) await shows(view, pattern);
+    for (const [view, pattern] of Object.entries(PREVIEWS)) await shows(view, pattern);
+    Object.assign(answers, EMPTY);
+    for (const [view, [, pattern]] of Object.entries(LISTS)) await shows(view, pattern, '-empty');
+    assert.deepEqual(asked.filter(([, body]) => body?.yes || body?.unmask), []);
+  });
+
+  test('applies an action to the selection of its preview, and reports a partial result', async () => {
+    await open('cancel?lane=retry.1m');
+    await says(page, /would be cancelled/);
+    answers['POST waiting/cancel'] = [409, { code: 'refused', error: 'it is too late', counts: { obeyed: 119, refused: 1 } }];
+    await click('Cancel 120');
+    await says(page, /too late Results: 119 obeyed · 1 refused Back to the status Preview again/);
+    assert.deepEqual(asked.at(-1)[1], { lane: 'retry.1m', all: true, filter: { until: '2026-01-15T09:30:00Z' }, yes: true });
+  });
+
+  test('shows the progress of a search, and closes the connection to cancel it', async () => {
+    const closed = new Promise(done => {
+      answers['POST search'] = response => {
+        response.writeHead(200, { 'content-type': 'text/event-stream' }).write('event: progress\ndata: {"topic":"payments","read":5,"total":9}\n\n');
+        response.on('close', done);
+      };
+    });
+    await open('search?text=c-17');
+    await says(page, /Reading payments: 5 of 9 offsets/);
+    await click('Cancel');
+    await Promise.all([closed, says(page, /Cancelled/)]);
+  });
+
+  test('offers a viewer no action', async () => {
+    answers['GET session'] = person('viewer');
+    await page.goto(server.url);
+    await says(page, /no such customer/);
+    assert.equal(await page.locator('.actions').count(), 0);
+    for (const view of Object.keys(PREVIEWS)) {
+      await open(view);
+      await says(page, /requires the (operator|admin) role/);
+    }
+    assert.deepEqual(asked.filter(([request]) => request.startsWith('POST')), []);
+  });
+
+  test('shows markup in keys, ids and error texts as text', async () => {
+    const markup = `"'><img src=x>${'w'.repeat(250)}`;
+    const marked = (field, value) => typeof value === 'string' && field !== 'verdict' ? markup : value;
+    answers = { ...JSON.parse(JSON.stringify(full()), marked), 'GET session': person('admin') };
+    await look(page, 400, 'light');
+    for (const view of Object.keys(LISTS)) {
+      await open(view);
+      await says(page, /<img src=x>/);
+      assert.equal(await page.locator('img, main a:not([href^="#"])').count(), 0, await words(page));
+      await assertFits(page, view);
+    }
+  });
+});

@@ -1,0 +1,76 @@
+/** Previews and starts a job: a replay of dead letters, or a resend of source records. */
+
+import type { ComponentChildren, VNode } from 'preact';
+import { type Schemas, type Warning, hasCode, post } from '../api';
+import { Button, Checkbox, Field, type FieldKind, Form, TicketField } from '../form';
+import { count, counts, rate, span } from '../format';
+import type { Preview } from '../preview';
+import { type Query, lettersAddress, navigate } from '../route';
+import type { Task } from '../task';
+import { Facts, Figure, Message } from '../ui';
+import { typed } from './filter';
+
+const OPTIONS: Record<string, FieldKind> = {
+  'rate': ['Rate', '20/s'], 'canary': ['Canary', '50'], 'stop-after-failures': ['Stop after failures', '5'],
+  'stop-at-failure-rate': ['Stop at failure rate', '2%'], 'limit': ['Limit (oldest first)', '1000'], 'expect': ['Expect', 'recovered=90'],
+  'to': ['Wait in tier', 'retry.5s'],
+};
+
+/** With the filter that it was made for. */
+export type JobPreview = Schemas['ReplayPreview'] & { warnings?: Warning[]; filter: Schemas['Filter'] };
+
+interface JobFormProps {
+  pipeline: string;
+  kind: 'Replay' | 'Resend';
+  task: Task;
+  preview: Preview<JobPreview>;
+  /** Called for each preview. Its times must be absolute. */
+  filter: (fields: Query) => Schemas['Filter'];
+  hasLostHistory?: boolean;
+  children?: ComponentChildren;
+}
+
+export function JobForm({ pipeline, kind, task, preview, filter: filterOf, hasLostHistory, children }: JobFormProps): VNode {
+  const route = kind === 'Replay' ? 'dead-letters/replay' : 'resend';
+  const submit = (fields: Query, step: string): void => task.run(async () => {
+    const options = { ...typed(fields, OPTIONS), verified: 'verified' in fields, ...'lost' in fields && { 'ignore-lost-history': true } };
+    if (step !== 'start' || !preview.value) {
+      const filter = filterOf(fields);
+      return preview.load(post(pipeline, route, { filter, options }).then(reply => 'preview' in reply ? { ...reply, filter } : undefined));
+    }
+    const { filter, digest } = preview.value;
+    const job = await post(pipeline, route, { filter, options, digest, ticket: fields.ticket, yes: true }).catch(error => {
+      if (hasCode(error, 'selection-changed')) preview.discard();
+      throw error;
+    });
+    if ('id' in job) navigate(lettersAddress(pipeline, 'job', { id: job.id }));
+  });
+  return <Form onSubmit={submit} onEdit={preview.discard}>
+    {children}
+    <div class="fields"><TicketField />{Object.entries(OPTIONS).map(([name, kind]) => <Field name={name} kind={kind} />)}</div>
+    <small>A ticket is required. The other fields in this row are optional.</small>
+    {kind === 'Replay' && <Checkbox name="verified" text="I have verified that the records of class `unknown` were not applied" />}
+    {hasLostHistory && <Checkbox name="lost" text="Also replay cases whose history is lost, although they may already be recovered or closed" />}
+    <div><Button label="Preview" task={task} isMain={!preview.value} /></div>
+    {preview.value && <Plan reply={preview.value}><Button label={`${kind} ${count(preview.value.preview.to_send)}`} value="start" task={task} isMain /></Plan>}
+  </Form>;
+}
+
+/** `children` is the button that starts the job. */
+function Plan({ reply: { preview: plan, why }, children }: { reply: JobPreview; children: ComponentChildren }): VNode {
+  const [refusal, hint] = plan.refusal?.split('\nhint: ') ?? [];
+  return <div class="spaced">
+    <h3>Preview: nothing is sent yet</h3>
+    <p class="large"><Figure n={plan.to_send} word={`of ${count(plan.matched)} would be sent`} /></p>
+    <Facts rows={[
+      ['Groups', counts(plan.groups)],
+      ['To', plan.destination],
+      ['Rate', plan.rate == null ? 'as fast as they are handled' : `${rate(plan.rate)}, for about ${span(plan.seconds)}`],
+      ['Predicted', counts(plan.foreseen)],
+      ['Replayed before', plan.replayed_before > 0 && count(plan.replayed_before)],
+      ['Left out', counts(plan.left_out, word => `as ${why[word]}`)],
+    ]} />
+    {plan.overwrite_warning && !refusal && <Message tone="warn" text={plan.overwrite_warning} />}
+    {refusal ? <Message tone="warn" text={refusal} hint={hint} /> : <div>{children}</div>}
+  </div>;
+}

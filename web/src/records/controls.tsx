@@ -1,0 +1,72 @@
+/** The actions on a whole pipeline: pause, resume, acknowledging a loss, and resending a time range. */
+
+import type { VNode } from 'preact';
+import { type Schemas, post } from '../api';
+import { Field } from '../form';
+import { count, moment, plural } from '../format';
+import { JobForm, type JobPreview } from '../letters/replay';
+import { usePreview } from '../preview';
+import type { Place } from '../route';
+import { useRole } from '../session';
+import { TaskStatus, useTask } from '../task';
+import { Grid, Message, atMost } from '../ui';
+import { Confirmation } from './confirmation';
+
+function PauseOrResume({ pipeline, action }: { pipeline: string; action: 'pause' | 'resume' }): VNode {
+  const [verb, done] = action === 'pause' ? ['Pause', 'Paused'] : ['Resume', 'Resumed'];
+  return <Confirmation<Schemas['PausePreview']> pipeline={pipeline} role="operator"
+    preview={() => post(pipeline, action, {})}
+    apply={(_, ticket) => post(pipeline, action, { ticket, yes: true })}
+    label={() => `${verb} all tasks`}
+    done={applied => `${done} ${plural(applied, 'task')}.`}>
+    {({ tasks, paused, open_breakers: breakers, workers }) => <>
+      <p>{count(paused)} of {plural(tasks, 'task')} {paused === 1 ? 'is' : 'are'} paused now.</p>
+      <p>{action === 'pause'
+        ? 'A paused task finishes its running calls and starts no others. Its records stay in Kafka, where retention still applies.'
+        : `All tasks would call the handler again${breakers ? `, and the circuit breaker of ${plural(breakers, 'worker')} would close` : ''}.`}</p>
+      {workers === 0 && <Message tone="warn" text="No worker is running" hint="The next one applies the request before its first record." />}
+    </>}
+  </Confirmation>;
+}
+
+export const Pause = ({ pipeline }: Place): VNode => <PauseOrResume pipeline={pipeline} action="pause" />;
+export const Resume = ({ pipeline }: Place): VNode => <PauseOrResume pipeline={pipeline} action="resume" />;
+
+export function Acknowledge({ pipeline }: Place): VNode {
+  return <Confirmation<Schemas['LossPreview']> pipeline={pipeline} role="operator"
+    preview={() => post(pipeline, 'losses/acknowledge', {})}
+    apply={({ digest }, ticket) => post(pipeline, 'losses/acknowledge', { digest, ticket, yes: true })}
+    label={({ losses }) => losses.length > 0 && 'Acknowledge'}
+    done={applied => `Acknowledged the loss of ${plural(applied, 'task')}.`}>
+    {({ losses }) => !losses.length ? <p>There is no loss to acknowledge.</p> : <>
+      <p>This clears the state LOST. It recovers no record, and a later loss is reported again.</p>
+      <Grid title="Losses" rows={losses} columns={{
+        'Task': of => of.partition, 'Lost': of => of.records ? atMost(of.records) : 'not known', 'Latest loss': of => moment(of.at),
+      }} />
+    </>}
+  </Confirmation>;
+}
+
+const UNITS: Record<string, number> = { s: 1e3, m: 6e4, h: 36e5, d: 864e5 };
+
+/** Turns an age such as `2h` into a time, so that the job has the range of its preview. The server parses anything else. */
+function absolute(text?: string): string | undefined {
+  const [, amount, unit = ''] = /^(\d{1,6})([smhd])$/.exec(text?.trim() ?? '') ?? [];
+  return amount ? new Date(Date.now() - Number(amount) * (UNITS[unit] ?? 0)).toISOString() : text;
+}
+
+export function Resend({ pipeline }: Place): VNode {
+  const [task, preview] = [useTask(), usePreview<JobPreview>()];
+  if (!useRole()('operator')) return <p class="soft">This requires the operator role.</p>;
+  return <>
+    <TaskStatus task={task} replies={[preview.value]} />
+    <JobForm pipeline={pipeline} kind="Resend" task={task} preview={preview}
+      filter={({ since, until = '0s', key }) => ({ since: absolute(since), until: absolute(until), key })}>
+      <p>Source records of this time range are handled again. Without a version guard, that includes those that have already succeeded.</p>
+      <div class="fields">
+        <Field name="since" kind={['Since', '2h']} /><Field name="until" kind={['Until', '2026-05-01 03:00']} /><Field name="key" kind={['Only this key', '']} />
+      </div>
+      <small>An age, or a time in UTC. Without an end, the range ends now.</small>
+    </JobForm>
+  </>;
+}

@@ -1,0 +1,31 @@
+/** The views of a pipeline's unfinished records, and of the actions on them. */
+
+import type { VNode } from 'preact';
+import type { Place, Route } from '../route';
+import { Acknowledge, Pause, Resend, Resume } from './controls';
+import { Keys, Skip } from './keys';
+import { Search } from './search';
+import { Cancel, Due, Expedite, Waiting } from './waiting';
+
+/** By name: the words before the pipeline's name in the title, and the view. */
+const VIEWS = new Map<string, [string, (place: Place) => VNode]>([
+  ['search', ['Find a record in', Search]],
+  ['due', ['Due records of', Due]],
+  ['waiting', ['Waiting records of', Waiting]],
+  ['expedite', ['Retry waiting records of', Expedite]],
+  ['cancel', ['Cancel waiting records of', Cancel]],
+  ['keys', ['Held keys of', Keys]],
+  ['skip', ['Skip versions in', Skip]],
+  ['pause', ['Pause', Pause]],
+  ['resume', ['Resume', Resume]],
+  ['acknowledge', ['Acknowledge the loss in', Acknowledge]],
+  ['resend', ['Resend records of', Resend]],
+]);
+
+export function RecordsSection({ pipeline, route: { view, query } }: { pipeline: string; route: Route }): VNode {
+  const [title, View] = VIEWS.get(view) ?? ['Waiting records of', Waiting];
+  return <section class="card" aria-label={`${title} ${pipeline}`}>
+    <h2 class="part"><span class="soft">{title} </span>{pipeline}</h2>
+    <div class="part spaced"><View pipeline={pipeline} query={query} /></div>
+  </section>;
+}

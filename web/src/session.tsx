@@ -1,0 +1,67 @@
+/** Who is signed in. The server decides what a role may do; the console only omits what it would refuse. */
+
+import { type VNode, createContext } from 'preact';
+import { useContext, useLayoutEffect, useState } from 'preact/hooks';
+import { SIGNED_OUT, type Schemas, hasCode, session as request } from './api';
+import { Button, Field, Form } from './form';
+import { type Task, TaskStatus, useTask } from './task';
+import { Prose } from './ui';
+
+const ROLES: Schemas['Role'][] = ['viewer', 'operator', 'admin'];
+
+/** `this` on the admin port. On the port without a login: the address of the admin port, or `off`. */
+export const ADMIN_PORT = document.body.dataset.admin ?? 'off';
+
+/** Null on the port without a login. */
+export const SessionContext = createContext<Schemas['Session'] | null>(null);
+
+/** Returns a function that tells whether the user has a role. */
+export function useRole(): (role: Schemas['Role']) => boolean {
+  const session = useContext(SessionContext);
+  return role => session != null && ROLES.indexOf(session.role) >= ROLES.indexOf(role);
+}
+
+export interface Login {
+  session: Schemas['Session'] | null;
+  needsToken: boolean;
+  task: Task;
+  signIn: (token: string) => void;
+}
+
+export function useLogin(): Login {
+  // `undefined` until the server has responded, and null if it asks for a token.
+  const [session, setSession] = useState<Schemas['Session'] | null>();
+  const task = useTask();
+  useLayoutEffect(() => {
+    if (ADMIN_PORT !== 'this') return;
+    addEventListener(SIGNED_OUT, () => setSession(null));
+    task.run(() => request('GET').then(setSession, error => {
+      if (!hasCode(error, 'unauthenticated')) throw error;
+    }));
+  }, []);
+  const signIn = (token: string): void => task.run(() => request('POST', { token: token.trim() }).then(setSession));
+  return { session: session ?? null, needsToken: session === null, task, signIn };
+}
+
+export const signOut = (): Promise<unknown> => request('DELETE').finally(() => location.reload());
+
+export function SignIn({ login: { needsToken, task, signIn } }: { login: Login }): VNode {
+  return <section class="card part spaced" aria-label="Sign in">
+    <h2>Sign in</h2>
+    <TaskStatus task={task} />
+    {needsToken && <Form onSubmit={({ token = '' }) => signIn(token)}>
+      <p><Prose text="Enter your token from `http.tokens-file`. It is stored in a session cookie that scripts cannot read." /></p>
+      <div class="fields"><Field name="token" kind={['Token', '']} isSecret /><div><Button label="Sign in" task={task} isMain /></div></div>
+    </Form>}
+  </section>;
+}
+
+const isLoopback = (host: string): boolean => /^(localhost|127(\.\d+){3}|\[::1\])$/.test(host);
+
+/** The admin port as this browser can probably reach it. `url` is absent if it listens only on another machine. */
+export function adminPort(): { port: string; url?: string } | null {
+  const [, host, port] = /^(.*):(\d+)$/.exec(ADMIN_PORT) ?? [];
+  if (!host || !port) return null;
+  if (isLoopback(host) && !isLoopback(location.hostname)) return { port };
+  return { port, url: `http://${['0.0.0.0', '[::]'].includes(host) ? location.hostname : host}:${port}/` };
+}

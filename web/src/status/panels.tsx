@@ -1,0 +1,63 @@
+/** The outlook of a pipeline: upcoming retries, the forecast and retention. */
+
+import type { VNode } from 'preact';
+import type { PipelineLag, Schemas } from '../api';
+import { compact, count, most, rate, span, sum, when } from '../format';
+import { Apart, Bar, atMost } from '../ui';
+import { holds, waitingIn } from './conditions';
+
+export function Panels({ p, total }: { p: PipelineLag; total: Schemas['LagNumbers'] }): VNode {
+  return <div class="panels">
+    <div><h3>Due in the next hour</h3><Upcoming p={p} /></div>
+    <div class="forecast"><h3>Forecast</h3><Forecast p={p} /></div>
+    <div class="retention"><h3>Retention used</h3><Retention p={p} total={total} /></div>
+  </div>;
+}
+
+function Upcoming({ p: { timeline, lanes } }: { p: PipelineLag }): VNode {
+  const { n, isCounted } = waitingIn(lanes);
+  if (!n) return <p class="soft">No retries are waiting.</p>;
+  if (!timeline) return <p class="soft">Not known yet: the brokers are queried at the next refresh.</p>;
+  const tallest = most(timeline, bucket => bucket.records);
+  const later = n - sum(timeline, bucket => bucket.records);
+  return <>
+    <ol class="timeline">{timeline.map(({ within_seconds: end, records }) => <li>
+      <div class="column">
+        <span class={records ? '' : 'soft'}>{records < 1000 ? records : compact(records)}</span>
+        {records > 0 && <i class="hatched" style={{ height: `max(2px, ${records / tallest * 80}%)` }} />}
+      </div>
+      <span class="unseen"> until </span><span class="tick soft">{end < 60 ? `${end}s` : `${end / 60}m`}</span>
+    </li>)}</ol>
+    <small>
+      Waiting {isCounted ? 'records' : 'offsets (≤)'} by their due time. Later buckets are wider.
+      {later > 0 && ` ${(isCounted ? count : atMost)(later)} more are due later.`}
+    </small>
+  </>;
+}
+
+function Forecast({ p: { forecast, workers, nothing_succeeds } }: { p: PipelineLag }): VNode {
+  if (!forecast) return <p class="soft">{workers.length ? 'The rates are being measured.' : 'Needs a worker heartbeat.'}</p>;
+  const { arrivals_per_second: arrivals, completions_per_second: completions, keeps_up, drain_seconds: drain } = forecast;
+  const [verdict, why, tone] = nothing_succeeds ? ['Nothing succeeds', 'every recent call failed', 'warn']
+    : keeps_up ? ['Keeps up', 'no backlog to drain']
+      : drain != null ? [`Drained ${when(drain)}`, 'estimate: due ÷ (μ − λ), slowest partition']
+        : ['Does not drain', completions > arrivals ? 'μ ≤ λ on at least one partition' : 'μ ≤ λ', 'warn'];
+  return <ul>
+    <li class={tone}><b class="toned">{verdict}</b><small>{why}</small></li>
+    {Object.entries({ 'λ arrivals': arrivals, 'μ completions': completions }).map(([name, n]) =>
+      <li><Apart left={name} right={rate(n)} /><Bar whole={Math.max(arrivals, completions)} solid={n} /></li>)}
+  </ul>;
+}
+
+function Retention({ p, total }: { p: PipelineLag; total: Schemas['LagNumbers'] }): VNode {
+  return <ul>{p.lanes.filter(lane => lane.lane !== 'control' || lane.expires_in_seconds != null).map(lane => {
+    const { retention_seconds: kept, expires_in_seconds: left } = lane;
+    const isRisky = left != null && (left <= 0 || holds(p, 'RETENTION_RISK') && left === total.expires_in_seconds);
+    const text = kept == null ? 'no known limit' : left == null ? `keeps ${span(kept)}`
+      : left > 0 ? `${span(left)} left of ${span(kept)}` : `past its ${span(kept)}`;
+    return <li key={lane.lane} class={isRisky ? 'bad' : ''}>
+      <Apart left={lane.lane} right={<small>{isRisky ? <b class="toned">▲ {text}</b> : text}</small>} />
+      {kept != null && <Bar whole={kept} solid={kept - (left ?? kept)} />}
+    </li>;
+  })}</ul>;
+}

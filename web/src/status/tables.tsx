@@ -1,0 +1,71 @@
+/** The tables of partitions, lanes and workers, which are collapsed at first. */
+
+import type { VNode } from 'preact';
+import type { PipelineLag, Schemas } from '../api';
+import { count, moment, rate, span, taskList, when } from '../format';
+import { type Columns, Prose, ROWS, atMost } from '../ui';
+import { callRate } from './flow';
+
+interface TableProps<Row> {
+  title: string;
+  pipeline: string;
+  summary: string;
+  rows: Row[];
+  /** The first one names a row. */
+  columns: Columns<Row>;
+  note?: string;
+}
+
+function Table<Row>({ title, pipeline, summary, rows, columns, note }: TableProps<Row>): VNode {
+  return <details>
+    <summary>{title}<span class="soft"> · {summary}</span></summary>
+    <div>
+      {rows.length > 0 && <div class="scroll" tabIndex={0} role="group" aria-label={`${title} of ${pipeline}`}>
+        <table>
+          <thead><tr>{Object.keys(columns).map(head => <th scope="col">{head}</th>)}</tr></thead>
+          <tbody>{rows.map(row => <tr>{Object.values(columns).map((cell, place) => place ? <td>{cell(row)}</td> : <th scope="row">{cell(row)}</th>)}</tr>)}</tbody>
+        </table>
+      </div>}
+      {note && <small><Prose text={note} /></small>}
+    </div>
+  </details>;
+}
+
+const NUMBERS: Columns<Schemas['LagNumbers']> = {
+  'Due': of => count(of.due), 'Due for': of => span(of.due ? of.due_lag_seconds : null), 'Waiting': of => count(of.waiting),
+  'Uncommitted': of => count(of.uncommitted), 'Lost': of => count(of.lost), 'Expires': of => when(of.expires_in_seconds),
+};
+
+export function PartitionsTable({ p }: { p: PipelineLag }): VNode {
+  const delay = (of: Schemas['LagNumbers']): number => Math.max(of.due_lag_seconds ?? 0, of.stalled_seconds, of.pinned_seconds);
+  const rows = p.lanes
+    .flatMap(({ lane, partitions }) => partitions.filter(of => of.lost + of.due + of.waiting + of.uncommitted > 0).map(of => ({ ...of, name: `${lane} / ${of.partition}` })))
+    .sort((a, b) => b.lost - a.lost || delay(b) - delay(a) || b.due - a.due || b.uncommitted - a.uncommitted || b.waiting - a.waiting);
+  const [worst] = rows;
+  const field = (['lost', 'due', 'uncommitted', 'waiting'] as const).find(field => worst?.[field]);
+  return <Table title="Worst partitions" pipeline={p.pipeline} rows={rows.slice(0, ROWS)}
+    summary={worst && field ? `${worst.name} has ${atMost(worst[field])} ${field}` : 'all are caught up'}
+    note={`The counts are offsets. To see all: \`redrive lag ${p.pipeline} --partitions\``}
+    columns={{
+      'Lane / partition': of => of.name, ...NUMBERS, 'No commit for': of => span(of.stalled_seconds || null),
+      'Committed': of => of.committed ?? 'none', 'Worker': of => p.workers.find(worker => worker.tasks.includes(of.partition))?.name ?? 'none',
+    }} />;
+}
+
+export function LanesTable({ p, total }: { p: PipelineLag; total: Schemas['LagNumbers'] }): VNode {
+  return <Table title="Lanes" pipeline={p.pipeline} summary={`classic lag ${count(total.classic)}`} rows={p.lanes}
+    note={`The counts are offsets. Classic lag is what other tools show for the group \`${p.group}\`: it includes retries that are not due yet.`}
+    columns={{ 'Lane': of => of.lane, ...NUMBERS, 'Lateness': of => span(of.lateness_seconds), 'Classic lag': of => count(of.classic), 'Topic': of => of.topic }} />;
+}
+
+export function WorkersTable({ p }: { p: PipelineLag }): VNode {
+  return <Table title="Workers" pipeline={p.pipeline} summary={`${count(p.workers.length)} alive`}
+    rows={[...p.workers].sort((a, b) => Number(b.open) - Number(a.open))}
+    columns={{
+      'Worker': of => of.name, 'Breaker': of => of.open ? <b class="bad toned">open: {of.breaker}</b> : of.breaker_off ? 'off' : of.breaker,
+      'Since': of => of.since == null ? '–' : moment(of.since), 'Calls': of => rate(callRate(of)),
+      'Concurrency limit': of => of.concurrency_limit == null ? 'none' : count(of.concurrency_limit), 'Hung calls': of => of.hung ? count(of.hung.calls) : '–',
+      'Rate limit': of => of.rate == null ? 'none' : rate(of.rate), 'Tokens': of => of.tokens == null ? '–' : count(of.tokens),
+      'Tasks': of => taskList(of.tasks) || 'none',
+    }} />;
+}

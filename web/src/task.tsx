@@ -1,0 +1,96 @@
+/** The state of a view's requests, and how it is shown. */
+
+import type { VNode } from 'preact';
+import { useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { ApiError, type ScanControl, type Schemas, type Warning } from './api';
+import { count, counts } from './format';
+import { Message, type Tone } from './ui';
+
+export interface Result {
+  tone: Tone;
+  text: string;
+  hint?: string | false;
+}
+
+/** Runs one request at a time. */
+export interface Task {
+  isBusy: boolean;
+  error?: Error;
+  result?: Result | void;
+  progress?: Schemas['Progress'];
+  run: (work: (control: ScanControl) => Promise<Result | void>) => void;
+  cancel: () => void;
+}
+
+export function useTask(): Task {
+  const [state, setState] = useState<Omit<Task, 'run' | 'cancel'>>({ isBusy: false });
+  const running = useRef<AbortController | null>(null);
+  useLayoutEffect(() => () => running.current?.abort(), []);
+  return {
+    ...state,
+    cancel: () => running.current?.abort(),
+    run(work) {
+      if (running.current) return;
+      const { signal } = running.current = new AbortController();
+      setState({ isBusy: true });
+      work({ signal, onProgress: progress => setState({ isBusy: true, progress }) })
+        .then(result => ({ result }), (error: Error) => signal.aborted ? { result: { tone: 'calm', text: 'Cancelled.' } as const } : { error })
+        .then(end => {
+          running.current = null;
+          setState({ isBusy: false, ...end });
+        });
+    },
+  };
+}
+
+/** Loads the data of a view when it opens. */
+export function useLoad<T>(load: (control: ScanControl) => Promise<T>): [T | undefined, Task, (data: T) => void] {
+  const [data, setData] = useState<T>();
+  const task = useTask();
+  useLayoutEffect(() => task.run(async control => setData(await load(control))), []);
+  return [data, task, setData];
+}
+
+/** Calls the latest `poll` at this interval while the tab is visible, and at once if `isImmediate`. */
+export function usePolling(milliseconds: number, poll: () => Promise<unknown> | false, isImmediate = false): void {
+  const latest = useRef(poll);
+  latest.current = poll;
+  useLayoutEffect(() => {
+    let isOpen = true;
+    const next = async (): Promise<void> => {
+      if (!isOpen) return;
+      if (!document.hidden) await latest.current();
+      setTimeout(next, milliseconds);
+    };
+    setTimeout(next, isImmediate ? 0 : milliseconds);
+    return () => { isOpen = false; };
+  }, []);
+}
+
+/** Describes the responses of the task owners. `done` is the text if all requests were applied. */
+export function describeOutcomes({ responses: [first], counts: all }: Schemas['Outcomes'], done: string): Result {
+  if (!first || first.result === 'obeyed') return { tone: 'good', text: done };
+  const text = `Not done yet, ${first.result}: ${first.words}.${first.request && ` \`redrive answer ${first.request}\` shows the result.`}`;
+  return { tone: 'warn', text, hint: `Results: ${counts(all)}` };
+}
+
+export function TaskStatus({ task, replies = [], pollError }: { task: Task; replies?: ({ warnings?: Warning[] } | undefined)[]; pollError?: Error }): VNode {
+  const warnings = new Map(replies.flatMap(reply => reply?.warnings ?? []).map(({ message, hint }) => [message, hint]));
+  const { error, result, progress } = task;
+  const hint = error instanceof ApiError ? error.counts ? `Results: ${counts(error.counts)}` : error.hint : null;
+  return <>
+    <div class="spaced" role="status">
+      {[...warnings].map(([message, hint]) => <Message tone="warn" text={`Warning: ${message}`} hint={hint} />)}
+      {error ? <Message tone="bad" text={error.message} hint={hint} />
+        : pollError ? <Message tone="warn" text={`Not live. ${pollError.message}`} hint="The data shown may be out of date." />
+          : result ? <Message {...result} /> : task.isBusy && <p class="soft">Loading…</p>}
+    </div>
+    {progress && <div class="row">
+      <label class="fill">
+        <small>{progress.total ? `Reading ${progress.topic}: ${count(progress.read)} of ${count(progress.total)} offsets` : 'Fetching offsets'}</small>
+        <progress value={progress.read} max={progress.total || 1} />
+      </label>
+      <button onClick={task.cancel}>Cancel</button>
+    </div>}
+  </>;
+}
