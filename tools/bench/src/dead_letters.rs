@@ -39,13 +39,13 @@ pub(crate) fn found(stage: &Bench) -> Result<Table> {
     process.until(DEAD, stage.records)?;
     process.end()?;
     for _ in 0..stage.rounds {
-        let (run, printed) = timed(stage, &output, "groups")?;
+        let (run, printed) = timed(stage, &output, &["dlq", "groups"])?;
         ensure!(
             serde_json::from_str::<Value>(&printed)?.get("total") == Some(&stage.records.into()),
             "not all are counted: {printed}"
         );
         table.add(GROUPS, run);
-        let (run, printed) = timed(stage, &output, "ls")?;
+        let (run, printed) = timed(stage, &output, &["dlq", "ls"])?;
         ensure!(
             printed.lines().count() == 50,
             "a page has 50 rows: {printed}"
@@ -102,7 +102,7 @@ pub(crate) fn none_open(stage: &Bench) -> Result<Table> {
     let cases = stage.records * 3 / 100;
     let (few, many) = (recovered(cases)?, recovered(cases * 10)?);
     for (row, output, _) in stage.turns([&few, &many]) {
-        let (run, printed) = timed(stage, output, "ls")?;
+        let (run, printed) = timed(stage, output, &["dlq", "ls"])?;
         ensure!(printed.is_empty(), "a case is open: {printed}");
         table.add(row, run);
     }
@@ -110,12 +110,15 @@ pub(crate) fn none_open(stage: &Bench) -> Result<Table> {
     Ok(table)
 }
 
-/// Runs one `redrive dlq` command. Samples its memory while it runs, because Linux reports none
+/// Runs one redrive command. Samples its memory while it runs, because Linux reports none
 /// after the exit.
-fn timed(stage: &Bench, output: &Topic<'_>, what: &str) -> Result<(Run, String)> {
+pub(crate) fn timed(stage: &Bench, output: &Topic<'_>, words: &[&str]) -> Result<(Run, String)> {
     let printed = stage.folder.join("printed");
-    let mut command: Command =
-        stage.command(&["dlq", what, "--output", "json"], output, "127.0.0.1:0");
+    let mut command: Command = stage.command(
+        &[words, &["--output", "json"]].concat(),
+        output,
+        "127.0.0.1:0",
+    );
     command
         .stdout(std::fs::File::create(&printed)?)
         .stderr(Stdio::null());
@@ -127,7 +130,7 @@ fn timed(stage: &Bench, output: &Topic<'_>, what: &str) -> Result<(Run, String)>
             None => thread::sleep(Duration::from_millis(5)),
         }
     };
-    ensure!(status.success(), "redrive dlq {what} failed ({status})");
+    ensure!(status.success(), "redrive {words:?} failed ({status})");
     Ok((
         Run::from([(Seconds, begun.elapsed().as_secs_f64()), (PeakRssMb, peak)]),
         std::fs::read_to_string(printed)?,

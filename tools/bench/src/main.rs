@@ -9,6 +9,7 @@ mod batches;
 mod broker;
 mod capacity;
 mod check;
+mod console;
 mod dead_letters;
 mod distant;
 mod endpoint;
@@ -160,6 +161,10 @@ enum Part {
     DeadLetters,
     /// `dlq ls` with no open case, after 3% and 30% as many were recovered.
     Recovered,
+    /// A search by key beside a bare consumer, and its memory with ten times the records.
+    Search,
+    /// What the console's history costs a worker.
+    History,
     /// Expediting a tenth of the records beside replaying as many, and a pause meanwhile.
     Expedite,
     /// Scale: 60 and 600 partitions.
@@ -310,6 +315,11 @@ fn run(options: &Options) -> Result<()> {
             Part::Restore => tell(restore::of_keys(&stage)?),
             Part::DeadLetters => tell(dead_letters::found(&stage)?),
             Part::Recovered => tell(dead_letters::none_open(&stage)?),
+            Part::Search => {
+                tell(console::search(&stage)?);
+                tell(console::search_memory(&stage)?);
+            }
+            Part::History => tell(console::history(&stage)?),
             Part::Expedite => tell(expedite::beside_replay(&stage)?),
             Part::Partitions | Part::Workers | Part::Waiting | Part::Tiers => {
                 tell(scale::along(&stage, &axes)?)

@@ -102,9 +102,9 @@ impl Peer {
         let idle = stage.jvms.idle.borrow_mut().remove(&self);
         let mut jvm = idle.map_or_else(|| self.start_jvm(stage), Ok)?;
         jvm.reset_cpu()?;
-        jvm.post("/start", &job)?;
+        jvm.request("POST /start", &job)?;
         let run = measure(&mut jvm)?;
-        jvm.post("/stop", "")?;
+        jvm.request("POST /stop", "")?;
         if !stage.jvms.cold {
             stage.jvms.idle.borrow_mut().insert(self, jvm);
         }

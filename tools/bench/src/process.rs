@@ -96,11 +96,11 @@ impl Measured {
     }
 
     /// Sends a request to the listener that serves the metrics.
-    pub(crate) fn post(&self, path: &str, body: &str) -> Result<()> {
-        let response = self.probes.call(&format!("POST {path}"), "", body);
+    pub(crate) fn request(&self, line: &str, body: &str) -> Result<()> {
+        let response = self.probes.call(line, "", body);
         ensure!(
             response.as_ref().is_some_and(|said| said.status == 200),
-            "`{path}` returned {response:?}\n{}",
+            "`{line}` returned {response:?}\n{}",
             self.last_log_lines()
         );
         Ok(())
