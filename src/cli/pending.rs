@@ -236,7 +236,9 @@ fn withdraw(
         &args.request_args.requester()?.0,
     );
     needs_filter(selection.words().is_empty() && !args.all)?;
-    let mut requests = context.client.prepare_withdrawals(selection, intent)?;
+    let (mut requests, _) = context
+        .client
+        .prepare_withdrawals(selection, intent, usize::MAX)?;
     if args.request_args.yes() && selection.words() == selection.terms.cases {
         // Also send requests for named records that are no longer waiting. The owning task responds
         // that it is too late.

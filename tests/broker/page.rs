@@ -86,7 +86,7 @@ fn the_web_ui_follows_a_real_pipeline_whose_reports_match_the_fixtures() {
     browser.wait_for_text("● Live .* OK .* Due 0 .* Waiting 0 .* breaker off .* limit 50/s");
     send(b"fails", 3);
     browser
-        .wait_for_text("FAILING .* recent failure: .* Due 0 .* Waiting 1 not late .* 2 behind their keys .* 1 until 20m .* λ arrivals");
+        .wait_for_text("FAILING .* recent failure: .* Due 0 .* Waiting 1 not late; .* 2 behind their keys .* 1 until 20m .* λ arrivals");
     assert_eq!(
         worker.end().code(),
         Some(0),

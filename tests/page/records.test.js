@@ -22,7 +22,7 @@ const full = () => ({
   'POST waiting/list': [200, {
     total: 120, records: [{ record: 'retry.1m/3/4', origin: ORIGIN, due: NOW, attempts: 1, class: 'transient', reason: 'http-503', detail: 'try later', key: 'c-17' }],
   }],
-  'POST waiting/cancel': [200, { matched: 120, tiers: { 'retry.1m': 120 }, filter: { until: '2026-01-15T09:30:00Z' }, leaves_keys_blocked: true }],
+  'POST waiting/cancel': [200, { matched: 120, limit: 50000, tiers: { 'retry.1m': 120 }, filter: { until: '2026-01-15T09:30:00Z' }, leaves_keys_blocked: true }],
   'POST keys/list': [200, {
     more: 3, masked: false,
     keys: [{

@@ -67,12 +67,16 @@ impl<'a> KeyReader<'a> {
         self.decoder.resolve(texts, encoding, &self.log)
     }
 
-    /// The full state of these keys.
-    pub fn show(&mut self, keys: &BTreeSet<Vec<u8>>) -> Result<KeysReport, DlqError> {
+    /// The state of these keys, each with its first `max_held` held records.
+    pub fn show(
+        &mut self,
+        keys: &BTreeSet<Vec<u8>>,
+        max_held: usize,
+    ) -> Result<KeysReport, DlqError> {
         let mut state = self.collect(KeySelection::Keys(keys.clone()))?;
         self.decoder.add_decoded(&mut state);
         let Pipeline { name, policy, .. } = self.pipeline;
-        Ok(KeysReport::of(name, &policy.order, keys, &state))
+        Ok(KeysReport::of(name, &policy.order, keys, &state, max_held))
     }
 
     /// The `limit` keys whose records have been held or waiting for longest.

@@ -29,7 +29,7 @@ pub(super) fn run(
     let mut reader = common.open(topology)?;
     let keys = reader.resolve(keys, common.encoding())?;
     super::warn_of_open_transactions(topology, reader.pipeline());
-    let shown = reader.show(&keys)?;
+    let shown = reader.show(&keys, usize::MAX)?;
     match common.output {
         OutputFormat::Text => print_text(&shown, file, out)?,
         OutputFormat::Json => {

@@ -59,7 +59,7 @@ fn an_incident_is_worked_without_a_terminal_and_its_history_survives_a_restart()
     drive(
         &mut browser,
         &format!(
-            "see recent failure: no-stock .* cannot ship {MARKUP} .* Waiting 1 not late .* Failures from
+            "see recent failure: no-stock .* cannot ship {MARKUP} .* Waiting 1 not late; .* Failures from
             fill Find a record={MARKUP}
             click Search
             see Searched .* 1 record found .* written to the source .* Verdict: waiting until

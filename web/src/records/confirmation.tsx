@@ -17,7 +17,7 @@ interface Props<P> {
   apply: (preview: P, ticket?: string) => Promise<Reply<P>>;
   /** The label of the button, or `false` if there is nothing to apply. */
   label: (preview: P) => string | false;
-  done: (applied: number) => string;
+  done: (applied: number, remaining: number) => string;
   children: (preview: P) => ComponentChildren;
 }
 
@@ -34,7 +34,7 @@ function Permitted<P extends object>({ pipeline, preview: load, apply, label, do
     <TaskStatus task={task} replies={[reply]} />
     {preview && <Form onSubmit={({ ticket }) => button && task.run(async () => {
       const result = await apply(preview, ticket).finally(() => setSent(true));
-      if (isOutcomes(result)) return describeOutcomes(result, done(result.counts.obeyed ?? 0));
+      if (isOutcomes(result)) return describeOutcomes(result, done(result.counts.obeyed ?? 0, result.remaining ?? 0));
     })}>
       <h3>Preview: nothing is changed yet</h3>
       {children(preview)}

@@ -22,7 +22,7 @@ export function Keys({ pipeline, query: { key } }: Place): VNode {
     <TaskStatus task={task} replies={[found]} />
     {found && !found.keys.length && <p>{key ? 'This key has no state.' : 'No record is held, and no key is blocked by a record in a tier.'}</p>}
     {found?.masked && found.keys.length > 0 && <div class="row">
-      <small>This pipeline has a mask, so only an admin can see keys and versions here. Unmasking is recorded in the audit log.</small>
+      <small>Keys and versions are hidden. With a mask, only an admin can unmask them, which is audited. A key from the value requires the operator role.</small>
       {may('admin') && <button onClick={unmask}>Unmask</button>}
     </div>}
     {found?.keys.map(state => <KeyState pipeline={pipeline} state={state} />)}

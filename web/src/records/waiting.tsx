@@ -70,8 +70,8 @@ function Withdraw({ pipeline, query, action }: Place & { action: 'expedite' | 'c
   return <Confirmation<Schemas['WithdrawPreview']> pipeline={pipeline} role="operator"
     preview={() => post(pipeline, route, { ...selection, filter: filterOf(query) })}
     apply={({ filter }, ticket) => post(pipeline, route, { ...selection, filter, ticket, yes: true })}
-    label={({ matched }) => matched > 0 && `${verb} ${count(matched)}`}
-    done={applied => `${done}: ${plural(applied, 'record')}.`}>
+    label={({ matched, limit }) => matched > 0 && `${verb} ${matched > limit ? `the first ${count(limit)}` : count(matched)}`}
+    done={(applied, remaining) => `${done}: ${plural(applied, 'record')}.${remaining ? ` Repeat the action for the other ${count(remaining)}.` : ''}`}>
     {({ matched, tiers, filter, leaves_keys_blocked }) => <>
       <p class="large"><Figure n={matched} word={`would be ${effect}`} href={recordsAddress(pipeline, 'waiting', query)} /></p>
       <Facts rows={[

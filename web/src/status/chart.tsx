@@ -61,7 +61,7 @@ export function Chart({ title, times, lines, bands }: { title: string; times: nu
   const text = ({ format }: Line, value?: number | null): string => value == null ? '–' : format(value);
   const peak = (line: Line): number | null => line.values.some(value => value != null) ? most(line.values, value => value) : null;
   return <figure>
-    <figcaption class="row apart"><h4>{title}</h4><small>{cursor == null ? 'now' : moment(times[shown] ?? 0).slice(11)}</small></figcaption>
+    <figcaption class="row apart"><h4>{title}</h4><small>{cursor == null ? 'latest step' : moment(times[shown] ?? 0).slice(11)}</small></figcaption>
     <div class="chart" ref={container} role="img" aria-label={`Peaks: ${lines.map(line => `${line.label} ${text(line, peak(line))}`).join(', ')}`} />
     <ul class="row legend">{lines.map(line => <li>
       <svg viewBox="0 0 20 8" aria-hidden><path d="M0 4H20" stroke={`var(--${line.color})`} stroke-width="2" stroke-dasharray={line.dash?.join(' ')} /></svg>

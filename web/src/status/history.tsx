@@ -58,7 +58,7 @@ export function History({ pipeline }: { pipeline: string }): VNode {
   const [range, setRange] = useState<keyof typeof RANGES>('1 hour');
   usePolling(POLL_MS, () => get(pipeline, 'history').then(setHistory).then(() => setError(null), setError), true);
   const [name, duration] = RANGES[range];
-  const charts = useMemo(() => history && <Charts series={history[name]} duration={duration} />, [history, range]);
+  const charts = useMemo(() => history && <Charts series={history[name]} hour={history.hour} duration={duration} />, [history, range]);
   return <div class="part spaced history">
     <div class="row apart">
       <h3>History</h3>
@@ -70,7 +70,7 @@ export function History({ pipeline }: { pipeline: string }): VNode {
   </div>;
 }
 
-function Charts({ series, duration }: { series: Series; duration: number }): VNode {
+function Charts({ series, hour, duration }: { series: Series; hour: Series; duration: number }): VNode {
   const step = series.step_seconds * 1000;
   const steps = Math.min(duration / series.step_seconds, series.due.length);
   const start = series.start + (series.due.length - steps) * step;
@@ -78,15 +78,17 @@ function Charts({ series, duration }: { series: Series; duration: number }): VNo
   const values = (column: Column): Values => series[column].slice(-steps);
   const periods = PERIODS.map(({ columns, above = 0, ...period }) => {
     const all = columns.map(values);
-    return { ...period, spans: spansOf(times.filter((_, index) => all.some(column => (column[index] ?? 0) > above)), step) };
+    const isOngoing = columns.some(column => (hour[column].at(-1) ?? 0) > above);
+    return { ...period, isOngoing, spans: spansOf(times.filter((_, index) => all.some(column => (column[index] ?? 0) > above)), step) };
   });
   const bands = periods.flatMap(({ tone, spans }): Band[] => tone ? spans.map(([from, to]) => ({ from, to, tone })) : []);
+  const latest = hour.start + (hour.due.length - 1) * hour.step_seconds * 1000;
   const clock = (at: number): string => moment(at).slice(11, 19);
   return <>
-    <ul class="row periods">{periods.map(({ label, tone, spans }) => {
+    <ul class="row periods">{periods.map(({ label, tone, isOngoing, spans }) => {
       const [from, to] = spans.at(-1) ?? [];
       return from != null && to != null && <li key={label} class={tone}>
-        {tone && <i class="swatch" />}<b>{label}</b> {from === start ? 'before' : 'from'} {clock(from)} until {to === start + steps * step ? 'now' : clock(to)}
+        {tone && <i class="swatch" />}<b>{label}</b> {from === start ? 'before' : 'from'} {clock(from)} until {isOngoing ? 'now' : clock(Math.min(to, latest))}
         {spans.length > 1 && <span class="soft">, and {count(spans.length - 1)} earlier</span>}
       </li>;
     })}</ul>

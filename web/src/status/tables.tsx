@@ -4,6 +4,7 @@ import type { VNode } from 'preact';
 import type { PipelineLag, Schemas } from '../api';
 import { count, moment, rate, span, taskList, when } from '../format';
 import { type Columns, Prose, ROWS, atMost } from '../ui';
+import { waitingIn } from './conditions';
 import { callRate } from './flow';
 
 interface TableProps<Row> {
@@ -54,8 +55,8 @@ export function PartitionsTable({ p }: { p: PipelineLag }): VNode {
 
 export function LanesTable({ p, total }: { p: PipelineLag; total: Schemas['LagNumbers'] }): VNode {
   return <Table title="Lanes" pipeline={p.pipeline} summary={`classic lag ${count(total.classic)}`} rows={p.lanes}
-    note={`The counts are offsets. Classic lag is what other tools show for the group \`${p.group}\`: it includes retries that are not due yet.`}
-    columns={{ 'Lane': of => of.lane, ...NUMBERS, 'Lateness': of => span(of.lateness_seconds), 'Classic lag': of => count(of.classic), 'Topic': of => of.topic }} />;
+    note={`The counts are offsets, except for an exact waiting count. Classic lag is what other tools show for the group \`${p.group}\`: it includes retries that are not due yet.`}
+    columns={{ 'Lane': of => of.lane, ...NUMBERS, 'Waiting': of => waitingIn([of]).text, 'Lateness': of => span(of.lateness_seconds), 'Classic lag': of => count(of.classic), 'Topic': of => of.topic }} />;
 }
 
 export function WorkersTable({ p }: { p: PipelineLag }): VNode {

@@ -263,7 +263,8 @@ impl RangeReader {
         })
     }
 
-    fn read_until(
+    /// Like [`Self::read`], but `each` can also end the read of only its partition.
+    pub fn read_until(
         &self,
         ranges: &[OffsetRange],
         mut each: impl FnMut(Partition, Record) -> ControlFlow<Stop>,
@@ -625,7 +626,8 @@ impl fmt::Debug for RangeReader {
 }
 
 /// What a reader has read enough of.
-enum Stop {
+#[derive(Debug)]
+pub enum Stop {
     Partition,
     All,
 }

@@ -5,7 +5,8 @@ use std::ops::ControlFlow;
 
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::{DlqClient, DlqError};
-use redrive_core::position::{Lane, Offset};
+use redrive_core::position::Lane;
+use redrive_kafka::ops::range_reader::Stop;
 use redrive_topology::model::Start;
 
 impl DlqClient {
@@ -22,20 +23,19 @@ impl DlqClient {
         for range in &mut ranges {
             let of_task = progress.get(&range.partition);
             range.from = of_task.map_or(range.from, |it| it.next.max(range.from));
-            // Each record may be followed by a transaction marker.
-            range.to = (range.from.0..range.to.0)
-                .map(Offset)
-                .filter(|offset| of_task.is_none_or(|it| !it.is_committed(*offset)))
-                .nth(limit.saturating_mul(2))
-                .unwrap_or(range.to);
         }
-        let mut first = BTreeMap::new();
-        self.logs.read(&ranges, |task, record| {
+        let (mut first, mut found) = (BTreeMap::new(), BTreeMap::<_, usize>::new());
+        self.logs.read_until(&ranges, |task, record| {
             if (progress.get(&task)).is_none_or(|it| !it.is_committed(record.offset)) {
                 let order = (record.timestamp, task, record.offset);
                 first.insert(order, DeadLetter::outside(source, task, record));
                 if first.len() > limit {
                     first.pop_last();
+                }
+                let found = found.entry(task).or_default();
+                *found += 1;
+                if *found >= limit {
+                    return ControlFlow::Break(Stop::Partition);
                 }
             }
             ControlFlow::Continue(())

@@ -66,17 +66,22 @@ impl DlqClient {
         Ok((first.into_values().collect(), all))
     }
 
-    /// Prepares a request for each selected record.
+    /// Prepares a request for each of the first `limit` selected records, and counts the others.
     pub fn prepare_withdrawals(
         &self,
         selection: &PendingSelection,
         action: PendingAction,
-    ) -> Result<Vec<PreparedRequest>, DlqError> {
-        let mut requests = Vec::new();
+        limit: usize,
+    ) -> Result<(Vec<PreparedRequest>, usize), DlqError> {
+        let (mut requests, mut remaining) = (Vec::new(), 0);
         self.pending(selection, |pending| {
-            requests.extend(action.to_request(&pending.to_string()));
+            if requests.len() < limit {
+                requests.extend(action.to_request(&pending.to_string()));
+            } else {
+                remaining += 1;
+            }
         })?;
-        Ok(requests)
+        Ok((requests, remaining))
     }
 
     /// Whether later versions of a record's key keep waiting after this action.

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -24,7 +24,7 @@ use utoipa::ToSchema;
 
 use crate::dlq::Clocks;
 use crate::http::console::{self, AdminPort};
-use crate::http::{Listener, report, run_blocking, serve};
+use crate::http::{Listener, report, serve};
 use crate::lag::Feed;
 use crate::lag::report::RecentFailure;
 use redrive_core::replay::ReplayId;
@@ -46,7 +46,7 @@ pub mod tokens;
 use auth::Authenticator;
 use executor::{Executor, Target};
 use response::{ApiError, ApiResponse, ErrorCode};
-use routes::{MAX_BODY, PREFIX, RELEASED_PREFIX, Route};
+use routes::{MAX_BODY, PREFIX, Queue, RELEASED_PREFIX, Route};
 use tokens::{Role, Tokens, TokensError, TokensFile, User};
 
 /// Limits how long a slow upload can hold memory.
@@ -166,7 +166,8 @@ impl fmt::Debug for Operations {
 }
 
 fn router(shared: &Arc<OperationsInner>) -> Router {
-    let document = || async { ApiResponse::ok(&run_blocking(openapi::document).await) };
+    static DOCUMENT: LazyLock<Value> = LazyLock::new(openapi::document);
+    let document = || async { ApiResponse::ok(&*DOCUMENT) };
     let mut router = report::routes(shared.executor.lag.clone())
         .route(&format!("{PREFIX}failure"), get(failure))
         .route_layer(middleware::from_fn_with_state(
@@ -306,7 +307,7 @@ async fn operate(
         (Err(problem), Err(_)) | (Ok(_), Err(problem)) => return Err(problem),
     };
     let (call, scan) = (target.route.parse(&body?)?, Scan::default());
-    let is_scan = target.route.is_scan;
+    let is_scan = target.route.queue == Queue::Scan;
     let result = Arc::clone(executor).execute(target, user, call, scan.clone());
     Ok(if is_scan {
         stream::respond(&head.headers, scan, result).await

@@ -53,6 +53,8 @@ pub struct KeyReport {
     pub aside: Vec<(i64, i64)>,
     pub dead: Option<OriginReport>,
     pub held: Vec<HeldReport>,
+    #[serde(skip)]
+    pub held_count: usize,
     pub unreadable: Vec<String>,
     /// The version to skip to, if missing versions block the key and none waits in a tier.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -93,6 +95,7 @@ impl KeysReport {
         order: &OrderPolicy,
         wanted: &BTreeSet<Vec<u8>>,
         gathered: &StateCollector,
+        max_held: usize,
     ) -> Self {
         let known: BTreeSet<&Vec<u8>> = gathered.keys.keys().map(|(key, _)| key).collect();
         let unknown = wanted.iter().filter(|key| !known.contains(key));
@@ -102,7 +105,7 @@ impl KeysReport {
         });
         let keys = gathered.keys.iter();
         let keys = keys.map(|((key, partition), of_key)| {
-            KeyReport::of(order, (key, *partition), of_key, gathered)
+            KeyReport::of(order, (key, *partition), of_key, gathered, max_held)
         });
         Self {
             pipeline: pipeline.to_owned(),
@@ -125,6 +128,7 @@ impl KeyReport {
         (key, partition): (&[u8], Partition),
         of_key: &CollectedKey,
         gathered: &StateCollector,
+        max_held: usize,
     ) -> Self {
         let clock = clock_of(&gathered.clocks, partition);
         let origin =
@@ -173,8 +177,10 @@ impl KeyReport {
             held: of_key
                 .held
                 .iter()
+                .take(max_held)
                 .map(|(place, held)| HeldReport::of(order, of_key, (*place, held), clock))
                 .collect(),
+            held_count: of_key.held.len(),
             unreadable: of_key.unreadable.values().cloned().collect(),
             skip_to: hold_reason::skips_to(order, of_key).map(|to| to.0),
             key_bytes: key.to_vec(),

@@ -14,7 +14,8 @@ use utoipa::ToSchema;
 use crate::lag::report::Lag;
 use redrive_core::time::Monotonic;
 
-pub(super) mod refill;
+pub(super) mod exchange;
+mod refill;
 mod sample;
 mod series;
 
@@ -72,6 +73,7 @@ impl Histories {
                 (&mut recorder.history, &mut recorder.intervals);
             hour.add(&sample, of_hour);
             day.add(&sample, of_day);
+            day.average_rates_of(hour);
         }
     }
 
@@ -95,7 +97,7 @@ impl Histories {
     }
 
     /// The keys and values to publish at `now`, or all of them without a time.
-    pub(super) fn take_due(&self, now: Option<Monotonic>) -> Vec<(String, Vec<u8>)> {
+    fn take_due(&self, now: Option<Monotonic>) -> Vec<(String, Vec<u8>)> {
         let record = |(pipeline, recorder): (&String, &mut Recorder)| {
             match now {
                 Some(now) if now < recorder.publish_at => return None,

@@ -4,8 +4,7 @@
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::panic::{self, AssertUnwindSafe};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io, thread};
 
@@ -13,9 +12,9 @@ use crossbeam_channel::{Receiver, Sender};
 use tokio::sync::watch;
 
 use crate::lag::cache::HeartbeatCache;
-use crate::lag::collector::{Clocks, Collector, Detail};
+use crate::lag::collector::{Collector, Detail};
 use crate::lag::exposition::Exposition;
-use crate::lag::history::refill::refill;
+use crate::lag::history::exchange::Exchange;
 use crate::lag::history::{Histories, History};
 use crate::lag::report::{Lag, PipelineLag, RecentFailure};
 use redrive_core::time::Monotonic;
@@ -96,18 +95,8 @@ impl Feed {
 pub struct Monitor {
     stop: Option<Sender<()>>,
     ended: Receiver<()>,
-    exchange: Arc<HistoryExchange>,
-    /// The thread has no strong reference, because it may outlive the flush at shutdown.
+    exchange: Arc<Exchange>,
     _producer: Option<Arc<HeartbeatProducer>>,
-}
-
-/// Reads and publishes the history on the heartbeat topic.
-struct HistoryExchange {
-    histories: Histories,
-    producer: Weak<HeartbeatProducer>,
-    clocks: Clocks,
-    /// An earlier publication would replace the stored history with an almost empty one.
-    is_refilled: AtomicBool,
 }
 
 impl Monitor {
@@ -121,13 +110,14 @@ impl Monitor {
         let ((stop, stopped), (ends, ended)) =
             (crossbeam_channel::bounded(0), crossbeam_channel::bounded(0));
         collector.histories = feed.histories.clone();
-        let exchange = Arc::new(HistoryExchange {
-            histories: feed.histories.clone(),
-            producer: producer.as_ref().map_or_else(Weak::new, Arc::downgrade),
-            clocks: Arc::clone(&collector.clocks),
-            is_refilled: AtomicBool::new(false),
-        });
-        let (topology, shared) = (topology.clone(), Arc::clone(&exchange));
+        let clocks = Arc::clone(&collector.clocks);
+        let exchange = Exchange::new(
+            feed.histories.clone(),
+            topology,
+            producer.as_ref(),
+            Arc::clone(&clocks),
+        );
+        let shared = Arc::clone(&exchange);
         let mut refresh = move || {
             let lag = collector.next(&stopped, || {
                 if feed.latest.is_closed() {
@@ -137,15 +127,11 @@ impl Monitor {
                 }
             })?;
             let has_brokers = lag.pipelines.iter().any(|it| it.total.is_some());
-            let now = (shared.clocks)().mono;
+            let now = clocks().mono;
             feed.update(lag, now);
-            if has_brokers && !shared.is_refilled.load(Ordering::Relaxed) {
-                let refilled = refill(&shared.histories, &topology, now);
-                shared
-                    .is_refilled
-                    .store(refilled.is_ok(), Ordering::Relaxed);
+            if has_brokers {
+                shared.advance(now);
             }
-            shared.publish(Some(now));
             Some(())
         };
         thread::Builder::new()
@@ -177,21 +163,7 @@ impl fmt::Debug for Monitor {
 impl Drop for Monitor {
     fn drop(&mut self) {
         self.stop = None;
-        self.exchange.publish(None);
+        self.exchange.close();
         let _ = self.ended.recv_timeout(SHUTDOWN_TIMEOUT);
-    }
-}
-
-impl HistoryExchange {
-    /// Publishes the histories that are due at `now`, or all of them without a time.
-    fn publish(&self, now: Option<Monotonic>) {
-        if let Some(producer) = self.producer.upgrade()
-            && self.is_refilled.load(Ordering::Relaxed)
-        {
-            for (key, value) in self.histories.take_due(now) {
-                // The workers report that this topic cannot be written.
-                let _ = producer.publish(&key, Some(&value), (self.clocks)().wall);
-            }
-        }
     }
 }

@@ -12,7 +12,7 @@ fn shown(order: &OrderPolicy, keys: &[&str], log: &Log) -> KeysReport {
     let wanted: BTreeSet<Vec<u8>> = keys.iter().map(|key| key.as_bytes().to_vec()).collect();
     let mut gathered = StateCollector::new(KeySelection::Keys(wanted.clone()));
     log.read(|logged| gathered.take(logged));
-    KeysReport::of("payments", order, &wanted, &gathered)
+    KeysReport::of("payments", order, &wanted, &gathered, usize::MAX)
 }
 
 fn text(shown: &KeysReport) -> String {

@@ -45,7 +45,7 @@ impl Coverage {
             })) if other != *topic => Some(format!("`{other}`: {detail}")),
             Err(DlqError::Kafka(OpsError::Topic { detail, .. })) => Some(detail),
             Err(DlqError::Kafka(OpsError::TimeLimit { .. })) => {
-                Some("the time limit was reached".to_owned())
+                Some("the time limit was reached before its newest records".to_owned())
             }
             Err(error) => return Err(error),
         };

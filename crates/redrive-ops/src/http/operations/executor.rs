@@ -10,7 +10,7 @@ use crate::dlq::{Clocks, DlqClient, DlqError};
 use crate::http::operations::api::Context;
 use crate::http::operations::replays::Replays;
 use crate::http::operations::response::{ApiError, ApiResponse, ErrorCode};
-use crate::http::operations::routes::{Call, Route};
+use crate::http::operations::routes::{Call, Queue, Route};
 use crate::http::operations::tokens::User;
 use crate::http::run_blocking;
 use crate::lag::Feed;
@@ -22,10 +22,10 @@ use redrive_topology::model::{Pipeline, Topology};
 /// The maximum number of concurrent operations. Each may hold tens of megabytes in addition to the
 /// workers' memory.
 const MAX_CONCURRENT: usize = 4;
-/// Scans have their own limit, so that they cannot delay a pause.
 const MAX_SCANS: usize = 2;
+const MAX_URGENT: usize = 2;
 /// One thread per operation, one to audit unauthenticated requests, and one for the lag report.
-pub(super) const THREADS: usize = MAX_CONCURRENT + MAX_SCANS + 2;
+pub(super) const THREADS: usize = MAX_CONCURRENT + MAX_SCANS + MAX_URGENT + 2;
 
 /// How long a scan waits for another one to end.
 const SCAN_QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,6 +45,7 @@ pub(super) struct Executor {
     pools: Vec<Arc<ClientPool>>,
     permits: Arc<Semaphore>,
     scan_permits: Arc<Semaphore>,
+    urgent_permits: Arc<Semaphore>,
     /// Unauthenticated requests queue separately, so they cannot delay others.
     unauthenticated_permit: Arc<Semaphore>,
     /// The start of the current minute, and its number of unauthenticated requests.
@@ -92,6 +93,7 @@ impl Executor {
             unauthenticated_permit: Arc::new(Semaphore::new(1)),
             unauthenticated: Mutex::default(),
             scan_permits: Arc::new(Semaphore::new(MAX_SCANS)),
+            urgent_permits: Arc::new(Semaphore::new(MAX_URGENT)),
             replays: Replays::default(),
             lag,
         }
@@ -122,17 +124,19 @@ impl Executor {
         call: Call,
         scan: Scan,
     ) -> Result<ApiResponse, ApiError> {
-        let (permit, scan) = if target.route.is_scan {
-            let permit = tokio::time::timeout(SCAN_QUEUE_TIMEOUT, acquire(&self.scan_permits));
-            let permit = permit.await.map_err(|_| {
+        let (permit, scan) = match target.route.queue {
+            Queue::Scan => {
+                let permit = tokio::time::timeout(SCAN_QUEUE_TIMEOUT, acquire(&self.scan_permits));
+                let permit = permit.await.map_err(|_| {
                 let words = format!(
                     "this process already runs {MAX_SCANS} scans\nhint: try again when one has ended, or use the command line"
                 );
                 ApiError::new(ErrorCode::TooManyScans, words)
             })?;
-            (permit, scan.limited_to(SCAN_TIME_LIMIT))
-        } else {
-            (acquire(&self.permits).await, scan)
+                (permit, scan.limited_to(SCAN_TIME_LIMIT))
+            }
+            Queue::Urgent => (acquire(&self.urgent_permits).await, scan),
+            Queue::Other => (acquire(&self.permits).await, scan),
         };
         self.with_client(permit, Arc::clone(&target.pool), move |executor, client| {
             let actor = Actor {

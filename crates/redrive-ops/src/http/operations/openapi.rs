@@ -112,7 +112,7 @@ fn of_route(route: &Route, path: &str, schemas: &mut Schemas) -> Value {
         { "type": "object", "properties": { "warnings": warnings } },
     ] });
     let mut content = BTreeMap::from([("application/json", json!({ "schema": reply }))]);
-    if route.is_scan {
+    if route.queue == routes::Queue::Scan {
         let description = "With this `Accept` header: `progress` events with a `Progress`, then one `result` event with the reply or an `Error`.";
         content.insert(
             "text/event-stream",

@@ -36,12 +36,21 @@ pub(super) struct Route {
     pub(super) action: &'static str,
     pub(super) summary: &'static str,
     pub(super) permission: Permission,
-    /// A scan only reads. It has a time limit, and ends when its caller disconnects.
-    pub(super) is_scan: bool,
+    pub(super) queue: Queue,
     pub(super) max_body: usize,
     pub(super) request: Describe,
     pub(super) reply: Describe,
     parse: Parse,
+}
+
+/// Each queue has its own limit of concurrent operations.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Queue {
+    /// Pause and resume never wait for a long operation.
+    Urgent,
+    /// A scan only reads. It has a time limit, and ends when its caller disconnects.
+    Scan,
+    Other,
 }
 
 /// A parsed request.
@@ -60,16 +69,16 @@ pub(super) fn all() -> Vec<Route> {
     let change = || Operator.to("changing a case");
     let control_job = || Operator.to("controlling a replay");
     vec![
-        post("pause", "pause", control(), pipeline::pause).about("Pause every task"),
-        post("resume", "resume", control(), pipeline::resume).about("Resume every task, and close open circuit breakers"),
+        post("pause", "pause", control(), pipeline::pause).queued(Queue::Urgent).about("Pause every task"),
+        post("resume", "resume", control(), pipeline::resume).queued(Queue::Urgent).about("Resume every task, and close open circuit breakers"),
         post("losses/acknowledge", "acknowledge-loss", control(), pipeline::acknowledge).about("Acknowledge lost records"),
 
-        post("search", "trace", view(), records::search).scan().about("Find records by key or id, each with a timeline and a verdict"),
-        post("due/list", "due ls", view(), records::due).scan().about("List the first source records that have no outcome"),
-        post("waiting/list", "pending ls", view(), records::waiting).scan().about("List the records in retry tiers"),
+        post("search", "trace", view(), records::search).queued(Queue::Scan).about("Find records by key or id, each with a timeline and a verdict"),
+        post("due/list", "due ls", view(), records::due).queued(Queue::Scan).about("List the first source records that have no outcome"),
+        post("waiting/list", "pending ls", view(), records::waiting).queued(Queue::Scan).about("List the records in retry tiers"),
         post("waiting/expedite", "expedite", withdraw(), records::expedite).about("Retry waiting records now"),
         post("waiting/cancel", "cancel", withdraw(), records::cancel).about("Turn waiting records into closed dead letters"),
-        post("keys/list", "versions", view(), keys::list).scan().about("Show held keys, or one key, and why their records are held"),
+        post("keys/list", "versions", view(), keys::list).queued(Queue::Scan).about("Show held keys, or one key, and why their records are held"),
         post("keys/skip", "skip-versions", Admin.to("skipping a version"), keys::skip).about("Mark the versions of a key as applied"),
 
         post("dead-letters/list", "ls", view(), dead_letters::list).released("ls").about("List dead letters, newest first"),
@@ -119,7 +128,7 @@ fn post<Q: Request, R: Reply + 'static>(
         action,
         summary: "",
         permission,
-        is_scan: false,
+        queue: Queue::Other,
         max_body: MAX_BODY,
         request: openapi::describe::<Q>,
         reply: openapi::describe::<R>,
@@ -172,11 +181,8 @@ impl Route {
         }
     }
 
-    fn scan(self) -> Self {
-        Self {
-            is_scan: true,
-            ..self
-        }
+    fn queued(self, queue: Queue) -> Self {
+        Self { queue, ..self }
     }
 
     fn large(self) -> Self {

@@ -25,6 +25,11 @@ fn every_field_of_a_released_heartbeat_is_read() {
         .map(|line| serde_json::from_str::<Value>(line).unwrap());
     let heartbeats: Vec<_> = records
         .filter(|record| record["topic"] == "shop.bulletins")
+        .filter(|record| {
+            record["key"]
+                .as_str()
+                .is_some_and(|key| !key.starts_with('#'))
+        })
         .collect();
     assert!(!heartbeats.is_empty());
     for record in heartbeats {

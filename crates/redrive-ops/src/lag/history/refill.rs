@@ -1,6 +1,6 @@
 //! Reads the latest history of each pipeline from the heartbeat topic.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use redrive_kafka::ops::range_reader::RangeReader;
 use redrive_kafka::ops::scan::Scan;
 use redrive_topology::model::Topology;
 
-/// The next lag report waits for the refill, and the console calls it stale after 10 seconds.
-const TIME_LIMIT: Duration = Duration::from_secs(5);
+/// A new pipeline has no history, so the search for it would read all heartbeats.
+const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 /// The first window holds a minute of heartbeats of a few workers. Each further one is larger.
 const FIRST_WINDOW: i64 = 500;
@@ -22,9 +22,10 @@ const GROWTH: i64 = 4;
 
 /// Reads backwards from the end of the topic, until every pipeline has a history or the topic or
 /// the time ends.
-pub(in crate::lag) fn refill(
+pub(super) fn refill(
     histories: &Histories,
     topology: &Topology,
+    scan: &Scan,
     now: Monotonic,
 ) -> Result<(), OpsError> {
     let Some(pipeline) = topology.pipelines.first() else {
@@ -34,7 +35,7 @@ pub(in crate::lag) fn refill(
     let Some(mut unread) = reader.bounds(&topology.bulletins.name)?.into_iter().next() else {
         return Ok(());
     };
-    reader.set_scan(Scan::default().limited_to(TIME_LIMIT));
+    reader.set_scan(scan.limited_to(TIME_LIMIT));
     let mut missing: BTreeSet<_> = topology.pipelines.iter().map(|it| &*it.name).collect();
     let mut size = FIRST_WINDOW;
     while unread.from < unread.to && !missing.is_empty() {
@@ -43,13 +44,21 @@ pub(in crate::lag) fn refill(
             ..unread.clone()
         };
         (unread.to, size) = (window.from, size.saturating_mul(GROWTH));
+        // An earlier history has incomplete rates for its last steps.
+        let mut latest = BTreeMap::new();
         let read = reader.read(&[window], |_, record| {
-            let key = record.key.as_deref().unwrap_or_default();
-            if histories.ingest(key, record.value.as_deref(), now) {
-                missing.retain(|name| Some(*name) != pipeline_of(key));
+            if let Some(key) = record.key
+                && pipeline_of(&key).is_some_and(|name| missing.contains(name))
+            {
+                latest.insert(key, record.value);
             }
             ControlFlow::Continue(())
         });
+        for (key, value) in latest {
+            if histories.ingest(&key, value.as_deref(), now) {
+                missing.retain(|name| Some(*name) != pipeline_of(&key));
+            }
+        }
         match read {
             Err(OpsError::TimeLimit { .. }) => break,
             read => read?,

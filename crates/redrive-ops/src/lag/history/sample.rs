@@ -16,6 +16,9 @@ const MAX_DISTANCE: i64 = 30_000;
 /// The number of values for which a step keeps the peak.
 pub(super) const GAUGES: usize = 7;
 
+/// The number of outcomes that have a rate.
+pub(super) const RATES: usize = 4;
+
 /// Handler calls by duration: one count for each bucket of [`CALL_SECONDS`], and one for longer calls.
 pub(super) type Durations = [u64; CALL_SECONDS.len() + 1];
 
@@ -28,7 +31,7 @@ pub(super) struct Sample {
     /// In the order of the first columns of a series.
     pub(super) gauges: [Option<f64>; GAUGES],
     /// Records per second: succeeded, retried, dead and dropped.
-    pub(super) rates: Option<[f64; 4]>,
+    pub(super) rates: Option<[f64; RATES]>,
     pub(super) durations: Durations,
 }
 
@@ -56,10 +59,12 @@ impl Sampler {
                 continue;
             };
             if i64::from(millis) > MAX_DISTANCE {
-                continue;
+                // The sum of the other processes would look like a drop in throughput.
+                rates = None;
+                break;
             }
             let counts = now.outcomes().into_iter().zip(was.outcomes());
-            for (rate, (now, was)) in rates.get_or_insert([0.0; 4]).iter_mut().zip(counts) {
+            for (rate, (now, was)) in rates.get_or_insert([0.0; RATES]).iter_mut().zip(counts) {
                 *rate += approximate(now.saturating_sub(was)) * 1000.0 / f64::from(millis);
             }
             let earlier = was.calls.iter().chain(std::iter::repeat(&0));

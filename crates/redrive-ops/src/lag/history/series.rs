@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::sample::{Durations, GAUGES, Sample};
+use super::sample::{Durations, GAUGES, RATES, Sample};
 use redrive_core::forecast::approximate;
 use redrive_telemetry::metrics::CALL_SECONDS;
 
@@ -48,7 +48,7 @@ pub(super) struct Series {
 pub(super) struct Interval {
     start: i64,
     samples: u32,
-    rates: [f64; 4],
+    rates: [f64; RATES],
     durations: Durations,
 }
 
@@ -93,6 +93,24 @@ impl Series {
             }
             for (value, cell) in interval.values().into_iter().zip(cells) {
                 *cell = value.and_then(rounded).or(*cell);
+            }
+        }
+    }
+
+    /// Sets the rates of the last step from a series with shorter steps, which may have been
+    /// refilled with the time before this process started.
+    pub(super) fn average_rates_of(&mut self, finer: &Self) {
+        let steps = i64::try_from(self.due.len()).unwrap_or(1);
+        let last = self.start + (steps - 1) * self.step();
+        let earlier = usize::try_from((last - finer.start) / finer.step()).unwrap_or(0);
+        let columns = self.columns_mut().into_iter().zip(finer.columns());
+        for (own, finer) in columns.skip(GAUGES).take(RATES) {
+            let known = finer.iter().skip(earlier).flatten();
+            let (sum, count) = known.fold((0.0, 0.0), |(sum, count), rate| {
+                (sum + f64::from(*rate), count + 1.0)
+            });
+            if let Some(cell) = own.last_mut().filter(|_| count > 0.0) {
+                *cell = rounded(sum / count);
             }
         }
     }

@@ -159,3 +159,35 @@ fn a_malformed_history_changes_nothing() {
     assert!(!histories.ingest(b"#history/orders", Some(b"{"), mono(0)));
     assert_eq!(histories.of("orders"), expected);
 }
+
+fn with_workers(seconds: i64, workers: Vec<WorkerReport>) -> PipelineLag {
+    PipelineLag {
+        workers,
+        ..report(seconds, Some(0))
+    }
+}
+
+#[test]
+fn throughput_is_a_gap_until_the_rate_of_every_process_is_known() {
+    let workers = vec![worker("new/0", 0, 5, 0), worker("old/0", -900, 5, 70_000)];
+    let histories = recorded([with_workers(5, workers)]);
+    assert_eq!(last(&histories, "hour", "succeeded", 1), json!([null]));
+}
+
+#[test]
+fn a_restart_keeps_the_earlier_throughput_of_its_five_minutes() {
+    let before = recorded([with_workers(5, vec![worker("a/0", 0, 5, 450)])]);
+    let after = recorded([with_workers(15, vec![worker("a/0", 12, 15, 0)])]);
+    let (key, value) = before.take_due(None).remove(0);
+    after.ingest(key.as_bytes(), Some(&value), mono(15));
+    let pipelines = vec![with_workers(25, vec![worker("a/0", 12, 25, 0)])];
+    after.record(
+        &Lag {
+            app: String::new(),
+            refresh_seconds: 2.0,
+            pipelines,
+        },
+        mono(25),
+    );
+    assert_eq!(last(&after, "day", "succeeded", 1), json!([30.0]));
+}

@@ -11,10 +11,12 @@ use crate::dlq::filter::{FilterArgs, parse_key};
 use crate::dlq::view::Redaction;
 use crate::http::operations::response::{ApiError, Reply};
 use crate::http::operations::roles::{self, Permission};
+use crate::http::operations::tokens::Role;
 use crate::keys::KeyReader;
 use crate::keys::key_format::{self, KeyEncoding};
 use crate::keys::report::KeyReport;
 use redrive_core::guard::Version;
+use redrive_core::policy::OrderKey;
 use redrive_core::position::Partition;
 use redrive_kafka::ops::control_client::ControlClient;
 
@@ -54,7 +56,7 @@ pub(in crate::http::operations) struct Keys {
     /// The number of further keys with held or waiting records.
     more: usize,
     /// Whether keys and versions are left out. The state topic does not show which of them repeat a
-    /// masked field.
+    /// masked field. An order key from the value also requires the operator role.
     masked: bool,
 }
 
@@ -102,6 +104,19 @@ pub(in crate::http::operations) fn list(
     request: KeysRequest,
     context: &Context<'_>,
 ) -> Result<Keys, ApiError> {
+    let is_from_value = matches!(
+        context.client.pipeline().policy.order.key,
+        OrderKey::Value(_)
+    );
+    let to_see_keys = (if is_from_value {
+        Role::Operator
+    } else {
+        Role::Viewer
+    })
+    .to("looking up an order key that is part of the value");
+    if request.key.is_some() {
+        context.allow(&to_see_keys)?;
+    }
     let (rows, mut reader) = (rows(request.rows)?, open(context)?);
     let (wanted, more) = match &request.key {
         Some(key) => {
@@ -118,7 +133,7 @@ pub(in crate::http::operations) fn list(
     let mut reports = if wanted.is_empty() {
         Vec::new()
     } else {
-        reader.show(&wanted)?.keys
+        reader.show(&wanted, MAX_RECORDS)?.keys
     };
     reports.sort_by_key(|it| {
         it.held
@@ -128,7 +143,8 @@ pub(in crate::http::operations) fn list(
             .unwrap_or(i64::MAX)
     });
     context.audit_unmasking(request.redaction(), reports.len())?;
-    let masked = !request.unmask && *context.mask() != Default::default();
+    let masked = context.role < to_see_keys.role
+        || (!request.unmask && *context.mask() != Default::default());
     let keys = reports.into_iter().map(KeyState::of);
     Ok(Keys {
         keys: keys
@@ -184,18 +200,13 @@ fn typed(key: &str) -> Result<(&str, KeyEncoding), ApiError> {
 impl KeyState {
     fn of(report: KeyReport) -> Self {
         let text = |version: Option<i64>| version.map(|it| it.to_string());
-        let held_count = report.held.len();
-        let held = report
-            .held
-            .into_iter()
-            .take(MAX_RECORDS)
-            .map(|it| HeldRecord {
-                origin: it.origin,
-                version: text(it.version),
-                since: it.since,
-                why: it.why,
-                gap_left_ms: it.gap_left_ms,
-            });
+        let held = report.held.into_iter().map(|it| HeldRecord {
+            origin: it.origin,
+            version: text(it.version),
+            since: it.since,
+            why: it.why,
+            gap_left_ms: it.gap_left_ms,
+        });
         let waiting = report.waiting.into_iter().take(MAX_RECORDS);
         Self {
             key: Some(report.key),
@@ -205,7 +216,7 @@ impl KeyState {
             skip_to: text(report.skip_to),
             waiting: waiting.map(|it| it.origin).collect(),
             dead: report.dead.map(|it| it.origin),
-            held_count,
+            held_count: report.held_count,
             held: held.collect(),
         }
     }

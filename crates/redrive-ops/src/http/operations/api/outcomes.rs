@@ -22,6 +22,9 @@ pub(in crate::http::operations) struct Outcomes {
     counts: BTreeMap<&'static str, u64>,
     /// Up to 100, those that were not applied first.
     responses: Vec<RequestOutcome>,
+    /// The selected records beyond the limit of one request. Repeat the request for them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    remaining: Option<usize>,
 }
 
 impl Outcomes {
@@ -39,6 +42,14 @@ impl Outcomes {
             error: failed.map(|first| first.words.clone()),
             counts,
             responses,
+            remaining: None,
+        }
+    }
+
+    pub(super) fn leaving(self, remaining: usize) -> Self {
+        Self {
+            remaining: Some(remaining).filter(|count| *count > 0),
+            ..self
         }
     }
 

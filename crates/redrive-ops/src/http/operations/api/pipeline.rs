@@ -68,7 +68,10 @@ pub(in crate::http::operations) fn acknowledge(
     context: &Context<'_>,
 ) -> Result<AcknowledgeReply, ApiError> {
     let (client, action, lag) = (context.client, &context.action, latest_report(context)?);
-    control::check_losses_are_known(&lag)?;
+    match control::check_losses_are_known(&lag) {
+        Err(error) if request.yes => return Err(client.refuse(action, &error.to_string()).into()),
+        known => known?,
+    }
     let losses = lag.losses;
     let digest = Digest::of(&Vec::from_iter(
         losses.iter().map(|it| (it.partition, it.at)),

@@ -15,6 +15,9 @@ use crate::dlq::view::{BytesView, Redaction};
 use crate::http::operations::response::{ApiError, Reply};
 use redrive_core::position::Origin;
 
+/// The most records that one request expedites or cancels. Each takes memory in a worker process.
+const MAX_WITHDRAWN: usize = 50_000;
+
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(in crate::http::operations) struct SearchRequest {
@@ -95,6 +98,8 @@ struct WaitingRecord {
 #[derive(Debug, Serialize, ToSchema)]
 pub(in crate::http::operations) struct WithdrawPreview {
     matched: usize,
+    /// The most records that one request changes.
+    limit: usize,
     /// The number of records by tier.
     tiers: BTreeMap<String, usize>,
     /// The same filter with absolute times, which excludes records that fail later.
@@ -201,13 +206,16 @@ impl WithdrawRequest {
             lane: self.lane,
         };
         if self.yes {
-            let requests = client.prepare_withdrawals(&selection, action)?;
+            let (requests, remaining) =
+                client.prepare_withdrawals(&selection, action, MAX_WITHDRAWN)?;
             let audited = AuditAction {
                 filter: selection.words(),
                 ..context.action.clone()
             };
             let responses = client.ask(&audited, &requests, |_| ())?;
-            return Ok(WithdrawReply::Sent(Outcomes::of(responses)));
+            return Ok(WithdrawReply::Sent(
+                Outcomes::of(responses).leaving(remaining),
+            ));
         }
         if selection.terms.cases.is_empty() {
             selection.terms = selection.terms.read(&[], client.now())?.pinned();
@@ -216,6 +224,7 @@ impl WithdrawRequest {
         client.pending(&selection, |it| *tiers.entry(it.lane).or_default() += 1)?;
         Ok(WithdrawReply::Preview(WithdrawPreview {
             matched: tiers.values().sum(),
+            limit: MAX_WITHDRAWN,
             tiers,
             filter: Box::new(selection.terms),
             leaves_keys_blocked: client.leaves_keys_blocked(action),

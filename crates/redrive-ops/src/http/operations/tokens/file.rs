@@ -46,7 +46,8 @@ impl TokensFile {
     /// The owner of a token.
     pub(in crate::http::operations) fn holder(&self, token: &str, now: Monotonic) -> Option<User> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        if now.since(state.checked) >= CHECK_INTERVAL {
+        // A file that is being rewritten in place is briefly empty.
+        if now.since(state.checked) >= CHECK_INTERVAL || state.tokens.0.is_empty() {
             state.checked = now;
             match self.read() {
                 Ok(tokens) => {
@@ -99,5 +100,7 @@ mod tests {
             };
             assert_eq!(["ada", "bob"].map(is_valid), valid, "{text}");
         }
+        std::fs::write(&file, user("ada")).unwrap();
+        assert!(tokens.holder("the-token-of-ada", now).is_some());
     }
 }
