@@ -135,10 +135,15 @@ struct KeyEntries<'a> {
 
 impl KeyEntries<'_> {
     /// The attempts entry and the late mark that `to` lacks, merged from all partitions.
-    fn guard_entries_for(&self, key: &[u8], to: Partition) -> Vec<(Bytes, Bytes)> {
+    fn guard_entries_for(
+        &self,
+        order: &OrderPolicy,
+        key: &[u8],
+        to: Partition,
+    ) -> Vec<(Bytes, Bytes)> {
         let all = self.attempts.iter().map(|(_, stored)| stored.clone());
         let merged = all.reduce(|mut merged, other| {
-            merged.attempts.merge(&other.attempts);
+            merged.attempts.merge(&other.attempts, order.uses_offsets());
             merged.at = merged.at.max(other.at);
             merged
         });
@@ -345,7 +350,9 @@ impl StateSnapshot {
         let version_for = |to| {
             let lacking = newest.filter(|(_, applied)| !of.applied.contains(&(to, *applied)));
             let applied = lacking.map(|(_, applied)| (applied_key(key), applied.to_bytes()));
-            let entries = applied.into_iter().chain(of.guard_entries_for(key, to));
+            let entries = applied
+                .into_iter()
+                .chain(of.guard_entries_for(order, key, to));
             entries.map(move |(key, value)| put(to, key, Some(value)))
         };
         let Some(to) = seen.and_then(|(_, key)| layout.partitioner.place(key, layout.partitions))

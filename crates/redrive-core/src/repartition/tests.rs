@@ -1,6 +1,6 @@
 use super::*;
 use crate::guard::Version;
-use crate::policy::{Contiguous, First};
+use crate::policy::{Contiguous, First, Latest, Source};
 use crate::record::HeaderName;
 use crate::state::{Blocker, TaskClock, clock_key};
 use crate::time::Timestamp;
@@ -306,4 +306,35 @@ fn attempted_versions_are_merged_and_move_without_an_applied_version() {
     ];
     assert_eq!(moved(OrderKey::Record, &before).unwrap(), puts);
     assert_eq!(moved(OrderKey::Record, &puts).unwrap(), []);
+}
+
+#[test]
+fn with_offsets_a_merge_keeps_every_pending_version() {
+    let order = OrderPolicy {
+        guard: Guard::Latest(Latest {
+            version: vec![Source::Header(crate::headers::name::ORIGIN_OFFSET)],
+            equal: Default::default(),
+            tombstone: Default::default(),
+            stale_output: None,
+        }),
+        ..OrderPolicy::default()
+    };
+    let pending = |on, versions: std::ops::Range<i64>| {
+        let mut attempts = crate::state::Attempts::default();
+        for version in versions {
+            attempts.add_pending(Version(version));
+        }
+        let stored = StoredAttempts {
+            attempts,
+            at: Timestamp::from_millis(3),
+            record_key: None,
+        };
+        put(
+            on,
+            GuardKey::Attempts(KEY).to_bytes(),
+            Some(stored.to_bytes()),
+        )
+    };
+    let puts = moved_under(&order, &[pending(0, 1..10), pending(2, 10..12)]).unwrap();
+    assert_eq!(puts[0], pending(2, 1..12));
 }

@@ -165,12 +165,16 @@ impl Attempts {
         self.outstanding.retain(|version| *version > applied);
     }
 
-    pub(crate) fn merge(&mut self, other: &Self) {
+    pub(crate) fn merge(&mut self, other: &Self, uses_offsets: bool) {
         if let Some(floor) = other.floor {
             self.raise(floor);
         }
         for version in &other.outstanding {
-            self.add_outstanding(*version);
+            if uses_offsets {
+                self.add_pending(*version);
+            } else {
+                self.add_outstanding(*version);
+            }
         }
     }
 
