@@ -38,16 +38,17 @@ pub fn hint(reason: &Reason, status: Option<u16>) -> Option<&'static str> {
     })
 }
 
+/// The named reasons of records that are rejected before a call.
+const NAMED_WITHOUT_CALL: [&str; 3] = ["cdc-incomplete-row", "cdc-truncate", "unroutable"];
+
 /// Whether the failure came from a handler call, and not from decoding, the guard or the broker.
-pub const fn is_from_handler(reason: &Reason) -> bool {
+pub fn is_from_handler(reason: &Reason) -> bool {
+    if let Reason::Named(name) = reason {
+        return !NAMED_WITHOUT_CALL.contains(&name.as_str());
+    }
     matches!(
         reason,
-        Reason::Connect
-            | Reason::Cut
-            | Reason::Timeout
-            | Reason::Pending
-            | Reason::Http(_)
-            | Reason::Named(_)
+        Reason::Connect | Reason::Cut | Reason::Timeout | Reason::Pending | Reason::Http(_)
     )
 }
 
@@ -65,6 +66,13 @@ pub(super) fn redact_url(url: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_record_that_is_rejected_before_a_call_is_no_handler_failure() {
+        let named = |name| Reason::Named(redrive_core::class::ReasonName::from_static(name));
+        assert!(!is_from_handler(&named("cdc-truncate")));
+        assert!(is_from_handler(&named("card-declined")));
+    }
 
     #[test]
     fn a_redacted_url_has_no_credentials_and_no_query() {
