@@ -106,6 +106,11 @@ pub(crate) fn run(
             "record{} has the {what} `{text}`",
             range.unwrap_or_default()
         );
+        if flag == "event-id" {
+            let by_key = context.command("trace", &[format!("--key={text}")]);
+            let message = format!("nothing matches: no {what}\nhint: if that is a key: {by_key}");
+            return Err(DlqError::NotFound(message).into());
+        }
         return Err(context.nothing(&what, "dlq ls --state any"));
     }
     for (index, record) in trace.records.iter().enumerate() {

@@ -287,6 +287,17 @@ fn every_route_checks_every_role_matches_its_schema_and_applies_the_mask() {
         (&json!(CARD), &json!("2"))
     );
 
+    let case = json!({ "text": format!("{}/0/0#1", shop.source) });
+    assert_eq!(
+        shop.post("olga", "search", &case).1["records"][0]["verdict"],
+        "dead"
+    );
+    let future = json!({ "text": "fine", "since": "2999-01-01" });
+    assert_eq!(
+        shop.post("olga", "search", &future).1["code"],
+        "invalid-request"
+    );
+
     let headers = shop.port.headers("olga") + "Accept: text/event-stream\r\n";
     let search = format!("POST {}", shop.path("search"));
     let (_, events) = exchange_text(&shop.port.probes, &search, &headers, r#"{"text":"fine"}"#);

@@ -215,7 +215,7 @@ describe('the page', () => {
     await says(page, /Failures from 08:50:00 .* in steps of 5m/);
     server.clearHistory();
     await pass(5);
-    await says(page, /24 hours Due lag now due \(≤\) – age of the oldest –/);
+    await says(page, /24 hours Due lag latest step due \(≤\) – age of the oldest –/);
     await inTwoLooks(page, 'no-history');
   });
 

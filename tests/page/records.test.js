@@ -49,7 +49,7 @@ const LISTS = {
 const PREVIEWS = {
   'cancel': /120 would be cancelled .* stay blocked/,
   'skip?key=base64:Yy0xNw==&to=6': /versions of c-17 up to 6/,
-  'pause': /0 of 12 tasks .* No worker is running/,
+  'pause': /0 of 12 tasks.* No worker is running/,
   'acknowledge': /≤ 1,204/,
   'resend': /Without an end/,
 };

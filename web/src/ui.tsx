@@ -66,7 +66,7 @@ export function Bytes({ view, longest = LONGEST_TEXT }: { view?: Schemas['BytesV
   if (typeof view === 'object' && 'hidden' in view) return <i class="soft">{view.hidden}</i>;
   const text = typeof view === 'string' ? view : 'b64' in view ? `base64:${view.b64}` : view.masked;
   return <>
-    <code tabIndex={Math.min(text.length, longest) > 400 ? 0 : undefined}>{text.slice(0, longest)}</code>
+    <code class={text === text.trim() ? undefined : 'padded'} tabIndex={Math.min(text.length, longest) > 400 ? 0 : undefined}>{text.slice(0, longest)}</code>
     {text.length > longest && <i class="soft"> and {count(text.length - longest)} more characters</i>}
   </>;
 }

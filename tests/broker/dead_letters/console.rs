@@ -70,7 +70,7 @@ fn an_incident_is_worked_without_a_terminal_and_its_history_survives_a_restart()
             see Verdict: succeeded
             click Status
             click Pause
-            see 0 of 1 task are paused
+            see Paused now: 0 of 1 task
             fill Ticket=OPS-1
             click Pause all tasks
             see Paused 1 task"

@@ -20,7 +20,7 @@ function PauseOrResume({ pipeline, action }: { pipeline: string; action: 'pause'
     label={() => `${verb} all tasks`}
     done={applied => `${done} ${plural(applied, 'task')}.`}>
     {({ tasks, paused, open_breakers: breakers, workers }) => <>
-      <p>{count(paused)} of {plural(tasks, 'task')} {paused === 1 ? 'is' : 'are'} paused now.</p>
+      <p>Paused now: {count(paused)} of {plural(tasks, 'task')}.</p>
       <p>{action === 'pause'
         ? 'A paused task finishes its running calls and starts no others. Its records stay in Kafka, where retention still applies.'
         : `All tasks would call the handler again${breakers ? `, and the circuit breaker of ${plural(breakers, 'worker')} would close` : ''}.`}</p>

@@ -21,12 +21,14 @@ export function Answers({ p }: { p: PipelineLag }): VNode {
     <dd class={tone}><b class="toned"><CountLink href={href}>{value}</CountLink></b><small>{note}</small></dd>
   </div>;
   return <dl class="answers">
-    {answer('Due', total ? due(p, total) : UNKNOWN, 'solid', Boolean(total?.due) && records('due'))}
+    {answer('Due', total ? due(p, total) : UNKNOWN, 'solid', Boolean(total?.due) && records(dueRetries(p) === total?.due ? 'waiting' : 'due'))}
     {answer('Waiting', total ? waiting(p, total) : UNKNOWN, 'hatched', Boolean(total?.waiting) && records('waiting'))}
     {answer('Stuck', stuck(p))}
     {answer('At risk', total ? risk(p, total) : UNKNOWN)}
   </dl>;
 }
+
+const dueRetries = (p: PipelineLag): number => sum(p.lanes, lane => lane.delay_seconds == null ? 0 : lane.due);
 
 function due(p: PipelineLag, { due, due_lag_seconds: late }: Total): Answer {
   const note = !due ? 'nothing is late' : late == null ? 'age unknown' : `the oldest for ${span(late)}`;
@@ -35,7 +37,7 @@ function due(p: PipelineLag, { due, due_lag_seconds: late }: Total): Answer {
 
 function waiting(p: PipelineLag, { next_due_seconds: next }: Total): Answer {
   const { n, text } = waitingIn(p.lanes);
-  return [text, !n ? 'no retries are waiting' : next == null ? 'not late' : `not late; the next is due ${when(next)}`];
+  return [text, !n ? dueRetries(p) ? 'all retries are due' : 'no retries are waiting' : next == null ? 'not late' : `not late; the next is due ${when(next)}`];
 }
 
 function stuck(p: PipelineLag): Answer {

@@ -130,6 +130,12 @@ impl DlqClient {
     /// The result names the topics that could not be read, or not within the time limit of the scan.
     pub fn trace(&self, request: &TraceRequest) -> Result<Trace, DlqError> {
         let (pipeline, policy) = (&self.pipeline, &self.pipeline.policy);
+        if let Some(since) = request.since.filter(|since| *since > self.now()) {
+            return Err(DlqError::Input(format!(
+                "the search would start in the future, at {}\nhint: a time without a zone is UTC",
+                since.to_rfc3339()
+            )));
+        }
         let config = PipelineConfig::of(&self.topology, pipeline);
         let mut search = Search {
             client: self,

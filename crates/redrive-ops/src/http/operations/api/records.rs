@@ -13,6 +13,7 @@ use crate::dlq::pending::{PendingAction, PendingRetry, PendingSelection};
 use crate::dlq::trace::{Trace, TraceRequest, TraceSubject};
 use crate::dlq::view::{BytesView, Redaction};
 use crate::http::operations::response::{ApiError, Reply};
+use redrive_core::case::CaseId;
 use redrive_core::position::Origin;
 
 /// The most records that one request expedites or cancels. Each takes memory in a worker process.
@@ -21,7 +22,7 @@ const MAX_WITHDRAWN: usize = 50_000;
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(in crate::http::operations) struct SearchRequest {
-    /// A key (as text or `base64:…`), an event id, an operation id, or an origin like `orders/3/17`.
+    /// A key (as text or `base64:…`), an event id, an operation id, a case id, or an origin like `orders/3/17`.
     text: Option<String>,
     /// Instead of `text`: only an origin, which every role may search for.
     origin: Option<String>,
@@ -116,7 +117,10 @@ pub(in crate::http::operations) fn search(
 ) -> Result<Trace, ApiError> {
     let since = (request.since.as_deref()).map(|text| time_of("since", text, context.client.now()));
     let subject = match (request.text, request.origin) {
-        (Some(text), None) => TraceSubject::Any(text),
+        (Some(text), None) => match text.parse::<CaseId>() {
+            Ok(case) => TraceSubject::EventId(case.origin.to_string()),
+            Err(_) => TraceSubject::Any(text),
+        },
         (None, Some(origin)) if Origin::read(&origin).is_some() => TraceSubject::EventId(origin),
         _ => {
             let why =
