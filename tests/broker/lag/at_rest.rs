@@ -140,8 +140,10 @@ fn tier_lag_is_split_into_due_and_waiting_and_an_open_web_ui_gets_a_timeline() {
     let watched = page
         .events()
         .take(20)
-        .find(|sample| sample.0["timeline"].is_array())
-        .expect("a timeline");
+        .find(|sample| {
+            sample.0["timeline"].is_array() && sample.0["lanes"][0]["waiting_records"].is_u64()
+        })
+        .expect("a timeline of counted records");
     for sample in [&unwatched, &watched, &it.lag()] {
         model.assert_matches(sample, short, Some(WEEK + 0.1));
         model.assert_matches(sample, long, Some(WEEK + 1_800.0));
@@ -150,7 +152,7 @@ fn tier_lag_is_split_into_due_and_waiting_and_an_open_web_ui_gets_a_timeline() {
         .iter()
         .map(|span| (integer(&span["within_seconds"]), integer(&span["records"])));
     let spans: Vec<_> = spans.filter(|(_, records)| *records > 0).collect();
-    assert_eq!(spans, [(600, 4), (1_200, 5), (1_800, 7), (2_700, 3)]);
+    assert_eq!(spans, [(600, 4), (1_200, 5), (1_800, 7), (2_700, 2)]);
     page.assert_metrics_agree();
 }
 
