@@ -312,6 +312,45 @@ fn every_route_checks_every_role_matches_its_schema_and_applies_the_mask() {
     });
 }
 
+#[test]
+fn an_order_key_from_the_value_is_hidden_from_a_viewer() {
+    let (kafka, port) = (Kafka::shared(), AdminPort::new());
+    let order = "key = { json = '/card' }\nco-partitioned = true\nguard = 'contiguous'\nversion = { json = '/v' }\nfirst = 1\ngap-timeout = '10m'\n";
+    let draft = port.add_to(
+        TopologyBuilder::new(kafka, 1)
+            .edition(2)
+            .tiers(&["30m"])
+            .key("decode", "'json'")
+            .order(order),
+    );
+    let pipeline = draft.create(kafka).pipelines[0].name.clone();
+    let value = json!({ "card": CARD, "v": 3 }).to_string();
+    kafka.produce(
+        &draft.source_topic(),
+        None,
+        &[(Some(&b"k"[..]), Some(value.as_bytes()))],
+    );
+    let _worker = Binary::run(&draft.text(kafka), 0);
+    port.await_ready();
+    let list = |user, body| {
+        port.call(
+            user,
+            &format!("POST /api/v1/pipelines/{pipeline}/keys/list"),
+            &body,
+        )
+    };
+
+    eventually("an operator sees the held key", || {
+        list("olga", json!({})).1.to_string().contains(CARD)
+    });
+    let keys = list("vic", json!({})).1;
+    assert!(
+        keys["keys"][0]["held_count"] == 1 && !keys.to_string().contains(CARD),
+        "{keys}"
+    );
+    assert_eq!(list("vic", json!({ "key": CARD })).0, 403);
+}
+
 mod soak {
     use std::process::Command;
 

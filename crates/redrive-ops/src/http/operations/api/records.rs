@@ -118,8 +118,10 @@ pub(in crate::http::operations) fn search(
     let since = (request.since.as_deref()).map(|text| time_of("since", text, context.client.now()));
     let subject = match (request.text, request.origin) {
         (Some(text), None) => match text.parse::<CaseId>() {
-            Ok(case) => TraceSubject::EventId(case.origin.to_string()),
-            Err(_) => TraceSubject::Any(text),
+            Ok(case) if case.origin.topic == context.client.pipeline().source => {
+                TraceSubject::EventId(case.origin.to_string())
+            }
+            Ok(_) | Err(_) => TraceSubject::Any(text),
         },
         (None, Some(origin)) if Origin::read(&origin).is_some() => TraceSubject::EventId(origin),
         _ => {
