@@ -29,7 +29,11 @@ pub(super) fn run(
     let mut reader = common.open(topology)?;
     let keys = reader.resolve(keys, common.encoding())?;
     super::warn_of_open_transactions(topology, reader.pipeline());
-    let shown = reader.show(&keys, usize::MAX)?;
+    let max_held = match common.output {
+        OutputFormat::Text => MAX_HELD_SHOWN,
+        OutputFormat::Json => usize::MAX,
+    };
+    let shown = reader.show(&keys, max_held)?;
     match common.output {
         OutputFormat::Text => print_text(&shown, file, out)?,
         OutputFormat::Json => {
@@ -190,8 +194,7 @@ fn print_key(
         }
     }
     if let Some(more) = key
-        .held
-        .len()
+        .held_count
         .checked_sub(MAX_HELD_SHOWN)
         .filter(|more| *more > 0)
     {

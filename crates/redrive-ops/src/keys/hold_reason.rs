@@ -173,6 +173,7 @@ mod tests {
 
     use super::*;
     use crate::keys::collect::AppliedVersion;
+    use crate::keys::fixture::counting;
     use redrive_core::policy::{OnExhausted, WhileRetrying};
     use redrive_core::position::{Offset, Origin, Partition, TopicName};
     use redrive_core::time::Timestamp;
@@ -182,20 +183,6 @@ mod tests {
             topic: TopicName::new("orders"),
             partition: Partition(0),
             offset: Offset(offset),
-        }
-    }
-
-    fn counting(first: First) -> OrderPolicy {
-        let gap_timeout = Duration::from_secs(60);
-        let rules = Contiguous {
-            version: Vec::new(),
-            gap_timeout,
-            first,
-            stale_output: None,
-        };
-        OrderPolicy {
-            guard: Guard::Contiguous(rules),
-            ..OrderPolicy::default()
         }
     }
 
