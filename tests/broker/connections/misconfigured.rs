@@ -1,5 +1,6 @@
 //! Common mistakes with TLS, logins and ACLs. `run` and `doctor` must each name the cause.
 
+use std::sync::{Mutex, PoisonError};
 use std::thread;
 
 use redrive_testkit::cluster::CA_FILE;
@@ -18,6 +19,19 @@ const WRONG_PASSWORD: &str = "made-up-wrong-password";
 type Run<'a> = (Option<i32>, &'a str);
 /// The exit code of `doctor`, the check that fails, and a text in that finding.
 type Doctor<'a> = (i32, &'a str, &'a str);
+
+/// Runs a few cases at a time, and those of one test only. Each starts two processes whose clients
+/// repeat TLS handshakes, and all at once keep a busy broker from responding within `doctor`'s 15 s.
+fn check_each<T: Sync>(cases: &[T], check: impl Fn(&T) + Sync) {
+    static TURN: Mutex<()> = Mutex::new(());
+    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    thread::scope(|scope| {
+        for first in 0..3 {
+            let (cases, check) = (cases.iter().skip(first).step_by(3), &check);
+            scope.spawn(move || cases.for_each(check));
+        }
+    });
+}
 
 /// Runs both commands concurrently.
 fn assert_named(
@@ -145,11 +159,9 @@ fn each_mistake_in_tls_or_the_login_is_named() {
             "advertises",
         ),
     ];
-    thread::scope(|scope| {
-        for (topology, is_fatal, check, cause) in &cases {
-            let (run, doctor) = if *is_fatal { (Some(2), 2) } else { (None, 1) };
-            scope.spawn(move || assert_named(topology, (run, cause), (doctor, check, cause)));
-        }
+    check_each(&cases, |(topology, is_fatal, check, cause)| {
+        let (run, doctor) = if *is_fatal { (Some(2), 2) } else { (None, 1) };
+        assert_named(topology, (run, cause), (doctor, check, cause));
     });
 }
 
@@ -193,19 +205,15 @@ fn each_missing_acl_is_named() {
             (1, "transaction", "Transactional Id authorization failed"),
         ),
     ];
-    thread::scope(|scope| {
-        for (mistake, run, doctor) in cases {
-            scope.spawn(move || {
-                let draft = TopologyBuilder::new(kafka, 1);
-                let (source, topology) = (draft.source_topic(), draft.create(kafka));
-                kafka.produce(&source, None, &[(None, Some(b"value"))]);
-                mistake([&source, &draft.output_topic(), &topology.pipelines[0].group]);
-                // The broker applies its metadata log in order, so the ACL is in effect afterwards.
-                kafka.topic("barrier", 1);
-                let text = broker.with_login(draft).text_for(&broker.address("LOGIN"));
-                assert_named(&text, run, doctor);
-            });
-        }
+    check_each(&cases, |(mistake, run, doctor)| {
+        let draft = TopologyBuilder::new(kafka, 1);
+        let (source, topology) = (draft.source_topic(), draft.create(kafka));
+        kafka.produce(&source, None, &[(None, Some(b"value"))]);
+        mistake([&source, &draft.output_topic(), &topology.pipelines[0].group]);
+        // The broker applies its metadata log in order, so the ACL is in effect afterwards.
+        kafka.topic("barrier", 1);
+        let text = broker.with_login(draft).text_for(&broker.address("LOGIN"));
+        assert_named(&text, *run, *doctor);
     });
 }
 

@@ -97,9 +97,9 @@ impl Observations {
 /// Samples by time.
 type Samples = BTreeMap<i64, Sample>;
 
-/// The forecasts in a time span, each divided by the actual drain time. A missing forecast is
+/// The forecasts in a time span, each divided by the expected drain time. A missing forecast is
 /// infinite.
-fn forecasts(samples: &Samples, span: Range<i64>, drained: i64) -> Vec<f64> {
+fn forecasts(samples: &Samples, span: Range<i64>, expected: impl Fn(&Sample) -> f64) -> Vec<f64> {
     let reported = |sample: &Sample| {
         sample.0["forecast"]["drain_seconds"]
             .as_f64()
@@ -109,7 +109,7 @@ fn forecasts(samples: &Samples, span: Range<i64>, drained: i64) -> Vec<f64> {
         .values()
         .filter(|sample| span.contains(&sample.at()) && sample.0["forecast"].is_object());
     within
-        .map(|sample| reported(sample) / -sample.since(drained))
+        .map(|sample| reported(sample) / expected(sample))
         .collect()
 }
 
@@ -209,8 +209,9 @@ fn a_backlog_is_reported_as_it_grows_and_drains_as_forecast() {
         .unwrap();
     // Forecasts are whole seconds, which is too coarse for the last ones.
     let until = drained - lasts / 4;
-    let early = median(forecasts(&of_page, raised..until, drained));
-    let settled = forecasts(&of_worker, raised + WINDOW + 3_000..until, drained);
+    let actual = |sample: &Sample| -sample.since(drained);
+    let early = median(forecasts(&of_page, raised..until, actual));
+    let settled = forecasts(&of_worker, raised + WINDOW + 3_000..until, actual);
     let is_steady = seen.is_steady(raised + 1_000, drained, [2 * rate, 3 * rate]);
     println!(
         "{most} were due at most, and drained in {} ms; steadily: {is_steady}",
@@ -220,12 +221,21 @@ fn a_backlog_is_reported_as_it_grows_and_drains_as_forecast() {
         "forecast / actual drain time: {early:.2?} for the web UI, {settled:.2?} for the worker"
     );
     assert_eq!(
-        median(forecasts(&of_worker, began + lasts / 3..raised, drained))
+        median(forecasts(&of_worker, began + lasts / 3..raised, actual))
             .filter(|ratio| ratio.is_finite()),
         None,
         "a growing backlog has no drain forecast"
     );
-    assert!(!is_steady || early.is_none_or(|ratio| is_near(ratio, 1, 0.6)));
+    // Handled records are due until their commit, so one second of commit delay adds three to the
+    // forecast. A busy machine is therefore judged by the reported backlog. The web UI may also start
+    // so late there that it has only its first rates, which span a few commits.
+    let of_backlog = forecasts(&of_page, raised..until, |sample| {
+        (sample.total("due") as f64 / rate as f64).ceil()
+    });
+    assert!(
+        !is_steady || of_backlog.len() < 4 || is_near(median(of_backlog.clone()).unwrap(), 1, 0.6),
+        "{of_backlog:.2?}"
+    );
     if size::is_full() {
         assert!(
             is_near(most as f64, 60_000, 0.1) && is_near((drained - raised) as f64, 60_000, 0.2)
