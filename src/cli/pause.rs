@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::cli::args::RequestArgs;
 use crate::cli::check::OutputFormat;
-use crate::cli::file_flag::FileFlag;
+use crate::cli::file_flag::{FileFlag, quoted};
 use crate::cli::pipeline_of;
 use crate::cli::response::RequestResult;
 use crate::runtime::clock::Clock;
@@ -24,6 +24,9 @@ pub(crate) struct PipelineRequestArgs {
     /// Pipeline name. Optional if the topology has only one pipeline
     #[arg(value_name = "PIPELINE")]
     pub(super) pipeline: Option<String>,
+    /// Only this tenant. The empty name stands for records without one
+    #[arg(long, value_name = "NAME")]
+    tenant: Option<String>,
     #[command(flatten)]
     pub(super) request_args: RequestArgs,
     /// Output format
@@ -51,22 +54,29 @@ pub(super) fn send_to_all_tasks(
 ) -> Result<ExitCode> {
     let pipeline = pipeline_of(topology, args.pipeline.as_deref())?;
     let (name, requester) = (&pipeline.name, args.request_args.requester()?);
+    let tenant = control::tenant_of((topology, pipeline), args.tenant.as_deref())?;
+    let flag = tenant
+        .as_ref()
+        .map(|it| format!(" --tenant={}", quoted(it.as_str())));
+    let flag = flag.unwrap_or_default();
     if !args.request_args.yes() {
         match args.output {
             OutputFormat::Text => {
                 writeln!(
                     out,
-                    "would send `{command}` to every task of `{name}`  (by {})",
+                    "would send `{command}{flag}` to every task of `{name}`  (by {})",
                     requester.by()
                 )?;
                 writeln!(
                     out,
-                    "next: redrive {command} {name}{}{file} --yes",
+                    "next: redrive {command} {name}{flag}{}{file} --yes",
                     requester.flags()
                 )?;
             }
             OutputFormat::Json => {
-                let asked = [json!({ "partition": null, "command": command.word() })];
+                let asked = [
+                    json!({ "partition": null, "command": command.word(), "tenant": args.tenant }),
+                ];
                 writeln!(
                     out,
                     "{:#}",
@@ -78,7 +88,7 @@ pub(super) fn send_to_all_tasks(
     }
     let now = Clock::start().now().wall;
     let (tasks, responses) =
-        control::send_to_all_tasks((topology, pipeline), command, &requester.0, now)?;
+        control::send_to_all_tasks((topology, pipeline), (command, tenant), &requester.0, now)?;
     let lines: Vec<RequestResult> = responses.into_iter().map(RequestResult::of).collect();
     let not_asked: Vec<i32> = tasks.unreachable().map(|task| task.0).collect();
     let applied = lines.iter().filter(|line| is_applied(line)).count();
@@ -86,7 +96,7 @@ pub(super) fn send_to_all_tasks(
         OutputFormat::Text => {
             writeln!(
                 out,
-                "{command} `{name}`: applied by {applied} of {} tasks",
+                "{command}{flag} `{name}`: applied by {applied} of {} tasks",
                 tasks.all
             )?;
             print_unapplied(&lines, out)?;

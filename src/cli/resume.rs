@@ -20,7 +20,7 @@ use redrive_topology::model::{Pipeline, Topology};
 pub(crate) struct ResumeArgs {
     /// Resume `positions-stale` tasks instead, accepting that these records may be handled again.
     /// Pass the `topic/partition/from-to` ranges exactly as the task logged them when it stopped
-    #[arg(long, num_args = 1.., value_name = "RANGE")]
+    #[arg(long, num_args = 1.., value_name = "RANGE", conflicts_with = "tenant")]
     accept_repeats: Vec<String>,
     #[command(flatten)]
     request: PipelineRequestArgs,

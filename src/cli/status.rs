@@ -11,10 +11,12 @@ use crate::cli::lag::report;
 use crate::cli::lag::report::{ReportArgs, labelled};
 use crate::cli::lag::table::{self, Rows};
 use redrive_core::limits::Share;
+use redrive_core::mask::MASKED;
 use redrive_core::time::Timestamp;
 use redrive_ops::lag::report::{Calls, Paused, PipelineLag, StaleDrops, WorkerReport};
 use redrive_ops::lag::state::span;
 use redrive_ops::lag::task_list::named;
+use redrive_ops::lag::tenants::TenantReport;
 use redrive_topology::model::Topology;
 
 /// The exit code is 1 if a pipeline needs attention.
@@ -55,6 +57,23 @@ fn lines(lag: &PipelineLag) -> Vec<String> {
         line(
             "paused",
             format!("{}{by}{}{ticket}", named(tasks), since(*at)),
+        );
+    }
+    for tenant in lag.tenants.iter().flat_map(|all| &all.top) {
+        let name = match tenant.name.as_deref() {
+            None => MASKED.to_owned(),
+            Some("") => "(none)".to_owned(),
+            Some(name) => format!("`{}`", name.escape_debug()),
+        };
+        let TenantReport {
+            state,
+            deferred,
+            failures,
+            ..
+        } = tenant;
+        line(
+            "tenant",
+            format!("{name}  {state}  deferred {deferred}  recent failures {failures}"),
         );
     }
     for blocked in &lag.blocked {

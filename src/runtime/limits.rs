@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use crate::runtime::worker::mailbox::WorkerMessage;
 use redrive_core::limits::{Limits, PartitionCounts};
 use redrive_core::options::BreakerRule;
+use redrive_core::tenant::TenantLimits;
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::Pipeline;
 
@@ -24,6 +25,7 @@ type Pipelines = BTreeMap<String, PipelineLimits>;
 struct PipelineLimits {
     limits: Limits,
     breaker_rule: BreakerRule,
+    tenants: Option<Arc<TenantLimits>>,
     partitions: u32,
     counts: PartitionCounts,
     workers: Vec<Sender<WorkerMessage>>,
@@ -35,6 +37,7 @@ impl LimitDistributor {
             let limits = PipelineLimits {
                 limits: config.pipeline.policy.limits.clone(),
                 breaker_rule: config.engine.breaker_rule,
+                tenants: config.engine.tenants.clone(),
                 ..PipelineLimits::default()
             };
             (config.pipeline.name.clone(), limits)
@@ -67,11 +70,16 @@ impl LimitDistributor {
         for config in configs {
             let pipeline = &config.pipeline;
             let (limits, rule) = (&pipeline.policy.limits, config.engine.breaker_rule);
-            if let Some(entry) = all
-                .get_mut(&pipeline.name)
-                .filter(|entry| entry.limits != *limits || entry.breaker_rule != rule)
-            {
-                (entry.limits, entry.breaker_rule) = (limits.clone(), rule);
+            let Some(entry) = all.get_mut(&pipeline.name) else {
+                continue;
+            };
+            // Adding or removing the table needs a restart.
+            let tenants = entry.tenants.as_ref();
+            let tenants = tenants
+                .map(|old| config.engine.tenants.as_ref().unwrap_or(old))
+                .cloned();
+            if entry.limits != *limits || entry.breaker_rule != rule || entry.tenants != tenants {
+                (entry.limits, entry.breaker_rule, entry.tenants) = (limits.clone(), rule, tenants);
                 changed.push(pipeline);
             }
         }
@@ -92,6 +100,9 @@ impl PipelineLimits {
             self.breaker_rule,
             self.counts,
         ));
+        if let Some(tenants) = &self.tenants {
+            let _ = worker.send(WorkerMessage::TenantLimitsChanged(Arc::clone(tenants)));
+        }
     }
 }
 

@@ -20,6 +20,7 @@ use redrive_kafka::restore::stored_topology::StoredTopology;
 use redrive_kafka::transaction::{TransactorError, TransactorSettings};
 use redrive_ops::http::health::Health;
 use redrive_ops::lag::cache::HeartbeatCache;
+use redrive_ops::lag::tenants::NameVisibility;
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::event::TopicWarning;
 use redrive_telemetry::metrics::Metrics;
@@ -231,6 +232,7 @@ fn run_with(
                     writer,
                     heartbeats.clone(),
                     Arc::clone(&publisher),
+                    NameVisibility::of(&config),
                 ),
                 handler: build_with(&config, handlers, None)?,
                 config: config.clone(),

@@ -31,6 +31,7 @@ use redrive_kafka::consumer::epochs::OwnedEpochs;
 use redrive_kafka::consumer::reader::LaneId;
 use redrive_kafka::fail_point;
 use redrive_kafka::restore::case_loader::CaseLoader;
+use redrive_kafka::restore::deferred_reader::DeferredReader;
 use redrive_kafka::restore::expiry_scanner::ExpiryScanner;
 use redrive_kafka::restore::held_reader::HeldReader;
 use redrive_kafka::restore::restorer::{BackgroundResult, Restorer};
@@ -107,6 +108,7 @@ pub(crate) struct WorkerLoop {
     case_loader: CaseLoader,
     /// Present if the pipeline holds records.
     held_reader: Option<HeldReader>,
+    deferred_reader: DeferredReader,
     /// Present if the pipeline expires keys.
     expiry_scanner: Option<ExpiryScanner>,
     transactions: Transactions,
@@ -327,7 +329,14 @@ impl WorkerLoop {
                 self.inputs
                     .extend([Input::PartitionCounts(counts), Input::Limits(limits, rule)]);
             }
-            WorkerMessage::Schemas => self.fetcher.on_schemas_fetched(),
+            WorkerMessage::TenantLimitsChanged(limits) => {
+                self.inputs.push_back(Input::TenantLimits(limits));
+            }
+            WorkerMessage::Schemas => {
+                self.fetcher.on_schemas_fetched();
+                let loads = self.fetcher.decoder().decode_loads();
+                self.inputs.extend(loads.map(Input::DeferredLoaded));
+            }
             WorkerMessage::Drain => self.drain()?,
         }
         Ok(())
@@ -459,6 +468,15 @@ impl WorkerLoop {
                     epoch,
                     entries,
                 });
+            }
+            BackgroundResult::Deferred(load) => {
+                if self.epochs.is_current(load.partition, load.epoch) {
+                    self.reporter.deferred_loaded(&load);
+                    let decoder = self.fetcher.decoder();
+                    decoder.add_load(load);
+                    self.inputs
+                        .extend(decoder.decode_loads().map(Input::DeferredLoaded));
+                }
             }
             BackgroundResult::Cases(partition, epoch, cases) => {
                 self.inputs.push_back(Input::CasesLoaded {

@@ -14,7 +14,7 @@ use frame::Side;
 use output::OutputEncoding;
 use plan::FieldPlan;
 use redrive_core::decoded::Decoded;
-use redrive_core::filter::Filter;
+use redrive_core::filter::{Filter, RecordPart};
 use redrive_core::mask::Mask;
 use redrive_core::policy::Guard;
 use redrive_core::position::{Lane, Offset};
@@ -40,6 +40,7 @@ mod plan;
 mod protobuf;
 mod registry;
 mod schema;
+mod tenant;
 mod unwrap;
 
 pub use call::OutputEncoder;
@@ -68,6 +69,8 @@ pub struct Codec {
     mask: Option<Arc<Mask>>,
     encoding: Option<OutputEncoding>,
     filter: Option<Arc<Filter>>,
+    /// The part of a record that names its tenant.
+    tenant: Option<RecordPart>,
     /// Whether a route has a key field in its condition or its URL.
     routes_read_key: bool,
     /// Whether the guard needs the version of a record that the filter excludes.
@@ -102,7 +105,7 @@ pub fn build_all(configs: &[PipelineConfig]) -> Result<Vec<Codec>, CodecError> {
     let registry = configs.iter().find_map(open_registry).transpose()?;
     let build = |config: &PipelineConfig| {
         let codec = Codec::new(&config.pipeline, registry.as_ref())?;
-        Ok(codec.with_settings(&config.clone().into_settings()))
+        Ok(codec.with_config(config.clone()))
     };
     configs.iter().map(build).collect()
 }
@@ -156,7 +159,13 @@ impl Codec {
     pub fn for_operators(topology: &Topology, pipeline: &Pipeline) -> Result<Self, CodecError> {
         let config = PipelineConfig::of(topology, pipeline);
         let codec = Self::reading(pipeline, open_registry(&config).transpose()?.as_ref())?;
-        Ok(codec.with_settings(&config.into_settings()))
+        Ok(codec.with_config(config))
+    }
+
+    fn with_config(self, mut config: PipelineConfig) -> Self {
+        let key = config.tenants.take().map(|tenants| tenants.key);
+        self.with_tenants(key)
+            .with_settings(&config.into_settings())
     }
 
     fn reading(pipeline: &Pipeline, registry: Option<&Registry>) -> Result<Self, CodecError> {
@@ -190,6 +199,7 @@ impl Codec {
             mask,
             encoding: None,
             filter: None,
+            tenant: None,
             routes_read_key: false,
             counts_versions: matches!(policy.order.guard, Guard::Contiguous(_)),
             filtered: Vec::new(),
@@ -208,6 +218,7 @@ impl Codec {
             body,
             encoding,
             filter,
+            tenant,
             counts_versions,
             filtered,
             ..
@@ -230,16 +241,19 @@ impl Codec {
             return 0;
         }
         let decodes = values.is_some() || reads_keys;
-        if !decodes && filter.is_none() {
+        if !decodes && filter.is_none() && tenant.is_none() {
             return records.len();
         }
         let awaited_before = awaited.len();
         let unwraps = resolver.unwrap.is_some();
         // Returns the fields, and whether the record is excluded.
-        let mut read = |record: &Record, resolver: &mut SchemaResolver, awaited: &mut Awaited| {
+        let mut read = |record: &Record,
+                        mut values: Option<&mut FieldPlan>,
+                        resolver: &mut SchemaResolver,
+                        awaited: &mut Awaited| {
             if unwraps {
                 let unwrapped = Unwrapped::read(resolver, record.into(), awaited)?;
-                let decoded = unwrapped.decoded(values.as_deref_mut());
+                let decoded = unwrapped.decoded(values);
                 return Ok((decoded, unwrapped.is_excluded(filter.as_deref())));
             }
             let mut of =
@@ -269,13 +283,22 @@ impl Codec {
             let is_skipped = is_excluded && lane == Lane::Source && !*counts_versions;
             let decoding =
                 (decodes && !is_skipped && (unwraps || reads_key_field || record.value.is_some()))
-                    .then(|| read(record, resolver, awaited));
+                    .then(|| read(record, values.as_deref_mut(), resolver, awaited));
+            let field = values
+                .as_mut()
+                .and_then(|plan| plan.tenant.take()?.name().cloned());
             let (decoding, is_excluded) = match decoding {
                 None => (None, is_excluded),
                 Some(Ok((decoded, is_excluded))) => (Some(decoded), is_excluded),
                 Some(Err(DecodeError::Never(undecodable))) => (Some(Err(undecodable)), is_excluded),
                 Some(Err(DecodeError::NotYet)) => return true,
             };
+            // A record that the filter excludes must not wait for a schema here either.
+            if let Some(key) = tenant.as_ref().filter(|_| !is_skipped)
+                && !tenant::add_header(record, (key, field), resolver, awaited)
+            {
+                return true;
+            }
             record.decoded = decoding.map(Box::new);
             filtered.extend(is_excluded.then_some(record.offset));
             false

@@ -17,6 +17,8 @@ pub(super) struct FieldPlan {
     places: Vec<(Pointer, Use)>,
     finder: Finder,
     pub(super) precision: Precision,
+    /// The tenant in the last value. [`Decoded`] has no field for it.
+    pub(super) tenant: Option<Found>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +28,7 @@ enum Use {
     /// The version source at this index in the configured list.
     Version(usize),
     OrderKey,
+    Tenant,
 }
 
 /// A field of an Avro or Protobuf value.
@@ -84,7 +87,17 @@ impl FieldPlan {
             finder: Finder::new(places.iter().map(|(place, _)| place.clone()).collect()),
             places,
             precision: Precision::default(),
+            tenant: None,
         }
+    }
+
+    pub(super) fn add_tenant(&mut self, place: &Pointer) {
+        let mut places = std::mem::take(&mut self.places);
+        places.push((place.clone(), Use::Tenant));
+        *self = Self {
+            precision: self.precision,
+            ..Self::new(places)
+        };
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -96,14 +109,19 @@ impl FieldPlan {
         let mut decoded = Decoded::default();
         for ((_, used), scalar) in self.places.iter().zip(self.finder.read(document)?) {
             if let Some(scalar) = scalar {
-                put(&mut decoded, *used, found_in(document, scalar));
+                put(
+                    &mut decoded,
+                    &mut self.tenant,
+                    *used,
+                    found_in(document, scalar),
+                );
             }
         }
         Ok(decoded)
     }
 
     /// Extracts the fields through `find`.
-    pub(super) fn in_typed(&self, find: impl Fn(&Pointer) -> Option<TypedField>) -> Decoded {
+    pub(super) fn in_typed(&mut self, find: impl Fn(&Pointer) -> Option<TypedField>) -> Decoded {
         let mut decoded = Decoded::default();
         for (place, used) in &self.places {
             let found = match (find(place), used) {
@@ -119,7 +137,7 @@ impl FieldPlan {
                 }
                 (Some(TypedField::Whole { digits, .. }), _) => in_digits(digits),
             };
-            put(&mut decoded, *used, found);
+            put(&mut decoded, &mut self.tenant, *used, found);
         }
         decoded
     }
@@ -138,10 +156,11 @@ fn place(source: &Source) -> Option<Pointer> {
     }
 }
 
-fn put(decoded: &mut Decoded, used: Use, found: Found) {
+fn put(decoded: &mut Decoded, tenant: &mut Option<Found>, used: Use, found: Found) {
     match used {
         Use::EventId => decoded.event_id = Some(found),
         Use::OperationId => decoded.operation_id = Some(found),
+        Use::Tenant => *tenant = Some(found),
         Use::OrderKey => decoded.order_key = Some(found),
         // The first version source with a value wins. Until then, a null is kept for the error.
         Use::Version(at) => {

@@ -193,6 +193,16 @@ impl Unwrapped {
         })
     }
 
+    /// The key and the headers, as `part` reads them.
+    pub(super) fn view_for(&self, part: &RecordPart) -> RecordView<'_> {
+        let is_field = matches!(part, RecordPart::KeyField(_));
+        RecordView {
+            key: if is_field { &self.key_json } else { &self.key }.as_deref(),
+            headers: &self.event.headers,
+            value: ValueView::Undecoded,
+        }
+    }
+
     /// Puts this form into a delivery. Returns the documents in which to find masked fields.
     pub(super) fn deliver(self, delivery: &mut Delivery) -> Result<Vec<Document>, Undecodable> {
         let (row, key) = (self.row()?.cloned(), self.key_json);

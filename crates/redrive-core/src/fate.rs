@@ -21,6 +21,8 @@ pub enum Fate {
     Hop,
     /// Held behind its key.
     Hold,
+    /// Left in the source until its tenant can take calls.
+    Defer,
     DeadLetter(Verdict),
     Drop(Dropped),
     /// An operator's request that was applied or refused.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
+use crate::filter::RecordPart;
 use crate::invisible::without_bom;
 use crate::pointer::Pointer;
 use crate::record::{Header, HeaderName};
@@ -44,6 +45,26 @@ impl Mask {
         self.headers
             .iter()
             .any(|masked| masked.as_str().eq_ignore_ascii_case(name))
+    }
+
+    /// Whether this part of every record is masked.
+    #[doc(hidden)]
+    pub fn hides_part(&self, part: &RecordPart) -> bool {
+        let pointer = match part {
+            RecordPart::Key => return false,
+            RecordPart::Header(name) => return self.hides(name.as_str()),
+            RecordPart::KeyField(pointer) | RecordPart::Field(pointer) => pointer,
+        };
+        let steps = pointer.steps().iter().rev();
+        let mut json = steps.fold(Value::from(""), |inner, step| {
+            match step.name.parse::<u8>() {
+                Ok(index) => vec![inner; usize::from(index) + 1].into(),
+                Err(_) => serde_json::json!({ &*step.name: inner }),
+            }
+        });
+        let mut is_found = false;
+        fields::visit(self, &mut json, &mut |_| is_found = true);
+        is_found
     }
 
     /// Whether nothing is masked.

@@ -1,7 +1,10 @@
 //! Engine settings that [`Policy`](crate::policy::Policy) has no field for.
 
+use std::sync::Arc;
+
 use crate::batch::BatchLimits;
 use crate::guard::Precision;
+use crate::tenant::TenantLimits;
 
 /// Further settings of a processor. The default turns all of them off.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,6 +31,9 @@ pub struct Options {
     pub batch: Option<BatchLimits>,
     /// Whether a value can be a change event that lacks unchanged columns.
     pub partial_rows: bool,
+    /// If set, tenants are isolated from each other.
+    #[doc(hidden)]
+    pub tenants: Option<Arc<TenantLimits>>,
 }
 
 impl Options {

@@ -15,6 +15,7 @@ pub use partitioner::Partitioner;
 mod barrier;
 mod partitioner;
 
+use crate::deferred::StoredDeferrals;
 use crate::policy::{Guard, OrderKey, OrderPolicy, Policy};
 use crate::position::{Lane, Offset, Partition, TopicName};
 use crate::record::Header;
@@ -104,6 +105,7 @@ pub struct StateSnapshot {
     pub unreadable: BTreeSet<(Partition, Vec<u8>)>,
     pauses: BTreeMap<Partition, Option<Pause>>,
     clocks: BTreeMap<Partition, Duration>,
+    deferrals: BTreeMap<Partition, StoredDeferrals>,
     entries: BTreeMap<(Box<[u8]>, StateEntryKind, Partition), Stored>,
 }
 
@@ -168,6 +170,7 @@ impl StateSnapshot {
         if !self.unreadable.is_empty() {
             self.unreadable.remove(&(on, key.to_vec()));
         }
+        self.deferrals.entry(on).or_default().take(Some(key), value);
         if key == PLACED_KEY {
             if value.is_some() {
                 self.placed.insert(on);
@@ -224,6 +227,13 @@ impl StateSnapshot {
             ),
             None => self.entries.remove(&id),
         };
+    }
+
+    /// A task that has deferred records or paused tenants. Neither can move to another task.
+    #[doc(hidden)]
+    pub fn task_with_deferrals(&self) -> Option<Partition> {
+        let mut tasks = self.deferrals.iter();
+        tasks.find_map(|(task, stored)| (!stored.is_empty()).then_some(*task))
     }
 
     /// Returns the partitioner and partition count of an interrupted run.

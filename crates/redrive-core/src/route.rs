@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::class::{Class, Reason};
+use crate::class::{Class, Reason, ReasonName};
 use crate::classify::Classified;
 use crate::policy::{InPlace, Policy, RetrySchedule, UnknownOutcome};
 use crate::position::TierIndex;
@@ -157,6 +157,10 @@ fn next_tier(policy: &Policy, failure: &Classified, attempt: u32) -> Option<(Tie
         .take(usize::try_from(attempt.max(1)).unwrap_or(usize::MAX))
         .last()
 }
+
+/// The reasons of a record that goes to a tier without a call: for its route, or for its tenant.
+pub const BREAKER_OPEN: ReasonName = ReasonName::from_static("breaker-open");
+pub const TENANT_LIMIT: ReasonName = ReasonName::from_static("tenant-limit");
 
 /// Selects the tier for a record that must still wait for `remaining`: the longest whose delay
 /// fits, or else the shortest. Returns `None` if there are no tiers.

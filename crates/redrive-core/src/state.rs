@@ -26,6 +26,7 @@ mod offset_base;
 mod pause;
 mod withdrawn;
 
+use crate::deferred::is_deferral_key;
 use crate::finished::is_finished_key;
 use crate::position::{InitialPartitionCount, Offset, TopicId, TopicName};
 use crate::time::Timestamp;
@@ -201,6 +202,7 @@ impl<'a> StateEntry<'a> {
                 let applied = read_value(value, Applied::read, bad)?;
                 Ok(Self::Applied { key, applied })
             }
+            HELD if key.is_some_and(is_deferral_key) => Ok(Self::Unknown),
             HELD => {
                 let key = rest.part().ok_or(BadStateEntry::Key)?;
                 let place = rest

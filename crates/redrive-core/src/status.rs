@@ -8,6 +8,7 @@ use crate::case::Tally;
 use crate::limits::ByShare;
 use crate::position::{Lane, Offset, Partition};
 use crate::state::Pause;
+use crate::tenant::{Tenant, TenantStatus};
 use crate::time::Timestamp;
 
 /// One snapshot of an engine's statistics, for metrics, probes and heartbeats. It is not released,
@@ -24,6 +25,10 @@ pub struct Stats {
     pub tasks: Vec<(Partition, TaskStatus)>,
     /// The expedited or cancelled records that a tier has not reached yet, where there are any.
     pub withdrawn: BTreeMap<(Partition, Lane), usize>,
+    /// The tenants with the most deferred records and failures.
+    pub tenants: Vec<(Tenant, TenantStatus)>,
+    /// Whether the list of deferred records has used up its memory.
+    pub is_deferral_full: bool,
 }
 
 /// The status of a task.

@@ -288,12 +288,13 @@ impl Assignment {
         committer: &mut Committer,
         cx: &mut Context<'_>,
     ) {
-        let Some(task) = self.tasks.remove(partition) else {
+        let Some(mut task) = self.tasks.remove(partition) else {
             return;
         };
         let admitted = task.lanes.iter().flat_map(|lane| lane.window.iter());
         cx.memory.release(admitted.map(|entry| entry.bytes).sum());
-        dispatcher.remove_task(&task);
+        cx.memory.resize_deferred(task.deferral.stored().bytes(), 0);
+        dispatcher.remove_task(&mut task, cx.now.mono);
         committer.remove_task(partition);
         cx.outbox.remove_task(partition, task.epoch);
         release::wake_full_tasks(&self.tasks, cx);

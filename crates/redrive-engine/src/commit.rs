@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::{Part, Restored, Target, TransactionId};
-use redrive_core::finished::OffsetMetadata;
+use redrive_core::finished::{OffsetMetadata, TaskFinished};
 use redrive_core::headers::Packer;
 use redrive_core::policy::Policy;
 use redrive_core::position::{
@@ -23,6 +23,7 @@ use crate::commit_queue::CommitQueue;
 use crate::commit_queue::bisect::WriteIndex;
 use crate::context::Context;
 use crate::control::case_writer::StagedCases;
+use crate::deferral::DeferralChanges;
 use crate::delivery::Settled;
 use crate::ordering::state_write::KeyWrites;
 use crate::outbox::Timer;
@@ -114,6 +115,7 @@ struct OpenTask {
     scope: Scope,
     checkpoints: Vec<Checkpoint>,
     key_writes: KeyWrites,
+    deferrals: DeferralChanges,
     /// Whether the mark says that this owner calls the handler.
     claims: bool,
     /// Whether it commits that an operator has accepted repeats.
@@ -234,7 +236,12 @@ impl Committer {
     }
 
     pub(crate) fn offset_metadata(&self) -> OffsetMetadata {
-        let of = |task: &OpenTask| Some((task.partition, task.finished.metadata()?.clone()));
+        let of = |task: &OpenTask| {
+            let lanes = task.finished.metadata().cloned();
+            let lanes = lanes.or_else(|| task.deferrals.has_entries().then(BTreeMap::new))?;
+            let deferred = task.deferrals.summary();
+            Some((task.partition, TaskFinished { lanes, deferred }))
+        };
         OffsetMetadata(self.open_tasks().filter_map(of).collect())
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::dispatch::concurrency::CallPermit;
 use crate::dispatch::cut::Separation;
 use crate::dispatch::destination::{CallTicket, DestinationId};
+use crate::dispatch::tenants::Turn;
 use crate::prefix::LaneOffset;
 use redrive_core::classify::Classified;
 use redrive_core::control::{Reply, Trace};
@@ -15,8 +16,9 @@ use redrive_core::fate::Fate;
 use redrive_core::guard::{Entry as Newest, KeyHash};
 use redrive_core::outcome::{Output, Verdict};
 use redrive_core::policy::Policy;
-use redrive_core::position::TierIndex;
+use redrive_core::position::{Lane, TierIndex};
 use redrive_core::state::DeadPredecessor;
+use redrive_core::tenant::Tenant;
 use redrive_core::time::{Monotonic, Timestamp};
 
 /// The fate of a record, with everything that its transaction writes.
@@ -45,6 +47,8 @@ pub enum Disposition {
         position: i64,
         due: Duration,
     },
+    /// It stays in the source, and is read again when its tenant can take calls.
+    Defer,
     DeadLetter(Verdict),
     /// It has no effect: it is a duplicate, is stale, or was withdrawn.
     Drop(Dropped),
@@ -81,6 +85,7 @@ impl From<&Disposition> for Fate {
             Disposition::Retry { verdict, .. } => Self::Retry(verdict.clone()),
             Disposition::Hop { .. } => Self::Hop,
             Disposition::Hold { .. } => Self::Hold,
+            Disposition::Defer => Self::Defer,
             Disposition::DeadLetter(verdict) => Self::DeadLetter(verdict.clone()),
             Disposition::Drop(why) => Self::Drop(*why),
             Disposition::Answered(_) => Self::Answered,
@@ -128,6 +133,9 @@ pub(crate) enum CopyForm {
 #[derive(Clone, Debug)]
 pub(crate) struct PendingDelivery {
     pub(crate) envelope: Arc<Envelope>,
+    pub(crate) tenant: Tenant,
+    /// Its tenant's slots that it holds.
+    pub(crate) turn: Turn,
     /// The hash of its key; `None` for a null key, which has no order.
     pub(crate) key: Option<KeyHash>,
     /// The record of its key that it must be committed with or after, unless that precedes it in
@@ -190,10 +198,17 @@ impl PendingDelivery {
                 .is_none_or(|verification| !verification.not_applied)
     }
 
+    /// Whether it was read from the source, now or after it was deferred.
+    pub(crate) fn is_source_record(&self, lane: Lane) -> bool {
+        lane == Lane::Source || lane == Lane::Held && self.held.is_none()
+    }
+
     /// A record at the start of its delivery.
     pub(crate) fn new(envelope: Arc<Envelope>, key: Option<KeyHash>) -> Self {
         Self {
             envelope,
+            tenant: Tenant::default(),
+            turn: Turn::default(),
             key,
             follows: None,
             due: None,
@@ -228,6 +243,7 @@ impl PendingDelivery {
             Arc::make_mut(&mut envelope).life = life.clone();
         }
         Self {
+            tenant: settled.tenant.clone(),
             due: settled.due,
             held: settled.held,
             is_filtered: settled.is_filtered,
@@ -243,7 +259,8 @@ pub(crate) struct Settled {
     pub(crate) envelope: Arc<Envelope>,
     pub(crate) fate: Disposition,
     pub(crate) form: CopyForm,
-    /// This field and the next six are copied from [`PendingDelivery`].
+    /// This field and the next seven are copied from [`PendingDelivery`].
+    pub(crate) tenant: Tenant,
     pub(crate) key: Option<KeyHash>,
     pub(crate) follows: Option<LaneOffset>,
     pub(crate) due: Option<Timestamp>,

@@ -5,6 +5,7 @@
 //! backlog stays in Kafka, holds no key that a record of another share needs, and leaves nothing
 //! half done when the worker stops. [`Lookahead`] describes the exceptions.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use redrive_core::policy::Policy;
 use redrive_core::position::{CommitMark, Epoch, Lane, Partition};
 use redrive_core::recovery::RecoveryState;
 use redrive_core::status::WorkerStatus;
+use redrive_core::tenant::TenantLimits;
 use redrive_core::time::{Monotonic, Timestamp};
 
 use self::attempt::FailingKeys;
@@ -32,6 +34,7 @@ use self::lookahead::Lookahead;
 use self::queue::{CallQueues, End, QueuePosition, share_of};
 use self::random::Random;
 use self::rate::{TokenBucket, Usage};
+use self::tenants::Tenants;
 use crate::Output;
 use crate::context::Context;
 use crate::delivery::{DeliveryStage, Disposition, PendingDelivery};
@@ -54,6 +57,8 @@ mod rate;
 pub(crate) mod recovery;
 mod scheduler;
 mod skip;
+pub(crate) mod tenants;
+mod turns;
 
 /// The lower bound of a worker's share of `flood`. A few bad records in one partition are not a
 /// flood.
@@ -77,6 +82,9 @@ pub(crate) struct Dispatcher {
     isolation: CrashIsolation,
     /// `None` if each call carries one record.
     batches: Option<Batches>,
+    tenants: Option<Tenants>,
+    /// Records that should no longer wait for their tenants in memory.
+    leaving: VecDeque<DeliveryId>,
     /// Records whose calls are in flight, over all tasks.
     in_flight: usize,
     /// When a record that waits for a token, a probe or a slot can be called.
@@ -97,6 +105,9 @@ pub(crate) struct DispatchState {
     /// Records whose calls are in flight, by destination.
     in_flight: Vec<usize>,
     queued: CallQueues,
+    /// Records that cannot take their tenant's turn: the task makes no calls, or the tenant is paused
+    /// and they cannot leave memory.
+    suspended: Vec<DeliveryId>,
     lookahead: Lookahead,
     recovery: RecoveryState,
 }
@@ -134,6 +145,11 @@ impl Dispatcher {
             lookahead: Lookahead::default(),
             isolation: CrashIsolation::default(),
             batches: options.batch.map(Batches::new),
+            tenants: options
+                .tenants
+                .clone()
+                .map(|limits| Tenants::new(limits, seed)),
+            leaving: VecDeque::new(),
             in_flight: 0,
             unblocks_at: None,
             reported_state: BreakerState::default(),
@@ -157,6 +173,9 @@ impl Dispatcher {
                 to = self.destinations.route(&pending.envelope);
             }
             (pending.destination, pending.queued_at) = (to, now);
+        }
+        if !self.take_turn(task, id, cx) {
+            return;
         }
         if self.batches.is_none()
             && !self.destinations.has_queued()
@@ -183,6 +202,9 @@ impl Dispatcher {
         self.unblocks_at = None;
         if let Some(batches) = &mut self.batches {
             batches.due_at = None;
+        }
+        if let Some(completion) = self.evict(tasks, cx) {
+            return Some(completion);
         }
         let first = DestinationId::default();
         let blocked_until = self.blocked_until(first, cx.now.mono);
@@ -212,12 +234,14 @@ impl Dispatcher {
         if !cx.outbox.has_dirty() {
             self.update_lookahead(tasks, cx);
         }
+        self.fill_queues(tasks, cx);
         None
     }
 
     /// Updates the recovery state of a task that has changed, and its place in the schedulers.
     pub(crate) fn refresh_task(&mut self, task: &mut Task, cx: &mut Context<'_>) {
         recovery::update(task, cx);
+        self.resume_suspended(task, cx);
         if std::mem::replace(&mut task.dispatch.lookahead, self.lookahead) != self.lookahead {
             cx.outbox.mark_dirty(task.partition);
         }
@@ -267,7 +291,22 @@ impl Dispatcher {
         }
     }
 
-    pub(crate) fn remove_task(&mut self, task: &Task) {
+    pub(crate) fn remove_task(&mut self, task: &mut Task, now: Monotonic) {
+        if let Some(tenants) = &mut self.tenants {
+            tenants.take_waiting(task.partition, None, now);
+            for entry in task
+                .lanes
+                .iter_mut()
+                .flat_map(|lane| lane.window.open_mut())
+            {
+                if let DeliveryStage::Queued(it)
+                | DeliveryStage::Running(it)
+                | DeliveryStage::Backoff(it) = &mut entry.stage
+                {
+                    tenants.end(&it.tenant, &mut it.turn, now);
+                }
+            }
+        }
         self.in_flight = self.in_flight.saturating_sub(task.dispatch.in_flight());
         if let Some(batches) = &mut self.batches {
             batches.remove_task(task.partition);
@@ -284,7 +323,7 @@ impl Dispatcher {
             }
         }
         // Other tasks may be waiting for its calls or its suspect.
-        if self.destinations.has_queued() || self.isolation.is_active() {
+        if self.destinations.has_queued() || self.isolation.is_active() || self.tenants.is_some() {
             self.unblocks_at = Some(Monotonic::default());
         }
     }
@@ -293,6 +332,12 @@ impl Dispatcher {
         self.limits = limits;
         for destination in self.destinations.iter_mut() {
             destination.breaker.set_rule(rule);
+        }
+    }
+
+    pub(crate) fn set_tenant_limits(&mut self, limits: Arc<TenantLimits>) {
+        if let Some(tenants) = &mut self.tenants {
+            tenants.set_limits(limits);
         }
     }
 
@@ -316,6 +361,10 @@ impl Dispatcher {
             .rate
             .map(|rate| f64::from(rate.count) / rate.per.as_secs_f64() * share);
         self.bucket.set_rate(rate, now);
+        if let Some(tenants) = &mut self.tenants {
+            let partitions = f64::from(running) / f64::from(total(counts.pipeline));
+            tenants.rescale(limits.site_share.as_f64(), partitions, now);
+        }
         let flood = limits.flood.map(|Rate { count, per }| {
             let share = u64::from(count) * u64::from(running) / u64::from(total(counts.pipeline));
             Rate {
@@ -385,7 +434,14 @@ impl Dispatcher {
             .filter_map(|destination| destination.breaker.ramp_step());
         let step_ends = steps.map(|(_, until)| until).min();
         let batch_due = self.batches.as_ref().and_then(|batches| batches.due_at);
-        let deadlines = [self.unblocks_at, step_ends, batch_due, self.report_due];
+        let tenants = self.tenants.as_ref().and_then(Tenants::next_deadline);
+        let deadlines = [
+            self.unblocks_at,
+            step_ends,
+            batch_due,
+            self.report_due,
+            tenants,
+        ];
         deadlines.into_iter().flatten().min()
     }
 
@@ -533,9 +589,11 @@ impl Dispatcher {
             && self.is_callable(task, id, cx)
     }
 
-    /// Whether a record neither ends without a call nor waits for other cut calls.
+    /// Whether a record neither ends without a call, nor waits for other cut calls or a resume.
     fn is_callable(&self, task: &Task, id: DeliveryId, cx: &Context<'_>) -> bool {
-        skip::reason(task, id, cx).is_none() && !self.cut_calls.must_wait(task, id, cx.policy)
+        skip::reason(task, id, cx).is_none()
+            && !self.cut_calls.must_wait(task, id, cx.policy)
+            && !turns::is_paused_at(task, id)
     }
 
     fn dequeue(
@@ -548,6 +606,11 @@ impl Dispatcher {
         cx.outbox.mark_dirty(task.partition);
         if let Some((reason, detail)) = skip::reason(task, id, cx) {
             return skip::dead_letter(task, id, reason, detail, cx);
+        }
+        if turns::is_paused_at(task, id) {
+            task.dispatch.recovery.suspect = None;
+            self.dispatch(task, id, cx);
+            return None;
         }
         // Probes are apart anyway.
         if self.cut_calls.must_wait(task, id, cx.policy)

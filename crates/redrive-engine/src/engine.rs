@@ -128,6 +128,7 @@ impl Engine {
                 | Input::Revoked(_)
                 | Input::Lost(_)
                 | Input::Limits(..)
+                | Input::TenantLimits(_)
                 | Input::PartitionCounts(_)
                 | Input::Shutdown(_)
         );
@@ -194,6 +195,9 @@ impl Engine {
                 lane,
                 offsets,
             } => intake::on_deleted(tasks.current(partition, epoch)?, lane, offsets, cx),
+            Input::DeferredLoaded(load) => {
+                intake::deferred::on_loaded(tasks.current(load.partition, load.epoch)?, *load, cx);
+            }
             Input::TopicRecreated => intake::restart_all(tasks, cx.outbox),
             Input::TopicDeleted { lane } => {
                 intake::set_presence(tasks, lane, LaneTopicState::Absent, cx);
@@ -253,6 +257,7 @@ impl Engine {
                 }
             }
             Input::Limits(limits, rule) => dispatcher.set_limits(*limits, rule),
+            Input::TenantLimits(limits) => dispatcher.set_tenant_limits(limits),
             Input::PartitionCounts(counts) => dispatcher.set_partition_counts(counts),
             Input::Isolation(grant) => dispatcher.set_isolation_grant(grant),
 

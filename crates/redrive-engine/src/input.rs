@@ -1,7 +1,10 @@
 //! What the runtime passes to the engine.
 
+use std::sync::Arc;
+
 use redrive_core::batch::BatchResult;
 use redrive_core::case::CaseIndex;
+use redrive_core::deferred::DeferredLoad;
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::{Restored, TransactionId, TransactionResult};
 use redrive_core::expiry::ExpiryScanResult;
@@ -13,6 +16,7 @@ use redrive_core::outcome::{Outcome, VerifyResult};
 use redrive_core::position::{CommitMark, Epoch, Lane, Offset, Partition};
 use redrive_core::record::Record;
 use redrive_core::source_scan::SourceScan;
+use redrive_core::tenant::TenantLimits;
 
 #[cfg(doc)]
 use crate::Output;
@@ -84,6 +88,8 @@ pub enum Input {
         /// The requested entries that still exist.
         entries: Vec<Record>,
     },
+    /// Response to [`Output::LoadDeferred`]. Its records are decoded like those of the source.
+    DeferredLoaded(Box<DeferredLoad>),
     /// Response to [`Output::LoadCases`].
     CasesLoaded {
         partition: Partition,
@@ -122,6 +128,8 @@ pub enum Input {
     },
     /// The limits changed.
     Limits(Box<Limits>, BreakerRule),
+    /// The limits of the tenants changed.
+    TenantLimits(Arc<TenantLimits>),
     /// The partition counts over which the limits are divided. Sent before the first assignment and
     /// on every change.
     PartitionCounts(PartitionCounts),

@@ -8,6 +8,7 @@ use redrive_core::invariant::InvariantId;
 use redrive_core::loss::Lost;
 use redrive_core::position::{Lane, Offset, TierIndex};
 use redrive_core::record::Record;
+use redrive_core::tenant::Tenant;
 use redrive_core::time::{Monotonic, Timestamp};
 
 use self::decode::Admission;
@@ -26,7 +27,19 @@ use crate::tasks::Tasks;
 use crate::{dispatch, ordering};
 
 mod decode;
+pub(crate) mod deferred;
 mod replay;
+
+/// How a record enters the window.
+struct Arrival {
+    id: DeliveryId,
+    /// Its timestamp in the topic of its lane.
+    timestamp: Timestamp,
+    /// When its lane could release it; `None` if at once.
+    release: Option<Monotonic>,
+    tenant: Tenant,
+    is_filtered: bool,
+}
 
 /// Admits the due records of a task as far as its window has room, and fetches more.
 ///
@@ -42,6 +55,7 @@ pub(crate) fn admit(
     for lane in admission_order(task) {
         if lane == Lane::Held {
             release::release_ready(task, held_bytes, dispatcher, cx);
+            deferred::release(task, held_bytes, dispatcher, cx);
             continue;
         }
         let awaits_fetch = |state: &LaneState| state.fetching && state.buffered().is_empty();
@@ -50,8 +64,24 @@ pub(crate) fn admit(
         }
         while let Some(Buffered { record, release }) = pop_due(task, lane, cx) {
             let (id, timestamp) = (task.delivery_id(lane, record.offset), record.timestamp);
-            let admission = decode::decode(task, id, record, staged, dispatcher, cx);
-            enter_window(task, id, timestamp, release, admission, dispatcher, cx);
+            let tenant = match cx.options.tenants {
+                Some(_) => Tenant::in_headers(&record.headers),
+                None => Tenant::default(),
+            };
+            let mut admission = decode::decode(task, id, record, staged, dispatcher, cx);
+            if lane == Lane::Source {
+                admission = deferred::screen(task, &tenant, admission, dispatcher, cx);
+            }
+            let is_filtered = !matches!(admission, Admission::Wait { .. })
+                && (task.lane_mut(lane)).is_some_and(|lane| lane.filtered.remove(&id.offset));
+            let arrival = Arrival {
+                id,
+                timestamp,
+                release,
+                tenant,
+                is_filtered,
+            };
+            enter_window(task, arrival, admission, dispatcher, cx);
             if let Lane::Tier(tier) = lane {
                 task.last_tier = Some(tier);
             }
@@ -266,18 +296,19 @@ fn fetch_more(task: &mut Task, lane: Lane, cx: &mut Context<'_>) {
 /// Puts a decoded record into the window, or back into the buffer.
 fn enter_window(
     task: &mut Task,
-    id: DeliveryId,
-    timestamp: Timestamp,
-    release: Option<Monotonic>,
+    arrival: Arrival,
     admission: Admission,
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
 ) {
     let order = &cx.policy.order;
-    let is_filtered = !matches!(admission, Admission::Wait { .. })
-        && task
-            .lane_mut(id.lane)
-            .is_some_and(|lane| lane.filtered.remove(&id.offset));
+    let Arrival {
+        id,
+        timestamp,
+        release,
+        tenant,
+        is_filtered,
+    } = arrival;
     match admission {
         Admission::Wait { record, remaining } => {
             let release = Some(cx.now.mono.plus(remaining));
@@ -288,6 +319,7 @@ fn enter_window(
         Admission::Deliver { envelope, due } => {
             let key = task.order.key_of(&envelope, order);
             let pending = Box::new(PendingDelivery {
+                tenant,
                 due,
                 release,
                 is_filtered,
@@ -300,16 +332,17 @@ fn enter_window(
                 dispatcher.count_failure(&envelope, None);
             }
             let is_ordered = id.lane != Lane::Control
-                && !matches!(fate, Disposition::Drop(_))
+                && !matches!(fate, Disposition::Drop(_) | Disposition::Defer)
                 && !cases::is_import(&envelope);
             let key = is_ordered
                 .then(|| task.order.key_of(&envelope, order))
                 .flatten();
             // Other records of its key may be held behind it, unless the filter has excluded it from
             // the start.
-            let may_block = !(is_filtered && id.lane == Lane::Source);
+            let may_block = !(is_filtered && matches!(id.lane, Lane::Source | Lane::Held));
             let tracked = key.filter(|_| may_block && task.order.holds_records());
             let pending = Box::new(PendingDelivery {
+                tenant,
                 is_filtered,
                 ..PendingDelivery::new(envelope, tracked)
             });

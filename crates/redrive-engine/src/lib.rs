@@ -28,6 +28,7 @@ mod commit;
 mod commit_queue;
 mod context;
 mod control;
+mod deferral;
 mod delivery;
 mod dispatch;
 mod engine;

@@ -11,6 +11,8 @@ use crate::outbox::Outbox;
 pub(crate) struct MemoryBudget {
     limit: usize,
     admitted: usize,
+    /// The lists of deferred records. They have their own limit.
+    deferred: usize,
     /// Tasks with a due record that they could not admit.
     waiting: BTreeSet<Partition>,
     /// Tasks that could not queue more records behind their keys.
@@ -22,6 +24,7 @@ impl MemoryBudget {
         Self {
             limit: limit.unwrap_or(usize::MAX),
             admitted: 0,
+            deferred: 0,
             waiting: BTreeSet::new(),
             queueing: BTreeSet::new(),
         }
@@ -34,6 +37,16 @@ impl MemoryBudget {
     /// The limit of held records in memory. It is a quarter of the whole.
     pub(crate) const fn held_limit(&self) -> usize {
         self.limit / 4
+    }
+
+    /// Whether more records may be deferred. Their lists get one and a half times the limit.
+    pub(crate) const fn has_room_for_deferred(&self) -> bool {
+        self.deferred / 3 < self.limit / 2
+    }
+
+    /// The list of a task's deferred records has changed its size.
+    pub(crate) const fn resize_deferred(&mut self, before: usize, after: usize) {
+        self.deferred = self.deferred.saturating_sub(before).saturating_add(after);
     }
 
     /// A lane with this many buffered bytes is not fetched. One read of small records fits.

@@ -22,7 +22,7 @@ use self::guard::Evaluation;
 use self::offsets::OffsetVersions;
 use self::store::KeyStore;
 use crate::context::Context;
-use crate::delivery::{CopyForm, DeliveryStage, PendingDelivery, Settled};
+use crate::delivery::{CopyForm, DeliveryStage, Disposition, PendingDelivery, Settled};
 use crate::dispatch::{Completion, Dispatcher};
 use crate::invariant;
 use crate::lane::LaneTopicState;
@@ -99,6 +99,12 @@ impl KeyOrder {
             Some(store) => store.applied.hash(key),
             None => self.hasher.hash_for_turns(key),
         })
+    }
+
+    /// Whether a record in the window owns the key of this one.
+    pub(crate) fn is_owned(&self, envelope: &Envelope, order: &OrderPolicy) -> bool {
+        let key = self.key_of(envelope, order);
+        key.is_some_and(|key| self.owned.contains_key(&key))
     }
 
     /// Whether records can be held behind their key.
@@ -310,14 +316,23 @@ fn enqueue(task: &mut Task, key: KeyHash, id: DeliveryId) {
     }
 }
 
-/// Ends the wait of a record for its key. Returns the record if its fate is already decided.
-fn dequeue(task: &mut Task, id: DeliveryId) -> Option<Completion> {
-    let window = &mut task.lane_mut(id.lane)?.window;
+/// Ends the wait of a record for its key. Returns the record if its fate is already decided, or if an
+/// earlier one of its key was deferred meanwhile.
+fn dequeue(task: &mut Task, id: DeliveryId, order: &OrderPolicy) -> Option<Completion> {
+    let window = &mut task.lanes.get_mut(id.lane.index())?.window;
     window.leave_key_queue();
     let stage = &mut window.entry(id.offset)?.stage;
-    stage.waiting()?.decided.as_ref()?;
+    let waiting = stage.waiting()?;
+    let key = order.key_of(&waiting.envelope);
+    let follows = (key.filter(|_| waiting.is_source_record(id.lane)))
+        .and_then(|key| task.deferral.precedes(key, waiting.envelope.origin.offset))
+        .is_some_and(|before| id.lane == Lane::Source || !task.deferral.is_admitted(before));
+    if !follows {
+        waiting.decided.as_ref()?;
+    }
     let mut pending = stage.take_waiting()?;
-    let fate = *pending.decided.take()?;
+    let decided = pending.decided.take().filter(|_| !follows);
+    let fate = decided.map_or(Disposition::Defer, |fate| *fate);
     Some(Completion { id, pending, fate })
 }
 
@@ -351,7 +366,7 @@ fn pass_key_on(
             break;
         };
         let next = task.delivery_id(lane, offset);
-        if let Some(completion) = dequeue(task, next) {
+        if let Some(completion) = dequeue(task, next, &cx.policy.order) {
             settle(task, completion, dispatcher, cx);
         } else if guard::evaluate(task, key, next, dispatcher, cx) == Evaluation::Dispatch {
             return write_ahead::dispatch(task, key, next, dispatcher, cx);
@@ -376,10 +391,19 @@ fn await_cases(task: &mut Task, cx: &mut Context<'_>) {
 /// Stores the fate of a record in the window, where it waits for a transaction.
 fn settle(
     task: &mut Task,
-    Completion { id, pending, fate }: Completion,
+    Completion {
+        id,
+        mut pending,
+        fate,
+    }: Completion,
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
 ) {
+    dispatcher.end_turn(&mut pending, cx.now.mono);
+    if fate == Disposition::Defer {
+        task.deferral
+            .on_deferred(&pending.envelope, &cx.policy.order);
+    }
     invariant::check_attempts(id, &pending.envelope, &fate, cx);
     // Stopping the calls would not prevent the guard's dead letters.
     if pending.life_before_guard.is_none() {
@@ -390,6 +414,7 @@ fn settle(
     }
     let PendingDelivery {
         envelope,
+        tenant,
         key,
         follows,
         due,
@@ -407,6 +432,7 @@ fn settle(
         envelope,
         fate,
         form: CopyForm::Whole,
+        tenant,
         key,
         follows,
         due,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use redrive_core::batch::Batch;
+use redrive_core::deferred::DeferredLoad;
 use redrive_core::envelope::{DeliveryId, Envelope};
 use redrive_core::event::{Delivery, Report, StopReason, Transaction, TransactionId};
 use redrive_core::expiry::ExpiryScan;
@@ -51,6 +52,8 @@ pub enum Output {
         /// The offsets of the entries, ascending. Never empty.
         offsets: Vec<Offset>,
     },
+    /// Read deferred records from the source. At most one load is pending per task.
+    LoadDeferred(Box<DeferredLoad>),
     /// Load, in the background, all cases that earlier owners of the task wrote.
     LoadCases {
         partition: Partition,

@@ -150,6 +150,7 @@ mod tests {
                     DeliveryStage::Queued(PendingDelivery::new(Arc::new(envelope()), None).into())
                 }
                 Some(follows) => DeliveryStage::Settled(Box::new(Settled {
+                    tenant: Default::default(),
                     id,
                     envelope: Arc::new(envelope()),
                     fate: Disposition::Emit(Vec::new()),

@@ -52,10 +52,12 @@ impl Processor {
     /// Like [`Processor::new`], with further settings.
     pub fn with_options(
         policy: Arc<Policy>,
-        options: Options,
+        mut options: Options,
         writer: WriterId,
         seed: u64,
     ) -> Self {
+        // The released actions cannot read deferred records.
+        options.tenants = None;
         Self {
             engine: Engine::new(EngineConfig::new(policy, options), None, writer, seed),
             finished: BTreeMap::new(),
@@ -437,6 +439,8 @@ impl Processor {
                     epoch,
                     offsets,
                 },
+                // A processor has no tenants, and is restored without deferred records.
+                Output::LoadDeferred(_) => continue,
                 Output::LoadCases { partition, epoch } => Action::ReadCases { partition, epoch },
                 Output::ReadRecord {
                     partition,
@@ -488,7 +492,7 @@ impl Processor {
                 Fate::Emit => FateKind::Emit,
                 Fate::Retry(verdict) => FateKind::Retry(verdict),
                 Fate::Hop => FateKind::Hop,
-                Fate::Hold => FateKind::Hold,
+                Fate::Hold | Fate::Defer => FateKind::Hold,
                 Fate::DeadLetter(verdict) => FateKind::DeadLetter(verdict),
                 Fate::Drop(reason) => FateKind::Drop(reason),
                 Fate::Answered => FateKind::Obeyed,

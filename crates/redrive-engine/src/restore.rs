@@ -1,5 +1,6 @@
 //! Starts a task from the offsets and the state that were read from Kafka.
 
+use redrive_core::deferred::RestoredDeferrals;
 use redrive_core::event::{LaneStart, Report, Restored};
 use redrive_core::finished::RestoredFinished;
 use redrive_core::invariant::InvariantId;
@@ -12,10 +13,11 @@ use crate::commit;
 use crate::commit::{checkpoint, finished};
 use crate::context::Context;
 use crate::control::{loss, pause, stale, withdrawal};
+use crate::deferral::Deferral;
 use crate::dispatch::Dispatcher;
 use crate::lane::LaneState;
 use crate::ordering::{expiry, gap, orphan_check};
-use crate::task::TaskPhase;
+use crate::task::{Task, TaskPhase};
 use crate::tasks::Tasks;
 
 /// Passes the restored state to the components. Returns `None` if the task cannot start from it.
@@ -23,7 +25,7 @@ pub(crate) fn start(
     tasks: &mut Tasks,
     (partition, epoch): (Partition, Epoch),
     mut found: Restored,
-    finished: RestoredFinished,
+    mut finished: RestoredFinished,
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
 ) -> Option<()> {
@@ -37,7 +39,9 @@ pub(crate) fn start(
         return None;
     }
     task.commit.restore(&mut found);
-    loss::restore(task, &found, cx);
+    let deferrals = std::mem::take(&mut *finished.deferrals);
+    loss::restore(task, &found, deferrals.lost, cx);
+    restore_deferrals(task, deferrals, cx);
     if let Some(keys) = found.keys.take() {
         task.order.restore(*keys, &found, cx.policy);
     }
@@ -100,6 +104,19 @@ pub(crate) fn open(
     orphan_check::start(task, cx);
     checkpoint::schedule(task, cx);
     dispatcher.rescale_limits(tasks, cx.now.mono);
+}
+
+fn restore_deferrals(task: &mut Task, found: RestoredDeferrals, cx: &mut Context<'_>) {
+    cx.memory.resize_deferred(0, found.records.bytes());
+    // Without `tenants`, the deferred records are handled and nothing stays paused.
+    let resumed = cx.options.tenants.is_none().then(|| found.paused.clone());
+    task.deferral = Deferral::restore(found);
+    for tenant in resumed.iter().flatten() {
+        task.deferral.resume(tenant);
+    }
+    if task.deferral.needs_commit() {
+        cx.queue.hint(task.partition);
+    }
 }
 
 fn lanes_of(found: &Restored, order: CommitOrder, now: Monotonic) -> Vec<LaneState> {

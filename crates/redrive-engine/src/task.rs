@@ -13,6 +13,7 @@ use crate::commit::CommitState;
 use crate::commit::write_backoff::WriteBackoff;
 use crate::context::Context;
 use crate::control::Control;
+use crate::deferral::Deferral;
 use crate::delivery::{DeliveryStage, PendingDelivery, Settled};
 use crate::dispatch::{DispatchState, recovery};
 use crate::lane::{LaneState, LaneTopicState, ReadAhead};
@@ -34,6 +35,8 @@ pub(crate) struct Task {
     pub(crate) lanes: Vec<LaneState>,
     /// The tier that last admitted a record. Tiers take turns, because they share their slots.
     pub(crate) last_tier: Option<TierIndex>,
+    /// Shared by all components, like the lanes.
+    pub(crate) deferral: Deferral,
     pub(crate) order: KeyOrder,
     pub(crate) dispatch: DispatchState,
     pub(crate) commit: CommitState,
@@ -76,6 +79,7 @@ impl Task {
             draining: false,
             lanes: Vec::new(),
             last_tier: None,
+            deferral: Deferral::default(),
             order: KeyOrder::new(seed),
             dispatch: DispatchState::default(),
             commit: CommitState::default(),
@@ -90,6 +94,13 @@ impl Task {
             lane,
             offset,
         }
+    }
+
+    /// Numbers the next record that enters the held lane.
+    pub(crate) fn next_held_id(&mut self) -> Option<DeliveryId> {
+        let next = &mut self.lane_mut(Lane::Held)?.next_read;
+        let offset = std::mem::replace(next, next.next());
+        Some(self.delivery_id(Lane::Held, offset))
     }
 
     pub(crate) fn lane(&self, lane: Lane) -> Option<&LaneState> {
@@ -169,11 +180,28 @@ impl Task {
         // A poison pill must be committed before the next one crashes the process, because the
         // commit mark names only one.
         let is_first = lane == Lane::Control || state.window.is_empty();
-        (state.queued_calls < cx.records_per_call || self.dispatch.looks_ahead(lane))
+        // The next record may be of a tenant whose turn it is.
+        let looks_ahead = self.dispatch.looks_ahead(lane) || cx.options.tenants.is_some();
+        (state.queued_calls < cx.records_per_call || looks_ahead)
+            && (lane != Lane::Source || !self.is_deferral_full(cx))
             && within_doubt
             && (is_first || !self.dispatch.is_isolated())
             && self.free_slots(lane, cx) > 0
             && (is_first || cx.memory.has_room(self.partition))
+    }
+
+    /// Whether the source is paused because its next record may have to be deferred. Deferred records
+    /// wait for the unfinished ones before them, so those are still read.
+    fn is_deferral_full(&self, cx: &Context<'_>) -> bool {
+        let last = || {
+            self.deferral
+                .stored()
+                .iter()
+                .next_back()
+                .map(|it| it.offset)
+        };
+        let read_to = || self.lane(Lane::Source).map(LaneState::first_unadmitted);
+        !cx.memory.has_room_for_deferred() && last().is_some_and(|last| Some(last) < read_to())
     }
 
     /// How many more records a lane may have in flight. The source and the tiers each leave a

@@ -79,6 +79,10 @@ impl Window {
         self.ready.iter().chain(self.open.iter())
     }
 
+    pub(crate) fn open_mut(&mut self) -> impl Iterator<Item = &mut WindowEntry> {
+        self.open.iter_mut()
+    }
+
     pub(crate) fn open(&self) -> impl Iterator<Item = &WindowEntry> {
         self.open.iter()
     }
@@ -87,6 +91,17 @@ impl Window {
     pub(crate) fn ready_records(&self) -> impl Iterator<Item = &Settled> {
         let ready = self.ready.iter().skip(self.in_transaction);
         ready.filter_map(|entry| entry.stage.settled())
+    }
+
+    /// The ready records below this offset, including those of the open transaction.
+    pub(crate) fn ready_before(&self, end: Offset) -> impl Iterator<Item = &Settled> {
+        let parts = [
+            0..self.in_transaction,
+            self.in_transaction..self.ready.len(),
+        ];
+        let before = move |part| self.ready.range(part).take_while(move |it| it.offset < end);
+        let entries = parts.into_iter().flat_map(before);
+        entries.filter_map(|entry| entry.stage.settled())
     }
 
     pub(crate) fn open_entry(&self, offset: Offset) -> Option<&WindowEntry> {

@@ -69,7 +69,7 @@ pub(crate) fn write_fate(
                 timestamp: Some(now),
                 key: Some(held_key(order_key, *position)),
                 value: Some(Held::of(envelope, *due).to_bytes()),
-                headers,
+                headers: settled.tenant.added_to(headers),
             });
         }
         Disposition::DeadLetter(verdict) => {
@@ -89,7 +89,7 @@ pub(crate) fn write_fate(
                 headers,
             });
         }
-        Disposition::Filtered | Disposition::Drop(_) => {}
+        Disposition::Filtered | Disposition::Defer | Disposition::Drop(_) => {}
         Disposition::Answered(reply) => write_reply(reply, partition, policy, now, writes),
     }
 }
@@ -185,7 +185,9 @@ pub(crate) fn estimated_bytes(settled: &Settled) -> usize {
         | Disposition::Drop(Dropped::Stale) => {
             size(settled.envelope.key.as_ref()) + size(value_of(settled))
         }
-        Disposition::Drop(Dropped::Duplicate | Dropped::Withdrawn) => return 0,
+        Disposition::Defer | Disposition::Drop(Dropped::Duplicate | Dropped::Withdrawn) => {
+            return 0;
+        }
         Disposition::Filtered => 0,
         Disposition::Answered(reply) => reply.weight(),
     };
@@ -211,7 +213,10 @@ pub(crate) fn largest_payload(settled: &Settled, target: Target, policy: &Policy
         | Disposition::Drop(Dropped::Stale) => {
             size(settled.envelope.key.as_ref()) + size(value_of(settled))
         }
-        Disposition::Filtered | Disposition::Drop(_) | Disposition::Answered(_) => 0,
+        Disposition::Filtered
+        | Disposition::Defer
+        | Disposition::Drop(_)
+        | Disposition::Answered(_) => 0,
     }
 }
 

@@ -1,6 +1,7 @@
 //! Background readers that restore offsets, state, cases and held records.
 
 pub mod case_loader;
+pub mod deferred_reader;
 pub mod expiry_scanner;
 pub mod held_reader;
 mod lazy_consumer;

@@ -56,6 +56,7 @@ impl GuardSeries {
             Fate::Drop(Dropped::Withdrawn)
             | Fate::Retry(_)
             | Fate::Hop
+            | Fate::Defer
             | Fate::Answered
             | Fate::Filtered => None,
         };

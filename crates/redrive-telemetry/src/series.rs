@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use prometheus::core::Metric as _;
-use prometheus::{Counter, Histogram, IntCounter, IntGauge};
+use prometheus::{Counter, Histogram, IntCounter, IntCounterVec, IntGauge};
 
 use crate::blocked::BlockedBy;
 use crate::event::{Rebalance, RecreateCause, TaskState};
@@ -28,6 +28,8 @@ pub(super) struct LaneSeries {
     dropped: [IntCounter; Dropped::ALL.len()],
     pub(super) bytes: IntCounter,
     pub(super) lateness: Histogram,
+    /// All fates, and the pipeline. A lane without deferred records has no series for them.
+    records: (IntCounterVec, String),
     succeeded: IntCounter,
     failed: [IntCounter; Class::ALL.len()],
 }
@@ -53,9 +55,15 @@ impl LaneSeries {
             dropped: Dropped::ALL.map(|why| fate(why.as_str())),
             bytes: families.record_bytes.with_label_values(&[pipeline, lane]),
             lateness: families.lateness.with_label_values(&[pipeline, lane]),
+            records: (families.records.clone(), pipeline.to_owned()),
             succeeded: attempts("success"),
             failed: Class::ALL.map(|class| attempts(class.as_str())),
         }
+    }
+
+    pub(super) fn deferred(&self) -> IntCounter {
+        let (records, pipeline) = &self.records;
+        records.with_label_values(&[pipeline, &self.label, "defer"])
     }
 
     pub(super) const fn succeeded(&self) -> &IntCounter {

@@ -159,6 +159,8 @@ codes! {
     TopicCycle = "topic-cycle",
     /// A condition takes its value from an environment variable or a file that is empty.
     EmptyValue = "empty-value",
+    /// `tenants` is combined with an order or a commit order of the whole partition.
+    TenantsNeedKeys = "tenants-need-keys",
 }
 
 impl fmt::Display for Code {

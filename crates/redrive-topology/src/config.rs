@@ -6,6 +6,7 @@ use crate::model::{
     ClientLogin, HandlerSpec, HttpOptions, Pipeline, RegistryOptions, SchemaRegistry, TopicConfig,
     Topology, Unwrap,
 };
+use crate::tenants::TenantSettings;
 use redrive_core::filter::Filter;
 use redrive_core::options::{DefaultId, Options};
 use redrive_core::policy::Policy;
@@ -19,6 +20,7 @@ pub struct PipelineConfig {
     pub engine: Options,
     /// Only records that match it reach the handler.
     pub filter: Option<Filter>,
+    pub tenants: Option<TenantSettings>,
     pub http: HttpOptions,
     /// Whether static membership applies only if the process's instance is named explicitly.
     pub static_needs_name: bool,
@@ -99,6 +101,7 @@ impl PipelineConfig {
             pipeline: pipeline.clone(),
             engine: Options::default(),
             filter: None,
+            tenants: None,
             http: HttpOptions::default(),
             static_needs_name: false,
             skips_schema_validation: false,
@@ -146,6 +149,7 @@ impl PipelineConfig {
         let has_login = http.login != ClientLogin::default() || !http.signing_secrets.is_empty();
         let setting = match matches!(new.handler, HandlerSpec::Http(_)) {
             _ if self.filter.is_some() => "filter",
+            _ if self.tenants.is_some() => "tenants",
             _ if self.unwrap.is_some() => "`unwrap` setting",
             true if !http.routes.is_empty() => "routes",
             true if http.body_part.is_some() => "body",

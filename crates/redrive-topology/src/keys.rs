@@ -177,6 +177,11 @@ pub(crate) const PIPELINE: TableKeys = TableKeys {
         RETRY_KEY,
         FAILURE_KEY,
         LIMITS_KEY,
+        key(
+            "tenants",
+            Table(&TENANTS),
+            "Isolates the [tenants](tenants.md) that share the source from each other.",
+        ),
         DUE_KEY,
         EXPIRES_AFTER_KEY,
         DEAD_LETTER_KEY,
@@ -773,6 +778,60 @@ pub(crate) const FAILURE: TableKeys = TableKeys {
             "tiers",
             List(&Duration),
             "The retry schedule for these failures: an increasing subset of `retry.tiers`, or `[]` for none. `last-tier-repeats` applies to its last tier. Default: all tiers.",
+        ),
+    ],
+};
+pub(crate) const TENANTS: TableKeys = TableKeys {
+    id: "tenants",
+    keys: &[
+        required(
+            "key",
+            AnyOf(&[Words(&["record-key"]), Choice(&TENANT_KEY)]),
+            "The part of a record that names its tenant. Records without a string or a whole number there share one tenant, whose name is empty.",
+        ),
+        key(
+            "rate",
+            AnyOf(&[Rate, OFF]),
+            r#"The rate limit of each tenant, across all processes. It is divided among the workers like `limits.rate`. Default: `"off"`."#,
+        ),
+        key(
+            "partitioned",
+            Boolean,
+            "Confirms that all records of a tenant are in one source partition. Its owner then gets the tenant's whole rate. Default: `false`.",
+        ),
+        key(
+            "overrides",
+            Map(&Table(&TENANT_OVERRIDE)),
+            "The limits of single tenants, by name.",
+        ),
+        key(
+            "expose-names",
+            Boolean,
+            "Whether metrics and the other responses that need no login show the names of tenants. Default: `false`.",
+        ),
+    ],
+};
+pub(crate) const TENANT_KEY: TableKeys = TableKeys {
+    id: "tenant-key",
+    keys: &[
+        HEADER_KEY,
+        JSON_KEY,
+        AVRO_KEY,
+        key("key", Text, "A JSON pointer into the decoded record key."),
+    ],
+};
+pub(crate) const TENANT_OVERRIDE: TableKeys = TableKeys {
+    id: "tenant-override",
+    keys: &[
+        key(
+            "rate",
+            AnyOf(&[Rate, OFF]),
+            "The tenant's rate limit. Default: `tenants.rate`.",
+        ),
+        key(
+            "weight",
+            Integer,
+            "The tenant's share of the handler's slots while others wait too: 1 to 1000. Default: `1`.",
         ),
     ],
 };

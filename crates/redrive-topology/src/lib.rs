@@ -45,6 +45,7 @@ mod shape;
 pub mod size;
 mod suggest;
 mod telemetry;
+pub mod tenants;
 pub mod text_file;
 pub mod timestamp;
 pub mod toml_size;

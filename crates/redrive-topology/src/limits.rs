@@ -178,7 +178,7 @@ fn breaker(parser: &Parser<'_>, section: &Section<'_>) -> Option<BreakerPolicy> 
     })
 }
 
-fn rate(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Rate> {
+pub(crate) fn rate(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Rate> {
     if !field.value.is_str() && !field.is_reference() {
         return Err(field.wrong_type(parser, "a rate like `\"900/s\"`"));
     }

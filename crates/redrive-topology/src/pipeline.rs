@@ -173,6 +173,8 @@ pub(crate) fn read(
         .and_then(|field| filter::read(parser, &field, readable).ok());
     let skips_schema_validation = payload::skips_validation(parser, &section, decode, &payload);
     let dead_letters = dead_letter::read(parser, &section);
+    let others = (readable, &order.policy, &dead_letters.mask);
+    let tenants = crate::tenants::read(parser, &section, others, &mut engine);
     let mut own = Vec::new();
     let topics = topics::read(
         parser,
@@ -262,6 +264,7 @@ pub(crate) fn read(
             pipeline,
             engine,
             filter,
+            tenants,
             http,
             static_needs_name: static_membership == StaticMembership::IfNamed,
             skips_schema_validation,

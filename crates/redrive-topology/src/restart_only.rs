@@ -1,4 +1,5 @@
-//! Detects changes that need a restart: everything except `log` and most `limits`.
+//! Detects changes that need a restart: everything except `log`, most `limits`, and the limits of
+//! tenants.
 //!
 //! It compares the keys of the file, not the compiled model. No key can be missed that way, and a
 //! change is reported under the name that the user wrote.
@@ -42,7 +43,16 @@ impl RestartOnlyValues {
 
     fn add(&mut self, path: &[&str], value: &Value, environment: &dyn Environment) {
         match (path, value) {
-            (["log"], _) => {}
+            (
+                ["log"]
+                | [
+                    "pipeline",
+                    _,
+                    "tenants",
+                    "rate" | "overrides" | "partitioned",
+                ],
+                _,
+            ) => {}
             (["defaults", "limits"] | ["pipeline", _, "limits"], _) => {
                 if let Some(counts) = value
                     .get("breaker")

@@ -37,6 +37,7 @@ pub(super) enum OutcomeKind {
         cause: String,
     },
     Held,
+    Deferred,
     Dropped(Dropped),
     StaleOutput {
         topic: TopicName,
@@ -84,6 +85,7 @@ impl OutcomeKind {
                 Self::Retry { tier, cause }
             }
             Disposition::Hold { .. } => Self::Held,
+            Disposition::Defer => Self::Deferred,
             Disposition::DeadLetter(_) => {
                 let (case, cause) = take_copy(Target::DeadLetter);
                 Self::DeadLetter { case, cause }
@@ -144,6 +146,7 @@ impl fmt::Display for Outcome {
             OutcomeKind::Filtered => ("filtered", "the handler was not called".to_owned()),
             OutcomeKind::Retry { tier, cause } => ("retry", with(tier, cause)),
             OutcomeKind::Held => ("held", "waits for an earlier record of its key".to_owned()),
+            OutcomeKind::Deferred => ("deferred", "waits for its tenant".to_owned()),
             OutcomeKind::Dropped(reason) => ("dropped", reason.as_str().to_owned()),
             OutcomeKind::StaleOutput { topic, .. } => {
                 ("dropped", format!("stale, copied to {}", topic.as_str()))

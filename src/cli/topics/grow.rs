@@ -302,6 +302,9 @@ impl Repartitioning<'_> {
         refusals.extend(snapshot.unreadable.first().map(|(on, key)| format!(
             "the entry `{}` of task `{on}` cannot be read\nhint: a newer redrive may have written it: run that version", key.escape_ascii()
         )));
+        refusals.extend(snapshot.task_with_deferrals().map(|task| format!(
+            "task `{task}` has deferred records or a paused tenant\nhint: resume all tenants, and run the workers until `redrive status` shows no deferred records"
+        )));
         if let Some((by, to)) = snapshot.unfinished() {
             // The other checks passed when the interrupted run began, and no task has run since.
             let name = format!("{by:?}").to_lowercase();

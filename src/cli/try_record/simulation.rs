@@ -257,6 +257,7 @@ impl Worker {
             | Output::Open { .. }
             | Output::FindEnd { .. }
             | Output::LoadHeld { .. }
+            | Output::LoadDeferred(_)
             | Output::ReadRecord { .. }
             | Output::HeldMissing { .. }
             | Output::ScanExpiry(_)

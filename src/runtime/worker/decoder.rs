@@ -7,9 +7,10 @@
 use std::collections::BTreeMap;
 
 use redrive_codec::{Awaited, Codec, OutputEncoder};
+use redrive_core::deferred::DeferredLoad;
 use redrive_core::event::Delivery;
 use redrive_core::outcome::Failure;
-use redrive_core::position::{Offset, Partition};
+use redrive_core::position::{Lane, Offset, Partition};
 use redrive_core::record::Record;
 use redrive_kafka::consumer::reader::LaneId;
 
@@ -20,6 +21,8 @@ pub(crate) struct Decoder {
     /// Schemas that handler calls wait for. This is rare: it affects held records, which come from
     /// task state instead of a lane.
     calls: BTreeMap<Partition, Awaited>,
+    /// Loads of deferred records that wait for a schema, each with how many are decoded.
+    loads: BTreeMap<Partition, (Box<DeferredLoad>, usize, Awaited)>,
 }
 
 impl Decoder {
@@ -30,6 +33,7 @@ impl Decoder {
             codec,
             withheld: BTreeMap::new(),
             calls: BTreeMap::new(),
+            loads: BTreeMap::new(),
         }
     }
 
@@ -61,6 +65,23 @@ impl Decoder {
         self.withheld.keys().copied()
     }
 
+    /// Adds deferred records that were read again. [`Self::decode_loads`] returns them.
+    pub(crate) fn add_load(&mut self, load: Box<DeferredLoad>) {
+        self.loads
+            .insert(load.partition, (load, 0, Awaited::default()));
+    }
+
+    /// Returns the loads whose records can all be decoded now.
+    pub(crate) fn decode_loads(&mut self) -> impl Iterator<Item = Box<DeferredLoad>> {
+        let decoded = self.loads.extract_if(.., |_, (load, decoded, awaited)| {
+            let rest = load.records.split_at_mut(*decoded).1;
+            *decoded += self.codec.decode(Lane::Source, rest, awaited);
+            load.filtered.extend(self.codec.take_filtered());
+            *decoded == load.records.len()
+        });
+        decoded.map(|(_, (load, ..))| load)
+    }
+
     /// See [`Codec::prepare`].
     pub(crate) fn prepare(
         &mut self,
@@ -84,7 +105,11 @@ impl Decoder {
             .withheld
             .iter()
             .map(|(id, (_, awaited))| (id.partition, awaited));
-        let all = lanes.chain(
+        let loads = self
+            .loads
+            .iter()
+            .map(|(partition, (.., awaited))| (*partition, awaited));
+        let all = lanes.chain(loads).chain(
             self.calls
                 .iter()
                 .map(|(partition, awaited)| (*partition, awaited)),
@@ -97,6 +122,7 @@ impl Decoder {
     pub(crate) fn stop_task(&mut self, partition: Partition) {
         self.withheld.retain(|id, _| id.partition != partition);
         self.calls.remove(&partition);
+        self.loads.remove(&partition);
     }
 
     fn decode_prefix(

@@ -17,6 +17,7 @@ use redrive_ops::lag::heartbeat::{
     CaseSummary, HeadSummary, Heartbeat, KeySummary, PauseSummary, Progress, TaskHeartbeat, Totals,
 };
 use redrive_ops::lag::report::HungCalls;
+use redrive_ops::lag::tenants::{NameVisibility, TenantSummary};
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::event::HeartbeatEvent;
 
@@ -27,6 +28,7 @@ pub(crate) struct HeartbeatPublisher {
     writer: WriterId,
     cache: HeartbeatCache,
     producer: Arc<HeartbeatProducer>,
+    tenant_names: Option<NameVisibility>,
     last: Option<(Monotonic, Arc<Heartbeat>)>,
     /// The value of [`Telemetry::lateness`] at the last heartbeat.
     lateness: BTreeMap<String, (u64, f64)>,
@@ -41,12 +43,14 @@ impl HeartbeatPublisher {
         writer: WriterId,
         cache: HeartbeatCache,
         producer: Arc<HeartbeatProducer>,
+        tenant_names: Option<NameVisibility>,
     ) -> Self {
         Self {
             key,
             writer,
             cache,
             producer,
+            tenant_names,
             last: None,
             lateness: BTreeMap::new(),
             is_failing: false,
@@ -68,6 +72,7 @@ impl HeartbeatPublisher {
             at: now.wall.as_millis(),
             writer: self.writer.0,
             hung,
+            tenants: TenantSummary::of(&stats, self.tenant_names),
             saw_growth: self.cache.saw_growth(&self.key),
             lateness: self.mean_lateness(&telemetry),
             ..Heartbeat::from(&stats)

@@ -10,6 +10,7 @@ use redrive_core::envelope::DeliveryId;
 use redrive_core::limits::{Limits, PartitionCounts};
 use redrive_core::options::BreakerRule;
 use redrive_core::outcome::{Outcome, VerifyResult};
+use redrive_core::tenant::TenantLimits;
 use redrive_kafka::consumer::reader::{LaneId, Wake};
 use redrive_kafka::restore::restorer::BackgroundResult;
 use redrive_kafka::transaction::TransactorEvent;
@@ -27,6 +28,7 @@ pub(crate) enum WorkerMessage {
     Background(BackgroundResult),
     /// New limits and partition counts.
     LimitsChanged(Box<Limits>, BreakerRule, PartitionCounts),
+    TenantLimitsChanged(Arc<TenantLimits>),
     /// The schema registry has responded.
     Schemas,
     /// Shutdown was requested.

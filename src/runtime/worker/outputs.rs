@@ -63,6 +63,7 @@ impl WorkerLoop {
                     held_reader.recall(partition, epoch, offsets);
                 }
             }
+            Output::LoadDeferred(load) => self.deferred_reader.load(*load)?,
             Output::LoadCases { partition, epoch } => self
                 .case_loader
                 .read(LoadRequest::Cases(partition, epoch))?,

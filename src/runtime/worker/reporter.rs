@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::runtime::clock::Clock;
 use redrive_core::calls::CallCounts;
+use redrive_core::deferred::DeferredLoad;
 use redrive_core::event::{LaneStart, Part, Report, Restored, StopReason};
 use redrive_core::fate::FateCounts;
 use redrive_core::position::{Lane, Offset, Partition, TopicName};
@@ -295,6 +296,20 @@ impl Reporter {
                 from,
                 to,
             };
+            self.emit(UnfinishedRecordsLost { range, count });
+        }
+    }
+
+    /// Reports the deferred records that retention has deleted.
+    pub(crate) fn deferred_loaded(&self, load: &DeferredLoad) {
+        if let Some((from, last)) = load.deleted.first().zip(load.deleted.last()) {
+            let range = RecordsLost {
+                partition: load.partition,
+                lane: Lane::Source,
+                from: *from,
+                to: last.next(),
+            };
+            let count = load.deleted.len().try_into().unwrap_or(u64::MAX);
             self.emit(UnfinishedRecordsLost { range, count });
         }
     }

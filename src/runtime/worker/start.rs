@@ -30,6 +30,7 @@ use redrive_kafka::consumer::reader::Wake;
 use redrive_kafka::consumer::source::SourceConsumer;
 use redrive_kafka::fail_point;
 use redrive_kafka::restore::case_loader::CaseLoader;
+use redrive_kafka::restore::deferred_reader::DeferredReader;
 use redrive_kafka::restore::expiry_scanner::ExpiryScanner;
 use redrive_kafka::restore::held_reader::HeldReader;
 use redrive_kafka::restore::restorer::Restorer;
@@ -114,6 +115,8 @@ impl WorkerLoop {
         let case_loader = CaseLoader::new(kafka, pipeline, Arc::clone(&epochs), result_sink());
         let held_reader = || HeldReader::start(kafka, pipeline, Arc::clone(&epochs), result_sink());
         let held_reader = order.holds().then(held_reader).transpose()?;
+        let deferred_reader =
+            DeferredReader::new(kafka, pipeline, Arc::clone(&epochs), result_sink());
         let expiry_scanner =
             |_| ExpiryScanner::start(kafka, pipeline, Arc::clone(&epochs), result_sink());
         let expiry_scanner = order.forget_after.map(expiry_scanner).transpose()?;
@@ -163,6 +166,7 @@ impl WorkerLoop {
             restorer,
             case_loader,
             held_reader,
+            deferred_reader,
             expiry_scanner,
             transactions: Transactions::new(
                 transactor,

@@ -12,16 +12,21 @@ import { TaskStatus, useTask } from '../task';
 import { Grid, Message, atMost } from '../ui';
 import { Confirmation } from './confirmation';
 
-function PauseOrResume({ pipeline, action }: { pipeline: string; action: 'pause' | 'resume' }): VNode {
+const TENANT_EFFECTS = {
+  pause: 'Its running calls finish, and other tenants continue. Its new records are deferred in the source, where retention still applies.',
+  resume: 'Its records would reach the handler again, and its circuit breaker would close.',
+};
+
+function PauseOrResume({ pipeline, query: { tenant }, action }: Place & { action: 'pause' | 'resume' }): VNode {
   const [verb, done] = action === 'pause' ? ['Pause', 'Paused'] : ['Resume', 'Resumed'];
   return <Confirmation<Schemas['PausePreview']> pipeline={pipeline} role="operator"
-    preview={() => post(pipeline, action, {})}
-    apply={(_, ticket) => post(pipeline, action, { ticket, yes: true })}
-    label={() => `${verb} all tasks`}
-    done={applied => `${done} ${plural(applied, 'task')}.`}>
+    preview={() => post(pipeline, action, { tenant })}
+    apply={(_, ticket) => post(pipeline, action, { tenant, ticket, yes: true })}
+    label={() => `${verb} ${tenant ? 'this tenant' : 'all tasks'}`}
+    done={applied => `${done} ${tenant ? 'the tenant in ' : ''}${plural(applied, 'task')}.`}>
     {({ tasks, paused, open_breakers: breakers, workers }) => <>
-      <p>Paused now: {count(paused)} of {plural(tasks, 'task')}.</p>
-      <p>{action === 'pause'
+      {tenant ? <p>Tenant: <b><bdi>{tenant}</bdi></b></p> : <p>Paused now: {count(paused)} of {plural(tasks, 'task')}.</p>}
+      <p>{tenant ? TENANT_EFFECTS[action] : action === 'pause'
         ? 'A paused task finishes its running calls and starts no others. Its records stay in Kafka, where retention still applies.'
         : `All tasks would call the handler again${breakers ? `, and the circuit breaker of ${plural(breakers, 'worker')} would close` : ''}.`}</p>
       {workers === 0 && <Message tone="warn" text="No worker is running" hint="The next one applies the request before its first record." />}
@@ -29,8 +34,8 @@ function PauseOrResume({ pipeline, action }: { pipeline: string; action: 'pause'
   </Confirmation>;
 }
 
-export const Pause = ({ pipeline }: Place): VNode => <PauseOrResume pipeline={pipeline} action="pause" />;
-export const Resume = ({ pipeline }: Place): VNode => <PauseOrResume pipeline={pipeline} action="resume" />;
+export const Pause = (place: Place): VNode => <PauseOrResume {...place} action="pause" />;
+export const Resume = (place: Place): VNode => <PauseOrResume {...place} action="resume" />;
 
 export function Acknowledge({ pipeline }: Place): VNode {
   return <Confirmation<Schemas['LossPreview']> pipeline={pipeline} role="operator"

@@ -14,7 +14,7 @@ import { Confirmation } from './confirmation';
 import { OriginLink } from './search';
 
 const TERMS: Record<string, FieldKind> = {
-  'lane': ['Tier', 'retry.10m'], 'reason': ['Reason', 'http-503'], 'key': ['Key', ''], 'origin': ['Origin', 'topic/3/17'], 'detail-matches': ['Detail matches', 'timeout'],
+  'lane': ['Tier', 'retry.10m'], 'reason': ['Reason', 'http-503'], 'key': ['Key', ''], 'tenant': ['Tenant', ''], 'origin': ['Origin', 'topic/3/17'], 'detail-matches': ['Detail matches', 'timeout'],
 };
 
 const Key = ({ view }: { view?: Schemas['BytesView'] | null }): VNode => <Wraps><Bytes view={view} longest={LONGEST_KEY} /></Wraps>;

@@ -16,6 +16,7 @@ import { Flow } from './flow';
 import { History } from './history';
 import { Panels } from './panels';
 import { LanesTable, PartitionsTable, WorkersTable } from './tables';
+import { Tenants } from './tenants';
 
 const FAILURE_POLL_MS = 2000;
 const COPIED_MS = 2000;
@@ -35,6 +36,7 @@ export function Pipeline({ p, isOutdated }: { p: PipelineLag; isOutdated: boolea
     {may('operator') && <Actions p={p} />}
     <Answers p={p} />
     <Troubles p={p} />
+    {p.tenants && p.tenants.top.length > 0 && <Tenants pipeline={p.pipeline} tenants={p.tenants} />}
     <History pipeline={p.pipeline} />
     {p.total && <>
       <Flow p={p} /><Cases p={p} /><Panels p={p} total={p.total} /><PartitionsTable p={p} /><LanesTable p={p} total={p.total} />

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::{BadFinishedOffsets, FinishedField, FinishedOffsets};
+use crate::deferred::RestoredDeferrals;
 use crate::position::{Lane, Offset};
 use crate::state::{Standing, position_key, position_name};
 
@@ -28,6 +29,8 @@ pub struct RestoredFinished {
     pub lanes: BTreeMap<Lane, FinishedOffsets>,
     /// The entries by lane name, including those of tiers that the topology lacks.
     pub entries: BTreeMap<String, FinishedOffsets>,
+    /// The committed source offsets whose records still wait for their tenants.
+    pub deferrals: Box<RestoredDeferrals>,
 }
 
 /// The key and the value of a lane's entry. Without offsets, it is a tombstone.

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::{BadFinishedOffsets, FinishedOffsets};
+use crate::deferred::DeferredSummary;
 use crate::event::TaskCommit;
 use crate::position::{Lane, LaneMark, Partition};
 
@@ -27,10 +28,17 @@ pub struct FinishedField {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OffsetMetadata(pub BTreeMap<Partition, TaskFinished>);
 
-/// The lanes of a task that have finished offsets.
-pub type TaskFinished = BTreeMap<Lane, FinishedField>;
+/// What format 2 adds to the offset metadata of a task.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TaskFinished {
+    /// The lanes that have finished offsets.
+    pub lanes: BTreeMap<Lane, FinishedField>,
+    /// The source records that are committed and still wait for their tenants.
+    pub deferred: Option<DeferredSummary>,
+}
 
-/// Whether the metadata of a source offset says that the state topic has finished offsets.
+/// Whether the metadata of a source offset says that the state topic has finished offsets, deferred
+/// records or paused tenants.
 pub fn has_finished_entries(metadata: &str) -> bool {
     metadata.starts_with("2 ")
 }
@@ -76,10 +84,11 @@ impl OffsetMetadata {
             let id = task.topics.get(lane.index()).copied().flatten();
             id.map(|id| LaneMark(id).to_string()).unwrap_or_default()
         };
-        if lane == Lane::Source && finished.is_some() {
+        if let Some(finished) = finished.filter(|_| lane == Lane::Source) {
             text.replace_range(..1, "2");
+            text.extend(finished.deferred.map(|summary| format!(" {summary}")));
         }
-        match finished.and_then(|lanes| lanes.get(&lane)) {
+        match finished.and_then(|task| task.lanes.get(&lane)) {
             None => text,
             Some(field) if text.is_empty() => format!("1 {field}"),
             Some(field) => format!("{text} {field}"),

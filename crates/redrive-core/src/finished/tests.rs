@@ -24,7 +24,7 @@ fn entries(offsets: &FinishedOffsets) -> FinishedEntries {
     entries
 }
 
-fn metadata(lanes: Option<TaskFinished>, lane: Lane) -> String {
+fn metadata(lanes: Option<BTreeMap<Lane, FinishedField>>, lane: Lane) -> String {
     let task = TaskCommit {
         partition: Partition(0),
         epoch: Epoch(1),
@@ -33,6 +33,15 @@ fn metadata(lanes: Option<TaskFinished>, lane: Lane) -> String {
         topics: Vec::new(),
     };
     let tasks = lanes.map(|lanes| (task.partition, lanes));
+    let tasks = tasks.map(|(task, lanes)| {
+        (
+            task,
+            TaskFinished {
+                lanes,
+                deferred: None,
+            },
+        )
+    });
     OffsetMetadata(tasks.into_iter().collect()).of(&task, lane)
 }
 

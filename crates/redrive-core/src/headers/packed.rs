@@ -44,6 +44,18 @@ impl Packed {
         std::iter::from_fn(move || Some((str::from_utf8(part()?).ok()?, part())))
     }
 
+    /// Returns these headers and one more.
+    #[must_use]
+    pub(crate) fn with(&self, name: &HeaderName, value: &[u8]) -> Self {
+        let mut packer = Packer {
+            bytes: BytesMut::from(&*self.bytes),
+            count: self.count,
+            text: String::new(),
+        };
+        packer.add(name, value);
+        packer.finish()
+    }
+
     /// Copies the headers into owned values.
     pub fn to_vec(&self) -> Vec<Header> {
         let header = |(name, value): (&str, Option<&[u8]>)| Header {

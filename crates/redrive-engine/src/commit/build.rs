@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use redrive_core::deferred::SourceId;
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::{Part, Target, TaskCommit, Transaction, TransactionId};
+use redrive_core::loss::Lost;
 use redrive_core::position::{CommitMark, Lane, Offset, Partition, ResumeState};
 
 use super::finished::FinishedPlan;
@@ -225,6 +227,12 @@ impl Committer {
             withdrawal::write_tombstones(task, &plan.counts, cx, &mut writes);
             checkpoint::write(task, &plan.checkpoints, &plan.counts, cx, &mut writes);
             plan.finished.write(task, cx, &mut writes);
+            if !plan.deferrals.is_empty() {
+                let source = SourceId::new(&cx.policy.source, task.commit.topic_id(Lane::Source));
+                let entry =
+                    |(key, value)| write::state_entry(task.partition, key, value, cx.now.wall);
+                writes.extend(task.deferral.entries(&plan.deferrals, source).map(entry));
+            }
         }
         let targets = writes
             .iter()
@@ -345,7 +353,12 @@ fn plan_task(
 ) -> Option<OpenTask> {
     let checkpoints = checkpoint::plan(task, &counts, probe, cx.now.mono);
     let key_writes = KeyWrites::plan(task, &counts);
-    let has_writes = counts.iter().any(|count| *count > 0)
+    let taken = [Lane::Source, Lane::Held].map(|lane| task.taken(lane, &counts));
+    let deferrals = task
+        .deferral
+        .plan(taken.into_iter().flatten(), &cx.policy.order);
+    let has_writes = !deferrals.is_empty()
+        || counts.iter().any(|count| *count > 0)
         || key_writes.are_needed()
         || task.order.has_tombstones()
         || !checkpoints.is_empty();
@@ -357,10 +370,15 @@ fn plan_task(
     {
         return None;
     }
+    let mut mark = mark_after(task, &counts, cx);
+    if deferrals.lost() > 0 {
+        mark.lost = Some(Lost::after(mark.lost, deferrals.lost(), cx.now.wall));
+    }
     Some(OpenTask {
         partition: task.partition,
         epoch: task.epoch,
-        mark: mark_after(task, &counts, cx),
+        mark,
+        deferrals,
         offsets: offsets_after(task, &counts, cx),
         finished: FinishedPlan::new(task, &counts, &checkpoints, cx),
         scope,

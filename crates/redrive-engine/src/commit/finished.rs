@@ -6,9 +6,7 @@
 use std::collections::BTreeMap;
 
 use redrive_core::event::Write;
-use redrive_core::finished::{
-    FinishedField, FinishedOffsets, RestoredFinished, TaskFinished, finished_entry,
-};
+use redrive_core::finished::{FinishedField, FinishedOffsets, RestoredFinished, finished_entry};
 use redrive_core::position::Lane;
 
 use super::checkpoint::Checkpoint;
@@ -33,7 +31,7 @@ pub(super) struct FinishedPlan {
     /// The lanes whose entries are written, or deleted if they have none.
     entries: Vec<Lane>,
     /// `None` if the commit mark can have format 1.
-    metadata: Option<TaskFinished>,
+    metadata: Option<BTreeMap<Lane, FinishedField>>,
 }
 
 impl FinishedPlan {
@@ -45,7 +43,7 @@ impl FinishedPlan {
         cx: &Context<'_>,
     ) -> Self {
         let entries = &task.commit.finished_entries;
-        let (mut plan, mut fields) = (Self::default(), TaskFinished::new());
+        let (mut plan, mut fields) = (Self::default(), BTreeMap::new());
         for ((lane, state), count) in task.lanes().zip(counts.iter().copied()) {
             let (finished, stored) = (state.finished_after(count), entries.lanes.get(&lane));
             // Held records are finished by the tombstones of their own entries.
@@ -79,7 +77,7 @@ impl FinishedPlan {
         self.lanes.get(&lane)
     }
 
-    pub(super) const fn metadata(&self) -> Option<&TaskFinished> {
+    pub(super) const fn metadata(&self) -> Option<&BTreeMap<Lane, FinishedField>> {
         self.metadata.as_ref()
     }
 
@@ -114,7 +112,9 @@ impl FinishedPlan {
 
 /// Passes the finished offsets that earlier owners have committed to the lanes.
 pub(crate) fn restore(task: &mut Task, restored: RestoredFinished, cx: &Context<'_>) {
-    let RestoredFinished { lanes, mut entries } = restored;
+    let RestoredFinished {
+        lanes, mut entries, ..
+    } = restored;
     for (lane, finished) in &lanes {
         if let Some(state) = task.lane_mut(*lane) {
             state.restore_finished(finished);

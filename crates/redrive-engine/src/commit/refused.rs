@@ -114,7 +114,7 @@ fn fallback(settled: &Settled, target: Target) -> Option<Fallback> {
         {
             Fallback::Smaller(CopyForm::Reference)
         }
-        Disposition::DeadLetter(_) | Disposition::Answered(_) => return None,
+        Disposition::DeadLetter(_) | Disposition::Defer | Disposition::Answered(_) => return None,
     })
 }
 

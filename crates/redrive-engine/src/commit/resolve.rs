@@ -205,6 +205,10 @@ impl Committer {
         }
         checkpoint::on_committed(task, &plan.counts, &plan.checkpoints);
         plan.finished.on_committed(task);
+        let listed = task.deferral.stored().bytes();
+        task.deferral.on_committed(&plan.deferrals);
+        cx.memory
+            .resize_deferred(listed, task.deferral.stored().bytes());
 
         let mut committed = Vec::with_capacity(plan.counts.iter().sum());
         for &(lane, offset) in &plan.offsets {
@@ -276,6 +280,7 @@ fn roll_back(task: &mut Task, plan: &OpenTask, queue: &mut CommitQueue) {
         queue.require(task.partition);
     } else if task.commit.checkpoint_due
         || plan.key_writes.saves_clock()
+        || task.deferral.needs_commit()
         || task.has_passed_offsets()
     {
         queue.hint(task.partition);

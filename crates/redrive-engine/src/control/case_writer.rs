@@ -217,6 +217,7 @@ impl CaseWriter<'_> {
             Disposition::Retry { .. }
             | Disposition::Hop { .. }
             | Disposition::Hold { .. }
+            | Disposition::Defer
             | Disposition::Answered(_) => return,
         };
         let subject = id

@@ -11,9 +11,9 @@ use crate::context::Context;
 use crate::lane::LaneTopicState;
 use crate::task::Task;
 
-/// Adds up the loss in the commit mark, the offsets deleted since, and the held records that the
-/// state topic lacks.
-pub(crate) fn restore(task: &mut Task, found: &Restored, cx: &mut Context<'_>) {
+/// Adds up the loss in the commit mark, the offsets deleted since, the held records that the
+/// state topic lacks, and the `deferred` records that are lost.
+pub(crate) fn restore(task: &mut Task, found: &Restored, deferred: u64, cx: &mut Context<'_>) {
     let held = found
         .keys
         .as_ref()
@@ -25,6 +25,7 @@ pub(crate) fn restore(task: &mut Task, found: &Restored, cx: &mut Context<'_>) {
         .deleted
         .into_iter()
         .chain(u64::try_from(held).ok().filter(|held| *held > 0))
+        .chain((deferred > 0).then_some(deferred))
     {
         *lost = Some(Lost::after(*lost, records, cx.now.wall));
     }
@@ -33,6 +34,8 @@ pub(crate) fn restore(task: &mut Task, found: &Restored, cx: &mut Context<'_>) {
             partition: task.partition,
             count: held,
         });
+    }
+    if held > 0 || deferred > 0 {
         // Otherwise the next owner would count the same loss again.
         cx.queue.require(task.partition);
     }

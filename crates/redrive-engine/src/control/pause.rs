@@ -1,15 +1,16 @@
-//! Pauses and resumes a task for an operator.
+//! Pauses and resumes a task, or one of its tenants, for an operator.
 //!
 //! A pause takes effect when it is read. If it is never committed, the next owner reads it again
 //! before any record.
 
-use redrive_core::control::Trace;
+use redrive_core::control::{TenantCommand, Trace};
 use redrive_core::event::{Report, Restored};
 use redrive_core::position::Lane;
 use redrive_core::state::Pause;
 
 use super::request;
 use crate::context::Context;
+use crate::dispatch::Dispatcher;
 use crate::ordering::gap;
 use crate::task::Task;
 
@@ -62,4 +63,36 @@ pub(super) fn set(task: &mut Task, pause: Option<Pause>, cx: &mut Context<'_>) {
         pause,
     });
     gap::update_clock(task, cx);
+}
+
+/// Pauses or resumes a tenant. The task's next transaction stores that. Returns the text of the
+/// response, which leaves the name out because it is record data.
+pub(super) fn apply_to_tenant(
+    task: &mut Task,
+    command: TenantCommand,
+    dispatcher: &mut Dispatcher,
+    cx: &Context<'_>,
+) -> Result<String, String> {
+    let (partition, pipeline) = (task.partition, &cx.policy.name);
+    if cx.options.tenants.is_none() {
+        return Err(format!(
+            "this worker runs pipeline `{pipeline}` without `tenants`"
+        ));
+    }
+    match command {
+        TenantCommand::Pause(tenant) => {
+            if !task.deferral.pause(tenant.clone()) {
+                return Err(format!(
+                    "task `{partition}` has reached its limit of paused tenants: resume one, or pause the pipeline"
+                ));
+            }
+            dispatcher.pause_tenant(task, &tenant, cx.now.mono);
+            Ok(format!("the tenant is paused in task `{partition}`"))
+        }
+        TenantCommand::Resume(tenant) => {
+            task.deferral.resume(&tenant);
+            dispatcher.resume_tenant(&tenant, cx.now.mono);
+            Ok(format!("the tenant is resumed in task `{partition}`"))
+        }
+    }
 }

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use redrive_core::control::Head;
-use redrive_core::control::{Answer, Command, Refusal, Reply, Trace};
+use redrive_core::control::{Answer, Command, Refusal, Reply, TenantCommand, Trace};
 use redrive_core::guard::Version;
 use redrive_core::position::{Lane, Offset, Origin};
 use redrive_core::record::Record;
@@ -36,7 +36,9 @@ pub(crate) fn handle(
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
 ) -> Option<ControlResponse> {
-    let (head, command) = redrive_core::control::read(record);
+    let (mut head, command) = redrive_core::control::read(record);
+    let is_unknown = matches!(command, Err(Refusal::UnknownCommand { .. }));
+    let of_tenant = is_unknown.then(|| TenantCommand::read(record)).flatten();
     if command
         .as_ref()
         .is_ok_and(|command| must_wait(task, command, staged, cx))
@@ -52,6 +54,16 @@ pub(crate) fn handle(
             skip = Some((key, to));
         }
         Ok(message)
+    });
+    let result = of_tenant.map_or(result, |command| {
+        let is_masked = cx
+            .options
+            .tenants
+            .as_ref()
+            .is_none_or(|it| it.are_names_masked);
+        head.command = Some(command.for_audit(is_masked));
+        pause::apply_to_tenant(task, command, dispatcher, cx)
+            .map_err(|why| Refusal::Declined { why })
     });
     let answer = Answer::new(result, cx.now.wall, cx.writer);
     Some(ControlResponse {

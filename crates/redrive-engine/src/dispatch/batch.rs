@@ -258,6 +258,9 @@ impl Dispatcher {
                     || classify(rules, &failure).verdict.class == Class::Unknown;
                 if is_unknown {
                     pending.reach = Reach::Handler;
+                    if let Some(tenants) = &mut self.tenants {
+                        tenants.suspect(&pending.tenant, cx.now.mono);
+                    }
                     Arc::make_mut(&mut pending.envelope).life.in_doubt = cx.policy.verifies();
                 }
                 if scope == OutcomeScope::Call {
@@ -269,16 +272,12 @@ impl Dispatcher {
                     let signal =
                         breaker.signal_of(classify(rules, &failure).verdict.class, &failure.cause);
                     is_counted = breaker.automatic().is_none();
-                    self.destinations
-                        .record_signal(pending.call, signal, cx.now.mono);
+                    self.record_signal(&pending, signal, cx.now.mono);
                 }
-                requeue(
-                    task,
-                    id,
-                    pending,
-                    failure.retry_after.filter(|_| !is_refusal),
-                    cx,
-                );
+                let wait = failure.retry_after.filter(|_| !is_refusal);
+                // It needs another turn of its tenant.
+                let wait = wait.or(self.tenants.as_ref().map(|_| Duration::ZERO));
+                requeue(task, id, pending, wait, cx);
             }
         }
         outcomes
@@ -415,7 +414,10 @@ fn largest_batch(pending: &PendingDelivery, policy: &Policy) -> usize {
         .is_some_and(|(due, failure)| due.since(failure.last) > MAX_SPLIT_WAIT);
     let is_last =
         usize::try_from(life.attempt).is_ok_and(|attempt| attempt >= policy.ladder.delays.len());
-    if is_rejected && has_waited && is_last || classes.any(|class| class == Class::Unknown) {
+    if pending.turn.is_whole_call()
+        || is_rejected && has_waited && is_last
+        || classes.any(|class| class == Class::Unknown)
+    {
         1
     } else {
         pending.largest_batch.unwrap_or(usize::MAX)

@@ -24,7 +24,7 @@ const FLOOD_PROBE: Duration = Duration::from_secs(30);
 
 /// If outages are counted, the probe interval starts here and doubles up to `probe-every`. A
 /// restart of the handler then costs about twice its downtime.
-const FIRST_PROBE: Duration = Duration::from_millis(250);
+pub(super) const FIRST_PROBE: Duration = Duration::from_millis(250);
 
 /// Under the automatic rule, the probe interval starts here and grows with the square of the time
 /// open, to 3 s after 6 s. Those 20 probes usually find a good record among 90 % of bad ones.
@@ -46,7 +46,7 @@ const MAX_STEP_DURATION: Duration = Duration::from_secs(30);
 /// For this long, an open breaker blames the dependency alone. Records that are at fault themselves
 /// look like an outage if no others arrive, and must reach the end of their retry schedule
 /// eventually: the others may be parked behind them.
-const GRACE_PERIOD: Duration = Duration::from_secs(10 * 60);
+pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(10 * 60);
 
 /// What a call says about the dependency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +60,7 @@ pub(crate) enum Signal {
 }
 
 impl Signal {
-    const fn is_failure(self) -> bool {
+    pub(super) const fn is_failure(self) -> bool {
         matches!(self, Self::Failure | Self::Inconclusive)
     }
 }

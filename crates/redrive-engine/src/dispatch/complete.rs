@@ -61,12 +61,17 @@ impl Dispatcher {
     ) -> Option<Completion> {
         let mut pending = self.end_call(task, id, cx)?;
         if self.batches.is_none() {
-            self.adapt_concurrency(
-                pending.destination,
-                pending.ticket,
-                load_of(&outcome),
-                cx.now.mono,
-            );
+            let load = match load_of(&outcome) {
+                Load::Rejected | Load::TimedOut if self.fails_alone(&pending) => {
+                    Load::NoInformation
+                }
+                load @ (Load::Success
+                | Load::Error
+                | Load::Rejected
+                | Load::TimedOut
+                | Load::NoInformation) => load,
+            };
+            self.adapt_concurrency(pending.destination, pending.ticket, load, cx.now.mono);
         }
         let next = match outcome {
             // The record stays a crash suspect: it has not shown that the process survives it.
@@ -80,8 +85,7 @@ impl Dispatcher {
                 }
                 match check_outputs(outcome, cx.policy) {
                     Outcome::Done(outputs) => {
-                        self.destinations
-                            .record_signal(pending.call, Signal::Success, cx.now.mono);
+                        self.record_signal(&pending, Signal::Success, cx.now.mono);
                         self.failing_keys.record_success(pending.key);
                         self.succeeded(outputs)
                     }
@@ -134,6 +138,7 @@ impl Dispatcher {
             }
         };
         pending.awaits_connection = false;
+        self.end_turn(&mut pending, cx.now.mono);
         task.dispatch.recovery.suspect = None;
         *task.dispatch.in_flight_to(pending.destination)? -= 1;
         self.destinations.get_mut(pending.destination).in_flight -= 1;
@@ -167,7 +172,7 @@ impl Dispatcher {
                     pending.destination,
                 );
                 *task.stage_mut(id)? = DeliveryStage::Backoff(pending);
-                if is_probe && self.can_call_directly(task, id, to, cx) {
+                if is_probe && self.tenants.is_none() && self.can_call_directly(task, id, to, cx) {
                     self.start_call(task, id, cx);
                 } else {
                     self.dispatch(task, id, cx);
@@ -214,6 +219,7 @@ impl Dispatcher {
             self.destinations.get(pending.destination),
         );
         breaker.preserves_attempts(now)
+            || (self.tenants.as_ref()).is_some_and(|it| it.preserves_attempts(&pending.tenant, now))
             || breaker.is_failing() && destination.scheduler.has_new_records()
     }
 
@@ -252,8 +258,7 @@ impl Dispatcher {
             pending.reach = Reach::Handler;
         }
         let signal = self.breaker(pending).signal_of(class, &failure.cause);
-        self.destinations
-            .record_signal(pending.call, signal, now.mono);
+        self.record_signal(pending, signal, now.mono);
         self.record_failed_call(lane, pending, &classified.verdict, failure, cx);
         let life = &mut Arc::make_mut(&mut pending.envelope).life;
         life.executions = life
@@ -335,8 +340,7 @@ impl Dispatcher {
         // An execution of this delivery has counted as a failure, and stays one: all executions may
         // be timing out.
         if pending.executions == 0 || self.breaker(pending).state().is_open() {
-            self.destinations
-                .record_signal(pending.call, Signal::Success, cx.now.mono);
+            self.record_signal(pending, Signal::Success, cx.now.mono);
         }
         match check_outputs(outcome, cx.policy) {
             Outcome::Done(outputs) => self.succeeded(outputs),
@@ -420,8 +424,7 @@ impl Dispatcher {
         let signal = self
             .breaker(pending)
             .signal_of(classified.verdict.class, &failure.cause);
-        self.destinations
-            .record_signal(pending.call, signal, cx.now.mono);
+        self.record_signal(pending, signal, cx.now.mono);
         let failure = Failure {
             detail: format!("verify: {}", failure.detail),
             ..failure
@@ -442,6 +445,9 @@ impl Dispatcher {
         cx: &Context<'_>,
     ) {
         self.failing_keys.record_failure(pending.key);
+        if let Some((tenants, wait)) = self.tenants.as_mut().zip(failure.retry_after) {
+            tenants.retry_after(&pending.tenant, wait, cx.now.mono);
+        }
         if failure.cause == Cause::Cut {
             self.cut_calls.record_cut(cx.now.mono);
         }
@@ -481,6 +487,8 @@ impl Dispatcher {
             .unwrap_or_default();
         let deadline_at = pending.envelope.life.deadline_at;
         !self.breaker(pending).state().is_open()
+            && !(self.tenants.as_ref())
+                .is_some_and(|it| it.is_stopped(&pending.tenant, cx.now.mono))
             && route::fits_in_place(&cx.policy.in_place, spent, wait, cx.now.wall, deadline_at)
     }
 

@@ -92,6 +92,11 @@ impl Destinations {
         1 + self.others.len()
     }
 
+    /// The most calls that one destination may have in flight.
+    pub(super) const fn ceiling(&self) -> Option<usize> {
+        self.first.ceiling
+    }
+
     pub(super) fn ids(&self) -> impl Iterator<Item = DestinationId> + use<> {
         (0..self.len()).map(DestinationId)
     }

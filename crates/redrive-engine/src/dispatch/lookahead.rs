@@ -66,7 +66,7 @@ impl Dispatcher {
         let task = tasks.get_mut(queue.0)?;
         let id = queue::remove(task, QueuePosition::front(to, queue))?;
         cx.outbox.mark_dirty(id.partition);
-        skip::postpone(task, id, tier, cx)
+        skip::postpone(task, id, tier, skip::Postponed::Route, cx)
     }
 
     pub(super) fn update_lookahead(&mut self, tasks: &mut Tasks, cx: &mut Context<'_>) {

@@ -22,6 +22,26 @@ pub(crate) struct TokenBucket {
 }
 
 impl TokenBucket {
+    /// A bucket with all its tokens, for a tenant that has been idle.
+    pub(crate) fn full(rate: Option<f64>, now: Monotonic) -> Self {
+        Self {
+            rate,
+            tokens: f64::MAX,
+            at: now,
+        }
+    }
+
+    pub(crate) fn is_full(&self, now: Monotonic) -> bool {
+        self.tokens(now) >= Self::full(self.rate, now).tokens(now)
+    }
+
+    /// How many calls it allows from now on `within` this time.
+    #[expect(clippy::as_conversions, reason = "rounds down, and saturates")]
+    pub(crate) fn available(&self, now: Monotonic, within: Duration) -> usize {
+        let tokens = |rate: f64| self.tokens(now) + rate * within.as_secs_f64();
+        self.rate.map_or(usize::MAX, |rate| tokens(rate) as usize)
+    }
+
     pub(crate) const fn rate(&self) -> Option<f64> {
         self.rate
     }

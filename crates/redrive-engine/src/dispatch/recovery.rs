@@ -244,7 +244,8 @@ pub(super) fn update(task: &mut Task, cx: &mut Context<'_>) {
     if !task.is_running() || !task.can_call() && task.dispatch.in_flight() == 0 {
         task.dispatch.recovery.suspect = None;
     }
-    if !task.dispatch.queued.is_empty() && task.can_call() && needs_claim(task, cx) {
+    let has_waiting = !task.dispatch.queued.is_empty() || !task.dispatch.suspended.is_empty();
+    if has_waiting && task.can_call() && needs_claim(task, cx) {
         task.dispatch.recovery.claim = Claim::Wanted;
     }
     if needs_commit(task, cx) {
@@ -277,7 +278,9 @@ fn has_survived(task: &Task, records: usize, now: Monotonic) -> bool {
         let is_empty = state.window.is_empty();
         match lane {
             Lane::Control => true,
-            Lane::Held => is_empty && task.order.has_nothing_to_release(),
+            Lane::Held => {
+                is_empty && task.order.has_nothing_to_release() && task.deferral.is_idle()
+            }
             Lane::Source => state.has_caught_up(0) || is_empty && task.order.pauses_source(),
             // A replay that waits for the source can still be the poison pill.
             Lane::Replay => state.has_caught_up(0),

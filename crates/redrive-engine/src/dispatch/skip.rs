@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use redrive_core::class::{Class, Reason, ReasonName};
+use redrive_core::class::{Class, Reason};
 use redrive_core::envelope::DeliveryId;
 use redrive_core::outcome::Verdict;
 use redrive_core::position::{Lane, TierIndex};
 use redrive_core::recovery::CrashEvidence;
-use redrive_core::route::Step;
+use redrive_core::route::{BREAKER_OPEN, Step, TENANT_LIMIT};
 use redrive_core::time::format_duration;
 
 use super::Completion;
@@ -17,7 +17,12 @@ use crate::delivery::{Disposition, Reach};
 use crate::failure;
 use crate::task::Task;
 
-const BREAKER_OPEN: ReasonName = ReasonName::from_static("breaker-open");
+/// Why a record goes to a tier without a call.
+#[derive(Clone, Copy)]
+pub(super) enum Postponed {
+    Route,
+    Tenant,
+}
 
 /// Why a waiting record is dead-lettered without a call: it crashes the process, or it has
 /// expired.
@@ -81,6 +86,7 @@ pub(super) fn postpone(
     task: &mut Task,
     id: DeliveryId,
     tier: TierIndex,
+    cause: Postponed,
     cx: &Context<'_>,
 ) -> Option<Completion> {
     let (now, wait) = (cx.now.wall, cx.policy.lane_delay(Lane::Tier(tier))?);
@@ -96,11 +102,21 @@ pub(super) fn postpone(
         .min(cx.policy.ladder.most_attempts().saturating_sub(1));
     life.first_attempt_at.get_or_insert(now);
     life.deadline_at.get_or_insert(now.plus(cx.policy.deadline));
+    let (reason, detail) = match cause {
+        Postponed::Route => (
+            BREAKER_OPEN,
+            "the circuit breaker of its route's server is open",
+        ),
+        Postponed::Tenant => (
+            TENANT_LIMIT,
+            "its tenant is paused, failing or at its limit",
+        ),
+    };
     let verdict = Verdict {
         class: Class::Transient,
-        reason: Reason::Named(BREAKER_OPEN),
+        reason: Reason::Named(reason),
     };
-    let detail = "not sent, because the circuit breaker of its route's server is open".to_owned();
+    let detail = format!("not sent, because {detail}");
     failure::record(&mut pending.envelope, id.lane, &verdict, detail, cx);
     pending.reach = Reach::Handler;
     let fate = failure_fate(&mut pending, Step::Tier { tier, wait }, verdict, now);

@@ -32,6 +32,10 @@ impl Engine {
             calls: self.dispatcher.take_call_counts(),
             tasks: self.task_statuses(now).collect(),
             withdrawn: withdrawn.collect(),
+            tenants: self
+                .dispatcher
+                .top_tenants(self.assignment.tasks(), now.mono),
+            is_deferral_full: !self.shared.memory.has_room_for_deferred(),
         }
     }
 
@@ -60,10 +64,14 @@ impl Engine {
     pub fn memory_use(&self) -> MemoryUse {
         let tasks = || self.assignment.tasks().iter();
         let lanes = tasks().flat_map(|task| &task.lanes);
+        let held = |task: &Task| {
+            let deferral = &task.deferral;
+            task.order.held_bytes() + deferral.loaded_bytes() + deferral.stored().bytes()
+        };
         MemoryUse {
             buffered: lanes.map(LaneState::buffered_bytes).sum(),
             admitted: self.shared.memory.admitted(),
-            held: tasks().map(|task| task.order.held_bytes()).sum(),
+            held: tasks().map(held).sum(),
         }
     }
 

@@ -94,7 +94,7 @@ impl Admission {
 pub(super) fn decode(
     task: &mut Task,
     id: DeliveryId,
-    record: Record,
+    mut record: Record,
     staged: Option<&StagedCases>,
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
@@ -106,47 +106,17 @@ pub(super) fn decode(
         partition: id.partition,
         offset: id.offset,
     };
-    let mut admission = match id.lane {
-        Lane::Source => decode_source(task, record, here, cx),
+    let admission = match id.lane {
+        Lane::Source => {
+            let found = Inspection::take(task, Lane::Source, &mut record);
+            decode_source(task, record, found, here, cx)
+        }
         Lane::Control => decode_request(task, record, here, staged, dispatcher, cx),
         Lane::Replay => replay::decode(task, record, here, staged, cx),
         // The held lane has no topic, so nothing is fetched for it.
         Lane::Held | Lane::Tier(_) => decode_retry(task, id.lane, record, here, cx),
     };
-    if let Admission::Deliver { envelope, .. } | Admission::Settle { envelope, .. } = &mut admission
-    {
-        offsets::on_decoded(task, id.lane, envelope, cx);
-    }
-    let is_filtered = matches!(
-        admission,
-        Admission::Settle {
-            fate: Disposition::Filtered,
-            ..
-        }
-    );
-    // A request gets a response and nothing else, whatever it contains.
-    if bad_names > 0
-        && !is_filtered
-        && id.lane != Lane::Control
-        && let Admission::Deliver { mut envelope, .. } | Admission::Settle { mut envelope, .. } =
-            admission
-    {
-        Arc::make_mut(&mut envelope).life = RetryState {
-            replay: envelope.life.replay.clone(),
-            ..RetryState::default()
-        };
-        let detail = format!(
-            "`{bad_names}` header names are not UTF-8; the whole record stands at its origin"
-        );
-        admission = dead_letter(
-            id.lane,
-            envelope,
-            failure::poison(Reason::BadHeaderName),
-            detail,
-            cx,
-        );
-    }
-
+    let mut admission = check(task, id.lane, admission, bad_names, cx);
     if let (Some(record), Admission::Settle { envelope, fate }) = (original, &admission)
         && dispatch::counts_as_flood(envelope, fate)
         && let Some(remaining) = dispatcher.delay_dead_letter(cx.now.mono)
@@ -178,13 +148,79 @@ pub(super) fn decode(
     admission
 }
 
-fn decode_source(
+/// Decodes a deferred record as the source record that it is.
+pub(super) fn decode_deferred(
     task: &mut Task,
     mut record: Record,
+    is_filtered: bool,
+    cx: &Context<'_>,
+) -> Admission {
+    let (decoding, bad_names) = (record.decoded.take(), record.unnamed_headers);
+    let origin = Origin {
+        topic: cx.policy.source.clone(),
+        partition: task.partition,
+        offset: record.offset,
+    };
+    let found = Inspection {
+        decoding,
+        is_filtered,
+    };
+    let admission = decode_source(task, record, found, origin, cx);
+    check(task, Lane::Source, admission, bad_names, cx)
+}
+
+/// Checks the version and the header names of a decoded record.
+fn check(
+    task: &Task,
+    lane: Lane,
+    mut admission: Admission,
+    bad_names: usize,
+    cx: &Context<'_>,
+) -> Admission {
+    if let Admission::Deliver { envelope, .. } | Admission::Settle { envelope, .. } = &mut admission
+    {
+        offsets::on_decoded(task, lane, envelope, cx);
+    }
+    let is_filtered = matches!(
+        admission,
+        Admission::Settle {
+            fate: Disposition::Filtered,
+            ..
+        }
+    );
+    // A request gets a response and nothing else, whatever it contains.
+    if bad_names > 0
+        && !is_filtered
+        && lane != Lane::Control
+        && let Admission::Deliver { mut envelope, .. } | Admission::Settle { mut envelope, .. } =
+            admission
+    {
+        Arc::make_mut(&mut envelope).life = RetryState {
+            replay: envelope.life.replay.clone(),
+            ..RetryState::default()
+        };
+        let detail = format!(
+            "`{bad_names}` header names are not UTF-8; the whole record stands at its origin"
+        );
+        admission = dead_letter(
+            lane,
+            envelope,
+            failure::poison(Reason::BadHeaderName),
+            detail,
+            cx,
+        );
+    }
+
+    admission
+}
+
+fn decode_source(
+    task: &mut Task,
+    record: Record,
+    found: Inspection,
     origin: Origin,
     cx: &Context<'_>,
 ) -> Admission {
-    let found = Inspection::take(task, Lane::Source, &mut record);
     let decoded = found
         .decoding
         .as_deref()

@@ -210,7 +210,20 @@ fn start_pass(task: &mut Task, from: Offset, cx: &mut Context<'_>) {
     let lanes = task.lanes().filter(|(lane, state)| {
         matches!(lane, Lane::Source | Lane::Tier(_)) && state.presence == LaneTopicState::Present
     });
-    let lanes = lanes.map(|(lane, state)| (lane, state.committed)).collect();
+    let deferred = task
+        .deferral
+        .stored()
+        .iter()
+        .next()
+        .map(|first| first.offset);
+    let lanes = lanes.map(|(lane, state)| {
+        let deferred = deferred.filter(|_| lane == Lane::Source);
+        (
+            lane,
+            deferred.map_or(state.committed, |first| first.min(state.committed)),
+        )
+    });
+    let lanes = lanes.collect();
     let Some(store) = task.order.store.as_deref_mut() else {
         return;
     };

@@ -88,7 +88,16 @@ pub(super) fn evaluate(
             Some(Precision::Microseconds.align(version, highest));
     }
     let is_contiguous = store.mode == OrderMode::Contiguous;
-    match decide(store, key, id.lane, &pending, newest, cx) {
+    let mut decision = decide(store, key, id.lane, &pending, newest, cx);
+    if let (Decision::Settle(Disposition::DeadLetter(verdict), _), Some(position)) =
+        (&decision, pending.held)
+        && verdict.reason == Reason::VersionGap
+        && (cx.policy.order.key_of(&pending.envelope)).is_some_and(|key| task.deferral.has_key(key))
+    {
+        // The missing version may be among the deferred records.
+        decision = Decision::HoldAgain(position);
+    }
+    match decision {
         Decision::Admit(version) => {
             if version.is_some() && pending.envelope.version != version {
                 Arc::make_mut(&mut pending.envelope).version = version;
@@ -275,12 +284,12 @@ fn decide_parking(
     }
     let (envelope, uses_offsets) = (&pending.envelope, store.offsets.is_some());
     // After a rewind, a source record can have the origin of the retry.
-    let is_blocker =
-        state.blockers.waits(&envelope.origin) && !(uses_offsets && lane == Lane::Source);
+    let is_source_record = pending.is_source_record(lane);
+    let is_blocker = state.blockers.waits(&envelope.origin) && !(uses_offsets && is_source_record);
     if is_blocker || (state.blockers.waiting.is_empty() && !state.has_unreleased()) {
         return None;
     }
-    if uses_offsets && lane != Lane::Source && envelope.life.replay.is_none() {
+    if uses_offsets && !is_source_record && envelope.life.replay.is_none() {
         // Once it is held, a scheduled record would look like one in source order.
         let is_current = offsets::is_current(store, (key, lane), envelope);
         return overflow(cx).filter(|_| is_current).map(settle_as);

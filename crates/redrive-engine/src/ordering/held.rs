@@ -28,6 +28,7 @@ use redrive_core::envelope::Envelope;
 use redrive_core::guard::{KeyHash, Version, fingerprint};
 use redrive_core::position::Offset;
 use redrive_core::state::{Blockers, HeldEntry};
+use redrive_core::tenant::Tenant;
 use redrive_core::time::Timestamp;
 use reload::ReloadQueue;
 
@@ -61,8 +62,6 @@ pub(crate) struct HeldRecords {
     /// Keys whose entry in the state topic lists more blockers than [`KeyState::committed`], with
     /// their bytes.
     outdated: BTreeMap<KeyHash, Bytes>,
-    /// The next offset of `Lane::Held`.
-    next: Offset,
 }
 
 #[derive(Debug, Default)]
@@ -84,6 +83,8 @@ pub(crate) struct HeldRecord {
     pub(crate) tag: u64,
     /// Its timestamp in the source.
     timestamp: Timestamp,
+    /// After a restore, it is known once the record is read again.
+    tenant: Tenant,
 }
 
 /// Where the bytes of a held record are.
@@ -164,7 +165,6 @@ impl HeldRecords {
             reload: ReloadQueue::default(),
             orphan_check: None,
             outdated: BTreeMap::new(),
-            next: Offset(0),
         }
     }
 
@@ -193,6 +193,7 @@ impl HeldRecords {
             body: HeldBytes::At { offset, weight },
             tag,
             timestamp,
+            tenant: Tenant::default(),
         };
         self.count = self.count.saturating_add(1);
         self.keys
@@ -225,6 +226,7 @@ impl HeldRecords {
                 body,
                 tag,
                 timestamp: settled.envelope.origin_timestamp,
+                tenant: settled.tenant.clone(),
             };
             self.ages.add(record.timestamp);
             self.count = self.count.saturating_add(1);
@@ -439,13 +441,13 @@ impl HeldRecords {
             .then_some(NextRelease::Deliver(*position))
     }
 
-    /// Releases a held record, and returns its offset in `Lane::Held`. An evicted record is queued
+    /// Releases a held record to this offset of `Lane::Held`. An evicted record is queued
     /// for [`Self::start_reload`] instead.
     pub(crate) fn release(
         &mut self,
-        key: KeyHash,
-        position: i64,
-    ) -> Option<(Offset, Arc<Envelope>)> {
+        (key, position): HeldAt,
+        offset: Offset,
+    ) -> Option<(Tenant, Arc<Envelope>)> {
         let record = self.keys.get_mut(&key)?.records.get_mut(&position)?;
         let envelope = match &record.body {
             HeldBytes::Here(envelope) => Arc::clone(envelope),
@@ -457,10 +459,8 @@ impl HeldRecords {
                 envelope
             }
         };
-        let offset = self.next;
         record.stage = HeldStage::Released(offset);
-        self.next = offset.next();
-        Some((offset, envelope))
+        Some((record.tenant.clone(), envelope))
     }
 
     fn record(&mut self, key: KeyHash, position: i64) -> Option<&mut HeldRecord> {

@@ -36,7 +36,7 @@ pub(crate) enum ReplayOrder {
     Guarded,
     /// The source is being scanned, or the original is not committed.
     Undecided,
-    /// Its key is parked.
+    /// Its key is parked, or has deferred records.
     Unfinished,
     /// A record that is the last of its key must be [registered](register).
     Ranked(SourceRank),
@@ -125,7 +125,8 @@ pub(crate) fn order_replay(
         Some(source) if offset < source.first_unadmitted() => None,
         Some(_) | None => Some(SourceRank::Unknown),
     };
-    let is_parked = (task.order.store.as_ref()).is_some_and(|store| store.held.get(key).is_some());
+    let is_parked = (task.order.store.as_ref()).is_some_and(|store| store.held.get(key).is_some())
+        || (order.key_of(envelope)).is_some_and(|key| task.deferral.has_key(key));
     match rank {
         None => ReplayOrder::Undecided,
         Some(SourceRank::Last) if is_parked => ReplayOrder::Unfinished,

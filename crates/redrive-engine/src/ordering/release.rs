@@ -13,6 +13,7 @@ use redrive_core::policy::{First, Guard, OrderKey};
 use redrive_core::position::Lane;
 use redrive_core::record::Record;
 use redrive_core::state::StateEntry;
+use redrive_core::tenant::Tenant;
 use redrive_core::time::Monotonic;
 
 use super::held::NextRelease;
@@ -128,9 +129,13 @@ pub(crate) fn on_reloaded(task: &mut Task, entries: Vec<Record>, cx: &mut Contex
         {
             *value = Bytes::copy_from_slice(value);
         }
+        let tenant = Tenant::in_headers(&record.headers);
         let mut envelope = held?.envelope(record.headers).ok()?;
         envelope.order_key = key_is_in_value.then(|| Bytes::copy_from_slice(key));
-        Some((record.offset, ((store.applied.hash(key), place), envelope)))
+        Some((
+            record.offset,
+            ((store.applied.hash(key), place), tenant, envelope),
+        ))
     };
     let found = entries.into_iter().filter_map(read).collect();
     if let Err(missing) = store.held.finish_reload(found) {
@@ -148,7 +153,8 @@ fn release_next(task: &mut Task, key: KeyHash, dispatcher: &mut Dispatcher, cx: 
         // The key is woken again when its owner is settled.
         return;
     }
-    let Some(store) = task.order.store.as_deref_mut() else {
+    let offset = task.lane(Lane::Held).map(|lane| lane.next_read);
+    let Some((store, offset)) = task.order.store.as_deref_mut().zip(offset) else {
         return;
     };
     let next_version = match (store.newest_version(key), &cx.policy.order.guard) {
@@ -164,7 +170,7 @@ fn release_next(task: &mut Task, key: KeyHash, dispatcher: &mut Dispatcher, cx: 
         return;
     };
     let (NextRelease::Deliver(position) | NextRelease::FollowDead(position)) = next;
-    let Some((offset, mut envelope)) = store.held.release(key, position) else {
+    let Some((tenant, mut envelope)) = store.held.release((key, position), offset) else {
         return;
     };
     if task.dispatch.is_held_in_doubt(envelope.origin.offset) {
@@ -176,9 +182,12 @@ fn release_next(task: &mut Task, key: KeyHash, dispatcher: &mut Dispatcher, cx: 
         .held
         .get(key)
         .and_then(|state| state.blockers.dead.clone());
-    let id = task.delivery_id(Lane::Held, offset);
+    let Some(id) = task.next_held_id() else {
+        return;
+    };
     let mut pending = Box::new(PendingDelivery {
         held: Some(position),
+        tenant,
         ..PendingDelivery::new(envelope, Some(key))
     });
     match next {

@@ -359,6 +359,7 @@ impl KeyStore {
                     Disposition::Retry { .. }
                     | Disposition::Hop { .. }
                     | Disposition::Hold { .. }
+                    | Disposition::Defer
                     | Disposition::DeadLetter(_)
                     | Disposition::Drop(_) => return None,
                 }

@@ -102,7 +102,7 @@ pub(super) fn on_settled(
     }
     let is_deferred = matches!(
         settled.fate,
-        Disposition::Hold { .. } | Disposition::Hop { .. }
+        Disposition::Hold { .. } | Disposition::Hop { .. } | Disposition::Defer
     );
     if is_deferred || !is_in_source_order(settled.id.lane, envelope) {
         None

@@ -100,6 +100,7 @@ pub(super) fn on_settled(task: &mut Task, settled: &Settled, reach: Reach, order
     let DeliveryId { lane, offset, .. } = settled.id;
     let (is_outstanding, is_predecessor) = match settled.fate {
         Disposition::Emit(_) | Disposition::Filtered => (false, is_redelivery(lane)),
+        Disposition::Defer => (false, false),
         Disposition::DeadLetter(_) => (true, true),
         Disposition::Retry { .. } | Disposition::Hop { .. } => (true, false),
         Disposition::Hold { .. } | Disposition::Drop(_) | Disposition::Answered(_) => return,
@@ -253,7 +254,9 @@ pub(crate) fn replay_must_wait(
     else {
         return false;
     };
-    let is_read = repeats_end(task, Lane::Source, cx).is_none() || source.has_caught_up(0);
+    let inherited = |key| task.deferral.precedes(key, source.initial_end);
+    let is_read = (repeats_end(task, Lane::Source, cx).is_none() || source.has_caught_up(0))
+        && order.key_of(envelope).and_then(inherited).is_none();
     // A paused source may wait for an expedited retry that is behind this replay.
     if is_read || store.offsets.is_some() || store.pauses_source() || is_forced(envelope) {
         return false;

@@ -29,6 +29,12 @@ impl OpenRecords {
         self.slots.iter().filter_map(|(_, entry)| entry.as_ref())
     }
 
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut WindowEntry> {
+        self.slots
+            .iter_mut()
+            .filter_map(|(_, entry)| entry.as_mut())
+    }
+
     pub(super) fn get(&self, offset: Offset) -> Option<&WindowEntry> {
         self.slots.get(self.index(offset)?)?.1.as_ref()
     }

@@ -20,6 +20,7 @@ use crate::client::rebootstrap::WatchedClient;
 use crate::client::session::SessionClient;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::reader::LaneId;
+use redrive_core::deferred::DeferredSummary;
 use redrive_core::finished::{FinishedField, has_finished_entries};
 use redrive_core::position::{CommitMark, Lane, Offset, Partition};
 use redrive_core::time::Timestamp;
@@ -74,6 +75,8 @@ pub struct OffsetSnapshot {
     pub format_2: BTreeSet<Partition>,
     /// Only partitions that have finished offsets above the committed one.
     pub finished: BTreeMap<LaneId, FinishedField>,
+    /// Only tasks that have deferred records.
+    pub deferred: BTreeMap<Partition, DeferredSummary>,
     pub retention: BTreeMap<Lane, Retention>,
 }
 
@@ -329,6 +332,9 @@ impl OffsetFetcher {
                 }
                 if has_finished_entries(metadata) {
                     reading.format_2.insert(partition);
+                    reading
+                        .deferred
+                        .extend(DeferredSummary::read(metadata).map(|it| (partition, it)));
                 }
             }
             // The task's owner reports an unreadable list. Its records count as lag.

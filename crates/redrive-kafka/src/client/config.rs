@@ -233,6 +233,16 @@ pub(crate) fn held_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig 
     with_role(config, kafka, pipeline, "held-consumer")
 }
 
+/// Like [`held_consumer`], for deferred records in the source.
+pub(crate) fn deferred_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
+    with_role(
+        held_consumer(kafka, pipeline),
+        kafka,
+        pipeline,
+        "deferred-consumer",
+    )
+}
+
 /// Like [`lane_consumer`], with `read_uncommitted`. Its offset requests do not wait for open
 /// transactions.
 pub(crate) fn uncommitted_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {

@@ -20,10 +20,12 @@ use crate::ops::request_window::RequestWindow;
 use crate::ops::silence::Silence;
 use crate::restore::start;
 use crate::transaction::producer::{Producer, SendError, TopicState};
+use redrive_core::control::TenantCommand;
 use redrive_core::control::{Answer, BadAnswer, Command, Request, RequestId};
 use redrive_core::event::{Target, Write};
 use redrive_core::headers::Packed;
 use redrive_core::position::{Offset, Partition, TopicName};
+use redrive_core::tenant::Tenant;
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Pipeline, Topology};
 
@@ -167,6 +169,7 @@ pub struct ControlClient<'a> {
     pipeline: &'a Pipeline,
     producer: Producer,
     reader: WatchedClient<BaseConsumer<ErrorContext>>,
+    tenant: Option<Tenant>,
 }
 
 impl fmt::Debug for ControlClient<'_> {
@@ -192,7 +195,14 @@ impl<'a> ControlClient<'a> {
             pipeline,
             producer,
             reader,
+            tenant: None,
         })
+    }
+
+    /// Limits every pause and resume to one tenant.
+    #[must_use]
+    pub fn for_tenant(self, tenant: Option<Tenant>) -> Self {
+        Self { tenant, ..self }
     }
 
     /// Fetches the current task counts.
@@ -304,13 +314,17 @@ impl<'a> ControlClient<'a> {
             detail,
         };
         for (index, (partition, request)) in requests.iter().enumerate() {
+            let of_tenant = self
+                .tenant
+                .clone()
+                .and_then(|it| TenantCommand::of(&request.command, it));
             let write = Write {
                 // The target is a placeholder. The core has none for the control topic.
                 target: Target::Cases,
                 partition: *partition,
                 timestamp: Some(request.at),
                 key: Some(request.key()),
-                value: Some(request.value()),
+                value: Some(of_tenant.map_or_else(|| request.value(), |it| it.value(request))),
                 headers: Packed::default(),
             };
             let sent = self

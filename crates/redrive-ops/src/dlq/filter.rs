@@ -19,6 +19,7 @@ use redrive_core::headers::name;
 use redrive_core::mask::Mask;
 use redrive_core::position::{Offset, OffsetRange, Origin, Partition};
 use redrive_core::record::HeaderName;
+use redrive_core::tenant::Tenant;
 use redrive_core::time::Timestamp;
 use redrive_core::unique_id;
 use redrive_topology::timestamp;
@@ -48,6 +49,10 @@ pub struct FilterArgs {
     /// The key of the record, decoded if `decode-key` has a schema; a binary one as base64:AP8B
     #[arg(long)]
     pub key: Option<String>,
+    /// The tenant of the record; '' for records without one
+    #[arg(long, value_name = "NAME")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
     /// The event id
     #[arg(long, value_name = "ID")]
     pub event_id: Option<String>,
@@ -113,6 +118,7 @@ pub struct Filter {
     groups: Vec<GroupId>,
     classes: Option<Vec<Class>>,
     key: Option<Vec<u8>>,
+    pub(super) tenant: Option<Tenant>,
     attempts: Option<RangeInclusive<u32>>,
     headers: Vec<(String, String)>,
     detail: Option<Regex>,
@@ -232,6 +238,7 @@ impl FilterArgs {
             until: time("until", &self.until)?,
             origin: self.origin.as_ref().map(origin).transpose()?,
             key: self.key.as_deref().map(parse_key).transpose()?,
+            tenant: self.tenant.as_deref().map(Tenant::from),
             attempts: self.attempts.as_ref().map(attempts).transpose()?,
             headers: self.header.iter().map(header).collect::<Result<_, _>>()?,
             detail: self.detail_matches.as_ref().map(detail).transpose()?,
@@ -256,7 +263,7 @@ pub(crate) fn parse_key(text: &str) -> Result<Vec<u8>, DlqError> {
 }
 
 impl Filter {
-    /// Whether the record matches, ignoring its case.
+    /// Whether the record matches, ignoring its case and its tenant.
     ///
     /// The detail is masked before matching, or a pattern could reveal masked data.
     /// `is_decoded_key` is called if the wanted key differs from the record's bytes.

@@ -4,14 +4,27 @@ use crate::dlq::DlqClient;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::Filter;
 use redrive_core::record::Record;
+use redrive_core::tenant::Tenant;
 
 impl DlqClient {
-    /// [`Filter::matches_record`] with this pipeline's mask and key schemas.
+    /// [`Filter::matches_record`] with this pipeline's mask, schemas and tenants.
     pub(super) fn matches_record(&self, filter: &Filter, letter: &DeadLetter) -> bool {
         let mask = &self.pipeline.policy.dead_letters.mask;
         filter.matches_record(letter, mask, |typed| {
             self.has_decoded_key(&letter.record, typed)
-        })
+        }) && (filter.tenant.as_ref()).is_none_or(|tenant| self.has_tenant(&letter.record, tenant))
+    }
+
+    /// A record whose tenant cannot be determined does not match, and the result gets a warning.
+    fn has_tenant(&self, record: &Record, wanted: &Tenant) -> bool {
+        let found = self.codec().tenant_of(record);
+        found.map_or_else(
+            |error| {
+                self.key_error.replace(Some(error));
+                false
+            },
+            |found| found == *wanted,
+        )
     }
 
     /// A key whose schema cannot be fetched does not match, and the result gets a warning.

@@ -141,7 +141,10 @@ impl fmt::Display for Warning {
                 }
             ),
             Self::KeysNotDecoded { error } => {
-                write!(f, "the result is incomplete: cannot decode keys: {error}")
+                write!(
+                    f,
+                    "the result is incomplete: cannot decode keys or tenants: {error}"
+                )
             }
         }
     }

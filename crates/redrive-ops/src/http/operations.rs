@@ -27,6 +27,7 @@ use crate::http::console::{self, AdminPort};
 use crate::http::{Listener, report, serve};
 use crate::lag::Feed;
 use crate::lag::report::RecentFailure;
+use crate::lag::tenants::Tenants;
 use redrive_core::replay::ReplayId;
 use redrive_kafka::ops::scan::Scan;
 use redrive_telemetry::event::AdminEvent;
@@ -101,6 +102,12 @@ struct Failure {
     failure: Option<RecentFailure>,
 }
 
+#[derive(Serialize, ToSchema)]
+struct NamedTenants {
+    /// `None` unless a worker reports tenants.
+    tenants: Option<Tenants>,
+}
+
 impl Operations {
     /// Returns `None` if the listener is `off`, or is not configured and the default address is in
     /// use. Does not contact the brokers.
@@ -170,6 +177,7 @@ fn router(shared: &Arc<OperationsInner>) -> Router {
     let document = || async { ApiResponse::ok(&*DOCUMENT) };
     let mut router = report::routes(shared.executor.lag.clone())
         .route(&format!("{PREFIX}failure"), get(failure))
+        .route(&format!("{PREFIX}tenants"), get(tenants))
         .route_layer(middleware::from_fn_with_state(
             Arc::clone(shared),
             require_auth,
@@ -268,6 +276,24 @@ async fn failure(
     shared.executor.pool(&pipeline)?;
     let failure = shared.executor.lag.failure(&pipeline);
     Ok(ApiResponse::ok(&Failure { failure }))
+}
+
+async fn tenants(
+    State(shared): State<Arc<OperationsInner>>,
+    pipeline: Result<Path<String>, PathRejection>,
+) -> Result<ApiResponse, ApiError> {
+    let Path(pipeline) = pipeline?;
+    shared.executor.pool(&pipeline)?;
+    let lag = shared
+        .executor
+        .lag
+        .latest()
+        .ok_or_else(ApiError::not_ready)?;
+    let own = lag.pipelines.iter().find(|it| it.pipeline == pipeline);
+    let tenants = own
+        .and_then(|it| it.tenants.as_ref())
+        .map(Tenants::for_viewer);
+    Ok(ApiResponse::ok(&NamedTenants { tenants }))
 }
 
 async fn operate(

@@ -1,8 +1,8 @@
 //! Renders the report in the Prometheus text format.
 //!
 //! It is rendered for every scrape, so no series outlives its partition. It uses no registry, which
-//! would keep label sets for tens of thousands of series. Label values are numbers, constants or
-//! valid topic names, so none needs escaping.
+//! would keep label sets for tens of thousands of series. Only the names of tenants need
+//! escaping: other label values are numbers, constants or valid topic names.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -11,16 +11,22 @@ use crate::lag::cache::HeartbeatCache;
 use crate::lag::incident::IncidentKind;
 use crate::lag::report::{Cases, KeyStateReport, Lag, LagNumbers, PipelineLag};
 use crate::lag::state::PipelineState;
+use crate::lag::tenants::TenantReport;
 use redrive_core::forecast::approximate;
 
 /// A gauge: its name, help text and value function.
 type Family<T> = (&'static str, &'static str, fn(&T) -> Option<f64>);
 
-const OF_PARTITION: [Family<LagNumbers>; 9] = [
+const OF_PARTITION: [Family<LagNumbers>; 10] = [
     (
         "redrive_due_records",
         "Offsets that are due and have no fate.",
         |it| Some(approximate(it.due)),
+    ),
+    (
+        "redrive_deferred_records",
+        "Due records that wait for their tenants; absent if there are none.",
+        |it| (it.deferred > 0).then(|| approximate(it.deferred)),
     ),
     (
         "redrive_waiting_records",
@@ -186,6 +192,19 @@ const OF_CASES: [Family<(u64, Option<f64>)>; 2] = [
     ),
 ];
 
+const OF_TENANT: [Family<TenantReport>; 2] = [
+    (
+        "redrive_tenant_deferred_records",
+        "Deferred records of the tenants with the most backlog and failures.",
+        |it| Some(approximate(it.deferred)),
+    ),
+    (
+        "redrive_tenant_recent_failures",
+        "Failed calls of those tenants since each last had a minute without any.",
+        |it| Some(approximate(it.failures)),
+    ),
+];
+
 /// Displays a report as metrics.
 pub(super) struct Exposition<'a> {
     pub(super) lag: &'a Lag,
@@ -198,7 +217,7 @@ impl fmt::Display for Exposition<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (mut pipelines, mut partitions, mut compat, mut tasks, mut states) =
             (Vec::new(), Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        let (mut cases, mut incidents) = (Vec::new(), Vec::new());
+        let (mut cases, mut incidents, mut tenants) = (Vec::new(), Vec::new(), Vec::new());
         for it in &self.lag.pipelines {
             let of = format!(r#"app="{}",pipeline="{}""#, self.lag.app, it.pipeline);
             let own = self.own.map(|board| board.own_tasks(&it.pipeline));
@@ -251,12 +270,20 @@ impl fmt::Display for Exposition<'_> {
                 };
                 cases.extend(states.iter().map(of_state));
             }
+            for (rank, tenant) in (1..).zip(it.tenants.iter().flat_map(|all| &all.top)) {
+                let name = tenant
+                    .name
+                    .as_deref()
+                    .map_or_else(|| format!("#{rank}"), escaped);
+                tenants.push((format!(r#"{of},tenant="{name}""#), tenant));
+            }
             pipelines.push((of, it));
         }
         write(f, &OF_PARTITION, &partitions)?;
         write(f, &COMPAT, &compat)?;
         write(f, &OF_TASK, &tasks)?;
         write(f, &OF_PIPELINE, &pipelines)?;
+        write(f, &OF_TENANT, &tenants)?;
         write(f, &OF_CASES, &cases)?;
         write(f, &OF_INCIDENT, &incidents)?;
         write(f, &OF_STATE, &states)
@@ -279,6 +306,13 @@ fn write<T>(
         known.try_for_each(|(labels, value)| writeln!(f, "{name}{{{labels}}} {value}"))?;
     }
     Ok(())
+}
+
+fn escaped(label: &str) -> String {
+    label
+        .replace('\\', r"\\")
+        .replace('"', r#"\""#)
+        .replace('\n', r"\n")
 }
 
 fn count(count: usize) -> Option<f64> {

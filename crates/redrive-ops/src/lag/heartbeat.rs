@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::lag::tenants::TenantSummary;
 use redrive_core::breaker::BreakerState;
 use redrive_core::limits::Share;
 use redrive_core::status::Stats;
@@ -55,6 +56,8 @@ pub struct Heartbeat {
     /// Only from the first worker of a process. Older workers do not report it.
     #[serde(skip_serializing_if = "is_default")]
     pub totals: Option<Totals>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub tenants: Option<TenantSummary>,
 }
 
 /// See [`redrive_telemetry::Totals`].

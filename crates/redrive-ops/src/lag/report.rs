@@ -12,6 +12,7 @@ use utoipa::ToSchema;
 pub use crate::lag::heartbeat::{Calls, HungCalls, ShareUsage, WorkerReport};
 use crate::lag::incident::IncidentKind;
 use crate::lag::state::PipelineState;
+use crate::lag::tenants::Tenants;
 use crate::lag::warning::WarningKind;
 
 /// All pipelines of an app.
@@ -24,9 +25,11 @@ pub struct Lag {
 }
 
 impl Lag {
-    /// Removes what must not be served without a login: the handler's text and URL.
+    /// Removes what must not be served without a login: the handler's text and URL, and the names of
+    /// tenants.
     pub(super) fn redacted(mut self) -> Self {
         for pipeline in &mut self.pipelines {
+            pipeline.tenants.iter_mut().for_each(Tenants::redact);
             pipeline
                 .failure
                 .iter_mut()
@@ -83,6 +86,8 @@ pub struct PipelineLag {
     pub failure: Option<RecentFailure>,
     /// `None` unless a worker reports stale records. They change neither `state` nor `exit_code`.
     pub stale: Option<StaleRecords>,
+    /// `None` unless a worker reports tenants.
+    pub tenants: Option<Tenants>,
     /// The number of source partitions.
     pub tasks: usize,
     /// The sum over all lanes. `None` if the broker requests failed; `lanes` is then empty.
@@ -235,6 +240,9 @@ pub struct StaleDrops {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, ToSchema)]
 pub struct LagNumbers {
     pub due: u64,
+    /// The due records that wait for their tenants. Their offsets are committed, so `classic` lacks
+    /// them.
+    pub deferred: u64,
     pub waiting: u64,
     /// The offsets beyond the last stable offset.
     pub uncommitted: u64,

@@ -94,6 +94,7 @@ impl LagNumbers {
         let least = |one: Option<f64>, other| one.into_iter().chain(other).reduce(f64::min);
         Self {
             due: self.due.saturating_add(other.due),
+            deferred: self.deferred.saturating_add(other.deferred),
             waiting: self.waiting.saturating_add(other.waiting),
             uncommitted: self.uncommitted.saturating_add(other.uncommitted),
             lost: self.lost.saturating_add(other.lost),

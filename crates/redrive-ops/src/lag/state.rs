@@ -325,7 +325,9 @@ fn at_risk(lag: &PipelineLag, inputs: &StateInputs) -> Option<String> {
     let needed = |it: &LagNumbers| match drain {
         Some(drain) => approximate(drain) + SAFETY,
         // The resume time is unknown, so warn while half of the retention is left.
-        None if inputs.is_halted => it.due_lag_seconds.unwrap_or_default().max(SAFETY),
+        None if inputs.is_halted || it.deferred > 0 => {
+            it.due_lag_seconds.unwrap_or_default().max(SAFETY)
+        }
         None => SAFETY,
     };
     if let Some((overdue, place)) = worst(lag, |it| {
@@ -354,9 +356,12 @@ fn at_risk(lag: &PipelineLag, inputs: &StateInputs) -> Option<String> {
 
 fn behind(lag: &PipelineLag) -> Option<String> {
     let (seconds, place) = worst(lag, |it| it.due_lag_seconds.filter(|late| *late > BEHIND))?;
+    let LagNumbers { due, deferred, .. } = lag.total?;
+    let deferred =
+        (deferred > 0).then(|| format!(", {deferred} of them deferred for their tenants"));
     Some(format!(
-        "{} due, the oldest for {} in {place}{}",
-        lag.total?.due,
+        "{due} due{}, the oldest for {} in {place}{}",
+        deferred.unwrap_or_default(),
         span(seconds),
         outlook(lag)
     ))

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::lag::cache::HEARTBEAT_TIMEOUT;
+use crate::lag::deferred::DeferredAges;
 use crate::lag::heartbeat::HeadSummary;
 use crate::lag::report::{LagNumbers, LaneLag, LossReport, PartitionLag, PipelineLag};
 use crate::lag::spans::Spans;
@@ -50,6 +51,7 @@ pub(super) struct Tracker {
     /// Kept so that they are still shown while the brokers are unreachable.
     losses: Vec<LossReport>,
     trend: Trend,
+    deferred: DeferredAges,
     /// Whether this tracker has itself seen the backlog grow for five minutes.
     pub(super) saw_growth: bool,
     /// When reading offsets or heartbeats last failed.
@@ -121,7 +123,11 @@ impl Tracker {
         };
         if lag.tasks > 0 {
             self.follow(sample);
-            self.learn(peek(self.wanted(sample)), *now);
+            let mut wanted = self.wanted(sample);
+            wanted.extend(self.deferred.wanted(reading).take(MOST_PEEKS));
+            let mut found = peek(wanted);
+            self.deferred.learn(reading, &mut found);
+            self.learn(found, *now);
             lag.format_2_partitions = Some(reading.format_2.iter().map(|task| task.0).collect());
             let mut backlogs = BTreeMap::new();
             let mut lanes: Vec<Lane> = reading.partitions.keys().copied().collect();
@@ -316,7 +322,7 @@ impl Tracker {
         let label = sample.pipeline.lane_label(lane);
         let mut partitions = Vec::with_capacity(sample.reading.tasks().count());
         for (id, followed) in self.lanes.iter_mut().filter(|(id, _)| id.lane == lane) {
-            let (numbers, spans) = (followed.numbers(sample, *id), followed.spans);
+            let (mut numbers, spans) = (followed.numbers(sample, *id), followed.spans);
             let backlog = backlogs.entry(id.partition).or_default();
             backlog.is_behind |= followed.has_backlog && numbers.due > 0 && lane != Lane::Control;
             match lane {
@@ -330,6 +336,15 @@ impl Tracker {
                 }
                 Lane::Control | Lane::Held => {}
             }
+            let retention = sample.retention_seconds(lane);
+            self.deferred.add_to(
+                &mut numbers,
+                (sample.reading, *id),
+                retention,
+                sample.now.wall,
+            );
+            backlog.is_behind |= numbers.deferred > 0;
+            backlog.tiers_due = backlog.tiers_due.saturating_add(numbers.deferred);
             partitions.push(PartitionLag {
                 partition: id.partition.0,
                 log_start: spans.start.0,

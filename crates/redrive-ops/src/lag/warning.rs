@@ -25,6 +25,8 @@ const BLOCKED_SECONDS: f64 = 300.0;
 pub enum WarningKind {
     CallsHung,
     KeyBlocked,
+    /// A worker has no memory for more deferred records.
+    DeferralFull,
 }
 
 impl WarningKind {
@@ -32,6 +34,7 @@ impl WarningKind {
         match self {
             Self::CallsHung => "CALLS_HUNG",
             Self::KeyBlocked => "KEY_BLOCKED",
+            Self::DeferralFull => "DEFERRAL_FULL",
         }
     }
 }
@@ -49,7 +52,7 @@ pub fn hung_calls(ages: impl Iterator<Item = Duration>, slots: Option<usize>) ->
 
 /// Sets the warnings of a report that has its state and incident.
 pub(super) fn assess(lag: &mut PipelineLag) {
-    let warnings = [calls_hung(lag), key_blocked(lag)];
+    let warnings = [calls_hung(lag), key_blocked(lag), deferral_full(lag)];
     lag.warnings = warnings.into_iter().flatten().collect();
     if let Some(first) = lag.warnings.first()
         && lag.state > PipelineState::Behind
@@ -95,5 +98,13 @@ fn key_blocked(lag: &PipelineLag) -> Option<Warning> {
             named(&tasks)
         ),
         next: format!("redrive versions ls --held --pipeline {}", lag.pipeline),
+    })
+}
+
+fn deferral_full(lag: &PipelineLag) -> Option<Warning> {
+    lag.tenants.as_ref()?.is_full.then(|| Warning {
+        kind: WarningKind::DeferralFull,
+        reason: "a worker has no memory for more deferred records, so one tenant can hold up the others; drain the largest backlog, or raise `memory-budget`".to_owned(),
+        next: format!("redrive status {}", lag.pipeline),
     })
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::lag::heartbeat::{Heartbeat, PauseSummary, TaskHeartbeat};
 use crate::lag::report::{Blocked, Calls, KeyStateReport, Paused, PipelineLag, WorkerReport};
 use crate::lag::task_list::grouped;
+use crate::lag::tenants::Tenants;
 use crate::lag::{calls, cases, stale};
 use redrive_core::position::{Lane, Partition, ResumeState};
 use redrive_core::time::Timestamp;
@@ -121,6 +122,7 @@ impl<'a> LiveWorkers<'a> {
             recent_calls: calls::total(&recent),
             failure: calls::most_frequent(&recent),
             stale: stale::total(self.workers.values().map(|worker| worker.stale), pipeline),
+            tenants: Tenants::of(self.workers.values().filter_map(|it| it.tenants.as_ref())),
             held: keeping.map(|task| self.held(task, reading, now)).collect(),
             paused: paused
                 .into_iter()

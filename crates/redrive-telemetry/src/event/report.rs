@@ -16,6 +16,7 @@ use redrive_core::fate::{Fate, FateCounts};
 use redrive_core::outcome::Verdict;
 use redrive_core::position::{Lane, Partition};
 use redrive_core::recovery::CrashEvidence;
+use redrive_core::route::{BREAKER_OPEN, TENANT_LIMIT};
 use redrive_core::time::Monotonic;
 
 /// The maximum number of records listed in one log line.
@@ -384,6 +385,7 @@ fn count_fate(t: &Telemetry, key: &(Partition, Lane, Fate), count: u64, now: Mon
         }
         Fate::Hop => lane.hopped.inc_by(count),
         Fate::Hold => lane.held.inc_by(count),
+        Fate::Defer => lane.deferred().inc_by(count),
         Fate::Answered => lane.obeyed.inc_by(count),
         Fate::Drop(why) => lane.dropped(*why).inc_by(count),
         Fate::DeadLetter(verdict) => {
@@ -460,7 +462,7 @@ fn was_attempted(reason: &Reason) -> bool {
         | Reason::Connect
         | Reason::Cut
         | Reason::Timeout
-        | Reason::Http(_)
-        | Reason::Named(_) => true,
+        | Reason::Http(_) => true,
+        Reason::Named(name) => ![BREAKER_OPEN, TENANT_LIMIT].contains(name),
     }
 }

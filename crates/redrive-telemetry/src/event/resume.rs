@@ -13,6 +13,8 @@ pub enum ResumeWarning {
     SourceChanged(TopicName, Offset),
     /// This tier has records, but the task has no position in it.
     TierReread(TopicName),
+    /// This many deferred records can no longer be found.
+    DeferredLost(u64),
 }
 
 impl ResumeWarning {
@@ -34,6 +36,14 @@ impl ResumeWarning {
                 %topic,
                 %offset,
                 "`source` has changed; the old topic is no longer read, but its retries are delivered"
+            ),
+            Self::DeferredLost(count) => tracing::error!(
+                pipeline,
+                %partition,
+                count,
+                hint = "restore the records if possible, then run `redrive lag ack`",
+                "deferred records are lost: the source was changed or recreated, or the state topic \
+                 no longer lists them"
             ),
             Self::TierReread(topic) => warn!(
                 pipeline,

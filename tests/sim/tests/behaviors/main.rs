@@ -18,6 +18,7 @@ mod protection;
 mod random;
 mod run;
 mod scenario;
+mod tenants;
 
 use scenario::{Calls, How, Scenario, Traffic, Who};
 

@@ -43,6 +43,7 @@ pub(crate) fn restore<'a>(
     let mut finished = RestoredFinished {
         lanes: BTreeMap::new(),
         entries: entries.lanes(),
+        ..RestoredFinished::default()
     };
     for StoredLane {
         lane,

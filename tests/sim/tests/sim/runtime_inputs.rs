@@ -27,6 +27,8 @@ macro_rules! input_names {
                 $(Input::$variant { .. } => stringify!($variant),)*
                 // The engine's tests of offsets resend records.
                 Input::SourceScanned(_) => "SourceScanned",
+                // The `behaviors` target simulates tenants.
+                Input::DeferredLoaded(_) | Input::TenantLimits(_) => "Tenants",
             }
         }
     };

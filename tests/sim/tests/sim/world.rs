@@ -472,6 +472,7 @@ impl World {
                 offsets,
             } => self.recall(slot, partition, epoch, &offsets),
             Output::LoadCases { partition, epoch } => self.ask_cases(slot, partition, epoch),
+            Output::LoadDeferred(load) => panic!("the plan has no tenants: {load:?}"),
             Output::ScanSource(scan) => panic!("the state does not cover a replay: {scan:?}"),
             Output::ReadRecord {
                 partition,

@@ -36,6 +36,7 @@ impl Worker {
         worker.handle(Input::Assigned(vec![P]));
         let (partition, epoch) = (P, worker.epoch());
         let finished = RestoredFinished {
+            deferrals: Box::default(),
             entries: (!finished.is_empty())
                 .then(|| ("source".to_owned(), finished.clone()))
                 .into_iter()

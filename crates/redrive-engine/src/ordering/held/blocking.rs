@@ -35,7 +35,7 @@ fn update_retries(blockers: &mut Blockers, settled: &Settled) {
         }
         // It keeps waiting as before.
         Disposition::Hop { .. } if settled.life_before_guard.is_none() => return,
-        Disposition::Answered(_) => return,
+        Disposition::Defer | Disposition::Answered(_) => return,
         Disposition::Hop { .. }
         | Disposition::Emit(_)
         | Disposition::Filtered

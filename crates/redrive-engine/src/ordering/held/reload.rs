@@ -7,6 +7,7 @@ use super::gaps::HeldAt;
 use super::{HeldBytes, HeldRecord, HeldRecords, HeldStage};
 use redrive_core::envelope::Envelope;
 use redrive_core::position::Offset;
+use redrive_core::tenant::Tenant;
 
 /// The most records of one key in a reload, so that one request fetches a window of them.
 const AHEAD: usize = 256;
@@ -75,14 +76,18 @@ impl HeldRecords {
     /// An offset that does not hold the record that was written there.
     pub(crate) fn finish_reload(
         &mut self,
-        mut found: BTreeMap<Offset, (HeldAt, Envelope)>,
+        mut found: BTreeMap<Offset, (HeldAt, Tenant, Envelope)>,
     ) -> Result<(), Offset> {
         let mut reloaded = BTreeMap::new();
         for (offset, at) in &self.reload.requested {
-            let (_, envelope) = found
+            let (_, tenant, envelope) = found
                 .remove(offset)
-                .filter(|(of, _)| of == at)
+                .filter(|(of, ..)| of == at)
                 .ok_or(*offset)?;
+            let state = self.keys.get_mut(&at.0);
+            if let Some(record) = state.and_then(|state| state.records.get_mut(&at.1)) {
+                record.tenant = tenant;
+            }
             reloaded.insert(*offset, Arc::new(envelope));
         }
         for (offset, (key, _)) in std::mem::take(&mut self.reload.requested) {

@@ -9,6 +9,7 @@ use crate::admin::plan::HOLD_HINT;
 use crate::client::convert::Converter;
 use crate::client::error::ClientError;
 use crate::restore::stored_topology::Settings;
+use redrive_core::deferred::StoredDeferrals;
 use redrive_core::finished::FinishedEntries;
 use redrive_core::guard::KeyHasher;
 use redrive_core::policy::OrderPolicy;
@@ -29,6 +30,7 @@ pub(super) struct RestoredState {
     pub(super) pause: Option<Pause>,
     pub(super) withdrawn: Withdrawn,
     pub(super) finished: FinishedEntries,
+    pub(super) deferrals: StoredDeferrals,
     pub(super) settings: Settings,
 }
 
@@ -63,6 +65,7 @@ pub(super) struct Entries {
     pause: Option<Pause>,
     withdrawn: Withdrawn,
     finished: FinishedEntries,
+    deferrals: StoredDeferrals,
     settings: Settings,
 }
 
@@ -75,6 +78,7 @@ impl Entries {
             pause: None,
             withdrawn: Withdrawn::default(),
             finished: FinishedEntries::default(),
+            deferrals: StoredDeferrals::default(),
             settings: Settings::default(),
         }
     }
@@ -97,6 +101,11 @@ impl Entries {
                 "{bad}; a newer redrive may have written it: run that version, or rewrite the entry for this key"
             ));
         }
+        if !self.deferrals.is_readable() {
+            return Some(
+                "the list of deferred records cannot be read; a newer redrive may have written it: run that version".to_owned(),
+            );
+        }
         let misfits = self.keys.misfits();
         (misfits > 0).then(|| format!(
             "{misfits} records were held under a different `order`; run with the previous one until `redrive versions ls --held` lists nothing"
@@ -109,6 +118,7 @@ impl Entries {
         self.gate.take(key, value);
         self.withdrawn.take(key, value);
         self.finished.take(key, value);
+        self.deferrals.take(key, value);
         self.settings.take(key, value);
         let entry = self.keys.take(Offset(found.offset()), key, value, || {
             Converter::default().record(found).headers
@@ -150,6 +160,7 @@ impl Entries {
             pause: self.pause,
             withdrawn: self.withdrawn,
             finished: self.finished,
+            deferrals: self.deferrals,
             settings: self.settings,
         }
     }

@@ -5,6 +5,7 @@ use crate::consumer::reader::LaneId;
 use crate::restore::restorer::RestoreProgress;
 use crate::restore::source_check::Sources;
 use redrive_core::case::CaseIndex;
+use redrive_core::deferred::DeferredLoad;
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::Restored;
 use redrive_core::expiry::ExpiryScanResult;
@@ -55,6 +56,8 @@ pub enum BackgroundResult {
         /// The entries before the first missing one.
         entries: Vec<Record>,
     },
+    /// Answer to [`crate::restore::deferred_reader::DeferredReader::load`].
+    Deferred(Box<DeferredLoad>),
     /// The cases that earlier owners of a task wrote.
     Cases(Partition, Epoch, Box<CaseIndex>),
     /// The committed record at a position of a tier, if any.

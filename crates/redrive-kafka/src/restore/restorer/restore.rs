@@ -16,6 +16,7 @@ use crate::restore::restorer::entries::{NotRead, RestoredState};
 use crate::restore::restorer::{AttemptOutcome, BackgroundResult, Loss, RestoreLoop, not_yet};
 use crate::restore::start::LogRange;
 use crate::restore::stored_topology::Hashes;
+use redrive_core::deferred::{DeferredSummary, SourceId};
 use redrive_core::event::{LaneStart, Restored};
 use redrive_core::finished::{
     FinishedEntries, FinishedOffsets, RestoredFinished, has_finished_entries,
@@ -124,6 +125,7 @@ impl RestoreLoop {
             pause,
             withdrawn,
             finished: entries,
+            deferrals,
             settings: _,
         } = state;
         let policy = &self.pipeline.policy;
@@ -181,7 +183,12 @@ impl RestoreLoop {
             ..Restored::default()
         };
         let (mut losses, mut recreated) = (Vec::new(), Vec::new());
+        let source = SourceId::new(&policy.source, ids.first().copied().flatten());
+        let deferrals = deferrals.restore(source, committed.deferred);
+        warnings
+            .extend((deferrals.lost > 0).then_some(ResumeWarning::DeferredLost(deferrals.lost)));
         let mut finished = RestoredFinished {
+            deferrals: Box::new(deferrals),
             lanes: BTreeMap::new(),
             entries: entries.lanes(),
         };
@@ -315,6 +322,7 @@ impl RestoreLoop {
         let mut committed = Committed {
             mark: None,
             has_finished_entries: false,
+            deferred: None,
             hashes: BTreeMap::new(),
             stood: BTreeMap::new(),
         };
@@ -334,6 +342,7 @@ impl RestoreLoop {
                 Lane::Source => {
                     committed.mark = found.metadata().parse().ok();
                     committed.has_finished_entries = has_finished_entries(found.metadata());
+                    committed.deferred = DeferredSummary::read(found.metadata());
                     committed.mark.and_then(|mark| mark.topic)
                 }
                 Lane::Control | Lane::Held | Lane::Replay | Lane::Tier(_) => {
@@ -357,6 +366,7 @@ pub(super) struct Committed {
     pub(super) mark: Option<CommitMark>,
     pub(super) hashes: BTreeMap<Lane, Hashes>,
     has_finished_entries: bool,
+    deferred: Option<DeferredSummary>,
     stood: BTreeMap<Lane, LastPosition>,
 }
 

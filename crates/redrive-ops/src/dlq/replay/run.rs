@@ -97,7 +97,7 @@ impl DlqClient {
         };
         if let Some(error) = self.key_error.borrow().as_ref() {
             return Err(DlqError::Refused(format!(
-                "`--key` cannot be matched, so the replay would miss records: {error}\nhint: try again when the schema registry is available"
+                "`--key` or `--tenant` cannot be matched, so the replay would miss records: {error}\nhint: try again when that is fixed"
             )));
         }
         let (rules, commands) = (

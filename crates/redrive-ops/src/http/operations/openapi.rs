@@ -11,7 +11,7 @@ use crate::http::operations::response::{ErrorBody, ErrorCode};
 use crate::http::operations::routes::{self, PREFIX, Route};
 use crate::http::operations::stream::Progress;
 use crate::http::operations::tokens::Role;
-use crate::http::operations::{Failure, Session};
+use crate::http::operations::{Failure, NamedTenants, Session};
 use crate::lag::history::History;
 use crate::lag::report::Lag;
 
@@ -40,7 +40,7 @@ pub(super) fn document() -> Value {
     for describe in further {
         describe(&mut schemas);
     }
-    let reports: [(String, &str, Describe); 4] = [
+    let reports: [(String, &str, Describe); 5] = [
         (
             "/api/v1/session".to_owned(),
             "Show the caller and the pipelines",
@@ -60,6 +60,11 @@ pub(super) fn document() -> Value {
             format!("{PREFIX}failure"),
             "Show the most frequent recent failure, with the handler's text",
             describe::<Failure>,
+        ),
+        (
+            format!("{PREFIX}tenants"),
+            "Show the tenants with the most backlog and failures, with their names",
+            describe::<NamedTenants>,
         ),
     ];
     for (path, summary, reply) in reports {

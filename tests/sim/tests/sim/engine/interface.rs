@@ -220,6 +220,7 @@ fn event_of(input: Input, processor: &mut Processor) -> Event {
         },
         Input::ReadBack { transaction, marks } => Event::ReadBack { transaction, marks },
         Input::SourceScanned(_) => unreachable!("no action scans the source"),
+        Input::DeferredLoaded(_) | Input::TenantLimits(_) => unreachable!("no tenants"),
         Input::Tick => Event::Tick,
     }
 }

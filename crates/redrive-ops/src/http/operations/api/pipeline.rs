@@ -16,6 +16,8 @@ use redrive_kafka::ops::control_client::{ControlClient, NOT_SENT};
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(in crate::http::operations) struct PauseRequest {
+    /// Limits the change to this tenant. The empty name stands for records without one.
+    tenant: Option<String>,
     /// Applies the change. The default is a preview.
     yes: bool,
 }
@@ -95,6 +97,9 @@ pub(in crate::http::operations) fn acknowledge(
 
 impl PauseRequest {
     fn run(self, command: &Command, context: &Context<'_>) -> Result<PauseReply, ApiError> {
+        let (client, actor) = (context.client, context.action.actor);
+        let pipeline = (client.topology(), client.pipeline());
+        let tenant = control::tenant_of(pipeline, self.tenant.as_deref())?;
         if !self.yes {
             let lag = latest_report(context)?;
             return Ok(PauseReply::Preview(PausePreview {
@@ -104,10 +109,8 @@ impl PauseRequest {
                 workers: lag.workers.len(),
             }));
         }
-        let (client, actor) = (context.client, context.action.actor);
-        let pipeline = (client.topology(), client.pipeline());
         let (tasks, responses) =
-            control::send_to_all_tasks(pipeline, command, actor, client.now())?;
+            control::send_to_all_tasks(pipeline, (command, tenant), actor, client.now())?;
         let unsent = tasks.unreachable().map(|task| RequestOutcome {
             subject: format!("task {task}"),
             result: NOT_SENT,

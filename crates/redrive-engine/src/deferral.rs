@@ -1,0 +1,396 @@
+//! The deferred records and the paused tenants of a task.
+//!
+//! 1. A source record is settled as deferred. From then on, later records of its key are deferred too.
+//! 2. A transaction lists it in the state topic, and commits its offset.
+//! 3. When its tenant can take calls, it is *picked* for a load from the source.
+//! 4. It is admitted to `Lane::Held`, after the earlier records of its key.
+//! 5. The transaction that commits its fate removes it from the list.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use redrive_core::deferred::{DeferredLoad, DeferredRecords, KeyDigest, RestoredDeferrals};
+use redrive_core::envelope::Envelope;
+use redrive_core::policy::OrderPolicy;
+use redrive_core::position::Offset;
+use redrive_core::tenant::Tenant;
+
+use self::changes::Unwritten;
+use self::key_index::KeyIndex;
+use crate::delivery::Disposition;
+
+pub(crate) use changes::DeferralChanges;
+
+mod changes;
+mod key_index;
+
+/// The most tenants of a task that defer records for their own limits, and the most paused ones.
+const MAX_TENANTS: usize = 1_000;
+const MAX_PAUSED: usize = 500;
+
+/// The most records of one tenant that are loaded at a time.
+pub(crate) const LOAD_SIZE: usize = 512;
+
+/// A backlog that two loads take whole.
+const SHORT_BACKLOG: u64 = 1_024;
+
+/// The offsets that one tenant's part of a load may span. Other tenants wait for the whole load.
+const LOAD_SPAN: u64 = 20_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct Deferral {
+    /// As the state topic has them.
+    stored: DeferredRecords,
+    /// Includes the records whose deferral is not committed.
+    keys: KeyIndex,
+    picked: BTreeMap<Offset, Stage>,
+    backlogs: BTreeMap<Tenant, Backlog>,
+    /// The tenants that may have records to load or to admit.
+    awake: BTreeSet<Tenant>,
+    is_loading: bool,
+    /// Records below this offset may have been executed.
+    doubt_end: Option<Offset>,
+    paused: BTreeSet<Tenant>,
+    unwritten: Unwritten,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Requested,
+    Loaded,
+    /// It is in `Lane::Held`, or no longer in the source.
+    Admitted,
+    /// It was admitted and is deferred again, which is not committed.
+    Returned,
+}
+
+/// The deferred records of one tenant.
+#[derive(Debug)]
+struct Backlog {
+    /// Its records below this offset are picked, are in `skipped`, or wait for their key.
+    cursor: Offset,
+    last: Offset,
+    /// Records below the cursor that may be ready to be picked.
+    skipped: BTreeSet<Offset>,
+    loaded: BTreeMap<Offset, Loaded>,
+    loaded_bytes: usize,
+}
+
+/// A deferred record that was read and decoded again.
+#[derive(Debug)]
+pub(crate) struct Loaded {
+    pub(crate) envelope: Arc<Envelope>,
+    /// Its fate, if that needs no call.
+    pub(crate) fate: Option<Disposition>,
+    pub(crate) is_filtered: bool,
+}
+
+/// The digest of a record's order key; `None` for a null key.
+pub(crate) fn digest(envelope: &Envelope, order: &OrderPolicy) -> Option<KeyDigest> {
+    order.key_of(envelope).map(KeyDigest::of)
+}
+
+impl Deferral {
+    pub(crate) fn restore(found: RestoredDeferrals) -> Self {
+        let last = found.records.iter().next_back().map(|it| it.offset);
+        let backlog = |tenant: &Tenant| (tenant.clone(), Backlog::new(last.unwrap_or(Offset(0))));
+        let mut deferral = Self {
+            keys: found.records.iter().collect(),
+            backlogs: found.records.counts().keys().map(backlog).collect(),
+            doubt_end: last.map(Offset::next),
+            stored: found.records,
+            paused: found.paused,
+            unwritten: Unwritten::deleting(found.obsolete),
+            ..Self::default()
+        };
+        deferral.wake();
+        deferral
+    }
+
+    pub(crate) const fn stored(&self) -> &DeferredRecords {
+        &self.stored
+    }
+
+    pub(crate) const fn paused(&self) -> &BTreeSet<Tenant> {
+        &self.paused
+    }
+
+    /// Returns `false` if too many tenants are paused.
+    pub(crate) fn pause(&mut self, tenant: Tenant) -> bool {
+        let fits = self.paused.len() < MAX_PAUSED || self.paused.contains(&tenant);
+        if fits && self.paused.insert(tenant) {
+            self.unwritten.change_pauses();
+        }
+        fits
+    }
+
+    pub(crate) fn resume(&mut self, tenant: &Tenant) {
+        if self.paused.remove(tenant) {
+            self.unwritten.change_pauses();
+            self.wake();
+        }
+    }
+
+    /// Whether records of this tenant may be deferred for its limits.
+    pub(crate) fn has_room_for(&self, tenant: &Tenant) -> bool {
+        self.backlogs.len() < MAX_TENANTS || self.backlogs.contains_key(tenant)
+    }
+
+    /// Whether a new record should queue behind the tenant's backlog. A short one does not count, or
+    /// a tenant with steady arrivals would never catch up.
+    pub(crate) fn has_backlog(&self, tenant: &Tenant) -> bool {
+        self.backlogs.get(tenant).is_some_and(|backlog| {
+            let count = self.stored.counts().get(tenant).copied();
+            let is_long = count.is_some_and(|count| count > SHORT_BACKLOG);
+            is_long && backlog.cursor <= backlog.last
+        })
+    }
+
+    /// Whether a record of this key is deferred, or was admitted from there and is not committed.
+    pub(crate) fn has_key(&self, key: &[u8]) -> bool {
+        self.precedes(key, Offset(i64::MAX)).is_some()
+    }
+
+    /// The last such record before `offset`.
+    pub(crate) fn precedes(&self, key: &[u8], offset: Offset) -> Option<Offset> {
+        (!self.keys.is_empty()).then(|| self.keys.before(KeyDigest::of(key), offset))?
+    }
+
+    pub(crate) fn is_admitted(&self, offset: Offset) -> bool {
+        self.picked.get(&offset) == Some(&Stage::Admitted)
+    }
+
+    pub(crate) fn is_in_doubt(&self, offset: Offset) -> bool {
+        Some(offset) < self.doubt_end
+    }
+
+    /// A record was settled as deferred.
+    pub(crate) fn on_deferred(&mut self, envelope: &Envelope, order: &OrderPolicy) {
+        let offset = envelope.origin.offset;
+        if envelope.life.in_doubt {
+            self.doubt_end = self.doubt_end.max(Some(offset.next()));
+        }
+        if let Some(stage @ Stage::Admitted) = self.picked.get_mut(&offset) {
+            *stage = Stage::Returned;
+        } else if let Some(key) = digest(envelope, order)
+            // After a rewind, the offset can be listed already.
+            && self.stored.get(offset).is_none()
+        {
+            self.keys.insert(key, offset);
+        }
+    }
+
+    /// Has every tenant checked again for records to load or to admit.
+    pub(crate) fn wake(&mut self) {
+        if self.awake.len() < self.backlogs.len() {
+            self.awake = self.backlogs.keys().cloned().collect();
+        }
+    }
+
+    /// Returns the tenants to check. [`Self::keep_awake`] adds one again.
+    pub(crate) fn take_awake(&mut self) -> BTreeSet<Tenant> {
+        std::mem::take(&mut self.awake)
+    }
+
+    pub(crate) fn keep_awake(&mut self, tenant: Tenant) {
+        self.awake.insert(tenant);
+    }
+
+    /// Whether no record is about to be admitted.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.awake.is_empty() && !self.is_loading
+    }
+
+    pub(crate) const fn is_loading(&self) -> bool {
+        self.is_loading
+    }
+
+    /// The bytes of the loaded records.
+    pub(crate) fn loaded_bytes(&self) -> usize {
+        self.backlogs.values().map(|it| it.loaded_bytes).sum()
+    }
+
+    /// Picks records below `end` for the next load, so that `wanted` of a tenant are loaded. All
+    /// tenants together keep about `max_bytes`.
+    pub(crate) fn pick(
+        &mut self,
+        tenant: &Tenant,
+        (wanted, max_bytes): (usize, usize),
+        end: Offset,
+        offsets: &mut Vec<Offset>,
+    ) {
+        let max_bytes = max_bytes / self.backlogs.len().max(1);
+        let has_room =
+            |it: &&Backlog| it.loaded.len() <= wanted / 2 && it.loaded_bytes <= max_bytes;
+        let Some(backlog) = self.backlogs.get(tenant).filter(has_room) else {
+            return;
+        };
+        let (start, mut end) = (offsets.len(), end);
+        let most = start + wanted - backlog.loaded.len();
+        while offsets.len() < most
+            && let Some(offset) = self.next_unpicked(tenant, end)
+        {
+            if !self.picked.contains_key(&offset) && self.may_be_picked(offset) {
+                end = end.min(Offset(offset.0.saturating_add_unsigned(LOAD_SPAN)));
+                self.picked.insert(offset, Stage::Requested);
+                self.wake_successor(offset);
+                offsets.push(offset);
+            }
+        }
+    }
+
+    pub(crate) const fn start_load(&mut self) {
+        self.is_loading = true;
+    }
+
+    /// Ends a load, apart from its records.
+    pub(crate) fn end_load(&mut self, load: &DeferredLoad) {
+        self.is_loading = false;
+        for offset in &load.offsets {
+            self.unpick(*offset);
+        }
+        for offset in load.compacted.iter().chain(&load.deleted) {
+            self.picked.insert(*offset, Stage::Admitted);
+        }
+        self.unwritten.remove(&load.compacted, &load.deleted);
+        self.wake();
+    }
+
+    pub(crate) fn add_loaded(&mut self, offset: Offset, record: Loaded) -> Option<()> {
+        // It may have been given up for an earlier record of its key.
+        let stage = self.picked.get_mut(&offset)?;
+        let backlog = self.backlogs.get_mut(self.stored.get(offset)?.tenant)?;
+        *stage = Stage::Loaded;
+        backlog.loaded_bytes += record.envelope.weight();
+        backlog.loaded.insert(offset, record);
+        Some(())
+    }
+
+    pub(crate) fn has_loaded(&self, tenant: &Tenant) -> bool {
+        self.backlogs
+            .get(tenant)
+            .is_some_and(|it| !it.loaded.is_empty())
+    }
+
+    /// The first loaded record of a tenant that is next for its key and `is_ready`.
+    pub(crate) fn next_loaded(
+        &self,
+        tenant: &Tenant,
+        is_ready: impl Fn(&Envelope) -> bool,
+    ) -> Option<Offset> {
+        let mut loaded = self.backlogs.get(tenant)?.loaded.iter();
+        let is_next = |offset| {
+            self.predecessor(offset)
+                .is_none_or(|it| self.is_admitted(it))
+        };
+        let next = loaded.find(|(offset, record)| is_ready(&record.envelope) && is_next(**offset));
+        next.map(|(offset, _)| *offset)
+    }
+
+    pub(crate) fn admit(&mut self, offset: Offset) -> Option<Loaded> {
+        let record = self.take_loaded(offset)?;
+        self.picked.insert(offset, Stage::Admitted);
+        Some(record)
+    }
+
+    /// Frees the loaded records of a tenant. They are picked again later.
+    pub(crate) fn unload(&mut self, tenant: &Tenant) {
+        let first = |it: &Backlog| it.loaded.keys().next().copied();
+        while let Some(offset) = self.backlogs.get(tenant).and_then(first) {
+            self.unpick(offset);
+        }
+    }
+
+    fn take_loaded(&mut self, offset: Offset) -> Option<Loaded> {
+        let backlog = self.backlogs.get_mut(self.stored.get(offset)?.tenant)?;
+        let record = backlog.loaded.remove(&offset)?;
+        backlog.loaded_bytes -= record.envelope.weight();
+        Some(record)
+    }
+
+    /// Makes a record wait for another load. So do the later ones of its key, which would otherwise
+    /// take the room that it needs.
+    fn unpick(&mut self, offset: Offset) {
+        self.revisit(offset);
+        let mut next = Some(offset);
+        while let Some(offset) = next {
+            self.take_loaded(offset);
+            self.picked.remove(&offset);
+            next = self.successor(offset).filter(|next| {
+                matches!(
+                    self.picked.get(next),
+                    Some(Stage::Requested | Stage::Loaded)
+                )
+            });
+        }
+    }
+
+    /// Takes the lowest offset of a tenant below `end` that may not be picked yet.
+    fn next_unpicked(&mut self, tenant: &Tenant, end: Offset) -> Option<Offset> {
+        let backlog = self.backlogs.get_mut(tenant)?;
+        if let Some(first) = backlog.skipped.first() {
+            return (*first < end).then(|| backlog.skipped.pop_first())?;
+        }
+        if backlog.cursor > backlog.last {
+            return None;
+        }
+        let next = self.stored.next_of(tenant, backlog.cursor);
+        backlog.cursor = next.unwrap_or(backlog.last.next());
+        let next = next.filter(|next| *next < end)?;
+        backlog.cursor = next.next();
+        Some(next)
+    }
+
+    /// A record is loaded with or after the previous one of its key. If that is another tenant's, it
+    /// must be committed first, since it may wait for a long time.
+    fn may_be_picked(&self, offset: Offset) -> bool {
+        let tenant = |offset| self.stored.get(offset).map(|it| it.tenant);
+        tenant(offset).is_some()
+            && self.predecessor(offset).is_none_or(|before| {
+                let stage = self.picked.get(&before);
+                stage.is_some_and(|it| *it != Stage::Returned) && tenant(before) == tenant(offset)
+            })
+    }
+
+    fn predecessor(&self, offset: Offset) -> Option<Offset> {
+        self.keys.before(self.stored.get(offset)?.key?, offset)
+    }
+
+    fn successor(&self, offset: Offset) -> Option<Offset> {
+        self.keys.after(self.stored.get(offset)?.key?, offset)
+    }
+
+    fn wake_successor(&mut self, offset: Offset) {
+        if let Some(next) = self.successor(offset) {
+            self.revisit(next);
+        }
+    }
+
+    /// Makes sure that a stored record is considered by a later [`Self::pick`].
+    fn revisit(&mut self, offset: Offset) {
+        let Some(record) = self.stored.get(offset) else {
+            return;
+        };
+        let backlog = self.backlogs.entry(record.tenant.clone());
+        let backlog = backlog.or_insert_with(|| Backlog {
+            cursor: offset,
+            ..Backlog::new(offset)
+        });
+        backlog.last = backlog.last.max(offset);
+        if offset < backlog.cursor {
+            backlog.skipped.insert(offset);
+        }
+    }
+}
+
+impl Backlog {
+    const fn new(last: Offset) -> Self {
+        Self {
+            cursor: Offset(0),
+            last,
+            skipped: BTreeSet::new(),
+            loaded: BTreeMap::new(),
+            loaded_bytes: 0,
+        }
+    }
+}

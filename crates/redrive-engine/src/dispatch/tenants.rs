@@ -1,0 +1,525 @@
+//! Divides the handler's slots among the tenants of a worker.
+//!
+//! A record that owns its key waits here for its tenant's *turn*, and then enters the call queues.
+//! The next turn goes to the tenant that holds the fewest slots for its weight, and among equals to
+//! the one that has used the least slot time. So a tenant with slow calls gets fewer of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+use redrive_core::envelope::DeliveryId;
+use redrive_core::limits::{Share, Shares};
+use redrive_core::position::{Lane, Partition};
+use redrive_core::tenant::{Tenant, TenantLimits, TenantStatus};
+use redrive_core::time::Monotonic;
+
+use self::activity::Activity;
+use super::breaker::Signal;
+use super::queue::share_of;
+use super::rate::TokenBucket;
+use crate::deferral::LOAD_SIZE;
+
+mod activity;
+
+/// A tenant may hold this many slots for each one that it leaves free. Alone, it gets 7 of 8.
+const SLOTS_PER_FREE_SLOT: usize = 7;
+
+/// How often waiting records, backlogs and idle tenants are checked.
+const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A record that would wait longer than this for its tenant's limits is deferred.
+const MAX_WAIT: Duration = Duration::from_millis(250);
+
+/// A retry waits longer, because it would have to be written again.
+const MAX_RETRY_WAIT: Duration = Duration::from_secs(1);
+
+/// A tenant that fills the window is deferred once its records wait this long. A faster handler gets
+/// past its burst about as soon as deferring would.
+const BURST_WAIT: Duration = Duration::from_millis(10);
+
+/// Beyond this many tenants, the idle ones lose their count of failures.
+const MAX_REMEMBERED: usize = 10_000;
+
+/// Beyond this many, they also lose their rate and breaker. They take about 30 MB.
+const MAX_LIMITED: usize = 50_000;
+
+#[derive(Debug)]
+pub(super) struct Tenants {
+    limits: Arc<TenantLimits>,
+    /// The worker's fraction of each rate.
+    rate_share: f64,
+    active: HashMap<Tenant, Activity, FixedState>,
+    /// The tenants that have waiting records, except those with a probe in flight.
+    turns: BTreeMap<Rank, Tenant>,
+    blocked: BTreeSet<(Monotonic, Tenant)>,
+    last_number: u64,
+    /// The slot time of the tenant that had the last turn. An idle tenant earns no credit.
+    used: Duration,
+    slots: usize,
+    waiting: usize,
+    /// The two tenants whose calls ended last, the latest first, and whether the handler responded.
+    last_results: [Option<(Tenant, bool)>; 2],
+    sweep_at: Option<Monotonic>,
+}
+
+/// Slots by weight, slot time by weight, and the order of arrival.
+type Rank = (usize, Duration, u64);
+
+/// Where a tenant with waiting records is listed.
+#[derive(Clone, Copy, Debug)]
+enum Place {
+    Turns(Rank),
+    Blocked(Monotonic),
+}
+
+/// The slots that a record holds, and since when.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Turn {
+    slots: usize,
+    since: Monotonic,
+}
+
+/// The slots of a worker. Each call has room for `per_call` records.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Capacity {
+    pub(super) slots: usize,
+    pub(super) per_call: usize,
+    /// The size of a task's window.
+    pub(super) window: usize,
+}
+
+/// How many of its deferred records in one task a tenant can use.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Demand {
+    pub(crate) to_load: usize,
+    pub(crate) to_admit: usize,
+    /// Whether its limits allow a call before the next sweep.
+    pub(crate) is_soon: bool,
+}
+
+impl Demand {
+    pub(super) const NONE: Self = Self::up_to(0);
+    pub(super) const UNLIMITED: Self = Self::up_to(LOAD_SIZE);
+
+    const fn up_to(records: usize) -> Self {
+        Self {
+            to_load: records,
+            to_admit: records,
+            is_soon: records > 0,
+        }
+    }
+}
+
+impl Turn {
+    /// Whether its record must be alone in its call.
+    pub(super) const fn is_whole_call(self) -> bool {
+        self.slots > 1
+    }
+}
+
+impl Tenants {
+    pub(super) fn new(limits: Arc<TenantLimits>, seed: u64) -> Self {
+        Self {
+            limits,
+            rate_share: 1.0,
+            active: HashMap::with_hasher(FixedState::with_seed(seed)),
+            turns: BTreeMap::new(),
+            blocked: BTreeSet::new(),
+            last_number: 0,
+            used: Duration::ZERO,
+            slots: 0,
+            waiting: 0,
+            last_results: [None, None],
+            sweep_at: None,
+        }
+    }
+
+    pub(super) fn set_limits(&mut self, limits: Arc<TenantLimits>) {
+        self.limits = limits;
+    }
+
+    /// Applies the limits. The worker has these fractions of its site, and of the partitions.
+    pub(super) fn rescale(&mut self, site: f64, partitions: f64, now: Monotonic) {
+        self.rate_share = site
+            * if self.limits.is_partitioned {
+                1.0
+            } else {
+                partitions
+            };
+        for tenant in self.active.keys().cloned().collect::<Vec<_>>() {
+            let (weight, rate) = self.limit_of(&tenant);
+            self.update(&tenant, now, |activity| {
+                activity.weight = weight;
+                activity.bucket.set_rate(rate, now);
+            });
+        }
+    }
+
+    /// Starts the turn of a record at once, if no other is due and the tenant's limits allow it.
+    pub(super) fn try_turn(
+        &mut self,
+        tenant: &Tenant,
+        capacity: Capacity,
+        now: Monotonic,
+    ) -> Option<Turn> {
+        let free = capacity.slots.saturating_sub(self.slots);
+        let next = self
+            .turns
+            .values()
+            .next()
+            .and_then(|next| self.active.get(next));
+        let is_free = |activity: &Activity| {
+            activity.waiting() == 0
+                && activity.calls_until(now, now) > 0
+                && has_slot(activity, free, capacity)
+        };
+        let is_first = !next.is_some_and(|next| has_slot(next, free, capacity));
+        (is_first && self.active.get(tenant).is_none_or(is_free))
+            .then(|| self.update(tenant, now, |activity| start_turn(activity, capacity, now)))
+    }
+
+    pub(super) fn wait(&mut self, tenant: &Tenant, id: DeliveryId, now: Monotonic) {
+        self.update(tenant, now, |activity| {
+            activity
+                .queues
+                .of_mut(share_of(id.lane))
+                .push_back((id, now));
+        });
+    }
+
+    /// Takes the record whose turn is next, if its tenant may have another slot.
+    pub(super) fn next(
+        &mut self,
+        weights: &Shares,
+        capacity: Capacity,
+        now: Monotonic,
+    ) -> Option<(Tenant, DeliveryId)> {
+        self.unblock(now);
+        let tenant = self.turns.values().next()?.clone();
+        let free = capacity.slots.saturating_sub(self.slots);
+        let next = self.active.get(&tenant);
+        self.used = next.filter(|it| has_slot(it, free, capacity))?.used;
+        let next = self.update(&tenant, now, |Activity { queues, shares, .. }| {
+            let share = shares.next(weights, |share| !queues.of(share).is_empty())?;
+            queues.of_mut(share).pop_front()
+        });
+        Some((tenant, next?.0))
+    }
+
+    /// Starts the turn of the record that [`Self::next`] has returned.
+    pub(super) fn start(&mut self, tenant: &Tenant, capacity: Capacity, now: Monotonic) -> Turn {
+        self.update(tenant, now, |activity| start_turn(activity, capacity, now))
+    }
+
+    /// Frees the slots of a record, if it holds any.
+    pub(super) fn end(&mut self, tenant: &Tenant, turn: &mut Turn, now: Monotonic) {
+        let slots = std::mem::take(&mut turn.slots);
+        if slots > 0 {
+            let time = now
+                .since(turn.since)
+                .saturating_mul(slots.try_into().unwrap_or(1));
+            self.update(tenant, now, |activity| {
+                activity.slots -= slots;
+                activity.used += time / activity.weight;
+                activity.ended_at = now;
+            });
+        }
+    }
+
+    /// Whether a failure is the tenant's own, and says nothing about the handler: the latest call
+    /// of another tenant got a response.
+    pub(super) fn fails_alone(&self, tenant: &Tenant) -> bool {
+        let mut others = self.last_results.iter().flatten();
+        others
+            .find(|(of, _)| of != tenant)
+            .is_some_and(|(_, is_up)| *is_up)
+    }
+
+    pub(super) fn record_signal(
+        &mut self,
+        (tenant, turn): (&Tenant, Turn),
+        signal: Signal,
+        probe_every: Duration,
+        now: Monotonic,
+    ) {
+        let [latest, before] = &mut self.last_results;
+        let replaced = latest.replace((tenant.clone(), !signal.is_failure()));
+        if replaced.as_ref().is_some_and(|(of, _)| of != tenant) {
+            *before = replaced;
+        }
+        self.update(tenant, now, |activity| {
+            activity.record_signal(signal, (turn.since, now), probe_every);
+        });
+    }
+
+    pub(super) fn retry_after(&mut self, tenant: &Tenant, wait: Duration, now: Monotonic) {
+        self.update(tenant, now, |activity| activity.retry_after(wait, now));
+    }
+
+    /// A batch with a record of this tenant has an unknown outcome.
+    pub(super) fn suspect(&mut self, tenant: &Tenant, now: Monotonic) {
+        self.update(tenant, now, |activity| activity.is_suspect = true);
+    }
+
+    pub(super) fn reset(&mut self, tenant: &Tenant, now: Monotonic) {
+        self.update(tenant, now, Activity::reset);
+    }
+
+    pub(super) fn is_stopped(&self, tenant: &Tenant, now: Monotonic) -> bool {
+        self.active.get(tenant).is_some_and(|it| it.is_stopped(now))
+    }
+
+    pub(super) fn preserves_attempts(&self, tenant: &Tenant, now: Monotonic) -> bool {
+        self.active
+            .get(tenant)
+            .is_some_and(|it| it.preserves_attempts(now))
+    }
+
+    /// Whether a further record of this tenant should not wait in memory. `None` if it is the next
+    /// probe, which goes before the backlog.
+    pub(super) fn is_congested(
+        &self,
+        tenant: &Tenant,
+        capacity: Capacity,
+        now: Monotonic,
+    ) -> Option<bool> {
+        let Some(activity) = self.active.get(tenant) else {
+            return Some(false);
+        };
+        let is_probe = activity.is_open() && activity.calls_until(now, now) > activity.waiting();
+        (!is_probe).then(|| activity.is_open() || self.has_excess(activity, 1, capacity, now))
+    }
+
+    pub(super) fn demand(
+        &self,
+        tenant: &Tenant,
+        partition: Partition,
+        capacity: Capacity,
+        now: Monotonic,
+    ) -> Demand {
+        let Some(activity) = self.active.get(tenant) else {
+            // Its first record makes it active.
+            return Demand {
+                to_admit: 1,
+                ..Demand::up_to(capacity.per_call)
+            };
+        };
+        let soon = now.plus(SWEEP_INTERVAL * 2);
+        if activity.awaits_new_record(now) {
+            return Demand::NONE;
+        }
+        let queue = activity.queues.of(Share::New).iter();
+        let waiting = queue.filter(|(id, _)| id.partition == partition && id.lane == Lane::Held);
+        let calls = activity.calls_until(now, soon);
+        Demand {
+            to_load: activity
+                .calls_until(now, now.plus(Duration::from_secs(2)))
+                .min(LOAD_SIZE),
+            to_admit: calls.min(capacity.per_call).saturating_sub(waiting.count()),
+            is_soon: calls > 0,
+        }
+    }
+
+    /// Whether the next [`Self::sweep`] is due. `has_backlog` keeps the sweeps going.
+    pub(super) fn is_sweep_due(
+        &mut self,
+        has_backlog: impl FnOnce() -> bool,
+        now: Monotonic,
+    ) -> bool {
+        let is_due = self.sweep_at.take_if(|at| *at <= now).is_some();
+        if self.sweep_at.is_none() && (!self.active.is_empty() || has_backlog()) {
+            self.sweep_at = Some(now.plus(SWEEP_INTERVAL));
+        }
+        is_due
+    }
+
+    /// Forgets idle tenants, and takes out the records that have waited too long and `can_leave`.
+    pub(super) fn sweep(
+        &mut self,
+        capacity: Capacity,
+        now: Monotonic,
+        can_leave: impl Fn(DeliveryId) -> bool,
+    ) -> Vec<DeliveryId> {
+        let count = self.active.len();
+        self.active.retain(|_, activity| {
+            !activity.is_idle()
+                || count <= MAX_LIMITED && activity.is_limited(now)
+                || count <= MAX_REMEMBERED
+                    && (activity.status(now).failures > 0
+                        || now.since(activity.ended_at) < MAX_RETRY_WAIT)
+        });
+        let is_behind = |activity: &Activity| {
+            activity.waited(now) >= MAX_WAIT && self.has_excess(activity, 0, capacity, now)
+        };
+        let behind = self
+            .active
+            .iter()
+            .filter(|(_, activity)| is_behind(activity));
+        let behind: BTreeSet<_> = behind.map(|(tenant, _)| tenant.clone()).collect();
+        let mut leaving = Vec::new();
+        for tenant in behind {
+            self.update(&tenant, now, |activity| {
+                let is_stopped = activity.is_stopped(now);
+                for share in Share::ALL {
+                    // One retry or replay stays, or a backlog would take every token before it.
+                    let mut stays = !is_stopped && share != Share::New;
+                    activity.queues.of_mut(share).retain(|(id, since)| {
+                        let leaves = !std::mem::take(&mut stays)
+                            && match id.lane {
+                                Lane::Source | Lane::Control => now.since(*since) >= MAX_WAIT,
+                                Lane::Held => is_stopped,
+                                Lane::Tier(_) | Lane::Replay => now.since(*since) >= MAX_RETRY_WAIT,
+                            }
+                            && can_leave(*id);
+                        leaving.extend(leaves.then_some(*id));
+                        !leaves
+                    });
+                }
+            });
+        }
+        leaving
+    }
+
+    /// Takes out the waiting records of a task: all of them, or those of one tenant.
+    pub(super) fn take_waiting(
+        &mut self,
+        partition: Partition,
+        tenant: Option<&Tenant>,
+        now: Monotonic,
+    ) -> Vec<DeliveryId> {
+        let tenants: Vec<_> = match tenant {
+            Some(tenant) => vec![tenant.clone()],
+            None => self.active.keys().cloned().collect(),
+        };
+        let mut taken = Vec::new();
+        for tenant in tenants {
+            self.update(&tenant, now, |activity| {
+                for share in Share::ALL {
+                    activity.queues.of_mut(share).retain(|(id, _)| {
+                        taken.extend((id.partition == partition).then_some(*id));
+                        id.partition != partition
+                    });
+                }
+            });
+        }
+        taken
+    }
+
+    /// Gives the tenants whose wait has ended their place among the turns.
+    pub(super) fn unblock(&mut self, now: Monotonic) {
+        while let Some((_, tenant)) = self.blocked.first().filter(|(at, _)| *at <= now).cloned() {
+            self.update(&tenant, now, |_| ());
+        }
+    }
+
+    /// When something may change without another event.
+    pub(super) fn next_deadline(&self) -> Option<Monotonic> {
+        let unblocks_at = self.blocked.first().map(|(at, _)| *at);
+        unblocks_at.into_iter().chain(self.sweep_at).min()
+    }
+
+    pub(super) fn statuses(&self, now: Monotonic) -> impl Iterator<Item = (&Tenant, TenantStatus)> {
+        self.active
+            .iter()
+            .map(move |(tenant, it)| (tenant, it.status(now)))
+    }
+
+    /// Whether a tenant, with `more` records, has more than it should keep in memory.
+    fn has_excess(
+        &self,
+        activity: &Activity,
+        more: usize,
+        capacity: Capacity,
+        now: Monotonic,
+    ) -> bool {
+        let (waiting, waited) = (activity.waiting(), activity.waited(now));
+        let is_limited = waiting + more > activity.calls_until(now, now.plus(MAX_WAIT));
+        let is_burst =
+            waited >= BURST_WAIT && waiting * 8 >= capacity.window && waiting * 4 >= self.waiting;
+        let hangs = waited.min(now.since(activity.ended_at)) >= MAX_WAIT
+            && !has_slot(
+                activity,
+                capacity.slots.saturating_sub(self.slots),
+                capacity,
+            );
+        is_limited || is_burst || hangs
+    }
+
+    /// The weight of a tenant, and this worker's share of its rate per second.
+    fn limit_of(&self, tenant: &Tenant) -> (u32, Option<f64>) {
+        let limit = self.limits.of(tenant);
+        let rate = limit
+            .rate
+            .map(|it| f64::from(it.count) / it.per.as_secs_f64());
+        (limit.weight.max(1), rate.map(|rate| rate * self.rate_share))
+    }
+
+    /// Changes a tenant, and keeps the totals and its place up to date.
+    fn update<T: Default>(
+        &mut self,
+        tenant: &Tenant,
+        now: Monotonic,
+        change: impl FnOnce(&mut Activity) -> T,
+    ) -> T {
+        let Some(activity) = self.active.get_mut(tenant) else {
+            let (weight, rate) = self.limit_of(tenant);
+            let activity = Activity::new(weight, TokenBucket::full(rate, now));
+            self.active.insert(tenant.clone(), activity);
+            return self.update(tenant, now, change);
+        };
+        match activity.place.take() {
+            Some(Place::Turns(rank)) => drop(self.turns.remove(&rank)),
+            Some(Place::Blocked(at)) => drop(self.blocked.remove(&(at, tenant.clone()))),
+            None => activity.used = activity.used.max(self.used),
+        }
+        (self.slots, self.waiting) = (
+            self.slots - activity.slots,
+            self.waiting - activity.waiting(),
+        );
+        let result = change(activity);
+        let waiting = activity.waiting();
+        (self.slots, self.waiting) = (self.slots + activity.slots, self.waiting + waiting);
+        if waiting == 0 || activity.is_open() && activity.slots > 0 {
+            return result;
+        }
+        activity.place = Some(if let Some(at) = activity.blocked_until(now) {
+            self.blocked.insert((at, tenant.clone()));
+            Place::Blocked(at)
+        } else {
+            self.last_number += 1;
+            let share = activity.slots * 10_000 / activity.weight.try_into().unwrap_or(1);
+            let rank = (share, activity.used, self.last_number);
+            self.turns.insert(rank, tenant.clone());
+            Place::Turns(rank)
+        });
+        result
+    }
+}
+
+/// The slots that the next record of a tenant takes.
+const fn slots_of_next(activity: &Activity, capacity: Capacity) -> usize {
+    if activity.is_suspect {
+        capacity.per_call
+    } else {
+        1
+    }
+}
+
+/// Whether a tenant may hold another slot while this many are free. It may always hold one.
+fn has_slot(activity: &Activity, free: usize, capacity: Capacity) -> bool {
+    let (more, weight) = (slots_of_next(activity, capacity), activity.weight);
+    let left = free
+        .saturating_sub(more)
+        .saturating_mul(weight.try_into().unwrap_or(1));
+    activity.slots == 0 || activity.slots + more <= left.saturating_mul(SLOTS_PER_FREE_SLOT)
+}
+
+fn start_turn(activity: &mut Activity, capacity: Capacity, now: Monotonic) -> Turn {
+    let slots = slots_of_next(activity, capacity);
+    activity.slots += slots;
+    activity.bucket.take(now);
+    Turn { slots, since: now }
+}

@@ -1,0 +1,181 @@
+//! What one tenant occupies in a worker, and when its rate and its circuit breaker allow a call.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use redrive_core::envelope::DeliveryId;
+use redrive_core::limits::{ByShare, Share};
+use redrive_core::tenant::{TenantState, TenantStatus};
+use redrive_core::time::Monotonic;
+
+use super::Place;
+use crate::dispatch::breaker::{FIRST_PROBE, GRACE_PERIOD, Signal};
+use crate::dispatch::rate::{RoundRobin, TokenBucket};
+
+/// The breaker opens after this many failed calls that started after the tenant's latest success.
+const FAILURES_TO_OPEN: u32 = 5;
+
+/// The count of failures restarts after this long without one.
+const FAILURES_LAST: Duration = Duration::from_secs(60);
+
+/// A tenant honours a longer `Retry-After` only for this long. Its record honours all of it.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(3_600);
+
+#[derive(Debug, Default)]
+pub(super) struct Activity {
+    pub(super) weight: u32,
+    pub(super) bucket: TokenBucket,
+    /// The slots that its records hold, from their turn to the end of their call.
+    pub(super) slots: usize,
+    /// Its slot time divided by its weight.
+    pub(super) used: Duration,
+    /// The records that own their keys and wait for their turn, each since when.
+    pub(super) queues: ByShare<VecDeque<(DeliveryId, Monotonic)>>,
+    pub(super) shares: RoundRobin,
+    pub(super) place: Option<Place>,
+    /// When one of its calls last ended.
+    pub(super) ended_at: Monotonic,
+    /// Whether its records stay out of batches until one succeeds.
+    pub(super) is_suspect: bool,
+    retry_at: Monotonic,
+    /// When its latest call that the handler responded to had started.
+    responded_from: Monotonic,
+    consecutive_failures: u32,
+    breaker: Option<OpenBreaker>,
+    failures: u64,
+    failed_at: Monotonic,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct OpenBreaker {
+    since: Monotonic,
+    probe_at: Monotonic,
+    /// Every second probe is left to a new record at first. The oldest may be a run of bad ones.
+    prefers_new: bool,
+}
+
+impl Activity {
+    pub(super) fn new(weight: u32, bucket: TokenBucket) -> Self {
+        Self {
+            weight,
+            bucket,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn waiting(&self) -> usize {
+        let queues = Share::ALL.into_iter().map(|share| self.queues.of(share));
+        queues.map(VecDeque::len).sum()
+    }
+
+    /// How long its first record has waited for its turn.
+    pub(super) fn waited(&self, now: Monotonic) -> Duration {
+        let firsts = Share::ALL
+            .into_iter()
+            .filter_map(|it| self.queues.of(it).front());
+        firsts
+            .map(|(_, since)| now.since(*since))
+            .max()
+            .unwrap_or_default()
+    }
+
+    pub(super) const fn is_open(&self) -> bool {
+        self.breaker.is_some()
+    }
+
+    /// Whether its breaker is open, or it honours a `Retry-After`.
+    pub(super) fn is_stopped(&self, now: Monotonic) -> bool {
+        self.is_open() || self.retry_at > now
+    }
+
+    /// Whether the next probe is left to a new record until this time.
+    pub(super) fn awaits_new_record(&self, until: Monotonic) -> bool {
+        self.breaker
+            .is_some_and(|open| open.prefers_new && until < open.probe_at.plus(FIRST_PROBE * 2))
+    }
+
+    /// Until when its limits allow no call; `None` if they allow one now.
+    pub(super) fn blocked_until(&self, now: Monotonic) -> Option<Monotonic> {
+        let probe_at = self.breaker.map(|open| open.probe_at);
+        let until = probe_at.max(Some(self.retry_at)).filter(|at| *at > now);
+        until.max(self.bucket.empty_until(now))
+    }
+
+    /// How many more calls its limits allow from `now` until `by`.
+    pub(super) fn calls_until(&self, now: Monotonic, by: Monotonic) -> usize {
+        let most = match self.breaker {
+            _ if self.retry_at > by => 0,
+            Some(open) => usize::from(self.slots == 0 && open.probe_at <= by),
+            None => usize::MAX,
+        };
+        most.min(self.bucket.available(now, by.since(now)))
+    }
+
+    /// Whether a retry that fails now costs no attempt.
+    pub(super) fn preserves_attempts(&self, now: Monotonic) -> bool {
+        self.breaker
+            .is_some_and(|open| now.since(open.since) < GRACE_PERIOD)
+    }
+
+    /// A call that started at `started` has ended with this signal.
+    pub(super) fn record_signal(
+        &mut self,
+        signal: Signal,
+        (started, now): (Monotonic, Monotonic),
+        probe_every: Duration,
+    ) {
+        if signal != Signal::Success {
+            let earlier = self.status(now).failures;
+            (self.failures, self.failed_at) = (earlier + 1, now);
+        }
+        self.is_suspect = signal.is_failure();
+        if !signal.is_failure() {
+            self.responded_from = self.responded_from.max(started);
+            (self.consecutive_failures, self.breaker) = (0, None);
+        } else if started >= self.responded_from {
+            self.consecutive_failures = self.consecutive_failures.saturating_add(1);
+            if self.consecutive_failures >= FAILURES_TO_OPEN {
+                let since = self.breaker.map_or(now, |open| open.since);
+                self.breaker = Some(OpenBreaker {
+                    since,
+                    probe_at: now.plus(now.since(since).max(FIRST_PROBE).min(probe_every)),
+                    prefers_new: self.consecutive_failures % 2 == 1,
+                });
+            }
+        }
+    }
+
+    pub(super) fn retry_after(&mut self, wait: Duration, now: Monotonic) {
+        self.retry_at = self.retry_at.max(now.plus(wait.min(MAX_RETRY_AFTER)));
+    }
+
+    /// An operator reports that the cause is fixed.
+    pub(super) fn reset(&mut self) {
+        (self.consecutive_failures, self.breaker) = (0, None);
+        self.retry_at = Monotonic::default();
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.slots == 0 && self.waiting() == 0
+    }
+
+    /// Whether forgetting it would allow a call that its limits do not.
+    pub(super) fn is_limited(&self, now: Monotonic) -> bool {
+        let probe_at = self.breaker.map(|open| open.probe_at.plus(FAILURES_LAST));
+        probe_at.max(Some(self.retry_at)) > Some(now) || !self.bucket.is_full(now)
+    }
+
+    pub(super) fn status(&self, now: Monotonic) -> TenantStatus {
+        let state = match (self.is_open(), self.retry_at > now) {
+            (true, _) => TenantState::BreakerOpen,
+            (false, true) => TenantState::RetryAfter,
+            (false, false) => TenantState::Running,
+        };
+        let is_recent = now.since(self.failed_at) < FAILURES_LAST;
+        TenantStatus {
+            state,
+            deferred: 0,
+            failures: if is_recent { self.failures } else { 0 },
+        }
+    }
+}

@@ -1,0 +1,300 @@
+//! Passes records from their [tenants](super::tenants) to the call queues, and moves those that
+//! cannot be called soon out of memory: a source record is deferred, and any other goes to a tier.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use redrive_core::envelope::DeliveryId;
+use redrive_core::position::{Lane, TierIndex};
+use redrive_core::route;
+use redrive_core::tenant::{Tenant, TenantState, TenantStatus, top_tenants};
+use redrive_core::time::Monotonic;
+
+use super::breaker::Signal;
+use super::lookahead::Lookahead;
+use super::queue::{self, End};
+use super::skip::{self, Postponed};
+use super::tenants::{Capacity, Demand};
+use super::{Completion, Dispatcher, recovery};
+use crate::context::Context;
+use crate::delivery::{DeliveryStage, Disposition, PendingDelivery};
+use crate::task::Task;
+use crate::tasks::Tasks;
+
+/// The longest interval between the probes of a tenant, if the pipeline has no breaker.
+const PROBE_EVERY: Duration = Duration::from_secs(5);
+
+/// A record that waits for its tenant goes to no longer tier than this.
+const LONGEST_POSTPONEMENT: Duration = Duration::from_secs(60);
+
+impl Dispatcher {
+    /// Whether a new source record is deferred for its tenant.
+    pub(crate) fn defers(&self, task: &Task, tenant: &Tenant, cx: &Context<'_>) -> bool {
+        let Some(tenants) = &self.tenants else {
+            return false;
+        };
+        let is_behind = || {
+            let is_congested = tenants.is_congested(tenant, self.capacity(cx), cx.now.mono);
+            is_congested.is_some_and(|it| it || task.deferral.has_backlog(tenant))
+        };
+        (is_paused(task, tenant) || is_behind()) && can_defer(task, tenant, cx)
+    }
+
+    pub(crate) fn demand(&self, task: &Task, tenant: &Tenant, cx: &Context<'_>) -> Demand {
+        match &self.tenants {
+            None => Demand::UNLIMITED,
+            Some(_) if is_paused(task, tenant) => Demand::NONE,
+            Some(tenants) => tenants.demand(tenant, task.partition, self.capacity(cx), cx.now.mono),
+        }
+    }
+
+    /// An operator has paused a tenant in this task.
+    pub(crate) fn pause_tenant(&mut self, task: &mut Task, tenant: &Tenant, now: Monotonic) {
+        if let Some(tenants) = &mut self.tenants {
+            self.leaving
+                .extend(tenants.take_waiting(task.partition, Some(tenant), now));
+        }
+    }
+
+    /// An operator has resumed a tenant, which also closes its breaker.
+    pub(crate) fn resume_tenant(&mut self, tenant: &Tenant, now: Monotonic) {
+        if let Some(tenants) = &mut self.tenants {
+            tenants.reset(tenant, now);
+        }
+    }
+
+    /// Frees the slots that a record holds for its tenant.
+    pub(crate) fn end_turn(&mut self, pending: &mut PendingDelivery, now: Monotonic) {
+        if let Some(tenants) = &mut self.tenants {
+            tenants.end(&pending.tenant, &mut pending.turn, now);
+        }
+    }
+
+    /// The tenants with the most deferred records and failures.
+    pub(crate) fn top_tenants(&self, tasks: &Tasks, now: Monotonic) -> Vec<(Tenant, TenantStatus)> {
+        let mut all: BTreeMap<Tenant, TenantStatus> = BTreeMap::new();
+        let mut add = |tenant: &Tenant, status: TenantStatus| {
+            if status != TenantStatus::default() {
+                all.entry(tenant.clone()).or_default().add(status);
+            }
+        };
+        for (tenant, status) in self.tenants.iter().flat_map(|it| it.statuses(now)) {
+            add(tenant, status);
+        }
+        for task in tasks.iter() {
+            for (tenant, &deferred) in task.deferral.stored().counts() {
+                add(
+                    tenant,
+                    TenantStatus {
+                        deferred,
+                        ..TenantStatus::default()
+                    },
+                );
+            }
+            for tenant in task.deferral.paused() {
+                let state = TenantState::Paused;
+                add(
+                    tenant,
+                    TenantStatus {
+                        state,
+                        ..TenantStatus::default()
+                    },
+                );
+            }
+        }
+        top_tenants(all)
+    }
+
+    /// Starts the turn of a record, or makes it wait for that. Returns whether it may be called.
+    pub(super) fn take_turn(
+        &mut self,
+        task: &mut Task,
+        id: DeliveryId,
+        cx: &mut Context<'_>,
+    ) -> bool {
+        if self.tenants.is_none() {
+            return true;
+        }
+        let (capacity, now) = (self.capacity(cx), cx.now.mono);
+        let is_next = !self.destinations.has_queued()
+            && task.dispatch.queued.is_empty()
+            && recovery::may_call(task, cx);
+        let (is_paused, is_isolated) = (is_paused_at(task, id), task.dispatch.is_isolated());
+        let pending = task.stage_mut(id).and_then(DeliveryStage::waiting_mut);
+        let Some((tenants, pending)) = self.tenants.as_mut().zip(pending) else {
+            return false;
+        };
+        tenants.end(&pending.tenant, &mut pending.turn, now);
+        if is_paused {
+            self.leaving.push_back(id);
+        } else if is_isolated {
+            // It is called alone, and crash isolation must find it in the call queue.
+            return true;
+        } else if is_next && let Some(turn) = tenants.try_turn(&pending.tenant, capacity, now) {
+            pending.turn = turn;
+            return true;
+        } else {
+            tenants.wait(&pending.tenant, id, now);
+        }
+        cx.outbox.mark_dirty(id.partition);
+        false
+    }
+
+    /// Moves records to the call queues until they have enough for one call. The choice of tenant is
+    /// so made as late as possible.
+    pub(super) fn fill_queues(&mut self, tasks: &mut Tasks, cx: &mut Context<'_>) -> Option<()> {
+        let (capacity, now) = (self.capacity(cx), cx.now.mono);
+        let tenants = self.tenants.as_mut()?;
+        tenants.unblock(now);
+        let mut queued: usize = (self.destinations.ids())
+            .flat_map(|to| {
+                let queues = self.destinations.get(to).scheduler.iter();
+                queues.map(move |(partition, share)| (partition, to, share))
+            })
+            .filter_map(|(at, to, share)| Some(tasks.get(at)?.dispatch.queued.of(to, share).len()))
+            .sum();
+        let wanted = match self.lookahead {
+            Lookahead::None => capacity.per_call,
+            Lookahead::Source | Lookahead::All => capacity.window,
+        };
+        while queued < wanted {
+            let (tenant, id) = tenants.next(&self.limits.shares, capacity, now)?;
+            let Some(task) = tasks.current(id.partition, id.epoch) else {
+                continue;
+            };
+            cx.outbox.mark_dirty(id.partition);
+            if !recovery::may_call(task, cx) {
+                task.dispatch.suspended.push(id);
+            } else if let Some(pending) = task.stage_mut(id).and_then(DeliveryStage::waiting_mut) {
+                pending.turn = tenants.start(&tenant, capacity, now);
+                let to = pending.destination;
+                queue::push(task, id, to, End::Back);
+                queued += 1;
+            }
+        }
+        Some(())
+    }
+
+    /// Returns the suspended records of a task to their tenants, once they may be called.
+    pub(super) fn resume_suspended(&mut self, task: &mut Task, cx: &mut Context<'_>) {
+        if task.dispatch.suspended.is_empty()
+            || !(recovery::may_call(task, cx) || task.dispatch.is_isolated())
+        {
+            return;
+        }
+        for id in std::mem::take(&mut task.dispatch.suspended) {
+            if is_paused_at(task, id) && exit_of(task, id, cx).is_none() {
+                task.dispatch.suspended.push(id);
+            } else {
+                self.dispatch(task, id, cx);
+            }
+        }
+    }
+
+    /// Ends the delivery of one record that should not wait for its tenant in memory.
+    pub(super) fn evict(&mut self, tasks: &mut Tasks, cx: &mut Context<'_>) -> Option<Completion> {
+        let (capacity, now) = (self.capacity(cx), cx.now.mono);
+        let tenants = self.tenants.as_mut()?;
+        let has_backlog = |task: &Task| !task.deferral.stored().is_empty();
+        if tenants.is_sweep_due(|| tasks.iter().any(has_backlog), now) {
+            let can_leave = |id: DeliveryId| {
+                let task = tasks.get(id.partition);
+                task.is_some_and(|task| exit_of(task, id, cx).is_some())
+            };
+            self.leaving.extend(tenants.sweep(capacity, now, can_leave));
+            for task in tasks.iter_mut().filter(|task| has_backlog(task)) {
+                task.deferral.wake();
+                cx.outbox.mark_dirty(task.partition);
+            }
+        }
+        loop {
+            let id = self.leaving.pop_front()?;
+            let Some(task) = tasks.current(id.partition, id.epoch) else {
+                continue;
+            };
+            cx.outbox.mark_dirty(id.partition);
+            match exit_of(task, id, cx) {
+                Some(Exit::Defer) => {
+                    let pending = task.stage_mut(id)?.take_waiting()?;
+                    let fate = Disposition::Defer;
+                    return Some(Completion { id, pending, fate });
+                }
+                Some(Exit::Tier(tier)) => {
+                    return skip::postpone(task, id, tier, Postponed::Tenant, cx);
+                }
+                None => task.dispatch.suspended.push(id),
+            }
+        }
+    }
+
+    /// Passes what a call says about the handler to its tenant's breaker. It goes to the pipeline's
+    /// too, unless it is a failure of that tenant alone.
+    pub(super) fn record_signal(
+        &mut self,
+        pending: &PendingDelivery,
+        signal: Signal,
+        now: Monotonic,
+    ) {
+        if signal.is_failure() && self.fails_alone(pending) {
+            self.destinations.probe_again(pending.call, now);
+        } else {
+            self.destinations.record_signal(pending.call, signal, now);
+        }
+        if let Some(tenants) = &mut self.tenants {
+            let probe_every = self.limits.breaker.map_or(PROBE_EVERY, |it| it.probe_every);
+            tenants.record_signal((&pending.tenant, pending.turn), signal, probe_every, now);
+        }
+    }
+
+    pub(super) fn fails_alone(&self, pending: &PendingDelivery) -> bool {
+        self.tenants
+            .as_ref()
+            .is_some_and(|it| it.fails_alone(&pending.tenant))
+    }
+
+    fn capacity(&self, cx: &Context<'_>) -> Capacity {
+        let (per_call, window) = (cx.records_per_call, cx.policy.flow.window);
+        // Without a concurrency limit, the windows limit the calls.
+        let slots = self.destinations.ceiling().map(|calls| calls * per_call);
+        Capacity {
+            slots: slots.unwrap_or(window - window / 4),
+            per_call,
+            window,
+        }
+    }
+}
+
+/// How a record that waits for its tenant leaves memory.
+enum Exit {
+    Defer,
+    Tier(TierIndex),
+}
+
+/// Whether the tenant of a waiting record is paused.
+pub(super) fn is_paused_at(task: &Task, id: DeliveryId) -> bool {
+    !task.deferral.paused().is_empty()
+        && task
+            .waiting(id)
+            .is_some_and(|it| is_paused(task, &it.tenant))
+}
+
+fn is_paused(task: &Task, tenant: &Tenant) -> bool {
+    task.deferral.paused().contains(tenant)
+}
+
+fn can_defer(task: &Task, tenant: &Tenant, cx: &Context<'_>) -> bool {
+    cx.memory.has_room_for_deferred() && task.deferral.has_room_for(tenant)
+}
+
+/// `None` if the record must stay. A deferred record is read again as it was produced, so one that
+/// has had a call cannot be deferred.
+fn exit_of(task: &Task, id: DeliveryId, cx: &Context<'_>) -> Option<Exit> {
+    let pending = task.waiting(id).filter(|_| task.can_call())?;
+    if pending.is_source_record(id.lane) && pending.started_at.is_none() {
+        let fits = id.lane == Lane::Held || can_defer(task, &pending.tenant, cx);
+        return fits.then_some(Exit::Defer);
+    }
+    let since = pending.envelope.life.first_attempt_at;
+    let waited = since.map_or(Duration::ZERO, |since| cx.now.wall.since(since));
+    route::hop(&cx.policy.ladder, waited.min(LONGEST_POSTPONEMENT)).map(Exit::Tier)
+}

@@ -1,0 +1,206 @@
+//! Reads deferred records from the source again, by their offsets.
+//!
+//! Its thread and its consumer exist only while there is work.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, RecvTimeoutError};
+use rdkafka::consumer::Consumer;
+use rdkafka::error::KafkaError;
+use rdkafka::message::Message;
+use rdkafka::{Offset as ClientOffset, TopicPartitionList};
+
+use crate::client::background::OnDemandThread;
+use crate::client::config;
+use crate::client::convert::Converter;
+use crate::client::error::{ClientError, is_corrupt};
+use crate::client::stopwatch::MonotonicTimer;
+use crate::consumer::epochs::Epochs;
+use crate::restore::restorer::{BackgroundResult, LONG, RestoreConsumer, TRY, ends_reading};
+use redrive_core::deferred::DeferredLoad;
+use redrive_core::position::{Offset, Partition};
+use redrive_topology::model::{Kafka, Pipeline};
+
+/// An idle thread ends after this time.
+const IDLE: Duration = Duration::from_secs(30);
+/// After this long without a record, a load yields to the others.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
+/// For a larger gap before the next record, a new fetch is cheaper than reading on.
+const FAR: i64 = 5_000;
+
+/// The handle of the reader thread.
+#[derive(Debug)]
+pub struct DeferredReader(OnDemandThread<DeferredLoad>);
+
+impl DeferredReader {
+    /// `answer` is called from the thread.
+    pub fn new(
+        kafka: &Kafka,
+        pipeline: &Arc<Pipeline>,
+        epochs: Arc<Epochs>,
+        answer: impl Fn(BackgroundResult) + Clone + Send + 'static,
+    ) -> Self {
+        let (kafka, pipeline) = (kafka.clone(), Arc::clone(pipeline));
+        let name = format!("{}-deferred", pipeline.name);
+        Self(OnDemandThread::new(name, move |inbox, _| {
+            let mut reader = Reader {
+                kafka: &kafka,
+                pipeline: &pipeline,
+                epochs: &epochs,
+                inbox,
+                jobs: VecDeque::new(),
+            };
+            if let Err(error) = reader.run(&answer) {
+                answer(BackgroundResult::Failed(error));
+            }
+        }))
+    }
+
+    /// Queues a load, which runs while its epoch is current. The result is
+    /// [`BackgroundResult::Deferred`].
+    pub fn load(&mut self, load: DeferredLoad) -> Result<(), ClientError> {
+        self.0.order(load).map_err(|source| ClientError::Thread {
+            client: "deferred-consumer",
+            source,
+        })
+    }
+}
+
+struct Reader<'a> {
+    kafka: &'a Kafka,
+    pipeline: &'a Pipeline,
+    epochs: &'a Epochs,
+    inbox: &'a Receiver<DeferredLoad>,
+    jobs: VecDeque<Job>,
+}
+
+struct Job {
+    load: DeferredLoad,
+    left: VecDeque<Offset>,
+    bytes: usize,
+    /// The job's age. `None` once its delay has been reported.
+    unreported: Option<MonotonicTimer>,
+}
+
+impl Reader<'_> {
+    fn run(&mut self, answer: &impl Fn(BackgroundResult)) -> Result<(), ClientError> {
+        let client = config::deferred_consumer(self.kafka, self.pipeline);
+        let (client, mut pause) = (RestoreConsumer::new(&client, self.kafka)?, Duration::ZERO);
+        while self.receive(if self.jobs.is_empty() {
+            IDLE
+        } else {
+            std::mem::take(&mut pause)
+        }) && let Some(mut job) = self.jobs.pop_front()
+        {
+            let partition = job.load.partition;
+            if !self.epochs.is_current(partition, job.load.epoch) {
+                continue;
+            }
+            let read = self.read(&client, &mut job);
+            if let Err(error) = read.and(client.0.unassign()) {
+                pause = TRY;
+                if job
+                    .unreported
+                    .take_if(|since| since.elapsed() >= LONG)
+                    .is_some()
+                {
+                    let topic = &self.pipeline.source;
+                    let detail = format!(
+                        "deferred records cannot be read from `{topic}/{partition}`: {error}"
+                    );
+                    answer(BackgroundResult::Waits { partition, detail });
+                }
+            }
+            if job.next().is_some() {
+                self.jobs.push_back(job);
+            } else {
+                job.load.offsets = job.left.into();
+                answer(BackgroundResult::Deferred(Box::new(job.load)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits up to `within` for a new load. Returns `false` if the worker has stopped.
+    fn receive(&mut self, within: Duration) -> bool {
+        let received = self.inbox.recv_timeout(within).map(|mut load| {
+            self.jobs.push_back(Job {
+                left: std::mem::take(&mut load.offsets).into(),
+                load,
+                bytes: 0,
+                unreported: Some(MonotonicTimer::start()),
+            });
+        });
+        received != Err(RecvTimeoutError::Disconnected)
+    }
+
+    /// Reads a job's next run of nearby records.
+    fn read(&mut self, client: &RestoreConsumer, job: &mut Job) -> Result<(), KafkaError> {
+        let Some(Offset(mut at)) = job.next() else {
+            return Ok(());
+        };
+        let (pipeline, consumer) = (self.pipeline, &client.0);
+        let (topic, Partition(partition)) = (pipeline.source.as_str(), job.load.partition);
+        let mut list = TopicPartitionList::with_capacity(1);
+        list.add_partition_offset(topic, partition, ClientOffset::Offset(at))?;
+        consumer.assign(&list)?;
+        let (mut converter, mut silent) = (Converter::default(), None);
+        while let Some(next) = job.next().filter(|next| next.0.saturating_sub(at) < FAR) {
+            let error = match consumer.poll(TRY) {
+                Some(Ok(found)) => {
+                    (at, silent) = (found.offset(), None);
+                    // Reading from before the log start is an error, so these were compacted.
+                    job.load.compacted.extend(take_before(&mut job.left, at));
+                    if job.left.front() == Some(&Offset(at)) {
+                        job.left.pop_front();
+                        let record = converter.record(&found);
+                        job.bytes += DeferredLoad::weight(&record);
+                        job.load.records.push(record);
+                    }
+                    continue;
+                }
+                Some(Err(error)) if is_corrupt(&error) => return Err(error),
+                Some(Err(error)) => error,
+                None => KafkaError::NoMessageReceived,
+            };
+            if ends_reading(&error) || matches!(error, KafkaError::PartitionEOF(_)) {
+                // Either error may be left over from the previous read, so the log confirms it.
+                let (start, _) = consumer.fetch_watermarks(topic, partition, RECORD_TIMEOUT)?;
+                let positions = consumer.position()?;
+                let position = positions
+                    .elements()
+                    .first()
+                    .and_then(|it| it.offset().to_raw());
+                job.load.deleted.extend(take_before(&mut job.left, start));
+                job.load
+                    .compacted
+                    .extend(take_before(&mut job.left, position.unwrap_or(0)));
+                if job.next() != Some(next) {
+                    return Ok(());
+                }
+            }
+            if silent.get_or_insert_with(MonotonicTimer::start).elapsed() >= RECORD_TIMEOUT
+                || !self.receive(Duration::ZERO)
+            {
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Job {
+    /// The next offset to read. At least one record is read, whatever its size.
+    fn next(&self) -> Option<Offset> {
+        self.left
+            .front()
+            .copied()
+            .filter(|_| self.bytes <= self.load.max_bytes)
+    }
+}
+
+fn take_before(offsets: &mut VecDeque<Offset>, end: i64) -> impl Iterator<Item = Offset> {
+    offsets.drain(..offsets.partition_point(|offset| offset.0 < end))
+}

@@ -1,0 +1,75 @@
+//! Adds the deferred records of each task to the lag of its source partition.
+
+use std::collections::BTreeMap;
+
+use crate::lag::report::LagNumbers;
+use redrive_core::position::{Lane, Offset, Partition};
+use redrive_core::time::Timestamp;
+use redrive_kafka::admin::offsets::{Isolation, OffsetSnapshot, Peek, Peeked};
+use redrive_kafka::consumer::reader::LaneId;
+
+/// The offset and the timestamp of each task's first deferred record, when it was last read.
+#[derive(Debug, Default)]
+pub(super) struct DeferredAges(BTreeMap<Partition, (Offset, Timestamp)>);
+
+impl DeferredAges {
+    /// The first records whose timestamps are not known.
+    pub(super) fn wanted<'a>(&'a self, reading: &'a OffsetSnapshot) -> impl Iterator<Item = Peek> {
+        reading
+            .deferred
+            .iter()
+            .filter_map(|(&partition, deferred)| {
+                let lane = Lane::Source;
+                let id = LaneId { partition, lane };
+                let from = deferred.first.max(reading.offsets.get(&id)?.start);
+                let is_known = self.0.get(&partition).is_some_and(|(at, _)| *at == from);
+                let isolation = Isolation::Uncommitted;
+                (!is_known).then_some(Peek {
+                    id,
+                    from,
+                    isolation,
+                })
+            })
+    }
+
+    /// Takes the results of [`Self::wanted`] out of `found`.
+    pub(super) fn learn(&mut self, reading: &OffsetSnapshot, found: &mut BTreeMap<Peek, Peeked>) {
+        for peek in self.wanted(reading).collect::<Vec<_>>() {
+            if let Some((_, stamp)) = found.remove(&peek).flatten() {
+                self.0.insert(peek.id.partition, (peek.from, stamp));
+            }
+        }
+        self.0.retain(|task, _| reading.deferred.contains_key(task));
+    }
+
+    /// `retention` is that of the source, in seconds.
+    pub(super) fn add_to(
+        &self,
+        numbers: &mut LagNumbers,
+        (reading, id): (&OffsetSnapshot, LaneId),
+        retention: Option<f64>,
+        now: Timestamp,
+    ) {
+        let deferred = reading
+            .deferred
+            .get(&id.partition)
+            .filter(|_| id.lane == Lane::Source);
+        let Some((deferred, log)) = deferred.zip(reading.offsets.get(&id)) else {
+            return;
+        };
+        // A producer may omit the timestamp.
+        let stamp = self
+            .0
+            .get(&id.partition)
+            .filter(|(_, stamp)| stamp.as_millis() > 0);
+        let age = stamp.map(|(_, stamp)| now.since(*stamp).as_secs_f64());
+        *numbers = numbers.and(LagNumbers {
+            due: deferred.count,
+            deferred: deferred.count,
+            due_lag_seconds: age,
+            retention_margin: deferred.first.0.saturating_sub(log.start.0),
+            expires_in_seconds: retention.zip(age).map(|(kept, age)| kept - age),
+            ..LagNumbers::default()
+        });
+    }
+}

@@ -1,0 +1,129 @@
+//! The tenants with the most backlog and failures: in a worker's heartbeat, and summed in the report.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use redrive_core::status::Stats;
+use redrive_core::tenant::{Tenant, TenantState, TenantStatus, top_tenants};
+use redrive_topology::config::PipelineConfig;
+
+/// Who may see the names of tenants. An earlier variant takes precedence.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum NameVisibility {
+    /// Nobody: a mask covers them, or the topology no longer says where they come from.
+    #[default]
+    Masked,
+    /// The command line, and users who are signed in.
+    Private,
+    Public,
+}
+
+impl NameVisibility {
+    /// `None` if the pipeline has no tenants.
+    pub fn of(config: &PipelineConfig) -> Option<Self> {
+        let (tenants, limits) = config
+            .tenants
+            .as_ref()
+            .zip(config.engine.tenants.as_ref())?;
+        Some(match (limits.are_names_masked, tenants.exposes_names) {
+            (true, _) => Self::Masked,
+            (false, false) => Self::Private,
+            (false, true) => Self::Public,
+        })
+    }
+}
+
+/// The tenants of one worker.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TenantSummary {
+    names: NameVisibility,
+    /// Each name, with its state, its deferred records and its failures.
+    top: Vec<(String, TenantState, u64, u64)>,
+    is_full: bool,
+}
+
+impl TenantSummary {
+    /// `None` if the pipeline has neither tenants nor deferred records.
+    pub fn of(stats: &Stats, names: Option<NameVisibility>) -> Option<Self> {
+        let row = |(name, it): &(Tenant, TenantStatus)| {
+            (name.to_string(), it.state, it.deferred, it.failures)
+        };
+        (names.is_some() || !stats.tenants.is_empty()).then(|| Self {
+            names: names.unwrap_or_default(),
+            top: stats.tenants.iter().map(row).collect(),
+            is_full: stats.is_deferral_full,
+        })
+    }
+}
+
+/// The tenants of a pipeline that have deferred records or failures, or are stopped.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct Tenants {
+    /// At most 10, the largest backlog first. Each worker reports its own top 10, so a count can be
+    /// too low.
+    pub top: Vec<TenantReport>,
+    /// Whether a worker has no memory for more deferred records. All tenants then wait.
+    pub is_full: bool,
+}
+
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct TenantReport {
+    /// Empty for records without a tenant. `None` if it is masked, and in the lag report of a listener
+    /// unless `tenants.expose-names` is set.
+    pub name: Option<String>,
+    /// `running`, `retry-after`, `breaker-open` or `paused`.
+    pub state: &'static str,
+    pub deferred: u64,
+    /// Its failed calls since it last had a minute without any.
+    pub failures: u64,
+    /// The name, if only users who are signed in may see it.
+    #[serde(skip)]
+    private_name: Option<String>,
+}
+
+impl Tenants {
+    pub(super) fn of<'a>(workers: impl Iterator<Item = &'a TenantSummary> + Clone) -> Option<Self> {
+        let names = workers.clone().map(|worker| worker.names).min()?;
+        let mut all: BTreeMap<Tenant, TenantStatus> = BTreeMap::new();
+        for (name, state, deferred, failures) in workers.clone().flat_map(|worker| &worker.top) {
+            all.entry(name.as_str().into())
+                .or_default()
+                .add(TenantStatus {
+                    state: *state,
+                    deferred: *deferred,
+                    failures: *failures,
+                });
+        }
+        let report = |(name, status): (Tenant, TenantStatus)| TenantReport {
+            name: (names > NameVisibility::Masked).then(|| name.to_string()),
+            state: status.state.as_str(),
+            deferred: status.deferred,
+            failures: status.failures,
+            private_name: (names == NameVisibility::Private).then(|| name.to_string()),
+        };
+        Some(Self {
+            top: top_tenants(all).into_iter().map(report).collect(),
+            is_full: workers.into_iter().any(|worker| worker.is_full),
+        })
+    }
+
+    /// Removes the names that must not be served without a login.
+    pub(super) fn redact(&mut self) {
+        for tenant in self.top.iter_mut().filter(|it| it.private_name.is_some()) {
+            tenant.name = None;
+        }
+    }
+
+    /// Undoes [`Self::redact`].
+    pub(crate) fn for_viewer(&self) -> Self {
+        let mut tenants = self.clone();
+        for tenant in &mut tenants.top {
+            tenant.name = tenant.private_name.clone().or(tenant.name.take());
+        }
+        tenants
+    }
+}

@@ -1,0 +1,107 @@
+//! Parses `[pipeline.NAME.tenants]`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::code::Code;
+use crate::field_source::one_of;
+use crate::filter::Readable;
+use crate::parser::{ParseResult, Parser};
+use crate::section::{Field, Section};
+use crate::value::or;
+use crate::{keys, limits};
+use redrive_core::filter::RecordPart;
+use redrive_core::mask::Mask;
+use redrive_core::options::{CommitOrder, Options};
+use redrive_core::policy::{OrderKey, OrderPolicy};
+use redrive_core::tenant::{Tenant, TenantLimit, TenantLimits};
+
+/// The settings of a pipeline's tenants that need a restart. The engine's options have the limits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TenantSettings {
+    /// The part of a record that names its tenant.
+    pub key: RecordPart,
+    /// Whether metrics and other responses that need no login show the names.
+    pub exposes_names: bool,
+}
+
+/// Also sets the limits and the commit order in `engine`.
+pub(crate) fn read(
+    parser: &Parser<'_>,
+    pipeline: &Section<'_>,
+    (readable, order, mask): (Readable, &OrderPolicy, &Mask),
+    engine: &mut Options,
+) -> Option<TenantSettings> {
+    let section = pipeline
+        .field("tenants")?
+        .section(parser, keys::TENANTS)
+        .ok()?;
+    let switch = |name| {
+        or(section.field(name), false, |it| {
+            it.switch(parser, false, true)
+        })
+    };
+    let default = limit(parser, &section, TenantLimit::default());
+    let mut overrides = BTreeMap::new();
+    for field in section.open_section(parser, "overrides").fields() {
+        if let Ok(table) = field.section(parser, keys::TENANT_OVERRIDE) {
+            overrides.insert(Tenant::from(field.name), limit(parser, &table, default));
+        }
+    }
+    let is_partitioned = switch("partitioned");
+
+    let written = pipeline
+        .open_section(parser, "workers")
+        .field("commit-order");
+    let conflict = if order.key == OrderKey::Partition {
+        Some((
+            "`order.key = \"partition\"`",
+            "order by the record key, or by a field",
+        ))
+    } else {
+        (written.is_some() && engine.commit_order == CommitOrder::Partition).then_some((
+            "`workers.commit-order = \"partition\"`",
+            "set it to `\"key\"`, or remove it",
+        ))
+    };
+    if let Some((setting, hint)) = conflict {
+        let message = format!(
+            "`{}` cannot isolate tenants: with {setting}, a record waits for all earlier ones",
+            section.path
+        );
+        parser.report_with_hint(Code::TenantsNeedKeys, &section.key_at, message, hint);
+    }
+    engine.commit_order = CommitOrder::Key;
+
+    let exposes_names = switch("expose-names");
+    let key = section.required(parser, "key", "like `key = { json = \"/customer\" }`");
+    let key = key.and_then(|field| part(parser, &field, readable)).ok()?;
+    engine.tenants = Some(Arc::new(TenantLimits {
+        default,
+        overrides,
+        is_partitioned,
+        are_names_masked: mask.hides_part(&key),
+    }));
+    Some(TenantSettings { key, exposes_names })
+}
+
+fn part(parser: &Parser<'_>, field: &Field<'_>, readable: Readable) -> ParseResult<RecordPart> {
+    if field.value.is_str() {
+        field.word(parser, &[("record-key", ())])?;
+        return readable.key(parser, &field.at);
+    }
+    let chosen = one_of(parser, field, keys::TENANT_KEY)?;
+    readable.part(parser, &chosen, chosen.name, &chosen.resolved(parser)?)
+}
+
+fn limit(parser: &Parser<'_>, section: &Section<'_>, default: TenantLimit) -> TenantLimit {
+    TenantLimit {
+        rate: or(section.field("rate"), default.rate, |field| {
+            let rate = (!field.is_off()).then(|| limits::rate(parser, &field));
+            rate.transpose()
+        }),
+        weight: or(section.field("weight"), default.weight, |field| {
+            field.number(parser, &(1..=1_000))
+        }),
+    }
+}

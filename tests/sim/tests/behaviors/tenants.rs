@@ -1,0 +1,144 @@
+//! Tenants, with the real engine, topology compiler and stored formats in virtual time.
+
+mod chaos;
+mod history;
+mod isolation;
+mod kafka;
+mod world;
+
+use redrive_core::outcome::{Cause, Failure, Outcome};
+
+use crate::scenario::{MS, SECOND};
+
+/// A source record. Its number is its index in the plan.
+#[derive(Clone, Copy, Debug)]
+struct Produced {
+    at: u64,
+    partition: i32,
+    key: Option<u32>,
+    /// Counts the records of its key from 1.
+    version: i64,
+    /// `None` for a tombstone, which has no field to name one.
+    tenant: Option<u32>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Response {
+    /// After this many microseconds.
+    Success(u64),
+    Hang,
+    Status(u16),
+    /// 429 with this many seconds.
+    RetryAfter(u64),
+}
+
+impl Response {
+    const USUAL: Self = Self::Success(10 * MS);
+
+    /// The latency and the outcome.
+    fn of(self, timeout: u64) -> (u64, Outcome) {
+        let failure = |cause, seconds: Option<u64>| {
+            Outcome::Failed(Failure {
+                cause,
+                detail: String::new(),
+                retry_after: seconds.map(std::time::Duration::from_secs),
+            })
+        };
+        match self {
+            Self::Success(latency) => (latency, Outcome::Done(Vec::new())),
+            Self::Hang => (timeout, failure(Cause::TimedOut, None)),
+            Self::Status(status) => (MS, failure(Cause::status(status), None)),
+            Self::RetryAfter(seconds) => (MS, failure(Cause::status(429), Some(seconds))),
+        }
+    }
+}
+
+/// What happens to a run apart from its records.
+#[derive(Clone, Copy, Debug)]
+enum Incident {
+    Pause(u32),
+    Resume(u32),
+    Kill(usize),
+    /// Moves a task to the next worker.
+    Move(i32),
+    /// Workers that start from now on have no `tenants` table.
+    RemoveTable,
+    /// Retention deletes the source up to its committed offsets.
+    Retention,
+}
+
+/// A defect between the engine and Kafka, which the checks must find.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Bug {
+    /// The offset of a deferred record is committed, and its entry is not.
+    EntryNotWritten,
+    /// The entry of a handled record is not removed.
+    EntryNotRemoved,
+    /// The next owner does not know the keys of deferred records.
+    KeysNotRestored,
+    PauseNotRestored,
+    /// A load takes a record for compacted.
+    RecordSkipped,
+    /// A record that retention has deleted is not reported.
+    LossNotReported,
+}
+
+/// The response to a record at a time.
+type Handler = dyn Fn(&Produced, u64) -> Response;
+
+struct Plan {
+    seed: u64,
+    /// Further keys of the pipeline.
+    settings: String,
+    /// Further keys of its `tenants` table. `None`: it has none.
+    tenants: Option<String>,
+    partitions: i32,
+    workers: usize,
+    memory: usize,
+    records: Vec<Produced>,
+    handler: Box<Handler>,
+    incidents: Vec<(u64, Incident)>,
+    /// The percentage of transactions that are aborted.
+    aborts: u64,
+    bug: Option<Bug>,
+    until: u64,
+}
+
+impl Plan {
+    fn new(records: Vec<Produced>, handler: impl Fn(&Produced, u64) -> Response + 'static) -> Self {
+        Self {
+            seed: 1,
+            settings: String::new(),
+            tenants: Some(String::new()),
+            partitions: records.iter().map(|it| it.partition + 1).max().unwrap(),
+            workers: 1,
+            memory: 200 << 20,
+            until: records.last().unwrap().at + 5 * SECOND,
+            records,
+            handler: Box::new(handler),
+            incidents: Vec::new(),
+            aborts: 0,
+            bug: None,
+        }
+    }
+
+    fn topology(&self, has_table: bool) -> String {
+        let tenants = self.tenants.as_ref().filter(|_| has_table);
+        let tenants = tenants
+            .map(|keys| format!("[pipeline.orders.tenants]\nkey.header = 'customer'\n{keys}"));
+        format!(
+            "edition = 2\napp = 'shop'\nkafka.bootstrap = ['localhost:9092']\n\
+             [pipeline.orders]\nsource = 'orders'\nstart = 'earliest'\n\
+             handler.http.url = 'http://localhost:8080'\nretry.deadline = '24h'\n\
+             retry.tiers = ['5s', '20s']\nretry.last-tier-repeats = 'until-deadline'\n{}\n{}",
+            self.settings,
+            tenants.unwrap_or_default()
+        )
+    }
+}
+
+fn name(tenant: Option<u32>) -> String {
+    tenant
+        .map(|number| format!("t{number}"))
+        .unwrap_or_default()
+}

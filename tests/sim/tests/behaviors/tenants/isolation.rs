@@ -1,0 +1,247 @@
+//! What each tenant gets while another is in trouble, judged at the handler.
+
+use std::ops::Range;
+
+use super::history::History;
+use super::world::World;
+use super::{Incident, Plan, Produced, Response};
+use crate::scenario::{MS, SECOND};
+
+/// Records with their own keys in three partitions, each with its time and tenant.
+fn records(all: impl IntoIterator<Item = (u64, u32)>) -> Vec<Produced> {
+    let mut all: Vec<_> = all.into_iter().collect();
+    all.sort_by_key(|(at, _)| *at);
+    let produced = |((at, tenant), key): ((u64, u32), u32)| Produced {
+        at,
+        partition: (key % 3) as i32,
+        key: Some(key),
+        version: 1,
+        tenant: Some(tenant),
+    };
+    all.into_iter().zip(0..).map(produced).collect()
+}
+
+/// 100 records/s for 80 s. Tenant 0 has a tenth of them, and 49 others have the rest.
+fn traffic() -> impl Iterator<Item = (u64, u32)> {
+    (0..8_000).map(|n| {
+        (
+            u64::from(n) * 10 * MS,
+            if n % 10 == 0 { 0 } else { 1 + n % 49 },
+        )
+    })
+}
+
+fn backlog(tenant: u32, count: usize) -> impl Iterator<Item = (u64, u32)> {
+    std::iter::repeat_n((0, tenant), count)
+}
+
+fn first_tenant(how: Response) -> impl Fn(&Produced, u64) -> Response {
+    move |record, _| {
+        if record.tenant == Some(0) {
+            how
+        } else {
+            Response::USUAL
+        }
+    }
+}
+
+fn run(plan: &Plan) -> History {
+    let mut world = World::new(plan);
+    world.run().unwrap();
+    world.history
+}
+
+/// The p99 latency of the other tenants' records from this second on.
+fn others_p99(plan: &Plan, from: u64) -> u64 {
+    let history = run(plan);
+    let others = plan.records.iter().zip(&history.records);
+    let others =
+        others.filter(|(record, _)| record.tenant != Some(0) && record.at >= from * SECOND);
+    let latency = |(record, seen): (&Produced, &super::history::Seen)| {
+        assert!(!seen.is_dead);
+        seen.succeeded_at.unwrap_or(u64::MAX) - record.at
+    };
+    let mut latencies: Vec<_> = others.map(latency).collect();
+    latencies.sort_unstable();
+    latencies[latencies.len() * 99 / 100]
+}
+
+/// The calls per second of a tenant.
+fn rate(history: &History, tenant: u32, seconds: Range<u64>) -> f64 {
+    let calls = history.calls.iter();
+    let calls = calls.filter(|(at, of)| *of == Some(tenant) && seconds.contains(&(at / SECOND)));
+    calls.count() as f64 / (seconds.end - seconds.start) as f64
+}
+
+#[test]
+fn a_tenant_that_hangs_fails_or_is_paused_does_not_delay_the_others() {
+    for (settings, from) in [("", 5), ("handler.http.batch.max-records = 100", 40)] {
+        let plan = |how| Plan {
+            settings: format!("{settings}\nhandler.http.timeout = '10s'"),
+            ..Plan::new(records(traffic()), first_tenant(how))
+        };
+        let usual = others_p99(&plan(Response::USUAL), from);
+        let paused = Plan {
+            incidents: vec![(0, Incident::Pause(0))],
+            ..plan(Response::USUAL)
+        };
+        let hows = [
+            Response::Hang,
+            Response::RetryAfter(5),
+            Response::Status(429),
+            Response::Success(9 * SECOND),
+        ];
+        // A batch takes as long as its slowest record, which does not fail.
+        let hows = &hows[..if settings.is_empty() { 4 } else { 3 }];
+        for (index, plan) in hows
+            .iter()
+            .map(|how| plan(*how))
+            .chain([paused])
+            .enumerate()
+        {
+            let found = others_p99(&plan, from);
+            assert!(
+                found <= 2 * usual,
+                "{settings}, case {index}: {found} µs, usually {usual}"
+            );
+        }
+    }
+}
+
+#[test]
+fn without_the_table_a_tenant_that_hangs_delays_the_others() {
+    let plan = Plan {
+        tenants: None,
+        ..Plan::new(records(traffic()), first_tenant(Response::Hang))
+    };
+    assert!(others_p99(&plan, 5) > 5 * SECOND);
+}
+
+#[test]
+fn a_burst_is_read_past_and_keeps_most_slots_busy() {
+    let traffic = || traffic().take(1_000);
+    let usual = others_p99(&Plan::new(records(traffic()), |_, _| Response::USUAL), 3);
+    let slow = first_tenant(Response::Success(200 * MS));
+    let plan = Plan::new(records(traffic().chain(backlog(0, 20_000))), slow);
+    let found = others_p99(&plan, 3);
+    assert!(found <= 2 * usual, "{found} µs, usually {usual}");
+    let history = run(&plan);
+    assert!(
+        rate(&history, 0, 8..14) * 0.2 >= 48.0,
+        "{}",
+        rate(&history, 0, 8..14)
+    );
+    assert!(history.records.iter().all(|seen| seen.calls <= 1));
+}
+
+#[test]
+fn slots_are_shared_by_time_and_weight() {
+    let all = (0..15_000).map(|n| (0, n % 3));
+    let mut plan = Plan::new(records(all), |record, _| {
+        Response::Success(if record.tenant == Some(0) {
+            1_000 * MS
+        } else {
+            200 * MS
+        })
+    });
+    plan.settings = "handler.http.concurrency = 32".to_owned();
+    (plan.tenants, plan.until) = (Some("overrides.t2.weight = 2".to_owned()), 30 * SECOND);
+    let history = run(&plan);
+    let slots =
+        [(0, 1.0), (1, 0.2), (2, 0.2)].map(|(tenant, time)| rate(&history, tenant, 10..30) * time);
+    for (found, fair) in slots.into_iter().zip([7.5, 7.5, 15.0]) {
+        assert!((found / fair - 1.0).abs() < 0.2, "{slots:?}");
+    }
+}
+
+#[test]
+fn a_tenant_that_recovers_drains_at_its_rate_while_another_stays_down() {
+    let all = (0..8_000).map(|n| (0, n % 2));
+    let mut plan = Plan::new(records(all), |record, now| match record.tenant {
+        Some(1) if now > 20 * SECOND => Response::USUAL,
+        _ => Response::Status(503),
+    });
+    (plan.tenants, plan.until) = (Some("rate = '100/s'".to_owned()), 50 * SECOND);
+    let history = run(&plan);
+    assert!(
+        rate(&history, 1, 30..50) >= 80.0,
+        "{}",
+        rate(&history, 1, 30..50)
+    );
+    assert!(rate(&history, 0, 30..50) < 1.0);
+}
+
+#[test]
+fn a_rate_holds_over_three_workers_for_a_spread_and_for_a_partitioned_tenant() {
+    for (keys, is_partitioned) in [
+        ("rate = '60/s'", false),
+        ("rate = '60/s'\npartitioned = true", true),
+    ] {
+        let mut plan = Plan::new(records(backlog(0, 3_000)), |_, _| Response::USUAL);
+        for record in plan.records.iter_mut().filter(|_| is_partitioned) {
+            record.partition = 1;
+        }
+        (plan.tenants, plan.workers, plan.until) = (Some(keys.to_owned()), 3, 20 * SECOND);
+        let found = rate(&run(&plan), 0, 2..20);
+        assert!((57.0..=61.0).contains(&found), "{keys}: {found}");
+    }
+}
+
+#[test]
+fn a_tenant_gets_no_call_until_its_retry_after_has_passed() {
+    let plan = Plan::new(records(traffic().take(3_000)), |record, now| {
+        match record.tenant {
+            Some(0) if now < SECOND / 2 => Response::RetryAfter(10),
+            _ => Response::USUAL,
+        }
+    });
+    let history = run(&plan);
+    assert_eq!(rate(&history, 0, 1..10), 0.0);
+    assert!(
+        history
+            .records
+            .iter()
+            .all(|seen| seen.has_ended && seen.calls <= 2)
+    );
+}
+
+#[test]
+fn only_a_total_outage_opens_the_breaker_of_the_pipeline() {
+    let traffic = || records(traffic().take(2_000));
+    assert!(!run(&Plan::new(traffic(), first_tenant(Response::Status(503)))).breaker_opened);
+    let mut plan = Plan::new(traffic(), |_, now| match now / SECOND {
+        5..15 => Response::Status(503),
+        _ => Response::USUAL,
+    });
+    plan.until = 60 * SECOND;
+    let history = run(&plan);
+    assert!(history.breaker_opened);
+    assert!(
+        history
+            .calls
+            .iter()
+            .filter(|(at, _)| (7..15).contains(&(at / SECOND)))
+            .count()
+            < 40
+    );
+    assert!(
+        history
+            .records
+            .iter()
+            .all(|seen| seen.has_ended && !seen.is_dead)
+    );
+}
+
+#[test]
+fn the_list_of_deferred_records_stays_within_its_memory() {
+    let mut plan = Plan::new(records(backlog(0, 30_000)), |_, _| Response::USUAL);
+    plan.incidents = vec![(0, Incident::Pause(0)), (10 * SECOND, Incident::Resume(0))];
+    (plan.memory, plan.until) = (200_000, 200 * SECOND);
+    let history = run(&plan);
+    assert!(
+        (300_000..420_000).contains(&history.most_held_bytes),
+        "{}",
+        history.most_held_bytes
+    );
+    assert!(history.records.iter().all(|seen| seen.has_ended));
+}

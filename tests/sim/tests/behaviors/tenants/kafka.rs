@@ -1,0 +1,199 @@
+//! The topics and the group's offsets.
+
+use std::collections::BTreeMap;
+
+use redrive_core::deferred::{
+    Chunk, ChunkId, Deferred, DeferredLoad, DeferredRecords, DeferredSummary, SourceId,
+    StoredDeferrals, is_deferral_key,
+};
+use redrive_core::event::{LaneStart, Restored, Target, Transaction};
+use redrive_core::finished::{FinishedEntries, OffsetMetadata, RestoredFinished};
+use redrive_core::guard::KeyHasher;
+use redrive_core::policy::Policy;
+use redrive_core::position::{CommitMark, Lane, Offset, Partition};
+use redrive_core::record::Record;
+use redrive_core::state::Keys;
+use redrive_core::time::Timestamp;
+
+use super::Bug;
+
+#[derive(Default)]
+pub(super) struct Kafka {
+    /// The state topic stands in for the held lane, which has no topic.
+    logs: BTreeMap<(Partition, Lane), Vec<Record>>,
+    offsets: BTreeMap<(Partition, Lane), (Offset, String)>,
+    source_starts: BTreeMap<Partition, Offset>,
+    pub(super) bug: Option<Bug>,
+}
+
+impl Kafka {
+    pub(super) fn log(&self, partition: Partition, lane: Lane) -> &[Record] {
+        self.logs.get(&(partition, lane)).map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn end(&self, partition: Partition, lane: Lane) -> Offset {
+        Offset(self.log(partition, lane).len() as i64)
+    }
+
+    pub(super) fn append(&mut self, partition: Partition, lane: Lane, record: Record) -> Offset {
+        let offset = self.end(partition, lane);
+        self.logs
+            .entry((partition, lane))
+            .or_default()
+            .push(Record { offset, ..record });
+        offset
+    }
+
+    pub(super) fn committed(&self, partition: Partition, lane: Lane) -> (Offset, &str) {
+        let found = self.offsets.get(&(partition, lane));
+        found.map_or((Offset(0), ""), |(offset, metadata)| (*offset, metadata))
+    }
+
+    pub(super) fn mark(&self, partition: Partition) -> Option<CommitMark> {
+        self.committed(partition, Lane::Source).1.parse().ok()
+    }
+
+    pub(super) fn deferred(&self, partition: Partition) -> Option<DeferredSummary> {
+        DeferredSummary::read(self.committed(partition, Lane::Source).1)
+    }
+
+    pub(super) fn apply_retention(&mut self, partition: Partition) {
+        self.source_starts
+            .insert(partition, self.committed(partition, Lane::Source).0);
+    }
+
+    /// Returns the offsets of the writes to the state topic.
+    pub(super) fn commit(
+        &mut self,
+        (transaction, metadata): (&Transaction, &OffsetMetadata),
+        now: Timestamp,
+    ) -> Vec<(usize, Offset)> {
+        let mut stored = Vec::new();
+        for (index, write) in transaction.writes.iter().enumerate() {
+            let lane = match write.target {
+                Target::Tier(tier) => Lane::Tier(tier),
+                Target::State => Lane::Held,
+                _ => continue,
+            };
+            if write.key.as_deref().is_some_and(is_deferral_key)
+                && matches!(
+                    (self.bug, &write.value),
+                    (Some(Bug::EntryNotWritten), Some(_)) | (Some(Bug::EntryNotRemoved), None)
+                )
+            {
+                continue;
+            }
+            let record = Record {
+                offset: Offset(0),
+                timestamp: write.timestamp.unwrap_or(now),
+                key: write.key.clone(),
+                value: write.value.clone(),
+                headers: write.headers.to_vec(),
+                unnamed_headers: 0,
+                decoded: None,
+            };
+            let offset = self.append(write.partition, lane, record);
+            stored.extend(
+                (!write.headers.is_empty() && lane == Lane::Held).then_some((index, offset)),
+            );
+        }
+        for task in &transaction.tasks {
+            for (lane, offset) in &task.offsets {
+                self.offsets
+                    .insert((task.partition, *lane), (*offset, metadata.of(task, *lane)));
+            }
+        }
+        stored
+    }
+
+    pub(super) fn restore(
+        &self,
+        partition: Partition,
+        policy: &Policy,
+    ) -> (Restored, RestoredFinished) {
+        let mut keys = Box::new(Keys::new(KeyHasher::new(7), &policy.order));
+        let (mut entries, mut deferrals) = (FinishedEntries::default(), StoredDeferrals::default());
+        let is_read = !self.committed(partition, Lane::Source).1.starts_with("1 ");
+        for record in self.log(partition, Lane::Held) {
+            let (key, value) = (record.key.as_deref(), record.value.as_deref());
+            keys.take(record.offset, key, value, || record.headers.clone())
+                .unwrap();
+            entries.take(key, value);
+            if is_read {
+                deferrals.take(key, value);
+            }
+        }
+        assert!(deferrals.is_readable() && keys.unreadable().is_none() && keys.misfits() == 0);
+        let mut deferrals = deferrals.restore(
+            SourceId::new(&policy.source, None),
+            self.deferred(partition),
+        );
+        match self.bug {
+            Some(Bug::KeysNotRestored) => deferrals.records = without_keys(&deferrals.records),
+            Some(Bug::PauseNotRestored) => deferrals.paused.clear(),
+            _ => {}
+        }
+        let finished = |lane| {
+            let (offset, metadata) = self.committed(partition, lane);
+            (
+                lane,
+                entries
+                    .at_commit(&policy.word(lane), offset, metadata)
+                    .unwrap(),
+            )
+        };
+        let start = |lane| LaneStart::Committed(self.committed(partition, lane).0);
+        let found = Restored {
+            mark: self.mark(partition),
+            lanes: policy.lanes().map(start).collect(),
+            ends: policy
+                .lanes()
+                .map(|lane| self.end(partition, lane))
+                .collect(),
+            keys: policy.order.keeps_state().then_some(keys),
+            ..Restored::default()
+        };
+        let finished = RestoredFinished {
+            lanes: policy.lanes().map(finished).collect(),
+            entries: entries.lanes(),
+            deferrals: Box::new(deferrals),
+        };
+        (found, finished)
+    }
+
+    /// Reads at most `most` records of a load.
+    pub(super) fn load(&self, load: &mut DeferredLoad, most: usize) {
+        let start = self.source_starts.get(&load.partition).copied();
+        let log = self.log(load.partition, Lane::Source);
+        let most = most.min(1 + load.max_bytes / DeferredLoad::weight(&log[0]));
+        let rest = load.offsets.split_off(most.min(load.offsets.len()));
+        for offset in std::mem::replace(&mut load.offsets, rest) {
+            match (Some(offset) < start, self.bug) {
+                (true, Some(Bug::LossNotReported)) => load.compacted.push(offset),
+                (true, _) => load.deleted.push(offset),
+                (false, Some(Bug::RecordSkipped)) if offset.0 % 7 == 0 => {
+                    load.compacted.push(offset)
+                }
+                (false, _) => {
+                    load.records.push(log[offset.0 as usize].clone());
+                }
+            }
+        }
+    }
+}
+
+fn without_keys(records: &DeferredRecords) -> DeferredRecords {
+    let mut chunks: BTreeMap<ChunkId, Chunk> = BTreeMap::new();
+    for record in records.iter() {
+        let chunk = chunks.entry(ChunkId::of(record.offset)).or_default();
+        chunk.insert(Deferred {
+            key: None,
+            ..record
+        });
+    }
+    let mut records = DeferredRecords::default();
+    chunks
+        .into_iter()
+        .for_each(|(id, chunk)| records.set(id, chunk));
+    records
+}

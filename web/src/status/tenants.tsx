@@ -1,0 +1,36 @@
+/** The tenants with the most backlog and failures. */
+
+import type { VNode } from 'preact';
+import { useState } from 'preact/hooks';
+import { type Schemas, get } from '../api';
+import { count } from '../format';
+import { lettersAddress, recordsAddress } from '../route';
+import { useRole } from '../session';
+import { usePolling } from '../task';
+import { Grid } from '../ui';
+
+const POLL_MS = 2000;
+
+type Tenant = Schemas['TenantReport'];
+
+/** The lag report usually lacks the names, so a signed-in user fetches them separately. */
+export function Tenants({ pipeline, tenants }: { pipeline: string; tenants: Schemas['Tenants'] }): VNode {
+  const [named, setNamed] = useState<Schemas['Tenants'] | null>();
+  const may = useRole();
+  usePolling(POLL_MS, () => may('viewer') && get(pipeline, 'tenants').then(reply => setNamed(reply.tenants), () => setNamed(null)), true);
+  const { top } = (may('viewer') && named) || tenants;
+  // An address cannot hold an empty name, and without one a pause would stop the whole pipeline.
+  const actions = ({ name: tenant, state }: Tenant): VNode | string => !tenant ? '–' : <span class="row">
+    <a href={recordsAddress(pipeline, 'waiting', { tenant })}>Retries</a>
+    <a href={lettersAddress(pipeline, 'list', { tenant })}>Dead letters</a>
+    {may('operator') && state !== 'paused' && <a href={recordsAddress(pipeline, 'pause', { tenant })}>Pause</a>}
+    {may('operator') && state !== 'running' && <a href={recordsAddress(pipeline, 'resume', { tenant })}>Resume</a>}
+  </span>;
+  return <div class="part">
+    <Grid title="Tenants with a backlog or failures" rows={top} columns={{
+      'Tenant': of => of.name == null ? `#${top.indexOf(of) + 1}` : of.name ? <bdi>{of.name}</bdi> : <i>no tenant</i>,
+      'State': of => of.state, 'Deferred': of => count(of.deferred), 'Recent failures': of => count(of.failures),
+      ...may('viewer') && { 'Actions': actions },
+    }} />
+  </div>;
+}
