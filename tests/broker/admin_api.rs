@@ -66,7 +66,7 @@ impl AdminPort {
         )
     }
 
-    fn call(&self, user: &str, request: &str, body: &Value) -> (u16, Value) {
+    pub(crate) fn call(&self, user: &str, request: &str, body: &Value) -> (u16, Value) {
         exchange(
             &self.probes,
             request,
@@ -167,6 +167,7 @@ impl Shop {
             ("GET /api/v1/lag", 0, none.clone(), &[200]),
             ("GET history", 0, none.clone(), &[200]),
             ("GET failure", 0, none.clone(), &[200]),
+            ("GET tenants", 0, none.clone(), &[200]),
             ("POST pause", 1, none.clone(), &[200]),
             ("POST resume", 1, json!({ "yes": true }), &[200]),
             ("POST losses/acknowledge", 1, none.clone(), &[200]),

@@ -85,6 +85,7 @@ mod static_restart;
 mod stranded;
 mod tasks_move;
 mod templates;
+mod tenants;
 mod tiers_change;
 mod topic_policy;
 mod topology_changes;

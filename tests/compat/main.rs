@@ -17,13 +17,16 @@ mod out_of_order;
 mod recording;
 #[allow(dead_code, reason = "shared with offline.rs")]
 mod records;
+mod tenants;
 mod upgrade;
 
 use std::panic::catch_unwind;
 use std::path::Path;
 use std::process::ExitCode;
 
-const SCENARIOS: [&str; 5] = ["upgrade", "rollback", "mixed", "latest", "finished"];
+const SCENARIOS: [&str; 6] = [
+    "upgrade", "rollback", "mixed", "latest", "finished", "tenants",
+];
 
 fn main() -> ExitCode {
     let arguments: Vec<_> = std::env::args().skip(1).collect();
@@ -75,6 +78,7 @@ fn run(name: &str, release: Release, released: &Path) {
             out_of_order::finished_records_are_not_repeated("upgrade", released, current);
             out_of_order::finished_records_are_not_repeated("rollback", current, released);
         }
+        "tenants" => tenants::the_release_stops_at_deferred_records(released, current),
         _ => panic!("there is no scenario `{name}`; choose from {SCENARIOS:?}"),
     }
 }

@@ -8,6 +8,7 @@ mod logins;
 mod lookup;
 mod outages;
 mod protobuf;
+mod tenants;
 mod unwrap;
 
 use std::thread::sleep;

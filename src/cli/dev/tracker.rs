@@ -34,6 +34,7 @@ enum Stage {
     /// In the tier with this label.
     Retry(String),
     Held,
+    Deferred,
 }
 
 #[derive(Debug, Default)]
@@ -86,6 +87,7 @@ impl<'a> Tracker<'a> {
             Stage::InProgress => format!("{origin} (in progress)"),
             Stage::Retry(tier) => format!("{origin} (in {tier})"),
             Stage::Held => format!("{origin} (held)"),
+            Stage::Deferred => format!("{origin} (deferred)"),
         };
         let mut parts: Vec<_> = self
             .unfinished
@@ -201,6 +203,8 @@ impl<'a> Tracker<'a> {
                 if let OutcomeKind::Retry { tier, .. } = &kind {
                     self.unfinished
                         .insert(origin.clone(), Stage::Retry(tier.clone()));
+                } else if matches!(kind, OutcomeKind::Deferred) {
+                    self.unfinished.insert(origin.clone(), Stage::Deferred);
                 } else if !matches!(kind, OutcomeKind::Held) {
                     self.unfinished.remove(&origin);
                 } else if !task.released.contains(&origin) {

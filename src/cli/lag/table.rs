@@ -125,6 +125,7 @@ fn row(name: String, it: &LagNumbers, note: Option<String>) -> [String; HEAD.len
     let notes = [
         note,
         (it.finished > 0).then(|| format!("{} finished out of order", it.finished)),
+        (it.deferred > 0).then(|| format!("{} deferred", it.deferred)),
         (it.withdrawn > 0).then(|| format!("{} expedited or cancelled", it.withdrawn)),
         lasts("no commit", it.stalled_seconds),
         lasts("a transaction open", it.pinned_seconds),

@@ -103,7 +103,7 @@ fn out_of_order_commits_with_a_slow_tail_survive_kills_in_every_order_mode() {
 }
 
 /// Freezes are left out, because a frozen process can deliver a call that it had already started.
-fn assert_newest_rows(lossy: Lossy) {
+fn assert_newest_rows(mode: Mode) {
     let (records, kills, long_kills) = crate::size::either((6_000, 4, 1), (30_000, 10, 3));
     let faults = Size {
         long_kills,
@@ -111,9 +111,9 @@ fn assert_newest_rows(lossy: Lossy) {
         ..size(records, kills)
     };
 
-    let outcome = play(&Subject::Redrive, Mode::Lossy(lossy), faults);
+    let outcome = play(&Subject::Redrive, mode, faults);
 
-    println!("{lossy:?}\n{}", outcome.books.text);
+    println!("{mode:?}\n{}", outcome.books.text);
     let (differences, surprises) = (&outcome.books.differences, &outcome.surprises);
     assert!(outcome.is_clean(), "{differences:?} {surprises:?}");
     assert_eq!(outcome.done.kills, kills + long_kills);
@@ -121,22 +121,34 @@ fn assert_newest_rows(lossy: Lossy) {
 
 #[test]
 fn every_row_ends_at_its_newest_version_under_latest() {
-    assert_newest_rows(Lossy::Latest);
+    assert_newest_rows(Mode::Lossy(Lossy::Latest));
 }
 
 #[test]
 fn every_row_ends_at_its_newest_version_in_batches() {
-    assert_newest_rows(Lossy::LatestInBatches);
+    assert_newest_rows(Mode::Lossy(Lossy::LatestInBatches));
 }
 
 #[test]
 fn every_row_ends_at_its_newest_version_under_park() {
-    assert_newest_rows(Lossy::Park);
+    assert_newest_rows(Mode::Lossy(Lossy::Park));
 }
 
 #[test]
 fn every_row_ends_at_its_newest_version_under_contiguous() {
-    assert_newest_rows(Lossy::Contiguous);
+    assert_newest_rows(Mode::Lossy(Lossy::Contiguous));
+}
+
+#[test]
+fn every_row_ends_at_its_newest_version_with_tenants() {
+    for lossy in [
+        Lossy::Latest,
+        Lossy::LatestInBatches,
+        Lossy::Park,
+        Lossy::Contiguous,
+    ] {
+        assert_newest_rows(Mode::Tenants(lossy));
+    }
 }
 
 #[test]

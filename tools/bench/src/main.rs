@@ -31,6 +31,7 @@ mod restore;
 mod scale;
 mod stage;
 mod tail;
+mod tenants;
 mod throughput;
 mod timed_endpoint;
 mod value;
@@ -167,6 +168,12 @@ enum Part {
     History,
     /// Expediting a tenth of the records beside replaying as many, and a pause meanwhile.
     Expedite,
+    /// 49 tenants beside one that hangs, gets 429, is paused or has a backlog.
+    TenantIsolation,
+    /// A tenant's rate over three processes, and after an outage.
+    TenantRates,
+    /// What `tenants` costs: throughput, and memory with a tenant for each record.
+    TenantCost,
     /// Scale: 60 and 600 partitions.
     Partitions,
     /// Scale: 2 and 4 workers.
@@ -321,6 +328,12 @@ fn run(options: &Options) -> Result<()> {
             }
             Part::History => tell(console::history(&stage)?),
             Part::Expedite => tell(expedite::beside_replay(&stage)?),
+            Part::TenantIsolation => tell(tenants::isolation::latency(&stage)?),
+            Part::TenantRates => tell(tenants::rates::of_backlogs(&stage)?),
+            Part::TenantCost => {
+                tell(tenants::cost::throughput(&stage)?);
+                tell(tenants::cost::memory(&stage)?);
+            }
             Part::Partitions | Part::Workers | Part::Waiting | Part::Tiers => {
                 tell(scale::along(&stage, &axes)?)
             }

@@ -21,6 +21,7 @@ const LONGEST_POLL_INTERVAL: Duration = Duration::from_millis(400);
 pub(crate) type Series = (&'static str, &'static str);
 pub(crate) const EMITTED: Series = ("redrive_records_total", "fate=\"emit\"");
 pub(crate) const RETRIED: Series = ("redrive_records_total", "fate=\"retry\"");
+pub(crate) const DEFERRED: Series = ("redrive_records_total", "fate=\"defer\"");
 pub(crate) const DEAD: Series = ("redrive_records_total", "fate=\"dead-letter\"");
 pub(crate) const TRANSACTIONS: Series = ("redrive_transactions_total", "result=\"committed\"");
 pub(crate) const TASKS: Series = ("redrive_tasks", "state=\"running\"");
@@ -61,7 +62,7 @@ impl Sample {
     }
 
     fn fates(&self) -> f64 {
-        self.sum(EMITTED) + self.sum(RETRIED) + self.sum(DEAD)
+        self.sum(EMITTED) + self.sum(RETRIED) + self.sum(DEAD) + self.sum(DEFERRED)
     }
 }
 
@@ -154,6 +155,17 @@ impl Measured {
         let (first, _) = self.watch(|sample| 1.0 - sample.fates())?;
         let last = self.until(series, records)?;
         self.between(&Sample { cpu: 0.0, ..first }, &last)
+    }
+
+    /// Like [`Self::work`], until `records` are emitted or deferred. A record can be both.
+    pub(crate) fn read_past(&mut self, records: u32) -> Result<Run> {
+        let (first, _) = self.watch(|sample| 1.0 - sample.fates())?;
+        let (_, last) = self.watch(|sample| f64::from(records) - sample.fates())?;
+        let rate = f64::from(records) / (last.at - first.at).as_secs_f64();
+        Ok(Run::from([
+            (Figure::RecordsPerSecond, rate),
+            (Figure::PeakRssMb, self.megabytes("VmHWM:")?),
+        ]))
     }
 
     /// The figures for the interval between two samples.

@@ -112,6 +112,8 @@ pub(crate) struct Shape {
     /// The value of `compression.type`. `None` keeps the program's default.
     pub(crate) compression: Option<&'static str>,
     pub(crate) memory_budget_mib: Option<u32>,
+    /// Further keys of the pipeline, as TOML.
+    pub(crate) keys: String,
 }
 
 impl Default for Shape {
@@ -130,6 +132,7 @@ impl Default for Shape {
             commit_order: None,
             compression: None,
             memory_budget_mib: None,
+            keys: String::new(),
         }
     }
 }
@@ -289,6 +292,7 @@ impl Bench {
             commit_order,
             compression,
             memory_budget_mib,
+            keys,
         } = shape;
         let handler = match (url, failing) {
             (Some(url), _) if *batch => format!("http = {{ url = {url:?}, batch = {{}} }}"),
@@ -391,6 +395,7 @@ workers.threads = {workers}
 {commit_order}
 {session}
 {park}
+{keys}
 {order}
 "#
             );
@@ -406,9 +411,13 @@ workers.threads = {workers}
 
     /// Starts redrive with the topology that was declared for this output.
     pub(crate) fn redrive(&self, output: &Topic<'_>) -> Result<Measured> {
-        let probes = Probes::on_free_port();
+        self.instance(output, 0)
+    }
+
+    pub(crate) fn instance(&self, output: &Topic<'_>, number: u32) -> Result<Measured> {
+        let (probes, number) = (Probes::on_free_port(), number.to_string());
         Measured::start(
-            self.command(&["run", "--instance", "0"], output, probes.address()),
+            self.command(&["run", "--instance", &number], output, probes.address()),
             probes,
             &self.folder,
         )

@@ -1,10 +1,12 @@
-//! Reads which records of a lane are committed, including those above the group's offset.
+//! Reads which records of a lane are committed. That includes finished records above the group's
+//! offset, and excludes deferred ones below it.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use crate::ops::control_client::OpsError;
 use crate::ops::range_reader::RangeReader;
+use redrive_core::deferred::{DeferredRecords, DeferredSummary, SourceId, StoredDeferrals};
 use redrive_core::finished::{BadFinishedOffsets, FinishedEntries, FinishedField, FinishedOffsets};
 use redrive_core::position::{Offset, Partition, TopicName};
 
@@ -14,11 +16,22 @@ pub struct LaneProgress {
     /// The group's offset.
     pub next: Offset,
     finished: FinishedOffsets,
+    deferred: DeferredRecords,
 }
 
 impl LaneProgress {
     pub fn is_committed(&self, offset: Offset) -> bool {
-        offset < self.next || self.finished.contains(offset)
+        (offset < self.next || self.finished.contains(offset)) && !self.is_deferred(offset)
+    }
+
+    pub fn is_deferred(&self, offset: Offset) -> bool {
+        self.deferred.get(offset).is_some()
+    }
+
+    /// All earlier records are committed.
+    pub fn first_uncommitted(&self) -> Offset {
+        let first = self.deferred.iter().next();
+        first.map_or(self.next, |first| first.offset.min(self.next))
     }
 
     fn add(&mut self, more: &FinishedOffsets) {
@@ -30,11 +43,15 @@ impl LaneProgress {
 /// The group's offsets in one topic, with their metadata.
 pub(super) type GroupOffsets = BTreeMap<Partition, (Offset, String)>;
 
+/// The entries of each task in the state topic.
+type Entries = BTreeMap<Partition, (FinishedEntries, StoredDeferrals)>;
+
 impl RangeReader {
     /// Returns the progress of those `partitions` that have a committed offset. `lane` is the name of
     /// the lane that reads `topic`.
     ///
-    /// It reads the state topic only if the offset metadata does not list all finished offsets.
+    /// It reads the state topic only if the offset metadata does not list all finished offsets, or
+    /// counts deferred records.
     pub fn progress(
         &self,
         lane: &str,
@@ -46,10 +63,12 @@ impl RangeReader {
         let entries = |partitions: &[Partition]| {
             let mut ranges = self.ranges(self.state_topic())?;
             ranges.retain(|range| partitions.contains(&range.partition));
-            let mut entries: BTreeMap<Partition, FinishedEntries> = BTreeMap::new();
+            let mut entries = Entries::new();
             self.read(&ranges, |partition, record| {
-                let of_task = entries.entry(partition).or_default();
-                of_task.take(record.key.as_deref(), record.value.as_deref());
+                let (finished, deferrals) = entries.entry(partition).or_default();
+                let (key, value) = (record.key.as_deref(), record.value.as_deref());
+                finished.take(key, value);
+                deferrals.take(key, value);
                 ControlFlow::Continue(())
             })?;
             Ok(entries)
@@ -62,7 +81,7 @@ fn read(
     (lane, topic): (&str, &TopicName),
     partitions: &[Partition],
     mut offsets: impl FnMut(&[Partition]) -> Result<GroupOffsets, OpsError>,
-    entries: impl FnOnce(&[Partition]) -> Result<BTreeMap<Partition, FinishedEntries>, OpsError>,
+    entries: impl FnOnce(&[Partition]) -> Result<Entries, OpsError>,
 ) -> Result<BTreeMap<Partition, LaneProgress>, OpsError> {
     let unreadable = |partition: Partition, bad: BadFinishedOffsets| OpsError::Topic {
         topic: topic.clone(),
@@ -74,24 +93,35 @@ fn read(
     }
     for (partition, (next, metadata)) in offsets(partitions)? {
         let field = FinishedField::read(&metadata).map_err(|bad| unreadable(partition, bad))?;
-        incomplete.extend((!field.is_complete()).then_some(partition));
-        let finished = field.listed;
-        all.insert(partition, LaneProgress { next, finished });
+        let has_deferred = DeferredSummary::read(&metadata).is_some();
+        incomplete.extend((has_deferred || !field.is_complete()).then_some(partition));
+        let (finished, deferred) = (field.listed, DeferredRecords::default());
+        all.insert(
+            partition,
+            LaneProgress {
+                next,
+                finished,
+                deferred,
+            },
+        );
     }
     if incomplete.is_empty() {
         return Ok(all);
     }
-    for (partition, of_task) in entries(&incomplete)? {
+    for (partition, (finished, deferrals)) in entries(&incomplete)? {
         if let Some(progress) = all.get_mut(&partition) {
-            let stored = of_task.at_checkpoint(lane, progress.next);
+            let stored = finished.at_checkpoint(lane, progress.next);
             progress.add(&stored.map_err(|bad| unreadable(partition, bad))?);
+            // Only those that name this topic as their source remain.
+            progress.deferred = deferrals.restore(SourceId::new(topic, None), None).records;
         }
     }
     // A worker may have replaced an entry since the offsets were fetched. The new entry omits the
-    // records that the group's offset has passed.
-    for (partition, (next, _)) in offsets(&incomplete)? {
+    // records that the group's offset has passed. Those may have been deferred since.
+    for (partition, (next, metadata)) in offsets(&incomplete)? {
         if let Some(progress) = all.get_mut(&partition) {
-            progress.next = progress.next.max(next);
+            let first = DeferredSummary::read(&metadata).map_or(next, |it| it.first);
+            progress.next = progress.next.max(next.min(first));
         }
     }
     Ok(all)
@@ -128,7 +158,10 @@ mod tests {
             let (key, value) = finished_entry("retry.5s", &stored);
             let mut entries = FinishedEntries::default();
             entries.take(Some(&key[..]), value.as_deref());
-            Ok(BTreeMap::from([(TASK, entries)]))
+            Ok(BTreeMap::from([(
+                TASK,
+                (entries, StoredDeferrals::default()),
+            )]))
         };
         let all = read(
             ("retry.5s", &TopicName::new("tier")),
@@ -157,6 +190,12 @@ mod tests {
     fn an_entry_that_is_replaced_during_the_read_leaves_no_record_unfinished_again() {
         let fetches = [(2, metadata(3, &[6])), (5, metadata(1, &[6]))];
         assert_eq!(unfinished(&fetches, Some(&[6])).unwrap(), [5, 7]);
+    }
+
+    #[test]
+    fn an_offset_that_has_passed_a_newly_deferred_record_does_not_finish_it() {
+        let fetches = [(2, metadata(3, &[6])), (5, "2 deferred=1@3".to_owned())];
+        assert_eq!(unfinished(&fetches, Some(&[6])).unwrap(), [3, 4, 5, 7]);
     }
 
     #[test]

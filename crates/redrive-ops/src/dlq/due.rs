@@ -22,7 +22,7 @@ impl DlqClient {
         }
         for range in &mut ranges {
             let of_task = progress.get(&range.partition);
-            range.from = of_task.map_or(range.from, |it| it.next.max(range.from));
+            range.from = of_task.map_or(range.from, |it| it.first_uncommitted().max(range.from));
         }
         let (mut first, mut found) = (BTreeMap::new(), BTreeMap::<_, usize>::new());
         self.logs.read_until(&ranges, |task, record| {

@@ -273,7 +273,8 @@ impl Search<'_> {
             Some(None) => SourceState::Undecoded,
         };
         self.add(RecordId::of(&letter), |evidence| {
-            evidence.source = Some(state);
+            (evidence.source, evidence.is_deferred) =
+                (Some(state), progress.is_deferred(&letter.place));
             evidence.event_ids.extend(event_ids);
         });
     }

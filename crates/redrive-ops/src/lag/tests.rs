@@ -13,6 +13,7 @@ use redrive_core::position::Partition;
 use redrive_core::time::Monotonic;
 
 mod cases;
+mod deferred;
 mod finished;
 mod incidents;
 mod warnings;

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use redrive_core::deferred::is_deferral_key;
 
 use super::load;
 use super::mode::Mode;
@@ -40,7 +41,7 @@ impl AuditResult {
         let starts = Some(handler.starts());
         let mut history = readback::history(&stage.bootstrap, group, &topics, starts)?;
         let mut rules = readback::rules(&stage.pipeline);
-        let planned = if let Mode::Lossy(lossy) = stage.mode {
+        let planned = if let Some(lossy) = stage.mode.lossy() {
             rules.default_id = DefaultId::Unique;
             rules.order = Order::All;
             rules.guard = lossy.guard();
@@ -54,6 +55,12 @@ impl AuditResult {
         } else {
             load::ends(sent)
         };
+        if let Mode::Tenants(_) = stage.mode {
+            let state = stage.pipeline.state.name.as_str();
+            let entries = found::records(&stage.bootstrap, state, Isolation::Committed)?;
+            let mut keys = entries.iter().filter_map(|entry| entry.key.as_deref());
+            ensure!(keys.any(is_deferral_key), "no record was deferred");
+        }
         let report = audit(&rules, &history);
         let [lost, doubled, early] =
             [Kind::Lost, Kind::Doubled, Kind::Early].map(|kind| report.count(kind));

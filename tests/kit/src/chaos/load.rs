@@ -42,9 +42,9 @@ const RESPONSES: Responses = Responses {
 /// Starts the handler of a round. In a lossy round, 20% of the calls fail and 5% lose their
 /// response, so a call that is repeated after a crash can have another outcome.
 pub(super) async fn handler(mode: Mode, seed: u64) -> Result<HttpHandler> {
-    let Mode::Lossy(_) = mode else {
+    if mode.lossy().is_none() {
         return HttpHandler::with_latency("/work", answer, latency).await;
-    };
+    }
     let mut random = Random::new(seed);
     HttpHandler::scripted(move |_| match random.below(100) {
         0..20 => Behaviour::Fail,
@@ -112,6 +112,10 @@ impl Sender {
                 key: "rev",
                 value: Some(&version.to_string()),
             });
+            let headers = headers.insert(Header {
+                key: "customer",
+                value: Some(&tenant_of(number).to_string()),
+            });
             let record = BaseRecord::to(&self.source)
                 .key(key.as_bytes())
                 .payload(value.as_bytes())
@@ -140,8 +144,17 @@ impl Sender {
     }
 }
 
+/// In a lossy round, a key keeps its tenant, except for one record in eleven.
+const fn tenant_of(number: usize) -> usize {
+    if number.is_multiple_of(11) {
+        number % 7
+    } else {
+        number % 10
+    }
+}
+
 fn key_and_value(mode: Mode, number: usize) -> (String, String) {
-    if let Mode::Lossy(_) = mode {
+    if mode.lossy().is_some() {
         let generation = number / (ACTIVE_KEYS * VERSIONS_PER_KEY);
         let key = format!("key-{generation}-{}", number % ACTIVE_KEYS);
         return (key, format!("{number} {FILLER}"));

@@ -15,6 +15,8 @@ pub enum Mode {
     /// Edition 2, with a handler that fails and loses responses at random. The audit includes the
     /// handler's data.
     Lossy(Lossy),
+    /// Like [`Self::Lossy`], with tenants whose rates make them defer records.
+    Tenants(Lossy),
 }
 
 /// The ordering of a [`Mode::Lossy`] round.
@@ -47,12 +49,22 @@ impl Mode {
         turn.unwrap_or(Self::InOrder)
     }
 
+    pub(super) const fn lossy(self) -> Option<Lossy> {
+        match self {
+            Self::Lossy(lossy) | Self::Tenants(lossy) => Some(lossy),
+            Self::InOrder | Self::Unguarded | Self::Park | Self::Latest | Self::Contiguous => None,
+        }
+    }
+
     pub(super) const fn commit_order(self) -> &'static str {
         match self {
             Self::InOrder => "partition",
-            Self::Unguarded | Self::Park | Self::Latest | Self::Contiguous | Self::Lossy(_) => {
-                "key"
-            }
+            Self::Unguarded
+            | Self::Park
+            | Self::Latest
+            | Self::Contiguous
+            | Self::Lossy(_)
+            | Self::Tenants(_) => "key",
         }
     }
 
@@ -60,6 +72,7 @@ impl Mode {
     pub(super) const fn order(self) -> &'static str {
         match self {
             Self::InOrder | Self::Unguarded => "",
+            Self::Tenants(lossy) => Self::Lossy(lossy).order(),
             Self::Park | Self::Lossy(Lossy::Park) => "while-retrying = \"park\"",
             Self::Latest | Self::Lossy(Lossy::Latest | Lossy::LatestInBatches) => {
                 "guard = \"latest\"\nversion = { header = \"rev\" }"
@@ -74,7 +87,9 @@ impl Mode {
     /// retry, which changes the planned counts, or would wait for its version.
     pub(super) const fn needs_own_key(self, plan: Plan) -> bool {
         match self {
-            Self::InOrder | Self::Unguarded | Self::Park | Self::Lossy(_) => false,
+            Self::InOrder | Self::Unguarded | Self::Park | Self::Lossy(_) | Self::Tenants(_) => {
+                false
+            }
             Self::Latest => !matches!(plan, Plan::Succeeds),
             Self::Contiguous => matches!(plan, Plan::FailsForEver | Plan::Broken),
         }

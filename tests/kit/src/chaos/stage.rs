@@ -128,7 +128,7 @@ fn options() -> AdminOptions {
 const APP: &str = "soak";
 
 fn stale_topic(name: &str, mode: Mode) -> Option<String> {
-    matches!(mode, Mode::Lossy(Lossy::Latest | Lossy::LatestInBatches))
+    matches!(mode.lossy(), Some(Lossy::Latest | Lossy::LatestInBatches))
         .then(|| format!("{name}.stale"))
 }
 
@@ -138,17 +138,22 @@ fn topology(name: &str, mode: Mode, bootstrap: &str, handler: &str) -> String {
         RoundPipeline::DRAIN.as_secs(),
     );
     let (order, commit_order) = (mode.order(), mode.commit_order());
-    let (edition, repeats) = if let Mode::Lossy(_) = mode {
+    let (edition, repeats) = if mode.lossy().is_some() {
         // Random failures never use up this many attempts.
         (2, 30)
     } else {
         // One more than any planned success needs.
         (1, 2)
     };
-    let batch = if mode == Mode::Lossy(Lossy::LatestInBatches) {
+    let batch = if mode.lossy() == Some(Lossy::LatestInBatches) {
         "{}"
     } else {
         "'off'"
+    };
+    let tenants = if let Mode::Tenants(_) = mode {
+        "tenants = { key.header = 'customer', overrides = { 0.rate = '30/s', 1.rate = '60/s' } }"
+    } else {
+        ""
     };
     let stale = stale_topic(name, mode)
         .map(|topic| format!("stale-output = {topic:?}"))
@@ -167,6 +172,7 @@ listen = "127.0.0.1:0"
 source = "{name}.in"
 start  = "earliest"
 output = "{name}.out"
+{tenants}
 
 [pipeline.{name}.handler.http]
 url     = "{handler}"

@@ -47,6 +47,8 @@ pub(super) enum Place {
 pub(super) struct Evidence {
     /// `None` if the source record is deleted or outside the searched range.
     pub(super) source: Option<SourceState>,
+    /// Whether the unfinished source record waits for its tenant.
+    pub(super) is_deferred: bool,
     /// The ids that its outputs can have.
     pub(super) event_ids: BTreeSet<Bytes>,
     pub(super) held_behind: Option<String>,
@@ -197,6 +199,10 @@ impl Evidence {
             Some((Verdict::Waiting, detail))
         } else if self.has_unfinished_replay {
             let detail = "sent again, and not yet handled";
+            Some((Verdict::NotYetHandled, detail.to_owned()))
+        } else if self.is_deferred {
+            let detail =
+                "not yet handled: deferred for its tenant, or behind a deferred record of its key";
             Some((Verdict::NotYetHandled, detail.to_owned()))
         } else {
             (self.source == Some(SourceState::Unfinished))

@@ -32,6 +32,11 @@ impl Progress {
         of_task.is_some_and(|it| it.is_committed(at.offset))
     }
 
+    pub(super) fn is_deferred(&self, at: &Origin) -> bool {
+        let of_task = self.committed.get(&at.partition);
+        of_task.is_some_and(|it| it.is_deferred(at.offset))
+    }
+
     fn of(client: &DlqClient, lane: &str, topic: &TopicName) -> Result<Self, DlqError> {
         let partitions = client.logs.partitions(topic)?.unwrap_or(0);
         let partitions: Vec<_> = (0..).take(partitions).map(Partition).collect();

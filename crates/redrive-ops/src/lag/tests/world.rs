@@ -12,6 +12,7 @@ use crate::lag::report::PipelineLag;
 use crate::lag::tracker::{PipelineSample, Tracker};
 use crate::lag::warning::hung_calls;
 use crate::lag::workers::LiveWorkers;
+use redrive_core::deferred::DeferredSummary;
 use redrive_core::finished::FinishedField;
 use redrive_core::loss::Lost;
 use redrive_core::position::{CommitMark, Lane, Offset, Partition, ResumeState};
@@ -67,6 +68,7 @@ pub(super) struct World {
     handle: usize,
     /// One in this many records needs a call. The others are filtered out.
     call_every: usize,
+    deferred: Option<DeferredSummary>,
     switches: BTreeSet<String>,
     worker: Heartbeat,
     /// Of task 0 in the last heartbeat. Steps change those in `worker`.
@@ -96,6 +98,7 @@ impl World {
             arrive: 0,
             handle: 100,
             call_every: 1,
+            deferred: None,
             switches: BTreeSet::new(),
             worker: Heartbeat {
                 tasks: [0, 1].map(|task| (task, TaskHeartbeat::default())).into(),
@@ -153,6 +156,9 @@ impl World {
                     self.log(lane)
                         .entries
                         .extend(vec![(ago(age), true); count(records)])
+                }
+                ["defer", summary] => {
+                    self.deferred = DeferredSummary::read(&format!("2 deferred={summary}"))
                 }
                 ["hang", lane] => self.log(lane).hanging = Some(self.log(lane).committed),
                 ["unhang", lane] => {
@@ -327,6 +333,7 @@ impl World {
     fn reading(&self, now: Timestamp) -> OffsetSnapshot {
         let mut reading = OffsetSnapshot {
             marks: [(Partition(0), self.mark)].into(),
+            deferred: self.deferred.iter().map(|it| (Partition(0), *it)).collect(),
             ..OffsetSnapshot::default()
         };
         for (&lane, log) in &self.logs {

@@ -1,0 +1,273 @@
+//! Deferred records on a real broker, and what operators see of tenants.
+
+use axum::body::Bytes;
+use axum::http::StatusCode;
+use redrive_topology::model::Pipeline;
+use serde_json::{Value, json};
+use tokio::runtime::Runtime;
+
+use crate::admin_api::AdminPort;
+use crate::control::redrive;
+use crate::handler::{HandlerResponse, HttpHandler, text_response};
+use crate::payments::Payments;
+use crate::positions::delete_before;
+use crate::probe::Probes;
+use crate::process::eventually;
+use crate::support::Kafka;
+use crate::topology::TopologyBuilder;
+
+/// A name that must stay text in every output.
+const ACME: &str = "acme \"<b>\\";
+
+fn draft() -> TopologyBuilder {
+    let draft = TopologyBuilder::new(Kafka::shared(), 1).edition(2);
+    draft.tiers(&["1s"]).key("decode", "'json'")
+}
+
+fn with_tenants(draft: &TopologyBuilder, keys: &str) -> TopologyBuilder {
+    let table = format!("{{ key.json = '/customer'{keys} }}");
+    draft.clone().key("tenants", &table)
+}
+
+/// Sends records, each with its key and its tenant, and numbers them.
+fn send(payments: &mut Payments, records: &[(&str, &str)]) {
+    let values: Vec<_> = (payments.sent..)
+        .zip(records)
+        .map(|(n, (key, customer))| json!({ "customer": customer, "key": key, "n": n }).to_string())
+        .collect();
+    let records: Vec<_> = (records.iter().zip(&values))
+        .map(|((key, _), value)| (Some(key.as_bytes()), Some(value.as_bytes())))
+        .collect();
+    Kafka::shared().produce(payments.pipeline.source.as_str(), None, &records);
+    payments.sent += records.len();
+}
+
+/// The numbers of the outputs, in order.
+fn outputs(pipeline: &Pipeline) -> Vec<u64> {
+    let found = Kafka::shared().read(pipeline.output.as_ref().unwrap().as_str());
+    let number = |value: Vec<u8>| serde_json::from_slice::<Value>(&value).unwrap()["n"].as_u64();
+    found
+        .into_iter()
+        .filter_map(|it| number(it.value?))
+        .collect()
+}
+
+/// Returns the stdout of a command that must succeed.
+fn run(payments: &Payments, arguments: &[&str]) -> String {
+    let (code, stdout, stderr) = redrive(&payments.text, arguments);
+    assert_eq!(code, Some(0), "{arguments:?}: {stdout}{stderr}");
+    stdout
+}
+
+/// Sends a pause or a resume. It is queued if the worker has not started yet.
+fn request(payments: &Payments, command: &str) {
+    let (_, stdout, stderr) = redrive(&payments.text, &[command, "--tenant", ACME, "--yes"]);
+    assert!(stdout.contains("applied by"), "{stdout}{stderr}");
+}
+
+fn await_report(payments: &Payments, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
+    let mut lag = Value::Null;
+    eventually(what, || {
+        let (_, stdout, stderr) = redrive(&payments.text, &["lag", "--output", "json"]);
+        lag = serde_json::from_str::<Value>(&stdout).expect(&stderr)["pipelines"][0].take();
+        holds(&lag)
+    });
+    lag
+}
+
+fn await_deferred(payments: &Payments, count: u64) -> Value {
+    await_report(payments, "the records are deferred", |lag| {
+        lag["total"]["deferred"] == count && lag["total"]["due"] == count
+    })
+}
+
+fn reject_invalid(_: u32, value: Bytes) -> HandlerResponse {
+    let is_invalid = String::from_utf8_lossy(&value).contains("invalid");
+    let status = if is_invalid {
+        StatusCode::UNPROCESSABLE_ENTITY
+    } else {
+        StatusCode::OK
+    };
+    text_response(status, value)
+}
+
+#[test]
+fn a_paused_tenant_waits_in_kafka_across_a_kill_and_keeps_the_order_of_its_keys() {
+    let runtime = Runtime::new().unwrap();
+    let handler = runtime
+        .block_on(HttpHandler::start("/", reject_invalid))
+        .unwrap();
+    let (admin, open) = (AdminPort::new(), Probes::on_free_port());
+    let draft = admin.add_to(draft().http(&handler.url).listen(open.address()));
+    let mut payments = Payments::of(&with_tenants(&draft, ""));
+    let (source, none) = (payments.pipeline.source.to_string(), json!({}));
+    let api = format!("/api/v1/pipelines/{}", payments.pipeline.name);
+    request(&payments, "pause");
+    let worker = payments.run(0);
+    send(
+        &mut payments,
+        &[
+            ("a", ACME),
+            ("b", "beta"),
+            ("a", "beta"),
+            ("invalid-1", ACME),
+            ("invalid-2", "beta"),
+        ],
+    );
+    await_deferred(&payments, 3);
+    assert_eq!((outputs(&payments.pipeline), handler.calls()), (vec![1], 2));
+
+    // A committed offset does not make a deferred record look finished.
+    let traced = run(&payments, &["trace", &format!("{source}/0/0")]);
+    assert!(traced.contains("not yet handled: deferred"), "{traced}");
+    let due = admin
+        .call("vic", &format!("POST {api}/due/list"), &none)
+        .1
+        .to_string();
+    let is_due = |offset| due.contains(&format!("{source}/0/{offset}"));
+    assert_eq!(
+        [0, 1, 2, 3, 4].map(is_due),
+        [true, false, true, true, false],
+        "{due}"
+    );
+    let resend = run(
+        &payments,
+        &["resend", "--origin", &format!("{source}/0/0-2")],
+    );
+    assert!(resend.contains("not-read-yet"), "{resend}");
+
+    let series = format!("redrive_tenant_deferred_records{{app=\"{}\"", draft.app);
+    eventually("the metrics have the tenants", || {
+        open.responds_with("/metrics", 200, &series)
+    });
+    for path in ["/metrics", "/api/v1/lag"] {
+        let response = open.ask(path).unwrap();
+        assert!(
+            response.status == 200 && !response.text.contains("acme"),
+            "{path}: {response:?}"
+        );
+    }
+    eventually("a viewer sees the name", || {
+        let top =
+            admin.call("vic", &format!("GET {api}/tenants"), &none).1["tenants"]["top"][0].take();
+        top == json!({ "name": ACME, "state": "paused", "deferred": 2, "failures": 0 })
+    });
+    let (_, status, _) = redrive(&payments.text, &["status"]);
+    assert!(
+        status.contains(r#"`acme \"<b>\\`  paused  deferred 2"#),
+        "{status}"
+    );
+
+    worker.kill();
+    let worker = payments.run(0);
+    send(&mut payments, &[("c", ACME), ("a", "beta"), ("d", "beta")]);
+    await_deferred(&payments, 5);
+    assert_eq!(
+        (outputs(&payments.pipeline), handler.calls()),
+        (vec![1, 7], 3)
+    );
+    let resume = json!({ "tenant": ACME, "yes": true });
+    assert_eq!(
+        admin.call("olga", &format!("POST {api}/resume"), &resume).0,
+        200
+    );
+    payments.drain();
+    let mut of_key = outputs(&payments.pipeline);
+    of_key.retain(|n| [0, 2, 6].contains(n));
+    assert_eq!((of_key, handler.calls()), (vec![0, 2, 6], 8));
+    let letters = run(&payments, &["dlq", "ls", "--tenant", ACME]);
+    let is_listed = |offset| letters.contains(&format!("{source}/0/{offset}"));
+    assert_eq!([3, 4].map(is_listed), [true, false], "{letters}");
+    await_deferred(&payments, 0);
+    assert_eq!(worker.end().code(), Some(0));
+}
+
+#[test]
+fn a_reloaded_rate_and_a_removed_table_both_release_deferred_records() {
+    let (plain, open) = (draft(), Probes::on_free_port());
+    let plain = plain.listen(open.address());
+    let slow = with_tenants(&plain, ", rate = '1/1h', expose-names = true");
+    let mut payments = Payments::of(&slow);
+    send(
+        &mut payments,
+        &[("a", ACME), ("b", ACME), ("c", ACME), ("d", "beta")],
+    );
+    let worker = payments.run(0);
+    await_deferred(&payments, 2);
+    eventually("the metrics have the name", || {
+        open.responds_with("/metrics", 200, r#"tenant="acme \"<b>\\"} 2"#)
+    });
+    worker.reload(&with_tenants(&plain, ", expose-names = true").text(Kafka::shared()));
+    payments.drain();
+
+    request(&payments, "pause");
+    send(&mut payments, &[("a", ACME), ("e", ACME)]);
+    await_deferred(&payments, 2);
+    assert_eq!(worker.end().code(), Some(0));
+    payments.text = plain.text(Kafka::shared());
+    let worker = payments.run(0);
+    payments.drain();
+    payments.close([worker]);
+}
+
+#[test]
+fn retention_of_a_deferred_record_is_a_loss_and_a_mask_hides_its_tenant() {
+    let draft = draft().key("dead-letter.mask", "['/customer']");
+    let mut payments = Payments::of(&with_tenants(&draft, ", expose-names = true"));
+    request(&payments, "pause");
+    send(
+        &mut payments,
+        &[("a", ACME), ("b", ACME), ("c", "beta"), ("a", ACME)],
+    );
+    let worker = payments.run(0);
+    await_deferred(&payments, 3);
+    let lag = await_report(&payments, "a tenant is reported", |lag| {
+        lag["tenants"]["top"][0].is_object()
+    });
+    let audit = Kafka::shared().read(&format!("{}.audit", draft.app));
+    let audit = String::from_utf8(audit[0].value.clone().unwrap()).unwrap();
+    assert!(
+        audit.contains("pause-tenant") && !format!("{lag}{audit}").contains("acme"),
+        "{lag}{audit}"
+    );
+
+    delete_before(Kafka::shared(), payments.pipeline.source.as_str(), 0, 2);
+    request(&payments, "resume");
+    await_report(&payments, "the loss is reported", |lag| {
+        lag["total"]["deferred"] == 0 && lag["losses"][0]["records"] == 2
+    });
+    assert_eq!(outputs(&payments.pipeline), [2, 3]);
+    assert_eq!(worker.end().code(), Some(0));
+}
+
+#[test]
+fn a_deferred_record_that_compaction_removes_is_no_loss() {
+    let (kafka, source) = (Kafka::shared(), Kafka::shared().name("compacted"));
+    kafka.create(
+        &source,
+        1,
+        &[
+            ("cleanup.policy", "compact"),
+            ("max.compaction.lag.ms", "100"),
+            ("min.cleanable.dirty.ratio", "0"),
+        ],
+    );
+    let mut payments = Payments::of(&with_tenants(&draft().source(&source), ""));
+    request(&payments, "pause");
+    send(&mut payments, &[("a", ACME), ("b", ACME)]);
+    let worker = payments.run(0);
+    await_deferred(&payments, 2);
+    send(&mut payments, &[("a", ACME)]);
+    eventually("the first record is compacted", || {
+        send(&mut payments, &[("roll", "beta")]);
+        kafka.read(&source)[0].offset == 1
+    });
+
+    request(&payments, "resume");
+    let lag = await_deferred(&payments, 0);
+    let mut handled = outputs(&payments.pipeline);
+    handled.retain(|n| *n < 3);
+    handled.sort_unstable();
+    assert_eq!((handled, &lag["losses"]), (vec![1, 2], &json!([])));
+    assert_eq!(worker.end().code(), Some(0));
+}

@@ -1,0 +1,87 @@
+//! The tenant of a record, from each part that can name it.
+
+use redrive_codec::{Awaited, build_all};
+use redrive_core::position::Lane;
+use redrive_core::record::{Header, HeaderName, Record};
+use redrive_core::tenant::Tenant;
+use redrive_topology::config::PipelineConfig;
+use redrive_topology::environment::Process;
+use redrive_topology::model::Topology;
+
+use super::registry::{Stub, counted, framed};
+use super::{record, until};
+
+/// The tenant that a worker finds, which must be the one that the tools find in a copy.
+fn tenant(keys: &str, mut record: Record) -> String {
+    let registry = Stub::start();
+    registry.has(
+        1,
+        r#"{"type":"record","name":"O","fields":[{"name":"shop","type":["null","string"]}]}"#,
+    );
+    let text = format!(
+        "app = 'a'\nkafka.bootstrap = 'k:1'\nschema-registry.urls = ['{}']\n[pipeline.p]\nsource = 's'\n\
+         start = 'latest'\nhandler.passthrough = {{}}\nretry.tiers = []\n{keys}",
+        registry.url
+    );
+    let topology = Topology::compile(&text, "f", &Process).unwrap_or_else(|told| panic!("{told}"));
+    let config = PipelineConfig::of(&topology, &topology.pipelines[0]);
+    let (mut codec, mut awaited) = (build_all(&[config]).unwrap().remove(0), Awaited::default());
+    record.headers.push(header("redrive-tenant", "forged"));
+    let copy = record.clone();
+    let mut records = [record];
+    until("it is decoded", || {
+        codec.decode(Lane::Source, &mut records, &mut awaited) == 1
+    });
+    let found = Tenant::in_headers(&records[0].headers);
+    assert_eq!(codec.tenant_of(&copy).as_ref(), Ok(&found), "{keys}");
+    found.to_string()
+}
+
+fn header(name: &str, value: &'static str) -> Header {
+    Header {
+        name: HeaderName::new(name),
+        value: Some(value.into()),
+    }
+}
+
+#[test]
+fn the_key_a_key_field_and_a_header_name_the_tenant_of_a_tombstone() {
+    let tombstone = Record {
+        key: Some(r#"{"shop":7}"#.into()),
+        value: None,
+        headers: vec![header("shop", "acme")],
+        ..record(Vec::new())
+    };
+    for (keys, expected) in [
+        ("tenants.key = 'record-key'", r#"{"shop":7}"#),
+        ("decode-key = 'json'\ntenants.key.key = '/shop'", "7"),
+        ("tenants.key.header = 'shop'", "acme"),
+        ("tenants.key.header = 'other'", ""),
+        ("decode = 'json'\ntenants.key.json = '/shop'", ""),
+    ] {
+        assert_eq!(tenant(keys, tombstone.clone()), expected, "{keys}");
+    }
+}
+
+#[test]
+fn a_string_or_a_whole_number_in_the_value_names_the_tenant() {
+    let json = "decode = 'json'\ntenants.key.json = '/shop'";
+    let avro = "decode = 'avro'\ntenants.key.avro = 'shop'";
+    let debezium = format!("{json}\nunwrap = 'debezium'");
+    let event = r#"{"op":"c","before":null,"after":{"shop":"acme"},"source":{"table":"orders"}}"#;
+    for (keys, value, expected) in [
+        (json, r#"{"shop":"a\u0063me"}"#.into(), "acme"),
+        (json, r#"{"shop":42}"#.into(), "42"),
+        (json, r#"{"shop":{"id":1}}"#.into(), ""),
+        (json, r#"{"shop":"acme", garbage"#.into(), ""),
+        (
+            avro,
+            framed(1, &[vec![2], counted("acme")].concat()),
+            "acme",
+        ),
+        (avro, framed(1, &[0]), ""),
+        (&debezium, event.into(), "acme"),
+    ] {
+        assert_eq!(tenant(keys, record(value)), expected, "{keys}");
+    }
+}

@@ -1,0 +1,155 @@
+//! The source, the topology and the handler of the benchmarks with tenants.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use axum::body::Bytes;
+use axum::http::StatusCode;
+use axum::routing::post;
+use axum::serve::ListenerExt;
+use rdkafka::producer::BaseRecord;
+use redrive_testkit::load::Sender;
+use serde::Deserialize;
+use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
+
+use crate::found;
+use crate::load;
+use crate::planned::FAST;
+use crate::process::now;
+use crate::stage::{Bench, PARTITIONS, Shape, Topic};
+use crate::value::Values;
+
+pub(crate) mod cost;
+pub(crate) mod isolation;
+pub(crate) mod rates;
+
+const TENANTS: u32 = 50;
+const DECODE: &str = "decode = 'json'";
+
+/// The fields that precede those of an order.
+#[derive(Clone, Copy, Deserialize)]
+struct Order {
+    tenant: u32,
+    number: u32,
+}
+
+impl Order {
+    fn send(self, sender: &Sender, topic: &str, partition: Option<i32>) -> Result<()> {
+        let Self { tenant, number } = self;
+        let mut value = format!(r#"{{"tenant":{tenant},"number":{number},"#).into_bytes();
+        value.extend(Values::Json.of(number).into_iter().skip(1));
+        let key = load::key(number);
+        sender.send(BaseRecord {
+            partition,
+            ..BaseRecord::to(topic)
+                .key(key.as_slice())
+                .payload(value.as_slice())
+        })
+    }
+}
+
+/// Produces `records` orders. `tenant` gives the tenant of each number.
+fn load(
+    (stage, source): (&Bench, &Topic<'_>),
+    records: u32,
+    partition: Option<i32>,
+    tenant: impl Fn(u32) -> u32,
+) -> Result<()> {
+    let sender = Sender::new(found::client(&stage.bootstrap).set("linger.ms", "100"))?;
+    for number in 0..records {
+        let tenant = tenant(number);
+        Order { tenant, number }.send(&sender, &source.name, partition)?;
+    }
+    sender.wait();
+    Ok(())
+}
+
+fn source(stage: &Bench, records: u32, tenant: impl Fn(u32) -> u32) -> Result<Topic<'_>> {
+    let source = stage.topic(PARTITIONS)?;
+    load((stage, &source), records, None, tenant)?;
+    Ok(source)
+}
+
+/// A topology with tenants and these further keys. Without a URL, its handler is the passthrough.
+fn shape(url: Option<&str>, keys: &str) -> Shape {
+    Shape {
+        url: url.map(str::to_owned),
+        tiers: ["5s", "1m", "10m"].map(str::to_owned).into(),
+        keys: format!("{DECODE}\ntenants.key.json = '/tenant'\n{keys}"),
+        ..Shape::default()
+    }
+}
+
+#[derive(Clone, Copy, Default)]
+enum Behavior {
+    /// Returns the value after 10 ms.
+    #[default]
+    Succeeds,
+    Hangs,
+    Fails(StatusCode),
+}
+
+/// An HTTP handler. It stops accepting connections on drop.
+struct Handler {
+    url: String,
+    state: Arc<Mutex<HandlerState>>,
+    server: JoinHandle<std::io::Result<()>>,
+}
+
+#[derive(Default)]
+struct HandlerState {
+    /// Those of the tenants 0 and 1. All others succeed.
+    behaviors: [Behavior; 2],
+    /// Each with the time of its response.
+    successes: Vec<(Order, Instant)>,
+}
+
+impl Handler {
+    fn start(stage: &Bench, behaviors: [Behavior; 2]) -> Result<Self> {
+        let listener = stage.runtime.block_on(TcpListener::bind("127.0.0.1:0"));
+        let listener = listener.context("listening")?;
+        let url = format!("http://{}/", listener.local_addr()?);
+        let state = Arc::new(Mutex::new(HandlerState {
+            behaviors,
+            ..HandlerState::default()
+        }));
+        let shared = Arc::clone(&state);
+        let route = post(async move |body: Bytes| (respond(&shared, &body).await, body));
+        let listener = listener.tap_io(|stream| drop(stream.set_nodelay(true)));
+        let server = stage
+            .runtime
+            .spawn(axum::serve(listener, route).into_future());
+        Ok(Self { url, state, server })
+    }
+
+    fn state(&self) -> MutexGuard<'_, HandlerState> {
+        lock(&self.state)
+    }
+}
+
+impl Drop for Handler {
+    fn drop(&mut self) {
+        self.server.abort();
+    }
+}
+
+async fn respond(state: &Mutex<HandlerState>, body: &[u8]) -> StatusCode {
+    let Ok(order) = serde_json::from_slice::<Order>(body) else {
+        return StatusCode::BAD_REQUEST;
+    };
+    let index = usize::try_from(order.tenant).unwrap_or(usize::MAX);
+    let behavior = lock(state).behaviors.get(index).copied();
+    match behavior.unwrap_or_default() {
+        Behavior::Succeeds => tokio::time::sleep(FAST).await,
+        Behavior::Hangs => tokio::time::sleep(Duration::MAX).await,
+        Behavior::Fails(status) => return status,
+    }
+    lock(state).successes.push((order, now()));
+    StatusCode::OK
+}
+
+fn lock(state: &Mutex<HandlerState>) -> MutexGuard<'_, HandlerState> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
+}
