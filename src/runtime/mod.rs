@@ -214,12 +214,7 @@ fn run_with(
                 audit: topology.audit.name.clone(),
                 transactional_id: format!("{}.{}.{instance}.{thread}", topology.app, pipeline.name),
                 batch_bytes,
-                topology: StoredTopology::of(
-                    &pipeline,
-                    &config.engine.default_id,
-                    config.engine.version_precision,
-                    config.unwrap,
-                ),
+                topology: StoredTopology::of(&pipeline, &config.engine, config.unwrap),
             };
             let setup = WorkerSetup {
                 transactor,

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
 use crate::admin_api::AdminPort;
+use crate::binary::Binary;
 use crate::control::redrive;
 use crate::handler::{HandlerResponse, HttpHandler, text_response};
 use crate::payments::Payments;
@@ -183,7 +184,7 @@ fn a_paused_tenant_waits_in_kafka_across_a_kill_and_keeps_the_order_of_its_keys(
 }
 
 #[test]
-fn a_reloaded_rate_and_a_removed_table_both_release_deferred_records() {
+fn deferred_records_prevent_unsafe_changes_and_survive_a_reload_and_the_removal_of_the_table() {
     let (plain, open) = (draft(), Probes::on_free_port());
     let plain = plain.listen(open.address());
     let slow = with_tenants(&plain, ", rate = '1/1h', expose-names = true");
@@ -204,6 +205,34 @@ fn a_reloaded_rate_and_a_removed_table_both_release_deferred_records() {
     send(&mut payments, &[("a", ACME), ("e", ACME)]);
     await_deferred(&payments, 2);
     assert_eq!(worker.end().code(), Some(0));
+    let other = Kafka::shared().topic("other", 1);
+    let by_field = slow
+        .clone()
+        .order("key.json = '/key'\nco-partitioned = true");
+    for (changed, key) in [(by_field, "`order.key`"), (slow.source(&other), "`source`")] {
+        let refused = Binary::run(&changed.text(Kafka::shared()), 0);
+        eventually("the change is refused", || {
+            let ready = open.ask("/ready").map(|it| it.text).unwrap_or_default();
+            ready.contains(&format!("{key} has changed")) && ready.contains("deferred records")
+        });
+        assert_eq!(refused.end().code(), Some(0));
+    }
+    let (code, stdout, stderr) = redrive(
+        &payments.text,
+        &[
+            "topics",
+            "grow",
+            "--partitions",
+            "2",
+            "--partitioner",
+            "murmur2",
+        ],
+    );
+    assert!(
+        code != Some(0) && stderr.contains("has deferred records"),
+        "{stdout}{stderr}"
+    );
+
     payments.text = plain.text(Kafka::shared());
     let worker = payments.run(0);
     payments.drain();

@@ -4,9 +4,9 @@ export const NOW = Date.UTC(2026, 0, 15, 9, 30);
 const WEEK = 7 * 86400;
 const DELAYS = { 'source': null, 'retry.5s': 5, 'retry.1m': 60, 'retry.1h': 3600, 'replay': null, 'control': null };
 const SPANS = [10, 30, 60, 120, 300, 600, 1200, 1800, 2700, 3600];
-const COUNTS = ['due', 'waiting', 'uncommitted', 'finished', 'withdrawn', 'lost', 'classic'];
+const COUNTS = ['due', 'deferred', 'waiting', 'uncommitted', 'finished', 'withdrawn', 'lost', 'classic'];
 const AT_REST = {
-  due: 0, waiting: 0, uncommitted: 0, finished: 0, withdrawn: 0, lost: 0, classic: 0, due_lag_seconds: 0, next_due_seconds: null,
+  due: 0, deferred: 0, waiting: 0, uncommitted: 0, finished: 0, withdrawn: 0, lost: 0, classic: 0, due_lag_seconds: 0, next_due_seconds: null,
   retention_margin: 4_800_000, expires_in_seconds: null, stalled_seconds: 0, pinned_seconds: 0,
 };
 
@@ -62,7 +62,7 @@ function pipeline(findings, { name = 'payments', size = 12, load = {}, rates = [
   return {
     pipeline: name, group: `shop.${name}`, at: NOW, took_seconds: 0.02, state, reason, next, findings, warnings: [],
     incident: null, needs_attention: Boolean(rest.incident) || findings.some(of => of.needs_person), nothing_succeeds: false, failure: null,
-    recent_calls: { succeeded: rates[1] * 30, failed: 0, consecutive_failures: 0, age_seconds: 0 }, stale: null,
+    recent_calls: { succeeded: rates[1] * 30, failed: 0, consecutive_failures: 0, age_seconds: 0 }, stale: null, tenants: null,
     exit_code: Number(findings.some(of => of.needs_person)), tasks: size, total: total(lanes), lanes,
     held: [{ partition: 7, records: hour ? 38 : 0, oldest_seconds: hour ? 740 : 0, blocked_seconds: 0, version_keys: 52_310 }],
     cases: cases({}),

@@ -124,6 +124,23 @@ describe('the views of records', () => {
     await Promise.all([closed, says(page, /Cancelled/)]);
   });
 
+  test('names tenants as text, and pauses only the chosen one', async () => {
+    const name = '<img src=x> & co';
+    const tenants = names => ({ is_full: false, top: names.map(of => ({ name: of, state: 'breaker-open', deferred: 1200, failures: 7 })) });
+    answers['GET tenants'] = [200, { tenants: tenants([name, '', null]) }];
+    server.send(lag(busy({ at: Date.now() + 3_600_000, tenants: tenants([null, null, null]) })));
+    await page.goto(server.url);
+    await says(page, /<img src=x> & co breaker-open 1,200 7 .* no tenant .* #3/);
+    await assertWhole(page);
+    await inTwoLooks(page, 'tenants');
+    await page.getByRole('row', { name: /& co/ }).getByRole('link', { name: 'Pause' }).click();
+    await says(page, /Tenant: <img src=x> & co/);
+    answers['POST pause'] = [200, { counts: { obeyed: 12 }, responses: [] }];
+    await click('Pause this tenant');
+    await says(page, /Paused the tenant in 12 tasks/);
+    assert.deepEqual(asked.at(-1), ['POST pause', { tenant: name, yes: true }]);
+  });
+
   test('offers a viewer no action', async () => {
     answers['GET session'] = person('viewer');
     await page.goto(server.url);

@@ -190,6 +190,8 @@ pub struct DeferredLoad {
 }
 
 impl DeferredLoad {
+    pub const RECORD_OVERHEAD: usize = 512;
+
     pub const fn new(
         partition: Partition,
         epoch: Epoch,
@@ -212,7 +214,7 @@ impl DeferredLoad {
     pub fn weight(record: &Record) -> usize {
         let values = record.headers.iter().map(|header| &header.value);
         let parts = values.chain([&record.key, &record.value]).flatten();
-        512 + parts.map(|bytes| bytes.len()).sum::<usize>()
+        Self::RECORD_OVERHEAD + parts.map(|bytes| bytes.len()).sum::<usize>()
     }
 }
 

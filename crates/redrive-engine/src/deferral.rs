@@ -48,8 +48,6 @@ pub(crate) struct Deferral {
     /// The tenants that may have records to load or to admit.
     awake: BTreeSet<Tenant>,
     is_loading: bool,
-    /// Records below this offset may have been executed.
-    doubt_end: Option<Offset>,
     paused: BTreeSet<Tenant>,
     unwritten: Unwritten,
 }
@@ -74,6 +72,8 @@ struct Backlog {
     skipped: BTreeSet<Offset>,
     loaded: BTreeMap<Offset, Loaded>,
     loaded_bytes: usize,
+    /// Includes all loaded records that are next for their keys.
+    heads: BTreeSet<Offset>,
 }
 
 /// A deferred record that was read and decoded again.
@@ -97,7 +97,6 @@ impl Deferral {
         let mut deferral = Self {
             keys: found.records.iter().collect(),
             backlogs: found.records.counts().keys().map(backlog).collect(),
-            doubt_end: last.map(Offset::next),
             stored: found.records,
             paused: found.paused,
             unwritten: Unwritten::deleting(found.obsolete),
@@ -160,16 +159,9 @@ impl Deferral {
         self.picked.get(&offset) == Some(&Stage::Admitted)
     }
 
-    pub(crate) fn is_in_doubt(&self, offset: Offset) -> bool {
-        Some(offset) < self.doubt_end
-    }
-
     /// A record was settled as deferred.
     pub(crate) fn on_deferred(&mut self, envelope: &Envelope, order: &OrderPolicy) {
         let offset = envelope.origin.offset;
-        if envelope.life.in_doubt {
-            self.doubt_end = self.doubt_end.max(Some(offset.next()));
-        }
         if let Some(stage @ Stage::Admitted) = self.picked.get_mut(&offset) {
             *stage = Stage::Returned;
         } else if let Some(key) = digest(envelope, order)
@@ -219,7 +211,8 @@ impl Deferral {
         end: Offset,
         offsets: &mut Vec<Offset>,
     ) {
-        let max_bytes = max_bytes / self.backlogs.len().max(1);
+        let max_bytes = self.share_of(max_bytes);
+        let wanted = wanted.min(1 + max_bytes / DeferredLoad::RECORD_OVERHEAD);
         let has_room =
             |it: &&Backlog| it.loaded.len() <= wanted / 2 && it.loaded_bytes <= max_bytes;
         let Some(backlog) = self.backlogs.get(tenant).filter(has_room) else {
@@ -256,14 +249,25 @@ impl Deferral {
         self.wake();
     }
 
-    pub(crate) fn add_loaded(&mut self, offset: Offset, record: Loaded) -> Option<()> {
+    /// Keeps a record unless its tenant has used up its share of `max_bytes`.
+    pub(crate) fn add_loaded(
+        &mut self,
+        offset: Offset,
+        record: Loaded,
+        max_bytes: usize,
+    ) -> Option<()> {
+        let max_bytes = self.share_of(max_bytes);
         // It may have been given up for an earlier record of its key.
         let stage = self.picked.get_mut(&offset)?;
         let backlog = self.backlogs.get_mut(self.stored.get(offset)?.tenant)?;
+        if backlog.loaded_bytes > max_bytes {
+            self.unpick(offset);
+            return None;
+        }
         *stage = Stage::Loaded;
         backlog.loaded_bytes += record.envelope.weight();
         backlog.loaded.insert(offset, record);
-        Some(())
+        self.note_if_next(offset)
     }
 
     pub(crate) fn has_loaded(&self, tenant: &Tenant) -> bool {
@@ -278,18 +282,19 @@ impl Deferral {
         tenant: &Tenant,
         is_ready: impl Fn(&Envelope) -> bool,
     ) -> Option<Offset> {
-        let mut loaded = self.backlogs.get(tenant)?.loaded.iter();
-        let is_next = |offset| {
-            self.predecessor(offset)
-                .is_none_or(|it| self.is_admitted(it))
-        };
-        let next = loaded.find(|(offset, record)| is_ready(&record.envelope) && is_next(**offset));
-        next.map(|(offset, _)| *offset)
+        let Backlog { heads, loaded, .. } = self.backlogs.get(tenant)?;
+        let is_ready = |offset| loaded.get(offset).is_some_and(|it| is_ready(&it.envelope));
+        heads
+            .iter()
+            .find(|offset| is_ready(offset) && self.is_next(**offset))
+            .copied()
     }
 
     pub(crate) fn admit(&mut self, offset: Offset) -> Option<Loaded> {
         let record = self.take_loaded(offset)?;
         self.picked.insert(offset, Stage::Admitted);
+        self.successor(offset)
+            .and_then(|next| self.note_if_next(next));
         Some(record)
     }
 
@@ -301,9 +306,27 @@ impl Deferral {
         }
     }
 
+    fn share_of(&self, bytes: usize) -> usize {
+        bytes / self.backlogs.len().max(1)
+    }
+
+    fn is_next(&self, offset: Offset) -> bool {
+        self.predecessor(offset)
+            .is_none_or(|it| self.is_admitted(it))
+    }
+
+    /// Must be called when a record is loaded, and when its predecessor is admitted or removed.
+    fn note_if_next(&mut self, offset: Offset) -> Option<()> {
+        let is_head = self.picked.get(&offset) == Some(&Stage::Loaded) && self.is_next(offset);
+        let backlog = self.backlogs.get_mut(self.stored.get(offset)?.tenant)?;
+        backlog.heads.extend(is_head.then_some(offset));
+        Some(())
+    }
+
     fn take_loaded(&mut self, offset: Offset) -> Option<Loaded> {
         let backlog = self.backlogs.get_mut(self.stored.get(offset)?.tenant)?;
         let record = backlog.loaded.remove(&offset)?;
+        backlog.heads.remove(&offset);
         backlog.loaded_bytes -= record.envelope.weight();
         Some(record)
     }
@@ -391,6 +414,7 @@ impl Backlog {
             skipped: BTreeSet::new(),
             loaded: BTreeMap::new(),
             loaded_bytes: 0,
+            heads: BTreeSet::new(),
         }
     }
 }

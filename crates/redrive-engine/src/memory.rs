@@ -109,6 +109,10 @@ impl MemoryBudget {
         self.is_exhausted() && !self.is_full() || !self.queueing.is_empty() && !self.is_half_full()
     }
 
+    pub(crate) const fn are_queues_half_full(&self) -> bool {
+        self.admitted >= self.limit / 4
+    }
+
     const fn is_half_full(&self) -> bool {
         self.admitted >= self.limit / 2
     }

@@ -20,7 +20,7 @@ use redrive_core::time::Timestamp;
 
 use self::guard::Evaluation;
 use self::offsets::OffsetVersions;
-use self::store::KeyStore;
+use self::store::{KeyStore, OrderMode};
 use crate::context::Context;
 use crate::delivery::{CopyForm, DeliveryStage, Disposition, PendingDelivery, Settled};
 use crate::dispatch::{Completion, Dispatcher};
@@ -105,6 +105,27 @@ impl KeyOrder {
     pub(crate) fn is_owned(&self, envelope: &Envelope, order: &OrderPolicy) -> bool {
         let key = self.key_of(envelope, order);
         key.is_some_and(|key| self.owned.contains_key(&key))
+    }
+
+    /// The number of records that queue behind the owner of this one's key.
+    pub(crate) fn queue_length(&self, envelope: &Envelope, order: &OrderPolicy) -> usize {
+        let queue = self
+            .key_of(envelope, order)
+            .and_then(|key| self.owned.get(&key));
+        queue.map_or(0, VecDeque::len)
+    }
+
+    /// Whether a new record would be parked while `least` or more are held.
+    pub(crate) fn would_park(
+        &self,
+        envelope: &Envelope,
+        order: &OrderPolicy,
+        least: usize,
+    ) -> bool {
+        let store = self.store.as_deref();
+        let store = store.filter(|it| it.mode == OrderMode::Arrival && it.held.count() >= least);
+        let state = store.and_then(|store| store.held.get(self.key_of(envelope, order)?));
+        state.is_some_and(|it| !it.blockers.waiting.is_empty() || it.has_unreleased())
     }
 
     /// Whether records can be held behind their key.
@@ -403,6 +424,10 @@ fn settle(
     if fate == Disposition::Defer {
         task.deferral
             .on_deferred(&pending.envelope, &cx.policy.order);
+        if cx.policy.verifies() && pending.envelope.life.in_doubt {
+            task.dispatch
+                .mark_held_in_doubt(pending.envelope.origin.offset);
+        }
     }
     invariant::check_attempts(id, &pending.envelope, &fate, cx);
     // Stopping the calls would not prevent the guard's dead letters.

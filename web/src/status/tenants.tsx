@@ -23,7 +23,7 @@ export function Tenants({ pipeline, tenants }: { pipeline: string; tenants: Sche
   const actions = ({ name: tenant, state }: Tenant): VNode | string => !tenant ? '–' : <span class="row">
     <a href={recordsAddress(pipeline, 'waiting', { tenant })}>Retries</a>
     <a href={lettersAddress(pipeline, 'list', { tenant })}>Dead letters</a>
-    {may('operator') && state !== 'paused' && <a href={recordsAddress(pipeline, 'pause', { tenant })}>Pause</a>}
+    {may('operator') && <a href={recordsAddress(pipeline, 'pause', { tenant })}>Pause</a>}
     {may('operator') && state !== 'running' && <a href={recordsAddress(pipeline, 'resume', { tenant })}>Resume</a>}
   </span>;
   return <div class="part">

@@ -95,6 +95,16 @@ impl StoredDeferrals {
         self.records.is_empty() && self.paused.is_empty() && self.is_readable()
     }
 
+    pub const fn has_records(&self) -> bool {
+        !self.records.is_empty()
+    }
+
+    /// Whether some records are in a topic with another name.
+    pub fn has_other_source(&self, name: &TopicName) -> bool {
+        let source = SourceId::new(name, None);
+        self.sources.values().any(|of| !of.matches(source))
+    }
+
     /// Compares the entries with the current source, and with the count in its offset metadata.
     pub fn restore(self, source: SourceId, counted: Option<DeferredSummary>) -> RestoredDeferrals {
         let mut records = self.records;

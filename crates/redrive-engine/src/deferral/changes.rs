@@ -159,6 +159,7 @@ impl Deferral {
             if !self.picked.contains_key(&offset) {
                 self.revisit(offset);
             }
+            self.note_if_next(offset);
         }
         for offset in &changes.added {
             // A record that is read again after a rewind may be on its way already.

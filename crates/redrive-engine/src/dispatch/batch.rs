@@ -218,12 +218,11 @@ impl Dispatcher {
         {
             batches.records -= call.partitions.len();
             if scope != OutcomeScope::Cancelled {
-                self.adapt_concurrency(
-                    DESTINATION,
-                    call.ticket,
-                    load_of_batch(&outcomes),
-                    cx.now.mono,
-                );
+                let mut load = load_of_batch(&outcomes);
+                if let Some(tenant) = self.only_tenant(tasks, &outcomes, scope) {
+                    load = self.load_for_all(load, &tenant);
+                }
+                self.adapt_concurrency(DESTINATION, call.ticket, load, cx.now.mono);
             }
         }
         let is_sent = |outcome: &Outcome| !matches!(outcome, Outcome::Failed(failure) if failure.cause.precedes_call());

@@ -61,16 +61,7 @@ impl Dispatcher {
     ) -> Option<Completion> {
         let mut pending = self.end_call(task, id, cx)?;
         if self.batches.is_none() {
-            let load = match load_of(&outcome) {
-                Load::Rejected | Load::TimedOut if self.fails_alone(&pending) => {
-                    Load::NoInformation
-                }
-                load @ (Load::Success
-                | Load::Error
-                | Load::Rejected
-                | Load::TimedOut
-                | Load::NoInformation) => load,
-            };
+            let load = self.load_for_all(load_of(&outcome), &pending.tenant);
             self.adapt_concurrency(pending.destination, pending.ticket, load, cx.now.mono);
         }
         let next = match outcome {
@@ -445,7 +436,9 @@ impl Dispatcher {
         cx: &Context<'_>,
     ) {
         self.failing_keys.record_failure(pending.key);
-        if let Some((tenants, wait)) = self.tenants.as_mut().zip(failure.retry_after) {
+        if let Some((tenants, wait)) = self.tenants.as_mut().zip(failure.retry_after)
+            && !pending.turn.shares_failure
+        {
             tenants.retry_after(&pending.tenant, wait, cx.now.mono);
         }
         if failure.cause == Cause::Cut {

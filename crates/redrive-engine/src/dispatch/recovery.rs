@@ -38,7 +38,7 @@ impl DispatchState {
         self.recovery.inherited.doubt
     }
 
-    /// Whether the held record with this source offset may have been executed.
+    /// Whether the held or deferred record with this source offset may have been executed.
     pub(crate) fn is_held_in_doubt(&self, origin: Offset) -> bool {
         self.recovery
             .inherited
@@ -176,15 +176,16 @@ pub(super) fn restore(task: &mut Task, found: &Restored, cx: &mut Context<'_>) {
             (false, true) => most + cx.policy.flow.window + cx.options.out_of_order.queued,
             (false, false) => previous.doubt,
         };
-        // Any record that is held now may have been released.
+        // Any record that is held or deferred now may have been released.
+        let deferred = task.deferral.stored().iter().next_back();
         let source_end = found.ends.first().filter(|_| is_stale).copied();
         let all = source_end.or(found.lanes.first().map(|source| source.offset()));
         let held = if inherited.doubt > 0 {
-            all
+            all.max(deferred.map(|last| last.offset.next()))
         } else {
             previous.doubt_held
         };
-        inherited.doubt_held = held.filter(|_| cx.policy.order.holds());
+        inherited.doubt_held = held.filter(|_| cx.policy.order.holds() || deferred.is_some());
     }
     if let Some(limit) = cx.policy.failure.crash_limit {
         inherited.starts = previous.starts;

@@ -80,6 +80,8 @@ enum Place {
 pub(crate) struct Turn {
     slots: usize,
     since: Monotonic,
+    /// Whether its call has failed as a whole, with records of other tenants.
+    pub(super) shares_failure: bool,
 }
 
 /// The slots of a worker. Each call has room for `per_call` records.
@@ -521,5 +523,9 @@ fn start_turn(activity: &mut Activity, capacity: Capacity, now: Monotonic) -> Tu
     let slots = slots_of_next(activity, capacity);
     activity.slots += slots;
     activity.bucket.take(now);
-    Turn { slots, since: now }
+    Turn {
+        slots,
+        since: now,
+        shares_failure: false,
+    }
 }

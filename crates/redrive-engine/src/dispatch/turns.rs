@@ -4,13 +4,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use redrive_core::batch::OutcomeScope;
 use redrive_core::envelope::DeliveryId;
+use redrive_core::outcome::Outcome;
 use redrive_core::position::{Lane, TierIndex};
 use redrive_core::route;
 use redrive_core::tenant::{Tenant, TenantState, TenantStatus, top_tenants};
 use redrive_core::time::Monotonic;
 
 use super::breaker::Signal;
+use super::concurrency::Load;
 use super::lookahead::Lookahead;
 use super::queue::{self, End};
 use super::skip::{self, Postponed};
@@ -28,8 +31,14 @@ const PROBE_EVERY: Duration = Duration::from_secs(5);
 const LONGEST_POSTPONEMENT: Duration = Duration::from_secs(60);
 
 impl Dispatcher {
-    /// Whether a new source record is deferred for its tenant.
-    pub(crate) fn defers(&self, task: &Task, tenant: &Tenant, cx: &Context<'_>) -> bool {
+    /// Whether a new source record is deferred for its tenant, or because it `crowds` out other tenants.
+    pub(crate) fn defers(
+        &self,
+        task: &Task,
+        tenant: &Tenant,
+        crowds: impl FnOnce() -> bool,
+        cx: &Context<'_>,
+    ) -> bool {
         let Some(tenants) = &self.tenants else {
             return false;
         };
@@ -37,7 +46,7 @@ impl Dispatcher {
             let is_congested = tenants.is_congested(tenant, self.capacity(cx), cx.now.mono);
             is_congested.is_some_and(|it| it || task.deferral.has_backlog(tenant))
         };
-        (is_paused(task, tenant) || is_behind()) && can_defer(task, tenant, cx)
+        (is_paused(task, tenant) || is_behind() || crowds()) && can_defer(task, tenant, cx)
     }
 
     pub(crate) fn demand(&self, task: &Task, tenant: &Tenant, cx: &Context<'_>) -> Demand {
@@ -235,7 +244,7 @@ impl Dispatcher {
         signal: Signal,
         now: Monotonic,
     ) {
-        if signal.is_failure() && self.fails_alone(pending) {
+        if signal.is_failure() && self.fails_alone(&pending.tenant) {
             self.destinations.probe_again(pending.call, now);
         } else {
             self.destinations.record_signal(pending.call, signal, now);
@@ -246,10 +255,38 @@ impl Dispatcher {
         }
     }
 
-    pub(super) fn fails_alone(&self, pending: &PendingDelivery) -> bool {
+    /// What a call says about the load of the handler. One tenant's own failures say nothing.
+    pub(super) fn load_for_all(&self, load: Load, tenant: &Tenant) -> Load {
+        let is_own = matches!(load, Load::Rejected | Load::TimedOut) && self.fails_alone(tenant);
+        if is_own { Load::NoInformation } else { load }
+    }
+
+    /// The tenant of a batch that has only one. Otherwise notes which records share a failure.
+    pub(super) fn only_tenant(
+        &self,
+        tasks: &mut Tasks,
+        outcomes: &[(DeliveryId, Outcome)],
+        scope: OutcomeScope,
+    ) -> Option<Tenant> {
+        self.tenants.as_ref()?;
+        let mut tenants =
+            (outcomes.iter()).filter_map(|(id, _)| Some(running(tasks, *id)?.tenant.clone()));
+        let first = tenants.next()?;
+        if tenants.all(|other| other == first) {
+            return Some(first);
+        }
+        for (id, _) in outcomes.iter().filter(|_| scope == OutcomeScope::Call) {
+            if let Some(pending) = running(tasks, *id) {
+                pending.turn.shares_failure = true;
+            }
+        }
+        None
+    }
+
+    fn fails_alone(&self, tenant: &Tenant) -> bool {
         self.tenants
             .as_ref()
-            .is_some_and(|it| it.fails_alone(&pending.tenant))
+            .is_some_and(|it| it.fails_alone(tenant))
     }
 
     fn capacity(&self, cx: &Context<'_>) -> Capacity {
@@ -278,6 +315,14 @@ pub(super) fn is_paused_at(task: &Task, id: DeliveryId) -> bool {
             .is_some_and(|it| is_paused(task, &it.tenant))
 }
 
+fn running(tasks: &mut Tasks, id: DeliveryId) -> Option<&mut PendingDelivery> {
+    let DeliveryStage::Running(pending) = tasks.current(id.partition, id.epoch)?.stage_mut(id)?
+    else {
+        return None;
+    };
+    Some(pending)
+}
+
 fn is_paused(task: &Task, tenant: &Tenant) -> bool {
     task.deferral.paused().contains(tenant)
 }
@@ -287,10 +332,10 @@ fn can_defer(task: &Task, tenant: &Tenant, cx: &Context<'_>) -> bool {
 }
 
 /// `None` if the record must stay. A deferred record is read again as it was produced, so one that
-/// has had a call cannot be deferred.
+/// has been executed cannot be deferred.
 fn exit_of(task: &Task, id: DeliveryId, cx: &Context<'_>) -> Option<Exit> {
     let pending = task.waiting(id).filter(|_| task.can_call())?;
-    if pending.is_source_record(id.lane) && pending.started_at.is_none() {
+    if pending.is_source_record(id.lane) && pending.executions == 0 {
         let fits = id.lane == Lane::Held || can_defer(task, &pending.tenant, cx);
         return fits.then_some(Exit::Defer);
     }

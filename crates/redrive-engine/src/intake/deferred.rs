@@ -17,6 +17,12 @@ use crate::delivery::Disposition;
 use crate::dispatch::Dispatcher;
 use crate::task::Task;
 
+/// A key with fewer queued records is not what fills the queues.
+const LONG_QUEUE: usize = 8;
+
+/// Once a task has parked this many records, further ones are deferred instead.
+const MAX_PARKED: usize = 1_000;
+
 /// Replaces the admission of a source record that must wait for its key or its tenant.
 pub(super) fn screen(
     task: &Task,
@@ -33,7 +39,8 @@ pub(super) fn screen(
     let follows = |key| deferral.precedes(key, offset).is_some();
     let is_deferred = cx.policy.order.key_of(envelope).is_some_and(follows)
         || deferral.stored().get(offset).is_some()
-        || matches!(admission, Admission::Deliver { .. }) && dispatcher.defers(task, tenant, cx);
+        || matches!(admission, Admission::Deliver { .. })
+            && dispatcher.defers(task, tenant, || crowds_out_others(task, envelope, cx), cx);
     if !is_deferred {
         return admission;
     }
@@ -41,6 +48,23 @@ pub(super) fn screen(
         envelope: Arc::clone(envelope),
         fate: Disposition::Defer,
     }
+}
+
+/// Whether a record would wait for its key in a queue or a store that stops the source when it is full.
+fn crowds_out_others(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool {
+    let queued = task
+        .lane(Lane::Source)
+        .map_or(0, |it| it.window.behind_key());
+    let is_crowded = queued >= LONG_QUEUE
+        && (queued >= cx.options.out_of_order.queued / 2 || cx.memory.are_queues_half_full());
+    is_crowded && task.order.queue_length(envelope, &cx.policy.order) >= LONG_QUEUE
+        || would_fill_held_records(task, envelope, cx)
+}
+
+fn would_fill_held_records(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool {
+    let order = &cx.policy.order;
+    task.order
+        .would_park(envelope, order, MAX_PARKED.min(order.held.per_key / 2))
 }
 
 /// Admits loaded records as far as their tenants and the window have room, and loads more.
@@ -103,7 +127,7 @@ pub(crate) fn on_loaded(task: &mut Task, mut load: DeferredLoad, cx: &mut Contex
             Admission::Settle { envelope, fate } => (envelope, Some(fate)),
             Admission::Wait { .. } | Admission::SkipVersions { .. } => continue,
         };
-        if cx.policy.verifies() && task.deferral.is_in_doubt(offset) {
+        if task.dispatch.is_held_in_doubt(offset) {
             Arc::make_mut(&mut envelope).life.in_doubt = true;
         }
         let loaded = Loaded {
@@ -111,7 +135,7 @@ pub(crate) fn on_loaded(task: &mut Task, mut load: DeferredLoad, cx: &mut Contex
             fate,
             is_filtered,
         };
-        task.deferral.add_loaded(offset, loaded);
+        task.deferral.add_loaded(offset, loaded, load.max_bytes);
     }
     task.deferral.end_load(&load);
     if task.deferral.needs_commit() {
@@ -168,5 +192,6 @@ fn is_next_of_key(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool {
     };
     let mut earlier = source.window.ready_before(offset);
     !task.order.is_owned(envelope, order)
+        && !would_fill_held_records(task, envelope, cx)
         && !earlier.any(|settled| order.key_of(&settled.envelope) == Some(key))
 }

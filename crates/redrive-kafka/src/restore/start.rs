@@ -10,6 +10,7 @@ use crate::client::config;
 use crate::client::context::CallbackContext;
 use crate::client::error::ClientError;
 use crate::restore::lazy_consumer::LazyConsumer;
+use redrive_core::deferred::DeferredSummary;
 use redrive_core::position::{CommitMark, InitialPartitionCount, Offset, Partition, TopicName};
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Kafka, Pipeline, Start};
@@ -84,9 +85,20 @@ impl StartResolver<'_> {
         list.add_partition(self.pipeline.source.as_str(), partition.0);
         let other = self.other_group.get(self.kafka, config)?;
         let offsets = other.0.committed_offsets(list, self.timeout);
-        let found = offsets.and_then(|offsets| first(&offsets));
-        match found.map_err(|source| refused("fetch another group's offset", source))? {
-            ClientOffset::Offset(offset) => Ok(Offset(offset)),
+        let found = offsets.and_then(|offsets| {
+            let elements = offsets.elements();
+            let deferred = elements
+                .first()
+                .and_then(|it| DeferredSummary::read(it.metadata()));
+            Ok((first(&offsets)?, deferred))
+        });
+        let (offset, deferred) =
+            found.map_err(|source| refused("fetch another group's offset", source))?;
+        match offset {
+            // That group has not handled its deferred records, so the later ones are repeated.
+            ClientOffset::Offset(offset) => {
+                Ok(Offset(deferred.map_or(offset, |it| it.first.0.min(offset))))
+            }
             // That group has no offset for this partition, so all its records are new.
             ClientOffset::Beginning
             | ClientOffset::End

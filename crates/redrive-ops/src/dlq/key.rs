@@ -3,6 +3,7 @@
 use crate::dlq::DlqClient;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::Filter;
+use redrive_core::headers::name;
 use redrive_core::record::Record;
 use redrive_core::tenant::Tenant;
 
@@ -12,12 +13,19 @@ impl DlqClient {
         let mask = &self.pipeline.policy.dead_letters.mask;
         filter.matches_record(letter, mask, |typed| {
             self.has_decoded_key(&letter.record, typed)
-        }) && (filter.tenant.as_ref()).is_none_or(|tenant| self.has_tenant(&letter.record, tenant))
+        }) && (filter.tenant.as_ref()).is_none_or(|tenant| self.has_tenant(letter, tenant))
     }
 
     /// A record whose tenant cannot be determined does not match, and the result gets a warning.
-    fn has_tenant(&self, record: &Record, wanted: &Tenant) -> bool {
-        let found = self.codec().tenant_of(record);
+    fn has_tenant(&self, letter: &DeadLetter, wanted: &Tenant) -> bool {
+        let found = match letter
+            .text(&name::PAYLOAD_REF)
+            .map(|_| self.with_payload(letter.clone()))
+        {
+            None | Some(Ok(None)) => self.codec().tenant_of(&letter.record),
+            Some(Ok(Some(whole))) => self.codec().tenant_of(&whole.record),
+            Some(Err(error)) => Err(error.to_string()),
+        };
         found.map_or_else(
             |error| {
                 self.key_error.replace(Some(error));

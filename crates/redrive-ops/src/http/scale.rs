@@ -8,6 +8,7 @@ use axum::routing::get;
 use serde_json::json;
 
 use crate::lag::Feed;
+use crate::lag::tenants::Tenants;
 
 pub(super) fn routes<S>(feed: Feed) -> Router<S> {
     Router::new()
@@ -36,12 +37,17 @@ async fn scale(State(feed): State<Feed>, Path(name): Path<String>) -> Response {
     let Some(total) = it.total else {
         return unknown(&it.reason);
     };
+    // More workers would not help a tenant that is paused or failing.
+    let stopped = it
+        .tenants
+        .as_ref()
+        .map_or(0, Tenants::deferred_while_stopped);
     let numbers = json!({
         "pipeline": name,
         "at": it.at,
         "state": it.state,
         "tasks": it.tasks,
-        "due": total.due,
+        "due": total.due - stopped.min(total.deferred),
         "due_lag_seconds": total.due_lag_seconds,
         "waiting": total.waiting,
     });

@@ -63,12 +63,16 @@ impl DeferredAges {
             .get(&id.partition)
             .filter(|(_, stamp)| stamp.as_millis() > 0);
         let age = stamp.map(|(_, stamp)| now.since(*stamp).as_secs_f64());
+        // Its worker counts the deleted ones only when their tenant can take calls again.
+        let is_deleted = deferred.first < log.start;
+        let expires_in = retention.zip(age).map(|(kept, age)| kept - age);
         *numbers = numbers.and(LagNumbers {
+            lost: is_deleted.into(),
             due: deferred.count,
             deferred: deferred.count,
             due_lag_seconds: age,
             retention_margin: deferred.first.0.saturating_sub(log.start.0),
-            expires_in_seconds: retention.zip(age).map(|(kept, age)| kept - age),
+            expires_in_seconds: if is_deleted { Some(0.0) } else { expires_in },
             ..LagNumbers::default()
         });
     }

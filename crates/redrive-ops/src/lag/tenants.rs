@@ -111,6 +111,15 @@ impl Tenants {
         })
     }
 
+    /// The deferred records of the listed tenants that can take no calls.
+    pub(crate) fn deferred_while_stopped(&self) -> u64 {
+        let stopped = self
+            .top
+            .iter()
+            .filter(|it| it.state != TenantState::Running.as_str());
+        stopped.map(|it| it.deferred).sum()
+    }
+
     /// Removes the names that must not be served without a login.
     pub(super) fn redact(&mut self) {
         for tenant in self.top.iter_mut().filter(|it| it.private_name.is_some()) {

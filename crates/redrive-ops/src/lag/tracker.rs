@@ -171,9 +171,9 @@ impl Tracker {
             let pace = lag
                 .forecast
                 .filter(|pace| !pace.keeps_up && !inputs.is_halted);
-            self.saw_growth =
-                self.trend
-                    .has_grown(now.mono, lag.total.unwrap_or_default().due, pace);
+            // One tenant's backlog can grow on purpose. Its age decides whether it is at risk.
+            let LagNumbers { due, deferred, .. } = lag.total.unwrap_or_default();
+            self.saw_growth = self.trend.has_grown(now.mono, due - deferred, pace);
             inputs.has_grown = self.saw_growth || pace.is_some() && live_workers.saw_growth();
 
             inputs.unknown = inputs.unknown.or(self.unheard(sample));

@@ -42,7 +42,7 @@ impl ResumeWarning {
                 %partition,
                 count,
                 hint = "restore the records if possible, then run `redrive lag ack`",
-                "deferred records are lost: the source was changed or recreated, or the state topic \
+                "deferred records are lost: the source was recreated, or the state topic \
                  no longer lists them"
             ),
             Self::TierReread(topic) => warn!(

@@ -30,6 +30,8 @@ enum Response {
     Status(u16),
     /// 429 with this many seconds.
     RetryAfter(u64),
+    /// The same, for the whole batch.
+    BatchRetryAfter(u64),
 }
 
 impl Response {
@@ -48,7 +50,9 @@ impl Response {
             Self::Success(latency) => (latency, Outcome::Done(Vec::new())),
             Self::Hang => (timeout, failure(Cause::TimedOut, None)),
             Self::Status(status) => (MS, failure(Cause::status(status), None)),
-            Self::RetryAfter(seconds) => (MS, failure(Cause::status(429), Some(seconds))),
+            Self::RetryAfter(seconds) | Self::BatchRetryAfter(seconds) => {
+                (MS, failure(Cause::status(429), Some(seconds)))
+            }
         }
     }
 }

@@ -30,6 +30,7 @@ impl RestoreLoop {
         state: &RestoredState,
     ) -> Result<(), NotRead> {
         self.check_names(committed, state)?;
+        self.check_source(state)?;
         self.check_order(state)?;
         self.check_ids(partition, committed, state)?;
         let mut lanes = self.pipeline.policy.lanes();
@@ -83,6 +84,16 @@ impl RestoreLoop {
         }
     }
 
+    fn check_source(&self, state: &RestoredState) -> Result<(), NotRead> {
+        if state.deferrals.has_other_source(&self.pipeline.source) {
+            return refuse(
+                "`source` has changed, but the old topic has deferred records; revert the change until \
+                 `redrive lag` shows none",
+            );
+        }
+        Ok(())
+    }
+
     fn check_order(&self, state: &RestoredState) -> Result<(), NotRead> {
         let has_keys = state.keys.as_ref().is_some_and(|keys| {
             !keys.versions.is_empty()
@@ -90,6 +101,16 @@ impl RestoreLoop {
                 || keys.latest.iter().any(|it| !it.attempts.is_empty())
                 || keys.blockers.values().any(Blockers::in_tiers)
         });
+        if let Some(change) = state
+            .settings
+            .change_to(&self.topology.settings, Setting::Key)
+            && state.deferrals.has_records()
+        {
+            return refuse(&format!(
+                "`order.key` has changed {change}, but the order of deferred records depends on it; revert \
+                 the change until `redrive lag` shows none"
+            ));
+        }
         // With offsets, a key without state can still have retries and dead letters with versions.
         let has_keys = has_keys || state.settings.uses_offsets();
         // Offsets store no applied versions. These come from a release that stores no settings.
@@ -132,7 +153,9 @@ impl RestoreLoop {
         let calls = committed.mark.map(|mark| mark.custody).unwrap_or_default();
         let was_interrupted =
             position.standing == Standing::AtLeast || calls.starts > 0 || calls.doubt > 0;
-        if was_interrupted && self.unread(partition, position)? > 0 {
+        if was_interrupted
+            && (state.deferrals.has_records() || self.unread(partition, position)? > 0)
+        {
             return refuse(
                 "`identity` or `edition` has changed the idempotency keys, and the task's last owner may \
                  have left uncommitted calls, which the handler could not deduplicate; run the old \

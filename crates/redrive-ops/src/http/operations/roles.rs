@@ -65,7 +65,7 @@ fn role_to_filter_by(word: &str, mask: &Mask) -> Option<(Role, String)> {
             ))
         }
         // Each may contain a masked field.
-        "key" | "event-id" | "operation-id" | "version" if *mask != Mask::default() => {
+        "key" | "tenant" | "event-id" | "operation-id" | "version" if *mask != Mask::default() => {
             Some((Role::Operator, term.to_owned()))
         }
         _ => None,

@@ -13,7 +13,18 @@ fn deferred_records_are_due_and_their_retention_is_watched() {
     world.play("wait 120");
     assert_eq!(world.lag.state, PipelineState::Behind);
     world.play("retention 400, wait 2");
-    assert_eq!(world.lag.state, PipelineState::AtRisk);
+    assert_eq!(world.lag.state, PipelineState::RetentionRisk);
+    world.play("retention never, delete source 6, wait 2");
+    assert_eq!(world.lag.state, PipelineState::Lost);
     world.play("defer none, wait 2");
     assert_eq!(world.lag.total.unwrap().due, 0);
+}
+
+#[test]
+fn a_growing_backlog_of_one_tenant_is_no_risk_while_most_of_the_retention_is_left() {
+    let mut world = after("arrive 10, wait 2");
+    for count in 1..=60 {
+        world.play(&format!("defer {}@0, wait 10", count * 100));
+    }
+    assert_eq!(world.lag.state, PipelineState::Behind);
 }

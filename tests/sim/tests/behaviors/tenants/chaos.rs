@@ -15,7 +15,7 @@ const HEALED: u64 = 30 * SECOND;
 
 const ORDERS: [&str; 6] = [
     "",
-    "order.while-retrying = 'park'",
+    "order = { while-retrying = 'park', held-per-key = 20 }",
     "order = { guard = 'latest', version = { header = 'rev' } }",
     "order = { guard = 'latest', version = 'offset' }",
     "order = { guard = 'latest', version = 'offset', while-retrying = 'park' }",

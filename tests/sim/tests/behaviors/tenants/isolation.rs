@@ -135,6 +135,47 @@ fn a_burst_is_read_past_and_keeps_most_slots_busy() {
 }
 
 #[test]
+fn a_backlog_with_few_keys_does_not_stop_the_source() {
+    let park = "order.while-retrying = 'park'";
+    for (settings, how) in [
+        ("", Response::Success(200 * MS)),
+        (park, Response::Status(500)),
+    ] {
+        let mut all = records(traffic().take(1_000).chain(backlog(0, 25_000)));
+        for (record, version) in all.iter_mut().filter(|it| it.tenant == Some(0)).zip(1..) {
+            (record.partition, record.key, record.version) = (0, Some(1_000_002), version);
+        }
+        let mut plan = Plan::new(all, first_tenant(how));
+        plan.settings = settings.to_owned();
+        let found = others_p99(&plan, 3);
+        assert!(found <= 40 * MS, "{settings}: {found} µs");
+    }
+}
+
+#[test]
+fn the_retry_after_of_a_mixed_batch_stops_only_the_tenant_that_causes_it() {
+    let mut plan = Plan::new(
+        records(traffic().take(3_000)),
+        first_tenant(Response::BatchRetryAfter(60)),
+    );
+    plan.settings = "handler.http.batch.max-records = 100".to_owned();
+    let found = others_p99(&plan, 5);
+    assert!(found <= 60 * MS, "{found} µs");
+}
+
+#[test]
+fn with_verify_a_backlog_keeps_its_rate_after_a_graceful_handover() {
+    let mut plan = Plan::new(records(backlog(0, 3_000)), |_, _| Response::USUAL);
+    plan.settings = "handler.http.verify.url = 'http://localhost:8080/{operation-id}'".to_owned();
+    plan.incidents = vec![(0, Incident::Pause(0)), (6 * SECOND, Incident::Resume(0))];
+    plan.incidents
+        .extend((0..3).map(|task| (5 * SECOND, Incident::Move(task))));
+    (plan.tenants, plan.until) = (Some("rate = '60/s'".to_owned()), 20 * SECOND);
+    let found = rate(&run(&plan), 0, 8..20);
+    assert!(found >= 55.0, "{found}");
+}
+
+#[test]
 fn slots_are_shared_by_time_and_weight() {
     let all = (0..15_000).map(|n| (0, n % 3));
     let mut plan = Plan::new(records(all), |record, _| {

@@ -416,9 +416,11 @@ impl<'a> World<'a> {
             .iter()
             .map(|n| (plan.handler)(&plan.records[*n], now))
             .collect();
-        let hangs = responses.contains(&Response::Hang);
-        if hangs {
-            responses.fill(Response::Hang);
+        let is_of_call =
+            |it: &&Response| matches!(it, Response::Hang | Response::BatchRetryAfter(_));
+        let of_call = responses.iter().find(is_of_call).copied();
+        if let Some(response) = of_call {
+            responses.fill(response);
         }
         let ends_at = now + responses.iter().map(|it| it.of(timeout).0).max().unwrap();
         let mut outcomes = Vec::new();
@@ -429,7 +431,7 @@ impl<'a> World<'a> {
                 .call((number, &plan.records[number]), from, (now, succeeds_at))?;
             outcomes.push((delivery.id, response.of(timeout).1));
         }
-        let scope = if hangs {
+        let scope = if of_call.is_some() {
             OutcomeScope::Call
         } else {
             OutcomeScope::Record
