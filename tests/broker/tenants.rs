@@ -135,7 +135,10 @@ fn a_paused_tenant_waits_in_kafka_across_a_kill_and_keeps_the_order_of_its_keys(
         &payments,
         &["resend", "--origin", &format!("{source}/0/0-2")],
     );
-    assert!(resend.contains("not-read-yet"), "{resend}");
+    assert!(
+        resend.contains("1: the pipeline has not read them yet"),
+        "{resend}"
+    );
 
     let series = format!("redrive_tenant_deferred_records{{app=\"{}\"", draft.app);
     eventually("the metrics have the tenants", || {
@@ -225,7 +228,7 @@ fn deferred_records_prevent_unsafe_changes_and_survive_a_reload_and_the_removal_
             "--partitions",
             "2",
             "--partitioner",
-            "murmur2",
+            "java",
         ],
     );
     assert!(

@@ -74,7 +74,7 @@ pub(crate) fn read(
     engine.commit_order = CommitOrder::Key;
 
     let exposes_names = switch("expose-names");
-    let key = section.required(parser, "key", "like `key = { json = \"/customer\" }`");
+    let key = section.required(parser, "key", "key = { json = \"/customer\" }");
     let key = key.and_then(|field| part(parser, &field, readable)).ok()?;
     engine.tenants = Some(Arc::new(TenantLimits {
         default,

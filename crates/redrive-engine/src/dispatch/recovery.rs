@@ -178,10 +178,12 @@ pub(super) fn restore(task: &mut Task, found: &Restored, cx: &mut Context<'_>) {
         };
         // Any record that is held or deferred now may have been released.
         let deferred = task.deferral.stored().iter().next_back();
+        let finished = task.lanes.first().and_then(|source| source.finished.end());
         let source_end = found.ends.first().filter(|_| is_stale).copied();
         let all = source_end.or(found.lanes.first().map(|source| source.offset()));
         let held = if inherited.doubt > 0 {
-            all.max(deferred.map(|last| last.offset.next()))
+            all.max(finished)
+                .max(deferred.map(|last| last.offset.next()))
         } else {
             previous.doubt_held
         };

@@ -162,6 +162,13 @@ fn every_record_ends_once_and_in_the_order_of_its_key() {
     check_seeds(120);
 }
 
+#[test]
+fn a_held_record_above_the_committed_offset_is_verified_after_a_crash() {
+    for seed in [1829, 2579] {
+        check(&plan(seed)).unwrap();
+    }
+}
+
 /// One tenant is paused, loses its backlog to retention, and is resumed.
 fn retention_plan(seed: u64) -> Plan {
     let mut plan = Plan::new(records(&mut Random::new(seed), ""), |_, _| Response::USUAL);
