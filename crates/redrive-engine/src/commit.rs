@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::{Part, Restored, Target, TransactionId};
-use redrive_core::finished::{OffsetMetadata, TaskFinished};
+use redrive_core::finished::OffsetMetadata;
 use redrive_core::headers::Packer;
 use redrive_core::policy::Policy;
 use redrive_core::position::{
@@ -239,10 +239,13 @@ impl Committer {
         let of = |task: &OpenTask| {
             let lanes = task.finished.metadata().cloned();
             let lanes = lanes.or_else(|| task.deferrals.has_entries().then(BTreeMap::new))?;
-            let deferred = task.deferrals.summary();
-            Some((task.partition, TaskFinished { lanes, deferred }))
+            Some((task.partition, lanes))
         };
-        OffsetMetadata(self.open_tasks().filter_map(of).collect())
+        let deferred = |task: &OpenTask| Some((task.partition, task.deferrals.summary()?));
+        OffsetMetadata(
+            self.open_tasks().filter_map(of).collect(),
+            self.open_tasks().filter_map(deferred).collect(),
+        )
     }
 
     pub(crate) fn staged_cases(&self, partition: Partition) -> Option<&StagedCases> {

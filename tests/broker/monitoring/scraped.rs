@@ -63,7 +63,7 @@ fn guard_verdicts_client_statistics_and_the_topology_hash_are_exported() {
 fn every_query_has_data_and_every_family_is_documented() {
     let (run, page) = (Run::new(), Probes::on_free_port());
     let _page = run.start(&["page", "--listen", page.address()]);
-    let (http, _http_worker) = idle_http_pipeline();
+    let (http, _http_worker) = http_pipeline_with_tenants();
     let prometheus = Prometheus::start(&[run.probes.address(), page.address(), http.address()]);
     dead_letter_one_record_and_lose_one(&run);
     run.send([
@@ -150,15 +150,18 @@ fn every_query_has_data_and_every_family_is_documented() {
     promtool(&["check", "metrics"], &of_page);
 }
 
-/// Only an HTTP handler has a concurrency limit. The source is empty, so the handler is never
-/// called.
-fn idle_http_pipeline() -> (Probes, Binary) {
+/// Only an HTTP handler has a concurrency limit. The handler is down, and the second record is
+/// deferred for its tenant's rate.
+fn http_pipeline_with_tenants() -> (Probes, Binary) {
     let (kafka, probes) = (Kafka::shared(), Probes::on_free_port());
     let url = format!("http://{}/", Probes::on_free_port().address());
     let draft = TopologyBuilder::new(kafka, 1)
         .http(&url)
+        .tiers(&["30m"])
+        .key("tenants", "{ key.header = 'customer', rate = '1/1h' }")
         .listen(probes.address());
     draft.create(kafka);
+    kafka.produce(&draft.source_topic(), None, &[(None, Some(&b"a"[..])); 2]);
     (probes, Binary::run(&draft.text(kafka), 0))
 }
 

@@ -26,16 +26,14 @@ pub struct FinishedField {
 /// The part of a transaction's offset metadata that [`TaskCommit`] has no field for. It lists only
 /// the tasks whose commit mark has format 2.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct OffsetMetadata(pub BTreeMap<Partition, TaskFinished>);
+pub struct OffsetMetadata(
+    pub BTreeMap<Partition, TaskFinished>,
+    /// Those of them that have deferred records.
+    pub BTreeMap<Partition, DeferredSummary>,
+);
 
-/// What format 2 adds to the offset metadata of a task.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TaskFinished {
-    /// The lanes that have finished offsets.
-    pub lanes: BTreeMap<Lane, FinishedField>,
-    /// The source records that are committed and still wait for their tenants.
-    pub deferred: Option<DeferredSummary>,
-}
+/// The lanes of a task that have finished offsets.
+pub type TaskFinished = BTreeMap<Lane, FinishedField>;
 
 /// Whether the metadata of a source offset says that the state topic has finished offsets, deferred
 /// records or paused tenants.
@@ -84,11 +82,15 @@ impl OffsetMetadata {
             let id = task.topics.get(lane.index()).copied().flatten();
             id.map(|id| LaneMark(id).to_string()).unwrap_or_default()
         };
-        if let Some(finished) = finished.filter(|_| lane == Lane::Source) {
+        if lane == Lane::Source && finished.is_some() {
             text.replace_range(..1, "2");
-            text.extend(finished.deferred.map(|summary| format!(" {summary}")));
+            text.extend(
+                self.1
+                    .get(&task.partition)
+                    .map(|deferred| format!(" {deferred}")),
+            );
         }
-        match finished.and_then(|task| task.lanes.get(&lane)) {
+        match finished.and_then(|lanes| lanes.get(&lane)) {
             None => text,
             Some(field) if text.is_empty() => format!("1 {field}"),
             Some(field) => format!("{text} {field}"),

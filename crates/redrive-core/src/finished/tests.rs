@@ -24,7 +24,7 @@ fn entries(offsets: &FinishedOffsets) -> FinishedEntries {
     entries
 }
 
-fn metadata(lanes: Option<BTreeMap<Lane, FinishedField>>, lane: Lane) -> String {
+fn metadata(lanes: Option<TaskFinished>, lane: Lane) -> String {
     let task = TaskCommit {
         partition: Partition(0),
         epoch: Epoch(1),
@@ -33,16 +33,7 @@ fn metadata(lanes: Option<BTreeMap<Lane, FinishedField>>, lane: Lane) -> String 
         topics: Vec::new(),
     };
     let tasks = lanes.map(|lanes| (task.partition, lanes));
-    let tasks = tasks.map(|(task, lanes)| {
-        (
-            task,
-            TaskFinished {
-                lanes,
-                deferred: None,
-            },
-        )
-    });
-    OffsetMetadata(tasks.into_iter().collect()).of(&task, lane)
+    OffsetMetadata(tasks.into_iter().collect(), BTreeMap::new()).of(&task, lane)
 }
 
 /// These bytes are stored in Kafka. Every later version must read them.

@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 
 use redrive_core::event::Write;
-use redrive_core::finished::{FinishedField, FinishedOffsets, RestoredFinished, finished_entry};
+use redrive_core::finished::{
+    FinishedField, FinishedOffsets, RestoredFinished, TaskFinished, finished_entry,
+};
 use redrive_core::position::Lane;
 
 use super::checkpoint::Checkpoint;
@@ -31,7 +33,7 @@ pub(super) struct FinishedPlan {
     /// The lanes whose entries are written, or deleted if they have none.
     entries: Vec<Lane>,
     /// `None` if the commit mark can have format 1.
-    metadata: Option<BTreeMap<Lane, FinishedField>>,
+    metadata: Option<TaskFinished>,
 }
 
 impl FinishedPlan {
@@ -43,7 +45,7 @@ impl FinishedPlan {
         cx: &Context<'_>,
     ) -> Self {
         let entries = &task.commit.finished_entries;
-        let (mut plan, mut fields) = (Self::default(), BTreeMap::new());
+        let (mut plan, mut fields) = (Self::default(), TaskFinished::new());
         for ((lane, state), count) in task.lanes().zip(counts.iter().copied()) {
             let (finished, stored) = (state.finished_after(count), entries.lanes.get(&lane));
             // Held records are finished by the tombstones of their own entries.
@@ -77,7 +79,7 @@ impl FinishedPlan {
         self.lanes.get(&lane)
     }
 
-    pub(super) const fn metadata(&self) -> Option<&BTreeMap<Lane, FinishedField>> {
+    pub(super) const fn metadata(&self) -> Option<&TaskFinished> {
         self.metadata.as_ref()
     }
 

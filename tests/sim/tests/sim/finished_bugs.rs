@@ -23,14 +23,11 @@ impl World {
         let has_entry = |write: &Write| self.stored_entries(write.partition.0).lanes().len() == 1;
         let replaces = |write: &Write| is_entry(write) && write.value.is_some() && has_entry(write);
         let writes = &mut transaction.writes;
-        let mut fields = metadata.0.values().flat_map(|task| task.lanes.values());
+        let mut fields = metadata.0.values().flat_map(|lanes| lanes.values());
         match bug {
-            Bug::FinishedDropped => metadata.0.values_mut().for_each(|task| task.lanes.clear()),
+            Bug::FinishedDropped => metadata.0.values_mut().for_each(|lanes| lanes.clear()),
             Bug::FinishedCoversHole => {
-                let fields = metadata
-                    .0
-                    .values_mut()
-                    .flat_map(|task| task.lanes.values_mut());
+                let fields = metadata.0.values_mut().flat_map(|lanes| lanes.values_mut());
                 for field in fields.filter(|field| field.is_complete()) {
                     let all = field.listed.ranges()[0].start..field.listed.end().unwrap();
                     field.listed = std::iter::once(all).collect();

@@ -88,7 +88,7 @@ impl World {
         }
         if !metadata.0.is_empty() {
             let lanes = metadata.0.iter().flat_map(|(partition, lanes)| {
-                lanes.lanes.iter().map(move |(lane, field)| {
+                lanes.iter().map(move |(lane, field)| {
                     (partition.0, lane, field.count, field.listed.ranges())
                 })
             });
