@@ -27,6 +27,9 @@ mod activity;
 /// A tenant may hold this many slots for each one that it leaves free. Alone, it gets 7 of 8.
 const SLOTS_PER_FREE_SLOT: usize = 7;
 
+/// One slot in this many is left to tenants that hold none, in case several others hang.
+const SLOTS_PER_RESERVED_SLOT: usize = 16;
+
 /// How often waiting records, backlogs and idle tenants are checked.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -513,10 +516,12 @@ const fn slots_of_next(activity: &Activity, capacity: Capacity) -> usize {
 /// Whether a tenant may hold another slot while this many are free. It may always hold one.
 fn has_slot(activity: &Activity, free: usize, capacity: Capacity) -> bool {
     let (more, weight) = (slots_of_next(activity, capacity), activity.weight);
-    let left = free
-        .saturating_sub(more)
-        .saturating_mul(weight.try_into().unwrap_or(1));
-    activity.slots == 0 || activity.slots + more <= left.saturating_mul(SLOTS_PER_FREE_SLOT)
+    let left = free.saturating_sub(more);
+    let most = left
+        .saturating_mul(weight.try_into().unwrap_or(1))
+        .saturating_mul(SLOTS_PER_FREE_SLOT);
+    activity.slots == 0
+        || activity.slots + more <= most && left >= capacity.slots / SLOTS_PER_RESERVED_SLOT
 }
 
 fn start_turn(activity: &mut Activity, capacity: Capacity, now: Monotonic) -> Turn {

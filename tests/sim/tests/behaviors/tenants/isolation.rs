@@ -109,6 +109,28 @@ fn a_tenant_that_hangs_fails_or_is_paused_does_not_delay_the_others() {
 }
 
 #[test]
+fn tenants_that_start_to_hang_one_after_another_leave_a_slot() {
+    let bursts =
+        (1..=4).flat_map(|n| std::iter::repeat_n((u64::from(n) * 2 * SECOND, 100 + n), 300));
+    let steady = (0..200).map(|n| (n * 100 * MS, 1));
+    let mut plan = Plan::new(records(bursts.chain(steady)), |record, _| {
+        match record.tenant {
+            Some(1) => Response::USUAL,
+            _ => Response::Hang,
+        }
+    });
+    plan.settings = "handler.http.adaptive-concurrency = false".to_owned();
+    let history = run(&plan);
+    for (record, seen) in plan.records.iter().zip(&history.records) {
+        let is_on_time = seen.succeeded_at.is_some_and(|at| at - record.at < SECOND);
+        assert!(
+            record.tenant != Some(1) || is_on_time,
+            "{record:?}: {seen:?}"
+        );
+    }
+}
+
+#[test]
 fn without_the_table_a_tenant_that_hangs_delays_the_others() {
     let plan = Plan {
         tenants: None,
