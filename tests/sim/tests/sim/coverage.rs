@@ -317,7 +317,10 @@ impl World {
         if finished.lanes.values().all(FinishedOffsets::is_empty) {
             return;
         }
-        self.log_line(format_args!("w{slot} restores {finished:?}"));
+        let RestoredFinished { lanes, entries, .. } = finished;
+        self.log_line(format_args!(
+            "w{slot} restores RestoredFinished {{ lanes: {lanes:?}, entries: {entries:?} }}"
+        ));
         let machine = self.slots[slot].machine.as_ref().expect("it is running");
         let doubt = found
             .mark
