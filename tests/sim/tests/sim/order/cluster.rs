@@ -310,7 +310,7 @@ impl Cluster {
 
     /// Lets all remaining work succeed and returns the fates of all records.
     pub(crate) fn finish(mut self) -> History {
-        for _ in 0..MAX_ITERATIONS {
+        for iteration in 0..MAX_ITERATIONS {
             if !self.running.is_empty() {
                 self.answer(0, HandlerResponse::Done);
             } else if self.open.is_some() {
@@ -323,7 +323,10 @@ impl Cluster {
                     .processor
                     .poll_timeout(self.time())
                     .expect("work remains");
-                self.wait(wait.max(Duration::from_millis(1)));
+                // Records that are set aside hop every 100 ms for gap timeouts of up to a minute
+                // each. Later ticks keep that within the limit, which an endless run still reaches.
+                let late = iteration.saturating_sub(MAX_ITERATIONS / 2) as u64;
+                self.wait(wait.max(Duration::from_millis(1 + late)));
             }
         }
         panic!("the run does not finish: {:?}", self.committed);
