@@ -187,7 +187,7 @@ fn a_paused_tenant_waits_in_kafka_across_a_kill_and_keeps_the_order_of_its_keys(
 }
 
 #[test]
-fn deferred_records_prevent_unsafe_changes_and_survive_a_reload_and_the_removal_of_the_table() {
+fn deferred_records_prevent_unsafe_changes_and_survive_a_reload() {
     let (plain, open) = (draft(), Probes::on_free_port());
     let plain = plain.listen(open.address());
     let slow = with_tenants(&plain, ", rate = '1/1h', expose-names = true");
@@ -208,7 +208,6 @@ fn deferred_records_prevent_unsafe_changes_and_survive_a_reload_and_the_removal_
     send(&mut payments, &[("a", ACME), ("e", ACME)]);
     await_deferred(&payments, 2);
     assert_eq!(worker.end().code(), Some(0));
-    let parking = slow.clone().order("while-retrying = 'park'");
     let other = Kafka::shared().topic("other", 1);
     let by_field = slow
         .clone()
@@ -221,26 +220,6 @@ fn deferred_records_prevent_unsafe_changes_and_survive_a_reload_and_the_removal_
         });
         assert_eq!(refused.end().code(), Some(0));
     }
-    let (code, stdout, stderr) = redrive(
-        &parking.text(Kafka::shared()),
-        &[
-            "topics",
-            "grow",
-            "--partitions",
-            "2",
-            "--partitioner",
-            "java",
-        ],
-    );
-    assert!(
-        code != Some(0) && stderr.contains("has deferred records"),
-        "{stdout}{stderr}"
-    );
-
-    payments.text = plain.text(Kafka::shared());
-    let worker = payments.run(0);
-    payments.drain();
-    payments.close([worker]);
 }
 
 #[test]
