@@ -95,7 +95,7 @@ enum CliCommand {
     Page(page::PageArgs),
     /// Pause handler calls until the pipeline is resumed, even across restarts. Dry run without
     /// --yes
-    Pause(pause::PipelineRequestArgs),
+    Pause(pause::PauseArgs),
     /// Resume a paused pipeline and close open circuit breakers. Dry run without --yes
     Resume(resume::ResumeArgs),
     Dlq(dlq::DlqArgs),

@@ -24,9 +24,6 @@ pub(crate) struct PipelineRequestArgs {
     /// Pipeline name. Optional if the topology has only one pipeline
     #[arg(value_name = "PIPELINE")]
     pub(super) pipeline: Option<String>,
-    /// Only this tenant. The empty name stands for records without one
-    #[arg(long, value_name = "NAME")]
-    tenant: Option<String>,
     #[command(flatten)]
     pub(super) request_args: RequestArgs,
     /// Output format
@@ -34,9 +31,19 @@ pub(crate) struct PipelineRequestArgs {
     pub(super) output: OutputFormat,
 }
 
+/// Arguments of `redrive pause` and `redrive resume`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct PauseArgs {
+    /// Only this tenant. The empty name stands for records without one
+    #[arg(long, value_name = "NAME")]
+    tenant: Option<String>,
+    #[command(flatten)]
+    pub(super) request: PipelineRequestArgs,
+}
+
 /// Pauses every task. The exit code is 0 if all tasks applied the request.
 pub(crate) fn run(
-    args: &PipelineRequestArgs,
+    args: &PauseArgs,
     topology: &Topology,
     file: FileFlag<'_>,
     out: &mut dyn Write,
@@ -47,14 +54,17 @@ pub(crate) fn run(
 /// Sends the same request to every task.
 pub(super) fn send_to_all_tasks(
     command: &Command,
-    args: &PipelineRequestArgs,
+    PauseArgs {
+        tenant: tenant_name,
+        request: args,
+    }: &PauseArgs,
     topology: &Topology,
     file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     let pipeline = pipeline_of(topology, args.pipeline.as_deref())?;
     let (name, requester) = (&pipeline.name, args.request_args.requester()?);
-    let tenant = control::tenant_of((topology, pipeline), args.tenant.as_deref())?;
+    let tenant = control::tenant_of((topology, pipeline), tenant_name.as_deref())?;
     let flag = tenant
         .as_ref()
         .map(|it| format!(" --tenant={}", quoted(it.as_str())));
@@ -75,7 +85,7 @@ pub(super) fn send_to_all_tasks(
             }
             OutputFormat::Json => {
                 let asked = [
-                    json!({ "partition": null, "command": command.word(), "tenant": args.tenant }),
+                    json!({ "partition": null, "command": command.word(), "tenant": tenant_name }),
                 ];
                 writeln!(
                     out,

@@ -9,7 +9,7 @@ use anyhow::Result;
 use crate::cli::args::Requester;
 use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::FileFlag;
-use crate::cli::pause::{PipelineRequestArgs, send_to_all_tasks};
+use crate::cli::pause::{PauseArgs, send_to_all_tasks};
 use crate::cli::{BadInput, pipeline_of};
 use redrive_core::control::Command;
 use redrive_core::position::{OffsetRange, Partition};
@@ -23,7 +23,7 @@ pub(crate) struct ResumeArgs {
     #[arg(long, num_args = 1.., value_name = "RANGE", conflicts_with = "tenant")]
     accept_repeats: Vec<String>,
     #[command(flatten)]
-    request: PipelineRequestArgs,
+    target: PauseArgs,
 }
 
 /// Sends the resume requests. The exit code is 0 if all were applied.
@@ -34,12 +34,12 @@ pub(crate) fn run(
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     if args.accept_repeats.is_empty() {
-        return send_to_all_tasks(&Command::Resume, &args.request, topology, file, out);
+        return send_to_all_tasks(&Command::Resume, &args.target, topology, file, out);
     }
-    let pipeline = pipeline_of(topology, args.request.pipeline.as_deref())?;
+    let pipeline = pipeline_of(topology, args.target.request.pipeline.as_deref())?;
     let commands = commands(pipeline, &args.accept_repeats)?;
-    let requester = args.request.request_args.requester()?;
-    if !args.request.request_args.yes() {
+    let requester = args.target.request.request_args.requester()?;
+    if !args.target.request.request_args.yes() {
         print_dry_run(args, pipeline, &requester, file, &commands, out)?;
         return Ok(ExitCode::SUCCESS);
     }
@@ -47,7 +47,7 @@ pub(crate) fn run(
         (topology, pipeline),
         file,
         commands,
-        args.request.output,
+        args.target.request.output,
         out,
     )
 }
@@ -103,7 +103,7 @@ fn print_dry_run(
     out: &mut dyn Write,
 ) -> std::io::Result<()> {
     let by = requester.by();
-    match args.request.output {
+    match args.target.request.output {
         OutputFormat::Text => {
             for (Partition(partition), command) in commands {
                 writeln!(out, "task {partition}  would send: {command}  (by {by})")?;
