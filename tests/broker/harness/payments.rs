@@ -81,16 +81,10 @@ impl Payments {
         );
         let rules = Rules {
             cut: Cut::Running,
+            may_keep_attempt: self.pipeline.policy.limits.breaker.is_some(),
             ..readback::rules(&self.pipeline)
         };
-        let mut report = audit(&rules, &history.expect("read everything back"));
-        if self.pipeline.policy.limits.breaker.is_some() && report.waiting == 0 {
-            // A record that fails while the circuit breaker is open keeps its attempt number. A
-            // real duplicate would have two fates by now.
-            report
-                .findings
-                .retain(|finding| !finding.to_string().contains("has two copies"));
-        }
+        let report = audit(&rules, &history.expect("read everything back"));
         assert!(
             report.is_clean() && report.balances() && report.source == self.sent,
             "{report}"

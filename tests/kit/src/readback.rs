@@ -50,6 +50,7 @@ pub fn rules(pipeline: &Pipeline) -> Rules {
         source: pipeline.source.to_string(),
         delays: policy.ladder.delays.iter().map(millis).collect(),
         most_attempts: policy.ladder.most_attempts(),
+        may_keep_attempt: false,
         event_id: policy.identity.event_id.as_ref().map(in_header),
         default_id: DefaultId::Origin,
         output: OutputValue::AsSource,

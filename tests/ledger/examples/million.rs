@@ -115,6 +115,7 @@ fn rules() -> Rules {
         source: "orders".to_owned(),
         delays: vec![DELAY],
         most_attempts: 9,
+        may_keep_attempt: false,
         event_id: None,
         default_id: DefaultId::Origin,
         output: OutputValue::AsSource,

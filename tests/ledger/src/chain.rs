@@ -139,7 +139,7 @@ impl Known<'_> {
             self.misplaced(&copy.at, findings);
             let attempt = last.map_or(0, |last| last.attempt);
             let hop = last.is_some_and(|last| copy.attempt == last.attempt);
-            let twice = hop && last.is_some_and(|last| last.due <= self.lane_due(last));
+            let twice = hop && last.is_some_and(|last| !self.may_follow(last, copy));
             if twice {
                 let what = format!(
                     "attempt `{attempt}` has two copies, and the first had nothing left to wait for"
@@ -166,6 +166,12 @@ impl Known<'_> {
         for end in &self.life.ends {
             self.ending(last, end, findings);
         }
+    }
+
+    /// Whether `next` may repeat the attempt number of `last`.
+    fn may_follow(&self, last: &Copy, next: &Copy) -> bool {
+        let lane_due = self.lane_due(last);
+        last.due > lane_due || self.rules.may_keep_attempt && next.at.timestamp >= lane_due
     }
 
     fn ending(&self, last: Option<&Copy>, end: &End, findings: &mut Findings) {
@@ -221,6 +227,8 @@ impl Known<'_> {
                 .copies
                 .iter()
                 .rev()
+                // A call that fails without using its attempt is followed by another copy.
+                .filter(|copy| !self.rules.may_keep_attempt || copy.at.timestamp < call.at)
                 .find(|copy| copy.attempt + 1 == call.attempt);
             let lane_due = copy.map(|copy| self.lane_due(copy));
             let due = [call.due, lane_due, copy.map(|copy| copy.due)]

@@ -55,13 +55,9 @@ impl AuditResult {
         } else {
             load::ends(sent)
         };
-        let mut report = audit(&rules, &history);
+        rules.may_keep_attempt = matches!(stage.mode, Mode::Tenants(_));
+        let report = audit(&rules, &history);
         if let Mode::Tenants(_) = stage.mode {
-            // A retry that waits for its tenant, or fails while its breaker is open, keeps its
-            // attempt number. A real duplicate has two fates by now.
-            report
-                .findings
-                .retain(|it| !it.to_string().contains("has two copies"));
             let state = stage.pipeline.state.name.as_str();
             let entries = found::records(&stage.bootstrap, state, Isolation::Committed)?;
             let mut keys = entries.iter().filter_map(|entry| entry.key.as_deref());

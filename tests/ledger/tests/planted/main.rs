@@ -151,6 +151,20 @@ fn two_copies_of_one_attempt_are_doubled() {
 }
 
 #[test]
+fn an_attempt_may_be_kept_only_by_a_copy_that_is_written_after_the_first_was_due() {
+    let is_doubled = |may_keep_attempt, written| {
+        let kinds = planted(|run| {
+            run.rules.may_keep_attempt = may_keep_attempt;
+            run.copy(0, 0, 2, (0, 1), 1, written);
+        });
+        kinds.contains(&Kind::Doubled)
+    };
+    assert!(!is_doubled(true, 5_100));
+    assert!(is_doubled(true, 5_099));
+    assert!(is_doubled(false, 5_100));
+}
+
+#[test]
 fn a_fate_and_a_copy_that_would_be_handled_again_are_torn() {
     let kinds = planted(|run| {
         run.commit(Role::Tier(1), 0, 0);

@@ -16,6 +16,7 @@ pub(super) fn rules() -> Rules {
         source: "orders".to_owned(),
         delays: vec![5_000, 10_000],
         most_attempts: 3,
+        may_keep_attempt: false,
         event_id: None,
         default_id: DefaultId::Origin,
         output: OutputValue::AsSource,
