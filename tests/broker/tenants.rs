@@ -187,7 +187,7 @@ fn a_paused_tenant_waits_in_kafka_across_a_kill_and_keeps_the_order_of_its_keys(
 }
 
 #[test]
-fn deferred_records_prevent_unsafe_changes_and_survive_a_reload() {
+fn deferred_records_prevent_unsafe_changes_and_survive_a_reload_and_the_removal_of_the_table() {
     let (plain, open) = (draft(), Probes::on_free_port());
     let plain = plain.listen(open.address());
     let slow = with_tenants(&plain, ", rate = '1/1h', expose-names = true");
@@ -208,6 +208,7 @@ fn deferred_records_prevent_unsafe_changes_and_survive_a_reload() {
     send(&mut payments, &[("a", ACME), ("e", ACME)]);
     await_deferred(&payments, 2);
     assert_eq!(worker.end().code(), Some(0));
+    let parking = slow.clone().order("while-retrying = 'park'");
     let other = Kafka::shared().topic("other", 1);
     let by_field = slow
         .clone()
@@ -220,6 +221,22 @@ fn deferred_records_prevent_unsafe_changes_and_survive_a_reload() {
         });
         assert_eq!(refused.end().code(), Some(0));
     }
+    let (code, stdout, stderr) = redrive(
+        &parking.text(Kafka::shared()),
+        &["topics", "grow", "--partitioner", "java"],
+    );
+    assert!(
+        code != Some(0) && stdout.contains("has deferred records"),
+        "{stdout}{stderr}"
+    );
+
+    payments.text = plain.text(Kafka::shared());
+    let worker = payments.run(0);
+    payments.drain();
+    assert_eq!(worker.end().code(), Some(0));
+    let mut numbers = outputs(&payments.pipeline);
+    numbers.sort_unstable();
+    assert_eq!(numbers, [0, 1, 2, 3, 4, 5]);
 }
 
 #[test]
