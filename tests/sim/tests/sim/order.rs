@@ -246,7 +246,7 @@ fn is_among(outputs: &[RecordInfo], info: &RecordInfo, value: impl Fn(&[u8]) -> 
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 400, max_shrink_time: 60_000, ..ProptestConfig::default() })]
 
     #[test]
     fn latest_guard_emits_rising_versions_and_justifies_every_fate(
