@@ -394,8 +394,10 @@ mod soak {
         .expect("schemathesis; run `scripts/setup soak`");
         let report = String::from_utf8_lossy(&run.stdout);
         println!("{report}");
+        let document = include_str!("../../docs/openapi.json");
+        let tested = format!("Tested: {}\n", document.matches("\"operationId\"").count());
         assert!(
-            run.status.success() && report.contains("Tested: 33"),
+            run.status.success() && report.contains(&tested),
             "{}",
             String::from_utf8_lossy(&run.stderr)
         );
