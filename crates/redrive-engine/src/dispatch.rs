@@ -26,7 +26,7 @@ use redrive_core::time::{Monotonic, Timestamp};
 
 use self::attempt::FailingKeys;
 use self::batch::Batches;
-use self::concurrency::NextCall;
+use self::concurrency::{NextCall, Purpose};
 use self::cut::CutCalls;
 use self::destination::{DestinationId, Destinations, Router};
 use self::isolation::{CrashIsolation, IsolationStep};
@@ -564,7 +564,11 @@ impl Dispatcher {
             return NextCall::Later;
         }
         let calls = self.calls_for(self.destinations.get(to).in_flight);
-        self.destinations.next_call(to, calls, cx.now.mono)
+        let purpose = self
+            .tenants
+            .as_ref()
+            .map_or(Purpose::Work, Tenants::purpose);
+        self.destinations.next_call(to, calls, purpose, cx.now.mono)
     }
 
     /// The number of calls that carry this many records in flight.

@@ -26,6 +26,14 @@ const QUICK_EXTRA_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval between further extra calls. The whole handler probably hangs by then.
 const EXTRA_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Before the first success, this many calls in flight do not count against a waiting tenant. With the
+/// defaults, the first hanging tenant can take five, and there is room for four more such tenants.
+const CALLS_OF_HANGING_TENANTS: usize = 9;
+
+/// An unresponsive handler gets at most this many calls per timeout for waiting tenants. With the
+/// defaults, that is about the rate of an open breaker's probes.
+const TENANT_CALLS_PER_TIMEOUT: u32 = 8;
+
 /// What the end of a call says about the handler's load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Load {
@@ -48,10 +56,13 @@ pub(crate) enum NextCall {
     Later,
 }
 
-/// Whether a call tests a handler that seems to be down.
+/// Why a call is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     Work,
+    /// Work, while a tenant waits that has no call in flight. Its calls may not hang like the others.
+    WaitingTenant,
+    /// It tests a handler that seems to be down.
     Probe,
 }
 
@@ -78,6 +89,8 @@ pub(crate) struct ConcurrencyLimiter {
     started: u64,
     /// When a call last started or ended.
     active_at: Monotonic,
+    /// When a call last started or got a response.
+    progressed_at: Monotonic,
     /// The extra calls since the last success.
     extra_calls: usize,
     responsiveness: Responsiveness,
@@ -99,6 +112,7 @@ impl ConcurrencyLimiter {
             usual: None,
             started: 0,
             active_at: Monotonic::default(),
+            progressed_at: Monotonic::default(),
             extra_calls: 0,
             responsiveness: Responsiveness::Undecided,
         }
@@ -115,9 +129,14 @@ impl ConcurrencyLimiter {
         if !self.is_full(in_flight) {
             return NextCall::after(self.throttle.idle_until(in_flight, now));
         }
+        let since = match purpose {
+            Purpose::Work | Purpose::Probe => self.active_at,
+            // Extra calls that hang also time out one interval apart, and would each restart the wait.
+            Purpose::WaitingTenant => self.progressed_at,
+        };
         match self.extra_interval(in_flight, purpose) {
-            Some(interval) if now.since(self.active_at) >= interval => NextCall::Now,
-            Some(interval) => NextCall::At(self.active_at.plus(interval)),
+            Some(interval) if now.since(since) >= interval => NextCall::Now,
+            Some(interval) => NextCall::At(since.plus(interval)),
             None => NextCall::Later,
         }
     }
@@ -131,7 +150,8 @@ impl ConcurrencyLimiter {
     ) -> CallPermit {
         let is_extra = self.is_full(in_flight);
         self.extra_calls += usize::from(is_extra);
-        (self.active_at, self.started) = (now, self.started + 1);
+        (self.active_at, self.progressed_at) = (now, now);
+        self.started += 1;
         CallPermit {
             started: now,
             number: self.started,
@@ -150,6 +170,9 @@ impl ConcurrencyLimiter {
         now: Monotonic,
     ) -> Responsiveness {
         self.active_at = now;
+        if matches!(load, Load::Success | Load::Error | Load::Rejected) {
+            self.progressed_at = now;
+        }
         let latency = now.since(permit.started);
         match load {
             Load::Success => {
@@ -194,19 +217,31 @@ impl ConcurrencyLimiter {
     /// How long nothing must happen before an extra call. Calls that are more than a latency apart
     /// cannot build a queue.
     fn extra_interval(&self, in_flight: usize, purpose: Purpose) -> Option<Duration> {
-        let is_work = purpose == Purpose::Work;
-        // After timeouts, the handler may still work on the abandoned calls.
-        if in_flight >= self.ceiling
-            || is_work && self.responsiveness == Responsiveness::Unresponsive
-        {
+        if in_flight >= self.ceiling {
             return None;
+        }
+        // After timeouts, the handler may still work on the abandoned calls.
+        if self.responsiveness == Responsiveness::Unresponsive {
+            match purpose {
+                Purpose::Work => return None,
+                Purpose::WaitingTenant => {
+                    let latency = self.usual.unwrap_or_default();
+                    return Some((self.timeout / TENANT_CALLS_PER_TIMEOUT).max(latency * 2));
+                }
+                Purpose::Probe => {}
+            }
         }
         let ends_in_time =
             |latency: Duration| latency.mul_f64(float(in_flight + 1)) <= self.timeout / 2;
         let Some(usual) = self.usual else {
             // All that is known is that the latency exceeds the time so far.
-            let waited = EXTRA_INTERVAL.mul_f64(float(self.extra_calls + 1));
-            return (!is_work || ends_in_time(waited)).then_some(EXTRA_INTERVAL);
+            let intervals = match purpose {
+                Purpose::Work => self.extra_calls + 1,
+                Purpose::WaitingTenant => in_flight.saturating_sub(CALLS_OF_HANGING_TENANTS),
+                Purpose::Probe => 0,
+            };
+            let waited = EXTRA_INTERVAL.mul_f64(float(intervals));
+            return ends_in_time(waited).then_some(EXTRA_INTERVAL);
         };
         let interval = match self.throttle.is_full(in_flight) {
             true => usual * 4,

@@ -158,7 +158,13 @@ impl Destinations {
     }
 
     /// When the concurrency limits of a destination with this many calls in flight allow another.
-    pub(super) fn next_call(&self, id: DestinationId, calls: usize, now: Monotonic) -> NextCall {
+    pub(super) fn next_call(
+        &self,
+        id: DestinationId,
+        calls: usize,
+        purpose: Purpose,
+        now: Monotonic,
+    ) -> NextCall {
         let (destination, breaker) = (self.get(id), self.breaker(id));
         let ramp = breaker.ramp_step().map(|(calls, _)| calls);
         if destination
@@ -169,15 +175,16 @@ impl Destinations {
         {
             return NextCall::Later;
         }
-        let purpose = if breaker.is_failing() {
-            Purpose::Probe
-        } else {
-            Purpose::Work
+        let Some(limiter) = &destination.limiter else {
+            return NextCall::Now;
         };
-        let limiter = destination.limiter.as_ref();
-        limiter.map_or(NextCall::Now, |limiter| {
-            limiter.next_call(calls, purpose, now)
-        })
+        let next = limiter.next_call(calls, purpose, now);
+        if breaker.is_failing() {
+            // The call is a probe too. Either purpose can allow it first.
+            next.min(limiter.next_call(calls, Purpose::Probe, now))
+        } else {
+            next
+        }
     }
 
     pub(super) fn record_start(

@@ -18,6 +18,7 @@ use redrive_core::time::Monotonic;
 
 use self::activity::Activity;
 use super::breaker::Signal;
+use super::concurrency::Purpose;
 use super::queue::share_of;
 use super::rate::TokenBucket;
 use crate::deferral::LOAD_SIZE;
@@ -63,6 +64,8 @@ pub(super) struct Tenants {
     used: Duration,
     slots: usize,
     waiting: usize,
+    /// Whether a tenant that held no slot has had a turn since the call queues were last empty.
+    has_queued_newcomer: bool,
     /// The two tenants whose calls ended last, the latest first, and whether the handler responded.
     last_results: [Option<(Tenant, bool)>; 2],
     sweep_at: Option<Monotonic>,
@@ -137,6 +140,7 @@ impl Tenants {
             used: Duration::ZERO,
             slots: 0,
             waiting: 0,
+            has_queued_newcomer: false,
             last_results: [None, None],
             sweep_at: None,
         }
@@ -183,7 +187,7 @@ impl Tenants {
         };
         let is_first = !next.is_some_and(|next| has_slot(next, free, capacity));
         (is_first && self.active.get(tenant).is_none_or(is_free))
-            .then(|| self.update(tenant, now, |activity| start_turn(activity, capacity, now)))
+            .then(|| self.start(tenant, capacity, now))
     }
 
     pub(super) fn wait(&mut self, tenant: &Tenant, id: DeliveryId, now: Monotonic) {
@@ -214,9 +218,39 @@ impl Tenants {
         Some((tenant, next?.0))
     }
 
-    /// Starts the turn of the record that [`Self::next`] has returned.
+    /// Starts the turn of a record that no longer waits here.
     pub(super) fn start(&mut self, tenant: &Tenant, capacity: Capacity, now: Monotonic) -> Turn {
-        self.update(tenant, now, |activity| start_turn(activity, capacity, now))
+        let (slots, held) = self.update(tenant, now, |activity| {
+            let slots = slots_of_next(activity, capacity);
+            activity.slots += slots;
+            activity.bucket.take(now);
+            (slots, activity.slots)
+        });
+        self.has_queued_newcomer |= slots == held;
+        Turn {
+            slots,
+            since: now,
+            shares_failure: false,
+        }
+    }
+
+    /// Whether the next turn goes to a tenant that holds no slot.
+    pub(super) fn next_holds_no_slot(&self) -> bool {
+        matches!(self.turns.keys().next(), Some((0, ..)))
+    }
+
+    /// Every record that has had its turn has left the call queues.
+    pub(super) const fn on_queues_empty(&mut self) {
+        self.has_queued_newcomer = false;
+    }
+
+    /// `WaitingTenant` if a tenant with no call in flight is in the call queues, or has the next turn.
+    pub(super) fn purpose(&self) -> Purpose {
+        if self.has_queued_newcomer || self.next_holds_no_slot() {
+            Purpose::WaitingTenant
+        } else {
+            Purpose::Work
+        }
     }
 
     /// Frees the slots of a record, if it holds any.
@@ -522,15 +556,4 @@ fn has_slot(activity: &Activity, free: usize, capacity: Capacity) -> bool {
         .saturating_mul(SLOTS_PER_FREE_SLOT);
     activity.slots == 0
         || activity.slots + more <= most && left >= capacity.slots / SLOTS_PER_RESERVED_SLOT
-}
-
-fn start_turn(activity: &mut Activity, capacity: Capacity, now: Monotonic) -> Turn {
-    let slots = slots_of_next(activity, capacity);
-    activity.slots += slots;
-    activity.bucket.take(now);
-    Turn {
-        slots,
-        since: now,
-        shares_failure: false,
-    }
 }

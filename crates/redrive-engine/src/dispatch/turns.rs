@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use redrive_core::batch::OutcomeScope;
 use redrive_core::envelope::DeliveryId;
+use redrive_core::limits::Share;
 use redrive_core::outcome::Outcome;
 use redrive_core::position::{Lane, TierIndex};
 use redrive_core::route;
@@ -17,7 +18,7 @@ use super::concurrency::Load;
 use super::lookahead::Lookahead;
 use super::queue::{self, End};
 use super::skip::{self, Postponed};
-use super::tenants::{Capacity, Demand};
+use super::tenants::{Capacity, Demand, Tenants};
 use super::{Completion, Dispatcher, recovery};
 use crate::context::Context;
 use crate::delivery::{DeliveryStage, Disposition, PendingDelivery};
@@ -134,6 +135,9 @@ impl Dispatcher {
             return false;
         };
         tenants.end(&pending.tenant, &mut pending.turn, now);
+        if is_next {
+            tenants.on_queues_empty();
+        }
         if is_paused {
             self.leaving.push_back(id);
         } else if is_isolated {
@@ -162,11 +166,18 @@ impl Dispatcher {
             })
             .filter_map(|(at, to, share)| Some(tasks.get(at)?.dispatch.queued.of(to, share).len()))
             .sum();
-        let wanted = match self.lookahead {
-            Lookahead::None => capacity.per_call,
-            Lookahead::Source | Lookahead::All => capacity.window,
+        if queued == 0 {
+            tenants.on_queues_empty();
+        }
+        let mut has_new = (self.destinations.iter()).any(|it| it.scheduler.has_new_records());
+        let wanted = |tenants: &Tenants, has_new: bool| match self.lookahead {
+            // The probes need a first attempt, and a record of each tenant. Any more would go before
+            // other tenants once the breaker closes.
+            Lookahead::Source if !has_new || tenants.next_holds_no_slot() => capacity.window,
+            Lookahead::None | Lookahead::Source => capacity.per_call,
+            Lookahead::All => capacity.window,
         };
-        while queued < wanted {
+        while queued < wanted(tenants, has_new) {
             let (tenant, id) = tenants.next(&self.limits.shares, capacity, now)?;
             let Some(task) = tasks.current(id.partition, id.epoch) else {
                 continue;
@@ -179,6 +190,7 @@ impl Dispatcher {
                 let to = pending.destination;
                 queue::push(task, id, to, End::Back);
                 queued += 1;
+                has_new |= queue::share_of(id.lane) == Share::New;
             }
         }
         Some(())

@@ -66,6 +66,21 @@ fn others_p99(plan: &Plan, from: u64) -> u64 {
     latencies[latencies.len() * 99 / 100]
 }
 
+/// The highest latency of tenant 1 while all other tenants hang.
+fn longest_wait_beside_hangs(all: impl Iterator<Item = (u64, u32)>, settings: &str) -> u64 {
+    let mut plan = Plan::new(records(all), |record, _| match record.tenant {
+        Some(1) => Response::USUAL,
+        _ => Response::Hang,
+    });
+    plan.settings = settings.to_owned();
+    let history = run(&plan);
+    let all = plan.records.iter().zip(&history.records);
+    all.filter(|(record, _)| record.tenant == Some(1))
+        .map(|(record, seen)| seen.succeeded_at.unwrap_or(u64::MAX) - record.at)
+        .max()
+        .unwrap()
+}
+
 /// The calls per second of a tenant.
 fn rate(history: &History, tenant: u32, seconds: Range<u64>) -> f64 {
     let calls = history.calls.iter();
@@ -113,20 +128,85 @@ fn tenants_that_start_to_hang_one_after_another_leave_a_slot() {
     let bursts =
         (1..=4).flat_map(|n| std::iter::repeat_n((u64::from(n) * 2 * SECOND, 100 + n), 300));
     let steady = (0..200).map(|n| (n * 100 * MS, 1));
-    let mut plan = Plan::new(records(bursts.chain(steady)), |record, _| {
-        match record.tenant {
-            Some(1) => Response::USUAL,
-            _ => Response::Hang,
-        }
-    });
-    plan.settings = "handler.http.adaptive-concurrency = false".to_owned();
-    let history = run(&plan);
-    for (record, seen) in plan.records.iter().zip(&history.records) {
-        let is_on_time = seen.succeeded_at.is_some_and(|at| at - record.at < SECOND);
+    for settings in ["", "handler.http.adaptive-concurrency = false"] {
+        let found = longest_wait_beside_hangs(bursts.clone().chain(steady.clone()), settings);
+        assert!(found < SECOND, "{settings}: {found} µs");
+    }
+}
+
+#[test]
+fn tenants_that_hang_when_a_worker_starts_do_not_block_the_others_until_the_timeout() {
+    for (hanging, from, settings) in [
+        (1, 0, "handler.http.timeout = '10s'"),
+        (1, 8, ""),
+        (2, 8, ""),
+        (3, 0, ""),
+        (5, 0, ""),
+    ] {
+        let backlogs = (0..hanging).flat_map(|n| backlog(100 + n, 100));
+        let steady = (1..100).map(|n| (from * SECOND + n * 100 * MS, 1));
+        let found = longest_wait_beside_hangs(backlogs.chain(steady), settings);
         assert!(
-            record.tenant != Some(1) || is_on_time,
-            "{record:?}: {seen:?}"
+            found <= u64::from(hanging + 1) * SECOND,
+            "{hanging} hang, others from {from} s: {found} µs"
         );
+    }
+}
+
+#[test]
+fn a_tenant_that_arrives_after_only_hanging_ones_were_called_waits_for_no_timeout() {
+    // Two that hang alone open the pipeline's breaker, which probes every 5 s.
+    for (hanging, most) in [(1, 3 * SECOND), (2, 11 * SECOND)] {
+        for (successes, from) in [(0, 70), (0, 100), (1, 35), (1, 70)] {
+            let bursts = (0..hanging * 100).map(|n| (SECOND, 100 + n / 100));
+            let steady = (1..60).map(|n| (from * SECOND + n * 200 * MS, 1));
+            let all = backlog(1, successes).chain(bursts).chain(steady);
+            let found = longest_wait_beside_hangs(all, "");
+            assert!(
+                found <= most,
+                "{hanging} hang after {successes} successes, others from {from} s: {found} µs"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_handler_that_has_never_responded_gets_few_calls_however_many_tenants_wait() {
+    for (tenants, calls) in [(1, 5), (2, 5), (50, 11)] {
+        let all = (0..300).map(|n| (0, n % tenants));
+        let mut plan = Plan::new(records(all), |_, _| Response::Hang);
+        plan.until = 29 * SECOND;
+        assert_eq!(run(&plan).calls.len(), calls, "{tenants} tenants");
+    }
+}
+
+#[test]
+fn without_a_breaker_waiting_tenants_let_an_unresponsive_handler_catch_up() {
+    let all = (0..600).map(|n| (u64::from(n) * 200 * MS, n % 50));
+    let mut plan = Plan::new(records(all), |_, now| match now / SECOND {
+        0 => Response::USUAL,
+        _ => Response::Hang,
+    });
+    plan.settings = "limits.breaker = 'off'".to_owned();
+    let history = run(&plan);
+    let found: f64 = (0..50).map(|it| rate(&history, it, 90..120)).sum();
+    assert!((0.03..0.3).contains(&found), "{found} calls/s");
+}
+
+#[test]
+fn a_new_record_passes_its_tenants_retry_while_only_retries_keep_the_breaker_open() {
+    // Each tenant has a good and a bad record. One more arrives while the bad ones are retried.
+    let pairs = (0..80).map(|n| (u64::from(n) * 20 * MS, n / 2));
+    for tenant in [19, 29, 39] {
+        let all = records(pairs.clone().chain([(20 * SECOND, tenant)]));
+        let plan = Plan::new(all, |record, _| match record.key.unwrap() % 2 {
+            0 => Response::USUAL,
+            _ => Response::Status(503),
+        });
+        let history = run(&plan);
+        assert!(history.breaker_opened);
+        let at = history.records[80].succeeded_at;
+        assert!(at.is_some_and(|at| at < 21 * SECOND), "{tenant}: {at:?}");
     }
 }
 
