@@ -509,10 +509,8 @@ impl Tenants {
             self.active.insert(tenant.clone(), activity);
             return self.update(tenant, now, change);
         };
-        match activity.place.take() {
-            Some(Place::Turns(rank)) => drop(self.turns.remove(&rank)),
-            Some(Place::Blocked(at)) => drop(self.blocked.remove(&(at, tenant.clone()))),
-            None => activity.used = activity.used.max(self.used),
+        if activity.place.is_none() {
+            activity.used = activity.used.max(self.used);
         }
         (self.slots, self.waiting) = (
             self.slots - activity.slots,
@@ -521,19 +519,31 @@ impl Tenants {
         let result = change(activity);
         let waiting = activity.waiting();
         (self.slots, self.waiting) = (self.slots + activity.slots, self.waiting + waiting);
-        if waiting == 0 || activity.is_open() && activity.slots > 0 {
-            return result;
-        }
-        activity.place = Some(if let Some(at) = activity.blocked_until(now) {
-            self.blocked.insert((at, tenant.clone()));
-            Place::Blocked(at)
+        let place = if waiting == 0 || activity.is_open() && activity.slots > 0 {
+            None
+        } else if let Some(at) = activity.blocked_until(now) {
+            Some(Place::Blocked(at))
         } else {
-            self.last_number += 1;
             let share = activity.slots * 10_000 / activity.weight.try_into().unwrap_or(1);
-            let rank = (share, activity.used, self.last_number);
-            self.turns.insert(rank, tenant.clone());
-            Place::Turns(rank)
-        });
+            // Most changes leave the rank as it is.
+            if let Some(Place::Turns((listed_share, listed_time, _))) = activity.place
+                && (listed_share, listed_time) == (share, activity.used)
+            {
+                return result;
+            }
+            self.last_number += 1;
+            Some(Place::Turns((share, activity.used, self.last_number)))
+        };
+        match std::mem::replace(&mut activity.place, place) {
+            Some(Place::Turns(rank)) => drop(self.turns.remove(&rank)),
+            Some(Place::Blocked(at)) => drop(self.blocked.remove(&(at, tenant.clone()))),
+            None => {}
+        }
+        match place {
+            Some(Place::Turns(rank)) => drop(self.turns.insert(rank, tenant.clone())),
+            Some(Place::Blocked(at)) => drop(self.blocked.insert((at, tenant.clone()))),
+            None => {}
+        }
         result
     }
 }

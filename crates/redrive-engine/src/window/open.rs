@@ -14,6 +14,8 @@ pub(super) struct OpenRecords {
     /// The first slot is never vacant.
     slots: VecDeque<(Offset, Option<WindowEntry>)>,
     len: usize,
+    /// The slot that was last changed. One event looks up its record several times.
+    latest: usize,
 }
 
 impl OpenRecords {
@@ -40,12 +42,14 @@ impl OpenRecords {
     }
 
     pub(super) fn get_mut(&mut self, offset: Offset) -> Option<&mut WindowEntry> {
-        self.slots.get_mut(self.index(offset)?)?.1.as_mut()
+        self.latest = self.index(offset)?;
+        self.slots.get_mut(self.latest)?.1.as_mut()
     }
 
     /// Adds a record whose offset is higher than all others.
     pub(super) fn push(&mut self, entry: WindowEntry) {
         self.len += 1;
+        self.latest = self.slots.len();
         self.slots.push_back((entry.offset, Some(entry)));
     }
 
@@ -71,12 +75,16 @@ impl OpenRecords {
     }
 
     fn index(&self, offset: Offset) -> Option<usize> {
+        let is_at = |index| self.slots.get(index).is_some_and(|(at, _)| *at == offset);
+        if is_at(self.latest) {
+            return Some(self.latest);
+        }
         let (first, _) = self.slots.front()?;
         let guess = usize::try_from(offset.0.checked_sub(first.0)?).ok()?;
         // The guess is right unless offsets in between have no slot.
-        match self.slots.get(guess) {
-            Some((found, _)) if *found == offset => Some(guess),
-            Some(_) | None => self.slots.binary_search_by_key(&offset, |(at, _)| *at).ok(),
+        if is_at(guess) {
+            return Some(guess);
         }
+        self.slots.binary_search_by_key(&offset, |(at, _)| *at).ok()
     }
 }
