@@ -45,7 +45,7 @@ fn one_of_two_processes_is_killed_and_every_record_has_one_fate() {
         .collect();
 
     let topics = readback::topics(pipeline).unwrap();
-    let rules = readback::rules(pipeline);
+    let rules = readback::rules(&topology, pipeline);
     let watching = LedgerWatch::start(kafka.bootstrap(), &pipeline.group, &topics, rules.clone());
     let text = draft.text(kafka);
     let (mut first, second) = (Binary::run(&text, 0), Binary::run(&text, 1));

@@ -17,7 +17,7 @@ use crate::binary::Binary;
 use crate::control::redrive;
 use crate::expired::delete_group;
 use crate::handler::{HttpHandler, text_response};
-use crate::ledger::audit;
+use crate::ledger::{Rules, audit};
 use crate::positions::delete_before;
 use crate::probe::Probes;
 use crate::process::eventually;
@@ -30,6 +30,7 @@ struct SlowKey {
     kafka: &'static Kafka,
     draft: TopologyBuilder,
     pipeline: Pipeline,
+    rules: Rules,
     handler: HttpHandler,
     _runtime: Runtime,
 }
@@ -44,7 +45,8 @@ impl SlowKey {
         let draft = TopologyBuilder::new(kafka, 1)
             .http(&handler.url)
             .drain("1s");
-        let pipeline = draft.create(kafka).pipelines.remove(0);
+        let topology = draft.create(kafka);
+        let pipeline = topology.pipelines[0].clone();
         let pair = |n| {
             let other = format!("other {n}");
             [
@@ -61,6 +63,7 @@ impl SlowKey {
         Self {
             kafka,
             draft,
+            rules: readback::rules(&topology, &pipeline),
             pipeline,
             handler,
             _runtime: runtime,
@@ -121,7 +124,7 @@ impl SlowKey {
         readback::committed_to_the_ends(bootstrap, group, &topics).unwrap();
         assert_eq!(process.end().code(), Some(0));
         let history = readback::history(bootstrap, group, &topics, Some(self.handler.starts()));
-        let report = audit(&readback::rules(&self.pipeline), &history.unwrap());
+        let report = audit(&self.rules, &history.unwrap());
         assert!(report.is_clean() && report.output == outputs, "{report}");
 
         let mut calls = BTreeMap::<_, usize>::new();

@@ -233,10 +233,7 @@ fn deferred_records_prevent_unsafe_changes_and_survive_a_reload_and_the_removal_
     payments.text = plain.text(Kafka::shared());
     let worker = payments.run(0);
     payments.drain();
-    assert_eq!(worker.end().code(), Some(0));
-    let mut numbers = outputs(&payments.pipeline);
-    numbers.sort_unstable();
-    assert_eq!(numbers, [0, 1, 2, 3, 4, 5]);
+    assert_eq!(payments.close([worker]).output, 6);
 }
 
 #[test]

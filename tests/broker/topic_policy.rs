@@ -15,7 +15,7 @@ use serde_json::Value;
 use crate::binary::Binary;
 use crate::dead_letters::incident::ends;
 use crate::handler::{HandlerResponse, HttpHandler, text_response};
-use crate::ledger::{DefaultId, Rules, audit};
+use crate::ledger::audit;
 use crate::process::eventually;
 use crate::readback;
 use crate::refused_records::alter;
@@ -126,18 +126,14 @@ fn the_demo_pipeline_runs_without_segment_settings_and_short_retention() {
     eventually("every record has its fate", || {
         ["orders.done", "shop.orders.dlq"].map(|topic| kafka.read(topic).len()) == [21, 1]
     });
-    let pipeline = &Topology::compile(&text, "orders.toml", &Process)
-        .unwrap()
-        .pipelines[0];
+    let topology = Topology::compile(&text, "orders.toml", &Process).unwrap();
+    let pipeline = &topology.pipelines[0];
     let topics = readback::topics(pipeline).unwrap();
     readback::committed_to_the_ends(kafka.bootstrap(), &pipeline.group, &topics).unwrap();
     assert_eq!(process.end().code(), Some(0));
     let starts = Some(handler.starts());
     let history = readback::history(kafka.bootstrap(), &pipeline.group, &topics, starts);
-    let rules = Rules {
-        default_id: DefaultId::Unique,
-        ..readback::rules(pipeline)
-    };
+    let rules = readback::rules(&topology, pipeline);
     let report = audit(&rules, &history.unwrap());
     assert!(report.is_clean(), "{report}");
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::Release;
 use crate::ledger;
-use crate::ledger::{DefaultId, Order, Role, Seen};
+use crate::ledger::{Order, Role, Seen};
 use crate::readback;
 use crate::scenario::{PARTITIONS, Scenario, Worker};
 use redrive_testkit::wait::eventually;
@@ -256,9 +256,8 @@ pub(crate) fn audit(scenario: &Scenario, name: &str, replayed: &[String]) -> (us
         "each replayed dead letter has one output"
     );
 
-    let mut rules = readback::rules(pipeline);
+    let mut rules = readback::rules(&scenario.topology, pipeline);
     if scenario.topology.edition == Edition::Two {
-        rules.default_id = DefaultId::Unique;
         // Outputs also get the response's content type, which the ledger would report as a changed header.
         for output in history
             .records

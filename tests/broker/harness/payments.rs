@@ -15,16 +15,24 @@ pub(crate) struct Payments {
     pub(crate) pipeline: Pipeline,
     pub(crate) text: String,
     pub(crate) sent: usize,
+    rules: Rules,
 }
 
 impl Payments {
     /// Creates the pipeline's topics.
     pub(crate) fn of(draft: &TopologyBuilder) -> Self {
         let kafka = Kafka::shared();
+        let topology = draft.create(kafka);
+        let pipeline = &topology.pipelines[0];
         Self {
-            pipeline: draft.create(kafka).pipelines.remove(0),
+            pipeline: pipeline.clone(),
             text: draft.text(kafka),
             sent: 0,
+            rules: Rules {
+                cut: Cut::Running,
+                may_keep_attempt: pipeline.policy.limits.breaker.is_some(),
+                ..readback::rules(&topology, pipeline)
+            },
         }
     }
 
@@ -79,12 +87,7 @@ impl Payments {
             &topics,
             None,
         );
-        let rules = Rules {
-            cut: Cut::Running,
-            may_keep_attempt: self.pipeline.policy.limits.breaker.is_some(),
-            ..readback::rules(&self.pipeline)
-        };
-        let report = audit(&rules, &history.expect("read everything back"));
+        let report = audit(&self.rules, &history.expect("read everything back"));
         assert!(
             report.is_clean() && report.balances() && report.source == self.sent,
             "{report}"

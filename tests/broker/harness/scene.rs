@@ -16,7 +16,7 @@ use crate::binary::{Binary, CapturedLog};
 use crate::found::{self, Isolation};
 use crate::group::{marks, writers};
 use crate::handler::{HandlerResponse, HttpHandler, text_response};
-use crate::ledger::{Report, audit};
+use crate::ledger::{Report, Rules, audit};
 use crate::process::eventually;
 use crate::readback;
 use crate::support::Kafka;
@@ -72,6 +72,7 @@ pub(crate) enum Calls {
 pub(crate) struct TestPipeline {
     pub(crate) kafka: &'static Kafka,
     pub(crate) pipeline: Pipeline,
+    rules: Rules,
     pub(crate) handler: HttpHandler,
     calls: Calls,
     text: String,
@@ -127,9 +128,10 @@ impl TestPipeline {
         );
         let draft = add(draft.drain("30s"));
         let topology = draft.create(kafka);
-        let pipeline = topology.pipelines.into_iter().next().unwrap();
+        let pipeline = topology.pipelines[0].clone();
         Self {
             kafka,
+            rules: readback::rules(&topology, &pipeline),
             pipeline,
             handler,
             calls,
@@ -306,7 +308,7 @@ impl TestPipeline {
     /// Starts a ledger watch.
     pub(crate) fn watch(&self) -> LedgerWatch {
         let topics = readback::topics(&self.pipeline).unwrap();
-        let rules = readback::rules(&self.pipeline);
+        let rules = self.rules.clone();
         LedgerWatch::start(self.kafka.bootstrap(), &self.pipeline.group, &topics, rules)
             .expect("a watch")
     }
@@ -317,7 +319,7 @@ impl TestPipeline {
         let watched = watching
             .finish(Some(&self.handler.starts()))
             .expect("everything was watched");
-        report.join(&readback::rules(&self.pipeline), &watched);
+        report.join(&self.rules, &watched);
         report
     }
 
@@ -331,10 +333,7 @@ impl TestPipeline {
             &topics,
             starts,
         );
-        let report = audit(
-            &readback::rules(&self.pipeline),
-            &history.expect("read everything back"),
-        );
+        let report = audit(&self.rules, &history.expect("read everything back"));
         assert_eq!(report.source, self.sent, "what was sent is there");
         report
     }

@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::RDKafkaErrorCode;
+use redrive_core::options;
 use redrive_core::policy::Source;
-use redrive_topology::model::Pipeline;
+use redrive_topology::model::{Pipeline, Topology};
 
 use crate::ends::OffsetFetcher;
 use crate::found::{self, FetchedRecord, Isolation, client};
@@ -39,7 +40,7 @@ pub fn topics(pipeline: &Pipeline) -> Option<Vec<(Role, String)>> {
 }
 
 /// The ledger rules for a fully drained pipeline whose handler echoes its input.
-pub fn rules(pipeline: &Pipeline) -> Rules {
+pub fn rules(topology: &Topology, pipeline: &Pipeline) -> Rules {
     let policy = &pipeline.policy;
     let in_header = |source: &Source| match source {
         Source::Header(name) => name.as_str().to_owned(),
@@ -52,7 +53,10 @@ pub fn rules(pipeline: &Pipeline) -> Rules {
         most_attempts: policy.ladder.most_attempts(),
         may_keep_attempt: false,
         event_id: policy.identity.event_id.as_ref().map(in_header),
-        default_id: DefaultId::Origin,
+        default_id: match topology.settings(pipeline).engine.default_id {
+            options::DefaultId::Origin => DefaultId::Origin,
+            options::DefaultId::Unique { .. } => DefaultId::Unique,
+        },
         output: OutputValue::AsSource,
         order: Order::FirstTries,
         guard: Guard::None,

@@ -15,7 +15,7 @@ use redrive_topology::environment::{Environment, Process, Unreadable};
 use redrive_topology::model::Topology;
 use tokio::runtime::Runtime;
 
-use crate::ledger::{DefaultId, Role, Rules};
+use crate::ledger::{Role, Rules};
 use crate::readback;
 
 const PARTITIONS: i32 = 6;
@@ -62,10 +62,7 @@ impl DemoPipeline {
             .first()
             .context("the topology has no pipeline")?;
         let topics = readback::topics(pipeline).context("the pipeline has no output")?;
-        let rules = Rules {
-            default_id: DefaultId::Unique,
-            ..readback::rules(pipeline)
-        };
+        let rules = readback::rules(&topology, pipeline);
         Ok(Self {
             rules,
             group: pipeline.group.clone(),

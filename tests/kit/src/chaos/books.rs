@@ -11,7 +11,7 @@ use super::stage::RoundPipeline;
 use crate::found::{self, Isolation};
 use crate::handler::HttpHandler;
 use crate::readback;
-use redrive_ledger::{DefaultId, Kind, Order, Report, audit};
+use redrive_ledger::{Kind, Order, Report, audit};
 
 /// The ledger's results for a round.
 #[derive(Clone, Debug)]
@@ -40,9 +40,8 @@ impl AuditResult {
         let topics = readback::topics(&stage.pipeline).context("the pipeline has an output")?;
         let starts = Some(handler.starts());
         let mut history = readback::history(&stage.bootstrap, group, &topics, starts)?;
-        let mut rules = readback::rules(&stage.pipeline);
+        let mut rules = stage.rules.clone();
         let planned = if let Some(lossy) = stage.mode.lossy() {
-            rules.default_id = DefaultId::Unique;
             rules.order = Order::All;
             rules.guard = lossy.guard();
             history.writes = Some(handler.writes());

@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use rdkafka::admin::AdminOptions;
+use redrive_ledger::Rules;
 use redrive_topology::environment::Process;
 use redrive_topology::model::{Pipeline, Topology};
 use tempfile::NamedTempFile;
 use tokio::runtime::Runtime;
 
 use super::mode::{Lossy, Mode};
+use crate::readback;
 use crate::setup::{DEFAULT_REPLICATION, Retry, admin, apply_topics, create_topics, delete_topics};
 
 const PARTITIONS: i32 = 6;
@@ -22,6 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub struct RoundPipeline {
     pub pipeline: Pipeline,
+    pub(super) rules: Rules,
     pub bootstrap: String,
     pub(super) mode: Mode,
     /// The topic for stale records, if the round has any. It makes them countable.
@@ -47,16 +50,13 @@ impl RoundPipeline {
         let text = topology(name, mode, bootstrap, handler);
         let compiled = Topology::compile(&text, "soak.toml", &Process);
         let topology = compiled.map_err(|problems| anyhow!("{problems}"))?;
-        let pipeline = topology
-            .pipelines
-            .into_iter()
-            .next()
-            .context("a pipeline")?;
+        let pipeline = topology.pipelines.first().context("a pipeline")?;
         let mut file = NamedTempFile::new().context("making a file")?;
         file.write_all(text.as_bytes())
             .context("writing the topology")?;
         let stage = Self {
-            pipeline,
+            pipeline: pipeline.clone(),
+            rules: readback::rules(&topology, pipeline),
             bootstrap: bootstrap.to_owned(),
             mode,
             stale: stale_topic(name, mode),
