@@ -55,7 +55,7 @@ dist: ## build the release archive for this machine, with its checksum
 compat: setup ## upgrade from each release, built from git history, share a group with it, and roll back
 	@scripts/compat check
 
-soak: ## the long tests, about an hour; SOAK_MINUTES sets the budget; PART=compat, cluster, k8s, sim, fuzz, broker or chaos runs that part alone
+soak: ## the long tests, which can take hours; SOAK_MINUTES sets the budget; PART=compat, cluster, k8s, sim, fuzz, broker or chaos runs that part alone
 	@scripts/soak $(PART)
 
 bench: ## redrive beside its peers and bare loops, and at scale; BENCH=headline runs the main comparisons, BENCH=--help lists all
