@@ -8,6 +8,7 @@ pub(crate) mod connection;
 pub(crate) mod context;
 pub(crate) mod convert;
 pub mod error;
+pub(crate) mod log;
 pub(crate) mod raw;
 pub(crate) mod rebootstrap;
 pub(crate) mod retried;

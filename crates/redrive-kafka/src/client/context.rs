@@ -10,8 +10,7 @@ use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaRespErr;
 use rdkafka::{ClientContext, TopicPartitionList};
 
-use crate::client::rebootstrap;
-use crate::client::statistics;
+use crate::client::{log, rebootstrap, statistics};
 use redrive_core::position::Partition;
 use redrive_telemetry::event::ClientSampled;
 
@@ -96,20 +95,7 @@ impl CallbackContext {
 impl ClientContext for CallbackContext {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, text: &str) {
         self.count();
-        match level {
-            RDKafkaLogLevel::Emerg
-            | RDKafkaLogLevel::Alert
-            | RDKafkaLogLevel::Critical
-            | RDKafkaLogLevel::Error => {
-                tracing::warn!(client = self.client, facility, "{text}");
-            }
-            RDKafkaLogLevel::Warning | RDKafkaLogLevel::Notice => {
-                tracing::info!(client = self.client, facility, "{text}");
-            }
-            RDKafkaLogLevel::Info | RDKafkaLogLevel::Debug => {
-                tracing::debug!(client = self.client, facility, "{text}");
-            }
-        }
+        log::forward!(self.client, level, facility, text);
     }
 
     fn stats_raw(&self, json: &[u8]) {

@@ -8,8 +8,7 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::Message;
 use rdkafka::producer::{DeliveryResult, ProducerContext};
 
-use crate::client::rebootstrap;
-use crate::client::statistics;
+use crate::client::{log, rebootstrap, statistics};
 use redrive_core::event::RecordDefect;
 use redrive_core::position::Offset;
 use redrive_core::state::is_held_key;
@@ -150,18 +149,7 @@ impl ClientContext for DeliveryReports {
         if let Some(topic) = refused_topic(facility, text) {
             self.lock().not_added.push(topic.to_owned());
         }
-        match level {
-            RDKafkaLogLevel::Emerg
-            | RDKafkaLogLevel::Alert
-            | RDKafkaLogLevel::Critical
-            | RDKafkaLogLevel::Error => tracing::warn!(client = "producer", facility, "{text}"),
-            RDKafkaLogLevel::Warning | RDKafkaLogLevel::Notice => {
-                tracing::info!(client = "producer", facility, "{text}");
-            }
-            RDKafkaLogLevel::Info | RDKafkaLogLevel::Debug => {
-                tracing::debug!(client = "producer", facility, "{text}");
-            }
-        }
+        log::forward!("producer", level, facility, text);
     }
 
     fn stats_raw(&self, json: &[u8]) {
