@@ -11,7 +11,7 @@ use crate::process::eventually;
 use crate::proxy::{Fault, FaultGuard, Proxy};
 use crate::scene::{Plan, TestPipeline};
 use crate::topology::TopologyBuilder;
-use crate::watermarks::Watermarks;
+use crate::transaction_log::aborts;
 
 /// Enough records for several transactions.
 const LOAD: usize = 400;
@@ -140,6 +140,13 @@ fn a_kill_during_an_unanswered_commit_loses_and_duplicates_nothing() {
 #[test]
 fn timed_out_transactions_are_retried_and_not_mistaken_for_a_duplicate_instance() {
     let (_, mut scene) = scene();
+    // The start of a task commits only offsets. The broker does not know such a transaction at
+    // `before-offsets` and would never abort it, so an earlier process commits the starts.
+    let first = scene.run(0);
+    scene.send(LOAD, |_| Plan::Succeeds);
+    drained(&scene, first);
+    let mut aborted = aborts(&scene);
+
     // Three fencings in a row indicate a duplicate instance, but only if each comes before the
     // timeout. The last transaction has also sent its offsets.
     let points = [
@@ -152,11 +159,12 @@ fn timed_out_transactions_are_retried_and_not_mistaken_for_a_duplicate_instance(
     let actions: Vec<String> = parks.iter().map(|(point, park)| park.at(point)).collect();
     let process = scene.run_with_fail_points(0, &actions.join(","));
     scene.send(LOAD, Plan::mixed);
-    let outputs = Watermarks::of(scene.kafka, scene.output());
     for (_, park) in &parks {
         park.wait();
-        eventually("the transaction is open", || outputs.is_open());
-        eventually("the broker aborts the transaction", || !outputs.is_open());
+        eventually("the broker aborts the transaction", || {
+            aborts(&scene) > aborted
+        });
+        aborted = aborts(&scene);
         park.resume();
     }
     let report = drained(&scene, process);

@@ -14,7 +14,7 @@ use redrive_testkit::{
 
 use harness::{
     bank, binary, group, leaders, payments, port, process, produce, program, proxy, rights, scene,
-    small_disk, stopwatch, topology, watermarks,
+    small_disk, stopwatch, topology, transaction_log, watermarks,
 };
 
 mod harness;

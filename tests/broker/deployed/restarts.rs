@@ -1,6 +1,5 @@
 //! Pod restarts under load.
 
-use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use crate::size;
 use crate::stopwatch::{Stopwatch, assert_within};
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
+use crate::transaction_log::transactional_ids;
 use crate::watermarks::Watermarks;
 
 /// A pipeline with the default session timeout.
@@ -44,23 +44,6 @@ fn longest_stall(scene: &TestPipeline) -> f64 {
         .max()
         .unwrap();
     Duration::from_millis(millis.unsigned_abs()).as_secs_f64()
-}
-
-/// All transactional ids of the pipeline in the broker's transaction log, without the group prefix.
-fn transactional_ids(scene: &TestPipeline) -> BTreeSet<String> {
-    let entries = scene.kafka.read_uncommitted("__transaction_state");
-    // The key has a version and a length before the id.
-    let ids = entries
-        .into_iter()
-        .filter_map(|entry| String::from_utf8(entry.key?.split_off(4)).ok());
-    ids.filter_map(|id| {
-        Some(
-            id.strip_prefix(&scene.pipeline.group)?
-                .strip_prefix('.')?
-                .to_owned(),
-        )
-    })
-    .collect()
 }
 
 /// Performs a rolling restart like the StatefulSet controller.

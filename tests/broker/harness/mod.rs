@@ -15,4 +15,5 @@ pub(crate) mod scene;
 pub(crate) mod small_disk;
 pub(crate) mod stopwatch;
 pub(crate) mod topology;
+pub(crate) mod transaction_log;
 pub(crate) mod watermarks;

@@ -1,0 +1,31 @@
+//! Reads a pipeline's entries in the broker's transaction log.
+
+use std::collections::BTreeSet;
+
+use crate::scene::TestPipeline;
+
+/// The status follows a version, a producer id, an epoch and a timeout.
+const STATUS_AT: usize = 2 + 8 + 2 + 4;
+const COMPLETE_ABORT: u8 = 5;
+
+/// All transactional ids of the pipeline, without the group prefix.
+pub(crate) fn transactional_ids(scene: &TestPipeline) -> BTreeSet<String> {
+    entries(scene).map(|(id, _)| id).collect()
+}
+
+/// How many of the pipeline's transactions were aborted.
+pub(crate) fn aborts(scene: &TestPipeline) -> usize {
+    entries(scene)
+        .filter(|(_, status)| *status == COMPLETE_ABORT)
+        .count()
+}
+
+fn entries(scene: &TestPipeline) -> impl Iterator<Item = (String, u8)> {
+    let entries = scene.kafka.read_uncommitted("__transaction_state");
+    entries.into_iter().filter_map(|entry| {
+        // The key has a version and a length before the id.
+        let id = String::from_utf8(entry.key?.split_off(4)).ok()?;
+        let id = id.strip_prefix(&scene.pipeline.group)?.strip_prefix('.')?;
+        Some((id.to_owned(), entry.value?[STATUS_AT]))
+    })
+}
