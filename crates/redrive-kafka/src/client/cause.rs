@@ -168,6 +168,13 @@ impl Cause {
     }
 }
 
+/// A client that closes, or looks for a new coordinator, clears the coordinator's address and
+/// disconnects. librdkafka reports a login that was in progress as failed. Only then does no
+/// address follow the coordinator's name.
+pub(crate) fn is_cancelled_login(text: &str) -> bool {
+    text.contains("Coordinator: SASL ") && text.contains("Local: Broker transport failure")
+}
+
 /// Formats a rejected login or certificate, with its cause and a hint.
 pub(crate) fn explain_authentication(detail: &str) -> String {
     explain(

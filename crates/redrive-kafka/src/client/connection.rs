@@ -8,7 +8,7 @@ use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::ConsumerContext;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 
-use crate::client::cause::{Cause, Layer};
+use crate::client::cause::{Cause, Layer, is_cancelled_login};
 use crate::client::rebootstrap;
 use crate::client::stopwatch::MonotonicTimer;
 
@@ -46,7 +46,7 @@ impl ErrorContext {
 
     fn record(&self, kind: ErrorKind, text: &str) {
         let mut recent = self.recent();
-        if recent.as_ref().is_none_or(|known| known.kind <= kind) {
+        if !is_cancelled_login(text) && recent.as_ref().is_none_or(|known| known.kind <= kind) {
             *recent = Some(ConnectionError {
                 kind,
                 text: text.to_owned(),
@@ -98,6 +98,16 @@ fn kind_of(text: &str) -> ErrorKind {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_login_that_the_client_cancelled_is_not_recorded() {
+        let context = ErrorContext::default();
+        context.error(
+            KafkaError::Global(RDKafkaErrorCode::Authentication),
+            "GroupCoordinator: SASL PLAIN mechanism handshake failed: Local: Broker transport failure",
+        );
+        assert!(context.current().is_none());
+    }
 
     #[test]
     fn a_refused_connection_to_another_address_does_not_hide_a_protocol_mismatch() {

@@ -3,6 +3,8 @@
 use rdkafka::config::RDKafkaLogLevel;
 use tracing::Level;
 
+use crate::client::cause::is_cancelled_login;
+
 /// Logs one line of the client with this name. As a macro, it keeps the caller's module as the
 /// target, which users' log filters name.
 macro_rules! forward {
@@ -27,13 +29,6 @@ pub(crate) fn level_of(level: RDKafkaLogLevel, text: &str) -> Level {
         RDKafkaLogLevel::Warning | RDKafkaLogLevel::Notice => Level::INFO,
         RDKafkaLogLevel::Info | RDKafkaLogLevel::Debug => Level::DEBUG,
     }
-}
-
-/// A client that closes, or looks for a new coordinator, clears the coordinator's address and
-/// disconnects. librdkafka reports a login that was in progress as failed. Only then does no
-/// address follow the coordinator's name.
-fn is_cancelled_login(text: &str) -> bool {
-    text.contains("Coordinator: SASL ") && text.contains("Local: Broker transport failure")
 }
 
 #[cfg(test)]

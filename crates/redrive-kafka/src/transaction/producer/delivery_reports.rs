@@ -8,6 +8,7 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::Message;
 use rdkafka::producer::{DeliveryResult, ProducerContext};
 
+use crate::client::cause::is_cancelled_login;
 use crate::client::{log, rebootstrap, statistics};
 use redrive_core::event::RecordDefect;
 use redrive_core::position::Offset;
@@ -166,7 +167,8 @@ impl ClientContext for DeliveryReports {
         if matches!(
             error.rdkafka_error_code(),
             Some(RDKafkaErrorCode::Authentication | RDKafkaErrorCode::SaslAuthenticationFailed)
-        ) {
+        ) && !is_cancelled_login(reason)
+        {
             self.lock().authentication = Some(reason.to_owned());
         }
     }
@@ -205,6 +207,25 @@ mod tests {
 
     fn hears(ledger: &DeliveryReports, facility: &str, text: &str) {
         ledger.log(RDKafkaLogLevel::Error, facility, text);
+    }
+
+    #[test]
+    fn a_login_that_the_client_cancelled_is_no_authentication_failure() {
+        for (error, is_failure) in [
+            ("Local: Broker transport failure", false),
+            ("Broker: Unsupported SASL mechanism", true),
+        ] {
+            let reports = DeliveryReports::default();
+            reports.error(
+                KafkaError::Global(RDKafkaErrorCode::Authentication),
+                &format!("TxnCoordinator: SASL PLAIN mechanism handshake failed: {error}"),
+            );
+            assert_eq!(
+                reports.lock().authentication.is_some(),
+                is_failure,
+                "{error}"
+            );
+        }
     }
 
     #[test]
