@@ -11,7 +11,7 @@ use crate::process::eventually;
 use crate::proxy::{Fault, FaultGuard, Proxy};
 use crate::scene::{Plan, TestPipeline};
 use crate::topology::TopologyBuilder;
-use crate::transaction_log::aborts;
+use crate::transaction_log::{aborts, has_open_transaction};
 
 /// Enough records for several transactions.
 const LOAD: usize = 400;
@@ -140,15 +140,15 @@ fn a_kill_during_an_unanswered_commit_loses_and_duplicates_nothing() {
 #[test]
 fn timed_out_transactions_are_retried_and_not_mistaken_for_a_duplicate_instance() {
     let (_, mut scene) = scene();
-    // The start of a task commits only offsets. The broker does not know such a transaction at
-    // `before-offsets` and would never abort it, so an earlier process commits the starts.
+    // An earlier process commits the starts of the tasks, so that the transactions that time out
+    // contain handled records.
     let first = scene.run(0);
     scene.send(LOAD, |_| Plan::Succeeds);
     drained(&scene, first);
     let mut aborted = aborts(&scene);
 
-    // Three fencings in a row indicate a duplicate instance, but only if each comes before the
-    // timeout. The last transaction has also sent its offsets.
+    // Fencing indicates a duplicate instance only if it comes before the timeout. The last
+    // transaction has also sent its offsets.
     let points = [
         "before-offsets:2",
         "before-offsets:3",
@@ -162,7 +162,7 @@ fn timed_out_transactions_are_retried_and_not_mistaken_for_a_duplicate_instance(
     for (_, park) in &parks {
         park.wait();
         eventually("the broker aborts the transaction", || {
-            aborts(&scene) > aborted
+            aborts(&scene) > aborted && !has_open_transaction(&scene)
         });
         aborted = aborts(&scene);
         park.resume();

@@ -2,6 +2,9 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -12,6 +15,8 @@ use crate::binary::Binary;
 use crate::handler::now;
 use crate::process::eventually;
 use crate::topology::TopologyBuilder;
+
+const SHORT_LIFETIME_MS: i64 = 10_000;
 
 /// An unsigned JWT that expires at this Unix time in milliseconds.
 fn token(expiry: i64) -> String {
@@ -49,22 +54,26 @@ fn a_worker_continues_with_the_next_token_after_the_first_has_expired() {
     };
     let handled = || kafka.read(&draft.output_topic()).len();
     // A slow start must not outlast the token, so it is renewed until the first record is handled.
-    let (file, mut expiry) = (file_with(""), 0);
-    let mut renew = || {
-        expiry = now() + 10_000;
-        let next = file_with(&token(expiry));
-        fs::rename(&next, &file).unwrap();
-    };
-    renew();
+    let file = file_with("");
+    let renew =
+        |lifetime: i64| fs::rename(file_with(&(token(now() + lifetime) + "\n")), &file).unwrap();
+    renew(SHORT_LIFETIME_MS);
     let text = text(broker, &draft, file.path());
-    let (process, log) = Binary::run_captured(&text, 0);
-    produce();
-    eventually("the first record is handled", || {
-        renew();
-        handled() == 1
+    let (process, log) = thread::scope(|scope| {
+        let (_renewing, stop) = mpsc::channel::<()>();
+        scope.spawn(move || {
+            while stop.recv_timeout(Duration::from_millis(200)) == Err(RecvTimeoutError::Timeout) {
+                renew(SHORT_LIFETIME_MS);
+            }
+        });
+        let started = Binary::run_captured(&text, 0);
+        produce();
+        eventually("the first record is handled", || handled() == 1);
+        started
     });
 
-    fs::write(&file, token(now() + 3_600_000) + "\n").unwrap();
+    let expiry = now() + SHORT_LIFETIME_MS;
+    renew(3_600_000);
     eventually("every earlier token has expired", || now() > expiry);
 
     produce();

@@ -1,11 +1,13 @@
 //! Reads a pipeline's entries in the broker's transaction log.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::scene::TestPipeline;
 
 /// The status follows a version, a producer id, an epoch and a timeout.
 const STATUS_AT: usize = 2 + 8 + 2 + 4;
+const EMPTY: u8 = 0;
+const COMPLETE_COMMIT: u8 = 4;
 const COMPLETE_ABORT: u8 = 5;
 
 /// All transactional ids of the pipeline, without the group prefix.
@@ -18,6 +20,14 @@ pub(crate) fn aborts(scene: &TestPipeline) -> usize {
     entries(scene)
         .filter(|(_, status)| *status == COMPLETE_ABORT)
         .count()
+}
+
+/// Whether the broker knows a transaction of the pipeline that has not ended.
+pub(crate) fn has_open_transaction(scene: &TestPipeline) -> bool {
+    let latest: BTreeMap<String, u8> = entries(scene).collect();
+    latest
+        .values()
+        .any(|status| ![EMPTY, COMPLETE_COMMIT, COMPLETE_ABORT].contains(status))
 }
 
 fn entries(scene: &TestPipeline) -> impl Iterator<Item = (String, u8)> {
