@@ -362,7 +362,7 @@ fn progress_callback(context: &DlqContext) -> io::Result<impl FnMut(&Job) -> Con
                 && (RESPONSE_TIMEOUT..RESPONSE_TIMEOUT + every).contains(&now.since(changed))
             {
                 print_stderr(format_args!(
-                    "no new results: the records are waiting in a tier, have no worker, or were deleted; check `redrive lag`"
+                    "no new results: the records are waiting in a tier, are paused, have no worker, or were deleted; check `redrive status`"
                 ));
             }
             last_printed = now;
