@@ -1,9 +1,10 @@
 """Stores records in SQLite, with one database transaction per call. `make bench` runs it."""
 
 import base64
+import json
 import os
 import sqlite3
-from typing import Annotated
+from typing import Annotated, Any
 
 from fastapi import FastAPI, Header, Request
 
@@ -15,6 +16,12 @@ database.execute("PRAGMA journal_mode = WAL")
 database.execute("CREATE TABLE orders (idempotency_key TEXT PRIMARY KEY, body BLOB)")
 
 
+def value_of(event: dict[str, Any]) -> bytes:
+    if "data_base64" in event:
+        return base64.b64decode(event["data_base64"])
+    return json.dumps(event["data"]).encode()
+
+
 @app.post("/one", status_code=204)
 async def store_one(request: Request, idempotency_key: Annotated[str, Header()]) -> None:
     row = (idempotency_key, await request.body())
@@ -24,6 +31,6 @@ async def store_one(request: Request, idempotency_key: Annotated[str, Header()])
 
 @app.post("/batch", status_code=204)
 async def store_batch(request: Request) -> None:
-    rows = [(event["idempotencykey"], base64.b64decode(event["data_base64"])) for event in await request.json()]
+    rows = [(event["idempotencykey"], value_of(event)) for event in await request.json()]
     with database:
         database.executemany(INSERT, rows)

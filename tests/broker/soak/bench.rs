@@ -36,6 +36,7 @@ fn the_benchmark_compares_redrive_with_bare_loops_that_write_the_same_records() 
         "offset-guard",
         "expedite",
         "transactions",
+        "batch-sqlite",
         "--output",
         "json",
     ]);
