@@ -55,15 +55,14 @@ fn a_worker_continues_with_the_next_token_after_the_first_has_expired() {
     let handled = || kafka.read(&draft.output_topic()).len();
     // A slow start must not outlast the token, so it is renewed until the first record is handled.
     let file = file_with("");
-    let renew =
-        |lifetime: i64| fs::rename(file_with(&(token(now() + lifetime) + "\n")), &file).unwrap();
-    renew(SHORT_LIFETIME_MS);
+    let renew = |next: String| fs::rename(file_with(&next), &file).unwrap();
+    renew(token(now() + SHORT_LIFETIME_MS));
     let text = text(broker, &draft, file.path());
     let (process, log) = thread::scope(|scope| {
         let (_renewing, stop) = mpsc::channel::<()>();
         scope.spawn(move || {
             while stop.recv_timeout(Duration::from_millis(200)) == Err(RecvTimeoutError::Timeout) {
-                renew(SHORT_LIFETIME_MS);
+                renew(token(now() + SHORT_LIFETIME_MS));
             }
         });
         let started = Binary::run_captured(&text, 0);
@@ -73,7 +72,7 @@ fn a_worker_continues_with_the_next_token_after_the_first_has_expired() {
     });
 
     let expiry = now() + SHORT_LIFETIME_MS;
-    renew(3_600_000);
+    renew(token(now() + 3_600_000) + "\n");
     eventually("every earlier token has expired", || now() > expiry);
 
     produce();
