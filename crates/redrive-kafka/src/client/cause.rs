@@ -3,6 +3,8 @@
 //! librdkafka has one error code for all TLS failures, one for all SASL failures, and none for a
 //! listener with another protocol. Only its text tells them apart.
 
+use rdkafka::error::RDKafkaErrorCode;
+
 /// Why a connection to a broker failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
@@ -173,6 +175,13 @@ impl Cause {
 /// address follow the coordinator's name.
 pub(crate) fn is_cancelled_login(text: &str) -> bool {
     text.contains("Coordinator: SASL ") && text.contains("Local: Broker transport failure")
+}
+
+pub(crate) const fn is_login_error(code: RDKafkaErrorCode) -> bool {
+    matches!(
+        code,
+        RDKafkaErrorCode::Authentication | RDKafkaErrorCode::SaslAuthenticationFailed
+    )
 }
 
 /// Formats a rejected login or certificate, with its cause and a hint.

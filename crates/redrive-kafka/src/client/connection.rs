@@ -8,7 +8,7 @@ use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::ConsumerContext;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 
-use crate::client::cause::{Cause, Layer, is_cancelled_login};
+use crate::client::cause::{Cause, Layer, is_cancelled_login, is_login_error};
 use crate::client::rebootstrap;
 use crate::client::stopwatch::MonotonicTimer;
 
@@ -78,7 +78,7 @@ impl ClientContext for ErrorContext {
         rebootstrap::on_error(&error);
         tracing::debug!(client = "admin", %error, "{reason}");
         match error.rdkafka_error_code() {
-            Some(RDKafkaErrorCode::Authentication | RDKafkaErrorCode::SaslAuthenticationFailed) => {
+            Some(code) if is_login_error(code) => {
                 self.record(ErrorKind::Authentication, reason);
             }
             // This only gives a count. Each broker has already reported its own error.

@@ -8,7 +8,7 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::Message;
 use rdkafka::producer::{DeliveryResult, ProducerContext};
 
-use crate::client::cause::is_cancelled_login;
+use crate::client::cause::{is_cancelled_login, is_login_error};
 use crate::client::{log, rebootstrap, statistics};
 use redrive_core::event::RecordDefect;
 use redrive_core::position::Offset;
@@ -164,11 +164,7 @@ impl ClientContext for DeliveryReports {
     fn error(&self, error: KafkaError, reason: &str) {
         rebootstrap::on_error(&error);
         tracing::debug!(client = "producer", %error, "{reason}");
-        if matches!(
-            error.rdkafka_error_code(),
-            Some(RDKafkaErrorCode::Authentication | RDKafkaErrorCode::SaslAuthenticationFailed)
-        ) && !is_cancelled_login(reason)
-        {
+        if error.rdkafka_error_code().is_some_and(is_login_error) && !is_cancelled_login(reason) {
             self.lock().authentication = Some(reason.to_owned());
         }
     }
