@@ -238,20 +238,23 @@ impl Measured {
             if left <= 0.0 {
                 return Ok((before, after));
             }
-            if after.fates() > before.fates() {
+            // Other counts do not show progress: a handler that always fails keeps adding retries.
+            if left < remaining(&before) {
                 moved = after.at;
             }
             ensure!(
                 moved.elapsed() < TIMEOUT,
-                "it stands at `{}` fates\n{}",
-                after.fates(),
+                "no progress for {TIMEOUT:?}, with {left} remaining and {} retries\n{}",
+                after.sum(RETRIED),
                 self.last_log_lines()
             );
             let interval = after.at - before.at;
             let rate = (remaining(&before) - left) / interval.as_secs_f64();
             // Only records advance steadily enough for an estimate.
             let estimate = Duration::try_from_secs_f64(left / rate).ok();
-            let estimate = estimate.filter(|_| moved == after.at).unwrap_or_default();
+            let estimate = estimate
+                .filter(|_| after.fates() > before.fates())
+                .unwrap_or_default();
             let pause = (estimate / 4).min(interval * 3 / 2);
             before = after;
             thread::sleep(pause.clamp(POLL_INTERVAL, LONGEST_POLL_INTERVAL));

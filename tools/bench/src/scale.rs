@@ -17,6 +17,9 @@ use crate::{Part, check};
 const SETTLE: Duration = Duration::from_secs(1);
 /// The duration of the idle measurement.
 const IDLE: Duration = Duration::from_secs(2);
+/// The same with many partitions. It covers about one measurement of consumer lag, which takes
+/// much of the idle CPU time there.
+const LAG_INTERVAL: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Copy)]
 struct Point {
@@ -25,6 +28,7 @@ struct Point {
     tiers: u32,
     /// Records with this key prefix wait in the first tier.
     waiting: Option<&'static str>,
+    idle: Duration,
 }
 
 const BASE: Point = Point {
@@ -32,6 +36,7 @@ const BASE: Point = Point {
     workers: 1,
     tiers: 1,
     waiting: None,
+    idle: IDLE,
 };
 
 pub(crate) fn along(stage: &Bench, axes: &[Part]) -> Result<Table> {
@@ -99,6 +104,7 @@ pub(crate) fn along(stage: &Bench, axes: &[Part]) -> Result<Table> {
                     widest,
                     Point {
                         partitions: 600,
+                        idle: LAG_INTERVAL,
                         ..BASE
                     },
                 ),
@@ -117,9 +123,12 @@ pub(crate) fn along(stage: &Bench, axes: &[Part]) -> Result<Table> {
 fn measure(stage: &Bench, table: &mut Table, points: &[(&str, Point)]) -> Result<()> {
     let set = |(name, point): &(&str, Point)| set_up(stage, *point).context(name.to_string());
     let topics: Vec<_> = points.iter().map(set).collect::<Result<_>>()?;
-    for ((name, _), (source, output)) in stage.turns(points.iter().zip(&topics)) {
+    for ((name, point), (source, output)) in stage.turns(points.iter().zip(&topics)) {
         output.clear()?;
-        table.add(name, run(stage, source, output).context(name.to_string())?);
+        table.add(
+            name,
+            run(stage, source, output, point.idle).context(name.to_string())?,
+        );
     }
     Ok(())
 }
@@ -159,13 +168,13 @@ fn set_up(stage: &Bench, point: Point) -> Result<(Topic<'_>, Topic<'_>)> {
 }
 
 /// Starts a process, waits until it is idle, then commits all records at once.
-fn run(stage: &Bench, source: &Topic<'_>, output: &Topic<'_>) -> Result<Run> {
+fn run(stage: &Bench, source: &Topic<'_>, output: &Topic<'_>, idle: Duration) -> Result<Run> {
     let (begun, mut process) = (now(), stage.redrive(output)?);
     let start = process.until(TASKS, source.partitions)?.at - begun;
     thread::sleep(SETTLE);
     let load = load::prepare(stage, &source.name, stage.records, Guard::Without)?;
     let first = process.sample()?;
-    thread::sleep(IDLE);
+    thread::sleep(idle);
     let last = process.sample()?;
     let mut run = Run::from([
         (Seconds, start.as_secs_f64()),
