@@ -1046,7 +1046,7 @@ pub(crate) const WORKERS: TableKeys = TableKeys {
         key(
             "window",
             Integer,
-            "The maximum number of records in flight per task: 1 to 100000. Default: `256`, and at least four times the handler's `batch.max-records`.",
+            "The maximum number of records in flight per task: 1 to 100000. Default: `256`, and at least four times the handler's `batch.max-records`; with `tenants`, at least twice the handler's `concurrency`.",
         ),
         key(
             "batch",

@@ -130,8 +130,9 @@ pub(crate) fn read(
     let (limits, breaker_counts, breaker_rule, member) = limits::read(parser, &section);
     let batch = handler.as_ref().ok();
     let batch = batch.and_then(|handler| handler::batch(parser, &section, handler));
+    let concurrency = handler.as_ref().ok().and_then(handler::concurrency);
     let (workers, flow, static_membership, commit_order) =
-        workers::read(parser, &section, protocol, batch);
+        workers::read(parser, &section, protocol, batch, concurrency);
     let readable = Readable {
         keys: match payload.as_ref().map(|payload| payload.decode_key) {
             Ok(format) if format.has_schema() && unwrap.is_some() => Format::Json,
@@ -221,7 +222,7 @@ pub(crate) fn read(
             deadline: retry.deadline?,
             unknown: retry.unknown,
             handler_timeout,
-            concurrency: handler::concurrency(&handler),
+            concurrency,
             failure,
             limits,
             due,

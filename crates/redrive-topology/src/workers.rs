@@ -54,6 +54,7 @@ pub(crate) fn read(
     pipeline: &Section<'_>,
     protocol: Option<Protocol>,
     batch: Option<BatchLimits>,
+    concurrency: Option<usize>,
 ) -> (Workers, Flow, StaticMembership, CommitOrder) {
     let section = pipeline.section(parser, "workers", keys::WORKERS);
     let time = |name: &str, default: Duration, bounds: &RangeInclusive<Duration>| {
@@ -119,7 +120,10 @@ pub(crate) fn read(
         },
     };
     // One partition can then fill a batch while two are in flight.
-    let window = batch.map_or(0, |batch| batch.max_records * 4).max(256);
+    let for_batches = batch.map_or(0, |batch| batch.max_records * 4);
+    // The calls of a tenant that hangs then leave room to read past its records.
+    let for_tenants = pipeline.field("tenants").and(concurrency).unwrap_or(0) * 2;
+    let window = for_batches.max(for_tenants).max(256);
     let flow = Flow {
         window: or(section.field("window"), window, |field| {
             field.number(parser, &(1..=100_000))

@@ -135,6 +135,17 @@ fn tenants_that_start_to_hang_one_after_another_leave_a_slot() {
 }
 
 #[test]
+fn a_burst_that_hangs_at_a_high_concurrency_leaves_room_in_the_window() {
+    let burst = std::iter::repeat_n((2 * SECOND, 100), 3_000);
+    let steady = (0..100).map(|n| (n * 100 * MS, 1));
+    for adaptive in ["", "handler.http.adaptive-concurrency = false"] {
+        let settings = format!("handler.http.concurrency = 1000\n{adaptive}");
+        let found = longest_wait_beside_hangs(burst.clone().chain(steady.clone()), &settings);
+        assert!(found < SECOND, "{settings}: {found} µs");
+    }
+}
+
+#[test]
 fn tenants_that_hang_when_a_worker_starts_do_not_block_the_others_until_the_timeout() {
     for (hanging, from, settings) in [
         (1, 0, "handler.http.timeout = '10s'"),
