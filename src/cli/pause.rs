@@ -12,7 +12,7 @@ use crate::cli::file_flag::{FileFlag, quoted};
 use crate::cli::pipeline_of;
 use crate::cli::response::RequestResult;
 use crate::runtime::clock::Clock;
-use redrive_core::control::{Command, RequestStatus};
+use redrive_core::control::{Command, RequestStatus, TenantCommand};
 use redrive_kafka::ops::control_client::QUEUED;
 use redrive_ops::control::{self, TOO_FEW_PARTITIONS};
 use redrive_ops::lag::task_list::{grouped, named};
@@ -110,6 +110,13 @@ pub(super) fn send_to_all_tasks(
                 tasks.all
             )?;
             print_unapplied(&lines, out)?;
+            let not_paused = TenantCommand::NOT_PAUSED;
+            if applied > 0 && lines.iter().all(|it| it.words.starts_with(not_paused)) {
+                writeln!(
+                    out,
+                    "warning: {not_paused}; check the name, unless you meant to close its circuit breaker"
+                )?;
+            }
             if not_asked.is_empty() {
                 writeln!(out, "next: redrive status {name}{file}")?;
             } else {

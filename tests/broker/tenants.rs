@@ -61,9 +61,10 @@ fn run(payments: &Payments, arguments: &[&str]) -> String {
 }
 
 /// Sends a pause or a resume. It is queued if the worker has not started yet.
-fn request(payments: &Payments, command: &str) {
+fn request(payments: &Payments, command: &str) -> String {
     let (_, stdout, stderr) = redrive(&payments.text, &[command, "--tenant", ACME, "--yes"]);
     assert!(stdout.contains("applied by"), "{stdout}{stderr}");
+    stdout
 }
 
 fn await_report(payments: &Payments, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
@@ -258,12 +259,32 @@ fn retention_of_a_deferred_record_is_a_loss_and_a_mask_hides_its_tenant() {
     );
 
     delete_before(Kafka::shared(), payments.pipeline.source.as_str(), 0, 2);
-    request(&payments, "resume");
+    let mistyped = run(&payments, &["resume", "--tenant", "acne", "--yes"]);
+    assert!(
+        mistyped.contains("warning: this tenant was not paused"),
+        "{mistyped}"
+    );
+    let resumed = request(&payments, "resume");
+    assert!(!resumed.contains("warning"), "{resumed}");
     await_report(&payments, "the loss is reported", |lag| {
         lag["total"]["deferred"] == 0 && lag["losses"][0]["records"] == 2
     });
     assert_eq!(outputs(&payments.pipeline), [2, 3]);
     assert_eq!(worker.end().code(), Some(0));
+}
+
+#[test]
+fn a_worker_warns_once_if_none_of_its_first_records_has_a_tenant() {
+    for (field, warnings) in [("costumer", 1), ("customer", 0)] {
+        let draft = draft().key("tenants.key.json", &format!("'/{field}'"));
+        let mut payments = Payments::of(&draft);
+        send(&mut payments, &[("a", ""), ("a", ACME)]);
+        send(&mut payments, &[("b", ""); 300]);
+        let (worker, log) = Binary::run_captured(&payments.text, 0);
+        payments.drain();
+        assert_eq!(worker.end().code(), Some(0));
+        assert_eq!(log.contents().matches("`tenants.key`").count(), warnings);
+    }
 }
 
 #[test]

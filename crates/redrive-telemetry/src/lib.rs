@@ -29,6 +29,7 @@ pub mod metrics;
 mod series;
 pub mod span;
 pub mod stale_log;
+pub mod tenant_check;
 
 /// The telemetry handle of one worker, shared between the worker's threads.
 ///

@@ -31,6 +31,7 @@ use redrive_telemetry::event::{
 };
 use redrive_telemetry::failure_log::FailureLog;
 use redrive_telemetry::stale_log::StaleLog;
+use redrive_telemetry::tenant_check::TenantCheck;
 
 mod blocked;
 mod client_errors;
@@ -56,6 +57,7 @@ pub(crate) struct Reporter {
     calls: CallHistory,
     failure_log: FailureLog,
     stale_log: StaleLog,
+    tenant_check: TenantCheck,
     logged_errors: LoggedErrors,
     /// Why the worker is not in its group, as last reported.
     outside_reason: Option<String>,
@@ -81,9 +83,15 @@ impl Reporter {
             calls: CallHistory::default(),
             failure_log: FailureLog::default(),
             stale_log: StaleLog::default(),
+            tenant_check: TenantCheck::default(),
             logged_errors: LoggedErrors::default(),
             outside_reason: None,
         }
+    }
+
+    /// Makes [`Self::fetched`] warn if the first source records have no tenant.
+    pub(crate) const fn expect_tenants(&mut self) {
+        self.tenant_check = TenantCheck::start();
     }
 
     /// A handle for reporting from other threads.
@@ -275,7 +283,12 @@ impl Reporter {
         self.emit(WorkerStopped { reason });
     }
 
-    pub(crate) fn fetched(&self, lane: Lane, records: &[Record]) {
+    pub(crate) fn fetched(&mut self, lane: Lane, records: &[Record]) {
+        if lane == Lane::Source
+            && let Some(warning) = self.tenant_check.record(records)
+        {
+            self.emit(warning);
+        }
         self.emit(RecordsFetched {
             lane,
             bytes: records.iter().map(size).sum(),

@@ -138,6 +138,9 @@ impl WorkerLoop {
             prefetch(setup.memory.source()),
             wake(),
         )?;
+        if setup.config.tenants.is_some() {
+            reporter.expect_tenants();
+        }
         reporter.started(&settings.transactional_id);
         let policy = Arc::new(pipeline.policy.clone());
         Ok(Some(Self {

@@ -4,6 +4,7 @@ use redrive_codec::{Awaited, build_all};
 use redrive_core::position::Lane;
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::tenant::Tenant;
+use redrive_telemetry::tenant_check::TenantCheck;
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
@@ -84,4 +85,20 @@ fn a_string_or_a_whole_number_in_the_value_names_the_tenant() {
     ] {
         assert_eq!(tenant(keys, record(value)), expected, "{keys}");
     }
+}
+
+#[test]
+fn the_hundredth_value_without_a_tenant_causes_the_only_warning() {
+    let excluded = record(b"{}".into());
+    let unnamed = Record {
+        headers: vec![header("redrive-tenant", "")],
+        ..excluded.clone()
+    };
+    let tombstone = Record {
+        value: None,
+        ..unnamed.clone()
+    };
+    let (mut check, fetch) = (TenantCheck::start(), [excluded, tombstone, unnamed]);
+    let warned = (1..300).filter(|_| check.record(&fetch).is_some());
+    assert_eq!(warned.collect::<Vec<_>>(), [100]);
 }

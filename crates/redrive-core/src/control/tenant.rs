@@ -17,6 +17,10 @@ pub enum TenantCommand {
 }
 
 impl TenantCommand {
+    /// How the response to a resume starts if the task had not paused that tenant. Commands of other
+    /// versions match this text.
+    pub const NOT_PAUSED: &str = "this tenant was not paused";
+
     /// Limits a pause or a resume to one tenant.
     pub fn of(command: &Command, tenant: Tenant) -> Option<Self> {
         if *command == Command::Pause {

@@ -90,9 +90,14 @@ pub(super) fn apply_to_tenant(
             Ok(format!("the tenant is paused in task `{partition}`"))
         }
         TenantCommand::Resume(tenant) => {
+            let result = if task.deferral.paused().contains(&tenant) {
+                "the tenant is resumed"
+            } else {
+                TenantCommand::NOT_PAUSED
+            };
             task.deferral.resume(&tenant);
             dispatcher.resume_tenant(&tenant, cx.now.mono);
-            Ok(format!("the tenant is resumed in task `{partition}`"))
+            Ok(format!("{result} in task `{partition}`"))
         }
     }
 }

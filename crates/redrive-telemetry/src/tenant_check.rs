@@ -1,0 +1,57 @@
+//! Warns if `tenants.key` finds no tenant in the first source records of a worker.
+
+use redrive_core::record::Record;
+use redrive_core::tenant::{TENANT_HEADER, Tenant};
+use tracing::warn;
+
+use crate::Telemetry;
+use crate::event::TelemetryEvent;
+
+/// A few records without a tenant are normal.
+const RECORDS: usize = 100;
+
+/// Counts source records until one has a tenant. The default is for a pipeline without tenants.
+#[derive(Debug, Default)]
+pub struct TenantCheck {
+    remaining: usize,
+}
+
+impl TenantCheck {
+    pub const fn start() -> Self {
+        Self { remaining: RECORDS }
+    }
+
+    /// Takes decoded source records, and returns the warning at most once. Tombstones do not count,
+    /// nor do the records that the filter excluded before they were decoded.
+    pub fn record(&mut self, records: &[Record]) -> Option<NoTenantFound> {
+        if self.remaining == 0 {
+            return None;
+        }
+        let has_tenant = |it: &Record| Tenant::in_headers(&it.headers) != Tenant::default();
+        if records.iter().any(has_tenant) {
+            self.remaining = 0;
+            return None;
+        }
+        let counted = records.iter().filter(|record| {
+            record.value.is_some() && record.headers.iter().any(|it| it.name == TENANT_HEADER)
+        });
+        self.remaining = self.remaining.saturating_sub(counted.count());
+        (self.remaining == 0).then_some(NoTenantFound)
+    }
+}
+
+/// The warning of [`TenantCheck`].
+#[derive(Clone, Copy, Debug)]
+pub struct NoTenantFound;
+
+impl TelemetryEvent for NoTenantFound {
+    fn tell(self, t: &Telemetry) {
+        warn!(
+            pipeline = t.pipeline,
+            worker = t.worker,
+            hint = "check that `tenants.key` names a string or a whole number in these records",
+            "none of the first {RECORDS} source records has a tenant; they share one rate and one \
+             circuit breaker"
+        );
+    }
+}
