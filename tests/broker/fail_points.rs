@@ -11,6 +11,7 @@ use rdkafka::client::DefaultClientContext;
 use redrive_kafka::fail_point::FailPoint;
 
 use crate::binary::Binary;
+use crate::fail_point_switch::FailPointSwitch;
 use crate::group::{expel, members};
 use crate::proxy::{Fault, Proxy};
 use crate::scene::{Calls, Plan, TestPipeline};
@@ -159,6 +160,7 @@ fn scene(point: FailPoint, calls: Calls) -> TestPipeline {
 fn kill(scene: &mut TestPipeline, point: FailPoint) {
     let (scenario, hit) = scenario(point);
     let actions = format!("{point}:{hit}=kill");
+    let switch = FailPointSwitch::new();
     match scenario {
         Scenario::Working => {
             scene.send(LOAD, Plan::mixed);
@@ -174,33 +176,38 @@ fn kill(scene: &mut TestPipeline, point: FailPoint) {
             await_kill(scene, scene.run_with_fail_points(0, &actions), point);
         }
         Scenario::Joined => {
-            let first = start_under_load(scene, &actions);
+            let first = start_under_load(scene, &switch.rule(&actions));
+            switch.enable();
             let second = scene.run(1);
             await_kill(scene, first, point);
             scene.drain();
             assert_eq!(second.end().code(), Some(0));
         }
         Scenario::Expelled => {
-            let process = start_under_load(scene, &actions);
+            let process = start_under_load(scene, &switch.rule(&actions));
+            switch.enable();
             expel_members(scene);
             await_kill(scene, process, point);
         }
         Scenario::Ending => {
-            let process = start_under_load(scene, &actions);
+            let process = start_under_load(scene, &switch.rule(&actions));
+            switch.enable();
             process.terminate();
             await_kill(scene, process, point);
         }
         Scenario::Refused => {
-            let process = start_under_load(scene, &actions);
+            let process = start_under_load(scene, &switch.rule(&actions));
+            switch.enable();
             configure_output(scene, &[("max.message.bytes", "100")]);
             await_kill_under_load(scene, process, point);
             configure_output(scene, &[]);
         }
         Scenario::InDoubt => {
-            let process = start_under_load(scene, &actions);
+            let process = start_under_load(scene, &switch.rule(&actions));
             let fault = Proxy::shared().fault(&scene.pipeline.group, Fault::LoseAnswer);
+            scene.wait_under_load("an EndTxn request hits the fault", |_| fault.hits() > 0);
+            switch.enable();
             await_kill_under_load(scene, process, point);
-            assert!(fault.hits() > 0);
         }
     }
 }
@@ -222,9 +229,9 @@ fn start_with_small_batches(scene: &TestPipeline, actions: &str) -> Binary {
 
 /// Starts a process, waits for a commit, and sends more records.
 fn start_under_load(scene: &mut TestPipeline, actions: &str) -> Binary {
-    let process = scene.run_with_fail_points(0, actions);
+    let mut process = scene.run_with_fail_points(0, actions);
     scene.send(LOAD, Plan::mixed);
-    scene.next_commit();
+    scene.next_commit_of(&mut process);
     scene.send(LOAD, Plan::mixed);
     process
 }

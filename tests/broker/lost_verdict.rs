@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use tempfile::TempDir;
 
 use crate::binary::Binary;
+use crate::fail_point_switch::FailPointSwitch;
 use crate::ledger::Report;
 use crate::process::eventually;
 use crate::proxy::{Fault, FaultGuard, Proxy};
@@ -54,6 +55,10 @@ impl Park {
         eventually("the thread is parked", || self.file.exists());
     }
 
+    fn wait_under_load(&self, scene: &mut TestPipeline) {
+        scene.wait_under_load("the thread is parked", |_| self.file.exists());
+    }
+
     fn resume(&self) {
         std::fs::remove_file(&self.file).expect("resume the thread");
     }
@@ -67,9 +72,9 @@ fn faulted(
     fault: Fault,
     actions: &str,
 ) -> (Binary, FaultGuard) {
-    let process = scene.run_with_fail_points(0, actions);
+    let mut process = scene.run_with_fail_points(0, actions);
     scene.send(LOAD, Plan::mixed);
-    scene.next_commit();
+    scene.next_commit_of(&mut process);
     let faulted = proxy.fault(&scene.pipeline.group, fault);
     scene.wait_under_load("an EndTxn request hits the fault", |_| faulted.hits() > 0);
     (process, faulted)
@@ -87,9 +92,11 @@ fn drained(scene: &TestPipeline, process: Binary) -> Report {
 /// handler call is repeated.
 fn resolve_from_offset_metadata(fault: Fault) {
     let (proxy, mut scene) = scene();
-    let park = Park::new();
-    let (process, faulted) = faulted(&mut scene, proxy, fault, &park.at("after-marks"));
-    park.wait();
+    let (park, switch) = (Park::new(), FailPointSwitch::new());
+    let actions = switch.rule(&park.at("after-marks"));
+    let (process, faulted) = faulted(&mut scene, proxy, fault, &actions);
+    switch.enable();
+    park.wait_under_load(&mut scene);
     drop(faulted);
     park.resume();
     let report = drained(&scene, process);
@@ -116,9 +123,16 @@ fn a_coordinator_that_answers_late_is_waited_for() {
             .workers("transaction-timeout", "\"5s\"")
     });
     let park = Park::new();
-    let actions = format!("{},in-doubt=panic", park.at("unanswered"));
+    let (parks, panics) = (FailPointSwitch::new(), FailPointSwitch::new());
+    let actions = [
+        parks.rule(&park.at("unanswered")),
+        panics.rule("in-doubt=panic"),
+    ]
+    .join(",");
     let (process, faulted) = faulted(&mut scene, proxy, Fault::HoldAnswer, &actions);
-    park.wait();
+    parks.enable();
+    park.wait_under_load(&mut scene);
+    panics.enable();
     drop(faulted);
     park.resume();
     let report = drained(&scene, process);
@@ -134,6 +148,28 @@ fn a_kill_during_an_unanswered_commit_loses_and_duplicates_nothing() {
         drop(faulted);
     }
     let process = scene.run(0);
+    drained(&scene, process);
+}
+
+#[test]
+fn a_first_commit_that_times_out_is_retried_and_triggers_no_disabled_fail_point() {
+    let (_, mut scene) = scene();
+    let (commit, in_doubt, switch) = (Park::new(), Park::new(), FailPointSwitch::new());
+    let actions = [
+        commit.at("before-commit"),
+        in_doubt.at("in-doubt"),
+        switch.rule("in-doubt=kill"),
+    ];
+    let mut process = scene.run_with_fail_points(0, &actions.join(","));
+    scene.send(LOAD, Plan::mixed);
+    commit.wait();
+    eventually("the broker aborts the transaction", || {
+        aborts(&scene) > 0 && !has_open_transaction(&scene)
+    });
+    commit.resume();
+    in_doubt.wait();
+    in_doubt.resume();
+    scene.next_commit_of(&mut process);
     drained(&scene, process);
 }
 

@@ -13,8 +13,8 @@ use redrive_testkit::{
 };
 
 use harness::{
-    bank, binary, group, leaders, payments, port, process, produce, program, proxy, rights, scene,
-    small_disk, stopwatch, topology, transaction_log, watermarks,
+    bank, binary, fail_point_switch, group, leaders, payments, port, process, produce, program,
+    proxy, rights, scene, small_disk, stopwatch, topology, transaction_log, watermarks,
 };
 
 mod harness;

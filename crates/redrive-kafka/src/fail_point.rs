@@ -4,7 +4,8 @@
 //! `fail_point!` expands to nothing and the environment variable is not read.
 //!
 //! `REDRIVE_FAIL_POINT` holds comma-separated rules of the form `POINT[:N]=ACTION`. The action runs
-//! when the process reaches the point for the `N`-th time (default: 1).
+//! when the process reaches the point for the `N`-th time (default: 1). A rule that ends with
+//! ` if FILE` counts a hit only while `FILE` exists.
 //!
 //! | action | effect |
 //! |---|---|

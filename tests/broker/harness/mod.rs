@@ -2,6 +2,7 @@
 
 pub(crate) mod bank;
 pub(crate) mod binary;
+pub(crate) mod fail_point_switch;
 pub(crate) mod group;
 pub(crate) mod leaders;
 pub(crate) mod payments;

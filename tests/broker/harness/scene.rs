@@ -266,6 +266,15 @@ impl TestPipeline {
 
     /// Waits under load until another output is committed.
     pub(crate) fn next_commit(&mut self) {
+        self.next_commit_checking(|| {});
+    }
+
+    /// Like [`Self::next_commit`], but fails with the exit status if the process exits first.
+    pub(crate) fn next_commit_of(&mut self, process: &mut Binary) {
+        self.next_commit_checking(|| assert_eq!(process.ended(), None, "exited before a commit"));
+    }
+
+    fn next_commit_checking(&mut self, mut check: impl FnMut()) {
         let before = self.kafka.read(self.output()).len();
         let reader = found::reader(
             self.kafka.bootstrap(),
@@ -275,6 +284,7 @@ impl TestPipeline {
         let reader = reader.expect("a reader");
         let mut count = 0;
         self.wait_under_load("a further output is committed", |_| {
+            check();
             while let Some(polled) = reader.poll(Duration::from_millis(500)) {
                 match polled {
                     Ok(_) => count += 1,

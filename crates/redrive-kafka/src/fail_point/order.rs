@@ -1,6 +1,6 @@
 //! Parses and executes fail point rules.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -73,6 +73,8 @@ struct FailPointRule {
     /// The hit that triggers the action, counted from 1.
     at: u32,
     action: FailAction,
+    /// Hits count only while this file exists.
+    enabled_by: Option<PathBuf>,
     passed: AtomicU32,
 }
 
@@ -97,6 +99,7 @@ pub fn pass(point: FailPoint) {
         .into_iter()
         .flatten()
         .filter(|order| order.point == point)
+        .filter(|order| order.enabled_by.as_deref().is_none_or(Path::exists))
     {
         if order
             .passed
@@ -147,6 +150,10 @@ fn order(text: &str) -> Result<FailPointRule, FailPointRuleError> {
         order: text.to_owned(),
     };
     let (place, action) = text.split_once('=').ok_or_else(bad)?;
+    let (action, enabled_by) = match action.split_once(" if ") {
+        Some((action, file)) => (action, Some(PathBuf::from(file))),
+        None => (action, None),
+    };
     let (name, at) = match place.split_once(':') {
         Some((name, at)) => (name, at.parse().ok().filter(|at| *at > 0).ok_or_else(bad)?),
         None => (place, 1),
@@ -162,6 +169,7 @@ fn order(text: &str) -> Result<FailPointRule, FailPointRuleError> {
         point,
         at,
         action: action_of(action)?,
+        enabled_by,
         passed: AtomicU32::new(0),
     })
 }
@@ -237,6 +245,7 @@ mod tests {
             ),
             ("after-begin=die", action("die")),
             ("after-begin=park()", action("park()")),
+            ("after-begin=kill if ", action("kill if")),
         ] {
             assert_eq!(parsed(text).unwrap_err(), error, "{text}");
         }
