@@ -54,7 +54,7 @@ impl Committer {
         self.resolve(|_| false, tasks, dispatcher, cx);
         // A refusal is not caused by the size of the transaction.
         if !matches!(cause, AbortCause::Refused { .. }) {
-            self.max_bytes = (self.max_bytes / 2).max(1);
+            self.halve_size_limit();
         }
 
         let (target, detail, parts): (_, _, Vec<(Partition, Part)>) = match cause {
@@ -130,6 +130,10 @@ impl Committer {
             }
         }
         cx.queue.recount(tasks);
+    }
+
+    pub(super) fn halve_size_limit(&mut self) {
+        self.max_bytes = (self.max_bytes / 2).max(1);
     }
 
     /// Delays the next transaction after this many consecutive aborts.

@@ -118,6 +118,7 @@ impl Committer {
             cx,
         );
         if committed.is_empty() {
+            self.halve_size_limit();
             self.back_off(aborts, cx);
         }
         resolution

@@ -605,6 +605,23 @@ fn offsets_of_idle_lanes_are_committed_again() {
 
 #[test]
 fn a_transaction_that_is_too_large_for_the_broker_is_retried_in_smaller_parts() {
+    assert_retried_in_smaller_parts(|worker| {
+        worker.end(passing());
+    });
+}
+
+#[test]
+fn a_transaction_that_times_out_at_its_commit_is_retried_in_smaller_parts() {
+    assert_retried_in_smaller_parts(|worker| {
+        let transaction = worker.end(TransactionResult::Unknown).id;
+        worker.handle(Input::ReadBack {
+            transaction,
+            marks: vec![(P, None)],
+        });
+    });
+}
+
+fn assert_retried_in_smaller_parts(fail: fn(&mut Worker)) {
     let mut policy = policy(&[]);
     policy.flow.window = 64;
     let mut worker = Worker::running(policy);
@@ -640,7 +657,7 @@ fn a_transaction_that_is_too_large_for_the_broker_is_retried_in_smaller_parts() 
             Offset(committed + i64::try_from(count).unwrap())
         );
         if abort {
-            worker.end(passing());
+            fail(&mut worker);
         } else {
             committed += i64::try_from(count).unwrap();
             worker.end(TransactionResult::Committed);
