@@ -1,5 +1,6 @@
 //! Reads a topic to its end at either isolation level.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -109,13 +110,16 @@ pub fn reader_with(config: &ClientConfig, topics: &[&str]) -> Result<BaseConsume
 /// All records of a topic, by partition and offset.
 pub fn records(bootstrap: &str, topic: &str, isolation: Isolation) -> Result<Vec<FetchedRecord>> {
     let reader = reader(bootstrap, &[topic], isolation)?;
-    let mut open = partitions(&reader, topic)?.len();
+    // A partition that is being written reports its end more than once.
+    let mut open = BTreeSet::from_iter(partitions(&reader, topic)?);
     let mut records = Vec::new();
     let mut heard = now();
-    while open > 0 {
+    while !open.is_empty() {
         match reader.poll(Duration::from_millis(100)) {
             Some(Ok(message)) => records.push(found(&message)),
-            Some(Err(KafkaError::PartitionEOF(_))) => open -= 1,
+            Some(Err(KafkaError::PartitionEOF(partition))) => {
+                open.remove(&partition);
+            }
             Some(Err(error)) => return Err(error).with_context(|| format!("reading `{topic}`")),
             None => {
                 let silent = heard.elapsed();
