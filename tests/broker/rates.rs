@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::bank::{Outage, PaymentService, SUCCEEDS};
+use crate::bank::{PaymentService, SUCCEEDS};
 use crate::binary::Binary;
 use crate::control::redrive;
 use crate::group::marks;
@@ -122,16 +122,18 @@ fn two_processes_with_uneven_tasks_keep_one_rate_while_one_leaves_and_returns() 
 
 #[test]
 fn new_records_keep_their_share_beside_overdue_retries() {
-    let (mut bank, overdue, measured) = (
+    let (bank, overdue, measured) = (
         PaymentService::open(),
         size::records(2_000),
         RATE * size::either(6, 30),
     );
-    let unlimited = draft(&bank)
+    // An HTTP outage would throttle the calls that build the backlog.
+    let failing = TopologyBuilder::new(Kafka::shared(), PARTITIONS)
+        .fail("", None, "transient")
         .tiers(&["2s"])
         .retry("last-tier-repeats", "1000");
-    let mut payments = Payments::of(&unlimited);
-    bank.start_outage(Outage::Unavailable);
+    let unlimited = failing.clone().http(&bank.url());
+    let mut payments = Payments::of(&failing);
     payments.send(overdue, |_| SUCCEEDS);
     let process = payments.run(0);
     let failed = || {
@@ -152,15 +154,14 @@ fn new_records_keep_their_share_beside_overdue_retries() {
         .unwrap();
     eventually("all retries are due", || now() > last_due);
 
-    bank.end_outage();
-    let before = bank.inspect(|books| books.calls.len());
     let limits =
         format!("{{ rate = \"{RATE}/s\", shares = {{ new = 70, retry = 20, replay = 10 }} }}");
     let process = Binary::run(&unlimited.key("limits", &limits).text(Kafka::shared()), 0);
     let mut are_new: Vec<bool> = Vec::new();
     eventually("enough calls since both lanes are read", || {
         are_new = bank.inspect(|books| {
-            books.calls[before..]
+            books
+                .calls
                 .iter()
                 .map(|call| call.attempt == Some(1))
                 .collect()
