@@ -12,7 +12,8 @@ use redrive_kafka::fail_point::FailPoint;
 
 use crate::binary::Binary;
 use crate::fail_point_switch::FailPointSwitch;
-use crate::group::{expel, members};
+use crate::group::settled_members;
+use crate::process::eventually;
 use crate::proxy::{Fault, Proxy};
 use crate::scene::{Calls, Plan, TestPipeline};
 use crate::size;
@@ -133,8 +134,8 @@ fn killed_at(point: FailPoint, calls: Calls) {
 fn scene(point: FailPoint, calls: Calls) -> TestPipeline {
     match scenario(point) {
         (Scenario::InDoubt, _) => {
-            // A commit is in doubt after twice the timeout. That is after one commit call, or after
-            // two for the fail point that lies between calls.
+            // An unanswered commit is in doubt after twice the timeout. That is after one commit
+            // call, or after two for the fail point that lies between calls.
             let timeout = if point == FailPoint::Unanswered {
                 "\"3s\""
             } else {
@@ -176,28 +177,24 @@ fn kill(scene: &mut TestPipeline, point: FailPoint) {
             await_kill(scene, scene.run_with_fail_points(0, &actions), point);
         }
         Scenario::Joined => {
-            let first = start_under_load(scene, &switch.rule(&actions));
-            switch.enable();
+            let first = start_and_enable(scene, &switch, &actions);
             let second = scene.run(1);
             await_kill(scene, first, point);
             scene.drain();
             assert_eq!(second.end().code(), Some(0));
         }
         Scenario::Expelled => {
-            let process = start_under_load(scene, &switch.rule(&actions));
-            switch.enable();
-            expel_members(scene);
+            let process = start_and_enable(scene, &switch, &actions);
+            scene.expel_members();
             await_kill(scene, process, point);
         }
         Scenario::Ending => {
-            let process = start_under_load(scene, &switch.rule(&actions));
-            switch.enable();
+            let process = start_and_enable(scene, &switch, &actions);
             process.terminate();
             await_kill(scene, process, point);
         }
         Scenario::Refused => {
-            let process = start_under_load(scene, &switch.rule(&actions));
-            switch.enable();
+            let process = start_and_enable(scene, &switch, &actions);
             configure_output(scene, &[("max.message.bytes", "100")]);
             await_kill_under_load(scene, process, point);
             configure_output(scene, &[]);
@@ -236,22 +233,27 @@ fn start_under_load(scene: &mut TestPipeline, actions: &str) -> Binary {
     process
 }
 
+/// Starts a process under load, then enables its rule.
+fn start_and_enable(scene: &mut TestPipeline, switch: &FailPointSwitch, rule: &str) -> Binary {
+    let mut process = start_under_load(scene, &switch.rule(rule));
+    switch.enable();
+    // Its session may have expired while the rule was disabled.
+    eventually("the process has its partitions", || {
+        !process.is_running() || settled_members(scene.kafka, &scene.pipeline.group).is_some()
+    });
+    process
+}
+
 /// Waits until the process is killed at its fail point, then removes it from the group.
 fn await_kill(scene: &TestPipeline, mut process: Binary, point: FailPoint) {
     assert!(process.was_killed(), "expected a kill at `{point}`");
-    expel_members(scene);
+    scene.expel_members();
 }
 
 /// The process may have finished its records before the fault took effect.
 fn await_kill_under_load(scene: &mut TestPipeline, mut process: Binary, point: FailPoint) {
     scene.wait_under_load(&format!("a kill at `{point}`"), |_| !process.is_running());
     await_kill(scene, process, point);
-}
-
-fn expel_members(scene: &TestPipeline) {
-    for member in members(scene.kafka, &scene.pipeline.group) {
-        expel(scene.kafka, &scene.pipeline.group, &member);
-    }
 }
 
 fn configure_output(scene: &TestPipeline, config: &[(&str, &str)]) {

@@ -16,15 +16,18 @@ use crate::transaction_log::{aborts, has_open_transaction};
 
 /// Enough records for several transactions.
 const LOAD: usize = 400;
+/// An expired session would repeat handler calls for another reason than the tested one.
+const SESSION_TIMEOUT: &str = "\"45s\"";
 
-/// A pipeline whose clients reach the broker through the proxy. A commit is in doubt after twice
-/// the timeout.
+/// A pipeline whose clients reach the broker through the proxy. An unanswered commit is in doubt
+/// after twice the timeout.
 fn scene() -> (&'static Proxy, TestPipeline) {
     let proxy = Proxy::shared();
     let add = |draft: TopologyBuilder| {
         draft
             .without_crash_limit()
             .tiers(&["300ms"])
+            .workers("session-timeout", SESSION_TIMEOUT)
             .workers("transaction-timeout", "\"2s\"")
     };
     (proxy, TestPipeline::on(&proxy.kafka, add))
@@ -120,21 +123,26 @@ fn a_coordinator_that_answers_late_is_waited_for() {
     let mut scene = TestPipeline::on(&proxy.kafka, |draft| {
         draft
             .tiers(&["300ms"])
+            .workers("session-timeout", SESSION_TIMEOUT)
             .workers("transaction-timeout", "\"5s\"")
     });
-    let park = Park::new();
-    let (parks, panics) = (FailPointSwitch::new(), FailPointSwitch::new());
+    let (park, committed) = (Park::new(), Park::new());
+    let (after_fault, during_commit) = (FailPointSwitch::new(), FailPointSwitch::new());
     let actions = [
-        parks.rule(&park.at("unanswered")),
-        panics.rule("in-doubt=panic"),
+        after_fault.rule(&park.at("unanswered")),
+        during_commit.rule("in-doubt=panic"),
+        during_commit.rule(&committed.at("after-commit")),
     ]
     .join(",");
     let (process, faulted) = faulted(&mut scene, proxy, Fault::HoldAnswer, &actions);
-    parks.enable();
+    after_fault.enable();
     park.wait_under_load(&mut scene);
-    panics.enable();
+    during_commit.enable();
     drop(faulted);
     park.resume();
+    committed.wait();
+    drop(during_commit);
+    committed.resume();
     let report = drained(&scene, process);
     assert_eq!(report.repeated, 0, "no handler call is repeated");
 }
@@ -145,6 +153,7 @@ fn a_kill_during_an_unanswered_commit_loses_and_duplicates_nothing() {
     for fault in [Fault::LoseAnswer, Fault::LoseRequest] {
         let (process, faulted) = faulted(&mut scene, proxy, fault, "");
         process.kill();
+        scene.expel_members();
         drop(faulted);
     }
     let process = scene.run(0);

@@ -14,7 +14,7 @@ use tokio::runtime::Runtime;
 
 use crate::binary::{Binary, CapturedLog};
 use crate::found::{self, Isolation};
-use crate::group::{marks, writers};
+use crate::group::{expel, marks, members, writers};
 use crate::handler::{HandlerResponse, HttpHandler, text_response};
 use crate::ledger::{Report, Rules, audit};
 use crate::process::eventually;
@@ -220,6 +220,13 @@ impl TestPipeline {
             self.pipeline.source.as_str(),
             PARTITIONS,
         )
+    }
+
+    /// Removes all members from the group without waiting for their sessions to expire.
+    pub(crate) fn expel_members(&self) {
+        for member in members(self.kafka, &self.pipeline.group) {
+            expel(self.kafka, &self.pipeline.group, &member);
+        }
     }
 
     /// A lower bound on the number of transactions.
