@@ -12,7 +12,7 @@ use crate::process::eventually;
 use crate::proxy::{Fault, FaultGuard, Proxy};
 use crate::scene::{Plan, TestPipeline};
 use crate::topology::TopologyBuilder;
-use crate::transaction_log::{aborts, has_open_transaction};
+use crate::transaction_log::{aborts, await_abort};
 
 /// Enough records for several transactions.
 const LOAD: usize = 400;
@@ -172,9 +172,7 @@ fn a_first_commit_that_times_out_is_retried_and_triggers_no_disabled_fail_point(
     let mut process = scene.run_with_fail_points(0, &actions.join(","));
     scene.send(LOAD, Plan::mixed);
     commit.wait();
-    eventually("the broker aborts the transaction", || {
-        aborts(&scene) > 0 && !has_open_transaction(&scene)
-    });
+    await_abort(&scene, 0);
     commit.resume();
     in_doubt.wait();
     in_doubt.resume();
@@ -206,10 +204,7 @@ fn timed_out_transactions_are_retried_and_not_mistaken_for_a_duplicate_instance(
     scene.send(LOAD, Plan::mixed);
     for (_, park) in &parks {
         park.wait();
-        eventually("the broker aborts the transaction", || {
-            aborts(&scene) > aborted && !has_open_transaction(&scene)
-        });
-        aborted = aborts(&scene);
+        aborted = await_abort(&scene, aborted);
         park.resume();
     }
     let report = drained(&scene, process);

@@ -8,7 +8,7 @@ use redrive_core::outcome::{Outcome, Output, OutputName};
 use redrive_handler::{Handler, Handlers};
 use redrive_topology::model::Topology;
 
-use crate::group::{expel, members};
+use crate::group::{expel_members, members};
 use crate::process::{Process, eventually};
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
@@ -145,9 +145,7 @@ fn an_expelled_member_drops_its_tasks_and_rejoins() {
         deliveries.load(Ordering::SeqCst) == 1
     });
 
-    for member in members(kafka, &pipeline.group) {
-        expel(kafka, &pipeline.group, &member);
-    }
+    expel_members(kafka, &pipeline.group);
     eventually("the record is delivered again", || {
         deliveries.load(Ordering::SeqCst) == 2
     });

@@ -107,9 +107,15 @@ fn given(assignment: &[u8]) -> i32 {
     name.and_then(|length| number(8 + length)).unwrap_or(0)
 }
 
+pub(crate) fn expel_members(kafka: &Kafka, group: &str) {
+    for member in members(kafka, group) {
+        expel(kafka, group, &member);
+    }
+}
+
 /// Sends LeaveGroup on behalf of a member, which loses its partitions without being asked to revoke
 /// them.
-pub(crate) fn expel(kafka: &Kafka, group: &str, member: &str) {
+fn expel(kafka: &Kafka, group: &str, member: &str) {
     let mut body = Vec::new();
     body.extend(13_i16.to_be_bytes()); // LeaveGroup
     body.extend(1_i16.to_be_bytes());

@@ -14,7 +14,7 @@ use tokio::runtime::Runtime;
 
 use crate::binary::{Binary, CapturedLog};
 use crate::found::{self, Isolation};
-use crate::group::{expel, marks, members, writers};
+use crate::group::{expel_members, marks, writers};
 use crate::handler::{HandlerResponse, HttpHandler, text_response};
 use crate::ledger::{Report, Rules, audit};
 use crate::process::eventually;
@@ -224,9 +224,7 @@ impl TestPipeline {
 
     /// Removes all members from the group without waiting for their sessions to expire.
     pub(crate) fn expel_members(&self) {
-        for member in members(self.kafka, &self.pipeline.group) {
-            expel(self.kafka, &self.pipeline.group, &member);
-        }
+        expel_members(self.kafka, &self.pipeline.group);
     }
 
     /// A lower bound on the number of transactions.

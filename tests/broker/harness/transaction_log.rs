@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::process::eventually;
 use crate::scene::TestPipeline;
 
 /// The status follows a version, a producer id, an epoch and a timeout.
@@ -17,17 +18,24 @@ pub(crate) fn transactional_ids(scene: &TestPipeline) -> BTreeSet<String> {
 
 /// How many of the pipeline's transactions were aborted.
 pub(crate) fn aborts(scene: &TestPipeline) -> usize {
-    entries(scene)
-        .filter(|(_, status)| *status == COMPLETE_ABORT)
-        .count()
+    entries(scene).filter(is_abort).count()
 }
 
-/// Whether the broker knows a transaction of the pipeline that has not ended.
-pub(crate) fn has_open_transaction(scene: &TestPipeline) -> bool {
-    let latest: BTreeMap<String, u8> = entries(scene).collect();
-    latest
-        .values()
-        .any(|status| ![EMPTY, COMPLETE_COMMIT, COMPLETE_ABORT].contains(status))
+/// Waits until more than `before` transactions were aborted and none is open. Returns their number.
+pub(crate) fn await_abort(scene: &TestPipeline, before: usize) -> usize {
+    let mut aborted = 0;
+    eventually("the broker aborts the transaction", || {
+        let log: Vec<_> = entries(scene).collect();
+        aborted = log.iter().filter(|entry| is_abort(entry)).count();
+        let latest = BTreeMap::from_iter(log);
+        let has_ended = |status| [EMPTY, COMPLETE_COMMIT, COMPLETE_ABORT].contains(status);
+        aborted > before && latest.values().all(has_ended)
+    });
+    aborted
+}
+
+const fn is_abort((_, status): &(String, u8)) -> bool {
+    *status == COMPLETE_ABORT
 }
 
 fn entries(scene: &TestPipeline) -> impl Iterator<Item = (String, u8)> {
