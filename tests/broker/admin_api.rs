@@ -90,7 +90,6 @@ impl Shop {
     fn start() -> Self {
         let (kafka, port, open_port) = (Kafka::shared(), AdminPort::new(), Probes::on_free_port());
         let draft = TopologyBuilder::new(kafka, 1)
-            .edition(2)
             .tiers(&["30m"])
             .fail("broken", None, "permanent")
             .fail("flaky", None, "transient")
@@ -319,7 +318,6 @@ fn an_order_key_from_the_value_is_hidden_from_a_viewer() {
     let order = "key = { json = '/card' }\nco-partitioned = true\nguard = 'contiguous'\nversion = { json = '/v' }\nfirst = 1\ngap-timeout = '10m'\n";
     let draft = port.add_to(
         TopologyBuilder::new(kafka, 1)
-            .edition(2)
             .tiers(&["30m"])
             .key("decode", "'json'")
             .order(order),

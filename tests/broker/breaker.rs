@@ -2,12 +2,11 @@
 //! Afterwards, processing resumes at the full rate.
 
 use std::collections::BTreeMap;
-use std::thread;
 
 use crate::bank::{Outage, PaymentService, SUCCEEDS};
 use crate::binary::Binary;
+use crate::fixture::TestPipeline;
 use crate::handler::now;
-use crate::payments::Payments;
 use crate::process::eventually;
 use crate::size;
 use crate::support::{FetchedRecord, Kafka};
@@ -26,22 +25,23 @@ enum Unknown {
 }
 
 #[test]
-fn an_outage_causes_no_dead_letter_and_only_probes_use_attempts() {
-    // The scenarios run in parallel, because they mostly wait.
-    thread::scope(|scope| {
-        scope.spawn(Kafka::with_shared(|| {
-            run_outage(Outage::Refused, Unknown::Retry)
-        }));
-        scope.spawn(Kafka::with_shared(|| {
-            run_outage(Outage::Unavailable, Unknown::Retry)
-        }));
-        scope.spawn(Kafka::with_shared(|| {
-            run_outage(Outage::Silent, Unknown::Retry)
-        }));
-        scope.spawn(Kafka::with_shared(|| {
-            run_outage(Outage::Silent, Unknown::Verify)
-        }));
-    });
+fn an_outage_with_503s_causes_no_dead_letter_and_only_probes_use_attempts() {
+    run_outage(Outage::Unavailable, Unknown::Retry);
+}
+
+#[test]
+fn refused_connections_cause_no_dead_letter_and_only_probes_use_attempts() {
+    run_outage(Outage::Refused, Unknown::Retry);
+}
+
+#[test]
+fn a_silent_handler_causes_no_dead_letter_and_only_probes_use_attempts() {
+    run_outage(Outage::Silent, Unknown::Retry);
+}
+
+#[test]
+fn a_silent_handler_with_verify_causes_no_dead_letter_and_no_repeated_payment() {
+    run_outage(Outage::Silent, Unknown::Verify);
 }
 
 fn run_outage(outage: Outage, unknown: Unknown) {
@@ -50,8 +50,8 @@ fn run_outage(outage: Outage, unknown: Unknown) {
         PaymentService::open(),
         format!("{outage:?} under {unknown:?}"),
     );
-    let mut payments = Payments::of(&draft(&bank, unknown, rate, probe_every));
-    payments.send(rate * size::either(15, 30), |_| SUCCEEDS);
+    let payments = TestPipeline::of(&draft(&bank, unknown, rate, probe_every));
+    payments.send_words(rate * size::either(15, 30), |_| SUCCEEDS);
     let (process, log) = Binary::run_captured_with_fail_points(&payments.text, 0, "");
     eventually(&format!("{case}: records are being processed"), || {
         bank.applied() >= rate * 2
@@ -72,7 +72,7 @@ fn run_outage(outage: Outage, unknown: Unknown) {
     bank.end_outage();
     let outage_end = now();
     eventually(&format!("{case}: all are applied"), || {
-        bank.applied() == payments.sent
+        bank.applied() == payments.sent()
     });
     payments.drain();
     let report = payments.close([process]);
@@ -106,7 +106,7 @@ fn run_outage(outage: Outage, unknown: Unknown) {
         report.dead_letters(),
         recovery(95).map_or("?".to_owned(), |took| took.to_string())
     );
-    assert_eq!(report.output, payments.sent, "{case}: {report}");
+    assert_eq!(report.output, payments.sent(), "{case}: {report}");
     assert!(most <= 1, "{case}: {attempts:?}");
     // On a busy machine, calls that were in flight may end after `quiet`.
     assert!(
@@ -117,7 +117,7 @@ fn run_outage(outage: Outage, unknown: Unknown) {
         assert!(recovery(95).is_some_and(|took| took <= 10_000), "{case}");
     }
     if unknown == Unknown::Verify {
-        bank.assert_applied_once(payments.sent);
+        bank.assert_applied_once(payments.sent());
     }
 }
 
@@ -148,9 +148,7 @@ fn draft(
         );
     let timeout = format!("{TIMEOUT}ms");
     match unknown {
-        Unknown::Retry => draft
-            .http_with(&bank.url(), &timeout, &[])
-            .retry("unknown", "\"retry\""),
+        Unknown::Retry => draft.http_with(&bank.url(), &timeout, &[]),
         Unknown::Verify => draft.http_with(&bank.url(), &timeout, &[&bank.verify()]),
     }
 }

@@ -27,7 +27,7 @@ fn every_vector_is_unchanged_after_a_tier_and_the_dead_letter_topic() {
     let process = Process::start(&topology, "a");
     let dead = pipeline.dead_letter.name.as_str();
     eventually("a dead letter for each record", || {
-        kafka.read(dead).len() == cases.len()
+        kafka.count(dead) == cases.len()
     });
     process.end().expect("a graceful shutdown");
 

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::fixture::{Plan, TestPipeline};
 use crate::group::is_balanced;
 use crate::ledger::{Kind, Report};
 use crate::process::eventually;
-use crate::scene::{Plan, TestPipeline};
 use crate::size;
 
 const HOUR: i64 = 3_600_000;
@@ -18,7 +18,7 @@ const DELAY: i64 = 1_000;
 fn shortest_wait(scene: &TestPipeline) -> (i64, usize) {
     let mut first: BTreeMap<String, i64> = BTreeMap::new();
     let mut waits = Vec::new();
-    for start in scene.handler.starts() {
+    for start in scene.handler().starts() {
         match (start.attempt, first.get(&start.event_id)) {
             (1, _) => drop(first.insert(start.event_id, start.at)),
             (2, Some(before)) => waits.push(start.at - before),
@@ -43,7 +43,7 @@ fn is_clean_except_early(report: &Report) -> bool {
 #[test]
 fn retries_wait_their_delay_when_one_of_two_workers_is_an_hour_off() {
     for skew in [HOUR, -HOUR] {
-        let mut scene = TestPipeline::set("1s");
+        let scene = TestPipeline::set("1s");
         let (accurate, skewed) = (scene.run(0), scene.run_with_clock_skew(1, skew));
         eventually("both workers have partitions", || {
             is_balanced(scene.kafka, &scene.pipeline.group, 2)
@@ -63,7 +63,7 @@ fn retries_wait_their_delay_when_one_of_two_workers_is_an_hour_off() {
 #[test]
 fn records_that_move_between_workers_an_hour_apart_neither_stall_nor_are_lost() {
     for skew in [HOUR, -HOUR] {
-        let mut scene = TestPipeline::set("1s");
+        let scene = TestPipeline::set("1s");
         let mut process = scene.run_with_clock_skew(0, skew);
         for next in [0, skew, 0] {
             scene.send(size::records(200), Plan::mixed);
@@ -81,7 +81,7 @@ fn records_that_move_between_workers_an_hour_apart_neither_stall_nor_are_lost() 
 #[test]
 fn records_that_move_between_workers_are_early_by_at_most_the_skew() {
     const SKEW: i64 = 400;
-    let mut scene = TestPipeline::set("1s");
+    let scene = TestPipeline::set("1s");
     let mut process = scene.run(0);
     for next in [SKEW, 0, SKEW, 0] {
         scene.send(size::records(200), Plan::mixed);

@@ -6,5 +6,5 @@ mod footprint;
 mod group_config;
 mod misconfigured;
 mod open_files;
-mod secured;
+pub(crate) mod secured;
 mod token_file;

@@ -118,7 +118,7 @@ fn malformed_and_unsupported_requests_are_refused_while_processing_continues() {
         !answers(kafka, pipeline).is_empty()
     });
     let output = pipeline.output.as_ref().unwrap().as_str();
-    eventually("the record is handled", || kafka.read(output).len() == 1);
+    eventually("the record is handled", || kafka.count(output) == 1);
     process.end().expect("a graceful shutdown");
 
     let (id, answer) = &answers(kafka, pipeline)[0];
@@ -158,7 +158,7 @@ fn a_task_that_cannot_write_a_dead_letter_responds_to_requests_and_skips_nothing
     let dead = pipeline.dead_letter.name.as_str();
     let process = Process::start(&topology, "a");
     kafka.produce(source, Some(0), &[(Some(b"good-1"), Some(b""))]);
-    eventually("the first is handled", || kafka.read(output).len() == 1);
+    eventually("the first is handled", || kafka.count(output) == 1);
     kafka.delete(dead);
     kafka.produce(
         source,
@@ -180,7 +180,7 @@ fn a_task_that_cannot_write_a_dead_letter_responds_to_requests_and_skips_nothing
         "{stdout}"
     );
     assert_eq!(
-        kafka.read(output).len(),
+        kafka.count(output),
         1,
         "no record overtakes the blocked dead letter"
     );
@@ -191,19 +191,16 @@ fn a_task_that_cannot_write_a_dead_letter_responds_to_requests_and_skips_nothing
     );
 
     draft.apply(kafka);
-    eventually("the dead letter is written", || kafka.read(dead).len() == 1);
-    eventually("the next record is processed", || {
-        kafka.read(output).len() == 2
-    });
+    eventually("the dead letter is written", || kafka.count(dead) == 1);
+    eventually("the next record is processed", || kafka.count(output) == 2);
     process.end().expect("a graceful shutdown");
 }
 
 #[test]
 fn a_missing_audit_topic_blocks_responses_but_not_records() {
-    // A dedicated broker, because all tests of an app share its audit topic.
-    let kafka = Kafka::start();
-    let draft = TopologyBuilder::new(&kafka, 1);
-    let topology = draft.create(&kafka);
+    let kafka = Kafka::shared();
+    let draft = TopologyBuilder::new(kafka, 1);
+    let topology = draft.create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let (source, output) = (
         pipeline.source.as_str(),
@@ -211,30 +208,28 @@ fn a_missing_audit_topic_blocks_responses_but_not_records() {
     );
     let process = Process::start(&topology, "a");
     kafka.produce(source, Some(0), &[(Some(b"1"), Some(b""))]);
-    eventually("the first is handled", || kafka.read(output).len() == 1);
+    eventually("the first is handled", || kafka.count(output) == 1);
 
     kafka.delete(topology.audit.name.as_str());
-    send_requests(&kafka, pipeline, 0, &["one".to_owned()]);
+    send_requests(kafka, pipeline, 0, &["one".to_owned()]);
     eventually("the transaction with the response is aborted", || {
         !kafka
             .read_uncommitted(pipeline.cases.name.as_str())
             .is_empty()
     });
     kafka.produce(source, Some(0), &[(Some(b"2"), Some(b""))]);
-    eventually("records are still processed", || {
-        kafka.read(output).len() == 2
-    });
-    assert!(answers(&kafka, pipeline).is_empty());
+    eventually("records are still processed", || kafka.count(output) == 2);
+    assert!(answers(kafka, pipeline).is_empty());
 
-    draft.apply(&kafka);
+    draft.apply(kafka);
     eventually("the response is committed", || {
-        !answers(&kafka, pipeline).is_empty()
+        !answers(kafka, pipeline).is_empty()
     });
     process.end().expect("a graceful shutdown");
     assert_eq!(
         (
-            answers(&kafka, pipeline).len(),
-            audits(&kafka, &topology, pipeline).len()
+            answers(kafka, pipeline).len(),
+            audits(kafka, &topology, pipeline).len()
         ),
         (1, 1)
     );

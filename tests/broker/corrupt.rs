@@ -4,8 +4,7 @@ use std::os::unix::fs::FileExt;
 
 use crate::binary::Binary;
 use crate::control::redrive;
-use crate::payments::Payments;
-use crate::positions::delete_before;
+use crate::fixture::TestPipeline;
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::support::Kafka;
@@ -35,7 +34,7 @@ fn error_prefix(topic: &str, partition: i32) -> String {
 #[test]
 fn a_corrupt_source_batch_stops_its_partition_until_it_is_repaired_or_deleted() {
     let (kafka, probes) = (Kafka::shared(), Probes::on_free_port());
-    let payments = Payments::of(&TopologyBuilder::new(kafka, 2).listen(probes.address()));
+    let payments = TestPipeline::of(&TopologyBuilder::new(kafka, 2).listen(probes.address()));
     let source = payments.pipeline.source.as_str();
     for partition in [0, 1] {
         for value in ["first", "second", "third"] {
@@ -59,7 +58,7 @@ fn a_corrupt_source_batch_stops_its_partition_until_it_is_repaired_or_deleted() 
     });
 
     flip(source, 0, 1);
-    delete_before(kafka, source, 1, 2);
+    kafka.delete_before(source, 1, 2);
     eventually("both resume", || {
         payments.fates() == 5 && !probes.responds_with("/ready", 200, "corrupt")
     });
@@ -83,7 +82,7 @@ fn corrupt_state_stops_only_its_task_and_a_corrupt_dead_letter_fails_the_listing
     let draft = TopologyBuilder::new(kafka, 2)
         .tiers(&["1m"])
         .order("while-retrying = \"park\"\n");
-    let payments = Payments::of(
+    let payments = TestPipeline::of(
         &draft
             .fail("dead", None, "permanent")
             .listen(probes.address()),

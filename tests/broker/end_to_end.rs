@@ -33,7 +33,7 @@ fn every_record_ends_in_the_output_or_in_the_dead_letter_topic() {
     let process = Process::start(&topology, "a");
     let dead = pipeline.dead_letter.name.as_str();
     eventually("200 outputs and 100 dead letters", || {
-        kafka.read(output).len() >= 200 && kafka.read(dead).len() >= 100
+        kafka.count(output) >= 200 && kafka.count(dead) >= 100
     });
     process.end().expect("a graceful shutdown");
 

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use crate::fixture::{Plan, TestPipeline};
 use crate::found::FetchedRecord;
 use crate::ledger::Start;
-use crate::scene::{Plan, TestPipeline};
 
 const RECORDS: usize = 4;
 const EXECUTIONS: usize = 2;
-/// The retry deadline of every test pipeline, in milliseconds.
-const DEADLINE: i64 = 3_600_000;
+/// The default retry deadline, in milliseconds.
+const DEADLINE: i64 = 24 * 3_600_000;
 /// The limit on the total size of a record's `redrive-` headers.
 const MAX_HEADER_BYTES: usize = 4_096;
 
@@ -27,7 +27,7 @@ fn headers_do_not_grow_however_often_the_last_tier_is_repeated() {
 }
 
 fn exhaust(tiers: &[&str], repeats: usize, attempts: usize) {
-    let mut scene = TestPipeline::with(|draft| {
+    let scene = TestPipeline::with(|draft| {
         draft
             .tiers(tiers)
             .retry("last-tier-repeats", &repeats.to_string())
@@ -45,14 +45,14 @@ fn exhaust(tiers: &[&str], repeats: usize, attempts: usize) {
     let report = scene.audit();
     assert!(report.is_clean(), "{report}");
 
-    let starts = by_id(scene.handler.starts(), |start| start.event_id.clone());
+    let starts = by_id(scene.handler().starts(), |start| start.event_id.clone());
     let written = scene
         .pipeline
         .tiers
         .iter()
         .flat_map(|tier| scene.kafka.read(tier.topic.name.as_str()));
     let copies = by_id(written, |copy| copy.text("redrive-event-id"));
-    let dead = scene.kafka.read(scene.dead_letters());
+    let dead = scene.kafka.read(scene.dlq());
     assert_eq!(dead.len(), RECORDS);
     for dead in &dead {
         let id = dead.text("redrive-event-id");
@@ -133,7 +133,7 @@ fn assert_history(
         assert_eq!(found.number("redrive-deadline-at"), began + DEADLINE);
         assert_eq!(found.text("redrive-first-lane"), "source");
         assert_eq!(found.text("redrive-first-class"), "transient");
-        assert_eq!(found.text("redrive-first-reason"), "http-503");
+        assert_eq!(found.text("redrive-first-reason"), "http-500");
         assert_eq!(found.text("redrive-class"), "transient");
     }
     assert_eq!(dead.text("redrive-reason"), "exhausted");

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use rdkafka::admin::{AdminClient, AdminOptions};
-use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaResult;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
@@ -13,6 +11,7 @@ use redrive_core::position::Lane;
 use redrive_topology::model::Pipeline;
 
 use crate::binary::Binary;
+use crate::group::expel_members;
 use crate::process::{Process, eventually};
 use crate::size;
 use crate::support::{BROKER_TIMEOUT, Kafka};
@@ -53,6 +52,7 @@ fn broker_with_short_offset_retention() -> Kafka {
 /// Waits until the group's offsets expire. The gate deletes the group instead.
 pub(crate) fn forget_offsets(kafka: &Kafka, pipeline: &Pipeline) {
     if size::is_full() {
+        expel_members(kafka, &pipeline.group);
         return eventually("the offsets have expired", || {
             committed(kafka, pipeline).iter().all(Option::is_none)
         });
@@ -60,17 +60,11 @@ pub(crate) fn forget_offsets(kafka: &Kafka, pipeline: &Pipeline) {
     delete_group(kafka, pipeline);
 }
 
-/// Deletes the group and its offsets.
+/// Deletes the group and its offsets. Its members have stopped or were killed.
 pub(crate) fn delete_group(kafka: &Kafka, pipeline: &Pipeline) {
-    let admin: AdminClient<DefaultClientContext> =
-        kafka.config().create().expect("create an admin client");
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .build()
-        .expect("a runtime");
+    expel_members(kafka, &pipeline.group);
     eventually("the group is empty and deleted", || {
-        let deleted =
-            runtime.block_on(admin.delete_groups(&[&pipeline.group], &AdminOptions::new()));
-        deleted.expect("delete the group").iter().all(Result::is_ok)
+        kafka.delete_group(&pipeline.group)
     });
 }
 
@@ -81,11 +75,7 @@ pub(crate) fn committed(kafka: &Kafka, pipeline: &Pipeline) -> Vec<Option<i64>> 
 
 /// Like [`committed`], but returns an error while the coordinator is unavailable.
 pub(crate) fn try_committed(kafka: &Kafka, pipeline: &Pipeline) -> KafkaResult<Vec<Option<i64>>> {
-    let client: BaseConsumer = kafka
-        .config()
-        .set("group.id", &pipeline.group)
-        .create()
-        .unwrap();
+    let client = kafka.group_client(&pipeline.group);
     let mut list = TopicPartitionList::new();
     for lane in pipeline.policy.lanes() {
         list.add_partition(pipeline.lane_topic(lane).as_str(), 0);

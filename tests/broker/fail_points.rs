@@ -6,16 +6,13 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::Instant;
 
-use rdkafka::admin::{AdminClient, AdminOptions, AlterConfig, ResourceSpecifier};
-use rdkafka::client::DefaultClientContext;
 use redrive_kafka::fail_point::FailPoint;
 
 use crate::binary::Binary;
 use crate::fail_point_switch::FailPointSwitch;
-use crate::group::settled_members;
-use crate::process::eventually;
+use crate::fixture::{Calls, Plan, TestPipeline};
+use crate::group::expel_members;
 use crate::proxy::{Fault, Proxy};
-use crate::scene::{Calls, Plan, TestPipeline};
 use crate::size;
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
@@ -99,7 +96,7 @@ fn kill_at_each(points: &[FailPoint], calls: Calls) {
     let next = || open.lock().unwrap().pop_front();
     thread::scope(|scope| {
         for _ in 0..PARALLELISM {
-            scope.spawn(Kafka::with_shared(|| {
+            scope.spawn(|| {
                 while let Some(point) = next() {
                     let since = Instant::now();
                     // Test every point even if one fails.
@@ -111,7 +108,7 @@ fn kill_at_each(points: &[FailPoint], calls: Calls) {
                     }
                     println!("{point}: {:.1?}", since.elapsed());
                 }
-            }));
+            });
         }
     });
     let failed = failed.into_inner().unwrap();
@@ -119,16 +116,16 @@ fn kill_at_each(points: &[FailPoint], calls: Calls) {
 }
 
 fn killed_at(point: FailPoint, calls: Calls) {
-    let mut scene = scene(point, calls);
+    let scene = scene(point, calls);
     for _ in 0..size::repetitions() {
-        kill(&mut scene, point);
+        kill(&scene, point);
         let process = scene.run(0);
         scene.drain();
         assert_eq!(process.end().code(), Some(0), "{point}");
     }
     let report = scene.audit();
     assert!(report.is_clean(), "killed at `{point}`: {report}");
-    assert_eq!(scene.handler.full_batches() > 0, calls == Calls::Batches);
+    assert_eq!(scene.handler().full_batches() > 0, calls == Calls::Batches);
 }
 
 fn scene(point: FailPoint, calls: Calls) -> TestPipeline {
@@ -158,46 +155,50 @@ fn scene(point: FailPoint, calls: Calls) -> TestPipeline {
 }
 
 /// Drives a process to a fail point, where it is killed.
-fn kill(scene: &mut TestPipeline, point: FailPoint) {
+fn kill(scene: &TestPipeline, point: FailPoint) {
     let (scenario, hit) = scenario(point);
     let actions = format!("{point}:{hit}=kill");
     let switch = FailPointSwitch::new();
     match scenario {
         Scenario::Working => {
             scene.send(LOAD, Plan::mixed);
-            await_kill(scene, start_with_small_batches(scene, &actions), point);
+            await_kill(start_with_small_batches(scene, &actions), point);
         }
         Scenario::TakingOver => {
             scene.send(LOAD, Plan::mixed);
             await_kill(
-                scene,
                 start_with_small_batches(scene, "after-offsets:3=kill"),
                 FailPoint::AfterOffsets,
             );
-            await_kill(scene, scene.run_with_fail_points(0, &actions), point);
+            await_kill(scene.run_with_fail_points(0, &actions), point);
         }
         Scenario::Joined => {
             let first = start_and_enable(scene, &switch, &actions);
             let second = scene.run(1);
-            await_kill(scene, first, point);
+            await_kill(first, point);
+            scene.expire(0);
             scene.drain();
             assert_eq!(second.end().code(), Some(0));
         }
         Scenario::Expelled => {
             let process = start_and_enable(scene, &switch, &actions);
-            scene.expel_members();
-            await_kill(scene, process, point);
+            expel_members(scene.kafka, &scene.pipeline.group);
+            await_kill(process, point);
         }
         Scenario::Ending => {
             let process = start_and_enable(scene, &switch, &actions);
             process.terminate();
-            await_kill(scene, process, point);
+            await_kill(process, point);
         }
         Scenario::Refused => {
             let process = start_and_enable(scene, &switch, &actions);
-            configure_output(scene, &[("max.message.bytes", "100")]);
+            scene
+                .kafka
+                .alter(scene.output(), "max.message.bytes", "100");
             await_kill_under_load(scene, process, point);
-            configure_output(scene, &[]);
+            scene
+                .kafka
+                .alter(scene.output(), "max.message.bytes", "1000000");
         }
         Scenario::InDoubt => {
             let process = start_under_load(scene, &switch.rule(&actions));
@@ -219,13 +220,13 @@ const LOAD: usize = 400;
 /// every two records can be too slow for the transaction timeout on a busy machine.
 fn start_with_small_batches(scene: &TestPipeline, actions: &str) -> Binary {
     let table = "[kafka.properties]\n";
-    let (before, after) = scene.text().split_once(table).expect("a properties table");
+    let (before, after) = scene.text.split_once(table).expect("a properties table");
     let text = format!("{before}{table}\"batch.num.messages\" = 2\n{after}");
     Binary::run_with_fail_points(&text, 0, actions)
 }
 
 /// Starts a process, waits for a commit, and sends more records.
-fn start_under_load(scene: &mut TestPipeline, actions: &str) -> Binary {
+fn start_under_load(scene: &TestPipeline, actions: &str) -> Binary {
     let mut process = scene.run_with_fail_points(0, actions);
     scene.send(LOAD, Plan::mixed);
     scene.next_commit_of(&mut process);
@@ -234,40 +235,19 @@ fn start_under_load(scene: &mut TestPipeline, actions: &str) -> Binary {
 }
 
 /// Starts a process under load, then enables its rule.
-fn start_and_enable(scene: &mut TestPipeline, switch: &FailPointSwitch, rule: &str) -> Binary {
-    let mut process = start_under_load(scene, &switch.rule(rule));
+fn start_and_enable(scene: &TestPipeline, switch: &FailPointSwitch, rule: &str) -> Binary {
+    let process = start_under_load(scene, &switch.rule(rule));
     switch.enable();
-    // Its session may have expired while the rule was disabled.
-    eventually("the process has its partitions", || {
-        !process.is_running() || settled_members(scene.kafka, &scene.pipeline.group).is_some()
-    });
     process
 }
 
-/// Waits until the process is killed at its fail point, then removes it from the group.
-fn await_kill(scene: &TestPipeline, mut process: Binary, point: FailPoint) {
+/// Waits until the process is killed at its fail point.
+fn await_kill(mut process: Binary, point: FailPoint) {
     assert!(process.was_killed(), "expected a kill at `{point}`");
-    scene.expel_members();
 }
 
 /// The process may have finished its records before the fault took effect.
-fn await_kill_under_load(scene: &mut TestPipeline, mut process: Binary, point: FailPoint) {
+fn await_kill_under_load(scene: &TestPipeline, mut process: Binary, point: FailPoint) {
     scene.wait_under_load(&format!("a kill at `{point}`"), |_| !process.is_running());
-    await_kill(scene, process, point);
-}
-
-fn configure_output(scene: &TestPipeline, config: &[(&str, &str)]) {
-    let admin: AdminClient<DefaultClientContext> =
-        scene.kafka.config().create().expect("create a client");
-    let mut change = AlterConfig::new(ResourceSpecifier::Topic(scene.output()));
-    for (name, value) in config {
-        change = change.set(name, value);
-    }
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .build()
-        .expect("a runtime");
-    let changed = runtime
-        .block_on(admin.alter_configs([&change], &AdminOptions::new()))
-        .expect("alter");
-    assert!(changed.iter().all(Result::is_ok), "{changed:?}");
+    await_kill(process, point);
 }

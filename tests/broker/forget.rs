@@ -18,7 +18,9 @@ fn an_old_key_expires_permanently_while_recent_and_updated_keys_are_kept() {
         .tiers(&["1s"])
         .order(ORDER)
         .listen(probes.address());
-    let draft = draft.key("dead-letter.retention", "\"1m\"");
+    let draft = draft
+        .retry("deadline", "'1h'")
+        .key("dead-letter.retention", "\"1m\"");
     let (topology, text) = (draft.create(kafka), draft.text(kafka));
     let effects = || -> Vec<i64> {
         let values = kafka

@@ -45,7 +45,7 @@ fn flask_gets_every_record_with_the_defaults() {
 
 #[test]
 fn a_backlog_causes_no_timeouts_in_a_handler_with_one_worker() {
-    for edition in size::either(&[Edition::One][..], &[Edition::One, Edition::Two]) {
+    for edition in size::either(&[Edition::Two][..], &[Edition::One, Edition::Two]) {
         // Three times what the handler can do within the timeout, or more.
         no_call_fails(Framework::Flask, *edition, size::either(60, 200));
     }
@@ -55,7 +55,7 @@ fn a_backlog_causes_no_timeouts_in_a_handler_with_one_worker() {
 fn a_backlog_does_not_overflow_the_listen_queue_of_http_server() {
     no_call_fails(
         Framework::HttpServer,
-        Edition::One,
+        Edition::Two,
         size::either(500, 3_000),
     );
 }

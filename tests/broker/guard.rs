@@ -18,11 +18,11 @@ use tokio::runtime::Runtime;
 use crate::binary::Binary;
 use crate::expired::committed_of;
 use crate::found::FetchedRecord;
+use crate::group::expire;
 use crate::group::marks;
 use crate::handler::{HandlerResponse, HttpHandler, text_response};
 use crate::process::eventually;
 use crate::size;
-use crate::source_grows::grow;
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
@@ -124,7 +124,6 @@ fn play(case: &Value, handler: &str) {
         .http(handler)
         .tiers(&[LONG])
         .order(&order_of(case));
-    let draft = draft.workers("static-membership", "true");
     let topology = draft.create(kafka);
     let text = draft.text(kafka);
     let version = |version: i64, value: Option<String>| Version {
@@ -213,18 +212,30 @@ fn play(case: &Value, handler: &str) {
 
 #[test]
 fn every_vector_passes_with_a_kill_before_each_arrival_and_regresses_without_a_guard() {
+    play_all(|case| !waits_for_gap(case));
+}
+
+/// A slow machine can reach the gap timeout before the vector's next arrival.
+#[test]
+fn the_vectors_with_a_gap_timeout_pass_with_a_kill_before_each_arrival() {
+    play_all(waits_for_gap);
+}
+
+fn play_all(selects: fn(&Value) -> bool) {
     let cases: Value = serde_json::from_str(CASES).unwrap();
-    let cases = cases["cases"].as_array().unwrap();
+    let mut cases = cases["cases"].as_array().unwrap().clone();
     let runtime = Runtime::new().unwrap();
     let handler = runtime
         .block_on(HttpHandler::start("/work", answer))
         .unwrap();
     assert_eq!(cases.len(), 15);
+    cases.retain(selects);
+    assert!(!cases.is_empty());
     // Run a few at a time, because each start takes a second of CPU time.
     for some in cases.chunks(5) {
         thread::scope(|scope| {
             for case in some {
-                scope.spawn(Kafka::with_shared(|| play(case, &handler.url)));
+                scope.spawn(|| play(case, &handler.url));
             }
         });
     }
@@ -293,7 +304,7 @@ fn topics_apply_refuses_to_grow_a_guarded_pipeline_and_existing_tasks_continue()
     let draft = TopologyBuilder::new(kafka, 1).order(GUARD).tiers(&["1s"]);
     let topology = draft.create(kafka);
     let source = pipeline(&topology).source.as_str();
-    grow(kafka, source, 2);
+    kafka.grow(source, 2);
     eventually("the source has grown", || {
         !draft.topics("plan", kafka).status.success()
     });
@@ -328,7 +339,7 @@ pub(crate) fn rev(version: &str) -> OwnedHeaders {
 pub(crate) const KEYS: usize = 100;
 
 /// Repeatedly produces the next version of every key, while a second process keeps joining the
-/// group and then shuts down or is killed. Runs for ten minutes at full size. Returns the last
+/// group and then shuts down or is killed. Makes three visits, or runs for ten minutes at full size. Returns the last
 /// version and the number of observed rebalances. `finished` counts the records that have a fate.
 #[expect(clippy::disallowed_methods, reason = "the test runs for a fixed time")]
 pub(crate) fn move_tasks(
@@ -339,7 +350,7 @@ pub(crate) fn move_tasks(
 ) -> (i64, usize) {
     // Beside other tests, rebalances take longer and workers are slower. Both add to the backlog.
     let max_backlog = size::either(20 * KEYS, usize::MAX);
-    let lasts = Duration::from_secs(size::either(10, 600));
+    let lasts = Duration::from_secs(size::either(0, 600));
     let Pipeline { group, source, .. } = pipeline(topology);
     let commit = |processes| {
         let are = |marks: Vec<CommitMark>| {
@@ -360,9 +371,10 @@ pub(crate) fn move_tasks(
         while begun.elapsed() < lasts || visits < 3 {
             let guest = Binary::run(text, 1);
             commit(2);
-            // The tasks of a killed process are idle until its session times out.
+
             if visits % 5 == 1 {
                 guest.kill();
+                expire(kafka, group, 1);
             } else {
                 assert_eq!(guest.end().code(), Some(0));
             }
@@ -372,7 +384,7 @@ pub(crate) fn move_tasks(
         visits * 2
     };
     thread::scope(|scope| {
-        let (guests, mut version) = (scope.spawn(Kafka::with_shared(guests)), 0);
+        let (guests, mut version) = (scope.spawn(guests), 0);
         let mut backlog = 0;
         while !guests.is_finished() {
             if backlog >= max_backlog {
@@ -402,9 +414,6 @@ pub(crate) fn move_tasks(
     })
 }
 
-/// Tasks move within about a second.
-pub(crate) const SHORT_SESSION: &str = "\"2s\"";
-
 #[test]
 fn versions_only_increase_and_the_newest_is_applied_during_rebalances() {
     let kafka = Kafka::shared();
@@ -418,11 +427,11 @@ fn versions_only_increase_and_the_newest_is_applied_during_rebalances() {
         .http(&handler.url)
         .tiers(&["500ms", "2s"])
         .order(&order);
-    let draft = draft.workers("session-timeout", SHORT_SESSION);
+
     let topology = draft.create(kafka);
     let text = draft.text(kafka);
     let settled = Binary::run(&text, 0);
-    let finished = || output(kafka, &topology).len() + kafka.read(&stale).len();
+    let finished = || output(kafka, &topology).len() + kafka.count(&stale);
     let (version, moves) = move_tasks(kafka, &topology, &text, finished);
     let sent = KEYS * usize::try_from(version).unwrap();
     eventually("every record has its fate", || finished() >= sent);

@@ -8,15 +8,16 @@ use rdkafka::message::OwnedHeaders;
 use rdkafka::{Offset, TopicPartitionList};
 use redrive_core::position::{Lane, TierIndex};
 use redrive_topology::model::Pipeline;
-use tokio::runtime::Runtime;
 
 use crate::binary::Binary;
 use crate::expired::committed_of;
+use crate::fixture::{TestPipeline, origin_of, runtime};
 use crate::guard::rev;
 use crate::handler::Behaviour::{self, Fail, Hang, LoseResponse, Succeed};
 use crate::handler::HttpHandler;
 use crate::ledger::Model;
 use crate::process::eventually;
+use crate::support::FetchedRecord;
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
@@ -28,204 +29,164 @@ const RECREATED: [Option<i64>; 4] = [Some(1000), Some(2000), TOMBSTONE, Some(300
 
 #[test]
 fn a_retry_does_not_follow_a_newer_version_whose_response_was_lost() {
-    let mut table = Table::new("500ms", &[(1, Fail), (2, LoseResponse)]);
-    table.send([0], &[Some(1), Some(2)]);
+    let table = with_rows("500ms", &[(1, Fail), (2, LoseResponse)]);
+    send(&table, [0], &[Some(1), Some(2)]);
 
-    table.drain(table.run());
+    drain(&table, table.run(0));
 
-    table.assert_rows(&[2]);
+    assert_rows(&table, &[2]);
 }
 
 #[test]
 fn a_retry_does_not_follow_a_newer_version_whose_call_was_cut_by_a_kill() {
     const KEYS: usize = 20;
-    let mut table = Table::new("10m", &[(1, Fail), (2, Hang)]);
+    let mut table = with_rows("10m", &[(1, Fail), (2, Hang)]);
     // All calls must be in flight at once.
-    table.draft =
-        table
-            .draft
-            .http_with(&table.handler.url, "2m", &["adaptive-concurrency = false"]);
-    table.send(0..KEYS, &[Some(1)]);
-    let process = table.run();
-    table.wait_until_consumed(Lane::Source);
-    table.send((0..KEYS).rev(), &[Some(2)]);
+    table.change(TopologyBuilder::without_adaptive_concurrency);
+    send(&table, 0..KEYS, &[Some(1)]);
+    let process = table.run(0);
+    wait_until_consumed(&table, Lane::Source);
+    send(&table, (0..KEYS).rev(), &[Some(2)]);
     eventually("version 2 has taken effect", || {
-        table.handler.writes().len() >= 2 * KEYS
+        table.handler().writes().len() >= 2 * KEYS
     });
 
     process.kill();
     // With a small window and opposite key orders, some retries are read before their version 2.
-    table.draft = table.draft.workers("window", "2");
-    table.drain(Binary::run_with_clock_skew(
-        &table.topology(),
-        0,
-        20 * 60 * 1000,
-    ));
+    table.change(|draft| draft.workers("window", "2"));
+    drain(&table, table.run_with_clock_skew(0, 20 * 60 * 1000));
 
-    table.assert_rows(&[2; KEYS]);
+    assert_rows(&table, &[2; KEYS]);
 }
 
 #[test]
 fn a_retry_does_not_restore_a_row_after_its_tombstone() {
-    let mut table = Table::new("500ms", &[(1, Fail)]);
-    table.send([0], &[Some(1), TOMBSTONE]);
+    let table = with_rows("500ms", &[(1, Fail)]);
+    send(&table, [0], &[Some(1), TOMBSTONE]);
 
-    table.drain(table.run());
+    drain(&table, table.run(0));
 
-    table.assert_rows(&[]);
-    assert_eq!(table.dead_letters(), [""; 0]);
+    assert_rows(&table, &[]);
+    assert_eq!(dead_letter_reasons(&table), [""; 0]);
 }
 
 #[test]
 fn a_tombstone_that_the_producer_repeats_does_not_delete_the_recreated_row() {
-    let mut table = Table::new("500ms", &[]);
-    table.send([0], &RECREATED);
-    table.send([0], &RECREATED[1..]);
+    let table = with_rows("500ms", &[]);
+    send(&table, [0], &RECREATED);
+    send(&table, [0], &RECREATED[1..]);
 
-    table.drain(table.run());
+    drain(&table, table.run(0));
 
-    table.assert_rows(&[3000]);
-    assert_eq!(table.dead_letters(), ["no-version"]);
+    assert_rows(&table, &[3000]);
+    assert_eq!(dead_letter_reasons(&table), ["no-version"]);
 }
 
 #[test]
 fn a_tombstone_that_is_read_again_after_a_rewind_does_not_delete_the_recreated_row() {
-    let mut table = Table::new("500ms", &[]);
-    // A static member would block the offset reset until its session times out.
-    table.draft = table.draft.workers("static-membership", "false");
-    table.send([0], &RECREATED);
-    table.send([1], &RECREATED);
-    table.drain(table.run());
+    let table = with_rows("500ms", &[]);
+
+    send(&table, [0], &RECREATED);
+    send(&table, [1], &RECREATED);
+    drain(&table, table.run(0));
 
     // The first key resumes at its tombstone, and the second at its first version.
-    table.rewind(2);
-    table.drain(table.run());
+    rewind(table.kafka, &table.pipeline, 2);
+    drain(&table, table.run(0));
 
-    table.assert_rows(&[3000; 2]);
-    assert_eq!(table.dead_letters(), ["no-version"; 2]);
+    assert_rows(&table, &[3000; 2]);
+    assert_eq!(dead_letter_reasons(&table), ["no-version"; 2]);
 }
 
-/// A pipeline of edition 2 with one partition and one tier, whose handler keeps a row per key.
-struct Table {
-    kafka: &'static Kafka,
-    draft: TopologyBuilder,
-    pipeline: Pipeline,
-    handler: HttpHandler,
-    /// The key and version of each source record, by offset.
-    sent: Vec<(usize, Option<i64>)>,
-    _runtime: Runtime,
-}
-
-impl Table {
-    /// `first_calls` decides the first call for these versions of each key. All other calls succeed.
-    fn new(delay: &str, first_calls: &'static [(i64, Behaviour)]) -> Self {
-        let (kafka, runtime) = (Kafka::shared(), Runtime::new().unwrap());
-        let mut called = HashSet::new();
-        let script = move |value: &[u8]| {
-            let planned = first_calls
-                .iter()
-                .find(|(version, _)| value.starts_with(format!("{version} ").as_bytes()));
-            match planned {
-                Some((_, behaviour)) if called.insert(value.to_vec()) => *behaviour,
-                _ => Succeed,
-            }
-        };
-        let handler = runtime.block_on(HttpHandler::scripted(script)).unwrap();
-        let draft = TopologyBuilder::new(kafka, 1)
-            .http(&handler.url)
-            .tiers(&[delay])
-            .order(ORDER);
-        let pipeline = draft.create(kafka).pipelines.remove(0);
-        Self {
-            kafka,
-            draft,
-            pipeline,
-            handler,
-            sent: Vec::new(),
-            _runtime: runtime,
-        }
-    }
-
-    fn send(&mut self, keys: impl IntoIterator<Item = usize>, versions: &[Option<i64>]) {
-        let mut records = Vec::new();
-        for key in keys {
-            for version in versions {
-                self.sent.push((key, *version));
-                let value = version.map(|version| format!("{version} of key {key}"));
-                records.push((key.to_string(), value, version));
-            }
-        }
-        let records = records.iter().map(|(key, value, version)| {
-            let headers =
-                version.map_or_else(OwnedHeaders::new, |version| rev(&version.to_string()));
-            (
-                Some(key.as_bytes()),
-                value.as_deref().map(str::as_bytes),
-                headers,
-            )
-        });
-        self.kafka
-            .produce_with_headers(self.pipeline.source.as_str(), None, records);
-    }
-
-    fn topology(&self) -> String {
-        format!("edition = 2\n{}", self.draft.text(self.kafka))
-    }
-
-    fn run(&self) -> Binary {
-        Binary::run(&self.topology(), 0)
-    }
-
-    fn wait_until_consumed(&self, lane: Lane) {
-        let records = self
-            .kafka
-            .read_stable(self.pipeline.lane_topic(lane).as_str());
-        let end = records.last().map_or(0, |last| last.offset + 1);
-        eventually("the lane is consumed", || {
-            committed_of(self.kafka, &self.pipeline, lane) >= end
-        });
-    }
-
-    fn drain(&self, process: Binary) {
-        self.wait_until_consumed(Lane::Source);
-        self.wait_until_consumed(TIER);
-        assert_eq!(process.end().code(), Some(0));
-    }
-
-    fn rewind(&self, offset: i64) {
-        rewind(self.kafka, &self.pipeline, offset);
-    }
-
-    /// Checks the versions of the live rows in both models.
-    fn assert_rows(&self, expected: &[i64]) {
-        let writes = self.handler.writes();
-        for model in Model::ALL {
-            let mut applies = model.filter();
-            let applied: Vec<_> = writes
-                .iter()
-                .filter(|write| applies(write))
-                .map(|write| {
-                    // The event id ends with `/OFFSET-HASH`.
-                    let offset = write.event_id.rsplit(['/', '-']).nth(1).unwrap();
-                    self.sent[offset.parse::<usize>().unwrap()]
-                })
-                .collect();
-            let mut rows = BTreeMap::new();
-            rows.extend(applied.iter().copied());
-            let live: Vec<_> = rows.into_values().flatten().collect();
-            assert_eq!(live, expected, "{model:?} applied {applied:?}");
-        }
-    }
-
-    fn dead_letters(&self) -> Vec<String> {
-        let letters = self
-            .kafka
-            .read_stable(self.pipeline.dead_letter.name.as_str());
-        letters
+/// A pipeline with one partition and one tier, whose handler keeps a row per key.
+///
+/// `first_calls` decides the first call for these versions of each key. All other calls succeed.
+fn with_rows(delay: &str, first_calls: &'static [(i64, Behaviour)]) -> TestPipeline {
+    let mut called = HashSet::new();
+    let script = move |value: &[u8]| {
+        let planned = first_calls
             .iter()
-            .map(|letter| letter.text("redrive-reason"))
-            .collect()
+            .find(|(version, _)| value.starts_with(format!("{version} ").as_bytes()));
+        match planned {
+            Some((_, behaviour)) if called.insert(value.to_vec()) => *behaviour,
+            _ => Succeed,
+        }
+    };
+    let handler = runtime().block_on(HttpHandler::scripted(script)).unwrap();
+    let draft = TopologyBuilder::new(Kafka::shared(), 1)
+        .http(&handler.url)
+        .tiers(&[delay])
+        .order(ORDER);
+    TestPipeline::of(&draft).served_by(handler)
+}
+
+fn send(it: &TestPipeline, keys: impl IntoIterator<Item = usize>, versions: &[Option<i64>]) {
+    let mut records = Vec::new();
+    for key in keys {
+        for version in versions {
+            let value = version.map(|version| format!("{version} of key {key}"));
+            records.push((key.to_string(), value, version));
+        }
     }
+    let records = records.iter().map(|(key, value, version)| {
+        let headers = version.map_or_else(OwnedHeaders::new, |version| rev(&version.to_string()));
+        (
+            Some(key.as_bytes()),
+            value.as_deref().map(str::as_bytes),
+            headers,
+        )
+    });
+    it.kafka
+        .produce_with_headers(it.pipeline.source.as_str(), None, records);
+}
+
+fn wait_until_consumed(it: &TestPipeline, lane: Lane) {
+    let records = it.kafka.read_stable(it.pipeline.lane_topic(lane).as_str());
+    let end = records.last().map_or(0, |last| last.offset + 1);
+    eventually("the lane is consumed", || {
+        committed_of(it.kafka, &it.pipeline, lane) >= end
+    });
+}
+
+fn drain(it: &TestPipeline, process: Binary) {
+    wait_until_consumed(it, Lane::Source);
+    wait_until_consumed(it, TIER);
+    assert_eq!(process.end().code(), Some(0));
+}
+
+/// Checks the versions of the live rows in both models.
+fn assert_rows(it: &TestPipeline, expected: &[i64]) {
+    let writes = it.handler().writes();
+    let row = |record: FetchedRecord| {
+        (
+            record.key.clone(),
+            record.value.as_ref().map(|_| record.number("rev")),
+        )
+    };
+    let sent = Vec::from_iter(it.kafka.read(it.source()).into_iter().map(row));
+    for model in Model::ALL {
+        let mut applies = model.filter();
+        let applied: Vec<_> = writes
+            .iter()
+            .filter(|write| applies(write))
+            .map(|write| {
+                let offset = origin_of(&write.event_id).rsplit('/').next().unwrap();
+                sent[offset.parse::<usize>().unwrap()].clone()
+            })
+            .collect();
+        let mut rows = BTreeMap::new();
+        rows.extend(applied.iter().cloned());
+        let live: Vec<_> = rows.into_values().flatten().collect();
+        assert_eq!(live, expected, "{model:?} applied {applied:?}");
+    }
+}
+
+fn dead_letter_reasons(it: &TestPipeline) -> Vec<String> {
+    let letters = it.kafka.read_stable(it.pipeline.dead_letter.name.as_str());
+    letters
+        .iter()
+        .map(|letter| letter.text("redrive-reason"))
+        .collect()
 }
 
 /// Sets the group's offset in the first source partition, as an operator's tool does.

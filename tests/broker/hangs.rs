@@ -2,23 +2,25 @@
 
 use std::fs;
 
+use crate::fixture::{Plan, TestPipeline};
 use crate::probe::Probes;
 use crate::process::eventually;
-use crate::scene::{Plan, TestPipeline};
 
 const WARNING: &str = "a long-running transaction is blocking";
 
 #[test]
 fn a_hanging_commit_is_logged_once_and_shown_by_the_readiness_probe() {
     let probes = Probes::on_free_port();
-    let mut scene = TestPipeline::with(|draft| {
+    let scene = TestPipeline::with(|draft| {
         draft
             .tiers(&["300ms"])
             .workers("transaction-timeout", "\"2s\"")
             .listen(probes.address())
     });
-    let parked = std::env::temp_dir().join(format!("redrive-hangs-{}", std::process::id()));
-    let actions = format!("before-commit:3=park({})", parked.display());
+    let folder = tempfile::tempdir().unwrap();
+    let parked = folder.path().join("parked");
+    // The first transaction hangs, so no earlier one can have been slow.
+    let actions = format!("before-commit=park({})", parked.display());
     let (process, log) = scene.run_captured_with_fail_points(0, &actions);
     scene.send(200, Plan::mixed);
     eventually("the commit hangs", || parked.exists());
@@ -32,6 +34,14 @@ fn a_hanging_commit_is_logged_once_and_shown_by_the_readiness_probe() {
         "too early for a restart"
     );
 
+    // The worker checks its transaction several times a second.
+    std::thread::sleep(std::time::Duration::from_secs(2));
+    assert_eq!(
+        log.contents().matches(WARNING).count(),
+        1,
+        "{}",
+        log.contents()
+    );
     fs::remove_file(&parked).unwrap();
     scene.drain();
     eventually("the readiness probe is clear", || {
@@ -39,20 +49,12 @@ fn a_hanging_commit_is_logged_once_and_shown_by_the_readiness_probe() {
             .ask("/ready")
             .is_some_and(|response| response.text == "ok\n")
     });
-    assert_eq!(
-        log.contents().matches(WARNING).count(),
-        1,
-        "{}",
-        log.contents()
-    );
-    assert_eq!(process.end().code(), Some(0));
-    let report = scene.audit();
-    assert!(report.is_clean(), "{report}");
+    scene.close([process]);
 }
 
 #[test]
 fn shutdown_does_not_wait_forever_for_a_hanging_commit() {
-    let mut scene = TestPipeline::with(|draft| {
+    let scene = TestPipeline::with(|draft| {
         draft
             .tiers(&["300ms"])
             .drain("1s")
@@ -73,7 +75,5 @@ fn shutdown_does_not_wait_forever_for_a_hanging_commit() {
 
     let next = scene.run(0);
     scene.drain();
-    assert_eq!(next.end().code(), Some(0));
-    let report = scene.audit();
-    assert!(report.is_clean(), "{report}");
+    scene.close([next]);
 }

@@ -45,9 +45,7 @@ fn contiguous_versions_are_applied_once_and_in_order_during_rebalances() {
         .http(&handler.url)
         .tiers(&["300ms", "1s"])
         .order(order);
-    let draft = draft
-        .retry("last-tier-repeats", "100")
-        .workers("session-timeout", guard::SHORT_SESSION);
+    let draft = draft.retry("last-tier-repeats", "100");
     let topology = draft.create(kafka);
     let text = draft.text(kafka);
     let settled = Binary::run(&text, 0);

@@ -48,10 +48,7 @@ fn a_retry_is_deduplicated_after_a_kill_between_commit_and_response() {
     let Some(inbox) = Inbox::or_serve() else {
         return;
     };
-    inbox.kill_before_response(
-        |draft| draft.http(&inbox.url()).retry("unknown", "\"retry\""),
-        &[],
-    );
+    inbox.kill_before_response(|draft| draft.http(&inbox.url()), &[]);
 }
 
 #[test]

@@ -29,6 +29,8 @@ struct Incident<'a> {
     /// Part of the handler's or the HTTP client's text.
     detail: &'a str,
     next: &'a str,
+    /// Whether the circuit breaker opens, so that the backlog stays.
+    is_outage: bool,
 }
 
 #[test]
@@ -45,29 +47,33 @@ fn a_wrong_url_a_dead_handler_and_rejected_records_are_named_everywhere() {
     );
     let closed = format!("http://{}/pay", Probes::on_free_port().address());
     let check_url = format!("check the handler at {closed}\n");
+    let check_wrong_url = format!("check the handler at {}\n", missing.url);
     let incidents = [
         Incident {
             url: &missing.url,
             reason: "http-404",
             detail: "no route",
-            next: "redrive dlq groups",
+            next: &check_wrong_url,
+            is_outage: false,
         },
         Incident {
             url: &closed,
             reason: "connect",
             detail: "Connection refused",
             next: &check_url,
+            is_outage: true,
         },
         Incident {
             url: &rejecting.url,
             reason: "http-422",
             detail: "no tax rate",
             next: "redrive dlq groups",
+            is_outage: false,
         },
     ];
     thread::scope(|scope| {
         for incident in &incidents {
-            scope.spawn(Kafka::with_shared(|| is_visible(incident)));
+            scope.spawn(|| is_visible(incident));
         }
     });
 }
@@ -86,6 +92,7 @@ fn is_visible(
         reason,
         detail,
         next,
+        is_outage,
     }: &Incident<'_>,
 ) {
     let probes = Probes::on_free_port();
@@ -93,23 +100,24 @@ fn is_visible(
     let (worker, log) = run_with_default_log_level(&topology);
 
     let mut report = Value::Null;
-    eventually(
-        &format!("{reason}: /lag shows the failure once the backlog is gone"),
-        || {
-            let body = probes
-                .ask("/lag")
-                .map(|response| response.text)
-                .unwrap_or_default();
-            report =
-                serde_json::from_str::<Value>(&body).unwrap_or_default()["pipelines"][0].clone();
-            let is_settled =
-                report["cases"]["states"]["open"] == RECORDS || report["state"] == "WAITING";
-            report["total"]["due"] == 0 && is_settled && report["failure"]["reason"] == reason
-        },
-    );
-    assert_eq!(
-        (&report["incident"]["kind"], &report["exit_code"]),
-        (&"FAILING".into(), &0.into()),
+    eventually(&format!("{reason}: /lag shows the failure"), || {
+        let body = probes
+            .ask("/lag")
+            .map(|response| response.text)
+            .unwrap_or_default();
+        report = serde_json::from_str::<Value>(&body).unwrap_or_default()["pipelines"][0].clone();
+        let is_settled =
+            report["cases"]["states"]["open"] == RECORDS || report["state"] == "WAITING";
+        let is_settled = match is_outage {
+            true => report["state"] == "BREAKER_OPEN",
+            false => report["total"]["due"] == 0 && is_settled,
+        };
+        is_settled && report["failure"]["reason"] == reason
+    });
+    let exit_code = i32::from(is_outage);
+    assert_eq!(report["exit_code"], exit_code, "{report}");
+    assert!(
+        is_outage || report["incident"]["kind"] == "FAILING",
         "{report}"
     );
     for route in ["/lag", "/metrics"] {
@@ -127,12 +135,12 @@ fn is_visible(
         let status = redrive(&topology, &["status"]);
         (strict.join().unwrap(), status)
     });
-    assert_eq!((code, strict.0), (Some(0), Some(1)), "{status}");
-    for expected in [
-        "  FAILING: ",
-        "breaker off  concurrency limit ",
-        &format!("\nnext: {next}"),
-    ] {
+    assert_eq!((code, strict.0), (Some(exit_code), Some(1)), "{status}");
+    let [state, breaker] = match is_outage {
+        true => ["  BREAKER_OPEN: ", "breaker open"],
+        false => ["  FAILING: ", "breaker closed  concurrency limit "],
+    };
+    for expected in [state, breaker, &format!("\nnext: {next}")] {
         assert!(status.contains(expected), "no `{expected}` in {status}");
     }
 

@@ -9,6 +9,7 @@ use tokio::runtime::Runtime;
 
 use crate::binary::Binary;
 use crate::expired::committed_of;
+use crate::fixture::origin_of;
 use crate::found::FetchedRecord;
 use crate::handler::{HandlerResponse, HttpHandler, text_response};
 use crate::process::eventually;
@@ -83,9 +84,7 @@ fn json_fields_survive_a_retry_and_a_crash_and_invalid_values_are_dead_lettered(
         .http(&handler.url)
         .tiers(&["30m"])
         .order(&order);
-    let draft = draft
-        .key("decode", "\"json\"")
-        .workers("static-membership", "true");
+    let draft = draft.key("decode", "\"json\"");
     let draft = draft.key(
         "identity",
         r#"{ event-id = { json = "/id" }, operation-id = { json = "/op" } }"#,
@@ -108,13 +107,14 @@ fn json_fields_survive_a_retry_and_a_crash_and_invalid_values_are_dead_lettered(
     });
     assert_eq!(process.end().code(), Some(0));
 
-    let origin = format!("{}/0/3", pipeline.source);
     let mut outputs: Vec<_> = kafka
         .read(pipeline.output.as_ref().unwrap().as_str())
         .iter()
         .map(identified)
         .collect();
     outputs.sort_unstable();
+    let origin = outputs[2].2.clone();
+    assert_eq!(origin_of(&origin), format!("{}/0/3", pipeline.source));
     assert_eq!(
         outputs,
         [
@@ -130,7 +130,8 @@ fn json_fields_survive_a_retry_and_a_crash_and_invalid_values_are_dead_lettered(
     );
     assert_eq!(stale[0].number("redrive-version"), 10);
 
-    let letters = kafka.read(pipeline.dead_letter.name.as_str());
+    let mut letters = kafka.read(pipeline.dead_letter.name.as_str());
+    letters.sort_by_key(|letter| letter.number("redrive-origin-offset"));
     let dead: Vec<_> = RECORDS
         .iter()
         .filter_map(|(key, value, reason)| Some((*key, *value, (*reason)?)))
@@ -154,7 +155,7 @@ fn json_fields_survive_a_retry_and_a_crash_and_invalid_values_are_dead_lettered(
         "the value is invalid JSON: byte 18 of 21 should be UTF-8"
     );
     assert_eq!(
-        letters[0].text("redrive-event-id"),
+        origin_of(&letters[0].text("redrive-event-id")),
         format!("{}/0/4", pipeline.source)
     );
 

@@ -3,26 +3,26 @@
 use std::collections::BTreeSet;
 
 use crate::binary::Binary;
+use crate::fixture::{KEYS, Plan, TestPipeline};
 use crate::found::FetchedRecord;
 use crate::group::{is_balanced, members, settled_members};
 use crate::handler::now;
 use crate::ledger::{Commit, Report, Role};
 use crate::process::eventually;
 use crate::readback::commits;
-use crate::scene::{KEYS, Plan, TestPipeline};
 use crate::size;
 use crate::watermarks::Watermarks;
 
 /// Produces a load, calls `kill`, and drains with a new process. Repeats this according to the test
 /// size, then audits the result.
-fn killed(delay: &str, kill: impl Fn(&mut TestPipeline, Binary)) -> (TestPipeline, Report) {
-    let mut scene = TestPipeline::set(delay);
+fn killed(delay: &str, kill: impl Fn(&TestPipeline, Binary)) -> (TestPipeline, Report) {
+    let scene = TestPipeline::set(delay);
     let watching = scene.watch();
     let mut process = scene.run(0);
     for _ in 0..size::repetitions() {
         scene.send(size::records(2_000), Plan::mixed);
-        kill(&mut scene, process);
-        scene.handler.release();
+        kill(&scene, process);
+        scene.handler().release();
         process = scene.run(0);
         scene.drain();
     }
@@ -36,9 +36,9 @@ fn killed(delay: &str, kill: impl Fn(&mut TestPipeline, Binary)) -> (TestPipelin
 fn killed_while_calls_are_unanswered() {
     let (_, report) = killed("1s", |scene, process| {
         scene.next_commit();
-        scene.handler.hold();
+        scene.handler().hold();
         scene.wait_under_load("calls are in flight", |scene| {
-            scene.handler.unanswered() > 0
+            scene.handler().unanswered() > 0
         });
         process.kill();
     });
@@ -110,13 +110,13 @@ fn killed_while_records_wait_and_nothing_is_due() {
 
 /// The due times of the records that wait in the tier.
 fn waiting(scene: &TestPipeline) -> Vec<i64> {
-    let positions = committed(scene, Role::Tier(0), scene.tier());
+    let positions = committed(scene, Role::Tier(0), scene.tier(0));
     let passed = |found: &FetchedRecord| {
         positions
             .iter()
             .any(|commit| commit.partition == found.partition && found.offset < commit.offset)
     };
-    let records = scene.kafka.read(scene.tier());
+    let records = scene.kafka.read(scene.tier(0));
     records
         .iter()
         .filter(|found| !passed(found))
@@ -133,7 +133,7 @@ fn committed(scene: &TestPipeline, role: Role, topic: &str) -> Vec<Commit> {
 fn killed_while_recovering_from_an_earlier_kill() {
     killed("1s", |scene, process| {
         scene.next_commit();
-        scene.handler.hold();
+        scene.handler().hold();
         process.kill();
         let group = &scene.pipeline.group;
         let dead = members(scene.kafka, group);
@@ -160,7 +160,7 @@ fn killed_while_recovering_from_an_earlier_kill() {
 
 #[test]
 fn sigterm_under_load_finishes_running_calls_and_leaves_the_group_immediately() {
-    let mut scene = TestPipeline::set("1s");
+    let scene = TestPipeline::with(|draft| draft.tiers(&["1s"]).without_adaptive_concurrency());
     let group = scene.pipeline.group.clone();
     let mut first = scene.run(0);
     scene.send(size::records(1_000), Plan::mixed);
@@ -172,13 +172,13 @@ fn sigterm_under_load_finishes_running_calls_and_leaves_the_group_immediately() 
         is_balanced(scene.kafka, &group, 2)
     });
 
-    scene.handler.hold();
+    scene.handler().hold();
     scene.send(size::records(1_000), Plan::mixed);
     eventually("one record of each key is in flight", || {
-        scene.handler.unanswered() == KEYS
+        scene.handler().unanswered() == KEYS
     });
     first.terminate();
-    scene.handler.release();
+    scene.handler().release();
     assert_eq!(first.wait().code(), Some(0));
     let left = members(scene.kafka, &group);
     assert_eq!(left.len(), 1, "the process has left the group");

@@ -1,89 +1,53 @@
 //! A process that is killed at an arbitrary moment loses and duplicates no record.
 
-use std::collections::BTreeMap;
-
-use crate::binary::Binary;
-use crate::ledger::audit;
+use crate::fixture::TestPipeline;
+use crate::group::is_balanced;
 use crate::process::eventually;
-use crate::readback;
 use crate::size;
-use crate::support::Kafka;
+use crate::support::{FetchedRecord, Kafka};
 use crate::topology::TopologyBuilder;
-use crate::watching::LedgerWatch;
 
-/// How often each key was written.
-fn counted(kafka: &Kafka, topic: &str) -> BTreeMap<String, usize> {
-    let mut counts = BTreeMap::new();
-    for found in kafka.read(topic) {
-        *counts
-            .entry(String::from_utf8(found.key.unwrap()).unwrap())
-            .or_default() += 1;
-    }
-    counts
+fn sorted_keys(records: Vec<FetchedRecord>) -> Vec<Vec<u8>> {
+    let mut keys = Vec::from_iter(records.into_iter().map(|record| record.key.unwrap()));
+    keys.sort();
+    keys
 }
 
 #[test]
 fn one_of_two_processes_is_killed_and_every_record_has_one_fate() {
-    let kafka = Kafka::shared();
-    let draft = TopologyBuilder::new(kafka, 4)
+    let draft = TopologyBuilder::new(Kafka::shared(), 4)
         .tiers(&["300ms"])
         .fail("once", Some(1), "transient")
         .fail("dead", None, "permanent");
-    let topology = draft.create(kafka);
-    let pipeline = topology.pipelines.first().unwrap();
-    let output = pipeline.output.as_ref().unwrap().as_str();
-    let keys: Vec<String> = (0..size::records(20_000))
-        .map(|number| match number % 10 {
-            0 => format!("dead-{number}"),
-            1..4 => format!("once-{number}"),
-            _ => format!("good-{number}"),
-        })
-        .collect();
-    let records: Vec<_> = keys
-        .iter()
-        .map(|key| (Some(key.as_bytes()), Some(key.as_bytes())))
-        .collect();
-
-    let topics = readback::topics(pipeline).unwrap();
-    let rules = readback::rules(&topology, pipeline);
-    let watching = LedgerWatch::start(kafka.bootstrap(), &pipeline.group, &topics, rules.clone());
-    let text = draft.text(kafka);
-    let (mut first, second) = (Binary::run(&text, 0), Binary::run(&text, 1));
-    kafka.produce(pipeline.source.as_str(), None, &records);
-    for kill in 1..=size::repetitions() {
-        eventually("work is under way", || {
-            kafka.read(output).len() > kill * size::records(2_000)
-        });
-        first.kill();
-        first = Binary::run(&text, 0);
-    }
-    let dead = pipeline.dead_letter.name.as_str();
-    eventually("every record has its fate", || {
-        kafka.read(output).len() + kafka.read(dead).len() >= records.len()
+    let test = TestPipeline::of(&draft);
+    let watching = test.watch();
+    let (mut first, second) = (test.run(0), test.run(1));
+    // After a kill in a rebalance, partitions can wait for the transaction timeout.
+    eventually("both workers have partitions", || {
+        is_balanced(test.kafka, &test.pipeline.group, 2)
     });
-    readback::committed_to_the_ends(kafka.bootstrap(), &pipeline.group, &topics)
-        .unwrap_or_else(|error| panic!("{error:#}"));
+    test.send_words(size::records(20_000), |number| match number % 10 {
+        0 => "dead",
+        1..4 => "once",
+        _ => "good",
+    });
+    for kill in 1..=size::repetitions() {
+        test.await_outputs(kill * size::records(2_000));
+        first.kill();
+        first = test.run(0);
+    }
+    test.drain();
     assert_eq!(first.end().code(), Some(0));
     assert_eq!(second.end().code(), Some(0));
 
-    let history = readback::history(kafka.bootstrap(), &pipeline.group, &topics, None);
-    let mut report = audit(&rules, &history.expect("everything read back"));
-    let watched = watching
-        .and_then(|watching| watching.finish(None))
-        .expect("a watch of the run");
-    report.join(&rules, &watched);
+    let report = test.audit_watched(watching);
     assert!(report.is_clean() && report.balances(), "{report}");
     assert!(
         report.cuts > 2,
         "the ledger watched the run during the kills: {report}"
     );
-
-    let expected = |dead: bool| -> BTreeMap<String, usize> {
-        keys.iter()
-            .filter(|key| key.starts_with("dead") == dead)
-            .map(|key| (key.clone(), 1))
-            .collect()
-    };
-    assert_eq!(counted(kafka, output), expected(false));
-    assert_eq!(counted(kafka, dead), expected(true));
+    let source = sorted_keys(test.kafka.read(test.source())).into_iter();
+    let (dead, good): (Vec<_>, Vec<_>) = source.partition(|key| key.starts_with(b"dead"));
+    assert_eq!(sorted_keys(test.outputs()), good);
+    assert_eq!(sorted_keys(test.dead_letters()), dead);
 }

@@ -2,19 +2,18 @@
 
 use std::time::Duration;
 
+use crate::fixture::{Plan, TestPipeline};
 use crate::ledger::Start;
-use crate::scene::{Plan, TestPipeline};
 use crate::size;
+use crate::stopwatch::assert_within;
 
 /// The batch size and interval. They give 200 records per second, which leaves the machine idle.
 const AT_ONCE: usize = 10;
 const EVERY: Duration = Duration::from_millis(50);
-/// A generous bound in milliseconds, not a target, because the machine runs other tests too.
-const CEILING: i64 = 2_000;
 
 /// The latency of each retry in milliseconds, in ascending order.
 fn lateness(delay: &str) -> Vec<i64> {
-    let mut scene = TestPipeline::set(delay);
+    let scene = TestPipeline::set(delay);
     let process = scene.run(0);
     // Keep the startup time out of the measurement.
     scene.send(1, |_| Plan::Succeeds);
@@ -28,7 +27,7 @@ fn lateness(delay: &str) -> Vec<i64> {
     assert_eq!(process.end().code(), Some(0));
 
     let late = |start: &Start| Some(start.at - start.due?);
-    let mut late: Vec<i64> = scene.handler.starts().iter().filter_map(late).collect();
+    let mut late: Vec<i64> = scene.handler().starts().iter().filter_map(late).collect();
     late.sort_unstable();
     assert_eq!(late.len(), count, "each waited once");
     assert!(scene.audit().is_clean());
@@ -36,7 +35,7 @@ fn lateness(delay: &str) -> Vec<i64> {
 }
 
 #[test]
-fn waiting_records_run_when_they_are_due() {
+fn waiting_records_are_not_early() {
     for delay in ["1s", "5s"] {
         let late = lateness(delay);
         let at = |part: usize| late[(late.len() - 1) * part / 1_000];
@@ -46,8 +45,10 @@ fn waiting_records_run_when_they_are_due() {
             late.len()
         );
         assert!(first >= 0, "early by {} ms", -first);
-        // One stall of a busy machine moves the p99. A wrong due time also moves the median.
-        let checked = size::either(middle, high);
-        assert!(checked < CEILING, "{checked} ms late");
+        assert_within(
+            "the p99 of the lateness",
+            Duration::from_millis(high.unsigned_abs()).as_secs_f64(),
+            2.0,
+        );
     }
 }

@@ -9,8 +9,8 @@ use redrive_core::outcome::Outcome;
 use redrive_handler::Handler;
 use signal_hook::consts::SIGABRT;
 
+use crate::fixture::TestPipeline;
 use crate::ledger::Report;
-use crate::payments::Payments;
 use crate::process::eventually;
 use crate::stopwatch::Stopwatch;
 use crate::support::Kafka;
@@ -34,18 +34,19 @@ impl Handler for Aborts {
 }
 
 /// Restarts the process after each crash. Returns the number of crashes and the audit.
-fn restart_until_done(payments: &Payments, most: usize) -> (usize, Report) {
+fn restart_until_done(payments: &TestPipeline, most: usize) -> (usize, Report) {
     let mut deaths = 0;
     loop {
         let (mut process, log) = program::start(&payments.text);
         let mut fates = 0;
-        while process.is_running() && fates < payments.sent {
+        while process.is_running() && fates < payments.sent() {
             eventually("the process crashes or makes progress", || {
                 let before = std::mem::replace(&mut fates, payments.fates());
                 !process.is_running() || fates > before
             });
         }
         let Some(status) = process.ended() else {
+            payments.drain();
             return (deaths, payments.close([process]));
         };
         assert_eq!(status.signal(), Some(SIGABRT), "{}", log.contents());
@@ -61,11 +62,9 @@ fn records_that_abort_the_process_are_dead_letters_and_all_others_have_their_out
     let draft = TopologyBuilder::new(Kafka::shared(), 4)
         .handler(program::HANDLER)
         .retry("crash-limit", &limit.to_string())
-        .workers("threads", "2")
-        // A restarted process does not wait for the session timeout.
-        .workers("static-membership", "true");
-    let mut payments = Payments::of(&draft);
-    payments.send(size::either(100, 2_000), |number| {
+        .workers("threads", "2");
+    let payments = TestPipeline::of(&draft);
+    payments.send_words(size::either(100, 2_000), |number| {
         if matches!(number, 23 | 60) {
             LETHAL
         } else {
@@ -79,7 +78,7 @@ fn records_that_abort_the_process_are_dead_letters_and_all_others_have_their_out
 
     println!(
         "two poison pills in {} records, crash-limit {limit}: {deaths} crashes in {:.0} s",
-        payments.sent,
+        payments.sent(),
         took.seconds()
     );
     let mut dead: Vec<_> = payments
@@ -91,7 +90,7 @@ fn records_that_abort_the_process_are_dead_letters_and_all_others_have_their_out
     assert_eq!(dead, ["lethal 23", "lethal 60"]);
     assert_eq!(
         (report.dead.get("lethal"), report.output),
-        (Some(&2), payments.sent - 2),
+        (Some(&2), payments.sent() - 2),
         "{report}"
     );
     assert!(deaths > limit, "dead-lettered before the crash limit");
@@ -101,16 +100,12 @@ mod soak {
     use super::*;
 
     #[test]
-    fn in_edition_2_a_poison_pill_deep_in_a_backlog_is_found_after_about_seven_crashes() {
+    fn a_poison_pill_deep_in_a_backlog_is_found_after_about_seven_crashes() {
         program::work_if_child(Aborts);
-        let draft = TopologyBuilder::new(Kafka::shared(), 3)
-            .handler(program::HANDLER)
-            // The audit finds a record's source by its event id.
-            .key("identity.default-id", "\"origin\"")
-            .workers("static-membership", "true");
-        let mut payments = Payments::of(&draft);
-        payments.text.insert_str(0, "edition = 2\n");
-        payments.send(
+        let draft = TopologyBuilder::new(Kafka::shared(), 3).handler(program::HANDLER);
+        let payments = TestPipeline::of(&draft);
+
+        payments.send_words(
             3_000,
             |number| if number == 2_000 { LETHAL } else { "harmless" },
         );

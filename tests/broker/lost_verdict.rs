@@ -7,17 +7,15 @@ use tempfile::TempDir;
 
 use crate::binary::Binary;
 use crate::fail_point_switch::FailPointSwitch;
+use crate::fixture::{Plan, TestPipeline};
 use crate::ledger::Report;
 use crate::process::eventually;
 use crate::proxy::{Fault, FaultGuard, Proxy};
-use crate::scene::{Plan, TestPipeline};
 use crate::topology::TopologyBuilder;
 use crate::transaction_log::{aborts, await_abort};
 
 /// Enough records for several transactions.
 const LOAD: usize = 400;
-/// An expired session would repeat handler calls for another reason than the tested one.
-const SESSION_TIMEOUT: &str = "\"45s\"";
 
 /// A pipeline whose clients reach the broker through the proxy. An unanswered commit is in doubt
 /// after twice the timeout.
@@ -27,10 +25,9 @@ fn scene() -> (&'static Proxy, TestPipeline) {
         draft
             .without_crash_limit()
             .tiers(&["300ms"])
-            .workers("session-timeout", SESSION_TIMEOUT)
             .workers("transaction-timeout", "\"2s\"")
     };
-    (proxy, TestPipeline::on(&proxy.kafka, add))
+    (proxy, TestPipeline::with_broker(&proxy.kafka, add))
 }
 
 /// A file that a parked thread creates. The thread waits until the file is deleted.
@@ -58,7 +55,7 @@ impl Park {
         eventually("the thread is parked", || self.file.exists());
     }
 
-    fn wait_under_load(&self, scene: &mut TestPipeline) {
+    fn wait_under_load(&self, scene: &TestPipeline) {
         scene.wait_under_load("the thread is parked", |_| self.file.exists());
     }
 
@@ -70,7 +67,7 @@ impl Park {
 /// Starts a process under load and injects the fault into its EndTxn requests. Retries are affected
 /// too: the client resends the request after each transaction timeout without a response.
 fn faulted(
-    scene: &mut TestPipeline,
+    scene: &TestPipeline,
     proxy: &Proxy,
     fault: Fault,
     actions: &str,
@@ -94,12 +91,12 @@ fn drained(scene: &TestPipeline, process: Binary) -> Report {
 /// Injects the fault until the outcome has been read from the offset metadata. Asserts that no
 /// handler call is repeated.
 fn resolve_from_offset_metadata(fault: Fault) {
-    let (proxy, mut scene) = scene();
+    let (proxy, scene) = scene();
     let (park, switch) = (Park::new(), FailPointSwitch::new());
     let actions = switch.rule(&park.at("after-marks"));
-    let (process, faulted) = faulted(&mut scene, proxy, fault, &actions);
+    let (process, faulted) = faulted(&scene, proxy, fault, &actions);
     switch.enable();
-    park.wait_under_load(&mut scene);
+    park.wait_under_load(&scene);
     drop(faulted);
     park.resume();
     let report = drained(&scene, process);
@@ -120,10 +117,9 @@ fn a_commit_whose_request_is_lost_is_retried_without_new_handler_calls() {
 fn a_coordinator_that_answers_late_is_waited_for() {
     let proxy = Proxy::shared();
     // The commit must not become in doubt within a single commit call.
-    let mut scene = TestPipeline::on(&proxy.kafka, |draft| {
+    let scene = TestPipeline::with_broker(&proxy.kafka, |draft| {
         draft
             .tiers(&["300ms"])
-            .workers("session-timeout", SESSION_TIMEOUT)
             .workers("transaction-timeout", "\"5s\"")
     });
     let (park, committed) = (Park::new(), Park::new());
@@ -134,9 +130,9 @@ fn a_coordinator_that_answers_late_is_waited_for() {
         during_commit.rule(&committed.at("after-commit")),
     ]
     .join(",");
-    let (process, faulted) = faulted(&mut scene, proxy, Fault::HoldAnswer, &actions);
+    let (process, faulted) = faulted(&scene, proxy, Fault::HoldAnswer, &actions);
     after_fault.enable();
-    park.wait_under_load(&mut scene);
+    park.wait_under_load(&scene);
     during_commit.enable();
     drop(faulted);
     park.resume();
@@ -149,11 +145,11 @@ fn a_coordinator_that_answers_late_is_waited_for() {
 
 #[test]
 fn a_kill_during_an_unanswered_commit_loses_and_duplicates_nothing() {
-    let (proxy, mut scene) = scene();
+    let (proxy, scene) = scene();
     for fault in [Fault::LoseAnswer, Fault::LoseRequest] {
-        let (process, faulted) = faulted(&mut scene, proxy, fault, "");
+        let (process, faulted) = faulted(&scene, proxy, fault, "");
         process.kill();
-        scene.expel_members();
+
         drop(faulted);
     }
     let process = scene.run(0);
@@ -162,7 +158,7 @@ fn a_kill_during_an_unanswered_commit_loses_and_duplicates_nothing() {
 
 #[test]
 fn a_first_commit_that_times_out_is_retried_and_triggers_no_disabled_fail_point() {
-    let (_, mut scene) = scene();
+    let (_, scene) = scene();
     let (commit, in_doubt, switch) = (Park::new(), Park::new(), FailPointSwitch::new());
     let actions = [
         commit.at("before-commit"),
@@ -182,7 +178,7 @@ fn a_first_commit_that_times_out_is_retried_and_triggers_no_disabled_fail_point(
 
 #[test]
 fn timed_out_transactions_are_retried_and_not_mistaken_for_a_duplicate_instance() {
-    let (_, mut scene) = scene();
+    let (_, scene) = scene();
     // An earlier process commits the starts of the tasks, so that the transactions that time out
     // contain handled records.
     let first = scene.run(0);

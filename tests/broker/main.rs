@@ -13,8 +13,8 @@ use redrive_testkit::{
 };
 
 use harness::{
-    bank, binary, fail_point_switch, group, leaders, payments, port, process, produce, program,
-    proxy, rights, scene, small_disk, stopwatch, topology, transaction_log, watermarks,
+    bank, binary, fail_point_switch, fixture, group, leaders, port, process, produce, program,
+    proxy, rights, small_disk, stopwatch, topology, transaction_log, watermarks,
 };
 
 mod harness;
@@ -32,6 +32,7 @@ mod corrupt;
 mod dead_letters;
 mod deployed;
 mod dev;
+mod edition_1;
 mod end_to_end;
 mod exhausted;
 mod expired;

@@ -111,7 +111,7 @@ fn a_masked_value_is_in_no_command_output_export_log_audit_or_api_response() {
     kafka.produce_with_headers(pipeline.source.as_str(), None, records);
     let (process, log) = Binary::run_captured_with(&text, 0, "debug", &[]);
     eventually("all are dead letters", || {
-        kafka.read(pipeline.dead_letter.name.as_str()).len() == count
+        kafka.count(pipeline.dead_letter.name.as_str()) == count
     });
 
     let mut outputs = Vec::new();

@@ -4,126 +4,107 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::http::StatusCode;
-use redrive_topology::model::Pipeline;
 use serde_json::{Value, json};
 
 use crate::binary::Binary;
 use crate::control::redrive;
 use crate::expired::delete_group;
+use crate::fixture::TestPipeline;
 use crate::handler::{HttpHandler, text_response};
 use crate::probe::Probes;
 use crate::process::eventually;
-use crate::source_grows::grow;
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
-/// A pipeline on the shared broker.
-struct Fixture {
-    pipeline: Pipeline,
-    text: String,
+/// Produces versions of one key, so that only one call is in flight at a time.
+fn send(it: &TestPipeline, versions: Range<usize>) {
+    let values: Vec<String> = versions
+        .map(|rev| json!({ "rev": rev }).to_string())
+        .collect();
+    let records: Vec<_> = values
+        .iter()
+        .map(|value| (Some(&b"key"[..]), Some(value.as_bytes())))
+        .collect();
+    Kafka::shared().produce(it.pipeline.source.as_str(), Some(0), &records);
 }
 
-impl Fixture {
-    fn of(draft: &TopologyBuilder) -> Self {
-        let kafka = Kafka::shared();
-        Self {
-            pipeline: draft.create(kafka).pipelines.remove(0),
-            text: draft.text(kafka),
-        }
-    }
+/// Repeats a command until it exits with `code` and prints `words`, because a busy worker may
+/// respond too late.
+fn run_until(it: &TestPipeline, arguments: &[&str], code: i32, words: &str) -> String {
+    let mut result = Default::default();
+    eventually(words, || {
+        result = redrive(&it.text, arguments);
+        println!("{}{}", result.1, result.2);
+        result.0 == Some(code) && result.1.contains(words)
+    });
+    result.1
+}
 
-    /// Produces versions of one key, so that only one call is in flight at a time.
-    fn send(&self, versions: Range<usize>) {
-        let values: Vec<String> = versions
-            .map(|rev| json!({ "rev": rev }).to_string())
+/// Polls `redrive status` until the predicate holds.
+fn await_status(it: &TestPipeline, what: &str, is: impl Fn(&Value) -> bool) -> Value {
+    let mut status = Value::Null;
+    eventually(what, || {
+        let (code, stdout, stderr) = redrive(&it.text, &["status", "--output", "json"]);
+        status = serde_json::from_str::<Value>(&stdout).expect(&stderr)["pipelines"][0].take();
+        println!("{status}");
+        assert_eq!(status["exit_code"], json!(code));
+        is(&status)
+    });
+    status
+}
+
+/// Asserts that a newly started worker has both tasks, reports who paused them, and has handled
+/// none of the `waiting` records.
+fn assert_paused(it: &TestPipeline, waiting: usize) {
+    // By the second response, the worker has had time to handle a record.
+    for _ in 0..2 {
+        let status = await_status(it, "all workers respond", |status| {
+            // A task applies a queued pause some time after it is restored.
+            status["exit_code"] == 0
+                && status["restoring"] == json!([])
+                && status["paused"][0]["tasks"] == json!([0, 1])
+        });
+        let paused = &status["paused"][0];
+        let report = json!([
+            status["state"],
+            paused["tasks"],
+            paused["by"],
+            paused["ticket"]
+        ]);
+        assert_eq!(report, json!(["PAUSED", [0, 1], "grace", "OPS-1"]));
+        assert_eq!(status["together"]["shares"]["new"]["calls"], 0);
+        assert_eq!(status["lanes"][0]["due"], waiting);
+    }
+}
+
+fn resume_until(it: &TestPipeline, outputs: usize, status: &str, process: Binary) {
+    run_until(
+        it,
+        &["resume", "--yes"],
+        0,
+        "applied by 2 of 2 tasks\nnext: redrive status",
+    );
+    eventually("the remaining records are handled", || {
+        it.outputs().len() >= outputs
+    });
+    run_until(it, &["status"], 0, &format!("  {status}: "));
+    assert_eq!(
+        (process.end().code(), it.outputs().len()),
+        (Some(0), outputs)
+    );
+}
+
+/// Waits until the workers report these shares of the rate, in ascending order.
+fn wait_for_rates(it: &TestPipeline, expected: &[f64]) {
+    await_status(it, "the workers have their rates", |status| {
+        let workers = status["workers"].as_array().unwrap().iter();
+        let mut rates: Vec<f64> = workers
+            .filter_map(|worker| worker["rate"].as_f64())
+            .map(f64::round)
             .collect();
-        let records: Vec<_> = values
-            .iter()
-            .map(|value| (Some(&b"key"[..]), Some(value.as_bytes())))
-            .collect();
-        Kafka::shared().produce(self.pipeline.source.as_str(), Some(0), &records);
-    }
-
-    fn outputs(&self) -> usize {
-        Kafka::shared()
-            .read(self.pipeline.output.as_ref().unwrap().as_str())
-            .len()
-    }
-
-    /// Repeats a command until it exits with `code` and prints `words`, because a busy worker may
-    /// respond too late.
-    fn run_until(&self, arguments: &[&str], code: i32, words: &str) -> String {
-        let mut result = Default::default();
-        eventually(words, || {
-            result = redrive(&self.text, arguments);
-            println!("{}{}", result.1, result.2);
-            result.0 == Some(code) && result.1.contains(words)
-        });
-        result.1
-    }
-
-    /// Polls `redrive status` until the predicate holds.
-    fn status(&self, what: &str, is: impl Fn(&Value) -> bool) -> Value {
-        let mut status = Value::Null;
-        eventually(what, || {
-            let (code, stdout, stderr) = redrive(&self.text, &["status", "--output", "json"]);
-            status = serde_json::from_str::<Value>(&stdout).expect(&stderr)["pipelines"][0].take();
-            println!("{status}");
-            assert_eq!(status["exit_code"], json!(code));
-            is(&status)
-        });
-        status
-    }
-
-    /// Asserts that a newly started worker has both tasks, reports who paused them, and has handled
-    /// none of the `waiting` records.
-    fn assert_paused(&self, waiting: usize) {
-        // By the second response, the worker has had time to handle a record.
-        for _ in 0..2 {
-            let status = self.status("all workers respond", |status| {
-                // A task applies a queued pause some time after it is restored.
-                status["exit_code"] == 0
-                    && status["restoring"] == json!([])
-                    && status["paused"][0]["tasks"] == json!([0, 1])
-            });
-            let paused = &status["paused"][0];
-            let report = json!([
-                status["state"],
-                paused["tasks"],
-                paused["by"],
-                paused["ticket"]
-            ]);
-            assert_eq!(report, json!(["PAUSED", [0, 1], "grace", "OPS-1"]));
-            assert_eq!(status["together"]["shares"]["new"]["calls"], 0);
-            assert_eq!(status["lanes"][0]["due"], waiting);
-        }
-    }
-
-    fn resume_until(&self, outputs: usize, status: &str, process: Binary) {
-        self.run_until(
-            &["resume", "--yes"],
-            0,
-            "applied by 2 of 2 tasks\nnext: redrive status",
-        );
-        eventually("the remaining records are handled", || {
-            self.outputs() >= outputs
-        });
-        self.run_until(&["status"], 0, &format!("  {status}: "));
-        assert_eq!((process.end().code(), self.outputs()), (Some(0), outputs));
-    }
-
-    /// Waits until the workers report these shares of the rate, in ascending order.
-    fn wait_for_rates(&self, expected: &[f64]) {
-        self.status("the workers have their rates", |status| {
-            let workers = status["workers"].as_array().unwrap().iter();
-            let mut rates: Vec<f64> = workers
-                .filter_map(|worker| worker["rate"].as_f64())
-                .map(f64::round)
-                .collect();
-            rates.sort_by(f64::total_cmp);
-            rates == expected
-        });
-    }
+        rates.sort_by(f64::total_cmp);
+        rates == expected
+    });
 }
 
 const PAUSE: [&str; 4] = ["pause", "--ticket", "OPS-1", "--yes"];
@@ -133,30 +114,28 @@ fn draft() -> TopologyBuilder {
 }
 
 fn check_pause_survives(draft: &TopologyBuilder) {
-    let fixture = Fixture::of(draft);
+    let fixture = TestPipeline::of(draft);
     let process = Binary::run(&fixture.text, 0);
-    fixture.send(0..5);
-    eventually("the first records are handled", || fixture.outputs() == 5);
-    fixture.run_until(&PAUSE, 0, "applied by 2 of 2 tasks");
-    fixture.send(5..20);
+    send(&fixture, 0..5);
+    eventually("the first records are handled", || {
+        fixture.outputs().len() == 5
+    });
+    run_until(&fixture, &PAUSE, 0, "applied by 2 of 2 tasks");
+    send(&fixture, 5..20);
     process.kill();
     let process = Binary::run(&fixture.text, 0);
-    fixture.assert_paused(15);
+    assert_paused(&fixture, 15);
     assert_eq!(process.end().code(), Some(0));
-    assert!(
-        fixture
-            .run_until(&["status"], 1, "STOPPED")
-            .contains("paused     tasks 0-1\n")
-    );
+    assert!(run_until(&fixture, &["status"], 1, "STOPPED").contains("paused     tasks 0-1\n"));
 
     delete_group(Kafka::shared(), &fixture.pipeline);
     let process = Binary::run(&fixture.text, 0);
-    fixture.assert_paused(15);
-    fixture.resume_until(20, "OK", process);
+    assert_paused(&fixture, 15);
+    resume_until(&fixture, 20, "OK", process);
 }
 
 #[test]
-fn a_pause_survives_a_kill_and_the_loss_of_group_offsets() {
+fn a_pause_survives_a_kill_and_the_loss_of_group_offsets_without_a_guard() {
     check_pause_survives(&draft());
 }
 
@@ -171,20 +150,26 @@ fn a_pause_survives_a_kill_and_the_loss_of_group_offsets_with_a_guard() {
 
 #[test]
 fn a_pause_requested_while_no_worker_runs_lets_no_record_through() {
-    let fixture = Fixture::of(&draft().protocol("consumer"));
-    fixture.send(0..100);
-    fixture.run_until(&PAUSE, 1, "applied by 0 of 2 tasks\ntasks 0-1  queued: ");
+    let fixture = TestPipeline::of(&draft().protocol("consumer"));
+    send(&fixture, 0..100);
+    run_until(
+        &fixture,
+        &PAUSE,
+        1,
+        "applied by 0 of 2 tasks\ntasks 0-1  queued: ",
+    );
     let process = Binary::run(&fixture.text, 0);
-    fixture.assert_paused(100);
-    fixture.resume_until(100, "OK", process);
+    assert_paused(&fixture, 100);
+    resume_until(&fixture, 100, "OK", process);
 }
 
 #[test]
 fn status_writes_nothing_to_a_stopped_pipeline_and_lists_it_after_an_unknown_one() {
-    let mut fixture = Fixture::of(&draft());
+    let mut fixture = TestPipeline::of(&draft());
     let unmade = "[pipeline.unmade]\nsource = 'unmade'\nstart = 'latest'\nhandler.passthrough = {}\nretry.tiers = []\n[http]";
     fixture.text = fixture.text.replace("[http]", unmade);
-    let report = fixture.run_until(
+    let report = run_until(
+        &fixture,
         &["status"],
         1,
         &format!("{}  STOPPED", fixture.pipeline.name),
@@ -206,12 +191,14 @@ fn status_writes_nothing_to_a_stopped_pipeline_and_lists_it_after_an_unknown_one
 
 #[test]
 fn sighup_changes_the_rate_and_names_what_needs_a_restart() {
-    let fixture = Fixture::of(&draft().key("limits.rate", "'4/s'"));
-    fixture.send(0..3_000);
+    let fixture = TestPipeline::of(&draft().key("limits.rate", "'4/s'"));
+    send(&fixture, 0..3_000);
     let (process, words) = Binary::run_captured(&fixture.text, 0);
     let drain = |status: &Value| status["forecast"]["drain_seconds"].as_u64();
     assert!(
-        drain(&fixture.status("there is a forecast", |status| drain(status).is_some())) > Some(300)
+        drain(&await_status(&fixture, "there is a forecast", |status| {
+            drain(status).is_some()
+        })) > Some(300)
     );
 
     let faster = fixture.text.replace("4/s", "5000/s");
@@ -224,12 +211,12 @@ fn sighup_changes_the_rate_and_names_what_needs_a_restart() {
         "{}",
         words.contents()
     );
-    fixture.wait_for_rates(&[4.0]);
+    wait_for_rates(&fixture, &[4.0]);
 
     process.reload(&faster.replace(".out\"", ".elsewhere\""));
     eventually(
         "all records reach the old output topic, long before the old rate would allow",
-        || fixture.outputs() == 3_000,
+        || fixture.outputs().len() == 3_000,
     );
     let named = format!(
         "needs a restart and is not applied key=\"pipeline.{}.output\"",
@@ -251,14 +238,24 @@ fn sighup_changes_the_rate_and_names_what_needs_a_restart() {
 fn a_worker_without_a_new_partition_gets_less_of_the_rate_when_the_source_grows() {
     let draft = draft().key("limits.rate", "'60/s'").workers("threads", "2");
     let draft = draft.property("topic.metadata.refresh.interval.ms", "'1000'");
-    let fixture = Fixture::of(&draft);
+    let fixture = TestPipeline::of(&draft);
     let _process = Binary::run(&fixture.text, 0);
-    fixture.wait_for_rates(&[30.0, 30.0]);
-    grow(Kafka::shared(), fixture.pipeline.source.as_str(), 3);
-    fixture.run_until(&PAUSE, 1, "applied by 2 of 3 tasks\ntask 2  not sent: ");
+    wait_for_rates(&fixture, &[30.0, 30.0]);
+    Kafka::shared().grow(fixture.pipeline.source.as_str(), 3);
+    run_until(
+        &fixture,
+        &PAUSE,
+        1,
+        "applied by 2 of 3 tasks\ntask 2  not sent: ",
+    );
     draft.apply(Kafka::shared());
-    fixture.wait_for_rates(&[20.0, 40.0]);
-    fixture.run_until(&["status"], 1, "PAUSED: only partly, 2 of 3 tasks");
+    wait_for_rates(&fixture, &[20.0, 40.0]);
+    run_until(
+        &fixture,
+        &["status"],
+        1,
+        "PAUSED: only partly, 2 of 3 tasks",
+    );
 }
 
 #[test]
@@ -285,7 +282,7 @@ fn a_dead_letter_flood_opens_the_breaker_until_an_operator_resumes() {
     // circuit breaker.
     let limits =
         "{ flood = '10/1h', breaker = { failing = '50%', over = '30s', probe-every = '10m' } }";
-    let fixture = Fixture::of(
+    let fixture = TestPipeline::of(
         &draft()
             .http(&handler.url)
             .listen(probes.address())
@@ -293,10 +290,11 @@ fn a_dead_letter_flood_opens_the_breaker_until_an_operator_resumes() {
     );
     let (process, words) = Binary::run_captured(&fixture.text, 0);
     // The worker's share of the flood limit depends on its running tasks.
-    fixture.run_until(&["status"], 0, "  OK: nothing is due\n");
-    fixture.send(0..200);
+    run_until(&fixture, &["status"], 0, "  OK: nothing is due\n");
+    send(&fixture, 0..200);
 
-    let report = fixture.run_until(
+    let report = run_until(
+        &fixture,
         &["status"],
         1,
         "BREAKER_OPEN: the circuit breaker of 1 of 1 workers is open: dead-letter-flood",
@@ -317,11 +315,9 @@ fn a_dead_letter_flood_opens_the_breaker_until_an_operator_resumes() {
     assert_eq!(handler.calls(), 11);
 
     FIXED.store(true, Ordering::SeqCst);
-    fixture.resume_until(189, "DEAD_LETTERS", process);
+    resume_until(&fixture, 189, "DEAD_LETTERS", process);
     assert_eq!(
-        Kafka::shared()
-            .read(fixture.pipeline.dead_letter.name.as_str())
-            .len(),
+        Kafka::shared().count(fixture.pipeline.dead_letter.name.as_str()),
         11
     );
 }

@@ -1,140 +1,90 @@
-//! With `commit-order = "key"`, results are committed past a slow call, and no later owner writes
+//! With the default `commit-order = "key"`, results are committed past a slow call, and no later owner writes
 //! them again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
+use rdkafka::consumer::{CommitMode, Consumer};
 use rdkafka::{Offset, TopicPartitionList};
 use redrive_core::finished::FinishedOffsets;
 use redrive_core::position::Offset as Position;
-use redrive_topology::model::Pipeline;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
 use crate::binary::Binary;
 use crate::control::redrive;
 use crate::expired::delete_group;
+use crate::fixture::{TestPipeline, origin_of, serve};
 use crate::handler::{HttpHandler, text_response};
-use crate::ledger::{Rules, audit};
-use crate::positions::delete_before;
 use crate::probe::Probes;
 use crate::process::eventually;
+use crate::size;
 use crate::support::{BROKER_TIMEOUT, Kafka};
 use crate::topology::TopologyBuilder;
-use crate::{readback, size};
 
-/// One partition, whose handler holds the calls for the key `slow`.
-struct SlowKey {
-    kafka: &'static Kafka,
-    draft: TopologyBuilder,
-    pipeline: Pipeline,
-    rules: Rules,
-    handler: HttpHandler,
-    _runtime: Runtime,
+/// One partition, whose handler holds the calls for the key `slow`. It has `pairs` records of that
+/// key, each followed by a record of another key.
+fn with_slow_key(pairs: usize) -> TestPipeline {
+    let handler = serve(|_, value| text_response(StatusCode::OK, value));
+    handler.hold_only("slow");
+    let draft = TopologyBuilder::new(Kafka::shared(), 1)
+        .http(&handler.url)
+        .drain("1s");
+    let test = TestPipeline::of(&draft).served_by(handler);
+    let pair = |n| {
+        let other = format!("other {n}");
+        [
+            ("slow".to_owned(), format!("slow {n}")),
+            (other.clone(), other),
+        ]
+    };
+    test.produce((0..pairs).flat_map(pair));
+    test
 }
 
-impl SlowKey {
-    /// Produces `pairs` records of the slow key, each followed by a record of another key.
-    fn with_pairs(pairs: usize) -> Self {
-        let (kafka, runtime) = (Kafka::shared(), Runtime::new().unwrap());
-        let echo = |_, value| text_response(StatusCode::OK, value);
-        let handler = runtime.block_on(HttpHandler::start("/", echo)).unwrap();
-        handler.hold_only("slow");
-        let draft = TopologyBuilder::new(kafka, 1)
-            .http(&handler.url)
-            .drain("1s");
-        let topology = draft.create(kafka);
-        let pipeline = topology.pipelines[0].clone();
-        let pair = |n| {
-            let other = format!("other {n}");
-            [
-                ("slow".to_owned(), format!("slow {n}")),
-                (other.clone(), other),
-            ]
-        };
-        let records: Vec<_> = (0..pairs).flat_map(pair).collect();
-        let records: Vec<_> = records
-            .iter()
-            .map(|(key, value)| (Some(key.as_bytes()), Some(value.as_bytes())))
-            .collect();
-        kafka.produce(pipeline.source.as_str(), Some(0), &records);
-        Self {
-            kafka,
-            draft,
-            rules: readback::rules(&topology, &pipeline),
-            pipeline,
-            handler,
-            _runtime: runtime,
-        }
-    }
+fn run_until(it: &TestPipeline, outputs: usize) -> Binary {
+    let process = it.run(0);
+    it.await_outputs(outputs);
+    process
+}
 
-    fn topology(&self, commit_order: &str) -> String {
-        let order = format!("{commit_order:?}");
-        let draft = self.draft.clone().workers("commit-order", &order);
-        draft.text(self.kafka)
-    }
+fn source_at(it: &TestPipeline, offset: Offset) -> TopicPartitionList {
+    let mut list = TopicPartitionList::new();
+    list.add_partition_offset(it.pipeline.source.as_str(), 0, offset)
+        .unwrap();
+    list
+}
 
-    fn run_until(&self, commit_order: &str, outputs: usize) -> Binary {
-        let process = Binary::run(&self.topology(commit_order), 0);
-        self.await_outputs(outputs);
-        process
-    }
+/// The group's offset and its metadata.
+fn committed(it: &TestPipeline) -> (Offset, String) {
+    let list = source_at(it, Offset::Invalid);
+    let found = it
+        .kafka
+        .group_client(&it.pipeline.group)
+        .committed_offsets(list, BROKER_TIMEOUT)
+        .unwrap();
+    let element = &found.elements()[0];
+    (element.offset(), element.metadata().to_owned())
+}
 
-    fn await_outputs(&self, count: usize) {
-        let output = self.pipeline.output.as_ref().unwrap().as_str();
-        eventually("the outputs are committed", || {
-            self.kafka.read(output).len() >= count
-        });
-    }
+/// Lets the slow calls end and audits the run. Returns the offsets that were called twice.
+fn finish(it: &TestPipeline, process: Binary, outputs: usize) -> Vec<String> {
+    it.handler().release();
+    it.drain();
+    assert_eq!(it.close([process]).output, outputs);
 
-    fn client(&self) -> BaseConsumer {
-        let mut config = self.kafka.config();
-        config
-            .set("group.id", &self.pipeline.group)
-            .create()
+    let mut calls = BTreeMap::<_, usize>::new();
+    for start in it.handler().starts() {
+        let offset = origin_of(&start.event_id)
+            .rsplit('/')
+            .next()
             .unwrap()
+            .to_owned();
+        *calls.entry(offset).or_default() += 1;
     }
-
-    fn source_at(&self, offset: Offset) -> TopicPartitionList {
-        let mut list = TopicPartitionList::new();
-        list.add_partition_offset(self.pipeline.source.as_str(), 0, offset)
-            .unwrap();
-        list
-    }
-
-    /// The group's offset and its metadata.
-    fn committed(&self) -> (Offset, String) {
-        let list = self.source_at(Offset::Invalid);
-        let found = self
-            .client()
-            .committed_offsets(list, BROKER_TIMEOUT)
-            .unwrap();
-        let element = &found.elements()[0];
-        (element.offset(), element.metadata().to_owned())
-    }
-
-    /// Lets the slow calls end and audits the run. Returns the offsets that were called twice.
-    fn finish(&self, process: Binary, outputs: usize) -> Vec<String> {
-        self.handler.release();
-        self.await_outputs(outputs);
-        let (bootstrap, group) = (self.kafka.bootstrap(), &self.pipeline.group);
-        let topics = readback::topics(&self.pipeline).unwrap();
-        readback::committed_to_the_ends(bootstrap, group, &topics).unwrap();
-        assert_eq!(process.end().code(), Some(0));
-        let history = readback::history(bootstrap, group, &topics, Some(self.handler.starts()));
-        let report = audit(&self.rules, &history.unwrap());
-        assert!(report.is_clean() && report.output == outputs, "{report}");
-
-        let mut calls = BTreeMap::<_, usize>::new();
-        for start in self.handler.starts() {
-            let offset = start.event_id.rsplit('/').next().unwrap().to_owned();
-            *calls.entry(offset).or_default() += 1;
-        }
-        calls.retain(|_, count| *count > 1);
-        calls.into_keys().collect()
-    }
+    calls.retain(|_, count| *count > 1);
+    calls.into_keys().collect()
 }
 
 /// Runs a command and returns the values that it prints.
@@ -149,9 +99,9 @@ fn json(topology: &str, arguments: &[&str]) -> Vec<Value> {
 #[test]
 fn a_kill_during_a_slow_call_repeats_only_that_call_and_a_hot_key_delays_no_other() {
     let pairs = if size::is_full() { 10_000 } else { 700 };
-    let test = SlowKey::with_pairs(pairs);
-    test.run_until("key", pairs).kill();
-    let (offset, metadata) = test.committed();
+    let test = with_slow_key(pairs);
+    run_until(&test, pairs).kill();
+    let (offset, metadata) = committed(&test);
     assert_eq!(offset, Offset::Offset(0));
     let field = format!(" finished={pairs}:");
     assert!(
@@ -160,10 +110,13 @@ fn a_kill_during_a_slow_call_repeats_only_that_call_and_a_hot_key_delays_no_othe
     );
     assert!(metadata.len() < 1_400, "{metadata}");
 
-    let in_order = Binary::run(&test.topology("partition"), 0);
+    let in_order = Binary::run(
+        &test.changed(|draft| draft.workers("commit-order", "'partition'")),
+        0,
+    );
 
-    assert_eq!(test.finish(in_order, 2 * pairs), ["0"]);
-    let (_, metadata) = test.committed();
+    assert_eq!(finish(&test, in_order, 2 * pairs), ["0"]);
+    let (_, metadata) = committed(&test);
     assert!(
         metadata.starts_with("1 ") && !metadata.contains("finished"),
         "{metadata}"
@@ -172,37 +125,40 @@ fn a_kill_during_a_slow_call_repeats_only_that_call_and_a_hot_key_delays_no_othe
 
 #[test]
 fn after_a_graceful_shutdown_finished_records_are_skipped_despite_expired_offsets() {
-    let test = SlowKey::with_pairs(10);
-    let (process, topology) = (test.run_until("key", 10), test.topology("key"));
+    let test = with_slow_key(10);
+    let (process, topology) = (run_until(&test, 10), &test.text);
     // The pause leaves nine records unfinished and no call in flight.
-    json(&topology, &["pause", "--yes"]);
-    test.handler.release();
+    json(topology, &["pause", "--yes"]);
+    test.handler().release();
     test.await_outputs(11);
     assert_eq!(process.end().code(), Some(0));
-    assert!(test.committed().1.contains(" finished=9:"));
+    assert!(committed(&test).1.contains(" finished=9:"));
     delete_group(test.kafka, &test.pipeline);
 
-    let process = Binary::run(&topology, 0);
-    json(&topology, &["resume", "--yes"]);
+    let process = test.run(0);
+    json(topology, &["resume", "--yes"]);
 
-    assert_eq!(test.finish(process, 20), [""; 0]);
+    assert_eq!(finish(&test, process, 20), [""; 0]);
 }
 
 #[test]
 fn a_task_stops_if_its_log_ends_before_its_finished_offsets() {
-    let test = SlowKey::with_pairs(2);
+    let test = with_slow_key(2);
     let listed: FinishedOffsets = std::iter::once(Position(1)..Position(9)).collect();
-    let offsets = test.source_at(Offset::Offset(0));
+    let offsets = source_at(&test, Offset::Offset(0));
     let metadata = format!("2 seq=1 by=01 of=1 finished=8:{listed}");
     offsets.elements()[0].set_metadata(metadata);
-    test.client().commit(&offsets, CommitMode::Sync).unwrap();
+    test.kafka
+        .group_client(&test.pipeline.group)
+        .commit(&offsets, CommitMode::Sync)
+        .unwrap();
 
-    let (_process, log) = Binary::run_captured(&test.topology("key"), 0);
+    let (_process, log) = Binary::run_captured(&test.text, 0);
 
     eventually("the task reports the truncation", || {
         log.contents().contains("past the log end")
     });
-    assert_eq!(test.handler.calls(), 0);
+    assert_eq!(test.handler().calls(), 0);
 }
 
 #[test]
@@ -218,8 +174,7 @@ fn retries_that_are_committed_past_a_slow_one_are_neither_lag_nor_pending() {
     let handler = runtime.block_on(HttpHandler::with_latency("/", fails_once, latency));
     let draft = TopologyBuilder::new(kafka, 1)
         .http(&handler.unwrap().url)
-        .tiers(&["100ms"])
-        .workers("commit-order", "\"key\"");
+        .tiers(&["100ms"]);
     let (pipeline, topology) = (draft.create(kafka).pipelines.remove(0), draft.text(kafka));
     let send = |keys: &[&str]| {
         let records: Vec<_> = keys
@@ -235,7 +190,7 @@ fn retries_that_are_committed_past_a_slow_one_are_neither_lag_nor_pending() {
     });
     send(&["a", "b", "c"]);
     eventually("the later retries are committed", || {
-        kafka.read(&draft.output_topic()).len() == 3
+        kafka.count(&draft.output_topic()) == 3
     });
 
     let pending = json(&topology, &["pending", "ls"]);
@@ -255,36 +210,39 @@ fn retries_that_are_committed_past_a_slow_one_are_neither_lag_nor_pending() {
 
 #[test]
 fn a_task_stops_if_its_finished_offsets_are_lost_and_continues_after_an_offset_reset() {
-    let test = SlowKey::with_pairs(700);
-    assert_eq!(test.run_until("key", 700).end().code(), Some(0));
-    test.handler.release();
+    let test = with_slow_key(700);
+    assert_eq!(run_until(&test, 700).end().code(), Some(0));
+    test.handler().release();
     test.kafka.delete(test.pipeline.state.name.as_str());
     test.draft.apply(test.kafka);
 
-    let (process, log) = Binary::run_captured(&test.topology("key"), 0);
+    let (process, log) = Binary::run_captured(&test.text, 0);
     eventually("the task names the cause and the remedy", || {
         let log = log.contents();
         log.contains("counts 700 finished offsets") && log.contains("reset the offset of group")
     });
     assert_eq!(process.end().code(), Some(0));
-    assert_eq!(test.handler.calls(), 701);
+    assert_eq!(test.handler().calls(), 701);
 
-    let reset = test.source_at(Offset::Offset(0));
-    test.client().commit(&reset, CommitMode::Sync).unwrap();
-    assert_eq!(test.run_until("key", 700 + 1_400).end().code(), Some(0));
+    let reset = source_at(&test, Offset::Offset(0));
+    test.kafka
+        .group_client(&test.pipeline.group)
+        .commit(&reset, CommitMode::Sync)
+        .unwrap();
+    assert_eq!(run_until(&test, 700 + 1_400).end().code(), Some(0));
 }
 
 #[test]
 fn finished_records_that_retention_deletes_are_not_counted_as_lost() {
-    let (mut test, probes) = (SlowKey::with_pairs(1), Probes::on_free_port());
+    let (mut test, probes) = (with_slow_key(1), Probes::on_free_port());
     let source = test.pipeline.source.as_str();
     test.kafka
         .produce(source, None, &[(None, Some(&b"other"[..])); 48]);
-    assert_eq!(test.run_until("key", 49).end().code(), Some(0));
-    delete_before(test.kafka, source, 0, 50);
-    test.draft = test.draft.listen(probes.address());
+    assert_eq!(run_until(&test, 49).end().code(), Some(0));
+    test.kafka.delete_before(source, 0, 50);
+    test.change(|draft| draft.listen(probes.address()));
 
-    let _process = Binary::run(&test.topology("key"), 0);
+    let _process = Binary::run(&test.text, 0);
 
     let lost = || {
         let metrics = probes.ask("/metrics")?.text;

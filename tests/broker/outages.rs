@@ -1,19 +1,17 @@
 //! During a broker outage a process waits and reports the outage. It resumes when the brokers
 //! return.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "measures outages and shutdown times"
-)]
+#![expect(clippy::disallowed_methods, reason = "measures outages")]
 
 use std::thread;
 use std::time::Instant;
 
 use crate::binary::Binary;
+use crate::fixture::{Plan, TestPipeline};
 use crate::probe::Probes;
 use crate::process::eventually;
-use crate::scene::{Plan, TestPipeline};
 use crate::size;
 use crate::small_disk::SmallDisk;
+use crate::stopwatch::{Stopwatch, assert_within};
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
@@ -58,7 +56,7 @@ fn without_brokers_at_startup_a_process_logs_once_and_waits_for_them() {
         &[(Some(b"key"), Some(b"value"))],
     );
     eventually("the record is handled", || {
-        kafka.read(&draft.output_topic()).len() == 1
+        kafka.count(&draft.output_topic()) == 1
     });
     assert_eq!(process.end().code(), Some(0));
     let logged = log.contents();
@@ -72,26 +70,28 @@ fn without_brokers_at_startup_a_process_logs_once_and_waits_for_them() {
 #[test]
 fn sigterm_before_any_broker_has_responded_exits_at_once() {
     let (kafka, unused) = (Kafka::shared(), Probes::on_free_port());
-    let topology = TopologyBuilder::new(kafka, 1).text(kafka);
+    // A process that waited for the drain timeout would outlast the test.
+    let topology = TopologyBuilder::new(kafka, 1).drain("1h").text(kafka);
     let topology = topology.replace(kafka.bootstrap(), unused.address());
     let (process, log) = Binary::run_captured(&topology, 0);
     eventually("the log reports the outage", || {
         log.contents().contains("no broker answers")
     });
-    let signalled = Instant::now();
+    let signalled = Stopwatch::start();
     assert_eq!(process.end().code(), Some(0), "no work had started");
-    assert!(
-        signalled.elapsed().as_secs() < 5,
-        "{:?}",
-        signalled.elapsed()
-    );
+    assert_within("the process exits", signalled.seconds(), 5.0);
 }
 
 #[test]
 fn an_outage_under_load_is_reported_and_nothing_is_lost_or_duplicated() {
-    let kafka = Kafka::leaked(&[]);
+    let kafka = Kafka::start().leak();
     let probes = Probes::on_free_port();
-    let mut scene = TestPipeline::on(kafka, |draft| draft.tiers(&["1s"]).listen(probes.address()));
+    let scene = TestPipeline::with_broker(kafka, |draft| {
+        draft
+            .default_timeouts()
+            .tiers(&["1s"])
+            .listen(probes.address())
+    });
     let (mut process, log) = scene.run_captured(0);
     let outage_lines = || lines(&log.contents(), "no broker answers").len();
     for outage in 1..=size::repetitions() {
@@ -124,33 +124,32 @@ fn an_outage_under_load_is_reported_and_nothing_is_lost_or_duplicated() {
         eventually("the process is ready", || probes.are_healthy());
         scene.drain();
     }
-    assert_eq!(process.end().code(), Some(0), "{}", log.contents());
-    let report = scene.audit();
-    assert!(report.is_clean(), "{report}");
+    scene.close([process]);
     kafka.kill();
 }
 
 #[test]
 fn sigterm_during_an_outage_exits_in_time_and_reports_uncommitted_work() {
-    let kafka = Kafka::leaked(&[]);
-    let mut scene = TestPipeline::on(kafka, |draft| draft.tiers(&["1s"]).drain("2s"));
+    let kafka = Kafka::start().leak();
+    let scene = TestPipeline::with_broker(kafka, |draft| {
+        draft.default_timeouts().tiers(&["1s"]).drain("2s")
+    });
     let (process, log) = scene.run_captured(0);
     scene.send(400, Plan::mixed);
     scene.next_commit();
-    scene.handler.hold();
+    scene.handler().hold();
     scene.send(400, Plan::mixed);
-    eventually("calls are in flight", || scene.handler.unanswered() > 0);
+    eventually("calls are in flight", || scene.handler().unanswered() > 0);
     kafka.kill();
-    scene.handler.release();
-    eventually("the calls are answered", || scene.handler.unanswered() == 0);
+    scene.handler().release();
+    eventually("the calls are answered", || {
+        scene.handler().unanswered() == 0
+    });
 
-    let signalled = Instant::now();
+    let signalled = Stopwatch::start();
     assert_eq!(process.end().code(), Some(1), "{}", log.contents());
-    let took = signalled.elapsed();
-    println!("exited {took:?} after SIGTERM");
-    // The drain timeout is 2 s and the transaction timeout 4 s. Broker requests that are in flight
-    // end after that.
-    assert!(took.as_secs() < 60, "{took:?}");
+    // Broker requests that are in flight end after the drain and transaction timeouts.
+    assert_within("the process exits", signalled.seconds(), 60.0);
     assert!(
         log.contents().contains("nothing is lost"),
         "{}",
@@ -160,9 +159,7 @@ fn sigterm_during_an_outage_exits_in_time_and_reports_uncommitted_work() {
     kafka.restart();
     let next = scene.run(0);
     scene.drain();
-    assert_eq!(next.end().code(), Some(0));
-    let report = scene.audit();
-    assert!(report.is_clean(), "{report}");
+    scene.close([next]);
     kafka.kill();
 }
 
@@ -172,8 +169,9 @@ fn a_full_broker_disk_stalls_the_process_and_nothing_is_lost_or_duplicated() {
     let data = format!("log.dirs={}", disk.path().join("data").display());
     let kafka: &'static Kafka = Box::leak(Box::new(Kafka::start_within(disk.prefix(), &[&data])));
     let probes = Probes::on_free_port();
-    let mut scene = TestPipeline::on(kafka, |draft| {
+    let scene = TestPipeline::with_broker(kafka, |draft| {
         draft
+            .default_timeouts()
             .tiers(&["1s"])
             .listen(probes.address())
             .property("compression.type", "'none'")
@@ -181,11 +179,11 @@ fn a_full_broker_disk_stalls_the_process_and_nothing_is_lost_or_duplicated() {
     let (mut process, log) = scene.run_captured(0);
     scene.send(400, Plan::mixed);
     scene.drain();
-    scene.handler.hold();
+    scene.handler().hold();
     scene.send(4_000, Plan::mixed);
     // Too little space for the results of these records.
     disk.fill_up_to(512);
-    scene.handler.release();
+    scene.handler().release();
     eventually("/ready reports the outage", || {
         probes.responds_with("/ready", 503, "reaches no broker")
     });
@@ -200,8 +198,6 @@ fn a_full_broker_disk_stalls_the_process_and_nothing_is_lost_or_duplicated() {
     kafka.restart();
     eventually("the process is ready", || probes.are_healthy());
     scene.drain();
-    assert_eq!(process.end().code(), Some(0), "{}", log.contents());
-    let report = scene.audit();
-    assert!(report.is_clean(), "{report}");
+    scene.close([process]);
     kafka.kill();
 }

@@ -2,6 +2,7 @@
 //! the handler.
 
 use crate::proxy::{CONSUMER_GROUP_HEARTBEAT, Fault as ProxyFault};
+use crate::topology::TopologyBuilder;
 
 mod offsets;
 mod scenario;
@@ -9,11 +10,9 @@ mod scenario;
 use scenario::{Fault, Group, Phase, Scenario};
 
 /// Freezes a worker whose revocation waits for running calls, until the other has finished all
-/// records. The timeouts are the defaults of edition 2.
+/// records.
 fn freeze_during_a_revocation(group: Group) -> Scenario {
-    let mut scenario = Scenario::new(group, |topology| {
-        topology.workers("session-timeout", "'15s'")
-    });
+    let mut scenario = Scenario::new(group, TopologyBuilder::default_timeouts);
     scenario.send(40);
     scenario.victim.start("");
     scenario.victim.hold_a_call_of_each_task();
@@ -42,9 +41,7 @@ fn a_dynamic_member_that_freezes_during_a_revocation_stops_calling_and_exits_wit
 
 #[test]
 fn a_short_pause_and_a_rebalance_cost_a_worker_no_task() {
-    let mut scenario = Scenario::new(Group::ClassicStatic, |topology| {
-        topology.workers("session-timeout", "'15s'")
-    });
+    let mut scenario = Scenario::new(Group::ClassicStatic, |topology| topology);
     scenario.send(5);
     scenario.victim.start("");
     scenario.victim.await_log("task restored");
@@ -62,7 +59,7 @@ fn a_short_pause_and_a_rebalance_cost_a_worker_no_task() {
 
 #[test]
 fn a_member_that_loses_only_its_heartbeats_drops_its_tasks_at_the_next_commit() {
-    let mut scenario = Scenario::new(Group::ConsumerDynamic, |topology| topology);
+    let mut scenario = Scenario::new(Group::ConsumerDynamic, TopologyBuilder::default_timeouts);
     scenario.send(30);
     scenario.victim.start("");
     scenario.victim.await_log("task restored");

@@ -7,10 +7,8 @@ use std::process::{Child, Command, Stdio};
 use crate::binary::Binary;
 use crate::binary::ended;
 use crate::control::redrive;
-use crate::positions::delete_before;
 use crate::probe::Probes;
 use crate::process::eventually;
-use crate::source_grows::grow;
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
@@ -83,7 +81,7 @@ fn the_web_ui_follows_a_real_pipeline_whose_reports_match_the_fixtures() {
     let probes = Probes::on_free_port();
     let worker = Binary::run(&draft.listen(probes.address()).text(kafka), 0);
     browser.open(&probes);
-    browser.wait_for_text("● Live .* OK .* Due 0 .* Waiting 0 .* breaker off .* limit 50/s");
+    browser.wait_for_text("● Live .* OK .* Due 0 .* Waiting 0 .* breaker closed .* limit 50/s");
     send(b"fails", 3);
     browser
         .wait_for_text("FAILING .* recent failure: .* Due 0 .* Waiting 1 not late; .* 2 behind their keys .* 1 until 20m .* λ arrivals");
@@ -101,13 +99,13 @@ fn the_web_ui_follows_a_real_pipeline_whose_reports_match_the_fixtures() {
     browser.wait_for_text("STOPPED .* Due ≤ 7 .* Stuck Everything");
 
     // Cause every problem at once, so that the report has each kind of entry.
-    delete_before(kafka, &source, 0, 8);
+    kafka.delete_before(&source, 0, 8);
     let _worker = Binary::run(&text, 0);
     browser.wait_for_text("At risk ≤ 5 lost .* Lost · task 0");
     eventually("the pipeline is paused", || {
         redrive(&text, &["pause", "--ticket", "OPS-1", "--yes"]).0 == Some(0)
     });
-    grow(kafka, &source, 2);
+    kafka.grow(&source, 2);
     browser.wait_for_text("LOST .* Blocked · task 1 .* Paused · task 0 .* ticket OPS-1");
     browser.finish();
 }

@@ -73,7 +73,7 @@ fn ends_the_process(handler: impl Handler, message: &str) {
 
     let process = Process::start_with(&topology, "a", Handlers::new().with(program::HANDLER, Echo));
     eventually("a working handler gets the record", || {
-        kafka.read(output).len() == 1
+        kafka.count(output) == 1
     });
     process.end().expect("a graceful shutdown");
 }

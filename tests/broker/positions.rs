@@ -1,15 +1,13 @@
 //! The offsets at which lanes start and resume: on the first start, after a stop, in new
 //! partitions, after retention has deleted records, and in a recreated topic.
 
-use crate::source_grows::grow;
-use rdkafka::admin::{AdminClient, AdminOptions};
-use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use redrive_topology::model::Pipeline;
 use tokio::runtime::Runtime;
 
 use crate::binary::Binary;
+use crate::expired::outputs;
 use crate::guard::answer;
 use crate::handler::{HttpHandler, now};
 use crate::process::{Process, eventually};
@@ -24,35 +22,6 @@ fn write(kafka: &Kafka, pipeline: &Pipeline, partition: i32, values: std::ops::R
         .map(|value| (Some(&b"key"[..]), Some(value.as_bytes())))
         .collect();
     kafka.produce(pipeline.source.as_str(), Some(partition), &records);
-}
-
-/// The values of the output, sorted.
-fn outputs(kafka: &Kafka, pipeline: &Pipeline) -> Vec<usize> {
-    let found = kafka.read(pipeline.output.as_ref().unwrap().as_str());
-    let number =
-        |value: Option<Vec<u8>>| String::from_utf8(value.unwrap()).unwrap().parse().unwrap();
-    let mut numbers: Vec<usize> = found.into_iter().map(|found| number(found.value)).collect();
-    numbers.sort_unstable();
-    numbers
-}
-
-fn admin(kafka: &Kafka) -> AdminClient<DefaultClientContext> {
-    kafka.config().create().expect("make an admin client")
-}
-
-fn wait<T>(future: impl Future<Output = T>) -> T {
-    tokio::runtime::Builder::new_current_thread()
-        .build()
-        .expect("a runtime")
-        .block_on(future)
-}
-
-/// Deletes a partition's records before `offset`, as retention does.
-pub(crate) fn delete_before(kafka: &Kafka, topic: &str, partition: i32, offset: i64) {
-    let mut list = TopicPartitionList::new();
-    list.add_partition_offset(topic, partition, Offset::Offset(offset))
-        .unwrap();
-    wait(admin(kafka).delete_records(&list, &AdminOptions::new())).expect("delete records");
 }
 
 #[test]
@@ -76,7 +45,7 @@ fn latest_applies_only_to_the_first_start_and_new_partitions_start_at_earliest()
 
     // Produced while no process runs. The second half goes to a new partition.
     write(kafka, pipeline, 0, next..next + 10);
-    grow(kafka, pipeline.source.as_str(), 2);
+    kafka.grow(pipeline.source.as_str(), 2);
     draft.apply(kafka);
     write(kafka, pipeline, 1, next + 10..next + 20);
 
@@ -168,7 +137,7 @@ fn a_lane_resumes_after_records_that_were_deleted_while_it_was_stopped() {
     process.end().expect("a graceful shutdown");
 
     write(kafka, pipeline, 0, 100..150);
-    delete_before(kafka, pipeline.source.as_str(), 0, 120);
+    kafka.delete_before(pipeline.source.as_str(), 0, 120);
     let process = Process::start(&topology, "a");
     eventually("the remaining records are handled", || {
         outputs(kafka, pipeline).len() >= 130
@@ -201,7 +170,7 @@ fn a_waiting_lane_resumes_after_records_that_were_deleted_while_it_ran() {
 
     let process = Process::start(&topology, "a");
     let tier = pipeline.tiers.first().unwrap().topic.name.as_str();
-    eventually("all wait in the tier", || kafka.read(tier).len() == 2000);
+    eventually("all wait in the tier", || kafka.count(tier) == 2000);
     process.end().expect("a graceful shutdown");
     let waiting = kafka.read(tier);
     let (last, kept) = (waiting[1999].offset, waiting[1900].offset);
@@ -219,7 +188,7 @@ fn a_waiting_lane_resumes_after_records_that_were_deleted_while_it_ran() {
     let skew = waiting[0].number("redrive-due") - now() - 5_000;
     let process = Binary::run_with_clock_skew(&draft.text(kafka), 0, skew);
     eventually("the task is running", || handler.unanswered() > 0);
-    delete_before(kafka, tier, 0, kept);
+    kafka.delete_before(tier, 0, kept);
     handler.release();
     let output = pipeline.output.as_ref().unwrap().as_str();
     eventually("the last record is handled", || {

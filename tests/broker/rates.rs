@@ -11,9 +11,9 @@ use serde_json::Value;
 use crate::bank::{PaymentService, SUCCEEDS};
 use crate::binary::Binary;
 use crate::control::redrive;
+use crate::fixture::TestPipeline;
 use crate::group::marks;
 use crate::handler::now;
-use crate::payments::Payments;
 use crate::process::eventually;
 use crate::size;
 use crate::support::Kafka;
@@ -31,7 +31,7 @@ fn draft(bank: &PaymentService) -> TopologyBuilder {
 }
 
 /// Waits until `redrive status` reports a worker with each of these rates.
-fn wait_for_rates(payments: &Payments, expected: &[f64]) {
+fn wait_for_rates(payments: &TestPipeline, expected: &[f64]) {
     eventually("the workers have their shares of the rate", || {
         let (_, stdout, stderr) = redrive(&payments.text, &["status", "--output", "json"]);
         let status: Value = serde_json::from_str(&stdout).expect(&stderr);
@@ -48,7 +48,7 @@ fn wait_for_rates(payments: &Payments, expected: &[f64]) {
 
 /// Waits until there is a working process for each of `rates`, and measures the calls per second.
 /// Asserts that the calls stay within the limit.
-fn steady(bank: &PaymentService, payments: &Payments, rates: &[f64]) -> usize {
+fn steady(bank: &PaymentService, payments: &TestPipeline, rates: &[f64]) -> usize {
     let processes = rates.len();
     let (group, source) = (&payments.pipeline.group, payments.pipeline.source.as_str());
     eventually("each process has committed for its tasks", || {
@@ -85,9 +85,9 @@ fn two_processes_with_uneven_tasks_keep_one_rate_while_one_leaves_and_returns() 
             &[&format!("concurrency = {CONCURRENCY}")],
         )
         .key("limits.rate", &format!("\"{RATE}/s\""));
-    let mut payments = Payments::of(&limited);
+    let payments = TestPipeline::of(&limited);
     // Enough that no partition runs out of records.
-    payments.send(RATE * 200, |_| SUCCEEDS);
+    payments.send_words(RATE * 200, |_| SUCCEEDS);
     let started = now();
     let (stays, leaves) = (payments.run(0), payments.run(1));
     let both = steady(&bank, &payments, &[67.0, 133.0]);
@@ -95,7 +95,7 @@ fn two_processes_with_uneven_tasks_keep_one_rate_while_one_leaves_and_returns() 
     let alone = steady(&bank, &payments, &[200.0]);
     let returns = payments.run(1);
     let again = steady(&bank, &payments, &[67.0, 133.0]);
-    payments.close([stays, returns]);
+    payments.close_unfinished([stays, returns]);
 
     let most = bank
         .windows(0, 10_000)
@@ -133,8 +133,8 @@ fn new_records_keep_their_share_beside_overdue_retries() {
         .tiers(&["2s"])
         .retry("last-tier-repeats", "1000");
     let unlimited = failing.clone().http(&bank.url());
-    let mut payments = Payments::of(&failing);
-    payments.send(overdue, |_| SUCCEEDS);
+    let payments = TestPipeline::of(&failing);
+    payments.send_words(overdue, |_| SUCCEEDS);
     let process = payments.run(0);
     let failed = || {
         payments
@@ -144,8 +144,8 @@ fn new_records_keep_their_share_beside_overdue_retries() {
             .count()
     };
     eventually("every record has failed", || failed() == overdue);
-    assert_eq!(payments.close([process]).waiting, overdue);
-    payments.send(20_000, |_| SUCCEEDS);
+    assert_eq!(payments.close_unfinished([process]).waiting, overdue);
+    payments.send_words(20_000, |_| SUCCEEDS);
     let copies = payments.copies(0);
     let last_due = copies
         .iter()
@@ -169,7 +169,7 @@ fn new_records_keep_their_share_beside_overdue_retries() {
         are_new.drain(..are_new.iter().take_while(|new| **new == are_new[0]).count());
         are_new.len() >= measured
     });
-    payments.close([process]);
+    payments.close_unfinished([process]);
 
     // The replay share is unused, so the other two split it in proportion.
     let (new, share) = (
@@ -190,14 +190,16 @@ fn the_pipelines_of_a_limit_group_split_the_site_share_of_one_rate() {
     let [first, second] = [(); 2].map(|()| {
         let mut draft = draft(&bank).key("limits", &limits);
         draft.app.clone_from(&app);
-        let mut payments = Payments::of(&draft);
-        payments.send(RATE * 2, |_| SUCCEEDS);
+        let payments = TestPipeline::of(&draft);
+        payments.send_words(RATE * 2, |_| SUCCEEDS);
         payments
     });
     let both = first.text.clone() + &second.text[second.text.find("[pipeline.").unwrap()..];
     let started = now();
     let process = Binary::run(&both, 0);
     eventually("all are applied", || bank.applied() == RATE * 4);
+    first.drain();
+    second.drain();
     assert_eq!(
         first.close([process]).output + second.close([]).output,
         RATE * 4

@@ -1,12 +1,10 @@
 //! A worker that cannot make progress reports why, and is not ready if another worker could.
-#![expect(clippy::disallowed_methods, reason = "measures the time to detection")]
-
-use std::time::{Duration, Instant};
 
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{Offset, TopicPartitionList};
 
 use crate::binary::Binary;
+use crate::fixture::{Plan, TestPipeline};
 use crate::group::{is_balanced, members};
 use crate::probe::Probes;
 use crate::process::eventually;
@@ -14,16 +12,17 @@ use crate::proxy::{
     CONSUMER_GROUP_HEARTBEAT, Fault, Proxy, TRANSACTION_COORDINATOR,
     TRANSACTION_COORDINATOR_AND_METADATA,
 };
-use crate::scene::{Plan, TestPipeline};
+use crate::stopwatch::{Stopwatch, assert_within};
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
-const NOT_READY_WITHIN: Duration = Duration::from_secs(30);
+/// In seconds.
+const NOT_READY_WITHIN: f64 = 30.0;
 const OUTSIDE: &str = "worker is not in its group";
 
 /// Returns the scene's topology with a probe address and a client id for the proxy's faults.
 fn observed(scene: &TestPipeline, probes: &Probes, client_id: &str) -> String {
-    let mut topology: toml::Table = scene.text().parse().unwrap();
+    let mut topology: toml::Table = scene.text.parse().unwrap();
     topology["http"]["listen"] = probes.address().into();
     let properties = topology["kafka"]["properties"].as_table_mut().unwrap();
     properties.insert("client.id".to_owned(), client_id.into());
@@ -33,7 +32,9 @@ fn observed(scene: &TestPipeline, probes: &Probes, client_id: &str) -> String {
 #[test]
 fn a_worker_without_its_transaction_coordinator_leaves_the_group_and_returns_with_it() {
     let (proxy, probes) = (Proxy::shared(), Probes::on_free_port());
-    let mut scene = TestPipeline::on(&proxy.kafka, |draft| draft.tiers(&["300ms"]));
+    let scene = TestPipeline::with_broker(&proxy.kafka, |draft| {
+        draft.default_timeouts().tiers(&["300ms"])
+    });
     let (group, client) = (scene.pipeline.group.clone(), proxy.kafka.name("cut-off"));
     let (cut_off, log) = Binary::run_captured(&observed(&scene, &probes, &client), 0);
     let healthy = scene.run(1);
@@ -42,11 +43,15 @@ fn a_worker_without_its_transaction_coordinator_leaves_the_group_and_returns_wit
     let fault = proxy.fault(&client, Fault::LoseApis(TRANSACTION_COORDINATOR));
     scene.send(200, Plan::mixed);
     eventually("a request is dropped", || fault.hits() > 0);
-    let dropped = Instant::now();
+    let dropped = Stopwatch::start();
     eventually("the worker is not ready", || {
         probes.responds_with("/ready", 503, "transaction coordinator does not respond")
     });
-    assert!(dropped.elapsed() < NOT_READY_WITHIN, "{}", log.contents());
+    assert_within(
+        "the worker is not ready",
+        dropped.seconds(),
+        NOT_READY_WITHIN,
+    );
     scene.drain();
     assert_eq!(members(&proxy.kafka, &group).len(), 1);
 
@@ -58,15 +63,15 @@ fn a_worker_without_its_transaction_coordinator_leaves_the_group_and_returns_wit
     scene.drain();
     assert_eq!(log.contents().matches(OUTSIDE).count(), 1);
     assert_eq!(cut_off.end().code(), Some(0), "{}", log.contents());
-    assert_eq!(healthy.end().code(), Some(0));
-    let report = scene.audit();
-    assert!(report.is_clean(), "{report}");
+    scene.close([healthy]);
 }
 
 #[test]
 fn a_worker_that_gets_no_metadata_from_its_transaction_coordinator_still_leaves_the_group() {
     let (proxy, probes) = (Proxy::shared(), Probes::on_free_port());
-    let mut scene = TestPipeline::on(&proxy.kafka, |draft| draft.tiers(&["300ms"]));
+    let scene = TestPipeline::with_broker(&proxy.kafka, |draft| {
+        draft.default_timeouts().tiers(&["300ms"])
+    });
     let client = proxy.kafka.name("no-metadata");
     let (_process, log) = Binary::run_captured(&observed(&scene, &probes, &client), 0);
     scene.send(20, Plan::mixed);
@@ -88,16 +93,22 @@ fn a_worker_that_gets_no_metadata_from_its_transaction_coordinator_still_leaves_
 #[test]
 fn a_worker_whose_requests_are_all_dropped_is_not_ready() {
     let (proxy, probes) = (Proxy::shared(), Probes::on_free_port());
-    let scene = TestPipeline::on(&proxy.kafka, |draft| draft.tiers(&["300ms"]));
+    let scene = TestPipeline::with_broker(&proxy.kafka, |draft| {
+        draft.default_timeouts().tiers(&["300ms"])
+    });
     let client = proxy.kafka.name("dropped");
-    let (_process, log) = Binary::run_captured(&observed(&scene, &probes, &client), 0);
+    let (_process, _log) = Binary::run_captured(&observed(&scene, &probes, &client), 0);
     eventually("the process is ready", || probes.are_healthy());
 
-    let (fault, dropped) = (proxy.fault(&client, Fault::LoseAll), Instant::now());
+    let (fault, dropped) = (proxy.fault(&client, Fault::LoseAll), Stopwatch::start());
     eventually("the worker is not ready", || {
         probes.responds_with("/ready", 503, "reaches no broker")
     });
-    assert!(dropped.elapsed() < NOT_READY_WITHIN, "{}", log.contents());
+    assert_within(
+        "the worker is not ready",
+        dropped.seconds(),
+        NOT_READY_WITHIN,
+    );
 
     drop(fault);
     eventually("the process is ready again", || probes.are_healthy());
@@ -105,14 +116,14 @@ fn a_worker_whose_requests_are_all_dropped_is_not_ready() {
 
 #[test]
 fn a_session_timeout_that_the_brokers_reject_is_reported_once() {
-    let kafka = Kafka::start_with(&["group.min.session.timeout.ms=6000"]);
+    let kafka = Kafka::shared();
     let probes = Probes::on_free_port();
-    let draft = TopologyBuilder::new(&kafka, 1)
-        .workers("session-timeout", "'5s'")
+    let draft = TopologyBuilder::new(kafka, 1)
+        .workers("session-timeout", "'20m'")
         .listen(probes.address());
-    draft.create(&kafka);
+    draft.create(kafka);
 
-    let (process, log) = Binary::run_captured(&draft.text(&kafka), 0);
+    let (process, log) = Binary::run_captured(&draft.text(kafka), 0);
 
     eventually("/ready names the broker setting", || {
         probes.responds_with("/ready", 503, "`group.min.session.timeout.ms`")

@@ -4,8 +4,6 @@
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 
-use rdkafka::admin::{AdminClient, AdminOptions, AlterConfig, ResourceSpecifier};
-use rdkafka::client::DefaultClientContext;
 use redrive_topology::model::Pipeline;
 
 use crate::group::settled_members;
@@ -49,7 +47,7 @@ fn run(draft: impl FnOnce(TopologyBuilder) -> TopologyBuilder, case: &Rejection)
         settled_members(kafka, &pipeline.group).is_some_and(|members| members.len() == 1)
     });
     let (name, value) = case.setting;
-    alter(kafka, &(case.topic)(&pipeline), name, value);
+    kafka.alter(&(case.topic)(&pipeline), name, value);
 
     let value = if case.large {
         incompressible(LARGE)
@@ -70,7 +68,7 @@ fn run(draft: impl FnOnce(TopologyBuilder) -> TopologyBuilder, case: &Rejection)
     let output = pipeline.output.as_ref().unwrap().as_str();
     let dead = pipeline.dead_letter.name.as_str();
     eventually("every record has its fate", || {
-        kafka.read(output).len() + kafka.read(dead).len() > 2 * NEIGHBOURS
+        kafka.count(output) + kafka.count(dead) > 2 * NEIGHBOURS
     });
     process.end().expect("a graceful shutdown");
     let results = Results {
@@ -126,29 +124,6 @@ pub(crate) fn incompressible(length: usize) -> Vec<u8> {
     (0..length)
         .map(|index| hasher.hash_one(index).to_be_bytes()[0])
         .collect()
-}
-
-/// Sets one setting of a topic, and resets the others.
-pub(crate) fn alter(kafka: &Kafka, topic: &str, name: &str, value: &str) {
-    let admin: AdminClient<DefaultClientContext> = kafka.config().create().unwrap();
-    let config = AlterConfig::new(ResourceSpecifier::Topic(topic)).set(name, value);
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .build()
-        .unwrap();
-    let altered = runtime
-        .block_on(admin.alter_configs([&config], &AdminOptions::new()))
-        .unwrap();
-    assert!(altered.iter().all(Result::is_ok), "{altered:?}");
-    eventually("the broker has the new setting", || {
-        let resource = ResourceSpecifier::Topic(topic);
-        let found = runtime
-            .block_on(admin.describe_configs([&resource], &AdminOptions::new()))
-            .unwrap();
-        let found = found.into_iter().next().unwrap().unwrap();
-        found
-            .get(name)
-            .is_some_and(|entry| entry.value.as_deref() == Some(value))
-    });
 }
 
 #[test]

@@ -526,8 +526,7 @@ fn a_replay_started_in_the_web_ui_survives_its_process_and_recovers_the_cases() 
     assert_eq!(shop.get("vic", "jobs")["jobs"][0]["success"], true);
     assert_eq!(
         shop.kafka
-            .read(shop.topology.pipelines[0].output.as_ref().unwrap().as_str())
-            .len(),
+            .count(shop.topology.pipelines[0].output.as_ref().unwrap().as_str()),
         4
     );
     assert_eq!(

@@ -95,5 +95,5 @@ fn filtered_versions_are_passed_and_a_delete_reaches_the_output() {
         values,
         [Some("1"), Some("2"), Some("4"), None].map(|value| value.map(Into::into))
     );
-    assert_eq!(kafka.read(&audit).len(), 3);
+    assert_eq!(kafka.count(&audit), 3);
 }

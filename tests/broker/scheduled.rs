@@ -2,8 +2,9 @@
 //! has expired.
 
 use crate::bank::{CONFLICTS, PaymentService, SUCCEEDS};
+use crate::fixture::TestPipeline;
+use crate::fixture::origin_of;
 use crate::handler::now;
-use crate::payments::Payments;
 use crate::process::eventually;
 use crate::produce::{RawRecord, produce_raw};
 use crate::support::{FetchedRecord, Kafka};
@@ -23,7 +24,7 @@ fn a_record_waits_for_its_due_time_or_in_the_tier_of_its_rule_and_an_old_one_exp
             "failure",
             r#"[{ status = [409], class = "transient", reason = "locked", tiers = ["2s"] }]"#,
         );
-    let (payments, source) = (Payments::of(&draft), draft.source_topic());
+    let (payments, source) = (TestPipeline::of(&draft), draft.source_topic());
     let send = |value: &str, timestamp, headers| {
         let record = RawRecord {
             timestamp,
@@ -52,7 +53,7 @@ fn a_record_waits_for_its_due_time_or_in_the_tier_of_its_rule_and_an_old_one_exp
     let all = bank.inspect(|books| books.calls.clone());
     let calls = |id: &str| {
         all.iter()
-            .filter(|call| call.operation == id)
+            .filter(|call| origin_of(&call.operation) == id)
             .collect::<Vec<_>>()
     };
     let (&[], &[on_time], &[failed, again]) =
@@ -73,7 +74,7 @@ fn a_record_waits_for_its_due_time_or_in_the_tier_of_its_rule_and_an_old_one_exp
     let reasons = |found: Vec<FetchedRecord>, id: &str| -> Vec<String> {
         let own = found
             .iter()
-            .filter(|found| found.text("redrive-event-id") == id);
+            .filter(|found| origin_of(&found.text("redrive-event-id")) == id);
         own.map(|found| found.text("redrive-reason")).collect()
     };
     assert!(reasons(payments.copies(0), &locked).is_empty());

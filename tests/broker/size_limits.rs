@@ -9,7 +9,6 @@ use crate::binary::Binary;
 use crate::control::redrive;
 use crate::dead_letters::incident::{ends, lines};
 use crate::process::eventually;
-use crate::refused_records::alter;
 use crate::rights::{AclOperation, deny, remove_acls};
 use crate::size;
 use crate::support::{BROKER_TIMEOUT, Kafka};
@@ -44,7 +43,7 @@ fn records_of_ten_times_the_limit_pass_through_tiers_hold_dead_letter_and_replay
     let failing = working.clone().fail("", None, "transient");
     let pipeline = failing.create(kafka).pipelines.remove(0);
     let output = pipeline.output.as_ref().unwrap().as_str();
-    alter(kafka, output, "max.message.bytes", &limit.to_string());
+    kafka.alter(output, "max.message.bytes", &limit.to_string());
     let values = ["gzip", "snappy", "lz4", "zstd"].map(|codec| {
         let mut config = kafka.config();
         config
@@ -72,7 +71,7 @@ fn records_of_ten_times_the_limit_pass_through_tiers_hold_dead_letter_and_replay
     let process = Binary::run(&failing.text(kafka), 0);
     let dead_letters = pipeline.dead_letter.name.as_str();
     eventually("all are dead letters", || {
-        kafka.read(dead_letters).len() == values.len()
+        kafka.count(dead_letters) == values.len()
     });
     assert_eq!(process.end().code(), Some(0));
     assert!(holds_all(pipeline.tiers[0].topic.name.as_str()) && holds_all(dead_letters));
@@ -106,12 +105,7 @@ fn after_the_source_limit_is_raised_run_warns_and_apply_raises_the_internal_topi
     let kafka = Kafka::shared();
     let draft = TopologyBuilder::new(kafka, 1).tiers(&["1m"]);
     let (pipeline, text) = (draft.create(kafka).pipelines.remove(0), draft.text(kafka));
-    alter(
-        kafka,
-        pipeline.source.as_str(),
-        "max.message.bytes",
-        "5000000",
-    );
+    kafka.alter(pipeline.source.as_str(), "max.message.bytes", "5000000");
 
     let (process, log) = Binary::run_captured(&text, 0);
     kafka.produce(
@@ -120,7 +114,7 @@ fn after_the_source_limit_is_raised_run_warns_and_apply_raises_the_internal_topi
         &[(Some(b"key"), Some(b"value"))],
     );
     eventually("the record is handled", || {
-        kafka.read(&draft.output_topic()).len() == 1
+        kafka.count(&draft.output_topic()) == 1
     });
     assert!(
         log.contents()
@@ -173,6 +167,6 @@ fn a_missing_acl_for_topic_settings_is_named() {
     remove_acls(kafka, AclOperation::DescribeTopicConfigs, dead_letters);
 
     deny(kafka, AclOperation::AlterTopicConfigs, dead_letters);
-    alter(kafka, source, "max.message.bytes", "5000000");
+    kafka.alter(source, "max.message.bytes", "5000000");
     plan_says(&text, 2, "grant ALTER_CONFIGS on the topic");
 }

@@ -1,8 +1,6 @@
 //! The source gains partitions before redrive's internal topics do. Existing tasks continue, and
 //! new tasks report that they are blocked.
 
-use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions};
-use rdkafka::client::DefaultClientContext;
 use redrive_topology::model::Pipeline;
 
 use crate::binary::Binary;
@@ -27,22 +25,6 @@ fn write(kafka: &Kafka, pipeline: &Pipeline, partition: i32, numbers: std::ops::
         .map(|(key, value)| (Some(key.as_bytes()), Some(value.as_bytes())))
         .collect();
     kafka.produce(pipeline.source.as_str(), Some(partition), &records);
-}
-
-pub(crate) fn grow(kafka: &Kafka, topic: &str, partitions: usize) {
-    let admin: AdminClient<DefaultClientContext> =
-        kafka.config().create().expect("make an admin client");
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .build()
-        .expect("a runtime");
-    let grown = NewPartitions::new(topic, partitions);
-    let results = runtime
-        .block_on(admin.create_partitions([&grown], &AdminOptions::new()))
-        .expect("grow");
-    assert!(results.iter().all(Result::is_ok), "{results:?}");
-    eventually("the broker has the new partitions", || {
-        kafka.has_topic(topic, i32::try_from(partitions).unwrap())
-    });
 }
 
 fn draft(kafka: &Kafka, probes: &Probes) -> TopologyBuilder {
@@ -90,7 +72,7 @@ fn a_source_that_grows_while_running_blocks_only_the_new_partition() {
         outputs(kafka, pipeline).len() == 20
     });
 
-    grow(kafka, pipeline.source.as_str(), 3);
+    kafka.grow(pipeline.source.as_str(), 3);
     write(kafka, pipeline, 2, 1_000..1_020);
     wait_for_report(&probes, pipeline, || log.contents());
     for round in 0..3_usize {
@@ -129,7 +111,7 @@ fn a_process_starts_on_a_grown_source_and_handles_the_old_partitions_until_apply
     let topology = draft.create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     write(kafka, pipeline, 0, 0..10);
-    grow(kafka, pipeline.source.as_str(), 3);
+    kafka.grow(pipeline.source.as_str(), 3);
     write(kafka, pipeline, 2, 1_000..1_020);
     let planned = draft.topics("plan", kafka);
     assert_eq!(

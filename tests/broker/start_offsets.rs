@@ -1,7 +1,7 @@
 //! Readiness on the first start of a pipeline that skips existing records.
 
 use crate::binary::Binary;
-use crate::payments::Payments;
+use crate::fixture::TestPipeline;
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::support::Kafka;
@@ -10,10 +10,8 @@ use crate::topology::TopologyBuilder;
 #[test]
 fn a_record_produced_after_ready_survives_an_immediate_kill() {
     let (probes, folder) = (Probes::on_free_port(), tempfile::tempdir().unwrap());
-    let draft = TopologyBuilder::new(Kafka::shared(), 4)
-        .start("\"latest\"")
-        .workers("static-membership", "true");
-    let mut payments = Payments::of(&draft.listen(probes.address()));
+    let draft = TopologyBuilder::new(Kafka::shared(), 4).start("\"latest\"");
+    let payments = TestPipeline::of(&draft.listen(probes.address()));
     let pause = folder.path().join("pause");
     let process = Binary::run_with_fail_points(
         &payments.text,
@@ -30,7 +28,7 @@ fn a_record_produced_after_ready_survives_an_immediate_kill() {
     std::fs::remove_file(pause).unwrap();
     eventually("the process is ready", || probes.are_healthy());
     process.kill();
-    payments.send(40, |_| "after ready");
+    payments.send_words(40, |_| "after ready");
 
     let process = payments.run(0);
     payments.drain();

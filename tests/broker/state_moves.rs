@@ -12,7 +12,6 @@ use crate::binary::Binary;
 use crate::expired::delete_group;
 use crate::guard::{output, pipeline};
 use crate::process::eventually;
-use crate::source_grows::grow;
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
@@ -90,11 +89,7 @@ impl Repartition {
     }
 
     fn grow_source(&self, to: usize) {
-        grow(
-            Kafka::shared(),
-            pipeline(&self.topology).source.as_str(),
-            to,
-        );
+        Kafka::shared().grow(pipeline(&self.topology).source.as_str(), to);
         let seen = format!("\"source_partitions\": {to}");
         eventually("the command sees the new partitions", || {
             self.run(&["--dry-run", "--output", "json"], None)
@@ -140,7 +135,7 @@ fn draft(order: &str) -> TopologyBuilder {
 #[test]
 fn an_interrupted_repartition_blocks_all_tasks_and_finishing_it_releases_held_records() {
     let draft = draft("guard = \"contiguous\"\nfirst = 1\ngap-timeout = \"30m\"");
-    let draft = draft.workers("session-timeout", "\"30s\"");
+
     let scene = Repartition::new(&draft, ["java", "murmur2_random"], 2_500);
     scene.send(&["3", "1"]);
     scene.run_until_version("1");
@@ -182,7 +177,7 @@ fn a_repartition_requires_a_drained_source_and_keeps_the_versions_of_keys_from_v
         &own.cases,
         &own.replay,
     ] {
-        grow(Kafka::shared(), topic.name.as_str(), 3);
+        Kafka::shared().grow(topic.name.as_str(), 3);
     }
     scene.run_until_logged("is new, and other tasks have its keys", 1);
     scene.send(&["5", "7"]);

@@ -1,8 +1,8 @@
 //! Clients reconnect after receiving metadata that lists no brokers.
 
+use crate::fixture::{Plan, TestPipeline};
 use crate::process::eventually;
 use crate::proxy::{Fault, Proxy};
-use crate::scene::{Plan, TestPipeline};
 
 /// At least this many clients (source, lanes, lookup, lag and transactions) request metadata on
 /// their own.
@@ -13,8 +13,9 @@ fn a_worker_recovers_from_metadata_without_brokers() {
     let proxy = Proxy::shared();
     // Disabling librdkafka's own recovery always strands the client. Otherwise only a rare race
     // does.
-    let mut scene = TestPipeline::on(&proxy.kafka, |draft| {
+    let scene = TestPipeline::with_broker(&proxy.kafka, |draft| {
         draft
+            .default_timeouts()
             .tiers(&["300ms"])
             .property("metadata.recovery.strategy", "'none'")
             .property("topic.metadata.refresh.interval.ms", "'1000'")
@@ -29,7 +30,5 @@ fn a_worker_recovers_from_metadata_without_brokers() {
     drop(faulted);
     scene.send(100, Plan::mixed);
     scene.drain();
-    assert_eq!(process.end().code(), Some(0));
-    let report = scene.audit();
-    assert!(report.is_clean(), "{report}");
+    scene.close([process]);
 }

@@ -109,7 +109,7 @@ fn tasks_go_to_a_second_process_and_come_back_when_it_leaves() {
     write(kafka, source, &mut keys, 200);
     keys.sort();
     eventually("the first handles the rest", || {
-        kafka.read(output).len() >= keys.len()
+        kafka.count(output) >= keys.len()
     });
     first.end().expect("a graceful shutdown");
     assert_eq!(output_keys(kafka, output), keys);
@@ -152,7 +152,7 @@ fn an_expelled_member_drops_its_tasks_and_rejoins() {
     write(kafka, source, &mut keys, 100);
     keys.sort();
     eventually("everything is handled", || {
-        kafka.read(output).len() >= keys.len()
+        kafka.count(output) >= keys.len()
     });
     process.end().expect("a graceful shutdown");
     assert_eq!(output_keys(kafka, output), keys);

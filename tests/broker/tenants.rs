@@ -9,9 +9,8 @@ use tokio::runtime::Runtime;
 use crate::admin_api::AdminPort;
 use crate::binary::Binary;
 use crate::control::redrive;
+use crate::fixture::TestPipeline;
 use crate::handler::{HandlerResponse, HttpHandler, text_response};
-use crate::payments::Payments;
-use crate::positions::delete_before;
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::support::Kafka;
@@ -21,8 +20,9 @@ use crate::topology::TopologyBuilder;
 const ACME: &str = "acme \"<b>\\";
 
 fn draft() -> TopologyBuilder {
-    let draft = TopologyBuilder::new(Kafka::shared(), 1).edition(2);
-    draft.tiers(&["1s"]).key("decode", "'json'")
+    TopologyBuilder::new(Kafka::shared(), 1)
+        .tiers(&["1s"])
+        .key("decode", "'json'")
 }
 
 fn with_tenants(draft: &TopologyBuilder, keys: &str) -> TopologyBuilder {
@@ -31,16 +31,17 @@ fn with_tenants(draft: &TopologyBuilder, keys: &str) -> TopologyBuilder {
 }
 
 /// Sends records, each with its key and its tenant, and numbers them.
-fn send(payments: &mut Payments, records: &[(&str, &str)]) {
-    let values: Vec<_> = (payments.sent..)
-        .zip(records)
-        .map(|(n, (key, customer))| json!({ "customer": customer, "key": key, "n": n }).to_string())
-        .collect();
-    let records: Vec<_> = (records.iter().zip(&values))
-        .map(|((key, _), value)| (Some(key.as_bytes()), Some(value.as_bytes())))
-        .collect();
-    Kafka::shared().produce(payments.pipeline.source.as_str(), None, &records);
-    payments.sent += records.len();
+fn send(payments: &TestPipeline, records: &[(&str, &str)]) {
+    payments.produce(
+        (payments.sent()..)
+            .zip(records)
+            .map(|(n, (key, customer))| {
+                (
+                    key,
+                    json!({ "customer": customer, "key": key, "n": n }).to_string(),
+                )
+            }),
+    );
 }
 
 /// The numbers of the outputs, in order.
@@ -54,20 +55,20 @@ fn outputs(pipeline: &Pipeline) -> Vec<u64> {
 }
 
 /// Returns the stdout of a command that must succeed.
-fn run(payments: &Payments, arguments: &[&str]) -> String {
+fn run(payments: &TestPipeline, arguments: &[&str]) -> String {
     let (code, stdout, stderr) = redrive(&payments.text, arguments);
     assert_eq!(code, Some(0), "{arguments:?}: {stdout}{stderr}");
     stdout
 }
 
 /// Sends a pause or a resume. It is queued if the worker has not started yet.
-fn request(payments: &Payments, command: &str) -> String {
+fn request(payments: &TestPipeline, command: &str) -> String {
     let (_, stdout, stderr) = redrive(&payments.text, &[command, "--tenant", ACME, "--yes"]);
     assert!(stdout.contains("applied by"), "{stdout}{stderr}");
     stdout
 }
 
-fn await_report(payments: &Payments, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
+fn await_report(payments: &TestPipeline, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
     let mut lag = Value::Null;
     eventually(what, || {
         let (_, stdout, stderr) = redrive(&payments.text, &["lag", "--output", "json"]);
@@ -77,7 +78,7 @@ fn await_report(payments: &Payments, what: &str, holds: impl Fn(&Value) -> bool)
     lag
 }
 
-fn await_deferred(payments: &Payments, count: u64) -> Value {
+fn await_deferred(payments: &TestPipeline, count: u64) -> Value {
     await_report(payments, "the records are deferred", |lag| {
         lag["total"]["deferred"] == count && lag["total"]["due"] == count
     })
@@ -101,13 +102,13 @@ fn a_paused_tenant_waits_in_kafka_across_a_kill_and_keeps_the_order_of_its_keys(
         .unwrap();
     let (admin, open) = (AdminPort::new(), Probes::on_free_port());
     let draft = admin.add_to(draft().http(&handler.url).listen(open.address()));
-    let mut payments = Payments::of(&with_tenants(&draft, ""));
+    let payments = TestPipeline::of(&with_tenants(&draft, ""));
     let (source, none) = (payments.pipeline.source.to_string(), json!({}));
     let api = format!("/api/v1/pipelines/{}", payments.pipeline.name);
     request(&payments, "pause");
     let worker = payments.run(0);
     send(
-        &mut payments,
+        &payments,
         &[
             ("a", ACME),
             ("b", "beta"),
@@ -165,7 +166,7 @@ fn a_paused_tenant_waits_in_kafka_across_a_kill_and_keeps_the_order_of_its_keys(
 
     worker.kill();
     let worker = payments.run(0);
-    send(&mut payments, &[("c", ACME), ("a", "beta"), ("d", "beta")]);
+    send(&payments, &[("c", ACME), ("a", "beta"), ("d", "beta")]);
     await_deferred(&payments, 5);
     assert_eq!(
         (outputs(&payments.pipeline), handler.calls()),
@@ -192,9 +193,9 @@ fn deferred_records_prevent_unsafe_changes_and_survive_a_reload_and_the_removal_
     let (plain, open) = (draft(), Probes::on_free_port());
     let plain = plain.listen(open.address());
     let slow = with_tenants(&plain, ", rate = '1/1h', expose-names = true");
-    let mut payments = Payments::of(&slow);
+    let mut payments = TestPipeline::of(&slow);
     send(
-        &mut payments,
+        &payments,
         &[("a", ACME), ("b", ACME), ("c", ACME), ("d", "beta")],
     );
     let worker = payments.run(0);
@@ -206,7 +207,7 @@ fn deferred_records_prevent_unsafe_changes_and_survive_a_reload_and_the_removal_
     payments.drain();
 
     request(&payments, "pause");
-    send(&mut payments, &[("a", ACME), ("e", ACME)]);
+    send(&payments, &[("a", ACME), ("e", ACME)]);
     await_deferred(&payments, 2);
     assert_eq!(worker.end().code(), Some(0));
     let parking = slow.clone().order("while-retrying = 'park'");
@@ -231,7 +232,7 @@ fn deferred_records_prevent_unsafe_changes_and_survive_a_reload_and_the_removal_
         "{stdout}{stderr}"
     );
 
-    payments.text = plain.text(Kafka::shared());
+    payments.change(|_| plain);
     let worker = payments.run(0);
     payments.drain();
     assert_eq!(payments.close([worker]).output, 6);
@@ -240,10 +241,10 @@ fn deferred_records_prevent_unsafe_changes_and_survive_a_reload_and_the_removal_
 #[test]
 fn retention_of_a_deferred_record_is_a_loss_and_a_mask_hides_its_tenant() {
     let draft = draft().key("dead-letter.mask", "['/customer']");
-    let mut payments = Payments::of(&with_tenants(&draft, ", expose-names = true"));
+    let payments = TestPipeline::of(&with_tenants(&draft, ", expose-names = true"));
     request(&payments, "pause");
     send(
-        &mut payments,
+        &payments,
         &[("a", ACME), ("b", ACME), ("c", "beta"), ("a", ACME)],
     );
     let worker = payments.run(0);
@@ -258,7 +259,7 @@ fn retention_of_a_deferred_record_is_a_loss_and_a_mask_hides_its_tenant() {
         "{lag}{audit}"
     );
 
-    delete_before(Kafka::shared(), payments.pipeline.source.as_str(), 0, 2);
+    Kafka::shared().delete_before(payments.pipeline.source.as_str(), 0, 2);
     let mistyped = run(&payments, &["resume", "--tenant", "acne", "--yes"]);
     assert!(
         mistyped.contains("warning: this tenant was not paused"),
@@ -277,9 +278,9 @@ fn retention_of_a_deferred_record_is_a_loss_and_a_mask_hides_its_tenant() {
 fn a_worker_warns_once_if_none_of_its_first_records_has_a_tenant() {
     for (field, warnings) in [("costumer", 1), ("customer", 0)] {
         let draft = draft().key("tenants.key.json", &format!("'/{field}'"));
-        let mut payments = Payments::of(&draft);
-        send(&mut payments, &[("a", ""), ("a", ACME)]);
-        send(&mut payments, &[("b", ""); 300]);
+        let payments = TestPipeline::of(&draft);
+        send(&payments, &[("a", ""), ("a", ACME)]);
+        send(&payments, &[("b", ""); 300]);
         let (worker, log) = Binary::run_captured(&payments.text, 0);
         payments.drain();
         assert_eq!(worker.end().code(), Some(0));
@@ -299,15 +300,15 @@ fn a_deferred_record_that_compaction_removes_is_no_loss() {
             ("min.cleanable.dirty.ratio", "0"),
         ],
     );
-    let mut payments = Payments::of(&with_tenants(&draft().source(&source), ""));
+    let payments = TestPipeline::of(&with_tenants(&draft().source(&source), ""));
     request(&payments, "pause");
-    send(&mut payments, &[("a", ACME), ("b", ACME)]);
+    send(&payments, &[("a", ACME), ("b", ACME)]);
     let worker = payments.run(0);
     await_deferred(&payments, 2);
-    send(&mut payments, &[("a", ACME)]);
+    send(&payments, &[("a", ACME)]);
     eventually("the first record is compacted", || {
-        send(&mut payments, &[("roll", "beta")]);
-        kafka.read(&source)[0].offset == 1
+        send(&payments, &[("roll", "beta")]);
+        kafka.read_from_start(&source)[0].offset == 1
     });
 
     request(&payments, "resume");

@@ -42,7 +42,7 @@ fn fill_first_tier(kafka: &Kafka, topology: &Topology) {
     let tier = topology.pipelines[0].tiers[0].topic.name.as_str();
     let process = Process::start(topology, "a");
     eventually("all records are in the tier", || {
-        kafka.read(tier).len() == RECORDS
+        kafka.count(tier) == RECORDS
     });
     process.end().expect("a graceful shutdown");
     assert!(kafka.read(output(topology)).is_empty(), "none is due yet");
@@ -73,7 +73,7 @@ fn assert_all_delivered(
     skew: i64,
 ) {
     eventually("every record is delivered", || {
-        kafka.read(output(topology)).len() >= RECORDS
+        kafka.count(output(topology)) >= RECORDS
     });
     let outputs = kafka.read(output(topology));
     assert_eq!(outputs.len(), RECORDS);
@@ -120,15 +120,12 @@ fn a_removed_tier_is_drained_when_due_and_gets_no_new_records() {
     send(kafka, &after, "new");
     assert_all_delivered(kafka, &after, &due, skew);
     eventually("the new records wait in the remaining tier", || {
-        kafka
-            .read(after.pipelines[0].tiers[0].topic.name.as_str())
-            .len()
-            == RECORDS
+        kafka.count(after.pipelines[0].tiers[0].topic.name.as_str()) == RECORDS
     });
     assert_eq!(process.end().code(), Some(0));
 
     assert_eq!(
-        kafka.read(tier.as_str()).len(),
+        kafka.count(tier.as_str()),
         RECORDS,
         "nothing is written to the removed tier"
     );
@@ -198,16 +195,12 @@ fn with_short_recommit(draft: &TopologyBuilder, kafka: &Kafka) -> Topology {
 }
 
 fn send_and_wait(kafka: &Kafka, topology: &Topology, prefix: &str) {
-    let before = kafka.read(output(topology)).len();
+    let before = kafka.count(output(topology));
     send(kafka, topology, prefix);
     eventually("the produced records have outputs", || {
-        kafka.read(output(topology)).len() >= before + RECORDS
+        kafka.count(output(topology)) >= before + RECORDS
     });
-    assert_eq!(
-        kafka.read(output(topology)).len(),
-        before + RECORDS,
-        "each once"
-    );
+    assert_eq!(kafka.count(output(topology)), before + RECORDS, "each once");
 }
 
 /// Keeps handling records for longer than the recommit interval and the time it takes to notice a

@@ -18,7 +18,6 @@ use crate::handler::{HandlerResponse, HttpHandler, text_response};
 use crate::ledger::audit;
 use crate::process::eventually;
 use crate::readback;
-use crate::refused_records::alter;
 use crate::support::{Kafka, command};
 use crate::topology::TopologyBuilder;
 
@@ -29,30 +28,32 @@ const HIGHEST: &str = "2097152";
 fn managed_broker() -> &'static Kafka {
     static BROKER: OnceLock<Kafka> = OnceLock::new();
     BROKER.get_or_init(|| {
-        let classes = Path::new(env!("CARGO_TARGET_TMPDIR")).join("topic-policy");
-        let jars = command(&[], "classpath", &classes, &[]).output().unwrap();
-        let compiled = Command::new("javac")
-            .args([
-                "-proc:none",
-                "-cp",
-                str::from_utf8(&jars.stdout).unwrap().trim(),
-                "-d",
-            ])
-            .arg(&classes)
-            .arg(repository_path(
-                "tests/broker/topic_policy/ManagedPolicy.java",
-            ))
-            .output()
-            .expect("javac; hint: scripts/setup test");
-        assert!(compiled.status.success(), "{compiled:?}");
-        let plugins = format!("REDRIVE_KAFKA_PLUGINS={}", classes.display());
-        Kafka::start_within(
-            vec!["env".to_owned(), plugins],
-            &[
-                "create.topic.policy.class.name=ManagedPolicy",
-                "alter.config.policy.class.name=ManagedPolicy",
-            ],
-        )
+        Kafka::long_lived("managed", &[], |launcher| {
+            let classes = Path::new(env!("CARGO_TARGET_TMPDIR")).join("topic-policy");
+            let jars = command(&[], "classpath", &classes, &[]).output().unwrap();
+            let compiled = Command::new("javac")
+                .args([
+                    "-proc:none",
+                    "-cp",
+                    str::from_utf8(&jars.stdout).unwrap().trim(),
+                    "-d",
+                ])
+                .arg(&classes)
+                .arg(repository_path(
+                    "tests/broker/topic_policy/ManagedPolicy.java",
+                ))
+                .output()
+                .expect("javac; hint: scripts/setup test");
+            assert!(compiled.status.success(), "{compiled:?}");
+            let plugins = format!("REDRIVE_KAFKA_PLUGINS={}", classes.display());
+            launcher.start(
+                vec!["env".to_owned(), plugins],
+                &[
+                    "create.topic.policy.class.name=ManagedPolicy",
+                    "alter.config.policy.class.name=ManagedPolicy",
+                ],
+            )
+        })
     })
 }
 
@@ -66,7 +67,9 @@ fn pipeline_with(source_limit: &str, topics: &str) -> (TopologyBuilder, String) 
         &[("max.message.bytes", source_limit)],
     );
     kafka.create(&draft.output_topic(), 1, &[]);
-    let text = draft.text(kafka).replace("replication = 1", topics);
+    let text = draft
+        .text(kafka)
+        .replace(".topics]\n", &format!(".topics]\n{topics}\n"));
     (draft, text)
 }
 
@@ -124,7 +127,7 @@ fn the_demo_pipeline_runs_without_segment_settings_and_short_retention() {
     kafka.produce_with_headers("orders", None, records);
     let process = Binary::run(&text, 0);
     eventually("every record has its fate", || {
-        ["orders.done", "shop.orders.dlq"].map(|topic| kafka.read(topic).len()) == [21, 1]
+        ["orders.done", "shop.orders.dlq"].map(|topic| kafka.count(topic)) == [21, 1]
     });
     let topology = Topology::compile(&text, "orders.toml", &Process).unwrap();
     let pipeline = &topology.pipelines[0];
@@ -166,7 +169,7 @@ fn a_source_at_the_highest_size_limit_works_with_a_warning() {
     let (_process, log) = Binary::run_captured(&text, 0);
     managed_broker().produce(&draft.source_topic(), None, &[(None, Some(b"value"))]);
     eventually("the record is handled", || {
-        managed_broker().read(&draft.output_topic()).len() == 1
+        managed_broker().count(&draft.output_topic()) == 1
     });
     assert_has(&log.contents(), &["`max.message.bytes` is 2097152"]);
 }
@@ -175,12 +178,7 @@ fn a_source_at_the_highest_size_limit_works_with_a_warning() {
 fn existing_topics_follow_a_source_to_the_highest_size_limit() {
     let (draft, text) = pipeline_with("1000000", "");
     ends(&text, 0, "topics apply");
-    alter(
-        managed_broker(),
-        &draft.source_topic(),
-        "max.message.bytes",
-        HIGHEST,
-    );
+    managed_broker().alter(&draft.source_topic(), "max.message.bytes", HIGHEST);
 
     assert_has(
         &ends(&text, 0, "topics apply").0,

@@ -2,12 +2,11 @@
 
 use axum::body::Bytes;
 use axum::http::StatusCode;
-use redrive_topology::model::Pipeline;
-use tokio::runtime::Runtime;
 
 use crate::binary::{Binary, CapturedLog};
 use crate::expired::delete_group;
-use crate::handler::{HttpHandler, text_response};
+use crate::fixture::{TestPipeline, serve};
+use crate::handler::text_response;
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::support::Kafka;
@@ -20,122 +19,69 @@ const OTHER_SOURCE: &str = "a rolling restart cannot change `source`";
 const BY_REV: &str = "guard = 'latest'\nversion.json = '/rev'";
 const BY_SEQ: &str = "guard = 'latest'\nversion.json = '/seq'";
 
-/// An edition 2 pipeline with one partition. A value that contains `fails` fails once.
-struct Deployment {
-    kafka: &'static Kafka,
-    draft: TopologyBuilder,
-    pipeline: Pipeline,
-    handler: HttpHandler,
-    _runtime: Runtime,
-}
-
 struct Worker {
     process: Binary,
     log: CapturedLog,
 }
 
-impl Deployment {
-    fn with(change: impl FnOnce(TopologyBuilder) -> TopologyBuilder) -> Self {
-        let (kafka, runtime) = (Kafka::shared(), Runtime::new().unwrap());
-        let respond = |attempt, value: Bytes| {
-            if attempt == 1 && String::from_utf8_lossy(&value).contains("fails") {
-                text_response(StatusCode::INTERNAL_SERVER_ERROR, "try later")
-            } else {
-                text_response(StatusCode::OK, value)
-            }
-        };
-        let handler = runtime.block_on(HttpHandler::start("/", respond)).unwrap();
-        // The tests hold all retries in flight at once.
-        let keys = ["adaptive-concurrency = false"];
-        let draft = TopologyBuilder::new(kafka, 1).http_with(&handler.url, "2m", &keys);
-        let draft = change(draft.tiers(&["20m"]));
-        let pipeline = draft.create(kafka).pipelines.remove(0);
-        Self {
-            kafka,
-            draft,
-            pipeline,
-            handler,
-            _runtime: runtime,
+/// A pipeline with one partition. A value that contains `fails` fails once.
+fn deployment(change: impl FnOnce(TopologyBuilder) -> TopologyBuilder) -> TestPipeline {
+    let respond = |attempt, value: Bytes| {
+        if attempt == 1 && String::from_utf8_lossy(&value).contains("fails") {
+            text_response(StatusCode::INTERNAL_SERVER_ERROR, "try later")
+        } else {
+            text_response(StatusCode::OK, value)
         }
-    }
+    };
+    let handler = serve(respond);
+    // The tests hold all retries in flight at once.
+    let draft = TopologyBuilder::new(Kafka::shared(), 1)
+        .http(&handler.url)
+        .without_adaptive_concurrency();
+    TestPipeline::of(&change(draft.tiers(&["20m"]))).served_by(handler)
+}
 
-    /// A stopped pipeline that has applied one record with the `rev` 1000 and the `seq` 1.
-    fn guarded() -> Self {
-        let it = Self::with(|draft| draft.key("decode", "'json'").order(BY_REV));
-        it.send("k", r#"{"rev":1000,"seq":1}"#);
-        it.run_until(&it.text(), 1);
-        it
-    }
+/// A stopped pipeline that has applied one record with the `rev` 1000 and the `seq` 1.
+fn guarded() -> TestPipeline {
+    let it = deployment(|draft| draft.key("decode", "'json'").order(BY_REV));
+    it.produce([("k", r#"{"rev":1000,"seq":1}"#)]);
+    run_until(&it, &it.text, 1);
+    it
+}
 
-    fn text(&self) -> String {
-        self.changed(|draft| draft)
-    }
+/// Creates another source topic with one record.
+fn new_source(it: &TestPipeline) -> String {
+    let topic = it.kafka.topic("source", 1);
+    it.kafka
+        .produce(&topic, None, &[(Some(b"new"), Some(b"new"))]);
+    topic
+}
 
-    fn changed(&self, change: impl FnOnce(TopologyBuilder) -> TopologyBuilder) -> String {
-        let text = change(self.draft.clone()).text(self.kafka);
-        format!("edition = 2\n{text}")
-    }
+/// Runs `topology` until [`RETRIES`] records wait in its tier.
+fn fill_tier(it: &TestPipeline, topology: &str, tier: &str) {
+    it.produce((0..RETRIES).map(|key| (key.to_string(), "fails")));
+    let process = Binary::run(topology, 0);
+    eventually("the retries wait", || it.kafka.count(tier) == RETRIES);
+    assert!(process.end().success());
+}
 
-    fn send(&self, key: &str, value: &str) {
-        let record = (Some(key.as_bytes()), Some(value.as_bytes()));
-        self.kafka
-            .produce(self.pipeline.source.as_str(), None, &[record]);
-    }
+/// Runs until there are exactly `outputs` in total, and returns the log.
+fn run_until(it: &TestPipeline, topology: &str, outputs: usize) -> String {
+    let worker = Worker::start(topology, 0);
+    it.await_outputs(outputs);
+    let log = worker.stop();
+    assert_eq!(it.outputs().len(), outputs);
+    log
+}
 
-    /// Creates another source topic with one record.
-    fn new_source(&self) -> String {
-        let topic = self.kafka.topic("source", 1);
-        self.kafka
-            .produce(&topic, None, &[(Some(b"new"), Some(b"new"))]);
-        topic
-    }
-
-    /// Runs `topology` until [`RETRIES`] records wait in its tier.
-    fn fill_tier(&self, topology: &str, tier: &str) {
-        let keys: Vec<_> = (0..RETRIES).map(|key| key.to_string()).collect();
-        let records: Vec<_> = keys
-            .iter()
-            .map(|key| (Some(key.as_bytes()), Some(&b"fails"[..])))
-            .collect();
-        self.kafka
-            .produce(self.pipeline.source.as_str(), None, &records);
-        let process = Binary::run(topology, 0);
-        eventually("the retries wait", || {
-            self.kafka.read(tier).len() == RETRIES
-        });
-        assert!(process.end().success());
-    }
-
-    fn tier(&self) -> &str {
-        self.pipeline.tiers[0].topic.name.as_str()
-    }
-
-    fn outputs(&self) -> usize {
-        self.kafka.read(&self.draft.output_topic()).len()
-    }
-
-    fn await_outputs(&self, count: usize) {
-        eventually("the outputs are committed", || self.outputs() >= count);
-    }
-
-    /// Runs until there are exactly `outputs` in total, and returns the log.
-    fn run_until(&self, topology: &str, outputs: usize) -> String {
-        let worker = Worker::start(topology, 0);
-        self.await_outputs(outputs);
-        let log = worker.stop();
-        assert_eq!(self.outputs(), outputs);
-        log
-    }
-
-    fn assert_refused(&self, topology: &str, reason: &str) {
-        let (calls, worker) = (self.handler.calls(), Worker::start(topology, 0));
-        eventually("the task starts or is refused", || {
-            worker.logged(reason) || worker.is_restored()
-        });
-        assert!(!worker.is_restored(), "the task started");
-        worker.stop();
-        assert_eq!(self.handler.calls(), calls);
-    }
+fn assert_refused(it: &TestPipeline, topology: &str, reason: &str) {
+    let (calls, worker) = (it.handler().calls(), Worker::start(topology, 0));
+    eventually("the task starts or is refused", || {
+        worker.logged(reason) || worker.is_restored()
+    });
+    assert!(!worker.is_restored(), "the task started");
+    worker.stop();
+    assert_eq!(it.handler().calls(), calls);
 }
 
 impl Worker {
@@ -162,20 +108,20 @@ impl Worker {
 
 fn change_the_source_in_a_rolling_restart(protocol: &'static str) {
     let (it, probes) = (
-        Deployment::with(|draft| draft.protocol(protocol)),
+        deployment(|draft| draft.protocol(protocol)),
         Probes::on_free_port(),
     );
-    it.fill_tier(&it.text(), it.tier());
-    it.handler.hold();
-    let old = Worker::start(&it.text(), 0);
-    eventually("the retries run", || it.handler.unanswered() == RETRIES);
+    fill_tier(&it, &it.text, it.tier(0));
+    it.handler().hold();
+    let old = Worker::start(&it.text, 0);
+    eventually("the retries run", || it.handler().unanswered() == RETRIES);
 
-    let changed = it.changed(|draft| draft.source(&it.new_source()).listen(probes.address()));
+    let changed = it.changed(|draft| draft.source(&new_source(&it)).listen(probes.address()));
     let new = Worker::start(&changed, 1);
     eventually("the new process waits or calls the handler", || {
-        probes.responds_with("/ready", 503, OTHER_SOURCE) || it.handler.unanswered() > 2 * RETRIES
+        probes.responds_with("/ready", 503, OTHER_SOURCE) || it.handler().unanswered() > 2 * RETRIES
     });
-    it.handler.release();
+    it.handler().release();
     it.await_outputs(RETRIES);
     old.stop();
     it.await_outputs(RETRIES + 1);
@@ -183,7 +129,7 @@ fn change_the_source_in_a_rolling_restart(protocol: &'static str) {
     let log = new.stop();
 
     assert_eq!(
-        (it.outputs(), it.handler.starts().len()),
+        (it.outputs().len(), it.handler().starts().len()),
         (RETRIES + 1, 2 * RETRIES + 1)
     );
     assert!(
@@ -199,13 +145,13 @@ fn a_process_with_a_new_source_waits_until_the_old_ones_have_stopped() {
 
 #[test]
 fn a_task_whose_group_was_deleted_logs_where_it_resumes_and_how_to_start_over() {
-    let it = Deployment::with(|draft| draft);
-    it.send("k", "first");
-    assert!(!it.run_until(&it.text(), 1).contains("to start over"));
+    let it = deployment(|draft| draft);
+    it.produce([("k", "first")]);
+    assert!(!run_until(&it, &it.text, 1).contains("to start over"));
     delete_group(it.kafka, &it.pipeline);
-    it.send("k", "second");
+    it.produce([("k", "second")]);
 
-    let log = it.run_until(&it.text(), 2);
+    let log = run_until(&it, &it.text, 2);
 
     assert!(
         log.contains("resuming from the position in the state topic")
@@ -216,16 +162,18 @@ fn a_task_whose_group_was_deleted_logs_where_it_resumes_and_how_to_start_over() 
 
 #[test]
 fn stored_versions_are_not_compared_with_those_of_another_field() {
-    let it = Deployment::guarded();
-    it.send("k", r#"{"rev":2000,"seq":2}"#);
+    let it = guarded();
+    it.produce([("k", r#"{"rev":2000,"seq":2}"#)]);
     let changed = it.changed(|draft| draft.order(BY_SEQ));
 
-    it.assert_refused(
+    assert_refused(
+        &it,
         &changed,
         "`order.version` has changed from field `rev` to field `seq`",
     );
     // Unwrapping turns a timestamp in microseconds into text, which is read in milliseconds.
-    it.assert_refused(
+    assert_refused(
+        &it,
         &it.changed(|draft| draft.key("unwrap", "'connect'")),
         "from field `rev` to unwrapped field `rev`",
     );
@@ -233,34 +181,36 @@ fn stored_versions_are_not_compared_with_those_of_another_field() {
     let setting = (Some(&b"\0\0\0\x01t\0\0\0\x07version"[..]), None);
     it.kafka
         .produce(it.pipeline.state.name.as_str(), Some(0), &[setting]);
-    it.assert_refused(
+    assert_refused(
+        &it,
         &it.changed(|draft| draft.order("guard = 'latest'\nversion = 'offset'")),
         "`order.version` has changed to the offset",
     );
 
     it.kafka.delete(it.pipeline.state.name.as_str());
     it.draft.apply(it.kafka);
-    it.run_until(&changed, 2);
+    run_until(&it, &changed, 2);
 }
 
 #[test]
 fn versions_can_become_finer_but_not_coarser() {
-    let it = Deployment::with(|draft| draft.key("decode", "'json'").order(BY_REV));
+    let it = deployment(|draft| draft.key("decode", "'json'").order(BY_REV));
     let send = |micros: u32| {
-        it.send(
+        it.produce([(
             "k",
-            &format!(r#"{{"rev":"2024-02-29T12:00:00.{micros:06}Z"}}"#),
-        )
+            format!(r#"{{"rev":"2024-02-29T12:00:00.{micros:06}Z"}}"#),
+        )])
     };
     send(5_500);
-    it.run_until(&it.text(), 1);
+    run_until(&it, &it.text, 1);
     let finer = format!("{BY_REV}\nversion-precision = 'microseconds'");
 
     [4_000, 6_100, 6_400].into_iter().for_each(send);
-    it.run_until(&it.changed(|draft| draft.order(&finer)), 3);
+    run_until(&it, &it.changed(|draft| draft.order(&finer)), 3);
 
-    it.assert_refused(
-        &it.text(),
+    assert_refused(
+        &it,
+        &it.text,
         "from field `rev` in microseconds to field `rev`",
     );
 }

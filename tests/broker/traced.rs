@@ -57,7 +57,7 @@ fn spans_link_to_the_record_and_to_the_attempt_of_another_process_and_copies_kee
 
     let first = run("first");
     eventually("both fail once", || {
-        kafka.read(tier).len() == 2 && spans(&collector).len() >= 2
+        kafka.count(tier) == 2 && spans(&collector).len() >= 2
     });
     let first_attempts = || {
         handler
@@ -74,7 +74,7 @@ fn spans_link_to_the_record_and_to_the_attempt_of_another_process_and_copies_kee
     let second = run("second");
     let output = draft.output_topic();
     eventually("both records have a fate", || {
-        kafka.read(&output).len() + kafka.read(dead).len() == 2 && spans(&collector).len() >= 4
+        kafka.count(&output) + kafka.count(dead) == 2 && spans(&collector).len() >= 4
     });
     assert!(second.end().success());
 
@@ -164,7 +164,7 @@ fn a_verification_has_a_span_that_links_to_the_execution_in_doubt() {
     );
     let applied = |span: &Span| attribute(&span.attributes, "redrive.result") == "applied";
     eventually("verify reports the call as applied", || {
-        spans(&collector).iter().any(applied) && kafka.read(&draft.output_topic()).len() == 1
+        spans(&collector).iter().any(applied) && kafka.count(&draft.output_topic()) == 1
     });
 
     let verify_span = span(&collector, "verify", "0", "2");
@@ -210,7 +210,7 @@ fn without_export_a_handler_built_output_gets_the_trace_context_of_its_record() 
         Handlers::new().with("bare", Bare),
     );
     send(&draft, "a", &TRACED);
-    eventually("an output", || kafka.read(&draft.output_topic()).len() == 1);
+    eventually("an output", || kafka.count(&draft.output_topic()) == 1);
     process.end().unwrap();
     assert_eq!(
         user_headers(&kafka.read(&draft.output_topic())[0]),
@@ -235,7 +235,7 @@ fn the_log_level_is_reloaded_and_the_log_has_trace_ids_and_reports_an_unreachabl
             });
         }
         send(&draft, "a", &TRACED);
-        eventually("a dead letter", || kafka.read(dead.as_str()).len() > round);
+        eventually("a dead letter", || kafka.count(dead.as_str()) > round);
         eventually("a warning", || {
             !lines(&captured, "spans are lost").is_empty()
         });

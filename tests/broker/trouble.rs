@@ -40,7 +40,10 @@ fn a_process_without_its_topics_does_not_start_and_names_them() {
 #[test]
 fn two_processes_with_one_identity_exit_as_fatal_and_nothing_is_duplicated() {
     let kafka = Kafka::shared();
-    let topology = TopologyBuilder::new(kafka, 4).create(kafka);
+    let topology = TopologyBuilder::new(kafka, 4)
+        .dynamic()
+        .default_timeouts()
+        .create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let (source, output) = (
         pipeline.source.as_str(),
@@ -62,15 +65,17 @@ fn two_processes_with_one_identity_exit_as_fatal_and_nothing_is_duplicated() {
     assert!(fatal.count() > 0);
 
     let process = Process::start(&topology, "same");
-    eventually("everything is done", || kafka.read(output).len() >= keys);
+    eventually("everything is done", || kafka.count(output) >= keys);
     process.end().expect("a graceful shutdown");
-    assert_eq!(kafka.read(output).len(), keys);
+    assert_eq!(kafka.count(output), keys);
 }
 
 #[test]
 fn processing_resumes_after_a_broker_restart() {
     let kafka = Kafka::start();
-    let topology = TopologyBuilder::new(&kafka, 4).create(&kafka);
+    let topology = TopologyBuilder::new(&kafka, 4)
+        .default_timeouts()
+        .create(&kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let (source, output) = (
         pipeline.source.as_str(),
@@ -80,17 +85,17 @@ fn processing_resumes_after_a_broker_restart() {
     write(&kafka, source, &mut keys);
     let process = Process::start(&topology, "a");
     eventually("the first records are handled", || {
-        kafka.read(output).len() == keys
+        kafka.count(output) == keys
     });
 
     kafka.kill();
     kafka.restart();
     write(&kafka, source, &mut keys);
     eventually("the remaining records are handled", || {
-        kafka.read(output).len() >= keys
+        kafka.count(output) >= keys
     });
     process.end().expect("a graceful shutdown");
-    assert_eq!(kafka.read(output).len(), keys);
+    assert_eq!(kafka.count(output), keys);
 }
 
 #[test]
@@ -106,7 +111,7 @@ fn a_missing_dead_letter_topic_blocks_its_tasks_and_nothing_is_skipped() {
     let dead = pipeline.dead_letter.name.as_str();
     let process = Process::start(&topology, "a");
     kafka.produce(source, Some(0), &[(Some(b"good-1"), Some(b""))]);
-    eventually("the first is handled", || kafka.read(output).len() == 1);
+    eventually("the first is handled", || kafka.count(output) == 1);
 
     kafka.delete(dead);
     kafka.produce(
@@ -118,16 +123,14 @@ fn a_missing_dead_letter_topic_blocks_its_tasks_and_nothing_is_skipped() {
         kafka.read_uncommitted(output).len() > 1
     });
     assert_eq!(
-        kafka.read(output).len(),
+        kafka.count(output),
         1,
         "no record overtakes the unwritten dead letter"
     );
 
     draft.apply(kafka);
-    eventually("the dead letter is written", || kafka.read(dead).len() == 1);
-    eventually("the next record is handled", || {
-        kafka.read(output).len() == 2
-    });
+    eventually("the dead letter is written", || kafka.count(dead) == 1);
+    eventually("the next record is handled", || kafka.count(output) == 2);
     process.end().expect("a graceful shutdown");
-    assert_eq!((kafka.read(dead).len(), kafka.read(output).len()), (1, 2));
+    assert_eq!((kafka.count(dead), kafka.count(output)), (1, 2));
 }

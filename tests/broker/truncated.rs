@@ -9,15 +9,14 @@ use tokio::runtime::Runtime;
 
 use crate::binary::Binary;
 use crate::expired::{committed, outputs};
+use crate::fixture::{Plan, TestPipeline};
 use crate::found::FetchedRecord;
 use crate::guard::answer;
 use crate::handler::HttpHandler;
 use crate::ledger::Role;
-use crate::positions::delete_before;
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::readback;
-use crate::scene::{Plan, TestPipeline};
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
@@ -71,15 +70,17 @@ fn offset_of(kafka: &Kafka, pipeline: &Pipeline, lane: Lane) -> i64 {
 /// Starts a process whose handler stops responding while much of the source is unread. Also returns
 /// all source records.
 fn stalled_process(probes: &Probes) -> (TestPipeline, Binary, Vec<FetchedRecord>) {
-    let mut scene = TestPipeline::with(|draft| short_fetches(draft.listen(probes.address())));
+    let scene = TestPipeline::with(|draft| short_fetches(draft.listen(probes.address())));
     let process = scene.run(0);
     // Commit an offset first: records deleted before the first commit do not count as lost.
     scene.send(400, |_| Plan::Succeeds);
     scene.drain();
-    scene.handler.hold();
+    scene.handler().hold();
     // Produce in several batches, because a fetch returns a whole batch whatever its size.
     (0..12).for_each(|_| scene.send(1_000, |_| Plan::Succeeds));
-    eventually("some are being handled", || scene.handler.unanswered() > 0);
+    eventually("some are being handled", || {
+        scene.handler().unanswered() > 0
+    });
     let all = scene.kafka.read(scene.pipeline.source.as_str());
     (scene, process, all)
 }
@@ -110,17 +111,15 @@ fn records_deleted_while_stopped_are_counted_once_per_lane() {
     );
     let process = Binary::run(&text, 0);
     write(kafka, pipeline, 0..100);
-    eventually("all records are in the tier", || {
-        kafka.read(tier).len() == 100
-    });
+    eventually("all records are in the tier", || kafka.count(tier) == 100);
     assert_eq!(process.end().code(), Some(0));
     assert!(outputs(kafka, pipeline).is_empty(), "none is due yet");
 
     let waiting = kafka.read(tier);
     let from = offset_of(kafka, pipeline, pipeline.policy.lanes().last().unwrap());
     write(kafka, pipeline, 100..150);
-    delete_before(kafka, source, 0, 120);
-    delete_before(kafka, tier, 0, waiting[60].offset);
+    kafka.delete_before(source, 0, 120);
+    kafka.delete_before(tier, 0, waiting[60].offset);
     // The new source records must succeed, or they would wait for the whole delay.
     let process = Binary::run_with_clock_skew(&succeeding.text(kafka), 0, AHEAD);
     eventually("the remaining records are handled", || {
@@ -153,7 +152,7 @@ fn a_source_emptied_while_stopped_is_counted_once_without_a_later_record() {
     assert_eq!(process.end().code(), Some(0));
 
     write(kafka, pipeline, 10..40);
-    delete_before(kafka, pipeline.source.as_str(), 0, 40);
+    kafka.delete_before(pipeline.source.as_str(), 0, 40);
     let process = Binary::run(&text, 0);
     eventually("the loss is counted", || {
         probes.are_healthy() && lost(&probes, "source") == [(0, 30)]
@@ -185,14 +184,11 @@ fn source_records_deleted_while_running_are_counted_per_partition() {
     let source = scene.pipeline.source.to_string();
     let partitions: BTreeSet<i32> = all.iter().map(|found| found.partition).collect();
     for partition in &partitions {
-        delete_before(
-            scene.kafka,
-            &source,
-            *partition,
-            end_of(&all, *partition) - 10,
-        );
+        scene
+            .kafka
+            .delete_before(&source, *partition, end_of(&all, *partition) - 10);
     }
-    scene.handler.release();
+    scene.handler().release();
     let last = |found: &&FetchedRecord| found.offset + 1 == end_of(&all, found.partition);
     let last: BTreeSet<_> = all
         .iter()
@@ -225,7 +221,7 @@ fn source_records_deleted_while_running_are_counted_per_partition() {
     );
     assert_eq!(lost(&probes, "source"), missing);
     assert_eq!(
-        scene.kafka.read(scene.output()).len(),
+        scene.kafka.count(scene.output()),
         handled.len(),
         "no record is duplicated"
     );
@@ -244,9 +240,7 @@ fn tier_records_deleted_while_running_are_counted() {
     // More than the window and the largest fetch queue of a lane (2,000 records) hold.
     write(kafka, pipeline, 0..4_000);
     let process = Binary::run(&text, 0);
-    eventually("all records are in the tier", || {
-        kafka.read(tier).len() == 4_000
-    });
+    eventually("all records are in the tier", || kafka.count(tier) == 4_000);
     assert_eq!(process.end().code(), Some(0));
     let waiting = kafka.read(tier);
     let kept = waiting[3_900].offset;
@@ -261,7 +255,7 @@ fn tier_records_deleted_while_running_are_counted() {
     let draft = draft.http(&handler.url).workers("window", "64");
     let process = Binary::run_with_clock_skew(&draft.text(kafka), 0, AHEAD);
     eventually("some are being handled", || handler.unanswered() > 0);
-    delete_before(kafka, tier, 0, kept);
+    kafka.delete_before(tier, 0, kept);
     handler.release();
     let last = number(&waiting[3_999]);
     eventually("the last record is handled", || {
@@ -296,13 +290,15 @@ fn tier_records_deleted_while_running_are_counted() {
 #[test]
 fn a_source_emptied_while_running_is_committed_at_its_end() {
     let probes = Probes::on_free_port();
-    let (mut scene, process, all) = stalled_process(&probes);
+    let (scene, process, all) = stalled_process(&probes);
     let source = scene.pipeline.source.to_string();
     let partitions: BTreeSet<i32> = all.iter().map(|found| found.partition).collect();
     for partition in &partitions {
-        delete_before(scene.kafka, &source, *partition, end_of(&all, *partition));
+        scene
+            .kafka
+            .delete_before(&source, *partition, end_of(&all, *partition));
     }
-    scene.handler.release();
+    scene.handler().release();
     eventually("every committed offset is at the end", || {
         let commits = readback::commits(
             scene.kafka.bootstrap(),
@@ -318,7 +314,7 @@ fn a_source_emptied_while_running_is_committed_at_its_end() {
         })
     });
     let reported: i64 = lost(&probes, "source").iter().map(|(_, count)| count).sum();
-    let handled = i64::try_from(scene.kafka.read(scene.output()).len()).unwrap();
+    let handled = i64::try_from(scene.kafka.count(scene.output())).unwrap();
     assert_eq!((reported > 0, reported + handled), (true, 12_400));
     process.kill();
 
@@ -326,7 +322,7 @@ fn a_source_emptied_while_running_is_committed_at_its_end() {
     eventually("the restarted process is ready", || probes.are_healthy());
     scene.send(40, |_| Plan::Succeeds);
     eventually("new records are handled", || {
-        scene.kafka.read(scene.output()).len() >= usize::try_from(handled).unwrap() + 40
+        scene.kafka.count(scene.output()) >= usize::try_from(handled).unwrap() + 40
     });
     assert_eq!(lost(&probes, "source"), [], "the loss is not counted again");
     assert_eq!(process.end().code(), Some(0));

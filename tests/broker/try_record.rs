@@ -27,10 +27,7 @@ fn a_record_from_kafka_is_sent_as_the_worker_sent_it_and_is_redacted() {
         .tiers(&["1m"])
         .key("identity.operation-id", "{ header = 'operation' }")
         .key("dead-letter.mask", "['card']");
-    let (topology, text) = (
-        draft.create(kafka),
-        format!("edition = 2\n{}", draft.text(kafka)),
-    );
+    let (topology, text) = (draft.create(kafka), draft.text(kafka));
     let pipeline = &topology.pipelines[0];
     let (key, value) = (
         format!("of {CARD}"),
@@ -50,7 +47,7 @@ fn a_record_from_kafka_is_sent_as_the_worker_sent_it_and_is_redacted() {
     );
     let worker = Binary::run(&text, 0);
     eventually("the record is a dead letter", || {
-        kafka.read(pipeline.dead_letter.name.as_str()).len() == 1
+        kafka.count(pipeline.dead_letter.name.as_str()) == 1
     });
     worker.end();
     let (by_worker, case) = (server.only(), format!("{}/1/0", pipeline.source));
@@ -207,15 +204,12 @@ fn a_dead_letter_with_an_unknown_outcome_is_sent_only_with_verified() {
         .http(&server.url)
         .tiers(&["1m"])
         .retry("unknown", "'dead-letter'");
-    let (topology, text) = (
-        draft.create(kafka),
-        format!("edition = 2\n{}", draft.text(kafka)),
-    );
+    let (topology, text) = (draft.create(kafka), draft.text(kafka));
     let pipeline = &topology.pipelines[0];
     kafka.produce(pipeline.source.as_str(), None, &[(None, Some(b"{}"))]);
     let worker = Binary::run(&text, 0);
     eventually("the record is a dead letter", || {
-        kafka.read(pipeline.dead_letter.name.as_str()).len() == 1
+        kafka.count(pipeline.dead_letter.name.as_str()) == 1
     });
     worker.end();
 

@@ -2,8 +2,8 @@
 //! exits. Nothing is lost or duplicated.
 
 use crate::binary::{Binary, CapturedLog};
+use crate::fixture::{Plan, TestPipeline};
 use crate::process::eventually;
-use crate::scene::{Plan, TestPipeline};
 use crate::size;
 use crate::topology::TopologyBuilder;
 
@@ -18,7 +18,7 @@ struct Conflict {
 
 /// Starts two processes with the same instance number and waits, under load, until one exits.
 fn start_duplicates(kind: impl FnOnce(TopologyBuilder) -> TopologyBuilder) -> Conflict {
-    let mut scene = TestPipeline::with(|draft| kind(draft.tiers(&["500ms"])));
+    let scene = TestPipeline::with(|draft| kind(draft.tiers(&["500ms"])));
     let (mut first, first_log) = scene.run_captured(0);
     scene.send(size::records(2_000), Plan::mixed);
     scene.wait_under_load("the first is settled", |scene| scene.transactions() > 12);
@@ -55,7 +55,7 @@ fn start_duplicates(kind: impl FnOnce(TopologyBuilder) -> TopologyBuilder) -> Co
 /// Asserts that the conflict was logged and that the survivor handles all records.
 fn assert_survivor_continues(conflict: Conflict) {
     let Conflict {
-        mut scene,
+        scene,
         mut survivor,
         log,
         ..
@@ -69,15 +69,13 @@ fn assert_survivor_continues(conflict: Conflict) {
     scene.drain();
     eventually("one process has all tasks", || scene.writers().len() == 1);
     assert_eq!(survivor.ended(), None, "the survivor is still running");
-    assert_eq!(survivor.end().code(), Some(0));
-    let report = scene.audit();
-    assert!(report.is_clean(), "{report}");
+    scene.close([survivor]);
 }
 
 #[test]
-fn the_later_of_two_duplicate_instances_exits_and_the_other_continues() {
+fn the_later_of_two_dynamic_members_exits_and_the_other_continues() {
     for _ in 0..size::repetitions() {
-        let conflict = start_duplicates(|draft| draft);
+        let conflict = start_duplicates(TopologyBuilder::dynamic);
         assert!(!conflict.first_ended, "{}", conflict.log);
         assert_survivor_continues(conflict);
     }
@@ -85,7 +83,7 @@ fn the_later_of_two_duplicate_instances_exits_and_the_other_continues() {
 
 #[test]
 fn the_earlier_of_two_static_members_exits_and_the_other_continues() {
-    let conflict = start_duplicates(|draft| draft.workers("static-membership", "true"));
+    let conflict = start_duplicates(|draft| draft);
     assert!(conflict.first_ended, "{}", conflict.log);
     assert_survivor_continues(conflict);
 }
@@ -110,7 +108,7 @@ fn with_the_consumer_protocol_the_later_static_duplicate_exits() {
 
 #[test]
 fn a_repeatedly_restarted_duplicate_never_stops_a_nearly_idle_first_process() {
-    let mut scene = TestPipeline::with(|draft| draft.tiers(&["500ms"]));
+    let scene = TestPipeline::with(|draft| draft.dynamic().tiers(&["500ms"]));
     let (mut first, log) = scene.run_captured(0);
     scene.wait_under_load("the first is settled", |scene| scene.transactions() > 12);
     scene.drain();
@@ -131,7 +129,5 @@ fn a_repeatedly_restarted_duplicate_never_stops_a_nearly_idle_first_process() {
         );
     }
     scene.drain();
-    assert_eq!(first.end().code(), Some(0));
-    let report = scene.audit();
-    assert!(report.is_clean(), "{report}");
+    scene.close([first]);
 }

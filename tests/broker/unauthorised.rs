@@ -1,20 +1,18 @@
 //! A process that lacks an ACL blocks the affected work and reports it. It skips nothing, and
 //! resumes once the ACL is granted.
 
-use std::sync::OnceLock;
-
 use crate::binary::Binary;
+use crate::connections::secured::SecuredBroker;
+use crate::fixture::{Plan, TestPipeline};
 use crate::probe::Probes;
 use crate::process::eventually;
-use crate::rights::{ACL_PROPERTIES, AclOperation, deny, remove_acls};
-use crate::scene::{Plan, TestPipeline};
+use crate::rights::{AclOperation, deny, remove_acls};
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
 /// A broker that enforces ACLs.
 pub(crate) fn acl_broker() -> &'static Kafka {
-    static ACL_BROKER: OnceLock<&Kafka> = OnceLock::new();
-    ACL_BROKER.get_or_init(|| Kafka::leaked(&ACL_PROPERTIES))
+    &SecuredBroker::shared().kafka
 }
 
 /// Every cause for which blocked time has been counted.
@@ -35,7 +33,7 @@ fn blocked_by(probes: &Probes) -> Vec<String> {
 /// every record must get its fate.
 fn denied_write(role: &str, plan: Plan, topic: impl Fn(&TestPipeline) -> String) {
     let probes = Probes::on_free_port();
-    let mut scene = TestPipeline::on(acl_broker(), |draft| {
+    let scene = TestPipeline::with_broker(acl_broker(), |draft| {
         draft.tiers(&["300ms"]).listen(probes.address())
     });
     let process = scene.run(0);
@@ -61,9 +59,7 @@ fn denied_write(role: &str, plan: Plan, topic: impl Fn(&TestPipeline) -> String)
             .is_some_and(|response| response.text == "ok\n")
     });
     assert_eq!(blocked_by(&probes), [role], "no other topic is blamed");
-    assert_eq!(process.end().code(), Some(0));
-    let report = scene.audit();
-    assert!(report.is_clean(), "{report}");
+    scene.close([process]);
 }
 
 #[test]
@@ -73,14 +69,12 @@ fn a_denied_output_write_blocks_its_tasks_until_granted() {
 
 #[test]
 fn a_denied_tier_write_blocks_its_tasks_until_granted() {
-    denied_write("tier", Plan::FailsOnce, |scene| scene.tier().to_owned());
+    denied_write("tier", Plan::FailsOnce, |scene| scene.tier(0).to_owned());
 }
 
 #[test]
 fn a_denied_dead_letter_write_blocks_its_tasks_until_granted() {
-    denied_write("dlq", Plan::FailsForEver, |scene| {
-        scene.dead_letters().to_owned()
-    });
+    denied_write("dlq", Plan::FailsForEver, |scene| scene.dlq().to_owned());
 }
 
 /// When an ACL is revoked.
@@ -99,7 +93,7 @@ fn denied_read(
     name: impl Fn(&TestPipeline) -> String,
 ) {
     let probes = Probes::on_free_port();
-    let mut scene = TestPipeline::on(acl_broker(), |draft| {
+    let scene = TestPipeline::with_broker(acl_broker(), |draft| {
         draft.tiers(&["300ms"]).listen(probes.address())
     });
     let name = name(&scene);
@@ -122,9 +116,7 @@ fn denied_read(
 
     remove_acls(scene.kafka, right, &name);
     scene.drain();
-    assert_eq!(process.end().code(), Some(0), "{}", log.contents());
-    let report = scene.audit();
-    assert!(report.is_clean(), "{report}");
+    scene.close([process]);
 }
 
 /// Logged when reading a topic or joining the group is denied.
@@ -148,7 +140,7 @@ fn a_revoked_tier_read_is_logged_and_resumes_once_granted() {
         When::WhileRunning,
         AclOperation::ReadTopic,
         REFUSED,
-        |scene| scene.tier().to_owned(),
+        |scene| scene.tier(0).to_owned(),
     );
 }
 
@@ -193,7 +185,7 @@ fn a_denied_transactional_id_is_fatal_and_named_in_the_error() {
 
 #[test]
 fn a_revoked_transactional_id_is_fatal_and_nothing_is_lost() {
-    let mut scene = TestPipeline::on(acl_broker(), |draft| draft.tiers(&["300ms"]));
+    let scene = TestPipeline::with_broker(acl_broker(), |draft| draft.tiers(&["300ms"]));
     let (mut process, log) = scene.run_captured(0);
     scene.send(200, Plan::mixed);
     scene.drain();
@@ -212,7 +204,5 @@ fn a_revoked_transactional_id_is_fatal_and_nothing_is_lost() {
         .for_each(|id| remove_acls(scene.kafka, AclOperation::UseTransactionalId, id));
     let next = scene.run(0);
     scene.drain();
-    assert_eq!(next.end().code(), Some(0));
-    let report = scene.audit();
-    assert!(report.is_clean(), "{report}");
+    scene.close([next]);
 }

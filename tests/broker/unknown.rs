@@ -2,8 +2,9 @@
 //! payment must not be applied twice.
 
 use crate::bank::{CUTS, DROPS, HANGS, PaymentService, RESETS, SUCCEEDS};
+use crate::fail_point_switch::FailPointSwitch;
+use crate::fixture::TestPipeline;
 use crate::group::is_balanced;
-use crate::payments::Payments;
 use crate::process::eventually;
 use crate::size;
 use crate::stopwatch::Stopwatch;
@@ -30,58 +31,70 @@ fn draft(bank: &PaymentService, keys: &[&str]) -> TopologyBuilder {
 
 #[test]
 fn with_verify_every_payment_is_applied_once_although_processes_are_killed() {
-    const BETWEEN_KILLS: usize = 500;
+    const BETWEEN_KILLS: usize = 100;
     let (bank, kills) = (PaymentService::open(), size::either(3, 20));
-    let mut payments = Payments::of(&draft(&bank, &[&bank.verify()]));
-    let (bystander, mut victim, took) = (payments.run(0), payments.run(1), Stopwatch::start());
+    let payments = TestPipeline::of(&draft(&bank, &[&bank.verify()]));
+    // A kill before a commit leaves payments that are applied, and whose results are lost.
+    let start_victim = || {
+        let switch = FailPointSwitch::new();
+        (
+            payments.run_with_fail_points(1, &switch.rule("before-commit:3=kill")),
+            switch,
+        )
+    };
+    let (bystander, mut victim, took) = (payments.run(0), start_victim(), Stopwatch::start());
     eventually("both have tasks", || {
         is_balanced(Kafka::shared(), &payments.pipeline.group, 2)
     });
-    for _ in 0..kills {
-        // Some payments without a response are not applied. Verify must distinguish them from the
-        // others.
-        payments.send(BETWEEN_KILLS, |number| {
-            if number % 50 == 1 {
-                DROPS
-            } else {
-                faulty(number)
+    let confirmed = || bank.inspect(|books| books.confirmed.clone());
+    let answered = || {
+        confirmed()
+            .iter()
+            .filter(|value| value.starts_with(SUCCEEDS))
+            .count()
+    };
+    let mut killed = 0;
+    while killed < kills || answered() == 0 {
+        assert!(
+            killed < 10 * kills,
+            "no kill came between a call and its commit"
+        );
+        victim.1.enable();
+        eventually("the victim is killed", || {
+            if payments.is_drained() {
+                // Some payments without a response are not applied. Verify must distinguish them from
+                // the others.
+                payments.send_words(BETWEEN_KILLS, |number| {
+                    if number % 50 == 1 {
+                        DROPS
+                    } else {
+                        faulty(number)
+                    }
+                });
             }
+            !victim.0.is_running()
         });
-        // More than half are applied, so the victim is handling records. Payments applied after a
-        // hanging call are not committed yet.
-        eventually("most of them are applied", || {
-            bank.applied() > payments.sent - BETWEEN_KILLS / 5
-        });
-        victim.kill();
-        victim = payments.run(1);
+        assert!(victim.0.was_killed());
+        (victim, killed) = (start_victim(), killed + 1);
+        payments.drain();
     }
-    payments.drain();
-    let report = payments.close([bystander, victim]);
-
-    let confirmed = bank.inspect(|books| books.confirmed.clone());
-    let answered = confirmed
-        .iter()
-        .filter(|value| value.starts_with(SUCCEEDS))
-        .count();
+    let report = payments.close([bystander, victim.0]);
     println!(
-        "{} records, {kills} kills, {:.0} s: verify found {} applied, {answered} of them uncommitted at a kill",
-        payments.sent,
+        "{} records, {killed} kills, {:.0} s: verify found {} applied, {} of them uncommitted at a kill",
+        payments.sent(),
         took.seconds(),
-        confirmed.len()
+        confirmed().len(),
+        answered()
     );
-    bank.assert_applied_once(payments.sent);
-    assert_eq!(report.output, payments.sent, "{report}");
-    assert!(
-        answered > kills,
-        "the kills did not come between calls and their commit"
-    );
+    bank.assert_applied_once(payments.sent());
+    assert_eq!(report.output, payments.sent(), "{report}");
 }
 
 #[test]
 fn without_verify_an_unknown_outcome_is_a_dead_letter_and_never_called_again() {
     let bank = PaymentService::open();
-    let mut payments = Payments::of(&draft(&bank, &[]).retry("unknown", "\"dead-letter\""));
-    payments.send(size::records(1_000), faulty);
+    let payments = TestPipeline::of(&draft(&bank, &[]).retry("unknown", "\"dead-letter\""));
+    payments.send_words(size::records(1_000), faulty);
     let process = payments.run(0);
     payments.drain();
     payments.close([process]);
@@ -92,7 +105,7 @@ fn without_verify_an_unknown_outcome_is_a_dead_letter_and_never_called_again() {
     );
     println!(
         "{} records: {calls} calls, {} dead letters",
-        payments.sent,
+        payments.sent(),
         dead.len()
     );
     // On a busy machine a normal call may also time out, even before it reaches the bank.
@@ -104,8 +117,8 @@ fn without_verify_an_unknown_outcome_is_a_dead_letter_and_never_called_again() {
             .unwrap()
             .starts_with(SUCCEEDS.as_bytes())
     });
-    assert_eq!(faulty.count(), payments.sent / 5);
-    assert!(dead.len() < payments.sent / 2);
+    assert_eq!(faulty.count(), payments.sent() / 5);
+    assert!(dead.len() < payments.sent() / 2);
     assert!(
         dead.iter()
             .all(|found| found.text("redrive-class") == "unknown")

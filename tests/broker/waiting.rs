@@ -51,7 +51,7 @@ fn after_downtime_longer_than_the_delay_overdue_records_run_once_in_lane_order()
     send(kafka, &topology, count);
     let process = Process::start(&topology, "a");
     eventually("all records are in the tier", || {
-        kafka.read(tier(&topology)).len() >= count
+        kafka.count(tier(&topology)) >= count
     });
     process.end().expect("a graceful shutdown");
     assert!(kafka.read(output(&topology)).is_empty(), "none is due yet");
@@ -60,7 +60,7 @@ fn after_downtime_longer_than_the_delay_overdue_records_run_once_in_lane_order()
     // By this process's clock, the downtime has lasted 31 minutes.
     let process = Binary::run_with_clock_skew(&draft.text(kafka), 0, 31 * 60_000);
     eventually("all records are handled", || {
-        kafka.read(output(&topology)).len() >= count
+        kafka.count(output(&topology)) >= count
     });
     assert_eq!(process.end().code(), Some(0));
 
@@ -96,7 +96,7 @@ fn a_record_whose_task_moves_while_it_waits_is_delivered_once_and_not_early() {
     produce("waits");
     let mut owner = Process::start(&topology, "0");
     eventually("the record is in the tier", || {
-        kafka.read(tier(&topology)).len() == 1
+        kafka.count(tier(&topology)) == 1
     });
     let due = kafka.read(tier(&topology))[0].number("redrive-due");
 
@@ -138,7 +138,7 @@ mod soak {
         send(kafka, &topology, 1);
         let mut owner = Process::start(&topology, "0");
         eventually("the record is in the tier", || {
-            kafka.read(tier(&topology)).len() == 1
+            kafka.count(tier(&topology)) == 1
         });
         let due = kafka.read(tier(&topology))[0].number("redrive-due");
 
@@ -175,7 +175,7 @@ mod soak {
         let text = draft.text(kafka);
         let first = Binary::run(&text, 0);
         eventually("all records are in the tier", || {
-            kafka.read(tier(&topology)).len() >= waiting
+            kafka.count(tier(&topology)) >= waiting
         });
         assert_eq!(first.end().code(), Some(0));
 

@@ -1,13 +1,20 @@
 //! A process that is frozen past its session timeout, while another gets its tasks, commits none of
 //! its old work.
 
+use crate::fixture::{KEYS, Plan, TestPipeline};
 use crate::process::eventually;
-use crate::scene::{KEYS, Plan, TestPipeline};
 use crate::size;
 use crate::topology::TopologyBuilder;
 
 fn freeze_and_thaw(kind: impl FnOnce(TopologyBuilder) -> TopologyBuilder) {
-    let mut scene = TestPipeline::with(|draft| kind(draft.tiers(&["500ms"])));
+    let scene = TestPipeline::with(|draft| {
+        kind(
+            draft
+                .tiers(&["500ms"])
+                .default_timeouts()
+                .without_adaptive_concurrency(),
+        )
+    });
     let zombie = scene.run(0);
     scene.send(size::records(1_000), Plan::mixed);
     scene.next_commit();
@@ -18,13 +25,13 @@ fn freeze_and_thaw(kind: impl FnOnce(TopologyBuilder) -> TopologyBuilder) {
 
     // The zombie's calls are answered while it is frozen, so it has results that it could commit
     // when it resumes.
-    scene.handler.hold();
+    scene.handler().hold();
     scene.send(500, Plan::mixed);
     eventually("a record of every key is in flight", || {
-        scene.handler.unanswered() == KEYS
+        scene.handler().unanswered() == KEYS
     });
     zombie.freeze();
-    scene.handler.release();
+    scene.handler().release();
     scene.wait_under_load("the other process has all tasks", |scene| {
         scene.writers().len() == 1
     });

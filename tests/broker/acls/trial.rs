@@ -9,7 +9,6 @@ use serde_json::Value;
 use crate::binary::Binary;
 use crate::control::redrive;
 use crate::process::eventually;
-use crate::refused_records::alter;
 use crate::rights::{LOGIN, acls_of, grant, locked_broker};
 use crate::support::{BROKER_TIMEOUT, Kafka};
 
@@ -122,7 +121,7 @@ impl Trial {
         runtime
             .block_on(admin.create_partitions([&grown], &options))
             .unwrap();
-        alter(self.kafka, &source, "max.message.bytes", "2000000");
+        self.kafka.alter(&source, "max.message.bytes", "2000000");
         let applied = succeeds(&text, "topics apply")?;
         assert!(applied.contains("7 to grow, 5 to raise"), "{applied}");
 

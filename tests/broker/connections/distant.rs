@@ -4,32 +4,33 @@ use super::secured::SecuredBroker;
 use crate::binary::{Binary, CapturedLog};
 use crate::cluster::wait;
 use crate::topology::TopologyBuilder;
+use std::time::Duration;
 
-/// A pipeline with the default timeouts, which has never run.
+/// A pipeline that has never run.
 fn draft(broker: &SecuredBroker) -> TopologyBuilder {
-    TopologyBuilder::new(broker.kafka, 1)
+    TopologyBuilder::new(&broker.kafka, 1)
         .tiers(&["1s"])
         .workers("session-timeout", "'45s'")
 }
 
-fn start(broker: &SecuredBroker, draft: &TopologyBuilder, listener: &str) -> (Binary, CapturedLog) {
+fn start(broker: &SecuredBroker, draft: &TopologyBuilder, address: &str) -> (Binary, CapturedLog) {
     let draft = broker.with_login(draft.clone());
-    Binary::run_captured(&draft.text_for(&broker.address(listener)), 0)
+    Binary::run_captured(&draft.text_for(address), 0)
 }
 
 fn await_records(broker: &SecuredBroker, topic: &str, count: usize) {
-    wait(topic, || Ok(broker.kafka.read(topic).len() >= count)).unwrap();
+    wait(topic, || Ok(broker.kafka.count(topic) >= count)).unwrap();
 }
 
 #[test]
 fn a_first_start_at_a_round_trip_of_100_ms_processes_records() {
-    let broker = SecuredBroker::shared();
+    let (broker, address) = &SecuredBroker::distant(Duration::from_millis(100));
     let draft = draft(broker).start("{ group = 'predecessor' }");
-    draft.create(broker.kafka);
+    draft.create(&broker.kafka);
     let record = (Some(&b"key"[..]), Some(&b"value"[..]));
     broker.kafka.produce(&draft.source_topic(), None, &[record]);
 
-    let (process, log) = start(broker, &draft, "REMOTE");
+    let (process, log) = start(broker, &draft, address);
 
     await_records(broker, &draft.output_topic(), 1);
     assert_eq!(process.end().code(), Some(0));
@@ -59,22 +60,20 @@ mod soak {
 
     #[test]
     fn a_worker_and_the_operator_commands_work_at_a_round_trip_of_300_ms() {
-        let broker = SecuredBroker::shared();
+        let (broker, address) = &SecuredBroker::distant(Duration::from_millis(300));
         let draft = draft(broker)
             .fail("retried", Some(1), "transient")
             .fail("dead", None, "permanent")
             .order("while-retrying = 'park'");
-        let topology = draft.create(broker.kafka);
+        let topology = draft.create(&broker.kafka);
         let records =
             ["retried", "retried", "dead"].map(|key| (Some(key.as_bytes()), Some(&b"v"[..])));
         broker.kafka.produce(&draft.source_topic(), None, &records);
-        let (process, log) = start(broker, &draft, "OVERSEAS");
+        let (process, log) = start(broker, &draft, address);
         await_records(broker, &draft.output_topic(), 2);
         await_records(broker, topology.pipelines[0].dead_letter.name.as_str(), 1);
 
-        let text = broker
-            .with_login(draft)
-            .text_for(&broker.address("OVERSEAS"));
+        let text = broker.with_login(draft).text_for(address);
         let commands = [
             ("doctor", "failures: 0"),
             ("topics plan", "0 to create"),
@@ -94,10 +93,8 @@ mod soak {
 
     #[test]
     fn the_canary_creates_its_topics_and_passes_at_a_round_trip_of_300_ms() {
-        let broker = SecuredBroker::shared();
-        let text = broker
-            .with_login(draft(broker))
-            .text_for(&broker.address("OVERSEAS"));
+        let (broker, address) = &SecuredBroker::distant(Duration::from_millis(300));
+        let text = broker.with_login(draft(broker)).text_for(address);
         succeed(&text, &[("canary --timeout 5m", "no lag is left")]);
     }
 }

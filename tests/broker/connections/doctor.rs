@@ -46,11 +46,11 @@ fn assert_finding(findings: &[String], start: &str, words: &str) {
 fn a_working_setup_passes_every_check_without_a_request_to_the_handler() {
     let (broker, registry) = (SecuredBroker::shared(), Stub::start());
     let handler = TcpListener::bind("127.0.0.1:0").unwrap();
-    let draft = TopologyBuilder::new(broker.kafka, 1)
+    let draft = TopologyBuilder::new(&broker.kafka, 1)
         .http(&format!("http://{}/work", handler.local_addr().unwrap()))
         .registry(&registry.url, "")
         .key("decode", "'avro'");
-    draft.create(broker.kafka);
+    draft.create(&broker.kafka);
 
     let (code, findings) = doctor(broker, &draft);
 
@@ -85,7 +85,7 @@ fn missing_topics_a_refusing_registry_and_a_stopped_handler_are_reported_togethe
     let (broker, registry) = (SecuredBroker::shared(), Stub::start());
     registry.fails(Fault::Status(401));
     let closed = port::reserve(Ipv4Addr::LOCALHOST);
-    let draft = TopologyBuilder::new(broker.kafka, 1)
+    let draft = TopologyBuilder::new(&broker.kafka, 1)
         .http(&format!("http://{}/work", closed.local_addr().unwrap()))
         .registry(&registry.url, "")
         .key("decode", "'avro'");
@@ -114,7 +114,7 @@ fn a_connection_to_a_forwarding_proxy_is_not_reported_as_one_to_the_handler() {
     let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
     let key = format!("proxy = 'http://{}'", proxy.local_addr().unwrap());
     let draft =
-        TopologyBuilder::new(broker.kafka, 1).http_with("http://orders.invalid", "5s", &[&key]);
+        TopologyBuilder::new(&broker.kafka, 1).http_with("http://orders.invalid", "5s", &[&key]);
 
     let (_, findings) = doctor(broker, &draft);
 
@@ -124,7 +124,7 @@ fn a_connection_to_a_forwarding_proxy_is_not_reported_as_one_to_the_handler() {
 #[test]
 fn a_running_worker_is_not_disturbed_and_the_test_record_is_aborted() {
     let broker = SecuredBroker::shared();
-    let (kafka, draft) = (broker.kafka, TopologyBuilder::new(broker.kafka, 1));
+    let (kafka, draft) = (&broker.kafka, TopologyBuilder::new(&broker.kafka, 1));
     let topology = draft.create(kafka);
     let (process, log) = Binary::run_captured_with(&draft.text(kafka), 0, "info", &[]);
     // Two transactions use both of the worker's producers.
@@ -132,7 +132,7 @@ fn a_running_worker_is_not_disturbed_and_the_test_record_is_aborted() {
         for count in counts {
             kafka.produce(&draft.source_topic(), None, &[(None, Some(b"value"))]);
             eventually("the record is handled", || {
-                kafka.read(&draft.output_topic()).len() == count
+                kafka.count(&draft.output_topic()) == count
             });
         }
     };

@@ -65,7 +65,7 @@ fn assert_named(
 fn each_mistake_in_tls_or_the_login_is_named() {
     let broker = SecuredBroker::shared();
     let password = file_with(WRONG_PASSWORD);
-    let draft = || TopologyBuilder::new(broker.kafka, 1);
+    let draft = || TopologyBuilder::new(&broker.kafka, 1);
     let at = |listener, draft: TopologyBuilder| draft.text_for(&broker.address(listener));
     let login = |mechanism: &str| {
         with_tls(draft(), "SASL_SSL")
@@ -117,7 +117,7 @@ fn each_mistake_in_tls_or_the_login_is_named() {
         ),
         (at("TLS", draft()), false, "tls", "probably expects TLS"),
         (
-            tls().text(broker.kafka),
+            tls().text(&broker.kafka),
             false,
             "tls",
             "probably does not use TLS",
@@ -168,7 +168,7 @@ fn each_mistake_in_tls_or_the_login_is_named() {
 #[test]
 fn each_missing_acl_is_named() {
     let broker = SecuredBroker::shared();
-    let kafka = broker.kafka;
+    let kafka = &broker.kafka;
     // Once a resource has an ACL for another principal, the broker denies everything else on it.
     let reserve = |resource: &str, prefix: &str| {
         let acl = json!({
@@ -220,7 +220,7 @@ fn each_missing_acl_is_named() {
 #[test]
 fn the_certificate_file_of_the_environment_replaces_the_system_store() {
     let broker = SecuredBroker::shared();
-    let draft = TopologyBuilder::new(broker.kafka, 1).property("security.protocol", "'SSL'");
+    let draft = TopologyBuilder::new(&broker.kafka, 1).property("security.protocol", "'SSL'");
     let ca_file = repository_path(CA_FILE).display().to_string();
     let text = draft.text_for(&broker.address("TLS"));
     let (mut process, log) =

@@ -33,7 +33,7 @@ fn a_low_soft_limit_is_raised() {
     eventually("the record is handled", || {
         let log = log.contents();
         assert!(process.is_running() && !log.contains("open files"), "{log}");
-        kafka.read(&draft.output_topic()).len() == 1
+        kafka.count(&draft.output_topic()) == 1
     });
     assert_eq!(process.end().code(), Some(0));
 }

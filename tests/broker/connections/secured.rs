@@ -1,54 +1,70 @@
 //! One broker with ACLs and a listener for each way to connect, and topologies that use them.
 
-use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use redrive_testkit::cluster::CA_FILE;
 use redrive_testkit::listener::Listener;
 use redrive_testkit::{delay, repository_path};
 use tempfile::NamedTempFile;
-use tokio::net::TcpSocket;
 
-use crate::port;
 use crate::rights::ACL_PROPERTIES;
 use crate::support::Kafka;
+use crate::support::Launcher;
 use crate::topology::TopologyBuilder;
+use redrive_testkit::port::free_address;
+use std::net::SocketAddr;
+use std::sync::LazyLock;
 
 /// The password of the user `shop`.
 pub(super) const PASSWORD: &str = "made-up-password";
 
-/// The name, the `security.protocol` and the round trip in milliseconds of each listener.
-const LISTENERS: [(&str, &str, u64); 7] = [
-    ("TLS", "SSL", 0),
-    ("MTLS", "SSL", 0),
-    ("LOGIN", "SASL_SSL", 0),
-    ("OAUTH", "SASL_SSL", 0),
-    // Advertises a port on which nothing listens.
-    ("MISADVERTISED", "PLAINTEXT", 0),
-    ("REMOTE", "SASL_SSL", 100),
-    ("OVERSEAS", "SASL_SSL", 300),
+/// The name and the `security.protocol` of each listener.
+const LISTENERS: [(&str, &str); 5] = [
+    ("TLS", "SSL"),
+    ("MTLS", "SSL"),
+    ("LOGIN", "SASL_SSL"),
+    ("OAUTH", "SASL_SSL"),
+    ("MISADVERTISED", "PLAINTEXT"),
 ];
 
-pub(super) struct SecuredBroker {
+pub(crate) struct SecuredBroker {
     /// Its own bootstrap address is a plaintext listener.
-    pub(super) kafka: &'static Kafka,
-    ports: BTreeMap<&'static str, u16>,
+    pub(crate) kafka: Kafka,
     password: NamedTempFile,
-    _reserved: Vec<TcpSocket>,
 }
 
 impl SecuredBroker {
-    pub(super) fn shared() -> &'static Self {
-        static BROKER: OnceLock<SecuredBroker> = OnceLock::new();
-        BROKER.get_or_init(Self::start)
+    pub(crate) fn shared() -> &'static Self {
+        static BROKER: LazyLock<SecuredBroker> = LazyLock::new(|| {
+            let start = |launcher| {
+                SecuredBroker::start(launcher, |listener, address| match listener {
+                    // Nothing listens on this port.
+                    "MISADVERTISED" => 1,
+                    _ => address.port(),
+                })
+            };
+            SecuredBroker::of(Kafka::long_lived("secured", &[], start))
+        });
+        &BROKER
+    }
+
+    /// Starts a dedicated broker whose listener `LOGIN` has this round trip. Also returns its address.
+    pub(super) fn distant(round_trip: Duration) -> (Self, String) {
+        let mut login_port = 0;
+        let kafka = Self::start(Launcher::dedicated(), |listener, address| match listener {
+            "LOGIN" => {
+                login_port = delay::proxy(address, round_trip).unwrap().port();
+                login_port
+            }
+            _ => address.port(),
+        });
+        (Self::of(kafka), format!("localhost:{login_port}"))
     }
 
     /// The bootstrap address of a listener.
     pub(super) fn address(&self, listener: &str) -> String {
-        format!("localhost:{}", self.ports[listener])
+        format!("localhost:{}", self.kafka.listener_port(listener))
     }
 
     /// Adds the properties of a valid SASL/PLAIN login over TLS.
@@ -60,40 +76,27 @@ impl SecuredBroker {
             .property("sasl.password", &password)
     }
 
-    fn start() -> Self {
-        let kafka = Kafka::leaked(&ACL_PROPERTIES);
-        let mut reserved = Vec::new();
-        let mut reserve = || {
-            reserved.push(port::reserve(Ipv4Addr::LOCALHOST));
-            reserved.last().unwrap().local_addr().unwrap()
-        };
-        let mut ports = BTreeMap::new();
-        let listeners = LISTENERS.map(|(name, protocol, round_trip)| {
-            let address = reserve();
-            let reachable = match round_trip {
-                0 => address,
-                millis => delay::proxy(address, Duration::from_millis(millis)).unwrap(),
-            };
-            ports.insert(name, reachable.port());
-            let advertised = if name == "MISADVERTISED" {
-                reserve()
-            } else {
-                reachable
-            };
+    fn of(kafka: Kafka) -> Self {
+        Self {
+            kafka,
+            password: file_with(PASSWORD),
+        }
+    }
+
+    /// `advertise` chooses the advertised port of a listener from its name and address.
+    fn start(launcher: Launcher, mut advertise: impl FnMut(&str, SocketAddr) -> u16) -> Kafka {
+        let kafka = launcher.start(Vec::new(), &ACL_PROPERTIES);
+        let listeners = LISTENERS.map(|(name, protocol)| {
+            let address = free_address();
             Listener {
                 name,
                 protocol,
                 address,
-                advertised_port: advertised.port(),
+                advertised_port: advertise(name, address),
             }
         });
         kafka.add_listeners(&listeners, &properties());
-        Self {
-            kafka,
-            ports,
-            password: file_with(PASSWORD),
-            _reserved: reserved,
-        }
+        kafka
     }
 }
 
@@ -128,8 +131,7 @@ pub(super) fn redrive(topology: &str, arguments: &str) -> (i32, String) {
 
 fn properties() -> Vec<String> {
     let security = "org.apache.kafka.common.security";
-    let mut properties = vec![
-        "num.network.threads=1".to_owned(),
+    vec![
         "sasl.enabled.mechanisms=PLAIN".to_owned(),
         "listener.name.mtls.ssl.client.auth=required".to_owned(),
         "ssl.truststore.type=PEM".to_owned(),
@@ -144,12 +146,9 @@ fn properties() -> Vec<String> {
             "listener.name.oauth.oauthbearer.sasl.jaas.config={security}.oauthbearer.OAuthBearerLoginModule \
              required unsecuredLoginStringClaim_sub=\"broker\";"
         ),
-    ];
-    properties.extend(["login", "remote", "overseas"].map(|listener| {
         format!(
-            "listener.name.{listener}.plain.sasl.jaas.config={security}.plain.PlainLoginModule \
+            "listener.name.login.plain.sasl.jaas.config={security}.plain.PlainLoginModule \
              required user_shop=\"{PASSWORD}\";"
-        )
-    }));
-    properties
+        ),
+    ]
 }

@@ -40,7 +40,7 @@ fn text(broker: &SecuredBroker, draft: &TopologyBuilder, token_file: &Path) -> S
 #[test]
 fn a_worker_continues_with_the_next_token_after_the_first_has_expired() {
     let broker = SecuredBroker::shared();
-    let kafka = broker.kafka;
+    let kafka = &broker.kafka;
     let draft = TopologyBuilder::new(kafka, 1)
         .tiers(&["100ms"])
         .fail("", Some(1), "transient");
@@ -52,7 +52,7 @@ fn a_worker_continues_with_the_next_token_after_the_first_has_expired() {
             &[(Some(b"key"), Some(b"value"))],
         )
     };
-    let handled = || kafka.read(&draft.output_topic()).len();
+    let handled = || kafka.count(&draft.output_topic());
     // A slow start must not outlast the token, so it is renewed until the first record is handled.
     let file = file_with("");
     let renew = |next: String| fs::rename(file_with(&next), &file).unwrap();
@@ -91,7 +91,7 @@ fn an_expired_token_is_named_but_not_shown() {
     let broker = SecuredBroker::shared();
     let expired = token(now() - 3_600_000);
     let file = file_with(&expired);
-    let text = text(broker, &TopologyBuilder::new(broker.kafka, 1), file.path());
+    let text = text(broker, &TopologyBuilder::new(&broker.kafka, 1), file.path());
     for command in ["run", "doctor"] {
         let (code, output) = redrive(&text, command);
         assert_eq!(code, 2, "{output}");

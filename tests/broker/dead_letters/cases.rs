@@ -5,7 +5,6 @@ use redrive_core::class::Class;
 use serde_json::json;
 
 use super::incident::{Incident, NONE_FAILS, assert_contains, file};
-use crate::positions::delete_before;
 use crate::process::eventually;
 use crate::support::Kafka;
 
@@ -102,7 +101,10 @@ fn dead_letters_are_listed_grouped_shown_and_traced() {
             "replay first by grace (OPS-1) → recovered",
         ],
     );
-    let way = incident.lines(0, &format!("trace {}/0/7", incident.pipeline().source));
+    let way = incident.lines(
+        0,
+        &format!("trace {}/0/7", incident.fixture.pipeline.source),
+    );
     let way: Vec<&str> = way
         .iter()
         .map(|moment| moment["what"].as_str().unwrap().split(' ').next().unwrap())
@@ -190,11 +192,10 @@ fn a_case_has_one_owner_and_every_action_is_audited_once() {
 fn a_case_whose_dead_letter_is_deleted_is_listed_and_can_be_closed() {
     let incident = Incident::begin(1, |draft| draft);
     incident.send_dead_letters(2);
-    delete_before(
-        Kafka::shared(),
-        incident.pipeline().dead_letter.name.as_str(),
+    Kafka::shared().delete_before(
+        incident.fixture.pipeline.dead_letter.name.as_str(),
         0,
-        incident.dead_letters()[1].offset + 1,
+        incident.fixture.dead_letters()[1].offset + 1,
     );
     assert_eq!(incident.lines(0, "dlq ls --state evidence-lost").len(), 2);
     assert_contains(
@@ -229,6 +230,7 @@ fn an_edit_is_replayed_only_if_allowed_and_keeps_the_original() {
         value.path().display()
     );
     let forbidden = incident
+        .fixture
         .text
         .replace("allow-edit = true", "allow-edit = false");
     let (code, _, stderr) =
@@ -239,7 +241,7 @@ fn an_edit_is_replayed_only_if_allowed_and_keeps_the_original() {
     );
     incident.run(0, &edit);
     assert_eq!(
-        incident.outputs()[0].value.as_deref(),
+        incident.fixture.outputs()[0].value.as_deref(),
         Some(&b"corrected"[..])
     );
     assert_contains(
@@ -256,11 +258,12 @@ fn send_version(incident: &Incident, key: &str, version: u32) {
         value: Some(&rev),
     });
     let record = (Some(key.as_bytes()), Some(value.as_bytes()), headers);
-    Kafka::shared().produce_with_headers(incident.pipeline().source.as_str(), None, [record]);
+    Kafka::shared().produce_with_headers(incident.fixture.source(), None, [record]);
 }
 
 fn effects(incident: &Incident) -> Vec<String> {
     incident
+        .fixture
         .outputs()
         .into_iter()
         .map(|found| String::from_utf8(found.value.unwrap()).unwrap())
@@ -279,7 +282,7 @@ fn replaying_a_duplicate_or_stale_version_has_no_effect() {
     incident.set_failures(NONE_FAILS);
     send_version(&incident, "a", 1);
     send_version(&incident, "b", 2);
-    eventually("both are applied", || incident.outputs().len() == 2);
+    eventually("both are applied", || incident.fixture.outputs().len() == 2);
     assert_contains(
         &incident.run(0, &format!("dlq show {}", incident.case(1, 1))),
         &["1; 2 is applied now"],
@@ -335,11 +338,11 @@ fn previews_agree_with_the_guard_about_attempted_versions_and_tombstones() {
         send_version(&incident, key, version);
     }
     let tombstones = ["deleted", "late"].map(|key| (Some(key.as_bytes()), None));
-    Kafka::shared().produce(incident.pipeline().source.as_str(), None, &tombstones);
+    Kafka::shared().produce(incident.fixture.source(), None, &tombstones);
     incident.await_dead_letters(4);
     incident.set_failures(NONE_FAILS);
     // The preview reads the state topic, whose commit marker can be the last.
-    Kafka::shared().read_stable(incident.pipeline().state.name.as_str());
+    Kafka::shared().read_stable(incident.fixture.pipeline.state.name.as_str());
 
     let foreseen = &incident.json(0, "dlq replay --all")["foreseen"];
     assert_eq!(*foreseen, json!({ "stale": 1, "failed": 2 }));
@@ -421,7 +424,7 @@ fn a_dead_letter_without_a_case_record_has_an_open_case() {
             })
         });
     kafka.produce_with_headers(
-        incident.pipeline().dead_letter.name.as_str(),
+        incident.fixture.pipeline.dead_letter.name.as_str(),
         None,
         [(None, Some(&b"old"[..]), headers)],
     );

@@ -7,7 +7,6 @@ use redrive_core::class::Class;
 use super::incident::{Incident, NONE_FAILS};
 use crate::admin_api::{AdminPort, token};
 use crate::page::Browser;
-use crate::positions::delete_before;
 use crate::process::eventually;
 use crate::support::Kafka;
 
@@ -37,7 +36,7 @@ fn send(incident: &Incident, values: &[&str]) {
     let records = values
         .iter()
         .map(|it| (Some(it.as_bytes()), Some(it.as_bytes())));
-    let source = incident.pipeline().source.as_str();
+    let source = incident.fixture.source();
     Kafka::shared().produce(source, None, &Vec::from_iter(records));
 }
 
@@ -45,7 +44,7 @@ fn send(incident: &Incident, values: &[&str]) {
 fn an_incident_is_worked_without_a_terminal_and_its_history_survives_a_restart() {
     static IS_FIXED: AtomicBool = AtomicBool::new(false);
     let port = AdminPort::new();
-    let mut incident = Incident::begin(1, |draft| port.add_to(draft.edition(2).tiers(&["30m"])));
+    let mut incident = Incident::begin(1, |draft| port.add_to(draft.tiers(&["30m"])));
     incident.set_failures(|value| match value {
         _ if IS_FIXED.load(Ordering::Relaxed) => None,
         "broken" => Some(Class::Permanent),
@@ -114,7 +113,7 @@ fn an_incident_is_worked_without_a_terminal_and_its_history_survives_a_restart()
         click Status
         see No pipeline needs attention .* Due 0 .* Waiting 0",
     );
-    assert_eq!(incident.outputs().len(), 23);
+    assert_eq!(incident.fixture.outputs().len(), 23);
     let audit = incident.audit();
     for action in ["pause", "resume", "expedite", "replay"] {
         assert!(audit.contains(&format!("{action} obeyed")), "{audit:?}");
@@ -135,10 +134,13 @@ fn held_keys_retries_time_ranges_and_losses_are_handled_in_the_browser() {
     let mut incident = Incident::begin(1, |draft| {
         let order =
             "guard = 'contiguous'\nversion = { json = '/v' }\nfirst = 1\ngap-timeout = '10m'\n";
-        let draft = draft.edition(2).tiers(&["30m"]).key("decode", "'json'");
+        let draft = draft.tiers(&["30m"]).key("decode", "'json'");
         port.add_to(draft.order(order))
     });
-    let (kafka, source) = (Kafka::shared(), incident.pipeline().source.to_string());
+    let (kafka, source) = (
+        Kafka::shared(),
+        incident.fixture.pipeline.source.to_string(),
+    );
     let send = |key: &str, version: u32| {
         let value = format!(r#"{{"v":{version},"of":"{key}"}}"#);
         kafka.produce(
@@ -170,7 +172,7 @@ fn held_keys_retries_time_ranges_and_losses_are_handled_in_the_browser() {
         ),
     );
     eventually("the held record is released", || {
-        incident.outputs().len() == 2
+        incident.fixture.outputs().len() == 2
     });
     eventually("the retry is cancelled", || {
         incident.states()["cancelled"] == 1
@@ -187,11 +189,11 @@ fn held_keys_retries_time_ranges_and_losses_are_handled_in_the_browser() {
         click Resend 1
         see done 1 of 1 sent",
     );
-    assert_eq!(incident.outputs().len(), 3);
+    assert_eq!(incident.fixture.outputs().len(), 3);
 
     incident.restart_after(|_| {
         send("lost", 1);
-        delete_before(kafka, &source, 0, 4);
+        kafka.delete_before(&source, 0, 4);
     });
     drive(
         &mut browser,

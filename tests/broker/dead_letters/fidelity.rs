@@ -9,6 +9,7 @@ use super::incident::{Incident, NONE_FAILS, assert_contains, file};
 use crate::binary::Binary;
 use crate::bytes_kept::{cases, foreign, foreign_of, payload, record_of};
 use crate::control::{audits, redrive};
+use crate::fixture::origin_of;
 use crate::process::eventually;
 use crate::produce::{RawRecord, produce_raw};
 use crate::support::Kafka;
@@ -22,12 +23,7 @@ fn every_vector_is_unchanged_after_export_import_and_replay() {
         cases(),
     );
     for (_, record) in &cases {
-        produce_raw(
-            Kafka::shared(),
-            exporter.pipeline().source.as_str(),
-            0,
-            record,
-        );
+        produce_raw(Kafka::shared(), exporter.fixture.source(), 0, record);
     }
     exporter.await_dead_letters(cases.len());
     let ndjson = |lines: Vec<Value>| {
@@ -59,7 +55,7 @@ fn every_vector_is_unchanged_after_export_import_and_replay() {
     let exported = ndjson(exporter.lines(0, "dlq export --show-values"));
     let import = format!("dlq import {}", exported.path().display());
     assert_eq!(importer.json(0, &import)["sent"], cases.len());
-    assert!(importer.dead_letters().is_empty());
+    assert!(importer.fixture.dead_letters().is_empty());
     assert_eq!(
         importer.json(0, &format!("{import} --yes"))["results"],
         json!({ "imported": cases.len() })
@@ -76,17 +72,17 @@ fn every_vector_is_unchanged_after_export_import_and_replay() {
         importer.json(0, "dlq replay --all --ticket OPS-1 --yes")["left_out"],
         json!({ "bad-header-name": 1 })
     );
-    let outputs = importer.outputs();
+    let outputs = importer.fixture.outputs();
     assert_eq!(outputs.len(), cases.len() - 1);
     for (offset, (name, record)) in cases
         .iter()
         .enumerate()
         .filter(|(_, (name, _))| name != "header_name_not_utf8")
     {
-        let id = format!("{}/0/{offset}", exporter.pipeline().source);
+        let id = format!("{}/0/{offset}", exporter.fixture.pipeline.source);
         let output = outputs
             .iter()
-            .find(|found| found.text("redrive-event-id") == id)
+            .find(|found| origin_of(&found.text("redrive-event-id")) == id)
             .expect(name);
         assert_eq!(
             (&output.key, &output.value, foreign(output)),
@@ -146,7 +142,7 @@ fn the_dead_letters_of_other_systems_are_read_imported_and_replayed() {
             0,
             "dlq replay --all --verified --ticket OPS-1 --expect recovered=1 --yes",
         );
-        let output = incident.outputs().remove(0);
+        let output = incident.fixture.outputs().remove(0);
         let own = expect["own_headers"].as_array().unwrap().iter();
         let own: Vec<_> = own
             .map(|pair| (pair[0].as_str().unwrap().to_owned(), payload(&pair[1])))

@@ -10,15 +10,15 @@ use redrive_core::class::{Class, ReasonName};
 use redrive_core::event::Delivery;
 use redrive_core::outcome::Outcome;
 use redrive_handler::{Handler, Handlers};
-use redrive_topology::model::{Pipeline, Topology};
 use serde_json::Value;
 use tempfile::NamedTempFile;
 
 use crate::binary::Binary;
 use crate::control::{audits, redrive};
+use crate::fixture::TestPipeline;
 use crate::handler::now;
 use crate::process::{Process, eventually};
-use crate::support::{FetchedRecord, Kafka};
+use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
 /// Returns the failure class for a value, or `None` for success.
@@ -29,9 +29,7 @@ pub(super) const NONE_FAILS: FailureRule = |_| None;
 
 #[derive(Debug)]
 pub(super) struct Incident {
-    pub(super) topology: Topology,
-    pub(super) text: String,
-    draft: TopologyBuilder,
+    pub(super) fixture: TestPipeline,
     handler: ConfigurableHandler,
     process: Option<Process>,
 }
@@ -62,11 +60,8 @@ impl Incident {
         add: impl FnOnce(TopologyBuilder) -> TopologyBuilder,
     ) -> Self {
         let draft = add(TopologyBuilder::new(Kafka::shared(), partitions).handler("configurable"));
-        let (topology, text) = (draft.create(Kafka::shared()), draft.text(Kafka::shared()));
         let mut incident = Self {
-            topology,
-            text,
-            draft,
+            fixture: TestPipeline::of(&draft),
             handler: ConfigurableHandler(Arc::new(Mutex::new((ALL_FAIL, Vec::new())))),
             process: None,
         };
@@ -85,13 +80,9 @@ impl Incident {
             .take()
             .into_iter()
             .for_each(|process| process.end().expect("a graceful shutdown"));
-        meanwhile(&self.draft);
+        meanwhile(&self.fixture.draft);
         let handlers = Handlers::new().with("configurable", self.handler.clone());
-        self.process = Some(Process::start_with(&self.topology, "a", handlers));
-    }
-
-    pub(super) fn pipeline(&self) -> &Pipeline {
-        &self.topology.pipelines[0]
+        self.process = Some(Process::start_with(&self.fixture.topology, "a", handlers));
     }
 
     /// Sets the handler's failure rule and clears the recorded calls.
@@ -106,12 +97,8 @@ impl Incident {
 
     /// Produces records whose key and value are `order-N`.
     pub(super) fn send(&self, count: usize) {
-        let texts: Vec<String> = (0..count).map(|number| format!("order-{number}")).collect();
-        let records: Vec<_> = texts
-            .iter()
-            .map(|text| (Some(text.as_bytes()), Some(text.as_bytes())))
-            .collect();
-        Kafka::shared().produce(self.pipeline().source.as_str(), None, &records);
+        let texts = (0..count).map(|number| format!("order-{number}"));
+        self.fixture.produce(texts.map(|text| (text.clone(), text)));
     }
 
     /// Like [`Self::send`], and waits until the records are dead letters.
@@ -122,42 +109,32 @@ impl Incident {
 
     pub(super) fn await_dead_letters(&self, count: usize) {
         eventually("the records are dead letters", || {
-            self.dead_letters().len() >= count
+            self.fixture.dead_letters().len() >= count
         });
         eventually("the dead letters have cases", || self.entries() >= count);
     }
 
     fn entries(&self) -> usize {
-        Kafka::shared()
-            .read(self.pipeline().cases.name.as_str())
-            .len()
-    }
-
-    pub(super) fn dead_letters(&self) -> Vec<FetchedRecord> {
-        Kafka::shared().read(self.pipeline().dead_letter.name.as_str())
-    }
-
-    pub(super) fn outputs(&self) -> Vec<FetchedRecord> {
-        Kafka::shared().read(self.pipeline().output.as_ref().unwrap().as_str())
+        Kafka::shared().count(self.fixture.pipeline.cases.name.as_str())
     }
 
     /// The id of the case with this number, for a record in source partition 0.
     pub(super) fn case(&self, offset: usize, number: u32) -> String {
-        format!("{}/0/{offset}#{number}", self.pipeline().source)
+        format!("{}/0/{offset}#{number}", self.fixture.pipeline.source)
     }
 
     /// Runs a command, asserts its exit code, and returns stdout and stderr. Arguments are split at
     /// spaces.
     #[track_caller]
     pub(super) fn run(&self, code: i32, command: &str) -> String {
-        let (stdout, stderr) = ends(&self.text, code, command);
+        let (stdout, stderr) = ends(&self.fixture.text, code, command);
         stdout + &stderr
     }
 
     /// Runs a command with JSON output and returns the lines.
     #[track_caller]
     pub(super) fn lines(&self, code: i32, command: &str) -> Vec<Value> {
-        lines(&self.text, code, command)
+        lines(&self.fixture.text, code, command)
     }
 
     /// Runs a command with JSON output and returns the first line.
@@ -168,7 +145,7 @@ impl Incident {
 
     /// How many cases there are in each state.
     pub(super) fn states(&self) -> Value {
-        states(&self.text)
+        states(&self.fixture.text)
     }
 
     /// The action and the result of each audit record.
@@ -180,10 +157,14 @@ impl Incident {
                 line["result"].as_str().unwrap()
             )
         };
-        audits(Kafka::shared(), &self.topology, self.pipeline())
-            .iter()
-            .map(summary)
-            .collect()
+        audits(
+            Kafka::shared(),
+            &self.fixture.topology,
+            &self.fixture.pipeline,
+        )
+        .iter()
+        .map(summary)
+        .collect()
     }
 }
 

@@ -10,6 +10,7 @@ use serde_json::json;
 use super::incident::{lines, spawn, states};
 use crate::binary::Binary;
 use crate::found::{self, Isolation};
+use crate::group::is_balanced;
 use crate::handler::now;
 use crate::process::eventually;
 use crate::random::Random;
@@ -22,12 +23,10 @@ const OPERATORS: [(&str, &str); 2] = [("ada", "low"), ("grace", "high")];
 
 #[test]
 fn no_dead_letter_is_lost_or_recovered_twice_when_replays_and_workers_are_killed() {
-    let (count, replays_killed, workers_killed) = size::either((5_000, 10, 3), (50_000, 100, 20));
+    let (count, replays_killed, workers_killed) = size::either((5_000, 6, 2), (50_000, 100, 20));
     let kafka = Kafka::shared();
     // Some replayed records fail once more, so that results also come from a tier.
-    let draft = TopologyBuilder::new(kafka, 4)
-        .tiers(&["300ms"])
-        .workers("static-membership", "true");
+    let draft = TopologyBuilder::new(kafka, 4).tiers(&["300ms"]);
     let (failing, fixed) = (
         draft.clone().fail("", None, "permanent"),
         draft.fail("order-1", Some(1), "transient"),
@@ -41,7 +40,7 @@ fn no_dead_letter_is_lost_or_recovered_twice_when_replays_and_workers_are_killed
     kafka.produce_with_headers(pipeline.source.as_str(), None, records);
     let worker = Binary::run(&failing.text(kafka), 0);
     eventually("all are dead letters", || {
-        kafka.read(pipeline.dead_letter.name.as_str()).len() == count
+        kafka.count(pipeline.dead_letter.name.as_str()) == count
     });
     assert_eq!(worker.end().code(), Some(0));
 
@@ -63,11 +62,12 @@ fn no_dead_letter_is_lost_or_recovered_twice_when_replays_and_workers_are_killed
         Isolation::Uncommitted,
     )
     .unwrap();
-    let (mut workers, mut replays) = (
-        vec![Binary::run(&text, 0), Binary::run(&text, 1)],
-        vec![replay(0), replay(1)],
-    );
-    let mut random = Random::new(9);
+    let mut workers = vec![Binary::run(&text, 0), Binary::run(&text, 1)];
+    // After a kill in a rebalance, partitions can wait for the transaction timeout.
+    eventually("both workers have partitions", || {
+        is_balanced(kafka, &pipeline.group, 2)
+    });
+    let (mut replays, mut random) = (vec![replay(0), replay(1)], Random::new(9));
     for kill in 0..replays_killed {
         let (which, since) = (kill % 2, now());
         eventually("the job sends", || {

@@ -6,13 +6,14 @@ use serde_json::{Value, json};
 use super::incident::{Incident, NONE_FAILS, assert_contains, ends, spawn};
 use crate::handler_data::rewind;
 use crate::process::eventually;
-use crate::source_grows::grow;
 use crate::support::Kafka;
 
 /// Values that end with `!` are rejected.
 fn begin(partitions: i32) -> Incident {
     let incident = Incident::begin(partitions, |draft| {
-        draft.order("guard = \"latest\"\nversion = \"offset\"\n")
+        draft
+            .retry("unknown", "'dead-letter'")
+            .order("guard = \"latest\"\nversion = \"offset\"\n")
     });
     incident.set_failures(|value| value.ends_with('!').then_some(Class::Permanent));
     incident
@@ -24,7 +25,7 @@ fn send(incident: &Incident, partition: i32, values: &str) {
         .split(' ')
         .map(|value| (Some(&value.as_bytes()[..1]), Some(value.as_bytes())));
     Kafka::shared().produce(
-        incident.pipeline().source.as_str(),
+        incident.fixture.source(),
         Some(partition),
         &Vec::from_iter(records),
     );
@@ -34,9 +35,9 @@ fn send(incident: &Incident, partition: i32, values: &str) {
 #[track_caller]
 fn assert_handled(incident: &Incident, values: &str) {
     eventually(values, || {
-        incident.outputs().len() >= values.split(' ').count()
+        incident.fixture.outputs().len() >= values.split(' ').count()
     });
-    let mut outputs = incident.outputs();
+    let mut outputs = incident.fixture.outputs();
     outputs.sort_by_key(|output| output.key.clone());
     let texts = outputs
         .iter()
@@ -57,7 +58,7 @@ fn run(incident: &Incident, command: &str) -> Value {
 #[test]
 fn nothing_overwrites_a_later_record_across_a_rewind_and_a_recreated_source() {
     let (mut incident, kafka) = (begin(1), Kafka::shared());
-    let pipeline = incident.pipeline().clone();
+    let pipeline = incident.fixture.pipeline.clone();
     let source = pipeline.source.as_str();
     send(&incident, 0, "a1 b1! c1! a2 d1 d2");
     assert_handled(&incident, "a1 a2 d1 d2");
@@ -91,12 +92,15 @@ fn nothing_overwrites_a_later_record_across_a_rewind_and_a_recreated_source() {
 #[test]
 fn a_key_that_moves_to_a_new_partition_continues_at_lower_offsets() {
     let (mut incident, kafka) = (begin(1), Kafka::shared());
-    let (source, text) = (incident.pipeline().source.clone(), incident.text.clone());
+    let (source, text) = (
+        incident.fixture.pipeline.source.clone(),
+        incident.fixture.text.clone(),
+    );
     incident.set_failures(|value| (value == "d2").then_some(Class::Unknown));
     send(&incident, 0, "d1 d2");
     incident.await_dead_letters(1);
     incident.restart_after(|_| {
-        grow(kafka, source.as_str(), 2);
+        kafka.grow(source.as_str(), 2);
         ends(&text, 0, "topics grow --partitioner java");
     });
     assert_eq!(
@@ -116,7 +120,7 @@ fn a_key_that_moves_to_a_new_partition_continues_at_lower_offsets() {
 #[test]
 fn a_resend_skips_a_key_that_moved_before_the_pipeline_had_state() {
     let incident = begin(2);
-    let source = incident.pipeline().source.clone();
+    let source = incident.fixture.pipeline.source.clone();
     send(&incident, 0, "a1 b1");
     assert_handled(&incident, "a1 b1");
     send(&incident, 1, "a2");
@@ -151,13 +155,13 @@ fn the_dead_letters_of_a_key_are_replayed_in_order_after_a_failed_replay() {
 
     // The job is interrupted after its first record, and resumed before a worker has read that.
     let (text, replays) = (
-        incident.text.clone(),
-        incident.pipeline().replay.name.clone(),
+        incident.fixture.text.clone(),
+        incident.fixture.pipeline.replay.name.clone(),
     );
-    let (jobs, mut resumed) = (incident.topology.jobs.name.clone(), None);
+    let (jobs, mut resumed) = (incident.fixture.topology.jobs.name.clone(), None);
     let replay = "dlq replay --replay-id r --ticket OPS-1 --yes=force-version";
     incident.restart_after(|_| {
-        let count = |topic: &str| Kafka::shared().read(topic).len();
+        let count = |topic: &str| Kafka::shared().count(topic);
         let first = spawn(
             &text,
             "ada",

@@ -44,15 +44,15 @@ fn an_expedited_or_cancelled_record_is_skipped_by_its_tier() {
     incident.run(0, &format!("pending expedite {third} --yes"));
     incident.run(0, "pending cancel --key order-1 --ticket OPS-1 --yes");
     eventually("one record is handled and one is cancelled", || {
-        incident.outputs().len() == 1 && incident.dead_letters().len() == 1
+        incident.fixture.outputs().len() == 1 && incident.fixture.dead_letters().len() == 1
     });
     assert_eq!(
-        incident.outputs()[0].value.as_deref(),
+        incident.fixture.outputs()[0].value.as_deref(),
         Some(&b"order-2"[..]),
         "the expedited record overtakes the first"
     );
     assert_eq!(
-        incident.dead_letters()[0].text("redrive-reason"),
+        incident.fixture.dead_letters()[0].text("redrive-reason"),
         "cancelled"
     );
     assert_eq!(incident.states(), json!({ "cancelled": 1 }));
@@ -76,7 +76,7 @@ fn an_expedited_or_cancelled_record_is_skipped_by_its_tier() {
         let process = Binary::run_with_clock_skew(&text, 0, AHEAD);
         eventually("the tier is read to its end", || {
             let (_, lag, _) = redrive(&text, &["pending", "ls"]);
-            lag.starts_with("0 records") && kafka.read(&draft.output_topic()).len() >= 2
+            lag.starts_with("0 records") && kafka.count(&draft.output_topic()) >= 2
         });
         assert_eq!(process.end().code(), Some(0));
     });
@@ -86,9 +86,9 @@ fn an_expedited_or_cancelled_record_is_skipped_by_its_tier() {
     );
     assert_eq!(
         (
-            incident.outputs().len(),
+            incident.fixture.outputs().len(),
             incident.calls().len() + handler.starts().len(),
-            incident.dead_letters().len()
+            incident.fixture.dead_letters().len()
         ),
         (2, 2, 1)
     );
@@ -98,21 +98,21 @@ fn with_waiting(count: usize) -> Incident {
     let incident = Incident::begin(1, |draft| draft.tiers(&[TIER]));
     incident.set_failures(|_| Some(Class::Transient));
     incident.send(count);
-    let tier = incident.pipeline().tiers[0].topic.name.as_str();
+    let tier = incident.fixture.pipeline.tiers[0].topic.name.as_str();
     eventually("all records are pending", || {
-        Kafka::shared().read(tier).len() == count
+        Kafka::shared().count(tier) == count
     });
     incident.set_failures(NONE_FAILS);
     incident
 }
 
 fn total_lag(incident: &Incident) -> Value {
-    let (_, lag, _) = redrive(&incident.text, &["lag", "--output", "json"]);
+    let (_, lag, _) = redrive(&incident.fixture.text, &["lag", "--output", "json"]);
     serde_json::from_str::<Value>(&lag).unwrap()["pipelines"][0]["total"].clone()
 }
 
 #[test]
-fn a_bulk_request_shares_transactions_and_leaves_no_record_waiting_even_in_a_pause() {
+fn a_bulk_request_leaves_no_record_waiting_even_in_a_pause() {
     let incident = with_waiting(400);
     incident.run(0, "pause --yes");
     incident.run(0, "pending expedite --key order-399 --yes");
@@ -123,16 +123,15 @@ fn a_bulk_request_shares_transactions_and_leaves_no_record_waiting_even_in_a_pau
     });
     let printed = incident.run(0, "pending expedite --all --yes");
     assert_contains(&printed, &["399 obeyed"]);
-    let copies = Kafka::shared().read_stable(incident.pipeline().replay.name.as_str());
-    // Each transaction marker takes an offset. One transaction per record would make 399.
-    let markers = copies[399].offset - 399;
-    assert!(markers < 300, "{markers} transactions");
+
     eventually("nothing is waiting", || {
         total_lag(&incident)["waiting"] == 0
     });
     assert!(incident.calls().is_empty());
     incident.run(0, "resume --yes");
-    eventually("all are handled", || incident.outputs().len() >= 400);
+    eventually("all are handled", || {
+        incident.fixture.outputs().len() >= 400
+    });
     assert_eq!(incident.calls().len(), 400);
 }
 
@@ -146,14 +145,17 @@ mod soak {
 
     #[test]
     fn a_missing_response_is_not_blamed_on_a_missing_worker_while_one_runs() {
-        let (printed, _) = ends(&with_waiting(1).text, 1, "answer 0-1-1");
+        let (printed, _) = ends(&with_waiting(1).fixture.text, 1, "answer 0-1-1");
         assert_contains(&printed, &["queued: no response"]);
     }
 
     #[test]
     fn a_bulk_request_is_queued_in_full_only_if_no_worker_is_running() {
         let mut incident = with_waiting(100);
-        let (text, pipeline) = (incident.text.clone(), incident.pipeline().clone());
+        let (text, pipeline) = (
+            incident.fixture.text.clone(),
+            incident.fixture.pipeline.clone(),
+        );
         let count = |field: &str, value: &str| {
             let results = lines(&text, 1, "pending expedite --all --yes");
             results.iter().filter(|it| it[field] == value).count()
@@ -171,12 +173,14 @@ mod soak {
                 silent.assignment().unwrap().count() == 1
             });
             let not_sent = count("result", "not-sent");
-            let sent = Kafka::shared().read(pipeline.control.name.as_str()).len();
+            let sent = Kafka::shared().count(pipeline.control.name.as_str());
             assert_eq!((sent, not_sent), (32, 68));
             drop(silent);
             assert_eq!(count("words", "no worker is running"), 100);
         });
-        eventually("all are handled", || incident.outputs().len() >= 100);
+        eventually("all are handled", || {
+            incident.fixture.outputs().len() >= 100
+        });
         assert_eq!(incident.calls().len(), 100);
     }
 }

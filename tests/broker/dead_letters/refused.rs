@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::incident::{Incident, NONE_FAILS, assert_contains};
-use crate::refused_records::{alter, incompressible};
+use crate::refused_records::incompressible;
 use crate::support::Kafka;
 
 #[test]
@@ -17,15 +17,14 @@ fn a_replay_reports_rejected_records_and_sends_the_others() {
         incident.send(5);
         let large = incompressible(bytes);
         kafka.produce(
-            incident.pipeline().source.as_str(),
+            incident.fixture.source(),
             None,
             &[(Some(b"large"), Some(&large))],
         );
     }
     incident.await_dead_letters(12);
-    alter(
-        kafka,
-        incident.pipeline().replay.name.as_str(),
+    kafka.alter(
+        incident.fixture.pipeline.replay.name.as_str(),
         "max.message.bytes",
         "30000",
     );
@@ -41,5 +40,5 @@ fn a_replay_reports_rejected_records_and_sends_the_others() {
             .map(String::as_str),
     );
     assert_eq!(incident.states(), json!({ "recovered": 10, "open": 2 }));
-    assert_eq!(incident.outputs().len(), 10);
+    assert_eq!(incident.fixture.outputs().len(), 10);
 }

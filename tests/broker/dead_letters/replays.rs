@@ -8,9 +8,9 @@ use redrive_core::class::Class;
 use serde_json::{Value, json};
 
 use super::incident::{Incident, NONE_FAILS, assert_contains, spawn};
+use crate::fixture::origin_of;
 use crate::handler::now;
 use crate::process::eventually;
-use crate::size;
 use crate::support::Kafka;
 
 fn number(value: &Value) -> u64 {
@@ -22,7 +22,10 @@ fn number(value: &Value) -> u64 {
 #[test]
 fn a_replay_does_what_its_dry_run_showed() {
     let incident = Incident::begin(3, |draft| {
-        draft.tiers(&["300ms"]).key("dead-letter.max-replays", "1")
+        draft
+            .tiers(&["300ms"])
+            .retry("unknown", "'dead-letter'")
+            .key("dead-letter.max-replays", "1")
     });
     incident.set_failures(|value| {
         Some(if value == "order-1" {
@@ -61,17 +64,13 @@ fn a_replay_does_what_its_dry_run_showed() {
         incident.states(),
         json!({ "recovered": 30, "failed": 1, "claimed": 1, "open": 9 })
     );
-    assert_eq!(incident.outputs().len(), 30);
+    assert_eq!(incident.fixture.outputs().len(), 30);
     assert_eq!(
-        Kafka::shared()
-            .read(incident.pipeline().tiers[0].topic.name.as_str())
-            .len(),
+        Kafka::shared().count(incident.fixture.pipeline.tiers[0].topic.name.as_str()),
         30
     );
     assert_eq!(
-        Kafka::shared()
-            .read(incident.pipeline().source.as_str())
-            .len(),
+        Kafka::shared().count(incident.fixture.source()),
         40,
         "the source is not rewritten, so other groups see no duplicates"
     );
@@ -125,9 +124,7 @@ fn failures_stop_a_replay_within_one_batch_or_after_the_canary() {
         (&json!("stopped"), &json!(10))
     );
     assert_eq!(
-        Kafka::shared()
-            .read(incident.pipeline().replay.name.as_str())
-            .len(),
+        Kafka::shared().count(incident.fixture.pipeline.replay.name.as_str()),
         10
     );
 
@@ -136,7 +133,7 @@ fn failures_stop_a_replay_within_one_batch_or_after_the_canary() {
         ("rate", "--stop-at-failure-rate 3%", 3),
     ] {
         incident.set_failures(|value| value.ends_with('0').then_some(Class::Permanent));
-        let before = incident.outputs().len();
+        let before = incident.fixture.outputs().len();
         let report = incident.json(
             1,
             &format!(
@@ -147,7 +144,7 @@ fn failures_stop_a_replay_within_one_batch_or_after_the_canary() {
             number(&report["sent"]),
             number(&report["results"]["failed"]),
         );
-        let copies = Kafka::shared().read(incident.pipeline().replay.name.as_str());
+        let copies = Kafka::shared().read(incident.fixture.pipeline.replay.name.as_str());
         let mut copies: Vec<_> = copies
             .into_iter()
             .filter(|copy| copy.text("redrive-replay-id") == id)
@@ -172,14 +169,14 @@ fn failures_stop_a_replay_within_one_batch_or_after_the_canary() {
         assert_eq!(
             (
                 count(copies.len()),
-                count(incident.outputs().len() - before)
+                count(incident.fixture.outputs().len() - before)
             ),
             (sent, sent - failed)
         );
         let not_sent = format!(
             "{}, in {}/",
             number(&report["planned"]) - sent,
-            incident.pipeline().dead_letter.name
+            incident.fixture.pipeline.dead_letter.name
         );
         assert_contains(
             &incident.run(1, &format!("dlq jobs show {id}")),
@@ -189,68 +186,62 @@ fn failures_stop_a_replay_within_one_batch_or_after_the_canary() {
 
     incident.set_failures(NONE_FAILS);
     incident.run(0, "dlq replay --all --canary 10 --ticket OPS-3 --yes");
-    assert_eq!(incident.outputs().len(), 1_000);
+    assert_eq!(incident.fixture.outputs().len(), 1_000);
     assert_eq!(incident.lines(0, "dlq jobs ls").len(), 4);
 }
 
 /// The times at which the copies of a replay were sent.
 fn sent_at(incident: &Incident) -> Vec<i64> {
-    let copies = Kafka::shared().read(incident.pipeline().replay.name.as_str());
+    let copies = Kafka::shared().read(incident.fixture.pipeline.replay.name.as_str());
     copies
         .into_iter()
         .map(|copy| copy.timestamp.unwrap())
         .collect()
 }
 
-/// The exact rates are asserted only at full size, because the gate runs on a busy machine.
+/// A slow machine can only lower the rate, so this checks that it is never exceeded. The unit tests
+/// of the throttle check that it is reached.
 #[test]
-fn a_replay_keeps_its_rate_and_can_be_controlled_from_another_process() {
-    let (incident, seconds) = (Incident::begin(2, |draft| draft), size::either(4, 20));
-    incident.send_dead_letters(size::either(4_000, 12_000));
+fn a_replay_stays_within_its_rate_and_can_be_controlled_from_another_process() {
+    let incident = Incident::begin(2, |draft| draft);
+    incident.send_dead_letters(1_500);
     incident.set_failures(NONE_FAILS);
+    let assert_rate = |rate: i64, since: i64, count: usize| {
+        let before = sent_at(&incident).len();
+        eventually("more copies are sent", || {
+            sent_at(&incident).len() >= before + count
+        });
+        let times = Vec::from_iter(sent_at(&incident).into_iter().filter(|at| *at >= since));
+        let millis = times.iter().max().unwrap() - since;
+        // The throttle catches up on at most half a second.
+        let most = usize::try_from(rate * (millis + 500) / 1_000 + 1).unwrap();
+        assert!(
+            times.len() <= most,
+            "{} in {millis} ms at {rate}/s",
+            times.len()
+        );
+    };
+    let started = now();
     let mut replay = spawn(
-        &incident.text,
+        &incident.fixture.text,
         "ada",
-        "dlq replay --all --rate 50/s --replay-id steered --ticket OPS-1 --yes",
+        "dlq replay --all --rate 5/s --replay-id steered --ticket OPS-1 --yes",
     );
-    eventually("the replay has started", || !incident.calls().is_empty());
-    let (began, watch) = (now(), || sleep(Duration::from_secs(seconds + 1)));
-    watch();
-    incident.run(0, "dlq jobs rate steered 200/s");
+    assert_rate(5, started, 10);
     let changed = now();
-    watch();
+    incident.run(0, "dlq jobs rate steered 20/s");
+    assert_rate(20, changed, 60);
+
     incident.run(0, "dlq jobs pause steered");
-    let paused = now();
-    let allowance = size::either(5_000, 1_000);
-    sleep(Duration::from_millis(size::either(6_000, 2_000)));
+    let show = || incident.run(0, "dlq jobs show steered");
+    eventually("the job is paused", || show().contains("has paused it"));
     let times = sent_at(&incident);
-    assert!(
-        times.iter().all(|at| *at <= paused + allowance),
+    sleep(Duration::from_secs(1));
+    assert_eq!(
+        sent_at(&incident),
+        times,
         "nothing is sent while the job is paused"
     );
-
-    let span = i64::try_from(seconds).unwrap() * 1_000;
-    let within = |from: i64, span| {
-        i64::try_from(
-            times
-                .iter()
-                .filter(|at| (from..from + span).contains(at))
-                .count(),
-        )
-        .unwrap()
-    };
-    let [slow, fast] = [began, changed + 1_000].map(|from| within(from, span) * 100_000 / span);
-    let first_second = within(changed, 1_000);
-    println!(
-        "hundredths of records a second: {slow} at 50/s, {fast} at 200/s; {first_second} in the second after the change"
-    );
-    for (found, rate) in [(slow, 50), (fast, 200)] {
-        assert!(
-            (size::either(20, 95) * rate..=size::either(120, 105) * rate).contains(&found),
-            "{found} at {rate}/s"
-        );
-    }
-    assert!(fast > 5_000 * 120 / 100 && (first_second > 100 || !size::is_full()));
 
     incident.run(0, "dlq jobs resume steered");
     eventually("the job resumes", || sent_at(&incident).len() > times.len());
@@ -259,7 +250,10 @@ fn a_replay_keeps_its_rate_and_can_be_controlled_from_another_process() {
     let report = incident.json(1, "dlq jobs show steered");
     assert_eq!(
         (&report["state"], &report["sent"]),
-        (&json!("cancelled"), &json!(incident.outputs().len()))
+        (
+            &json!("cancelled"),
+            &json!(incident.fixture.outputs().len())
+        )
     );
     assert_contains(
         &incident.run(1, "dlq replay --replay-id steered --yes"),
@@ -271,30 +265,33 @@ fn a_replay_keeps_its_rate_and_can_be_controlled_from_another_process() {
 fn a_replay_gets_its_share_of_the_rate_beside_new_records() {
     let mut incident = Incident::begin(1, |draft| draft);
     incident.send_dead_letters(1_000);
-    incident.text = incident
-        .text
-        .replace("\noutput = ", "\nlimits.rate = \"200/s\"\noutput = ");
-    incident.topology = redrive_topology::model::Topology::compile(
-        &incident.text,
-        "test.toml",
-        &redrive_topology::environment::Process,
-    )
-    .unwrap();
+    incident
+        .fixture
+        .change(|draft| draft.key("limits.rate", "'200/s'"));
     incident.restart();
     incident.set_failures(NONE_FAILS);
     assert_eq!(incident.json(0, "dlq replay --all")["rate"], 20.0);
     incident.send(10_000);
     let _replay = spawn(
-        &incident.text,
+        &incident.fixture.text,
         "ada",
         "dlq replay --all --rate 1000/s --ticket OPS-1 --yes",
     );
     let kinds = || {
         incident
+            .fixture
             .outputs()
             .iter()
             .map(|found| found.text("redrive-event-id"))
-            .map(|id| id.rsplit('/').next().unwrap().parse::<u32>().unwrap() < 1_000)
+            .map(|id| {
+                origin_of(&id)
+                    .rsplit('/')
+                    .next()
+                    .unwrap()
+                    .parse::<u32>()
+                    .unwrap()
+                    < 1_000
+            })
             .collect::<Vec<_>>()
     };
     eventually("all copies are sent and one is handled", || {
@@ -318,8 +315,8 @@ fn a_source_range_is_resent_only_to_this_pipeline() {
     let incident = Incident::begin(1, |draft| draft);
     incident.set_failures(NONE_FAILS);
     incident.send(20);
-    eventually("all are handled", || incident.outputs().len() == 20);
-    let source = &incident.pipeline().source;
+    eventually("all are handled", || incident.fixture.outputs().len() == 20);
+    let source = &incident.fixture.pipeline.source;
     assert_contains(&incident.run(2, "resend --since 1h"), &["no range"]);
     eventually("the group has committed them", || {
         incident
@@ -342,13 +339,13 @@ fn a_source_range_is_resent_only_to_this_pipeline() {
         ),
     );
     assert_eq!(report["sent"], 3);
-    let again: Vec<String> = incident.outputs()[20..]
+    let again: Vec<String> = incident.fixture.outputs()[20..]
         .iter()
-        .map(|found| found.text("redrive-event-id"))
+        .map(|found| origin_of(&found.text("redrive-event-id")).to_owned())
         .collect();
     assert_eq!(again, [5, 7].map(|offset| format!("{source}/0/{offset}")));
     assert_eq!(incident.json(0, "dlq ls")["case"], incident.case(6, 1));
-    assert_eq!(Kafka::shared().read(source.as_str()).len(), 20);
+    assert_eq!(Kafka::shared().count(source.as_str()), 20);
     let with_a_case = incident.json(0, &format!("resend --origin {source}/0/5-8"));
     assert_eq!(
         (&with_a_case["to_send"], &with_a_case["left_out"]),
@@ -359,7 +356,7 @@ fn a_source_range_is_resent_only_to_this_pipeline() {
         &["--all"],
     );
 
-    crate::positions::delete_before(Kafka::shared(), source.as_str(), 0, 10);
+    Kafka::shared().delete_before(source.as_str(), 0, 10);
     assert_contains(
         &incident.run(
             1,
@@ -381,11 +378,13 @@ fn a_resumed_job_sends_only_what_it_planned() {
     let claimed = incident.case(2, 1);
     incident.run(0, &format!("dlq claim {claimed} --yes"));
     let replay = spawn(
-        &incident.text,
+        &incident.fixture.text,
         "ada",
         "dlq replay --all --rate 1/h --replay-id goes-on --ticket OPS-1 --yes",
     );
-    eventually("the first is handled", || incident.outputs().len() == 1);
+    eventually("the first is handled", || {
+        incident.fixture.outputs().len() == 1
+    });
     assert_eq!(replay.end().code(), Some(1));
     incident.run(0, &format!("dlq release {claimed} --yes"));
     assert_contains(
@@ -402,7 +401,7 @@ fn a_resumed_job_sends_only_what_it_planned() {
     incident.run(0, "dlq replay --replay-id goes-on --yes");
     assert_eq!(
         (
-            incident.outputs().len(),
+            incident.fixture.outputs().len(),
             &incident.json(0, "dlq ls")["case"]
         ),
         (4, &json!(claimed))
@@ -412,7 +411,7 @@ fn a_resumed_job_sends_only_what_it_planned() {
 #[test]
 fn a_referenced_payload_is_fetched_from_the_source_until_retention_deletes_it() {
     let (kafka, incident) = (Kafka::shared(), Incident::begin(1, |draft| draft));
-    let (large, source) = (kafka.name("large"), &incident.pipeline().source);
+    let (large, source) = (kafka.name("large"), &incident.fixture.pipeline.source);
     kafka.create(&large, 1, &[]);
     kafka.produce(
         &large,
@@ -447,7 +446,7 @@ fn a_referenced_payload_is_fetched_from_the_source_until_retention_deletes_it() 
         0,
         &format!("dlq import-from {foreign} --as share-group --yes"),
     );
-    crate::positions::delete_before(kafka, &large, 0, 1);
+    kafka.delete_before(&large, 0, 1);
     incident.set_failures(NONE_FAILS);
     assert_eq!(
         incident.json(0, "dlq replay --all")["left_out"],
@@ -468,7 +467,7 @@ fn a_referenced_payload_is_fetched_from_the_source_until_retention_deletes_it() 
         0,
         "dlq replay --all --ticket OPS-1 --expect recovered=1 --yes",
     );
-    let output = incident.outputs().remove(0);
+    let output = incident.fixture.outputs().remove(0);
     assert_eq!(
         (output.key.unwrap(), output.value.unwrap()),
         (b"kept".to_vec(), b"2".to_vec())
@@ -489,11 +488,13 @@ fn a_claim_holds_against_a_replay_that_was_planned_before_it() {
     incident.send_dead_letters(3);
     incident.set_failures(NONE_FAILS);
     let mut replay = spawn(
-        &incident.text,
+        &incident.fixture.text,
         "ada",
         "dlq replay --all --rate 1/h --replay-id overtaken --ticket OPS-1 --yes",
     );
-    eventually("the first is handled", || incident.outputs().len() == 1);
+    eventually("the first is handled", || {
+        incident.fixture.outputs().len() == 1
+    });
     incident.run(0, "dlq claim --key order-1 --yes");
     incident.run(0, "dlq claim --key order-2 --by ada --yes");
     incident.run(0, "dlq jobs rate overtaken 100/s");

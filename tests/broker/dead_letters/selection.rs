@@ -24,7 +24,7 @@ fn with_dead_letters(values: &[&str]) -> Incident {
         .iter()
         .map(|value| (None, Some(value.as_bytes())))
         .collect();
-    Kafka::shared().produce(incident.pipeline().source.as_str(), None, &records);
+    Kafka::shared().produce(incident.fixture.source(), None, &records);
     incident.await_dead_letters(values.len());
     incident
 }
@@ -63,9 +63,12 @@ fn a_group_id_selects_its_group_and_not_one_whose_detail_starts_alike() {
 #[test]
 fn the_pipeline_may_be_positional_and_the_number_of_an_only_case_may_be_left_out() {
     let incident = with_dead_letters(&["it"]);
-    let (name, source) = (&incident.pipeline().name, &incident.pipeline().source);
+    let (name, source) = (
+        &incident.fixture.pipeline.name,
+        &incident.fixture.pipeline.source,
+    );
     let other = "[pipeline.other]\nsource = 'other'\nstart = 'latest'\nhandler.passthrough = {}\nretry.tiers = []\n[http]";
-    let two = incident.text.replace("[http]", other);
+    let two = incident.fixture.text.replace("[http]", other);
     for command in [
         "dlq ls",
         "dlq groups",
@@ -112,8 +115,11 @@ fn a_list_shows_the_end_of_a_long_detail_also_beside_the_value() {
 fn a_resumed_job_matches_the_last_failure_unless_the_release_started_it() {
     let incident = with_dead_letters(&["it", "later", "it", "later"]);
     incident.set_failures(NONE_FAILS);
-    let (pipeline, jobs) = (incident.pipeline(), incident.topology.jobs.name.as_str());
-    let end = incident.dead_letters().last().unwrap().offset + 1;
+    let (pipeline, jobs) = (
+        &incident.fixture.pipeline,
+        incident.fixture.topology.jobs.name.as_str(),
+    );
+    let end = incident.fixture.dead_letters().last().unwrap().offset + 1;
     let resume = |mut job: Value| {
         let id = Kafka::shared().name("job");
         (job["id"], job["left"]) = (

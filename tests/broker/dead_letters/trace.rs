@@ -13,7 +13,7 @@ use redrive_ops::dlq::trace::{TraceRequest, TraceSubject, Verdict};
 use serde_json::Value;
 
 use super::incident::{Incident, NONE_FAILS, assert_contains, lines};
-use crate::positions::delete_before;
+use crate::fixture::origin_of;
 use crate::process::eventually;
 use crate::support::Kafka;
 
@@ -37,7 +37,7 @@ fn send(incident: &Incident, key: &str, values: &[impl AsRef<str>]) {
     let records = values
         .iter()
         .map(|value| (Some(key.as_bytes()), Some(value.as_ref().as_bytes())));
-    let source = incident.pipeline().source.as_str();
+    let source = incident.fixture.source();
     Kafka::shared().produce(source, None, &Vec::from_iter(records));
 }
 
@@ -81,9 +81,9 @@ fn every_verdict_agrees_with_the_handlers_journal() {
         assert!(expected.contains(&word), "{word}");
     }
 
-    let text = incident.text.clone();
+    let text = incident.fixture.text.clone();
     let no_tiers = text.replace("\"100ms\", \"30m\"", "");
-    let pipeline = incident.pipeline().clone();
+    let pipeline = incident.fixture.pipeline.clone();
     let source = &pipeline.source;
     incident.restart_after(|_| {
         for topology in [&text, &without_output(&text), &no_tiers] {
@@ -92,7 +92,22 @@ fn every_verdict_agrees_with_the_handlers_journal() {
         assert_eq!(words(&text, "--key k"), expected[980..]);
         let id = format!("{source}/0/7");
         assert_eq!(words(&text, &id), [expected[7]]);
-        assert_eq!(words(&text, &format!("--operation-id {id}")), [expected[7]]);
+        let topics = [
+            pipeline.output.as_ref().unwrap(),
+            &pipeline.dead_letter.name,
+            &pipeline.tiers[0].topic.name,
+        ];
+        let written = topics
+            .into_iter()
+            .flat_map(|topic| Kafka::shared().read(topic.as_str()));
+        let operation = written
+            .map(|found| found.text("redrive-operation-id"))
+            .find(|it| origin_of(it) == id)
+            .unwrap();
+        assert_eq!(
+            words(&text, &format!("--operation-id {operation}")),
+            [expected[7]]
+        );
 
         Kafka::shared().produce(source.as_str(), None, &[(Some(b"new"), Some(b"new"))]);
         assert_eq!(words(&text, "--key new"), ["not-yet-handled"]);
@@ -104,7 +119,7 @@ fn every_verdict_agrees_with_the_handlers_journal() {
         let kafka = Kafka::shared();
         for topic in [&pipeline.tiers[1].topic.name, &pipeline.cases.name] {
             let end = kafka.read(topic.as_str()).pop().unwrap().offset + 1;
-            delete_before(kafka, topic.as_str(), 0, end);
+            kafka.delete_before(topic.as_str(), 0, end);
         }
         let known = |word: &&'static str| {
             if *word == "succeeded" {
@@ -127,7 +142,10 @@ fn a_verdict_follows_a_record_through_holds_requests_and_replays() {
             .key("decode", "'json'")
             .key("filter.not.exact.json.'/test'", "true")
     });
-    let (text, source) = (without_output(&incident.text), &incident.pipeline().source);
+    let (text, source) = (
+        without_output(&incident.fixture.text),
+        &incident.fixture.pipeline.source,
+    );
     let await_words = |text: &str, expected: &[&str]| {
         eventually(&expected.join(", "), || words(text, "--key k") == expected);
     };
@@ -145,7 +163,7 @@ fn a_verdict_follows_a_record_through_holds_requests_and_replays() {
 
     incident.run(0, "pending cancel --all --ticket OPS-1 --yes");
     await_words(
-        &incident.text,
+        &incident.fixture.text,
         &["dropped", "succeeded", "dead", "succeeded"],
     );
     let (word, detail) = verdicts(&text, "--key k").remove(3);
@@ -171,10 +189,10 @@ fn the_output_of_a_repeated_event_is_not_that_of_its_dead_letter() {
     send(&incident, "k", &[r#"{"id":"e","bad":1}"#, r#"{"id":"e"}"#]);
     incident.await_dead_letters(1);
     eventually("the repeat is handled", || {
-        words(&incident.text, "e") == ["dead", "succeeded"]
+        words(&incident.fixture.text, "e") == ["dead", "succeeded"]
     });
-    let first = format!("{}/0/0", incident.pipeline().source);
-    assert_eq!(words(&incident.text, &first), ["dead"]);
+    let first = format!("{}/0/0", incident.fixture.pipeline.source);
+    assert_eq!(words(&incident.fixture.text, &first), ["dead"]);
 }
 
 #[test]
@@ -187,8 +205,8 @@ fn a_search_that_is_cancelled_or_out_of_time_gives_no_wrong_verdict() {
             mono: Monotonic::default(),
         };
         let client = DlqClient::open(
-            &incident.topology,
-            incident.pipeline(),
+            &incident.fixture.topology,
+            &incident.fixture.pipeline,
             Arc::new(move || now),
         );
         let client = client.unwrap();
@@ -206,7 +224,7 @@ fn a_search_that_is_cancelled_or_out_of_time_gives_no_wrong_verdict() {
 
     let late = search(Scan::default().limited_to(Duration::ZERO)).unwrap();
     let incomplete = Vec::from_iter(late.coverage.incomplete().map(|it| it.topic.as_str()));
-    let pipeline = incident.pipeline();
+    let pipeline = &incident.fixture.pipeline;
     assert_eq!(
         incomplete,
         [pipeline.source.as_str(), pipeline.dead_letter.name.as_str()]
@@ -221,7 +239,8 @@ fn a_search_that_is_cancelled_or_out_of_time_gives_no_wrong_verdict() {
 
     // The dead letter topic is the only evidence against a success.
     let other = incident
+        .fixture
         .text
-        .replace("replication = 1", "replication = 1\nnames.dlq = 'missing'");
+        .replace(".topics]\n", ".topics]\nnames.dlq = 'missing'\n");
     assert_eq!(words(&other, "--key order-0"), ["unknown"]);
 }

@@ -39,7 +39,7 @@ fn every_command_that_stops_at_an_open_transaction_names_the_partition() {
         draft.tiers(&["20m"]).order("while-retrying = 'park'")
     });
     incident.send_dead_letters(1);
-    let (pipeline, case) = (incident.pipeline(), incident.case(0, 1));
+    let (pipeline, case) = (&incident.fixture.pipeline, incident.case(0, 1));
     let [dead, cases, tier, state] = [
         &pipeline.dead_letter,
         &pipeline.cases,
@@ -47,11 +47,11 @@ fn every_command_that_stops_at_an_open_transaction_names_the_partition() {
         &pipeline.state,
     ]
     .map(|topic| topic.name.as_str());
-    let jobs = incident.topology.jobs.name.as_str();
+    let jobs = incident.fixture.topology.jobs.name.as_str();
     let job = serde_json::json!({ "id": "slow", "pipeline": pipeline.name }).to_string();
     Kafka::shared().produce(jobs, None, &[(Some(b"job/slow"), Some(job.as_bytes()))]);
     let writer = open_transaction(&[dead, cases, tier, state, jobs]);
-    let counted = incident.text.replace(
+    let counted = incident.fixture.text.replace(
         "while-retrying = 'park'",
         "guard = 'contiguous'\nversion = { header = 'rev' }\ngap-timeout = '1h'",
     );
@@ -80,9 +80,9 @@ fn every_command_that_stops_at_an_open_transaction_names_the_partition() {
             let text = if command.contains("skip") {
                 &counted
             } else {
-                &incident.text
+                &incident.fixture.text
             };
-            scope.spawn(Kafka::with_shared(move || {
+            scope.spawn(move || {
                 let (_, stderr) = ends(text, *code, command);
                 let names = |topic: String| {
                     stderr
@@ -93,7 +93,7 @@ fn every_command_that_stops_at_an_open_transaction_names_the_partition() {
                     topics.iter().all(|topic| names(format!("`{topic}/0`"))),
                     "{command}: {stderr}"
                 );
-            }));
+            });
         }
     });
     writer.abort_transaction(BROKER_TIMEOUT).unwrap();
@@ -106,7 +106,7 @@ fn cases_from_before_the_cases_topic_was_recreated_are_reported_and_replayed_onl
     incident.run(0, "dlq close --all --as compensated --note refunded --yes");
     assert!(!incident.run(0, "dlq ls --state any").contains("history"));
 
-    let cases = incident.pipeline().cases.name.to_string();
+    let cases = incident.fixture.pipeline.cases.name.to_string();
     incident.restart_after(|draft| {
         Kafka::shared().delete(&cases);
         draft.apply(Kafka::shared());
@@ -157,8 +157,8 @@ fn retention_is_named_as_the_cause_when_a_dead_letter_has_outlived_its_case() {
     let incident = Incident::begin(1, |draft| draft);
     incident.send_dead_letters(1);
     let (letter, topic) = (
-        incident.dead_letters().remove(0),
-        incident.pipeline().dead_letter.name.as_str(),
+        incident.fixture.dead_letters().remove(0),
+        incident.fixture.pipeline.dead_letter.name.as_str(),
     );
     let headers = letter
         .headers

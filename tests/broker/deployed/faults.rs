@@ -4,10 +4,10 @@ use rdkafka::producer::{BaseProducer, Producer};
 use serde_json::json;
 
 use super::release::Release;
+use crate::fixture::{Plan, TestPipeline};
 use crate::process::eventually;
-use crate::refused::SASL_SETTINGS;
+use crate::rights::locked_broker;
 use crate::rights::{AclOperation, deny};
-use crate::scene::{Plan, TestPipeline};
 use crate::stopwatch::{Stopwatch, assert_within};
 use crate::support::{BROKER_TIMEOUT, Kafka};
 use crate::topology::TopologyBuilder;
@@ -17,15 +17,15 @@ const SECONDS: f64 = 15.0;
 
 #[test]
 fn a_wrong_password_fails_every_container_with_a_configuration_error() {
-    let kafka = Kafka::start_with(&SASL_SETTINGS);
-    let draft = TopologyBuilder::new(&kafka, 1)
+    let kafka = locked_broker();
+    let draft = TopologyBuilder::new(kafka, 1)
         .property("security.protocol", "\"SASL_PLAINTEXT\"")
         .property("sasl.mechanism", "\"PLAIN\"")
         .property("sasl.username", "\"admin\"")
         .property("sasl.password", "{ env = \"KAFKA_PASSWORD\" }");
     let with = |password| {
         Release::of(
-            &draft.text(&kafka),
+            &draft.text(kafka),
             &[],
             json!({ "secrets": { "values": { "KAFKA_PASSWORD": password } } }),
         )
@@ -44,8 +44,8 @@ fn a_wrong_password_fails_every_container_with_a_configuration_error() {
 
 #[test]
 fn without_brokers_a_pod_is_live_but_not_ready_and_gives_the_scaler_no_value() {
-    let scene = TestPipeline::on(Kafka::leaked(&[]), |draft| draft);
-    let release = Release::of(scene.text(), &[], json!({}));
+    let scene = TestPipeline::with_broker(Kafka::start().leak(), TopologyBuilder::default_timeouts);
+    let release = Release::of(&scene.text, &[], json!({}));
     let (mut pod, scale) = (release.start(0), format!("/scale/{}", scene.pipeline.name));
     release.until_ready(&pod);
     eventually("the scaler gets a value", || {
@@ -70,8 +70,8 @@ fn without_brokers_a_pod_is_live_but_not_ready_and_gives_the_scaler_no_value() {
 
 #[test]
 fn a_fenced_producer_is_recreated_and_counted_and_the_pod_stays_ready() {
-    let mut scene = TestPipeline::set("500ms");
-    let release = Release::of(scene.text(), &[], json!({}));
+    let scene = TestPipeline::set("500ms");
+    let release = Release::of(&scene.text, &[], json!({}));
     let pod = release.start(0);
     // A worker that is fenced right after its start assumes a duplicate instance.
     scene.wait_under_load("the worker is past its startup", |scene| {
@@ -107,8 +107,8 @@ fn a_fenced_producer_is_recreated_and_counted_and_the_pod_stays_ready() {
 
 #[test]
 fn a_fatal_client_error_exits_the_container_and_logs_the_cause() {
-    let mut scene = TestPipeline::on(acl_broker(), |draft| draft.tiers(&["500ms"]));
-    let release = Release::of(scene.text(), &[], json!({}));
+    let scene = TestPipeline::with_broker(acl_broker(), |draft| draft.tiers(&["500ms"]));
+    let release = Release::of(&scene.text, &[], json!({}));
     let mut pod = release.start(0);
     release.until_ready(&pod);
     for slot in [0, 1] {

@@ -5,12 +5,11 @@ use std::thread;
 use serde_json::{Value, json};
 
 use super::release::{Release, text};
+use crate::fixture::{Plan, TestPipeline};
 use crate::ledger::Role;
 use crate::process::eventually;
 use crate::readback;
-use crate::scene::{Plan, TestPipeline};
 
-use crate::source_grows::grow;
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
@@ -83,7 +82,7 @@ fn pods_start_after_the_source_gains_partitions() {
     let draft = draft(kafka).order("guard = \"latest\"\nversion.header = \"rev\"");
     let release = Release::of(&draft.text(kafka), &[], json!({}));
     release.hook().assert_exit(0, "done");
-    grow(kafka, &draft.source_topic(), 4);
+    kafka.grow(&draft.source_topic(), 4);
     eventually("the plan is not empty", || {
         release.exec(&["topics", "plan"]).code != 0
     });
@@ -138,10 +137,10 @@ fn the_scaler_counts_due_records_but_not_waiting_ones() {
 
 #[test]
 fn canaries_pass_through_a_tier_leave_no_lag_and_call_no_handler() {
-    let mut scene = TestPipeline::set("500ms");
+    let scene = TestPipeline::set("500ms");
     let app = scene.pipeline.group.split_once('.').unwrap().0.to_owned();
     scene.send(10, |_| Plan::Succeeds);
-    let release = Release::of(scene.text(), &[], json!({}));
+    let release = Release::of(&scene.text, &[], json!({}));
     // The canary has its own timeout of 55 s.
     release.test().assert_exit(0, "worker shut down gracefully");
 
@@ -153,12 +152,12 @@ fn canaries_pass_through_a_tier_leave_no_lag_and_call_no_handler() {
     let [source, tier, output] =
         ["source", "retry.1s", "output"].map(|role| format!("{group}.{role}"));
     assert_eq!(
-        [&source, &tier, &output].map(|topic| scene.kafka.read(topic).len()),
+        [&source, &tier, &output].map(|topic| scene.kafka.count(topic)),
         [3; 3]
     );
     let lanes = [(Role::Source, source), (Role::Tier(0), tier)];
     readback::committed_to_the_ends(scene.kafka.bootstrap(), &group, &lanes).unwrap();
-    assert_eq!(scene.handler.calls(), 0);
+    assert_eq!(scene.handler().calls(), 0);
 }
 
 #[test]

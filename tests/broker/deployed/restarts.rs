@@ -6,38 +6,31 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::release::{Pod, Release};
+use crate::fixture::origin_of;
+use crate::fixture::{KEYS, Plan, TestPipeline};
 use crate::group::members;
 use crate::process::eventually;
-use crate::scene::{KEYS, Plan, TestPipeline};
-use crate::size;
 use crate::stopwatch::{Stopwatch, assert_within};
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 use crate::transaction_log::transactional_ids;
 use crate::watermarks::Watermarks;
 
-/// A pipeline with the default session timeout.
-fn scene() -> TestPipeline {
-    TestPipeline::with(|draft| {
-        draft
-            .tiers(&["500ms"])
-            .workers("session-timeout", "\"15s\"")
-    })
-}
-
 /// The longest time that a record waited for the handler: since it was produced for the source, or
 /// since it was due for a tier.
 fn longest_stall(scene: &TestPipeline) -> f64 {
     let source = scene.kafka.read(scene.pipeline.source.as_str());
     let written = |id: &str| {
-        let mut numbers = id.rsplit('/').map(|number| number.parse::<i64>().unwrap());
+        let mut numbers = origin_of(id)
+            .rsplit('/')
+            .map(|number| number.parse::<i64>().unwrap());
         let (offset, partition) = (numbers.next().unwrap(), numbers.next().unwrap());
         let place = source.binary_search_by_key(&(partition, offset), |found| {
             (found.partition.into(), found.offset)
         });
         source[place.unwrap()].timestamp.unwrap()
     };
-    let starts = scene.handler.starts();
+    let starts = scene.handler().starts();
     let firsts = starts.iter().filter(|start| start.execution == 1);
     let millis = firsts
         .map(|start| start.at - start.due.unwrap_or_else(|| written(&start.event_id)))
@@ -51,7 +44,7 @@ fn roll(release: &Release, pods: &mut Vec<Pod>, has_left: impl Fn() -> bool) {
     for ordinal in (0..3).rev() {
         let (old, clock) = (pods.remove(0), Stopwatch::start());
         assert_eq!(old.process.end().code(), Some(0), "{}", old.log.contents());
-        assert!(clock.seconds() < release.grace_seconds());
+        assert_within("a pod shuts down", clock.seconds(), release.grace_seconds());
         assert!(has_left(), "the pod has left its group");
         pods.push(release.start(ordinal));
         release.until_ready(&pods[2]);
@@ -63,14 +56,14 @@ fn roll(release: &Release, pods: &mut Vec<Pod>, has_left: impl Fn() -> bool) {
 }
 
 fn rolls_without_a_stall(files: &[&str]) {
-    let mut scene = scene();
-    let release = Release::of(scene.text(), files, json!({}));
+    let scene = TestPipeline::set("500ms");
+    let release = Release::of(&scene.text, files, json!({}));
     let mut pods: Vec<Pod> = (0..3).rev().map(|ordinal| release.start(ordinal)).collect();
     pods.iter().for_each(|pod| release.until_ready(pod));
     let (kafka, group) = (scene.kafka, scene.pipeline.group.clone());
     let has_left = || members(kafka, &group).len() == 2;
     thread::scope(|scope| {
-        let rolling = scope.spawn(Kafka::with_shared(|| roll(&release, &mut pods, has_left)));
+        let rolling = scope.spawn(|| roll(&release, &mut pods, has_left));
         while !rolling.is_finished() {
             scene.send(KEYS, Plan::mixed);
             thread::sleep(Duration::from_millis(100));
@@ -93,21 +86,26 @@ fn rolls_without_a_stall(files: &[&str]) {
 
 #[test]
 fn sigterm_under_load_aborts_no_transaction_and_leaves_the_group() {
-    let mut scene = scene();
-    let (release, kafka) = (Release::of(scene.text(), &[], json!({})), scene.kafka);
+    let scene = TestPipeline::set("500ms");
+    let (release, kafka) = (Release::of(&scene.text, &[], json!({})), scene.kafka);
     let pod = release.start(0);
     scene.send(20_000, Plan::mixed);
     eventually("records are being processed", || {
-        scene.handler.calls() > 2_000
+        scene.handler().calls() > 2_000
     });
     let clock = Stopwatch::start();
     assert_eq!(pod.process.end().code(), Some(0), "{}", pod.log.contents());
-    assert!(clock.seconds() < release.grace_seconds() && !scene.is_drained());
+    assert_within(
+        "the pod shuts down",
+        clock.seconds(),
+        release.grace_seconds(),
+    );
+    assert!(!scene.is_drained());
     assert!(members(kafka, &scene.pipeline.group).is_empty());
-    for topic in [scene.output(), scene.tier(), scene.dead_letters()] {
+    for topic in [scene.output(), scene.tier(0), scene.dlq()] {
         assert_eq!(
             kafka.read_uncommitted(topic).len(),
-            kafka.read(topic).len(),
+            kafka.count(topic),
             "nothing in {topic} is aborted"
         );
     }
@@ -127,13 +125,8 @@ fn a_rolling_restart_of_static_members_repeats_nothing_and_stalls_no_lane() {
 
 #[test]
 fn a_restarted_container_aborts_the_transaction_that_its_kill_left_open() {
-    let long_timeouts = |draft: TopologyBuilder| {
-        draft
-            .workers("session-timeout", "\"60s\"")
-            .workers("transaction-timeout", "\"50s\"")
-    };
-    let mut scene = TestPipeline::with(|draft| long_timeouts(draft.tiers(&["500ms"])));
-    let release = Release::of(scene.text(), &["values-ha.yaml"], json!({}));
+    let scene = TestPipeline::set("500ms");
+    let release = Release::of(&scene.text, &["values-ha.yaml"], json!({}));
     let (pod, outputs) = (
         release.start(1),
         Watermarks::of(scene.kafka, scene.output()),
@@ -151,37 +144,16 @@ fn a_restarted_container_aborts_the_transaction_that_its_kill_left_open() {
 }
 
 #[test]
-fn in_edition_2_a_killed_container_resumes_without_waiting_for_the_session_timeout() {
-    // The gate's bound is generous, so its session timeout is longer than the default.
-    let pause = pause_after_a_kill("edition = 2", size::either("60s", "15s"));
-    assert_within("edition 2: output resumes", pause, 5.0);
-    if size::is_full() {
-        let dynamic = pause_after_a_kill("", "15s");
-        println!("edition 1: output resumes: {dynamic:.2} s");
-        assert!(dynamic > pause);
-    }
-}
-
-/// Seconds from SIGKILL until the restarted pod has committed a result, including its init
-/// containers.
-fn pause_after_a_kill(edition: &str, session: &str) -> f64 {
-    let kafka = Kafka::shared();
-    let draft = TopologyBuilder::new(kafka, 1).workers("session-timeout", &format!("{session:?}"));
-    draft.create(kafka);
-    let release = Release::of(&format!("{edition}\n{}", draft.text(kafka)), &[], json!({}));
-    let process_record = |number: usize| {
-        kafka.produce(&draft.source_topic(), None, &[(None, Some(b"order"))]);
-        eventually("the record has a result", || {
-            kafka.read(&draft.output_topic()).len() == number
-        });
-    };
+fn a_killed_container_resumes_without_waiting_for_the_session_timeout() {
+    let payments = TestPipeline::of(&TopologyBuilder::new(Kafka::shared(), 1));
+    let release = Release::of(&payments.text, &[], json!({}));
     let pod = release.start(0);
-    process_record(1);
+    payments.produce([("first", "order")]);
+    payments.await_outputs(1);
     pod.process.kill();
-
     let (clock, pod) = (Stopwatch::start(), release.start(0));
-    process_record(2);
-    let pause = clock.seconds();
+    payments.produce([("second", "order")]);
+    payments.await_outputs(2);
+    assert_within("output resumes", clock.seconds(), 5.0);
     assert_eq!(pod.process.end().code(), Some(0));
-    pause
 }

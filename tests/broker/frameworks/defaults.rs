@@ -16,6 +16,7 @@ use crate::server::Reply;
 use crate::server::answer;
 use crate::size;
 use crate::stopwatch::Stopwatch;
+use crate::stopwatch::assert_within;
 use crate::support::Kafka;
 
 #[test]
@@ -90,12 +91,12 @@ fn a_409_after_a_timeout_is_retried() {
 }
 
 #[test]
-fn a_run_of_500s_delays_the_records_behind_it_by_at_most_ten_seconds() {
+fn a_run_of_500s_does_not_block_the_records_behind_it() {
     bad_records_do_not_block_good_ones(500);
 }
 
 #[test]
-fn a_run_of_422s_delays_the_records_behind_it_by_at_most_ten_seconds() {
+fn a_run_of_422s_does_not_block_the_records_behind_it() {
     bad_records_do_not_block_good_ones(422);
 }
 
@@ -130,9 +131,10 @@ fn bad_records_do_not_block_good_ones(code: u16) {
         .windows(2)
         .map(|two| two[1].0 - two[0].0);
     let delay: f64 = gaps.filter(|gap| *gap > PAUSE_SECONDS).sum();
-    assert!(
-        delay <= 10.0,
-        "{BAD} responses with status {code} paused the calls for {delay:.1} s"
+    assert_within(
+        &format!("the pauses after {BAD} responses {code}"),
+        delay,
+        10.0,
     );
     pipeline.await_fates();
     worker.stop();
@@ -144,7 +146,7 @@ fn bad_records_do_not_block_good_ones(code: u16) {
 
 #[test]
 fn a_rebalance_waits_for_running_calls() {
-    for edition in size::either(&[Edition::One][..], &[Edition::One, Edition::Two]) {
+    for edition in size::either(&[Edition::Two][..], &[Edition::One, Edition::Two]) {
         second_worker_joins_during_calls(*edition);
     }
 }
@@ -153,7 +155,7 @@ fn a_rebalance_waits_for_running_calls() {
 fn second_worker_joins_during_calls(edition: Edition) {
     // The calls outlast a third of the session timeout plus the heartbeats of both rounds of the
     // rebalance.
-    let (session, call_seconds) = size::either(("'6s'", 6), ("'15s'", 12));
+    let call_seconds = size::either(8, 12);
     let (release, released) = watch::channel(false);
     let handler = Stub::start(move |request| {
         let mut released = released.clone();
@@ -165,12 +167,9 @@ fn second_worker_joins_during_calls(edition: Edition) {
     let topology = Quickstart::new(edition, handler.url()).partitions(2).set(
         "handler.http",
         "timeout",
-        "'30s'",
+        "'2m'",
     );
-    let (kafka, pipeline) = (
-        Kafka::shared(),
-        topology.set("workers", "session-timeout", session).create(),
-    );
+    let (kafka, pipeline) = (Kafka::shared(), topology.create());
     for (partition, key) in [(0, "anna"), (1, "ben"), (0, "anna"), (1, "ben")] {
         pipeline.send_to(partition, key);
     }
@@ -214,7 +213,7 @@ fn a_response_may_be_as_large_as_fits_the_output_topic_compressed() {
     let response = "0123456789".repeat(200_000).into_bytes();
     let body = response.clone();
     let handler = Stub::start(move |_| ready(answer(200, &["content-type: text/plain"], &body)));
-    for edition in size::either(&[Edition::One][..], &[Edition::One, Edition::Two]) {
+    for edition in size::either(&[Edition::Two][..], &[Edition::One, Edition::Two]) {
         let topology =
             Quickstart::new(*edition, handler.url()).output_config("max.message.bytes", "200000");
         let (pipeline, records) = (topology.create(), size::records(2));

@@ -44,7 +44,10 @@ fn a_burst_of_throttled_records_does_not_delay_the_records_behind_it() {
 #[test]
 fn hung_calls_do_not_delay_other_keys_of_a_quiet_pipeline() {
     let app = started(FAST);
-    let pipeline = Quickstart::readme(&app.url()).create();
+    // The hung calls never time out, so the others must pass them.
+    let pipeline = Quickstart::readme(&app.url())
+        .set("handler.http", "timeout", "'1h'")
+        .create();
     let _worker = pipeline.run(0);
     for sent in 1..=20 {
         pipeline.send(1);
@@ -75,9 +78,8 @@ fn a_service_that_is_down_does_not_delay_the_route_to_another() {
     pipeline.send(1_000);
     let worker = pipeline.run(0);
     let seconds = await_accepted(&healthy, 400);
-    // This is mostly CPU time, so a busy machine needs more than the usual allowance.
-    let limit = size::either(10.0, 3.0);
-    assert_within("the healthy service gets its 400 records", seconds, limit);
+
+    assert_within("the healthy service gets its 400 records", seconds, 3.0);
     assert_only_results(&pipeline, 400);
     let server = format!("route to {}: ", down.url().split('/').nth(2).unwrap());
     eventually("the log names the server", || worker.has_logged(&server));

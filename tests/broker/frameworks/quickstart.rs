@@ -1,14 +1,10 @@
 //! The README's topology on the shared broker: sends numbered orders and checks their results.
 
 use std::collections::{BTreeMap, HashSet};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use rdkafka::consumer::BaseConsumer;
-use rdkafka::error::KafkaError;
-use rdkafka::message::Message;
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
@@ -16,8 +12,6 @@ use serde_json::{Value, json};
 
 use crate::binary::{Binary, CapturedLog};
 use crate::control::redrive;
-use crate::found::Isolation;
-use crate::found::reader;
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::readme;
@@ -137,28 +131,15 @@ impl Quickstart {
         let (code, stdout, stderr) = redrive(&text, &["topics", "apply"]);
         assert_eq!(code, Some(0), "{stdout}{stderr}");
         let dead_letters = compiled.dead_letter.name.to_string();
-        let reader = reader(
-            kafka.bootstrap(),
-            &[&output, &dead_letters],
-            Isolation::Committed,
-        )
-        .unwrap();
-        let (fates, sent) = (
-            Mutex::new(Fates {
-                reader,
-                keys: Vec::new(),
-            }),
-            AtomicUsize::new(0),
-        );
+
         Pipeline {
             source,
             group: compiled.group,
             output,
             dead_letters,
             text,
-            sent,
+            sent: AtomicUsize::new(0),
             is_catching_up: AtomicBool::new(false),
-            fates,
         }
     }
 
@@ -184,7 +165,6 @@ pub(super) struct Pipeline {
     pub(super) text: String,
     sent: AtomicUsize,
     is_catching_up: AtomicBool,
-    fates: Mutex<Fates>,
 }
 
 impl Pipeline {
@@ -243,7 +223,7 @@ impl Pipeline {
             1.0 / f64::from(u32::try_from(rate).unwrap()),
         );
         thread::scope(|scope| {
-            let (scenario, mut due) = (scope.spawn(Kafka::with_shared(scenario)), 0.0);
+            let (scenario, mut due) = (scope.spawn(scenario), 0.0);
             let mut finished = 0;
             while !scenario.is_finished() {
                 let is_behind = self.is_catching_up.load(Ordering::SeqCst)
@@ -273,7 +253,7 @@ impl Pipeline {
 
     /// The number of results and dead letters so far.
     pub(super) fn fates(&self) -> usize {
-        self.fates.lock().unwrap().poll().len()
+        Kafka::shared().count(&self.output) + Kafka::shared().count(&self.dead_letters)
     }
 
     /// Waits until there are as many results and dead letters as orders.
@@ -288,11 +268,10 @@ impl Pipeline {
     pub(super) fn catch_up(&self) {
         self.is_catching_up.store(true, Ordering::SeqCst);
         let mut open: HashSet<_> = (0..self.sent.load(Ordering::SeqCst)).map(key_of).collect();
-        let mut checked = 0;
+
         eventually("the earlier orders are results or dead letters", || {
-            for key in &self.fates.lock().unwrap().poll()[checked..] {
-                open.remove(key);
-                checked += 1;
+            for record in self.results().into_iter().chain(self.dead_letters()) {
+                open.remove(str::from_utf8(&record.key.unwrap()).unwrap());
             }
             open.is_empty()
         });
@@ -407,29 +386,6 @@ struct Log(CapturedLog);
 impl Drop for Log {
     fn drop(&mut self) {
         println!("{}", self.0.contents());
-    }
-}
-
-/// Follows the output and the dead letter topic. Reading them from the start at every check would
-/// load the broker.
-struct Fates {
-    reader: BaseConsumer,
-    keys: Vec<String>,
-}
-
-impl Fates {
-    /// The keys of all records that are committed by now.
-    fn poll(&mut self) -> &[String] {
-        while let Some(polled) = self.reader.poll(Duration::ZERO) {
-            match polled {
-                Ok(record) => self
-                    .keys
-                    .push(String::from_utf8_lossy(record.key().unwrap()).into_owned()),
-                Err(KafkaError::PartitionEOF(_)) => {}
-                Err(error) => panic!("reading results and dead letters: {error}"),
-            }
-        }
-        &self.keys
     }
 }
 

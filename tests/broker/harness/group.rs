@@ -1,11 +1,15 @@
-//! Inspects a consumer group and removes members from it.
+//! Inspects and configures a consumer group, and removes members from it.
 
 use std::collections::BTreeSet;
+use std::ffi::CString;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::ptr;
+use std::time::Duration;
 
-use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::producer::{BaseProducer, Producer};
+use rdkafka::{TopicPartitionList, bindings as c};
 use redrive_core::position::CommitMark;
 use redrive_kafka::admin::group_info::retry_request;
 
@@ -13,7 +17,7 @@ use crate::support::{BROKER_TIMEOUT, Kafka};
 
 /// The ids of the group's members.
 pub(crate) fn members(kafka: &Kafka, group: &str) -> Vec<String> {
-    let client: BaseConsumer = kafka.config().create().expect("make a client");
+    let client = kafka.group_client(group);
     // The coordinator of a freshly started broker may still be loading.
     retry_request(|| client.fetch_group_list(Some(group), BROKER_TIMEOUT))
         .expect("describe the group")
@@ -26,7 +30,7 @@ pub(crate) fn members(kafka: &Kafka, group: &str) -> Vec<String> {
 
 /// The ids of the group's members, or `None` until all have their assignments.
 pub(crate) fn settled_members(kafka: &Kafka, group: &str) -> Option<Vec<String>> {
-    let client: BaseConsumer = kafka.config().create().expect("make a client");
+    let client = kafka.group_client(group);
     // The request fails during coordinator discovery.
     let groups = client.fetch_group_list(Some(group), BROKER_TIMEOUT).ok()?;
     let group = groups
@@ -44,7 +48,7 @@ pub(crate) fn settled_members(kafka: &Kafka, group: &str) -> Option<Vec<String>>
 
 /// Whether the group has `count` members with equally many partitions.
 pub(crate) fn is_balanced(kafka: &Kafka, group: &str, count: usize) -> bool {
-    let client: BaseConsumer = kafka.config().create().expect("make a client");
+    let client = kafka.group_client(group);
     // The coordinator of a freshly started broker may still be loading.
     let Ok(groups) = client.fetch_group_list(Some(group), BROKER_TIMEOUT) else {
         return false;
@@ -76,11 +80,7 @@ pub(crate) fn marks(
     topic: &str,
     partitions: i32,
 ) -> Option<Vec<CommitMark>> {
-    let consumer: BaseConsumer = kafka
-        .config()
-        .set("group.id", group)
-        .create()
-        .expect("make a client");
+    let consumer = kafka.group_client(group);
     let mut list = TopicPartitionList::new();
     list.add_partition_range(topic, 0, partitions - 1);
     let committed = consumer.committed_offsets(list, BROKER_TIMEOUT).ok()?;
@@ -107,6 +107,25 @@ fn given(assignment: &[u8]) -> i32 {
     name.and_then(|length| number(8 + length)).unwrap_or(0)
 }
 
+/// Does at once what the timeouts would do after a process with one worker was killed: aborts its
+/// transactions, and removes it from the group if it is a static member.
+pub(crate) fn expire(kafka: &Kafka, group: &str, instance: u32) {
+    let worker = format!("{group}.{instance}.0");
+    for slot in 0..2 {
+        let mut config = kafka.config();
+        config.set("transactional.id", format!("{worker}.{slot}"));
+        let producer: BaseProducer = config.create().expect("create a producer");
+        producer
+            .init_transactions(BROKER_TIMEOUT)
+            .expect("fence the worker");
+    }
+    let members = members(kafka, group).into_iter();
+    members
+        .filter(|id| id.starts_with(&worker))
+        .for_each(|id| expel(kafka, group, &id));
+}
+
+/// Removes all members from the group without waiting for their sessions to expire.
 pub(crate) fn expel_members(kafka: &Kafka, group: &str) {
     for member in members(kafka, group) {
         expel(kafka, group, &member);
@@ -137,4 +156,31 @@ fn expel(kafka: &Kafka, group: &str, member: &str) {
         matches!(answer[12..], [0, 0 | 25]),
         "the broker refuses to let {member} go: {answer:?}"
     );
+}
+
+/// Sets a group's session timeout under the consumer protocol. The broker applies it a little later.
+#[expect(
+    unsafe_code,
+    reason = "the safe API cannot change a group's configuration"
+)]
+pub(crate) fn set_session_timeout(kafka: &Kafka, group: &str, timeout: Duration) {
+    let millis = CString::new(timeout.as_millis().to_string()).unwrap();
+    let client: BaseConsumer = kafka.config().create().unwrap();
+    let (client, group) = (client.client().native_ptr(), CString::new(group).unwrap());
+    // SAFETY: the client and the strings outlive the calls, and each object is destroyed once.
+    unsafe {
+        let kind = c::rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_GROUP;
+        let mut resource = c::rd_kafka_ConfigResource_new(kind, group.as_ptr());
+        c::rd_kafka_error_destroy(c::rd_kafka_ConfigResource_add_incremental_config(
+            resource,
+            c"consumer.session.timeout.ms".as_ptr(),
+            c::rd_kafka_AlterConfigOpType_t::RD_KAFKA_ALTER_CONFIG_OP_TYPE_SET,
+            millis.as_ptr(),
+        ));
+        let queue = c::rd_kafka_queue_new(client);
+        c::rd_kafka_IncrementalAlterConfigs(client, &raw mut resource, 1, ptr::null(), queue);
+        c::rd_kafka_event_destroy(c::rd_kafka_queue_poll(queue, 60_000));
+        c::rd_kafka_queue_destroy(queue);
+        c::rd_kafka_ConfigResource_destroy(resource);
+    }
 }

@@ -3,16 +3,16 @@
 pub(crate) mod bank;
 pub(crate) mod binary;
 pub(crate) mod fail_point_switch;
+pub(crate) mod fixture;
 pub(crate) mod group;
 pub(crate) mod leaders;
-pub(crate) mod payments;
 pub(crate) mod port;
 pub(crate) mod process;
 pub(crate) mod produce;
 pub(crate) mod program;
 pub(crate) mod proxy;
 pub(crate) mod rights;
-pub(crate) mod scene;
+
 pub(crate) mod small_disk;
 pub(crate) mod stopwatch;
 pub(crate) mod topology;

@@ -1,6 +1,6 @@
 //! A broker behind a proxy that can drop or delay requests and responses.
 //!
-//! The broker advertises the proxy's address, so all clients connect through it. Except for
+//! The proxy puts its own port into the responses that name the broker, so clients stay on it. Except for
 //! metadata, the proxy parses only headers: a request's API key, correlation id and client id, and
 //! a response's correlation id.
 
@@ -60,10 +60,13 @@ pub(crate) struct FaultGuard {
     number: u64,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Rules {
     state: Mutex<State>,
     changed: Condvar,
+    /// The two addresses, as responses encode them.
+    broker: Vec<u8>,
+    proxy: Vec<u8>,
 }
 
 #[derive(Debug, Default)]
@@ -87,12 +90,13 @@ struct Rule {
 #[derive(Debug)]
 pub(crate) struct Proxy {
     pub(crate) kafka: Kafka,
-    pub(crate) address: SocketAddr,
+
     rules: Arc<Rules>,
 }
 
 impl Proxy {
-    /// The proxy that the tests of this process share. Each fault affects only one pipeline.
+    /// The proxy of this process. Its broker has few tests, whose timeouts are short, so they can read
+    /// its transaction log and its offset log to the end.
     pub(crate) fn shared() -> &'static Self {
         static SHARED: OnceLock<Proxy> = OnceLock::new();
         SHARED.get_or_init(Self::start)
@@ -101,21 +105,25 @@ impl Proxy {
     fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port for the proxy");
         let address = listener.local_addr().expect("its address");
-        // Clients do not use the controller listener, so its address is unchanged.
-        let kafka = Kafka::start_with(&[&format!("advertised.listeners=CLIENT://{address}")]);
-        let (rules, broker) = (Arc::new(Rules::default()), kafka.bootstrap().to_owned());
+        let kafka = Kafka::long_lived("proxied", &[], |launcher| launcher.start(Vec::new(), &[]));
+        let broker: SocketAddr = kafka.bootstrap().parse().expect("one address");
+        let rules = Arc::new(Rules {
+            state: Mutex::default(),
+            changed: Condvar::new(),
+            broker: encoded(broker),
+            proxy: encoded(address),
+        });
         let theirs = Arc::clone(&rules);
-        // The thread runs until the process exits, like the broker.
+        // The thread runs until the process exits.
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
-                if let Ok(broker) = TcpStream::connect(&broker) {
+                if let Ok(broker) = TcpStream::connect(broker) {
                     connect(&theirs, client, broker).expect("a second handle of a connection");
                 }
             }
         });
         Self {
-            kafka,
-            address,
+            kafka: kafka.through(address.to_string()),
             rules,
         }
     }
@@ -183,6 +191,14 @@ impl Rules {
         found.map(|(number, rule)| (*number, rule.fault))
     }
 
+    /// Replaces the broker's address, which Metadata and FindCoordinator responses have at their start.
+    fn redirect(&self, response: &mut [u8]) {
+        let mut start = response.windows(self.broker.len()).take(64);
+        if let Some(at) = start.position(|bytes| bytes == self.broker) {
+            response[at..at + self.proxy.len()].copy_from_slice(&self.proxy);
+        }
+    }
+
     fn meet(&self, number: u64) {
         if let Some(rule) = self.lock().open.get_mut(&number) {
             rule.met += 1;
@@ -201,6 +217,8 @@ impl Rules {
 type Awaited = Mutex<BTreeMap<i32, (u64, Fault)>>;
 
 fn connect(rules: &Arc<Rules>, client: TcpStream, broker: TcpStream) -> io::Result<()> {
+    client.set_nodelay(true)?;
+    broker.set_nodelay(true)?;
     let awaited = Arc::new(Awaited::default());
     let (to_broker, to_client) = (
         broker.try_clone()?,
@@ -282,7 +300,8 @@ fn answers(
     client: &Arc<Mutex<TcpStream>>,
 ) -> io::Result<()> {
     loop {
-        let frame = frame(&mut broker)?;
+        let mut frame = frame(&mut broker)?;
+        rules.redirect(&mut frame);
         let correlation = i32_at(&frame, 0).unwrap_or_default();
         let fault = awaited
             .lock()
@@ -321,6 +340,12 @@ fn answers(
 fn without_brokers(answer: &[u8]) -> Vec<u8> {
     let (head, cluster_id, topics) = (&answer[..9], &answer[30..53], &answer[57..]);
     [head, &[1], cluster_id, &(-1_i32).to_be_bytes(), topics].concat()
+}
+
+/// A host and a port, without the length of the host.
+fn encoded(address: SocketAddr) -> Vec<u8> {
+    let port = i32::from(address.port()).to_be_bytes();
+    [address.ip().to_string().as_bytes(), &port].concat()
 }
 
 /// Reads one length-prefixed frame.

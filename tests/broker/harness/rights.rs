@@ -20,7 +20,6 @@ use serde_json::Value;
 
 use crate::dead_letters::incident::ends;
 use crate::process::eventually;
-use crate::refused::SASL_SETTINGS;
 use crate::support::{BROKER_TIMEOUT, Kafka};
 
 /// The broker properties that enable ACLs.
@@ -40,13 +39,18 @@ pub(crate) const LOGIN: [(&str, &str); 2] = [
 pub(crate) fn locked_broker() -> &'static Kafka {
     static BROKER: OnceLock<Kafka> = OnceLock::new();
     BROKER.get_or_init(|| {
-        let [listeners, mechanism, mechanisms, admin] = SASL_SETTINGS;
-        let users = ["worker", "operator", "provisioner"].map(|it| format!(" user_{it}=\"right\""));
-        let users = admin.replace(';', &(users.concat() + ";"));
-        let authorizer = [ACL_PROPERTIES[0], "super.users=User:admin;User:ANONYMOUS"];
-        Kafka::start_with(&[&[listeners, mechanism, mechanisms, &users], &authorizer[..]].concat())
-            .with_login(&LOGIN)
-            .with_login(&[("sasl.username", "admin"), ("sasl.password", "right")])
+        let properties = [
+    "listener.security.protocol.map=CLIENT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+    "sasl.mechanism.inter.broker.protocol=PLAIN",
+    "listener.name.client.sasl.enabled.mechanisms=PLAIN",
+    "listener.name.client.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \
+     username=\"admin\" password=\"right\" user_admin=\"right\" user_worker=\"right\" user_operator=\"right\" \
+     user_provisioner=\"right\";",
+    ACL_PROPERTIES[0],
+    "super.users=User:admin;User:ANONYMOUS",
+];
+        let login = [LOGIN, [("sasl.username", "admin"), ("sasl.password", "right")]].concat();
+        Kafka::long_lived("locked", &login, |launcher| launcher.start(Vec::new(), &properties))
     })
 }
 

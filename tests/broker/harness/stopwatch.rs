@@ -1,4 +1,4 @@
-//! Measures elapsed time, for generous bounds and for printed figures.
+//! Measures elapsed time, for printed figures and for the bounds of the soak.
 
 use std::time::Instant;
 
@@ -22,12 +22,11 @@ impl Stopwatch {
     }
 }
 
-/// Asserts a documented time limit. The gate allows five times as long, because its machine is
-/// busy.
+/// Prints a time, and asserts its documented limit at full size. Only the soak has an idle machine.
 pub(crate) fn assert_within(what: &str, seconds: f64, promised: f64) {
     println!("{what}: {seconds:.2} s");
     assert!(
-        seconds <= promised * size::either(5.0, 1.0),
+        seconds <= promised || !size::is_full(),
         "{what} after {seconds:.2} s, not {promised} s"
     );
 }

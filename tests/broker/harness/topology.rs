@@ -2,13 +2,28 @@
 
 use std::io::Write as _;
 use std::process::{Command, Output};
+use std::time::Duration;
 
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 
+use crate::group::set_session_timeout;
 use crate::support::Kafka;
 
-/// A pipeline builder with small, fast defaults.
+/// The timeouts of most tests. They outlast the longest wait of a test, so none can fire.
+const LONG_SESSION: Duration = Duration::from_secs(300);
+const LONG_TRANSACTION: &str = "4m";
+const LONG_CALL: &str = "2m";
+/// redrive's default under the classic protocol.
+const DEFAULT_SESSION: Duration = Duration::from_secs(15);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Timeouts {
+    Long,
+    Default,
+}
+
+/// Builds a pipeline of edition 2 with every default, except for longer timeouts.
 #[derive(Clone, Debug)]
 pub(crate) struct TopologyBuilder {
     /// Unique, because a transaction that one test leaves open on the audit or jobs topic of an app
@@ -18,6 +33,8 @@ pub(crate) struct TopologyBuilder {
     source: Option<String>,
     start: String,
     handler: Option<String>,
+    /// Further keys of an HTTP handler.
+    handler_keys: Vec<String>,
     fail: Vec<String>,
     tiers: Vec<String>,
     retry: Vec<String>,
@@ -28,16 +45,16 @@ pub(crate) struct TopologyBuilder {
     properties: Vec<String>,
     /// The table `schema-registry`, if any.
     registry: String,
-    drain: &'static str,
+    timeouts: Timeouts,
     protocol: &'static str,
-    /// Additional keys of `workers`. They may override the default session timeout.
+    /// Additional keys of `workers`. They override [`Self::timeouts`].
     workers: Vec<String>,
     listen: String,
     /// Further keys of `http`.
     http: String,
     /// The line that sets the edition, if any.
-    edition: String,
-    partitions: i32,
+    edition: &'static str,
+    pub(crate) partitions: i32,
 }
 
 impl TopologyBuilder {
@@ -50,6 +67,7 @@ impl TopologyBuilder {
             source: None,
             start,
             handler: None,
+            handler_keys: Vec::new(),
             fail: Vec::new(),
             tiers: Vec::new(),
             retry: Vec::new(),
@@ -57,12 +75,12 @@ impl TopologyBuilder {
             order: String::new(),
             properties: Vec::new(),
             registry: String::new(),
-            drain: "5s",
+            timeouts: Timeouts::Long,
             protocol: "classic",
             workers: Vec::new(),
             listen: "127.0.0.1:0".to_owned(),
             http: String::new(),
-            edition: String::new(),
+            edition: "edition = 2\n",
             partitions,
         }
     }
@@ -92,16 +110,25 @@ impl TopologyBuilder {
 
     /// A handler behind HTTP.
     pub(crate) fn http(self, url: &str) -> Self {
-        self.http_with(url, "2m", &[])
+        self.http_with(url, LONG_CALL, &[])
     }
 
     /// A handler behind HTTP with this timeout and further keys, each with its value as TOML.
     pub(crate) fn http_with(mut self, url: &str, timeout: &str, keys: &[&str]) -> Self {
-        let keys: String = keys.iter().flat_map(|key| [", ", key]).collect();
-        self.handler = Some(format!(
-            "http = {{ url = \"{url}\", timeout = \"{timeout}\"{keys} }}"
-        ));
+        self.handler = Some(format!("http.url = \"{url}\""));
+        self.handler_keys = vec![format!("timeout = \"{timeout}\"")];
+        keys.iter().fold(self, |draft, key| draft.handler_key(key))
+    }
+
+    /// A further key of the HTTP handler, with its value as TOML.
+    pub(crate) fn handler_key(mut self, line: &str) -> Self {
+        self.handler_keys.push(line.to_owned());
         self
+    }
+
+    /// Lets all calls start at once, for a test that holds the responses until they have.
+    pub(crate) fn without_adaptive_concurrency(self) -> Self {
+        self.handler_key("adaptive-concurrency = false")
     }
 
     /// A further key of `retry`, with its value as TOML.
@@ -140,8 +167,18 @@ impl TopologyBuilder {
         self
     }
 
-    /// Sets the group protocol. With `consumer`, the broker sets the session timeout, so the
-    /// transaction timeout defaults to a lower value, 4 s.
+    /// Uses the default session and transaction timeouts, for a test that causes one of them.
+    pub(crate) const fn default_timeouts(mut self) -> Self {
+        self.timeouts = Timeouts::Default;
+        self
+    }
+
+    /// Turns off static membership, which is the default for a process with an instance number.
+    pub(crate) fn dynamic(self) -> Self {
+        self.workers("static-membership", "false")
+    }
+
+    /// Sets the group protocol.
     pub(crate) const fn protocol(mut self, protocol: &'static str) -> Self {
         self.protocol = protocol;
         self
@@ -154,9 +191,8 @@ impl TopologyBuilder {
     }
 
     /// Sets the drain timeout of a graceful shutdown.
-    pub(crate) const fn drain(mut self, drain: &'static str) -> Self {
-        self.drain = drain;
-        self
+    pub(crate) fn drain(self, drain: &str) -> Self {
+        self.workers("drain", &format!("{drain:?}"))
     }
 
     /// Sets the listen address for probes.
@@ -171,8 +207,8 @@ impl TopologyBuilder {
         self
     }
 
-    pub(crate) fn edition(mut self, edition: u32) -> Self {
-        self.edition = format!("edition = {edition}\n");
+    pub(crate) const fn edition_1(mut self) -> Self {
+        self.edition = "";
         self
     }
 
@@ -213,7 +249,6 @@ impl TopologyBuilder {
             start,
             tiers,
             order,
-            drain,
             listen,
             http,
             edition,
@@ -224,14 +259,19 @@ impl TopologyBuilder {
         let source = self.source_topic();
         let passthrough = || format!("passthrough = {{ fail = [{}] }}", self.fail.join(", "));
         let handler = self.handler.clone().unwrap_or_else(passthrough);
+        let handler_keys: String = self
+            .handler_keys
+            .iter()
+            .flat_map(|key| ["\nhttp.", key])
+            .collect();
         let mut workers = self.workers.concat();
-        let told = |key: &str| self.workers.iter().any(|line| line.starts_with(key));
-        match *protocol {
-            "consumer" if !told("transaction-timeout") => {
-                workers.push_str("transaction-timeout = \"4s\"\n")
+        if self.timeouts == Timeouts::Long && !workers.contains("session-timeout") {
+            if !workers.contains("transaction-timeout") {
+                workers += &format!("transaction-timeout = \"{LONG_TRANSACTION}\"\n");
             }
-            "classic" if !told("session-timeout") => workers.push_str("session-timeout = \"6s\"\n"),
-            _ => {}
+            if *protocol == "classic" {
+                workers += &format!("session-timeout = \"{}s\"\n", LONG_SESSION.as_secs());
+            }
         }
         let (tiers, retry, properties) = (
             tiers.join(", "),
@@ -258,28 +298,37 @@ start = {start}
 output = "{name}.out"
 {keys}
 [pipeline.{name}.handler]
-{handler}
+{handler}{handler_keys}
 
 [pipeline.{name}.retry]
 tiers = [{tiers}]
-deadline = "1h"
 {retry}
 [pipeline.{name}.order]
 {order}
 [pipeline.{name}.topics]
-replication = 1
 
 [pipeline.{name}.workers]
-drain = "{drain}"
 {workers}"#
         )
     }
 
+    pub(crate) fn compile(&self, kafka: &Kafka) -> Topology {
+        let topology = Topology::compile(&self.text(kafka), "test.toml", &Process);
+        topology.unwrap_or_else(|diagnostics| panic!("{diagnostics}"))
+    }
+
     /// Creates the topics and returns the compiled topology.
     pub(crate) fn create(&self, kafka: &Kafka) -> Topology {
-        let topology = Topology::compile(&self.text(kafka), "test.toml", &Process);
-        let topology = topology.unwrap_or_else(|diagnostics| panic!("{diagnostics}"));
+        let topology = self.compile(kafka);
         for pipeline in &topology.pipelines {
+            // The broker applies its metadata in order, so it has this once it has the topics.
+            if self.protocol == "consumer" {
+                let session = match self.timeouts {
+                    Timeouts::Long => LONG_SESSION,
+                    Timeouts::Default => DEFAULT_SESSION,
+                };
+                set_session_timeout(kafka, &pipeline.group, session);
+            }
             if self.source.is_none() {
                 // Keep records of any age.
                 kafka.create(

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::fixture::TestPipeline;
 use crate::process::eventually;
-use crate::scene::TestPipeline;
 
 /// The status follows a version, a producer id, an epoch and a timeout.
 const STATUS_AT: usize = 2 + 8 + 2 + 4;

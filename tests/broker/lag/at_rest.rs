@@ -6,8 +6,13 @@ use std::process::Command;
 use tempfile::NamedTempFile;
 
 use super::book::{End, LogModel};
-use super::observed::{Observed, Sample, integer, list};
+use super::observed::assert_kafka_agrees;
+use super::observed::await_lag;
+use super::observed::measure;
+use super::observed::start_page;
+use super::observed::{Sample, integer, list};
 use crate::binary::Binary;
+use crate::fixture::TestPipeline;
 use crate::process::eventually;
 use crate::rights::{AclOperation, allow_only};
 use crate::support::Kafka;
@@ -32,7 +37,7 @@ fn lag_is_exact_with_transactions_compaction_retention_and_empty_lanes() {
             ("segment.ms", "1200000"),
         ],
     );
-    let it = Observed::on(kafka, TopologyBuilder::new(kafka, 7).source(source));
+    let it = TestPipeline::on(kafka, &TopologyBuilder::new(kafka, 7).source(source));
     let [
         plain,
         aborted,
@@ -66,17 +71,17 @@ fn lag_is_exact_with_transactions_compaction_retention_and_empty_lanes() {
     ]);
     eventually("the broker has compacted and deleted", || {
         kafka
-            .read(source)
+            .read_from_start(source)
             .iter()
             .filter(|found| found.key.as_deref() == Some(b"old"))
             .count()
             == 1
     });
 
-    let page = it.page();
+    let page = start_page(&it);
     let (served, once) = (
         page.until("the loss is seen", |sample| sample.is("LOST")),
-        it.until("the open transaction is reported as stuck", |sample| {
+        await_lag(&it, "the open transaction is reported as stuck", |sample| {
             sample.finds("LSO_STUCK")
         }),
     );
@@ -93,7 +98,7 @@ fn lag_is_exact_with_transactions_compaction_retention_and_empty_lanes() {
     );
     assert_eq!(once.0["exit_code"], 1);
     page.assert_metrics_agree();
-    assert_eq!(it.assert_kafka_agrees(&once), 6);
+    assert_eq!(assert_kafka_agrees(&it, &once), 6);
 
     // Cached timestamps of first records must be dropped once those records are consumed.
     model.commit(&[(plain, 10), (aborted, 7), (open, 4)]);
@@ -110,17 +115,15 @@ fn lag_is_exact_with_transactions_compaction_retention_and_empty_lanes() {
 #[test]
 fn tier_lag_is_split_into_due_and_waiting_and_an_open_web_ui_gets_a_timeline() {
     let kafka = Kafka::shared();
-    let it = Observed::on(
+    let it = TestPipeline::on(
         kafka,
-        TopologyBuilder::new(kafka, 3).tiers(&["100ms", "30m"]),
+        &TopologyBuilder::new(kafka, 3).tiers(&["100ms", "30m"]),
     );
     let (short, long) = (it.tier(0), it.tier(1));
     let mut model = LogModel::of(&it);
     // A transaction marker that is older than the delay, followed by records that are not.
     model.transact((short, 0), 5..7, End::Commit);
-    eventually("the transaction is committed", || {
-        kafka.read(short).len() == 2
-    });
+    eventually("the transaction is committed", || kafka.count(short) == 2);
     model.write((short, 0), "key", -2_602..-2_600);
     model.write((long, 0), "key", 1_900..1_905);
     model.write((long, 0), "key", 1_210..1_214);
@@ -134,7 +137,7 @@ fn tier_lag_is_split_into_due_and_waiting_and_an_open_web_ui_gets_a_timeline() {
         ((long, 2), 0),
     ]);
 
-    let page = it.page();
+    let page = start_page(&it);
     let unwatched = page.latest();
     assert!(unwatched.0["timeline"].is_null());
     let watched = page
@@ -144,7 +147,7 @@ fn tier_lag_is_split_into_due_and_waiting_and_an_open_web_ui_gets_a_timeline() {
             sample.0["timeline"].is_array() && sample.0["lanes"][0]["waiting_records"].is_u64()
         })
         .expect("a timeline of counted records");
-    for sample in [&unwatched, &watched, &it.lag()] {
+    for sample in [&unwatched, &watched, &measure(&it)] {
         model.assert_matches(sample, short, Some(WEEK + 0.1));
         model.assert_matches(sample, long, Some(WEEK + 1_800.0));
     }
@@ -159,7 +162,7 @@ fn tier_lag_is_split_into_due_and_waiting_and_an_open_web_ui_gets_a_timeline() {
 #[test]
 fn describe_and_read_acls_suffice_for_everything_but_retention() {
     let kafka = acl_broker();
-    let it = Observed::on(kafka, TopologyBuilder::new(kafka, 1).tiers(&["30m"]));
+    let it = TestPipeline::on(kafka, &TopologyBuilder::new(kafka, 1).tiers(&["30m"]));
     let mut model = LogModel::of(&it);
     model.write((it.source(), 0), "key", 10..15);
     model.write((it.tier(0), 0), "key", 20..23);
@@ -188,7 +191,7 @@ fn describe_and_read_acls_suffice_for_everything_but_retention() {
     // exists.
     kafka.topic("later", 1);
 
-    let page = it.page();
+    let page = start_page(&it);
     let sample = page.latest();
     model.assert_matches(&sample, it.source(), None);
     model.assert_matches(&sample, it.tier(0), None);
@@ -203,7 +206,7 @@ fn describe_and_read_acls_suffice_for_everything_but_retention() {
 #[test]
 fn lag_watch_prints_a_line_per_refresh_and_exits_when_its_pipe_closes() {
     let kafka = Kafka::shared();
-    let it = Observed::on(kafka, TopologyBuilder::new(kafka, 1));
+    let it = TestPipeline::on(kafka, &TopologyBuilder::new(kafka, 1));
     let (file, (reader, writer)) = (NamedTempFile::new().unwrap(), std::io::pipe().unwrap());
     std::fs::write(&file, it.draft.text(kafka)).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_redrive"));

@@ -6,7 +6,8 @@ use std::ops::Range;
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
 use serde_json::{Value, json};
 
-use super::observed::{Observed, Sample, assert_seconds, commit, integer};
+use super::observed::{Sample, assert_seconds, commit, integer};
+use crate::fixture::TestPipeline;
 use crate::handler::now;
 use crate::support::{BROKER_TIMEOUT, Kafka};
 
@@ -47,14 +48,14 @@ pub(super) struct Log {
 
 /// The model of all lanes of a pipeline.
 pub(super) struct LogModel<'a> {
-    of: &'a Observed,
+    of: &'a TestPipeline,
     logs: BTreeMap<Place<'a>, Log>,
     plain: Writer,
     transactional: Option<Writer>,
 }
 
 impl<'a> LogModel<'a> {
-    pub(super) fn of(of: &'a Observed) -> Self {
+    pub(super) fn of(of: &'a TestPipeline) -> Self {
         let plain = of
             .kafka
             .config()

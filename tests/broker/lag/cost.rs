@@ -5,9 +5,11 @@ use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 
 use super::book::{LogModel, Writer};
-use super::observed::{Observed, commit};
+use super::observed::commit;
+use super::observed::start_page;
 use super::served::Served;
 use super::stub;
+use crate::fixture::TestPipeline;
 use crate::found::client;
 use crate::process::eventually;
 use crate::proxy::Proxy;
@@ -27,17 +29,17 @@ const RECORDS: i64 = 20;
 #[test]
 fn a_refresh_sends_four_list_offsets_requests_for_any_number_of_lanes() {
     let proxy = Proxy::shared();
-    let mut it = Observed::on(
+    let mut it = TestPipeline::on(
         &proxy.kafka,
-        TopologyBuilder::new(&proxy.kafka, 5).tiers(&["10m", "30m"]),
+        &TopologyBuilder::new(&proxy.kafka, 5).tiers(&["10m", "30m"]),
     );
     let id = proxy.kafka.name("counted");
-    it.draft = it.draft.property("client.id", &format!("\"{id}\""));
+    it.change(|draft| draft.property("client.id", &format!("\"{id}\"")));
     let mut model = LogModel::of(&it);
     for topic in [it.source(), it.tier(0), it.tier(1)] {
         model.write((topic, 1), "key", 0..3);
     }
-    let page = it.page();
+    let page = start_page(&it);
     assert_eq!(page.latest().total("waiting"), 6);
     // SIGHUP is meant for workers, and must not stop the web UI.
     page.process.reload("");
@@ -55,23 +57,36 @@ fn a_refresh_sends_four_list_offsets_requests_for_any_number_of_lanes() {
     assert_eq!(counts[1..3].iter().min(), Some(&(4 + 2)), "{counts:?}");
 }
 
-/// The gate uses librdkafka's mock cluster, and checks the counts and a looser memory limit. A full
-/// run uses a real broker and also checks the time.
 #[test]
-fn two_thousand_partitions_of_four_lanes_take_two_seconds_and_sixty_megabytes_at_most() {
-    let host = stub::host();
-    let stub = host.client().mock_cluster().unwrap();
-    let real = size::is_full().then(|| {
+fn every_record_of_two_thousand_partitions_of_four_lanes_is_counted() {
+    measure_many_partitions(None, 1);
+}
+
+mod soak {
+    use super::*;
+
+    #[test]
+    fn two_thousand_partitions_of_four_lanes_take_two_seconds_and_sixty_megabytes_at_most() {
         let heap = ["env", "REDRIVE_KAFKA_JVM=-Xmx1g"].map(str::to_owned);
-        Kafka::start_within(
+        let kafka = Kafka::start_within(
             heap.to_vec(),
             &[
                 "log.index.size.max.bytes=4096",
                 "log.retention.check.interval.ms=300000",
             ],
-        )
-    });
-    let bootstrap = real.as_ref().map_or_else(
+        );
+        let (took, memory) = measure_many_partitions(Some(&kafka), 6);
+        assert!(took.iter().all(|took| *took <= 2.0));
+        assert!(memory <= 60 << 20);
+    }
+}
+
+/// Checks the counts of some refreshes, on librdkafka's mock cluster if there is no `real` broker.
+/// Returns the seconds of each refresh, and the most bytes allocated.
+fn measure_many_partitions(real: Option<&Kafka>, refreshes: usize) -> (Vec<f64>, u64) {
+    let host = stub::host();
+    let stub = host.client().mock_cluster().unwrap();
+    let bootstrap = real.map_or_else(
         || stub.bootstrap_servers(),
         |kafka| kafka.bootstrap().to_owned(),
     );
@@ -81,7 +96,7 @@ fn two_thousand_partitions_of_four_lanes_take_two_seconds_and_sixty_megabytes_at
     let topology = Topology::compile(&text, "test.toml", &Process)
         .unwrap_or_else(|problems| panic!("{problems}"));
     let pipeline = &topology.pipelines[0];
-    let create = |topic: &str, partitions| match &real {
+    let create = |topic: &str, partitions| match real {
         Some(kafka) => kafka.create(topic, partitions, &[]),
         None => stub.create_topic(topic, partitions, 1).unwrap(),
     };
@@ -130,7 +145,7 @@ fn two_thousand_partitions_of_four_lanes_take_two_seconds_and_sixty_megabytes_at
     let page = Served::page(&text);
     page.latest();
     let (mut took, mut memory) = (Vec::new(), page.process.allocated());
-    for sample in page.events().take(size::either(1, 6)) {
+    for sample in page.events().take(refreshes) {
         assert_eq!(
             sample.total("due") + sample.total("waiting"),
             2 * i64::from(PARTITIONS / 10) * (RECORDS - 1)
@@ -150,8 +165,5 @@ fn two_thousand_partitions_of_four_lanes_take_two_seconds_and_sixty_megabytes_at
         memory >> 20,
         page.process.memory() >> 20
     );
-    if size::is_full() {
-        assert!(took.iter().all(|took| *took <= 2.0));
-    }
-    assert!(memory <= size::either(100, 60) << 20);
+    (took, memory)
 }

@@ -11,7 +11,8 @@ mod served;
 mod stub;
 
 mod at_rest;
-mod backlog;
+
 mod cost;
+mod soak;
 mod under_load;
 mod with_workers;

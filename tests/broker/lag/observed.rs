@@ -1,130 +1,100 @@
-//! A pipeline whose lag is measured, and its lag samples.
+//! Measures the lag of a pipeline, and checks the samples.
 
 use std::process::Command;
 
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{Offset, TopicPartitionList};
-use redrive_topology::model::{Pipeline, Topology};
 use serde_json::{Value, json};
 
 use super::served::Served;
 use crate::binary::Binary;
 use crate::control::redrive;
+use crate::fixture::TestPipeline;
 use crate::found::client;
 use crate::probe::Probes;
 use crate::process::eventually;
-use crate::support::Kafka;
-use crate::topology::TopologyBuilder;
 
 /// The per-partition counts that are summed for lanes and pipelines.
 pub(super) const COUNTS: [&str; 5] = ["due", "waiting", "uncommitted", "lost", "classic"];
 
-/// A pipeline with its topics.
-pub(super) struct Observed {
-    pub(super) kafka: &'static Kafka,
-    pub(super) topology: Topology,
-    pub(super) pipeline: Pipeline,
-    pub(super) draft: TopologyBuilder,
+/// The topology text for a process that listens on `probes`.
+pub(super) fn served_text(it: &TestPipeline, probes: &Probes) -> String {
+    let text = it.draft.clone().listen(probes.address()).text(it.kafka);
+    text.replace("[http]\n", "[http]\ncompat = true\n")
 }
 
-impl Observed {
-    pub(super) fn on(kafka: &'static Kafka, draft: TopologyBuilder) -> Self {
-        let topology = draft.create(kafka);
-        Self {
-            kafka,
-            pipeline: topology.pipelines[0].clone(),
-            topology,
-            draft,
-        }
+pub(super) fn start_worker(it: &TestPipeline, instance: u32) -> Served {
+    let probes = Probes::on_free_port();
+    Served {
+        process: Binary::run(&served_text(it, &probes), instance),
+        probes,
     }
+}
 
-    pub(super) fn source(&self) -> &str {
-        self.pipeline.source.as_str()
-    }
+pub(super) fn start_page(it: &TestPipeline) -> Served {
+    Served::page(&served_text(it, &Probes::on_free_port()))
+}
 
-    pub(super) fn tier(&self, place: usize) -> &str {
-        self.pipeline.tiers[place].topic.name.as_str()
-    }
+/// Runs `redrive lag` until the condition holds, and returns that sample.
+pub(super) fn await_lag(it: &TestPipeline, what: &str, is: impl Fn(&Sample) -> bool) -> Sample {
+    Sample::first(what, is, || {
+        let (code, stdout, stderr) =
+            redrive(&it.draft.text(it.kafka), &["lag", "--output", "json"]);
+        eprint!("{stderr}");
+        let sample = Sample::of(&stdout);
+        assert_eq!(sample.0["exit_code"], json!(code));
+        Some(sample)
+    })
+}
 
-    /// The topology text for a process that listens on `probes`.
-    pub(super) fn text(&self, probes: &Probes) -> String {
-        let text = self.draft.clone().listen(probes.address()).text(self.kafka);
-        text.replace("[http]\n", "[http]\ncompat = true\n")
-    }
+pub(super) fn measure(it: &TestPipeline) -> Sample {
+    await_lag(it, "the brokers answer", |_| true)
+}
 
-    pub(super) fn run(&self, instance: u32) -> Served {
-        let probes = Probes::on_free_port();
-        Served {
-            process: Binary::run(&self.text(&probes), instance),
-            probes,
-        }
-    }
+/// Repeats a command until it is applied, because a busy worker may respond too late.
+pub(super) fn request(it: &TestPipeline, arguments: &[&str]) {
+    eventually("the workers apply the request", || {
+        let (code, stdout, stderr) = redrive(&it.draft.text(it.kafka), arguments);
+        println!("{stdout}{stderr}");
+        code == Some(0)
+    });
+}
 
-    pub(super) fn page(&self) -> Served {
-        Served::page(&self.text(&Probes::on_free_port()))
-    }
-
-    /// Runs `redrive lag` until the condition holds, and returns that sample.
-    pub(super) fn until(&self, what: &str, is: impl Fn(&Sample) -> bool) -> Sample {
-        Sample::first(what, is, || {
-            let (code, stdout, stderr) =
-                redrive(&self.draft.text(self.kafka), &["lag", "--output", "json"]);
-            eprint!("{stderr}");
-            let sample = Sample::of(&stdout);
-            assert_eq!(sample.0["exit_code"], json!(code));
-            Some(sample)
-        })
-    }
-
-    pub(super) fn lag(&self) -> Sample {
-        self.until("the brokers answer", |_| true)
-    }
-
-    /// Repeats a command until it is applied, because a busy worker may respond too late.
-    pub(super) fn order(&self, arguments: &[&str]) {
-        eventually("the workers apply the request", || {
-            let (code, stdout, stderr) = redrive(&self.draft.text(self.kafka), arguments);
-            println!("{stdout}{stderr}");
-            code == Some(0)
-        });
-    }
-
-    /// Asserts that `kafka-consumer-groups` has a row for every partition with a committed offset,
-    /// and that its lag equals `classic`. Returns the number of rows.
-    pub(super) fn assert_kafka_agrees(&self, sample: &Sample) -> usize {
-        let output = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/kafka"))
-            .args([
-                "groups",
-                "--bootstrap-server",
-                self.kafka.bootstrap(),
-                "--timeout",
-                "60000",
-            ])
-            .args(["--describe", "--group", &self.pipeline.group])
-            .output()
-            .expect("run scripts/kafka");
-        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        let rows = printed
-            .lines()
-            .filter(|line| line.starts_with(&self.pipeline.group));
-        let mut theirs: Vec<_> = rows
-            .map(|row| row.split_whitespace().collect::<Vec<_>>()[1..6].join(" "))
-            .collect();
-        let row = |(lane, reported): (&Value, &Value)| {
-            let numbers = ["partition", "committed", "high_watermark", "classic"]
-                .map(|name| reported[name].to_string());
-            format!("{} {}", lane["topic"].as_str().unwrap(), numbers.join(" "))
-        };
-        let mut ours: Vec<_> = sample
-            .partitions()
-            .filter(|(_, reported)| !reported["committed"].is_null())
-            .map(row)
-            .collect();
-        theirs.sort();
-        ours.sort();
-        assert_eq!(ours, theirs, "{printed}");
-        ours.len()
-    }
+/// Asserts that `kafka-consumer-groups` has a row for every partition with a committed offset,
+/// and that its lag equals `classic`. Returns the number of rows.
+pub(super) fn assert_kafka_agrees(it: &TestPipeline, sample: &Sample) -> usize {
+    let output = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/kafka"))
+        .args([
+            "groups",
+            "--bootstrap-server",
+            it.kafka.bootstrap(),
+            "--timeout",
+            "60000",
+        ])
+        .args(["--describe", "--group", &it.pipeline.group])
+        .output()
+        .expect("run scripts/kafka");
+    let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    let rows = printed
+        .lines()
+        .filter(|line| line.starts_with(&it.pipeline.group));
+    let mut theirs: Vec<_> = rows
+        .map(|row| row.split_whitespace().collect::<Vec<_>>()[1..6].join(" "))
+        .collect();
+    let row = |(lane, reported): (&Value, &Value)| {
+        let numbers = ["partition", "committed", "high_watermark", "classic"]
+            .map(|name| reported[name].to_string());
+        format!("{} {}", lane["topic"].as_str().unwrap(), numbers.join(" "))
+    };
+    let mut ours: Vec<_> = sample
+        .partitions()
+        .filter(|(_, reported)| !reported["committed"].is_null())
+        .map(row)
+        .collect();
+    theirs.sort();
+    ours.sort();
+    assert_eq!(ours, theirs, "{printed}");
+    ours.len()
 }
 
 /// Sets offsets of a group that has no members.

@@ -8,7 +8,10 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::{BaseRecord, Producer};
 
 use super::book::transactional;
-use super::observed::{COUNTS, Observed, Sample, integer};
+use super::observed::assert_kafka_agrees;
+use super::observed::start_worker;
+use super::observed::{COUNTS, Sample, integer};
+use crate::fixture::TestPipeline;
 use crate::handler::now;
 use crate::process::eventually;
 use crate::size;
@@ -27,7 +30,7 @@ struct Snapshot {
     ended: i64,
 }
 
-fn snapshot(it: &Observed, [stable, all]: &[BaseConsumer; 2]) -> Snapshot {
+fn snapshot(it: &TestPipeline, [stable, all]: &[BaseConsumer; 2]) -> Snapshot {
     let (began, mut list, mut offsets) = (now(), TopicPartitionList::new(), BTreeMap::new());
     for topic in [it.source(), it.tier(0)] {
         list.add_partition_range(topic, 0, PARTITIONS - 1);
@@ -85,13 +88,13 @@ fn check_if_bracketed(sample: &Sample, snapshots: &[Snapshot]) -> bool {
 #[test]
 fn offsets_are_accurate_under_load_and_lag_is_zero_after_the_drain() {
     let kafka = Kafka::shared();
-    let it = Observed::on(
+    let it = TestPipeline::on(
         kafka,
-        TopologyBuilder::new(kafka, PARTITIONS)
+        &TopologyBuilder::new(kafka, PARTITIONS)
             .tiers(&["1s"])
             .fail("1", Some(1), "transient"),
     );
-    let (worker, writer) = (it.run(0), transactional(kafka));
+    let (worker, writer) = (start_worker(&it, 0), transactional(kafka));
     let clients = ["read_committed", "read_uncommitted"].map(|level| {
         kafka
             .config()
@@ -143,7 +146,7 @@ fn offsets_are_accurate_under_load_and_lag_is_zero_after_the_drain() {
     });
 
     eventually("all are handled", || {
-        kafka.read(&it.draft.output_topic()).len() == sent
+        kafka.count(&it.draft.output_topic()) == sent
     });
     let done = now();
     let drained = worker.until("every count is 0", |sample| {
@@ -164,5 +167,5 @@ fn offsets_are_accurate_under_load_and_lag_is_zero_after_the_drain() {
         drained.0["total"]["next_due_seconds"].is_null()
             && drained.0["total"]["expires_in_seconds"].is_null()
     );
-    assert_eq!(it.assert_kafka_agrees(&drained), 4 * PARTITIONS as usize);
+    assert_eq!(assert_kafka_agrees(&it, &drained), 4 * PARTITIONS as usize);
 }

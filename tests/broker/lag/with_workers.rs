@@ -8,12 +8,16 @@ use serde_json::json;
 
 use super::at_rest::WEEK;
 use super::book::{End, LogModel};
-use super::observed::{Observed, Sample, assert_seconds};
+use super::observed::await_lag;
+use super::observed::measure;
+use super::observed::request;
+use super::observed::start_worker;
+use super::observed::{Sample, assert_seconds};
 use super::served::Served;
 use crate::control::audits;
 use crate::expired::committed_of;
+use crate::fixture::TestPipeline;
 use crate::handler::{HttpHandler, now, text_response};
-use crate::positions::delete_before;
 use crate::process::eventually;
 use crate::size;
 use crate::support::Kafka;
@@ -25,13 +29,13 @@ fn waiting_and_held_records_are_not_due_but_a_paused_or_stopped_backlog_is() {
     let draft = TopologyBuilder::new(kafka, 1)
         .tiers(&["30m"])
         .fail("down", None, "transient");
-    let it = Observed::on(kafka, draft.order("while-retrying = \"park\"\n"));
+    let it = TestPipeline::on(kafka, &draft.order("while-retrying = \"park\"\n"));
     let (source, mut model) = ((it.source(), 0), LogModel::of(&it));
     model.write(source, "down", 50..55);
     model.write(source, "up", 10..13);
     model.log(source).committed = Some(8);
     let oldest_held = model.log(source).times[1].unwrap();
-    let worker = it.run(0);
+    let worker = start_worker(&it, 0);
     let waiting = worker.until("one waits and four are held", |sample| {
         let held = &sample.0["held"][0];
         sample.is("WAITING")
@@ -71,7 +75,7 @@ fn waiting_and_held_records_are_not_due_but_a_paused_or_stopped_backlog_is() {
     assert_matches(&model, &waiting, 0);
     worker.assert_metrics_agree();
 
-    it.order(&["pause", "--yes"]);
+    request(&it, &["pause", "--yes"]);
     model.write(source, "up", 3..9);
     assert_matches(
         &model,
@@ -82,7 +86,7 @@ fn waiting_and_held_records_are_not_due_but_a_paused_or_stopped_backlog_is() {
     );
     assert_matches(
         &model,
-        &it.until("the worker's heartbeat arrives", |sample| {
+        &await_lag(&it, "the worker's heartbeat arrives", |sample| {
             sample.is("PAUSED")
         }),
         0,
@@ -91,7 +95,9 @@ fn waiting_and_held_records_are_not_due_but_a_paused_or_stopped_backlog_is() {
     worker.end();
     assert_matches(
         &model,
-        &it.until("the pipeline is stopped", |sample| sample.is("STOPPED")),
+        &await_lag(&it, "the pipeline is stopped", |sample| {
+            sample.is("STOPPED")
+        }),
         1,
     );
 }
@@ -100,12 +106,12 @@ fn waiting_and_held_records_are_not_due_but_a_paused_or_stopped_backlog_is() {
 fn cases_are_added_up_over_tasks_and_outlive_their_worker() {
     let kafka = Kafka::shared();
     let draft = TopologyBuilder::new(kafka, 2).fail("bad", None, "permanent");
-    let it = Observed::on(kafka, draft.key("dead-letter.retention", "\"1h\""));
+    let it = TestPipeline::on(kafka, &draft.key("dead-letter.retention", "\"1h\""));
     let (began, mut model) = (now(), LogModel::of(&it));
     model.write((it.source(), 0), "bad", 900..902);
     model.write((it.source(), 1), "bad", 900..901);
     let are_open = |sample: &Sample| sample.0["cases"]["states"]["open"] == 3;
-    let worker = it.run(0);
+    let worker = start_worker(&it, 0);
     let sample = worker.until("three cases are open", are_open);
     let cases = &sample.0["cases"];
     // The age counts from the dead letter, whose time is truncated to seconds, not from the source
@@ -117,12 +123,13 @@ fn cases_are_added_up_over_tasks_and_outlive_their_worker() {
 
     worker.end();
     assert!(
-        it.until("the pipeline is stopped", |sample| sample.is("STOPPED"))
-            .0["cases"]
+        await_lag(&it, "the pipeline is stopped", |sample| sample
+            .is("STOPPED"))
+        .0["cases"]
             .is_null()
     );
-    let _worker = it.run(0);
-    it.until("the next worker has read them", are_open);
+    let _worker = start_worker(&it, 0);
+    await_lag(&it, "the next worker has read them", are_open);
 }
 
 /// `STALLED` and `LSO_STUCK` take a minute, so they are checked only at full size.
@@ -135,13 +142,13 @@ fn time_lag_grows_behind_a_hanging_handler_and_an_open_transaction() {
         }))
         .unwrap();
     handler.hold();
-    let it = Observed::on(kafka, TopologyBuilder::new(kafka, 2).http(&handler.url));
+    let it = TestPipeline::on(kafka, &TopologyBuilder::new(kafka, 2).http(&handler.url));
     let (hung, pinned, mut model) = ((it.source(), 0), (it.source(), 1), LogModel::of(&it));
     let began = now();
     model.write(hung, "key", 31..35);
     model.transact(pinned, 0..1, End::StayOpen);
     (model.log(hung).committed, model.log(pinned).committed) = (Some(0), Some(0));
-    let worker = it.run(0);
+    let worker = start_worker(&it, 0);
     eventually("the handler is called", || handler.unanswered() > 0);
     let behind = worker.until("both tasks have begun, and one is behind", |sample| {
         sample.finds("BEHIND")
@@ -162,7 +169,7 @@ fn time_lag_grows_behind_a_hanging_handler_and_an_open_transaction() {
         assert!(first.since(began) >= 60.0 && both.since(behind.at()) < 70.0);
         model.assert_matches(&both, it.source(), None);
         assert!(
-            it.lag().finds("STALLED"),
+            measure(&it).finds("STALLED"),
             "a single `redrive lag` also reports it"
         );
     }
@@ -176,14 +183,11 @@ fn time_lag_grows_behind_a_hanging_handler_and_an_open_transaction() {
 #[test]
 fn a_loss_is_reported_across_kills_until_it_is_acknowledged() {
     let kafka = Kafka::shared();
-    let it = Observed::on(
-        kafka,
-        TopologyBuilder::new(kafka, 1).workers("static-membership", "true"),
-    );
+    let it = TestPipeline::on(kafka, &TopologyBuilder::new(kafka, 1));
     let (source, mut model) = ((it.source(), 0), LogModel::of(&it));
     model.write(source, "key", 0..20);
     model.commit(&[(source, 5)]);
-    delete_before(kafka, it.source(), 0, 12);
+    kafka.delete_before(it.source(), 0, 12);
     let has_passed = |offset: i64| {
         eventually("a worker has committed all records", || {
             committed_of(kafka, &it.pipeline, Lane::Source) == offset
@@ -196,12 +200,12 @@ fn a_loss_is_reported_across_kills_until_it_is_acknowledged() {
             sample.0["losses"][0]["records"]
         ])
     };
-    let worker = it.run(0);
+    let worker = start_worker(&it, 0);
     has_passed(20);
     worker.process.kill();
-    assert_eq!(loss(it.lag()), json!(["LOST", 1, 7]));
+    assert_eq!(loss(measure(&it)), json!(["LOST", 1, 7]));
 
-    let worker = it.run(0);
+    let worker = start_worker(&it, 0);
     model.write(source, "key", 0..1);
     let resumed = worker.until("the new worker resumes", |sample| {
         sample.partition(it.source(), 0)["committed"] == 21
@@ -213,10 +217,13 @@ fn a_loss_is_reported_across_kills_until_it_is_acknowledged() {
         )
     );
 
-    it.order(&[
-        "lag", "ack", "--by", "on-call", "--ticket", "OPS-1", "--yes",
-    ]);
-    it.until("the loss is cleared", |sample| sample.is("OK"));
+    request(
+        &it,
+        &[
+            "lag", "ack", "--by", "on-call", "--ticket", "OPS-1", "--yes",
+        ],
+    );
+    await_lag(&it, "the loss is cleared", |sample| sample.is("OK"));
     let line = &audits(kafka, &it.topology, &it.pipeline)[0];
     assert_eq!(
         [&line["by"], &line["ticket"], &line["result"]],
@@ -225,11 +232,11 @@ fn a_loss_is_reported_across_kills_until_it_is_acknowledged() {
     );
     worker.process.kill();
 
-    let _worker = it.run(0);
+    let _worker = start_worker(&it, 0);
     model.write(source, "key", 0..1);
     has_passed(22);
     assert!(
-        !it.lag().finds("the loss must not reappear"),
+        !measure(&it).finds("the loss must not reappear"),
         "nor does it come back"
     );
 }
@@ -237,9 +244,9 @@ fn a_loss_is_reported_across_kills_until_it_is_acknowledged() {
 #[test]
 fn the_series_of_a_revoked_partition_disappear_at_the_next_scrape() {
     let kafka = Kafka::shared();
-    let it = Observed::on(
+    let it = TestPipeline::on(
         kafka,
-        TopologyBuilder::new(kafka, 4)
+        &TopologyBuilder::new(kafka, 4)
             .tiers(&["30m"])
             .order("while-retrying = \"park\"\n"),
     );
@@ -250,11 +257,11 @@ fn the_series_of_a_revoked_partition_disappear_at_the_next_scrape() {
             .filter_map(|mut series| series.labels.remove("partition"))
             .collect()
     };
-    let first = it.run(0);
+    let first = start_worker(&it, 0);
     first.latest();
     eventually("the first exports all", || exported(&first).len() == 4);
 
-    let (second, mut taken) = (it.run(1), BTreeSet::new());
+    let (second, mut taken) = (start_worker(&it, 1), BTreeSet::new());
     eventually("the second exports its half", || {
         taken = exported(&second);
         taken.len() == 2

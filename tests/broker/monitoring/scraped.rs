@@ -9,7 +9,6 @@ use super::prometheus::{Prometheus, promtool, samples, sum};
 use super::run::Run;
 use super::{between, read};
 use crate::binary::Binary;
-use crate::positions::delete_before;
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::support::Kafka;
@@ -177,7 +176,7 @@ fn dead_letter_one_record_and_lose_one(run: &Run) {
     ]);
     worker.end();
     run.send([("second", "1", "is lost")]);
-    delete_before(Kafka::shared(), &run.source, 0, 3);
+    Kafka::shared().delete_before(&run.source, 0, 3);
 }
 
 /// Waits until `left` returns nothing, and prints the remaining items whenever they change.

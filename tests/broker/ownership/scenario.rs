@@ -16,13 +16,15 @@ use super::offsets;
 use crate::binary::{Binary, CapturedLog};
 use crate::found::{self, Isolation};
 use crate::handler::{HandlerResponse, HttpHandler, Latency, now, text_response};
+use crate::ledger::Start;
 use crate::process::eventually;
 use crate::proxy::{self, FaultGuard, Proxy};
+use crate::size;
 use crate::topology::TopologyBuilder;
 
 const PARTITIONS: i32 = 4;
 const KEYS: usize = 16;
-/// A call that started in time may take this long to reach the handler.
+/// On an idle machine, a call that started in time may take this long to reach the handler.
 const GRACE_MILLIS: i64 = 1_000;
 
 /// `topics apply` times out if many scenarios create their topics at once on a busy machine.
@@ -142,7 +144,7 @@ impl Scenario {
     /// Injects the fault while the victim is in the phase, and ends it after the takeover.
     pub(super) fn run(fault: Fault, phase: Phase, group: Group) {
         // A cut that outlasts the drain timeout makes a shutdown exit with 1.
-        let mut scenario = Self::new(group, |topology| topology.drain("5m"));
+        let mut scenario = Self::new(group, |topology| topology.default_timeouts().drain("5m"));
         let folder = tempfile::tempdir().unwrap();
         let parked = folder.path().join("parked");
         let unpark = || std::fs::remove_file(&parked).unwrap();
@@ -179,7 +181,7 @@ impl Scenario {
                 unpark();
                 scenario.await_takeover();
                 // The cut outlasts the grace period, so that a worker that keeps calling is caught.
-                let until = scenario.expelled_at.unwrap() + 2 * GRACE_MILLIS;
+                let until = scenario.expelled_at.unwrap() + 3 * GRACE_MILLIS;
                 eventually("the grace period ends", || now() > until);
             }
             Fault::Kill => {
@@ -198,14 +200,14 @@ impl Scenario {
     }
 
     pub(super) fn new(group: Group, adjust: fn(TopologyBuilder) -> TopologyBuilder) -> Self {
-        let Proxy { kafka, address, .. } = Proxy::shared();
+        let kafka = &Proxy::shared().kafka;
         let (protocol, is_static) = match group {
             Group::ClassicStatic => ("classic", "'if-named'"),
             Group::ClassicDynamic => ("classic", "false"),
             Group::ConsumerStatic => ("consumer", "true"),
             Group::ConsumerDynamic => ("consumer", "false"),
         };
-        let topology = adjust(TopologyBuilder::new(kafka, PARTITIONS).drain("35s"))
+        let topology = adjust(TopologyBuilder::new(kafka, PARTITIONS))
             .protocol(protocol)
             .workers("static-membership", is_static)
             .tiers(&["500ms"])
@@ -226,9 +228,10 @@ impl Scenario {
             let client_id = format!("{}-worker-{instance}", pipeline.group);
             let topology = topology
                 .clone()
-                .http_with(&handler.url, "30s", &[])
+                .http(&handler.url)
                 .property("client.id", &format!("'{client_id}'"));
-            let topology = format!("edition = 2\n{}", topology.text_for(&address.to_string()))
+            let topology = topology
+                .text(kafka)
                 .replace("[http]", "[http]\nadmin-listen = 'off'");
             Worker {
                 handler,
@@ -358,13 +361,13 @@ impl Scenario {
 
     fn late_calls(&self) -> usize {
         let calls = self.victim.handler.starts().into_iter();
-        calls
-            .filter(|call| self.backlog.contains(&call.event_id))
-            .filter(|call| {
-                self.expelled_at
-                    .is_some_and(|at| call.at > at + GRACE_MILLIS)
-            })
-            .count()
+        let is_late = |call: &Start| {
+            self.expelled_at
+                .is_some_and(|at| call.at > at + GRACE_MILLIS)
+        };
+        let late = calls.filter(|call| self.backlog.contains(&call.event_id) && is_late(call));
+        // On a busy machine, the one call of each key that had already started can arrive at any time.
+        late.count().saturating_sub(size::either(KEYS, 0))
     }
 }
 

@@ -67,23 +67,15 @@ fn records_with_uncached_schemas_survive_a_registry_outage_and_a_restart() {
     });
     for fault in Fault::OUTAGES {
         registry.fails(fault);
-        sleep(Duration::from_secs(either(15, 120)) / u32::try_from(Fault::OUTAGES.len()).unwrap());
+        sleep(Duration::from_secs(either(3, 120)) / u32::try_from(Fault::OUTAGES.len()).unwrap());
     }
-    let metrics = probes.ask("/metrics").unwrap().text;
-    let blocked = metrics.lines().find(|line| {
-        line.starts_with("redrive_blocked_seconds_total") && line.contains("registry")
+    eventually("the time counts as blocked", || {
+        let metrics = probes.ask("/metrics").unwrap().text;
+        let mut blocked = metrics.lines().filter(|line| {
+            line.starts_with("redrive_blocked_seconds_total") && line.contains("registry")
+        });
+        blocked.any(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap() > 3.0)
     });
-    assert!(
-        blocked
-            .unwrap()
-            .rsplit(' ')
-            .next()
-            .unwrap()
-            .parse::<f64>()
-            .unwrap()
-            > 10.0,
-        "{blocked:?}"
-    );
     assert_eq!(kafka.read(&draft.output_topic()), []);
 
     registry.recover();

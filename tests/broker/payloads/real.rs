@@ -303,7 +303,7 @@ fn an_output_schema_is_registered_only_if_allowed_and_can_be_selected_by_id() {
         (
             process.end().code(),
             latest(),
-            kafka.read(&draft.output_topic()).len()
+            kafka.count(&draft.output_topic())
         ),
         (Some(0), None, 0)
     );

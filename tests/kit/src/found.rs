@@ -1,6 +1,6 @@
 //! Reads a topic to its end at either isolation level.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -49,7 +49,7 @@ impl FetchedRecord {
 }
 
 /// A consumer's `isolation.level`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Isolation {
     Committed,
     /// Includes the records of open and aborted transactions.
@@ -81,7 +81,10 @@ pub fn reader(bootstrap: &str, topics: &[&str], isolation: Isolation) -> Result<
 
 /// The configuration of a [`reader`].
 pub fn reader_config(bootstrap: &str, isolation: Isolation) -> ClientConfig {
-    let mut config = client(bootstrap);
+    with_reader_properties(client(bootstrap), isolation)
+}
+
+fn with_reader_properties(mut config: ClientConfig, isolation: Isolation) -> ClientConfig {
     config
         // librdkafka requires a group id. Nothing is committed to this group.
         .set("group.id", "redrive-test-reader")
@@ -109,31 +112,76 @@ pub fn reader_with(config: &ClientConfig, topics: &[&str]) -> Result<BaseConsume
 
 /// All records of a topic, by partition and offset.
 pub fn records(bootstrap: &str, topic: &str, isolation: Isolation) -> Result<Vec<FetchedRecord>> {
-    let reader = reader(bootstrap, &[topic], isolation)?;
-    // A partition that is being written reports its end more than once.
-    let mut open = BTreeSet::from_iter(partitions(&reader, topic)?);
-    let mut records = Vec::new();
-    let mut heard = now();
-    while !open.is_empty() {
-        match reader.poll(Duration::from_millis(100)) {
-            Some(Ok(message)) => records.push(found(&message)),
-            Some(Err(KafkaError::PartitionEOF(partition))) => {
-                open.remove(&partition);
-            }
-            Some(Err(error)) => return Err(error).with_context(|| format!("reading `{topic}`")),
-            None => {
-                let silent = heard.elapsed();
-                ensure!(
-                    silent < TIMEOUT,
-                    "`{topic}` gave nothing for {silent:?}, and its end was not reached"
-                );
-                continue;
-            }
-        }
-        heard = now();
+    let mut reader = TopicReader::new(client(bootstrap), isolation)?;
+    Ok(reader.catch_up(topic)?.cloned().collect())
+}
+
+/// Keeps the records that it has read, and fetches only later ones. It sends no request between
+/// calls.
+pub struct TopicReader {
+    consumer: BaseConsumer,
+    /// By topic and partition.
+    records: BTreeMap<String, BTreeMap<i32, Vec<FetchedRecord>>>,
+}
+
+impl TopicReader {
+    pub fn new(client: ClientConfig, isolation: Isolation) -> Result<Self> {
+        let consumer = with_reader_properties(client, isolation)
+            .set("auto.offset.reset", "earliest")
+            // A partition without new records reports its end after this wait.
+            .set("fetch.wait.max.ms", "5")
+            .create()
+            .context("creating a consumer")?;
+        Ok(Self {
+            consumer,
+            records: BTreeMap::new(),
+        })
     }
-    records.sort_by_key(|found| (found.partition, found.offset));
-    Ok(records)
+
+    /// Reads a topic to its end, and returns all its records by partition and offset.
+    pub fn catch_up(
+        &mut self,
+        topic: &str,
+    ) -> Result<impl Iterator<Item = &FetchedRecord> + use<'_>> {
+        let known = self.records.entry(topic.to_owned()).or_default();
+        // A partition that is being written reports its end more than once.
+        let mut open = BTreeSet::from_iter(partitions(&self.consumer, topic)?);
+        let mut list = TopicPartitionList::new();
+        for partition in &open {
+            let last = known.get(partition).and_then(|records| records.last());
+            let next = Offset::Offset(last.map_or(0, |record| record.offset + 1));
+            list.add_partition_offset(topic, *partition, next)?;
+        }
+        self.consumer
+            .assign(&list)
+            .context("assigning partitions")?;
+        let mut progress = now();
+        while !open.is_empty() {
+            match self.consumer.poll(Duration::from_millis(100)) {
+                Some(Ok(message)) => known
+                    .entry(message.partition())
+                    .or_default()
+                    .push(found(&message)),
+                Some(Err(KafkaError::PartitionEOF(partition))) => {
+                    open.remove(&partition);
+                }
+                Some(Err(error)) => {
+                    return Err(error).with_context(|| format!("reading `{topic}`"));
+                }
+                None => {
+                    let silent = progress.elapsed();
+                    ensure!(
+                        silent < TIMEOUT,
+                        "`{topic}` gave nothing for {silent:?}, and its end was not reached"
+                    );
+                    continue;
+                }
+            }
+            progress = now();
+        }
+        self.consumer.unassign().context("unassigning partitions")?;
+        Ok(known.values().flatten())
+    }
 }
 
 /// The partitions of a topic.

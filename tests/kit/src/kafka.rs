@@ -1,65 +1,134 @@
-//! A Kafka broker that the test run starts and stops, with helpers to produce and consume. Failures
-//! panic.
+//! A Kafka broker that the test run starts and stops. Failures panic.
+//!
+//! This file manages the broker's process. `client` administers, writes and reads its topics.
 
 #![allow(
     clippy::expect_used,
     reason = "a test that cannot reach its broker has failed"
 )]
 
-use std::cell::RefCell;
+mod client;
+
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio, id};
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{LazyLock, Mutex};
 use std::time::Duration;
-use std::{env, thread};
 
-use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
-use rdkafka::client::DefaultClientContext;
-use rdkafka::config::ClientConfig;
-use rdkafka::message::OwnedHeaders;
-use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
-
-use crate::ends;
+pub use self::client::KeyValue;
 pub use crate::found::FetchedRecord;
-use crate::found::{self, Isolation};
 use crate::listener::{self, Listener};
-use crate::wait::eventually;
+use crate::run;
 
 /// The timeout of any call to a local broker, including a restart.
 pub const BROKER_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The broker properties of all tests.
+const PROPERTIES: [&str; 4] = [
+    // Allow sessions that outlast a test.
+    "group.max.session.timeout.ms=600000",
+    "group.consumer.max.session.timeout.ms=600000",
+    // Fewer threads switch less on a small machine.
+    "num.network.threads=1",
+    "num.io.threads=3",
+];
+
 static NEXT: AtomicU64 = AtomicU64::new(0);
 
-/// A running broker. It is killed and its data is deleted on drop, or when this process exits.
+/// A running broker.
 #[derive(Debug)]
 pub struct Kafka {
     folder: PathBuf,
     bootstrap: String,
+    lifetime: Lifetime,
     /// The command prefix that runs the script. Empty if the script runs directly.
     within: Vec<String>,
     /// More properties of [`Self::config`].
     login: Vec<(&'static str, &'static str)>,
+    clients: Mutex<client::Clients>,
 }
 
-/// Key and value of a record to write.
-pub type KeyValue<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
+/// When a broker is killed and its data is deleted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Lifetime {
+    /// On drop, or when this process exits.
+    Test,
+    /// When the test run ends.
+    Run,
+}
 
-#[allow(dead_code, reason = "every test target takes what it needs")]
-impl Kafka {
-    /// A broker that the calling test shares with others. A thread that the test spawns needs
-    /// [`Self::with_shared`].
-    pub fn shared() -> &'static Self {
-        SharedBroker::of_this_thread().0
+/// Starts one broker.
+#[derive(Debug)]
+pub struct Launcher {
+    folder: PathBuf,
+    lifetime: Lifetime,
+}
+
+impl Launcher {
+    /// For a broker that only the calling test uses.
+    pub fn dedicated() -> Self {
+        Self {
+            folder: run::path(&unique_name("kafka")),
+            lifetime: Lifetime::Test,
+        }
     }
 
-    /// Wraps `work` so that it gets the calling test's shared broker on another thread.
-    pub fn with_shared<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
-        let broker = SharedBroker::of_this_thread();
-        move || {
-            LEASE.set(Some(broker));
-            work()
+    /// Starts the broker with additional `key=value` properties, under the command prefix `within`.
+    pub fn start(self, within: Vec<String>, properties: &[&str]) -> Kafka {
+        let owner = match self.lifetime {
+            Lifetime::Test => std::process::id().to_string(),
+            Lifetime::Run => run::owner().to_owned(),
+        };
+        let arguments = [&["--owner", &owner, "--wipe"], &PROPERTIES[..], properties].concat();
+        let bootstrap = script(&within, "start", &self.folder, &arguments);
+        self.attach(bootstrap, within)
+    }
+
+    fn attach(self, bootstrap: String, within: Vec<String>) -> Kafka {
+        Kafka {
+            folder: self.folder,
+            bootstrap,
+            lifetime: self.lifetime,
+            within,
+            login: Vec::new(),
+            clients: Mutex::default(),
         }
+    }
+}
+
+impl Kafka {
+    /// The plain broker that most tests share.
+    pub fn shared() -> &'static Self {
+        static SHARED: LazyLock<Kafka> = LazyLock::new(|| {
+            // It runs long enough for the JVM's optimising compiler to pay, which the script turns off.
+            let jvm = ["env", "REDRIVE_KAFKA_JVM=-Xmx1g -XX:+UseSerialGC"].map(str::to_owned);
+            Kafka::long_lived("plain", &[], |launcher| launcher.start(jvm.into(), &[]))
+        });
+        &SHARED
+    }
+
+    /// Connects to the broker called `name`, which the tests of a run share. The first test starts
+    /// it with `start`. `login` has the client properties of [`Self::config`].
+    ///
+    /// This also deletes the topics of the tests that have ended. With thousands of partitions, a
+    /// broker spends most of its CPU time on retention checks and metadata responses.
+    pub fn long_lived(
+        name: &str,
+        login: &[(&'static str, &'static str)],
+        start: impl FnOnce(Launcher) -> Self,
+    ) -> Self {
+        let launcher = || Launcher {
+            folder: run::path(&format!("kafka-{name}")),
+            lifetime: Lifetime::Run,
+        };
+        let bootstrap = run::server(name, || start(launcher()).bootstrap.clone());
+        let mut kafka = launcher().attach(bootstrap, Vec::new());
+        kafka.login.extend(login);
+        let ended = run::replace_exited_clients(name);
+        if !ended.is_empty() {
+            kafka.delete_all(|topic| ended.iter().any(|id| topic.contains(id)));
+        }
+        kafka
     }
 
     /// Starts a dedicated broker.
@@ -74,29 +143,19 @@ impl Kafka {
 
     /// Like [`Self::start_with`], but runs the broker under the command prefix `within`.
     pub fn start_within(within: Vec<String>, properties: &[&str]) -> Self {
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let folder = env::temp_dir().join(format!("redrive-kafka-{}-{number}", id()));
-        let owner = id().to_string();
-        let mut arguments = vec!["--owner", &owner, "--wipe"];
-        arguments.extend(properties);
-        let bootstrap = script(&within, "start", &folder, &arguments);
-        Self {
-            folder,
-            bootstrap,
-            within,
-            login: Vec::new(),
-        }
+        Launcher::dedicated().start(within, properties)
     }
 
-    /// Starts a dedicated broker that runs until it is killed or this process exits.
-    pub fn leaked(properties: &[&str]) -> &'static Self {
-        Box::leak(Box::new(Self::start_with(properties)))
+    /// Keeps the broker until this process exits.
+    pub fn leak(self) -> &'static Self {
+        Box::leak(Box::new(self))
     }
 
-    /// Adds client properties to [`Self::config`]. The methods that read records do not use them.
+    /// Makes all clients bootstrap through a proxy.
     #[must_use]
-    pub fn with_login(mut self, properties: &[(&'static str, &'static str)]) -> Self {
-        self.login.extend(properties);
+    pub fn through(mut self, proxy: String) -> Self {
+        self.bootstrap = proxy;
+        self.close_clients();
         self
     }
 
@@ -107,30 +166,35 @@ impl Kafka {
 
     /// Kills the broker with SIGKILL. It keeps its data and port.
     pub fn kill(&self) {
-        script(&self.within, "kill", &self.folder, &[]);
+        self.control("kill");
     }
 
     /// Shuts the broker down gracefully. It keeps its data and port.
     pub fn stop(&self) {
-        script(&self.within, "stop", &self.folder, &[]);
+        self.control("stop");
     }
 
     /// Starts the broker again. A running broker is first shut down gracefully.
     pub fn restart(&self) {
-        script(&self.within, "restart", &self.folder, &[]);
+        self.control("restart");
     }
 
     /// Restarts the broker with more listeners and `key=value` properties. [`Self::bootstrap`] stays
     /// a plaintext listener.
     pub fn add_listeners(&self, listeners: &[Listener], properties: &[String]) {
         self.stop();
-        listener::add(&self.folder.join("node-1"), listeners, properties).expect("add listeners");
+        listener::add(&self.node(), listeners, properties).expect("add listeners");
         self.restart();
+    }
+
+    /// The port that the listener called `name` binds.
+    pub fn listener_port(&self, name: &str) -> u16 {
+        listener::port(&self.node(), name).expect("the listener's port")
     }
 
     /// The broker's log since its first start.
     pub fn log(&self) -> String {
-        let read = |name| std::fs::read_to_string(self.folder.join("node-1").join(name));
+        let read = |name| std::fs::read_to_string(self.node().join(name));
         // This file exists only after a restart.
         let before = read("log.before").unwrap_or_default();
         before + &read("log").expect("the broker's log")
@@ -138,220 +202,38 @@ impl Kafka {
 
     /// The path of a partition's first log segment.
     pub fn first_segment(&self, topic: &str, partition: i32) -> PathBuf {
-        self.folder
-            .join(format!("node-1/data/{topic}-{partition}/{:020}.log", 0))
+        self.node()
+            .join(format!("data/{topic}-{partition}/{:020}.log", 0))
     }
 
-    /// Creates a topic with a unique name that starts with `prefix`.
-    pub fn topic(&self, prefix: &str, partitions: i32) -> String {
-        let name = self.name(prefix);
-        self.create(&name, partitions, &[]);
-        name
-    }
-
-    /// A name that no other test uses.
+    /// A name that no other test uses. Topics that contain it are deleted after the test.
     pub fn name(&self, prefix: &str) -> String {
-        format!("{prefix}-{}-{}", id(), NEXT.fetch_add(1, Ordering::Relaxed))
+        unique_name(prefix)
     }
 
-    /// Creates a topic.
-    pub fn create(&self, name: &str, partitions: i32, config: &[(&str, &str)]) {
-        let mut topic = NewTopic::new(name, partitions, TopicReplication::Fixed(1));
-        topic.config.extend(config);
-        let created =
-            block_on(self.admin().create_topics([&topic], &options())).expect("create the topic");
-        assert!(
-            created.iter().all(Result::is_ok),
-            "create {name}: {created:?}"
-        );
-        self.await_topic(name, partitions);
+    fn node(&self) -> PathBuf {
+        self.folder.join("node-1")
     }
 
-    /// Waits until the broker's metadata shows a created or deleted topic. It lags behind the
-    /// controller.
-    fn await_topic(&self, name: &str, partitions: i32) {
-        for _ in 0..BROKER_TIMEOUT.as_millis() / 10 {
-            if self.has_topic(name, partitions) {
-                return;
-            }
-            thread::sleep(Duration::from_millis(10));
-        }
-        panic!("{name} does not have {partitions} partitions within {BROKER_TIMEOUT:?}");
-    }
-
-    pub fn has_topic(&self, topic: &str, partitions: i32) -> bool {
-        let admin = self.admin();
-        let metadata = admin
-            .inner()
-            .fetch_metadata(Some(topic), BROKER_TIMEOUT)
-            .expect("ask for metadata");
-        let led = metadata
-            .topics()
-            .iter()
-            .flat_map(|topic| topic.partitions())
-            .filter(|p| p.leader() >= 0);
-        i32::try_from(led.count()) == Ok(partitions)
-    }
-
-    /// Deletes a topic.
-    pub fn delete(&self, name: &str) {
-        let deleted =
-            block_on(self.admin().delete_topics(&[name], &options())).expect("delete the topic");
-        assert!(
-            deleted.iter().all(Result::is_ok),
-            "delete {name}: {deleted:?}"
-        );
-        self.await_topic(name, 0);
-    }
-
-    /// Produces records without a transaction, to `partition` or else partitioned by key.
-    pub fn produce(&self, topic: &str, partition: Option<i32>, records: &[KeyValue<'_>]) {
-        let plain = records
-            .iter()
-            .map(|(key, value)| (*key, *value, OwnedHeaders::new()));
-        self.produce_with_headers(topic, partition, plain);
-    }
-
-    /// As [`Self::produce`], with headers.
-    pub fn produce_with_headers<'a>(
-        &self,
-        topic: &str,
-        partition: Option<i32>,
-        records: impl IntoIterator<Item = (Option<&'a [u8]>, Option<&'a [u8]>, OwnedHeaders)>,
-    ) {
-        let producer: BaseProducer = self
-            .config()
-            .set("partitioner", "murmur2_random")
-            .set("linger.ms", "5")
-            .set("message.max.bytes", "100000000")
-            .create()
-            .expect("make a producer");
-        for (key, payload, headers) in records {
-            let mut record = BaseRecord::<[u8], [u8]> {
-                topic,
-                partition,
-                payload,
-                key,
-                timestamp: None,
-                headers: Some(headers),
-                delivery_opaque: (),
-            };
-            while let Err((error, back)) = producer.send(record) {
-                assert_eq!(
-                    error.rdkafka_error_code(),
-                    Some(rdkafka::types::RDKafkaErrorCode::QueueFull),
-                    "produce to {topic}"
-                );
-                producer.poll(Duration::from_millis(10));
-                record = back;
-            }
-        }
-        producer.flush(BROKER_TIMEOUT).expect("flush");
-    }
-
-    /// The committed records of a topic up to its last stable offset, sorted by partition and
-    /// offset.
-    pub fn read(&self, topic: &str) -> Vec<FetchedRecord> {
-        self.read_by(topic, Isolation::Committed)
-    }
-
-    /// Like [`Self::read`], once the topic has no open transaction. The coordinator acknowledges a
-    /// commit before it writes the markers, so a read right after a commit can miss its records.
-    pub fn read_stable(&self, topic: &str) -> Vec<FetchedRecord> {
-        eventually(&format!("`{topic}` has no open transaction"), || {
-            ends::is_stable(&self.bootstrap, topic).expect("fetch the end offsets")
-        });
-        self.read(topic)
-    }
-
-    /// Like [`Self::read`], but includes the records of open and aborted transactions.
-    pub fn read_uncommitted(&self, topic: &str) -> Vec<FetchedRecord> {
-        self.read_by(topic, Isolation::Uncommitted)
-    }
-
-    fn read_by(&self, topic: &str, isolation: Isolation) -> Vec<FetchedRecord> {
-        found::records(&self.bootstrap, topic, isolation)
-            .unwrap_or_else(|error| panic!("{error:#}"))
-    }
-
-    /// A client configuration for this broker.
-    pub fn config(&self) -> ClientConfig {
-        let mut config = ClientConfig::new();
-        config.set("bootstrap.servers", &self.bootstrap);
-        for (name, value) in &self.login {
-            config.set(*name, *value);
-        }
-        config
-    }
-
-    fn admin(&self) -> AdminClient<DefaultClientContext> {
-        self.config().create().expect("make an admin client")
-    }
-}
-
-/// A broker for a limited number of tests, which is removed when the last of them ends.
-///
-/// Tests leave their topics behind. With thousands of partitions, a broker spends most of its CPU
-/// time on retention checks and metadata responses.
-struct SharedBroker(&'static Kafka);
-
-thread_local! {
-    static LEASE: RefCell<Option<Arc<SharedBroker>>> = const { RefCell::new(None) };
-}
-
-impl SharedBroker {
-    const TESTS: usize = 30;
-
-    fn of_this_thread() -> Arc<Self> {
-        LEASE.with_borrow_mut(|lease| Arc::clone(lease.get_or_insert_with(Self::lease)))
-    }
-
-    fn lease() -> Arc<Self> {
-        static CURRENT: Mutex<Option<(Arc<SharedBroker>, usize)>> = Mutex::new(None);
-        // The test runner names each thread after its test.
-        let is_test = thread::current()
-            .name()
-            .is_some_and(|name| name == "main" || name.contains("::"));
-        assert!(is_test, "wrap this thread's work in `Kafka::with_shared`");
-        let mut current = CURRENT.lock().unwrap_or_else(PoisonError::into_inner);
-        current.take_if(|(_, tests)| *tests == Self::TESTS);
-        let (broker, tests) =
-            current.get_or_insert_with(|| (Arc::new(Self(Kafka::leaked(&[]))), 0));
-        *tests += 1;
-        Arc::clone(broker)
-    }
-}
-
-impl Drop for SharedBroker {
-    fn drop(&mut self) {
-        self.0.wipe();
+    fn control(&self, action: &str) {
+        self.close_clients();
+        script(&self.within, action, &self.folder, &[]);
     }
 }
 
 impl Drop for Kafka {
     fn drop(&mut self) {
-        self.wipe();
+        self.close_clients();
+        if self.lifetime == Lifetime::Test {
+            // If this fails, the script's watchdog cleans up.
+            let _ = command(&[], "wipe", &self.folder, &[]).status();
+        }
     }
 }
 
-impl Kafka {
-    fn wipe(&self) {
-        // If this fails, the script's watchdog cleans up.
-        let _ = command(&[], "wipe", &self.folder, &[]).status();
-    }
-}
-
-fn options() -> AdminOptions {
-    AdminOptions::new()
-        .operation_timeout(Some(BROKER_TIMEOUT))
-        .request_timeout(Some(BROKER_TIMEOUT))
-}
-
-fn block_on<T>(future: impl Future<Output = T>) -> T {
-    tokio::runtime::Builder::new_current_thread()
-        .build()
-        .expect("a runtime")
-        .block_on(future)
+fn unique_name(prefix: &str) -> String {
+    let number = NEXT.fetch_add(1, Ordering::Relaxed);
+    format!("{prefix}-{}-{number}", run::process_id())
 }
 
 /// Builds a `scripts/kafka` command, with the optional command prefix `within`.

@@ -22,6 +22,7 @@ pub mod process;
 pub mod random;
 pub mod readback;
 pub mod registry;
+pub mod run;
 pub mod server;
 pub mod setup;
 pub mod size;

@@ -49,3 +49,17 @@ pub(crate) fn add(node: &Path, listeners: &[Listener], properties: &[String]) ->
     lines.push(format!("ssl.keystore.location={}\n", keystore.display()));
     fs::write(&path, lines.join("\n")).context("writing a node's properties")
 }
+
+/// The port that a listener of the node binds.
+pub(crate) fn port(node: &Path, name: &str) -> Result<u16> {
+    let properties = fs::read_to_string(node.join("server.properties"))?;
+    let listeners = properties
+        .lines()
+        .filter_map(|line| line.strip_prefix("listeners="));
+    let prefix = format!("{name}://");
+    let address = listeners
+        .flat_map(|line| line.split(','))
+        .find_map(|entry| entry.strip_prefix(&prefix));
+    let address: SocketAddr = address.context("no such listener")?.parse()?;
+    Ok(address.port())
+}

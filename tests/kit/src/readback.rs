@@ -12,7 +12,7 @@ use redrive_core::policy::Source;
 use redrive_topology::model::{Pipeline, Topology};
 
 use crate::ends::OffsetFetcher;
-use crate::found::{self, FetchedRecord, Isolation, client};
+use crate::found::{FetchedRecord, Isolation, TopicReader, client};
 use redrive_ledger::{
     Commit, Cut, DefaultId, Ends, Guard, History, Offsets, Order, OutputValue, Role, Rules, Seen,
     Start,
@@ -129,10 +129,14 @@ pub fn history(
 ) -> Result<History> {
     let fetcher = OffsetFetcher::new(bootstrap, group, topics)?;
     settled(&fetcher)?;
+    let mut reader = TopicReader::new(client(bootstrap), Isolation::Committed)?;
     let mut records = Vec::new();
     for (role, topic) in topics.iter().filter(|(role, _)| *role != Role::State) {
-        let found = found::records(bootstrap, topic, Isolation::Committed)?;
-        records.extend(found.into_iter().map(|found| seen(found, *role)));
+        records.extend(
+            reader
+                .catch_up(topic)?
+                .map(|found| seen(found.clone(), *role)),
+        );
     }
     Ok(History {
         records,

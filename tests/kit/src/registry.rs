@@ -4,12 +4,15 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::os::unix::process::CommandExt;
+use std::process::{Command, Stdio};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use serde_json::{Value, json};
+
+use crate::run;
 
 /// Encodes a value in the Confluent wire format.
 pub fn framed(id: u32, body: &[u8]) -> Vec<u8> {
@@ -38,33 +41,33 @@ pub fn counted(bytes: impl AsRef<[u8]>) -> Vec<u8> {
     .concat()
 }
 
-/// Apicurio Registry, used through its Confluent-compatible API. It exits with this process.
+/// Apicurio Registry, used through its Confluent-compatible API. It exits with the test run.
 #[derive(Debug)]
 pub struct RealRegistry {
     pub url: String,
-    _script: Child,
 }
 
 impl RealRegistry {
-    /// The registry that the tests of this process share.
-    pub fn shared() -> &'static Self {
-        static SHARED: OnceLock<RealRegistry> = OnceLock::new();
-        SHARED.get_or_init(|| {
-            let mut command = Command::new(crate::repository_path("scripts/registry"));
-            let mut script = command
-                .arg("run")
-                .stdin(Stdio::piped())
+    /// The registry that the tests of a run share.
+    pub fn shared() -> Self {
+        let url = run::server("registry", || {
+            // The script stops the registry when its stdin closes.
+            let until_the_end = "while kill -0 \"$1\"; do sleep 1; done 2>/dev/null | \"$0\" run";
+            #[expect(clippy::zombie_processes, reason = "it outlives this process")]
+            let mut shell = Command::new("sh")
+                .args(["-c", until_the_end])
+                .arg(crate::repository_path("scripts/registry"))
+                .arg(run::owner())
+                .process_group(0)
+                .stdin(Stdio::null())
                 .stdout(Stdio::piped())
                 .spawn()
                 .unwrap();
-            let url = BufReader::new(script.stdout.take().unwrap()).lines().next();
-            Self {
-                url: url
-                    .unwrap_or_else(|| panic!("scripts/registry has not started it"))
-                    .unwrap(),
-                _script: script,
-            }
-        })
+            let url = BufReader::new(shell.stdout.take().unwrap()).lines().next();
+            url.unwrap_or_else(|| panic!("scripts/registry has not started it"))
+                .unwrap()
+        });
+        Self { url }
     }
 
     /// Registers a schema and returns its id.

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use crate::kafka::BROKER_TIMEOUT;
-
 /// A full run has this many times the records of a small run.
 const FACTOR: usize = 10;
 /// A full run repeats each fault this many times.
@@ -63,10 +61,8 @@ pub fn either<T>(small: T, full: T) -> T {
     if is_full() { full } else { small }
 }
 
-/// The timeout for waits that depend on the number of records.
+/// The longest wait of a test. It only ends a test that has failed, so it is far above what the
+/// slowest machine needs.
 pub fn wait_timeout() -> Duration {
-    match size() {
-        Size::Small => BROKER_TIMEOUT,
-        Size::Full => BROKER_TIMEOUT * 10,
-    }
+    Duration::from_secs(either(60, 600))
 }

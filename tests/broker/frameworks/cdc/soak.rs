@@ -6,7 +6,6 @@ use super::debezium::{Connector, Database};
 use super::replica::{Layout, Replica};
 use super::stream::{Change, Recording, assert_every_situation};
 use crate::process::eventually;
-use crate::support::Kafka;
 
 /// The rows are compared after each step, because later changes would repair a wrong row.
 #[test]
@@ -39,7 +38,7 @@ fn every_column_of_every_row_ends_equal_despite_failures_and_kills() {
     replica.await_rows("a resend", &database.rows());
 
     thread::scope(|scope| {
-        scope.spawn(Kafka::with_shared(|| replica.resend_first_half(1)));
+        scope.spawn(|| replica.resend_first_half(1));
         database.sql("CALL change()");
     });
     replica.await_rows("a resend during changes", &database.rows());

@@ -33,7 +33,8 @@ const SLOW_CALL: Duration = Duration::from_secs(3);
 
 const RESPONSES: Responses = Responses {
     content_type: "text/plain",
-    failure_status: StatusCode::SERVICE_UNAVAILABLE,
+    // A run of 503s would be an outage, in which retries use no attempts.
+    failure_status: StatusCode::INTERNAL_SERVER_ERROR,
     fails_for_ever: "try later",
     broken: "nobody can do this",
     no_plan: "no plan",
@@ -54,7 +55,7 @@ pub(super) async fn handler(mode: Mode, seed: u64) -> Result<HttpHandler> {
     .await
 }
 
-/// Responds with 200 and the value, 503 for a planned failure, or 422 for an invalid record.
+/// Responds with 200 and the value, 500 for a planned failure, or 422 for an invalid record.
 pub fn answer(attempt: u32, value: Bytes) -> HandlerResponse {
     let plan = Plan::ALL
         .into_iter()
@@ -112,6 +113,14 @@ impl Sender {
                 key: "rev",
                 value: Some(&version.to_string()),
             });
+            // An output has the content type of the response, and the ledger expects that of the source.
+            let headers = match self.mode.lossy() {
+                None => headers.insert(Header {
+                    key: "content-type",
+                    value: Some(RESPONSES.content_type),
+                }),
+                Some(_) => headers,
+            };
             let headers = headers.insert(Header {
                 key: "customer",
                 value: Some(&tenant_of(number).to_string()),

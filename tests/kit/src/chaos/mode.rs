@@ -12,7 +12,7 @@ pub enum Mode {
     Park,
     Latest,
     Contiguous,
-    /// Edition 2, with a handler that fails and loses responses at random. The audit includes the
+    /// With a handler that fails and loses responses at random. The audit includes the
     /// handler's data.
     Lossy(Lossy),
     /// Like [`Self::Lossy`], with tenants whose rates make them defer records.

@@ -138,12 +138,12 @@ fn topology(name: &str, mode: Mode, bootstrap: &str, handler: &str) -> String {
         RoundPipeline::DRAIN.as_secs(),
     );
     let (order, commit_order) = (mode.order(), mode.commit_order());
-    let (edition, repeats) = if mode.lossy().is_some() {
+    let repeats = if mode.lossy().is_some() {
         // Random failures never use up this many attempts.
-        (2, 30)
+        30
     } else {
         // One more than any planned success needs.
-        (1, 2)
+        2
     };
     let batch = if mode.lossy() == Some(Lossy::LatestInBatches) {
         "{}"
@@ -159,7 +159,7 @@ fn topology(name: &str, mode: Mode, bootstrap: &str, handler: &str) -> String {
         .map(|topic| format!("stale-output = {topic:?}"))
         .unwrap_or_default();
     format!(
-        r#"edition = {edition}
+        r#"edition = 2
 app = "{APP}"
 
 [kafka]
@@ -183,7 +183,6 @@ batch   = {batch}
 tiers             = ["500ms", "2s"]
 last-tier-repeats = {repeats}
 deadline          = "1h"
-unknown           = "retry"           # a process that was stopped may miss an answer
 
 [pipeline.{name}.order]
 {order}

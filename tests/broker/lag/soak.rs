@@ -1,7 +1,7 @@
 //! A backlog grows under a rate limit, and drains as forecast once the limit is raised.
 //!
-//! The gate uses a quarter of the rates and times on a machine that may be busy, so it compares the
-//! reports with what the test observed. The planned figures are asserted at full size.
+//! The machine must sustain the planned rates, so this is part of the soak. The unit tests of the
+//! lag report check the forecast in virtual time.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,11 +10,14 @@ use axum::http::StatusCode;
 use rdkafka::producer::{BaseRecord, Producer};
 
 use super::book::Writer;
-use super::observed::{Observed, Sample, integer};
+use super::observed::served_text;
+use super::observed::start_page;
+use super::observed::start_worker;
+use super::observed::{Sample, integer};
 use super::served::Served;
+use crate::fixture::TestPipeline;
 use crate::handler::{HttpHandler, now, text_response};
 use crate::process::eventually;
-use crate::size;
 use crate::support::{BROKER_TIMEOUT, Kafka};
 use crate::topology::TopologyBuilder;
 
@@ -40,17 +43,6 @@ impl Observations {
         let (before, after) = (self.at(from), self.at(to));
         [after.0 - before.0, after.1 - before.1]
             .map(|count| count as f64 * 1e3 / (to - from) as f64)
-    }
-
-    /// Whether the machine sustained the planned rates throughout. A forecast cannot predict a
-    /// slowdown.
-    fn is_steady(&self, from: i64, to: i64, planned: [i64; 2]) -> bool {
-        (from..to - 2_000).step_by(250).all(|time| {
-            self.rates(time, time + 2_000)
-                .into_iter()
-                .zip(planned)
-                .all(|(rate, planned)| is_near(rate, planned, 0.08))
-        })
     }
 
     /// Asserts that no sample reports more records than were sent, that every unhandled record is
@@ -86,11 +78,7 @@ impl Observations {
         }
         let ratios = ratios.map(median);
         println!("reported arrival and completion rates are {ratios:.2?} times the observed ones");
-        assert!(
-            ratios
-                .iter()
-                .all(|ratio| is_near(ratio.unwrap(), 1, size::either(0.7, 0.05)))
-        );
+        assert!(ratios.iter().all(|ratio| is_near(ratio.unwrap(), 1, 0.05)));
     }
 }
 
@@ -124,7 +112,7 @@ fn is_near(found: f64, expected: i64, part: f64) -> bool {
 
 #[test]
 fn a_backlog_is_reported_as_it_grows_and_drains_as_forecast() {
-    let (rate, lasts) = size::either((250, 15_000), (1_000, 60_000));
+    let (rate, lasts) = (1_000, 60_000);
     let (kafka, runtime) = (Kafka::shared(), tokio::runtime::Runtime::new().unwrap());
     let handler = runtime
         .block_on(HttpHandler::start("/work", |_, value| {
@@ -135,8 +123,8 @@ fn a_backlog_is_reported_as_it_grows_and_drains_as_forecast() {
     let draft = TopologyBuilder::new(kafka, PARTITIONS)
         .http(&handler.url)
         .key("decode", "\"json\"");
-    let it = Observed::on(kafka, draft.key("limits.rate", &slow));
-    let worker = it.run(0);
+    let it = TestPipeline::on(kafka, &draft.key("limits.rate", &slow));
+    let worker = start_worker(&it, 0);
     let writer: Writer = kafka
         .config()
         .set("enable.idempotence", "true")
@@ -180,16 +168,16 @@ fn a_backlog_is_reported_as_it_grows_and_drains_as_forecast() {
     });
     worker
         .process
-        .reload(&it.text(&worker.probes).replace(&slow, &fast));
+        .reload(&served_text(&it, &worker.probes).replace(&slow, &fast));
     // The web UI starts now, so its rates do not include the old limit.
-    let (raised, page) = (now(), it.page());
+    let (raised, page) = (now(), start_page(&it));
     eventually("the backlog has drained to one step's records", || {
         step(&[&worker, &page]) < rate / 4
     });
     let drained = now();
     writer.flush(BROKER_TIMEOUT).expect("flush");
     eventually("all decodable records have an output", || {
-        kafka.read(&it.draft.output_topic()).len() as i64 == sent - 1
+        kafka.count(&it.draft.output_topic()) as i64 == sent - 1
     });
     let dead = kafka.read(it.pipeline.dead_letter.name.as_str());
     assert_eq!(
@@ -212,9 +200,9 @@ fn a_backlog_is_reported_as_it_grows_and_drains_as_forecast() {
     let actual = |sample: &Sample| -sample.since(drained);
     let early = median(forecasts(&of_page, raised..until, actual));
     let settled = forecasts(&of_worker, raised + WINDOW + 3_000..until, actual);
-    let is_steady = seen.is_steady(raised + 1_000, drained, [2 * rate, 3 * rate]);
+
     println!(
-        "{most} were due at most, and drained in {} ms; steadily: {is_steady}",
+        "{most} were due at most, and drained in {} ms",
         drained - raised
     );
     println!(
@@ -226,26 +214,13 @@ fn a_backlog_is_reported_as_it_grows_and_drains_as_forecast() {
         None,
         "a growing backlog has no drain forecast"
     );
-    // Handled records are due until their commit, so one second of commit delay adds three to the
-    // forecast. A busy machine is therefore judged by the reported backlog. The web UI may also start
-    // so late there that it has only its first rates, which span a few commits.
-    let of_backlog = forecasts(&of_page, raised..until, |sample| {
-        (sample.total("due") as f64 / rate as f64).ceil()
-    });
+
+    assert!(is_near(most as f64, 60_000, 0.1) && is_near((drained - raised) as f64, 60_000, 0.2));
     assert!(
-        !is_steady || of_backlog.len() < 4 || is_near(median(of_backlog.clone()).unwrap(), 1, 0.6),
-        "{of_backlog:.2?}"
+        settled.len() >= 5
+            && settled
+                .into_iter()
+                .chain(early)
+                .all(|ratio| is_near(ratio, 1, 0.2))
     );
-    if size::is_full() {
-        assert!(
-            is_near(most as f64, 60_000, 0.1) && is_near((drained - raised) as f64, 60_000, 0.2)
-        );
-        assert!(
-            settled.len() >= 5
-                && settled
-                    .into_iter()
-                    .chain(early)
-                    .all(|ratio| is_near(ratio, 1, 0.2))
-        );
-    }
 }
