@@ -53,8 +53,8 @@ class UnnameableError(Exception):
 class Crate:
     """The items of a crate and their public paths."""
 
-    def __init__(self, doc: Json, earlier: str) -> None:
-        self.earlier = set(earlier.splitlines())
+    def __init__(self, doc: Json, earlier: list[str]) -> None:
+        self.earlier = [set(code.splitlines()) for code in earlier]
         self.index: Json = doc["index"]
         self.foreign: Json = doc["paths"]
         self.paths: dict[str, list[str]] = defaultdict(list)
@@ -74,10 +74,14 @@ class Crate:
             else:
                 self.walk(child["id"], f"{path}::{child['name']}")
 
+    def first_release(self, path: str) -> int:
+        releases = (number for number, lines in enumerate(self.earlier) if f"use {path} as _;" in lines)
+        return next(releases, len(self.earlier))
+
     def name(self, item_id: str) -> str:
         if item_id in self.paths:
-            # With an earlier release's path, unchanged items yield the same code.
-            return min(self.paths[item_id], key=lambda path: (f"use {path} as _;" not in self.earlier, len(path), path))
+            # With the oldest path, unchanged items yield the same code as in earlier releases.
+            return min(self.paths[item_id], key=lambda path: (self.first_release(path), len(path), path))
         known = self.foreign.get(item_id)
         if known is None:
             raise UnnameableError
@@ -349,8 +353,9 @@ def version_of(module: Path) -> list[int]:
 
 def main(source: Path, api: Path, version: str) -> None:
     output = api / f"v{version.replace('.', '_')}"
-    earlier = "".join(file.read_text() for file in api.glob("v*/*.rs") if version_of(file.parent) < version_of(output))
-    crate = Crate(workspace.load(source, "redrive"), earlier)
+    before = [module for module in sorted(api.glob("v*"), key=version_of) if version_of(module) < version_of(output)]
+    by_release = ["".join(file.read_text() for file in module.glob("*.rs")) for module in before]
+    crate, earlier = Crate(workspace.load(source, "redrive"), by_release), "".join(by_release)
     modules = {path.split("::")[1] for paths in crate.paths.values() for path in paths if path.count("::") > 1}
     files: dict[str, list[list[str]]] = defaultdict(lambda: [[HEADER]])
     for path, item_id in sorted((crate.name(item_id), item_id) for item_id in crate.paths):
