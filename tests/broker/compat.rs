@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use redrive_testkit::compat::release::Release;
-use redrive_testkit::compat::scenario::Scenario;
 use redrive_testkit::compat::{facts, interface};
 
 use crate::support::Kafka;
@@ -12,7 +11,7 @@ use crate::support::Kafka;
 fn released_routes_exit_codes_json_fields_and_metrics_still_exist() {
     let released = facts::load(Release::ALL, "interface.json");
     let binary = Path::new(env!("CARGO_BIN_EXE_redrive"));
-    let scenario = Scenario::new(binary, &Kafka::shared().name("compat"), "1h");
+    let scenario = interface::scenario(Release::LATEST, binary, &Kafka::shared().name("compat"));
     facts::assert_kept(
         &released,
         &interface::exercise(&scenario, Release::LATEST, Some(&released), || ()),

@@ -24,8 +24,8 @@ use super::records::{self, OFFSETS, Stored};
 
 /// The records that the released binary wrote to Kafka, and rare ones from the released encoders.
 const RECORDS: [&str; 2] = ["records.jsonl", "rare-records.jsonl"];
-/// The replay jobs of the recorded scenario.
-const REPLAYS: [&str; 2] = ["finished", "unfinished"];
+/// The replay jobs of the recorded scenarios.
+const REPLAYS: [&str; 3] = ["finished", "unfinished", "refused"];
 /// In `settings.json`, marks a line that only the previous release's topology of the same name has.
 pub(crate) const REMOVED: &str = "removed: ";
 
@@ -52,7 +52,7 @@ impl Environment for Minimal {
     }
 }
 
-fn compile(file: &Path) -> Topology {
+pub(crate) fn compile(file: &Path) -> Topology {
     let text = std::fs::read_to_string(file).unwrap();
     Topology::compile(&text, "released.toml", &Minimal)
         .unwrap_or_else(|problems| panic!("{file:?}: {problems}"))
@@ -143,8 +143,9 @@ fn flatten(debug: &str) -> BTreeSet<String> {
 
 /// One line for each record that has a public reader.
 pub(crate) fn decoded(baselines: &[PathBuf]) -> Vec<String> {
-    let topology = compile(&baselines[0].join("topology/scenario.toml"));
     let baseline = baselines.last().unwrap();
+    let own = Some(baseline.join("topology/recorded.toml")).filter(|file| file.exists());
+    let topology = compile(&own.unwrap_or_else(|| baselines[0].join("topology/scenario.toml")));
     let mut lines = Vec::new();
     for file in RECORDS.iter().filter(|file| baseline.join(file).exists()) {
         for (number, stored) in (1..).zip(records::read(&baseline.join(file))) {
@@ -157,12 +158,12 @@ pub(crate) fn decoded(baselines: &[PathBuf]) -> Vec<String> {
     lines
 }
 
-fn decode(stored: &Stored, topology: &Topology) -> Option<String> {
+pub(crate) fn record(stored: &Stored) -> Record {
     let header = |(name, value): &(String, _)| Header {
         name: HeaderName::new(name),
         value: Clone::clone(value),
     };
-    let record = Record {
+    Record {
         offset: Offset(stored.offset),
         timestamp: Timestamp::from_millis(stored.timestamp),
         key: stored.key.clone(),
@@ -170,7 +171,11 @@ fn decode(stored: &Stored, topology: &Topology) -> Option<String> {
         headers: stored.headers.iter().map(header).collect(),
         unnamed_headers: 0,
         decoded: None,
-    };
+    }
+}
+
+fn decode(stored: &Stored, topology: &Topology) -> Option<String> {
+    let record = record(stored);
     if stored.topic == OFFSETS {
         let metadata = str::from_utf8(record.value.as_ref().unwrap()).unwrap();
         let is_source = topology
@@ -210,7 +215,8 @@ fn decode(stored: &Stored, topology: &Topology) -> Option<String> {
             ))
         } else if topic == pipeline.control.name {
             let (head, command) = control::read(&record);
-            Some(format!("{head:?} {:?}", command.unwrap()))
+            // The commands for tenants have a reader of their own.
+            Some(command.map_or_else(|_| format!("{head:?}"), |it| format!("{head:?} {it:?}")))
         } else if topic == pipeline.cases.name {
             Some(case_entry(&record))
         } else {

@@ -10,7 +10,7 @@ use crate::Release;
 use crate::out_of_order::with_slow_calls;
 use crate::scenario::{PARTITIONS, Scenario, Worker};
 use crate::support::Kafka;
-use crate::upgrade::{drain, tasks};
+use crate::upgrade::drain;
 
 const STALE: &str = "latest-accounts-stale";
 /// The keys of each kind in a round, enough to use both partitions.
@@ -60,7 +60,7 @@ pub(crate) fn retries_move_between_the_versions(release: Release, released: &Pat
     }
     drain(&scenario, worker);
     check_topics(&scenario);
-    check_handler(&scenario);
+    check_handler(release, &scenario);
 }
 
 /// Replaces `old` by a new instance. Returns that, and whether all retries still waited when `old` stopped.
@@ -76,7 +76,7 @@ fn hand_over(
         joined
             .iter()
             .chain([&old])
-            .all(|it| tasks(it, "accounts") > 0.0)
+            .all(|it| it.tasks("accounts") > 0.0)
     });
 
     let retried = retries_called(scenario);
@@ -156,7 +156,7 @@ fn check_topics(scenario: &Scenario) {
 }
 
 /// A handler that overwrites its row ends with the newest version of each key.
-fn check_handler(scenario: &Scenario) {
+fn check_handler(release: Release, scenario: &Scenario) {
     let (topic, source) = (&scenario.pipeline("accounts").source, source(scenario));
     let written = versions(scenario.handler.starts().iter().filter_map(|call| {
         // In edition 2, a hyphen and a hash follow the origin.
@@ -170,8 +170,9 @@ fn check_handler(scenario: &Scenario) {
     for (key, sent) in versions(&source) {
         let written = &written[&key];
         assert_eq!(written.last(), sent.last(), "`{key}`: {written:?}");
-        // The releases start an older retry if the outcome of the newer version is not known.
-        let may_regress = key.starts_with("unknown") || key.starts_with("interrupted");
+        // Releases before 0.3.0 start an older retry if the outcome of the newer version is not known.
+        let may_regress = release < Release::V0_3
+            && (key.starts_with("unknown") || key.starts_with("interrupted"));
         assert!(may_regress || written.is_sorted(), "`{key}`: {written:?}");
     }
 }

@@ -17,6 +17,7 @@ mod out_of_order;
 mod recording;
 #[allow(dead_code, reason = "shared with offline.rs")]
 mod records;
+mod take_over;
 mod tenants;
 mod upgrade;
 
@@ -78,7 +79,17 @@ fn run(name: &str, release: Release, released: &Path) {
             out_of_order::finished_records_are_not_repeated("upgrade", released, current);
             out_of_order::finished_records_are_not_repeated("rollback", current, released);
         }
-        "tenants" => tenants::the_release_stops_at_deferred_records(released, current),
+        "tenants" if release < Release::V0_3 => {
+            tenants::the_release_stops_at_deferred_records(released, current)
+        }
+        "tenants" => {
+            take_over::one_version_continues_from_the_state_of_the_other(
+                "upgrade", released, current,
+            );
+            take_over::one_version_continues_from_the_state_of_the_other(
+                "rollback", current, released,
+            );
+        }
         _ => panic!("there is no scenario `{name}`; choose from {SCENARIOS:?}"),
     }
 }

@@ -11,6 +11,8 @@ mod decode;
 mod help;
 #[allow(dead_code, reason = "shared with the other compatibility tests")]
 mod records;
+mod schemas;
+mod stored;
 
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};

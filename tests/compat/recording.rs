@@ -13,10 +13,18 @@ use crate::out_of_order::{committing_by_key, leave_finished_offsets};
 use crate::records::{self, OFFSETS, Stored};
 use crate::scenario::{PARTITIONS, Scenario};
 use crate::support::BROKER_TIMEOUT;
-use crate::{Release, help, interface};
+use crate::{Release, help, interface, take_over};
 
 /// Values that last only for a while: the state before the pause is seen, and the most frequent recent failure.
 const SHORT_LIVED: [&str; 2] = ["$.state = WAITING", "$.pipelines[].failure.class = "];
+/// Values that depend on how long the deferred records have waited. The OpenAPI document lists them.
+const LATE_SINCE_0_3: [&str; 5] = [
+    "$.pipelines[].forecast.",
+    "$.pipelines[].forecast: ",
+    "$.pipelines[].state = ",
+    "$.pipelines[].findings[].state = ",
+    "$.pipelines[].incident.check_url: ",
+];
 
 pub(crate) fn record(release: Release, binary: &Path) {
     std::fs::create_dir_all(release.baseline()).unwrap();
@@ -24,6 +32,7 @@ pub(crate) fn record(release: Release, binary: &Path) {
     let stored = match release {
         Release::V0_1 => records_of_every_kind(binary),
         Release::V0_2 => records_of_edition_2(binary),
+        Release::V0_3 => records_of_tenants_and_attempts(binary),
     };
     records::write(&release.baseline().join("records.jsonl"), &stored);
     save(release, "interface.json", interface_facts(release, binary));
@@ -62,9 +71,36 @@ fn records_of_edition_2(binary: &Path) -> Vec<Stored> {
     snapshot(&scenario)
 }
 
+/// Deferred records, a paused tenant, attempted versions, an offset base, and the lag history.
+fn records_of_tenants_and_attempts(binary: &Path) -> Vec<Stored> {
+    let scenario = take_over::scenario(binary, "shop");
+    let worker = take_over::leave_state(&scenario);
+    let heartbeats = || topic(&scenario, scenario.topology.bulletins.name.as_str());
+    // A job whose filter has a tenant. The handler refuses the record again.
+    let replay = "dlq replay customers --tenant globex --replay-id refused --ticket OPS-6 --yes";
+    scenario.command(replay).output().unwrap();
+    eventually("a heartbeat reports the paused tenant", || {
+        let mut values = heartbeats().into_iter().filter_map(|it| it.value);
+        values.any(|it| String::from_utf8_lossy(&it).contains(r#"["acme","paused",2,"#))
+    });
+    let mut stored = snapshot(&scenario);
+    // A shutdown publishes the history. That of one pipeline is enough, because it has 40 kB.
+    assert_eq!(worker.process.stop().unwrap().code(), Some(0));
+    stored.retain(|it| {
+        !it.key
+            .as_ref()
+            .is_some_and(|key| key.starts_with(b"#history/"))
+    });
+    let is_history = |it: &Stored| it.key == Some("#history/customers".into());
+    stored.push(heartbeats().into_iter().rfind(is_history).unwrap());
+    stored
+}
+
 fn interface_facts(release: Release, binary: &Path) -> Facts {
-    let exercise =
-        |app| interface::exercise(&Scenario::new(binary, app, "1h"), release, None, || ());
+    let exercise = |app| {
+        let scenario = interface::scenario(release, binary, app);
+        interface::exercise(&scenario, release, None, || ())
+    };
     let mut facts = exercise("first-app");
     // Facts that depend on timing are not a promise. Further runs remove them.
     for again in ["second-app", "third-app"].map(exercise) {
@@ -74,6 +110,9 @@ fn interface_facts(release: Release, binary: &Path) -> Facts {
     }
     for facts in facts.values_mut() {
         facts.retain(|fact| !SHORT_LIVED.iter().any(|start| fact.starts_with(start)));
+        if release >= Release::V0_3 {
+            facts.retain(|fact| !LATE_SINCE_0_3.iter().any(|start| fact.starts_with(start)));
+        }
         // A path with its type implies the path.
         let typed: Vec<_> = facts
             .iter()

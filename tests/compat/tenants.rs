@@ -1,4 +1,4 @@
-//! A release gets a task that has deferred records.
+//! A release before 0.3.0 gets a task that has deferred records.
 
 use std::fs;
 use std::path::Path;

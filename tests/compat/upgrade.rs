@@ -99,7 +99,7 @@ pub(crate) fn both_versions_share_a_consumer_group(
             workers
                 .iter()
                 .zip(&before)
-                .all(|(worker, before)| results(worker) > *before && tasks(worker, "orders") > 0.0)
+                .all(|(worker, before)| results(worker) > *before && worker.tasks("orders") > 0.0)
         });
         load.send(&scenario);
         let mut leaving = workers.remove(0).process;
@@ -110,7 +110,7 @@ pub(crate) fn both_versions_share_a_consumer_group(
         }
         let all = f64::from(PARTITIONS);
         load.send_until(&scenario, "the other version takes over", || {
-            tasks(&workers[0], "orders") == all
+            workers[0].tasks("orders") == all
         });
         let outputs = load.orders().0;
         eventually("it finishes the waiting records", || {
@@ -178,28 +178,7 @@ impl Load {
 }
 
 fn results(worker: &Worker) -> f64 {
-    metric(worker, "orders", "redrive_records_total{", "fate=\"emit\"")
-}
-
-pub(crate) fn tasks(worker: &Worker, pipeline: &str) -> f64 {
-    metric(worker, pipeline, "redrive_tasks{", "state=\"running\"")
-}
-
-/// The sum over the series of a pipeline that have this label.
-fn metric(worker: &Worker, pipeline: &str, name: &str, label: &str) -> f64 {
-    let scrape = worker
-        .public
-        .ask("/metrics/process")
-        .map(|response| response.text)
-        .unwrap_or_default();
-    let series = scrape.lines().filter(|line| {
-        [name, label, &format!("{pipeline:?}")]
-            .iter()
-            .all(|part| line.contains(part))
-    });
-    series
-        .map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap())
-        .sum()
+    worker.metric("orders", "redrive_records_total{", "fate=\"emit\"")
 }
 
 fn case_states(scenario: &Scenario) -> BTreeMap<String, usize> {

@@ -2,16 +2,20 @@
 //! and metrics.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
+use super::customers;
 use super::facts::{self, Facts};
 use super::release::Release;
 use super::scenario::{Scenario, TOKEN, Worker};
 use crate::probe::Probes;
 
 /// Some fields appear only after a worker's next heartbeats, which come once a second.
-const ROUNDS: usize = 10;
+const RECORDING_ROUNDS: usize = 10;
+/// A check ends as soon as it has seen every released fact, so only a failure takes this long.
+const CHECKING_ROUNDS: usize = 60;
 const BETWEEN_ROUNDS: Duration = Duration::from_secs(1);
 const THREADS: usize = 4;
 
@@ -66,6 +70,14 @@ const QUERIES_SINCE_0_2: [(i32, &str); 8] = [
     (1, "try --pipeline orders --value retry"),
     (0, "try --pipeline orders --dead-letter @7"),
     (0, "dlq jobs ls orders"),
+];
+
+const QUERIES_SINCE_0_3: [(i32, &str); 5] = [
+    (0, "resume customers --tenant acme"),
+    (0, "dlq ls --pipeline customers --tenant globex"),
+    (0, "pending ls --pipeline customers --tenant globex"),
+    (0, "versions unknown dead --pipeline customers"),
+    (0, "trace customers --key unknown --since 1h --limit 5"),
 ];
 
 /// Routes of `http.listen`, with their status codes.
@@ -131,6 +143,29 @@ const ADMIN_SINCE_0_2: [(u16, &str, &str); 3] = [
     (200, "POST /dlq/orders/ls", r#"{"filter": {}, "rows": 1}"#),
 ];
 
+/// A sample of `/api/v1`. The offline test compares all its routes with the released OpenAPI document.
+#[rustfmt::skip]
+const ADMIN_SINCE_0_3: [(u16, &str, &str); 9] = [
+    (200, "HEAD /api/v1/openapi.json", ""),
+    (200, "HEAD /api/v1/lag", ""),
+    (200, "GET /api/v1/session", ""),
+    (200, "GET /api/v1/pipelines/customers/tenants", ""),
+    (200, "POST /api/v1/pipelines/customers/pause", r#"{"tenant": "globex"}"#),
+    (200, "POST /api/v1/pipelines/customers/search", r#"{"text": "dead"}"#),
+    (200, "POST /api/v1/pipelines/customers/waiting/list", r#"{"filter": {"tenant": "globex"}}"#),
+    (200, "POST /api/v1/pipelines/accounts/keys/list", "{}"),
+    (404, "GET /api/v1/pipelines/missing/history", ""),
+];
+
+/// Creates the pipelines that [`exercise`] needs for `release`.
+pub fn scenario(release: Release, binary: &Path, app: &str) -> Scenario {
+    if release >= Release::V0_3 {
+        Scenario::edited(binary, app, "1h", customers::added_to)
+    } else {
+        Scenario::new(binary, app, "1h")
+    }
+}
+
 /// Runs the whole scenario with the commands and routes that `release` has.
 ///
 /// A query is repeated until it shows the `released` facts, or for all rounds when there are none yet.
@@ -143,7 +178,12 @@ pub fn exercise(
 ) -> Facts {
     let worker = scenario.start_worker(0);
     scenario.process_first_records();
-    scenario.work_on_cases();
+    thread::scope(|scope| {
+        if release >= Release::V0_3 {
+            scope.spawn(|| customers::leave_work(scenario, &worker));
+        }
+        scenario.work_on_cases();
+    });
     let _replay = scenario.start_unfinished_replay();
     scenario.leave_records_waiting();
     change_cases(scenario, &worker.admin);
@@ -238,7 +278,11 @@ fn query(scenario: &Scenario, worker: &Worker, release: Release, released: Optio
         queries.extend(QUERIES_SINCE_0_2);
         admin.extend(ADMIN_SINCE_0_2);
     }
-    for round in 0..ROUNDS {
+    if release >= Release::V0_3 {
+        queries.extend(QUERIES_SINCE_0_3);
+        admin.extend(ADMIN_SINCE_0_3);
+    }
+    for round in 0..released.map_or(RECORDING_ROUNDS, |_| CHECKING_ROUNDS) {
         let is_open = |subject: &str| match released {
             _ if round == 0 => true,
             None => matches!(subject, "lag" | "status") || subject.starts_with("GET /"),

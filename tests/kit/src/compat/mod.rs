@@ -6,6 +6,7 @@
     reason = "a test may panic"
 )]
 
+pub mod customers;
 pub mod facts;
 pub mod interface;
 pub mod release;

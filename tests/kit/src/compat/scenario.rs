@@ -1,4 +1,4 @@
-//! Two pipelines on a real Kafka, and the steps that leave every kind of state behind. Any version of the binary can
+//! Pipelines on a real Kafka, and the steps that leave every kind of state behind. Any version of the binary can
 //! run them.
 
 use std::fs;
@@ -49,6 +49,34 @@ pub struct Worker {
     pub process: Process,
     pub public: Probes,
     pub admin: Probes,
+}
+
+impl Worker {
+    /// The number of running tasks of a pipeline.
+    pub fn tasks(&self, pipeline: &str) -> f64 {
+        self.metric(pipeline, "redrive_tasks{", "state=\"running\"")
+    }
+
+    /// Waits until the worker runs every task. A command exits with code 1 if a task does not respond in time.
+    pub fn await_tasks(&self, pipeline: &str) {
+        eventually("the worker runs every task", || {
+            self.tasks(pipeline) == f64::from(PARTITIONS)
+        });
+    }
+
+    /// The sum over the series of a pipeline that have this label.
+    pub fn metric(&self, pipeline: &str, name: &str, label: &str) -> f64 {
+        let response = self.public.ask("/metrics/process");
+        let scrape = response.map(|it| it.text).unwrap_or_default();
+        let series = scrape.lines().filter(|line| {
+            [name, label, &format!("{pipeline:?}")]
+                .iter()
+                .all(|part| line.contains(part))
+        });
+        series
+            .map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap())
+            .sum()
+    }
 }
 
 impl Scenario {
@@ -294,7 +322,8 @@ impl Scenario {
 }
 
 fn answer(attempt: u32, value: Bytes) -> HandlerResponse {
-    if value.starts_with(b"reject") && !HANDLER_FIXED.load(Ordering::SeqCst) {
+    let is_rejected = value.starts_with(b"reject") && !HANDLER_FIXED.load(Ordering::SeqCst);
+    if is_rejected || value.starts_with(b"refuse") {
         text_response(StatusCode::UNPROCESSABLE_ENTITY, "invalid order")
     } else if value.starts_with(b"retry") && attempt == 1 {
         text_response(StatusCode::SERVICE_UNAVAILABLE, "try later")

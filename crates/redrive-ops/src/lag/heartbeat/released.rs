@@ -1,12 +1,16 @@
-//! Reads the heartbeats that the releases wrote. See `docs/compatibility.md`.
+//! Reads the heartbeats and the lag history that the releases wrote. See `docs/compatibility.md`.
 
 use serde_json::Value;
 
 use super::Heartbeat;
+use crate::lag::history::Histories;
+use crate::lag::report::{Lag, PipelineLag};
+use redrive_core::time::Monotonic;
 
 const RECORDS: &str = concat!(
     include_str!("../../../../../tests/compat/baseline/0.1.0/records.jsonl"),
-    include_str!("../../../../../tests/compat/baseline/0.2.0/records.jsonl")
+    include_str!("../../../../../tests/compat/baseline/0.2.0/records.jsonl"),
+    include_str!("../../../../../tests/compat/baseline/0.3.0/records.jsonl")
 );
 
 fn includes(read: &Value, stored: &Value) -> bool {
@@ -41,4 +45,38 @@ fn every_field_of_a_released_heartbeat_is_read() {
             "{stored}\nwas read as\n{read}"
         );
     }
+}
+
+#[test]
+fn a_released_history_fills_that_of_a_new_process() {
+    let key = "#history/customers";
+    let mut records = RECORDS
+        .lines()
+        .map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let record = records.find(|record| record["key"] == key).unwrap();
+    let value = record["value"].as_str().unwrap();
+    let stored: Value = serde_json::from_str(value).unwrap();
+    let due = stored["hour"]["due"].as_array().unwrap();
+    assert!(due.iter().any(Value::is_number));
+
+    // The new process has one empty report, from the last of the 360 steps of 10 seconds.
+    let report = PipelineLag {
+        pipeline: "customers".to_owned(),
+        at: stored["hour"]["start"].as_i64().unwrap() + 359 * 10_000,
+        ..PipelineLag::default()
+    };
+    let lag = Lag {
+        app: "shop".to_owned(),
+        refresh_seconds: 2.0,
+        pipelines: vec![report],
+    };
+    let (histories, now) = (Histories::default(), Monotonic::default());
+    histories.record(&lag, now);
+    assert!(histories.ingest(key.as_bytes(), Some(value.as_bytes()), now));
+    // `to_value` would add digits when it widens an `f32`.
+    let read = serde_json::to_string(&histories.of("customers")).unwrap();
+    assert!(
+        includes(&serde_json::from_str(&read).unwrap(), &stored),
+        "{value}\nwas read as\n{read}"
+    );
 }
