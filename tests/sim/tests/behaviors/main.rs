@@ -12,6 +12,8 @@
 mod handler;
 mod measurement;
 mod partial_failure;
+#[path = "../sim/pinned.rs"]
+mod pinned;
 mod protection;
 #[path = "../sim/random.rs"]
 #[expect(dead_code, reason = "shared with the seeded simulation")]
@@ -58,6 +60,24 @@ fn table(whos: &[Who], hows: &[How]) -> Vec<Scenario> {
         }
     }
     rows
+}
+
+/// A part of a large table. The gate's rows have every value of every dimension, and a test in a
+/// module named `full` runs the other combinations.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Part {
+    Gate,
+    Remaining,
+}
+
+impl Part {
+    /// `is_in_gate` gets the index of a row.
+    fn of<T>(self, rows: impl IntoIterator<Item = T>, is_in_gate: fn(usize) -> bool) -> Vec<T> {
+        let rows = rows.into_iter().enumerate();
+        rows.filter(|(index, _)| is_in_gate(*index) == (self == Self::Gate))
+            .map(|(_, row)| row)
+            .collect()
+    }
 }
 
 /// `judge` returns whether a row holds, and its figures. All rows run before the test fails.

@@ -3,7 +3,7 @@
 use crate::run::{run, run_for};
 use crate::scenario::Traffic::{Backlog, PerSecond};
 use crate::scenario::{Calls, How, MS, Scenario, WARM_UP, Who};
-use crate::{QUICK_FAILURES, check, table};
+use crate::{Part, QUICK_FAILURES, check, table};
 
 const SHORT_TIERS: &str = r#"["1s", "2s"]"#;
 
@@ -38,12 +38,15 @@ fn all_succeed_within(seconds: f64) -> impl Fn(Scenario) -> (bool, String) {
     }
 }
 
+fn check_failing_keys(part: Part) {
+    let rows = table(&[1, 10, 60].map(Who::Keys), &QUICK_FAILURES);
+    // Each failure has three or six rows, so a step of five rotates through them.
+    check(part.of(rows, |index| index % 5 == 0), adds_at_most(2.0));
+}
+
 #[test]
 fn up_to_60_percent_of_the_keys_fail() {
-    check(
-        table(&[1, 10, 60].map(Who::Keys), &QUICK_FAILURES),
-        adds_at_most(2.0),
-    );
+    check_failing_keys(Part::Gate);
 }
 
 /// In the other rows with hangs, those take all slots even without the two mechanisms.
@@ -305,6 +308,13 @@ fn a_batch_waits_out_a_long_retry_after_in_the_tiers() {
         ),
         (300, 0, 99)
     );
+}
+
+mod full {
+    #[test]
+    fn the_remaining_rows_with_failing_keys_hold() {
+        super::check_failing_keys(crate::Part::Remaining);
+    }
 }
 
 /// The rest of the table, which `make soak` runs.

@@ -3,7 +3,7 @@
 use crate::run::{run, run_for};
 use crate::scenario::Traffic::{Backlog, PerSecond};
 use crate::scenario::{Calls, How, MS, SECOND, Scenario, Who};
-use crate::{QUICK_FAILURES, check, table};
+use crate::{Part, QUICK_FAILURES, check, table};
 
 #[test]
 fn an_outage_gets_few_calls_and_processing_resumes_after_it() {
@@ -48,6 +48,10 @@ fn the_probes_of_an_outage_of_hours_exhaust_no_record() {
 
 #[test]
 fn a_handler_with_a_capacity_is_kept_busy_with_few_rejections() {
+    check_capacities(Part::Gate);
+}
+
+fn check_capacities(part: Part) {
     let mut rows = Vec::new();
     for (capacity, latency) in [(1, 50), (4, 50), (16, 50), (40, 200), (4, 500), (16, 1_000)] {
         let row = Scenario {
@@ -81,7 +85,8 @@ fn a_handler_with_a_capacity_is_kept_busy_with_few_rejections() {
         latency: 500 * MS,
         ..rows[5]
     });
-    check(rows, |row| {
+    // Each capacity has five rows, so a step of four rotates through them. It ends with the batch.
+    check(part.of(rows, |index| index % 4 == 2), |row| {
         let Who::Capacity(capacity) = row.who else {
             unreachable!()
         };
@@ -126,6 +131,10 @@ fn a_limit_returns_in_full_if_its_removal_overloads_the_handler() {
 
 #[test]
 fn a_handler_with_a_quota_rejects_no_more_calls_than_with_version_0_2() {
+    check_quotas(Part::Gate);
+}
+
+fn check_quotas(part: Part) {
     let mut rows = Vec::new();
     for (who, rate) in [
         (Who::Quota(5), 5),
@@ -157,8 +166,10 @@ fn a_handler_with_a_quota_rejects_no_more_calls_than_with_version_0_2() {
             Scenario { workers: 3, ..row },
         ]);
     }
-    let mut before = REJECTED_BEFORE.into_iter();
-    check(rows, |row| {
+    // Each of the six variants with one of the four quotas.
+    let is_in_gate = |index| index % 6 % 4 == index / 6;
+    let mut before = part.of(REJECTED_BEFORE, is_in_gate).into_iter();
+    check(part.of(rows, is_in_gate), |row| {
         let (run, before) = (run_for(row, 300), before.next().unwrap());
         let (rejected, accepted) = (run.failed_calls(), run.successful_calls());
         (
@@ -176,3 +187,17 @@ const REJECTED_BEFORE: [usize; 24] = [
     1261, 1271, 1993, 1114, 8733, 3262, 5105, 5055, 10493, 5349, 5262, 9838, 6321, 6180, 10415,
     3358, 47537, 10283, 975, 559, 779, 554, 15600, 1719,
 ];
+
+mod full {
+    use crate::Part;
+
+    #[test]
+    fn the_remaining_rows_with_a_capacity_hold() {
+        super::check_capacities(Part::Remaining);
+    }
+
+    #[test]
+    fn the_remaining_rows_with_a_quota_hold() {
+        super::check_quotas(Part::Remaining);
+    }
+}

@@ -67,6 +67,8 @@ enum Incident {
     Move(i32),
     /// Workers that start from now on have no `tenants` table.
     RemoveTable,
+    /// Every worker reloads its `tenants` table, which now has these keys.
+    Reload(&'static str),
     /// Retention deletes the source up to its committed offsets.
     Retention,
 }
@@ -126,8 +128,7 @@ impl Plan {
         }
     }
 
-    fn topology(&self, has_table: bool) -> String {
-        let tenants = self.tenants.as_ref().filter(|_| has_table);
+    fn topology(&self, tenants: Option<&str>) -> String {
         let tenants = tenants
             .map(|keys| format!("[pipeline.orders.tenants]\nkey.header = 'customer'\n{keys}"));
         format!(

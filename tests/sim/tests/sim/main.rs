@@ -13,7 +13,6 @@
     reason = "test model: a violated assumption must panic"
 )]
 
-use std::collections::BTreeMap;
 use std::io::Write as _;
 
 mod batches;
@@ -38,6 +37,7 @@ mod offset_expiry;
 mod operators;
 mod order;
 mod out_of_order;
+mod pinned;
 mod plan;
 mod planted_bugs;
 mod positions;
@@ -53,19 +53,20 @@ mod runtime_inputs;
 mod slot;
 mod source;
 mod stored_offsets;
+mod suite;
 mod trace;
 mod transactor;
 mod versions;
 mod world;
 
+use self::coverage::Situation;
 use self::planted_bugs::Bug;
-use self::run::{FailureKind, run, run_many};
+use self::run::{FailureKind, run};
+use self::suite::assert_reached;
 
 /// The minimum number of faults that fire in every seed.
 const MIN_FAULTS: u64 = 20;
-/// The number of plain seeds in a normal test run. Three in five have a guard. Another third as many
-/// run with a failure policy, and as many again with operators. Half as many as all of these commit
-/// out of order.
+/// The number of plain seeds in the gate and the full tier together. Three in five have a guard.
 const SEEDS: u64 = 600;
 /// The number of seeds within which a planted bug must be found.
 const SEEDS_PER_BUG: u64 = 900;
@@ -94,17 +95,13 @@ fn every_invariant_holds_under_every_seed() {
         reason = "the summary reports the throughput"
     )]
     let started = std::time::Instant::now();
-    let seeds = number_from("REDRIVE_SIM_SEEDS").unwrap_or(SEEDS);
-    let from = number_from("REDRIVE_SIM_FROM").unwrap_or(1);
-    let (totals, failure) = run_many(from, seeds, None);
+    let totals = suite::PLAIN.run();
     let took = started.elapsed().as_secs_f64();
     let run::Totals {
         seeds,
         steps,
         counts,
         fewest_faults,
-        reached,
-        hashes,
         ..
     } = totals;
     // Writes to stderr directly, because the test runner captures the output of passing tests.
@@ -119,194 +116,104 @@ fn every_invariant_holds_under_every_seed() {
         counts.handled,
         counts.records as f64 / took,
     );
-    if failure.is_none() && seeds >= SEEDS {
-        let mut missing = coverage::expected();
-        missing.retain(|situation| !reached.contains_key(situation));
-        assert!(missing.is_empty(), "no seed reaches {missing:?}");
+    let mut missing = coverage::expected();
+    missing.retain(|situation| !totals.reached.contains_key(situation));
+    if suite::selected(1).is_some() {
+        assert_reached(&[&totals], missing);
+    } else {
+        // Only a few seeds reach these, so each has its own.
+        let rare = missing.into_iter().map(|it| (it, 1..SEEDS + 1));
+        pinned::assert_revealed("rare-situations", rare, |situation, seed| {
+            let passed = run(seed, None, None).unwrap_or_else(|failure| panic!("{failure}"));
+            passed.reached.contains(situation)
+        });
     }
-    assert!(
-        failure.is_some() || fewest_faults >= MIN_FAULTS,
-        "a seed has only {fewest_faults} faults"
-    );
-    if let Some(failure) = failure {
-        panic!("{failure}");
-    }
-    hashes::assert_unchanged("plain", &hashes);
+    assert_enough_faults(&totals);
+}
+
+fn assert_enough_faults(totals: &run::Totals) {
+    let fewest = totals.fewest_faults;
+    assert!(fewest >= MIN_FAULTS, "a seed has only {fewest} faults");
 }
 
 #[test]
 fn a_failure_policy_holds_under_every_seed() {
-    let seeds = number_from("REDRIVE_SIM_SEEDS").unwrap_or(SEEDS) / 3;
-    let (totals, failure) = run_many(
-        failure_policy::FIRST_SEED - 1 + number_from("REDRIVE_SIM_FROM").unwrap_or(1),
-        seeds,
-        None,
-    );
-    let run::Totals {
-        seeds,
-        steps,
-        counts,
-        reached,
-        hashes,
-        ..
-    } = totals;
+    let totals = suite::FAILURE_POLICY.run();
+    let run::Totals { seeds, steps, .. } = totals;
     let run::Counts {
         lethal,
         accused,
         condemned,
         ..
-    } = counts;
+    } = totals.counts;
     let _ = writeln!(
         std::io::stderr(),
         "simulation with a failure policy: {seeds} seeds, {steps} steps, {lethal} poison pills found; of the healthy records, faults \
          left {accused} behind as suspects, and {condemned} twice",
     );
-    if let Some(failure) = failure {
-        panic!("{failure}");
-    }
-    hashes::assert_unchanged("failure-policy", &hashes);
-    let mut missing = coverage::expected_with_failure_policy();
-    missing.retain(|situation| !reached.contains_key(situation));
-    assert!(
-        seeds < SEEDS / 3 || missing.is_empty(),
-        "no seed reaches {missing:?}"
-    );
+    assert_reached(&[&totals], coverage::expected_with_failure_policy());
 }
 
 #[test]
 fn cases_match_the_topics_under_any_operator_actions() {
-    let seeds = number_from("REDRIVE_SIM_SEEDS").unwrap_or(SEEDS) / 6;
-    let from = operators::FIRST_SEED - 1 + number_from("REDRIVE_SIM_FROM").unwrap_or(1);
-    let mut missing = coverage::expected_with_operators();
-    for (name, first) in [
-        ("operators", from),
-        (
-            "operators-failure-policy",
-            from + failure_policy::FIRST_SEED - 1,
-        ),
-    ] {
-        let (totals, failure) = run_many(first, seeds, None);
-        if let Some(failure) = failure {
-            panic!("{failure}");
-        }
-        hashes::assert_unchanged(name, &totals.hashes);
-        missing.retain(|situation| !totals.reached.contains_key(situation));
-    }
-    assert!(
-        seeds < SEEDS / 6 || missing.is_empty(),
-        "no seed reaches {missing:?}"
+    assert_reached(
+        &[
+            &suite::OPERATORS.run(),
+            &suite::OPERATORS_AND_FAILURE_POLICY.run(),
+        ],
+        coverage::expected_with_operators(),
     );
 }
 
 #[test]
 fn out_of_order_commits_hold_under_every_seed() {
-    let seeds = number_from("REDRIVE_SIM_SEEDS").unwrap_or(SEEDS);
-    let from = out_of_order::FIRST_SEED - 1 + number_from("REDRIVE_SIM_FROM").unwrap_or(1);
-    let (operators, policy) = (operators::FIRST_SEED - 1, failure_policy::FIRST_SEED - 1);
-    let mut reached = BTreeMap::<_, u64>::new();
-    let mut hashes = BTreeMap::new();
-    for (first, count) in [
-        (from, seeds / 4),
-        (from + operators, seeds / 6),
-        (from + policy, seeds / 4),
-        (from + policy + operators, seeds / 6),
-    ] {
-        let (totals, failure) = run_many(first, count, None);
-        if let Some(failure) = failure {
-            panic!("{failure}");
-        }
-        hashes.extend(totals.hashes);
-        for (situation, seeds) in totals.reached {
-            *reached.entry(situation).or_default() += seeds;
-        }
-    }
-    let counts = reached
+    let totals = suite::OUT_OF_ORDER.run();
+    let counts = totals
+        .reached
         .iter()
         .filter_map(|(situation, seeds)| match situation {
-            coverage::Situation::OutOfOrder(name) => Some(format!("{name}: {seeds}")),
+            Situation::OutOfOrder(name) => Some(format!("{name}: {seeds}")),
             _ => None,
         });
     let _ = writeln!(
         std::io::stderr(),
         "simulation out of order: {} seeds; {}",
-        hashes.len(),
+        totals.seeds,
         counts.collect::<Vec<_>>().join(", "),
     );
-    hashes::assert_unchanged("out-of-order", &hashes);
-    let mut missing = coverage::expected_out_of_order();
-    missing.retain(|situation| !reached.contains_key(situation));
-    assert!(
-        seeds < SEEDS || missing.is_empty(),
-        "no seed reaches {missing:?}"
-    );
+    assert_reached(&[&totals], coverage::expected_out_of_order());
 }
 
 #[test]
 fn batches_hold_under_every_seed_with_every_order_mode() {
-    let seeds = number_from("REDRIVE_SIM_SEEDS").unwrap_or(SEEDS);
-    let from = batches::FIRST_SEED - 1 + number_from("REDRIVE_SIM_FROM").unwrap_or(1);
-    let (mut missing, mut hashes) = (Vec::from(batches::EXPECTED), BTreeMap::new());
-    // Both commit orders, with and without operators, with and without a failure policy.
-    for kind in 0..8 {
-        let first = from + kind * (out_of_order::FIRST_SEED - 1);
-        let (totals, failure) = run_many(first, seeds / 75, None);
-        if let Some(failure) = failure {
-            panic!("{failure}");
-        }
-        hashes.extend(totals.hashes);
-        missing.retain(|name| {
-            !totals
-                .reached
-                .contains_key(&coverage::Situation::Batch(name))
-        });
-    }
-    hashes::assert_unchanged("batches", &hashes);
-    assert!(
-        seeds < SEEDS || missing.is_empty(),
-        "no seed reaches {missing:?}"
+    assert_reached(
+        &[&suite::BATCHES.run()],
+        batches::EXPECTED.map(Situation::Batch),
     );
 }
 
 #[test]
 fn offsets_as_versions_hold_under_every_seed() {
-    let seeds = number_from("REDRIVE_SIM_SEEDS").unwrap_or(SEEDS);
-    let from = versions::FIRST_OFFSET_SEED - 1 + number_from("REDRIVE_SIM_FROM").unwrap_or(1);
-    // Every combination of runtime inputs, batches, commit order, operators and a failure policy.
-    for kind in 0..32 {
-        let first = from + kind * (runtime_inputs::FIRST_SEED - 1);
-        if let (_, Some(failure)) = run_many(first, seeds / 200, None) {
-            panic!("{failure}");
-        }
-    }
-    let (_, failure) = run_many(from, 20, Some(Bug::AttemptsForgotten));
-    assert!(failure.is_some(), "a planted bug goes unnoticed");
+    suite::OFFSETS_AS_VERSIONS.run();
 }
 
 #[test]
-fn every_input_of_the_engine_is_generated() {
-    let seeds = number_from("REDRIVE_SIM_SEEDS").unwrap_or(SEEDS);
-    let from = runtime_inputs::FIRST_SEED - 1 + number_from("REDRIVE_SIM_FROM").unwrap_or(1);
-    let mut missing = [runtime_inputs::INPUTS, &runtime_inputs::SITUATIONS].concat();
-    let mut hashes = BTreeMap::new();
-    // Every combination of batches, commit order, operators and a failure policy.
-    for kind in 0..16 {
-        let first = from + kind * (batches::FIRST_SEED - 1);
-        let (totals, failure) = run_many(first, seeds / 120, None);
-        if let Some(failure) = failure {
-            panic!("{failure}");
-        }
-        hashes.extend(totals.hashes);
-        missing.retain(|name| {
-            !totals
-                .reached
-                .contains_key(&coverage::Situation::Input(name))
-        });
-    }
-    assert!(
-        seeds < SEEDS || missing.is_empty(),
-        "no seed reaches {missing:?}"
+fn a_planted_bug_is_found_with_offsets_as_versions() {
+    let first = versions::FIRST_OFFSET_SEED;
+    let bugs = [(Bug::AttemptsForgotten, first..first + SEEDS_PER_BUG)];
+    pinned::assert_revealed("offsets-as-versions", bugs, |bug, seed| {
+        run(seed, Some(*bug), None).is_err()
+    });
+}
+
+/// `runtime_inputs::name_of` lists the three exceptions, each with the test that covers it.
+#[test]
+fn every_input_of_the_engine_is_generated_except_for_tenants_and_source_scans() {
+    let expected = [runtime_inputs::INPUTS, &runtime_inputs::SITUATIONS].concat();
+    assert_reached(
+        &[&suite::RUNTIME_INPUTS.run()],
+        expected.into_iter().map(Situation::Input),
     );
-    hashes::assert_unchanged("runtime-inputs", &hashes);
 }
 
 #[test]
@@ -341,34 +248,46 @@ fn the_same_seed_gives_the_same_trace() {
     assert_ne!(hash(1), hash(2));
 }
 
+fn is_found_and_named(bug: &Bug, seed: u64) -> bool {
+    let (_, expected) = Bug::ALL.iter().find(|(known, _)| known == bug).unwrap();
+    run(seed, Some(*bug), None).is_err_and(|failure| match failure.kind {
+        FailureKind::Broken(id) => expected.contains(&id),
+        FailureKind::Stalled => expected.is_empty(),
+        FailureKind::Delayed | FailureKind::Panicked => false,
+    })
+}
+
 #[test]
 fn every_planted_bug_is_found_and_named() {
-    let mut missed = Vec::new();
-    for (bug, expected) in Bug::ALL {
-        let (totals, failure) = run_many(bug.first_seed(), SEEDS_PER_BUG, Some(bug));
-        match failure {
-            Some(failure) => {
-                let first_lines = failure.detail.chars().take(160).collect::<String>();
-                println!(
-                    "{bug:?}: seed {} {:?} {first_lines}",
-                    failure.seed, failure.kind
-                );
-                let is_named = match expected {
-                    // Only a stall reveals this bug.
-                    [] => failure.kind == FailureKind::Stalled,
-                    some => some
-                        .iter()
-                        .any(|id| failure.kind == FailureKind::Broken(*id)),
-                };
-                if !is_named {
-                    missed.push(format!(
-                        "{bug:?} is {:?}, not {expected:?}: {failure}",
-                        failure.kind
-                    ));
-                }
-            }
-            None => missed.push(format!("{bug:?} is not found in {} seeds", totals.seeds)),
-        }
+    let bugs = Bug::ALL.map(|(bug, _)| (bug, bug.first_seed()..bug.first_seed() + SEEDS_PER_BUG));
+    pinned::assert_revealed("planted-bugs", bugs, is_found_and_named);
+}
+
+/// The seeds that the gate leaves to `make test-full`.
+mod full {
+    use super::{assert_enough_faults, suite};
+
+    #[test]
+    fn the_remaining_plain_seeds_pass() {
+        assert_enough_faults(&suite::PLAIN.run_remaining());
     }
-    assert!(missed.is_empty(), "{}", missed.join("\n"));
+
+    #[test]
+    fn the_remaining_seeds_with_a_failure_policy_or_operators_pass() {
+        suite::FAILURE_POLICY.run_remaining();
+        suite::OPERATORS.run_remaining();
+        suite::OPERATORS_AND_FAILURE_POLICY.run_remaining();
+    }
+
+    #[test]
+    fn the_remaining_out_of_order_seeds_pass() {
+        suite::OUT_OF_ORDER.run_remaining();
+    }
+
+    #[test]
+    fn the_remaining_seeds_with_batches_runtime_inputs_or_offsets_as_versions_pass() {
+        suite::BATCHES.run_remaining();
+        suite::RUNTIME_INPUTS.run_remaining();
+        suite::OFFSETS_AS_VERSIONS.run_remaining();
+    }
 }

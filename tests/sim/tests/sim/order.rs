@@ -291,34 +291,6 @@ proptest! {
     }
 
     #[test]
-    fn contiguous_guard_emits_consecutive_versions_and_justifies_every_fate(
-        steps in vec(step(), 1..160),
-        options in options(),
-        first in prop_oneof![Just(First::Any), Just(First::At(Version(1)))],
-        gap in prop_oneof![Just(50u64), Just(3_000), Just(60_000)],
-        per_key in prop_oneof![Just(1usize), Just(3), Just(10_000)],
-        window in prop_oneof![Just(2usize), Just(8), Just(64)],
-    ) {
-        let order = contiguous(first, Duration::from_millis(gap), per_key);
-        let history = run(policy(order, window), options, &steps);
-        each_has_one_fate(&history)?;
-        let outputs = versions_of(&history.outputs);
-        for (key, versions) in &outputs {
-            let follow = versions.is_sorted_by(|one, next| one + 1 == *next);
-            prop_assert!(follow, "{key:?}: {versions:?}");
-            prop_assert!(first == First::Any || versions[0] == 1 || was_dead(&history, key), "{versions:?}");
-        }
-        for (info, reason) in &history.dead {
-            // A gap times out only for a version that was not applied before.
-            let applied = outputs.get(&info.key[..]).is_some_and(|versions| versions.contains(&info.version));
-            let replayed = history.arrived.iter().filter(|other| {
-                other.key == info.key && other.version == info.version
-            }).count() > 1;
-            prop_assert!(reason != "version-gap" || !applied || replayed, "{info:?} was applied");
-        }
-    }
-
-    #[test]
     fn park_guard_emits_the_input_of_a_key_except_dead_letters(
         steps in vec(step().prop_filter("a replay joins the end", |step| !matches!(step, Step::Replays(_))), 1..160),
         options in options(),
@@ -372,6 +344,47 @@ proptest! {
         window in prop_oneof![Just(2usize), Just(8), Just(64)],
     ) {
         each_has_one_fate(&run(policy(OrderPolicy::default(), window), options, &steps))?;
+    }
+}
+
+/// A case with contiguous versions takes ten times as long as the others, so the gate runs fewer.
+#[expect(clippy::disallowed_methods, reason = "it configures the test")]
+fn contiguous_cases() -> u32 {
+    match std::env::var("REDRIVE_TEST_TIER").as_deref() {
+        Ok("full") => 400,
+        _ => 100,
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: contiguous_cases(), max_shrink_time: 60_000, ..ProptestConfig::default() })]
+
+    #[test]
+    fn contiguous_guard_emits_consecutive_versions_and_justifies_every_fate(
+        steps in vec(step(), 1..160),
+        options in options(),
+        first in prop_oneof![Just(First::Any), Just(First::At(Version(1)))],
+        gap in prop_oneof![Just(50u64), Just(3_000), Just(60_000)],
+        per_key in prop_oneof![Just(1usize), Just(3), Just(10_000)],
+        window in prop_oneof![Just(2usize), Just(8), Just(64)],
+    ) {
+        let order = contiguous(first, Duration::from_millis(gap), per_key);
+        let history = run(policy(order, window), options, &steps);
+        each_has_one_fate(&history)?;
+        let outputs = versions_of(&history.outputs);
+        for (key, versions) in &outputs {
+            let follow = versions.is_sorted_by(|one, next| one + 1 == *next);
+            prop_assert!(follow, "{key:?}: {versions:?}");
+            prop_assert!(first == First::Any || versions[0] == 1 || was_dead(&history, key), "{versions:?}");
+        }
+        for (info, reason) in &history.dead {
+            // A gap times out only for a version that was not applied before.
+            let applied = outputs.get(&info.key[..]).is_some_and(|versions| versions.contains(&info.version));
+            let replayed = history.arrived.iter().filter(|other| {
+                other.key == info.key && other.version == info.version
+            }).count() > 1;
+            prop_assert!(reason != "version-gap" || !applied || replayed, "{info:?} was applied");
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use redrive_core::invariant::{Breach, InvariantId};
@@ -261,41 +261,29 @@ impl Totals {
     }
 }
 
-/// Runs seeds from `first` on, on two threads, up to the first that fails.
-pub(crate) fn run_many(first: u64, count: u64, bug: Option<Bug>) -> (Totals, Option<Failure>) {
-    let next = AtomicU64::new(first);
-    let state = Mutex::new((Totals::default(), None::<Failure>));
+/// Runs seeds in ascending order on two threads, up to the first that fails.
+pub(crate) fn run_many(seeds: &[u64]) -> Result<Totals, Failure> {
+    let next = AtomicUsize::new(0);
+    let state = Mutex::new((Totals::default(), Vec::new()));
     std::thread::scope(|scope| {
         for _ in 0..2 {
             scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= first + count {
-                        return;
-                    }
-                    let result = run(seed, bug, None);
-                    let mut state = state
-                        .lock()
-                        .expect("no thread panics while it holds the totals");
+                while let Some(&seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
+                    let result = run(seed, None, None);
+                    let (totals, failures) = &mut *state.lock().unwrap();
                     match result {
-                        Ok(passed) => state.0.add(seed, &passed),
+                        Ok(passed) => totals.add(seed, &passed),
                         Err(failure) => {
-                            next.store(first + count, Ordering::Relaxed);
-                            // If two seeds fail at the same time, the smaller one is reported.
-                            if state
-                                .1
-                                .as_ref()
-                                .is_none_or(|known| known.seed > failure.seed)
-                            {
-                                state.1 = Some(failure);
-                            }
+                            next.store(seeds.len(), Ordering::Relaxed);
+                            failures.push(failure);
                         }
                     }
                 }
             });
         }
     });
-    state
-        .into_inner()
-        .expect("no thread panics while it holds the totals")
+    let (totals, failures) = state.into_inner().unwrap();
+    // If two seeds fail at the same time, the smaller one is reported.
+    let first = failures.into_iter().min_by_key(|failure| failure.seed);
+    first.map_or(Ok(totals), Err)
 }

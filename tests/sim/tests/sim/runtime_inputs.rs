@@ -25,10 +25,13 @@ macro_rules! input_names {
         pub(crate) const fn name_of(input: &Input) -> &'static str {
             match input {
                 $(Input::$variant { .. } => stringify!($variant),)*
-                // The engine's tests of offsets resend records.
+                // No seed resends or rewinds. The engine's unit tests in `engine::tests::offsets` do.
                 Input::SourceScanned(_) => "SourceScanned",
-                // The `behaviors` target simulates tenants.
-                Input::DeferredLoaded(_) | Input::TenantLimits(_) => "Tenants",
+                // No seed has tenants. In the `behaviors` target, `tenants::chaos` requires deferred
+                // records, which end only if they are loaded.
+                Input::DeferredLoaded(_) => "DeferredLoaded",
+                // There, `tenants::isolation::a_reloaded_rate_applies_to_a_backlog` sends this one.
+                Input::TenantLimits(_) => "TenantLimits",
             }
         }
     };

@@ -2,16 +2,21 @@
 //! kills, rebalances and aborted transactions. `REDRIVE_SIM_SEED` runs one seed.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use redrive_core::position::Partition;
 
 use super::world::World;
 use super::{Bug, Incident, Plan, Produced, Response};
+use crate::pinned;
 use crate::random::{Random, mix};
 use crate::scenario::{MS, SECOND};
 
 /// All failures and incidents have ended by then.
 const HEALED: u64 = 30 * SECOND;
+
+/// The seeds that the gate runs: six for each order mode.
+const IN_GATE: u64 = 36;
 
 const ORDERS: [&str; 6] = [
     "",
@@ -132,10 +137,10 @@ fn check(plan: &Plan) -> Result<usize, String> {
     }
 }
 
-fn check_seeds(count: u64) {
+fn check_seeds(seeds: Range<u64>) {
     #[expect(clippy::disallowed_methods, reason = "it configures the test")]
     let one = std::env::var("REDRIVE_SIM_SEED").map(|seed| seed.parse().unwrap());
-    let seeds = one.map_or(0..count, |seed: u64| seed..seed + 1);
+    let seeds = one.map_or(seeds, |seed: u64| seed..seed + 1);
     let results: Vec<_> = seeds.map(|seed| (seed, check(&plan(seed)))).collect();
     let failed = results.iter().filter_map(|(seed, result)| {
         Some(format!(
@@ -159,7 +164,7 @@ fn check_seeds(count: u64) {
 
 #[test]
 fn every_record_ends_once_and_in_the_order_of_its_key() {
-    check_seeds(120);
+    check_seeds(0..IN_GATE);
 }
 
 #[test]
@@ -191,30 +196,37 @@ fn deferred_records_that_retention_deletes_are_reported_as_lost() {
 
 #[test]
 fn each_planted_bug_is_found() {
-    for (bug, finding) in [
-        (Bug::EntryNotWritten, "missing"),
-        (Bug::EntryNotRemoved, "repeated"),
-        (Bug::KeysNotRestored, "order"),
-        (Bug::PauseNotRestored, "paused"),
-        (Bug::RecordSkipped, "missing"),
-        (Bug::LossNotReported, "missing"),
-    ] {
-        let is_found = (0..120).any(|seed| {
-            let mut plan = if bug == Bug::LossNotReported {
-                retention_plan(seed)
-            } else {
-                plan(seed)
-            };
-            (plan.bug, plan.until) = (Some(bug), plan.until.min(100 * SECOND));
-            check(&plan).is_err_and(|found| found.starts_with(finding))
-        });
-        assert!(is_found, "{bug:?}");
+    let bugs = [
+        Bug::EntryNotWritten,
+        Bug::EntryNotRemoved,
+        Bug::KeysNotRestored,
+        Bug::PauseNotRestored,
+        Bug::RecordSkipped,
+        Bug::LossNotReported,
+    ];
+    pinned::assert_revealed("tenants", bugs.map(|bug| (bug, 0..120)), |bug, seed| {
+        let (mut plan, finding) = match bug {
+            Bug::EntryNotWritten | Bug::RecordSkipped => (plan(seed), "missing"),
+            Bug::EntryNotRemoved => (plan(seed), "repeated"),
+            Bug::KeysNotRestored => (plan(seed), "order"),
+            Bug::PauseNotRestored => (plan(seed), "paused"),
+            Bug::LossNotReported => (retention_plan(seed), "missing"),
+        };
+        (plan.bug, plan.until) = (Some(*bug), plan.until.min(100 * SECOND));
+        check(&plan).is_err_and(|found| found.starts_with(finding))
+    });
+}
+
+mod full {
+    #[test]
+    fn the_remaining_seeds_pass() {
+        super::check_seeds(super::IN_GATE..120);
     }
 }
 
 mod soak {
     #[test]
     fn many_more_seeds() {
-        super::check_seeds(3_000);
+        super::check_seeds(0..3_000);
     }
 }

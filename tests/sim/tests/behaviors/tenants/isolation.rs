@@ -342,6 +342,18 @@ fn a_rate_holds_over_three_workers_for_a_spread_and_for_a_partitioned_tenant() {
 }
 
 #[test]
+fn a_reloaded_rate_applies_to_a_backlog() {
+    let mut plan = Plan::new(records(backlog(0, 2_000)), |_, _| Response::USUAL);
+    (plan.tenants, plan.until) = (Some("rate = '30/s'".to_owned()), 20 * SECOND);
+    plan.incidents = vec![(10 * SECOND, Incident::Reload("rate = '90/s'"))];
+    let history = run(&plan);
+    for (seconds, limit) in [(2..10, 30.0), (12..20, 90.0)] {
+        let found = rate(&history, 0, seconds);
+        assert!((found / limit - 1.0).abs() < 0.05, "{found} at {limit}/s");
+    }
+}
+
+#[test]
 fn a_tenant_gets_no_call_until_its_retry_after_has_passed() {
     let plan = Plan::new(records(traffic().take(3_000)), |record, now| {
         match record.tenant {

@@ -42,7 +42,8 @@ pub(super) struct World<'a> {
     steps: BTreeMap<(u64, u64), Step>,
     inserted: u64,
     now: u64,
-    has_table: bool,
+    /// The further keys of the `tenants` table, if there is one.
+    table: Option<&'a str>,
     /// The pauses that were sent and not resumed, each with the offset of its request.
     pauses: BTreeMap<(i32, u32), Offset>,
 }
@@ -78,7 +79,7 @@ impl<'a> World<'a> {
         let mut world = Self {
             plan,
             random: Random::new(plan.seed),
-            policy: config(plan, true).policy,
+            policy: config(plan, plan.tenants.as_deref()).policy,
             kafka: Kafka::default(),
             history: History::new(&plan.records),
             workers: Vec::new(),
@@ -86,7 +87,7 @@ impl<'a> World<'a> {
             steps: BTreeMap::new(),
             inserted: 0,
             now: 0,
-            has_table: true,
+            table: plan.tenants.as_deref(),
             pauses: BTreeMap::new(),
         };
         world.kafka.bug = plan.bug;
@@ -239,8 +240,16 @@ impl<'a> World<'a> {
                 }
             }
             Incident::RemoveTable => {
-                self.has_table = false;
+                self.table = None;
                 (self.pauses, self.history.paused) = (BTreeMap::new(), BTreeSet::new());
+            }
+            Incident::Reload(keys) => {
+                self.table = Some(keys);
+                let limits = config(self.plan, self.table).options.tenants.unwrap();
+                for worker in 0..self.workers.len() {
+                    let input = Input::TenantLimits(Arc::clone(&limits));
+                    self.send(self.workers[worker].writer, input);
+                }
             }
             Incident::Retention => {
                 self.history.has_retention = true;
@@ -560,7 +569,7 @@ impl<'a> World<'a> {
 
     fn start_worker(&mut self) -> Worker {
         let writer = WriterId(self.random.next());
-        let mut engine = Engine::new(config(self.plan, self.has_table), None, writer, writer.0);
+        let mut engine = Engine::new(config(self.plan, self.table), None, writer, writer.0);
         let partitions = self.plan.partitions as u32;
         let counts = PartitionCounts {
             pipeline: partitions,
@@ -610,8 +619,8 @@ impl<'a> World<'a> {
     }
 }
 
-fn config(plan: &Plan, has_table: bool) -> EngineConfig {
-    let topology = Topology::compile(&plan.topology(has_table), "topology.toml", &Process);
+fn config(plan: &Plan, table: Option<&str>) -> EngineConfig {
+    let topology = Topology::compile(&plan.topology(table), "topology.toml", &Process);
     let topology = topology.unwrap_or_else(|problems| panic!("{problems}"));
     let pipeline = &topology.pipelines[0];
     let options = topology

@@ -38,10 +38,10 @@ impl Checker {
                 let counted = log.data(from, log.end()).filter(|(offset, stored)| {
                     // A record that an operator sent counts once it is accepted.
                     let is_sent = topic == Topic::Replay && stored.by.is_none();
-                    cluster.counts(stored.by)
-                        && !is_sent
-                        && !self.is_committed(place, *offset)
-                        && !self.withdrawn.contains(&(place, *offset))
+                    let has_left = matches!(topic, Topic::Replay | Topic::Tier(_))
+                        && (self.is_committed(place, *offset)
+                            || self.withdrawn.contains(&(place, *offset)));
+                    cluster.counts(stored.by) && !is_sent && !has_left
                 });
                 for origin in counted.filter_map(|(_, stored)| stored.origin) {
                     let found = found.entry(origin).or_default();
@@ -60,8 +60,8 @@ impl Checker {
             }
         }
         if self.policy.order.holds() {
-            for (root, count) in self.held_in_logs(cluster) {
-                found.entry(root).or_default().waiting += count;
+            for root in self.held_in_logs(cluster) {
+                found.entry(root).or_default().waiting += 1;
             }
         }
         for (source, history) in &self.histories {

@@ -32,9 +32,7 @@ pub(super) struct HeldRecords {
     /// The records held in the state topic, each with its source record and the offset of its
     /// entry.
     standing: BTreeMap<(TaskKey, i64), (RecordOrigin, i64)>,
-    /// For each state partition: how far it was scanned, and the offsets of entries about held
-    /// records. Most entries are about something else.
-    entries: RefCell<BTreeMap<i32, (i64, Vec<i64>)>>,
+    entries: RefCell<HeldEntries>,
     /// How long the task had been open when each record was first held or deferred.
     since: BTreeMap<RecordOrigin, Duration>,
     /// The latest delivery of each held record.
@@ -57,6 +55,38 @@ pub(super) struct HeldRecords {
     /// before.
     open: BTreeMap<i32, (BTreeSet<Process>, Duration)>,
     was_open: BTreeMap<i32, Duration>,
+}
+
+/// The entries about held records in the state topic. They are recounted after every transaction, so
+/// each is parsed only once.
+#[derive(Debug, Default)]
+struct HeldEntries {
+    /// How far each partition is parsed.
+    ends: BTreeMap<i32, i64>,
+    /// A number for each place in the queue of a key.
+    places: BTreeMap<(TaskKey, i64), usize>,
+    /// In log order: the transaction, the place, and the source record unless it is a tombstone.
+    writes: Vec<(Option<TxnNumber>, usize, Option<RecordOrigin>)>,
+}
+
+impl HeldEntries {
+    fn catch_up(&mut self, cluster: &Cluster) {
+        for partition in 0..cluster.partitions() {
+            let log = cluster.log(TopicPartition {
+                topic: Topic::State,
+                partition,
+            });
+            let from = self.ends.insert(partition, log.end()).unwrap_or(0);
+            for (_, stored) in log.data(from, log.end()) {
+                if let Some((key, at, held)) = held_in(&stored.record) {
+                    let next = self.places.len();
+                    let place = *self.places.entry(((partition, key), at)).or_insert(next);
+                    self.writes
+                        .push((stored.by, place, held.and(stored.origin)));
+                }
+            }
+        }
+    }
 }
 
 impl HeldRecords {
@@ -237,40 +267,18 @@ impl Checker {
         self.holds.aside.insert(source);
     }
 
-    /// Recounts the consumed records that are currently held in the state topic, by source record.
-    pub(super) fn held_in_logs(&self, cluster: &Cluster) -> BTreeMap<RecordOrigin, usize> {
-        let mut standing: BTreeMap<(i32, Vec<u8>, i64), RecordOrigin> = BTreeMap::new();
-        for partition in 0..cluster.partitions() {
-            let log = cluster.log(TopicPartition {
-                topic: Topic::State,
-                partition,
-            });
-            let mut entries = self.holds.entries.borrow_mut();
-            let (searched, offsets) = entries.entry(partition).or_default();
-            let new = log.data(std::mem::replace(searched, log.end()), log.end());
-            offsets.extend(
-                new.filter(|(_, stored)| held_in(&stored.record).is_some())
-                    .map(|(offset, _)| offset),
-            );
-            for stored in offsets
-                .iter()
-                .filter_map(|offset| log.at(*offset))
-                .filter(|stored| cluster.counts(stored.by))
-            {
-                let Some((key, at, held)) = held_in(&stored.record) else {
-                    continue;
-                };
-                match (held, stored.origin) {
-                    (Some(_), Some(root)) => drop(standing.insert((partition, key, at), root)),
-                    (_, _) => drop(standing.remove(&(partition, key, at))),
-                }
+    /// Recounts the consumed records that are currently held in the state topic. Returns the source
+    /// record of each.
+    pub(super) fn held_in_logs(&self, cluster: &Cluster) -> impl Iterator<Item = RecordOrigin> {
+        let mut entries = self.holds.entries.borrow_mut();
+        entries.catch_up(cluster);
+        let mut standing = vec![None; entries.places.len()];
+        for &(by, place, root) in &entries.writes {
+            if cluster.counts(by) {
+                standing[place] = root;
             }
         }
-        let mut found = BTreeMap::new();
-        standing
-            .into_values()
-            .for_each(|root| *found.entry(root).or_default() += 1);
-        found
+        standing.into_iter().flatten()
     }
 
     /// Checks the `park` guard: the output of a key is in source order, and records behind a dead

@@ -1,0 +1,138 @@
+//! The seeds of each test, and which of them the gate runs.
+
+use std::ops::Range;
+
+use super::coverage::Situation;
+use super::run::{Totals, run_many};
+use super::{
+    SEEDS, batches, failure_policy, hashes, number_from, operators, out_of_order, runtime_inputs,
+    versions,
+};
+
+/// Kinds of seeds that are tested together. Its size is given in plain seeds, of which each kind
+/// runs a fraction.
+pub(crate) struct Suite {
+    /// The file of its trace hashes.
+    hashes: Option<&'static str>,
+    /// The first seed of the first kind.
+    first: u64,
+    /// The distance between the first seeds of two kinds.
+    step: u64,
+    /// Each kind runs one seed for this many plain seeds.
+    divisors: &'static [u64],
+    /// The size in the gate, out of [`SEEDS`].
+    in_gate: u64,
+}
+
+pub(crate) const PLAIN: Suite = Suite {
+    hashes: Some("plain"),
+    first: 1,
+    step: 0,
+    divisors: &[1],
+    in_gate: 100,
+};
+
+pub(crate) const FAILURE_POLICY: Suite = Suite {
+    hashes: Some("failure-policy"),
+    first: failure_policy::FIRST_SEED,
+    step: 0,
+    divisors: &[3],
+    in_gate: 150,
+};
+
+pub(crate) const OPERATORS: Suite = Suite {
+    hashes: Some("operators"),
+    first: operators::FIRST_SEED,
+    step: 0,
+    divisors: &[6],
+    in_gate: 150,
+};
+
+pub(crate) const OPERATORS_AND_FAILURE_POLICY: Suite = Suite {
+    hashes: Some("operators-failure-policy"),
+    first: operators::FIRST_SEED + failure_policy::FIRST_SEED - 1,
+    ..OPERATORS
+};
+
+/// With and without operators, with and without a failure policy.
+pub(crate) const OUT_OF_ORDER: Suite = Suite {
+    hashes: Some("out-of-order"),
+    first: out_of_order::FIRST_SEED,
+    step: operators::FIRST_SEED - 1,
+    divisors: &[4, 6, 4, 6],
+    in_gate: 150,
+};
+
+/// Every combination of commit order, operators and a failure policy.
+pub(crate) const BATCHES: Suite = Suite {
+    hashes: Some("batches"),
+    first: batches::FIRST_SEED,
+    step: out_of_order::FIRST_SEED - 1,
+    divisors: &[75; 8],
+    in_gate: 300,
+};
+
+/// The same, with and without batches.
+pub(crate) const RUNTIME_INPUTS: Suite = Suite {
+    hashes: Some("runtime-inputs"),
+    first: runtime_inputs::FIRST_SEED,
+    step: batches::FIRST_SEED - 1,
+    divisors: &[120; 16],
+    in_gate: 240,
+};
+
+/// The same, with and without runtime inputs.
+pub(crate) const OFFSETS_AS_VERSIONS: Suite = Suite {
+    hashes: None,
+    first: versions::FIRST_OFFSET_SEED,
+    step: runtime_inputs::FIRST_SEED - 1,
+    divisors: &[200; 32],
+    in_gate: 200,
+};
+
+/// The seeds that the environment selects from a kind, counted from 0.
+pub(crate) fn selected(divisor: u64) -> Option<Range<u64>> {
+    let (from, seeds) = (
+        number_from("REDRIVE_SIM_FROM"),
+        number_from("REDRIVE_SIM_SEEDS"),
+    );
+    from.or(seeds)?;
+    let start = from.unwrap_or(1) - 1;
+    Some(start..start + seeds.unwrap_or(SEEDS) / divisor)
+}
+
+impl Suite {
+    /// Runs the gate's seeds, or those that the environment selects.
+    pub(crate) fn run(&self) -> Totals {
+        self.run_each(|divisor| selected(divisor).unwrap_or(0..self.in_gate / divisor))
+    }
+
+    /// Runs the seeds that the gate leaves out.
+    pub(crate) fn run_remaining(&self) -> Totals {
+        self.run_each(|divisor| self.in_gate / divisor..SEEDS / divisor)
+    }
+
+    fn run_each(&self, seeds_of: impl Fn(u64) -> Range<u64>) -> Totals {
+        let kinds = self.divisors.iter().zip(0..);
+        let seeds = kinds.flat_map(|(divisor, kind)| {
+            seeds_of(*divisor).map(move |number| self.first + kind * self.step + number)
+        });
+        let totals =
+            run_many(&seeds.collect::<Vec<_>>()).unwrap_or_else(|failure| panic!("{failure}"));
+        if let Some(name) = self.hashes {
+            hashes::assert_unchanged(name, &totals.hashes);
+        }
+        totals
+    }
+}
+
+/// Checks that some seed reaches each situation, unless the environment selects only a few seeds.
+pub(crate) fn assert_reached(runs: &[&Totals], expected: impl IntoIterator<Item = Situation>) {
+    let is_missing = |it: &Situation| runs.iter().all(|totals| !totals.reached.contains_key(it));
+    let missing: Vec<_> = expected.into_iter().filter(is_missing).collect();
+    let are_few = number_from("REDRIVE_SIM_SEEDS").is_some_and(|seeds| seeds < SEEDS);
+    assert!(
+        missing.is_empty() || are_few,
+        "no seed reaches {missing:?}\nhint: if REDRIVE_SIM_SEEDS={SEEDS} passes, raise `in_gate` in suite.rs"
+    );
+}
