@@ -35,8 +35,13 @@ impl Lab {
     /// Builds the codec of a pipeline with the topology keys `keys` and the registry keys
     /// `of_registry`.
     fn new(keys: &str, urls: &[&str], of_registry: &str) -> Self {
-        let registry =
-            format!("[schema-registry]\nurls = {urls:?}\ntimeout = \"1s\"\n{of_registry}");
+        // No request times out, unless the test sets its own timeout.
+        let timeout = if of_registry.contains("timeout") {
+            ""
+        } else {
+            "timeout = \"1m\""
+        };
+        let registry = format!("[schema-registry]\nurls = {urls:?}\n{timeout}\n{of_registry}");
         let text = format!(
             "app = \"shop\"\nkafka.bootstrap = [\"k:1\"]\n{}\n[pipeline.p]\nsource = \"s\"\nstart = \"latest\"\n\
              handler.passthrough = {{}}\nretry.tiers = [\"5s\"]\n{keys}",

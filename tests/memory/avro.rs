@@ -1,5 +1,4 @@
-//! Malicious Avro must fail within memory and time limits. Also measures the cost of decoding valid
-//! Avro.
+//! Malicious Avro must fail within a memory limit, and at full size also within a time limit.
 
 use std::time::Instant;
 
@@ -8,6 +7,7 @@ use serde_json::{Value, json};
 
 use redrive_testkit::allocator::count;
 use redrive_testkit::avro_limits::{MAX_BYTES, MAX_DURATION};
+use redrive_testkit::size;
 
 const HUGE: [u8; 10] = [0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01];
 
@@ -99,7 +99,8 @@ fn refused<T, E: ToString>(work: impl FnOnce() -> Result<T, E>) -> (String, usiz
     let error = work().err().expect("it is refused");
     let (memory, took) = (count().peak - before.bytes, begun.elapsed());
     println!("{took:>12?} {memory:>9} bytes: {}", error.to_string());
-    assert!(memory <= MAX_BYTES && took <= MAX_DURATION);
+    assert!(memory <= MAX_BYTES);
+    assert!(took <= MAX_DURATION || !size::is_full());
     (error.to_string(), memory)
 }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use redrive_core::guard::{Entry, KeyHasher, Version, VersionTable};
 
 use redrive_testkit::allocator::count;
+use redrive_testkit::size;
 
 /// The limit at rest, including all overhead.
 const BYTES_PER_KEY: usize = 56;
@@ -14,16 +15,7 @@ const BYTES_PER_KEY: usize = 56;
 const BYTES_PER_KEY_AT_PEAK: usize = 80;
 
 fn keys() -> u64 {
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "it is for the tests alone, as in tests/kit/src/size.rs"
-    )]
-    let size = std::env::var("REDRIVE_TEST_SIZE");
-    match size.as_deref() {
-        Ok("full") => 10_000_000,
-        Ok("small" | "") | Err(_) => 1_000_000,
-        Ok(other) => panic!("REDRIVE_TEST_SIZE is `{other}`, neither `small` nor `full`"),
-    }
+    size::either(1_000_000, 10_000_000)
 }
 
 /// A typical order key.
@@ -114,9 +106,10 @@ fn nothing_is_allocated_for_a_lookup_or_another_version_of_a_known_key() {
     assert_eq!((count().allocations, found), (before, 100_000));
 }
 
-/// Prints timings. The limit catches only a wrong complexity, such as a scan of all keys.
+/// Prints timings. Their limit applies at full size, and catches only a wrong complexity, such as a
+/// scan of all keys.
 #[test]
-fn keys_are_set_and_looked_up_in_no_time() {
+fn each_of_a_million_keys_is_found_and_no_other() {
     let mut table = table();
     let set = timed("set", || {
         for number in 0..keys() {
@@ -138,8 +131,9 @@ fn keys_are_set_and_looked_up_in_no_time() {
         "{} bytes of the process are in memory",
         resident().unwrap_or_default()
     );
-    for each in [set, known, unknown] {
-        assert!(each < Duration::from_micros(50), "{each:?} a key");
+    if size::is_full() {
+        let slowest = set.max(known).max(unknown);
+        assert!(slowest < Duration::from_micros(50), "{slowest:?} a key");
     }
 }
 

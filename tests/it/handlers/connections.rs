@@ -15,7 +15,9 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig, ServerConnection, Stream};
 
-use super::place::{declared, deliver, delivery, envelope, failure, http, writing};
+use super::place::{
+    at_timeout, declared, deliver, delivery, envelope, failure, http, if_sent, writing,
+};
 use super::server::answer;
 use super::server::{Server, bytes, request};
 use super::tls::fixture;
@@ -46,21 +48,30 @@ async fn cause_of_large_request(spec: HttpHandler) -> Cause {
     failure.cause
 }
 
-#[tokio::test]
-async fn a_request_that_is_reset_or_times_out_before_its_end_is_transient() {
-    let incomplete = Cause::Named {
+/// Calls a server that writes `response` and then reads no more.
+async fn cause_of_unread_request(response: &'static [u8], timeout: Duration) -> Cause {
+    let spec = HttpHandler {
+        timeout,
+        ..http(&interrupting(response, std::mem::forget))
+    };
+    cause_of_large_request(spec).await
+}
+
+fn incomplete() -> Cause {
+    Cause::Named {
         class: Class::Transient,
         reason: "incomplete-request".parse().unwrap(),
-    };
+    }
+}
+
+#[tokio::test]
+async fn a_request_that_is_reset_or_times_out_before_its_end_is_transient() {
     assert_eq!(
         cause_of_large_request(http(&interrupting(b"", drop))).await,
-        incomplete
+        incomplete()
     );
-    let stalled = HttpHandler {
-        timeout: Duration::from_millis(500),
-        ..http(&interrupting(b"", std::mem::forget))
-    };
-    assert_eq!(cause_of_large_request(stalled).await, incomplete);
+    let stalled = at_timeout(async |timeout| if_sent(cause_of_unread_request(b"", timeout).await));
+    assert_eq!(stalled.await, incomplete());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -98,11 +109,12 @@ async fn a_handler_that_acknowledges_before_it_reads_gets_the_whole_request() {
         "{received}"
     );
 
-    let unread = HttpHandler {
-        timeout: Duration::from_millis(500),
-        ..http(&interrupting(ACCEPTED, std::mem::forget))
-    };
-    assert_eq!(cause_of_large_request(unread).await, Cause::TimedOut);
+    // The request counts as incomplete until the acknowledgement arrives.
+    let unread = at_timeout(async |timeout| {
+        if_sent(cause_of_unread_request(ACCEPTED, timeout).await)
+            .filter(|cause| *cause != incomplete())
+    });
+    assert_eq!(unread.await, Cause::TimedOut);
 }
 
 #[tokio::test]
@@ -201,15 +213,18 @@ async fn a_call_that_cannot_connect_takes_a_connection_that_has_become_free() {
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let listener = socket.listen(0).unwrap();
     let address = listener.local_addr().unwrap();
+    let timeout = Duration::from_secs(16);
     let handler = writing(HttpHandler {
-        timeout: Duration::from_secs(4),
+        timeout,
         ..http(&format!("http://{address}/"))
     });
     let first = tokio::spawn(handler.handle(delivery(envelope(Some(b"{}")))));
     let (mut stream, _) = listener.accept().await.unwrap();
     let _fills_the_backlog = tokio::net::TcpStream::connect(address).await.unwrap();
     tokio::spawn(async move {
-        // On this runtime of one thread, the second call has begun to connect by now.
+        // On this runtime of one thread, the second call has begun to connect by now. It takes a free
+        // connection after a quarter of its timeout. One that was freed earlier could be idle for too long.
+        tokio::time::sleep(timeout / 4).await;
         while request(&mut stream, &mut Vec::new(), 0).await.is_some() {
             stream.write_all(&bytes(204, &[], b"")).await.unwrap();
         }

@@ -7,11 +7,11 @@ use redrive_topology::model::HttpHandler;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpSocket};
 
-use super::place::{cause, deliver, failure, http, silent, status, writing};
+use super::place::{
+    at_timeout, cause, deliver, failure, http, if_sent, silent, status, until, writing,
+};
 use super::server::answer;
 use super::server::{Reply, Server, bytes};
-
-const SHORT: Duration = Duration::from_millis(800);
 
 #[tokio::test]
 async fn every_status_but_2xx_is_reported_as_it_is_and_never_followed() {
@@ -111,14 +111,9 @@ async fn a_connect_timeout_counts_as_not_sent() {
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let listener = socket.listen(0).unwrap();
     let address = listener.local_addr().unwrap();
-    let mut queued = Vec::new();
-    while let Ok(stream) =
-        tokio::time::timeout(SHORT, tokio::net::TcpStream::connect(address)).await
-    {
-        queued.push(stream.unwrap());
-    }
+    let _fills_the_backlog = tokio::net::TcpStream::connect(address).await.unwrap();
     let spec = HttpHandler {
-        timeout: SHORT,
+        timeout: Duration::from_millis(250),
         ..http(&format!("http://{address}/"))
     };
     assert_eq!(cause(&writing(spec)).await, Cause::NotSent);
@@ -127,11 +122,15 @@ async fn a_connect_timeout_counts_as_not_sent() {
 #[tokio::test]
 async fn a_late_response_is_a_timeout() {
     let server = Server::start(|_| async { Reply::SendAndHang(Vec::new()) }).await;
-    let spec = HttpHandler {
-        timeout: SHORT,
-        ..http(&server.url)
-    };
-    assert_eq!(cause(&writing(spec)).await, Cause::TimedOut);
+    let found = at_timeout(async |timeout| {
+        let spec = HttpHandler {
+            timeout,
+            ..http(&server.url)
+        };
+        if_sent(cause(&writing(spec)).await)
+    });
+    assert_eq!(found.await, Cause::TimedOut);
+    until("the request is read", async || !server.seen().is_empty()).await;
     assert_eq!(server.seen().len(), 1);
 }
 
@@ -139,12 +138,16 @@ async fn a_late_response_is_a_timeout() {
 async fn an_incomplete_response_at_the_deadline_is_a_timeout() {
     let half = b"HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf".to_vec();
     let server = Server::start(move |_| std::future::ready(Reply::SendAndHang(half.clone()))).await;
-    let spec = || HttpHandler {
-        timeout: SHORT,
-        ..http(&server.url)
-    };
-    assert_eq!(cause(&writing(spec())).await, Cause::TimedOut);
-    assert_eq!(cause(&silent(spec())).await, Cause::TimedOut);
+    for build in [writing, silent] {
+        let found = at_timeout(async |timeout| {
+            let spec = HttpHandler {
+                timeout,
+                ..http(&server.url)
+            };
+            if_sent(cause(&build(spec)).await)
+        });
+        assert_eq!(found.await, Cause::TimedOut);
+    }
 }
 
 #[tokio::test]

@@ -249,3 +249,22 @@ pub(crate) async fn until(what: &str, is: impl AsyncFn() -> bool) {
     let waited = tokio::time::timeout(LONG, waiting).await;
     assert!(waited.is_ok(), "not within {LONG:?}: {what}");
 }
+
+/// The result of a call whose timeout must expire in a certain phase. `call` gets the timeout, and
+/// returns `None` if it expired in an earlier phase. The timeout then doubles, so that a slow
+/// machine reaches the phase too.
+pub(crate) async fn at_timeout<T>(call: impl AsyncFn(Duration) -> Option<T>) -> T {
+    let mut timeout = Duration::from_millis(250);
+    loop {
+        if let Some(result) = call(timeout).await {
+            return result;
+        }
+        timeout *= 2;
+        assert!(timeout < LONG, "every timeout expires in an earlier phase");
+    }
+}
+
+/// `None` if the call failed before it had a connection.
+pub(crate) fn if_sent(cause: Cause) -> Option<Cause> {
+    (cause != Cause::NotSent).then_some(cause)
+}

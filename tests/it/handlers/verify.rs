@@ -4,7 +4,7 @@ use bytes::Bytes;
 use redrive_core::outcome::{Cause, Outcome, VerifyResult};
 use redrive_handler::AnyHandler;
 
-use super::place::{declared, delivery, envelope, status};
+use super::place::{at_timeout, declared, delivery, envelope, status};
 use super::server::answer;
 use super::server::{Reply, Server, bytes};
 
@@ -185,14 +185,16 @@ async fn a_truncated_response_is_inconclusive_whatever_its_status() {
 #[tokio::test]
 async fn verification_has_its_own_timeout() {
     let server = Server::start(|_| async { Reply::SendAndHang(Vec::new()) }).await;
-    let handler = asking(&server, PATH, "handler.http.verify.timeout = '2s'");
-    let VerifyResult::NoAnswer(failure) = ask(&handler, "a").await else {
-        panic!()
-    };
-    assert_eq!(
-        (failure.cause, failure.detail.as_str()),
-        (Cause::TimedOut, "no complete response within 2s")
-    );
+    let (timeout, failure) = at_timeout(async |timeout| {
+        let key = format!("handler.http.verify.timeout = '{timeout:?}'");
+        let VerifyResult::NoAnswer(failure) = ask(&asking(&server, PATH, &key), "a").await else {
+            panic!()
+        };
+        (failure.cause != Cause::NotSent).then_some((timeout, failure))
+    })
+    .await;
+    let detail = format!("no complete response within {timeout:?}");
+    assert_eq!((failure.cause, failure.detail), (Cause::TimedOut, detail));
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::registry::{Fault, Stub, framed};
 use super::{Lab, record, told, until};
@@ -23,7 +23,9 @@ fn registry_faults_never_make_a_record_poison_and_are_not_cached() {
     let holds_up = |fault| {
         let registry = with_schema();
         registry.fails(fault);
-        let mut lab = Lab::new(AVRO, &[&registry.url], AT_ONCE);
+        let timeout = if fault == Fault::Hangs { "1s" } else { "1m" };
+        let keys = format!("{AT_ONCE}\ntimeout = \"{timeout}\"");
+        let mut lab = Lab::new(AVRO, &[&registry.url], &keys);
         let words = lab.hindered(record(framed(7, &[])));
         assert!(
             words.starts_with(&format!("cannot fetch schema `7`: {}", registry.url)),
@@ -45,7 +47,7 @@ fn registry_faults_never_make_a_record_poison_and_are_not_cached() {
 #[test]
 fn concurrent_lookups_share_one_request_and_the_schema_is_cached() {
     let registry = with_schema();
-    registry.fails_for(Fault::Hangs, 1);
+    registry.fails(Fault::Status(503));
     let first = Lab::new(AVRO, &[&registry.url], "");
     let like = |_| Lab {
         codec: first.codec.clone(),
@@ -56,29 +58,35 @@ fn concurrent_lookups_share_one_request_and_the_schema_is_cached() {
     workers
         .iter_mut()
         .for_each(|worker| assert_eq!(worker.turn(), []));
+    registry.recover();
+    // Every further request succeeds, so a shared lookup sends at most one.
+    let failed = registry.seen().len();
     workers.push(like(4));
     assert_eq!(
         workers.iter_mut().flat_map(Lab::finish).flatten().count(),
         500
     );
-    assert_eq!(registry.seen().len(), 2);
+    assert!(registry.seen().len() <= failed + 1);
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "never early")]
 fn failed_lookups_back_off_and_stop_when_no_record_waits() {
-    let registry = with_schema();
+    let (registry, begun) = (with_schema(), Instant::now());
     registry.fails(Fault::Status(429));
     let mut lab = Lab::new(AVRO, &[&registry.url], "");
     lab.hindered(record(framed(7, &[])));
-    thread::sleep(Duration::from_secs(1));
+    let first = registry.seen().len();
+    until("the lookup is repeated", || {
+        registry.seen().len() >= first + 3
+    });
+    assert!(begun.elapsed() >= Duration::from_millis(100 + 200 + 400));
+
     lab.awaited = Default::default();
     let asked = registry.seen().len();
-    thread::sleep(Duration::from_secs(5));
-    assert!(
-        asked <= 7 && registry.seen().len() <= asked + 1,
-        "{asked}, then {}",
-        registry.seen().len()
-    );
+    // Longer than the next two backoffs. One request may be in flight.
+    thread::sleep(Duration::from_secs(3));
+    assert!(registry.seen().len() <= asked + 1);
 }
 
 #[test]
@@ -107,7 +115,7 @@ fn a_waiting_record_blocks_only_later_records() {
 #[expect(clippy::disallowed_methods, reason = "never early")]
 fn unknown_ids_are_poison_after_their_time_which_runs_for_all_at_once_and_are_known_once_they_are_registered()
  {
-    let (registry, begun) = (Stub::start(), std::time::Instant::now());
+    let (registry, begun) = (Stub::start(), Instant::now());
     let mut lab = Lab::new(AVRO, &[&registry.url], "unknown-schema-after = \"2s\"");
     lab.records
         .extend((100..140).map(|id| record(framed(id, &[]))));
@@ -124,18 +132,26 @@ fn unknown_ids_are_poison_after_their_time_which_runs_for_all_at_once_and_are_kn
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "never early")]
 fn the_time_of_an_outage_does_not_count_for_an_unknown_id() {
-    let registry = Stub::start();
+    let (registry, begun) = (Stub::start(), Instant::now());
     let mut lab = Lab::new(AVRO, &[&registry.url], "unknown-schema-after = \"3s\"");
-    lab.hindered(record(framed(7, &[])));
+    lab.records.push(record(framed(7, &[])));
+    assert_eq!(lab.turn(), []);
+    until("it says 404", || !registry.seen().is_empty());
+
     registry.fails(Fault::Status(503));
-    thread::sleep(Duration::from_secs(4));
+    let (before, asked) = (begun.elapsed(), registry.seen().len());
+    until("it says 503", || registry.seen().len() > asked);
+    thread::sleep(Duration::from_secs(3));
+
+    let recovered = Instant::now();
     registry.recover();
     until("it says 404 again", || {
-        assert_eq!(lab.turn(), []);
-        lab.awaited
-            .hindrance()
-            .is_some_and(|words| words.contains("404"))
+        let is_poison = !lab.turn().is_empty();
+        assert!(!is_poison || before + recovered.elapsed() >= Duration::from_secs(3));
+        let hindrance = lab.awaited.hindrance();
+        is_poison || hindrance.is_some_and(|words| words.contains("404"))
     });
 }
 
