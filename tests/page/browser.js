@@ -10,6 +10,8 @@ import { chromium } from 'playwright-core';
 /** The bound of every wait, for a machine that is busy. */
 const PATIENCE_MS = 120_000;
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
+/** The gate audits one look of most views. The full tier audits two, and takes screenshots. */
+export const IS_FULL_TIER = process.env.REDRIVE_TEST_TIER === 'full';
 export const SCREENSHOTS = path.resolve(ROOT, process.env.CARGO_TARGET_DIR || 'target', 'page');
 
 export function launch() {
@@ -39,7 +41,7 @@ export async function says(page, pattern) {
   let text;
   while (!pattern.test(text = await words(page))) {
     assert(performance.now() < deadline, `not within ${PATIENCE_MS} ms: ${pattern}; the page says: ${text}`);
-    await new Promise(done => setTimeout(done, 50));
+    await new Promise(done => setTimeout(done, 20));
   }
 }
 
@@ -70,24 +72,25 @@ async function assertAccessible(page, where) {
   assert.deepEqual(found, [], `${where}: ${found.join('\n')}`);
 }
 
-/** Structure goes with the width and colours with the scheme: two of the four looks show axe all of both. */
-export async function inEveryLook(page, name) {
-  for (const [width, scheme, audit] of [[1280, 'light', assertAccessible], [1280, 'dark'], [400, 'dark', assertAccessible], [400, 'light']]) {
-    const where = `${name}-${width}-${scheme}`;
-    await look(page, width, scheme);
-    await screenshot(page, where);
+/** Structure depends on the width and colours on the scheme, so these two looks show axe all of both. */
+const [NARROW, WIDE] = [[400, 'dark'], [1280, 'light']];
+
+async function inLooks(page, name, looks, audited) {
+  for (const each of looks) {
+    const where = [name, ...each].join('-');
+    await look(page, ...each);
+    if (IS_FULL_TIER) await screenshot(page, where);
     await assertFits(page, where);
-    await audit?.(page, where);
+    if (audited.includes(each)) await assertAccessible(page, where);
   }
 }
 
-/** The two looks that axe checks. */
-export async function inTwoLooks(page, name) {
-  for (const [width, scheme] of [[400, 'dark'], [1280, 'light']]) {
-    const where = `${name}-${width}-${scheme}`;
-    await look(page, width, scheme);
-    await screenshot(page, where);
-    await assertFits(page, where);
-    await assertAccessible(page, where);
-  }
+/** Checks the layout at both widths. The gate audits the wide look only with `auditsBoth`. */
+export const inTwoLooks = (page, name, { auditsBoth = false } = {}) =>
+  inLooks(page, name, [NARROW, WIDE], auditsBoth || IS_FULL_TIER ? [NARROW, WIDE] : [NARROW]);
+
+/** The same, and in the full tier also each width in the other scheme. */
+export async function inEveryLook(page, name, options) {
+  if (IS_FULL_TIER) await inLooks(page, name, [[1280, 'dark'], [400, 'light']], []);
+  await inTwoLooks(page, name, options);
 }

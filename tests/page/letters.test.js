@@ -80,8 +80,7 @@ describe('the section of dead letters', () => {
   async function shows(name, pattern) {
     await says(page, pattern);
     await assertWhole(page);
-    await inEveryLook(page, `letters-${name}`);
-    await look(page, 1280, 'light');
+    await inEveryLook(page, `letters-${name}`, { auditsBoth: name === 'list' });
   }
 
   test('asks for a token, says why one is refused, and leads from the cases of a pipeline to its list and groups', async () => {

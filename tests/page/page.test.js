@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
-import { SCREENSHOTS, assertFits, assertWhole, inEveryLook, inTwoLooks, launch, look, says, tab, unfold, words } from './browser.js';
+import { IS_FULL_TIER, SCREENSHOTS, assertFits, assertWhole, inEveryLook, inTwoLooks, launch, look, says, tab, unfold, words } from './browser.js';
 import { NOW, STATES, busy, callsHung, deadLetters, empty, failing, keyBlocked, lag, pausedByOperator, stalled, waitingOnly } from './fixtures.js';
 import { serve } from './server.js';
 
@@ -74,7 +74,7 @@ describe('the page', () => {
   });
   after(async () => {
     await browser?.close();
-    console.log(`screenshots: ${SCREENSHOTS}`);
+    if (IS_FULL_TIER) console.log(`screenshots: ${SCREENSHOTS}`);
   });
 
   /** A test on a page that was just opened, and has no numbers yet. */
@@ -106,7 +106,7 @@ describe('the page', () => {
   test('tells each state in words, fits 1280 and 400 px, and is accessible in light and dark', async () => {
     for (const [name, data] of Object.entries(STATES)) {
       await show(data);
-      await inEveryLook(page, name);
+      await inEveryLook(page, name, { auditsBoth: name === 'several' });
       await assertWhole(page);
       const text = await words(page);
       for (const pattern of TOLD[name]) assert.match(text, pattern, `${name} lacks ${pattern}: ${text}`);
@@ -117,7 +117,7 @@ describe('the page', () => {
     }
     await show(STATES['breaker-open']);
     await unfold(page);
-    await inEveryLook(page, 'unfolded');
+    await inEveryLook(page, 'unfolded', { auditsBoth: true });
   });
 
   test('gives no all-clear that the numbers do not bear out', async () => {
@@ -279,7 +279,19 @@ describe('the page', () => {
     assert.match(await words(page), /Not live Unreadable data.* BEHIND/);
   });
 
-  test('renders 1,000 partitions in time', async t => {
+  test('renders no more elements for 1,000 partitions than for 100', async () => {
+    const elements = async size => {
+      await show(lag(stalled({ size })));
+      await says(page, /Lag from/);
+      await unfold(page);
+      assert.match(await words(page, 'tbody tr'), /^source \/ 7 9,100 /);
+      return page.locator('body *').count();
+    };
+    assert.equal(await elements(1000), await elements(100));
+  });
+
+  // A bound on speed, so only the soak checks it.
+  if (process.env.REDRIVE_TEST_SIZE === 'full') test('renders 1,000 partitions in time', async t => {
     const [first, updates] = [[], []];
     for (let round = 0; round < 5; round++) {
       await show(lag());

@@ -94,7 +94,7 @@ describe('the views of records', () => {
   test('shows every view, full and empty, and opening one changes nothing', async () => {
     await page.goto(server.url);
     await says(page, /no such customer from http:\/\/shop\/pay .* Pause Retry all now Resend .* Replay from/);
-    await inTwoLooks(page, 'signed-in');
+    await inTwoLooks(page, 'signed-in', { auditsBoth: true });
     for (const [view, [pattern]] of Object.entries(LISTS)) await shows(view, pattern);
     for (const [view, pattern] of Object.entries(PREVIEWS)) await shows(view, pattern);
     Object.assign(answers, EMPTY);
