@@ -44,23 +44,6 @@ fn flask_gets_every_record_with_the_defaults() {
 }
 
 #[test]
-fn a_backlog_causes_no_timeouts_in_a_handler_with_one_worker() {
-    for edition in size::either(&[Edition::Two][..], &[Edition::One, Edition::Two]) {
-        // Three times what the handler can do within the timeout, or more.
-        no_call_fails(Framework::Flask, *edition, size::either(60, 200));
-    }
-}
-
-#[test]
-fn a_backlog_does_not_overflow_the_listen_queue_of_http_server() {
-    no_call_fails(
-        Framework::HttpServer,
-        Edition::Two,
-        size::either(500, 3_000),
-    );
-}
-
-#[test]
 fn a_handler_that_starts_listening_after_the_retry_schedule_gets_every_record() {
     let (tiers, late) = size::either((r#"["300ms", "700ms"]"#, 3), (r#"["5s", "15s"]"#, 40));
     let mut app = App::new(Framework::HttpServer, Duration::ZERO);
@@ -145,25 +128,43 @@ fn outage(framework: Framework) {
     );
 }
 
-/// A backlog with `timeout = "2s"`.
-fn no_call_fails(framework: Framework, edition: Edition, records: usize) {
-    let mut app = App::new(framework, SLOW);
-    let pipeline = Quickstart::new(edition, &app.url())
-        .set("handler.http", "timeout", "'2s'")
-        .create();
-    pipeline.send(records);
-    app.start();
-    let worker = pipeline.run(0);
-    pipeline.await_fates();
-    let calls = [
-        worker.calls("done"),
-        worker.calls("timed-out"),
-        worker.failed_calls(),
-    ];
-    pipeline.assert_one_result_each([worker]);
-    assert_eq!(
-        calls,
-        [records, 0, 0],
-        "successful, timed-out and failed calls in {edition:?}"
-    );
+/// These need a machine that keeps up with a short handler timeout.
+mod soak {
+    use super::*;
+
+    #[test]
+    fn a_backlog_causes_no_timeouts_in_a_handler_with_one_worker() {
+        for edition in [Edition::One, Edition::Two] {
+            // Three times what the handler can do within the timeout, or more.
+            no_call_fails(Framework::Flask, edition, 200);
+        }
+    }
+
+    #[test]
+    fn a_backlog_does_not_overflow_the_listen_queue_of_http_server() {
+        no_call_fails(Framework::HttpServer, Edition::Two, 3_000);
+    }
+
+    /// A backlog with `timeout = "2s"`.
+    fn no_call_fails(framework: Framework, edition: Edition, records: usize) {
+        let mut app = App::new(framework, SLOW);
+        let pipeline = Quickstart::new(edition, &app.url())
+            .set("handler.http", "timeout", "'2s'")
+            .create();
+        pipeline.send(records);
+        app.start();
+        let worker = pipeline.run(0);
+        pipeline.await_fates();
+        let calls = [
+            worker.calls("done"),
+            worker.calls("timed-out"),
+            worker.failed_calls(),
+        ];
+        pipeline.assert_one_result_each([worker]);
+        assert_eq!(
+            calls,
+            [records, 0, 0],
+            "successful, timed-out and failed calls in {edition:?}"
+        );
+    }
 }

@@ -109,7 +109,7 @@ fn is_visible(
         let is_settled =
             report["cases"]["states"]["open"] == RECORDS || report["state"] == "WAITING";
         let is_settled = match is_outage {
-            true => report["state"] == "BREAKER_OPEN",
+            true => report["state"] == "PAUSED",
             false => report["total"]["due"] == 0 && is_settled,
         };
         is_settled && report["failure"]["reason"] == reason

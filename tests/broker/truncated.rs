@@ -77,7 +77,11 @@ fn stalled_process(probes: &Probes) -> (TestPipeline, Binary, Vec<FetchedRecord>
     scene.drain();
     scene.handler().hold();
     // Produce in several batches, because a fetch returns a whole batch whatever its size.
-    (0..12).for_each(|_| scene.send(1_000, |_| Plan::Succeeds));
+    // The keys differ, because a worker reads far ahead of records that wait behind their keys.
+    for _ in 0..12 {
+        let numbers = (scene.sent()..).take(1_000);
+        scene.produce(numbers.map(|number| (number.to_string(), format!("succeeds {number:500}"))));
+    }
     eventually("some are being handled", || {
         scene.handler().unanswered() > 0
     });

@@ -98,8 +98,10 @@ fn with_the_consumer_protocol_the_later_duplicate_exits() {
 #[test]
 fn with_the_consumer_protocol_the_later_static_duplicate_exits() {
     let conflict = start_duplicates(|draft| {
+        // The later process gives up once a killed holder of its instance id would have expired.
         draft
             .protocol("consumer")
+            .default_timeouts()
             .workers("static-membership", "true")
     });
     assert!(!conflict.first_ended, "{}", conflict.log);

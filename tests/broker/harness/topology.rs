@@ -158,6 +158,9 @@ impl TopologyBuilder {
     /// A schema registry, with further keys as TOML.
     pub(crate) fn registry(mut self, url: &str, lines: &str) -> Self {
         self.registry = format!("[schema-registry]\nurls = [{url:?}]\n{lines}");
+        if !lines.contains("timeout") {
+            self.registry += &format!("\ntimeout = {LONG_CALL:?}");
+        }
         self
     }
 

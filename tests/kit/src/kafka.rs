@@ -24,13 +24,10 @@ use crate::run;
 pub const BROKER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The broker properties of all tests.
-const PROPERTIES: [&str; 4] = [
+const PROPERTIES: [&str; 2] = [
     // Allow sessions that outlast a test.
     "group.max.session.timeout.ms=600000",
     "group.consumer.max.session.timeout.ms=600000",
-    // Fewer threads switch less on a small machine.
-    "num.network.threads=1",
-    "num.io.threads=3",
 ];
 
 static NEXT: AtomicU64 = AtomicU64::new(0);
@@ -100,9 +97,7 @@ impl Kafka {
     /// The plain broker that most tests share.
     pub fn shared() -> &'static Self {
         static SHARED: LazyLock<Kafka> = LazyLock::new(|| {
-            // It runs long enough for the JVM's optimising compiler to pay, which the script turns off.
-            let jvm = ["env", "REDRIVE_KAFKA_JVM=-Xmx1g -XX:+UseSerialGC"].map(str::to_owned);
-            Kafka::long_lived("plain", &[], |launcher| launcher.start(jvm.into(), &[]))
+            Kafka::long_lived("plain", &[], |launcher| launcher.start(Vec::new(), &[]))
         });
         &SHARED
     }

@@ -139,13 +139,15 @@ impl Known<'_> {
             self.misplaced(&copy.at, findings);
             let attempt = last.map_or(0, |last| last.attempt);
             let hop = last.is_some_and(|last| copy.attempt == last.attempt);
+            // A failed connection uses no attempt, not even the first.
+            let is_unattempted = self.rules.may_keep_attempt && last.is_none() && copy.attempt == 0;
             let twice = hop && last.is_some_and(|last| !self.may_follow(last, copy));
             if twice {
                 let what = format!(
                     "attempt `{attempt}` has two copies, and the first had nothing left to wait for"
                 );
                 findings.find(Kind::Doubled, self.spot(&copy.at), what);
-            } else if !hop && copy.attempt != attempt + 1 {
+            } else if !hop && !is_unattempted && copy.attempt != attempt + 1 {
                 let what = format!("attempt `{}` follows attempt `{attempt}`", copy.attempt);
                 findings.find(Kind::AttemptGap, self.spot(&copy.at), what);
             }

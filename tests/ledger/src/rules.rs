@@ -11,8 +11,8 @@ pub struct Rules {
     pub delays: Vec<i64>,
     /// An attempt of this number is the last.
     pub most_attempts: u32,
-    /// Whether a retry that is due may return to a tier without using an attempt, as it does for an
-    /// open circuit breaker or a tenant's limits.
+    /// Whether a record may go to a tier without using an attempt, as it does after a failed
+    /// connection, for an open circuit breaker or for a tenant's limits.
     pub may_keep_attempt: bool,
     /// The header that holds the event id; `None`: every record has the default id.
     pub event_id: Option<String>,

@@ -227,6 +227,21 @@ fn an_attempt_that_was_left_out_is_a_gap() {
 }
 
 #[test]
+fn a_first_copy_without_an_attempt_is_a_gap_unless_attempts_may_be_kept() {
+    let kinds = |may_keep_attempt| {
+        planted(|run| {
+            run.rules.may_keep_attempt = may_keep_attempt;
+            run.history.starts = None;
+            run.set(Role::Tier(0), "fails once", "redrive-attempt", "0");
+        })
+    };
+    assert_eq!(
+        (kinds(true), kinds(false)),
+        (vec![], vec![Kind::AttemptGap])
+    );
+}
+
+#[test]
 fn a_dead_letter_with_the_wrong_attempt_is_a_gap() {
     let kinds = planted(|run| {
         run.history.starts = None;
