@@ -23,7 +23,7 @@ use redrive_kafka::ops::control_client::{Actor, OpsError, RESPONSE_TIMEOUT};
 use redrive_kafka::ops::producer::{OpsProducer, OutgoingRecord, WriteError};
 use redrive_kafka::ops::range_reader::RangeReader;
 
-/// The interval for polling results and commands, and the minimum gap between rate-limited batches.
+/// The interval for polling results and commands.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Skip reason: the replay topic rejected the record.
@@ -211,7 +211,7 @@ impl<'a> Runner<'a> {
 
     /// Runs until the job ends or `turn` breaks. `turn` is called several times a second.
     pub fn run(mut self, mut turn: impl FnMut(&Job) -> ControlFlow<()>) -> Result<Job, DlqError> {
-        let (mut pace, mut sent_at) = (Throttle::new(self.now()), None);
+        let mut pace = Throttle::new(self.now());
         let mut wait = Duration::ZERO;
         loop {
             self.results
@@ -235,12 +235,8 @@ impl<'a> Runner<'a> {
                     ..self.job
                 });
             }
-            let allowed = pace.allows(self.job.rate, self.room(), self.now());
-            let is_time = self.job.rate.is_none()
-                || allowed == self.rules.batch
-                || sent_at.is_none_or(|at| self.now().since(at) >= POLL_INTERVAL);
-            if allowed > 0 && is_time {
-                sent_at = Some(self.now());
+            let allowed = pace.next_batch(&self.job, self.room(), self.rules.batch, self.now());
+            if allowed > 0 {
                 pace.took(self.send(allowed)?);
                 wait = Duration::ZERO;
             } else if self.now().since(self.written) >= HEARTBEAT_INTERVAL {
@@ -249,10 +245,10 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// How many more may be sent now.
+    /// How many more records the plan, the canary and the results so far allow.
     fn room(&self) -> u64 {
         let (job, options) = (&self.job, &self.job.order.options);
-        if job.state != JobState::Running || self.feed.is_empty() {
+        if self.feed.is_empty() {
             return 0;
         }
         // A record that waits in a tier may still fail. With a threshold it counts as in flight

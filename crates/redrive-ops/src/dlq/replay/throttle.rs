@@ -1,17 +1,22 @@
-//! A token bucket that limits the rate of a job.
+//! Decides when a job sends and how many records, with a token bucket.
 
 use std::time::Duration;
 
+use crate::dlq::replay::job::{Job, JobState};
 use redrive_core::forecast::approximate;
 use redrive_core::time::Monotonic;
 
 /// A delayed job catches up for at most this long. Its own transactions and reads take less.
 const MAX_CATCH_UP: Duration = Duration::from_millis(500);
 
+/// The minimum gap between rate-limited batches that are not full, each of which is a transaction.
+const MIN_GAP: Duration = Duration::from_millis(100);
+
 #[derive(Debug)]
 pub(super) struct Throttle {
     tokens: f64,
     filled: Monotonic,
+    sent_at: Option<Monotonic>,
 }
 
 impl Throttle {
@@ -20,11 +25,26 @@ impl Throttle {
         Self {
             tokens: 1.0,
             filled: now,
+            sent_at: None,
         }
     }
 
+    /// The number of records that `job` sends now, up to `room`. A full batch has `batch` records.
+    pub(super) fn next_batch(&mut self, job: &Job, room: u64, batch: u64, now: Monotonic) -> u64 {
+        let is_running = job.state == JobState::Running;
+        let allowed = self.allows(job.rate, if is_running { room } else { 0 }, now);
+        let is_time = job.rate.is_none()
+            || allowed == batch
+            || self.sent_at.is_none_or(|at| now.since(at) >= MIN_GAP);
+        if allowed == 0 || !is_time {
+            return 0;
+        }
+        self.sent_at = Some(now);
+        allowed
+    }
+
     /// The number of records that may be sent now at `rate` per second, up to `most`.
-    pub(super) fn allows(&mut self, rate: Option<f64>, most: u64, now: Monotonic) -> u64 {
+    fn allows(&mut self, rate: Option<f64>, most: u64, now: Monotonic) -> u64 {
         let passed = now
             .since(std::mem::replace(&mut self.filled, now))
             .as_secs_f64();
@@ -60,6 +80,43 @@ mod tests {
         for (rate, expected) in [(0.2, 20.0), (7.0, 700.0), (1_234.0, 123_400.0)] {
             let sent = approximate(sent(rate, Duration::from_millis(125), 800));
             assert!((sent - expected).abs() <= 1.0, "{sent} at {rate}");
+        }
+    }
+
+    #[test]
+    fn a_job_sends_at_its_rate_follows_a_change_and_sends_nothing_while_paused() {
+        const BATCH: u64 = 500;
+        let (mut pace, mut now) = (Throttle::new(Monotonic::default()), Duration::ZERO);
+        let mut sent_in = |seconds, state, rate| {
+            let job = Job {
+                state,
+                rate: Some(rate),
+                ..Job::default()
+            };
+            let (until, mut sent) = (now + Duration::from_secs(seconds), 0);
+            while now < until {
+                let count = pace.next_batch(&job, BATCH, BATCH, Monotonic::from_start(now));
+                pace.took(count);
+                sent += count;
+                // A transaction, or an empty poll for results.
+                now += Duration::from_millis(if count > 0 { 40 } else { 20 });
+            }
+            sent
+        };
+        for (seconds, state, rate, expected) in [
+            (20, JobState::Running, 50.0, 990..=1_001),
+            (1, JobState::Running, 200.0, 180..=200),
+            (20, JobState::Running, 200.0, 3_980..=4_020),
+            (20, JobState::Paused, 200.0, 0..=0),
+            // A resumed job catches up for half a second, not for the whole pause.
+            (20, JobState::Running, 200.0, 4_000..=4_101),
+            (20, JobState::Running, 5.0, 99..=103),
+        ] {
+            let sent = sent_in(seconds, state, rate);
+            assert!(
+                expected.contains(&sent),
+                "{sent} in {seconds} s at {rate}/s, {state:?}"
+            );
         }
     }
 
