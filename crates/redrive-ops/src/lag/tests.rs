@@ -65,13 +65,17 @@ fn every_timeline_has_its_states() {
 #[test]
 fn a_long_retry_delay_stays_waiting_and_fetches_no_record() {
     let mut world = after("write retry.2d 100000 0, end retry.2d");
-    for _ in 0..43_200 {
-        world.play("wait 2");
-        let total = world.lag.total.unwrap();
-        assert_eq!(
-            (world.lag.state, total.due, total.due_lag_seconds),
-            (PipelineState::Waiting, 0, Some(0.0))
-        );
+    // The last minute of each hour of a day.
+    for _ in 0..24 {
+        world.play("skip 3540");
+        for _ in 0..30 {
+            world.play("wait 2");
+            let total = world.lag.total.unwrap();
+            assert_eq!(
+                (world.lag.state, total.due, total.due_lag_seconds),
+                (PipelineState::Waiting, 0, Some(0.0))
+            );
+        }
     }
     assert_eq!(
         (world.lag.total.unwrap().next_due_seconds, world.peeks),
@@ -102,6 +106,35 @@ fn the_replay_lane_is_listed_between_the_tiers_and_the_control_lane() {
         lanes,
         ["source", "retry.1m", "retry.2d", "replay", "control"]
     );
+}
+
+#[test]
+fn the_forecast_is_exact_for_a_backlog_that_grows_and_then_drains() {
+    let refresh = |world: &mut World| {
+        world.play("wait 2");
+        let forecast = world.lag.forecast.unwrap();
+        (
+            forecast.arrivals_per_second,
+            forecast.completions_per_second,
+            forecast.drain_seconds,
+        )
+    };
+    let mut world = after("arrive 200, handle 100, wait 2");
+    for _ in 0..29 {
+        assert_eq!(refresh(&mut world), (200.0, 100.0, None));
+    }
+    assert_eq!(world.lag.total.unwrap().due, 6_000);
+
+    // The rates cover ten seconds. The last records count as in flight, not as a backlog.
+    world.play("handle 300, wait 8");
+    for left in (6..=50).rev().step_by(2) {
+        assert_eq!(refresh(&mut world), (200.0, 300.0, Some(left)));
+    }
+    for due in [400, 200, 0] {
+        world.play("wait 2");
+        assert_eq!(world.lag.total.unwrap().due, due);
+    }
+    assert!(world.lag.forecast.unwrap().keeps_up);
 }
 
 #[test]

@@ -148,6 +148,7 @@ impl World {
             };
             match step.split_whitespace().collect::<Vec<_>>()[..] {
                 ["wait", seconds] => (0..count(seconds)).for_each(|_| self.second()),
+                ["skip", seconds] => self.time += Duration::from_secs(seconds.parse().unwrap()),
                 ["arrive", rate] => self.arrive = count(rate),
                 ["handle", rate] => self.handle = count(rate),
                 ["rate", rate] => self.worker.calls.rate = rate.parse().ok(),
