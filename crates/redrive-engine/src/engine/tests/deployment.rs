@@ -33,6 +33,8 @@ pub(super) struct Deployment {
     /// How long a transaction takes, in ms.
     pub(super) commit_takes: u64,
     pub(super) aborts: bool,
+    /// How many of the following records a lookup also returns.
+    pub(super) lookup_ahead: i64,
     pub(super) calls: Vec<Call>,
     pub(super) written: Vec<Write>,
     pub(super) marks: BTreeMap<Partition, CommitMark>,
@@ -60,6 +62,7 @@ impl Deployment {
             takes: 1,
             commit_takes: 0,
             aborts: false,
+            lookup_ahead: 0,
             calls: Vec::new(),
             written: Vec::new(),
             marks: BTreeMap::new(),
@@ -313,21 +316,24 @@ impl Deployment {
                     lane,
                     offset,
                 } => {
-                    let mut log = self.logs.get(&(partition, lane)).into_iter().flatten();
-                    let record = log
-                        .find(|record| record.offset == offset)
-                        .cloned()
-                        .map(Box::new);
-                    let sought = Input::RecordRead {
-                        at: DeliveryId {
-                            partition,
-                            epoch,
-                            lane,
-                            offset,
-                        },
-                        record,
-                    };
-                    self.answers.push_back((at + self.takes, sought));
+                    // The requested record comes last.
+                    for offset in (offset.0..=offset.0 + self.lookup_ahead).rev().map(Offset) {
+                        let mut log = self.logs.get(&(partition, lane)).into_iter().flatten();
+                        let record = log
+                            .find(|record| record.offset == offset)
+                            .cloned()
+                            .map(Box::new);
+                        let sought = Input::RecordRead {
+                            at: DeliveryId {
+                                partition,
+                                epoch,
+                                lane,
+                                offset,
+                            },
+                            record,
+                        };
+                        self.answers.push_back((at + self.takes, sought));
+                    }
                 }
                 Output::Report(Report::Broken(_)) => self.worker.others.push(action),
                 _ => {}

@@ -247,3 +247,28 @@ fn one_lookup_and_one_transaction_serve_the_requests_for_consecutive_records() {
     assert_eq!(worker.others.iter().filter(is_lookup).count(), 1);
     assert_eq!(worker.end(TransactionResult::Committed).records, 8);
 }
+
+#[test]
+fn queued_expedite_requests_share_transactions() {
+    let mut policy = once(policy(&[60]));
+    policy.flow.window = 100;
+    let mut deployment = Deployment::new(policy, 1);
+    deployment.answers(fails(Class::Transient));
+    deployment.send(400);
+    deployment.run(1_000);
+    // In a pause, only requests are committed.
+    deployment.ask(Command::Pause);
+    deployment.run(1_000);
+    let before = deployment.marks[&P].sequence.0;
+
+    (deployment.commit_takes, deployment.lookup_ahead) = (10, 400);
+    for offset in 0..400 {
+        deployment.append(P, Lane::Control, request(offset, "ada", expedite(offset)));
+    }
+    deployment.run(1_000);
+
+    assert_eq!(deployment.to(Target::Replay).len(), 400);
+    // The open transaction and the next one share the window, so 100 requests take about two.
+    let transactions = deployment.marks[&P].sequence.0 - before;
+    assert!(transactions <= 9, "{transactions} transactions");
+}
