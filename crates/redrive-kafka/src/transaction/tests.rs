@@ -54,6 +54,13 @@ impl Rig {
         Self::with(broker::Kafka::shared(), |_| {})
     }
 
+    /// Only for tests that wait for a delivery to time out.
+    fn with_short_timeout() -> Self {
+        Self::with(broker::Kafka::shared(), |pipeline| {
+            pipeline.policy.flow.transaction_timeout = Duration::from_secs(10);
+        })
+    }
+
     fn with(broker: &'static broker::Kafka, change: impl FnOnce(&mut Pipeline)) -> Self {
         Self::of(broker, Protocol::Classic, change)
     }
@@ -68,6 +75,9 @@ impl Rig {
             ..fixture::kafka(broker.bootstrap())
         };
         let mut pipeline = fixture::pipeline(&broker.name("tx"));
+        // No session expires and no transaction times out, unless the test changes these.
+        pipeline.workers.session_timeout = Duration::from_secs(300);
+        pipeline.policy.flow.transaction_timeout = Duration::from_secs(120);
         change(&mut pipeline);
         let pipeline = Arc::new(pipeline);
         let output = pipeline.output.as_ref().unwrap();

@@ -95,7 +95,7 @@ fn a_record_too_large_for_the_client_is_refused_and_the_next_transactions_commit
 
 #[test]
 fn a_missing_topic_is_unwritable_until_it_is_there() {
-    let rig = Rig::new();
+    let rig = Rig::with_short_timeout();
     let topic = rig.topic(TIER).to_owned();
     assert_eq!(
         rig.transact(transaction(1, vec![write(TIER, "1")])),
@@ -129,7 +129,7 @@ fn a_missing_topic_is_unwritable_until_it_is_there() {
 
 #[test]
 fn of_several_topics_the_missing_one_is_named() {
-    let rig = Rig::new();
+    let rig = Rig::with_short_timeout();
     let all = || {
         vec![
             write(Target::Output, "out"),
@@ -154,7 +154,7 @@ fn of_several_topics_the_missing_one_is_named() {
 
 #[test]
 fn a_missing_partition_is_unwritable() {
-    let rig = Rig::new();
+    let rig = Rig::with_short_timeout();
     rig.epochs.set(Partition(7), EPOCH);
     let beyond = Write {
         partition: Partition(7),
@@ -176,7 +176,7 @@ fn small_records_go_through_a_topic_that_takes_small_batches_only() {
     let topic = rig.broker.name("small");
     rig.broker
         .create(&topic, 3, &[("max.message.bytes", "10000")]);
-    let mut pipeline = fixture::pipeline(&rig.pipeline.name);
+    let mut pipeline = Pipeline::clone(&rig.pipeline);
     pipeline.dead_letter.name = redrive_core::position::TopicName::new(&topic);
     let pipeline = Arc::new(pipeline);
     let (sender, answers) = channel();
