@@ -76,4 +76,4 @@ def public_items(crate: Crate) -> Iterator[str]:
 if __name__ == "__main__":
     # The documents have millions of objects and no cycles.
     gc.disable()
-    print(HEADER, *sorted(public_items(Crate(workspace.load(Path(sys.argv[1]), "redrive"), ""))), sep="\n")
+    print(HEADER, *sorted(public_items(Crate(workspace.load(Path(sys.argv[1]), "redrive"), []))), sep="\n")
