@@ -4,14 +4,18 @@
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help setup demo quick test lint test-chart test-cluster test-k8s image chart dist compat soak bench bench-quick clean
+.PHONY: help setup demo quick test test-full lint test-chart test-cluster test-k8s image chart dist compat soak bench bench-quick clean
 
-cargo_demo = cargo build --locked --package redrive --package redrive-demo
-bench_target = $${CARGO_TARGET_DIR:-target}/bench
-cargo_bench = cargo build --locked --package redrive --package redrive-bench --features redrive/release --release --target-dir $(bench_target)
-run_bench = REDRIVE_KAFKA_JVM="$${REDRIVE_KAFKA_JVM:--Xmx1g}" $(bench_target)/release/redrive-bench
-# Broker tests take minutes, so they run only with a filter.
-quick_targets = $(if $(CRATE),--package $(CRATE) --lib,--workspace --features broker-tests $(or $(TARGETS),--lib --test it --test compat_offline $(if $(TEST),--test broker)))
+# The demo and the tests build the C libraries with the same features, and therefore only once.
+cargo_demo = cargo build --locked --package redrive --package redrive-demo --features redrive/release
+cargo_bench = cargo build --locked --package redrive --package redrive-bench --features redrive/release --profile production
+run_bench = REDRIVE_KAFKA_JVM="$${REDRIVE_KAFKA_JVM:--Xmx1g}" $${CARGO_TARGET_DIR:-target}/production/redrive-bench
+# These crates link the C libraries, which features of their own would compile again.
+links_kafka = $(filter redrive redrive-kafka redrive-ops redrive-testkit,$(CRATE))
+crate_tests = $(if $(links_kafka),--target $(subst -,_,$(CRATE)) -- --lib,-- --package $(CRATE) --lib)
+# Broker tests take minutes, so they run only with a filter. A filter also selects tests outside the gate.
+quick_targets = $(or $(TARGETS),--lib --test it --test compat_offline $(if $(TEST),--test broker))
+quick_tier = $(if $(TEST),$(if $(filter full,$(REDRIVE_TEST_SIZE)),soak,full),gate)
 
 help: ## this list
 	@sed -n 's/^\([a-z0-9-]*\):.*## /\1\t/p' Makefile | while IFS=$$'\t' read -r name text; do printf 'make %-12s %s\n' "$$name" "$$text"; done
@@ -24,11 +28,14 @@ demo: setup ## two processes, a flaky handler, a kill, and the ledger of every r
 	$${CARGO_TARGET_DIR:-target}/debug/redrive-demo $(DEMO)
 
 quick: ## unit and integration tests; TEST=filter selects tests, broker tests too; CRATE=redrive-core runs one crate's unit tests
-	@scripts/setup $(if $(findstring --test broker,$(quick_targets)),test,build)
-	cargo test --locked --no-fail-fast $(quick_targets) -- $(TEST)
+	@scripts/setup $(if $(CRATE),build,$(if $(findstring --test broker,$(quick_targets)),test,build))
+	scripts/run-tests --tier $(quick_tier) $(TEST) $(if $(CRATE),$(crate_tests),-- $(quick_targets))
 
 test: ## the whole gate; AREA=lint, unit, sim, it, page, chart or broker runs that part alone
 	@scripts/gate $(AREA)
+
+test-full: ## the gate and the tests outside it; AREA selects a part of the gate, or tests by name, such as dead_letters
+	@scripts/gate --full $(AREA)
 
 lint: ## the part of the gate that lints Python, shell scripts and JavaScript
 	@scripts/lint
@@ -55,7 +62,7 @@ dist: ## build the release archive for this machine, with its checksum
 compat: setup ## upgrade from each release, built from git history, share a group with it, and roll back
 	@scripts/compat check
 
-soak: ## the long tests, which can take hours; SOAK_MINUTES sets the budget; PART=compat, cluster, k8s, sim, fuzz, broker or chaos runs that part alone
+soak: ## the long tests, which can take hours; SOAK_MINUTES sets the budget; PART=full, compat, cluster, k8s, sim, fuzz, broker or chaos runs that part alone
 	@scripts/soak $(PART)
 
 bench: ## redrive beside its peers and bare loops, and at scale; BENCH=headline runs the main comparisons, BENCH=--help lists all

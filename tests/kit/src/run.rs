@@ -72,7 +72,7 @@ pub fn server(name: &str, start: impl FnOnce() -> String) -> String {
 /// Registers this process as a client of a server. Returns the ids of the earlier clients that have
 /// exited. Each id is returned to one caller only.
 pub fn replace_exited_clients(server: &str) -> Vec<String> {
-    let clients = subdirectory(&format!("clients/{server}"));
+    let clients = subdirectory(format!("clients/{server}"));
     let ids = fs::read_dir(&clients).expect("list the clients").flatten();
     let exited = ids
         .filter_map(|entry| entry.file_name().into_string().ok())

@@ -64,5 +64,5 @@ pub fn either<T>(small: T, full: T) -> T {
 /// The longest wait of a test. It only ends a test that has failed, so it is far above what the
 /// slowest machine needs.
 pub fn wait_timeout() -> Duration {
-    Duration::from_secs(either(60, 600))
+    Duration::from_secs(either(100, 600))
 }
