@@ -28,7 +28,7 @@ demo: setup ## two processes, a flaky handler, a kill, and the ledger of every r
 	$${CARGO_TARGET_DIR:-target}/debug/redrive-demo $(DEMO)
 
 quick: ## unit and integration tests; TEST=filter selects tests, broker tests too; CRATE=redrive-core runs one crate's unit tests
-	@scripts/setup $(if $(CRATE),build,$(if $(findstring --test broker,$(quick_targets)),test,build))
+	@scripts/setup $(if $(CRATE),$(if $(links_kafka),kafka,build),$(if $(findstring --test broker,$(quick_targets)),test,build))
 	scripts/run-tests --tier $(quick_tier) $(TEST) $(if $(CRATE),$(crate_tests),-- $(quick_targets))
 
 test: ## the whole gate; AREA=lint, unit, sim, it, page, chart or broker runs that part alone
