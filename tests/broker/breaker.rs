@@ -12,7 +12,7 @@ use crate::size;
 use crate::support::{FetchedRecord, Kafka};
 use crate::topology::TopologyBuilder;
 
-/// The timeout of a handler call, in milliseconds.
+/// The timeout of a call to a silent handler, in milliseconds.
 const TIMEOUT: i64 = 1_000;
 /// The default limit on concurrent calls.
 const CONCURRENCY: i64 = 64;
@@ -50,7 +50,8 @@ fn run_outage(outage: Outage, unknown: Unknown) {
         PaymentService::open(),
         format!("{outage:?} under {unknown:?}"),
     );
-    let payments = TestPipeline::of(&draft(&bank, unknown, rate, probe_every));
+    let payments =
+        TestPipeline::of(&draft(&bank, outage, unknown, rate, probe_every)).keeping_attempts();
     payments.send_words(rate * size::either(15, 30), |_| SUCCEEDS);
     let (process, log) = Binary::run_captured_with_fail_points(&payments.text, 0, "");
     eventually(&format!("{case}: records are being processed"), || {
@@ -134,6 +135,7 @@ fn failed_at(copy: &FetchedRecord) -> i64 {
 
 fn draft(
     bank: &PaymentService,
+    outage: Outage,
     unknown: Unknown,
     rate: usize,
     probe_every: i64,
@@ -146,9 +148,12 @@ fn draft(
             "limits.breaker",
             &format!("{{ failing = \"50%\", over = \"5s\", probe-every = \"{probe_every}ms\" }}"),
         );
-    let timeout = format!("{TIMEOUT}ms");
+    let draft = match outage {
+        Outage::Silent => draft.http_with(&bank.url(), &format!("{TIMEOUT}ms"), &[]),
+        Outage::Refused | Outage::Unavailable => draft.http(&bank.url()),
+    };
     match unknown {
-        Unknown::Retry => draft.http_with(&bank.url(), &timeout, &[]),
-        Unknown::Verify => draft.http_with(&bank.url(), &timeout, &[&bank.verify()]),
+        Unknown::Retry => draft,
+        Unknown::Verify => draft.handler_key(&bank.verify()),
     }
 }

@@ -216,8 +216,7 @@ const TIER: &str = "300ms";
 const LOAD: usize = 400;
 
 /// Starts a process that sends batches before its transaction flushes, so that a kill leaves the
-/// transaction partly written. The recovering process must not use this setting: a request for
-/// every two records can be too slow for the transaction timeout on a busy machine.
+/// transaction partly written.
 fn start_with_small_batches(scene: &TestPipeline, actions: &str) -> Binary {
     let table = "[kafka.properties]\n";
     let (before, after) = scene.text.split_once(table).expect("a properties table");

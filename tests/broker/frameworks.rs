@@ -1,6 +1,6 @@
 //! Express, FastAPI and Flask handlers with default server settings, behind the README's topology.
 //!
-//! The gate runs one scenario per framework. `REDRIVE_TEST_SIZE=full` runs every scenario for every
+//! A small run has one scenario per framework. `REDRIVE_TEST_SIZE=full` runs every scenario for every
 //! framework.
 
 mod app;
@@ -58,8 +58,8 @@ fn a_handler_that_starts_listening_after_the_retry_schedule_gets_every_record() 
     pipeline.assert_one_result_each([worker]);
 }
 
-fn run(framework: Framework, in_the_gate: Scenario, others: [Scenario; 2]) {
-    in_the_gate(framework);
+fn run(framework: Framework, always: Scenario, others: [Scenario; 2]) {
+    always(framework);
     if size::is_full() {
         others.iter().for_each(|scenario| scenario(framework));
     }

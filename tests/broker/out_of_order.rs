@@ -28,9 +28,7 @@ use crate::topology::TopologyBuilder;
 fn with_slow_key(pairs: usize) -> TestPipeline {
     let handler = serve(|_, value| text_response(StatusCode::OK, value));
     handler.hold_only("slow");
-    let draft = TopologyBuilder::new(Kafka::shared(), 1)
-        .http(&handler.url)
-        .drain("1s");
+    let draft = TopologyBuilder::new(Kafka::shared(), 1).http(&handler.url);
     let test = TestPipeline::of(&draft).served_by(handler);
     let pair = |n| {
         let other = format!("other {n}");
@@ -210,7 +208,8 @@ fn retries_that_are_committed_past_a_slow_one_are_neither_lag_nor_pending() {
 
 #[test]
 fn a_task_stops_if_its_finished_offsets_are_lost_and_continues_after_an_offset_reset() {
-    let test = with_slow_key(700);
+    let mut test = with_slow_key(700);
+    test.change(|draft| draft.drain("1s"));
     assert_eq!(run_until(&test, 700).end().code(), Some(0));
     test.handler().release();
     test.kafka.delete(test.pipeline.state.name.as_str());
@@ -235,6 +234,7 @@ fn a_task_stops_if_its_finished_offsets_are_lost_and_continues_after_an_offset_r
 #[test]
 fn finished_records_that_retention_deletes_are_not_counted_as_lost() {
     let (mut test, probes) = (with_slow_key(1), Probes::on_free_port());
+    test.change(|draft| draft.drain("1s"));
     let source = test.pipeline.source.as_str();
     test.kafka
         .produce(source, None, &[(None, Some(&b"other"[..])); 48]);

@@ -41,7 +41,7 @@ fn a_dynamic_member_that_freezes_during_a_revocation_stops_calling_and_exits_wit
 
 #[test]
 fn a_short_pause_and_a_rebalance_cost_a_worker_no_task() {
-    let mut scenario = Scenario::new(Group::ClassicStatic, |topology| topology);
+    let mut scenario = Scenario::new(Group::ClassicStatic, TopologyBuilder::default_timeouts);
     scenario.send(5);
     scenario.victim.start("");
     scenario.victim.await_log("task restored");

@@ -100,7 +100,8 @@ fn kill_and_restart(kind: impl FnOnce(TopologyBuilder) -> TopologyBuilder) -> (f
 fn a_killed_static_member_resumes_without_waiting_for_the_session_timeout() {
     // The session and transaction timeouts are longer than the waits of this test.
     let (unpinned, resumed) = kill_and_restart(|draft| draft);
-    println!("static: unpinned after {unpinned:.2} s, resumed after {resumed:.2} s");
+    assert_within("the last stable offset advances", unpinned, 25.0);
+    assert_within("output resumes", resumed, 30.0);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! A rate limit applies across all processes and all pipelines of a limit group, and new records
 //! keep their share of it.
 //!
-//! The gate's machine is busy, so the gate asserts only what slowness cannot break: the rates that
+//! A small run shares the machine, so it asserts only what slowness cannot break: the rates that
 //! the workers report, and upper bounds on the calls. Throughput is asserted at full size.
 
 use std::collections::BTreeSet;

@@ -193,7 +193,7 @@ fn deferred_records_prevent_unsafe_changes_and_survive_a_reload_and_the_removal_
     let (plain, open) = (draft(), Probes::on_free_port());
     let plain = plain.listen(open.address());
     let slow = with_tenants(&plain, ", rate = '1/1h', expose-names = true");
-    let mut payments = TestPipeline::of(&slow);
+    let mut payments = TestPipeline::of(&slow).keeping_attempts();
     send(
         &payments,
         &[("a", ACME), ("b", ACME), ("c", ACME), ("d", "beta")],

@@ -33,7 +33,7 @@ fn draft(bank: &PaymentService, keys: &[&str]) -> TopologyBuilder {
 fn with_verify_every_payment_is_applied_once_although_processes_are_killed() {
     const BETWEEN_KILLS: usize = 100;
     let (bank, kills) = (PaymentService::open(), size::either(3, 20));
-    let payments = TestPipeline::of(&draft(&bank, &[&bank.verify()]));
+    let payments = TestPipeline::of(&draft(&bank, &[&bank.verify()])).keeping_attempts();
     // A kill before a commit leaves payments that are applied, and whose results are lost.
     let start_victim = || {
         let switch = FailPointSwitch::new();
@@ -93,7 +93,8 @@ fn with_verify_every_payment_is_applied_once_although_processes_are_killed() {
 #[test]
 fn without_verify_an_unknown_outcome_is_a_dead_letter_and_never_called_again() {
     let bank = PaymentService::open();
-    let payments = TestPipeline::of(&draft(&bank, &[]).retry("unknown", "\"dead-letter\""));
+    let payments =
+        TestPipeline::of(&draft(&bank, &[]).retry("unknown", "\"dead-letter\"")).keeping_attempts();
     payments.send_words(size::records(1_000), faulty);
     let process = payments.run(0);
     payments.drain();

@@ -1,16 +1,15 @@
 //! Runs the commands of one role with a given set of ACLs.
 
 use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions};
-use rdkafka::consumer::{BaseConsumer, Consumer};
-use rdkafka::error::KafkaError;
-use rdkafka::{Offset, TopicPartitionList};
 use serde_json::Value;
 
 use crate::binary::Binary;
 use crate::control::redrive;
+use crate::group::set_session_timeout;
 use crate::process::eventually;
 use crate::rights::{LOGIN, acls_of, grant, locked_broker};
-use crate::support::{BROKER_TIMEOUT, Kafka};
+use crate::support::Kafka;
+use std::time::Duration;
 
 /// The first thing that did not work.
 pub(super) type Symptom = String;
@@ -47,6 +46,7 @@ impl Trial {
         for (_, acl) in trial.acls().iter().enumerate().filter(|(at, _)| keeps(*at)) {
             grant(kafka, role, acl);
         }
+        set_session_timeout(kafka, &trial.topic(".p"), Duration::from_secs(300));
         // These follow the ACLs in the metadata log, so the broker has the ACLs once it has them.
         kafka.create(&trial.topic("-in"), 1, &[]);
         kafka.create(&trial.topic("-out"), 1, &[]);
@@ -86,7 +86,8 @@ impl Trial {
             .concat();
         let password = self.password.path().display();
         format!(
-            "app = '{app}'
+            "edition = 2
+            app = '{app}'
             http = {{ listen = '127.0.0.1:0', admin-listen = 'off' }}
             [kafka]
             bootstrap = '{bootstrap}'
@@ -105,7 +106,7 @@ impl Trial {
             ]
             retry.tiers = ['100ms', '1h']
             topics.names.'retry.100ms' = '{app}-retry'
-            workers.transaction-timeout = '4s'"
+            workers.transaction-timeout = '4m'"
         )
     }
 
@@ -178,9 +179,9 @@ impl Trial {
         }
     }
 
-    /// The broker's session timeout is 6 s. `run` makes the same check as this command.
+    /// The group's session timeout is 5 minutes. `run` makes the same check as this command.
     fn checks_the_session_timeout(&self) -> Result<(), Symptom> {
-        let text = self.text(self.role).replace("'4s'", "'8s'");
+        let text = self.text(self.role).replace("'4m'", "'8m'");
         let plan = succeeds(&text, "topics plan")?;
         let is_checked = plan.contains("`consumer.session.timeout.ms`");
         is_checked
@@ -192,23 +193,8 @@ impl Trial {
         format!("{}{suffix}", self.app)
     }
 
-    /// Counts the committed records of a topic's first partition.
     fn count(&self, suffix: &str) -> usize {
-        let mut config = self.kafka.config();
-        config
-            .set("group.id", "count")
-            .set("enable.partition.eof", "true");
-        config
-            .set("enable.auto.commit", "false")
-            .set("fetch.wait.max.ms", "10");
-        let consumer: BaseConsumer = config.create().unwrap();
-        let mut list = TopicPartitionList::new();
-        list.add_partition_offset(&self.topic(suffix), 0, Offset::Offset(0))
-            .unwrap();
-        consumer.assign(&list).unwrap();
-        let polled = std::iter::repeat_with(|| consumer.poll(BROKER_TIMEOUT).unwrap());
-        let before_end = polled.take_while(|it| !matches!(it, Err(KafkaError::PartitionEOF(_))));
-        before_end.map(Result::unwrap).count()
+        self.kafka.count(&self.topic(suffix))
     }
 }
 

@@ -1,6 +1,5 @@
 //! Common mistakes with TLS, logins and ACLs. `run` and `doctor` must each name the cause.
 
-use std::sync::{Mutex, PoisonError};
 use std::thread;
 
 use redrive_testkit::cluster::CA_FILE;
@@ -12,6 +11,7 @@ use crate::binary::Binary;
 use crate::process::eventually;
 use crate::rights::{AclOperation, deny, grant};
 use crate::topology::TopologyBuilder;
+use redrive_testkit::run;
 
 const WRONG_PASSWORD: &str = "made-up-wrong-password";
 
@@ -23,8 +23,7 @@ type Doctor<'a> = (i32, &'a str, &'a str);
 /// Runs a few cases at a time, and those of one test only. Each starts two processes whose clients
 /// repeat TLS handshakes, and all at once keep a busy broker from responding within `doctor`'s 15 s.
 fn check_each<T: Sync>(cases: &[T], check: impl Fn(&T) + Sync) {
-    static TURN: Mutex<()> = Mutex::new(());
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let _turn = run::lock("misconfigured");
     thread::scope(|scope| {
         for first in 0..3 {
             let (cases, check) = (cases.iter().skip(first).step_by(3), &check);

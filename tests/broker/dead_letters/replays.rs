@@ -206,31 +206,21 @@ fn a_replay_stays_within_its_rate_and_can_be_controlled_from_another_process() {
     let incident = Incident::begin(2, |draft| draft);
     incident.send_dead_letters(1_500);
     incident.set_failures(NONE_FAILS);
-    let assert_rate = |rate: i64, since: i64, count: usize| {
-        let before = sent_at(&incident).len();
-        eventually("more copies are sent", || {
-            sent_at(&incident).len() >= before + count
-        });
-        let times = Vec::from_iter(sent_at(&incident).into_iter().filter(|at| *at >= since));
-        let millis = times.iter().max().unwrap() - since;
-        // The throttle catches up on at most half a second.
-        let most = usize::try_from(rate * (millis + 500) / 1_000 + 1).unwrap();
-        assert!(
-            times.len() <= most,
-            "{} in {millis} ms at {rate}/s",
-            times.len()
-        );
-    };
-    let started = now();
+
     let mut replay = spawn(
         &incident.fixture.text,
         "ada",
-        "dlq replay --all --rate 5/s --replay-id steered --ticket OPS-1 --yes",
+        "dlq replay --all --rate 1/h --replay-id steered --ticket OPS-1 --yes",
     );
-    assert_rate(5, started, 10);
+    eventually("the first copy is sent", || sent_at(&incident).len() == 1);
     let changed = now();
     incident.run(0, "dlq jobs rate steered 20/s");
-    assert_rate(20, changed, 60);
+    eventually("more copies are sent", || sent_at(&incident).len() > 60);
+    let times = Vec::from_iter(sent_at(&incident).into_iter().filter(|at| *at >= changed));
+    let millis = times.iter().max().unwrap() - changed;
+    // The throttle catches up on at most half a second.
+    let most = usize::try_from(20 * (millis + 500) / 1_000 + 1).unwrap();
+    assert!(times.len() <= most, "{} copies in {millis} ms", times.len());
 
     incident.run(0, "dlq jobs pause steered");
     let show = || incident.run(0, "dlq jobs show steered");

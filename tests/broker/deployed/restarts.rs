@@ -55,8 +55,8 @@ fn roll(release: &Release, pods: &mut Vec<Pod>, has_left: impl Fn() -> bool) {
     }
 }
 
-fn rolls_without_a_stall(files: &[&str]) {
-    let scene = TestPipeline::set("500ms");
+fn rolls_without_a_stall(files: &[&str], membership: fn(TopologyBuilder) -> TopologyBuilder) {
+    let scene = TestPipeline::with(|draft| membership(draft.tiers(&["500ms"])));
     let release = Release::of(&scene.text, files, json!({}));
     let mut pods: Vec<Pod> = (0..3).rev().map(|ordinal| release.start(ordinal)).collect();
     pods.iter().for_each(|pod| release.until_ready(pod));
@@ -114,13 +114,13 @@ fn sigterm_under_load_aborts_no_transaction_and_leaves_the_group() {
 /// The other pods may abort a transaction, because the broker rejects offsets from the previous
 /// generation. Its records are written again without new handler calls.
 #[test]
-fn a_rolling_restart_repeats_nothing_and_stalls_no_lane() {
-    rolls_without_a_stall(&[]);
+fn a_rolling_restart_of_dynamic_members_repeats_nothing_and_stalls_no_lane() {
+    rolls_without_a_stall(&[], TopologyBuilder::dynamic);
 }
 
 #[test]
 fn a_rolling_restart_of_static_members_repeats_nothing_and_stalls_no_lane() {
-    rolls_without_a_stall(&["values-ha.yaml"]);
+    rolls_without_a_stall(&["values-ha.yaml"], |draft| draft);
 }
 
 #[test]

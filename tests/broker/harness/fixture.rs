@@ -50,6 +50,7 @@ pub(crate) struct TestPipeline {
     pub(crate) topology: Topology,
     pub(crate) pipeline: Pipeline,
     handler: Option<HttpHandler>,
+    may_keep_attempt: bool,
     sent: AtomicUsize,
 }
 
@@ -68,6 +69,7 @@ impl TestPipeline {
             pipeline: topology.pipelines[0].clone(),
             topology,
             handler: None,
+            may_keep_attempt: false,
             sent: AtomicUsize::new(0),
         }
     }
@@ -75,6 +77,12 @@ impl TestPipeline {
     /// Adds the handler that the draft names. Audits then include its calls.
     pub(crate) fn served_by(mut self, handler: HttpHandler) -> Self {
         self.handler = Some(handler);
+        self
+    }
+
+    /// Lets the audit accept retries that use no attempt, as in an outage or for a tenant's limit.
+    pub(crate) const fn keeping_attempts(mut self) -> Self {
+        self.may_keep_attempt = true;
         self
     }
 
@@ -307,7 +315,7 @@ impl TestPipeline {
 
     fn rules(&self) -> Rules {
         Rules {
-            may_keep_attempt: self.pipeline.policy.limits.breaker.is_some(),
+            may_keep_attempt: self.may_keep_attempt,
             ..readback::rules(&self.topology, &self.pipeline)
         }
     }

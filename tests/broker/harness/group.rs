@@ -179,7 +179,15 @@ pub(crate) fn set_session_timeout(kafka: &Kafka, group: &str, timeout: Duration)
         ));
         let queue = c::rd_kafka_queue_new(client);
         c::rd_kafka_IncrementalAlterConfigs(client, &raw mut resource, 1, ptr::null(), queue);
-        c::rd_kafka_event_destroy(c::rd_kafka_queue_poll(queue, 60_000));
+        let event = c::rd_kafka_queue_poll(queue, 60_000);
+        assert!(!event.is_null(), "no response");
+        let (result, mut count) = (c::rd_kafka_event_IncrementalAlterConfigs_result(event), 0);
+        let resources =
+            c::rd_kafka_IncrementalAlterConfigs_result_resources(result, &raw mut count);
+        assert_eq!(count, 1, "the request has failed");
+        let error = c::rd_kafka_ConfigResource_error(*resources);
+        assert_eq!(error, c::rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR_NO_ERROR);
+        c::rd_kafka_event_destroy(event);
         c::rd_kafka_queue_destroy(queue);
         c::rd_kafka_ConfigResource_destroy(resource);
     }

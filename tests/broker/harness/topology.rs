@@ -10,7 +10,7 @@ use redrive_topology::model::Topology;
 use crate::group::set_session_timeout;
 use crate::support::Kafka;
 
-/// The timeouts of most tests. They outlast the longest wait of a test, so none can fire.
+/// The timeouts of most tests. They outlast the longest wait of a test in the gate, so none can fire.
 const LONG_SESSION: Duration = Duration::from_secs(300);
 const LONG_TRANSACTION: &str = "4m";
 const LONG_CALL: &str = "2m";

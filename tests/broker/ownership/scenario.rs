@@ -2,7 +2,6 @@
 //! begins. The survivor finishes that backlog, so any later call for it is the victim's mistake.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use axum::body::Bytes;
@@ -14,21 +13,21 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::offsets;
 use crate::binary::{Binary, CapturedLog};
+use crate::fixture::origin_of;
 use crate::found::{self, Isolation};
 use crate::handler::{HandlerResponse, HttpHandler, Latency, now, text_response};
 use crate::ledger::Start;
 use crate::process::eventually;
 use crate::proxy::{self, FaultGuard, Proxy};
 use crate::size;
+use crate::support::FetchedRecord;
 use crate::topology::TopologyBuilder;
+use redrive_testkit::run;
 
 const PARTITIONS: i32 = 4;
 const KEYS: usize = 16;
 /// On an idle machine, a call that started in time may take this long to reach the handler.
 const GRACE_MILLIS: i64 = 1_000;
-
-/// `topics apply` times out if many scenarios create their topics at once on a busy machine.
-static TOPIC_CREATION: Mutex<()> = Mutex::new(());
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
@@ -150,7 +149,7 @@ impl Scenario {
         let unpark = || std::fs::remove_file(&parked).unwrap();
         let shuts_down = matches!(phase, Phase::Draining | Phase::Leaving);
 
-        scenario.send(30);
+        scenario.send(60);
         let Self {
             victim, survivor, ..
         } = &mut scenario;
@@ -181,7 +180,7 @@ impl Scenario {
                 unpark();
                 scenario.await_takeover();
                 // The cut outlasts the grace period, so that a worker that keeps calling is caught.
-                let until = scenario.expelled_at.unwrap() + 3 * GRACE_MILLIS;
+                let until = scenario.expelled_at.unwrap() + 5 * GRACE_MILLIS;
                 eventually("the grace period ends", || now() > until);
             }
             Fault::Kill => {
@@ -214,7 +213,8 @@ impl Scenario {
             // Fewer idle fetches let many scenarios run at once.
             .property("fetch.wait.max.ms", "500");
         let pipeline = {
-            let _turn = TOPIC_CREATION.lock();
+            // `topics apply` times out if many scenarios create their topics at once on a busy machine.
+            let _turn = run::lock("ownership-topics");
             topology.create(kafka).pipelines.remove(0)
         };
         let runtime = Builder::new_multi_thread()
@@ -366,8 +366,17 @@ impl Scenario {
                 .is_some_and(|at| call.at > at + GRACE_MILLIS)
         };
         let late = calls.filter(|call| self.backlog.contains(&call.event_id) && is_late(call));
+        let source = Proxy::shared().kafka.read(self.pipeline.source.as_str());
+        let key_of = |call: Start| {
+            let is_called = |record: &&FetchedRecord| {
+                origin_of(&call.event_id)
+                    .ends_with(&format!("/{}/{}", record.partition, record.offset))
+            };
+            source.iter().find(is_called).map(|record| &record.key)
+        };
+        let keys = Vec::from_iter(late.map(key_of));
         // On a busy machine, the one call of each key that had already started can arrive at any time.
-        late.count().saturating_sub(size::either(KEYS, 0))
+        keys.len() - size::either(BTreeSet::from_iter(&keys).len(), 0)
     }
 }
 

@@ -102,7 +102,7 @@ fn json_and_connect_keys_are_listed_and_found_by_their_field() {
         let (kafka, runtime) = (Kafka::shared(), Runtime::new().unwrap());
         let server = runtime.block_on(Server::start(|_| async { answer(503, &[], b"") }));
         let draft = TopologyBuilder::new(kafka, 1)
-            .http_with(&server.url, "10s", &[])
+            .http(&server.url)
             .key("decode", "'json'")
             .key(setting, value)
             .tiers(&["20m"])
@@ -143,7 +143,8 @@ fn fields_of_an_avro_key_filter_and_route_retried_and_held_records_and_tombstone
     }));
     let routes = "routes = [{ when.prefix.key.'/id' = 'a', url = '/{key:/id}' }]";
     let draft = TopologyBuilder::new(kafka, 1)
-        .http_with(&server.url, "10s", &[routes])
+        .http(&server.url)
+        .handler_key(routes)
         .registry(&registry.url, "")
         .key("decode-key", "'avro'")
         .key("filter", "{ suffix.key.'/id' = 'b' }")

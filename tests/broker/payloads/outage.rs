@@ -67,7 +67,11 @@ fn records_with_uncached_schemas_survive_a_registry_outage_and_a_restart() {
     });
     for fault in Fault::OUTAGES {
         registry.fails(fault);
-        sleep(Duration::from_secs(either(3, 120)) / u32::try_from(Fault::OUTAGES.len()).unwrap());
+        let before = registry.seen().len();
+        eventually("a request meets the fault", || {
+            registry.seen().len() > before
+        });
+        sleep(Duration::from_secs(either(0, 10)));
     }
     eventually("the time counts as blocked", || {
         let metrics = probes.ask("/metrics").unwrap().text;

@@ -8,6 +8,7 @@ use rdkafka::{Offset, TopicPartitionList};
 use super::*;
 use crate::control::redrive;
 use crate::expired::committed;
+use crate::group::{expel_members, set_session_timeout};
 
 /// Creates the topics of the topology with this entry in `topics.names`, and returns its text.
 fn with_name(it: &TestPipeline, role: &str, topic: &str) -> String {
@@ -228,6 +229,7 @@ fn idempotency_keys_change_only_after_a_graceful_shutdown() {
     let worker = Worker::start(&edition_1, 0);
     eventually("the call runs", || it.handler().unanswered() == 1);
     worker.process.kill();
+    expel_members(it.kafka, &it.pipeline.group);
     it.handler().release();
 
     assert_refused(&it, &it.text, "has changed the idempotency keys");
@@ -243,6 +245,9 @@ fn threads_membership_protocol_start_and_commit_order_change_in_a_rolling_restar
     fill_tier(&it, &it.text, it.tier(0));
     let old = Worker::start(&it.text, 0);
     it.await_outputs(RETRIES);
+    set_session_timeout(it.kafka, &it.pipeline.group, Duration::from_secs(300));
+    // The broker applies its metadata in order, so it has the timeout once it has this topic.
+    it.kafka.topic("later", 1);
     let changed = it.changed(|draft| {
         let draft = draft
             .protocol("consumer")

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use redrive_core::class::Class;
 use redrive_core::outcome::{Cause, Outcome};
 use redrive_topology::model::HttpHandler;
 use rustls::pki_types::pem::PemObject;
@@ -16,7 +15,8 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig, ServerConnection, Stream};
 
 use super::place::{
-    at_timeout, declared, deliver, delivery, envelope, failure, http, if_sent, writing,
+    at_timeout, declared, deliver, delivery, envelope, failure, http, if_complete, if_sent,
+    incomplete, writing,
 };
 use super::server::answer;
 use super::server::{Server, bytes, request};
@@ -55,13 +55,6 @@ async fn cause_of_unread_request(response: &'static [u8], timeout: Duration) -> 
         ..http(&interrupting(response, std::mem::forget))
     };
     cause_of_large_request(spec).await
-}
-
-fn incomplete() -> Cause {
-    Cause::Named {
-        class: Class::Transient,
-        reason: "incomplete-request".parse().unwrap(),
-    }
 }
 
 #[tokio::test]
@@ -110,10 +103,8 @@ async fn a_handler_that_acknowledges_before_it_reads_gets_the_whole_request() {
     );
 
     // The request counts as incomplete until the acknowledgement arrives.
-    let unread = at_timeout(async |timeout| {
-        if_sent(cause_of_unread_request(ACCEPTED, timeout).await)
-            .filter(|cause| *cause != incomplete())
-    });
+    let unread =
+        at_timeout(async |timeout| if_complete(cause_of_unread_request(ACCEPTED, timeout).await));
     assert_eq!(unread.await, Cause::TimedOut);
 }
 

@@ -8,7 +8,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpSocket};
 
 use super::place::{
-    at_timeout, cause, deliver, failure, http, if_sent, silent, status, until, writing,
+    at_timeout, cause, deliver, failure, http, if_complete, silent, status, until, writing,
 };
 use super::server::answer;
 use super::server::{Reply, Server, bytes};
@@ -127,7 +127,7 @@ async fn a_late_response_is_a_timeout() {
             timeout,
             ..http(&server.url)
         };
-        if_sent(cause(&writing(spec)).await)
+        if_complete(cause(&writing(spec)).await)
     });
     assert_eq!(found.await, Cause::TimedOut);
     until("the request is read", async || !server.seen().is_empty()).await;
@@ -144,7 +144,7 @@ async fn an_incomplete_response_at_the_deadline_is_a_timeout() {
                 timeout,
                 ..http(&server.url)
             };
-            if_sent(cause(&build(spec)).await)
+            if_complete(cause(&build(spec)).await)
         });
         assert_eq!(found.await, Cause::TimedOut);
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use redrive_core::class::Class;
 use redrive_core::envelope::{DeliveryId, Envelope, Identity, RetryState};
 use redrive_core::event::Delivery;
 use redrive_core::outcome::{Cause, Failure, Outcome};
@@ -267,4 +268,16 @@ pub(crate) async fn at_timeout<T>(call: impl AsyncFn(Duration) -> Option<T>) -> 
 /// `None` if the call failed before it had a connection.
 pub(crate) fn if_sent(cause: Cause) -> Option<Cause> {
     (cause != Cause::NotSent).then_some(cause)
+}
+
+/// `None` if the call failed before the whole request was sent.
+pub(crate) fn if_complete(cause: Cause) -> Option<Cause> {
+    if_sent(cause).filter(|cause| *cause != incomplete())
+}
+
+pub(crate) fn incomplete() -> Cause {
+    Cause::Named {
+        class: Class::Transient,
+        reason: "incomplete-request".parse().unwrap(),
+    }
 }

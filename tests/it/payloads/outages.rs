@@ -45,8 +45,9 @@ fn registry_faults_never_make_a_record_poison_and_are_not_cached() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "never early")]
 fn concurrent_lookups_share_one_request_and_the_schema_is_cached() {
-    let registry = with_schema();
+    let (registry, begun) = (with_schema(), Instant::now());
     registry.fails(Fault::Status(503));
     let first = Lab::new(AVRO, &[&registry.url], "");
     let like = |_| Lab {
@@ -59,8 +60,8 @@ fn concurrent_lookups_share_one_request_and_the_schema_is_cached() {
         .iter_mut()
         .for_each(|worker| assert_eq!(worker.turn(), []));
     registry.recover();
-    // Every further request succeeds, so a shared lookup sends at most one.
-    let failed = registry.seen().len();
+    // A shared lookup has sent at most one request per 100 ms of backoff, and its next one succeeds.
+    let failed = 1 + usize::try_from(begun.elapsed().as_millis() / 100).unwrap();
     workers.push(like(4));
     assert_eq!(
         workers.iter_mut().flat_map(Lab::finish).flatten().count(),
