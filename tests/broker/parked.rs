@@ -100,7 +100,7 @@ fn parked_records_stay_within_the_memory_limit_also_after_a_restore() {
     parking.change(|draft| draft.workers("window", "64"));
     send(&parking, "k", &large(COUNT));
     for run in 1..=2 {
-        send(&parking, "other", &["goes on"]);
+        send(&parking, "other", &["continues"]);
         let process = Binary::run(&parking.text, 0);
         output_values(&parking, run);
         let memory = process.memory() >> 20;
