@@ -2,6 +2,7 @@
 //! offset bases and the lag history.
 
 use std::path::Path;
+use std::time::Duration;
 
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::message::OwnedHeaders;
@@ -10,7 +11,7 @@ use redrive_testkit::compat::customers;
 use redrive_testkit::wait::eventually;
 use serde_json::{Value, json};
 
-use crate::scenario::{Scenario, TOKEN, Worker};
+use crate::scenario::{PARTITIONS, Scenario, TOKEN, Worker};
 
 /// The records before the deferred ones. Those then span two state entries, which cover 512 offsets each.
 const FIRST_RECORDS: usize = 510;
@@ -33,6 +34,7 @@ pub(crate) fn leave_state(scenario: &Scenario) -> Worker {
     eventually("the first records have their outputs", || {
         scenario.outputs("customers") == FIRST_RECORDS
     });
+    await_offsets(scenario);
     assert_eq!(first.process.stop().unwrap().code(), Some(0));
     raise_offset_base(scenario);
 
@@ -58,11 +60,33 @@ pub(crate) fn leave_state(scenario: &Scenario) -> Worker {
     worker
 }
 
+fn group_consumer(scenario: &Scenario) -> BaseConsumer {
+    let mut config = scenario.kafka.config();
+    config.set("group.id", &scenario.pipeline("customers").group);
+    config.create().unwrap()
+}
+
+/// Once a tool has set the group's offsets, a partition without an offset counts as new.
+fn await_offsets(scenario: &Scenario) {
+    let (consumer, source) = (
+        group_consumer(scenario),
+        &scenario.pipeline("customers").source,
+    );
+    let mut partitions = TopicPartitionList::new();
+    partitions.add_partition_range(source.as_str(), 0, PARTITIONS - 1);
+    eventually("every source partition has an offset", || {
+        let committed = consumer.committed_offsets(partitions.clone(), Duration::from_secs(5));
+        committed.is_ok_and(|all| {
+            all.elements()
+                .iter()
+                .all(|it| it.offset() != Offset::Invalid)
+        })
+    });
+}
+
 /// Commits the source's position without metadata, as a tool does.
 fn raise_offset_base(scenario: &Scenario) {
-    let pipeline = scenario.pipeline("customers");
-    let mut config = scenario.kafka.config();
-    let consumer: BaseConsumer = config.set("group.id", &pipeline.group).create().unwrap();
+    let (pipeline, consumer) = (scenario.pipeline("customers"), group_consumer(scenario));
     let mut offsets = TopicPartitionList::new();
     let next = Offset::Offset(FIRST_RECORDS.try_into().unwrap());
     offsets
