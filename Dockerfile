@@ -12,8 +12,8 @@ WORKDIR /redrive
 COPY . .
 # Only downloads are cached. Cargo compares modification times, so a shared `target` could supply another checkout's binary.
 RUN --mount=type=cache,id=redrive-crates,target=/usr/local/cargo/registry,sharing=locked \
-    cargo build --locked --release --features release --bin redrive \
-    && strip -o /usr/local/bin/redrive target/release/redrive \
+    cargo build --locked --profile production --features release --bin redrive \
+    && strip -o /usr/local/bin/redrive target/production/redrive \
     && python3 scripts/release/licenses.py --without-zig "$(rustc --print host-tuple)" >THIRD-PARTY-LICENSES \
     && rm -rf target
 

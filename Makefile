@@ -8,9 +8,8 @@ SHELL := bash
 
 # The demo and the tests build the C libraries with the same features, and therefore only once.
 cargo_demo = cargo build --locked --package redrive --package redrive-demo --features redrive/release
-bench_target = $${CARGO_TARGET_DIR:-target}/bench
-cargo_bench = cargo build --locked --package redrive --package redrive-bench --features redrive/release --release --target-dir $(bench_target)
-run_bench = REDRIVE_KAFKA_JVM="$${REDRIVE_KAFKA_JVM:--Xmx1g}" $(bench_target)/release/redrive-bench
+cargo_bench = cargo build --locked --package redrive --package redrive-bench --features redrive/release --profile production
+run_bench = REDRIVE_KAFKA_JVM="$${REDRIVE_KAFKA_JVM:--Xmx1g}" $${CARGO_TARGET_DIR:-target}/production/redrive-bench
 # These crates link the C libraries, which features of their own would compile again.
 links_kafka = $(filter redrive redrive-kafka redrive-ops redrive-testkit,$(CRATE))
 crate_tests = $(if $(links_kafka),--target $(subst -,_,$(CRATE)) -- --lib,-- --package $(CRATE) --lib)

@@ -26,6 +26,7 @@ mod msk_iam;
 mod payloads;
 #[cfg(feature = "runtime")]
 mod platform;
+mod profiles;
 mod project;
 #[cfg(feature = "runtime")]
 mod schema;
