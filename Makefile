@@ -37,7 +37,7 @@ test: ## the whole gate; AREA=lint, unit, sim, it, page, chart or broker runs th
 test-full: ## the gate and the tests outside it; AREA selects a part of the gate, or tests by name, such as dead_letters
 	@scripts/gate --full $(AREA)
 
-lint: ## the part of the gate that lints Python, shell scripts and JavaScript
+lint: ## the part of the gate that lints Python, shell scripts and JavaScript; `make test AREA=lint` includes Rust
 	@scripts/lint
 
 test-chart: ## the part of the gate that renders the chart; REDRIVE_HELM=3 takes Helm 3
@@ -70,7 +70,7 @@ bench: ## redrive beside its peers and bare loops, and at scale; BENCH=headline 
 	@$(cargo_bench)
 	@$(run_bench) $(BENCH)
 
-bench-quick: setup ## the five workloads of that, once and with fewer records
+bench-quick: setup ## workloads W1 to W5, once and with fewer records
 	@$(cargo_bench)
 	@$(run_bench) w1 w2 w3 w4 w5 --records 300000 --rounds 1 $(BENCH)
 

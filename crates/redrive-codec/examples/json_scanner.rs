@@ -1,6 +1,6 @@
 //! Compares the JSON scanner with `serde_json` and a visitor that skips all other members.
 //!
-//! `cargo run --release -p redrive-codec --example json_scanner`
+//! `cargo run --profile production -p redrive-codec --example json_scanner`
 
 use std::error::Error;
 use std::hint::black_box;

@@ -1,5 +1,5 @@
-//! How long an audit of many records takes, and how much memory: `cargo run --release -p redrive-ledger --example
-//! million -- 1000000`.
+//! How long an audit of many records takes, and how much memory:
+//! `cargo run --profile production -p redrive-ledger --example million -- 1000000`.
 //!
 //! Every tenth record waits twice in a tier, every fiftieth becomes a dead letter, and all calls are in the log.
 #![allow(
