@@ -6,10 +6,10 @@ use std::fs;
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
+use crate::admin_authorization::{exchange, exchange_text};
 use crate::binary::Binary;
 use crate::probe::Probes;
 use crate::process::eventually;
-use crate::rights_http::{exchange, exchange_text};
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 

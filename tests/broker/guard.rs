@@ -16,7 +16,7 @@ use serde_json::Value;
 use tokio::runtime::Runtime;
 
 use crate::binary::Binary;
-use crate::expired::committed_of;
+use crate::expired_offsets::committed_of;
 use crate::found::FetchedRecord;
 use crate::group::expire;
 use crate::group::marks;

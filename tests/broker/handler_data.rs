@@ -10,7 +10,7 @@ use redrive_core::position::{Lane, TierIndex};
 use redrive_topology::model::Pipeline;
 
 use crate::binary::Binary;
-use crate::expired::committed_of;
+use crate::expired_offsets::committed_of;
 use crate::fixture::{TestPipeline, origin_of, runtime};
 use crate::guard::rev;
 use crate::handler::Behaviour::{self, Fail, Hang, LoseResponse, Succeed};

@@ -8,7 +8,7 @@ use redrive_core::state::applied_key;
 use tokio::runtime::Runtime;
 
 use crate::binary::Binary;
-use crate::expired::committed_of;
+use crate::expired_offsets::committed_of;
 use crate::fixture::origin_of;
 use crate::found::FetchedRecord;
 use crate::handler::{HandlerResponse, HttpHandler, text_response};

@@ -14,7 +14,7 @@ use tokio::runtime::Runtime;
 
 use crate::binary::Binary;
 use crate::control::redrive;
-use crate::expired::delete_group;
+use crate::expired_offsets::delete_group;
 use crate::fixture::{TestPipeline, origin_of, serve};
 use crate::handler::{HttpHandler, text_response};
 use crate::probe::Probes;

@@ -5,7 +5,7 @@ use redrive_core::position::Lane;
 
 use crate::binary::Binary;
 use crate::control::redrive;
-use crate::expired::committed_of;
+use crate::expired_offsets::committed_of;
 use crate::fixture::{TestPipeline, serve};
 use crate::guard::FAILS;
 use crate::guard::answer;

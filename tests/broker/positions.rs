@@ -7,13 +7,13 @@ use redrive_topology::model::Pipeline;
 use tokio::runtime::Runtime;
 
 use crate::binary::Binary;
-use crate::expired::outputs;
+use crate::expired_offsets::outputs;
 use crate::guard::answer;
 use crate::handler::{HttpHandler, now};
+use crate::lost_records::short_fetches;
 use crate::process::{Process, eventually};
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
-use crate::truncated::short_fetches;
 
 fn write(kafka: &Kafka, pipeline: &Pipeline, partition: i32, values: std::ops::Range<usize>) {
     let values: Vec<String> = values.map(|number| format!("{number}")).collect();

@@ -5,15 +5,15 @@ use std::os::unix::fs::FileExt;
 
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 
+use crate::authorizer::{AclOperation, deny, remove_acls};
 use crate::binary::Binary;
 use crate::control::redrive;
 use crate::dead_letters::incident::{ends, lines};
+use crate::missing_acls::acl_broker;
 use crate::process::eventually;
-use crate::rights::{AclOperation, deny, remove_acls};
 use crate::size;
 use crate::support::{BROKER_TIMEOUT, Kafka};
 use crate::topology::TopologyBuilder;
-use crate::unauthorised::acl_broker;
 
 /// JSON of at least `bytes` bytes that every codec compresses to less than a tenth.
 fn compressible(name: &str, bytes: usize) -> Vec<u8> {

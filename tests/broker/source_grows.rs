@@ -4,7 +4,7 @@
 use redrive_topology::model::Pipeline;
 
 use crate::binary::Binary;
-use crate::expired::outputs;
+use crate::expired_offsets::outputs;
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::support::Kafka;

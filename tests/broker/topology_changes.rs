@@ -4,7 +4,7 @@ use axum::body::Bytes;
 use axum::http::StatusCode;
 
 use crate::binary::{Binary, CapturedLog};
-use crate::expired::delete_group;
+use crate::expired_offsets::delete_group;
 use crate::fixture::{TestPipeline, serve};
 use crate::handler::text_response;
 use crate::probe::Probes;

@@ -3,11 +3,11 @@
 use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions};
 use serde_json::Value;
 
+use crate::authorizer::{LOGIN, acls_of, grant, locked_broker};
 use crate::binary::Binary;
 use crate::control::redrive;
 use crate::group::set_session_timeout;
 use crate::process::eventually;
-use crate::rights::{LOGIN, acls_of, grant, locked_broker};
 use crate::support::Kafka;
 use std::time::Duration;
 

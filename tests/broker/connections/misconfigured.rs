@@ -7,9 +7,9 @@ use redrive_testkit::repository_path;
 use serde_json::json;
 
 use super::secured::{PASSWORD, SecuredBroker, file_with, redrive, with_tls};
+use crate::authorizer::{AclOperation, deny, grant};
 use crate::binary::Binary;
 use crate::process::eventually;
-use crate::rights::{AclOperation, deny, grant};
 use crate::topology::TopologyBuilder;
 use redrive_testkit::run;
 

@@ -8,7 +8,7 @@ use redrive_testkit::listener::Listener;
 use redrive_testkit::{delay, repository_path};
 use tempfile::NamedTempFile;
 
-use crate::rights::ACL_PROPERTIES;
+use crate::authorizer::ACL_PROPERTIES;
 use crate::support::Kafka;
 use crate::support::Launcher;
 use crate::topology::TopologyBuilder;

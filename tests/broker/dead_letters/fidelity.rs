@@ -7,8 +7,8 @@ use sha2::{Digest, Sha256};
 
 use super::incident::{Incident, NONE_FAILS, assert_contains, file};
 use crate::binary::Binary;
-use crate::bytes_kept::{cases, foreign, foreign_of, payload, record_of};
 use crate::control::{audits, redrive};
+use crate::dead_letter_bytes::{cases, foreign, foreign_of, payload, record_of};
 use crate::fixture::origin_of;
 use crate::process::eventually;
 use crate::produce::{RawRecord, produce_raw};

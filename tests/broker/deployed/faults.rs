@@ -4,14 +4,14 @@ use rdkafka::producer::{BaseProducer, Producer};
 use serde_json::json;
 
 use super::release::Release;
+use crate::authorizer::locked_broker;
+use crate::authorizer::{AclOperation, deny};
 use crate::fixture::{Plan, TestPipeline};
+use crate::missing_acls::acl_broker;
 use crate::process::eventually;
-use crate::rights::locked_broker;
-use crate::rights::{AclOperation, deny};
 use crate::stopwatch::{Stopwatch, assert_within};
 use crate::support::{BROKER_TIMEOUT, Kafka};
 use crate::topology::TopologyBuilder;
-use crate::unauthorised::acl_broker;
 
 const SECONDS: f64 = 15.0;
 

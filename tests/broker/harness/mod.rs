@@ -1,5 +1,6 @@
 //! Support code that only the broker tests use, or that needs the `redrive` library. Shared code is in `tests/kit`.
 
+pub(crate) mod authorizer;
 pub(crate) mod bank;
 pub(crate) mod binary;
 pub(crate) mod fail_point_switch;
@@ -11,7 +12,6 @@ pub(crate) mod process;
 pub(crate) mod produce;
 pub(crate) mod program;
 pub(crate) mod proxy;
-pub(crate) mod rights;
 
 pub(crate) mod small_disk;
 pub(crate) mod stopwatch;

@@ -5,19 +5,19 @@ use std::process::Command;
 
 use tempfile::NamedTempFile;
 
-use super::book::{End, LogModel};
+use super::log_model::{End, LogModel};
 use super::observed::assert_kafka_agrees;
 use super::observed::await_lag;
 use super::observed::measure;
 use super::observed::start_page;
 use super::observed::{Sample, integer, list};
+use crate::authorizer::{AclOperation, allow_only};
 use crate::binary::Binary;
 use crate::fixture::TestPipeline;
+use crate::missing_acls::acl_broker;
 use crate::process::eventually;
-use crate::rights::{AclOperation, allow_only};
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
-use crate::unauthorised::acl_broker;
 
 /// A tier's retention beyond its delay, in seconds.
 pub(super) const WEEK: f64 = 7.0 * 86_400.0;

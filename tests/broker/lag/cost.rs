@@ -4,7 +4,7 @@ use rdkafka::producer::{BaseRecord, Producer};
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 
-use super::book::{LogModel, Writer};
+use super::log_model::{LogModel, Writer};
 use super::observed::commit;
 use super::observed::start_page;
 use super::served::Served;

@@ -4,7 +4,7 @@
     reason = "counts and milliseconds are far below where a float loses digits"
 )]
 
-mod book;
+mod log_model;
 mod lost_broker;
 mod observed;
 mod served;

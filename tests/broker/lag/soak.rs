@@ -9,7 +9,7 @@ use std::ops::Range;
 use axum::http::StatusCode;
 use rdkafka::producer::{BaseRecord, Producer};
 
-use super::book::Writer;
+use super::log_model::Writer;
 use super::observed::served_text;
 use super::observed::start_page;
 use super::observed::start_worker;

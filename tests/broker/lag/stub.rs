@@ -3,7 +3,7 @@
 use rdkafka::producer::Producer;
 use rdkafka::{ClientConfig, bindings};
 
-use super::book::Writer;
+use super::log_model::Writer;
 
 /// A client with its own mock cluster. The cluster names broker 0 as its controller but numbers
 /// brokers from 1, so broker 0 is added.

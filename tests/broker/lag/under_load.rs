@@ -7,7 +7,7 @@ use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::producer::{BaseRecord, Producer};
 
-use super::book::transactional;
+use super::log_model::transactional;
 use super::observed::assert_kafka_agrees;
 use super::observed::start_worker;
 use super::observed::{COUNTS, Sample, integer};

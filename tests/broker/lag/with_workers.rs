@@ -7,7 +7,7 @@ use redrive_core::position::Lane;
 use serde_json::json;
 
 use super::at_rest::WEEK;
-use super::book::{End, LogModel};
+use super::log_model::{End, LogModel};
 use super::observed::await_lag;
 use super::observed::measure;
 use super::observed::request;
@@ -15,7 +15,7 @@ use super::observed::start_worker;
 use super::observed::{Sample, assert_seconds};
 use super::served::Served;
 use crate::control::audits;
-use crate::expired::committed_of;
+use crate::expired_offsets::committed_of;
 use crate::fixture::TestPipeline;
 use crate::handler::{HttpHandler, now, text_response};
 use crate::process::eventually;

@@ -10,7 +10,7 @@ use redrive_core::position::Lane;
 use super::at_least;
 use crate::binary::Binary;
 use crate::dead_letters::incident::ends;
-use crate::expired::committed_of;
+use crate::expired_offsets::committed_of;
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::registry::{Fault, Stub, counted, framed, long};

@@ -7,7 +7,7 @@ use rdkafka::{Offset, TopicPartitionList};
 
 use super::*;
 use crate::control::redrive;
-use crate::expired::committed;
+use crate::expired_offsets::committed;
 use crate::group::{expel_members, set_session_timeout};
 
 /// Creates the topics of the topology with this entry in `topics.names`, and returns its text.

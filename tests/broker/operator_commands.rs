@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::binary::Binary;
 use crate::control::redrive;
-use crate::expired::delete_group;
+use crate::expired_offsets::delete_group;
 use crate::fixture::TestPipeline;
 use crate::handler::{HttpHandler, text_response};
 use crate::probe::Probes;

@@ -1,12 +1,12 @@
 //! A process that lacks an ACL blocks the affected work and reports it. It skips nothing, and
 //! resumes once the ACL is granted.
 
+use crate::authorizer::{AclOperation, deny, remove_acls};
 use crate::binary::Binary;
 use crate::connections::secured::SecuredBroker;
 use crate::fixture::{Plan, TestPipeline};
 use crate::probe::Probes;
 use crate::process::eventually;
-use crate::rights::{AclOperation, deny, remove_acls};
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 

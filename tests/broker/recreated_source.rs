@@ -3,7 +3,7 @@
 use redrive_topology::model::Pipeline;
 
 use crate::binary::Binary;
-use crate::expired::outputs;
+use crate::expired_offsets::outputs;
 use crate::process::{Process, eventually};
 use crate::support::Kafka;
 use crate::topology::TopologyBuilder;

@@ -6,7 +6,7 @@ use redrive_topology::model::Pipeline;
 
 use crate::binary::Binary;
 use crate::control::redrive;
-use crate::expired::{forget_offsets, outputs, own_broker};
+use crate::expired_offsets::{forget_offsets, outputs, own_broker};
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::support::Kafka;

@@ -9,7 +9,7 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use redrive_topology::model::Topology;
 
 use crate::binary::Binary;
-use crate::expired::delete_group;
+use crate::expired_offsets::delete_group;
 use crate::guard::{output, pipeline};
 use crate::process::eventually;
 use crate::support::Kafka;

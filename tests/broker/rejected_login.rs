@@ -2,8 +2,8 @@
 
 use std::io::Write;
 
+use crate::authorizer::locked_broker;
 use crate::binary::Binary;
-use crate::rights::locked_broker;
 use crate::topology::TopologyBuilder;
 
 #[test]

@@ -8,7 +8,7 @@ use redrive_topology::model::Pipeline;
 use tokio::runtime::Runtime;
 
 use crate::binary::Binary;
-use crate::expired::{committed, outputs};
+use crate::expired_offsets::{committed, outputs};
 use crate::fixture::{Plan, TestPipeline};
 use crate::found::FetchedRecord;
 use crate::guard::answer;

@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use super::release::Release;
+use crate::authorizer::{LOGIN, acls_of, grant, locked_broker};
 use crate::process::eventually;
-use crate::rights::{LOGIN, acls_of, grant, locked_broker};
 use crate::topology::TopologyBuilder;
 
 #[test]

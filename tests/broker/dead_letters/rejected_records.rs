@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::incident::{Incident, NONE_FAILS, assert_contains};
-use crate::refused_records::incompressible;
+use crate::rejected_records::incompressible;
 use crate::support::Kafka;
 
 #[test]
