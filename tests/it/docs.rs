@@ -44,29 +44,31 @@ fn readme_problems(root: &Path) -> Vec<String> {
             "README.md has {lines} lines; the limit is {MAX_README_LINES}"
         ));
     }
-    let links = markdown::Page::parse(&readme).links;
+    let index = fs::read_to_string(root.join("docs/README.md")).unwrap();
+    let links = markdown::Page::parse(&index).links;
     for page in files(&root.join("docs")) {
-        let target = format!("docs/{}", page.display());
-        let is_linked = links
-            .iter()
-            .any(|link| link.text.split('#').next() == Some(&target));
+        let target = page.display().to_string();
+        let is_linked = target == "README.md"
+            || links
+                .iter()
+                .any(|link| link.text.split('#').next() == Some(&target));
         if is_markdown(&page) && page.components().count() == 1 && !is_linked {
-            problems.push(format!("README.md does not link {target}"));
+            problems.push(format!("docs/README.md does not link {target}"));
         }
     }
     problems
 }
 
 #[test]
-fn the_readme_is_short_and_links_every_page() {
+fn the_readme_is_short_and_the_index_links_every_page() {
     assert_none(&readme_problems(project()));
 }
 
 #[test]
 fn a_long_readme_and_an_unlinked_page_are_reported() {
-    let readme = format!("[a](docs/a.md#top) `docs/b.md`{}", "\n".repeat(151));
     let root = project_with(&[
-        ("README.md", &readme),
+        ("README.md", &"\n".repeat(151)),
+        ("docs/README.md", "[a](a.md#top) `b.md`"),
         ("docs/a.md", ""),
         ("docs/b.md", ""),
         ("docs/runbooks/c.md", ""),
@@ -75,7 +77,7 @@ fn a_long_readme_and_an_unlinked_page_are_reported() {
         readme_problems(root.path()),
         [
             "README.md has 151 lines; the limit is 150",
-            "README.md does not link docs/b.md"
+            "docs/README.md does not link b.md"
         ]
     );
 }
