@@ -16,6 +16,7 @@ use redrive_kafka::ops::state_log::StateLog;
 use redrive_ops::keys::key_format;
 use redrive_topology::model::{Pipeline, Topology};
 
+#[path = "../../../crates/redrive-ops/src/keys/verify/verifier.rs"]
 mod verifier;
 
 use verifier::{EntryPosition, KeyNames, StateProblem, StateVerifier};
@@ -195,4 +196,5 @@ fn to_json(flaw: &StateProblem, pipeline: &Pipeline, names: &KeyNames) -> serde_
 }
 
 #[cfg(test)]
+#[path = "../../../crates/redrive-ops/src/keys/verify/tests.rs"]
 mod tests;
