@@ -17,6 +17,7 @@ use redrive_core::control::LONGEST_NAME;
 use redrive_kafka::admin::AdminError;
 use redrive_kafka::ops::control_client::OpsError;
 use redrive_ops::dlq::DlqError;
+use redrive_ops::repartition::RepartitionError;
 use redrive_telemetry::event::acl_hint;
 use redrive_topology::environment::Process;
 use redrive_topology::model::{Pipeline, Topology};
@@ -291,6 +292,12 @@ fn print_stderr(words: fmt::Arguments<'_>) {
     let _ = writeln!(io::stderr(), "{words}");
 }
 
+/// Enables the fail points that the environment names.
+#[cfg(feature = "fail-points")]
+fn arm_fail_points() -> Result<(), BadInput> {
+    Ok(redrive_kafka::fail_point::arm()?)
+}
+
 /// Prints the error and returns its exit code.
 fn report_error(error: &anyhow::Error) -> ExitCode {
     if error
@@ -309,15 +316,18 @@ fn code(error: &anyhow::Error) -> u8 {
     if let Some(error) = error.downcast_ref::<RunError>() {
         return error.ended.code();
     }
-    let desk = match error.downcast_ref::<DlqError>() {
+    let kafka_error = match error.downcast_ref::<DlqError>() {
         Some(DlqError::Input(_) | DlqError::LaterVersions(_)) => return 2,
         Some(DlqError::Refused(_) | DlqError::SelectionChanged(_) | DlqError::NotFound(_)) => {
             return 1;
         }
         Some(DlqError::Kafka(error)) => Some(error),
-        None => error.downcast_ref::<OpsError>(),
+        None => match error.downcast_ref::<RepartitionError>() {
+            Some(error) => error.kafka_error(),
+            None => error.downcast_ref::<OpsError>(),
+        },
     };
-    match desk
+    match kafka_error
         .map(Ended::from)
         .or_else(|| error.downcast_ref::<AdminError>().map(Ended::from))
     {

@@ -33,7 +33,7 @@ pub(crate) fn run(args: &RunArgs, file: &Path) -> anyhow::Result<ExitCode> {
 
 fn work(args: &RunArgs, topology: &Topology, reload: Reload) -> anyhow::Result<ExitCode> {
     #[cfg(feature = "fail-points")]
-    redrive_kafka::fail_point::arm().map_err(super::BadInput::from)?;
+    super::arm_fail_points()?;
     let reload = reload.inspect(args.log.start(topology)?);
     let instance = args
         .instance

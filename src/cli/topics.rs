@@ -19,7 +19,6 @@ use redrive_kafka::admin::{AdminError, VerifyError};
 use redrive_topology::model::Topology;
 
 mod export;
-#[path = "../../crates/redrive-ops/src/repartition.rs"]
 mod grow;
 
 /// Plan and create the topics that redrive needs

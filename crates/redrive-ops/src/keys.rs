@@ -22,6 +22,7 @@ pub mod key_format;
 pub mod list;
 pub mod report;
 pub mod skip;
+pub mod verify;
 
 use collect::{KeySelection, StateCollector};
 use decoder::KeyDecoder;

@@ -6,3 +6,4 @@ pub mod dlq;
 pub mod http;
 pub mod keys;
 pub mod lag;
+pub mod repartition;

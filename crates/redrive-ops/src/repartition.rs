@@ -1,4 +1,4 @@
-//! `redrive topics grow`: repartitions per-key state after the source has gained partitions.
+//! Repartitions per-key state after the source has gained partitions.
 //!
 //! 1. Check the preconditions. A refusal here writes nothing.
 //! 2. Add partitions to redrive's own topics and close all tasks, so that a worker that joins
@@ -8,27 +8,22 @@
 //!    transaction.
 
 use std::collections::BTreeMap;
-use std::io::Write;
-use std::num::NonZeroU32;
-use std::process::ExitCode;
+use std::num::{NonZeroU32, TryFromIntError};
 
-use anyhow::{Context, ensure};
 use bytes::Bytes;
-use clap::{Args, ValueEnum};
 use serde::Serialize;
 
-use super::{OutputArgs, PlanFormat, exit_code, print_outcome};
-use crate::cli::{BadInput, pipeline_of};
 use redrive_core::policy::OrderKey;
 use redrive_core::position::{Partition, TopicName};
 use redrive_core::repartition::{
     Layout, PLACED, PLACED_KEY, Partitioner, Put, STAGE_KEY, Stage, StateSnapshot,
 };
-use redrive_kafka::admin;
 use redrive_kafka::admin::group_info::{GroupInfo, retry_request};
 use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::admin::plan::{PlanVerdict, TopicAction, TopicPlan};
 use redrive_kafka::admin::repartition::RepartitionWriter;
+use redrive_kafka::admin::{self, AdminError};
+use redrive_kafka::ops::control_client::OpsError;
 use redrive_kafka::ops::range_reader::RangeReader;
 use redrive_kafka::ops::state_log::StateLog;
 use redrive_topology::model::{Kafka, Pipeline, Topology};
@@ -37,51 +32,88 @@ use redrive_topology::model::{Kafka, Pipeline, Topology};
 /// within the transaction timeout.
 const TRANSACTION_LIMITS: (usize, usize) = (5_000, 4 << 20);
 
-#[derive(Debug, Args)]
-pub(super) struct GrowArgs {
-    /// Pipeline name. Optional if the topology has only one pipeline
-    #[arg(long)]
-    pipeline: Option<String>,
-    /// Partitioner used by the source topic's producers
-    #[arg(long, value_enum)]
-    partitioner: PartitionerArg,
-    /// Target partition count, if lower than the source's. Use it to follow several partition
-    /// increases one at a time
-    #[arg(long)]
-    partitions: Option<NonZeroU32>,
-    /// Continue even if keys or unread source records are not on the partition that the partitioner
-    /// assigns
-    #[arg(long)]
-    accept_misplaced: bool,
-    /// Only report what would move. Exit code 0: no changes, 1: changes, 2: refused
-    #[arg(long)]
-    dry_run: bool,
-    #[command(flatten)]
-    view: OutputArgs,
+/// What the operator asks for.
+#[derive(Clone, Copy, Debug)]
+pub struct RepartitionRequest {
+    /// The partitioner of the source topic's producers.
+    pub partitioner: Partitioner,
+    /// The target partition count. The default is that of the source.
+    pub partitions: Option<NonZeroU32>,
+    /// Continue even if keys or unread source records are not where the partitioner puts them.
+    pub accept_misplaced: bool,
+    /// Write nothing.
+    pub dry_run: bool,
 }
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum PartitionerArg {
-    /// Murmur2.
-    Java,
-    /// CRC-32.
-    Librdkafka,
+/// The keys that move, or the reasons why none may.
+#[derive(Debug, Default, Serialize)]
+pub struct RepartitionReport {
+    /// The target partition count.
+    pub partitions: u32,
+    pub source_partitions: u32,
+    /// All keys that have state.
+    pub keys: usize,
+    /// The keys whose state is rewritten.
+    pub moved: usize,
+    /// The held records that move.
+    pub held: usize,
+    /// The keys whose state is merged from several tasks.
+    pub merged: usize,
+    /// The keys that are copied to all tasks because they have no record key.
+    pub copied: usize,
+    pub refusals: Vec<String>,
 }
 
-#[derive(Default, Serialize)]
-struct GrowReport {
-    partitions: u32,
-    source_partitions: u32,
-    keys: usize,
-    moved: usize,
-    held: usize,
-    merged: usize,
-    copied: usize,
-    refusals: Vec<String>,
+/// How a run ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use]
+pub enum RepartitionOutcome {
+    /// No state moved. The report has the reasons.
+    Refused,
+    /// A dry run found changes to make.
+    WouldChange,
+    /// The state has the target partition count, which is below that of the source.
+    SourceHasMorePartitions,
+    /// redrive's own topics and the state match the source.
+    Done,
+}
+
+/// Why repartitioning failed.
+#[derive(Debug, thiserror::Error)]
+pub enum RepartitionError {
+    /// The topic plan is refused, or the source is missing. Nothing was written.
+    #[error("topics do not match the topology\nhint: `redrive topics plan` shows which")]
+    TopicsDiffer,
+    /// The source has more partitions than Kafka can number.
+    #[error(transparent)]
+    PartitionCount(#[from] TryFromIntError),
+    /// Kafka could not be read or written.
+    #[error(transparent)]
+    Kafka(#[from] OpsError),
+    /// The tasks may be closed. The same request continues the run.
+    #[error("repartitioning did not finish; run the same command again")]
+    Unfinished(#[source] Box<Self>),
+}
+
+impl RepartitionError {
+    /// The Kafka error that caused the failure, if any.
+    pub fn kafka_error(&self) -> Option<&OpsError> {
+        match self {
+            Self::Kafka(error) => Some(error),
+            Self::Unfinished(cause) => cause.kafka_error(),
+            Self::TopicsDiffer | Self::PartitionCount(_) => None,
+        }
+    }
+}
+
+impl From<AdminError> for RepartitionError {
+    fn from(error: AdminError) -> Self {
+        Self::Kafka(error.into())
+    }
 }
 
 struct Repartitioning<'a> {
-    args: &'a GrowArgs,
+    request: &'a RepartitionRequest,
     kafka: &'a Kafka,
     pipeline: &'a Pipeline,
     plan: TopicPlan,
@@ -89,48 +121,33 @@ struct Repartitioning<'a> {
     layout: Layout,
 }
 
-pub(super) fn run(
-    args: &GrowArgs,
+/// Repartitions the state of a pipeline that has per-key state, or finishes an interrupted run.
+pub fn run(
     topology: &Topology,
-    out: &mut dyn Write,
-) -> anyhow::Result<ExitCode> {
-    #[cfg(feature = "fail-points")]
-    redrive_kafka::fail_point::arm().map_err(BadInput::from)?;
-    let (kafka, pipeline) = (
-        &topology.kafka,
-        pipeline_of(topology, args.pipeline.as_deref())?,
-    );
-    ensure!(
-        pipeline.policy.order.keeps_state(),
-        BadInput::NothingToMove {
-            name: pipeline.name.clone()
-        }
-    );
+    pipeline: &Pipeline,
+    request: &RepartitionRequest,
+) -> Result<(RepartitionOutcome, RepartitionReport), RepartitionError> {
+    let kafka = &topology.kafka;
     let mut topology = topology.clone();
     topology.pipelines = vec![pipeline.clone()];
     let plan = admin::plan(&topology)?.released();
     let source = plan
         .kept(&pipeline.source)
         .filter(|_| plan.verdict() != PlanVerdict::Refused);
-    let source = source
-        .context("topics do not match the topology\nhint: `redrive topics plan` shows which")?;
-    let partitioner = match args.partitioner {
-        PartitionerArg::Java => Partitioner::Java,
-        PartitionerArg::Librdkafka => Partitioner::Librdkafka,
-    };
+    let source = source.ok_or(RepartitionError::TopicsDiffer)?;
     let snapshot = snapshot(kafka, pipeline)?;
     let partitions = snapshot
         .unfinished()
         .map(|(_, to)| to)
-        .or(args.partitions)
+        .or(request.partitions)
         .unwrap_or(source);
     let layout = Layout {
-        partitioner,
+        partitioner: request.partitioner,
         partitions,
         source,
     };
     let repartitioning = Repartitioning {
-        args,
+        request,
         kafka,
         pipeline,
         plan,
@@ -146,36 +163,25 @@ pub(super) fn run(
     let should_run =
         (report.refusals.is_empty() && !is_done) || (is_closed && snapshot.unfinished().is_none());
     drop(snapshot);
-    if should_run && !args.dry_run {
+    if should_run && !request.dry_run {
         admin::apply(&topology, &repartitioning.plan)?;
         report = repartitioning
             .execute()
-            .context("repartitioning did not finish; run the same command again")?;
+            .map_err(|error| RepartitionError::Unfinished(Box::new(error)))?;
     }
-    report.print(args.view.output, out)?;
-    let (verdict, words) = if !report.refusals.is_empty() {
-        (
-            PlanVerdict::Refused,
-            "no state moved: resolve the refusals first",
-        )
-    } else if args.dry_run && !is_done {
-        (PlanVerdict::Changes, "dry run: nothing is written")
+    let outcome = if !report.refusals.is_empty() {
+        RepartitionOutcome::Refused
+    } else if request.dry_run && !is_done {
+        RepartitionOutcome::WouldChange
     } else if partitions < source {
-        (
-            PlanVerdict::Changes,
-            "done, but the source has still more partitions: run `redrive topics grow` again",
-        )
+        RepartitionOutcome::SourceHasMorePartitions
     } else {
-        (
-            PlanVerdict::Nothing,
-            "done: redrive's own topics and the state match the source; start the workers",
-        )
+        RepartitionOutcome::Done
     };
-    print_outcome(args.view.output, words, out)?;
-    Ok(exit_code(verdict))
+    Ok((outcome, report))
 }
 
-fn snapshot(kafka: &Kafka, pipeline: &Pipeline) -> anyhow::Result<StateSnapshot> {
+fn snapshot(kafka: &Kafka, pipeline: &Pipeline) -> Result<StateSnapshot, RepartitionError> {
     let mut snapshot = StateSnapshot::default();
     StateLog::open(kafka, pipeline)?.read(|it| {
         snapshot.take(
@@ -189,7 +195,7 @@ fn snapshot(kafka: &Kafka, pipeline: &Pipeline) -> anyhow::Result<StateSnapshot>
 }
 
 impl Repartitioning<'_> {
-    fn execute(&self) -> anyhow::Result<GrowReport> {
+    fn execute(&self) -> Result<RepartitionReport, RepartitionError> {
         let Self {
             kafka,
             pipeline,
@@ -217,14 +223,14 @@ impl Repartitioning<'_> {
                 stage.map(|stage| stage.to_bytes().into()),
             )
         };
-        let mover = RepartitionWriter::open(kafka, pipeline)?;
+        let writer = RepartitionWriter::open(kafka, pipeline)?;
         let settled = || {
             retry_request(|| StateLog::open(kafka, pipeline)?.check_settled(kafka))?;
             snapshot(kafka, pipeline)
         };
         let is_begun = settled()?.unfinished().is_some();
         if !is_begun {
-            mover.write(stage(Some(Stage::Closed)))?;
+            writer.write(stage(Some(Stage::Closed)))?;
         }
         // Check for members before reading the state: one that leaves in between may have written
         // to it.
@@ -236,7 +242,7 @@ impl Repartitioning<'_> {
         }
         if !report.refusals.is_empty() {
             if !is_begun {
-                mover.write(stage(None))?;
+                writer.write(stage(None))?;
             }
             return Ok(report);
         }
@@ -252,7 +258,7 @@ impl Repartitioning<'_> {
                 .sum::<usize>();
             puts.extend(of_key.puts);
             if puts.len() >= TRANSACTION_LIMITS.0 || bytes >= TRANSACTION_LIMITS.1 {
-                mover.write(puts.drain(..))?;
+                writer.write(puts.drain(..))?;
                 bytes = 0;
             }
         }
@@ -265,27 +271,27 @@ impl Repartitioning<'_> {
             )
             .chain(stage(None)),
         );
-        mover.write(puts)?;
+        writer.write(puts)?;
         Ok(report)
     }
 
-    fn members(&self) -> anyhow::Result<Option<String>> {
+    fn members(&self) -> Result<Option<String>, RepartitionError> {
         let group = &self.pipeline.group;
         Ok(self.group.has_members()?.then(|| format!(
             "group `{group}` has members\nhint: stop all workers; a killed or static one remains a member until its session times out"
         )))
     }
 
-    fn check(&self, snapshot: &StateSnapshot) -> anyhow::Result<GrowReport> {
+    fn check(&self, snapshot: &StateSnapshot) -> Result<RepartitionReport, RepartitionError> {
         let Layout {
             partitioner,
             partitions,
             source,
         } = self.layout;
-        let mut report = GrowReport {
+        let mut report = RepartitionReport {
             partitions: partitions.get(),
             source_partitions: source.get(),
-            ..GrowReport::default()
+            ..RepartitionReport::default()
         };
         let (mut conflicts, mut unexplained) = (Vec::new(), 0);
         for of_key in snapshot.moves(&self.pipeline.policy.order, self.layout) {
@@ -327,7 +333,7 @@ impl Repartitioning<'_> {
              hint: run the workers until those are released or their gaps time out: `redrive versions ls --held`",
             conflicts.len(), key.escape_ascii()
         )));
-        refusals.extend((unexplained > 0 && !self.args.accept_misplaced).then(|| {
+        refusals.extend((unexplained > 0 && !self.request.accept_misplaced).then(|| {
             format!(
                 "{unexplained} keys are on partitions that this partitioner would not have chosen\n\
              hint: pass the partitioner that the producers use; if this is correct, pass `--accept-misplaced`"
@@ -354,10 +360,10 @@ impl Repartitioning<'_> {
         lane: &str,
         topic: &TopicName,
         snapshot: &StateSnapshot,
-    ) -> anyhow::Result<Option<String>> {
+    ) -> Result<Option<String>, RepartitionError> {
         let is_source = *topic == self.pipeline.source;
         if self.pipeline.policy.order.key == OrderKey::Partition
-            || (is_source && self.args.accept_misplaced)
+            || (is_source && self.request.accept_misplaced)
         {
             return Ok(None);
         }
@@ -405,33 +411,5 @@ impl Repartitioning<'_> {
                 places.join(", ")
             )
         }))
-    }
-}
-
-impl GrowReport {
-    fn print(&self, output: PlanFormat, out: &mut dyn Write) -> std::io::Result<()> {
-        if output == PlanFormat::Json {
-            return writeln!(out, "{}", serde_json::to_string_pretty(self)?);
-        }
-        let Self {
-            partitions,
-            keys,
-            moved,
-            held,
-            merged,
-            copied,
-            ..
-        } = self;
-        writeln!(
-            out,
-            "{partitions} partitions: {moved} of {keys} keys move, with {held} held records"
-        )?;
-        writeln!(
-            out,
-            "{merged} merged from several tasks, {copied} copied to all tasks because they have no record key"
-        )?;
-        self.refusals
-            .iter()
-            .try_for_each(|refusal| writeln!(out, "refuse: {refusal}"))
     }
 }

@@ -1,6 +1,5 @@
-//! `redrive versions verify`: checks the state topic for inconsistencies.
-//!
-//! The first pass stores only key hashes. A second pass finds the keys that have problems.
+//! Arguments and output of `redrive versions verify`. The logic is in
+//! [`redrive_ops::keys::verify`].
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -10,16 +9,11 @@ use serde_json::json;
 
 use super::VersionsCommonArgs;
 use crate::cli::check::OutputFormat;
-use redrive_core::guard::{KeyHash, KeyHasher};
+use redrive_core::guard::KeyHash;
 use redrive_core::position::{Offset, Partition};
-use redrive_kafka::ops::state_log::StateLog;
 use redrive_ops::keys::key_format;
+use redrive_ops::keys::verify::{EntryPosition, KeyNames, StateCheck, StateProblem, StateReport};
 use redrive_topology::model::{Pipeline, Topology};
-
-#[path = "../../../crates/redrive-ops/src/keys/verify/verifier.rs"]
-mod verifier;
-
-use verifier::{EntryPosition, KeyNames, StateProblem, StateVerifier};
 
 /// Check the state topic for keys on several partitions, unreadable entries and records held
 /// without cause. Exits with 1 if it finds a problem
@@ -41,19 +35,11 @@ pub(super) fn run(
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     let pipeline = common.pipeline(topology)?;
-    let log = StateLog::open(&topology.kafka, pipeline)?;
-    let hasher = KeyHasher::new(redrive_kafka::ops::control_client::random());
-    let mut survey = StateVerifier::new(hasher, &pipeline.policy.order);
+    let check = StateCheck::open(topology, pipeline)?;
     super::warn_of_open_transactions(topology, pipeline);
-    log.read(|logged| survey.take(logged))?;
-    let keys = survey.keys();
-    let flaws = survey.flaws();
-    let mut names = KeyNames::of(hasher, flaws.iter().take(args.limit));
-    if !names.is_complete() {
-        log.read(|logged| names.take(logged))?;
-    }
-    print((args, common), pipeline, keys, &flaws, &names, out)?;
-    Ok(if flaws.is_empty() {
+    let report = check.run(args.limit)?;
+    print(&report, pipeline, args.limit, common.output, out)?;
+    Ok(if report.problems.is_empty() {
         ExitCode::SUCCESS
     } else {
         ExitCode::from(1)
@@ -61,45 +47,51 @@ pub(super) fn run(
 }
 
 fn print(
-    (args, common): (&VerifyArgs, &VersionsCommonArgs),
+    report: &StateReport,
     pipeline: &Pipeline,
-    keys: usize,
-    flaws: &[StateProblem],
-    names: &KeyNames,
+    limit: usize,
+    output: OutputFormat,
     out: &mut dyn Write,
 ) -> io::Result<()> {
-    let listed = flaws.iter().take(args.limit);
-    let left_off = flaws.len().saturating_sub(args.limit);
-    match common.output {
+    let StateReport {
+        keys,
+        problems,
+        names,
+    } = report;
+    let listed = problems.iter().take(limit);
+    let left_off = problems.len().saturating_sub(limit);
+    match output {
         OutputFormat::Text => {
-            for flaw in listed {
-                writeln!(out, "{}", describe(flaw, pipeline, names))?;
-                writeln!(out, "  next: {}", flaw.next_step())?;
+            for problem in listed {
+                writeln!(out, "{}", describe(problem, pipeline, names))?;
+                writeln!(out, "  next: {}", problem.next_step())?;
             }
             if left_off > 0 {
                 writeln!(out, "{left_off} more not shown: raise --limit")?;
             }
-            let (state, found) = (&pipeline.state.name, flaws.len());
+            let (state, found) = (&pipeline.state.name, problems.len());
             match found {
                 0 => writeln!(out, "`{state}`: {keys} keys, no problems"),
                 _ => writeln!(out, "`{state}`: {keys} keys, problems: {found}"),
             }
         }
         OutputFormat::Json => {
-            let found: Vec<_> = listed.map(|flaw| to_json(flaw, pipeline, names)).collect();
+            let found: Vec<_> = listed
+                .map(|problem| to_json(problem, pipeline, names))
+                .collect();
             let report = json!({ "pipeline": pipeline.name, "keys": keys, "found": found, "left_off": left_off });
             writeln!(out, "{report:#}")
         }
     }
 }
 
-fn describe(flaw: &StateProblem, pipeline: &Pipeline, names: &KeyNames) -> String {
+fn describe(problem: &StateProblem, pipeline: &Pipeline, names: &KeyNames) -> String {
     let topic = &pipeline.state.name;
     let at = |EntryPosition { partition, offset }: &EntryPosition| {
         format!("{topic}/{partition}/{offset}")
     };
     let key = |key: &KeyHash| key_format::shown(names.get(*key));
-    match flaw {
+    match problem {
         StateProblem::Apart { key: of, places } => {
             let place = |(place, applied): &(EntryPosition, Option<_>)| {
                 let applied = applied.map_or_else(
@@ -154,8 +146,8 @@ fn describe(flaw: &StateProblem, pipeline: &Pipeline, names: &KeyNames) -> Strin
     }
 }
 
-fn to_json(flaw: &StateProblem, pipeline: &Pipeline, names: &KeyNames) -> serde_json::Value {
-    let places: Vec<(&EntryPosition, Option<i64>)> = match flaw {
+fn to_json(problem: &StateProblem, pipeline: &Pipeline, names: &KeyNames) -> serde_json::Value {
+    let places: Vec<(&EntryPosition, Option<i64>)> = match problem {
         StateProblem::Apart { places, .. } => places
             .iter()
             .map(|(place, applied)| (place, applied.map(|version| version.0)))
@@ -184,17 +176,13 @@ fn to_json(flaw: &StateProblem, pipeline: &Pipeline, names: &KeyNames) -> serde_
             },
         )
         .collect();
-    let key = flaw.key().map(|key| names.get(key));
+    let key = problem.key().map(|key| names.get(key));
     json!({
-        "kind": flaw.word(),
+        "kind": problem.word(),
         "key": key.map(key_format::shown),
         "key_base64": key.map(key_format::base64),
         "places": places,
-        "words": describe(flaw, pipeline, names),
-        "next": flaw.next_step(),
+        "words": describe(problem, pipeline, names),
+        "next": problem.next_step(),
     })
 }
-
-#[cfg(test)]
-#[path = "../../../crates/redrive-ops/src/keys/verify/tests.rs"]
-mod tests;

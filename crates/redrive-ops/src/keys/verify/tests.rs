@@ -3,20 +3,21 @@
 use bytes::Bytes;
 
 use super::*;
-use redrive_core::guard::Version;
+use crate::keys::fixture::{Log, counting, latest};
+use redrive_core::guard::{KeyHash, Version};
 use redrive_core::policy::{First, OrderKey, OrderPolicy};
+use redrive_core::position::{Offset, Partition};
 use redrive_core::repartition::{STAGE_KEY, Stage};
 use redrive_core::state::{GuardKey, applied_key, clock_key, position_key};
-use redrive_ops::keys::fixture::{Log, counting, latest};
 
-fn survey(log: &Log, order: &OrderPolicy) -> StateVerifier {
-    let mut survey = StateVerifier::new(KeyHasher::new(7), order);
-    log.read(|logged| survey.take(logged));
-    survey
+fn verified(log: &Log, order: &OrderPolicy) -> StateVerifier {
+    let mut verified = StateVerifier::new(KeyHasher::new(7), order);
+    log.read(|logged| verified.take(logged));
+    verified
 }
 
-fn flaws(log: &Log) -> Vec<StateProblem> {
-    survey(log, &counting(First::Any)).flaws()
+fn problems(log: &Log) -> Vec<StateProblem> {
+    verified(log, &counting(First::Any)).problems()
 }
 
 fn at(partition: i32, offset: i64) -> EntryPosition {
@@ -44,8 +45,8 @@ fn a_consistent_topic_has_no_problems() {
             &b"\0\0\0\x01z\0\0\0\0"[..],
             Some(Bytes::from_static(b"of a later version")),
         );
-    let survey = survey(&log, &counting(First::Any));
-    assert_eq!((survey.flaws(), survey.keys()), (vec![], 2));
+    let verified = verified(&log, &counting(First::Any));
+    assert_eq!((verified.problems(), verified.keys()), (vec![], 2));
 }
 
 #[test]
@@ -65,7 +66,7 @@ fn a_key_on_two_partitions_is_found_with_the_newest_entry_of_each() {
         key: hash("a"),
         places,
     };
-    let found = flaws(&log);
+    let found = problems(&log);
     assert_eq!(found[0], apart);
     assert_eq!(
         found[1].word(),
@@ -77,7 +78,7 @@ fn a_key_on_two_partitions_is_found_with_the_newest_entry_of_each() {
         ..OrderPolicy::default()
     };
     assert_eq!(
-        survey(&log, &by_partition).flaws(),
+        verified(&log, &by_partition).problems(),
         [StateProblem::Misfit {
             key: hash("a"),
             place: at(1, 3)
@@ -96,10 +97,10 @@ fn a_key_deleted_from_one_of_two_partitions_is_not_reported() {
     for gone in [0, 1] {
         let log = Log::default().applied(0, "a", 4, 1).applied(1, "a", 3, 1);
         let log = log.raw(gone, applied_key(b"a"), None);
-        assert_eq!(survey(&log, &counting(First::Any)).keys(), 1);
-        assert_eq!(flaws(&log), []);
+        assert_eq!(verified(&log, &counting(First::Any)).keys(), 1);
+        assert_eq!(problems(&log), []);
         assert_eq!(
-            flaws(&log.applied(gone, "a", 8, 1)).len(),
+            problems(&log.applied(gone, "a", 8, 1)).len(),
             1,
             "the key is on two partitions again"
         );
@@ -115,10 +116,10 @@ fn an_unreadable_entry_is_reported_unless_it_was_replaced() {
         .raw(1, clock_key(), bad())
         .raw(1, &b"junk"[..], bad())
         .raw(1, &b"junk"[..], None);
-    let kinds: Vec<_> = flaws(&log).iter().map(StateProblem::word).collect();
+    let kinds: Vec<_> = problems(&log).iter().map(StateProblem::word).collect();
     assert_eq!(kinds, ["unreadable", "unreadable", "unreadable", "foreign"]);
     let mended = log.applied(0, "a", 1, 1).clock(1, 1);
-    assert_eq!(flaws(&mended).len(), 2);
+    assert_eq!(problems(&mended).len(), 2);
 }
 
 #[test]
@@ -139,19 +140,19 @@ fn a_held_record_that_is_stale_or_has_no_sequence_is_reported() {
         place: at(1, 3),
         version: Version(3),
     };
-    assert_eq!(flaws(&log), [passed.clone(), uncounted]);
+    assert_eq!(problems(&log), [passed.clone(), uncounted]);
     // The first version is configured, so it is known before any record arrives.
     assert_eq!(
-        survey(&log, &counting(First::At(Version(1)))).flaws(),
+        verified(&log, &counting(First::At(Version(1)))).problems(),
         [passed]
     );
     // Without the contiguous guard, positions are not versions.
-    let found = survey(&log, &OrderPolicy::default()).flaws();
+    let found = verified(&log, &OrderPolicy::default()).problems();
     assert_eq!(
         found.iter().map(StateProblem::word).collect::<Vec<_>>(),
         ["held-by-another-order"; 3]
     );
-    assert_eq!(flaws(&log.released(0, "a", 6).released(1, "b", 3)), []);
+    assert_eq!(problems(&log.released(0, "a", 6).released(1, "b", 3)), []);
 }
 
 /// Verifying 10,000,000 keys of any length must not need more memory than a worker.
@@ -163,16 +164,16 @@ fn memory_per_key_is_constant() {
 #[test]
 fn an_unfinished_repartitioning_is_reported() {
     let log = Log::default().raw(0, STAGE_KEY, Some(Stage::Closed.to_bytes().into()));
-    assert_eq!(flaws(&log), [StateProblem::Growing { place: at(0, 0) }]);
-    assert_eq!(flaws(&log.raw(0, STAGE_KEY, None)), []);
+    assert_eq!(problems(&log), [StateProblem::Growing { place: at(0, 0) }]);
+    assert_eq!(problems(&log.raw(0, STAGE_KEY, None)), []);
 }
 
 #[test]
 fn misplaced_and_unreadable_attempts_are_found_until_they_are_deleted() {
     let kinds = |log: &Log| {
         Vec::from_iter(
-            survey(log, &latest())
-                .flaws()
+            verified(log, &latest())
+                .problems()
                 .iter()
                 .map(StateProblem::word),
         )
@@ -183,6 +184,6 @@ fn misplaced_and_unreadable_attempts_are_found_until_they_are_deleted() {
         .attempted(1, "a", 5)
         .raw(1, b.clone(), Some(Bytes::from_static(b"\xff")));
     assert_eq!(kinds(&log), ["two-partitions", "unreadable"]);
-    assert_eq!(flaws(&log), [], "other guards ignore these entries");
+    assert_eq!(problems(&log), [], "other guards ignore these entries");
     assert!(kinds(&log.raw(1, a, None).raw(1, b, None)).is_empty());
 }

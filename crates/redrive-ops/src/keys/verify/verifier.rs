@@ -5,24 +5,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 
+use crate::keys::collect::{attempted_version, attempts_key, key_of};
 use redrive_core::guard::{KeyHash, KeyHasher, Version};
 use redrive_core::policy::{Contiguous, First, Guard, OrderKey, OrderPolicy};
 use redrive_core::position::{Offset, Partition};
 use redrive_core::repartition::STAGE_KEY;
 use redrive_core::state::{BadStateEntry, StateEntry};
 use redrive_kafka::ops::state_log::StateRecord;
-use redrive_ops::keys::collect::{attempted_version, attempts_key, key_of};
 
 /// The position of a record in the state topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct EntryPosition {
-    pub(super) partition: Partition,
-    pub(super) offset: Offset,
+pub struct EntryPosition {
+    pub partition: Partition,
+    pub offset: Offset,
 }
 
 /// An inconsistency in the state topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum StateProblem {
+pub enum StateProblem {
     /// A key has entries on several partitions. Lists the newest on each.
     Apart {
         key: KeyHash,
@@ -56,7 +56,7 @@ pub(super) enum StateProblem {
 
 impl StateProblem {
     /// The `kind` in JSON output.
-    pub(super) const fn word(&self) -> &'static str {
+    pub const fn word(&self) -> &'static str {
         match self {
             Self::Apart { .. } => "two-partitions",
             Self::Unreadable { .. } => "unreadable",
@@ -68,7 +68,7 @@ impl StateProblem {
         }
     }
 
-    pub(super) const fn key(&self) -> Option<KeyHash> {
+    pub const fn key(&self) -> Option<KeyHash> {
         match self {
             Self::Apart { key, .. }
             | Self::Misfit { key, .. }
@@ -79,7 +79,7 @@ impl StateProblem {
     }
 
     /// The suggested remedy.
-    pub(super) const fn next_step(&self) -> &'static str {
+    pub const fn next_step(&self) -> &'static str {
         match self {
             Self::Apart { .. } => {
                 "find out why records of this key are on several partitions of the source (another partitioner, or partitions \
@@ -206,7 +206,7 @@ impl StateVerifier {
             place: here,
             problem: bad.to_string(),
         };
-        let mut flaw = (key == Some(STAGE_KEY) && value.is_some())
+        let mut found = (key == Some(STAGE_KEY) && value.is_some())
             .then_some(StateProblem::Growing { place: here });
         match StateEntry::read(key, value) {
             Ok(StateEntry::Applied { key, applied }) => {
@@ -229,7 +229,7 @@ impl StateVerifier {
                     .held
                     .saturating_add(now)
                     .saturating_sub(u32::from(before.is_some()));
-                flaw = held.and_then(|held| match held.envelope((logged.headers)()) {
+                found = held.and_then(|held| match held.envelope((logged.headers)()) {
                     Ok(envelope) if held.fits(&self.order, (key, place), &envelope) => None,
                     Ok(_) => Some(StateProblem::Misfit {
                         key: hash,
@@ -249,7 +249,7 @@ impl StateVerifier {
                             self.known(key, logged, version.is_some()).attempted = version.is_some()
                         }
                         Err(problem) => {
-                            flaw = Some(StateProblem::Unreadable {
+                            found = Some(StateProblem::Unreadable {
                                 place: here,
                                 problem,
                             })
@@ -266,10 +266,10 @@ impl StateVerifier {
             // A tombstone with an unknown key is harmless.
             Err(BadStateEntry::Key) if value.is_none() => {}
             Err(BadStateEntry::Key) => self.foreign.push(here),
-            Err(bad) => flaw = Some(unreadable(bad)),
+            Err(bad) => found = Some(unreadable(bad)),
         }
         self.unusable
-            .extend(flaw.map(|flaw| (of_entry, (here, flaw))));
+            .extend(found.map(|problem| (of_entry, (here, problem))));
     }
 
     fn known(
@@ -318,14 +318,14 @@ impl StateVerifier {
     }
 
     /// All problems, ordered by partition and offset.
-    pub(super) fn flaws(&self) -> Vec<StateProblem> {
-        let mut flaws: Vec<(EntryPosition, StateProblem)> = Vec::new();
+    pub(super) fn problems(&self) -> Vec<StateProblem> {
+        let mut problems: Vec<(EntryPosition, StateProblem)> = Vec::new();
         if self.order.key != OrderKey::Partition {
             let apart: BTreeSet<KeyHash> = self.apart.keys().map(|(key, _)| *key).collect();
-            flaws.extend(apart.into_iter().filter_map(|key| self.apart(key)));
+            problems.extend(apart.into_iter().filter_map(|key| self.apart(key)));
         }
-        flaws.extend(self.unusable.values().cloned());
-        flaws.extend(
+        problems.extend(self.unusable.values().cloned());
+        problems.extend(
             self.foreign
                 .iter()
                 .map(|place| (*place, StateProblem::Foreign { place: *place })),
@@ -343,7 +343,7 @@ impl StateVerifier {
             let known = first.or_else(|| self.apart.get(&(key, *partition)));
             match known.and_then(PartitionKeyState::applied) {
                 Some(applied) if version <= applied => {
-                    flaws.push((
+                    problems.push((
                         place,
                         StateProblem::Passed {
                             key,
@@ -354,7 +354,7 @@ impl StateVerifier {
                     ));
                 }
                 None if self.begins_anywhere => {
-                    flaws.push((
+                    problems.push((
                         place,
                         StateProblem::Uncounted {
                             key,
@@ -366,8 +366,8 @@ impl StateVerifier {
                 Some(_) | None => {}
             }
         }
-        flaws.sort_by_key(|(place, _)| *place);
-        flaws.into_iter().map(|(_, flaw)| flaw).collect()
+        problems.sort_by_key(|(place, _)| *place);
+        problems.into_iter().map(|(_, problem)| problem).collect()
     }
 
     fn apart(&self, key: KeyHash) -> Option<(EntryPosition, StateProblem)> {
@@ -389,16 +389,19 @@ impl StateVerifier {
 
 /// Maps the key hashes in problems back to keys.
 #[derive(Debug)]
-pub(super) struct KeyNames {
+pub struct KeyNames {
     hasher: KeyHasher,
     names: BTreeMap<KeyHash, Option<Vec<u8>>>,
 }
 
 impl KeyNames {
-    pub(super) fn of<'a>(hasher: KeyHasher, flaws: impl Iterator<Item = &'a StateProblem>) -> Self {
+    pub(super) fn of<'a>(
+        hasher: KeyHasher,
+        problems: impl Iterator<Item = &'a StateProblem>,
+    ) -> Self {
         Self {
             hasher,
-            names: flaws
+            names: problems
                 .filter_map(StateProblem::key)
                 .map(|key| (key, None))
                 .collect(),
@@ -422,7 +425,7 @@ impl KeyNames {
     }
 
     /// Looks up a key. Empty if it was deleted between the two passes.
-    pub(super) fn get(&self, key: KeyHash) -> &[u8] {
+    pub fn get(&self, key: KeyHash) -> &[u8] {
         self.names
             .get(&key)
             .and_then(Option::as_deref)
