@@ -20,8 +20,8 @@ use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::ops::range_reader::RangeReader;
 use redrive_ops::dlq::filter::FilterArgs;
 use redrive_ops::dlq::select::DlqSource;
-use redrive_ops::dlq::warning::{Warning, attach};
 use redrive_ops::dlq::{DlqClient, DlqError};
+use redrive_ops::warning::{Warning, attach};
 use redrive_topology::model::{Pipeline, Topology};
 
 /// Flags that all these commands share.

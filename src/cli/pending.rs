@@ -16,10 +16,10 @@ use crate::cli::file_flag::FileFlag;
 use crate::cli::print_stderr;
 use crate::cli::table::{self, row};
 use redrive_core::time::lasting;
-use redrive_ops::dlq::audit::AuditAction;
+use redrive_ops::audit::AuditAction;
 use redrive_ops::dlq::filter::FilterArgs;
-use redrive_ops::dlq::pending::{PendingAction, PendingRetry, PendingSelection};
 use redrive_ops::dlq::view::Redaction;
+use redrive_ops::pending::{PendingAction, PendingRetry, PendingSelection};
 use redrive_topology::model::Topology;
 
 /// List, expedite or cancel records that are waiting in retry tiers

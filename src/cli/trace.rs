@@ -21,7 +21,7 @@ use redrive_kafka::ops::scan::{Scan, ScanProgress};
 use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::details::TimelineEntry;
 use redrive_ops::dlq::filter::time_of;
-use redrive_ops::dlq::trace::{
+use redrive_ops::search::{
     Coverage, TopicCoverage, TraceRequest, TraceSubject, TracedRecord, Verdict,
 };
 use redrive_topology::model::Topology;

@@ -1,9 +1,13 @@
 //! The operations on a running pipeline, which the command line prints and the admin API serves,
 //! and the HTTP listeners with the web console.
 
+pub mod audit;
 pub mod control;
 pub mod dlq;
 pub mod http;
 pub mod keys;
 pub mod lag;
+pub mod pending;
 pub mod repartition;
+pub mod search;
+pub mod warning;

@@ -14,7 +14,7 @@ use crate::cli::table::{self, cut, cut_middle, row};
 use redrive_core::case::State;
 use redrive_core::mask::Mask;
 use redrive_core::position::TopicName;
-use redrive_ops::dlq::audit::AuditAction;
+use redrive_ops::audit::AuditAction;
 use redrive_ops::dlq::filter::{AWAITING, FilterArgs};
 use redrive_ops::dlq::foreign::ForeignSystem;
 use redrive_ops::dlq::group::{Group, GroupKind};

@@ -9,7 +9,7 @@ use redrive_core::class::Class;
 use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_kafka::ops::scan::Scan;
 use redrive_ops::dlq::DlqClient;
-use redrive_ops::dlq::trace::{TraceRequest, TraceSubject, Verdict};
+use redrive_ops::search::{TraceRequest, TraceSubject, Verdict};
 use serde_json::Value;
 
 use super::incident::{Incident, NONE_FAILS, assert_contains, lines};

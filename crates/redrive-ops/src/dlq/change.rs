@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::json;
 use utoipa::ToSchema;
 
-use crate::dlq::audit::AuditAction;
+use crate::audit::AuditAction;
 use crate::dlq::digest::Digest;
 use crate::dlq::filter::FilterArgs;
 use crate::dlq::select::DlqSource;
@@ -39,10 +39,10 @@ pub struct PreparedRequest {
     pub subject: String,
     /// Why the task owner is expected to refuse the request.
     pub obstacle: Option<String>,
-    pub(super) task: Partition,
-    pub(super) command: Command,
+    pub(crate) task: Partition,
+    pub(crate) command: Command,
     /// A follow-up that is sent once `command` is applied.
-    pub(super) then: Option<Command>,
+    pub(crate) then: Option<Command>,
 }
 
 /// Covers each case, its claim version and whether it has an obstacle, in any order of `wishes`.

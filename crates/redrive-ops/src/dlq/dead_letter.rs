@@ -31,7 +31,7 @@ pub struct DeadLetter {
 
 impl DeadLetter {
     /// Starts with an open case. A record without origin headers is its own origin.
-    pub(super) fn new(topic: &TopicName, partition: Partition, record: Record) -> Self {
+    pub(crate) fn new(topic: &TopicName, partition: Partition, record: Record) -> Self {
         let place = Origin {
             topic: topic.clone(),
             partition,
@@ -67,7 +67,7 @@ impl DeadLetter {
 
     /// Reads a record from a topic that redrive does not own. Its `redrive-*` headers are not
     /// trusted.
-    pub(super) fn outside(topic: &TopicName, partition: Partition, record: Record) -> Self {
+    pub(crate) fn outside(topic: &TopicName, partition: Partition, record: Record) -> Self {
         Self::new(
             topic,
             partition,
@@ -144,7 +144,7 @@ impl DeadLetter {
         text(&self.record, name)
     }
 
-    pub(super) fn parsed<T: FromStr>(&self, name: &HeaderName) -> Option<T> {
+    pub(crate) fn parsed<T: FromStr>(&self, name: &HeaderName) -> Option<T> {
         parsed(&self.record, name)
     }
 
@@ -175,7 +175,7 @@ impl DeadLetter {
     }
 
     /// Whether a worker wrote it, and therefore opened its case in the same transaction.
-    pub(super) fn is_from_worker(&self) -> bool {
+    pub(crate) fn is_from_worker(&self) -> bool {
         [name::CASE, name::ORIGIN_TIMESTAMP]
             .iter()
             .all(|name| self.text(name).is_some())
@@ -240,7 +240,7 @@ pub(super) fn origin_headers(origin: &Origin, born: Timestamp) -> [Header; 4] {
 }
 
 /// Builds a record to produce.
-pub(super) const fn record(
+pub(crate) const fn record(
     at: Timestamp,
     key: Option<Bytes>,
     value: Option<Bytes>,
@@ -257,7 +257,7 @@ pub(super) const fn record(
     }
 }
 
-pub(super) fn text<'a>(record: &'a Record, name: &HeaderName) -> Option<&'a str> {
+pub(crate) fn text<'a>(record: &'a Record, name: &HeaderName) -> Option<&'a str> {
     str::from_utf8(
         record
             .headers

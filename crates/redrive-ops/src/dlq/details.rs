@@ -134,7 +134,7 @@ impl DlqClient {
 
     /// Converts case steps to timeline entries. Replay steps name the operator who started the
     /// replay.
-    pub(super) fn moments<'a>(
+    pub(crate) fn moments<'a>(
         &self,
         steps: impl Iterator<Item = &'a Step> + Clone,
     ) -> Result<Vec<TimelineEntry>, DlqError> {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::dlq::audit::AuditAction;
+use crate::audit::AuditAction;
 use crate::dlq::{DlqClient, DlqError};
 
 /// A hash of the selected records. It is never stored, and may differ between versions of redrive.

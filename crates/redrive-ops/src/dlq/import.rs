@@ -12,7 +12,7 @@ use std::time::Duration;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::dlq::audit::AuditAction;
+use crate::audit::AuditAction;
 use crate::dlq::dead_letter::{DeadLetter, header, origin_headers, record};
 use crate::dlq::filter::{Filter, FilterArgs};
 use crate::dlq::replay::results::ReplayResults;

@@ -19,40 +19,35 @@ use redrive_kafka::ops::scan::Scan;
 use redrive_kafka::ops::silence::Silence;
 use redrive_topology::model::{Pipeline, Topology};
 
-pub mod audit;
 pub mod change;
 pub(crate) mod dead_letter;
 pub mod details;
 pub(crate) mod digest;
-mod due;
 pub mod filter;
 pub mod foreign;
 pub mod group;
 pub mod import;
-mod key;
 mod payload_ref;
-pub mod pending;
+pub mod record_reader;
 pub mod replay;
 pub mod select;
-pub mod trace;
-mod versions;
+pub(crate) mod versions;
 pub mod view;
-pub mod warning;
 
 /// Reads the wall clock and the monotonic clock.
 pub(crate) type Clocks = Arc<dyn Fn() -> Now + Send + Sync>;
 
 /// The dead letter client of one pipeline. Every call blocks. Reuse it to keep its connections.
 pub struct DlqClient {
-    topology: Topology,
-    pipeline: Pipeline,
-    logs: RangeReader,
+    pub(crate) topology: Topology,
+    pub(crate) pipeline: Pipeline,
+    pub(crate) logs: RangeReader,
     codec: Mutex<Codec>,
     clocks: Clocks,
     /// By task, the time of the newest dead letter that was found without the history of its case.
-    history_lost: RefCell<BTreeMap<Partition, Timestamp>>,
+    pub(crate) history_lost: RefCell<BTreeMap<Partition, Timestamp>>,
     /// The registry's error, if a key could not be decoded for a filter.
-    key_error: RefCell<Option<String>>,
+    pub(crate) key_error: RefCell<Option<String>>,
 }
 
 /// Why an operation failed, fully or in part.

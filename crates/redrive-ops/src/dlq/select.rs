@@ -264,7 +264,7 @@ impl DlqClient {
     }
 
     /// The steps of all cases that share an origin with these, in order and with their tasks.
-    pub(super) fn history(
+    pub(crate) fn history(
         &self,
         cases: &BTreeSet<&CaseId>,
     ) -> Result<Vec<(Partition, Step)>, DlqError> {

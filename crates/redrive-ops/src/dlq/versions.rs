@@ -27,7 +27,7 @@ use redrive_kafka::ops::control_client::random;
 use redrive_topology::model::Pipeline;
 
 /// The applied and attempted versions of all tasks. Empty without a guard.
-pub(super) struct Versions<'a> {
+pub(crate) struct Versions<'a> {
     pipeline: &'a Pipeline,
     codec: Codec,
     precision: Precision,
@@ -70,7 +70,7 @@ impl DlqClient {
     }
 
     /// An empty table, for callers that only extract keys and ids.
-    pub(super) fn no_versions(&self) -> Versions<'_> {
+    pub(crate) fn no_versions(&self) -> Versions<'_> {
         let pipeline = &self.pipeline;
         Versions {
             pipeline,
@@ -85,7 +85,7 @@ impl DlqClient {
 
 impl Versions<'_> {
     /// Fails if keys, versions or ids may be wrong because the schema registry was unavailable.
-    pub(super) fn check_decoded(&self) -> Result<(), DlqError> {
+    pub(crate) fn check_decoded(&self) -> Result<(), DlqError> {
         self.registry_error.as_ref().map_or(Ok(()), |detail| {
             Err(DlqError::Refused(format!(
                 "this requires decoding values, but {detail}\nhint: try again when the schema registry is available"
@@ -95,7 +95,7 @@ impl Versions<'_> {
 
     /// The event ids that a worker would give a record of the source, with and without `default_id`,
     /// and its own operation id.
-    pub(super) fn ids(
+    pub(crate) fn ids(
         &mut self,
         letter: &DeadLetter,
         default_id: &DefaultId,
@@ -109,7 +109,7 @@ impl Versions<'_> {
     }
 
     /// Whether a record of the source would end as filtered. `None` while its schema is unavailable.
-    pub(super) fn is_filtered(&mut self, letter: &DeadLetter) -> Option<bool> {
+    pub(crate) fn is_filtered(&mut self, letter: &DeadLetter) -> Option<bool> {
         if !self.codec.filters() {
             return Some(false);
         }
@@ -156,7 +156,7 @@ impl Versions<'_> {
     }
 
     /// The ordering key and the version, if the pipeline has a guard.
-    pub(super) fn key_of(&mut self, letter: &DeadLetter) -> Option<(Bytes, Option<Version>)> {
+    pub(crate) fn key_of(&mut self, letter: &DeadLetter) -> Option<(Bytes, Option<Version>)> {
         let order = &self.pipeline.policy.order;
         let reads_version =
             letter.text(&name::VERSION).is_none() || self.precision == Precision::Microseconds;

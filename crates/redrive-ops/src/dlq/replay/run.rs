@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::dlq::audit::AuditAction;
+use crate::audit::AuditAction;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::replay::feed::PlanReader;
 use crate::dlq::replay::job::{HEARTBEAT_INTERVAL, Job, JobState, JobTable};

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use utoipa::ToSchema;
 
-use crate::dlq::audit::AuditAction;
+use crate::audit::AuditAction;
 use crate::dlq::filter::FilterArgs;
 use crate::dlq::select::DlqSource;
 use crate::dlq::view::Redaction;

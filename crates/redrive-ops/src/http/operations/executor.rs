@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::dlq::audit::AuditAction;
+use crate::audit::AuditAction;
 use crate::dlq::{Clocks, DlqClient, DlqError};
 use crate::http::operations::api::Context;
 use crate::http::operations::replays::Replays;

@@ -6,7 +6,6 @@ use axum::http::Method;
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 
-use crate::dlq::warning::DescribedWarning;
 use crate::http::operations::response::{ErrorBody, ErrorCode};
 use crate::http::operations::routes::{self, PREFIX, Route};
 use crate::http::operations::stream::Progress;
@@ -14,6 +13,7 @@ use crate::http::operations::tokens::Role;
 use crate::http::operations::{Failure, NamedTenants, Session};
 use crate::lag::history::History;
 use crate::lag::report::Lag;
+use crate::warning::DescribedWarning;
 
 /// The schemas of the document by name.
 type Schemas = BTreeMap<String, Value>;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use utoipa::ToSchema;
 
 use crate::dlq::DlqError;
-use crate::dlq::warning::{Warning, attach};
+use crate::warning::{Warning, attach};
 use redrive_core::invisible;
 use redrive_kafka::ops::control_client::OpsError;
 

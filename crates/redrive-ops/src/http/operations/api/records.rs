@@ -7,12 +7,12 @@ use utoipa::ToSchema;
 
 use super::outcomes::{Outcomes, preview_or_outcomes};
 use super::{Context, Request, rows};
-use crate::dlq::audit::AuditAction;
+use crate::audit::AuditAction;
 use crate::dlq::filter::{FilterArgs, time_of};
-use crate::dlq::pending::{PendingAction, PendingRetry, PendingSelection};
-use crate::dlq::trace::{Trace, TraceRequest, TraceSubject};
 use crate::dlq::view::{BytesView, Redaction};
 use crate::http::operations::response::{ApiError, Reply};
+use crate::pending::{PendingAction, PendingRetry, PendingSelection};
+use crate::search::{Trace, TraceRequest, TraceSubject};
 use redrive_core::case::CaseId;
 use redrive_core::position::Origin;
 

@@ -15,6 +15,8 @@ use redrive_core::position::{Offset, Origin, Partition};
 use redrive_core::state::Withdrawn;
 use redrive_core::time::Timestamp;
 
+mod due;
+
 /// A record in a tier that has no fate yet. Displays as `retry.10m/3/17`.
 #[derive(Clone, Debug)]
 pub struct PendingRetry {

@@ -9,7 +9,7 @@ use redrive_core::tenant::Tenant;
 
 impl DlqClient {
     /// [`Filter::matches_record`] with this pipeline's mask, schemas and tenants.
-    pub(super) fn matches_record(&self, filter: &Filter, letter: &DeadLetter) -> bool {
+    pub(crate) fn matches_record(&self, filter: &Filter, letter: &DeadLetter) -> bool {
         let mask = &self.pipeline.policy.dead_letters.mask;
         filter.matches_record(letter, mask, |typed| {
             self.has_decoded_key(&letter.record, typed)
@@ -36,7 +36,7 @@ impl DlqClient {
     }
 
     /// A key whose schema cannot be fetched does not match, and the result gets a warning.
-    pub(super) fn has_decoded_key(&self, record: &Record, typed: &[u8]) -> bool {
+    pub(crate) fn has_decoded_key(&self, record: &Record, typed: &[u8]) -> bool {
         let Some(key) = &record.key else {
             return false;
         };

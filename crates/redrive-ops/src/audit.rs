@@ -44,7 +44,7 @@ impl DlqClient {
     }
 
     /// Builds the audit record, for callers that write it together with other records.
-    pub(super) fn audited(
+    pub(crate) fn audited(
         &self,
         action: &AuditAction<'_>,
         result: RequestStatus,
@@ -71,7 +71,7 @@ impl DlqClient {
     }
 
     /// Redacts the values of masked headers in a filter.
-    pub(super) fn redact_filter(&self, filter: &[String]) -> Vec<String> {
+    pub(crate) fn redact_filter(&self, filter: &[String]) -> Vec<String> {
         let redact_filter = |word: &String| match word
             .strip_prefix("--header=")
             .and_then(|header| header.split_once('='))
