@@ -18,9 +18,10 @@ use redrive_core::position::TopicName;
 use redrive_core::time::{Timestamp, lasting};
 use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::ops::range_reader::RangeReader;
+use redrive_ops::client::PipelineClient;
+use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::filter::FilterArgs;
-use redrive_ops::dlq::select::DlqSource;
-use redrive_ops::dlq::{DlqClient, DlqError};
+use redrive_ops::dlq::select::{CaseReader, DlqSource};
 use redrive_ops::warning::{Warning, attach};
 use redrive_topology::model::{Pipeline, Topology};
 
@@ -38,7 +39,7 @@ pub(super) struct DlqCommonArgs {
 /// The client and output settings of one command.
 #[derive(Debug)]
 pub(super) struct DlqContext {
-    pub(super) client: DlqClient,
+    pub(super) client: PipelineClient,
     output: OutputFormat,
     /// The `--pipeline` and `-f` flags for suggested commands.
     flags: String,
@@ -64,20 +65,21 @@ impl DlqCommonArgs {
             );
             return Err(DlqError::Input(why).into());
         }
-        DlqContext::open(topology, (name.map(String::as_str), self.output), file)
+        DlqContext::open(topology, name.map(String::as_str), self.output, file)
     }
 }
 
 impl DlqContext {
     pub(super) fn open(
         topology: &Topology,
-        (pipeline, output): (Option<&str>, OutputFormat),
+        pipeline: Option<&str>,
+        output: OutputFormat,
         file: FileFlag<'_>,
     ) -> Result<Self> {
         let (pipeline, clock) = (pipeline_of(topology, pipeline)?, Clock::start());
         let named =
             (topology.pipelines.len() > 1).then(|| format!(" --pipeline {}", pipeline.name));
-        let client = DlqClient::open(topology, pipeline, Arc::new(move || clock.now()))?;
+        let client = PipelineClient::open(topology, pipeline, Arc::new(move || clock.now()))?;
         Ok(Self {
             client,
             output,
@@ -91,8 +93,7 @@ impl DlqContext {
         dlq_source: &DlqSource,
         typed: &FilterArgs,
     ) -> Result<FilterArgs, DlqError> {
-        self.client
-            .with_case_numbers(dlq_source, &without_pipeline(typed))
+        CaseReader::new(&self.client).with_case_numbers(dlq_source, &without_pipeline(typed))
     }
 
     /// Prints a result that is one JSON object, with its warnings.
@@ -207,8 +208,8 @@ pub(super) fn without_pipeline(typed: &FilterArgs) -> FilterArgs {
     }
 }
 
-/// The open transactions that hide the end of a topic, for commands that read it without an
-/// [`DlqClient`]. Call it before the read. Errors are ignored: the read reports its own.
+/// The open transactions that hide the end of a topic, for commands that read it without a
+/// [`PipelineClient`]. Call it before the read. Errors are ignored: the read reports its own.
 pub(super) fn open_transactions(
     topology: &Topology,
     pipeline: &Pipeline,

@@ -64,7 +64,7 @@ pub(super) fn send_to_all_tasks(
 ) -> Result<ExitCode> {
     let pipeline = pipeline_of(topology, args.pipeline.as_deref())?;
     let (name, requester) = (&pipeline.name, args.request_args.requester()?);
-    let tenant = control::tenant_of((topology, pipeline), tenant_name.as_deref())?;
+    let tenant = control::tenant_of(topology, pipeline, tenant_name.as_deref())?;
     let flag = tenant
         .as_ref()
         .map(|it| format!(" --tenant={}", quoted(it.as_str())));
@@ -98,7 +98,7 @@ pub(super) fn send_to_all_tasks(
     }
     let now = Clock::start().now().wall;
     let (tasks, responses) =
-        control::send_to_all_tasks((topology, pipeline), (command, tenant), &requester.0, now)?;
+        control::send_to_all_tasks(topology, pipeline, command, tenant, &requester.0, now)?;
     let lines: Vec<RequestResult> = responses.into_iter().map(RequestResult::of).collect();
     let not_asked: Vec<i32> = tasks.unreachable().map(|task| task.0).collect();
     let applied = lines.iter().filter(|line| is_applied(line)).count();

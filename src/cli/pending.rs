@@ -18,8 +18,9 @@ use crate::cli::table::{self, row};
 use redrive_core::time::lasting;
 use redrive_ops::audit::AuditAction;
 use redrive_ops::dlq::filter::FilterArgs;
+use redrive_ops::dlq::record_reader::RecordReader;
 use redrive_ops::dlq::view::Redaction;
-use redrive_ops::pending::{PendingAction, PendingRetry, PendingSelection};
+use redrive_ops::pending::{PendingAction, PendingRecords, PendingRetry, PendingSelection};
 use redrive_topology::model::Topology;
 
 /// List, expedite or cancel records that are waiting in retry tiers
@@ -154,12 +155,12 @@ fn list(
     context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let (first, all) = context.client.first_pending(selection, limit)?;
+    let (first, all) = PendingRecords::new(&context.client).first_pending(selection, limit)?;
     if all == 0 && !selection.words().is_empty() {
         return Err(context.nothing("waiting record", "pending ls"));
     }
     let listed = |pending: &PendingRetry| {
-        let line = context.client.line(&pending.letter, redaction);
+        let line = RecordReader::new(&context.client).view(&pending.letter, redaction);
         let waiting = vec![
             pending.to_string(),
             due(pending, context),
@@ -196,8 +197,11 @@ fn show(
         ..FilterArgs::default()
     };
     let selection = PendingSelection { terms, lane: None };
-    let pending = (context.client.first_pending(&selection, 1)?.0.pop())
-        .ok_or_else(|| context.nothing(&format!("record waits at `{name}`"), "pending ls"))?;
+    let pending = (PendingRecords::new(&context.client)
+        .first_pending(&selection, 1)?
+        .0
+        .pop())
+    .ok_or_else(|| context.nothing(&format!("record waits at `{name}`"), "pending ls"))?;
     if context.is_json() {
         json_line(out, &to_json(&pending, redaction, context))?;
     } else {
@@ -216,7 +220,7 @@ fn show(
         print_fields(
             out,
             head.into_iter().chain(record_fields(
-                &context.client.line(&pending.letter, redaction),
+                &RecordReader::new(&context.client).view(&pending.letter, redaction),
                 "",
             )),
         )?;
@@ -236,9 +240,8 @@ fn withdraw(
         &args.request_args.requester()?.0,
     );
     needs_filter(selection.words().is_empty() && !args.all)?;
-    let (mut requests, _) = context
-        .client
-        .prepare_withdrawals(selection, intent, usize::MAX)?;
+    let (mut requests, _) =
+        PendingRecords::new(&context.client).prepare_withdrawals(selection, intent, usize::MAX)?;
     if args.request_args.yes() && selection.words() == selection.terms.cases {
         // Also send requests for named records that are no longer waiting. The owning task responds
         // that it is too late.
@@ -250,7 +253,7 @@ fn withdraw(
             .collect();
         requests.extend(gone.into_iter().filter_map(|name| intent.to_request(name)));
     }
-    if context.client.leaves_keys_blocked(intent) {
+    if PendingRecords::new(&context.client).leaves_keys_blocked(intent) {
         print_stderr(format_args!(
             "warning: later versions of these keys stay blocked\nhint: `redrive versions skip KEY --to N` releases them"
         ));
@@ -281,7 +284,7 @@ fn due(pending: &PendingRetry, context: &DlqContext) -> String {
 
 /// The JSON of a dead letter, with the waiting record's fields in place of the case fields.
 fn to_json(pending: &PendingRetry, redaction: Redaction, context: &DlqContext) -> Value {
-    let mut line = json!(context.client.line(&pending.letter, redaction));
+    let mut line = json!(RecordReader::new(&context.client).view(&pending.letter, redaction));
     if let Some(members) = line.as_object_mut() {
         members.retain(|name, _| {
             ![

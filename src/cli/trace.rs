@@ -22,7 +22,7 @@ use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::details::TimelineEntry;
 use redrive_ops::dlq::filter::time_of;
 use redrive_ops::search::{
-    Coverage, TopicCoverage, TraceRequest, TraceSubject, TracedRecord, Verdict,
+    self, Coverage, TopicCoverage, TraceRequest, TraceSubject, TracedRecord, Verdict,
 };
 use redrive_topology::model::Topology;
 
@@ -80,7 +80,7 @@ pub(crate) fn run(
     let scan = Scan::default();
     context.client.set_scan(scan.clone());
     let bar = progress_bar(scan);
-    let trace = context.client.trace(&request);
+    let trace = search::trace(&context.client, &request);
     bar.finish_and_clear();
     let trace = trace?;
     context.warn();

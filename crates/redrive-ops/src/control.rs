@@ -15,7 +15,8 @@ pub const TOO_FEW_PARTITIONS: &str = "the source has more partitions than redriv
 
 /// Checks that a pipeline has tenants, if a request names one.
 pub fn tenant_of(
-    (topology, pipeline): (&Topology, &Pipeline),
+    topology: &Topology,
+    pipeline: &Pipeline,
     name: Option<&str>,
 ) -> Result<Option<Tenant>, DlqError> {
     if name.is_some() && PipelineConfig::of(topology, pipeline).tenants.is_none() {
@@ -29,8 +30,10 @@ pub fn tenant_of(
 
 /// Sends a request to every task that can receive one. The responses are in task order.
 pub fn send_to_all_tasks(
-    (topology, pipeline): (&Topology, &Pipeline),
-    (command, tenant): (&Command, Option<Tenant>),
+    topology: &Topology,
+    pipeline: &Pipeline,
+    command: &Command,
+    tenant: Option<Tenant>,
     actor: &Actor,
     now: Timestamp,
 ) -> Result<(TaskCount, Responses), OpsError> {

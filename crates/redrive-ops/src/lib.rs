@@ -2,6 +2,7 @@
 //! and the HTTP listeners with the web console.
 
 pub mod audit;
+pub mod client;
 pub mod control;
 pub mod dlq;
 pub mod http;
@@ -9,5 +10,6 @@ pub mod keys;
 pub mod lag;
 pub mod pending;
 pub mod repartition;
+pub mod request;
 pub mod search;
 pub mod warning;

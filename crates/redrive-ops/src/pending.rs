@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::ControlFlow;
 
-use crate::dlq::change::PreparedRequest;
+use crate::client::PipelineClient;
+use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::FilterArgs;
-use crate::dlq::{DlqClient, DlqError};
+use crate::dlq::record_reader::RecordReader;
+use crate::request::PreparedRequest;
 use redrive_core::control::Command;
 use redrive_core::headers::name;
 use redrive_core::policy::Guard;
@@ -50,7 +52,17 @@ impl PendingSelection {
     }
 }
 
-impl DlqClient {
+/// Reads the records that wait in retry tiers or in the source. It writes nothing.
+#[derive(Clone, Copy, Debug)]
+pub struct PendingRecords<'a> {
+    client: &'a PipelineClient,
+}
+
+impl<'a> PendingRecords<'a> {
+    pub const fn new(client: &'a PipelineClient) -> Self {
+        Self { client }
+    }
+
     /// The `limit` selected records that are due first, and the number of all selected ones.
     pub fn first_pending(
         &self,
@@ -58,7 +70,7 @@ impl DlqClient {
         limit: usize,
     ) -> Result<(Vec<PendingRetry>, usize), DlqError> {
         let (mut first, mut all) = (BTreeMap::new(), 0_usize);
-        self.pending(selection, |pending| {
+        self.scan(selection, |pending| {
             all += 1;
             first.insert((pending.due, all), pending);
             if first.len() > limit {
@@ -76,7 +88,7 @@ impl DlqClient {
         limit: usize,
     ) -> Result<(Vec<PreparedRequest>, usize), DlqError> {
         let (mut requests, mut remaining) = (Vec::new(), 0);
-        self.pending(selection, |pending| {
+        self.scan(selection, |pending| {
             if requests.len() < limit {
                 requests.extend(action.to_request(&pending.to_string()));
             } else {
@@ -89,10 +101,13 @@ impl DlqClient {
     /// Whether later versions of a record's key keep waiting after this action.
     pub fn leaves_keys_blocked(&self, action: PendingAction) -> bool {
         action == PendingAction::Cancel
-            && matches!(self.pipeline.policy.order.guard, Guard::Contiguous(_))
+            && matches!(
+                self.client.pipeline.policy.order.guard,
+                Guard::Contiguous(_)
+            )
     }
 
-    pub(crate) fn pending(
+    pub(crate) fn scan(
         &self,
         PendingSelection { terms, lane }: &PendingSelection,
         mut each: impl FnMut(PendingRetry),
@@ -109,7 +124,7 @@ impl DlqClient {
             cases: Vec::new(),
             ..terms.clone()
         };
-        let filter = &conditions.read(&[], self.now())?;
+        let filter = &conditions.read(&[], self.client.now())?;
         let named = |name: &String| {
             Origin::read(name).ok_or_else(|| {
                 DlqError::Input(format!(
@@ -118,7 +133,11 @@ impl DlqClient {
             })
         };
         let names: Vec<Origin> = names.iter().map(named).collect::<Result<_, _>>()?;
-        let tiers = [self.pipeline.tiers.clone(), self.logs.removed_tiers()?].concat();
+        let tiers = [
+            self.client.pipeline.tiers.clone(),
+            self.client.logs.removed_tiers()?,
+        ]
+        .concat();
         let mut asked = lane
             .into_iter()
             .chain(names.iter().map(|name| name.topic.as_str()));
@@ -144,9 +163,9 @@ impl DlqClient {
                     .filter(move |name| name.topic.as_str() == tier.label && name.partition == task)
                     .map(|name| name.offset)
             };
-            let mut ranges = self.logs.ranges(topic)?;
+            let mut ranges = self.client.logs.ranges(topic)?;
             let partitions: Vec<_> = ranges.iter().map(|range| range.partition).collect();
-            let committed = self.logs.progress(&tier.label, topic, &partitions)?;
+            let committed = self.client.logs.progress(&tier.label, topic, &partitions)?;
             for range in &mut ranges {
                 range.from = committed
                     .get(&range.partition)
@@ -160,7 +179,7 @@ impl DlqClient {
                         .min(named(range.partition).max().map_or(range.to, Offset::next));
                 }
             }
-            self.logs.read(&ranges, |task, record| {
+            self.client.logs.read(&ranges, |task, record| {
                 let (offset, lane_due) = (record.offset, record.timestamp.plus(tier.delay));
                 if committed
                     .get(&task)
@@ -174,7 +193,7 @@ impl DlqClient {
                 });
                 if !is_gone
                     && (names.is_empty() || named(task).any(|named| named == offset))
-                    && self.matches_record(filter, &letter)
+                    && RecordReader::new(self.client).matches_record(filter, &letter)
                 {
                     let due = letter
                         .parsed(&name::DUE)
@@ -195,9 +214,9 @@ impl DlqClient {
     /// The withdrawn records that their tiers have not passed yet. Reads only the tasks whose
     /// offset metadata may have any.
     fn withdrawn(&self) -> Result<BTreeMap<Partition, Withdrawn>, DlqError> {
-        let mut ranges = self.logs.ranges(&self.pipeline.state.name)?;
-        let marks = self.logs.committed(
-            &self.pipeline.source,
+        let mut ranges = self.client.logs.ranges(&self.client.pipeline.state.name)?;
+        let marks = self.client.logs.committed(
+            &self.client.pipeline.source,
             ranges.iter().map(|range| range.partition),
         )?;
         ranges.retain(|range| {
@@ -207,7 +226,7 @@ impl DlqClient {
                 .is_none_or(|mark| mark.withdraws)
         });
         let mut notes: BTreeMap<Partition, Withdrawn> = BTreeMap::new();
-        self.logs.read(&ranges, |task, record| {
+        self.client.logs.read(&ranges, |task, record| {
             notes
                 .entry(task)
                 .or_default()

@@ -14,11 +14,14 @@ use utoipa::ToSchema;
 pub use self::coverage::{Coverage, TopicCoverage};
 use self::evidence::{Evidence, Place, RecordId, SourceState};
 use self::snapshot::{Progress, Snapshot};
+use crate::client::PipelineClient;
+use crate::dlq::DlqError;
 use crate::dlq::dead_letter::{DeadLetter, text};
 use crate::dlq::details::TimelineEntry;
 use crate::dlq::filter::parse_key;
+use crate::dlq::record_reader::RecordReader;
+use crate::dlq::select::CaseReader;
 use crate::dlq::versions::Versions;
-use crate::dlq::{DlqClient, DlqError};
 use redrive_core::case::CaseId;
 use redrive_core::headers::name;
 use redrive_core::options::DefaultId;
@@ -112,7 +115,7 @@ pub enum Verdict {
 }
 
 struct Search<'a> {
-    client: &'a DlqClient,
+    client: &'a PipelineClient,
     request: &'a TraceRequest,
     since: Option<Timestamp>,
     key: Option<Vec<u8>>,
@@ -125,88 +128,86 @@ struct Search<'a> {
     coverage: Coverage,
 }
 
-impl DlqClient {
-    /// Reads every topic of the pipeline. Memory depends only on the limit and on the parked keys.
-    /// The result names the topics that could not be read, or not within the time limit of the scan.
-    pub fn trace(&self, request: &TraceRequest) -> Result<Trace, DlqError> {
-        let (pipeline, policy) = (&self.pipeline, &self.pipeline.policy);
-        if let Some(since) = request.since.filter(|since| *since > self.now()) {
-            return Err(DlqError::Input(format!(
-                "the search would start in the future, at {}\nhint: a time without a zone is UTC",
-                since.to_rfc3339()
-            )));
-        }
-        let config = PipelineConfig::of(&self.topology, pipeline);
-        let mut search = Search {
-            client: self,
-            request,
-            since: request.since,
-            key: request.subject.key()?,
-            origin: request.subject.event_id().and_then(Origin::read),
-            default_id: config.engine.default_id,
-            versions: self.no_versions(),
-            found: BTreeMap::new(),
-            has_older: false,
-            coverage: Coverage {
-                since: request.since.map(Timestamp::as_millis),
-                until: self.now().as_millis(),
-                topics: Vec::new(),
-            },
-        };
-        let (snapshot, scan) = (Snapshot::take(self)?, self.logs.scan());
-        // The records that are found in the source need time for their verdicts.
-        self.set_scan(scan.first_half());
-        let of_source = search.cover(&pipeline.source, |it| it.read_source(&snapshot.source));
-        self.set_scan(scan);
-        of_source?;
-        // A record that its id names can be older than `since`.
-        if let Some((since, oldest)) = search.since.as_mut().zip(search.found.keys().next()) {
-            *since = oldest.written.min(*since);
-        }
-        if policy.order.holds() {
-            search.cover(&pipeline.state.name, Search::read_held)?;
-        }
-        let tiers = (snapshot.tiers.iter())
-            .map(|(tier, progress)| (&tier.topic.name, Place::Tier(tier.delay), Some(progress)));
-        let others = [
-            (
-                &pipeline.replay.name,
-                Place::Replay,
-                Some(&snapshot.replays),
-            ),
-            (&pipeline.dead_letter.name, Place::DeadLetter, None),
-        ];
-        for (topic, place, progress) in tiers.chain(others) {
-            search.cover(topic, |it| it.read_copies(topic, place, progress))?;
-        }
-        search.cover(&pipeline.cases.name, Search::read_cases)?;
-        // A verdict needs neither the source nor the topics that follow.
-        let unread = (search.coverage.incomplete().map(|it| it.topic.clone()))
-            .find(|topic| topic != pipeline.source.as_str());
-        if let Some(topic) = policy.order.stale_output() {
-            search.cover(topic, |it| it.read_copies(topic, Place::Stale, None))?;
-        }
-        for topic in BTreeSet::from_iter(pipeline.output.iter().chain(pipeline.outputs.values())) {
-            search.cover(topic, |it| it.read_outputs(topic))?;
-        }
-        search.finish(&snapshot, unread.as_deref())
+/// Reads every topic of the pipeline. Memory depends only on the limit and on the parked keys.
+/// The result names the topics that could not be read, or not within the time limit of the scan.
+pub fn trace(client: &PipelineClient, request: &TraceRequest) -> Result<Trace, DlqError> {
+    let (pipeline, policy) = (&client.pipeline, &client.pipeline.policy);
+    if let Some(since) = request.since.filter(|since| *since > client.now()) {
+        return Err(DlqError::Input(format!(
+            "the search would start in the future, at {}\nhint: a time without a zone is UTC",
+            since.to_rfc3339()
+        )));
     }
+    let config = PipelineConfig::of(&client.topology, pipeline);
+    let mut search = Search {
+        client,
+        request,
+        since: request.since,
+        key: request.subject.key()?,
+        origin: request.subject.event_id().and_then(Origin::read),
+        default_id: config.engine.default_id,
+        versions: Versions::empty(client),
+        found: BTreeMap::new(),
+        has_older: false,
+        coverage: Coverage {
+            since: request.since.map(Timestamp::as_millis),
+            until: client.now().as_millis(),
+            topics: Vec::new(),
+        },
+    };
+    let (snapshot, scan) = (Snapshot::take(client)?, client.logs.scan());
+    // The records that are found in the source need time for their verdicts.
+    client.set_scan(scan.first_half());
+    let of_source = search.cover(&pipeline.source, |it| it.read_source(&snapshot.source));
+    client.set_scan(scan);
+    of_source?;
+    // A record that its id names can be older than `since`.
+    if let Some((since, oldest)) = search.since.as_mut().zip(search.found.keys().next()) {
+        *since = oldest.written.min(*since);
+    }
+    if policy.order.holds() {
+        search.cover(&pipeline.state.name, Search::read_held)?;
+    }
+    let tiers = (snapshot.tiers.iter())
+        .map(|(tier, progress)| (&tier.topic.name, Place::Tier(tier.delay), Some(progress)));
+    let others = [
+        (
+            &pipeline.replay.name,
+            Place::Replay,
+            Some(&snapshot.replays),
+        ),
+        (&pipeline.dead_letter.name, Place::DeadLetter, None),
+    ];
+    for (topic, place, progress) in tiers.chain(others) {
+        search.cover(topic, |it| it.read_copies(topic, place, progress))?;
+    }
+    search.cover(&pipeline.cases.name, Search::read_cases)?;
+    // A verdict needs neither the source nor the topics that follow.
+    let unread = (search.coverage.incomplete().map(|it| it.topic.clone()))
+        .find(|topic| topic != pipeline.source.as_str());
+    if let Some(topic) = policy.order.stale_output() {
+        search.cover(topic, |it| it.read_copies(topic, Place::Stale, None))?;
+    }
+    for topic in BTreeSet::from_iter(pipeline.output.iter().chain(pipeline.outputs.values())) {
+        search.cover(topic, |it| it.read_outputs(topic))?;
+    }
+    search.finish(&snapshot, unread.as_deref())
+}
 
-    fn each_record(
-        &self,
-        topic: &TopicName,
-        since: Option<Timestamp>,
-        mut each: impl FnMut(Partition, Record),
-    ) -> Result<(), DlqError> {
-        let mut ranges = self.logs.ranges(topic)?;
-        if let Some(since) = since {
-            ranges = self.logs.since(ranges, |_| since)?;
-        }
-        Ok(self.logs.read(&ranges, |partition, record| {
-            each(partition, record);
-            ControlFlow::Continue(())
-        })?)
+fn each_record(
+    client: &PipelineClient,
+    topic: &TopicName,
+    since: Option<Timestamp>,
+    mut each: impl FnMut(Partition, Record),
+) -> Result<(), DlqError> {
+    let mut ranges = client.logs.ranges(topic)?;
+    if let Some(since) = since {
+        ranges = client.logs.since(ranges, |_| since)?;
     }
+    Ok(client.logs.read(&ranges, |partition, record| {
+        each(partition, record);
+        ControlFlow::Continue(())
+    })?)
 }
 
 impl Search<'_> {
@@ -242,7 +243,7 @@ impl Search<'_> {
         if !self.found.is_empty() || !compares_ids && self.key.is_none() {
             return Ok(());
         }
-        client.each_record(source, self.since, |partition, record| {
+        each_record(client, source, self.since, |partition, record| {
             if compares_ids || self.has_key(&record) {
                 self.take_source(partition, record, progress);
             }
@@ -287,7 +288,7 @@ impl Search<'_> {
         progress: Option<&Progress>,
     ) -> Result<(), DlqError> {
         let client = self.client;
-        client.each_record(topic, self.since, |partition, record| {
+        each_record(client, topic, self.since, |partition, record| {
             if self.is_wanted(&record) {
                 let letter = DeadLetter::new(topic, partition, record);
                 let is_finished = progress.is_none_or(|it| it.is_committed(&letter.place));
@@ -302,7 +303,8 @@ impl Search<'_> {
     fn read_held(&mut self) -> Result<(), DlqError> {
         let (client, topic) = (self.client, &self.client.pipeline.state.name);
         let (mut held, mut blockers) = (BTreeMap::new(), BTreeMap::new());
-        client.each_record(
+        each_record(
+            client,
             topic,
             self.since,
             |partition, record| match StateEntry::read(
@@ -359,9 +361,12 @@ impl Search<'_> {
         if cases.is_empty() {
             return Ok(());
         }
-        let steps = self.client.history(&cases.iter().collect())?;
+        let steps = CaseReader::new(self.client).history(&cases.iter().collect())?;
         let steps = steps.iter().map(|(_, step)| step);
-        for (step, entry) in steps.clone().zip(self.client.moments(steps)?) {
+        for (step, entry) in steps
+            .clone()
+            .zip(CaseReader::new(self.client).timeline(steps)?)
+        {
             for (id, evidence) in &mut self.found {
                 evidence.add_step(id, step, &entry);
             }
@@ -390,7 +395,7 @@ impl Search<'_> {
                 .incomplete()
                 .all(|it| it.topic != client.pipeline.source.as_str());
         let is_complete = identity.event_id.is_none() || has_all;
-        client.each_record(topic, self.since, |partition, record| {
+        each_record(client, topic, self.since, |partition, record| {
             let event = text(&record, &name::EVENT_ID).unwrap_or_default();
             let is_known = by_event.contains_key(event.as_bytes());
             if !is_known && !self.has_id(&record) {
@@ -444,7 +449,8 @@ impl Search<'_> {
 
     fn has_key(&self, record: &Record) -> bool {
         self.key.as_deref().is_some_and(|key| {
-            record.key.as_deref() == Some(key) || self.client.has_decoded_key(record, key)
+            record.key.as_deref() == Some(key)
+                || RecordReader::new(self.client).has_decoded_key(record, key)
         })
     }
 
@@ -461,7 +467,7 @@ impl Search<'_> {
         self.versions.check_decoded()?;
         let found = std::mem::take(&mut self.found).into_iter();
         let records = found.map(|(id, evidence)| {
-            let alternatives = snapshot.alternatives(self.client, (&id, &evidence), self.since);
+            let alternatives = snapshot.alternatives(self.client, &id, &evidence, self.since);
             evidence.into_record(id, alternatives.as_deref(), unread, self.client.now())
         });
         Ok(Trace {

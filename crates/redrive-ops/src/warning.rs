@@ -1,16 +1,17 @@
 //! Reasons why a result is incomplete or unreliable. They are collected while topics are read, and
 //! reported with the result.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Serialize;
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 
-use crate::dlq::DlqClient;
-use redrive_core::position::{OffsetRange, TopicName};
+use redrive_core::position::{OffsetRange, Partition};
 use redrive_core::time::Timestamp;
-use redrive_kafka::ops::control_client::OpsError;
+use redrive_topology::model::Pipeline;
 
 /// One such reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
@@ -38,41 +39,47 @@ pub enum Warning {
     KeysNotDecoded { error: String },
 }
 
-impl DlqClient {
-    /// The warnings since the last call of [`Self::clear_warnings`].
-    pub fn warnings(&self) -> Vec<Warning> {
-        let mut warnings: Vec<Warning> =
-            self.logs.hidden().into_iter().map(Warning::from).collect();
-        let kept_since = self
-            .now()
-            .minus(self.pipeline.policy.dead_letters.cases_retention());
-        warnings.extend(
-            self.history_lost
-                .borrow()
-                .iter()
-                .map(|(partition, newest)| Warning::HistoryLost {
-                    topic: self.pipeline.cases.name.to_string(),
-                    partition: partition.0,
-                    newest: newest.as_millis(),
-                    expired: *newest < kept_since,
-                }),
-        );
-        warnings.extend(
-            self.key_error
-                .borrow()
-                .clone()
-                .map(|error| Warning::KeysNotDecoded { error }),
-        );
-        warnings
+/// Collects the warnings that Kafka's offsets do not show.
+#[derive(Debug, Default)]
+pub(crate) struct ReadWarnings {
+    /// By task, the time of the newest dead letter that was found without the history of its case.
+    history_lost: RefCell<BTreeMap<Partition, Timestamp>>,
+    /// The registry's error, if a key could not be decoded for a filter.
+    key_error: RefCell<Option<String>>,
+}
+
+impl ReadWarnings {
+    pub(crate) fn note_history_lost(&self, task: Partition, written: Timestamp) {
+        let mut lost = self.history_lost.borrow_mut();
+        lost.entry(task)
+            .and_modify(|newest| *newest = written.max(*newest))
+            .or_insert(written);
     }
 
-    /// Adds a warning if an open transaction hides the end of a topic that another reader reads.
-    pub(crate) fn note_open_transactions(&self, topic: &TopicName) -> Result<(), OpsError> {
-        self.logs.ranges(topic).map(drop)
+    pub(crate) fn note_key_error(&self, error: String) {
+        self.key_error.replace(Some(error));
     }
 
-    pub fn clear_warnings(&self) {
-        self.logs.clear_hidden();
+    pub(crate) fn key_error(&self) -> Option<String> {
+        self.key_error.borrow().clone()
+    }
+
+    pub(crate) fn list(&self, pipeline: &Pipeline, now: Timestamp) -> Vec<Warning> {
+        let kept_since = now.minus(pipeline.policy.dead_letters.cases_retention());
+        let lost = self.history_lost.borrow();
+        let lost = lost.iter().map(|(partition, newest)| Warning::HistoryLost {
+            topic: pipeline.cases.name.to_string(),
+            partition: partition.0,
+            newest: newest.as_millis(),
+            expired: *newest < kept_since,
+        });
+        let not_decoded = self
+            .key_error()
+            .map(|error| Warning::KeysNotDecoded { error });
+        lost.chain(not_decoded).collect()
+    }
+
+    pub(crate) fn clear(&self) {
         self.history_lost.take();
         self.key_error.take();
     }

@@ -15,9 +15,10 @@ use redrive_core::case::{Change, State};
 use redrive_kafka::ops::control_client::{NOT_SENT, QUEUED};
 use redrive_ops::audit::AuditAction;
 use redrive_ops::dlq::DlqError;
-use redrive_ops::dlq::change::{LaterVersions, PreparedRequest, RequestOutcome, tally};
+use redrive_ops::dlq::change::{LaterVersions, prepare_changes};
 use redrive_ops::dlq::filter::FilterArgs;
 use redrive_ops::dlq::select::DlqSource;
+use redrive_ops::request::{PreparedRequest, RequestOutcome, RequestSender, tally};
 use redrive_topology::duration;
 
 /// Maximum number of records listed in text output.
@@ -94,14 +95,14 @@ pub(super) fn close(
     context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let followers = match (args.skip_version, args.keep_blocked) {
+    let later_versions = match (args.skip_version, args.keep_blocked) {
         (true, _) => LaterVersions::Released,
         (false, true) => LaterVersions::Blocked,
         (false, false) => LaterVersions::Unspecified,
     };
     change(
         &Change::Close(args.end, args.note.clone()),
-        followers,
+        later_versions,
         &args.change,
         context,
         out,
@@ -120,7 +121,7 @@ pub(super) fn plain(
 
 fn change(
     what: &Change,
-    followers: LaterVersions,
+    later_versions: LaterVersions,
     args: &ChangeArgs,
     context: &DlqContext,
     out: &mut dyn Write,
@@ -130,10 +131,14 @@ fn change(
         &args.request_args.requester()?.0,
     );
     needs_filter(terms.is_empty() && !args.all)?;
-    let requests =
-        context
-            .client
-            .prepare_changes(terms, what, (args.claim_version, followers), actor)?;
+    let requests = prepare_changes(
+        &context.client,
+        terms,
+        what,
+        args.claim_version,
+        later_versions,
+        actor,
+    )?;
     let action = AuditAction {
         actor,
         what: what.word().to_owned(),
@@ -178,7 +183,7 @@ pub(in crate::cli) fn ask(
         };
     }
     let bar = progress_bar(action, requests);
-    let responses = context.client.ask(action, requests, |count| {
+    let responses = RequestSender::new(&context.client).ask(action, requests, |count| {
         bar.inc(u64::try_from(count).unwrap_or_default())
     });
     bar.finish_and_clear();

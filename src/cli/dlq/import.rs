@@ -17,7 +17,7 @@ use redrive_ops::audit::AuditAction;
 use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::filter::{AWAITING, FilterArgs};
 use redrive_ops::dlq::foreign::ForeignSystem;
-use redrive_ops::dlq::import::{ImportSource, file};
+use redrive_ops::dlq::import::{ImportSource, Importer, file};
 use redrive_ops::dlq::replay::plan::describe_skip_reason;
 use redrive_ops::dlq::select::DlqSource;
 
@@ -124,9 +124,9 @@ fn import(
         },
     );
     let done = if request_args.yes() {
-        client.import(source, &action)?
+        Importer::new(client).import(source, &action)?
     } else {
-        client.preview_import(source)?
+        Importer::new(client).preview_import(source)?
     };
     if done.read == 0 {
         return Err(

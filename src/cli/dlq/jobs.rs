@@ -12,7 +12,7 @@ use crate::cli::dlq::show::print_fields;
 use crate::cli::table::{self, row};
 use redrive_core::replay::ReplayId;
 use redrive_ops::dlq::DlqError;
-use redrive_ops::dlq::replay::job::{Job, JobCommand, JobState};
+use redrive_ops::dlq::replay::job::{Job, JobCommand, JobState, JobStore};
 use redrive_ops::dlq::replay::plan::describe_skip_reason;
 
 #[derive(Debug, Subcommand)]
@@ -71,7 +71,9 @@ pub(super) fn run(
                     context.command("dlq jobs ls", &[])
                 ))
             };
-            let job = context.client.job(id)?.ok_or_else(missing)?;
+            let job = JobStore::new(&context.client)
+                .job(id)?
+                .ok_or_else(missing)?;
             report(&job, context, out)?;
             return Ok(ExitCode::from(u8::from(
                 job.state.has_ended() && !job.is_success(),
@@ -83,9 +85,7 @@ pub(super) fn run(
         JobsCommand::Rate { job, rate } => (job, JobCommand::Rate(rate.clone())),
     };
     report(
-        &context
-            .client
-            .control_job(&args.id, &steer, &args.who.requester()?.0)?,
+        &JobStore::new(&context.client).control_job(&args.id, &steer, &args.who.requester()?.0)?,
         context,
         out,
     )?;
@@ -93,7 +93,7 @@ pub(super) fn run(
 }
 
 fn list(limit: usize, context: &DlqContext, out: &mut dyn Write) -> Result<ExitCode> {
-    let jobs = context.client.jobs()?;
+    let jobs = JobStore::new(&context.client).jobs()?;
     let listed = |job: &Job| {
         let (state, ticket) = (
             job.state.as_str().to_owned(),

@@ -14,11 +14,12 @@ use crate::cli::table::{self, cut, cut_middle, row};
 use redrive_core::case::State;
 use redrive_core::mask::Mask;
 use redrive_core::position::TopicName;
-use redrive_ops::audit::AuditAction;
+use redrive_ops::audit::{AuditAction, AuditLog};
 use redrive_ops::dlq::filter::{AWAITING, FilterArgs};
 use redrive_ops::dlq::foreign::ForeignSystem;
 use redrive_ops::dlq::group::{Group, GroupKind};
-use redrive_ops::dlq::select::{DlqSource, Page};
+use redrive_ops::dlq::record_reader::RecordReader;
+use redrive_ops::dlq::select::{CaseReader, DlqSource, Page};
 use redrive_ops::dlq::view::{BytesView, DeadLetterView, Redaction};
 
 /// Selects the topic to read dead letters from.
@@ -123,7 +124,7 @@ impl RedactionArgs {
             what: "unmask".to_owned(),
             filter,
         };
-        context.client.audit(&action, "", Value::Null)?;
+        AuditLog::new(&context.client).write(&action, "", Value::Null)?;
         Ok(Redaction::Plain)
     }
 }
@@ -163,13 +164,13 @@ pub(super) fn list(args: &ListArgs, context: &DlqContext, out: &mut dyn Write) -
         letters,
         mut more,
         unread,
-    } = client.newest(&dlq_source.dlq_source(), &filter, rows, None)?;
+    } = CaseReader::new(client).newest(&dlq_source.dlq_source(), &filter, rows, None)?;
     let mut lines: Vec<DeadLetterView> = letters
         .iter()
-        .map(|letter| client.line(letter, redaction))
+        .map(|letter| RecordReader::new(client).view(letter, redaction))
         .collect();
     if dlq_source.topic.is_none() && lines.len() < rows {
-        let lost = client.lost_lines(&filter)?;
+        let lost = CaseReader::new(client).lost_views(&filter)?;
         more += u64::try_from(lost.len().saturating_sub(rows - lines.len())).unwrap_or(u64::MAX);
         lines.extend(lost.into_iter().take(rows - lines.len()));
     }
@@ -265,7 +266,7 @@ pub(super) fn groups(
         dlq_source,
     } = args;
     let terms = &context.terms(&dlq_source.dlq_source(), terms)?;
-    let groups = context.client.groups(
+    let groups = CaseReader::new(&context.client).groups(
         &dlq_source.dlq_source(),
         &terms.read(AWAITING, context.client.now())?,
     )?;
@@ -350,8 +351,8 @@ pub(super) fn export(
     let filter = terms.read(AWAITING, client.now())?;
     let redaction = args.redaction.redaction(context, terms.words())?;
     let (mut written, mut all, mut partial) = (Ok(()), 0_u64, 0_u64);
-    client.scan(&args.dlq_source.dlq_source(), &filter, |letter| {
-        let line = client.line(&letter, redaction);
+    CaseReader::new(client).scan(&args.dlq_source.dlq_source(), &filter, |letter| {
+        let line = RecordReader::new(client).view(&letter, redaction);
         (all, partial) = (all + 1, partial + u64::from(!line.is_whole()));
         written = json_line(&mut out, &line);
         if written.is_ok() {

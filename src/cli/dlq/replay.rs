@@ -22,14 +22,14 @@ use crate::cli::print_stderr;
 use redrive_core::replay::ReplayId;
 use redrive_core::time::lasting;
 use redrive_kafka::ops::control_client::{Actor, RESPONSE_TIMEOUT};
-use redrive_ops::audit::AuditAction;
+use redrive_ops::audit::{AuditAction, AuditLog};
 use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::filter::FilterArgs;
-use redrive_ops::dlq::replay::job::Job;
-use redrive_ops::dlq::replay::plan::{Preview, describe_skip_reason};
+use redrive_ops::dlq::replay::job::{Job, JobStore};
+use redrive_ops::dlq::replay::plan::{Preview, Replayer, describe_skip_reason};
 use redrive_ops::dlq::replay::run::refusal;
 use redrive_ops::dlq::replay::{ReplayMode, ReplayOptions, ReplaySpec, generate_id};
-use redrive_ops::dlq::select::DlqSource;
+use redrive_ops::dlq::select::{CaseReader, DlqSource};
 use redrive_topology::model::Topology;
 
 /// The value of `--yes` that `--force-version` requires.
@@ -137,7 +137,7 @@ pub(super) fn edit(args: &EditArgs, context: &DlqContext, out: &mut dyn Write) -
         cases: vec![args.case.clone()],
         ..FilterArgs::default()
     };
-    let filter = context.client.with_case_numbers(&DlqSource::Own, &filter)?;
+    let filter = CaseReader::new(&context.client).with_case_numbers(&DlqSource::Own, &filter)?;
     args.job.execute(
         ReplaySpec {
             kind: ReplayMode::Edit,
@@ -158,10 +158,8 @@ pub(crate) fn resend(
 ) -> Result<ExitCode> {
     let context = DlqContext::open(
         topology,
-        (
-            args.pipeline.as_deref().or(args.pipeline_flag.as_deref()),
-            args.output,
-        ),
+        args.pipeline.as_deref().or(args.pipeline_flag.as_deref()),
+        args.output,
         file,
     )?;
     let (origin, since, until) = (args.origin.clone(), args.since.clone(), args.until.clone());
@@ -214,9 +212,9 @@ impl JobArgs {
             let why = format!(
                 "--force-version lets old records overwrite newer state\nhint: --yes={FORCED} confirms this"
             );
-            return Err(client.refuse(&action, &why).into());
+            return Err(AuditLog::new(client).refuse(&action, &why).into());
         }
-        let runner = client.begin(&id, &order, actor)?;
+        let runner = Replayer::new(client).begin(&id, &order, actor)?;
         context.warn();
         let Job { planned, sent, .. } = runner.job();
         print_stderr(format_args!(
@@ -240,7 +238,7 @@ impl JobArgs {
         out: &mut dyn Write,
     ) -> Result<ExitCode> {
         if let Some(id) = &self.replay_id
-            && let Some(job) = context.client.job(id)?
+            && let Some(job) = JobStore::new(&context.client).job(id)?
         {
             if let Some(why) = refusal(id, Some(&job), order, actor) {
                 return Err(DlqError::Refused(why).into());
@@ -248,7 +246,9 @@ impl JobArgs {
             jobs::report(&job, context, out)?;
             return Ok(ExitCode::SUCCESS);
         }
-        let preview = context.client.plan(order, &actor.by)?.preview;
+        let preview = Replayer::new(&context.client)
+            .plan(order, &actor.by)?
+            .preview;
         if context.is_json() {
             context.json_result(out, &preview)?;
         } else if preview.matched > 0 {

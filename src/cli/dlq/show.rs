@@ -11,6 +11,7 @@ use crate::cli::table;
 use redrive_core::cdc::PARTIAL_ROW;
 use redrive_core::headers::PREFIX;
 use redrive_ops::dlq::details::{CaseDetails, TimelineEntry};
+use redrive_ops::dlq::select::CaseReader;
 use redrive_ops::dlq::view::{BytesView, DeadLetterView, Redaction};
 
 #[derive(Debug, clap::Args)]
@@ -32,12 +33,13 @@ pub(in crate::cli) type Fact = (&'static str, Option<String>);
 
 pub(super) fn run(args: &ShowArgs, context: &DlqContext, out: &mut dyn Write) -> Result<ExitCode> {
     let redaction = args.redaction.redaction(context, vec![args.case.clone()])?;
-    let dossier =
-        context
-            .client
-            .case_details(&args.dlq_source.dlq_source(), &args.case, redaction)?;
+    let details = CaseReader::new(&context.client).case_details(
+        &args.dlq_source.dlq_source(),
+        &args.case,
+        redaction,
+    )?;
     if context.is_json() {
-        context.json_result(out, &dossier)?;
+        context.json_result(out, &details)?;
         return Ok(ExitCode::SUCCESS);
     }
     let CaseDetails {
@@ -50,7 +52,7 @@ pub(super) fn run(args: &ShowArgs, context: &DlqContext, out: &mut dyn Write) ->
         team,
         runbook,
         timeline,
-    } = dossier;
+    } = details;
     let own_version = letter.as_ref().and_then(|line| line.version);
     let applied = applied_version.map(|version| format!("; {version} is applied now"));
     let attempted = attempted_version

@@ -14,7 +14,9 @@ use redrive_core::record::{Header, HeaderName, Record};
 use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::ops::control_client::random;
 use redrive_kafka::ops::range_reader::RangeReader;
-use redrive_ops::dlq::{DlqClient, DlqError};
+use redrive_ops::client::PipelineClient;
+use redrive_ops::dlq::DlqError;
+use redrive_ops::dlq::replay::plan::Replayer;
 use redrive_topology::model::{Pipeline, Topology};
 
 /// The default of the broker's `socket.request.max.bytes`, which no record can exceed.
@@ -84,8 +86,8 @@ impl InputArgs {
             return read_source(topology, pipeline, partition, offset);
         }
         if let Some(case) = &self.dead_letter {
-            let client = DlqClient::open(topology, pipeline, Arc::new(move || clock.now()))?;
-            let (case, record) = client.unsent_copy(case, self.verified)?;
+            let client = PipelineClient::open(topology, pipeline, Arc::new(move || clock.now()))?;
+            let (case, record) = Replayer::new(&client).unsent_copy(case, self.verified)?;
             return Ok(Input {
                 partition: case.origin.partition,
                 provenance: Provenance::DeadLetter(case),

@@ -8,8 +8,8 @@ use std::time::Duration;
 use redrive_core::class::Class;
 use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_kafka::ops::scan::Scan;
-use redrive_ops::dlq::DlqClient;
-use redrive_ops::search::{TraceRequest, TraceSubject, Verdict};
+use redrive_ops::client::PipelineClient;
+use redrive_ops::search::{self, TraceRequest, TraceSubject, Verdict};
 use serde_json::Value;
 
 use super::incident::{Incident, NONE_FAILS, assert_contains, lines};
@@ -204,18 +204,21 @@ fn a_search_that_is_cancelled_or_out_of_time_gives_no_wrong_verdict() {
             wall: Timestamp::from_millis(crate::handler::now()),
             mono: Monotonic::default(),
         };
-        let client = DlqClient::open(
+        let client = PipelineClient::open(
             &incident.fixture.topology,
             &incident.fixture.pipeline,
             Arc::new(move || now),
         );
         let client = client.unwrap();
         client.set_scan(scan);
-        client.trace(&TraceRequest {
-            subject: TraceSubject::Any("order-0".to_owned()),
-            since: None,
-            limit: 5,
-        })
+        search::trace(
+            &client,
+            &TraceRequest {
+                subject: TraceSubject::Any("order-0".to_owned()),
+                since: None,
+                limit: 5,
+            },
+        )
     };
     assert_eq!(
         search(Scan::default()).unwrap().records[0].verdict,

@@ -6,12 +6,15 @@ use std::ops::ControlFlow;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
-use crate::dlq::filter::FilterArgs;
-use crate::dlq::select::DlqSource;
+use crate::dlq::filter::{Filter, FilterArgs};
+use crate::dlq::record_reader::RecordReader;
+use crate::dlq::replay::job::JobStore;
+use crate::dlq::select::{CaseReader, DlqSource};
+use crate::dlq::versions::Versions;
 use crate::dlq::view::{DeadLetterView, Redaction};
-use crate::dlq::{DlqClient, DlqError};
-use redrive_core::case::{CaseChangeInfo, State, Step};
+use redrive_core::case::{Case, CaseChangeInfo, CaseId, State, Step};
 use redrive_core::class::Reason;
 use redrive_core::headers::name;
 use redrive_core::history::{Entry, History};
@@ -46,7 +49,7 @@ pub struct TimelineEntry {
     pub what: String,
 }
 
-impl DlqClient {
+impl CaseReader<'_> {
     pub fn case_details(
         &self,
         dlq_source: &DlqSource,
@@ -59,7 +62,7 @@ impl DlqClient {
         };
         let filter = self
             .with_case_numbers(dlq_source, &terms)?
-            .read(&[], self.now())?;
+            .read(&[], self.client.now())?;
         let steps = self.history_of_named(dlq_source, &filter)?;
         let mut letter = None;
         self.scan_in(
@@ -93,18 +96,20 @@ impl DlqClient {
             what: "written to the source".to_owned(),
         }];
         timeline.extend(letter.iter().flat_map(failures));
-        timeline.extend(self.moments(steps.iter().map(|(_, step)| step))?);
+        timeline.extend(self.timeline(steps.iter().map(|(_, step)| step))?);
         // The source timestamp is arbitrary, so that entry stays first.
         timeline
             .get_mut(1..)
             .into_iter()
-            .for_each(|later| later.sort_by_key(|moment| moment.at));
+            .for_each(|later| later.sort_by_key(|entry| entry.at));
         let mut versions = if letter.is_some() {
-            self.versions()?
+            Versions::read(self.client)?
         } else {
-            self.no_versions()
+            Versions::empty(self.client)
         };
-        let line = letter.as_ref().map(|letter| self.line(letter, redaction));
+        let line = letter
+            .as_ref()
+            .map(|letter| RecordReader::new(self.client).view(letter, redaction));
         // The key's versions are hidden if the version of the record is masked.
         let is_shown = line.as_ref().is_some_and(|line| line.version.is_some());
         let keyed = letter
@@ -114,13 +119,13 @@ impl DlqClient {
         let (applied, attempted) = keyed.map_or((None, None), |(key, task)| {
             (versions.applied(&key, task), versions.attempted(&key, task))
         });
-        let policy = &self.pipeline.policy.dead_letters;
+        let policy = &self.client.pipeline.policy.dead_letters;
         Ok(CaseDetails {
             case: id.to_string(),
             state: if is_lost {
                 State::EvidenceLost.to_string()
             } else {
-                case.in_words(self.now())
+                case.in_words(self.client.now())
             },
             claim_version: case.version,
             applied_version: applied.map(|(_, entry)| entry.version.0),
@@ -132,20 +137,40 @@ impl DlqClient {
         })
     }
 
+    /// The matching cases whose dead letters are deleted, newest first. Empty unless the filter
+    /// includes `evidence-lost`.
+    pub fn lost_views(&self, filter: &Filter) -> Result<Vec<DeadLetterView>, DlqError> {
+        let lost = if filter.states.contains(&State::EvidenceLost) {
+            self.without_evidence(filter)?
+        } else {
+            Vec::new()
+        };
+        let line = |(_, id, case): (_, CaseId, Case)| DeadLetterView {
+            case: id.to_string(),
+            state: State::EvidenceLost.as_str().to_owned(),
+            claim_version: case.version,
+            at: case.opened.as_millis(),
+            ..DeadLetterView::default()
+        };
+        let mut lines: Vec<DeadLetterView> = lost.into_iter().map(line).collect();
+        lines.sort_by_key(|line| std::cmp::Reverse(line.at));
+        Ok(lines)
+    }
+
     /// Converts case steps to timeline entries. Replay steps name the operator who started the
     /// replay.
-    pub(crate) fn moments<'a>(
+    pub(crate) fn timeline<'s>(
         &self,
-        steps: impl Iterator<Item = &'a Step> + Clone,
+        steps: impl Iterator<Item = &'s Step> + Clone,
     ) -> Result<Vec<TimelineEntry>, DlqError> {
         let is_replayed = steps.clone().any(|step| step.case.replay().is_some());
         let jobs = if is_replayed {
-            self.jobs()?
+            JobStore::new(self.client).jobs()?
         } else {
             Vec::new()
         };
         let jobs: BTreeMap<&str, _> = jobs.iter().map(|job| (job.id.as_str(), job)).collect();
-        let moment = |step: &Step| {
+        let entry = |step: &Step| {
             let (
                 CaseChangeInfo {
                     what,
@@ -173,20 +198,20 @@ impl DlqClient {
                 what,
             }
         };
-        Ok(steps.map(moment).collect())
+        Ok(steps.map(entry).collect())
     }
 }
 
 /// The failures since the last replay, from the history header.
 fn failures(letter: &DeadLetter) -> Vec<TimelineEntry> {
     let history: History = letter.parsed(&name::HISTORY).unwrap_or_default();
-    let moment = |Entry {
-                      lane,
-                      verdict,
-                      count,
-                      first,
-                      last,
-                  }: &Entry| {
+    let entry = |Entry {
+                     lane,
+                     verdict,
+                     count,
+                     first,
+                     last,
+                 }: &Entry| {
         let times = if *count > 1 {
             format!(" {count} times, until {}", last.to_rfc3339())
         } else {
@@ -202,5 +227,5 @@ fn failures(letter: &DeadLetter) -> Vec<TimelineEntry> {
             },
         }
     };
-    history.entries().iter().map(moment).collect()
+    history.entries().iter().map(entry).collect()
 }

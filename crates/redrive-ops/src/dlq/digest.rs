@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::audit::AuditAction;
-use crate::dlq::{DlqClient, DlqError};
+use crate::audit::{AuditAction, AuditLog};
+use crate::dlq::DlqError;
 
 /// A hash of the selected records. It is never stored, and may differ between versions of redrive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -21,7 +21,7 @@ impl Digest {
     }
 }
 
-impl DlqClient {
+impl AuditLog<'_> {
     /// Refuses a request that names the digest of another selection than the `current` one.
     pub(crate) fn check_digest(
         &self,

@@ -13,10 +13,10 @@ use serde::Serialize;
 use utoipa::ToSchema;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::dlq::DlqError;
 use crate::dlq::dead_letter::{DeadLetter, http_status};
 use crate::dlq::filter::Filter;
-use crate::dlq::select::DlqSource;
-use crate::dlq::{DlqClient, DlqError};
+use crate::dlq::select::{CaseReader, DlqSource};
 use redrive_core::case::{CaseId, State};
 use redrive_core::mask::Mask;
 use redrive_core::time::Timestamp;
@@ -77,12 +77,16 @@ struct Counts {
     by: HashMap<GroupKind, HashMap<Option<GroupId>, Group>>,
 }
 
-impl DlqClient {
+impl CaseReader<'_> {
     /// Counts all dead letters that match.
     pub fn groups(&self, dlq_source: &DlqSource, filter: &Filter) -> Result<Groups, DlqError> {
         let mut counts = Counts::default();
         self.scan(dlq_source, filter, |letter| {
-            counts.add(&letter, &self.pipeline.policy.dead_letters.mask, filter.now);
+            counts.add(
+                &letter,
+                &self.client.pipeline.policy.dead_letters.mask,
+                filter.now,
+            );
             ControlFlow::Continue(())
         })?;
         if matches!(dlq_source, DlqSource::Own) && filter.states.contains(&State::EvidenceLost) {

@@ -12,14 +12,15 @@ use std::time::Duration;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::audit::AuditAction;
+use crate::audit::{AuditAction, AuditLog};
+use crate::client::PipelineClient;
+use crate::dlq::DlqError;
 use crate::dlq::dead_letter::{DeadLetter, header, origin_headers, record};
 use crate::dlq::filter::{Filter, FilterArgs};
 use crate::dlq::replay::results::ReplayResults;
-use crate::dlq::replay::{BATCH_BYTES, generate_id, weight};
-use crate::dlq::select::DlqSource;
+use crate::dlq::replay::{BATCH_BYTES, generate_id, transactional_id, weight};
+use crate::dlq::select::{CaseReader, DlqSource};
 use crate::dlq::versions::Versions;
-use crate::dlq::{DlqClient, DlqError};
 use redrive_core::case::{CaseIndex, State};
 use redrive_core::class::{Class, Reason};
 use redrive_core::control::RequestStatus;
@@ -62,14 +63,24 @@ pub struct ImportSummary {
 
 /// Assigns dead letters to tasks and detects duplicates.
 struct TaskAssigner<'a> {
-    client: &'a DlqClient,
+    client: &'a PipelineClient,
     tasks: NonZeroU32,
     versions: Versions<'a>,
     indexes: BTreeMap<Partition, CaseIndex>,
     counts: ImportSummary,
 }
 
-impl DlqClient {
+/// Imports dead letters from a file or from the topic of another system.
+#[derive(Clone, Copy, Debug)]
+pub struct Importer<'a> {
+    client: &'a PipelineClient,
+}
+
+impl<'a> Importer<'a> {
+    pub const fn new(client: &'a PipelineClient) -> Self {
+        Self { client }
+    }
+
     /// The dry run. Fails at the first dead letter that is incomplete or too large for the replay
     /// topic.
     pub fn preview_import(&self, source: &ImportSource<'_>) -> Result<ImportSummary, DlqError> {
@@ -78,8 +89,8 @@ impl DlqClient {
 
     fn replay_topic_limit(&self) -> Result<Option<usize>, OpsError> {
         Ok(max_message_bytes(
-            &self.topology,
-            &self.pipeline.replay.name,
+            &self.client.topology,
+            &self.client.pipeline.replay.name,
         )?)
     }
 
@@ -88,11 +99,11 @@ impl DlqClient {
         source: &ImportSource<'_>,
         limit: Option<usize>,
     ) -> Result<ImportSummary, DlqError> {
-        let id = generate_id("import", self.now());
-        self.sort(source, |location, task, letter| {
+        let id = generate_id("import", self.client.now());
+        self.assign_tasks(source, |location, task, letter| {
             let Some(limit) = limit else { return Ok(()) };
             let (topic, _, record) = self.copy_to_import(&id, task, letter);
-            fit::excess(&record, limit, &self.topology.kafka).map_or(Ok(()), |size| {
+            fit::excess(&record, limit, &self.client.topology.kafka).map_or(Ok(()), |size| {
                 Err(DlqError::Input(format!(
                     "{location} is too large: it takes at least {size} bytes, and `max.message.bytes` of `{topic}` is {limit}\n\
                      hint: leave it out, or raise that setting for the replay, retry and dead letter topics"
@@ -111,20 +122,30 @@ impl DlqClient {
         let limit = self.replay_topic_limit()?;
         let preview = self.preview_within(source, limit)?;
         if preview.read == 0 {
-            return Err(self.refuse(action, "nothing matches"));
+            return Err(AuditLog::new(self.client).refuse(action, "nothing matches"));
         }
-        let id = generate_id("import", self.now());
+        let id = generate_id("import", self.client.now());
         let producer = OpsProducer::transactional(
-            &self.topology.kafka,
-            &self.pipeline,
-            self.transactional_id(&id),
+            &self.client.topology.kafka,
+            &self.client.pipeline,
+            transactional_id(&self.client.topology, &id),
         )?;
-        let mut results = ReplayResults::follow(self, &id, &self.case_ends()?, None)?;
+        let mut results = ReplayResults::follow(
+            self.client,
+            &id,
+            &CaseReader::new(self.client).case_ends()?,
+            None,
+        )?;
         let (mut batch, mut bytes) = (
-            vec![self.audited(action, RequestStatus::Obeyed, id.as_str(), json!(preview))],
+            vec![AuditLog::new(self.client).record(
+                action,
+                RequestStatus::Obeyed,
+                id.as_str(),
+                json!(preview),
+            )],
             0,
         );
-        let mut counts = self.sort(source, |location, task, letter| {
+        let mut counts = self.assign_tasks(source, |location, task, letter| {
             let line = self.copy_to_import(&id, task, letter);
             let size = weight(&line.2);
             if size > limit.unwrap_or(SENT_ALONE_ABOVE) {
@@ -149,12 +170,12 @@ impl DlqClient {
         if !batch.is_empty() {
             producer.write(batch)?;
         }
-        let mut last_progress = (self.clocks)().mono;
+        let mut last_progress = self.client.monotonic();
         while results.ended() < counts.sent
-            && (self.clocks)().mono.since(last_progress) < RESPONSE_TIMEOUT
+            && self.client.monotonic().since(last_progress) < RESPONSE_TIMEOUT
         {
             if results.poll_receipts(Duration::from_millis(100))? {
-                last_progress = (self.clocks)().mono;
+                last_progress = self.client.monotonic();
             }
         }
         counts.results = results
@@ -170,24 +191,24 @@ impl DlqClient {
     }
 
     /// Calls `send` with a description of the position, the task and each dead letter to import.
-    fn sort(
+    fn assign_tasks(
         &self,
         source: &ImportSource<'_>,
         mut send: impl FnMut(&str, Partition, DeadLetter) -> Result<(), DlqError>,
     ) -> Result<ImportSummary, DlqError> {
-        let cases = self.case_ranges(&DlqSource::Own)?;
+        let cases = CaseReader::new(self.client).case_ranges(&DlqSource::Own)?;
         let tasks = u32::try_from(cases.len())
             .ok()
             .and_then(NonZeroU32::new)
             .unwrap_or(NonZeroU32::MIN);
         let mut assigner = TaskAssigner {
-            client: self,
+            client: self.client,
             tasks,
-            versions: self.versions()?,
+            versions: Versions::read(self.client)?,
             indexes: BTreeMap::new(),
             counts: ImportSummary::default(),
         };
-        self.steps(&cases, |task, step| {
+        CaseReader::new(self.client).steps(&cases, |task, step| {
             assigner
                 .indexes
                 .entry(task)
@@ -195,9 +216,9 @@ impl DlqClient {
                 .set(&step.id, &step.case)
         })?;
         // The cases topic has no entry for dead letters that predate cases.
-        self.scan(
+        CaseReader::new(self.client).scan(
             &DlqSource::Own,
-            &FilterArgs::default().read(&[State::Open], self.now())?,
+            &FilterArgs::default().read(&[State::Open], self.client.now())?,
             |DeadLetter {
                  place, id, case, ..
              }| {
@@ -225,7 +246,7 @@ impl DlqClient {
             }
             ImportSource::Topic(dlq_source, filter) => {
                 let mut failed = Ok(());
-                self.scan(dlq_source, filter, |letter| {
+                CaseReader::new(self.client).scan(dlq_source, filter, |letter| {
                     failed = take(&format!("record `{}`", letter.place), letter);
                     if failed.is_ok() {
                         ControlFlow::Continue(())
@@ -244,7 +265,7 @@ impl DlqClient {
         id: &ReplayId,
         task: Partition,
         letter: DeadLetter,
-    ) -> OutgoingRecord<'_> {
+    ) -> OutgoingRecord<'a> {
         let (replays, attempts) = (
             letter.replays(),
             letter.parsed::<u32>(&name::ATTEMPT).unwrap_or(0),
@@ -283,7 +304,7 @@ impl DlqClient {
             ]);
             own.push(header(name::FIRST_LANE, "source"));
         }
-        let mask = &self.pipeline.policy.dead_letters.mask;
+        let mask = &self.client.pipeline.policy.dead_letters.mask;
         own.extend(
             letter
                 .text(&name::DETAIL)
@@ -293,9 +314,14 @@ impl DlqClient {
         all.retain(|header| own.iter().all(|own| own.name != header.name));
         all.extend(own);
         (
-            &self.pipeline.replay.name,
+            &self.client.pipeline.replay.name,
             task,
-            record(self.now(), letter.record.key, letter.record.value, all),
+            record(
+                self.client.now(),
+                letter.record.key,
+                letter.record.value,
+                all,
+            ),
         )
     }
 }

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::client::PipelineClient;
+use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
-use crate::dlq::{DlqClient, DlqError};
+use crate::dlq::record_reader::RecordReader;
 use redrive_core::headers::{PREFIX, foreign, name};
 use redrive_core::position::{Offset, Origin, Partition, TopicName};
 use redrive_core::record::Record;
@@ -11,13 +13,13 @@ use redrive_core::record::Record;
 /// Caches the log start offsets of source topics. Each is fetched once and lazily, because the
 /// caller may lack the ACLs.
 pub(super) struct PayloadRefChecker<'a> {
-    client: &'a DlqClient,
+    client: &'a PipelineClient,
     /// `None` if the fetch failed.
     starts: BTreeMap<TopicName, Option<BTreeMap<Partition, Offset>>>,
 }
 
 impl<'a> PayloadRefChecker<'a> {
-    pub(super) const fn new(client: &'a DlqClient) -> Self {
+    pub(super) const fn new(client: &'a PipelineClient) -> Self {
         Self {
             client,
             starts: BTreeMap::new(),
@@ -57,7 +59,7 @@ impl<'a> PayloadRefChecker<'a> {
     }
 }
 
-impl DlqClient {
+impl RecordReader<'_> {
     /// Fetches the payload if the dead letter holds only a reference. `None` if it is deleted.
     pub(super) fn with_payload(
         &self,
@@ -67,11 +69,16 @@ impl DlqClient {
             return Ok(Some(letter));
         }
         let origin = &letter.id.origin;
-        let is_there = self.logs.partitions(&origin.topic)?.is_some_and(|count| {
-            usize::try_from(origin.partition.0).is_ok_and(|number| number < count)
-        });
+        let is_there = self
+            .client
+            .logs
+            .partitions(&origin.topic)?
+            .is_some_and(|count| {
+                usize::try_from(origin.partition.0).is_ok_and(|number| number < count)
+            });
         let found = if is_there {
-            self.logs
+            self.client
+                .logs
                 .record(&origin.topic, origin.partition, origin.offset)?
         } else {
             None

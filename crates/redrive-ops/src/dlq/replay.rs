@@ -1,6 +1,6 @@
 //! Replays send records back into their pipeline at a limited rate and track the results.
 //!
-//! An [`ReplaySpec`] describes the replay. Its [`plan`] is what the dry run shows and the [`job`] sends.
+//! A [`ReplaySpec`] describes the replay. Its [`plan`] is what the dry run shows and the [`job`] sends.
 //! Each batch of copies is written in one transaction with the progress of the job. The results
 //! decide whether the job continues.
 
@@ -11,15 +11,15 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::dlq::DlqError;
 use crate::dlq::digest::Digest;
 use crate::dlq::filter::FilterArgs;
-use crate::dlq::{DlqClient, DlqError};
 use redrive_core::limits::Share;
 use redrive_core::record::Record;
 use redrive_core::replay::{ReplayId, ReplayResult};
 use redrive_core::time::Timestamp;
 use redrive_kafka::ops::control_client::random;
-use redrive_topology::model::Pipeline;
+use redrive_topology::model::{Pipeline, Topology};
 use redrive_topology::rate;
 
 mod copy;
@@ -233,11 +233,9 @@ impl ReplayOptions {
     }
 }
 
-impl DlqClient {
-    /// The `transactional.id` of a job. It fences any other process that runs the job.
-    pub(super) fn transactional_id(&self, id: &ReplayId) -> String {
-        format!("{}.replay.{id}", self.topology.app)
-    }
+/// The `transactional.id` of a job. It fences any other process that runs the job.
+pub(super) fn transactional_id(topology: &Topology, id: &ReplayId) -> String {
+    format!("{}.replay.{id}", topology.app)
 }
 
 /// Generates an id from the kind and the time, like `replay-20260501-0312-9f3c`.

@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
+use crate::client::PipelineClient;
+use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::{Filter, FilterArgs};
 use crate::dlq::foreign::ForeignSystem;
 use crate::dlq::payload_ref::PayloadRefChecker;
-use crate::dlq::{DlqClient, DlqError};
+use crate::dlq::record_reader::RecordReader;
 use redrive_core::case::{Case, CaseId, CaseIndex, State, Step};
 use redrive_core::position::{Offset, OffsetRange, Origin, Partition, TopicName};
 use redrive_core::time::Timestamp;
@@ -39,7 +41,17 @@ struct CaseChanges {
     oldest: BTreeMap<Partition, Timestamp>,
 }
 
-impl DlqClient {
+/// Reads dead letters together with their cases. It writes nothing.
+#[derive(Clone, Copy, Debug)]
+pub struct CaseReader<'a> {
+    pub(super) client: &'a PipelineClient,
+}
+
+impl<'a> CaseReader<'a> {
+    pub const fn new(client: &'a PipelineClient) -> Self {
+        Self { client }
+    }
+
     /// Calls `each` for every matching dead letter, in offset order within a task.
     pub fn scan(
         &self,
@@ -109,8 +121,11 @@ impl DlqClient {
         &self,
         filter: &Filter,
     ) -> Result<Vec<(Partition, CaseId, Case)>, DlqError> {
-        let asked = self.now();
-        let mut ranges = self.logs.ranges(&self.pipeline.dead_letter.name)?;
+        let asked = self.client.now();
+        let mut ranges = self
+            .client
+            .logs
+            .ranges(&self.client.pipeline.dead_letter.name)?;
         let mut lost = Vec::new();
         // A partition that still has its very first record has lost none.
         ranges.retain(|range| range.from > Offset(0) && !filter.needs_record());
@@ -121,10 +136,12 @@ impl DlqClient {
         };
         for range in &ranges {
             let (task, mut first, mut index) = (range.partition, None, CaseIndex::default());
-            self.logs.read(std::slice::from_ref(range), |_, record| {
-                first = Some(record.timestamp);
-                ControlFlow::Break(())
-            })?;
+            self.client
+                .logs
+                .read(std::slice::from_ref(range), |_, record| {
+                    first = Some(record.timestamp);
+                    ControlFlow::Break(())
+                })?;
             self.steps(
                 cases
                     .iter()
@@ -156,7 +173,7 @@ impl DlqClient {
         ranges.retain(|range| length(range) > 0);
         let mut cases = self.case_ranges(dlq_source)?;
         if let Some(since) = filter.since {
-            cases = self.logs.since(cases, |_| since)?;
+            cases = self.client.logs.since(cases, |_| since)?;
         }
         let cases: BTreeMap<Partition, OffsetRange> = cases
             .into_iter()
@@ -165,7 +182,7 @@ impl DlqClient {
         let (mut rest, mut flow, mut referred) = (
             ranges.as_slice(),
             ControlFlow::Continue(()),
-            PayloadRefChecker::new(self),
+            PayloadRefChecker::new(self.client),
         );
         while !rest.is_empty() && flow.is_continue() {
             let mut steps = 0;
@@ -181,7 +198,7 @@ impl DlqClient {
                 .collect();
             self.steps(&of_them, |task, step| changed.take(task, &step))?;
             self.letters(dlq_source, together, |letter| {
-                if let Some(letter) = self
+                if let Some(letter) = RecordReader::new(self.client)
                     .matches_record(filter, &letter)
                     .then(|| {
                         self.with_matching_case(dlq_source, &changed, letter, filter, &mut referred)
@@ -230,12 +247,12 @@ impl DlqClient {
         history: &[(Partition, Step)],
     ) -> Result<Vec<OffsetRange>, DlqError> {
         let topic = match dlq_source {
-            DlqSource::Own => &self.pipeline.dead_letter.name,
+            DlqSource::Own => &self.client.pipeline.dead_letter.name,
             DlqSource::Foreign(topic, _) => topic,
         };
-        let mut ranges = self.logs.ranges(topic)?;
+        let mut ranges = self.client.logs.ranges(topic)?;
         if let Some(since) = filter.since {
-            ranges = self.logs.since(ranges, |_| since)?;
+            ranges = self.client.logs.since(ranges, |_| since)?;
         }
         if history.is_empty() {
             return Ok(ranges);
@@ -255,7 +272,7 @@ impl DlqClient {
             return Ok(ranges);
         }
         ranges.retain(|range| opened.contains_key(&range.partition));
-        Ok(self.logs.since(ranges, |task| {
+        Ok(self.client.logs.since(ranges, |task| {
             opened
                 .get(&task)
                 .copied()
@@ -297,7 +314,7 @@ impl DlqClient {
         ranges: &[OffsetRange],
         mut each: impl FnMut(Partition, Step),
     ) -> Result<(), DlqError> {
-        Ok(self.logs.read(ranges, |task, record| {
+        Ok(self.client.logs.read(ranges, |task, record| {
             record
                 .key
                 .and_then(|key| Step::read(&key, record.value.as_ref()))
@@ -310,10 +327,19 @@ impl DlqClient {
     /// Fetch these after the dead letter ranges, so that they cover the case of every dead letter.
     pub(super) fn case_ranges(&self, dlq_source: &DlqSource) -> Result<Vec<OffsetRange>, DlqError> {
         Ok(if matches!(dlq_source, DlqSource::Own) {
-            self.logs.ranges(&self.pipeline.cases.name)?
+            self.client.logs.ranges(&self.client.pipeline.cases.name)?
         } else {
             Vec::new()
         })
+    }
+
+    /// The end offsets of the cases topic, by task. Receipts for records sent later begin there.
+    pub(crate) fn case_ends(&self) -> Result<Vec<i64>, DlqError> {
+        Ok(self
+            .case_ranges(&DlqSource::Own)?
+            .iter()
+            .map(|range| range.to.0)
+            .collect())
     }
 
     fn letters(
@@ -322,10 +348,10 @@ impl DlqClient {
         ranges: &[OffsetRange],
         mut each: impl FnMut(DeadLetter) -> ControlFlow<()>,
     ) -> Result<(), DlqError> {
-        Ok(self.logs.read(ranges, |partition, record| {
+        Ok(self.client.logs.read(ranges, |partition, record| {
             each(match dlq_source {
                 DlqSource::Own => {
-                    DeadLetter::new(&self.pipeline.dead_letter.name, partition, record)
+                    DeadLetter::new(&self.client.pipeline.dead_letter.name, partition, record)
                 }
                 DlqSource::Foreign(topic, system) => {
                     DeadLetter::foreign(topic, partition, record, *system)
@@ -361,14 +387,14 @@ impl DlqClient {
             && letter.case.state.awaits_person()
             && match changed.oldest.get(&task) {
                 Some(oldest) => written < *oldest,
-                None => !self.logs.is_hidden(&self.pipeline.cases.name, task),
+                None => !self
+                    .client
+                    .logs
+                    .is_hidden(&self.client.pipeline.cases.name, task),
             }
             && letter.is_from_worker();
         if letter.is_history_lost {
-            let mut lost = self.history_lost.borrow_mut();
-            lost.entry(task)
-                .and_modify(|newest| *newest = written.max(*newest))
-                .or_insert(written);
+            self.client.read_warnings.note_history_lost(task, written);
         }
         Some(letter)
     }

@@ -5,8 +5,9 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+use crate::client::PipelineClient;
+use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
-use crate::dlq::{DlqClient, DlqError};
 use redrive_codec::{Awaited, Codec};
 use redrive_core::decoded::Decoded;
 use redrive_core::envelope::Envelope;
@@ -47,13 +48,13 @@ pub(super) enum OffsetOrder {
     Unknown,
 }
 
-impl DlqClient {
+impl<'a> Versions<'a> {
     /// Reads the state topic if the pipeline has a guard.
-    pub(super) fn versions(&self) -> Result<Versions<'_>, DlqError> {
-        let (order, mut versions) = (&self.pipeline.policy.order, self.no_versions());
+    pub(super) fn read(client: &'a PipelineClient) -> Result<Self, DlqError> {
+        let (order, mut versions) = (&client.pipeline.policy.order, Self::empty(client));
         if order.is_guarded() {
-            self.logs.read(
-                &self.logs.ranges(&self.pipeline.state.name)?,
+            client.logs.read(
+                &client.logs.ranges(&client.pipeline.state.name)?,
                 |task, record| {
                     // An unreadable record holds no version.
                     let _ = versions.of_task(task).take(
@@ -70,12 +71,12 @@ impl DlqClient {
     }
 
     /// An empty table, for callers that only extract keys and ids.
-    pub(crate) fn no_versions(&self) -> Versions<'_> {
-        let pipeline = &self.pipeline;
-        Versions {
+    pub(crate) fn empty(client: &'a PipelineClient) -> Self {
+        let pipeline = &client.pipeline;
+        Self {
             pipeline,
-            codec: self.codec().clone(),
-            precision: self.topology.settings(pipeline).engine.version_precision,
+            codec: client.codec().clone(),
+            precision: client.topology.settings(pipeline).engine.version_precision,
             registry_error: None,
             tasks: BTreeMap::new(),
             hasher: KeyHasher::new(random()),

@@ -7,10 +7,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::dlq::dead_letter::{DeadLetter, record};
-use crate::dlq::filter::Filter;
-use crate::dlq::{DlqClient, DlqError};
+use crate::dlq::record_reader::RecordReader;
 use redrive_codec::Rendered;
-use redrive_core::case::{Case, CaseId, State};
 use redrive_core::headers::name;
 use redrive_core::mask::{Mask, Secrets};
 use redrive_core::position::Origin;
@@ -105,38 +103,18 @@ pub struct DeadLetterView {
     pub headers: Vec<(String, Option<BytesView>)>,
 }
 
-impl DlqClient {
+impl RecordReader<'_> {
     /// Renders a dead letter at a redaction level.
-    pub fn line(&self, letter: &DeadLetter, redaction: Redaction) -> DeadLetterView {
-        let mask = &self.pipeline.policy.dead_letters.mask;
+    pub fn view(&self, letter: &DeadLetter, redaction: Redaction) -> DeadLetterView {
+        let mask = &self.client.pipeline.policy.dead_letters.mask;
         // Masked fields of the value are scrubbed from all other fields, so a mask needs the value.
         let is_needed = redaction != Redaction::Hidden || !mask.is_empty();
         let rendered = if is_needed {
-            self.codec().render(&letter.record)
+            self.client.codec().render(&letter.record)
         } else {
-            self.codec().render_key(&letter.record)
+            self.client.codec().render_key(&letter.record)
         };
-        DeadLetterView::of(letter, &rendered, mask, redaction, self.now())
-    }
-
-    /// The matching cases whose dead letters are deleted, newest first. Empty unless the filter
-    /// includes `evidence-lost`.
-    pub fn lost_lines(&self, filter: &Filter) -> Result<Vec<DeadLetterView>, DlqError> {
-        let lost = if filter.states.contains(&State::EvidenceLost) {
-            self.without_evidence(filter)?
-        } else {
-            Vec::new()
-        };
-        let line = |(_, id, case): (_, CaseId, Case)| DeadLetterView {
-            case: id.to_string(),
-            state: State::EvidenceLost.as_str().to_owned(),
-            claim_version: case.version,
-            at: case.opened.as_millis(),
-            ..DeadLetterView::default()
-        };
-        let mut lines: Vec<DeadLetterView> = lost.into_iter().map(line).collect();
-        lines.sort_by_key(|line| std::cmp::Reverse(line.at));
-        Ok(lines)
+        DeadLetterView::of(letter, &rendered, mask, redaction, self.client.now())
     }
 }
 

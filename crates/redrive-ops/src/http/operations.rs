@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 
-use crate::dlq::Clocks;
+use crate::client::Clocks;
 use crate::http::console::{self, AdminPort};
 use crate::http::{Listener, report, serve};
 use crate::lag::Feed;

@@ -3,21 +3,22 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
+use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
-use crate::dlq::{DlqClient, DlqError};
+use crate::pending::PendingRecords;
 use redrive_core::position::Lane;
 use redrive_kafka::ops::range_reader::Stop;
 use redrive_topology::model::Start;
 
-impl DlqClient {
+impl PendingRecords<'_> {
     /// The `limit` oldest among the first unfinished records of each partition.
     pub(crate) fn first_due(&self, limit: usize) -> Result<Vec<DeadLetter>, DlqError> {
-        let source = &self.pipeline.source;
-        let mut ranges = self.logs.ranges(source)?;
+        let source = &self.client.pipeline.source;
+        let mut ranges = self.client.logs.ranges(source)?;
         let partitions: Vec<_> = ranges.iter().map(|range| range.partition).collect();
-        let lane = self.pipeline.policy.word(Lane::Source);
-        let progress = self.logs.progress(&lane, source, &partitions)?;
-        if progress.is_empty() && self.pipeline.start == Start::Latest {
+        let lane = self.client.pipeline.policy.word(Lane::Source);
+        let progress = self.client.logs.progress(&lane, source, &partitions)?;
+        if progress.is_empty() && self.client.pipeline.start == Start::Latest {
             return Ok(Vec::new());
         }
         for range in &mut ranges {
@@ -25,7 +26,7 @@ impl DlqClient {
             range.from = of_task.map_or(range.from, |it| it.first_uncommitted().max(range.from));
         }
         let (mut first, mut found) = (BTreeMap::new(), BTreeMap::<_, usize>::new());
-        self.logs.read_until(&ranges, |task, record| {
+        self.client.logs.read_until(&ranges, |task, record| {
             if (progress.get(&task)).is_none_or(|it| !it.is_committed(record.offset)) {
                 let order = (record.timestamp, task, record.offset);
                 first.insert(order, DeadLetter::outside(source, task, record));

@@ -3,7 +3,8 @@
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::dlq::{DlqClient, DlqError};
+use crate::client::PipelineClient;
+use crate::dlq::DlqError;
 use redrive_core::position::TopicName;
 use redrive_kafka::ops::control_client::OpsError;
 use redrive_telemetry::event::acl_hint;
@@ -33,7 +34,7 @@ impl Coverage {
     /// the search; any other error is returned.
     pub(super) fn add(
         &mut self,
-        client: &DlqClient,
+        client: &PipelineClient,
         topic: &TopicName,
         result: Result<(), DlqError>,
     ) -> Result<(), DlqError> {

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::evidence::{Evidence, RecordId, SourceState};
-use crate::dlq::{DlqClient, DlqError};
+use crate::client::PipelineClient;
+use crate::dlq::DlqError;
 use redrive_core::position::{Lane, Offset, OffsetRange, Origin, Partition, TopicName};
 use redrive_core::time::Timestamp;
 use redrive_kafka::ops::progress::LaneProgress;
@@ -37,7 +38,7 @@ impl Progress {
         of_task.is_some_and(|it| it.is_deferred(at.offset))
     }
 
-    fn of(client: &DlqClient, lane: &str, topic: &TopicName) -> Result<Self, DlqError> {
+    fn of(client: &PipelineClient, lane: &str, topic: &TopicName) -> Result<Self, DlqError> {
         let partitions = client.logs.partitions(topic)?.unwrap_or(0);
         let partitions: Vec<_> = (0..).take(partitions).map(Partition).collect();
         Ok(Self {
@@ -55,7 +56,7 @@ impl Progress {
 }
 
 impl Snapshot {
-    pub(super) fn take(client: &DlqClient) -> Result<Self, DlqError> {
+    pub(super) fn take(client: &PipelineClient) -> Result<Self, DlqError> {
         let (pipeline, policy, logs) = (&client.pipeline, &client.pipeline.policy, &client.logs);
         // A task commits offsets no later than its first state entry.
         let states = logs.bounds(&pipeline.state.name)?;
@@ -90,8 +91,9 @@ impl Snapshot {
     /// offsets do not show whether it is finished.
     pub(super) fn alternatives(
         &self,
-        client: &DlqClient,
-        (id, evidence): (&RecordId, &Evidence),
+        client: &PipelineClient,
+        id: &RecordId,
+        evidence: &Evidence,
         since: Option<Timestamp>,
     ) -> Option<Vec<&'static str>> {
         let (pipeline, policy) = (&client.pipeline, &client.pipeline.policy);

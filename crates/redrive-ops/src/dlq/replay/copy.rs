@@ -2,12 +2,14 @@
 
 use std::ops::ControlFlow;
 
+use crate::dlq::DlqError;
 use crate::dlq::dead_letter::{DeadLetter, header, origin_headers, record};
 use crate::dlq::filter::FilterArgs;
+use crate::dlq::record_reader::RecordReader;
 use crate::dlq::replay::job::Job;
+use crate::dlq::replay::plan::Replayer;
 use crate::dlq::replay::{ParsedOptions, ReplayMode};
-use crate::dlq::select::DlqSource;
-use crate::dlq::{DlqClient, DlqError};
+use crate::dlq::select::{CaseReader, DlqSource};
 use redrive_core::case::CaseId;
 use redrive_core::class::{Class, Reason};
 use redrive_core::headers::{self, name};
@@ -72,7 +74,7 @@ pub(super) fn of(
     record(now, key, order.value.clone().or(value), all)
 }
 
-impl DlqClient {
+impl Replayer<'_> {
     /// Builds the replay lane's copy of a dead letter, without writing it. Returns it with the case
     /// id. The copy belongs to no job and reserves no case. `verified` is as in a replay.
     pub fn unsent_copy(&self, case: &str, verified: bool) -> Result<(CaseId, Record), DlqError> {
@@ -80,11 +82,11 @@ impl DlqClient {
             cases: vec![case.to_owned()],
             ..FilterArgs::default()
         };
-        let filter = self
+        let filter = CaseReader::new(self.client)
             .with_case_numbers(&DlqSource::Own, &terms)?
-            .read(&[], self.now())?;
+            .read(&[], self.client.now())?;
         let mut found = None;
-        self.scan(&DlqSource::Own, &filter, |letter| {
+        CaseReader::new(self.client).scan(&DlqSource::Own, &filter, |letter| {
             found = Some(letter);
             ControlFlow::Break(())
         })?;
@@ -99,23 +101,25 @@ impl DlqClient {
             )));
         }
         let is_unknown = letter.parsed(&name::CLASS) == Some(Class::Unknown);
-        if is_unknown && !self.pipeline.policy.verifies() && !verified {
+        if is_unknown && !self.client.pipeline.policy.verifies() && !verified {
             return Err(DlqError::Input(format!(
                 "case `{case}` has the class `unknown`: the handler may already have processed it\n\
                  hint: check that and pass --verified"
             )));
         }
-        let letter = self.with_payload(letter)?.ok_or_else(|| {
-            DlqError::NotFound(format!(
-                "case `{case}` only refers to its source record, which has been deleted"
-            ))
-        })?;
+        let letter = RecordReader::new(self.client)
+            .with_payload(letter)?
+            .ok_or_else(|| {
+                DlqError::NotFound(format!(
+                    "case `{case}` only refers to its source record, which has been deleted"
+                ))
+            })?;
         let mut all = headers::foreign(letter.record.headers.clone());
         all.extend(kept_headers(&letter, ReplayMode::Replay));
         all.extend([header(name::REPLAY_ID, "try"), header(name::REPLAYS, 1)]);
         all.extend((is_in_doubt(&letter) && !verified).then(|| header(name::IN_DOUBT, true)));
         let Record { key, value, .. } = letter.record;
-        Ok((letter.id, record(self.now(), key, value, all)))
+        Ok((letter.id, record(self.client.now(), key, value, all)))
     }
 }
 

@@ -6,10 +6,12 @@ use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 
+use crate::client::PipelineClient;
+use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
+use crate::dlq::record_reader::RecordReader;
 use crate::dlq::replay::plan::ReplayPlan;
 use crate::dlq::replay::{BATCH_BYTES, ReplayMode, weight};
-use crate::dlq::{DlqClient, DlqError};
 use redrive_core::headers::name;
 use redrive_core::policy::OrderKey;
 use redrive_core::position::{Offset, OffsetRange, Partition, TopicName};
@@ -101,7 +103,7 @@ impl PlanReader {
     /// Up to `most` records with their payloads. Skips records deleted since planning.
     pub(super) fn take(
         &mut self,
-        client: &DlqClient,
+        client: &PipelineClient,
         most: u64,
     ) -> Result<Vec<DeadLetter>, DlqError> {
         if self.ready.is_empty() {
@@ -113,7 +115,7 @@ impl PlanReader {
                 break;
             };
             let whole = match self.kind {
-                ReplayMode::Replay => client.with_payload(letter)?,
+                ReplayMode::Replay => RecordReader::new(client).with_payload(letter)?,
                 ReplayMode::Edit | ReplayMode::Resend => Some(letter),
             };
             if let Some(letter) = whole {
@@ -156,7 +158,7 @@ impl PlanReader {
         letter
     }
 
-    fn read_ahead(&mut self, client: &DlqClient) -> Result<(), DlqError> {
+    fn read_ahead(&mut self, client: &PipelineClient) -> Result<(), DlqError> {
         let each = (READ_AHEAD / self.unread.len().max(1)).max(1);
         let range = |(partition, offsets): (&Partition, &VecDeque<Offset>)| {
             let last = offsets.get(each - 1).or(offsets.back())?;

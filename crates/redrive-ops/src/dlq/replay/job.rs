@@ -13,11 +13,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 
-use crate::audit::AuditAction;
+use crate::audit::{AuditAction, AuditLog};
+use crate::client::PipelineClient;
+use crate::dlq::DlqError;
 use crate::dlq::dead_letter::record;
 use crate::dlq::replay::results::ReplayResults;
 use crate::dlq::replay::{ReplaySpec, per_second};
-use crate::dlq::{DlqClient, DlqError};
 use redrive_core::control::RequestStatus;
 use redrive_core::position::{Offset, OffsetRange, Partition};
 use redrive_core::record::Record;
@@ -193,7 +194,17 @@ impl Job {
     }
 }
 
-impl DlqClient {
+/// Reads the replay jobs in the jobs topic, and writes commands for them.
+#[derive(Clone, Copy, Debug)]
+pub struct JobStore<'a> {
+    client: &'a PipelineClient,
+}
+
+impl<'a> JobStore<'a> {
+    pub const fn new(client: &'a PipelineClient) -> Self {
+        Self { client }
+    }
+
     /// The jobs of this pipeline as their processes last wrote them, the newest first.
     pub fn jobs(&self) -> Result<Vec<Job>, DlqError> {
         let table = self.table_with_warning()?;
@@ -202,8 +213,8 @@ impl DlqClient {
             .keys()
             .filter_map(|key| str::from_utf8(key.strip_prefix(b"job/")?).ok());
         let mut jobs: Vec<Job> = ids
-            .filter_map(|id| table.job(id, self.now()))
-            .filter(|job| job.pipeline == self.pipeline.name)
+            .filter_map(|id| table.job(id, self.client.now()))
+            .filter(|job| job.pipeline == self.client.pipeline.name)
             .collect();
         jobs.sort_by_key(|job| std::cmp::Reverse(job.started));
         Ok(jobs)
@@ -211,7 +222,7 @@ impl DlqClient {
 
     /// A job with its current results, or `None` if the id is unknown.
     pub fn job(&self, id: &ReplayId) -> Result<Option<Job>, DlqError> {
-        let Some(mut job) = self.job_on(&self.table_with_warning()?, id)? else {
+        let Some(mut job) = self.job_in(&self.table_with_warning()?, id)? else {
             return Ok(None);
         };
         // Receipts have the retention of cases. The counts in a job never expire.
@@ -219,11 +230,11 @@ impl DlqClient {
             let expected = job
                 .order
                 .options
-                .read(&self.pipeline)
+                .read(&self.client.pipeline)
                 .map(|rules| rules.expect)
                 .unwrap_or_default();
             job.note(
-                &ReplayResults::read(self, id, &job.receipts_from)?,
+                &ReplayResults::read(self.client, id, &job.receipts_from)?,
                 &expected,
             );
         }
@@ -255,20 +266,20 @@ impl DlqClient {
         };
         let mut table = self.table_with_warning()?;
         // An open transaction may hide the job.
-        if self.job_on(&table, id)?.is_none() {
-            self.logs.clear_hidden();
+        if self.job_in(&table, id)?.is_none() {
+            self.client.logs.clear_hidden();
             table = self.job_table()?;
         }
-        match self.job_on(&table, id)?.map(|job| job.state) {
+        match self.job_in(&table, id)?.map(|job| job.state) {
             None => {
-                return Err(self.refuse(
+                return Err(AuditLog::new(self.client).refuse(
                     &action,
                     &format!("there is no job `{id}`\nhint: redrive dlq jobs ls"),
                 ));
             }
             Some(JobState::Cancelled) if *steer == JobCommand::Cancel => {}
             Some(state) if state.has_ended() => {
-                return Err(self.refuse(
+                return Err(AuditLog::new(self.client).refuse(
                     &action,
                     &format!(
                         "job `{id}` is {}\nhint: start a new replay for the remaining records",
@@ -288,23 +299,27 @@ impl DlqClient {
         );
         table.take(command.2.clone());
         // Audit first, so that no command takes effect unaudited.
-        let producer = OpsProducer::plain(&self.topology.kafka, &self.pipeline)?;
-        producer.write(vec![self.audited(
+        let producer = OpsProducer::plain(&self.client.topology.kafka, &self.client.pipeline)?;
+        producer.write(vec![AuditLog::new(self.client).record(
             &action,
             RequestStatus::Obeyed,
             "",
             Value::Null,
         )])?;
         producer.write(vec![command])?;
-        Ok(table.job(id.as_str(), self.now()).unwrap_or_default())
+        Ok(table
+            .job(id.as_str(), self.client.now())
+            .unwrap_or_default())
     }
 
-    pub(super) fn job_on(&self, table: &JobTable, id: &ReplayId) -> Result<Option<Job>, DlqError> {
-        match table.job(id.as_str(), self.now()) {
-            Some(job) if job.pipeline != self.pipeline.name => Err(DlqError::Input(format!(
-                "job `{id}` belongs to pipeline `{}`\nhint: --pipeline {}",
-                job.pipeline, job.pipeline
-            ))),
+    pub(super) fn job_in(&self, table: &JobTable, id: &ReplayId) -> Result<Option<Job>, DlqError> {
+        match table.job(id.as_str(), self.client.now()) {
+            Some(job) if job.pipeline != self.client.pipeline.name => {
+                Err(DlqError::Input(format!(
+                    "job `{id}` belongs to pipeline `{}`\nhint: --pipeline {}",
+                    job.pipeline, job.pipeline
+                )))
+            }
             None if table.entries.contains_key(format!("job/{id}").as_bytes()) => {
                 Err(DlqError::Refused(format!(
                     "job `{id}` cannot be read: a newer redrive may have written it"
@@ -319,13 +334,13 @@ impl DlqClient {
         kind: &str,
         id: &ReplayId,
         value: &impl Serialize,
-    ) -> OutgoingRecord<'_> {
+    ) -> OutgoingRecord<'a> {
         let value = serde_json::to_vec(value).unwrap_or_default();
         (
-            &self.topology.jobs.name,
+            &self.client.topology.jobs.name,
             Partition(0),
             record(
-                self.now(),
+                self.client.now(),
                 Some(format!("{kind}/{id}").into()),
                 Some(value.into()),
                 Vec::new(),
@@ -337,19 +352,20 @@ impl DlqClient {
     pub(super) fn job_table(&self) -> Result<JobTable, DlqError> {
         self.read_table(
             &self
+                .client
                 .logs
-                .settled(&self.topology.jobs.name, &[Partition(0)])?,
+                .settled(&self.client.topology.jobs.name, &[Partition(0)])?,
         )
     }
 
     /// Reads without waiting for a transaction that a killed process left open.
     pub(super) fn table_without_waiting(&self) -> Result<JobTable, DlqError> {
-        self.read_table(&self.logs.bounds(&self.topology.jobs.name)?)
+        self.read_table(&self.client.logs.bounds(&self.client.topology.jobs.name)?)
     }
 
     /// Reads without waiting, and adds a warning if an open transaction hides records.
     fn table_with_warning(&self) -> Result<JobTable, DlqError> {
-        self.read_table(&self.logs.ranges(&self.topology.jobs.name)?)
+        self.read_table(&self.client.logs.ranges(&self.client.topology.jobs.name)?)
     }
 
     fn read_table(&self, ranges: &[OffsetRange]) -> Result<JobTable, DlqError> {
@@ -357,7 +373,7 @@ impl DlqClient {
             next: ranges.first().map(|range| range.to),
             ..JobTable::default()
         };
-        self.logs.read(ranges, |_, record| {
+        self.client.logs.read(ranges, |_, record| {
             table.take(record);
             ControlFlow::Continue(())
         })?;

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
+use crate::client::PipelineClient;
+use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::replay::ReplayMode;
-use crate::dlq::{DlqClient, DlqError};
 use redrive_core::cdc::has_unavailable_column;
 use redrive_core::guard::{KeyHash, KeyHasher};
 use redrive_core::policy::{Equal, Guard, OrderKey, OrderPolicy};
@@ -63,7 +64,7 @@ pub(super) enum Prediction {
 }
 
 impl Unranked {
-    pub(super) fn new(client: &DlqClient, mode: ReplayMode) -> Self {
+    pub(super) fn new(client: &PipelineClient, mode: ReplayMode) -> Self {
         let are_dead_letters = mode != ReplayMode::Resend;
         let options = &client.topology.settings(&client.pipeline).engine;
         Self {
@@ -91,7 +92,7 @@ impl Unranked {
     /// Reads the source to its end. Returns the predictions by index in the plan.
     pub(super) fn predict(
         &self,
-        client: &DlqClient,
+        client: &PipelineClient,
     ) -> Result<BTreeMap<usize, Prediction>, DlqError> {
         let (source, order) = (&client.pipeline.source, &client.pipeline.policy.order);
         let keys: BTreeSet<_> = self.records.iter().map(|record| record.key).collect();
@@ -134,7 +135,7 @@ impl Unranked {
     }
 
     /// The records, and everything in any partition that can be later than one of them.
-    fn ranges(&self, client: &DlqClient) -> Result<Vec<OffsetRange>, DlqError> {
+    fn ranges(&self, client: &PipelineClient) -> Result<Vec<OffsetRange>, DlqError> {
         let Some(oldest) = self.records.iter().map(|it| it.own.timestamp).min() else {
             return Ok(Vec::new());
         };

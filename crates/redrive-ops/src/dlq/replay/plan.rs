@@ -7,16 +7,18 @@ use std::ops::ControlFlow;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::client::PipelineClient;
+use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::digest::Digest;
 use crate::dlq::filter::{AWAITING, Filter, FilterArgs};
 use crate::dlq::payload_ref::PayloadRefChecker;
+use crate::dlq::record_reader::RecordReader;
 use crate::dlq::replay::job::Job;
 use crate::dlq::replay::overwrite::{self, Prediction, Unranked};
 use crate::dlq::replay::{ParsedOptions, ReplayMode, ReplaySpec};
-use crate::dlq::select::DlqSource;
+use crate::dlq::select::{CaseReader, DlqSource};
 use crate::dlq::versions::{OffsetOrder, Versions};
-use crate::dlq::{DlqClient, DlqError};
 use redrive_core::case::{Case, State};
 use redrive_core::class::{Class, Reason};
 use redrive_core::forecast::approximate;
@@ -130,7 +132,7 @@ struct Candidate {
 }
 
 struct Planner<'a> {
-    client: &'a DlqClient,
+    client: &'a PipelineClient,
     order: &'a ReplaySpec,
     by: &'a str,
     now: Timestamp,
@@ -149,11 +151,21 @@ struct Planner<'a> {
     preview: Preview,
 }
 
-impl DlqClient {
+/// Plans replays and starts their jobs.
+#[derive(Clone, Copy, Debug)]
+pub struct Replayer<'a> {
+    pub(super) client: &'a PipelineClient,
+}
+
+impl<'a> Replayer<'a> {
+    pub const fn new(client: &'a PipelineClient) -> Self {
+        Self { client }
+    }
+
     /// Plans a replay for the operator `by`.
     pub fn plan(&self, order: &ReplaySpec, by: &str) -> Result<ReplayPlan, DlqError> {
         check(order)?;
-        let mask = &self.pipeline.policy.dead_letters.mask;
+        let mask = &self.client.pipeline.policy.dead_letters.mask;
         if let Some((name, _)) = order
             .filter
             .header
@@ -165,7 +177,7 @@ impl DlqClient {
                 "header `{name}` is masked, and the job would store its value in the filter\nhint: run `redrive dlq ls` with that filter, then pass the case ids"
             )));
         }
-        self.plan_in(order, by, self.now(), None)
+        self.plan_in(order, by, self.client.now(), None)
     }
 
     /// Plans as of `at`. A `resumed` job is planned only in its remaining ranges.
@@ -177,44 +189,46 @@ impl DlqClient {
         resumed: Option<&Job>,
     ) -> Result<ReplayPlan, DlqError> {
         let (rules, mut filter) = (
-            order.options.read(&self.pipeline)?,
+            order.options.read(&self.client.pipeline)?,
             order.filter.read(AWAITING, at)?,
         );
         filter.exact_reason = resumed.is_some_and(|job| !job.matches_last_failure);
         let left = resumed.map(Job::ranges);
         let mut planner = Planner {
-            client: self,
+            client: self.client,
             order,
             by,
             now: at,
             is_resumed: left.is_some(),
             dead: BTreeSet::new(),
             failed: Ok(()),
-            versions: self.versions()?,
-            referred: PayloadRefChecker::new(self),
+            versions: Versions::read(self.client)?,
+            referred: PayloadRefChecker::new(self.client),
             committed: None,
             groups: BTreeMap::new(),
             candidates: Vec::new(),
-            unranked: Unranked::new(self, order.kind),
+            unranked: Unranked::new(self.client, order.kind),
             has_unknown_keys: false,
             preview: Preview::default(),
         };
         if order.kind != ReplayMode::Resend {
-            let ranges =
-                left.map_or_else(|| self.candidate_ranges(&DlqSource::Own, &filter), Ok)?;
-            self.scan_in(&DlqSource::Own, ranges, &filter, |letter| {
+            let ranges = left.map_or_else(
+                || CaseReader::new(self.client).candidate_ranges(&DlqSource::Own, &filter),
+                Ok,
+            )?;
+            CaseReader::new(self.client).scan_in(&DlqSource::Own, ranges, &filter, |letter| {
                 planner.take(letter)
             })?;
-            return planner.finish(&rules, at, &self.pipeline.dead_letter.name);
+            return planner.finish(&rules, at, &self.client.pipeline.dead_letter.name);
         }
         let (topic, source) = (
-            &self.pipeline.source,
-            self.logs.ranges(&self.pipeline.source)?,
+            &self.client.pipeline.source,
+            self.client.logs.ranges(&self.client.pipeline.source)?,
         );
         // Read this first, so that the scan below finds the dead letter of every committed record.
         let partitions: Vec<_> = source.iter().map(|range| range.partition).collect();
-        let lane = self.pipeline.policy.word(Lane::Source);
-        planner.committed = Some(self.logs.progress(&lane, topic, &partitions)?);
+        let lane = self.client.pipeline.policy.word(Lane::Source);
+        planner.committed = Some(self.client.logs.progress(&lane, topic, &partitions)?);
         // Resending a dead-lettered record would leave its case open, and a later replay would run
         // it again.
         let of_source = FilterArgs {
@@ -222,7 +236,7 @@ impl DlqClient {
             ..FilterArgs::default()
         }
         .read(&State::ALL, at)?;
-        self.scan(
+        CaseReader::new(self.client).scan(
             &DlqSource::Own,
             &of_source,
             |DeadLetter { id, case, .. }| {
@@ -234,11 +248,11 @@ impl DlqClient {
         )?;
         let ranges = match left {
             Some(left) => left,
-            None => self.of_source(&filter, source, &mut planner.preview.refusal)?,
+            None => self.source_ranges(&filter, source, &mut planner.preview.refusal)?,
         };
-        self.logs.read(&ranges, |partition, record| {
+        self.client.logs.read(&ranges, |partition, record| {
             let letter = DeadLetter::outside(topic, partition, record);
-            if self.matches_record(&filter, &letter) {
+            if RecordReader::new(self.client).matches_record(&filter, &letter) {
                 planner.take(letter)
             } else {
                 ControlFlow::Continue(())
@@ -249,7 +263,7 @@ impl DlqClient {
 
     /// The source ranges that a filter selects. Sets `refusal` if retention has deleted a part of
     /// them.
-    fn of_source(
+    fn source_ranges(
         &self,
         filter: &Filter,
         mut ranges: Vec<OffsetRange>,
@@ -267,10 +281,12 @@ impl DlqClient {
             )
         };
         let origin = filter.origin.as_ref();
-        if let Some(other) = origin.filter(|origin| origin.topic != self.pipeline.source.as_str()) {
+        if let Some(other) =
+            origin.filter(|origin| origin.topic != self.client.pipeline.source.as_str())
+        {
             return Err(DlqError::Input(format!(
                 "`{}` is not the source, which is `{}`",
-                other.topic, self.pipeline.source
+                other.topic, self.client.pipeline.source
             )));
         }
         ranges.retain(|range| {
@@ -279,7 +295,7 @@ impl DlqClient {
                 .is_none_or(|partition| partition == range.partition)
         });
         let mut later = match filter.since {
-            Some(since) => self.logs.since(ranges.clone(), |_| since)?,
+            Some(since) => self.client.logs.since(ranges.clone(), |_| since)?,
             None => ranges.clone(),
         };
         for (kept, range) in ranges.iter().zip(&mut later) {

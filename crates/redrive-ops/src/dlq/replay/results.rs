@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use crate::dlq::select::DlqSource;
-use crate::dlq::{DlqClient, DlqError};
+use crate::client::PipelineClient;
+use crate::dlq::DlqError;
+use crate::dlq::select::{CaseReader, DlqSource};
 use redrive_core::case::Receipt;
 use redrive_core::position::{Offset, Partition, TopicName};
 use redrive_core::record::Record;
@@ -36,21 +37,14 @@ pub(crate) struct ReplayResults {
     followed: Option<(RangeReader, TopicName)>,
 }
 
-impl DlqClient {
-    /// The end offsets of the cases topic, by task. Receipts for records sent later begin there.
-    pub(crate) fn case_ends(&self) -> Result<Vec<i64>, DlqError> {
-        Ok(self
-            .case_ranges(&DlqSource::Own)?
-            .iter()
-            .map(|range| range.to.0)
-            .collect())
-    }
-}
-
 impl ReplayResults {
-    /// Reads the existing receipts from these [offsets](Office::case_ends) on.
-    pub(super) fn read(client: &DlqClient, id: &ReplayId, from: &[i64]) -> Result<Self, DlqError> {
-        let mut ranges = client.case_ranges(&DlqSource::Own)?;
+    /// Reads the existing receipts from these [offsets](CaseReader::case_ends) on.
+    pub(super) fn read(
+        client: &PipelineClient,
+        id: &ReplayId,
+        from: &[i64],
+    ) -> Result<Self, DlqError> {
+        let mut ranges = CaseReader::new(client).case_ranges(&DlqSource::Own)?;
         ranges
             .iter_mut()
             .zip(from)
@@ -65,7 +59,7 @@ impl ReplayResults {
 
     /// Starts following receipts from these offsets. [`Self::poll_receipts`] reads them.
     pub(crate) fn follow(
-        client: &DlqClient,
+        client: &PipelineClient,
         id: &ReplayId,
         from: &[i64],
         failures_in_100: Option<usize>,

@@ -5,15 +5,19 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::audit::AuditAction;
+use crate::audit::{AuditAction, AuditLog};
+use crate::client::PipelineClient;
+use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::replay::feed::PlanReader;
-use crate::dlq::replay::job::{HEARTBEAT_INTERVAL, Job, JobState, JobTable};
-use crate::dlq::replay::plan::{CHANGED, EVIDENCE_LOST};
+use crate::dlq::replay::job::{HEARTBEAT_INTERVAL, Job, JobState, JobStore, JobTable};
+use crate::dlq::replay::plan::{CHANGED, EVIDENCE_LOST, Replayer};
 use crate::dlq::replay::results::{MAX_LISTED, ReplayResults};
 use crate::dlq::replay::throttle::Throttle;
-use crate::dlq::replay::{ParsedOptions, ReplayMode, ReplayOptions, ReplaySpec, copy};
-use crate::dlq::{DlqClient, DlqError};
+use crate::dlq::replay::{
+    ParsedOptions, ReplayMode, ReplayOptions, ReplaySpec, copy, transactional_id,
+};
+use crate::dlq::select::CaseReader;
 use redrive_core::control::RequestStatus;
 use redrive_core::position::{Offset, Partition};
 use redrive_core::replay::{ReplayId, ReplayResult};
@@ -32,7 +36,7 @@ const REFUSED: &str = "refused";
 /// Runs a job. Only one process does so at a time.
 #[derive(Debug)]
 pub struct Runner<'a> {
-    client: &'a DlqClient,
+    client: &'a PipelineClient,
     actor: Actor,
     id: ReplayId,
     job: Job,
@@ -49,7 +53,7 @@ pub struct Runner<'a> {
     transaction_size: u64,
 }
 
-impl DlqClient {
+impl<'a> Replayer<'a> {
     /// Starts a job, or resumes the one with this id and fences its previous process. Sends no
     /// copies yet.
     pub fn begin(
@@ -57,28 +61,29 @@ impl DlqClient {
         id: &ReplayId,
         order: &ReplaySpec,
         actor: &Actor,
-    ) -> Result<Runner<'_>, DlqError> {
+    ) -> Result<Runner<'a>, DlqError> {
         let mut action = AuditAction {
             actor,
             what: format!("{} {id}", order.kind.as_str()),
             filter: order.filter.words(),
         };
-        order.options.read(&self.pipeline)?;
+        order.options.read(&self.client.pipeline)?;
+        let jobs = JobStore::new(self.client);
         // An invalid command must not fence a running job.
-        let found = self.job_on(&self.table_without_waiting()?, id)?;
+        let found = jobs.job_in(&jobs.table_without_waiting()?, id)?;
         if let Some(why) = refusal(id, found.as_ref(), order, actor) {
-            return Err(self.refuse(&action, &why));
+            return Err(AuditLog::new(self.client).refuse(&action, &why));
         }
         // Initialise the producer first. Only then is the progress of the previous process final.
         let producer = OpsProducer::transactional(
-            &self.topology.kafka,
-            &self.pipeline,
-            self.transactional_id(id),
+            &self.client.topology.kafka,
+            &self.client.pipeline,
+            transactional_id(&self.client.topology, id),
         )?;
-        let table = self.job_table()?;
-        let found = self.job_on(&table, id)?;
+        let table = jobs.job_table()?;
+        let found = jobs.job_in(&table, id)?;
         if let Some(why) = refusal(id, found.as_ref(), order, actor) {
-            return Err(self.refuse(&action, &why));
+            return Err(AuditLog::new(self.client).refuse(&action, &why));
         }
         let (job, feed) = match found {
             None => self.new_job(id, order, &action)?,
@@ -95,24 +100,25 @@ impl DlqClient {
                 (job, feed)
             }
         };
-        if let Some(error) = self.key_error.borrow().as_ref() {
+        if let Some(error) = self.client.read_warnings.key_error() {
             return Err(DlqError::Refused(format!(
                 "`--key` or `--tenant` cannot be matched, so the replay would miss records: {error}\nhint: try again when that is fixed"
             )));
         }
         let (rules, commands) = (
-            job.order.options.read(&self.pipeline)?,
-            self.reader(Isolation::Uncommitted)?,
+            job.order.options.read(&self.client.pipeline)?,
+            self.client.reader(Isolation::Uncommitted)?,
         );
         commands.follow(
-            &self.topology.jobs.name,
+            &self.client.topology.jobs.name,
             [(Partition(0), table.next.unwrap_or(Offset(0)))].into_iter(),
         )?;
-        let results = ReplayResults::follow(self, id, &job.receipts_from, rules.failures_in_100)?;
-        let (actor, id, written) = (actor.clone(), id.clone(), (self.clocks)().mono);
+        let results =
+            ReplayResults::follow(self.client, id, &job.receipts_from, rules.failures_in_100)?;
+        let (actor, id, written) = (actor.clone(), id.clone(), self.client.monotonic());
         let transaction_size = u64::MAX;
         let mut runner = Runner {
-            client: self,
+            client: self.client,
             actor,
             id,
             job,
@@ -126,7 +132,7 @@ impl DlqClient {
             transaction_size,
         };
         runner.table.apply_commands(&mut runner.job);
-        runner.write(vec![self.audited(
+        runner.write(vec![AuditLog::new(self.client).record(
             &action,
             RequestStatus::Obeyed,
             "",
@@ -142,13 +148,13 @@ impl DlqClient {
         action: &AuditAction<'_>,
     ) -> Result<(Job, PlanReader), DlqError> {
         let plan = self.plan(order, &action.actor.by)?;
-        self.check_digest(action, order.digest.as_ref(), &plan.digest())?;
+        AuditLog::new(self.client).check_digest(action, order.digest.as_ref(), &plan.digest())?;
         if let Some(why) = &plan.preview.refusal {
-            return Err(self.refuse(action, why));
+            return Err(AuditLog::new(self.client).refuse(action, why));
         }
         let job = Job {
             id: id.to_string(),
-            pipeline: self.pipeline.name.clone(),
+            pipeline: self.client.pipeline.name.clone(),
             by: action.actor.by.clone(),
             ticket: action.actor.ticket.clone(),
             order: order.clone(),
@@ -161,7 +167,7 @@ impl DlqClient {
                 .map(|(why, count)| ((*why).to_owned(), *count))
                 .collect(),
             rate: plan.preview.rate,
-            receipts_from: self.case_ends()?,
+            receipts_from: CaseReader::new(self.client).case_ends()?,
             matches_last_failure: true,
             ..Job::default()
         };
@@ -380,7 +386,7 @@ impl<'a> Runner<'a> {
             .into_iter()
             .chain(self.job.why.clone())
             .chain(self.job.differences.clone());
-        let line = self.client.audited(
+        let line = AuditLog::new(self.client).record(
             &action,
             RequestStatus::Obeyed,
             &words.collect::<Vec<_>>().join("; "),
@@ -411,7 +417,7 @@ impl<'a> Runner<'a> {
         };
         self.job.sent_ahead = self.feed.sent_ahead(&left);
         self.job.left = left.iter().map(ToString::to_string).collect();
-        self.client.entry("job", &self.id, &self.job)
+        JobStore::new(self.client).entry("job", &self.id, &self.job)
     }
 
     fn counts(&self) -> Value {
@@ -427,6 +433,6 @@ impl<'a> Runner<'a> {
     }
 
     fn now(&self) -> Monotonic {
-        (self.client.clocks)().mono
+        self.client.monotonic()
     }
 }

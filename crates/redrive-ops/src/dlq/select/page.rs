@@ -10,10 +10,13 @@ use std::fmt;
 use std::ops::ControlFlow;
 
 use super::{CaseChanges, DlqSource, length};
+use crate::client::PipelineClient;
+use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::Filter;
 use crate::dlq::payload_ref::PayloadRefChecker;
-use crate::dlq::{DlqClient, DlqError};
+use crate::dlq::record_reader::RecordReader;
+use crate::dlq::select::CaseReader;
 use redrive_core::position::{Offset, OffsetRange, Partition};
 use redrive_core::time::Timestamp;
 
@@ -40,7 +43,7 @@ pub struct Cursor(Timestamp, Offset, Partition);
 
 /// The search for one page.
 struct Search<'a> {
-    client: &'a DlqClient,
+    client: &'a PipelineClient,
     dlq_source: &'a DlqSource,
     filter: &'a Filter,
     rows: usize,
@@ -56,7 +59,7 @@ struct Search<'a> {
     referred: PayloadRefChecker<'a>,
 }
 
-impl DlqClient {
+impl CaseReader<'_> {
     /// The newest `rows` dead letters that match, of those that are listed `after` a cursor.
     pub fn newest(
         &self,
@@ -67,7 +70,7 @@ impl DlqClient {
     ) -> Result<Page, DlqError> {
         let mut left = self.candidate_ranges(dlq_source, filter)?;
         let mut search = Search {
-            client: self,
+            client: self.client,
             dlq_source,
             filter,
             rows,
@@ -77,7 +80,7 @@ impl DlqClient {
             changed: CaseChanges::default(),
             cases_left: self.case_ranges(dlq_source)?,
             cases_since: BTreeMap::new(),
-            referred: PayloadRefChecker::new(self),
+            referred: PayloadRefChecker::new(self.client),
         };
         let mut windows = Windows::new(rows);
         loop {
@@ -125,11 +128,11 @@ impl Search<'_> {
     /// many, and leaves the unread rest in `window`.
     fn read_letters(&mut self, window: &mut Vec<OffsetRange>) -> Result<Vec<DeadLetter>, DlqError> {
         let (mut waiting, mut next) = (Vec::new(), BTreeMap::new());
-        self.client.letters(self.dlq_source, window, |letter| {
+        CaseReader::new(self.client).letters(self.dlq_source, window, |letter| {
             next.insert(letter.place.partition, letter.place.offset.next());
             keep_oldest(&mut self.reached, &letter);
             if self.after.is_none_or(|after| Cursor::of(&letter) < after)
-                && self.client.matches_record(self.filter, &letter)
+                && RecordReader::new(self.client).matches_record(self.filter, &letter)
             {
                 if self.knows_case(&letter) {
                     self.add(letter);
@@ -180,8 +183,7 @@ impl Search<'_> {
                 .copied()
                 .unwrap_or(Timestamp::from_millis(0))
         })?;
-        self.client
-            .steps(&wanted, |task, step| self.changed.take(task, &step))?;
+        CaseReader::new(self.client).steps(&wanted, |task, step| self.changed.take(task, &step))?;
         for (left, read) in left.into_iter().zip(wanted) {
             left.to = read.from;
         }
@@ -191,13 +193,15 @@ impl Search<'_> {
 
     /// Adds a dead letter to the page if its case matches.
     fn add(&mut self, letter: DeadLetter) {
-        self.page.letters.extend(self.client.with_matching_case(
-            self.dlq_source,
-            &self.changed,
-            letter,
-            self.filter,
-            &mut self.referred,
-        ));
+        self.page
+            .letters
+            .extend(CaseReader::new(self.client).with_matching_case(
+                self.dlq_source,
+                &self.changed,
+                letter,
+                self.filter,
+                &mut self.referred,
+            ));
         if self.page.letters.len() / 2 > self.rows {
             self.page.trim(self.rows);
         }

@@ -8,11 +8,12 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use utoipa::ToSchema;
 
-use crate::audit::AuditAction;
+use crate::audit::{AuditAction, AuditLog};
+use crate::client::PipelineClient;
+use crate::dlq::DlqError;
 use crate::dlq::filter::FilterArgs;
-use crate::dlq::select::DlqSource;
+use crate::dlq::select::{CaseReader, DlqSource};
 use crate::dlq::view::Redaction;
-use crate::dlq::{DlqClient, DlqError};
 use crate::http::operations::executor::Executor;
 use crate::http::operations::response::{ApiError, ErrorCode};
 use crate::http::operations::roles::Permission;
@@ -57,7 +58,7 @@ impl Request for EmptyRequest {}
 /// One operation in progress, for a caller whose role permits it.
 pub(super) struct Context<'a> {
     pub(super) executor: &'a Executor,
-    pub(super) client: &'a DlqClient,
+    pub(super) client: &'a PipelineClient,
     pub(super) scan: &'a Scan,
     pub(super) role: Role,
     pub(super) action: AuditAction<'a>,
@@ -75,7 +76,7 @@ impl Context<'_> {
         let why = format!(
             "{action} requires the role `{least}`, and `{by}` is `{has}`\nhint: roles are given in `http.tokens-file`"
         );
-        let audited = self.client.refuse(&self.action, &why);
+        let audited = AuditLog::new(self.client).refuse(&self.action, &why);
         Err(ApiError::new(ErrorCode::Forbidden, audited.to_string()))
     }
 
@@ -85,15 +86,17 @@ impl Context<'_> {
 
     /// Completes the case ids of a filter.
     fn terms(&self, filter: &FilterArgs) -> Result<FilterArgs, DlqError> {
-        self.client.with_case_numbers(&DlqSource::Own, filter)
+        CaseReader::new(self.client).with_case_numbers(&DlqSource::Own, filter)
     }
 
     /// Audits access to unmasked data before it is returned.
     fn audit_unmasking(&self, redaction: Redaction, shown: usize) -> Result<(), DlqError> {
         match redaction {
-            Redaction::Plain => {
-                (self.client).audit(&self.action, "unmasked", json!({ "shown": shown }))
-            }
+            Redaction::Plain => AuditLog::new(self.client).write(
+                &self.action,
+                "unmasked",
+                json!({ "shown": shown }),
+            ),
             Redaction::Hidden | Redaction::Masked => Ok(()),
         }
     }

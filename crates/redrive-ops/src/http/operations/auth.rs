@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use axum::http::{HeaderMap, HeaderValue, Method};
 
-use crate::dlq::Clocks;
+use crate::client::Clocks;
 use crate::http::operations::response::{ApiError, ErrorCode};
 use crate::http::operations::tokens::{Role, TokensFile, User};
 

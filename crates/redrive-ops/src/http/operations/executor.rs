@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::audit::AuditAction;
-use crate::dlq::{Clocks, DlqClient, DlqError};
+use crate::audit::{AuditAction, AuditLog};
+use crate::client::{Clocks, PipelineClient};
+use crate::dlq::DlqError;
 use crate::http::operations::api::Context;
 use crate::http::operations::replays::Replays;
 use crate::http::operations::response::{ApiError, ApiResponse, ErrorCode};
@@ -58,7 +59,7 @@ pub(super) struct Executor {
 #[derive(Debug)]
 pub(super) struct ClientPool {
     pipeline: Pipeline,
-    idle: Mutex<Vec<DlqClient>>,
+    idle: Mutex<Vec<PipelineClient>>,
 }
 
 /// The operation that a method and a path select.
@@ -188,7 +189,7 @@ impl Executor {
                 by: UNAUTHENTICATED.to_owned(),
                 ticket: None,
             };
-            Ok(client
+            Ok(AuditLog::new(client)
                 .refuse(
                     &AuditAction {
                         actor: &actor,
@@ -216,7 +217,7 @@ impl Executor {
         self: &Arc<Self>,
         permit: Option<OwnedSemaphorePermit>,
         pool: Arc<ClientPool>,
-        work: impl FnOnce(&Self, &DlqClient) -> Result<T, ApiError> + Send + 'static,
+        work: impl FnOnce(&Self, &PipelineClient) -> Result<T, ApiError> + Send + 'static,
     ) -> Result<T, ApiError> {
         let executor = Arc::clone(self);
         run_blocking(move || {
@@ -236,8 +237,8 @@ impl Executor {
         .await
     }
 
-    pub(super) fn open(&self, pipeline: &Pipeline) -> Result<DlqClient, DlqError> {
-        DlqClient::open(&self.topology, pipeline, Arc::clone(&self.clocks))
+    pub(super) fn open(&self, pipeline: &Pipeline) -> Result<PipelineClient, DlqError> {
+        PipelineClient::open(&self.topology, pipeline, Arc::clone(&self.clocks))
     }
 
     fn may_audit_unauthenticated(&self) -> bool {

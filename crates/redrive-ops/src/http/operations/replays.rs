@@ -6,9 +6,11 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
+use crate::client::PipelineClient;
+use crate::dlq::DlqError;
 use crate::dlq::replay::ReplaySpec;
 use crate::dlq::replay::job::{Job, JobState};
-use crate::dlq::{DlqClient, DlqError};
+use crate::dlq::replay::plan::Replayer;
 use redrive_core::replay::ReplayId;
 use redrive_kafka::ops::control_client::Actor;
 use redrive_telemetry::event::AdminEvent;
@@ -39,7 +41,7 @@ impl Replays {
     /// attempted, and is not audited yet.
     pub(super) fn start(
         &self,
-        client: DlqClient,
+        client: PipelineClient,
         id: ReplayId,
         order: ReplaySpec,
         actor: Actor,
@@ -49,7 +51,7 @@ impl Replays {
         })?;
         let (sender, started) = crossbeam_channel::bounded(1);
         let work = move || {
-            let runner = match client.begin(&id, &order, &actor) {
+            let runner = match Replayer::new(&client).begin(&id, &order, &actor) {
                 Ok(runner) => runner,
                 Err(error) => return drop(sender.send(Err(error))),
             };

@@ -7,12 +7,14 @@ use utoipa::ToSchema;
 
 use super::outcomes::{Outcomes, preview_or_outcomes};
 use super::{Context, MAX_LISTED, Request};
-use crate::dlq::change::{LaterVersions, digest};
+use crate::audit::AuditLog;
+use crate::dlq::change::{LaterVersions, digest, prepare_changes};
 use crate::dlq::digest::Digest;
 use crate::dlq::filter::FilterArgs;
 use crate::http::operations::response::ApiError;
 use crate::http::operations::roles::Permission;
 use crate::http::operations::tokens::Role;
+use crate::request::RequestSender;
 use redrive_core::case::{Change, State};
 use redrive_topology::duration;
 
@@ -163,8 +165,14 @@ impl ChangeRequest {
             &context.action,
             context.terms(&self.filter)?,
         );
-        let mut requests =
-            client.prepare_changes(&terms, change, (self.claim_version, later), action.actor)?;
+        let mut requests = prepare_changes(
+            client,
+            &terms,
+            change,
+            self.claim_version,
+            later,
+            action.actor,
+        )?;
         if !self.yes {
             requests.sort_by_key(|it| it.obstacle.is_none());
             let cases = requests.iter().take(MAX_LISTED).map(|it| PreviewedCase {
@@ -178,11 +186,11 @@ impl ChangeRequest {
                 digest: digest(&requests),
             }));
         }
-        client.check_digest(action, self.digest.as_ref(), &digest(&requests))?;
+        AuditLog::new(client).check_digest(action, self.digest.as_ref(), &digest(&requests))?;
         // The preview listed these as refused, and a claim can expire before the worker reads the
         // request.
         requests.retain(|it| self.digest.is_none() || it.obstacle.is_none());
-        let responses = client.ask(action, &requests, |_| ())?;
+        let responses = RequestSender::new(client).ask(action, &requests, |_| ())?;
         Ok(ChangeReply::Sent(Outcomes::of(responses)))
     }
 }

@@ -9,7 +9,8 @@ use super::{Context, DEFAULT_ROWS, MAX_LISTED, Request, rows};
 use crate::dlq::details::CaseDetails;
 use crate::dlq::filter::{AWAITING, Filter, FilterArgs};
 use crate::dlq::group::{Group, GroupKind, Groups};
-use crate::dlq::select::{Cursor, DlqSource};
+use crate::dlq::record_reader::RecordReader;
+use crate::dlq::select::{CaseReader, Cursor, DlqSource};
 use crate::dlq::view::{DeadLetterView, Redaction};
 use crate::http::operations::response::{ApiError, Reply};
 use crate::http::operations::roles::{self, Permission};
@@ -104,10 +105,10 @@ pub(in crate::http::operations) fn list(
     };
     let after = request.after.as_ref().map(cursor).transpose()?;
     let filter = parse(&request.filter, context)?;
-    let page = client.newest(&DlqSource::Own, &filter, rows, after)?;
+    let page = CaseReader::new(client).newest(&DlqSource::Own, &filter, rows, after)?;
     // Finding these reads all cases, so do it only on request.
     let lost = if filter.names_evidence_lost() && after.is_none() {
-        client.without_evidence(&filter)?
+        CaseReader::new(client).without_evidence(&filter)?
     } else {
         Vec::new()
     };
@@ -115,7 +116,11 @@ pub(in crate::http::operations) fn list(
     context.audit_unmasking(redaction, page.letters.len())?;
     let unlisted = u64::try_from(lost.len().saturating_sub(rows)).unwrap_or(u64::MAX);
     Ok(DeadLetterPage {
-        letters: (page.letters.iter().map(|it| client.line(it, redaction))).collect(),
+        letters: (page
+            .letters
+            .iter()
+            .map(|it| RecordReader::new(client).view(it, redaction)))
+        .collect(),
         without_evidence: (lost.iter().take(rows).map(|(_, id, _)| id.to_string())).collect(),
         more: page.more.saturating_add(unlisted),
         unread: page.unread,
@@ -128,7 +133,7 @@ pub(in crate::http::operations) fn groups(
     context: &Context<'_>,
 ) -> Result<Groups, ApiError> {
     let filter = parse(&request.filter, context)?;
-    let mut groups = context.client.groups(&DlqSource::Own, &filter)?;
+    let mut groups = CaseReader::new(context.client).groups(&DlqSource::Own, &filter)?;
     for of_kind in groups.by.values_mut() {
         of_kind.truncate(MAX_LISTED);
     }
@@ -141,10 +146,10 @@ pub(in crate::http::operations) fn select(
 ) -> Result<Selection, ApiError> {
     let (client, pinned) = (context.client, parse(&request.filter, context)?.pinned());
     let filter = pinned.read(AWAITING, client.now())?;
-    let mut groups = client.groups(&DlqSource::Own, &filter)?;
+    let mut groups = CaseReader::new(client).groups(&DlqSource::Own, &filter)?;
     let by_detail = groups.by.remove(GroupKind::Detail.as_str());
-    let page = client.newest(&DlqSource::Own, &filter, DEFAULT_ROWS, None)?;
-    let line = |letter| client.line(letter, Redaction::Hidden);
+    let page = CaseReader::new(client).newest(&DlqSource::Own, &filter, DEFAULT_ROWS, None)?;
+    let line = |letter| RecordReader::new(client).view(letter, Redaction::Hidden);
     Ok(Selection {
         filter: pinned,
         total: groups.total,
@@ -160,8 +165,8 @@ pub(in crate::http::operations) fn export(
     let (client, filter) = (context.client, parse(&request.filter, context)?);
     let (mut export, redaction) = (Export::default(), redaction(request.values, request.unmask));
     let is_too_large = |export: &Export| export.ndjson.len() > EXPORT_MIB << 20;
-    client.scan(&DlqSource::Own, &filter, |letter| {
-        let line = client.line(&letter, redaction);
+    CaseReader::new(client).scan(&DlqSource::Own, &filter, |letter| {
+        let line = RecordReader::new(client).view(&letter, redaction);
         export.exported += 1;
         export.partial += usize::from(!line.is_whole());
         export.ndjson += &invisible::escape(&serde_json::to_string(&line).unwrap_or_default());
@@ -186,7 +191,8 @@ pub(in crate::http::operations) fn show(
     context: &Context<'_>,
 ) -> Result<CaseDetails, ApiError> {
     let redaction = redaction(request.values, request.unmask);
-    let details = (context.client).case_details(&DlqSource::Own, &request.case, redaction)?;
+    let details =
+        CaseReader::new(context.client).case_details(&DlqSource::Own, &request.case, redaction)?;
     context.audit_unmasking(redaction, 1)?;
     Ok(details)
 }

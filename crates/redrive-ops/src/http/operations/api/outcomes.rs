@@ -7,8 +7,8 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::MAX_LISTED;
-use crate::dlq::change::{RequestOutcome, tally};
 use crate::http::operations::response::ErrorCode;
+use crate::request::{RequestOutcome, tally};
 use redrive_core::control::RequestStatus;
 use redrive_kafka::ops::control_client::{NOT_SENT, Responses};
 

@@ -5,11 +5,12 @@ use utoipa::ToSchema;
 
 use super::outcomes::{Outcomes, by_task, preview_or_outcomes};
 use super::{Context, Request};
+use crate::audit::AuditLog;
 use crate::control::{self, TOO_FEW_PARTITIONS};
-use crate::dlq::change::RequestOutcome;
 use crate::dlq::digest::Digest;
 use crate::http::operations::response::ApiError;
 use crate::lag::report::{LossReport, PipelineLag};
+use crate::request::RequestOutcome;
 use redrive_core::control::Command;
 use redrive_kafka::ops::control_client::{ControlClient, NOT_SENT};
 
@@ -71,7 +72,11 @@ pub(in crate::http::operations) fn acknowledge(
 ) -> Result<AcknowledgeReply, ApiError> {
     let (client, action, lag) = (context.client, &context.action, latest_report(context)?);
     match control::check_losses_are_known(&lag) {
-        Err(error) if request.yes => return Err(client.refuse(action, &error.to_string()).into()),
+        Err(error) if request.yes => {
+            return Err(AuditLog::new(client)
+                .refuse(action, &error.to_string())
+                .into());
+        }
         known => known?,
     }
     let losses = lag.losses;
@@ -81,9 +86,9 @@ pub(in crate::http::operations) fn acknowledge(
     if !request.yes {
         return Ok(AcknowledgeReply::Preview(LossPreview { losses, digest }));
     }
-    client.check_digest(action, request.digest.as_ref(), &digest)?;
+    AuditLog::new(client).check_digest(action, request.digest.as_ref(), &digest)?;
     if losses.is_empty() {
-        return Err(client
+        return Err(AuditLog::new(client)
             .refuse(action, "there is no loss to acknowledge")
             .into());
     }
@@ -98,8 +103,8 @@ pub(in crate::http::operations) fn acknowledge(
 impl PauseRequest {
     fn run(self, command: &Command, context: &Context<'_>) -> Result<PauseReply, ApiError> {
         let (client, actor) = (context.client, context.action.actor);
-        let pipeline = (client.topology(), client.pipeline());
-        let tenant = control::tenant_of(pipeline, self.tenant.as_deref())?;
+        let (topology, pipeline) = (client.topology(), client.pipeline());
+        let tenant = control::tenant_of(topology, pipeline, self.tenant.as_deref())?;
         if !self.yes {
             let lag = latest_report(context)?;
             return Ok(PauseReply::Preview(PausePreview {
@@ -110,7 +115,7 @@ impl PauseRequest {
             }));
         }
         let (tasks, responses) =
-            control::send_to_all_tasks(pipeline, (command, tenant), actor, client.now())?;
+            control::send_to_all_tasks(topology, pipeline, command, tenant, actor, client.now())?;
         let unsent = tasks.unreachable().map(|task| RequestOutcome {
             subject: format!("task {task}"),
             result: NOT_SENT,

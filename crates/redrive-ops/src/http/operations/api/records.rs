@@ -9,10 +9,12 @@ use super::outcomes::{Outcomes, preview_or_outcomes};
 use super::{Context, Request, rows};
 use crate::audit::AuditAction;
 use crate::dlq::filter::{FilterArgs, time_of};
+use crate::dlq::record_reader::RecordReader;
 use crate::dlq::view::{BytesView, Redaction};
 use crate::http::operations::response::{ApiError, Reply};
-use crate::pending::{PendingAction, PendingRetry, PendingSelection};
-use crate::search::{Trace, TraceRequest, TraceSubject};
+use crate::pending::{PendingAction, PendingRecords, PendingRetry, PendingSelection};
+use crate::request::RequestSender;
+use crate::search::{self, Trace, TraceRequest, TraceSubject};
 use redrive_core::case::CaseId;
 use redrive_core::position::Origin;
 
@@ -130,20 +132,23 @@ pub(in crate::http::operations) fn search(
             return Err(ApiError::input(why));
         }
     };
-    Ok(context.client.trace(&TraceRequest {
-        subject,
-        since: since.transpose()?,
-        limit: rows(request.rows)?,
-    })?)
+    Ok(search::trace(
+        context.client,
+        &TraceRequest {
+            subject,
+            since: since.transpose()?,
+            limit: rows(request.rows)?,
+        },
+    )?)
 }
 
 pub(in crate::http::operations) fn due(
     request: DueRequest,
     context: &Context<'_>,
 ) -> Result<DueRecords, ApiError> {
-    let first = context.client.first_due(rows(request.rows)?)?;
+    let first = PendingRecords::new(context.client).first_due(rows(request.rows)?)?;
     let records = first.iter().map(|letter| {
-        let line = context.client.line(letter, Redaction::Hidden);
+        let line = RecordReader::new(context.client).view(letter, Redaction::Hidden);
         DueRecord {
             origin: line.place,
             at: line.at,
@@ -163,11 +168,10 @@ pub(in crate::http::operations) fn waiting(
         terms: request.filter,
         lane: request.lane,
     };
-    let (first, total) = context
-        .client
-        .first_pending(&selection, rows(request.rows)?)?;
+    let (first, total) =
+        PendingRecords::new(context.client).first_pending(&selection, rows(request.rows)?)?;
     let record = |pending: &PendingRetry| {
-        let line = context.client.line(&pending.letter, Redaction::Hidden);
+        let line = RecordReader::new(context.client).view(&pending.letter, Redaction::Hidden);
         WaitingRecord {
             record: pending.to_string(),
             origin: pending.letter.id.origin.to_string(),
@@ -212,13 +216,16 @@ impl WithdrawRequest {
             lane: self.lane,
         };
         if self.yes {
-            let (requests, remaining) =
-                client.prepare_withdrawals(&selection, action, MAX_WITHDRAWN)?;
+            let (requests, remaining) = PendingRecords::new(client).prepare_withdrawals(
+                &selection,
+                action,
+                MAX_WITHDRAWN,
+            )?;
             let audited = AuditAction {
                 filter: selection.words(),
                 ..context.action.clone()
             };
-            let responses = client.ask(&audited, &requests, |_| ())?;
+            let responses = RequestSender::new(client).ask(&audited, &requests, |_| ())?;
             return Ok(WithdrawReply::Sent(
                 Outcomes::of(responses).leaving(remaining),
             ));
@@ -227,13 +234,14 @@ impl WithdrawRequest {
             selection.terms = selection.terms.read(&[], client.now())?.pinned();
         }
         let mut tiers = BTreeMap::new();
-        client.pending(&selection, |it| *tiers.entry(it.lane).or_default() += 1)?;
+        PendingRecords::new(client)
+            .scan(&selection, |it| *tiers.entry(it.lane).or_default() += 1)?;
         Ok(WithdrawReply::Preview(WithdrawPreview {
             matched: tiers.values().sum(),
             limit: MAX_WITHDRAWN,
             tiers,
             filter: Box::new(selection.terms),
-            leaves_keys_blocked: client.leaves_keys_blocked(action),
+            leaves_keys_blocked: PendingRecords::new(client).leaves_keys_blocked(action),
         }))
     }
 }

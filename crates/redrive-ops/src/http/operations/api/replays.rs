@@ -7,11 +7,12 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Context, EmptyRequest, MAX_LISTED, Request};
+use crate::audit::AuditLog;
 use crate::dlq::DlqError;
 use crate::dlq::digest::Digest;
 use crate::dlq::filter::FilterArgs;
-use crate::dlq::replay::job::{Job, JobCommand, JobState};
-use crate::dlq::replay::plan::{Preview, describe_skip_reason};
+use crate::dlq::replay::job::{Job, JobCommand, JobState, JobStore};
+use crate::dlq::replay::plan::{Preview, Replayer, describe_skip_reason};
 use crate::dlq::replay::{ReplayMode, ReplayOptions, ReplaySpec, generate_id};
 use crate::dlq::view::BytesView;
 use crate::http::operations::response::{ApiError, Reply};
@@ -141,7 +142,7 @@ pub(in crate::http::operations) fn list(
     _: EmptyRequest,
     context: &Context<'_>,
 ) -> Result<Jobs, ApiError> {
-    let mut jobs = context.client.jobs()?;
+    let mut jobs = JobStore::new(context.client).jobs()?;
     jobs.sort_by_key(|job| job.state.has_ended());
     let jobs = jobs.into_iter().take(MAX_LISTED);
     Ok(Jobs {
@@ -154,7 +155,7 @@ pub(in crate::http::operations) fn show(
     context: &Context<'_>,
 ) -> Result<JobView, ApiError> {
     let id = job_id(context)?;
-    let job = (context.client.job(&id)?)
+    let job = (JobStore::new(context.client).job(&id)?)
         .ok_or_else(|| DlqError::NotFound(format!("there is no job `{id}`")))?;
     Ok(JobView::of(job, context))
 }
@@ -192,8 +193,9 @@ pub(in crate::http::operations) fn take_over(
     context: &Context<'_>,
 ) -> Result<StartedJob, ApiError> {
     let (client, id) = (context.client, job_id(context)?);
-    let refuse = |why: String| client.refuse(&context.action, &why);
-    let job = (client.job(&id)?).ok_or_else(|| refuse(format!("there is no job `{id}`")))?;
+    let refuse = |why: String| AuditLog::new(client).refuse(&context.action, &why);
+    let job = (JobStore::new(client).job(&id)?)
+        .ok_or_else(|| refuse(format!("there is no job `{id}`")))?;
     if job.order.kind == ReplayMode::Edit {
         context.allow(&Role::Admin.to("editing"))?;
     }
@@ -228,7 +230,7 @@ impl ReplayRequest {
             let id = generate_id(kind.as_str(), context.client.now());
             return Ok(ReplayReply::Started(Box::new(start(id, spec, context)?)));
         }
-        let plan = context.client.plan(&spec, &context.action.actor.by)?;
+        let plan = Replayer::new(context.client).plan(&spec, &context.action.actor.by)?;
         let reasons = plan.preview.left_out.keys();
         Ok(ReplayReply::Preview(Box::new(ReplayPreview {
             why: reasons
@@ -244,12 +246,16 @@ fn start(id: ReplayId, spec: ReplaySpec, context: &Context<'_>) -> Result<JobVie
     let (executor, action) = (context.executor, &context.action);
     let own = executor.open(context.client.pipeline())?;
     let started = executor.replays.start(own, id, spec, action.actor.clone());
-    let job = started.map_err(|why| context.client.refuse(action, &why))??;
+    let job = started.map_err(|why| AuditLog::new(context.client).refuse(action, &why))??;
     Ok(JobView::of(job, context))
 }
 
 fn control(command: &JobCommand, context: &Context<'_>) -> Result<JobView, ApiError> {
-    let job = (context.client).control_job(&job_id(context)?, command, context.action.actor)?;
+    let job = JobStore::new(context.client).control_job(
+        &job_id(context)?,
+        command,
+        context.action.actor,
+    )?;
     Ok(JobView::of(job, context))
 }
 

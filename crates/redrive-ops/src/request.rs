@@ -1,0 +1,226 @@
+//! Sends prepared control requests to the task owners, and collects their responses.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::Serialize;
+use serde_json::json;
+use utoipa::ToSchema;
+
+use crate::audit::{AuditAction, AuditLog};
+use crate::client::{Clocks, PipelineClient};
+use crate::dlq::DlqError;
+use redrive_core::control::{Command, RequestId, RequestStatus};
+use redrive_core::position::Partition;
+use redrive_kafka::ops::control_client::{Actor, ControlClient, NOT_SENT, QUEUED, RequestState};
+use redrive_topology::model::{Pipeline, Topology};
+
+/// A control request that is ready to be sent.
+#[derive(Clone, Debug)]
+pub struct PreparedRequest {
+    /// The case id, or the name of the pending record.
+    pub subject: String,
+    /// Why the task owner is expected to refuse the request.
+    pub obstacle: Option<String>,
+    pub(crate) task: Partition,
+    pub(crate) command: Command,
+    /// A follow-up that is sent once `command` is applied.
+    pub(crate) then: Option<Command>,
+}
+
+/// The outcome of one control request.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct RequestOutcome {
+    pub subject: String,
+    /// `obeyed`, `refused`, `queued`, `not-sent` or `unreadable`. `not-skipped` reports a version
+    /// skip that was not sent, because the close is still queued or the task stopped responding.
+    pub result: &'static str,
+    pub words: String,
+    /// The request id, for `redrive answer`. Empty if no request was sent.
+    pub request: String,
+}
+
+/// Sends control requests for cases and pending records, and audits the filter that selected them.
+#[derive(Clone, Copy)]
+pub struct RequestSender<'a> {
+    topology: &'a Topology,
+    pipeline: &'a Pipeline,
+    clocks: &'a Clocks,
+    audit: AuditLog<'a>,
+}
+
+impl<'a> RequestSender<'a> {
+    pub const fn new(client: &'a PipelineClient) -> Self {
+        Self {
+            topology: &client.topology,
+            pipeline: &client.pipeline,
+            clocks: &client.clocks,
+            audit: AuditLog::new(client),
+        }
+    }
+
+    /// Sends the requests and waits for as long as responses keep arriving. Refuses an empty list.
+    /// Calls `progress` with the number of new responses, including those to version skips.
+    pub fn ask(
+        &self,
+        action: &AuditAction<'_>,
+        requests: &[PreparedRequest],
+        mut progress: impl FnMut(usize),
+    ) -> Result<Vec<RequestOutcome>, DlqError> {
+        if requests.is_empty() {
+            return Err(self
+                .audit
+                .refuse(action, "nothing matches in a state that allows this action"));
+        }
+        let control_client = ControlClient::open(self.topology, self.pipeline)?;
+        let mut responses =
+            self.send_requests(&control_client, action.actor, requests, &mut progress)?;
+        let obeyed = requests
+            .iter()
+            .zip(&responses)
+            .filter(|(_, response)| response.is_applied());
+        let mut next: Vec<PreparedRequest> = obeyed
+            .filter_map(|(prepared, _)| {
+                Some(PreparedRequest {
+                    command: prepared.then.clone()?,
+                    ..prepared.clone()
+                })
+            })
+            .collect();
+        // Versions must be skipped in version order, which may differ from the dead letter order.
+        next.sort_by_key(|prepared| {
+            if let Command::SkipVersions { to, .. } = prepared.command {
+                Some(to)
+            } else {
+                None
+            }
+        });
+        let queued = requests
+            .iter()
+            .zip(&responses)
+            .filter(|(prepared, response)| prepared.skips() && response.result == QUEUED);
+        let queued: Vec<_> = queued
+            .map(|(prepared, _)| RequestOutcome::not_skipped(prepared.subject.clone()))
+            .collect();
+        let skips = self.send_requests(&control_client, action.actor, &next, progress)?;
+        responses.extend(
+            skips
+                .into_iter()
+                .map(RequestOutcome::for_skip)
+                .chain(queued),
+        );
+        // Task owners audit each request but do not know the filter.
+        if action.filter.is_empty() || action.filter.iter().any(|word| word.starts_with("--")) {
+            self.audit.write(
+                action,
+                "by a filter; each request has a line of its own",
+                json!(tally(&responses)),
+            )?;
+        }
+        Ok(responses)
+    }
+
+    fn send_requests(
+        &self,
+        control_client: &ControlClient<'_>,
+        actor: &Actor,
+        requests: &[PreparedRequest],
+        progress: impl FnMut(usize),
+    ) -> Result<Vec<RequestOutcome>, DlqError> {
+        if requests.is_empty() {
+            return Ok(Vec::new());
+        }
+        let commands = requests
+            .iter()
+            .map(|prepared| (prepared.task, prepared.command.clone()));
+        let responses = control_client.ask(actor, (self.clocks)().wall, commands, progress)?;
+        let outcomes = (requests.iter().zip(responses))
+            .map(|(prepared, response)| RequestOutcome::of(prepared.subject.clone(), response));
+        Ok(outcomes.collect())
+    }
+}
+
+impl fmt::Debug for RequestSender<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RequestSender")
+            .field("pipeline", &self.pipeline.name)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Counts the responses by result.
+pub fn tally(responses: &[RequestOutcome]) -> BTreeMap<&'static str, u64> {
+    let mut results = BTreeMap::new();
+    responses
+        .iter()
+        .for_each(|response| *results.entry(response.result).or_default() += 1);
+    results
+}
+
+impl PreparedRequest {
+    /// Whether the request also marks the version of the case as applied.
+    pub const fn skips(&self) -> bool {
+        self.then.is_some()
+    }
+}
+
+impl RequestOutcome {
+    pub(crate) fn of(subject: String, (id, state): (RequestId, RequestState)) -> Self {
+        let (result, words) = state.describe();
+        Self {
+            subject,
+            result,
+            words,
+            request: if result == NOT_SENT {
+                String::new()
+            } else {
+                id.to_string()
+            },
+        }
+    }
+
+    pub fn is_applied(&self) -> bool {
+        self.result == RequestStatus::Obeyed.as_str()
+    }
+
+    /// Repeating the command would not send a version skip, since its case is closed.
+    fn for_skip(self) -> Self {
+        if self.result == NOT_SENT {
+            Self::not_skipped(self.subject)
+        } else {
+            self
+        }
+    }
+
+    fn not_skipped(subject: String) -> Self {
+        Self {
+            subject,
+            result: "not-skipped",
+            words: "later versions keep waiting; once the case is closed, \
+                    `redrive versions skip KEY --to N` unblocks them"
+                .to_owned(),
+            request: String::new(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unsent_version_skip_names_the_command_that_sends_it() {
+        let [unsent, queued] = [NOT_SENT, QUEUED].map(|result| {
+            let [subject, words, request] = Default::default();
+            RequestOutcome {
+                subject,
+                result,
+                words,
+                request,
+            }
+            .for_skip()
+        });
+        assert_eq!((unsent.result, queued.result), ("not-skipped", QUEUED));
+        assert!(unsent.words.contains("redrive versions skip"));
+    }
+}
