@@ -12,7 +12,8 @@ use crate::cli::response;
 use crate::runtime::clock::Clock;
 use redrive_core::control::{Command, is_name};
 use redrive_core::position::Partition;
-use redrive_kafka::ops::control_client::{Actor, ControlClient};
+use redrive_ops::audit::Actor;
+use redrive_ops::control;
 use redrive_topology::model::{Pipeline, Topology};
 
 /// Identifies the operator in the audit log.
@@ -79,18 +80,16 @@ impl Requester {
     /// Sends the requests and prints the responses. The exit code is 0 if all were applied.
     pub(super) fn ask(
         self,
-        (topology, pipeline): (&Topology, &Pipeline),
+        topology: &Topology,
+        pipeline: &Pipeline,
         file: FileFlag<'_>,
         commands: impl IntoIterator<Item = (Partition, Command)>,
         output: OutputFormat,
         out: &mut dyn Write,
     ) -> Result<ExitCode> {
-        let (client, now) = (
-            ControlClient::open(topology, pipeline)?,
-            Clock::start().now(),
-        );
-        let responses = client.ask(&self.0, now.wall, commands, |_| ())?;
-        response::print(output, pipeline, file, responses, out)
+        let now = || Clock::start().now().wall;
+        let results = control::send(topology, pipeline, commands, &self.0, now)?;
+        response::print(output, pipeline, file, &results, out)
     }
 }
 

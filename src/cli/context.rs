@@ -14,16 +14,13 @@ use crate::cli::file_flag::{FileFlag, quoted};
 use crate::cli::table::escape_control;
 use crate::cli::{pipeline_of, print_stderr};
 use crate::runtime::clock::Clock;
-use redrive_core::position::TopicName;
 use redrive_core::time::{Timestamp, lasting};
-use redrive_kafka::admin::offsets::Isolation;
-use redrive_kafka::ops::range_reader::RangeReader;
 use redrive_ops::client::PipelineClient;
 use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::filter::FilterArgs;
 use redrive_ops::dlq::select::{CaseReader, DlqSource};
 use redrive_ops::warning::{Warning, attach};
-use redrive_topology::model::{Pipeline, Topology};
+use redrive_topology::model::Topology;
 
 /// Flags that all these commands share.
 #[derive(Debug, clap::Args)]
@@ -206,22 +203,6 @@ pub(super) fn without_pipeline(typed: &FilterArgs) -> FilterArgs {
         cases,
         ..typed.clone()
     }
-}
-
-/// The open transactions that hide the end of a topic, for commands that read it without a
-/// [`PipelineClient`]. Call it before the read. Errors are ignored: the read reports its own.
-pub(super) fn open_transactions(
-    topology: &Topology,
-    pipeline: &Pipeline,
-    topic: &TopicName,
-) -> Vec<Warning> {
-    let hidden = RangeReader::open(&topology.kafka, pipeline, Isolation::Committed)
-        .and_then(|logs| logs.ranges(topic).map(|_| logs.hidden()));
-    hidden
-        .unwrap_or_default()
-        .into_iter()
-        .map(Warning::from)
-        .collect()
 }
 
 /// Writes one line of NDJSON.

@@ -95,7 +95,8 @@ fn acknowledge(
     let command = control::acknowledgement;
     if args.request_args.yes() && !lag.losses.is_empty() {
         return requester.ask(
-            (topology, pipeline),
+            topology,
+            pipeline,
             file,
             lag.losses.iter().map(command),
             args.output,

@@ -10,11 +10,9 @@ use crate::cli::args::RequestArgs;
 use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::{FileFlag, quoted};
 use crate::cli::pipeline_of;
-use crate::cli::response::RequestResult;
 use crate::runtime::clock::Clock;
-use redrive_core::control::{Command, RequestStatus, TenantCommand};
-use redrive_kafka::ops::control_client::QUEUED;
-use redrive_ops::control::{self, TOO_FEW_PARTITIONS};
+use redrive_core::control::{Command, TenantCommand};
+use redrive_ops::control::{self, RequestResult, TOO_FEW_PARTITIONS};
 use redrive_ops::lag::task_list::{grouped, named};
 use redrive_topology::model::Topology;
 
@@ -101,7 +99,7 @@ pub(super) fn send_to_all_tasks(
         control::send_to_all_tasks(topology, pipeline, command, tenant, &requester.0, now)?;
     let lines: Vec<RequestResult> = responses.into_iter().map(RequestResult::of).collect();
     let not_asked: Vec<i32> = tasks.unreachable().map(|task| task.0).collect();
-    let applied = lines.iter().filter(|line| is_applied(line)).count();
+    let applied = lines.iter().filter(|line| line.is_applied()).count();
     match args.output {
         OutputFormat::Text => {
             writeln!(
@@ -137,22 +135,21 @@ pub(super) fn send_to_all_tasks(
     Ok(ExitCode::from(u8::from(applied < tasks.all)))
 }
 
-fn is_applied(line: &RequestResult) -> bool {
-    line.result == RequestStatus::Obeyed.as_str()
-}
-
 /// Prints the tasks that did not apply the request, grouped by reason.
 fn print_unapplied(lines: &[RequestResult], out: &mut dyn Write) -> io::Result<()> {
-    let why = |line: &RequestResult| match line.result {
-        QUEUED => format!(
-            "queued: {}; a worker that starts applies it before its first record",
-            line.words
-        ),
-        result => format!("{result}: {}", line.words),
+    let why = |line: &RequestResult| {
+        if line.is_queued() {
+            format!(
+                "queued: {}; a worker that starts applies it before its first record",
+                line.words
+            )
+        } else {
+            format!("{}: {}", line.result, line.words)
+        }
     };
     let reasons = lines
         .iter()
-        .filter(|line| !is_applied(line))
+        .filter(|line| !line.is_applied())
         .filter_map(|line| Some((line.partition?, why(line))));
     grouped(reasons)
         .iter()

@@ -4,16 +4,15 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use anyhow::Result;
-use serde::Serialize;
 
 use crate::cli::check::OutputFormat;
-use crate::cli::context::{open_transactions, print_warnings};
+use crate::cli::context::print_warnings;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::{BadInput, pipeline_of};
 use crate::runtime::clock::Clock;
-use redrive_core::control::{RequestId, RequestStatus};
-use redrive_core::position::Partition;
-use redrive_kafka::ops::control_client::{ControlClient, RequestState, Responses};
+use redrive_core::control::RequestId;
+use redrive_ops::control::{self, RequestResult};
+use redrive_ops::warning::open_transactions;
 use redrive_topology::model::{Pipeline, Topology};
 
 /// Show the results of earlier control requests, such as a queued pause
@@ -44,15 +43,11 @@ pub(crate) fn run(
         .map(|text| id(text))
         .collect::<Result<Vec<_>, _>>()?;
     let warnings = open_transactions(topology, pipeline, &pipeline.cases.name);
-    let responses = ControlClient::open(topology, pipeline)?
-        .await_responses(&ids, Clock::start().now().wall)?;
-    if responses
-        .iter()
-        .any(|(_, state)| matches!(state, RequestState::Queued(_)))
-    {
+    let results = control::await_results(topology, pipeline, &ids, || Clock::start().now().wall)?;
+    if results.iter().any(RequestResult::is_queued) {
         print_warnings(&warnings);
     }
-    print(args.output, pipeline, file, responses, out)
+    print(args.output, pipeline, file, &results, out)
 }
 
 fn id(text: &str) -> Result<RequestId, BadInput> {
@@ -65,59 +60,22 @@ fn id(text: &str) -> Result<RequestId, BadInput> {
     })
 }
 
-/// The result of one request.
-#[derive(Debug, Serialize)]
-pub(super) struct RequestResult {
-    pub(super) partition: Option<i32>,
-    request: String,
-    /// `obeyed`, `refused`, `queued`, or `unreadable`.
-    pub(super) result: &'static str,
-    pub(super) words: String,
-    at: Option<i64>,
-    writer: Option<String>,
-}
-
-impl RequestResult {
-    pub(super) fn of((id, state): (RequestId, RequestState)) -> Self {
-        let (at, writer) = if let RequestState::Answered(answer) = &state {
-            (
-                Some(answer.at.as_millis()),
-                Some(format!("{:016x}", answer.writer.0)),
-            )
-        } else {
-            (None, None)
-        };
-        let (result, words) = state.describe();
-        Self {
-            partition: id.asked().map(|(Partition(partition), _)| partition),
-            request: id.to_string(),
-            result,
-            words,
-            at,
-            writer,
-        }
-    }
-}
-
 /// Prints each request's result and the next step. The exit code is 1 unless all were applied.
 pub(super) fn print(
     output: OutputFormat,
     pipeline: &Pipeline,
     file: FileFlag<'_>,
-    responses: Responses,
+    lines: &[RequestResult],
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let lines: Vec<RequestResult> = responses.into_iter().map(RequestResult::of).collect();
     match output {
-        OutputFormat::Text => print_text(pipeline, file, &lines, out)?,
+        OutputFormat::Text => print_text(pipeline, file, lines, out)?,
         OutputFormat::Json => {
             let listed = serde_json::json!({ "pipeline": pipeline.name, "answers": lines });
             writeln!(out, "{listed:#}")?;
         }
     }
-    let all_applied = lines
-        .iter()
-        .all(|line| line.result == RequestStatus::Obeyed.as_str());
+    let all_applied = lines.iter().all(RequestResult::is_applied);
     Ok(if all_applied {
         ExitCode::SUCCESS
     } else {
@@ -146,7 +104,7 @@ fn print_text(
     }
     let queued: Vec<&str> = lines
         .iter()
-        .filter(|line| line.result == "queued")
+        .filter(|line| line.is_queued())
         .map(|line| line.request.as_str())
         .collect();
     if queued.is_empty() {

@@ -44,7 +44,8 @@ pub(crate) fn run(
         return Ok(ExitCode::SUCCESS);
     }
     requester.ask(
-        (topology, pipeline),
+        topology,
+        pipeline,
         file,
         commands,
         args.target.request.output,

@@ -17,12 +17,12 @@ use crate::cli::print_stderr;
 use crate::cli::table::escape_control;
 use redrive_core::case::CaseId;
 use redrive_core::position::Origin;
-use redrive_kafka::ops::scan::{Scan, ScanProgress};
 use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::details::TimelineEntry;
 use redrive_ops::dlq::filter::time_of;
 use redrive_ops::search::{
-    self, Coverage, TopicCoverage, TraceRequest, TraceSubject, TracedRecord, Verdict,
+    self, Coverage, SearchProgress, TopicCoverage, TraceRequest, TraceSubject, TracedRecord,
+    Verdict,
 };
 use redrive_topology::model::Topology;
 
@@ -77,9 +77,7 @@ pub(crate) fn run(
         since: since.transpose()?,
         limit: args.limit.get(),
     };
-    let scan = Scan::default();
-    context.client.set_scan(scan.clone());
-    let bar = progress_bar(scan);
+    let bar = progress_bar(SearchProgress::follow(&context.client));
     let trace = search::trace(&context.client, &request);
     bar.finish_and_clear();
     let trace = trace?;
@@ -156,10 +154,14 @@ impl TraceArgs {
 }
 
 /// It is drawn on stderr, and only if that is a terminal.
-fn progress_bar(scan: Scan) -> ProgressBar {
+fn progress_bar(progress: SearchProgress) -> ProgressBar {
     let text = move |_: &ProgressState, out: &mut dyn fmt::Write| {
-        let ScanProgress { topic, read, total } = scan.progress();
-        let _ = write!(out, "{topic}  {read} of {total} offsets");
+        let scan = progress.current();
+        let _ = write!(
+            out,
+            "{}  {} of {} offsets",
+            scan.topic, scan.read, scan.total
+        );
     };
     let style = ProgressStyle::with_template("{spinner} {elapsed}  {scan}");
     let style = style.unwrap_or_else(|_| ProgressStyle::default_spinner());

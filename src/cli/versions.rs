@@ -9,11 +9,12 @@ use anyhow::Result;
 use clap::Subcommand;
 
 use crate::cli::check::OutputFormat;
-use crate::cli::context::{open_transactions, print_warnings};
+use crate::cli::context::print_warnings;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::{BadInput, pipeline_of};
 use redrive_ops::keys::KeyReader;
 use redrive_ops::keys::key_format::KeyEncoding;
+use redrive_ops::warning::open_transactions;
 use redrive_topology::model::{Pipeline, Topology};
 
 mod list;

@@ -7,12 +7,12 @@ use serde::Serialize;
 use serde_json::json;
 use utoipa::ToSchema;
 
-use crate::audit::{AuditAction, AuditLog};
+use crate::audit::{Actor, AuditAction, AuditLog};
 use crate::client::{Clocks, PipelineClient};
 use crate::dlq::DlqError;
 use redrive_core::control::{Command, RequestId, RequestStatus};
 use redrive_core::position::Partition;
-use redrive_kafka::ops::control_client::{Actor, ControlClient, NOT_SENT, QUEUED, RequestState};
+use redrive_kafka::ops::control_client::{ControlClient, NOT_SENT, QUEUED, RequestState};
 use redrive_topology::model::{Pipeline, Topology};
 
 /// A control request that is ready to be sent.
@@ -133,7 +133,12 @@ impl<'a> RequestSender<'a> {
         let commands = requests
             .iter()
             .map(|prepared| (prepared.task, prepared.command.clone()));
-        let responses = control_client.ask(actor, (self.clocks)().wall, commands, progress)?;
+        let responses = control_client.ask(
+            &actor.in_request(),
+            (self.clocks)().wall,
+            commands,
+            progress,
+        )?;
         let outcomes = (requests.iter().zip(responses))
             .map(|(prepared, response)| RequestOutcome::of(prepared.subject.clone(), response));
         Ok(outcomes.collect())
@@ -181,6 +186,16 @@ impl RequestOutcome {
 
     pub fn is_applied(&self) -> bool {
         self.result == RequestStatus::Obeyed.as_str()
+    }
+
+    /// Whether the request is in the control topic and has no response yet.
+    pub fn is_queued(&self) -> bool {
+        self.result == QUEUED
+    }
+
+    /// Whether the request was not sent, because its task does not respond.
+    pub fn is_unsent(&self) -> bool {
+        self.result == NOT_SENT
     }
 
     /// Repeating the command would not send a version skip, since its case is closed.

@@ -30,6 +30,7 @@ use redrive_core::record::{HeaderName, Record};
 use redrive_core::state::{Blockers, StateEntry};
 use redrive_core::time::Timestamp;
 use redrive_core::unique_id;
+use redrive_kafka::ops::scan::{Scan, ScanProgress};
 use redrive_topology::config::PipelineConfig;
 
 mod coverage;
@@ -112,6 +113,24 @@ pub enum Verdict {
     Dead,
     /// Kafka does not show what happened to it.
     Unknown,
+}
+
+/// Lets another thread follow a search.
+#[derive(Clone, Debug)]
+pub struct SearchProgress(Scan);
+
+impl SearchProgress {
+    /// Follows all further reads of the client, and gives them no time limit.
+    pub fn follow(client: &PipelineClient) -> Self {
+        let scan = Scan::default();
+        client.set_scan(scan.clone());
+        Self(scan)
+    }
+
+    /// How far the latest read has come.
+    pub fn current(&self) -> ScanProgress {
+        self.0.progress()
+    }
 }
 
 struct Search<'a> {

@@ -9,9 +9,11 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 
-use redrive_core::position::{OffsetRange, Partition};
+use redrive_core::position::{OffsetRange, Partition, TopicName};
 use redrive_core::time::Timestamp;
-use redrive_topology::model::Pipeline;
+use redrive_kafka::admin::offsets::Isolation;
+use redrive_kafka::ops::range_reader::RangeReader;
+use redrive_topology::model::{Pipeline, Topology};
 
 /// One such reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
@@ -37,6 +39,23 @@ pub enum Warning {
     },
     /// Some keys could not be compared with the filter, because the schema registry is unavailable.
     KeysNotDecoded { error: String },
+}
+
+/// The open transactions that hide the end of a topic, for callers that read it without a
+/// [`PipelineClient`](crate::client::PipelineClient). Call it before the read. Errors are ignored:
+/// the read reports its own.
+pub fn open_transactions(
+    topology: &Topology,
+    pipeline: &Pipeline,
+    topic: &TopicName,
+) -> Vec<Warning> {
+    let hidden = RangeReader::open(&topology.kafka, pipeline, Isolation::Committed)
+        .and_then(|logs| logs.ranges(topic).map(|_| logs.hidden()));
+    hidden
+        .unwrap_or_default()
+        .into_iter()
+        .map(Warning::from)
+        .collect()
 }
 
 /// Collects the warnings that Kafka's offsets do not show.

@@ -12,7 +12,6 @@ use crate::cli::args::RequestArgs;
 use crate::cli::context::{DlqContext, counts, json_line};
 use crate::cli::{print_stderr, table};
 use redrive_core::case::{Change, State};
-use redrive_kafka::ops::control_client::{NOT_SENT, QUEUED};
 use redrive_ops::audit::AuditAction;
 use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::change::{LaterVersions, prepare_changes};
@@ -207,10 +206,10 @@ pub(in crate::cli) fn ask(
         )?;
         writeln!(out, "{}: {}", action.what, counts(&tally(&responses)))?;
     }
-    if let Some(first) = others.iter().find(|response| response.result == NOT_SENT) {
+    if let Some(first) = others.iter().find(|response| response.is_unsent()) {
         print_stderr(format_args!("some requests were not sent: {}", first.words));
     }
-    let queued = others.iter().filter(|response| response.result == QUEUED);
+    let queued = others.iter().filter(|response| response.is_queued());
     match queued
         .take(MAX_LISTED)
         .map(|response| response.request.clone())

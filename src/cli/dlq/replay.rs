@@ -21,13 +21,12 @@ use crate::cli::file_flag::FileFlag;
 use crate::cli::print_stderr;
 use redrive_core::replay::ReplayId;
 use redrive_core::time::lasting;
-use redrive_kafka::ops::control_client::{Actor, RESPONSE_TIMEOUT};
-use redrive_ops::audit::{AuditAction, AuditLog};
+use redrive_ops::audit::{Actor, AuditAction, AuditLog};
 use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::filter::FilterArgs;
 use redrive_ops::dlq::replay::job::{Job, JobStore};
 use redrive_ops::dlq::replay::plan::{Preview, Replayer, describe_skip_reason};
-use redrive_ops::dlq::replay::run::refusal;
+use redrive_ops::dlq::replay::run::{STALLED_AFTER, refusal};
 use redrive_ops::dlq::replay::{ReplayMode, ReplayOptions, ReplaySpec, generate_id};
 use redrive_ops::dlq::select::{CaseReader, DlqSource};
 use redrive_topology::model::Topology;
@@ -359,7 +358,7 @@ fn progress_callback(context: &DlqContext) -> io::Result<impl FnMut(&Job) -> Con
                 print_stderr(format_args!("{line}"));
                 (words, changed) = (line, now);
             } else if job.in_flight() > 0
-                && (RESPONSE_TIMEOUT..RESPONSE_TIMEOUT + every).contains(&now.since(changed))
+                && (STALLED_AFTER..STALLED_AFTER + every).contains(&now.since(changed))
             {
                 print_stderr(format_args!(
                     "no new results: the records are waiting in a tier, are paused, have no worker, or were deleted; check `redrive status`"

@@ -66,7 +66,8 @@ pub(super) fn run(
         return Ok(ExitCode::SUCCESS);
     }
     requester.ask(
-        (topology, pipeline),
+        topology,
+        pipeline,
         file,
         [(skip.partition, skip.command())],
         common.output,

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
+use crate::audit::Actor;
 use crate::client::PipelineClient;
 use crate::dlq::DlqError;
 use crate::dlq::digest::Digest;
@@ -13,7 +14,6 @@ use crate::request::PreparedRequest;
 use redrive_core::case::{Case, CaseId, Change, State};
 use redrive_core::control::Command;
 use redrive_core::policy::{First, Guard};
-use redrive_kafka::ops::control_client::Actor;
 
 /// What closing a case does under the contiguous guard, where later versions of the key wait for
 /// it.

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 
-use crate::audit::{AuditAction, AuditLog};
+use crate::audit::{Actor, AuditAction, AuditLog};
 use crate::client::PipelineClient;
 use crate::dlq::DlqError;
 use crate::dlq::dead_letter::record;
@@ -24,7 +24,6 @@ use redrive_core::position::{Offset, OffsetRange, Partition};
 use redrive_core::record::Record;
 use redrive_core::replay::{ReplayId, ReplayResult};
 use redrive_core::time::Timestamp;
-use redrive_kafka::ops::control_client::Actor;
 use redrive_kafka::ops::producer::{OpsProducer, OutgoingRecord};
 
 /// A process writes its job at least this often.

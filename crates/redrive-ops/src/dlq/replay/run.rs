@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::audit::{AuditAction, AuditLog};
+use crate::audit::{Actor, AuditAction, AuditLog};
 use crate::client::PipelineClient;
 use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
@@ -23,7 +23,7 @@ use redrive_core::position::{Offset, Partition};
 use redrive_core::replay::{ReplayId, ReplayResult};
 use redrive_core::time::{Monotonic, Timestamp};
 use redrive_kafka::admin::offsets::Isolation;
-use redrive_kafka::ops::control_client::{Actor, OpsError, RESPONSE_TIMEOUT};
+use redrive_kafka::ops::control_client::{OpsError, RESPONSE_TIMEOUT};
 use redrive_kafka::ops::producer::{OpsProducer, OutgoingRecord, WriteError};
 use redrive_kafka::ops::range_reader::RangeReader;
 
@@ -32,6 +32,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Skip reason: the replay topic rejected the record.
 const REFUSED: &str = "refused";
+
+/// A job with records in flight is stalled if it gets no new result for this long.
+pub const STALLED_AFTER: Duration = RESPONSE_TIMEOUT;
 
 /// Runs a job. Only one process does so at a time.
 #[derive(Debug)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::audit::{AuditAction, AuditLog};
+use crate::audit::{Actor, AuditAction, AuditLog};
 use crate::client::{Clocks, PipelineClient};
 use crate::dlq::DlqError;
 use crate::http::operations::api::Context;
@@ -16,7 +16,6 @@ use crate::http::operations::tokens::User;
 use crate::http::run_blocking;
 use crate::lag::Feed;
 use redrive_core::time::Monotonic;
-use redrive_kafka::ops::control_client::Actor;
 use redrive_kafka::ops::scan::Scan;
 use redrive_topology::model::{Pipeline, Topology};
 

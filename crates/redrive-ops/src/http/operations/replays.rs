@@ -6,13 +6,13 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
+use crate::audit::Actor;
 use crate::client::PipelineClient;
 use crate::dlq::DlqError;
 use crate::dlq::replay::ReplaySpec;
 use crate::dlq::replay::job::{Job, JobState};
 use crate::dlq::replay::plan::Replayer;
 use redrive_core::replay::ReplayId;
-use redrive_kafka::ops::control_client::Actor;
 use redrive_telemetry::event::AdminEvent;
 
 /// Each replay holds four Kafka clients and its plan in memory.
