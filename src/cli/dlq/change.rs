@@ -237,23 +237,24 @@ fn print_dry_run(
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     if context.is_json() {
-        let line = |wish: &PreparedRequest| json!({ "subject": wish.subject, "would_ask": action.what, "obstacle": wish.obstacle, "skips_version": wish.skips() });
+        let line = |request: &PreparedRequest| json!({ "subject": request.subject, "would_ask": action.what, "obstacle": request.obstacle, "skips_version": request.skips() });
         requests
             .iter()
-            .try_for_each(|wish| json_line(out, &line(wish)))?;
+            .try_for_each(|request| json_line(out, &line(request)))?;
         return Ok(ExitCode::SUCCESS);
     }
-    let (free, blocked): (Vec<&PreparedRequest>, Vec<_>) =
-        requests.iter().partition(|wish| wish.obstacle.is_none());
-    let to_row = |wish: &&PreparedRequest| {
-        let why = wish
+    let (free, blocked): (Vec<&PreparedRequest>, Vec<_>) = requests
+        .iter()
+        .partition(|request| request.obstacle.is_none());
+    let to_row = |request: &&PreparedRequest| {
+        let why = request
             .obstacle
             .as_ref()
             .map(|why| format!("would be refused: it {why}"));
-        let skips = wish
+        let skips = request
             .skips()
             .then(|| "and its version would count as applied".to_owned());
-        vec![wish.subject.clone(), why.or(skips).unwrap_or_default()]
+        vec![request.subject.clone(), why.or(skips).unwrap_or_default()]
     };
     table::print(
         out,

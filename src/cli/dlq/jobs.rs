@@ -62,7 +62,7 @@ pub(super) fn run(
     context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let (args, steer) = match command {
+    let (args, job_command) = match command {
         JobsCommand::Ls { limit, .. } => return list(*limit, context, out),
         JobsCommand::Show { id } => {
             let missing = || {
@@ -85,7 +85,11 @@ pub(super) fn run(
         JobsCommand::Rate { job, rate } => (job, JobCommand::Rate(rate.clone())),
     };
     report(
-        &JobStore::new(&context.client).control_job(&args.id, &steer, &args.who.requester()?.0)?,
+        &JobStore::new(&context.client).control_job(
+            &args.id,
+            &job_command,
+            &args.who.requester()?.0,
+        )?,
         context,
         out,
     )?;

@@ -192,11 +192,11 @@ pub(in crate::cli) fn print_fields(
 
 pub(in crate::cli) fn print_timeline(
     out: &mut dyn Write,
-    moments: &[TimelineEntry],
+    entries: &[TimelineEntry],
 ) -> io::Result<()> {
     table::print(
         out,
-        moments
+        entries
             .iter()
             .map(|TimelineEntry { at, place, what }| vec![time(*at), place.clone(), what.clone()]),
     )

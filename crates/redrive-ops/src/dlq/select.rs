@@ -179,7 +179,7 @@ impl<'a> CaseReader<'a> {
             .into_iter()
             .map(|range| (range.partition, range))
             .collect();
-        let (mut rest, mut flow, mut referred) = (
+        let (mut rest, mut flow, mut payload_refs) = (
             ranges.as_slice(),
             ControlFlow::Continue(()),
             PayloadRefChecker::new(self.client),
@@ -201,7 +201,13 @@ impl<'a> CaseReader<'a> {
                 if let Some(letter) = RecordReader::new(self.client)
                     .matches_record(filter, &letter)
                     .then(|| {
-                        self.with_matching_case(dlq_source, &changed, letter, filter, &mut referred)
+                        self.with_matching_case(
+                            dlq_source,
+                            &changed,
+                            letter,
+                            filter,
+                            &mut payload_refs,
+                        )
                     })
                     .flatten()
                 {
@@ -367,7 +373,7 @@ impl<'a> CaseReader<'a> {
         changed: &CaseChanges,
         mut letter: DeadLetter,
         filter: &Filter,
-        referred: &mut PayloadRefChecker<'_>,
+        payload_refs: &mut PayloadRefChecker<'_>,
     ) -> Option<DeadLetter> {
         let (task, written) = (letter.place.partition, letter.record.timestamp);
         if let Some(case) = changed.case(&letter) {
@@ -379,7 +385,7 @@ impl<'a> CaseReader<'a> {
         }
         // A caller without access to the source topic can still list dead letters.
         letter.is_lost =
-            letter.case.state.awaits_person() && referred.is_gone(&letter).unwrap_or(false);
+            letter.case.state.awaits_person() && payload_refs.is_gone(&letter).unwrap_or(false);
         if !filter.matches_case(&letter.case, letter.is_lost) {
             return None;
         }

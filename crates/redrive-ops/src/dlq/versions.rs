@@ -212,7 +212,8 @@ impl Versions<'_> {
     pub(super) fn predict(
         &mut self,
         task: Partition,
-        (key, version): (&[u8], Option<Version>),
+        key: &[u8],
+        version: Option<Version>,
         letter: &DeadLetter,
     ) -> Option<ReplayResult> {
         let hash = self.hasher.hash(key);

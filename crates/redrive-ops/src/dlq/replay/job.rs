@@ -244,10 +244,10 @@ impl<'a> JobStore<'a> {
     pub fn control_job(
         &self,
         id: &ReplayId,
-        steer: &JobCommand,
+        job_command: &JobCommand,
         actor: &Actor,
     ) -> Result<Job, DlqError> {
-        let (kind, what) = match steer {
+        let (kind, what) = match job_command {
             JobCommand::Pause => ("wish", "pause"),
             JobCommand::Resume => ("wish", "resume"),
             JobCommand::Cancel => ("wish", "cancel"),
@@ -276,7 +276,7 @@ impl<'a> JobStore<'a> {
                     &format!("there is no job `{id}`\nhint: redrive dlq jobs ls"),
                 ));
             }
-            Some(JobState::Cancelled) if *steer == JobCommand::Cancel => {}
+            Some(JobState::Cancelled) if *job_command == JobCommand::Cancel => {}
             Some(state) if state.has_ended() => {
                 return Err(AuditLog::new(self.client).refuse(
                     &action,

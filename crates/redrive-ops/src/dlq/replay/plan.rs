@@ -139,7 +139,7 @@ struct Planner<'a> {
     versions: Versions<'a>,
     /// Whether the job is resumed. It then sends nothing that it skipped at the start.
     is_resumed: bool,
-    referred: PayloadRefChecker<'a>,
+    payload_refs: PayloadRefChecker<'a>,
     /// For a resend: the source records that are committed, and those that are dead letters.
     committed: Option<BTreeMap<Partition, LaneProgress>>,
     dead: BTreeSet<(Partition, Offset)>,
@@ -203,7 +203,7 @@ impl<'a> Replayer<'a> {
             dead: BTreeSet::new(),
             failed: Ok(()),
             versions: Versions::read(self.client)?,
-            referred: PayloadRefChecker::new(self.client),
+            payload_refs: PayloadRefChecker::new(self.client),
             committed: None,
             groups: BTreeMap::new(),
             candidates: Vec::new(),
@@ -394,7 +394,7 @@ impl Planner<'_> {
             .and_then(|key| self.versions.order_by_offset(key, &letter, &kind, self.now));
         let is_unordered = by_offset == Some(OffsetOrder::Unknown) && self.committed.is_some();
         let is_lost = match (self.order.kind == ReplayMode::Replay)
-            .then(|| self.referred.is_gone(&letter))
+            .then(|| self.payload_refs.is_gone(&letter))
             .transpose()
         {
             Ok(is_gone) => is_gone == Some(true),
@@ -438,9 +438,8 @@ impl Planner<'_> {
                 Some(OffsetOrder::Pending | OffsetOrder::Scanned) => None,
                 Some(OffsetOrder::Stale) => Some(ReplayResult::Stale),
                 Some(OffsetOrder::Unknown) => Some(ReplayResult::Failed),
-                None => judged.and_then(|(key, version)| {
-                    self.versions.predict(task, (&key, version), &letter)
-                }),
+                None => judged
+                    .and_then(|(key, version)| self.versions.predict(task, &key, version, &letter)),
             },
             was_replayed: letter.replays() > 0,
             is_unknown: letter.parsed(&name::CLASS) == Some(Class::Unknown),

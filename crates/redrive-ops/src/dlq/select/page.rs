@@ -56,7 +56,7 @@ struct Search<'a> {
     cases_left: Vec<OffsetRange>,
     /// By task, the time since which all steps were read.
     cases_since: BTreeMap<Partition, Timestamp>,
-    referred: PayloadRefChecker<'a>,
+    payload_refs: PayloadRefChecker<'a>,
 }
 
 impl CaseReader<'_> {
@@ -80,7 +80,7 @@ impl CaseReader<'_> {
             changed: CaseChanges::default(),
             cases_left: self.case_ranges(dlq_source)?,
             cases_since: BTreeMap::new(),
-            referred: PayloadRefChecker::new(self.client),
+            payload_refs: PayloadRefChecker::new(self.client),
         };
         let mut windows = Windows::new(rows);
         loop {
@@ -200,7 +200,7 @@ impl Search<'_> {
                 &self.changed,
                 letter,
                 self.filter,
-                &mut self.referred,
+                &mut self.payload_refs,
             ));
         if self.page.letters.len() / 2 > self.rows {
             self.page.trim(self.rows);

@@ -10,14 +10,14 @@ use redrive_core::position::{Offset, Partition};
 use redrive_core::repartition::{STAGE_KEY, Stage};
 use redrive_core::state::{GuardKey, applied_key, clock_key, position_key};
 
-fn verified(log: &Log, order: &OrderPolicy) -> StateVerifier {
-    let mut verified = StateVerifier::new(KeyHasher::new(7), order);
-    log.read(|logged| verified.take(logged));
-    verified
+fn scan(log: &Log, order: &OrderPolicy) -> StateVerifier {
+    let mut verifier = StateVerifier::new(KeyHasher::new(7), order);
+    log.read(|logged| verifier.take(logged));
+    verifier
 }
 
 fn problems(log: &Log) -> Vec<StateProblem> {
-    verified(log, &counting(First::Any)).problems()
+    scan(log, &counting(First::Any)).problems()
 }
 
 fn at(partition: i32, offset: i64) -> EntryPosition {
@@ -45,8 +45,8 @@ fn a_consistent_topic_has_no_problems() {
             &b"\0\0\0\x01z\0\0\0\0"[..],
             Some(Bytes::from_static(b"of a later version")),
         );
-    let verified = verified(&log, &counting(First::Any));
-    assert_eq!((verified.problems(), verified.keys()), (vec![], 2));
+    let verifier = scan(&log, &counting(First::Any));
+    assert_eq!((verifier.problems(), verifier.keys()), (vec![], 2));
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn a_key_on_two_partitions_is_found_with_the_newest_entry_of_each() {
         ..OrderPolicy::default()
     };
     assert_eq!(
-        verified(&log, &by_partition).problems(),
+        scan(&log, &by_partition).problems(),
         [StateProblem::Misfit {
             key: hash("a"),
             place: at(1, 3)
@@ -97,7 +97,7 @@ fn a_key_deleted_from_one_of_two_partitions_is_not_reported() {
     for gone in [0, 1] {
         let log = Log::default().applied(0, "a", 4, 1).applied(1, "a", 3, 1);
         let log = log.raw(gone, applied_key(b"a"), None);
-        assert_eq!(verified(&log, &counting(First::Any)).keys(), 1);
+        assert_eq!(scan(&log, &counting(First::Any)).keys(), 1);
         assert_eq!(problems(&log), []);
         assert_eq!(
             problems(&log.applied(gone, "a", 8, 1)).len(),
@@ -143,11 +143,11 @@ fn a_held_record_that_is_stale_or_has_no_sequence_is_reported() {
     assert_eq!(problems(&log), [passed.clone(), uncounted]);
     // The first version is configured, so it is known before any record arrives.
     assert_eq!(
-        verified(&log, &counting(First::At(Version(1)))).problems(),
+        scan(&log, &counting(First::At(Version(1)))).problems(),
         [passed]
     );
     // Without the contiguous guard, positions are not versions.
-    let found = verified(&log, &OrderPolicy::default()).problems();
+    let found = scan(&log, &OrderPolicy::default()).problems();
     assert_eq!(
         found.iter().map(StateProblem::word).collect::<Vec<_>>(),
         ["held-by-another-order"; 3]
@@ -172,7 +172,7 @@ fn an_unfinished_repartitioning_is_reported() {
 fn misplaced_and_unreadable_attempts_are_found_until_they_are_deleted() {
     let kinds = |log: &Log| {
         Vec::from_iter(
-            verified(log, &latest())
+            scan(log, &latest())
                 .problems()
                 .iter()
                 .map(StateProblem::word),
