@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use crate::code::Code;
 use crate::field_source::any_pointer;
-use crate::keys;
 use crate::name::header;
 use crate::parser::Parser;
 use crate::section::{Field, Section};
+use crate::shape::{Shape, TableKeys, key};
 use crate::topics::CENTURY;
 use crate::value::or;
 use redrive_core::mask::Mask;
@@ -16,7 +16,7 @@ use redrive_core::record::HeaderName;
 
 pub(crate) fn read(parser: &Parser<'_>, pipeline: &Section<'_>) -> DeadLetterPolicy {
     let (section, defaults) = (
-        pipeline.section(parser, "dead-letter", keys::DEAD_LETTER),
+        pipeline.section(parser, "dead-letter", DEAD_LETTER),
         DeadLetterPolicy::default(),
     );
     let text = |name| {
@@ -121,6 +121,42 @@ fn json_path_steps(mut path: &str) -> Option<Vec<&str>> {
     }
     Some(steps).filter(|steps| !steps.is_empty())
 }
+
+pub(crate) const DEAD_LETTER: TableKeys = TableKeys {
+    id: "dead-letter",
+    keys: &[
+        key(
+            "retention",
+            Shape::Duration,
+            r#"The retention of the DLQ: at least 1m. Default: `"14d"`."#,
+        ),
+        key(
+            "owner",
+            Shape::Text,
+            "The responsible team, shown with each case.",
+        ),
+        key(
+            "runbook",
+            Shape::Text,
+            "A link to the team's runbook, shown with each case.",
+        ),
+        key(
+            "mask",
+            Shape::List(&Shape::Text),
+            r#"Data that is [never displayed](dead-letters.md#values-and-masks): header and field names such as `"card"`, or paths such as `"/items/*/card"` and `"$.card.number"`. Default: `[]`."#,
+        ),
+        key(
+            "allow-edit",
+            Shape::Boolean,
+            "Allows `redrive dlq edit` to replay a dead letter with a corrected value. Default: `false`.",
+        ),
+        key(
+            "max-replays",
+            Shape::Integer,
+            "The maximum number of replays per record: 0 to 1000. Default: `3`.",
+        ),
+    ],
+};
 
 #[cfg(test)]
 mod tests {

@@ -6,10 +6,10 @@ use std::ops::RangeInclusive;
 use crate::code::Code;
 use crate::handler;
 use crate::handler::http::{STATUSES, check_token};
-use crate::keys;
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::retry::{self, Retry};
 use crate::section::{Field, Section};
+use crate::shape::{Shape, TableKeys, key, required};
 use crate::value::or;
 use redrive_core::class::Class;
 use redrive_core::position::TierIndex;
@@ -56,7 +56,7 @@ fn rule(
     pipeline: &Section<'_>,
     retry: &Retry,
 ) -> ParseResult<Rule> {
-    let section = item.section(parser, keys::FAILURE)?;
+    let section = item.section(parser, FAILURE)?;
     let when = condition(parser, &section);
     let class = section
         .required(parser, "class", "class = \"transient\"")
@@ -208,3 +208,55 @@ fn tiers(
     });
     found.collect::<Vec<_>>().into_iter().collect()
 }
+
+pub(crate) const FAILURE: TableKeys = TableKeys {
+    id: "failure",
+    keys: &[
+        key(
+            "status",
+            Shape::OneOrMore(&Shape::AnyOf(&[
+                Shape::Integer,
+                Shape::Words(&["2xx", "3xx", "4xx", "5xx"]),
+            ])),
+            "Matches a response with one of these statuses: 200 to 599.",
+        ),
+        key(
+            "code",
+            Shape::OneOrMore(&Shape::AnyOf(&[Shape::Text, Shape::Literal("integer")])),
+            r#"Matches a response with one of these values at `handler.http.code`; `51` equals `"51"`. For a Rust or passthrough handler, the reason that it returns."#,
+        ),
+        key(
+            "stage",
+            Shape::Words(&["decode", "connect", "send", "response", "verify"]),
+            r#"Matches an undecodable value or an unroutable record (`"decode"`), a failed connection or TLS handshake (`"connect"`), a missing or incomplete response (`"send"`), a complete response (`"response"`) or an inconclusive verification (`"verify"`)."#,
+        ),
+        key(
+            "sent",
+            Shape::Boolean,
+            r#"Matches on whether a side effect is possible. It is false at the stages `"decode"` and `"connect"`."#,
+        ),
+        key(
+            "header",
+            Shape::Map(&Shape::Text),
+            "Matches a response that has all these headers. Names are case-insensitive, and values must match exactly.",
+        ),
+        required(
+            "class",
+            CLASS,
+            r#"The class that matching failures get. The stage `"decode"` allows only permanent and poison."#,
+        ),
+        key(
+            "reason",
+            Shape::Text,
+            "The reason that matching failures get: 1 to 64 characters from `a-z`, `0-9` and `-`, and not one of [redrive's reasons](#reasons). Default: the built-in reason.",
+        ),
+        key(
+            "tiers",
+            Shape::List(&Shape::Duration),
+            "The retry schedule for these failures: an increasing subset of `retry.tiers`, or `[]` for none. `last-tier-repeats` applies to its last tier. Default: all tiers.",
+        ),
+    ],
+};
+
+pub(crate) const CLASS: Shape =
+    Shape::Words(&["permanent", "transient", "throttled", "unknown", "poison"]);

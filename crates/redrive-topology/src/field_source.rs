@@ -5,7 +5,7 @@ use crate::model::Format;
 use crate::name::header;
 use crate::parser::{ParseResult, Parser};
 use crate::section::Field;
-use crate::shape::TableKeys;
+use crate::shape::{Key, Shape, TableKeys, key};
 use crate::value::ResolvedString;
 use redrive_core::pointer::{BadPointer, Pointer};
 use redrive_core::policy::Source;
@@ -126,3 +126,17 @@ pub(crate) fn any_pointer(
         parser.report_with_hint(Code::BadPointer, &resolved.at, message, hint)
     })
 }
+
+pub(crate) const HEADER_KEY: Key = key("header", Shape::Text, "The name of a record header.");
+
+pub(crate) const JSON_KEY: Key = key(
+    "json",
+    Shape::Text,
+    "A JSON pointer into the value, such as `/order/id`.",
+);
+
+pub(crate) const AVRO_KEY: Key = key(
+    "avro",
+    Shape::Text,
+    "A path into an Avro value, such as `order.id`.",
+);

@@ -2,11 +2,11 @@
 
 use crate::code::Code;
 use crate::field_source::{any_pointer, pointer_in};
-use crate::keys;
 use crate::model::Format;
 use crate::name::header;
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::section::Field;
+use crate::shape::{Shape, TableKeys, key};
 use crate::value::{ResolvedString, StringOrigin, scalar};
 use redrive_core::filter::{Comparison, Filter, RecordPart};
 
@@ -27,7 +27,7 @@ pub(crate) fn read(
     field: &Field<'_>,
     readable: Readable,
 ) -> ParseResult<Filter> {
-    let section = field.section(parser, keys::FILTER)?;
+    let section = field.section(parser, FILTER)?;
     let list = |field: &Field<'_>| {
         let items = field.items(parser)?;
         let filters = items.iter().map(|item| read(parser, item, readable));
@@ -108,7 +108,7 @@ fn comparisons(
     comparison: Comparison,
     readable: Readable,
 ) -> ParseResult<Filter> {
-    let section = field.section(parser, keys::OPERANDS)?;
+    let section = field.section(parser, OPERANDS)?;
     let compare = |part: RecordPart, field: &Field<'_>| {
         let alternatives = field.one_or_more(parser).into_iter().map(|item| {
             let text = scalar(item.value).map_or_else(|| item.operand(parser), Ok)?;
@@ -158,3 +158,68 @@ fn non_empty(
 fn joined(filters: Vec<Filter>, join: fn(Vec<Filter>) -> Filter) -> Filter {
     <[Filter; 1]>::try_from(filters).map_or_else(join, |[only]| only)
 }
+
+pub(crate) const FILTER: TableKeys = TableKeys {
+    id: "filter",
+    keys: &[
+        key(
+            "exact",
+            Shape::Table(&OPERANDS),
+            "Each part of the record equals its text.",
+        ),
+        key(
+            "prefix",
+            Shape::Table(&OPERANDS),
+            "Each part of the record starts with its text.",
+        ),
+        key(
+            "suffix",
+            Shape::Table(&OPERANDS),
+            "Each part of the record ends with its text.",
+        ),
+        key("tombstone", Shape::Boolean, "Whether the value is null."),
+        key(
+            "all",
+            Shape::List(&Shape::Recursive("filter")),
+            "All of these conditions hold.",
+        ),
+        key(
+            "any",
+            Shape::List(&Shape::Recursive("filter")),
+            "At least one of these conditions holds.",
+        ),
+        key(
+            "not",
+            Shape::Recursive("filter"),
+            "This condition does not hold.",
+        ),
+    ],
+};
+
+const OPERANDS: TableKeys = TableKeys {
+    id: "operands",
+    keys: &[
+        key(
+            "key",
+            Shape::AnyOf(&[OPERAND, Shape::Map(&OPERAND)]),
+            "The text for the record key, or texts by JSON pointer into the decoded key. A list matches any of its texts.",
+        ),
+        key("header", Shape::Map(&OPERAND), "Texts by header name."),
+        key(
+            "json",
+            Shape::Map(&OPERAND),
+            "Texts by JSON pointer, such as `\"/status\"`.",
+        ),
+        key(
+            "avro",
+            Shape::Map(&OPERAND),
+            "Texts by Avro path, such as `\"order.status\"`.",
+        ),
+    ],
+};
+
+const OPERAND: Shape = Shape::OneOrMore(&Shape::AnyOf(&[
+    Shape::Text,
+    Shape::Literal("number"),
+    Shape::Literal("boolean"),
+]));

@@ -3,10 +3,13 @@
 use std::time::Duration;
 
 use crate::code::Code;
-use crate::keys;
+use crate::failure::CLASS;
+use crate::handler::batch::BATCH_KEY;
+use crate::handler::http::HANDLER_HTTP;
 use crate::model::{FailRule, HandlerSpec, Passthrough};
 use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
+use crate::shape::{Key, Shape, TableKeys, key, required};
 use crate::value::or;
 use redrive_core::batch::BatchLimits;
 use redrive_core::class::{Class, Reason, ReasonName};
@@ -21,12 +24,12 @@ const HOUR: Duration = Duration::from_secs(3_600);
 
 /// Parses the handler of a pipeline, which must have exactly one.
 pub(crate) fn read(parser: &Parser<'_>, pipeline: &Section<'_>) -> ParseResult<HandlerSpec> {
-    let section = pipeline.section(parser, "handler", keys::HANDLER);
+    let section = pipeline.section(parser, "handler", HANDLER);
     section.valid_table?;
     let chosen: Vec<_> = section
         .chosen()
         .into_iter()
-        .filter(|field| keys::HANDLER.contains(field.name))
+        .filter(|field| HANDLER.contains(field.name))
         .collect();
     let [kind] = chosen.as_slice() else {
         let names: Vec<_> = chosen
@@ -94,7 +97,7 @@ pub(crate) fn concurrency(handler: &HandlerSpec) -> Option<usize> {
 }
 
 fn rust(parser: &Parser<'_>, handler: &Section<'_>) -> ParseResult<HandlerSpec> {
-    let section = handler.section(parser, "rust", keys::HANDLER_RUST);
+    let section = handler.section(parser, "rust", HANDLER_RUST);
     let resolved = section
         .required(parser, "name", "name = \"…\"")
         .and_then(|field| field.resolved(parser))?;
@@ -111,7 +114,7 @@ fn rust(parser: &Parser<'_>, handler: &Section<'_>) -> ParseResult<HandlerSpec> 
 }
 
 fn passthrough(parser: &Parser<'_>, handler: &Section<'_>) -> ParseResult<Passthrough> {
-    let section = handler.section(parser, "passthrough", keys::HANDLER_PASSTHROUGH);
+    let section = handler.section(parser, "passthrough", HANDLER_PASSTHROUGH);
     let rules = or(section.field("fail"), Vec::new(), |field| {
         field.items(parser)
     });
@@ -123,7 +126,7 @@ fn passthrough(parser: &Parser<'_>, handler: &Section<'_>) -> ParseResult<Passth
 }
 
 fn fail_rule(parser: &Parser<'_>, rule: &Field<'_>) -> ParseResult<FailRule> {
-    let section = rule.section(parser, keys::FAIL)?;
+    let section = rule.section(parser, FAIL)?;
     let key_prefix = or(section.field("key-prefix"), String::new(), |field| {
         field.operand(parser)
     });
@@ -163,3 +166,86 @@ pub(super) fn reason(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Reas
         }
     }
 }
+
+pub(crate) const HANDLER: TableKeys = TableKeys {
+    id: "handler",
+    keys: &[
+        key(
+            "http",
+            Shape::Table(&HANDLER_HTTP),
+            "Sends each record to an [HTTP endpoint](http-handler.md).",
+        ),
+        key(
+            "passthrough",
+            Shape::Table(&HANDLER_PASSTHROUGH),
+            "Returns the record's value as the result, for tests and demos.",
+        ),
+        key(
+            "rust",
+            Shape::Table(&HANDLER_RUST),
+            "Calls a [Rust handler](rust-handler.md).",
+        ),
+    ],
+};
+
+const HANDLER_PASSTHROUGH: TableKeys = TableKeys {
+    id: "handler-passthrough",
+    keys: &[
+        key(
+            "fail",
+            Shape::List(&Shape::Table(&FAIL)),
+            "Injects failures. The first matching rule applies. Default: `[]`.",
+        ),
+        BODY_KEY,
+    ],
+};
+
+const FAIL: TableKeys = TableKeys {
+    id: "fail",
+    keys: &[
+        key(
+            "key-prefix",
+            Shape::Text,
+            r#"Matches records whose key starts with this. An empty prefix matches all. Default: `""`."#,
+        ),
+        key(
+            "attempts",
+            Shape::Integer,
+            "Fails up to and including this attempt. Default: all.",
+        ),
+        key(
+            "class",
+            CLASS,
+            r#"The failure class. Default: `"transient"`."#,
+        ),
+        required(
+            "reason",
+            Shape::Text,
+            "The failure reason: 1 to 64 characters from `a-z`, `0-9` and `-`.",
+        ),
+        key(
+            "after",
+            Shape::Duration,
+            r#"The delay before the failure: 0ms to 1h. Default: `"0ms"`."#,
+        ),
+    ],
+};
+
+const HANDLER_RUST: TableKeys = TableKeys {
+    id: "handler-rust",
+    keys: &[
+        key(
+            "name",
+            Shape::Text,
+            "The name under which the program registers the handler. Required.",
+        ),
+        BATCH_KEY,
+        BODY_KEY,
+    ],
+};
+
+const BODY_KEY: Key = key(
+    "body",
+    Shape::Words(&["raw", "json"]),
+    r#"Whether the handler receives the value's bytes or the [decoded value as JSON](payloads.md#json-for-the-handler). Default: `"raw"`."#,
+);

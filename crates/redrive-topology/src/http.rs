@@ -3,18 +3,19 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+use crate::address;
 use crate::code::Code;
 use crate::model::{AdminListen, Http};
 use crate::parser::Parser;
 use crate::section::{Field, Section};
+use crate::shape::{OFF, Shape, TableKeys, key};
 use crate::value::or;
-use crate::{address, keys};
 
 const LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 9400);
 const ADMIN_LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9401);
 
 pub(crate) fn read(parser: &Parser<'_>, top: &Section<'_>) -> Http {
-    let http = top.section(parser, "http", keys::HTTP);
+    let http = top.section(parser, "http", HTTP);
     let listen = or(http.field("listen"), LISTEN, |field| {
         field
             .resolved(parser)
@@ -61,3 +62,29 @@ pub(crate) fn read(parser: &Parser<'_>, top: &Section<'_>) -> Http {
         }),
     }
 }
+
+pub(crate) const HTTP: TableKeys = TableKeys {
+    id: "http",
+    keys: &[
+        key(
+            "listen",
+            Shape::Text,
+            r#"The address that serves `/live`, `/ready`, `/metrics` and the [web UI](lag.md). Default: `"0.0.0.0:9400"`."#,
+        ),
+        key(
+            "admin-listen",
+            Shape::AnyOf(&[Shape::Text, OFF]),
+            r#"The address of the [admin API](admin-http.md), which reads and replays dead letters. A non-loopback address needs `tokens-file`. Default: `"127.0.0.1:9401"`, if that port is free."#,
+        ),
+        key(
+            "tokens-file",
+            Shape::Text,
+            "The path of the file with the tokens and roles for the admin API.",
+        ),
+        key(
+            "compat",
+            Shape::Boolean,
+            "Also exports the lag of due records as `kafka_consumergroup_group_lag` and `kafka_consumergroup_group_lag_seconds`, for existing dashboards and autoscalers. Default: `false`.",
+        ),
+    ],
+};

@@ -6,11 +6,11 @@ use toml::de::DeValue;
 
 use crate::address;
 use crate::code::Code;
-use crate::keys;
 use crate::model::{Kafka, Protocol, Shown, Text};
 use crate::parser::{ParseResult, Parser};
 use crate::secret::holds_secret;
 use crate::section::{Field, Section};
+use crate::shape::{Shape, TableKeys, key, required};
 use crate::value::or;
 
 pub mod property_name;
@@ -178,7 +178,7 @@ const PROTOCOLS: [(&str, Protocol); 2] = [
 ];
 
 pub(crate) fn read(parser: &Parser<'_>, top: &Section<'_>) -> ParseResult<Kafka> {
-    let section = top.section(parser, "kafka", keys::KAFKA);
+    let section = top.section(parser, "kafka", KAFKA);
     let protocol = protocol(parser, &section);
     let mut properties = BTreeMap::<String, Text>::new();
     let fields = section.open_section(parser, "properties").fields();
@@ -211,7 +211,7 @@ pub(crate) fn read_without_connection(
 ) -> ParseResult<Kafka> {
     Ok(Kafka {
         bootstrap: Vec::new(),
-        protocol: protocol(parser, &top.section(parser, "kafka", keys::KAFKA)),
+        protocol: protocol(parser, &top.section(parser, "kafka", KAFKA)),
         properties: BTreeMap::new(),
     })
 }
@@ -306,3 +306,24 @@ fn property(parser: &Parser<'_>, field: &Field<'_>, has_plugins: bool) -> ParseR
         | DeValue::Table(_) => field.text(parser),
     }
 }
+
+pub(crate) const KAFKA: TableKeys = TableKeys {
+    id: "kafka",
+    keys: &[
+        required(
+            "bootstrap",
+            Shape::OneOrMore(&Shape::Text),
+            "The bootstrap servers, each as `host:port`. One string may hold several, separated by commas. A prefix such as `SASL_SSL://` must agree with `security.protocol`.",
+        ),
+        key(
+            "protocol",
+            Shape::Words(&["classic", "consumer"]),
+            r#"The consumer group protocol. `"consumer"` is KIP-848 and needs Kafka 4.0 or later. A rolling restart migrates a running group. Default: `"classic"`."#,
+        ),
+        key(
+            "properties",
+            Shape::ClientProperties,
+            r#"librdkafka properties, with quoted names: `"security.protocol" = "SASL_SSL"`. For TLS and SASL, see [security.md](security.md). Default: empty."#,
+        ),
+    ],
+};

@@ -9,9 +9,10 @@ use toml::de::DeValue;
 use crate::code::Code;
 use crate::name::check_part;
 use crate::parser::{ByteRange, ParseResult, Parser};
+use crate::rate;
 use crate::section::{Field, Section};
+use crate::shape::{OFF, Shape, TableKeys, key};
 use crate::value::or;
-use crate::{keys, rate};
 use redrive_core::limits::{BreakerPolicy, ByShare, Fraction, Limits, Rate, Shares};
 use redrive_core::options::{BreakerCounts, BreakerRule};
 
@@ -32,7 +33,7 @@ pub(crate) fn read(
     parser: &Parser<'_>,
     pipeline: &Section<'_>,
 ) -> (Limits, BreakerCounts, BreakerRule, Option<RateGroupMember>) {
-    let section = pipeline.section(parser, "limits", keys::LIMITS);
+    let section = pipeline.section(parser, "limits", LIMITS);
     let [rate, flood] = ["rate", "flood"].map(|name| {
         or(section.unless_off(name), None, |field| {
             rate(parser, &field).map(Some)
@@ -66,7 +67,7 @@ pub(crate) fn read(
             "set `rate` to the total for all sites, or remove this key",
         );
     }
-    let weights = section.section(parser, "shares", keys::SHARES);
+    let weights = section.section(parser, "shares", SHARES);
     let shares = Shares(ByShare::from_fn(|share| {
         or(
             weights.field(share.as_str()),
@@ -79,7 +80,7 @@ pub(crate) fn read(
         None => defaults
             .breaker
             .then(|| section.open_section(parser, "breaker")),
-        Some(_) => section.section_unless_off(parser, "breaker", keys::BREAKER),
+        Some(_) => section.section_unless_off(parser, "breaker", BREAKER),
     };
     let breaker = table.as_ref().and_then(|table| breaker(parser, table));
     let is_set = |name| {
@@ -237,3 +238,79 @@ pub(super) fn parse_fraction<T>(
         )
     })
 }
+
+pub(crate) const LIMITS: TableKeys = TableKeys {
+    id: "limits",
+    keys: &[
+        key(
+            "rate",
+            Shape::AnyOf(&[Shape::Rate, OFF]),
+            r#"The rate limit for calls and verifications, across all processes. Each worker's share is proportional to its tasks, so a hot partition cannot use another worker's spare rate. Default: `"off"`."#,
+        ),
+        key(
+            "group",
+            Shape::AnyOf(&[Shape::Text, OFF]),
+            r#"Pipelines in this file with the same group name share one rate limit. They must have the same `rate` and `site-share`. Default: `"off"`."#,
+        ),
+        key(
+            "site-share",
+            Shape::Fraction,
+            "This deployment's fraction of `rate`, if several deployments call the same service. Default: `1`.",
+        ),
+        key(
+            "shares",
+            Shape::Table(&SHARES),
+            "Weights of 1 to 10000 that divide the calls when demand exceeds the limit. An unused share goes to the others. Default: 70, 20, 10.",
+        ),
+        key(
+            "breaker",
+            Shape::AnyOf(&[Shape::Table(&BREAKER), OFF]),
+            r#"The circuit breaker. `{}` turns it on with its defaults. Default: `"off"`; edition 2: `{}`."#,
+        ),
+        key(
+            "flood",
+            Shape::AnyOf(&[Shape::Rate, OFF]),
+            r#"A higher rate of dead letters opens the circuit breaker. Each worker's share is proportional to its tasks, and at least 5 dead letters. Default: `"off"`."#,
+        ),
+    ],
+};
+
+const SHARES: TableKeys = TableKeys {
+    id: "shares",
+    keys: &[
+        key("new", Shape::Integer, "The weight of new records."),
+        key("retry", Shape::Integer, "The weight of retries."),
+        key("replay", Shape::Integer, "The weight of replays."),
+    ],
+};
+
+const BREAKER: TableKeys = TableKeys {
+    id: "breaker",
+    keys: &[
+        key(
+            "failing",
+            Shape::Fraction,
+            r#"A worker's circuit breaker opens when this fraction of its calls fails. Default: `"50%"`."#,
+        ),
+        key(
+            "over",
+            Shape::Duration,
+            r#"The time window for `failing`: 1ms to 1d. Default: `"30s"`."#,
+        ),
+        key(
+            "min",
+            Shape::Integer,
+            "The minimum number of calls in that window: 1 to 1000000. Default: `20`.",
+        ),
+        key(
+            "probe-every",
+            Shape::Duration,
+            r#"The longest interval at which an open circuit breaker lets one record through: 1ms to 1d. Default: `"5s"`."#,
+        ),
+        key(
+            "counts",
+            Shape::Words(&["failures", "outages"]),
+            r#"Which calls count as failed: all transient, throttled and unknown ones, or only [signs of an outage](backpressure.md#which-failures-count). A change needs a restart. Default: `"failures"`; edition 2: `"outages"`."#,
+        ),
+    ],
+};

@@ -2,17 +2,18 @@
 
 use std::path::PathBuf;
 
+use crate::address;
 use crate::code::Code;
 use crate::model::{ClientAuth, ClientCertificate, ClientLogin, OAuth2, Proxy, Token};
 use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
+use crate::shape::{Key, OFF, Shape, TableKeys, key, required};
 use crate::value::or;
-use crate::{address, keys};
 
 /// Reads the keys from the client's table.
 pub(crate) fn read(parser: &Parser<'_>, client: &Section<'_>) -> ClientLogin {
     let certificate = certificate(parser, client).ok().flatten();
-    let section = client.section_unless_off(parser, "oauth2", keys::OAUTH2);
+    let section = client.section_unless_off(parser, "oauth2", OAUTH2);
     let has_certificate = client.field("cert-file").is_some();
     ClientLogin {
         certificate,
@@ -119,7 +120,7 @@ fn proxy(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Proxy> {
     if !field.value.is_table() || field.is_reference() {
         return url_in(field).map(|url| Proxy { url, login: None });
     }
-    let section = field.section(parser, keys::PROXY)?;
+    let section = field.section(parser, PROXY)?;
     let url = section
         .required(parser, "url", "url = \"http://proxy:3128\"")
         .and_then(|field| url_in(&field));
@@ -137,3 +138,86 @@ fn proxy(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Proxy> {
         url: url?,
     })
 }
+
+const OAUTH2: TableKeys = TableKeys {
+    id: "oauth2",
+    keys: &[
+        key(
+            "token-url",
+            Shape::Text,
+            "The URL of the token endpoint. Required.",
+        ),
+        key("client-id", Shape::Text, "The client's id. Required."),
+        key(
+            "client-secret",
+            Shape::Text,
+            r#"The client's secret, as `{ env = "…" }` or `{ file = "…" }`. Required without `cert-file`."#,
+        ),
+        key(
+            "client-auth",
+            Shape::Words(&["basic", "body"]),
+            r#"Whether the id and the secret are sent in the `Authorization` header or in the form. Default: `"basic"`."#,
+        ),
+        key(
+            "scopes",
+            Shape::OneOrMore(&Shape::Text),
+            "The requested scopes.",
+        ),
+        key(
+            "parameters",
+            Shape::Map(&Shape::Text),
+            "Further form parameters, such as `audience`. Default: empty.",
+        ),
+    ],
+};
+
+const PROXY: TableKeys = TableKeys {
+    id: "proxy",
+    keys: &[
+        required(
+            "url",
+            Shape::Text,
+            "The proxy's URL, such as `http://proxy:3128`.",
+        ),
+        key(
+            "user",
+            Shape::Text,
+            "The user name for basic authentication.",
+        ),
+        key(
+            "password",
+            Shape::Text,
+            "The password for basic authentication, as `{ env = \"…\" }` or `{ file = \"…\" }`.",
+        ),
+    ],
+};
+
+pub(crate) const CA_FILE_KEY: Key = key(
+    "ca-file",
+    Shape::Text,
+    "The path of a PEM file with certificate authorities to trust in addition to the system's.",
+);
+
+pub(crate) const CERT_FILE_KEY: Key = key(
+    "cert-file",
+    Shape::Text,
+    "The path of a PEM file with the client certificate and its chain, for [mutual TLS](handler-logins.md#mutual-tls).",
+);
+
+pub(crate) const KEY_FILE_KEY: Key = key(
+    "key-file",
+    Shape::Text,
+    "The path of a PEM file with the private key of `cert-file`.",
+);
+
+pub(crate) const OAUTH2_KEY: Key = key(
+    "oauth2",
+    Shape::AnyOf(&[Shape::Table(&OAUTH2), OFF]),
+    r#"Gets bearer tokens from an OAuth 2.0 token server. It excludes a handler's `token` and the registry's `auth`. Default: `"off"`."#,
+);
+
+pub(crate) const PROXY_KEY: Key = key(
+    "proxy",
+    Shape::AnyOf(&[Shape::Text, Shape::Table(&PROXY)]),
+    r#"An [HTTP proxy](handler-logins.md#proxy), as `http://host:port`. Proxy variables of the environment are ignored. Default: `"off"`."#,
+);

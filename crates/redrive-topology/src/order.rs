@@ -5,13 +5,14 @@ use toml::de::DeValue;
 use crate::code::Code;
 use crate::expiry::ForgetAfter;
 use crate::field_source::source;
+use crate::field_source::{AVRO_KEY, HEADER_KEY, JSON_KEY};
 use crate::field_source::{one_of, pointer};
 use crate::holding::{self, ContiguousSettings};
-use crate::keys;
 use crate::model::Format;
 use crate::name::topic;
 use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
+use crate::shape::{Shape, TableKeys, key};
 use crate::topics::TopicRef;
 use crate::value::or;
 use redrive_core::headers::name::ORIGIN_OFFSET;
@@ -57,8 +58,8 @@ impl OrderSection {
         pipeline: &Section<'_>,
         values: ParseResult<Format>,
     ) -> Self {
-        let section = pipeline.section(parser, "order", keys::ORDER);
-        let key = key(parser, &section, values);
+        let section = pipeline.section(parser, "order", ORDER);
+        let key = ordering_key(parser, &section, values);
         let mode = section.field("guard").map_or(Ok(Mode::None), |field| {
             let words = [
                 ("none", Mode::None),
@@ -176,7 +177,7 @@ fn versions(
         let hint = "write `\"offset\"`, `{ header = \"…\" }` or `{ json = \"/…\" }`";
         return Err(parser.report_with_hint(Code::UnknownWord, &resolved.at, message, hint));
     }
-    let version = |field: &Field<'_>| source(parser, field, keys::VERSION_SOURCE, values, None);
+    let version = |field: &Field<'_>| source(parser, field, VERSION_SOURCE, values, None);
     let DeValue::Array(_) = field.value else {
         return version(field).map(|source| vec![source]);
     };
@@ -200,14 +201,18 @@ fn versions(
 
 /// Parses the ordering key. redrive cannot check that a key taken from the value stays on one
 /// partition, so the user must declare `co-partitioned`.
-fn key(parser: &Parser<'_>, section: &Section<'_>, values: ParseResult<Format>) -> OrderKey {
+fn ordering_key(
+    parser: &Parser<'_>,
+    section: &Section<'_>,
+    values: ParseResult<Format>,
+) -> OrderKey {
     let field = section.field("key");
     let co_partitioned = section
         .field("co-partitioned")
         .map(|field| (field.switch(parser, false, true), field));
     let key = field.as_ref().map_or(Ok(OrderKey::Record), |field| {
         if field.value.is_table() && !field.is_reference() {
-            let place = one_of(parser, field, keys::ORDER_KEY)?;
+            let place = one_of(parser, field, ORDER_KEY)?;
             return pointer(parser, &place, values).map(OrderKey::Value);
         }
         let words = [
@@ -315,3 +320,100 @@ fn check_unguarded_keys(parser: &Parser<'_>, section: &Section<'_>, tombstone: T
         report_next_needs_latest(parser, &field);
     }
 }
+
+pub(crate) const ORDER: TableKeys = TableKeys {
+    id: "order",
+    keys: &[
+        key(
+            "key",
+            Shape::AnyOf(&[
+                Shape::Words(&["record-key", "partition"]),
+                Shape::Choice(&ORDER_KEY),
+            ]),
+            r#"The ordering key, which can come from a JSON pointer or an Avro path. Records with the same key are handled one at a time. `"partition"` treats a whole partition as one key. Default: `"record-key"`."#,
+        ),
+        key(
+            "co-partitioned",
+            Shape::Boolean,
+            "Confirms that all records of an ordering key are in one source partition. Required if `key` comes from the value, because redrive cannot check it and does not order across partitions. Default: `false`.",
+        ),
+        key(
+            "version",
+            Shape::AnyOf(&[
+                Shape::Words(&["offset"]),
+                Shape::OneOrMore(&Shape::Choice(&VERSION_SOURCE)),
+            ]),
+            "[`\"offset\"`](ordering.md#the-offset-as-the-version), or the header, JSON pointer or [Avro path](payloads.md#places) of the record's version. With a list of up to 32, the first location that the record has is used. Required with a guard.",
+        ),
+        key(
+            "version-precision",
+            Shape::Words(&["milliseconds", "microseconds"]),
+            r#"The precision of versions that are timestamps, with `guard = "latest"`. Read [how to change it](topology-changes.md#change-the-precision-of-versions) first. Default: `"milliseconds"`."#,
+        ),
+        key(
+            "guard",
+            Shape::Words(&["none", "latest", "contiguous"]),
+            r#"`"latest"` handles only versions newer than the applied one. `"contiguous"` handles only the next version, and holds later ones. Default: `"none"`."#,
+        ),
+        key(
+            "equal",
+            Shape::Words(&["conflict", "apply", "drop"]),
+            r#"Under `"latest"`, a record with the applied version but another value becomes a dead letter `version-conflict`, is handled, or is dropped. An identical value is always dropped. Default: `"conflict"`."#,
+        ),
+        key(
+            "tombstone-without-version",
+            Shape::Words(&["dead-letter", "next"]),
+            r#"Under `"latest"`, a tombstone without a version becomes a dead letter `no-version`, or [takes the next version](ordering.md#tombstones-without-a-version). Default: `"dead-letter"`."#,
+        ),
+        key(
+            "stale-output",
+            Shape::Text,
+            "The topic for the records that are dropped as older than the applied or attempted version, but not duplicates. They have `redrive-version` and the [headers](#headers) of a dead letter, except class, reason and case.",
+        ),
+        key(
+            "gap-timeout",
+            Shape::Duration,
+            r#"How long a held version waits for earlier ones before it becomes a dead letter `version-gap`: 1ms to 366d. Only time in which the task is processing counts. Required with `"contiguous"`."#,
+        ),
+        key(
+            "first",
+            Shape::AnyOf(&[Shape::Words(&["any"]), Shape::Integer]),
+            r#"The first version of a key under `"contiguous"`. `"any"` takes the first that arrives. Default: `"any"`."#,
+        ),
+        key(
+            "while-retrying",
+            Shape::Words(&["overtake", "park"]),
+            r#"While a record waits in a tier, later records of its key are handled (`"overtake"`) or held in arrival order (`"park"`). `"park"` cannot be combined with `"contiguous"`. Default: `"overtake"`."#,
+        ),
+        key(
+            "on-exhausted",
+            Shape::Words(&["continue", "follow"]),
+            r#"When a record becomes a dead letter, the records parked behind it are handled (`"continue"`) or become dead letters `predecessor-dead` (`"follow"`). Default: `"continue"`."#,
+        ),
+        key(
+            "held-per-key",
+            Shape::Integer,
+            "The maximum number of held records per key: 1 to 1000000. See [limits on held records](#limits-on-held-records). Default: `10000`.",
+        ),
+        key(
+            "held-bytes",
+            Shape::Size,
+            r#"The memory for held records per worker, shared equally by its tasks: 1MiB to 1024GiB. Other held records are read back from the state topic on release. Default: `"64MiB"`."#,
+        ),
+        key(
+            "forget-after",
+            Shape::AnyOf(&[Shape::Duration, Shape::Words(&["never"])]),
+            r#"A guard [forgets a key](operations.md#forgetting-keys) this long after its last applied or attempted version. Must exceed `retry.deadline` plus `dead-letter.retention`. Default: `"never"`; with offsets, that sum plus 7 days."#,
+        ),
+    ],
+};
+
+const ORDER_KEY: TableKeys = TableKeys {
+    id: "order-key",
+    keys: &[JSON_KEY, AVRO_KEY],
+};
+
+const VERSION_SOURCE: TableKeys = TableKeys {
+    id: "version-source",
+    keys: &[HEADER_KEY, JSON_KEY, AVRO_KEY],
+};

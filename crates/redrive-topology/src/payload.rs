@@ -4,11 +4,12 @@
 use serde_json::Value;
 
 use crate::code::Code;
+use crate::handler::HANDLER;
 use crate::handler::http::is_body_part;
-use crate::keys;
 use crate::model::{Body, Format, OutputSchema, Payload};
 use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
+use crate::shape::{Shape, TableKeys, required};
 use crate::value::{ResolvedString, or};
 use redrive_core::position::TopicName;
 
@@ -106,7 +107,7 @@ fn body(parser: &Parser<'_>, pipeline: &Section<'_>, values: ParseResult<Format>
     let kind = handler
         .chosen()
         .into_iter()
-        .find(|kind| keys::HANDLER.contains(kind.name));
+        .find(|kind| HANDLER.contains(kind.name));
     let is_http = kind.as_ref().is_some_and(|kind| kind.name == "http");
     or(
         kind.and_then(|kind| handler.open_section(parser, kind.name).field("body")),
@@ -158,7 +159,7 @@ fn encode(
                     "a schema that is found by its subject, not by its id",
                 );
             }
-            let id = field.section(parser, keys::SCHEMA_ID)?.required(
+            let id = field.section(parser, SCHEMA_ID)?.required(
                 parser,
                 "id",
                 "encode-schema = { id = 7 }",
@@ -271,3 +272,12 @@ fn without_effect(parser: &Parser<'_>, field: &Field<'_>, needs: &str) {
         format!("it requires {needs}"),
     );
 }
+
+pub(crate) const SCHEMA_ID: TableKeys = TableKeys {
+    id: "schema-id",
+    keys: &[required(
+        "id",
+        Shape::Integer,
+        "The schema's id in the registry.",
+    )],
+};

@@ -10,6 +10,7 @@ use crate::config::PipelineConfig;
 use crate::dead_letter;
 use crate::failure::Rules;
 use crate::field_source::source;
+use crate::field_source::{AVRO_KEY, HEADER_KEY, JSON_KEY};
 use crate::filter::{self, Readable};
 use crate::handler;
 use crate::keys;
@@ -22,6 +23,7 @@ use crate::payload::{self, HasRegistry};
 use crate::precision;
 use crate::retry::Retry;
 use crate::section::{Field, Section};
+use crate::shape::{Shape, TableKeys, key, required};
 use crate::timestamp;
 use crate::timestamp::ParsedTimestamp;
 use crate::topics::{self, CENTURY, TopicRef};
@@ -296,7 +298,7 @@ fn due(parser: &Parser<'_>, field: &Field<'_>, retry: &Retry) -> ParseResult<Hea
         "due",
         "a record that is not due yet waits in the tiers",
     );
-    let name = field.section(parser, keys::DUE)?.required(
+    let name = field.section(parser, DUE)?.required(
         parser,
         "header",
         "due = { header = \"deliver-at\" }",
@@ -343,7 +345,7 @@ fn read_start(
     match field.value {
         DeValue::Datetime(moment) => start_at(parser, field, &field.at, &moment.to_string()),
         DeValue::Table(_) if !field.is_reference() => {
-            let section = field.section(parser, keys::START)?;
+            let section = field.section(parser, START)?;
             let resolved = section
                 .required(parser, "group", "start = { group = \"…\" }")?
                 .resolved(parser)?;
@@ -420,10 +422,10 @@ fn identity(
     values: ParseResult<Format>,
     group: &str,
 ) -> (IdentityPolicy, DefaultId) {
-    let section = pipeline.section(parser, "identity", keys::IDENTITY);
+    let section = pipeline.section(parser, "identity", IDENTITY);
     let read = |key: &str, trusted: Option<&str>| {
         or(section.field(key), None, |field| {
-            source(parser, &field, keys::IDENTITY_SOURCE, values, trusted).map(Some)
+            source(parser, &field, IDENTITY_SOURCE, values, trusted).map(Some)
         })
     };
     let is_unique = or(
@@ -447,3 +449,47 @@ fn identity(
         },
     )
 }
+
+pub(crate) const START: TableKeys = TableKeys {
+    id: "start",
+    keys: &[required(
+        "group",
+        Shape::Text,
+        "Starts at the committed offsets of this consumer group.",
+    )],
+};
+
+pub(crate) const DUE: TableKeys = TableKeys {
+    id: "due",
+    keys: &[required(
+        "header",
+        Shape::Text,
+        "The header with the due time, in epoch milliseconds or RFC 3339.",
+    )],
+};
+
+pub(crate) const IDENTITY: TableKeys = TableKeys {
+    id: "identity",
+    keys: &[
+        key(
+            "event-id",
+            Shape::Choice(&IDENTITY_SOURCE),
+            "The header, JSON pointer or [Avro path](payloads.md#places) of the id that identifies the record. A record without a value there gets the default id. Default: the default id.",
+        ),
+        key(
+            "operation-id",
+            Shape::Choice(&IDENTITY_SOURCE),
+            "The location of the id that identifies the business operation. It is the idempotency key of every attempt. A record without a value there becomes a dead letter `no-operation-id`. Default: the event id.",
+        ),
+        key(
+            "default-id",
+            Shape::Words(&["origin", "unique"]),
+            r#"`"origin"` is `topic/partition/offset`. `"unique"` adds a [hash of the record](http-handler.md#idempotency-keys). Default: `"origin"`; edition 2: `"unique"`."#,
+        ),
+    ],
+};
+
+const IDENTITY_SOURCE: TableKeys = TableKeys {
+    id: "identity-source",
+    keys: &[HEADER_KEY, JSON_KEY, AVRO_KEY],
+};

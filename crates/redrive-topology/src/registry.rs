@@ -4,17 +4,19 @@ use std::time::Duration;
 
 use crate::code::Code;
 use crate::handler::http::{TIMEOUTS, ca_file, check_once, header, token};
+use crate::login::{CA_FILE_KEY, CERT_FILE_KEY, KEY_FILE_KEY, OAUTH2_KEY, PROXY_KEY};
 use crate::model::{Auth, HttpProtocol, RegistryOptions, SchemaRegistry};
 use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
+use crate::shape::{Shape, TableKeys, key, required};
 use crate::value::{ResolvedString, or};
-use crate::{address, keys, login};
+use crate::{address, login};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
 /// Parses the table if it is present.
 pub(super) fn read(parser: &Parser<'_>, top: &Section<'_>) -> ParseResult<Option<SchemaRegistry>> {
-    let section = top.section(parser, "schema-registry", keys::REGISTRY);
+    let section = top.section(parser, "schema-registry", REGISTRY);
     if !section.is_present() {
         return section.valid_table.map(|()| None);
     }
@@ -109,7 +111,7 @@ fn auth(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Auth> {
         // It may be `user:password`.
         parser.hide(&field.at);
     }
-    let section = field.section(parser, keys::AUTH)?;
+    let section = field.section(parser, AUTH)?;
     let bearer = section.field("token").map(|field| token(parser, &field));
     let password = section
         .field("password")
@@ -131,3 +133,65 @@ fn auth(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Auth> {
         }
     }
 }
+
+pub(crate) const REGISTRY: TableKeys = TableKeys {
+    id: "schema-registry",
+    keys: &[
+        required(
+            "urls",
+            Shape::OneOrMore(&Shape::Text),
+            "Base URLs; one string may hold several, separated by commas. redrive tries all, starting with the last one that responded. For Apicurio, end the URL with `/apis/ccompat/v7`.",
+        ),
+        key(
+            "auth",
+            Shape::Table(&AUTH),
+            "`user` and `password` for basic authentication, or a bearer `token`. A password or token from a `file` is read again for each request.",
+        ),
+        CA_FILE_KEY,
+        CERT_FILE_KEY,
+        KEY_FILE_KEY,
+        OAUTH2_KEY,
+        PROXY_KEY,
+        key(
+            "headers",
+            Shape::Map(&Shape::Text),
+            "Headers for every request, such as Confluent Cloud's `target-sr-cluster`. Default: empty.",
+        ),
+        key(
+            "timeout",
+            Shape::Duration,
+            r#"The timeout of one request: 1ms to 1h. Default: `"5s"`."#,
+        ),
+        key(
+            "unknown-schema-after",
+            Shape::Duration,
+            r#"How long the registry must report a schema as missing before its records become dead letters `unknown-schema`: 0s to 1d. Default: `"60s"`."#,
+        ),
+        key(
+            "auto-register",
+            Shape::Boolean,
+            "Registers an `encode-schema` that is given as text, if its subject does not have it. Default: `false`.",
+        ),
+    ],
+};
+
+const AUTH: TableKeys = TableKeys {
+    id: "auth",
+    keys: &[
+        key(
+            "user",
+            Shape::Text,
+            "The user name for basic authentication.",
+        ),
+        key(
+            "password",
+            Shape::Text,
+            "The password for basic authentication, as `{ env = \"…\" }` or `{ file = \"…\" }`.",
+        ),
+        key(
+            "token",
+            Shape::Text,
+            "A bearer token, as `{ env = \"…\" }` or `{ file = \"…\" }`.",
+        ),
+    ],
+};

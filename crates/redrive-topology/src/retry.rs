@@ -4,9 +4,9 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::code::Code;
-use crate::keys;
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::section::{Field, Section};
+use crate::shape::{OFF, Shape, TableKeys, key};
 use crate::value::or;
 use redrive_core::class::Class;
 use redrive_core::policy::{Guard, InPlace, RetrySchedule, UnknownOutcome};
@@ -42,13 +42,13 @@ pub(crate) struct Retry {
 
 impl Retry {
     pub(crate) fn read(parser: &Parser<'_>, pipeline: &Section<'_>) -> Self {
-        let section = pipeline.section(parser, "retry", keys::RETRY);
+        let section = pipeline.section(parser, "retry", RETRY);
         let tiers = section
             .required(parser, "tiers", "tiers = [\"5s\", \"1m\", \"10m\"]")
             .and_then(|field| tiers(parser, &field));
         let (deadline, defaults) = (section.field("deadline"), parser.edition.defaults());
         Self {
-            in_place: in_place(parser, &section.section(parser, "in-place", keys::IN_PLACE)),
+            in_place: in_place(parser, &section.section(parser, "in-place", IN_PLACE)),
             deadline_at: deadline.as_ref().map(|field| field.at.clone()),
             deadline: deadline.map_or(Ok(Duration::from_secs(86_400)), |field| {
                 field.duration(parser, &(MILLISECOND..=YEAR))
@@ -262,3 +262,70 @@ fn in_place(parser: &Parser<'_>, section: &Section<'_>) -> InPlace {
 const fn bounds() -> RangeInclusive<Duration> {
     MILLISECOND..=HOUR
 }
+
+pub(crate) const RETRY: TableKeys = TableKeys {
+    id: "retry",
+    keys: &[
+        key(
+            "tiers",
+            Shape::List(&Shape::Duration),
+            "The retry schedule: up to 32 increasing delays of 1ms to 365d, each with its own retry topic. With `[]`, a record is retried only in place. Required.",
+        ),
+        key(
+            "last-tier-repeats",
+            Shape::AnyOf(&[Shape::Integer, Shape::Words(&["until-deadline"])]),
+            "How many times the last tier is used: 1 to 1000, or until `deadline` (at most 999,000 times). With a number, retries can end long before the deadline. Default: `1`.",
+        ),
+        key(
+            "deadline",
+            Shape::Duration,
+            r#"How long a record can be retried, counted from the first attempt: 1ms to 365d. No retry is scheduled that could end after it. Must be at least the first tier plus the handler's timeout. Default: `"24h"`."#,
+        ),
+        key(
+            "unknown",
+            Shape::Words(&["dead-letter", "retry"]),
+            r#"What to do when a request was sent and its outcome is unknown. `"retry"` requires an idempotent handler. Not allowed with `verify`, which also overrides a value from `defaults`. Default: `"dead-letter"`; edition 2: `"retry"`."#,
+        ),
+        key(
+            "transient-statuses",
+            Shape::OneOrMore(&Shape::Integer),
+            "Statuses from 300 to 499 that are retried like 500, unless a failure rule matches. Default: `[]`; edition 2: `[401, 403, 404, 405, 409, 415]`.",
+        ),
+        key(
+            "in-place",
+            Shape::Table(&IN_PLACE),
+            "Retries with exponential backoff within one attempt, before a tier is used.",
+        ),
+        key(
+            "crash-limit",
+            Shape::AnyOf(&[Shape::Integer, OFF]),
+            "Poison pill detection: 1 to 1000. After this many [crashes in a row](failure.md#poison-pills), a task handles records one at a time. With a limit above 2, a graceful restart or rebalance directly before them counts as one. A record that crashes the process becomes a dead letter `lethal`. Default: `5`.",
+        ),
+    ],
+};
+
+const IN_PLACE: TableKeys = TableKeys {
+    id: "in-place",
+    keys: &[
+        key(
+            "executions",
+            Shape::Integer,
+            "The maximum number of calls per attempt: 1 to 100. Default: `1`.",
+        ),
+        key(
+            "base",
+            Shape::Duration,
+            r#"The backoff after call *k* is random, up to `base` × 2^*k*: 1ms to 1h. Default: `"100ms"`."#,
+        ),
+        key(
+            "cap",
+            Shape::Duration,
+            r#"The maximum backoff: `base` to 1h. Default: `"2s"`."#,
+        ),
+        key(
+            "budget",
+            Shape::Duration,
+            r#"The time for in-place retries, counted from the start of the attempt: 1ms to 1h. No backoff starts that would end after it. Default: `"10s"`."#,
+        ),
+    ],
+};

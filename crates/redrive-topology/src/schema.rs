@@ -9,12 +9,13 @@ use serde_json::{Map, Value, json};
 use crate::kafka::property_name;
 use crate::keys;
 use crate::shape::{Shape, TableKeys};
+use crate::value::TEXT;
 
 /// Returns the schema. It uses draft 7, which Taplo supports.
 pub fn json_schema() -> Value {
     let mut definitions = Definitions::default();
     let mut schema = definitions.table(&keys::TOP);
-    let mut reference = definitions.table(&keys::TEXT);
+    let mut reference = definitions.table(&TEXT);
     reference.extend([
         entry(
             "oneOf",
@@ -22,7 +23,7 @@ pub fn json_schema() -> Value {
         ),
         entry("dependencies", json!({ "default": ["env"] })),
     ]);
-    definitions.add(&keys::TEXT, reference);
+    definitions.add(&TEXT, reference);
     schema.extend([
         entry("$schema", "http://json-schema.org/draft-07/schema#"),
         entry("title", "redrive topology"),
@@ -93,7 +94,7 @@ impl Definitions {
 
     /// Returns schemas of which a value must match at least one.
     fn alternatives(&mut self, shape: &Shape) -> Vec<Value> {
-        let reference = json!({ "$ref": location(&keys::TEXT) });
+        let reference = json!({ "$ref": location(&TEXT) });
         let string = |pattern: &str| json!({ "type": "string", "pattern": pattern });
         match shape {
             Shape::Text => vec![json!({ "type": "string" }), reference],

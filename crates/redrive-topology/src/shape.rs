@@ -89,3 +89,5 @@ pub(crate) enum Shape {
     OneOrMore(&'static Shape),
     AnyOf(&'static [Shape]),
 }
+
+pub(crate) const OFF: Shape = Shape::Words(&["off"]);

@@ -1,12 +1,14 @@
 //! Parses `[log]` and `[tracing]`.
 
+use crate::address;
 use crate::handler::http::{ca_file, header};
 use crate::limits::parse_fraction;
+use crate::login::CA_FILE_KEY;
 use crate::model::{HttpProtocol, LogLevel, Shown, Text, Tracing};
 use crate::parser::{ParseResult, Parser};
 use crate::section::Section;
+use crate::shape::{OFF, Shape, TableKeys, key, required};
 use crate::value::or;
-use crate::{address, keys};
 use redrive_core::limits::Fraction;
 
 const LEVELS: [(&str, LogLevel); 5] = [
@@ -21,14 +23,14 @@ const LEVELS: [(&str, LogLevel); 5] = [
 const TRACES: &str = "/v1/traces";
 
 pub(super) fn log_level(parser: &Parser<'_>, top: &Section<'_>) -> Option<LogLevel> {
-    let section = top.section(parser, "log", keys::LOG);
+    let section = top.section(parser, "log", LOG);
     or(section.field("level"), None, |field| {
         field.word(parser, &LEVELS).map(Some)
     })
 }
 
 pub(super) fn tracing(parser: &Parser<'_>, top: &Section<'_>) -> ParseResult<Option<Tracing>> {
-    let section = top.section(parser, "tracing", keys::TRACING);
+    let section = top.section(parser, "tracing", TRACING);
     if !section.is_present() {
         return Ok(None);
     }
@@ -92,6 +94,42 @@ pub(super) fn tracing(parser: &Parser<'_>, top: &Section<'_>) -> ParseResult<Opt
         parent_based,
     }))
 }
+
+pub(crate) const LOG: TableKeys = TableKeys {
+    id: "log",
+    keys: &[key(
+        "level",
+        Shape::Words(&["error", "warn", "info", "debug", "trace"]),
+        "The log level. It overrides `--log-level`, and is reloaded on SIGHUP. See [tracing.md](tracing.md#logs). Default: the value of `--log-level`.",
+    )],
+};
+
+pub(crate) const TRACING: TableKeys = TableKeys {
+    id: "tracing",
+    keys: &[
+        required(
+            "endpoint",
+            Shape::Text,
+            "The URL of an OTLP/HTTP collector. `/v1/traces` is appended if it is missing. An empty string turns spans off.",
+        ),
+        key(
+            "headers",
+            Shape::Map(&Shape::Text),
+            "Headers for every export request. They are never printed. Default: empty.",
+        ),
+        CA_FILE_KEY,
+        key(
+            "sample",
+            Shape::AnyOf(&[Shape::Fraction, OFF]),
+            r#"The fraction of traces that get spans, such as `"1%"`. Default: `1`."#,
+        ),
+        key(
+            "parent-based",
+            Shape::Boolean,
+            "A record with a `traceparent` follows its sampled flag, and `sample` applies only to other records. Default: `true`.",
+        ),
+    ],
+};
 
 #[cfg(test)]
 mod tests {

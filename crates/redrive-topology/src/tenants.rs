@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use crate::code::Code;
 use crate::field_source::one_of;
+use crate::field_source::{AVRO_KEY, HEADER_KEY, JSON_KEY};
 use crate::filter::Readable;
+use crate::limits;
 use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
+use crate::shape::{OFF, Shape, TableKeys, key, required};
 use crate::value::or;
-use crate::{keys, limits};
 use redrive_core::filter::RecordPart;
 use redrive_core::mask::Mask;
 use redrive_core::options::{CommitOrder, Options};
@@ -32,10 +34,7 @@ pub(crate) fn read(
     (readable, order, mask): (Readable, &OrderPolicy, &Mask),
     engine: &mut Options,
 ) -> Option<TenantSettings> {
-    let section = pipeline
-        .field("tenants")?
-        .section(parser, keys::TENANTS)
-        .ok()?;
+    let section = pipeline.field("tenants")?.section(parser, TENANTS).ok()?;
     let switch = |name| {
         or(section.field(name), false, |it| {
             it.switch(parser, false, true)
@@ -44,7 +43,7 @@ pub(crate) fn read(
     let default = limit(parser, &section, TenantLimit::default());
     let mut overrides = BTreeMap::new();
     for field in section.open_section(parser, "overrides").fields() {
-        if let Ok(table) = field.section(parser, keys::TENANT_OVERRIDE) {
+        if let Ok(table) = field.section(parser, TENANT_OVERRIDE) {
             overrides.insert(Tenant::from(field.name), limit(parser, &table, default));
         }
     }
@@ -90,7 +89,7 @@ fn part(parser: &Parser<'_>, field: &Field<'_>, readable: Readable) -> ParseResu
         field.word(parser, &[("record-key", ())])?;
         return readable.key(parser, &field.at);
     }
-    let chosen = one_of(parser, field, keys::TENANT_KEY)?;
+    let chosen = one_of(parser, field, TENANT_KEY)?;
     readable.part(parser, &chosen, chosen.name, &chosen.resolved(parser)?)
 }
 
@@ -105,3 +104,64 @@ fn limit(parser: &Parser<'_>, section: &Section<'_>, default: TenantLimit) -> Te
         }),
     }
 }
+
+pub(crate) const TENANTS: TableKeys = TableKeys {
+    id: "tenants",
+    keys: &[
+        required(
+            "key",
+            Shape::AnyOf(&[Shape::Words(&["record-key"]), Shape::Choice(&TENANT_KEY)]),
+            "The part of a record that names its tenant. Records without a string or a whole number there share one tenant, whose name is empty.",
+        ),
+        key(
+            "rate",
+            Shape::AnyOf(&[Shape::Rate, OFF]),
+            r#"The rate limit of each tenant, across all processes. It is divided among the workers like `limits.rate`. Default: `"off"`."#,
+        ),
+        key(
+            "partitioned",
+            Shape::Boolean,
+            "Confirms that all records of a tenant are in one source partition. Its owner then gets the tenant's whole rate. Default: `false`.",
+        ),
+        key(
+            "overrides",
+            Shape::Map(&Shape::Table(&TENANT_OVERRIDE)),
+            "The limits of single tenants, by name.",
+        ),
+        key(
+            "expose-names",
+            Shape::Boolean,
+            "Whether metrics and the other responses that need no login show the names of tenants. Default: `false`.",
+        ),
+    ],
+};
+
+const TENANT_KEY: TableKeys = TableKeys {
+    id: "tenant-key",
+    keys: &[
+        HEADER_KEY,
+        JSON_KEY,
+        AVRO_KEY,
+        key(
+            "key",
+            Shape::Text,
+            "A JSON pointer into the decoded record key.",
+        ),
+    ],
+};
+
+const TENANT_OVERRIDE: TableKeys = TableKeys {
+    id: "tenant-override",
+    keys: &[
+        key(
+            "rate",
+            Shape::AnyOf(&[Shape::Rate, OFF]),
+            "The tenant's rate limit. Default: `tenants.rate`.",
+        ),
+        key(
+            "weight",
+            Shape::Integer,
+            "The tenant's share of the handler's slots while others wait too: 1 to 1000. Default: `1`.",
+        ),
+    ],
+};

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use crate::code::Code;
-use crate::keys;
 use crate::model::{Cleanup, Override, TopicConfig, TopicOverrides};
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::section::{Field, Section};
+use crate::shape::{Shape, TableKeys, key};
 use crate::value::scalar;
 
 /// The topics that all pipelines of an app share.
@@ -44,7 +44,7 @@ impl ConfigDraft {
             let read = fields.iter().map(|field| entry(parser, field));
             read.flatten().collect::<Vec<_>>()
         };
-        let roles: Vec<_> = keys::TOPIC_CONFIG.names().collect();
+        let roles: Vec<_> = TOPIC_CONFIG.names().collect();
         let of_role = |role| entries(section.open_section(parser, role).fields(), &[]);
         Self {
             all: entries(section.fields(), &roles),
@@ -171,7 +171,7 @@ fn entry(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Entry> {
         let message = format!("`{}` takes a value, found a table", field.path);
         let hint = format!(
             "write the name of a setting in quotes; the tables of `topics.config` are `{}`",
-            keys::TOPIC_CONFIG.joined_names()
+            TOPIC_CONFIG.joined_names()
         );
         return Err(parser.report_with_hint(Code::WrongType, &field.key_at, message, hint));
     }
@@ -204,3 +204,61 @@ fn entry(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Entry> {
         at: field.at.clone(),
     })
 }
+
+pub(crate) const TOPIC_CONFIG: TableKeys = TableKeys {
+    id: "topic-config",
+    keys: &[
+        key(
+            "tiers",
+            Shape::Map(&TOPIC_SETTING),
+            "Settings for the retry topics.",
+        ),
+        key(
+            "dlq",
+            Shape::Map(&TOPIC_SETTING),
+            "Settings for the dead letter topic.",
+        ),
+        key(
+            "state",
+            Shape::Map(&TOPIC_SETTING),
+            "Settings for the state topic.",
+        ),
+        key(
+            "control",
+            Shape::Map(&TOPIC_SETTING),
+            "Settings for the control topic.",
+        ),
+        key(
+            "cases",
+            Shape::Map(&TOPIC_SETTING),
+            "Settings for the cases topic.",
+        ),
+        key(
+            "replay",
+            Shape::Map(&TOPIC_SETTING),
+            "Settings for the replay topic.",
+        ),
+        key(
+            "audit",
+            Shape::Map(&TOPIC_SETTING),
+            "Settings for the audit topic. Only in `defaults`.",
+        ),
+        key(
+            "bulletins",
+            Shape::Map(&TOPIC_SETTING),
+            "Settings for the heartbeat topic. Only in `defaults`.",
+        ),
+        key(
+            "jobs",
+            Shape::Map(&TOPIC_SETTING),
+            "Settings for the jobs topic. Only in `defaults`.",
+        ),
+    ],
+};
+
+pub(crate) const TOPIC_SETTING: Shape = Shape::AnyOf(&[
+    Shape::Text,
+    Shape::Literal("number"),
+    Shape::Literal("boolean"),
+    Shape::Words(&["broker"]),
+]);

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use crate::code::Code;
 use crate::duration;
-use crate::keys;
 use crate::model::{Cleanup, OwnTopic, Pipeline, Tier, TopicConfig, TopicSettings};
 use crate::name::check_topic;
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::section::{Field, Section};
+use crate::shape::{Shape, TableKeys, key};
 use crate::suggest::nearest;
 use crate::topic_config::ConfigDraft;
+use crate::topic_config::{TOPIC_CONFIG, TOPIC_SETTING};
 use crate::value::or;
 use redrive_core::policy::DeadLetterPolicy;
 use redrive_core::position::TopicName;
@@ -59,7 +60,7 @@ pub(crate) fn read(
     dead_letters: &DeadLetterPolicy,
     named: &mut Vec<TopicRef>,
 ) -> ParseResult<PipelineTopics> {
-    let section = pipeline.section(parser, "topics", keys::TOPICS);
+    let section = pipeline.section(parser, "topics", TOPICS);
 
     let settings = settings(parser, &section);
     let config = ConfigDraft::read(parser, &section);
@@ -76,7 +77,7 @@ pub(crate) fn read(
     let known: Vec<&str> = labels
         .iter()
         .map(String::as_str)
-        .chain(keys::TOPIC_NAMES.keys.iter().map(|key| key.name))
+        .chain(TOPIC_NAMES.keys.iter().map(|key| key.name))
         .collect();
     let mut retired = Vec::new();
     for field in names
@@ -252,3 +253,45 @@ fn settings(parser: &Parser<'_>, section: &Section<'_>) -> TopicSettings {
     }
     settings
 }
+
+pub(crate) const TOPICS: TableKeys = TableKeys {
+    id: "topics",
+    keys: &[
+        key(
+            "replication",
+            Shape::AnyOf(&[Shape::Integer, Shape::Words(&["broker"])]),
+            r#"The replication factor of redrive's topics. `"broker"` uses the broker's default. Default: `"broker"`."#,
+        ),
+        key(
+            "min-isr",
+            Shape::AnyOf(&[Shape::Integer, Shape::Words(&["broker"])]),
+            r#"The `min.insync.replicas` of redrive's topics: at most `replication`. Default: `"broker"`."#,
+        ),
+        key(
+            "tier-retention",
+            Shape::Duration,
+            r#"A tier's retention in addition to its delay: at least 1m. A deployment that is down for longer loses its waiting records. Default: `"7d"`."#,
+        ),
+        key(
+            "names",
+            Shape::TableWithTiers(&TOPIC_NAMES),
+            r#"Overrides topic names. A tier's key looks like `"retry.5s"`, and may name a removed tier that still has records. Default: empty."#,
+        ),
+        key(
+            "config",
+            Shape::OpenTable(&TOPIC_CONFIG, &TOPIC_SETTING),
+            r#"[Overrides Kafka settings](platform.md#override-topic-settings) of all of redrive's topics, or in a subtable those of some. Put each name in quotes. `"broker"` omits a setting. Default: empty."#,
+        ),
+    ],
+};
+
+const TOPIC_NAMES: TableKeys = TableKeys {
+    id: "topic-names",
+    keys: &[
+        key("dlq", Shape::Text, "The name of the dead letter topic."),
+        key("state", Shape::Text, "The name of the state topic."),
+        key("control", Shape::Text, "The name of the control topic."),
+        key("cases", Shape::Text, "The name of the cases topic."),
+        key("replay", Shape::Text, "The name of the replay topic."),
+    ],
+};

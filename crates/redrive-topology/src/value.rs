@@ -10,11 +10,11 @@ use toml::de::DeValue;
 
 use crate::code::Code;
 use crate::duration;
-use crate::keys;
 use crate::model::{Shown, Text};
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::secret::holds_secret;
 use crate::section::Field;
+use crate::shape::{Shape, TableKeys, key};
 use crate::size;
 use crate::suggest::nearest;
 use crate::text_file::strip_bom;
@@ -88,7 +88,7 @@ impl<'a> Field<'a> {
         if !self.is_reference() {
             return Err(self.wrong_type(parser, FORMS));
         }
-        let section = self.section(parser, keys::TEXT)?;
+        let section = self.section(parser, TEXT)?;
         let (variable, file) = (section.field("env"), section.field("file"));
         let default = section
             .field("default")
@@ -477,3 +477,28 @@ pub(crate) fn or<'a, T>(
         .flatten()
         .unwrap_or(default)
 }
+
+pub(crate) const TEXT: TableKeys = TableKeys {
+    id: "reference",
+    keys: &[
+        key(
+            "env",
+            Shape::Literal("string"),
+            r#"`{ env = "X" }` is the value of the environment variable `X`."#,
+        ),
+        key(
+            "default",
+            Shape::AnyOf(&[
+                Shape::Literal("string"),
+                Shape::Literal("number"),
+                Shape::Literal("boolean"),
+            ]),
+            "The value to use if the variable is not set.",
+        ),
+        key(
+            "file",
+            Shape::Literal("string"),
+            r#"`{ file = "/run/secrets/x" }` is the file's content without its final newline. A relative path starts at the working directory."#,
+        ),
+    ],
+};

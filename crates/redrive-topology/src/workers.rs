@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use crate::code::Code;
 use crate::config::PipelineConfig;
-use crate::keys;
 use crate::model::{Membership, Protocol, Workers};
 use crate::parser::Parser;
 use crate::section::Section;
+use crate::shape::{Shape, TableKeys, key};
 use crate::value::or;
 use redrive_core::batch::BatchLimits;
 use redrive_core::options::CommitOrder;
@@ -56,7 +56,7 @@ pub(crate) fn read(
     batch: Option<BatchLimits>,
     concurrency: Option<usize>,
 ) -> (Workers, Flow, StaticMembership, CommitOrder) {
-    let section = pipeline.section(parser, "workers", keys::WORKERS);
+    let section = pipeline.section(parser, "workers", WORKERS);
     let time = |name: &str, default: Duration, bounds: &RangeInclusive<Duration>| {
         or(section.field(name), default, |field| {
             field.duration(parser, bounds)
@@ -163,3 +163,54 @@ pub(crate) fn read(
     );
     (workers, flow, static_membership, commit_order)
 }
+
+pub(crate) const WORKERS: TableKeys = TableKeys {
+    id: "workers",
+    keys: &[
+        key(
+            "threads",
+            Shape::Integer,
+            "Worker threads per process: 1 to 256. Default: `1`.",
+        ),
+        key(
+            "window",
+            Shape::Integer,
+            "The maximum number of records in flight per task: 1 to 100000. Default: `256`, and at least four times the handler's `batch.max-records`; with `tenants`, at least twice the handler's `concurrency`.",
+        ),
+        key(
+            "batch",
+            Shape::Integer,
+            "The number of finished records at which a worker starts a transaction: 0 to 10000. Up to this number, finished records do not count against `window`. With `0` or with `verify` they do, and a crash repeats at most two windows. Default: `5000`.",
+        ),
+        key(
+            "commit-order",
+            Shape::Words(&["partition", "key"]),
+            r#"Whether a result is committed after all earlier records of its partition, or only after those of its key. With `"key"`, [a slow call or a hot key](ordering.md#slow-calls-and-hot-keys) delays no other key. Default: `"partition"`; edition 2: `"key"`."#,
+        ),
+        key(
+            "commit-interval",
+            Shape::Duration,
+            r#"The longest time that a finished record waits for its transaction to start: 1ms to 1s. Default: `"50ms"`."#,
+        ),
+        key(
+            "drain",
+            Shape::Duration,
+            r#"How long a graceful shutdown or a rebalance waits for running calls: 0ms to 1h. A rebalance allows at least a third of `session-timeout`. Keep it above the handler's `timeout`. Default: `"20s"`; edition 2: `"35s"`."#,
+        ),
+        key(
+            "session-timeout",
+            Shape::Duration,
+            r#"The consumer group's session timeout: 1s to 30m. Not allowed with `protocol = "consumer"`. Default: `"15s"`."#,
+        ),
+        key(
+            "transaction-timeout",
+            Shape::Duration,
+            r#"Kafka's transaction timeout: 1s to 15m, and shorter than the session timeout. Default: `"10s"`, or two thirds of a shorter `session-timeout`."#,
+        ),
+        key(
+            "static-membership",
+            Shape::AnyOf(&[Shape::Boolean, Shape::Words(&["if-named"])]),
+            r#"Static group membership (KIP-345). `"if-named"` means `true` under the classic protocol if `--instance`, `REDRIVE_INSTANCE` or a Rust program sets the instance. Default: `false`; edition 2: `"if-named"`."#,
+        ),
+    ],
+};

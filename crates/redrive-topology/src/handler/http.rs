@@ -6,17 +6,23 @@ use std::time::Duration;
 
 use crate::address;
 use crate::code::Code;
+use crate::field_source::JSON_KEY;
 use crate::field_source::{any_pointer, one_of};
 use crate::filter::Readable;
+use crate::handler::batch::BATCH_KEY;
+use crate::handler::routes::ROUTE;
+use crate::handler::verify::VERIFY;
 use crate::handler::{routes, verify};
+use crate::login;
+use crate::login::{CA_FILE_KEY, CERT_FILE_KEY, KEY_FILE_KEY, OAUTH2_KEY, PROXY_KEY};
 use crate::model::{
     CloudEvents, FRAMING_HEADERS, HttpHandler, HttpOptions, HttpProtocol, IDENTITY_HEADERS,
     OutputHeaders, Text, Token,
 };
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::section::{Field, Section};
+use crate::shape::{OFF, Shape, TableKeys, key};
 use crate::value::or;
-use crate::{keys, login};
 use redrive_core::record::HeaderName;
 
 pub(crate) const TIMEOUTS: RangeInclusive<Duration> =
@@ -26,7 +32,7 @@ pub(crate) const TIMEOUTS: RangeInclusive<Duration> =
 pub(crate) const STATUSES: RangeInclusive<u64> = 200..=599;
 
 pub(super) fn read(parser: &Parser<'_>, handler: &Section<'_>) -> ParseResult<HttpHandler> {
-    let section = handler.section(parser, "http", keys::HANDLER_HTTP);
+    let section = handler.section(parser, "http", HANDLER_HTTP);
     let url = section
         .required(parser, "url", "url = \"http://localhost:8080/orders\"")
         .and_then(|field| field.resolved(parser))
@@ -72,7 +78,7 @@ pub(super) fn read(parser: &Parser<'_>, handler: &Section<'_>) -> ParseResult<Ht
         .field("code")
         .map(|field| any_pointer(parser, &field, &field.resolved(parser)?))
         .transpose();
-    let verify = section.section_unless_off(parser, "verify", keys::VERIFY);
+    let verify = section.section_unless_off(parser, "verify", VERIFY);
     let verify = verify
         .map(|section| verify::read(parser, &section, timeout))
         .transpose()?;
@@ -148,7 +154,7 @@ pub(crate) fn options(
         }),
         routes: routes::read(parser, &section, &spec.url, readable),
         body_part: or(section.field("body").filter(is_body_part), None, |field| {
-            let json = one_of(parser, &field, keys::BODY_PART)?;
+            let json = one_of(parser, &field, BODY_PART)?;
             any_pointer(parser, &json, &json.resolved(parser)?).map(Some)
         }),
         login: login::read(parser, &section),
@@ -317,3 +323,110 @@ pub(crate) fn check_once(
         }
     }
 }
+
+pub(crate) const HANDLER_HTTP: TableKeys = TableKeys {
+    id: "handler-http",
+    keys: &[
+        key(
+            "url",
+            Shape::Text,
+            "The handler's URL: `http://` or `https://`, without a user or password. Required.",
+        ),
+        key(
+            "timeout",
+            Shape::Duration,
+            r#"The timeout of one call: 1ms to 1h. Default: `"5s"`; edition 2: `"30s"`."#,
+        ),
+        key(
+            "concurrency",
+            Shape::Integer,
+            "The maximum number of concurrent calls per worker: 1 to 10000. Default: `64`.",
+        ),
+        key(
+            "adaptive-concurrency",
+            Shape::Boolean,
+            "[Adapts the limit](backpressure.md#adaptive-concurrency) to the handler, up to `concurrency`. `false` fixes it at `concurrency`. Default: `true`.",
+        ),
+        key(
+            "max-connection-age",
+            Shape::AnyOf(&[Shape::Duration, OFF]),
+            r#"A connection is replaced after 50% to 100% of this time: 1ms to 1h. Default: `"20s"`."#,
+        ),
+        key(
+            "max-response-size",
+            Shape::Size,
+            "The largest response body after decompression: up to 95MiB. Default: 16 times the output topic's `max.message.bytes` at startup, and at least 1 MiB.",
+        ),
+        key(
+            "cloudevents",
+            Shape::Words(&["wrap", "forward"]),
+            r#"Whether a record that is already a [CloudEvent](http-handler.md#cloudevents) is sent with redrive's attributes or its own. Default: `"wrap"`; edition 2: `"forward"`."#,
+        ),
+        key(
+            "output-headers",
+            Shape::Words(&["copy", "describe-response"]),
+            r#"The [headers of the output record](http-handler.md#output-records). Default: `"copy"`; edition 2: `"describe-response"`."#,
+        ),
+        key(
+            "protocol",
+            Shape::Words(&["http1", "http2"]),
+            r#"HTTP/1.1 with keep-alive, or [HTTP/2](performance.md#http2) on one connection. There is no negotiation, so the servers of `url` and `verify` must support it. Default: `"http1"`."#,
+        ),
+        key(
+            "headers",
+            Shape::Map(&Shape::Text),
+            "Headers for every call. Default: empty.",
+        ),
+        key(
+            "token",
+            Shape::Text,
+            "A bearer token for `Authorization`, from `env` or `file`. A token from a `file` is read again when the handler returns 401.",
+        ),
+        CA_FILE_KEY,
+        CERT_FILE_KEY,
+        KEY_FILE_KEY,
+        OAUTH2_KEY,
+        PROXY_KEY,
+        key(
+            "signing-secrets",
+            Shape::OneOrMore(&Shape::Text),
+            "Secrets for [Standard Webhooks signatures](handler-logins.md#signatures), from `env` or `file`.",
+        ),
+        BATCH_KEY,
+        key(
+            "routes",
+            Shape::List(&Shape::Table(&ROUTE)),
+            "Methods and URLs by condition. The first match applies; other records go to `url`. Default: `[]`.",
+        ),
+        key(
+            "forward-headers",
+            Shape::List(&Shape::Text),
+            r#"Record headers to send as HTTP headers, case-insensitive. `"x-*"` and `"*"` match by prefix. Default: `[]`."#,
+        ),
+        key(
+            "trace-context",
+            Shape::Boolean,
+            "Sends [`traceparent` and `tracestate`](tracing.md). Default: `true`.",
+        ),
+        key(
+            "body",
+            Shape::AnyOf(&[Shape::Words(&["raw", "json"]), Shape::Choice(&BODY_PART)]),
+            r#"Whether the handler receives the value's bytes, the [decoded value as JSON](payloads.md#json-for-the-handler), or [a part of it](routing.md#sending-a-part-of-the-value). Default: `"raw"`."#,
+        ),
+        key(
+            "code",
+            Shape::Text,
+            "A JSON pointer to a business code (a string or a number) in the response body. [Failure rules](#pipelinenamefailure) match it, and `redrive-detail` shows it. A body that is not JSON or exceeds `max-response-size` has no code.",
+        ),
+        key(
+            "verify",
+            Shape::AnyOf(&[Shape::Table(&VERIFY), OFF]),
+            r#"An endpoint that reports whether a call with an unknown outcome took effect. Default: `"off"`."#,
+        ),
+    ],
+};
+
+const BODY_PART: TableKeys = TableKeys {
+    id: "body-part",
+    keys: &[JSON_KEY],
+};

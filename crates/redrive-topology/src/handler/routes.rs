@@ -1,12 +1,14 @@
 //! Parses `[[pipeline.NAME.handler.http.routes]]`.
 
+use crate::address;
 use crate::code::Code;
+use crate::filter::FILTER;
 use crate::filter::{self, Readable};
 use crate::model::{Placeholder, Route};
 use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
+use crate::shape::{Shape, TableKeys, key, required};
 use crate::value::{ResolvedString, or};
-use crate::{address, keys};
 
 /// `base` is the handler's `url`.
 pub(super) fn read(
@@ -42,11 +44,11 @@ fn route(
     base: &str,
     readable: Readable,
 ) -> ParseResult<Route> {
-    let section = field.section(parser, keys::ROUTE)?;
+    let section = field.section(parser, ROUTE)?;
     let when = section.field("when");
     let when = when.map(|field| filter::read(parser, &field, readable));
     let method = or(section.field("method"), "POST", |field| {
-        field.word(parser, &keys::METHODS.map(|method| (method, method)))
+        field.word(parser, &METHODS.map(|method| (method, method)))
     });
     let statuses = section.field("success-statuses").into_iter();
     let statuses = statuses.flat_map(|field| field.one_or_more(parser));
@@ -135,3 +137,31 @@ pub(crate) fn origin(url: &str) -> &str {
     let length = rest.find(['/', '?']).unwrap_or(rest.len());
     url.split_at(start + length).0
 }
+
+pub(crate) const ROUTE: TableKeys = TableKeys {
+    id: "route",
+    keys: &[
+        key(
+            "when",
+            Shape::Table(&FILTER),
+            "Which records take this route. Default: every record.",
+        ),
+        key(
+            "method",
+            Shape::Words(&METHODS),
+            r#"The HTTP method. GET and DELETE send no body. Default: `"POST"`."#,
+        ),
+        required(
+            "url",
+            Shape::Text,
+            "A URL or a path, which may have placeholders such as `{key}`, `{key:/id}`, `{header:NAME}` and `{json:/id}`. A path replaces the path and query of the handler's `url`.",
+        ),
+        key(
+            "success-statuses",
+            Shape::OneOrMore(&Shape::Integer),
+            "Statuses from 300 to 499 that count as a success without an output.",
+        ),
+    ],
+};
+
+const METHODS: [&str; 5] = ["POST", "PUT", "PATCH", "DELETE", "GET"];

@@ -9,6 +9,7 @@ use crate::handler::http::{STATUSES, TIMEOUTS};
 use crate::model::{Verify, VerifyMethod};
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::section::{Field, Section};
+use crate::shape::{Shape, TableKeys, key};
 use crate::value::or;
 
 const EXAMPLE: &str = "url = \"http://localhost:8080/orders/{operation-id}\"";
@@ -134,3 +135,39 @@ fn check_disjoint(parser: &Parser<'_>, mut all: Vec<&ListedStatus>) {
         }
     }
 }
+
+pub(crate) const VERIFY: TableKeys = TableKeys {
+    id: "verify",
+    keys: &[
+        key(
+            "url",
+            Shape::Text,
+            "The endpoint's URL, which must have `{operation-id}` in its path or query. The id is percent-encoded, except for letters, digits and `-._~`. Required.",
+        ),
+        key(
+            "method",
+            Shape::Words(&["GET", "POST"]),
+            r#"The HTTP method. No body is sent. Default: `"GET"`."#,
+        ),
+        key(
+            "timeout",
+            Shape::Duration,
+            "The timeout of one request: 1ms to 1h. Default: the handler's.",
+        ),
+        key(
+            "applied",
+            Shape::OneOrMore(&Shape::Integer),
+            "Statuses that mean that the call took effect. This response replaces the call's response: its body is the output, and rules for 2xx apply to it. Default: `[200, 204]`.",
+        ),
+        key(
+            "not-applied",
+            Shape::OneOrMore(&Shape::Integer),
+            "Statuses that mean that the call did not take effect and never will, so redrive may repeat it. Default: `[404]`.",
+        ),
+        key(
+            "pending",
+            Shape::OneOrMore(&Shape::Integer),
+            "Statuses that mean that the outcome is not decided yet. redrive asks again after the first tier's delay, until the deadline. This does not count as an attempt. Default: `[202]`.",
+        ),
+    ],
+};

@@ -7,6 +7,11 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use super::*;
+use crate::shape::Shape::{
+    Choice, ClientProperties, Fraction, Integer, Literal, OpenTable, Rate, Recursive,
+    TableWithTiers,
+};
+use crate::value::TEXT;
 
 /// The anchor of the section that has each table, by id.
 type Anchors<'a> = BTreeMap<&'a str, String>;
