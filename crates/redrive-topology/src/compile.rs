@@ -1,7 +1,6 @@
 //! Compiles TOML text into a [`Topology`], reporting all problems in one pass.
 
 use std::fmt::Display;
-use std::ops::RangeInclusive;
 use std::path::Path;
 
 use sha2::{Digest, Sha256};
@@ -36,8 +35,6 @@ const MAX_PIPELINES: usize = 500;
 /// For larger files only the first syntax error is reported, because a file that is not TOML has
 /// one every few bytes.
 const MAX_RECOVERY_SIZE: usize = 64 << 10;
-/// The range of `memory-budget`. An idle process takes about half of the minimum.
-const MEMORY_BUDGET: RangeInclusive<u64> = 64 << 20..=1 << 40;
 
 /// Parses the `[kafka]` table.
 pub(crate) type ReadKafka = fn(&Parser<'_>, &Section<'_>) -> ParseResult<Kafka>;
@@ -147,9 +144,9 @@ fn topology(
         telemetry::log_level(parser, top),
         telemetry::tracing(parser, top),
     );
-    let memory_budget = top
-        .field("memory-budget")
-        .and_then(|field| field.size(parser, &MEMORY_BUDGET).ok());
+    let memory_budget = keys::MEMORY_BUDGET
+        .field(top)
+        .and_then(|field| keys::MEMORY_BUDGET.parse(parser, &field).ok());
     let kafka = read_kafka(parser, top);
     let http = http::read(parser, top);
     let protocol = kafka.as_ref().ok().map(|kafka| kafka.protocol);

@@ -7,6 +7,7 @@ use crate::field_source::any_pointer;
 use crate::name::header;
 use crate::parser::Parser;
 use crate::section::{Field, Section};
+use crate::setting::{DurationKey, NumberKey, SwitchKey, days, duration, number, switch};
 use crate::shape::{Shape, TableKeys, key};
 use crate::topics::CENTURY;
 use crate::value::or;
@@ -15,32 +16,21 @@ use redrive_core::policy::DeadLetterPolicy;
 use redrive_core::record::HeaderName;
 
 pub(crate) fn read(parser: &Parser<'_>, pipeline: &Section<'_>) -> DeadLetterPolicy {
-    let (section, defaults) = (
-        pipeline.section(parser, "dead-letter", DEAD_LETTER),
-        DeadLetterPolicy::default(),
-    );
+    let section = pipeline.section(parser, "dead-letter", DEAD_LETTER);
     let text = |name| {
         or(section.field(name), None, |field| {
             field.string(parser).map(Some)
         })
     };
     DeadLetterPolicy {
-        retention: or(section.field("retention"), defaults.retention, |field| {
-            field.duration(parser, &(Duration::from_secs(60)..=CENTURY))
-        }),
+        retention: RETENTION.read(parser, &section),
         owner: text("owner"),
         runbook: text("runbook"),
-        mask: or(section.field("mask"), defaults.mask, |field| {
+        mask: or(section.field("mask"), Mask::default(), |field| {
             field.items(parser).map(|items| mask(parser, &items))
         }),
-        allow_edit: or(section.field("allow-edit"), defaults.allow_edit, |field| {
-            field.switch(parser, false, true)
-        }),
-        max_replays: or(
-            section.field("max-replays"),
-            defaults.max_replays,
-            |field| field.number(parser, &(0..=1_000)),
-        ),
+        allow_edit: ALLOW_EDIT.read(parser, &section),
+        max_replays: MAX_REPLAYS.read(parser, &section),
     }
 }
 
@@ -122,14 +112,30 @@ fn json_path_steps(mut path: &str) -> Option<Vec<&str>> {
     Some(steps).filter(|steps| !steps.is_empty())
 }
 
+pub(crate) const RETENTION: DurationKey = duration(
+    "retention",
+    Duration::from_mins(1)..=CENTURY,
+    "The retention of the DLQ: at least {min}. Default: {default}.",
+)
+.with_default(days(14));
+
+pub(crate) const ALLOW_EDIT: SwitchKey = switch(
+    "allow-edit",
+    "Allows `redrive dlq edit` to replay a dead letter with a corrected value. Default: {default}.",
+)
+.with_default(false);
+
+pub(crate) const MAX_REPLAYS: NumberKey<u32> = number(
+    "max-replays",
+    0..=1_000,
+    "The maximum number of replays per record: {min} to {max}. Default: {default}.",
+)
+.with_default(3);
+
 pub(crate) const DEAD_LETTER: TableKeys = TableKeys {
     id: "dead-letter",
     keys: &[
-        key(
-            "retention",
-            Shape::Duration,
-            r#"The retention of the DLQ: at least 1m. Default: `"14d"`."#,
-        ),
+        RETENTION.key(),
         key(
             "owner",
             Shape::Text,
@@ -145,16 +151,8 @@ pub(crate) const DEAD_LETTER: TableKeys = TableKeys {
             Shape::List(&Shape::Text),
             r#"Data that is [never displayed](dead-letters.md#values-and-masks): header and field names such as `"card"`, or paths such as `"/items/*/card"` and `"$.card.number"`. Default: `[]`."#,
         ),
-        key(
-            "allow-edit",
-            Shape::Boolean,
-            "Allows `redrive dlq edit` to replay a dead letter with a corrected value. Default: `false`.",
-        ),
-        key(
-            "max-replays",
-            Shape::Integer,
-            "The maximum number of replays per record: 0 to 1000. Default: `3`.",
-        ),
+        ALLOW_EDIT.key(),
+        MAX_REPLAYS.key(),
     ],
 };
 

@@ -7,6 +7,8 @@ use crate::code::Code;
 use crate::model::{Cleanup, Pipeline};
 use crate::parser::{ByteRange, Parser};
 use crate::section::Section;
+use crate::setting::{Durations, Setting, duration};
+use crate::shape::Shape;
 use crate::topics::CENTURY;
 use redrive_core::time::format_duration;
 
@@ -21,11 +23,9 @@ impl ForgetAfter {
     /// Returns `None` if keys never expire. `"never"` overrides a value from `defaults`.
     pub(super) fn read(parser: &Parser<'_>, order: &Section<'_>) -> Option<Self> {
         let field = order
-            .field("forget-after")
+            .field(FORGET_AFTER.name())
             .filter(|field| !field.is_word("never"))?;
-        let time = field
-            .duration(parser, &(Duration::from_secs(1)..=CENTURY))
-            .ok()?;
+        let time = FORGET_AFTER.parse(parser, &field).ok()?;
         Some(Self {
             time,
             path: field.path.to_string(),
@@ -64,3 +64,10 @@ pub(crate) fn after_dead_letters(pipeline: &Pipeline) -> Option<Duration> {
     };
     retention.checked_add(pipeline.policy.deadline + MARGIN)
 }
+
+pub(crate) const FORGET_AFTER: Setting<Durations> = duration(
+    "forget-after",
+    Duration::from_secs(1)..=CENTURY,
+    r#"A guard [forgets a key](operations.md#forgetting-keys) this long after its last applied or attempted version. Must exceed `retry.deadline` plus `dead-letter.retention`. Default: `"never"`; with offsets, that sum plus 7 days."#,
+)
+.with_shape(Shape::AnyOf(&[Shape::Duration, Shape::Words(&["never"])]));

@@ -9,6 +9,7 @@ use crate::handler::http::{STATUSES, check_token};
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::retry::{self, Retry};
 use crate::section::{Field, Section};
+use crate::setting::{Numbers, Setting, number};
 use crate::shape::{Shape, TableKeys, key, required};
 use crate::value::or;
 use redrive_core::class::Class;
@@ -61,7 +62,7 @@ fn rule(
     let class = section
         .required(parser, "class", "class = \"transient\"")
         .and_then(|field| {
-            let class = field.word(parser, &Class::ALL.map(|class| (class.as_str(), class)))?;
+            let class = field.word(parser, &CLASSES)?;
             let decodes = when
                 .as_ref()
                 .is_ok_and(|when| when.stage == Some(Stage::Decode));
@@ -170,7 +171,7 @@ fn status(parser: &Parser<'_>, item: &Field<'_>) -> ParseResult<RangeInclusive<u
     let classes = [("2xx", 200), ("3xx", 300), ("4xx", 400), ("5xx", 500)];
     let Some((_, first)) = classes.into_iter().find(|(word, _)| item.is_word(word)) else {
         let Some(word) = item.value.as_str().filter(|_| !item.may_be_number()) else {
-            return item.number(parser, &STATUSES).map(|status| status..=status);
+            return STATUS.parse(parser, item).map(|status| status..=status);
         };
         let message = format!("`{}` does not accept `{word}`", item.path);
         let hint = "a number, or one of `2xx`, `3xx`, `4xx`, `5xx`";
@@ -209,17 +210,20 @@ fn tiers(
     found.collect::<Vec<_>>().into_iter().collect()
 }
 
+const STATUS: Setting<Numbers> = number(
+    "status",
+    STATUSES,
+    "Matches a response with one of these statuses: {min} to {max}.",
+)
+.with_shape(Shape::OneOrMore(&Shape::AnyOf(&[
+    Shape::Integer,
+    Shape::Words(&["2xx", "3xx", "4xx", "5xx"]),
+])));
+
 pub(crate) const FAILURE: TableKeys = TableKeys {
     id: "failure",
     keys: &[
-        key(
-            "status",
-            Shape::OneOrMore(&Shape::AnyOf(&[
-                Shape::Integer,
-                Shape::Words(&["2xx", "3xx", "4xx", "5xx"]),
-            ])),
-            "Matches a response with one of these statuses: 200 to 599.",
-        ),
+        STATUS.key(),
         key(
             "code",
             Shape::OneOrMore(&Shape::AnyOf(&[Shape::Text, Shape::Literal("integer")])),
@@ -242,7 +246,7 @@ pub(crate) const FAILURE: TableKeys = TableKeys {
         ),
         required(
             "class",
-            CLASS,
+            Shape::Words(&CLASSES),
             r#"The class that matching failures get. The stage `"decode"` allows only permanent and poison."#,
         ),
         key(
@@ -258,5 +262,10 @@ pub(crate) const FAILURE: TableKeys = TableKeys {
     ],
 };
 
-pub(crate) const CLASS: Shape =
-    Shape::Words(&["permanent", "transient", "throttled", "unknown", "poison"]);
+pub(crate) const CLASSES: [(&str, Class); 5] = [
+    (Class::Permanent.as_str(), Class::Permanent),
+    (Class::Transient.as_str(), Class::Transient),
+    (Class::Throttled.as_str(), Class::Throttled),
+    (Class::Unknown.as_str(), Class::Unknown),
+    (Class::Poison.as_str(), Class::Poison),
+];

@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use crate::code::Code;
-use crate::failure::CLASS;
+use crate::failure::CLASSES;
 use crate::handler::batch::BATCH_KEY;
 use crate::handler::http::HANDLER_HTTP;
 use crate::model::{FailRule, HandlerSpec, Passthrough};
 use crate::parser::{ParseResult, Parser};
+use crate::payload::BODY;
 use crate::section::{Field, Section};
-use crate::shape::{Key, Shape, TableKeys, key, required};
+use crate::setting::{DurationKey, Numbers, Setting, WordKey, duration, number, word};
+use crate::shape::{Shape, TableKeys, key, required};
 use crate::value::or;
 use redrive_core::batch::BatchLimits;
 use redrive_core::class::{Class, Reason, ReasonName};
@@ -19,8 +21,6 @@ mod batch;
 pub(super) mod http;
 pub(crate) mod routes;
 mod verify;
-
-const HOUR: Duration = Duration::from_secs(3_600);
 
 /// Parses the handler of a pipeline, which must have exactly one.
 pub(crate) fn read(parser: &Parser<'_>, pipeline: &Section<'_>) -> ParseResult<HandlerSpec> {
@@ -130,15 +130,11 @@ fn fail_rule(parser: &Parser<'_>, rule: &Field<'_>) -> ParseResult<FailRule> {
     let key_prefix = or(section.field("key-prefix"), String::new(), |field| {
         field.operand(parser)
     });
-    let attempts = or(section.field("attempts"), None, |field| {
-        field.number(parser, &(1..=1_000_000)).map(Some)
+    let attempts = or(section.field(ATTEMPTS.name()), None, |field| {
+        ATTEMPTS.parse(parser, &field).map(Some)
     });
-    let class = or(section.field("class"), Class::Transient, |field| {
-        field.word(parser, &Class::ALL.map(|class| (class.as_str(), class)))
-    });
-    let after = or(section.field("after"), Duration::ZERO, |field| {
-        field.duration(parser, &(Duration::ZERO..=HOUR))
-    });
+    let class = CLASS.read(parser, &section);
+    let after = AFTER.read(parser, &section);
     let reason = section
         .required(parser, "reason", "reason = \"flaky\"")
         .and_then(|field| reason(parser, &field));
@@ -196,9 +192,25 @@ const HANDLER_PASSTHROUGH: TableKeys = TableKeys {
             Shape::List(&Shape::Table(&FAIL)),
             "Injects failures. The first matching rule applies. Default: `[]`.",
         ),
-        BODY_KEY,
+        BODY.key(),
     ],
 };
+
+const ATTEMPTS: Setting<Numbers> = number(
+    "attempts",
+    1..=1_000_000,
+    "Fails up to and including this attempt. Default: all.",
+);
+
+const AFTER: DurationKey = duration(
+    "after",
+    Duration::ZERO..=Duration::from_hours(1),
+    "The delay before the failure: {min} to {max}. Default: {default}.",
+)
+.with_default(Duration::ZERO);
+
+const CLASS: WordKey<Class> = word("class", &CLASSES, "The failure class. Default: {default}.")
+    .with_default(Class::Transient);
 
 const FAIL: TableKeys = TableKeys {
     id: "fail",
@@ -208,26 +220,14 @@ const FAIL: TableKeys = TableKeys {
             Shape::Text,
             r#"Matches records whose key starts with this. An empty prefix matches all. Default: `""`."#,
         ),
-        key(
-            "attempts",
-            Shape::Integer,
-            "Fails up to and including this attempt. Default: all.",
-        ),
-        key(
-            "class",
-            CLASS,
-            r#"The failure class. Default: `"transient"`."#,
-        ),
+        ATTEMPTS.key(),
+        CLASS.key(),
         required(
             "reason",
             Shape::Text,
             "The failure reason: 1 to 64 characters from `a-z`, `0-9` and `-`.",
         ),
-        key(
-            "after",
-            Shape::Duration,
-            r#"The delay before the failure: 0ms to 1h. Default: `"0ms"`."#,
-        ),
+        AFTER.key(),
     ],
 };
 
@@ -240,12 +240,6 @@ const HANDLER_RUST: TableKeys = TableKeys {
             "The name under which the program registers the handler. Required.",
         ),
         BATCH_KEY,
-        BODY_KEY,
+        BODY.key(),
     ],
 };
-
-const BODY_KEY: Key = key(
-    "body",
-    Shape::Words(&["raw", "json"]),
-    r#"Whether the handler receives the value's bytes or the [decoded value as JSON](payloads.md#json-for-the-handler). Default: `"raw"`."#,
-);

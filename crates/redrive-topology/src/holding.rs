@@ -6,18 +6,14 @@ use std::time::Duration;
 use crate::code::Code;
 use crate::parser::Parser;
 use crate::section::Section;
+use crate::setting::{
+    Durations, NumberKey, Setting, SizeKey, WordKey, days, duration, number, size, word,
+};
 use crate::value::or;
 use redrive_core::guard::Version;
 use redrive_core::policy::{First, Guard, HeldBounds, OnExhausted, WhileRetrying};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
-const YEAR: Duration = Duration::from_secs(366 * 24 * 60 * 60);
-/// A larger backlog for one key is no longer an ordering problem.
-const MAX_PER_KEY: u64 = 1_000_000;
-
-/// A lower limit would pause a task after only a few records.
-const MIN_BYTES: u64 = 1 << 20;
-const MAX_BYTES: u64 = 1 << 40;
 
 /// The settings of the `contiguous` guard.
 pub(super) struct ContiguousSettings {
@@ -27,9 +23,9 @@ pub(super) struct ContiguousSettings {
 
 impl ContiguousSettings {
     pub(super) fn read(parser: &Parser<'_>, section: &Section<'_>) -> Self {
-        let required = section.required(parser, "gap-timeout", "gap-timeout = \"10m\"");
+        let required = section.required(parser, GAP_TIMEOUT.name(), "gap-timeout = \"10m\"");
         let gap_timeout = or(required.ok(), MILLISECOND, |field| {
-            field.duration(parser, &(MILLISECOND..=YEAR))
+            GAP_TIMEOUT.parse(parser, &field)
         });
         let first = or(section.field("first"), First::Any, |field| {
             if field.is_word("any") {
@@ -53,39 +49,14 @@ pub(super) fn read(
     section: &Section<'_>,
     guard: &Guard,
 ) -> (WhileRetrying, HeldBounds) {
-    let on_exhausted = or(
-        section.field("on-exhausted"),
-        OnExhausted::default(),
-        |field| {
-            field.word(
-                parser,
-                &[
-                    ("continue", OnExhausted::Continue),
-                    ("follow", OnExhausted::Follow),
-                ],
-            )
-        },
-    );
-    let parks = or(section.field("while-retrying"), false, |field| {
-        field.word(parser, &[("overtake", false), ("park", true)])
-    });
-    let per_key = or(
-        section.field("held-per-key"),
-        HeldBounds::default().per_key,
-        |field| field.number(parser, &(1..=MAX_PER_KEY)),
-    );
-    let bytes = or(
-        section.field("held-bytes"),
-        HeldBounds::default().bytes,
-        |field| {
-            let size = field.size(parser, &(MIN_BYTES..=MAX_BYTES))?;
-            Ok(usize::try_from(size).unwrap_or(usize::MAX))
-        },
-    );
+    let on_exhausted = ON_EXHAUSTED.read(parser, section);
+    let parks = WHILE_RETRYING.read(parser, section);
+    let per_key = HELD_PER_KEY.read(parser, section);
+    let bytes = usize::try_from(HELD_BYTES.read(parser, section)).unwrap_or(usize::MAX);
     let is_contiguous = matches!(guard, Guard::Contiguous(_));
     if is_contiguous
         && parks
-        && let Some(field) = section.field("while-retrying")
+        && let Some(field) = section.field(WHILE_RETRYING.name())
     {
         let message = format!(
             "`{}`: `park` cannot be combined with the `contiguous` guard",
@@ -95,9 +66,9 @@ pub(super) fn read(
         parser.report_with_hint(Code::ParkWithContiguous, &field.at, message, hint);
     }
     let ineffective = [
-        ("on-exhausted", parks),
-        ("held-per-key", parks || is_contiguous),
-        ("held-bytes", parks || is_contiguous),
+        (ON_EXHAUSTED.name(), parks),
+        (HELD_PER_KEY.name(), parks || is_contiguous),
+        (HELD_BYTES.name(), parks || is_contiguous),
     ];
     let ineffective = ineffective
         .into_iter()
@@ -109,7 +80,7 @@ pub(super) fn read(
         parser.report_with_hint(Code::NeedsHolding, &field.key_at, message, hint);
     }
     if !is_contiguous {
-        for field in ["gap-timeout", "first"]
+        for field in [GAP_TIMEOUT.name(), "first"]
             .into_iter()
             .filter_map(|name| section.own_field(name))
         {
@@ -128,3 +99,42 @@ pub(super) fn read(
     };
     (retrying, HeldBounds::new(per_key, bytes))
 }
+
+pub(crate) const GAP_TIMEOUT: Setting<Durations> = duration(
+    "gap-timeout",
+    Duration::from_millis(1)..=days(366),
+    r#"How long a held version waits for earlier ones before it becomes a dead letter `version-gap`: {min} to {max}. Only time in which the task is processing counts. Required with `"contiguous"`."#,
+);
+
+pub(crate) const WHILE_RETRYING: WordKey<bool> = word(
+    "while-retrying",
+    &[("overtake", false), ("park", true)],
+    r#"While a record waits in a tier, later records of its key are handled (`"overtake"`) or held in arrival order (`"park"`). `"park"` cannot be combined with `"contiguous"`. Default: {default}."#,
+)
+.with_default(false);
+
+pub(crate) const ON_EXHAUSTED: WordKey<OnExhausted> = word(
+    "on-exhausted",
+    &[
+        ("continue", OnExhausted::Continue),
+        ("follow", OnExhausted::Follow),
+    ],
+    r#"When a record becomes a dead letter, the records parked behind it are handled (`"continue"`) or become dead letters `predecessor-dead` (`"follow"`). Default: {default}."#,
+)
+.with_default(OnExhausted::Continue);
+
+/// A larger backlog for one key is no longer an ordering problem.
+pub(crate) const HELD_PER_KEY: NumberKey<usize> = number(
+    "held-per-key",
+    1..=1_000_000,
+    "The maximum number of held records per key: {min} to {max}. See [limits on held records](#limits-on-held-records). Default: {default}.",
+)
+.with_default(10_000);
+
+/// A limit below the minimum would pause a task after only a few records.
+pub(crate) const HELD_BYTES: SizeKey = size(
+    "held-bytes",
+    1 << 20..=1 << 40,
+    "The memory for held records per worker, shared equally by its tasks: {min} to {max}. Other held records are read back from the state topic on release. Default: {default}.",
+)
+.with_default(64 << 20);

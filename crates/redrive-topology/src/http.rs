@@ -8,15 +8,15 @@ use crate::code::Code;
 use crate::model::{AdminListen, Http};
 use crate::parser::Parser;
 use crate::section::{Field, Section};
+use crate::setting::{CustomKey, SwitchKey, custom, switch};
 use crate::shape::{OFF, Shape, TableKeys, key};
 use crate::value::or;
 
-const LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 9400);
 const ADMIN_LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9401);
 
 pub(crate) fn read(parser: &Parser<'_>, top: &Section<'_>) -> Http {
     let http = top.section(parser, "http", HTTP);
-    let listen = or(http.field("listen"), LISTEN, |field| {
+    let listen: SocketAddr = LISTEN.read_with(parser, &http, |field| {
         field
             .resolved(parser)
             .and_then(|resolved| address::listener(parser, &resolved))
@@ -57,20 +57,28 @@ pub(crate) fn read(parser: &Parser<'_>, top: &Section<'_>) -> Http {
             given,
         ),
         tokens_file,
-        compat: or(http.field("compat"), false, |field| {
-            field.switch(parser, false, true)
-        }),
+        compat: COMPAT.read(parser, &http),
     }
 }
+
+const COMPAT: SwitchKey = switch(
+    "compat",
+    "Also exports the lag of due records as `kafka_consumergroup_group_lag` and `kafka_consumergroup_group_lag_seconds`, for existing dashboards and autoscalers. Default: {default}.",
+)
+.with_default(false);
+
+const LISTEN: CustomKey<SocketAddr> = custom(
+    "listen",
+    Shape::Text,
+    |address| format!("\"{address}\""),
+    "The address that serves `/live`, `/ready`, `/metrics` and the [web UI](lag.md). Default: {default}.",
+)
+.with_default(SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 9400));
 
 pub(crate) const HTTP: TableKeys = TableKeys {
     id: "http",
     keys: &[
-        key(
-            "listen",
-            Shape::Text,
-            r#"The address that serves `/live`, `/ready`, `/metrics` and the [web UI](lag.md). Default: `"0.0.0.0:9400"`."#,
-        ),
+        LISTEN.key(),
         key(
             "admin-listen",
             Shape::AnyOf(&[Shape::Text, OFF]),
@@ -81,10 +89,6 @@ pub(crate) const HTTP: TableKeys = TableKeys {
             Shape::Text,
             "The path of the file with the tokens and roles for the admin API.",
         ),
-        key(
-            "compat",
-            Shape::Boolean,
-            "Also exports the lag of due records as `kafka_consumergroup_group_lag` and `kafka_consumergroup_group_lag_seconds`, for existing dashboards and autoscalers. Default: `false`.",
-        ),
+        COMPAT.key(),
     ],
 };

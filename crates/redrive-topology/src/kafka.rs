@@ -10,8 +10,8 @@ use crate::model::{Kafka, Protocol, Shown, Text};
 use crate::parser::{ParseResult, Parser};
 use crate::secret::holds_secret;
 use crate::section::{Field, Section};
+use crate::setting::{WordKey, word};
 use crate::shape::{Shape, TableKeys, key, required};
-use crate::value::or;
 
 pub mod property_name;
 
@@ -217,9 +217,7 @@ pub(crate) fn read_without_connection(
 }
 
 fn protocol(parser: &Parser<'_>, section: &Section<'_>) -> Protocol {
-    or(section.field("protocol"), Protocol::Classic, |field| {
-        field.word(parser, &PROTOCOLS)
-    })
+    PROTOCOL.read(parser, section)
 }
 
 fn bootstrap(
@@ -307,6 +305,13 @@ fn property(parser: &Parser<'_>, field: &Field<'_>, has_plugins: bool) -> ParseR
     }
 }
 
+const PROTOCOL: WordKey<Protocol> = word(
+    "protocol",
+    &PROTOCOLS,
+    r#"The consumer group protocol. `"consumer"` is KIP-848 and needs Kafka 4.0 or later. A rolling restart migrates a running group. Default: {default}."#,
+)
+.with_default(Protocol::Classic);
+
 pub(crate) const KAFKA: TableKeys = TableKeys {
     id: "kafka",
     keys: &[
@@ -315,11 +320,7 @@ pub(crate) const KAFKA: TableKeys = TableKeys {
             Shape::OneOrMore(&Shape::Text),
             "The bootstrap servers, each as `host:port`. One string may hold several, separated by commas. A prefix such as `SASL_SSL://` must agree with `security.protocol`.",
         ),
-        key(
-            "protocol",
-            Shape::Words(&["classic", "consumer"]),
-            r#"The consumer group protocol. `"consumer"` is KIP-848 and needs Kafka 4.0 or later. A rolling restart migrates a running group. Default: `"classic"`."#,
-        ),
+        PROTOCOL.key(),
         key(
             "properties",
             Shape::ClientProperties,

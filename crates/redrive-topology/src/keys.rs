@@ -16,14 +16,21 @@ use crate::payload::SCHEMA_ID;
 use crate::pipeline::{DUE, IDENTITY, START};
 use crate::registry::REGISTRY;
 use crate::retry::RETRY;
-use crate::shape::Shape::{
-    AnyOf, Boolean, Duration, Edition, List, Map, OneOrMore, Size, Table, Text, Timestamp, Words,
-};
-use crate::shape::{Key, OFF, Shape, TableKeys, key, required};
+use crate::setting::{Setting, Sizes, size};
+use crate::shape::Shape::{AnyOf, Edition, List, Map, OneOrMore, Table, Text, Timestamp, Words};
+use crate::shape::{Key, OFF, TableKeys, key, required};
 use crate::telemetry::{LOG, TRACING};
 use crate::tenants::TENANTS;
 use crate::topics::TOPICS;
 use crate::workers::WORKERS;
+use crate::{payload, pipeline};
+
+/// An idle process takes about half of the minimum.
+pub(crate) const MEMORY_BUDGET: Setting<Sizes> = size(
+    "memory-budget",
+    64 << 20..=1 << 40,
+    "The [memory](memory.md) of one process, shared by its workers: {min} to {max}. Without a cgroup limit the default is 1GiB, or 128MiB per worker if that is more. Default: half of the cgroup's memory limit.",
+);
 
 pub(crate) const TOP: TableKeys = TableKeys {
     id: "topology",
@@ -38,11 +45,7 @@ pub(crate) const TOP: TableKeys = TableKeys {
             Text,
             "Prefix of redrive's topics, consumer groups and transactional ids: letters, digits, `-` and `_`.",
         ),
-        key(
-            "memory-budget",
-            Size,
-            "The [memory](memory.md) of one process, shared by its workers: 64MiB to 1024GiB. Without a cgroup limit the default is 1GiB, or 128MiB per worker if that is more. Default: half of the cgroup's memory limit.",
-        ),
+        MEMORY_BUDGET.key(),
         required("kafka", Table(&KAFKA), "The Kafka connection."),
         key(
             "http",
@@ -72,8 +75,8 @@ pub(crate) const DEFAULTS: TableKeys = TableKeys {
     id: "defaults",
     keys: &[
         START_KEY,
-        DECODE_KEY,
-        DECODE_KEY_KEY,
+        payload::DECODE.key(),
+        payload::DECODE_KEY.key(),
         UNWRAP_KEY,
         HANDLER_KEY,
         IDENTITY_KEY,
@@ -82,7 +85,7 @@ pub(crate) const DEFAULTS: TableKeys = TableKeys {
         FAILURE_KEY,
         LIMITS_KEY,
         DUE_KEY,
-        EXPIRES_AFTER_KEY,
+        pipeline::EXPIRES_AFTER.key(),
         DEAD_LETTER_KEY,
         TOPICS_KEY,
         WORKERS_KEY,
@@ -108,24 +111,16 @@ pub(crate) const PIPELINE: TableKeys = TableKeys {
             Table(&FILTER),
             "Only records that match this condition reach the handler.",
         ),
-        DECODE_KEY,
-        DECODE_KEY_KEY,
+        payload::DECODE.key(),
+        payload::DECODE_KEY.key(),
         UNWRAP_KEY,
         key(
             "decode-schemas",
             OneOrMore(&Text),
             r#"Avro schemas for single-object encoding: `[{ file = "order.avsc" }]`. Each may use the types of earlier ones. Default: `[]`."#,
         ),
-        key(
-            "schema-validation",
-            Boolean,
-            r#"`false` reads `"json-schema"` keys and values without fetching their schemas or validating them. Default: `true`."#,
-        ),
-        key(
-            "encode",
-            Words(&["raw", "avro"]),
-            r#"`"avro"` [converts the handler's JSON response to Avro](payloads.md#avro-for-the-output). Default: `"raw"`."#,
-        ),
+        payload::SCHEMA_VALIDATION.key(),
+        payload::ENCODE.key(),
         key(
             "encode-schema",
             AnyOf(&[Words(&["latest"]), Table(&SCHEMA_ID), Text]),
@@ -136,11 +131,7 @@ pub(crate) const PIPELINE: TableKeys = TableKeys {
             Text,
             "The registry subject of that schema. Default: from `subject-strategy`.",
         ),
-        key(
-            "subject-strategy",
-            Words(&["topic", "record", "topic-record"]),
-            r#"The subject is `<output>-value`, `<record>` or `<output>-<record>`, where `<record>` is the full record name in `encode-schema`. Default: `"topic"`."#,
-        ),
+        payload::SUBJECT_STRATEGY.key(),
         HANDLER_KEY,
         IDENTITY_KEY,
         ORDER_TABLE_KEY,
@@ -153,7 +144,7 @@ pub(crate) const PIPELINE: TableKeys = TableKeys {
             "Isolates the [tenants](tenants.md) that share the source from each other.",
         ),
         DUE_KEY,
-        EXPIRES_AFTER_KEY,
+        pipeline::EXPIRES_AFTER.key(),
         DEAD_LETTER_KEY,
         TOPICS_KEY,
         WORKERS_KEY,
@@ -165,16 +156,6 @@ const START_KEY: Key = key(
     "start",
     AnyOf(&[Words(&["earliest", "latest"]), Timestamp, Table(&START)]),
     "Where to start if the group has no committed offset. Required.",
-);
-const DECODE_KEY: Key = key(
-    "decode",
-    FORMAT,
-    r#"The [format](payloads.md) of source values. Retries and dead letters always keep the original bytes. Default: `"bytes"`."#,
-);
-const DECODE_KEY_KEY: Key = key(
-    "decode-key",
-    FORMAT,
-    r#"The format of source keys. Default: `"bytes"`; with `unwrap`: as `decode`."#,
 );
 const UNWRAP_KEY: Key = key(
     "unwrap",
@@ -216,11 +197,6 @@ const DUE_KEY: Key = key(
     AnyOf(&[Table(&DUE), OFF]),
     r#"Delayed delivery: the record waits in the tiers until the time in this header, in epoch milliseconds or RFC 3339. A missing or past time means no delay. An invalid time, or one more than 366 days ahead, makes a dead letter `bad-control-header`. Default: `"off"`."#,
 );
-const EXPIRES_AFTER_KEY: Key = key(
-    "expires-after",
-    AnyOf(&[Duration, OFF]),
-    r#"A record that is older than this when its turn comes becomes a dead letter `expired`. Age counts from the source record's timestamp, even with `due`. Default: `"off"`."#,
-);
 const DEAD_LETTER_KEY: Key = key(
     "dead-letter",
     Table(&DEAD_LETTER),
@@ -236,8 +212,6 @@ const WORKERS_KEY: Key = key(
     Table(&WORKERS),
     "Threads, in-flight limits and Kafka timeouts.",
 );
-
-const FORMAT: Shape = Words(&["bytes", "json", "avro", "json-schema", "protobuf"]);
 
 #[cfg(test)]
 mod tests;

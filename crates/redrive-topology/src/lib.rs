@@ -41,6 +41,7 @@ mod retry;
 pub mod schema;
 mod secret;
 mod section;
+mod setting;
 mod shape;
 pub mod size;
 mod suggest;

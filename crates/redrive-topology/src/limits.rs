@@ -11,6 +11,9 @@ use crate::name::check_part;
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::rate;
 use crate::section::{Field, Section};
+use crate::setting::{
+    CustomKey, DurationKey, NumberKey, Numbers, Setting, WordKey, custom, duration, number, word,
+};
 use crate::shape::{OFF, Shape, TableKeys, key};
 use crate::value::or;
 use redrive_core::limits::{BreakerPolicy, ByShare, Fraction, Limits, Rate, Shares};
@@ -67,20 +70,19 @@ pub(crate) fn read(
             "set `rate` to the total for all sites, or remove this key",
         );
     }
-    let weights = section.section(parser, "shares", SHARES);
+    let weights = section.section(parser, WEIGHTS.name(), SHARES);
     let shares = Shares(ByShare::from_fn(|share| {
         or(
             weights.field(share.as_str()),
             *Shares::default().0.of(share),
-            |field| field.number(parser, &(1..=10_000)),
+            |field| WEIGHTS.parse(parser, &field),
         )
     }));
-    let defaults = parser.edition.defaults();
-    let table = match section.field("breaker") {
-        None => defaults
-            .breaker
-            .then(|| section.open_section(parser, "breaker")),
-        Some(_) => section.section_unless_off(parser, "breaker", BREAKER),
+    let table = match section.field(HAS_BREAKER.name()) {
+        None => HAS_BREAKER
+            .default_in(parser.edition)
+            .then(|| section.open_section(parser, HAS_BREAKER.name())),
+        Some(_) => section.section_unless_off(parser, HAS_BREAKER.name(), BREAKER),
     };
     let breaker = table.as_ref().and_then(|table| breaker(parser, table));
     let is_set = |name| {
@@ -88,20 +90,12 @@ pub(crate) fn read(
             .as_ref()
             .is_some_and(|table| table.field(name).is_some())
     };
-    let has_thresholds = ["failing", "over", "min"].into_iter().any(is_set);
-    let counts = or(
-        table.and_then(|table| table.field("counts")),
-        defaults.breaker_counts,
-        |field| {
-            field.word(
-                parser,
-                &[
-                    ("failures", BreakerCounts::Failures),
-                    ("outages", BreakerCounts::Outages),
-                ],
-            )
-        },
-    );
+    let has_thresholds = [FAILING.name(), OVER.name(), MIN.name()]
+        .into_iter()
+        .any(is_set);
+    let counts = table.map_or(COUNTS.default_in(parser.edition), |table| {
+        COUNTS.read(parser, &table)
+    });
     let rule = if has_thresholds || breaker.is_none() || counts == BreakerCounts::Failures {
         BreakerRule::Thresholds
     } else {
@@ -162,20 +156,14 @@ pub(crate) fn check_groups(parser: &Parser<'_>, members: &[&RateGroupMember]) {
 }
 
 fn breaker(parser: &Parser<'_>, section: &Section<'_>) -> Option<BreakerPolicy> {
-    let time = |name, seconds| {
-        or(section.field(name), Duration::from_secs(seconds), |field| {
-            field.duration(parser, &TIMES)
-        })
-    };
+    let failing = Fraction::new(FAILING.default_in(parser.edition))?;
     Some(BreakerPolicy {
-        failing: or(section.field("failing"), Fraction::new(0.5)?, |field| {
+        failing: or(section.field(FAILING.name()), failing, |field| {
             fraction(parser, &field)
         }),
-        over: time("over", 30),
-        min: or(section.field("min"), 20, |field| {
-            field.number(parser, &(1..=1_000_000))
-        }),
-        probe_every: time("probe-every", 5),
+        over: OVER.read(parser, section),
+        min: MIN.read(parser, section),
+        probe_every: PROBE_EVERY.read(parser, section),
     })
 }
 
@@ -239,6 +227,22 @@ pub(super) fn parse_fraction<T>(
     })
 }
 
+const WEIGHTS: Setting<Numbers> = number(
+    "shares",
+    1..=10_000,
+    "Weights of {min} to {max} that divide the calls when demand exceeds the limit. An unused share goes to the others. Default: 70, 20, 10.",
+)
+.with_shape(Shape::Table(&SHARES));
+
+const HAS_BREAKER: CustomKey<bool> = custom(
+    "breaker",
+    Shape::AnyOf(&[Shape::Table(&BREAKER), OFF]),
+    |is_on| if is_on { "{}" } else { "\"off\"" }.to_owned(),
+    "The circuit breaker. `{}` turns it on with its defaults. Default: {default}.",
+)
+.with_default(false)
+.in_edition_2(true);
+
 pub(crate) const LIMITS: TableKeys = TableKeys {
     id: "limits",
     keys: &[
@@ -257,16 +261,8 @@ pub(crate) const LIMITS: TableKeys = TableKeys {
             Shape::Fraction,
             "This deployment's fraction of `rate`, if several deployments call the same service. Default: `1`.",
         ),
-        key(
-            "shares",
-            Shape::Table(&SHARES),
-            "Weights of 1 to 10000 that divide the calls when demand exceeds the limit. An unused share goes to the others. Default: 70, 20, 10.",
-        ),
-        key(
-            "breaker",
-            Shape::AnyOf(&[Shape::Table(&BREAKER), OFF]),
-            r#"The circuit breaker. `{}` turns it on with its defaults. Default: `"off"`; edition 2: `{}`."#,
-        ),
+        WEIGHTS.key(),
+        HAS_BREAKER.key(),
         key(
             "flood",
             Shape::AnyOf(&[Shape::Rate, OFF]),
@@ -284,33 +280,53 @@ const SHARES: TableKeys = TableKeys {
     ],
 };
 
+const FAILING: CustomKey<f64> = custom(
+    "failing",
+    Shape::Fraction,
+    |fraction| format!("\"{}%\"", fraction * 100.0),
+    "A worker's circuit breaker opens when this fraction of its calls fails. Default: {default}.",
+)
+.with_default(0.5);
+
+const OVER: DurationKey = duration(
+    "over",
+    TIMES,
+    "The time window for `failing`: {min} to {max}. Default: {default}.",
+)
+.with_default(Duration::from_secs(30));
+
+const MIN: NumberKey<u32> = number(
+    "min",
+    1..=1_000_000,
+    "The minimum number of calls in that window: {min} to {max}. Default: {default}.",
+)
+.with_default(20);
+
+const PROBE_EVERY: DurationKey = duration(
+    "probe-every",
+    TIMES,
+    "The longest interval at which an open circuit breaker lets one record through: {min} to {max}. Default: {default}.",
+)
+.with_default(Duration::from_secs(5));
+
+const COUNTS: WordKey<BreakerCounts> = word(
+    "counts",
+    &[
+        ("failures", BreakerCounts::Failures),
+        ("outages", BreakerCounts::Outages),
+    ],
+    "Which calls count as failed: all transient, throttled and unknown ones, or only [signs of an outage](backpressure.md#which-failures-count). A change needs a restart. Default: {default}.",
+)
+.with_default(BreakerCounts::Failures)
+.in_edition_2(BreakerCounts::Outages);
+
 const BREAKER: TableKeys = TableKeys {
     id: "breaker",
     keys: &[
-        key(
-            "failing",
-            Shape::Fraction,
-            r#"A worker's circuit breaker opens when this fraction of its calls fails. Default: `"50%"`."#,
-        ),
-        key(
-            "over",
-            Shape::Duration,
-            r#"The time window for `failing`: 1ms to 1d. Default: `"30s"`."#,
-        ),
-        key(
-            "min",
-            Shape::Integer,
-            "The minimum number of calls in that window: 1 to 1000000. Default: `20`.",
-        ),
-        key(
-            "probe-every",
-            Shape::Duration,
-            r#"The longest interval at which an open circuit breaker lets one record through: 1ms to 1d. Default: `"5s"`."#,
-        ),
-        key(
-            "counts",
-            Shape::Words(&["failures", "outages"]),
-            r#"Which calls count as failed: all transient, throttled and unknown ones, or only [signs of an outage](backpressure.md#which-failures-count). A change needs a restart. Default: `"failures"`; edition 2: `"outages"`."#,
-        ),
+        FAILING.key(),
+        OVER.key(),
+        MIN.key(),
+        PROBE_EVERY.key(),
+        COUNTS.key(),
     ],
 };

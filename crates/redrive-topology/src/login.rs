@@ -7,6 +7,7 @@ use crate::code::Code;
 use crate::model::{ClientAuth, ClientCertificate, ClientLogin, OAuth2, Proxy, Token};
 use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
+use crate::setting::{WordKey, word};
 use crate::shape::{Key, OFF, Shape, TableKeys, key, required};
 use crate::value::or;
 
@@ -82,10 +83,7 @@ fn oauth2(
             .and_then(|field| secret(parser, &field))
             .map(Some),
     };
-    let client_auth = or(section.field("client-auth"), ClientAuth::Basic, |field| {
-        let words = [("basic", ClientAuth::Basic), ("body", ClientAuth::Body)];
-        field.word(parser, &words)
-    });
+    let client_auth = CLIENT_AUTH.read(parser, section);
     let scopes = section.field("scopes").into_iter();
     let scopes = scopes.flat_map(|field| field.one_or_more(parser));
     let scopes = scopes.flat_map(|field| field.string(parser)).collect();
@@ -139,6 +137,13 @@ fn proxy(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Proxy> {
     })
 }
 
+const CLIENT_AUTH: WordKey<ClientAuth> = word(
+    "client-auth",
+    &[("basic", ClientAuth::Basic), ("body", ClientAuth::Body)],
+    "Whether the id and the secret are sent in the `Authorization` header or in the form. Default: {default}.",
+)
+.with_default(ClientAuth::Basic);
+
 const OAUTH2: TableKeys = TableKeys {
     id: "oauth2",
     keys: &[
@@ -153,11 +158,7 @@ const OAUTH2: TableKeys = TableKeys {
             Shape::Text,
             r#"The client's secret, as `{ env = "…" }` or `{ file = "…" }`. Required without `cert-file`."#,
         ),
-        key(
-            "client-auth",
-            Shape::Words(&["basic", "body"]),
-            r#"Whether the id and the secret are sent in the `Authorization` header or in the form. Default: `"basic"`."#,
-        ),
+        CLIENT_AUTH.key(),
         key(
             "scopes",
             Shape::OneOrMore(&Shape::Text),

@@ -3,7 +3,7 @@
 use toml::de::DeValue;
 
 use crate::code::Code;
-use crate::expiry::ForgetAfter;
+use crate::expiry::{self, ForgetAfter};
 use crate::field_source::source;
 use crate::field_source::{AVRO_KEY, HEADER_KEY, JSON_KEY};
 use crate::field_source::{one_of, pointer};
@@ -11,7 +11,9 @@ use crate::holding::{self, ContiguousSettings};
 use crate::model::Format;
 use crate::name::topic;
 use crate::parser::{ParseResult, Parser};
+use crate::precision;
 use crate::section::{Field, Section};
+use crate::setting::{SwitchKey, WordKey, switch, word};
 use crate::shape::{Shape, TableKeys, key};
 use crate::topics::TopicRef;
 use crate::value::or;
@@ -24,10 +26,10 @@ use redrive_core::policy::{
 /// The keys that require a guard.
 const GUARD_KEYS: [&str; 5] = [
     "version",
-    "forget-after",
-    "equal",
+    expiry::FORGET_AFTER.name(),
+    EQUAL.name(),
     "stale-output",
-    "tombstone-without-version",
+    TOMBSTONE.name(),
 ];
 
 /// The maximum number of version sources. The codec looks for all of them in one pass.
@@ -45,7 +47,7 @@ pub(crate) struct OrderSection {
 }
 
 /// The values of `guard`.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     None,
     Latest,
@@ -60,36 +62,12 @@ impl OrderSection {
     ) -> Self {
         let section = pipeline.section(parser, "order", ORDER);
         let key = ordering_key(parser, &section, values);
-        let mode = section.field("guard").map_or(Ok(Mode::None), |field| {
-            let words = [
-                ("none", Mode::None),
-                ("latest", Mode::Latest),
-                ("contiguous", Mode::Contiguous),
-            ];
-            field.word(parser, &words)
-        });
+        let mode = GUARD.try_read(parser, &section);
         let version = section
             .field("version")
             .map(|field| versions(parser, &field, values));
-        let equal = or(section.field("equal"), Equal::default(), |field| {
-            let words = [
-                ("conflict", Equal::Conflict),
-                ("apply", Equal::Apply),
-                ("drop", Equal::Drop),
-            ];
-            field.word(parser, &words)
-        });
-        let tombstone = or(
-            section.field("tombstone-without-version"),
-            TombstoneVersion::default(),
-            |field| {
-                let words = [
-                    ("dead-letter", TombstoneVersion::DeadLetter),
-                    ("next", TombstoneVersion::Next),
-                ];
-                field.word(parser, &words)
-            },
-        );
+        let equal = EQUAL.read(parser, &section);
+        let tombstone = TOMBSTONE.read(parser, &section);
         let stale_output = or(section.field("stale-output"), None, |field| {
             let resolved = field.resolved(parser)?;
             topic(parser, &resolved).map(|name| {
@@ -148,7 +126,7 @@ impl OrderSection {
         Self {
             has_default_expiry: uses_offsets
                 && guard != Guard::None
-                && section.field("forget-after").is_none(),
+                && section.field(expiry::FORGET_AFTER.name()).is_none(),
             policy: OrderPolicy {
                 key,
                 guard,
@@ -208,8 +186,12 @@ fn ordering_key(
 ) -> OrderKey {
     let field = section.field("key");
     let co_partitioned = section
-        .field("co-partitioned")
-        .map(|field| (field.switch(parser, false, true), field));
+        .field(CO_PARTITIONED.name())
+        .map(|field| (CO_PARTITIONED.parse(parser, &field), field));
+    let is_confirmed = co_partitioned.as_ref().map_or(
+        Ok(CO_PARTITIONED.default_in(parser.edition)),
+        |(flag, _)| *flag,
+    );
     let key = field.as_ref().map_or(Ok(OrderKey::Record), |field| {
         if field.value.is_table() && !field.is_reference() {
             let place = one_of(parser, field, ORDER_KEY)?;
@@ -222,7 +204,7 @@ fn ordering_key(
         field.word(parser, &words).cloned()
     });
     match (&key, field, co_partitioned) {
-        (Ok(OrderKey::Value(_)), Some(field), None | Some((Ok(false), _))) => {
+        (Ok(OrderKey::Value(_)), Some(field), _) if is_confirmed == Ok(false) => {
             let message = format!(
                 "`{}` is not the record key, and so may be on more than one partition",
                 field.path
@@ -232,7 +214,7 @@ fn ordering_key(
         }
         // An inherited `co-partitioned` only applies to pipelines that also inherit the key.
         (Ok(OrderKey::Record | OrderKey::Partition), _, Some((Ok(true), co_partitioned)))
-            if section.own_field("co-partitioned").is_some()
+            if section.own_field(CO_PARTITIONED.name()).is_some()
                 || section.own_field("key").is_none() =>
         {
             let message = format!(
@@ -249,7 +231,7 @@ fn ordering_key(
 
 fn report_missing_version(parser: &Parser<'_>, section: &Section<'_>) {
     let at = section
-        .field("guard")
+        .field(GUARD.name())
         .map_or_else(|| section.key_at.clone(), |field| field.at);
     let message = format!("`{}` has a guard and no `version`", section.path);
     let hint = "set the source of a record's version: `version = \"offset\"` or `version = { header = \"…\" }`";
@@ -266,7 +248,7 @@ fn check_offset_keys(parser: &Parser<'_>, section: &Section<'_>, mode: Mode) {
         let hint = "to handle every record in order, set `guard = \"latest\"` and `while-retrying = \"park\"`";
         parser.report_with_hint(Code::GuardWithoutVersion, &field.at, message, hint);
     }
-    for name in ["equal", "tombstone-without-version"] {
+    for name in [EQUAL.name(), TOMBSTONE.name()] {
         if let Some(field) = section.own_field(name).filter(|_| mode == Mode::Latest) {
             let message = format!("`{}` has no effect with `version = \"offset\"`", field.path);
             let hint = "every record has its own offset: remove this key";
@@ -277,12 +259,12 @@ fn check_offset_keys(parser: &Parser<'_>, section: &Section<'_>, mode: Mode) {
 
 /// Reports keys that the `contiguous` guard ignores.
 fn check_contiguous_keys(parser: &Parser<'_>, section: &Section<'_>, tombstone: TombstoneVersion) {
-    if let Some(field) = section.own_field("equal") {
+    if let Some(field) = section.own_field(EQUAL.name()) {
         let message = format!("`{}` has no effect with the `contiguous` guard", field.path);
         let hint = "a version that was applied is a duplicate, whatever its value: remove this key";
         parser.report_with_hint(Code::EqualNeedsLatest, &field.key_at, message, hint);
     }
-    let next = section.field("tombstone-without-version");
+    let next = section.field(TOMBSTONE.name());
     if let Some(field) = next.filter(|_| tombstone == TombstoneVersion::Next) {
         report_next_needs_latest(parser, &field);
     }
@@ -297,7 +279,7 @@ fn report_next_needs_latest(parser: &Parser<'_>, field: &Field<'_>) {
 /// Reports keys that have no effect without a guard. Inherited keys are allowed if the pipeline
 /// sets `guard = "none"` itself.
 fn check_unguarded_keys(parser: &Parser<'_>, section: &Section<'_>, tombstone: TombstoneVersion) {
-    let off = section.own_field("guard").is_some();
+    let off = section.own_field(GUARD.name()).is_some();
     let lookup = |name: &str| {
         if off {
             section.own_field(name)
@@ -306,11 +288,10 @@ fn check_unguarded_keys(parser: &Parser<'_>, section: &Section<'_>, tombstone: T
         }
     };
     // Without a guard, `next` gets its own diagnostic.
-    let next_field =
-        lookup("tombstone-without-version").filter(|_| tombstone == TombstoneVersion::Next);
+    let next_field = lookup(TOMBSTONE.name()).filter(|_| tombstone == TombstoneVersion::Next);
     let ineffective = GUARD_KEYS
         .into_iter()
-        .filter(|name| next_field.is_none() || *name != "tombstone-without-version");
+        .filter(|name| next_field.is_none() || *name != TOMBSTONE.name());
     for field in ineffective.filter_map(lookup) {
         let message = format!("`{}` has no effect without a guard", field.path);
         let hint = "add `guard = \"latest\"`, or remove this key";
@@ -320,6 +301,44 @@ fn check_unguarded_keys(parser: &Parser<'_>, section: &Section<'_>, tombstone: T
         report_next_needs_latest(parser, &field);
     }
 }
+
+const CO_PARTITIONED: SwitchKey = switch(
+    "co-partitioned",
+    "Confirms that all records of an ordering key are in one source partition. Required if `key` comes from the value, because redrive cannot check it and does not order across partitions. Default: {default}.",
+)
+.with_default(false);
+
+const GUARD: WordKey<Mode> = word(
+    "guard",
+    &[
+        ("none", Mode::None),
+        ("latest", Mode::Latest),
+        ("contiguous", Mode::Contiguous),
+    ],
+    r#"`"latest"` handles only versions newer than the applied one. `"contiguous"` handles only the next version, and holds later ones. Default: {default}."#,
+)
+.with_default(Mode::None);
+
+const EQUAL: WordKey<Equal> = word(
+    "equal",
+    &[
+        ("conflict", Equal::Conflict),
+        ("apply", Equal::Apply),
+        ("drop", Equal::Drop),
+    ],
+    r#"Under `"latest"`, a record with the applied version but another value becomes a dead letter `version-conflict`, is handled, or is dropped. An identical value is always dropped. Default: {default}."#,
+)
+.with_default(Equal::Conflict);
+
+const TOMBSTONE: WordKey<TombstoneVersion> = word(
+    "tombstone-without-version",
+    &[
+        ("dead-letter", TombstoneVersion::DeadLetter),
+        ("next", TombstoneVersion::Next),
+    ],
+    r#"Under `"latest"`, a tombstone without a version becomes a dead letter `no-version`, or [takes the next version](ordering.md#tombstones-without-a-version). Default: {default}."#,
+)
+.with_default(TombstoneVersion::DeadLetter);
 
 pub(crate) const ORDER: TableKeys = TableKeys {
     id: "order",
@@ -332,11 +351,7 @@ pub(crate) const ORDER: TableKeys = TableKeys {
             ]),
             r#"The ordering key, which can come from a JSON pointer or an Avro path. Records with the same key are handled one at a time. `"partition"` treats a whole partition as one key. Default: `"record-key"`."#,
         ),
-        key(
-            "co-partitioned",
-            Shape::Boolean,
-            "Confirms that all records of an ordering key are in one source partition. Required if `key` comes from the value, because redrive cannot check it and does not order across partitions. Default: `false`.",
-        ),
+        CO_PARTITIONED.key(),
         key(
             "version",
             Shape::AnyOf(&[
@@ -345,66 +360,26 @@ pub(crate) const ORDER: TableKeys = TableKeys {
             ]),
             "[`\"offset\"`](ordering.md#the-offset-as-the-version), or the header, JSON pointer or [Avro path](payloads.md#places) of the record's version. With a list of up to 32, the first location that the record has is used. Required with a guard.",
         ),
-        key(
-            "version-precision",
-            Shape::Words(&["milliseconds", "microseconds"]),
-            r#"The precision of versions that are timestamps, with `guard = "latest"`. Read [how to change it](topology-changes.md#change-the-precision-of-versions) first. Default: `"milliseconds"`."#,
-        ),
-        key(
-            "guard",
-            Shape::Words(&["none", "latest", "contiguous"]),
-            r#"`"latest"` handles only versions newer than the applied one. `"contiguous"` handles only the next version, and holds later ones. Default: `"none"`."#,
-        ),
-        key(
-            "equal",
-            Shape::Words(&["conflict", "apply", "drop"]),
-            r#"Under `"latest"`, a record with the applied version but another value becomes a dead letter `version-conflict`, is handled, or is dropped. An identical value is always dropped. Default: `"conflict"`."#,
-        ),
-        key(
-            "tombstone-without-version",
-            Shape::Words(&["dead-letter", "next"]),
-            r#"Under `"latest"`, a tombstone without a version becomes a dead letter `no-version`, or [takes the next version](ordering.md#tombstones-without-a-version). Default: `"dead-letter"`."#,
-        ),
+        precision::VERSION_PRECISION.key(),
+        GUARD.key(),
+        EQUAL.key(),
+        TOMBSTONE.key(),
         key(
             "stale-output",
             Shape::Text,
             "The topic for the records that are dropped as older than the applied or attempted version, but not duplicates. They have `redrive-version` and the [headers](#headers) of a dead letter, except class, reason and case.",
         ),
-        key(
-            "gap-timeout",
-            Shape::Duration,
-            r#"How long a held version waits for earlier ones before it becomes a dead letter `version-gap`: 1ms to 366d. Only time in which the task is processing counts. Required with `"contiguous"`."#,
-        ),
+        holding::GAP_TIMEOUT.key(),
         key(
             "first",
             Shape::AnyOf(&[Shape::Words(&["any"]), Shape::Integer]),
             r#"The first version of a key under `"contiguous"`. `"any"` takes the first that arrives. Default: `"any"`."#,
         ),
-        key(
-            "while-retrying",
-            Shape::Words(&["overtake", "park"]),
-            r#"While a record waits in a tier, later records of its key are handled (`"overtake"`) or held in arrival order (`"park"`). `"park"` cannot be combined with `"contiguous"`. Default: `"overtake"`."#,
-        ),
-        key(
-            "on-exhausted",
-            Shape::Words(&["continue", "follow"]),
-            r#"When a record becomes a dead letter, the records parked behind it are handled (`"continue"`) or become dead letters `predecessor-dead` (`"follow"`). Default: `"continue"`."#,
-        ),
-        key(
-            "held-per-key",
-            Shape::Integer,
-            "The maximum number of held records per key: 1 to 1000000. See [limits on held records](#limits-on-held-records). Default: `10000`.",
-        ),
-        key(
-            "held-bytes",
-            Shape::Size,
-            r#"The memory for held records per worker, shared equally by its tasks: 1MiB to 1024GiB. Other held records are read back from the state topic on release. Default: `"64MiB"`."#,
-        ),
-        key(
-            "forget-after",
-            Shape::AnyOf(&[Shape::Duration, Shape::Words(&["never"])]),
-            r#"A guard [forgets a key](operations.md#forgetting-keys) this long after its last applied or attempted version. Must exceed `retry.deadline` plus `dead-letter.retention`. Default: `"never"`; with offsets, that sum plus 7 days."#,
-        ),
+        holding::WHILE_RETRYING.key(),
+        holding::ON_EXHAUSTED.key(),
+        holding::HELD_PER_KEY.key(),
+        holding::HELD_BYTES.key(),
+        expiry::FORGET_AFTER.key(),
     ],
 };
 

@@ -9,6 +9,7 @@ use crate::handler::http::is_body_part;
 use crate::model::{Body, Format, OutputSchema, Payload};
 use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
+use crate::setting::{SwitchKey, WordKey, switch, word};
 use crate::shape::{Shape, TableKeys, required};
 use crate::value::{ResolvedString, or};
 use redrive_core::position::TopicName;
@@ -22,29 +23,20 @@ pub(crate) enum HasRegistry {
 
 /// The subject naming strategy of an output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Strategy {
+pub(crate) enum Strategy {
     Topic,
     Record,
     TopicRecord,
 }
 
-const STRATEGIES: [(&str, Strategy); 3] = [
-    ("topic", Strategy::Topic),
-    ("record", Strategy::Record),
-    ("topic-record", Strategy::TopicRecord),
+const FORMATS: [(&str, Format); 5] = [
+    (Format::Bytes.as_str(), Format::Bytes),
+    (Format::Json.as_str(), Format::Json),
+    (Format::Avro.as_str(), Format::Avro),
+    (Format::JsonSchema.as_str(), Format::JsonSchema),
+    (Format::Protobuf.as_str(), Format::Protobuf),
 ];
-
-/// Parses `decode` or `decode-key`.
-pub(super) fn format(
-    parser: &Parser<'_>,
-    pipeline: &Section<'_>,
-    key: &str,
-) -> ParseResult<Format> {
-    let words = Format::ALL.map(|format| (format.as_str(), format));
-    pipeline
-        .field(key)
-        .map_or(Ok(Format::Bytes), |field| field.word(parser, &words))
-}
+pub(crate) const BODIES: [(&str, Body); 2] = [("raw", Body::Raw), ("json", Body::Json)];
 
 /// Parses all payload keys except `decode`, which is passed as `values`.
 pub(super) fn read(
@@ -54,13 +46,13 @@ pub(super) fn read(
     output: Option<&TopicName>,
     registry: HasRegistry,
 ) -> ParseResult<Payload> {
-    let keys = format(parser, pipeline, "decode-key");
+    let keys = DECODE_KEY.try_read(parser, pipeline);
     let given = pipeline.field("decode-schemas");
     let schemas = given.iter().flat_map(|field| field.one_or_more(parser));
     let schemas: Vec<_> = schemas
         .map(|field| Ok(schema(parser, &field, &field.resolved(parser)?)?.0))
         .collect();
-    for (key, format) in [("decode", values), ("decode-key", keys)] {
+    for (key, format) in [(DECODE.name(), values), (DECODE_KEY.name(), keys)] {
         let Some((field, format)) = pipeline.field(key).zip(format.ok()) else {
             continue;
         };
@@ -92,13 +84,13 @@ pub(super) fn skips_validation(
     values: ParseResult<Format>,
     payload: &ParseResult<Payload>,
 ) -> bool {
-    or(pipeline.field("schema-validation"), false, |field| {
+    !SCHEMA_VALIDATION.read_with::<bool>(parser, pipeline, |field| {
         if let (Ok(values), Ok(payload)) = (values, payload)
             && ![values, payload.decode_key].contains(&Format::JsonSchema)
         {
             without_effect(parser, &field, "`decode = \"json-schema\"`");
         }
-        field.switch(parser, true, false)
+        SCHEMA_VALIDATION.parse(parser, &field)
     })
 }
 
@@ -110,13 +102,13 @@ fn body(parser: &Parser<'_>, pipeline: &Section<'_>, values: ParseResult<Format>
         .find(|kind| HANDLER.contains(kind.name));
     let is_http = kind.as_ref().is_some_and(|kind| kind.name == "http");
     or(
-        kind.and_then(|kind| handler.open_section(parser, kind.name).field("body")),
-        Body::Raw,
+        kind.and_then(|kind| handler.open_section(parser, kind.name).field(BODY.name())),
+        BODY.default_in(parser.edition),
         |field| {
             let body = if is_http && is_body_part(&field) {
                 Body::Json
             } else {
-                field.word(parser, &[("raw", Body::Raw), ("json", Body::Json)])?
+                BODY.parse(parser, &field)?
             };
             if body == Body::Json && values == Ok(Format::Bytes) {
                 let message = format!("`{}` asks for JSON, but values are not decoded", field.path);
@@ -135,12 +127,9 @@ fn encode(
     registry: HasRegistry,
 ) -> ParseResult<Option<OutputSchema>> {
     let [which, subject, strategy] =
-        ["encode-schema", "subject", "subject-strategy"].map(|key| pipeline.field(key));
-    let word = pipeline.field("encode");
-    let encodes = word.as_ref().map_or(Ok(false), |field| {
-        field.word(parser, &[("raw", false), ("avro", true)])
-    })?;
-    let Some(field) = word.filter(|_| encodes) else {
+        ["encode-schema", "subject", SUBJECT_STRATEGY.name()].map(|key| pipeline.field(key));
+    let encodes = ENCODE.try_read(parser, pipeline)?;
+    let Some(field) = ENCODE.field(pipeline).filter(|_| encodes) else {
         for field in [which, subject, strategy].iter().flatten() {
             without_effect(parser, field, "`encode = \"avro\"`");
         }
@@ -213,7 +202,7 @@ fn subject_of(
     let Some(field) = strategy else {
         return Ok(format!("{topic}-value"));
     };
-    match (field.word(parser, &STRATEGIES)?, record) {
+    match (SUBJECT_STRATEGY.parse(parser, &field)?, record) {
         (Strategy::Topic, _) => Ok(format!("{topic}-value")),
         (Strategy::Record, Some(record)) => Ok(record),
         (Strategy::TopicRecord, Some(record)) => Ok(format!("{topic}-{record}")),
@@ -281,3 +270,48 @@ pub(crate) const SCHEMA_ID: TableKeys = TableKeys {
         "The schema's id in the registry.",
     )],
 };
+
+pub(crate) const DECODE: WordKey<Format> = word(
+    "decode",
+    &FORMATS,
+    "The [format](payloads.md) of source values. Retries and dead letters always keep the original bytes. Default: {default}.",
+)
+.with_default(Format::Bytes);
+
+pub(crate) const DECODE_KEY: WordKey<Format> = word(
+    "decode-key",
+    &FORMATS,
+    "The format of source keys. Default: {default}; with `unwrap`: as `decode`.",
+)
+.with_default(Format::Bytes);
+
+pub(crate) const SCHEMA_VALIDATION: SwitchKey = switch(
+    "schema-validation",
+    r#"`false` reads `"json-schema"` keys and values without fetching their schemas or validating them. Default: {default}."#,
+)
+.with_default(true);
+
+pub(crate) const ENCODE: WordKey<bool> = word(
+    "encode",
+    &[("raw", false), ("avro", true)],
+    r#"`"avro"` [converts the handler's JSON response to Avro](payloads.md#avro-for-the-output). Default: {default}."#,
+)
+.with_default(false);
+
+pub(crate) const SUBJECT_STRATEGY: WordKey<Strategy> = word(
+    "subject-strategy",
+    &[
+        ("topic", Strategy::Topic),
+        ("record", Strategy::Record),
+        ("topic-record", Strategy::TopicRecord),
+    ],
+    "The subject is `<output>-value`, `<record>` or `<output>-<record>`, where `<record>` is the full record name in `encode-schema`. Default: {default}.",
+)
+.with_default(Strategy::Topic);
+
+pub(crate) const BODY: WordKey<Body> = word(
+    "body",
+    &BODIES,
+    "Whether the handler receives the value's bytes or the [decoded value as JSON](payloads.md#json-for-the-handler). Default: {default}.",
+)
+.with_default(Body::Raw);

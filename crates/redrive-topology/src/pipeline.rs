@@ -23,6 +23,8 @@ use crate::payload::{self, HasRegistry};
 use crate::precision;
 use crate::retry::Retry;
 use crate::section::{Field, Section};
+use crate::setting::{Durations, Setting, WordKey, duration, word};
+use crate::shape::OFF;
 use crate::shape::{Shape, TableKeys, key, required};
 use crate::timestamp;
 use crate::timestamp::ParsedTimestamp;
@@ -84,7 +86,7 @@ pub(crate) fn read(
     });
     let handler = handler::read(parser, &section);
     let named_outputs = outputs(parser, &section, &handler);
-    let decode = payload::format(parser, &section, "decode");
+    let decode = payload::DECODE.try_read(parser, &section);
     let mut payload = payload::read(
         parser,
         &section,
@@ -119,10 +121,8 @@ pub(crate) fn read(
     let (all_rules, rule_lines) = own_rules.chain(transient.map(|rule| (rule, 0))).unzip();
     let failure = FailurePolicy {
         rules: all_rules,
-        expires_after: or(section.unless_off("expires-after"), None, |field| {
-            field
-                .duration(parser, &(Duration::from_millis(1)..=CENTURY))
-                .map(Some)
+        expires_after: or(section.unless_off(EXPIRES_AFTER.name()), None, |field| {
+            EXPIRES_AFTER.parse(parser, &field).map(Some)
         }),
         crash_limit: retry.crash_limit,
     };
@@ -428,11 +428,7 @@ fn identity(
             source(parser, &field, IDENTITY_SOURCE, values, trusted).map(Some)
         })
     };
-    let is_unique = or(
-        section.field("default-id"),
-        parser.edition.defaults().unique_ids,
-        |field| field.word(parser, &[("origin", false), ("unique", true)]),
-    );
+    let is_unique = DEFAULT_ID.read(parser, &section);
     // `redrive-event-id` is the only header of an upstream redrive that can be trusted.
     let policy = IdentityPolicy {
         event_id: read("event-id", Some("redrive-event-id")),
@@ -468,6 +464,14 @@ pub(crate) const DUE: TableKeys = TableKeys {
     )],
 };
 
+const DEFAULT_ID: WordKey<bool> = word(
+    "default-id",
+    &[("origin", false), ("unique", true)],
+    r#"`"origin"` is `topic/partition/offset`. `"unique"` adds a [hash of the record](http-handler.md#idempotency-keys). Default: {default}."#,
+)
+.with_default(false)
+.in_edition_2(true);
+
 pub(crate) const IDENTITY: TableKeys = TableKeys {
     id: "identity",
     keys: &[
@@ -481,11 +485,7 @@ pub(crate) const IDENTITY: TableKeys = TableKeys {
             Shape::Choice(&IDENTITY_SOURCE),
             "The location of the id that identifies the business operation. It is the idempotency key of every attempt. A record without a value there becomes a dead letter `no-operation-id`. Default: the event id.",
         ),
-        key(
-            "default-id",
-            Shape::Words(&["origin", "unique"]),
-            r#"`"origin"` is `topic/partition/offset`. `"unique"` adds a [hash of the record](http-handler.md#idempotency-keys). Default: `"origin"`; edition 2: `"unique"`."#,
-        ),
+        DEFAULT_ID.key(),
     ],
 };
 
@@ -493,3 +493,10 @@ const IDENTITY_SOURCE: TableKeys = TableKeys {
     id: "identity-source",
     keys: &[HEADER_KEY, JSON_KEY, AVRO_KEY],
 };
+
+pub(crate) const EXPIRES_AFTER: Setting<Durations> = duration(
+    "expires-after",
+    Duration::from_millis(1)..=CENTURY,
+    r#"A record that is older than this when its turn comes becomes a dead letter `expired`. Age counts from the source record's timestamp, even with `due`. Default: `"off"`."#,
+)
+.with_shape(Shape::AnyOf(&[Shape::Duration, OFF]));

@@ -8,11 +8,10 @@ use crate::login::{CA_FILE_KEY, CERT_FILE_KEY, KEY_FILE_KEY, OAUTH2_KEY, PROXY_K
 use crate::model::{Auth, HttpProtocol, RegistryOptions, SchemaRegistry};
 use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
+use crate::setting::{DurationKey, SwitchKey, days, duration, switch};
 use crate::shape::{Shape, TableKeys, key, required};
 use crate::value::{ResolvedString, or};
 use crate::{address, login};
-
-const DAY: Duration = Duration::from_secs(86_400);
 
 /// Parses the table if it is present.
 pub(super) fn read(parser: &Parser<'_>, top: &Section<'_>) -> ParseResult<Option<SchemaRegistry>> {
@@ -20,24 +19,15 @@ pub(super) fn read(parser: &Parser<'_>, top: &Section<'_>) -> ParseResult<Option
     if !section.is_present() {
         return section.valid_table.map(|()| None);
     }
-    let time = |key, default, bounds| {
-        or(section.field(key), Duration::from_secs(default), |field| {
-            field.duration(parser, &bounds)
-        })
-    };
-    let (timeout, unknown_after) = (
-        time("timeout", 5, TIMEOUTS),
-        time("unknown-schema-after", 60, Duration::ZERO..=DAY),
-    );
+    let timeout = TIMEOUT.read(parser, &section);
+    let unknown_after = UNKNOWN_SCHEMA_AFTER.read(parser, &section);
     let auth = or(section.field("auth"), None, |field| {
         auth(parser, &field).map(Some)
     });
     let ca_file = or(section.field("ca-file"), None, |field| {
         ca_file(parser, &field).map(Some)
     });
-    let auto_register = or(section.field("auto-register"), false, |field| {
-        field.switch(parser, false, true)
-    });
+    let auto_register = AUTO_REGISTER.read(parser, &section);
     let urls = urls(
         parser,
         &section.required(parser, "urls", "urls = [\"http://localhost:8081\"]")?,
@@ -134,6 +124,26 @@ fn auth(parser: &Parser<'_>, field: &Field<'_>) -> ParseResult<Auth> {
     }
 }
 
+const TIMEOUT: DurationKey = duration(
+    "timeout",
+    TIMEOUTS,
+    "The timeout of one request: {min} to {max}. Default: {default}.",
+)
+.with_default(Duration::from_secs(5));
+
+const UNKNOWN_SCHEMA_AFTER: DurationKey = duration(
+    "unknown-schema-after",
+    Duration::ZERO..=days(1),
+    "How long the registry must report a schema as missing before its records become dead letters `unknown-schema`: 0s to {max}. Default: {default}.",
+)
+.with_default(Duration::from_secs(60));
+
+const AUTO_REGISTER: SwitchKey = switch(
+    "auto-register",
+    "Registers an `encode-schema` that is given as text, if its subject does not have it. Default: {default}.",
+)
+.with_default(false);
+
 pub(crate) const REGISTRY: TableKeys = TableKeys {
     id: "schema-registry",
     keys: &[
@@ -157,21 +167,9 @@ pub(crate) const REGISTRY: TableKeys = TableKeys {
             Shape::Map(&Shape::Text),
             "Headers for every request, such as Confluent Cloud's `target-sr-cluster`. Default: empty.",
         ),
-        key(
-            "timeout",
-            Shape::Duration,
-            r#"The timeout of one request: 1ms to 1h. Default: `"5s"`."#,
-        ),
-        key(
-            "unknown-schema-after",
-            Shape::Duration,
-            r#"How long the registry must report a schema as missing before its records become dead letters `unknown-schema`: 0s to 1d. Default: `"60s"`."#,
-        ),
-        key(
-            "auto-register",
-            Shape::Boolean,
-            "Registers an `encode-schema` that is given as text, if its subject does not have it. Default: `false`.",
-        ),
+        TIMEOUT.key(),
+        UNKNOWN_SCHEMA_AFTER.key(),
+        AUTO_REGISTER.key(),
     ],
 };
 

@@ -1,20 +1,17 @@
 //! Parses `[pipeline.NAME.retry]`: in-place retries, the retry schedule and the deadline.
 
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::code::Code;
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::section::{Field, Section};
+use crate::setting::{DurationKey, Durations, NumberKey, Setting, WordKey, duration, number, word};
 use crate::shape::{OFF, Shape, TableKeys, key};
-use crate::value::or;
 use redrive_core::class::Class;
 use redrive_core::policy::{Guard, InPlace, RetrySchedule, UnknownOutcome};
 use redrive_core::rule::{Condition, Rule};
 use redrive_core::time::format_duration;
 
-const MILLISECOND: Duration = Duration::from_millis(1);
-const HOUR: Duration = Duration::from_secs(3_600);
 /// The maximum tier delay and deadline. Control headers with longer values are rejected.
 const YEAR: Duration = Duration::from_secs(365 * 86_400);
 /// Each tier is a topic with as many partitions as the source.
@@ -44,53 +41,41 @@ impl Retry {
     pub(crate) fn read(parser: &Parser<'_>, pipeline: &Section<'_>) -> Self {
         let section = pipeline.section(parser, "retry", RETRY);
         let tiers = section
-            .required(parser, "tiers", "tiers = [\"5s\", \"1m\", \"10m\"]")
+            .required(parser, TIERS.name(), "tiers = [\"5s\", \"1m\", \"10m\"]")
             .and_then(|field| tiers(parser, &field));
-        let (deadline, defaults) = (section.field("deadline"), parser.edition.defaults());
+
         Self {
             in_place: in_place(parser, &section.section(parser, "in-place", IN_PLACE)),
-            deadline_at: deadline.as_ref().map(|field| field.at.clone()),
-            deadline: deadline.map_or(Ok(Duration::from_secs(86_400)), |field| {
-                field.duration(parser, &(MILLISECOND..=YEAR))
-            }),
-            unknown: or(section.field("unknown"), defaults.unknown, |field| {
-                let words = [
-                    ("dead-letter", UnknownOutcome::DeadLetter),
-                    ("retry", UnknownOutcome::Retry),
-                ];
-                field.word(parser, &words)
-            }),
-            last_tier_repeats: or(section.field("last-tier-repeats"), 1, |field| {
+            deadline_at: DEADLINE.field(&section).map(|field| field.at),
+            deadline: DEADLINE.try_read(parser, &section),
+            unknown: UNKNOWN.read(parser, &section),
+            last_tier_repeats: LAST_TIER_REPEATS.read_with(parser, &section, |field| {
                 if field.is_word("until-deadline") {
                     Ok(UNTIL_DEADLINE)
                 } else if field.may_be_number() {
-                    field.number(parser, &(1..=1_000))
+                    LAST_TIER_REPEATS.parse(parser, &field)
                 } else {
                     Err(field.wrong_type(parser, "a whole number or `\"until-deadline\"`"))
                 }
             }),
-            transient_statuses: or(
-                section.field("transient-statuses"),
-                defaults.transient_statuses.to_vec(),
-                |field| {
-                    let statuses = field.one_or_more(parser);
-                    Ok(statuses
-                        .iter()
-                        .filter_map(|status| status.number(parser, &(300..=499)).ok())
-                        .collect())
-                },
-            ),
-            crash_limit: or(section.field("crash-limit"), Some(5), |field| {
+            transient_statuses: TRANSIENT_STATUSES.read_with(parser, &section, |field| {
+                let statuses = field.one_or_more(parser);
+                Ok(statuses
+                    .iter()
+                    .filter_map(|status| TRANSIENT_STATUSES.parse(parser, status).ok())
+                    .collect())
+            }),
+            crash_limit: CRASH_LIMIT.read_with(parser, &section, |field| {
                 if field.is_off() {
                     Ok(None)
                 } else if field.may_be_number() {
-                    field.number(parser, &(1..=1_000)).map(Some)
+                    CRASH_LIMIT.parse(parser, &field).map(Some)
                 } else {
                     Err(field.wrong_type(parser, "a whole number or `\"off\"`"))
                 }
             }),
-            unknown_at: section.own_field("unknown").map(|field| field.key_at),
-            tiers_at: section.field("tiers").map(|field| field.at),
+            unknown_at: section.own_field(UNKNOWN.name()).map(|field| field.key_at),
+            tiers_at: section.field(TIERS.name()).map(|field| field.at),
             tiers,
         }
     }
@@ -203,7 +188,8 @@ pub(super) fn tiers(
     let read: Vec<ParseResult<(Duration, ByteRange)>> = items
         .iter()
         .map(|item| {
-            item.duration(parser, &(MILLISECOND..=YEAR))
+            TIERS
+                .parse(parser, item)
                 .map(|delay| (delay, item.at.clone()))
         })
         .collect();
@@ -234,15 +220,12 @@ pub(super) fn tiers(
 }
 
 fn in_place(parser: &Parser<'_>, section: &Section<'_>) -> InPlace {
-    let time = |name: &str, default: Duration| {
-        or(section.field(name), default, |field| {
-            field.duration(parser, &bounds())
-        })
-    };
-    let base = time("base", Duration::from_millis(100));
-    let cap = time("cap", Duration::from_secs(2));
+    let base = BASE.read(parser, section);
+    let cap = CAP.read(parser, section);
     if cap < base {
-        let field = section.field("cap").or_else(|| section.field("base"));
+        let field = section
+            .field(CAP.name())
+            .or_else(|| section.field(BASE.name()));
         let at = field.map_or_else(|| section.key_at.clone(), |field| field.at);
         let (cap, base) = (format_duration(cap), format_duration(base));
         let message = format!("`cap` is `{cap}`, below `base`, `{base}`");
@@ -250,82 +233,109 @@ fn in_place(parser: &Parser<'_>, section: &Section<'_>) -> InPlace {
         parser.report_with_hint(Code::CapBelowBase, &at, message, hint);
     }
     InPlace {
-        executions: or(section.field("executions"), 1, |field| {
-            field.number(parser, &(1..=100))
-        }),
+        executions: EXECUTIONS.read(parser, section),
         base,
         cap,
-        budget: time("budget", Duration::from_secs(10)),
+        budget: BUDGET.read(parser, section),
     }
 }
 
-const fn bounds() -> RangeInclusive<Duration> {
-    MILLISECOND..=HOUR
-}
+const TIERS: Setting<Durations> = duration(
+    "tiers",
+    Duration::from_millis(1)..=YEAR,
+    "The retry schedule: up to 32 increasing delays of {min} to {max}, each with its own retry topic. With `[]`, a record is retried only in place. Required.",
+)
+.with_shape(Shape::List(&Shape::Duration));
+
+const LAST_TIER_REPEATS: NumberKey<u32> = number(
+    "last-tier-repeats",
+    1..=1_000,
+    "How many times the last tier is used: {min} to {max}, or until `deadline` (at most 999,000 times). With a number, retries can end long before the deadline. Default: {default}.",
+)
+.with_shape(Shape::AnyOf(&[Shape::Integer, Shape::Words(&["until-deadline"])]))
+.with_default(1);
+
+const DEADLINE: DurationKey = duration(
+    "deadline",
+    Duration::from_millis(1)..=YEAR,
+    "How long a record can be retried, counted from the first attempt: {min} to {max}. No retry is scheduled that could end after it. Must be at least the first tier plus the handler's timeout. Default: {default}.",
+)
+.with_default(Duration::from_hours(24));
+
+const UNKNOWN: WordKey<UnknownOutcome> = word(
+    "unknown",
+    &[
+        ("dead-letter", UnknownOutcome::DeadLetter),
+        ("retry", UnknownOutcome::Retry),
+    ],
+    r#"What to do when a request was sent and its outcome is unknown. `"retry"` requires an idempotent handler. Not allowed with `verify`, which also overrides a value from `defaults`. Default: {default}."#,
+)
+.with_default(UnknownOutcome::DeadLetter)
+.in_edition_2(UnknownOutcome::Retry);
+
+const TRANSIENT_STATUSES: NumberKey<&[u16]> = number(
+    "transient-statuses",
+    300..=499,
+    "Statuses from {min} to {max} that are retried like 500, unless a failure rule matches. Default: {default}.",
+)
+.with_shape(Shape::OneOrMore(&Shape::Integer))
+.with_default([].as_slice())
+.in_edition_2(&[401, 403, 404, 405, 409, 415]);
+
+const CRASH_LIMIT: NumberKey<u32> = number(
+    "crash-limit",
+    1..=1_000,
+    "Poison pill detection: {min} to {max}. After this many [crashes in a row](failure.md#poison-pills), a task handles records one at a time. With a limit above 2, a graceful restart or rebalance directly before them counts as one. A record that crashes the process becomes a dead letter `lethal`. Default: {default}.",
+)
+.with_shape(Shape::AnyOf(&[Shape::Integer, OFF]))
+.with_default(5);
 
 pub(crate) const RETRY: TableKeys = TableKeys {
     id: "retry",
     keys: &[
-        key(
-            "tiers",
-            Shape::List(&Shape::Duration),
-            "The retry schedule: up to 32 increasing delays of 1ms to 365d, each with its own retry topic. With `[]`, a record is retried only in place. Required.",
-        ),
-        key(
-            "last-tier-repeats",
-            Shape::AnyOf(&[Shape::Integer, Shape::Words(&["until-deadline"])]),
-            "How many times the last tier is used: 1 to 1000, or until `deadline` (at most 999,000 times). With a number, retries can end long before the deadline. Default: `1`.",
-        ),
-        key(
-            "deadline",
-            Shape::Duration,
-            r#"How long a record can be retried, counted from the first attempt: 1ms to 365d. No retry is scheduled that could end after it. Must be at least the first tier plus the handler's timeout. Default: `"24h"`."#,
-        ),
-        key(
-            "unknown",
-            Shape::Words(&["dead-letter", "retry"]),
-            r#"What to do when a request was sent and its outcome is unknown. `"retry"` requires an idempotent handler. Not allowed with `verify`, which also overrides a value from `defaults`. Default: `"dead-letter"`; edition 2: `"retry"`."#,
-        ),
-        key(
-            "transient-statuses",
-            Shape::OneOrMore(&Shape::Integer),
-            "Statuses from 300 to 499 that are retried like 500, unless a failure rule matches. Default: `[]`; edition 2: `[401, 403, 404, 405, 409, 415]`.",
-        ),
+        TIERS.key(),
+        LAST_TIER_REPEATS.key(),
+        DEADLINE.key(),
+        UNKNOWN.key(),
+        TRANSIENT_STATUSES.key(),
         key(
             "in-place",
             Shape::Table(&IN_PLACE),
             "Retries with exponential backoff within one attempt, before a tier is used.",
         ),
-        key(
-            "crash-limit",
-            Shape::AnyOf(&[Shape::Integer, OFF]),
-            "Poison pill detection: 1 to 1000. After this many [crashes in a row](failure.md#poison-pills), a task handles records one at a time. With a limit above 2, a graceful restart or rebalance directly before them counts as one. A record that crashes the process becomes a dead letter `lethal`. Default: `5`.",
-        ),
+        CRASH_LIMIT.key(),
     ],
 };
 
+const EXECUTIONS: NumberKey<u32> = number(
+    "executions",
+    1..=100,
+    "The maximum number of calls per attempt: {min} to {max}. Default: {default}.",
+)
+.with_default(1);
+
+const BASE: DurationKey = duration(
+    "base",
+    Duration::from_millis(1)..=Duration::from_hours(1),
+    "The backoff after call *k* is random, up to `base` × 2^*k*: {min} to {max}. Default: {default}.",
+)
+.with_default(Duration::from_millis(100));
+
+const CAP: DurationKey = duration(
+    "cap",
+    Duration::from_millis(1)..=Duration::from_hours(1),
+    "The maximum backoff: `base` to {max}. Default: {default}.",
+)
+.with_default(Duration::from_secs(2));
+
+const BUDGET: DurationKey = duration(
+    "budget",
+    Duration::from_millis(1)..=Duration::from_hours(1),
+    "The time for in-place retries, counted from the start of the attempt: {min} to {max}. No backoff starts that would end after it. Default: {default}.",
+)
+.with_default(Duration::from_secs(10));
+
 const IN_PLACE: TableKeys = TableKeys {
     id: "in-place",
-    keys: &[
-        key(
-            "executions",
-            Shape::Integer,
-            "The maximum number of calls per attempt: 1 to 100. Default: `1`.",
-        ),
-        key(
-            "base",
-            Shape::Duration,
-            r#"The backoff after call *k* is random, up to `base` × 2^*k*: 1ms to 1h. Default: `"100ms"`."#,
-        ),
-        key(
-            "cap",
-            Shape::Duration,
-            r#"The maximum backoff: `base` to 1h. Default: `"2s"`."#,
-        ),
-        key(
-            "budget",
-            Shape::Duration,
-            r#"The time for in-place retries, counted from the start of the attempt: 1ms to 1h. No backoff starts that would end after it. Default: `"10s"`."#,
-        ),
-    ],
+    keys: &[EXECUTIONS.key(), BASE.key(), CAP.key(), BUDGET.key()],
 };

@@ -55,7 +55,7 @@ impl Definitions {
                 Some(schema) if !schema.contains_key("$ref") => schema.clone(),
                 Some(_) | None => Object::from_iter([entry("allOf", vec![value])]),
             };
-            schema.extend([entry("description", without_links(key.description))]);
+            schema.extend([entry("description", without_links(&key.description()))]);
             properties.insert(key.name.to_owned(), schema.into());
             // As patterns, the spellings with underscores are valid but not offered as completions.
             if let Some(pattern) = underscore_pattern(key.name) {
@@ -122,8 +122,8 @@ impl Definitions {
             Shape::Timestamp => vec![string(r"^\s*[0-9]"), reference],
             // Editors offer the `enum` as completions. The pattern allows the other spellings.
             Shape::Words(words) => vec![
-                json!({ "enum": words }),
-                string(&word_pattern(words)),
+                json!({ "enum": words.words() }),
+                string(&word_pattern(&words.words())),
                 reference,
             ],
             Shape::Literal(json_type) => vec![json!({ "type": json_type })],

@@ -1,5 +1,7 @@
 //! The types that describe a key of a topology file and the values that it takes.
 
+use std::fmt::Debug;
+
 /// The keys of one table.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TableKeys {
@@ -24,15 +26,53 @@ impl TableKeys {
 }
 
 /// One key of a table.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub(crate) struct Key {
     pub(crate) name: &'static str,
     pub(crate) shape: Shape,
     /// One line of Markdown, for editors and the manual. A last sentence that starts with
     /// `Default:` or `Required` fills the manual's column of defaults.
-    pub(crate) description: &'static str,
+    pub(crate) template: &'static str,
+    /// Fills in the range and the default, if the key is a [`Setting`](crate::setting::Setting).
+    pub(crate) placeholders: Option<&'static dyn Placeholders>,
     /// Whether the table itself must have the key. False if `defaults` can supply it.
     pub(crate) is_required: bool,
+}
+
+impl Key {
+    /// The description, with the range and the default filled in.
+    pub(crate) fn description(&self) -> String {
+        self.placeholders
+            .map_or_else(|| self.template.to_owned(), |it| it.fill(self.template))
+    }
+}
+
+impl Debug for Key {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.name)
+    }
+}
+
+/// Replaces `{min}`, `{max}` and `{default}` in the description of a key.
+pub(crate) trait Placeholders {
+    fn fill(&self, text: &str) -> String;
+}
+
+/// A list of keywords, with or without their meanings.
+pub(crate) trait WordList: Debug {
+    fn words(&self) -> Vec<&'static str>;
+}
+
+impl<const N: usize> WordList for [&'static str; N] {
+    fn words(&self) -> Vec<&'static str> {
+        self.to_vec()
+    }
+}
+
+impl<T: Debug, const N: usize> WordList for [(&'static str, T); N] {
+    fn words(&self) -> Vec<&'static str> {
+        self.iter().map(|(word, _)| *word).collect()
+    }
 }
 
 /// Describes an optional key.
@@ -40,7 +80,8 @@ pub(crate) const fn key(name: &'static str, shape: Shape, description: &'static 
     Key {
         name,
         shape,
-        description,
+        template: description,
+        placeholders: None,
         is_required: false,
     }
 }
@@ -66,7 +107,7 @@ pub(crate) enum Shape {
     /// `0.5` or `"50%"`.
     Fraction,
     Timestamp,
-    Words(&'static [&'static str]),
+    Words(&'static dyn WordList),
     /// A value of this JSON type that is written in the file itself.
     Literal(&'static str),
     /// An edition number, also as a string.

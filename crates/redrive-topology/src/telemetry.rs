@@ -7,6 +7,7 @@ use crate::login::CA_FILE_KEY;
 use crate::model::{HttpProtocol, LogLevel, Shown, Text, Tracing};
 use crate::parser::{ParseResult, Parser};
 use crate::section::Section;
+use crate::setting::{Keywords, Setting, SwitchKey, switch, word};
 use crate::shape::{OFF, Shape, TableKeys, key, required};
 use crate::value::or;
 use redrive_core::limits::Fraction;
@@ -24,8 +25,8 @@ const TRACES: &str = "/v1/traces";
 
 pub(super) fn log_level(parser: &Parser<'_>, top: &Section<'_>) -> Option<LogLevel> {
     let section = top.section(parser, "log", LOG);
-    or(section.field("level"), None, |field| {
-        field.word(parser, &LEVELS).map(Some)
+    or(section.field(LEVEL.name()), None, |field| {
+        LEVEL.parse(parser, &field).map(Some)
     })
 }
 
@@ -71,9 +72,7 @@ pub(super) fn tracing(parser: &Parser<'_>, top: &Section<'_>) -> ParseResult<Opt
             })
         },
     );
-    let parent_based = or(section.field("parent-based"), true, |field| {
-        field.switch(parser, false, true)
-    });
+    let parent_based = PARENT_BASED.read(parser, &section);
     let endpoint = section
         .required(parser, "endpoint", "endpoint = \"http://localhost:4318\"")?
         .resolved(parser)?;
@@ -95,14 +94,22 @@ pub(super) fn tracing(parser: &Parser<'_>, top: &Section<'_>) -> ParseResult<Opt
     }))
 }
 
+const LEVEL: Setting<Keywords<LogLevel>> = word(
+    "level",
+    &LEVELS,
+    "The log level. It overrides `--log-level`, and is reloaded on SIGHUP. See [tracing.md](tracing.md#logs). Default: the value of `--log-level`.",
+);
+
 pub(crate) const LOG: TableKeys = TableKeys {
     id: "log",
-    keys: &[key(
-        "level",
-        Shape::Words(&["error", "warn", "info", "debug", "trace"]),
-        "The log level. It overrides `--log-level`, and is reloaded on SIGHUP. See [tracing.md](tracing.md#logs). Default: the value of `--log-level`.",
-    )],
+    keys: &[LEVEL.key()],
 };
+
+const PARENT_BASED: SwitchKey = switch(
+    "parent-based",
+    "A record with a `traceparent` follows its sampled flag, and `sample` applies only to other records. Default: {default}.",
+)
+.with_default(true);
 
 pub(crate) const TRACING: TableKeys = TableKeys {
     id: "tracing",
@@ -123,11 +130,7 @@ pub(crate) const TRACING: TableKeys = TableKeys {
             Shape::AnyOf(&[Shape::Fraction, OFF]),
             r#"The fraction of traces that get spans, such as `"1%"`. Default: `1`."#,
         ),
-        key(
-            "parent-based",
-            Shape::Boolean,
-            "A record with a `traceparent` follows its sampled flag, and `sample` applies only to other records. Default: `true`.",
-        ),
+        PARENT_BASED.key(),
     ],
 };
 

@@ -10,8 +10,10 @@ use crate::filter::Readable;
 use crate::limits;
 use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
+use crate::setting::{NumberKey, SwitchKey, number, switch};
 use crate::shape::{OFF, Shape, TableKeys, key, required};
 use crate::value::or;
+use crate::workers::COMMIT_ORDER;
 use redrive_core::filter::RecordPart;
 use redrive_core::mask::Mask;
 use redrive_core::options::{CommitOrder, Options};
@@ -35,23 +37,26 @@ pub(crate) fn read(
     engine: &mut Options,
 ) -> Option<TenantSettings> {
     let section = pipeline.field("tenants")?.section(parser, TENANTS).ok()?;
-    let switch = |name| {
-        or(section.field(name), false, |it| {
-            it.switch(parser, false, true)
-        })
-    };
-    let default = limit(parser, &section, TenantLimit::default());
+
+    let default = limit(
+        parser,
+        &section,
+        TenantLimit {
+            rate: None,
+            weight: WEIGHT.default_in(parser.edition),
+        },
+    );
     let mut overrides = BTreeMap::new();
     for field in section.open_section(parser, "overrides").fields() {
         if let Ok(table) = field.section(parser, TENANT_OVERRIDE) {
             overrides.insert(Tenant::from(field.name), limit(parser, &table, default));
         }
     }
-    let is_partitioned = switch("partitioned");
+    let is_partitioned = PARTITIONED.read(parser, &section);
 
     let written = pipeline
         .open_section(parser, "workers")
-        .field("commit-order");
+        .field(COMMIT_ORDER.name());
     let conflict = if order.key == OrderKey::Partition {
         Some((
             "`order.key = \"partition\"`",
@@ -72,7 +77,7 @@ pub(crate) fn read(
     }
     engine.commit_order = CommitOrder::Key;
 
-    let exposes_names = switch("expose-names");
+    let exposes_names = EXPOSE_NAMES.read(parser, &section);
     let key = section.required(parser, "key", "key = { json = \"/customer\" }");
     let key = key.and_then(|field| part(parser, &field, readable)).ok()?;
     engine.tenants = Some(Arc::new(TenantLimits {
@@ -99,11 +104,21 @@ fn limit(parser: &Parser<'_>, section: &Section<'_>, default: TenantLimit) -> Te
             let rate = (!field.is_off()).then(|| limits::rate(parser, &field));
             rate.transpose()
         }),
-        weight: or(section.field("weight"), default.weight, |field| {
-            field.number(parser, &(1..=1_000))
-        }),
+        weight: WEIGHT.read_or(parser, section, default.weight),
     }
 }
+
+const PARTITIONED: SwitchKey = switch(
+    "partitioned",
+    "Confirms that all records of a tenant are in one source partition. Its owner then gets the tenant's whole rate. Default: {default}.",
+)
+.with_default(false);
+
+const EXPOSE_NAMES: SwitchKey = switch(
+    "expose-names",
+    "Whether metrics and the other responses that need no login show the names of tenants. Default: {default}.",
+)
+.with_default(false);
 
 pub(crate) const TENANTS: TableKeys = TableKeys {
     id: "tenants",
@@ -118,21 +133,13 @@ pub(crate) const TENANTS: TableKeys = TableKeys {
             Shape::AnyOf(&[Shape::Rate, OFF]),
             r#"The rate limit of each tenant, across all processes. It is divided among the workers like `limits.rate`. Default: `"off"`."#,
         ),
-        key(
-            "partitioned",
-            Shape::Boolean,
-            "Confirms that all records of a tenant are in one source partition. Its owner then gets the tenant's whole rate. Default: `false`.",
-        ),
+        PARTITIONED.key(),
         key(
             "overrides",
             Shape::Map(&Shape::Table(&TENANT_OVERRIDE)),
             "The limits of single tenants, by name.",
         ),
-        key(
-            "expose-names",
-            Shape::Boolean,
-            "Whether metrics and the other responses that need no login show the names of tenants. Default: `false`.",
-        ),
+        EXPOSE_NAMES.key(),
     ],
 };
 
@@ -150,6 +157,13 @@ const TENANT_KEY: TableKeys = TableKeys {
     ],
 };
 
+pub(crate) const WEIGHT: NumberKey<u32> = number(
+    "weight",
+    1..=1_000,
+    "The tenant's share of the handler's slots while others wait too: {min} to {max}. Default: {default}.",
+)
+.with_default(1);
+
 const TENANT_OVERRIDE: TableKeys = TableKeys {
     id: "tenant-override",
     keys: &[
@@ -158,10 +172,6 @@ const TENANT_OVERRIDE: TableKeys = TableKeys {
             Shape::AnyOf(&[Shape::Rate, OFF]),
             "The tenant's rate limit. Default: `tenants.rate`.",
         ),
-        key(
-            "weight",
-            Shape::Integer,
-            "The tenant's share of the handler's slots while others wait too: 1 to 1000. Default: `1`.",
-        ),
+        WEIGHT.key(),
     ],
 };

@@ -8,6 +8,7 @@ use crate::model::{Cleanup, OwnTopic, Pipeline, Tier, TopicConfig, TopicSettings
 use crate::name::check_topic;
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::section::{Field, Section};
+use crate::setting::{DurationKey, days, duration};
 use crate::shape::{Shape, TableKeys, key};
 use crate::suggest::nearest;
 use crate::topic_config::ConfigDraft;
@@ -17,8 +18,6 @@ use redrive_core::policy::DeadLetterPolicy;
 use redrive_core::position::TopicName;
 use redrive_core::time::format_duration;
 
-const DAY: Duration = Duration::from_secs(86_400);
-const MINUTE: Duration = Duration::from_secs(60);
 /// The retention of the control and replay topics.
 const CONTROL_RETENTION: Duration = Duration::from_secs(7 * 86_400);
 const AUDIT: (&str, Cleanup) = ("audit", Cleanup::Delete(Duration::from_secs(90 * 86_400)));
@@ -65,9 +64,7 @@ pub(crate) fn read(
     let settings = settings(parser, &section);
     let config = ConfigDraft::read(parser, &section);
 
-    let tier_retention = or(section.field("tier-retention"), DAY * 7, |field| {
-        field.duration(parser, &(MINUTE..=CENTURY))
-    });
+    let tier_retention = TIER_RETENTION.read(parser, &section);
     let names = section.open_section(parser, "names");
     let (group, tiers) = (group?, tiers?);
     let labels: Vec<String> = tiers
@@ -254,6 +251,13 @@ fn settings(parser: &Parser<'_>, section: &Section<'_>) -> TopicSettings {
     settings
 }
 
+const TIER_RETENTION: DurationKey = duration(
+    "tier-retention",
+    Duration::from_mins(1)..=CENTURY,
+    "A tier's retention in addition to its delay: at least {min}. A deployment that is down for longer loses its waiting records. Default: {default}.",
+)
+.with_default(days(7));
+
 pub(crate) const TOPICS: TableKeys = TableKeys {
     id: "topics",
     keys: &[
@@ -267,11 +271,7 @@ pub(crate) const TOPICS: TableKeys = TableKeys {
             Shape::AnyOf(&[Shape::Integer, Shape::Words(&["broker"])]),
             r#"The `min.insync.replicas` of redrive's topics: at most `replication`. Default: `"broker"`."#,
         ),
-        key(
-            "tier-retention",
-            Shape::Duration,
-            r#"A tier's retention in addition to its delay: at least 1m. A deployment that is down for longer loses its waiting records. Default: `"7d"`."#,
-        ),
+        TIER_RETENTION.key(),
         key(
             "names",
             Shape::TableWithTiers(&TOPIC_NAMES),

@@ -3,6 +3,7 @@
 use crate::code::Code;
 use crate::model::{Body, Format, HandlerSpec, Payload, Pipeline, Unwrap};
 use crate::parser::{ParseResult, Parser};
+use crate::payload::DECODE_KEY;
 use crate::section::Section;
 use redrive_core::cdc;
 use redrive_core::mask::Mask;
@@ -40,7 +41,7 @@ pub(crate) fn read(
         }
     }
     payload.body = Body::Json;
-    if pipeline.field("decode-key").is_none() {
+    if pipeline.field(DECODE_KEY.name()).is_none() {
         payload.decode_key = values;
     }
     Some(unwrap)

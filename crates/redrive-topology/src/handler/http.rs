@@ -16,11 +16,16 @@ use crate::handler::{routes, verify};
 use crate::login;
 use crate::login::{CA_FILE_KEY, CERT_FILE_KEY, KEY_FILE_KEY, OAUTH2_KEY, PROXY_KEY};
 use crate::model::{
-    CloudEvents, FRAMING_HEADERS, HttpHandler, HttpOptions, HttpProtocol, IDENTITY_HEADERS,
-    OutputHeaders, Text, Token,
+    Body, CloudEvents, Edition, FRAMING_HEADERS, HttpHandler, HttpOptions, HttpProtocol,
+    IDENTITY_HEADERS, OutputHeaders, Text, Token,
 };
 use crate::parser::{ByteRange, ParseResult, Parser};
+use crate::payload::{BODIES, BODY};
 use crate::section::{Field, Section};
+use crate::setting::{
+    DurationKey, NumberKey, Setting, Sizes, SwitchKey, WordKey, duration, number, size, switch,
+    word,
+};
 use crate::shape::{OFF, Shape, TableKeys, key};
 use crate::value::or;
 use redrive_core::record::HeaderName;
@@ -37,23 +42,9 @@ pub(super) fn read(parser: &Parser<'_>, handler: &Section<'_>) -> ParseResult<Ht
         .required(parser, "url", "url = \"http://localhost:8080/orders\"")
         .and_then(|field| field.resolved(parser))
         .and_then(|resolved| address::url(parser, &resolved));
-    let timeout = or(
-        section.field("timeout"),
-        parser.edition.defaults().timeout,
-        |field| field.duration(parser, &TIMEOUTS),
-    );
-    let concurrency = or(section.field("concurrency"), 64, |field| {
-        field.number(parser, &(1..=10_000))
-    });
-    let protocol = or(section.field("protocol"), HttpProtocol::Http1, |field| {
-        field.word(
-            parser,
-            &[
-                ("http1", HttpProtocol::Http1),
-                ("http2", HttpProtocol::Http2),
-            ],
-        )
-    });
+    let timeout = TIMEOUT.read(parser, &section);
+    let concurrency = CONCURRENCY.read(parser, &section);
+    let protocol = PROTOCOL.read(parser, &section);
     let ca_file = or(section.field("ca-file"), None, |field| {
         ca_file(parser, &field).map(Some)
     });
@@ -71,9 +62,7 @@ pub(super) fn read(parser: &Parser<'_>, handler: &Section<'_>) -> ParseResult<Ht
         token(parser, &field).map(Some)
     });
     let forward_headers = forwarded.into_iter().map(|(name, _)| name).collect();
-    let trace_context = or(section.field("trace-context"), true, |field| {
-        field.switch(parser, false, true)
-    });
+    let trace_context = TRACE_CONTEXT.read(parser, &section);
     let code = section
         .field("code")
         .map(|field| any_pointer(parser, &field, &field.resolved(parser)?))
@@ -105,58 +94,32 @@ pub(crate) fn options(
     spec: &HttpHandler,
     readable: Readable,
 ) -> (HttpOptions, bool) {
-    /// Below the `message.max.bytes` of redrive's producers.
-    const MAX_RESPONSE_SIZE: u64 = 95 << 20;
     let section = pipeline
         .open_section(parser, "handler")
         .open_section(parser, "http");
-    let defaults = parser.edition.defaults();
+
     let options = HttpOptions {
-        cloudevents: or(
-            section.field("cloudevents"),
-            defaults.cloudevents,
-            |field| {
-                field.word(
-                    parser,
-                    &[
-                        ("wrap", CloudEvents::Wrap),
-                        ("forward", CloudEvents::Forward),
-                    ],
-                )
-            },
-        ),
-        output_headers: or(
-            section.field("output-headers"),
-            defaults.output_headers,
-            |field| {
-                field.word(
-                    parser,
-                    &[
-                        ("copy", OutputHeaders::Copy),
-                        ("describe-response", OutputHeaders::DescribeResponse),
-                    ],
-                )
-            },
-        ),
-        max_connection_age: or(
-            section.field("max-connection-age"),
-            Some(HttpOptions::MAX_CONNECTION_AGE),
-            |field| {
-                (!field.is_off())
-                    .then(|| field.duration(parser, &TIMEOUTS))
-                    .transpose()
-            },
-        ),
-        max_response_size: or(section.field("max-response-size"), None, |field| {
-            field
-                .size(parser, &(1..=MAX_RESPONSE_SIZE))
+        cloudevents: CLOUDEVENTS.read(parser, &section),
+        output_headers: OUTPUT_HEADERS.read(parser, &section),
+        max_connection_age: MAX_CONNECTION_AGE.read_with(parser, &section, |field| {
+            (!field.is_off())
+                .then(|| MAX_CONNECTION_AGE.parse(parser, &field))
+                .transpose()
+        }),
+        max_response_size: or(section.field(MAX_RESPONSE_SIZE.name()), None, |field| {
+            MAX_RESPONSE_SIZE
+                .parse(parser, &field)
                 .map(|size| usize::try_from(size).ok())
         }),
         routes: routes::read(parser, &section, &spec.url, readable),
-        body_part: or(section.field("body").filter(is_body_part), None, |field| {
-            let json = one_of(parser, &field, BODY_PART)?;
-            any_pointer(parser, &json, &json.resolved(parser)?).map(Some)
-        }),
+        body_part: or(
+            section.field(HTTP_BODY.name()).filter(is_body_part),
+            None,
+            |field| {
+                let json = one_of(parser, &field, BODY_PART)?;
+                any_pointer(parser, &json, &json.resolved(parser)?).map(Some)
+            },
+        ),
         login: login::read(parser, &section),
         signing_secrets: section
             .field("signing-secrets")
@@ -165,12 +128,7 @@ pub(crate) fn options(
             .flat_map(|field| signing_secret(parser, &field))
             .collect(),
     };
-    (
-        options,
-        or(section.field("adaptive-concurrency"), true, |field| {
-            field.switch(parser, false, true)
-        }),
-    )
+    (options, ADAPTIVE_CONCURRENCY.read(parser, &section))
 }
 
 /// Whether `body` has the form `{ json = "/pointer" }`.
@@ -324,6 +282,83 @@ pub(crate) fn check_once(
     }
 }
 
+const TIMEOUT: DurationKey = duration(
+    "timeout",
+    TIMEOUTS,
+    "The timeout of one call: {min} to {max}. Default: {default}.",
+)
+.with_default(Duration::from_secs(5))
+.in_edition_2(Duration::from_secs(30));
+
+const CONCURRENCY: NumberKey<usize> = number(
+    "concurrency",
+    1..=10_000,
+    "The maximum number of concurrent calls per worker: {min} to {max}. Default: {default}.",
+)
+.with_default(64);
+
+const ADAPTIVE_CONCURRENCY: SwitchKey = switch(
+    "adaptive-concurrency",
+    "[Adapts the limit](backpressure.md#adaptive-concurrency) to the handler, up to `concurrency`. `false` fixes it at `concurrency`. Default: {default}.",
+)
+.with_default(true);
+
+const MAX_CONNECTION_AGE: DurationKey = duration(
+    "max-connection-age",
+    TIMEOUTS,
+    "A connection is replaced after 50% to 100% of this time: {min} to {max}. Default: {default}.",
+)
+.with_shape(Shape::AnyOf(&[Shape::Duration, OFF]))
+.with_default(HttpOptions::MAX_CONNECTION_AGE);
+
+/// The maximum is below the `message.max.bytes` of redrive's producers.
+const MAX_RESPONSE_SIZE: Setting<Sizes> = size(
+    "max-response-size",
+    1..=95 << 20,
+    "The largest response body after decompression: up to {max}. Default: 16 times the output topic's `max.message.bytes` at startup, and at least 1 MiB.",
+);
+
+const CLOUDEVENTS: WordKey<CloudEvents> = word(
+    "cloudevents",
+    &[("wrap", CloudEvents::Wrap), ("forward", CloudEvents::Forward)],
+    "Whether a record that is already a [CloudEvent](http-handler.md#cloudevents) is sent with redrive's attributes or its own. Default: {default}.",
+)
+.with_default(CloudEvents::Wrap)
+.in_edition_2(CloudEvents::Forward);
+
+const OUTPUT_HEADERS: WordKey<OutputHeaders> = word(
+    "output-headers",
+    &[
+        ("copy", OutputHeaders::Copy),
+        ("describe-response", OutputHeaders::DescribeResponse),
+    ],
+    "The [headers of the output record](http-handler.md#output-records). Default: {default}.",
+)
+.with_default(OutputHeaders::Copy)
+.in_edition_2(OutputHeaders::DescribeResponse);
+
+const PROTOCOL: WordKey<HttpProtocol> = word(
+    "protocol",
+    &[("http1", HttpProtocol::Http1), ("http2", HttpProtocol::Http2)],
+    "HTTP/1.1 with keep-alive, or [HTTP/2](performance.md#http2) on one connection. There is no negotiation, so the servers of `url` and `verify` must support it. Default: {default}.",
+)
+.with_default(HttpProtocol::Http1);
+
+const TRACE_CONTEXT: SwitchKey = switch(
+    "trace-context",
+    "Sends [`traceparent` and `tracestate`](tracing.md). Default: {default}.",
+)
+.with_default(true);
+
+const HTTP_BODY: WordKey<Body> = word(
+    "body",
+    &BODIES,
+    "Whether the handler receives the value's bytes, the [decoded value as JSON](payloads.md#json-for-the-handler), or [a part of it](routing.md#sending-a-part-of-the-value). Default: {default}.",
+)
+.with_shape(Shape::AnyOf(&[Shape::Words(&BODIES), Shape::Choice(&BODY_PART)]))
+.with_default(BODY.default_in(Edition::One))
+.in_edition_2(BODY.default_in(Edition::Two));
+
 pub(crate) const HANDLER_HTTP: TableKeys = TableKeys {
     id: "handler-http",
     keys: &[
@@ -332,46 +367,14 @@ pub(crate) const HANDLER_HTTP: TableKeys = TableKeys {
             Shape::Text,
             "The handler's URL: `http://` or `https://`, without a user or password. Required.",
         ),
-        key(
-            "timeout",
-            Shape::Duration,
-            r#"The timeout of one call: 1ms to 1h. Default: `"5s"`; edition 2: `"30s"`."#,
-        ),
-        key(
-            "concurrency",
-            Shape::Integer,
-            "The maximum number of concurrent calls per worker: 1 to 10000. Default: `64`.",
-        ),
-        key(
-            "adaptive-concurrency",
-            Shape::Boolean,
-            "[Adapts the limit](backpressure.md#adaptive-concurrency) to the handler, up to `concurrency`. `false` fixes it at `concurrency`. Default: `true`.",
-        ),
-        key(
-            "max-connection-age",
-            Shape::AnyOf(&[Shape::Duration, OFF]),
-            r#"A connection is replaced after 50% to 100% of this time: 1ms to 1h. Default: `"20s"`."#,
-        ),
-        key(
-            "max-response-size",
-            Shape::Size,
-            "The largest response body after decompression: up to 95MiB. Default: 16 times the output topic's `max.message.bytes` at startup, and at least 1 MiB.",
-        ),
-        key(
-            "cloudevents",
-            Shape::Words(&["wrap", "forward"]),
-            r#"Whether a record that is already a [CloudEvent](http-handler.md#cloudevents) is sent with redrive's attributes or its own. Default: `"wrap"`; edition 2: `"forward"`."#,
-        ),
-        key(
-            "output-headers",
-            Shape::Words(&["copy", "describe-response"]),
-            r#"The [headers of the output record](http-handler.md#output-records). Default: `"copy"`; edition 2: `"describe-response"`."#,
-        ),
-        key(
-            "protocol",
-            Shape::Words(&["http1", "http2"]),
-            r#"HTTP/1.1 with keep-alive, or [HTTP/2](performance.md#http2) on one connection. There is no negotiation, so the servers of `url` and `verify` must support it. Default: `"http1"`."#,
-        ),
+        TIMEOUT.key(),
+        CONCURRENCY.key(),
+        ADAPTIVE_CONCURRENCY.key(),
+        MAX_CONNECTION_AGE.key(),
+        MAX_RESPONSE_SIZE.key(),
+        CLOUDEVENTS.key(),
+        OUTPUT_HEADERS.key(),
+        PROTOCOL.key(),
         key(
             "headers",
             Shape::Map(&Shape::Text),
@@ -403,16 +406,8 @@ pub(crate) const HANDLER_HTTP: TableKeys = TableKeys {
             Shape::List(&Shape::Text),
             r#"Record headers to send as HTTP headers, case-insensitive. `"x-*"` and `"*"` match by prefix. Default: `[]`."#,
         ),
-        key(
-            "trace-context",
-            Shape::Boolean,
-            "Sends [`traceparent` and `tracestate`](tracing.md). Default: `true`.",
-        ),
-        key(
-            "body",
-            Shape::AnyOf(&[Shape::Words(&["raw", "json"]), Shape::Choice(&BODY_PART)]),
-            r#"Whether the handler receives the value's bytes, the [decoded value as JSON](payloads.md#json-for-the-handler), or [a part of it](routing.md#sending-a-part-of-the-value). Default: `"raw"`."#,
-        ),
+        TRACE_CONTEXT.key(),
+        HTTP_BODY.key(),
         key(
             "code",
             Shape::Text,

@@ -7,6 +7,7 @@ use crate::filter::{self, Readable};
 use crate::model::{Placeholder, Route};
 use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
+use crate::setting::{Numbers, Setting, WordKey, number, word};
 use crate::shape::{Shape, TableKeys, key, required};
 use crate::value::{ResolvedString, or};
 
@@ -47,12 +48,10 @@ fn route(
     let section = field.section(parser, ROUTE)?;
     let when = section.field("when");
     let when = when.map(|field| filter::read(parser, &field, readable));
-    let method = or(section.field("method"), "POST", |field| {
-        field.word(parser, &METHODS.map(|method| (method, method)))
-    });
-    let statuses = section.field("success-statuses").into_iter();
+    let method = METHOD.read(parser, &section);
+    let statuses = section.field(SUCCESS_STATUSES.name()).into_iter();
     let statuses = statuses.flat_map(|field| field.one_or_more(parser));
-    let success_statuses = statuses.flat_map(|field| field.number(parser, &(300..=499)));
+    let success_statuses = statuses.flat_map(|field| SUCCESS_STATUSES.parse::<u16>(parser, &field));
     let success_statuses = success_statuses.collect();
 
     let field = section.required(parser, "url", "url = \"/users/{key}\"")?;
@@ -138,6 +137,26 @@ pub(crate) fn origin(url: &str) -> &str {
     url.split_at(start + length).0
 }
 
+const METHOD: WordKey<&str> = word(
+    "method",
+    &[
+        ("POST", "POST"),
+        ("PUT", "PUT"),
+        ("PATCH", "PATCH"),
+        ("DELETE", "DELETE"),
+        ("GET", "GET"),
+    ],
+    "The HTTP method. GET and DELETE send no body. Default: {default}.",
+)
+.with_default("POST");
+
+const SUCCESS_STATUSES: Setting<Numbers> = number(
+    "success-statuses",
+    300..=499,
+    "Statuses from {min} to {max} that count as a success without an output.",
+)
+.with_shape(Shape::OneOrMore(&Shape::Integer));
+
 pub(crate) const ROUTE: TableKeys = TableKeys {
     id: "route",
     keys: &[
@@ -146,22 +165,12 @@ pub(crate) const ROUTE: TableKeys = TableKeys {
             Shape::Table(&FILTER),
             "Which records take this route. Default: every record.",
         ),
-        key(
-            "method",
-            Shape::Words(&METHODS),
-            r#"The HTTP method. GET and DELETE send no body. Default: `"POST"`."#,
-        ),
+        METHOD.key(),
         required(
             "url",
             Shape::Text,
             "A URL or a path, which may have placeholders such as `{key}`, `{key:/id}`, `{header:NAME}` and `{json:/id}`. A path replaces the path and query of the handler's `url`.",
         ),
-        key(
-            "success-statuses",
-            Shape::OneOrMore(&Shape::Integer),
-            "Statuses from 300 to 499 that count as a success without an output.",
-        ),
+        SUCCESS_STATUSES.key(),
     ],
 };
-
-const METHODS: [&str; 5] = ["POST", "PUT", "PATCH", "DELETE", "GET"];

@@ -9,8 +9,8 @@ use crate::handler::http::{STATUSES, TIMEOUTS};
 use crate::model::{Verify, VerifyMethod};
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::section::{Field, Section};
+use crate::setting::{Durations, NumberKey, Setting, WordKey, duration, number, word};
 use crate::shape::{Shape, TableKeys, key};
-use crate::value::or;
 
 const EXAMPLE: &str = "url = \"http://localhost:8080/orders/{operation-id}\"";
 
@@ -23,21 +23,9 @@ pub(super) fn read(
     let url = section
         .required(parser, "url", EXAMPLE)
         .and_then(|field| url(parser, &field));
-    let method = or(section.field("method"), VerifyMethod::Get, |field| {
-        field.word(
-            parser,
-            &[VerifyMethod::Get, VerifyMethod::Post].map(|method| (method.as_str(), method)),
-        )
-    });
-    let timeout = or(section.field("timeout"), timeout, |field| {
-        field.duration(parser, &TIMEOUTS)
-    });
-    let lists = [
-        ("applied", [200, 204].as_slice()),
-        ("not-applied", &[404]),
-        ("pending", &[202]),
-    ]
-    .map(|(list, default)| statuses(parser, section, list, default));
+    let method = METHOD.read(parser, section);
+    let timeout = TIMEOUT.read_or(parser, section, timeout);
+    let lists = [APPLIED, NOT_APPLIED, PENDING].map(|list| statuses(parser, section, &list));
     check_disjoint(parser, lists.iter().flatten().collect());
     let [applied, not_applied, pending] =
         lists.map(|list| list.iter().map(|listed| listed.status).collect());
@@ -80,9 +68,9 @@ struct ListedStatus {
 fn statuses(
     parser: &Parser<'_>,
     section: &Section<'_>,
-    list: &'static str,
-    default: &[u16],
+    setting: &NumberKey<&[u16]>,
 ) -> Vec<ListedStatus> {
+    let (list, default) = (setting.name(), setting.default_in(parser.edition));
     let Some(field) = section.field(list) else {
         return default
             .iter()
@@ -94,7 +82,7 @@ fn statuses(
             .collect();
     };
     let items = field.one_or_more(parser);
-    if items.is_empty() && list != "pending" {
+    if items.is_empty() && list != PENDING.name() {
         let message = format!("`{}` is empty: no response could match it", field.path);
         parser.report_with_hint(
             Code::OutOfRange,
@@ -106,7 +94,7 @@ fn statuses(
     let listed = |item: Field<'_>| {
         Some(ListedStatus {
             list,
-            status: item.number(parser, &STATUSES).ok()?,
+            status: setting.parse(parser, &item).ok()?,
             at: Some(item.at),
         })
     };
@@ -136,6 +124,46 @@ fn check_disjoint(parser: &Parser<'_>, mut all: Vec<&ListedStatus>) {
     }
 }
 
+const METHOD: WordKey<VerifyMethod> = word(
+    "method",
+    &[
+        (VerifyMethod::Get.as_str(), VerifyMethod::Get),
+        (VerifyMethod::Post.as_str(), VerifyMethod::Post),
+    ],
+    "The HTTP method. No body is sent. Default: {default}.",
+)
+.with_default(VerifyMethod::Get);
+
+const TIMEOUT: Setting<Durations> = duration(
+    "timeout",
+    TIMEOUTS,
+    "The timeout of one request: {min} to {max}. Default: the handler's.",
+);
+
+const APPLIED: NumberKey<&[u16]> = number(
+    "applied",
+    STATUSES,
+    "Statuses that mean that the call took effect. This response replaces the call's response: its body is the output, and rules for 2xx apply to it. Default: {default}.",
+)
+.with_shape(Shape::OneOrMore(&Shape::Integer))
+.with_default([200, 204].as_slice());
+
+const NOT_APPLIED: NumberKey<&[u16]> = number(
+    "not-applied",
+    STATUSES,
+    "Statuses that mean that the call did not take effect and never will, so redrive may repeat it. Default: {default}.",
+)
+.with_shape(Shape::OneOrMore(&Shape::Integer))
+.with_default([404].as_slice());
+
+const PENDING: NumberKey<&[u16]> = number(
+    "pending",
+    STATUSES,
+    "Statuses that mean that the outcome is not decided yet. redrive asks again after the first tier's delay, until the deadline. This does not count as an attempt. Default: {default}.",
+)
+.with_shape(Shape::OneOrMore(&Shape::Integer))
+.with_default([202].as_slice());
+
 pub(crate) const VERIFY: TableKeys = TableKeys {
     id: "verify",
     keys: &[
@@ -144,30 +172,10 @@ pub(crate) const VERIFY: TableKeys = TableKeys {
             Shape::Text,
             "The endpoint's URL, which must have `{operation-id}` in its path or query. The id is percent-encoded, except for letters, digits and `-._~`. Required.",
         ),
-        key(
-            "method",
-            Shape::Words(&["GET", "POST"]),
-            r#"The HTTP method. No body is sent. Default: `"GET"`."#,
-        ),
-        key(
-            "timeout",
-            Shape::Duration,
-            "The timeout of one request: 1ms to 1h. Default: the handler's.",
-        ),
-        key(
-            "applied",
-            Shape::OneOrMore(&Shape::Integer),
-            "Statuses that mean that the call took effect. This response replaces the call's response: its body is the output, and rules for 2xx apply to it. Default: `[200, 204]`.",
-        ),
-        key(
-            "not-applied",
-            Shape::OneOrMore(&Shape::Integer),
-            "Statuses that mean that the call did not take effect and never will, so redrive may repeat it. Default: `[404]`.",
-        ),
-        key(
-            "pending",
-            Shape::OneOrMore(&Shape::Integer),
-            "Statuses that mean that the outcome is not decided yet. redrive asks again after the first tier's delay, until the deadline. This does not count as an attempt. Default: `[202]`.",
-        ),
+        METHOD.key(),
+        TIMEOUT.key(),
+        APPLIED.key(),
+        NOT_APPLIED.key(),
+        PENDING.key(),
     ],
 };

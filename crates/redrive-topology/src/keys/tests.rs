@@ -8,8 +8,8 @@ use std::fs;
 
 use super::*;
 use crate::shape::Shape::{
-    Choice, ClientProperties, Fraction, Integer, Literal, OpenTable, Rate, Recursive,
-    TableWithTiers,
+    self, Boolean, Choice, ClientProperties, Duration, Fraction, Integer, Literal, OpenTable, Rate,
+    Recursive, Size, TableWithTiers,
 };
 use crate::value::TEXT;
 
@@ -69,7 +69,7 @@ fn type_of(shape: &Shape, anchors: &Anchors<'_>) -> String {
         Literal(name) => (*name).to_owned(),
         Edition => "`1` or `2`".to_owned(),
         ClientProperties => "table".to_owned(),
-        Words(words) => join(words.iter().map(|word| format!("`{word:?}`")), ", "),
+        Words(words) => join(words.words().iter().map(|word| format!("`{word:?}`")), ", "),
         Table(table) => {
             link(table.id).unwrap_or_else(|| format!("{{ `{}` }}", table.joined_names()))
         }
@@ -92,9 +92,10 @@ fn plural(name: &str) -> String {
     }
 }
 
-fn meaning_and_default(key: &Key) -> (&str, String) {
-    let text = key.description.trim_end_matches('.');
-    if key.is_required {
+fn meaning_and_default(key: &Key) -> (String, String) {
+    let text = key.description();
+    let text = text.trim_end_matches('.');
+    let (meaning, default) = if key.is_required {
         (text, "required".to_owned())
     } else if let Some((meaning, default)) = text.rsplit_once(". Default: ") {
         (meaning, default.to_owned())
@@ -102,7 +103,8 @@ fn meaning_and_default(key: &Key) -> (&str, String) {
         (meaning, format!("required{condition}"))
     } else {
         (text, String::new())
-    }
+    };
+    (meaning.to_owned(), default)
 }
 
 fn render_table(table: TableKeys, header: &str, anchors: &Anchors<'_>) -> String {
@@ -170,4 +172,32 @@ fn different_tables_have_different_ids() {
         let names = table.joined_names();
         assert_eq!(*seen.entry(table.id).or_insert(names.clone()), names);
     }
+}
+
+#[test]
+fn every_placeholder_of_a_description_is_filled() {
+    for key in all_tables().iter().flat_map(|table| table.keys) {
+        let text = key.description();
+        for unfilled in ["{min}", "{max}", "{default}", "Default: ``"] {
+            assert!(!text.contains(unfilled), "`{}`: {text}", key.name);
+        }
+    }
+}
+
+#[test]
+fn the_defaults_of_the_core_types_are_those_of_edition_1() {
+    use redrive_core::policy::{DeadLetterPolicy, HeldBounds};
+
+    use crate::dead_letter::{ALLOW_EDIT, MAX_REPLAYS, RETENTION};
+    use crate::holding::{HELD_BYTES, HELD_PER_KEY};
+
+    let one = crate::model::Edition::One;
+    let (policy, held) = (DeadLetterPolicy::default(), HeldBounds::default());
+    assert_eq!(RETENTION.default_in(one), policy.retention);
+    assert_eq!(ALLOW_EDIT.default_in(one), policy.allow_edit);
+    assert_eq!(MAX_REPLAYS.default_in(one), policy.max_replays);
+    assert_eq!(HELD_PER_KEY.default_in(one), held.per_key);
+    assert_eq!(Ok(HELD_BYTES.default_in(one)), u64::try_from(held.bytes));
+    let weight = redrive_core::tenant::TenantLimit::default().weight;
+    assert_eq!(crate::tenants::WEIGHT.default_in(one), weight);
 }
