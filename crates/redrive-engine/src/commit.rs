@@ -6,23 +6,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use redrive_core::envelope::DeliveryId;
-use redrive_core::event::{Part, Restored, Target, TransactionId};
+use redrive_core::event::{Part, Target, TransactionId};
 use redrive_core::finished::OffsetMetadata;
 use redrive_core::headers::Packer;
 use redrive_core::policy::Policy;
-use redrive_core::position::{
-    CommitMark, Epoch, InitialPartitionCount, Lane, Offset, Partition, Sequence, TopicId,
-};
+use redrive_core::position::{CommitMark, Epoch, Lane, Offset, Partition};
 use redrive_core::time::Monotonic;
 
 use self::checkpoint::Checkpoint;
 use self::duplicate_instance::DuplicateDetector;
-use self::finished::{FinishedPlan, StoredEntries};
-use self::write_backoff::{Backoffs, Scope, UnwritableTasks, WriteBackoff};
+use self::finished::FinishedPlan;
+use self::write_backoff::{Scope, UnwritableTasks};
+use crate::case_writer::StagedCases;
 use crate::commit_queue::CommitQueue;
 use crate::commit_queue::bisect::WriteIndex;
 use crate::context::Context;
-use crate::control::case_writer::StagedCases;
 use crate::deferral::DeferralChanges;
 use crate::delivery::Settled;
 use crate::ordering::state_write::KeyWrites;
@@ -58,27 +56,6 @@ pub(crate) struct Committer {
     /// them does not delay it.
     #[expect(clippy::vec_box, reason = "unboxing would copy and free each record")]
     garbage: Vec<Box<Settled>>,
-}
-
-/// The committer's state in one task.
-#[derive(Debug, Default)]
-pub(crate) struct CommitState {
-    /// The highest sequence number that a transaction of this task has used.
-    sequence: Sequence,
-    initial_partitions: InitialPartitionCount,
-    /// The topic id of each lane, by [`Lane::index`], if the broker reported one.
-    topic_ids: Vec<Option<TopicId>>,
-    /// The start of the task is committed, so there are positions to checkpoint.
-    started: bool,
-    /// The next transaction writes a checkpoint.
-    checkpoint_due: bool,
-    checkpoint_timer_set: bool,
-    finished_entries: StoredEntries,
-    backoffs: Backoffs,
-    /// Successes that this owner has committed.
-    completed: u64,
-    /// Dead letters that this owner has committed.
-    dead_letters: u64,
 }
 
 #[derive(Debug, Default)]
@@ -312,52 +289,6 @@ impl Committer {
             return Some(Purpose::Bisect);
         }
         regular.then_some(Purpose::Regular)
-    }
-}
-
-impl CommitState {
-    pub(crate) fn restore(&mut self, found: &mut Restored) {
-        self.sequence = found.mark.map(|mark| mark.sequence).unwrap_or_default();
-        self.initial_partitions = found.founding;
-        self.topic_ids = std::mem::take(&mut found.topics);
-        if !self.topic_ids.is_empty() {
-            // The held lane has no topic.
-            self.topic_ids
-                .insert(Lane::Held.index().min(self.topic_ids.len()), None);
-        }
-    }
-
-    pub(crate) const fn has_started(&self) -> bool {
-        self.started
-    }
-
-    pub(crate) const fn mark_started(&mut self) {
-        self.started = true;
-    }
-
-    pub(crate) const fn request_checkpoint(&mut self) {
-        self.checkpoint_due = true;
-    }
-
-    /// The unwritable target that blocks a part of the task.
-    pub(crate) fn backoff(&self, part: Part) -> Option<WriteBackoff> {
-        self.backoffs.effective(part)
-    }
-
-    pub(crate) fn is_state_topic_blocked(&self) -> bool {
-        self.backoffs.blocks_state_topic()
-    }
-
-    pub(crate) const fn completed(&self) -> u64 {
-        self.completed
-    }
-
-    pub(crate) const fn dead_letters(&self) -> u64 {
-        self.dead_letters
-    }
-
-    fn topic_id(&self, lane: Lane) -> Option<TopicId> {
-        self.topic_ids.get(lane.index()).copied().flatten()
     }
 }
 

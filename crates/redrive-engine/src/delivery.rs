@@ -3,11 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::dispatch::concurrency::CallPermit;
-use crate::dispatch::cut::Separation;
-use crate::dispatch::destination::{CallTicket, DestinationId};
-use crate::dispatch::tenants::Turn;
-use crate::prefix::LaneOffset;
 use redrive_core::classify::Classified;
 use redrive_core::control::{Reply, Trace};
 use redrive_core::envelope::{DeliveryId, Envelope, RetryState};
@@ -20,6 +15,9 @@ use redrive_core::position::{Lane, TierIndex};
 use redrive_core::state::DeadPredecessor;
 use redrive_core::tenant::Tenant;
 use redrive_core::time::{Monotonic, Timestamp};
+
+use crate::call::{CallPermit, CallTicket, DestinationId, Separation, Turn};
+use crate::prefix::LaneOffset;
 
 /// The fate of a record, with everything that its transaction writes.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -18,8 +18,7 @@ use redrive_core::isolation::{IsolationGrant, IsolationRequest};
 use redrive_core::limits::{Limits, PartitionCounts, Rate, Share};
 use redrive_core::options::{BreakerRule, Options};
 use redrive_core::policy::Policy;
-use redrive_core::position::{CommitMark, Epoch, Lane, Partition};
-use redrive_core::recovery::RecoveryState;
+use redrive_core::position::{CommitMark, Epoch, Partition};
 use redrive_core::status::WorkerStatus;
 use redrive_core::tenant::TenantLimits;
 use redrive_core::time::{Monotonic, Timestamp};
@@ -28,17 +27,18 @@ use self::attempt::FailingKeys;
 use self::batch::Batches;
 use self::concurrency::{NextCall, Purpose};
 use self::cut::CutCalls;
-use self::destination::{DestinationId, Destinations, Router};
+use self::destination::{Destinations, Router};
 use self::isolation::{CrashIsolation, IsolationStep};
-use self::lookahead::Lookahead;
-use self::queue::{CallQueues, End, QueuePosition, share_of};
+use self::queue::{End, QueuePosition, share_of};
 use self::random::Random;
 use self::rate::{TokenBucket, Usage};
 use self::tenants::Tenants;
 use crate::Output;
+use crate::call::DestinationId;
 use crate::context::Context;
 use crate::delivery::{DeliveryStage, Disposition, PendingDelivery};
 use crate::invariant;
+use crate::state::dispatch::Lookahead;
 use crate::task::Task;
 use crate::tasks::Tasks;
 
@@ -97,19 +97,6 @@ pub(crate) struct Dispatcher {
     usage: Usage,
     counts: CallCounts,
     jitter: Random,
-}
-
-/// The dispatcher's state in one task.
-#[derive(Debug, Default)]
-pub(crate) struct DispatchState {
-    /// Records whose calls are in flight, by destination.
-    in_flight: Vec<usize>,
-    queued: CallQueues,
-    /// Records that cannot take their tenant's turn: the task makes no calls, or the tenant is paused
-    /// and they cannot leave memory.
-    suspended: Vec<DeliveryId>,
-    lookahead: Lookahead,
-    recovery: RecoveryState,
 }
 
 /// What a call does.
@@ -699,36 +686,6 @@ impl Dispatcher {
             CallKind::Execution
         };
         Some((kind, delivery))
-    }
-}
-
-impl DispatchState {
-    pub(crate) fn in_flight(&self) -> usize {
-        self.in_flight.iter().sum()
-    }
-
-    /// Whether a lane admits records although others already wait for a call.
-    pub(crate) fn looks_ahead(&self, lane: Lane) -> bool {
-        match self.lookahead {
-            Lookahead::None => false,
-            Lookahead::Source => lane == Lane::Source,
-            Lookahead::All => true,
-        }
-    }
-
-    fn in_flight_to(&mut self, to: DestinationId) -> Option<&mut usize> {
-        if self.in_flight.len() <= to.0 {
-            self.in_flight.resize(to.0 + 1, 0);
-        }
-        self.in_flight.get_mut(to.0)
-    }
-
-    /// The next record for the first destination.
-    fn first(&self, share: Share) -> Option<DeliveryId> {
-        self.queued
-            .of(DestinationId::default(), share)
-            .front()
-            .copied()
     }
 }
 

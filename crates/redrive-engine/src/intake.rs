@@ -13,18 +13,17 @@ use redrive_core::time::{Monotonic, Timestamp};
 
 use self::decode::Admission;
 use crate::Output;
+use crate::case_writer::{self, StagedCases};
 use crate::context::Context;
-use crate::control::case_writer::StagedCases;
-use crate::control::withdrawal::WithdrawalState;
-use crate::control::{cases, pause};
+use crate::control::pause;
 use crate::delivery::{Disposition, PendingDelivery};
-use crate::dispatch::{Completion, Dispatcher};
+use crate::dispatch::{self, Completion, Dispatcher};
 use crate::lane::{Buffered, LaneState, LaneTopicState};
-use crate::ordering::release;
+use crate::ordering::{self, release};
 use crate::outbox::{Outbox, Timer};
+use crate::state::control::withdrawal::WithdrawalState;
 use crate::task::Task;
 use crate::tasks::Tasks;
-use crate::{dispatch, ordering};
 
 mod decode;
 pub(crate) mod deferred;
@@ -333,7 +332,7 @@ fn enter_window(
             }
             let is_ordered = id.lane != Lane::Control
                 && !matches!(fate, Disposition::Drop(_) | Disposition::Defer)
-                && !cases::is_import(&envelope);
+                && !case_writer::is_import(&envelope);
             let key = is_ordered
                 .then(|| task.order.key_of(&envelope, order))
                 .flatten();

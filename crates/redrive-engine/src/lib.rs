@@ -24,6 +24,8 @@
 //! `control`, `ordering`, `dispatch`.
 
 mod assignment;
+mod call;
+mod case_writer;
 mod commit;
 mod commit_queue;
 mod context;
@@ -44,6 +46,7 @@ mod output;
 mod prefix;
 pub mod released;
 mod restore;
+mod state;
 mod task;
 mod tasks;
 mod window;

@@ -5,183 +5,37 @@
 
 use std::collections::VecDeque;
 
-use foldhash::fast::FixedState;
-use hashbrown::HashMap;
 use hashbrown::hash_map::Entry as KeyEntry;
-use redrive_core::envelope::{DeliveryId, Envelope};
-use redrive_core::event::{Part, Restored};
-use redrive_core::guard::{KeyHash, KeyHasher};
+use redrive_core::envelope::DeliveryId;
+use redrive_core::event::Part;
+use redrive_core::guard::KeyHash;
 use redrive_core::options::CommitOrder;
-use redrive_core::policy::{OrderPolicy, Policy};
+use redrive_core::policy::OrderPolicy;
 use redrive_core::position::{Lane, Offset};
-use redrive_core::state::Keys;
-use redrive_core::status::KeyStatus;
 use redrive_core::time::Timestamp;
 
 use self::guard::Evaluation;
-use self::offsets::OffsetVersions;
-use self::store::{KeyStore, OrderMode};
 use crate::context::Context;
 use crate::delivery::{CopyForm, DeliveryStage, Disposition, PendingDelivery, Settled};
 use crate::dispatch::{Completion, Dispatcher};
 use crate::invariant;
 use crate::lane::LaneTopicState;
-use crate::prefix::LaneOffset;
 use crate::task::Task;
 use crate::window::WindowEntry;
 
 pub(crate) use guard::check_skip;
 
-mod attempts;
-mod clock;
 pub(crate) mod expiry;
 pub(crate) mod gap;
 mod guard;
-mod held;
 pub(crate) mod offsets;
 pub(crate) mod orphan_check;
 pub(crate) mod reevaluate;
 pub(crate) mod release;
 pub(crate) mod source_index;
 pub(crate) mod state_write;
-mod store;
 mod tombstone;
 pub(crate) mod write_ahead;
-
-/// The order of keys in one task.
-#[derive(Debug)]
-pub(crate) struct KeyOrder {
-    /// The keys that have an owner, each with the records that queue behind it.
-    owned: HashMap<KeyHash, VecDeque<LaneOffset>, FixedState>,
-    hasher: KeyHasher,
-    seed: u64,
-    /// `None` if the pipeline keeps no state for its keys.
-    store: Option<Box<KeyStore>>,
-}
-
-impl KeyOrder {
-    pub(crate) fn new(seed: u64) -> Self {
-        Self {
-            owned: HashMap::with_hasher(FixedState::with_seed(seed)),
-            hasher: KeyHasher::new(seed),
-            seed,
-            store: None,
-        }
-    }
-
-    pub(crate) fn restore(&mut self, keys: Keys, found: &Restored, policy: &Policy) {
-        let offsets = keys.offsets.as_ref().map(|state| {
-            let base = state.resume(found, &policy.source);
-            OffsetVersions {
-                base,
-                is_saved: state.stored == Some(base),
-                index: None,
-            }
-        });
-        self.store = Some(Box::new(KeyStore::new(
-            keys,
-            offsets,
-            &policy.order,
-            self.seed,
-        )));
-    }
-
-    /// Whether offsets have a base that the state topic does not have yet.
-    pub(crate) fn has_new_base(&self) -> bool {
-        let offsets = self.store.as_ref().and_then(|store| store.offsets.as_ref());
-        offsets.is_some_and(|offsets| !offsets.is_saved)
-    }
-
-    /// The hash of a record's order key; `None` for a null key.
-    pub(crate) fn key_of(&self, envelope: &Envelope, order: &OrderPolicy) -> Option<KeyHash> {
-        let key = order.key_of(envelope)?;
-        Some(match &self.store {
-            Some(store) => store.applied.hash(key),
-            None => self.hasher.hash_for_turns(key),
-        })
-    }
-
-    /// Whether a record in the window owns the key of this one.
-    pub(crate) fn is_owned(&self, envelope: &Envelope, order: &OrderPolicy) -> bool {
-        let key = self.key_of(envelope, order);
-        key.is_some_and(|key| self.owned.contains_key(&key))
-    }
-
-    /// The number of records that queue behind the owner of this one's key.
-    pub(crate) fn queue_length(&self, envelope: &Envelope, order: &OrderPolicy) -> usize {
-        let queue = self
-            .key_of(envelope, order)
-            .and_then(|key| self.owned.get(&key));
-        queue.map_or(0, VecDeque::len)
-    }
-
-    /// Whether a new record would be parked while `least` or more are held.
-    pub(crate) fn would_park(
-        &self,
-        envelope: &Envelope,
-        order: &OrderPolicy,
-        least: usize,
-    ) -> bool {
-        let store = self.store.as_deref();
-        let store = store.filter(|it| it.mode == OrderMode::Arrival && it.held.count() >= least);
-        let state = store.and_then(|store| store.held.get(self.key_of(envelope, order)?));
-        state.is_some_and(|it| !it.blockers.waiting.is_empty() || it.has_unreleased())
-    }
-
-    /// Whether records can be held behind their key.
-    pub(crate) fn holds_records(&self) -> bool {
-        self.store.as_ref().is_some_and(|store| store.mode.holds())
-    }
-
-    /// Whether the source is paused until held records are released.
-    pub(crate) fn pauses_source(&self) -> bool {
-        self.store
-            .as_ref()
-            .is_some_and(|store| store.pauses_source())
-    }
-
-    /// Whether a settled record depends on one that does not precede it in its own lane.
-    pub(crate) fn has_cross_lane_dependencies(&self) -> bool {
-        self.store
-            .as_ref()
-            .is_some_and(|store| store.cross_lane_dependencies > 0)
-    }
-
-    /// Whether a settled record can be evaluated again, which makes it unsettled.
-    pub(crate) const fn can_reevaluate(&self) -> bool {
-        self.store.is_some()
-    }
-
-    pub(crate) fn has_nothing_to_release(&self) -> bool {
-        self.store.as_ref().is_none_or(|store| store.held.is_idle())
-    }
-
-    /// Whether the key of this record is blocked by a retry with the same origin.
-    pub(crate) fn is_blocker(&self, envelope: &Envelope, order: &OrderPolicy) -> bool {
-        let state = self
-            .store
-            .as_ref()
-            .and_then(|store| store.held.get(self.key_of(envelope, order)?));
-        state.is_some_and(|state| state.blockers.waits(&envelope.origin))
-    }
-
-    /// The bytes of the held records that are in memory.
-    pub(crate) fn held_bytes(&self) -> usize {
-        let store = self.store.as_deref();
-        store.map_or(0, |store| store.held.bodies.bytes())
-    }
-
-    pub(crate) fn status(&self) -> Option<KeyStatus> {
-        self.store.as_deref().map(|store| KeyStatus {
-            versions: match store.offsets {
-                Some(_) => store.attempts.len(),
-                None => store.applied.len(),
-            },
-            held: store.held.count(),
-            oldest_held: store.held.ages.oldest(),
-        })
-    }
-}
 
 /// Adds a record to the window. It is dispatched once it owns its key.
 pub(crate) fn admit(

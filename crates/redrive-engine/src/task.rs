@@ -9,17 +9,17 @@ use redrive_core::options::CommitOrder;
 use redrive_core::position::{Epoch, Lane, Offset, Partition, TierIndex};
 use redrive_core::time::Monotonic;
 
-use crate::commit::CommitState;
-use crate::commit::write_backoff::WriteBackoff;
 use crate::context::Context;
-use crate::control::Control;
 use crate::deferral::Deferral;
 use crate::delivery::{DeliveryStage, PendingDelivery, Settled};
-use crate::dispatch::{DispatchState, recovery};
+use crate::dispatch::recovery;
 use crate::lane::{LaneState, LaneTopicState, ReadAhead};
-use crate::ordering::KeyOrder;
-use crate::prefix;
-use crate::prefix::LaneOffset;
+use crate::prefix::{self, LaneOffset};
+use crate::state::commit::CommitState;
+use crate::state::commit::backoff::WriteBackoff;
+use crate::state::control::Control;
+use crate::state::dispatch::DispatchState;
+use crate::state::ordering::KeyOrder;
 use crate::window::Window;
 
 #[derive(Debug)]

@@ -8,13 +8,13 @@ use redrive_core::envelope::DeliveryId;
 use redrive_core::event::{AbortCause, Part, Report, Suspects};
 use redrive_core::position::{Epoch, Partition};
 
-use super::refused::WriteRefusal;
-use super::write_backoff;
-use super::{Committer, WriteSources, refused};
+use super::refused::{self, WriteRefusal};
+use super::{Committer, WriteSources};
 use crate::context::Context;
 use crate::delivery::Settled;
 use crate::dispatch::Dispatcher;
 use crate::ordering::gap;
+use crate::state::commit::backoff;
 use crate::tasks::Tasks;
 
 /// The wait after the first abort. Each further one doubles it.
@@ -139,11 +139,10 @@ impl Committer {
     /// Delays the next transaction after this many consecutive aborts.
     pub(super) fn back_off(&mut self, aborts: u32, cx: &mut Context<'_>) {
         cx.queue.set_consecutive_aborts(aborts);
-        self.not_before = cx.now.mono.plus(write_backoff::exponential(
-            FIRST_BACKOFF,
-            aborts,
-            MAX_BACKOFF,
-        ));
+        self.not_before =
+            cx.now
+                .mono
+                .plus(backoff::exponential(FIRST_BACKOFF, aborts, MAX_BACKOFF));
     }
 }
 

@@ -14,16 +14,9 @@ use redrive_core::position::Lane;
 use super::checkpoint::Checkpoint;
 use crate::context::Context;
 use crate::lane::{Checkpointed, LaneTopicState};
+use crate::state::commit::StoredEntries;
 use crate::task::Task;
 use crate::write;
-
-/// The entries of a task's lanes in the state topic.
-#[derive(Debug, Default)]
-pub(super) struct StoredEntries {
-    lanes: BTreeMap<Lane, FinishedOffsets>,
-    /// A tier that this worker does not read has an entry.
-    has_unread_tier: bool,
-}
 
 /// The finished offsets of one task in a transaction.
 #[derive(Debug, Default)]

@@ -5,16 +5,15 @@
 //! the control lane.
 
 use bytes::Bytes;
-use redrive_core::control::Head;
-use redrive_core::control::{Answer, Command, Refusal, Reply, TenantCommand, Trace};
+use redrive_core::control::{Answer, Command, Head, Refusal, Reply, TenantCommand, Trace};
 use redrive_core::guard::Version;
 use redrive_core::position::{Lane, Offset, Origin};
 use redrive_core::record::Record;
 use redrive_core::replay::ReplayKind;
 use redrive_core::state::Pause;
 
-use super::case_writer::StagedCases;
 use super::{loss, pause, stale, withdrawal};
+use crate::case_writer::StagedCases;
 use crate::context::Context;
 use crate::delivery::Disposition;
 use crate::dispatch::Dispatcher;

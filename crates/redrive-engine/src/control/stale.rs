@@ -4,9 +4,9 @@ use redrive_core::event::{LaneStart, Report};
 use redrive_core::policy::Policy;
 use redrive_core::position::{Lane, OffsetRange, Partition};
 
-use super::Control;
 use crate::context::Context;
 use crate::ordering::gap;
+use crate::state::control::Staleness;
 use crate::task::Task;
 
 /// Why repeats were not accepted.
@@ -33,24 +33,6 @@ pub enum NotAccepted {
         /// The ranges in the request.
         found: String,
     },
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Staleness {
-    /// These records may be repeated, and no operator has accepted that yet.
-    Unaccepted(Vec<OffsetRange>),
-    /// The acceptance is not committed yet.
-    Accepted,
-}
-
-impl Control {
-    pub(crate) const fn is_stale(&self) -> bool {
-        self.stale.is_some()
-    }
-
-    pub(crate) const fn awaits_acceptance(&self) -> bool {
-        matches!(self.stale, Some(Staleness::Unaccepted(_)))
-    }
 }
 
 /// Returns the ranges that the task may repeat. Unless they are empty, the task is stale.

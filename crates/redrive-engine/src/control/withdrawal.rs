@@ -7,105 +7,22 @@
 //! The runtime may answer a lookup with the following records too, by sending them before the
 //! requested one. A bulk request names records in offset order, so few of them need a lookup.
 
-use std::collections::BTreeMap;
-use std::ops::Range;
-
 use redrive_core::control::Withdrawal;
 use redrive_core::event::Write;
-use redrive_core::headers;
-use redrive_core::headers::name;
-use redrive_core::position::{Lane, Offset, Origin};
+use redrive_core::headers::{self, name};
+use redrive_core::position::{Lane, Offset};
 use redrive_core::record::{Header, Record};
 use redrive_core::replay::ReplayKind;
 use redrive_core::state::{Withdrawn, withdrawn_key};
 
-use super::Control;
 use crate::Output;
 use crate::context::Context;
-use crate::lane::{LaneState, LaneTopicState};
+use crate::lane::LaneTopicState;
 use crate::ordering::orphan_check;
 use crate::prefix::LaneOffset;
+use crate::state::control::withdrawal::before;
 use crate::task::Task;
 use crate::write;
-
-#[derive(Debug, Default)]
-pub(super) struct Withdrawals {
-    /// The records that their tiers skip.
-    committed: BTreeMap<LaneOffset, Origin>,
-    /// The records whose requests are not committed, each with the offset of its request.
-    requested: BTreeMap<LaneOffset, (Origin, Offset)>,
-    /// Records were withdrawn from a tier that this worker does not read. A later owner that reads
-    /// it must learn of them.
-    has_unread_tier: bool,
-    /// The record that the runtime is reading for the request at the head of the control lane.
-    lookup: Option<LaneOffset>,
-    /// The unused results of the last lookup. `None` if the tier has no record at that offset.
-    found: BTreeMap<LaneOffset, Option<Record>>,
-}
-
-#[derive(PartialEq, Eq)]
-pub(crate) enum WithdrawalState {
-    Uncommitted,
-    Committed,
-}
-
-impl Withdrawals {
-    /// A transaction has committed, and `lanes` are already advanced.
-    pub(super) fn on_committed(&mut self, lanes: &[LaneState]) {
-        if let Some(control) = lanes.get(Lane::Control.index()) {
-            let answered = self
-                .requested
-                .extract_if(.., |_, (_, request)| *request < control.committed);
-            self.committed
-                .extend(answered.map(|(at, (origin, _))| (at, origin)));
-            if control.window.is_empty() && control.buffered().is_empty() {
-                self.lookup = None;
-                self.found.clear();
-            }
-        }
-        for (index, state) in lanes.iter().enumerate() {
-            let passed = before(Lane::at(index), state.committed);
-            self.committed
-                .extract_if(passed, |_, _| true)
-                .for_each(drop);
-        }
-    }
-}
-
-impl Control {
-    /// `None` if this record of a lane was not withdrawn.
-    pub(crate) fn withdrawal(&self, lane: Lane, record: &Record) -> Option<WithdrawalState> {
-        let (withdrawals, at) = (&self.withdrawals, (lane, record.offset));
-        let (origin, state) = match withdrawals.committed.get(&at) {
-            Some(origin) => (origin, WithdrawalState::Committed),
-            None => (
-                &withdrawals.requested.get(&at)?.0,
-                WithdrawalState::Uncommitted,
-            ),
-        };
-        // A recreated tier has another record at that offset.
-        (headers::read_held(record).ok()?.origin == *origin).then_some(state)
-    }
-
-    /// The offsets of a lane, starting at `from`, whose withdrawals are committed.
-    pub(crate) fn withdrawn_from(&self, lane: Lane, from: Offset) -> impl Iterator<Item = Offset> {
-        let range = (lane, from)..(lane, Offset(i64::MAX));
-        self.withdrawals
-            .committed
-            .range(range)
-            .map(|((_, offset), _)| *offset)
-    }
-
-    pub(crate) fn has_withdrawals(&self) -> bool {
-        !self.withdrawals.committed.is_empty()
-            || self.has_uncommitted_withdrawal()
-            || self.withdrawals.has_unread_tier
-    }
-
-    pub(crate) fn has_uncommitted_withdrawal(&self) -> bool {
-        !self.withdrawals.requested.is_empty()
-    }
-}
 
 pub(crate) fn restore(task: &mut Task, Withdrawn(entries): Withdrawn, cx: &Context<'_>) {
     let withdrawals = &mut task.control.withdrawals;
@@ -229,10 +146,6 @@ pub(super) fn withdraw(
         origin: waiting.origin,
         copy,
     })
-}
-
-const fn before(lane: Lane, end: Offset) -> Range<LaneOffset> {
-    (lane, Offset(i64::MIN))..(lane, end)
 }
 
 fn tier_named(name: &str, cx: &Context<'_>) -> Option<Lane> {

@@ -4,17 +4,10 @@ use hashbrown::HashSet;
 use redrive_core::guard::KeyHash;
 use redrive_core::position::Lane;
 
+use crate::call::Attempt;
+
 /// A key must recur quickly to distort the order of failures, so a few are enough.
 const MAX_KEYS: usize = 4_096;
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Attempt {
-    #[default]
-    First,
-    /// A first attempt, but the previous call for its key has failed.
-    FailingKey,
-    Retry,
-}
 
 /// Keys whose latest call has failed. Failures are often faster than successes, so under a backlog
 /// these keys get most of the calls.

@@ -25,10 +25,10 @@ use redrive_core::route::{self, Step};
 use redrive_core::time::Monotonic;
 
 use super::complete::{load_of, undo_call};
-use super::concurrency::{CallPermit, Load};
-use super::destination::DestinationId;
+use super::concurrency::Load;
 use super::queue::{self, End, QueuePosition};
 use super::{Completion, Dispatcher, recovery};
+use crate::call::{CallPermit, DestinationId};
 use crate::context::Context;
 use crate::delivery::{DeliveryStage, PendingDelivery, Reach};
 use crate::outbox::Timer;

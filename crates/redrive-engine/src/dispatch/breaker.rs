@@ -11,7 +11,7 @@ use redrive_core::outcome::Cause;
 use redrive_core::time::Monotonic;
 
 use self::streak::Streak;
-use super::attempt::Attempt;
+use crate::call::{Attempt, BreakerTicket, Period};
 
 mod streak;
 
@@ -63,19 +63,6 @@ impl Signal {
     pub(super) const fn is_failure(self) -> bool {
         matches!(self, Self::Failure | Self::Inconclusive)
     }
-}
-
-/// Counts the breaker's state changes. A call that started before a change says nothing about the
-/// time after it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Period(u32);
-
-/// Returned when a call starts, and passed back when it ends.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct BreakerTicket {
-    period: Period,
-    /// Its number in the streak, under [`BreakerRule::Automatic`].
-    number: Option<usize>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]

@@ -15,17 +15,14 @@ use redrive_core::outcome::{
 };
 use redrive_core::policy::Policy;
 use redrive_core::position::Lane;
-use redrive_core::route;
-use redrive_core::route::Step;
+use redrive_core::route::{self, Step};
 use redrive_core::time::{Monotonic, Timestamp};
 
 use super::batch::Batches;
 use super::breaker::{Breaker, Signal};
-use super::concurrency::Responsiveness;
-use super::concurrency::{CallPermit, Load};
-use super::cut;
-use super::destination::DestinationId;
-use super::{Completion, Dispatcher};
+use super::concurrency::{Load, Responsiveness};
+use super::{Completion, Dispatcher, cut};
+use crate::call::{CallPermit, DestinationId};
 use crate::context::Context;
 use crate::delivery::{DeliveryStage, Disposition, PendingDelivery, Reach, Verification};
 use crate::failure;

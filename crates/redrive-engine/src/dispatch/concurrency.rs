@@ -9,10 +9,11 @@ use std::time::Duration;
 use redrive_core::time::Monotonic;
 
 use self::latency::LatencyLimit;
-pub(crate) use self::latency::Responsiveness;
-use self::throttle::{Throttle, ThrottleTicket};
-use super::attempt::Attempt;
+use self::throttle::Throttle;
 use super::float;
+use crate::call::{Attempt, CallPermit};
+
+pub(crate) use self::latency::Responsiveness;
 
 mod latency;
 mod overload;
@@ -64,16 +65,6 @@ pub(crate) enum Purpose {
     WaitingTenant,
     /// It tests a handler that seems to be down.
     Probe,
-}
-
-/// Returned when a call starts, and passed back when it ends.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct CallPermit {
-    started: Monotonic,
-    number: u64,
-    ticket: ThrottleTicket,
-    round: Option<u32>,
-    is_extra: bool,
 }
 
 /// Decides how many calls a destination may have in flight.

@@ -13,6 +13,7 @@ use redrive_core::position::{Lane, Partition};
 use redrive_core::time::Monotonic;
 
 use super::random::Random;
+use crate::call::Separation;
 use crate::context::Context;
 use crate::delivery::{DeliveryStage, PendingDelivery};
 use crate::outbox::Timer;
@@ -39,17 +40,6 @@ pub(super) struct CutCalls {
     cleared: usize,
     /// When the first call since the last success was cut.
     cut_at: Option<Monotonic>,
-}
-
-/// How far a retry has been separated from others.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Separation {
-    #[default]
-    None,
-    /// It has waited for a random time.
-    Spread,
-    /// Its call has started without another suspect, and not during a restart of the handler.
-    Alone,
 }
 
 impl CutCalls {

@@ -10,17 +10,13 @@ use redrive_core::options::Options;
 use redrive_core::policy::Policy;
 use redrive_core::time::Monotonic;
 
-use super::attempt::Attempt;
-use super::breaker::{Breaker, BreakerTicket, Signal};
+use super::breaker::{Breaker, Signal};
 use super::concurrency::{ConcurrencyLimiter, NextCall, Purpose};
 use super::scheduler::Scheduler;
+use crate::call::{Attempt, CallTicket, DestinationId};
 
 /// A breaker that was open for this long has seen an outage, and not just a few bad records.
 const OUTAGE: Duration = Duration::from_secs(2);
-
-/// The default is the first destination, which is usually the only one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct DestinationId(pub(super) usize);
 
 /// Returns the index of a record's destination.
 pub type Router = Box<dyn FnMut(&Envelope) -> usize + Send>;
@@ -46,13 +42,6 @@ pub(super) struct Destination {
     pub(super) failed_at: Monotonic,
     pub(super) responded_at: Monotonic,
     ceiling: Option<usize>,
-}
-
-/// A call as the breaker that has allowed it knows it.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct CallTicket {
-    breaker: DestinationId,
-    ticket: BreakerTicket,
 }
 
 impl Destinations {

@@ -9,25 +9,15 @@ use redrive_core::route;
 use redrive_core::time::Monotonic;
 
 use super::concurrency::NextCall;
-use super::destination::DestinationId;
 use super::queue::{self, QueuePosition};
 use super::{Completion, Dispatcher, skip};
+use crate::call::DestinationId;
 use crate::context::Context;
+use crate::state::dispatch::Lookahead;
 use crate::tasks::Tasks;
 
 /// How long the records of other destinations wait for one that does not respond.
 const RESPONSE_WAIT: Duration = Duration::from_millis(250);
-
-/// The lanes that admit records although others already wait for a call.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Lookahead {
-    #[default]
-    None,
-    /// The breaker is open, and needs probes from beyond the records that may have opened it.
-    Source,
-    /// A destination has nothing to do, and its records may be behind those of another.
-    All,
-}
 
 impl Dispatcher {
     /// Moves a record of a failing destination to a tier, if it could hold up those of another.

@@ -1,17 +1,11 @@
 //! The records of a task that own their key and wait for a call.
 
-use std::collections::VecDeque;
-
 use redrive_core::envelope::DeliveryId;
 use redrive_core::limits::{ByShare, Share};
 use redrive_core::position::{Lane, Partition};
 
-use super::destination::DestinationId;
+use crate::call::DestinationId;
 use crate::task::Task;
-
-/// One queue for each destination and share.
-#[derive(Debug, Default)]
-pub(super) struct CallQueues(Vec<ByShare<VecDeque<DeliveryId>>>);
 
 /// A place in the call queues of a worker.
 #[derive(Clone, Copy, Debug)]
@@ -26,23 +20,6 @@ pub(super) struct QueuePosition {
 pub(super) enum End {
     Front,
     Back,
-}
-
-impl CallQueues {
-    pub(super) fn of(&self, destination: DestinationId, share: Share) -> &VecDeque<DeliveryId> {
-        static EMPTY: VecDeque<DeliveryId> = VecDeque::new();
-        self.0
-            .get(destination.0)
-            .map_or(&EMPTY, |queues| queues.of(share))
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.iter().all(|queues| {
-            Share::ALL
-                .into_iter()
-                .all(|share| queues.of(share).is_empty())
-        })
-    }
 }
 
 impl QueuePosition {

@@ -9,12 +9,10 @@ use std::time::Duration;
 use redrive_core::event::{LaneStart, Report, Restored};
 use redrive_core::options::CommitOrder;
 use redrive_core::policy::Policy;
-use redrive_core::position::{Lane, Offset};
-use redrive_core::recovery::CrashSuspicion;
-use redrive_core::recovery::{Claim, CrashEvidence, RecoveryInfo};
+use redrive_core::position::Lane;
+use redrive_core::recovery::{Claim, CrashSuspicion, RecoveryInfo};
 use redrive_core::time::Monotonic;
 
-use super::DispatchState;
 use crate::context::Context;
 use crate::lane::LaneState;
 use crate::task::Task;
@@ -26,60 +24,6 @@ const RESET_AFTER: Duration = Duration::from_secs(10);
 
 /// From this count of starts on, a task is taken to be in a crash loop.
 const CRASH_LOOP: u32 = 2;
-
-impl DispatchState {
-    /// Whether the task handles one record at a time, to find the one that crashes the process.
-    pub(crate) fn is_isolated(&self) -> bool {
-        self.recovery.standing == CrashSuspicion::OnTrial
-    }
-
-    /// How many of the first unfinished records of each lane an earlier owner may have executed.
-    pub(crate) const fn inherited_doubt(&self) -> usize {
-        self.recovery.inherited.doubt
-    }
-
-    /// Whether the held or deferred record with this source offset may have been executed.
-    pub(crate) fn is_held_in_doubt(&self, origin: Offset) -> bool {
-        self.recovery
-            .inherited
-            .doubt_held
-            .is_some_and(|end| origin < end)
-    }
-
-    pub(crate) fn mark_held_in_doubt(&mut self, origin: Offset) {
-        let end = &mut self.recovery.inherited.doubt_held;
-        *end = (*end).max(Some(origin.next()));
-    }
-
-    /// Whether the next commit makes the in-flight marker effective.
-    pub(crate) fn wants_claim(&self) -> bool {
-        self.recovery.claim == Claim::Wanted
-    }
-
-    /// A transaction with this recovery data has begun.
-    pub(crate) fn on_commit_begun(&mut self, info: RecoveryInfo) {
-        self.recovery.covered = self.recovery.covered.min(info.doubt);
-    }
-
-    /// A transaction that began at `began_at` has committed this recovery data.
-    pub(crate) const fn on_committed(&mut self, info: RecoveryInfo, began_at: Monotonic) {
-        self.recovery.committed = info;
-        self.recovery.covered = info.doubt;
-        self.recovery.confirmed = began_at;
-    }
-
-    pub(crate) const fn confirm_claim(&mut self) {
-        self.recovery.claim = Claim::Made;
-    }
-
-    /// The process has survived a call for this record.
-    pub(super) fn clear_evidence(&mut self, origin: Offset) {
-        self.recovery
-            .inherited
-            .charge
-            .take_if(|evidence| *evidence == CrashEvidence::Accused(origin));
-    }
-}
 
 /// Whether the commit mark must be committed even if nothing else is.
 pub(crate) fn needs_commit(task: &Task, cx: &Context<'_>) -> bool {

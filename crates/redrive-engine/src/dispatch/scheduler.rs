@@ -8,10 +8,10 @@ use redrive_core::limits::{ByShare, Share, Shares};
 use redrive_core::position::{Offset, Partition};
 use redrive_core::time::Timestamp;
 
-use super::destination::DestinationId;
 use super::queue::QueuePosition;
 use super::random::Random;
 use super::rate::RoundRobin;
+use crate::call::DestinationId;
 use crate::tasks::Tasks;
 
 /// A greater value is newer.

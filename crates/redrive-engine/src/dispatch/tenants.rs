@@ -21,6 +21,7 @@ use super::breaker::Signal;
 use super::concurrency::Purpose;
 use super::queue::share_of;
 use super::rate::TokenBucket;
+use crate::call::Turn;
 use crate::deferral::LOAD_SIZE;
 
 mod activity;
@@ -81,15 +82,6 @@ enum Place {
     Blocked(Monotonic),
 }
 
-/// The slots that a record holds, and since when.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Turn {
-    slots: usize,
-    since: Monotonic,
-    /// Whether its call has failed as a whole, with records of other tenants.
-    pub(super) shares_failure: bool,
-}
-
 /// The slots of a worker. Each call has room for `per_call` records.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Capacity {
@@ -118,13 +110,6 @@ impl Demand {
             to_admit: records,
             is_soon: records > 0,
         }
-    }
-}
-
-impl Turn {
-    /// Whether its record must be alone in its call.
-    pub(super) const fn is_whole_call(self) -> bool {
-        self.slots > 1
     }
 }
 

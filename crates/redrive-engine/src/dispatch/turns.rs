@@ -15,13 +15,13 @@ use redrive_core::time::Monotonic;
 
 use super::breaker::Signal;
 use super::concurrency::Load;
-use super::lookahead::Lookahead;
 use super::queue::{self, End};
 use super::skip::{self, Postponed};
 use super::tenants::{Capacity, Demand, Tenants};
 use super::{Completion, Dispatcher, recovery};
 use crate::context::Context;
 use crate::delivery::{DeliveryStage, Disposition, PendingDelivery};
+use crate::state::dispatch::Lookahead;
 use crate::task::Task;
 use crate::tasks::Tasks;
 

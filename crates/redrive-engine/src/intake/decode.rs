@@ -12,26 +12,25 @@ use redrive_core::decoded::{Decoding, Undecodable, schema_id_in};
 use redrive_core::envelope::{DeliveryId, Envelope, RetryState};
 use redrive_core::event::Dropped;
 use redrive_core::guard::extract::{no_key, no_version, version_of};
-use redrive_core::headers::{BadControlHeader, NoOperationId, Waiting};
+use redrive_core::headers::{self, BadControlHeader, NoOperationId, Waiting};
 use redrive_core::outcome::Verdict;
 use redrive_core::policy::{Guard, TombstoneVersion};
 use redrive_core::position::{Lane, Origin};
 use redrive_core::record::Record;
 use redrive_core::replay::{Replay, ReplayKind};
+use redrive_core::route;
 use redrive_core::time::Timestamp;
-use redrive_core::{headers, route};
 
 use super::replay;
+use crate::case_writer::StagedCases;
 use crate::context::Context;
-use crate::control::case_writer::StagedCases;
-use crate::control::request;
-use crate::control::request::ControlResponse;
-use crate::control::withdrawal::WithdrawalState;
+use crate::control::request::{self, ControlResponse};
 use crate::delivery::Disposition;
-use crate::dispatch::Dispatcher;
+use crate::dispatch::{self, Dispatcher};
+use crate::failure;
 use crate::ordering::offsets;
+use crate::state::control::withdrawal::WithdrawalState;
 use crate::task::Task;
-use crate::{dispatch, failure};
 
 /// How often a record that waits for a commit or a lookup is decoded again.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

@@ -5,22 +5,22 @@ use std::time::Duration;
 
 use redrive_core::class::{Class, Reason};
 use redrive_core::event::Dropped;
-use redrive_core::headers::Copied;
+use redrive_core::headers::{self, Copied};
 use redrive_core::outcome::Verdict;
 use redrive_core::position::{Lane, Origin};
 use redrive_core::record::Record;
 use redrive_core::replay::ReplayKind;
+use redrive_core::route;
 use redrive_core::source_scan::SourceRank;
-use redrive_core::{headers, route};
 
 use super::decode::{Admission, Inspection, bad_control_header, dead_letter, order_key_in, screen};
+use crate::case_writer::StagedCases;
 use crate::context::Context;
-use crate::control::case_writer::StagedCases;
-use crate::control::cases::Reservation;
 use crate::delivery::Disposition;
 use crate::failure;
 use crate::ordering::offsets::{self, ReplayOrder};
 use crate::ordering::write_ahead;
+use crate::state::control::cases::Reservation;
 use crate::task::Task;
 
 pub(super) fn decode(

@@ -6,22 +6,19 @@
 //! 2. version 12 arrives, and is held until 11 comes;
 //! 3. the tombstone is committed, and 12 waits in a sequence that no longer exists.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bytes::Bytes;
 use redrive_core::event::Report;
 use redrive_core::expiry::{ExpiryScan, ExpiryScanResult};
-use redrive_core::guard::KeyHash;
 use redrive_core::position::{Lane, Offset};
 use redrive_core::state::Attempts;
 
-use super::KeyOrder;
 use crate::Output;
 use crate::commit_queue::CommitOutcome;
 use crate::context::Context;
 use crate::lane::LaneTopicState;
 use crate::outbox::Timer;
+use crate::state::ordering::expiry::ExpiryPass;
 use crate::task::Task;
 
 /// The delay of the first scan. It is short, so that keys also expire in a pipeline that restarts
@@ -36,45 +33,6 @@ const MAX_SCAN_INTERVAL: Duration = Duration::from_secs(6 * 60 * 60);
 
 /// Tombstones per task and transaction. The task's records wait for them, about 25 ms.
 const MAX_TOMBSTONES: usize = 1_000;
-
-/// A few MiB of hashes. A pass during which more keys are renewed deletes no further key.
-const MAX_RENEWED: usize = 100_000;
-
-/// One pass of a [scan](redrive_core::expiry), from the request to the last tombstone.
-#[derive(Debug, Default)]
-pub(super) struct ExpiryPass {
-    /// The candidates that are left, once the result has arrived.
-    result: Option<ExpiryScanResult>,
-    /// The order keys whose tombstones are in the open transaction.
-    tombstones: Vec<Bytes>,
-    renewed: BTreeSet<KeyHash>,
-}
-
-impl ExpiryPass {
-    /// A key was written again with the same version, so the version table does not show that it is
-    /// younger.
-    pub(super) fn renew(&mut self, key: KeyHash) {
-        if self.renewed.len() < MAX_RENEWED {
-            self.renewed.insert(key);
-        }
-    }
-
-    fn may_be_renewed(&self, key: KeyHash) -> bool {
-        self.renewed.len() >= MAX_RENEWED || self.renewed.contains(&key)
-    }
-}
-
-impl KeyOrder {
-    pub(crate) fn has_tombstones(&self) -> bool {
-        !self.tombstones().is_empty()
-    }
-
-    /// The order keys that the open transaction deletes.
-    pub(super) fn tombstones(&self) -> &[Bytes] {
-        let pass = self.store.as_ref().and_then(|store| store.expiry.as_ref());
-        pass.map_or(&[], |pass| &pass.tombstones)
-    }
-}
 
 pub(crate) fn schedule_first_scan(task: &Task, cx: &mut Context<'_>) {
     if cx.policy.order.forget_after.is_some() {

@@ -4,11 +4,11 @@ use redrive_core::guard::Version;
 use redrive_core::policy::Guard;
 use redrive_core::position::{Lane, Offset};
 
-use super::store::OrderMode;
 use crate::Output;
 use crate::context::Context;
 use crate::lane::CHECKPOINT_INTERVAL;
 use crate::outbox::Timer;
+use crate::state::ordering::store::OrderMode;
 use crate::task::Task;
 use crate::tasks::Tasks;
 

@@ -3,7 +3,7 @@
 //! The guard compares with the newest version that is committed, or is settled and will be
 //! committed first. Nothing counts as applied before its commit. So a record that failed, was
 //! aborted or was lost with its task is never taken for its own duplicate. Under
-//! `guard = "latest"`, a version below the [floor](super::attempts) of its key is stale too.
+//! `guard = "latest"`, a version below the [floor](crate::state::ordering::attempts) of its key is stale too.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,24 +12,22 @@ use redrive_core::cdc::{PARTIAL_ROW, has_unavailable_column};
 use redrive_core::class::{Reason, ReasonName};
 use redrive_core::envelope::{DeliveryId, Envelope};
 use redrive_core::event::{Dropped, Part};
-use redrive_core::guard::Entry;
-use redrive_core::guard::judge;
-use redrive_core::guard::judge::{Counted, Judgement};
-use redrive_core::guard::{KeyHash, Precision, Version, fingerprint};
+use redrive_core::guard::judge::{self, Counted, Judgement};
+use redrive_core::guard::{Entry, KeyHash, Precision, Version, fingerprint};
 use redrive_core::policy::{Contiguous, Guard, Latest, Policy};
 use redrive_core::position::{Lane, Offset, TierIndex};
 use redrive_core::state::Attempts;
 
-use super::held::gaps::HeldAt;
-use super::held::{HeldStage, KeyState};
-use super::store::{KeyStore, OrderMode};
-use super::tombstone::Placement;
-use super::write_ahead::is_forced;
-use super::{offsets, tombstone, write_ahead};
+use super::tombstone::{self, Placement};
+use super::write_ahead;
 use crate::context::Context;
 use crate::delivery::{DeliveryStage, Disposition, PendingDelivery, Reach};
 use crate::dispatch::{Completion, Dispatcher};
 use crate::failure;
+use crate::state::ordering::held::gaps::HeldAt;
+use crate::state::ordering::held::{HeldStage, KeyState};
+use crate::state::ordering::offsets::is_current;
+use crate::state::ordering::store::{KeyStore, OrderMode, is_forced};
 use crate::task::Task;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -291,7 +289,7 @@ fn decide_parking(
     }
     if uses_offsets && !is_source_record && envelope.life.replay.is_none() {
         // Once it is held, a scheduled record would look like one in source order.
-        let is_current = offsets::is_current(store, (key, lane), envelope);
+        let is_current = is_current(store, (key, lane), envelope);
         return overflow(cx).filter(|_| is_current).map(settle_as);
     }
     let hold = Disposition::Hold {
@@ -316,7 +314,7 @@ fn decide_offset(
     envelope: &Envelope,
 ) -> Decision {
     let (version, staged) = (envelope.version, staged.map(|entry| entry.version));
-    if (staged.is_none() || staged < version) && offsets::is_current(store, at, envelope) {
+    if (staged.is_none() || staged < version) && is_current(store, at, envelope) {
         Decision::Admit(version)
     } else if is_forced(envelope) {
         Decision::Force

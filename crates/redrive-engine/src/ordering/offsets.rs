@@ -1,7 +1,7 @@
 //! Implements `version = "offset"`.
 //!
 //! The source delivers the records of a key in order, so no applied version is stored. A key has only
-//! its [attempts](super::attempts), from a failure until that record or a later one succeeds. A retry
+//! its [attempts](crate::state::ordering::attempts), from a failure until that record or a later one succeeds. A retry
 //! or replay is handled only while they show it as *pending*. The [source index](super::source_index)
 //! decides on replays that they never covered, such as resent records.
 
@@ -14,20 +14,11 @@ use redrive_core::replay::ReplayKind;
 use redrive_core::source_scan::{SourceRank, is_scannable};
 use redrive_core::state::{Attempts, OffsetBase};
 
-use super::attempts::Unapplied;
-use super::source_index::{self, SourceIndex};
-use super::store::KeyStore;
-use super::write_ahead::is_forced;
+use super::source_index;
 use crate::context::Context;
+use crate::state::ordering::attempts::Unapplied;
+use crate::state::ordering::store::is_forced;
 use crate::task::Task;
-
-#[derive(Debug)]
-pub(super) struct OffsetVersions {
-    pub(super) base: OffsetBase,
-    /// Whether the state topic has that base.
-    pub(super) is_saved: bool,
-    pub(super) index: Option<SourceIndex>,
-}
 
 /// What is known about a replay before it passes the guard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,27 +31,6 @@ pub(crate) enum ReplayOrder {
     Unfinished,
     /// A record that is the last of its key must be [registered](register).
     Ranked(SourceRank),
-}
-
-/// Whether a record comes in source order, so that no later record of its key is committed.
-pub(super) const fn is_first_delivery(lane: Lane, envelope: &Envelope) -> bool {
-    matches!(lane, Lane::Source | Lane::Held) && envelope.life.replay.is_none()
-}
-
-/// Whether no later record of the key is known to have reached the handler.
-pub(super) fn is_current(
-    store: &KeyStore,
-    (key, lane): (KeyHash, Lane),
-    envelope: &Envelope,
-) -> bool {
-    let attempts = store.attempts.get(key);
-    match envelope.version {
-        Some(version) if !is_first_delivery(lane, envelope) => {
-            attempts.is_some_and(|of| of.is_pending(version))
-        }
-        // A retry without a version is older than the guard, and than any floor.
-        version => version >= attempts.and_then(Attempts::floor_version),
-    }
 }
 
 /// Gives a source record its version.

@@ -5,17 +5,16 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use redrive_core::envelope::DeliveryId;
-use redrive_core::guard::Entry;
-use redrive_core::guard::KeyHash;
+use redrive_core::guard::{Entry, KeyHash};
 use redrive_core::policy::{First, Guard};
 
-use super::store::{KeyStore, OrderMode, Staged};
 use super::{guard, write_ahead};
 use crate::context::Context;
 use crate::delivery::{DeliveryStage, Disposition, Effect, Settled};
 use crate::dispatch::Dispatcher;
 use crate::lane::LaneState;
 use crate::prefix::LaneOffset;
+use crate::state::ordering::store::{KeyStore, OrderMode, Staged};
 use crate::task::Task;
 
 /// The settled record `id` could not be written, and its fate was changed to a dead letter. It had

@@ -16,8 +16,6 @@ use redrive_core::state::StateEntry;
 use redrive_core::tenant::Tenant;
 use redrive_core::time::Monotonic;
 
-use super::held::NextRelease;
-use super::store::OrderMode;
 use super::{gap, orphan_check};
 use crate::Output;
 use crate::context::Context;
@@ -25,6 +23,8 @@ use crate::delivery::{Disposition, PendingDelivery};
 use crate::dispatch::{Completion, Dispatcher};
 use crate::failure;
 use crate::outbox::Timer;
+use crate::state::ordering::held::NextRelease;
+use crate::state::ordering::store::OrderMode;
 use crate::task::Task;
 use crate::tasks::Tasks;
 

@@ -12,14 +12,13 @@ use std::time::Duration;
 
 use redrive_core::cdc::has_unavailable_column;
 use redrive_core::envelope::Envelope;
-use redrive_core::guard::{KeyHash, KeyHasher};
-use redrive_core::policy::OrderPolicy;
 use redrive_core::position::{Lane, Offset};
-use redrive_core::source_scan::{LastRecord, SourceRank, SourceScan};
+use redrive_core::source_scan::{SourceRank, SourceScan};
 use redrive_core::time::Monotonic;
 
 use crate::Output;
 use crate::context::Context;
+use crate::state::ordering::source_index::SourceIndex;
 use crate::task::Task;
 
 /// The offsets of a section, and of one scan. Their keys take at most about 3 MB.
@@ -27,30 +26,6 @@ const SECTION: i64 = 50_000;
 
 /// An unused index is dropped with the next commit after this time.
 const MAX_IDLE: Duration = Duration::from_secs(60);
-
-#[derive(Debug)]
-pub(super) struct SourceIndex {
-    section: Range<Offset>,
-    /// While it is not empty, a scan from its start is pending.
-    unscanned: Range<Offset>,
-    hasher: KeyHasher,
-    last: BTreeMap<KeyHash, LastRecord>,
-    used_at: Monotonic,
-}
-
-impl SourceIndex {
-    pub(super) fn on_source_record(&mut self, envelope: &Envelope, order: &OrderPolicy) {
-        if let Some(key) = order.key_of(envelope) {
-            self.update(self.hasher.hash(key), envelope.into());
-        }
-    }
-
-    fn update(&mut self, key: KeyHash, record: LastRecord) {
-        if let Some(last) = self.last.get_mut(&key) {
-            *last = record.max(*last);
-        }
-    }
-}
 
 /// Returns `None` until the scans have ended. The record's origin must be committed.
 pub(super) fn rank(

@@ -17,11 +17,10 @@ use redrive_core::state::{
 };
 use redrive_core::time::{Now, Timestamp};
 
-use super::KeyOrder;
-use super::attempts::Unapplied;
-use super::held::HeldRecords;
 use crate::context::Context;
 use crate::delivery::{Arrival, Effect, Settled};
+use crate::state::ordering::attempts::Unapplied;
+use crate::state::ordering::held::HeldRecords;
 use crate::task::Task;
 use crate::tasks::Tasks;
 use crate::write;
@@ -160,27 +159,6 @@ pub(crate) fn on_commit_planned(
         }
     }
     store.attempts.begin(counts.iter().sum());
-}
-
-impl KeyOrder {
-    pub(crate) fn on_commit_aborted(&mut self) {
-        if let Some(store) = &mut self.store {
-            store.attempts.on_aborted();
-        }
-    }
-
-    pub(crate) fn is_clock_save_due(&self) -> bool {
-        self.store
-            .as_ref()
-            .is_some_and(|store| store.clock_save_due)
-    }
-
-    /// How many held records the state topic has once these records are committed.
-    pub(crate) fn held_after<'a>(&self, taken: impl Iterator<Item = &'a Settled>) -> usize {
-        self.store
-            .as_ref()
-            .map_or(0, |store| store.held.stored_after(taken))
-    }
 }
 
 /// Adds the blockers of each key as they are after a transaction that takes these records.

@@ -10,9 +10,9 @@ use redrive_core::policy::OrderPolicy;
 use redrive_core::position::Lane;
 use redrive_core::state::{Attempts, Floor, SourceOrder};
 
-use super::store::KeyStore;
-use super::write_ahead::{is_forced, is_redelivery};
+use super::write_ahead::is_redelivery;
 use crate::delivery::{Arrival, Disposition, Settled};
+use crate::state::ordering::store::{KeyStore, is_forced};
 
 /// Where a tombstone belongs among the versions of its key.
 pub(super) enum Placement {

@@ -3,10 +3,8 @@
 //! Uncommitted successes from the source repeat in order, so a healthy key never waits. Otherwise
 //! the call waits for the commit of:
 //!
-//! - its version as the [floor](super::attempts), under `guard = "latest"`;
+//! - its version as the [floor](crate::state::ordering::attempts), under `guard = "latest"`;
 //! - the retry, replay or dead letter before it, where records are held.
-
-use std::collections::BTreeMap;
 
 use redrive_core::decoded::Decoded;
 use redrive_core::envelope::{DeliveryId, Envelope};
@@ -15,51 +13,16 @@ use redrive_core::guard::{KeyHash, Version};
 use redrive_core::policy::{Guard, OrderPolicy};
 use redrive_core::position::{Lane, Offset};
 
-use super::attempts::Unapplied;
-use super::offsets;
-use super::store::KeyStore;
 use crate::commit_queue::MAX_RECORDS;
 use crate::context::Context;
 use crate::delivery::{DeliveryStage, Disposition, Effect, Reach, Settled};
 use crate::dispatch::Dispatcher;
 use crate::lane::LaneState;
 use crate::prefix::LaneOffset;
+use crate::state::ordering::attempts::Unapplied;
+use crate::state::ordering::offsets::{is_current, is_first_delivery};
+use crate::state::ordering::store::{KeyStore, is_forced};
 use crate::task::Task;
-
-#[derive(Debug, Default)]
-pub(super) struct WaitingCalls {
-    /// Records that own their key and have passed the guard.
-    records: Vec<(KeyHash, DeliveryId)>,
-    /// The settled record that must be committed before the next call of its key.
-    predecessors: BTreeMap<KeyHash, LaneOffset>,
-    /// The uncommitted records that were evaluated again. In partition order, the commit of a
-    /// predecessor can then depend on the record that waits for it.
-    reordered: Vec<LaneOffset>,
-}
-
-impl WaitingCalls {
-    pub(super) const fn is_empty(&self) -> bool {
-        self.records.is_empty()
-    }
-
-    /// Removes the waiting record of a key.
-    pub(super) fn take(&mut self, key: KeyHash) -> Option<DeliveryId> {
-        let index = self.records.iter().position(|(of, _)| *of == key)?;
-        Some(self.records.remove(index).1)
-    }
-
-    /// The record at this offset is committed, or is no longer settled.
-    pub(super) fn remove_predecessor(&mut self, key: KeyHash, at: LaneOffset) {
-        if self.predecessors.get(&key) == Some(&at) {
-            self.predecessors.remove(&key);
-        }
-    }
-
-    pub(super) fn on_unsettled(&mut self, key: KeyHash, at: LaneOffset) {
-        self.remove_predecessor(key, at);
-        self.reordered.push(at);
-    }
-}
 
 /// A record has passed the guard. Stages its version if that must be committed before the call.
 pub(super) fn on_admitted(
@@ -75,7 +38,7 @@ pub(super) fn on_admitted(
         return;
     };
     if store.offsets.is_some() {
-        let is_first = offsets::is_first_delivery(lane, envelope);
+        let is_first = is_first_delivery(lane, envelope);
         return store.attempts.announce_offset(record, is_first);
     }
     // A tombstone that was assigned its version also supersedes higher ones.
@@ -288,11 +251,6 @@ pub(super) fn repeats_end(task: &Task, lane: Lane, cx: &Context<'_>) -> Option<O
     (source.had_owner && may_repeat).then_some(source.initial_end)
 }
 
-pub(super) fn is_forced(envelope: &Envelope) -> bool {
-    let replay = envelope.life.replay.as_ref();
-    replay.is_some_and(|replay| replay.is_forced)
-}
-
 pub(super) const fn is_redelivery(lane: Lane) -> bool {
     matches!(lane, Lane::Tier(_) | Lane::Replay)
 }
@@ -307,7 +265,7 @@ fn unapplied<'a>(
         .version
         .filter(|_| matches!(order.guard, Guard::Latest(_)))?;
     let is_unapplied = match store.offsets {
-        Some(_) => offsets::is_current(store, (key, lane), envelope),
+        Some(_) => is_current(store, (key, lane), envelope),
         None => store.applied.get(key).map(|entry| entry.version) < Some(version),
     };
     is_unapplied.then_some(Unapplied {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use redrive_core::limits::BreakerPolicy;
 use redrive_core::time::Monotonic;
 
-use crate::dispatch::attempt::Attempt;
+use crate::call::Attempt;
 use crate::dispatch::float;
 
 /// If records fail independently, fewer than 1 in 100,000 runs are this much longer than the mean.

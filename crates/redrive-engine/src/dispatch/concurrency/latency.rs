@@ -17,7 +17,8 @@ use std::time::Duration;
 
 use redrive_core::time::Monotonic;
 
-use super::{CallPermit, Load};
+use super::Load;
+use crate::call::CallPermit;
 use crate::dispatch::float;
 
 /// Even a handler with a single worker finishes two calls within any workable timeout.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use redrive_core::time::Monotonic;
 
-use crate::dispatch::attempt::Attempt;
+use crate::call::Attempt;
 use crate::dispatch::float;
 
 /// The shares of rejected calls that indicate severe and mild overload. Up to 60 % of bad records

@@ -13,7 +13,7 @@ use std::time::Duration;
 use redrive_core::time::Monotonic;
 
 use super::overload::{MOST_CALLS, Overload, OverloadDetector};
-use crate::dispatch::attempt::Attempt;
+use crate::call::{Attempt, ThrottleTicket};
 use crate::dispatch::float;
 
 /// The share of rejected calls at which the limit is stable.
@@ -88,13 +88,6 @@ struct Sample {
     succeeded: usize,
     /// The sum of the latencies of the successes.
     busy: Duration,
-}
-
-/// Returned when a call starts, and passed back when it ends.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct ThrottleTicket {
-    number: Option<usize>,
-    attempt: Attempt,
 }
 
 impl Throttle {

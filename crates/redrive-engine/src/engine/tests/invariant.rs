@@ -1,10 +1,11 @@
 //! Each run-time invariant is reported when it is violated, and only then.
 
+use redrive_core::outcome::Verdict;
+
 use super::*;
 use crate::delivery::{DeliveryStage, Disposition};
 use crate::dispatch::Completion;
-use crate::ordering::KeyOrder;
-use redrive_core::outcome::Verdict;
+use crate::state::ordering::KeyOrder;
 
 impl Worker {
     /// The ids of the breaches reported so far.

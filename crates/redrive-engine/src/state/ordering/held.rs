@@ -35,8 +35,8 @@ use reload::ReloadQueue;
 mod ages;
 mod blocking;
 mod bodies;
-pub(super) mod gaps;
-pub(super) mod orphans;
+pub(crate) mod gaps;
+pub(crate) mod orphans;
 mod reload;
 
 #[derive(Debug)]

@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::case::{Case, CaseChangeInfo, CaseId, CaseIndex, Holder, Receipt};
-use redrive_core::case::{State, Step};
+use redrive_core::case::{Case, CaseChangeInfo, CaseId, CaseIndex, Holder, Receipt, State, Step};
 use redrive_core::class::Reason;
 use redrive_core::control::Trace;
 use redrive_core::envelope::Envelope;
@@ -20,7 +19,6 @@ use redrive_core::position::{Lane, Origin, Partition};
 use redrive_core::replay::{Replay, ReplayKind, ReplayResult};
 use redrive_core::time::Timestamp;
 
-use super::cases;
 use crate::context::Context;
 use crate::delivery::{Disposition, Settled};
 use crate::outbox::Outbox;
@@ -75,12 +73,12 @@ impl StagedCases {
         opened.map_or(0, |id| id.number)
     }
 
-    pub(super) fn contains(&self, id: &CaseId) -> bool {
+    pub(crate) fn contains(&self, id: &CaseId) -> bool {
         self.cases.contains_key(id)
     }
 
     /// The transaction is committed.
-    pub(super) fn apply(&self, index: &mut CaseIndex, outbox: &mut Outbox) {
+    pub(crate) fn apply(&self, index: &mut CaseIndex, outbox: &mut Outbox) {
         for (id, case) in &self.cases {
             index.set(id, case);
         }
@@ -125,7 +123,7 @@ impl CaseWriter<'_> {
             .next_back()
             .map_or(0, |(id, _)| id.number);
         let replayed = life.replay.as_ref().and_then(|replay| replay.case);
-        let imported = cases::is_import(&settled.envelope);
+        let imported = is_import(&settled.envelope);
         // An imported case keeps its number if that is free.
         let before = replayed.unwrap_or(0).saturating_sub(u32::from(imported));
         let id = id(self
@@ -167,7 +165,7 @@ impl CaseWriter<'_> {
             ..
         } = &*settled.envelope;
         let is_first = settled.id.lane == Lane::Replay && replay.errand.is_some();
-        let imported = cases::is_import(&settled.envelope);
+        let imported = is_import(&settled.envelope);
         let id = replay.case.map(|number| CaseId {
             origin: origin.clone(),
             number,
@@ -265,4 +263,10 @@ impl CaseWriter<'_> {
         let entry = write::entry(Target::Cases, self.partition, Some(key), value, self.now);
         self.writes.push(entry);
     }
+}
+
+/// Whether a record is only to be stored as a dead letter.
+pub(crate) fn is_import(envelope: &Envelope) -> bool {
+    let replay = envelope.life.replay.as_ref();
+    replay.is_some_and(|replay| replay.errand == Some(ReplayKind::Import))
 }

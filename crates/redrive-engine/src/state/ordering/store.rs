@@ -5,8 +5,8 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry as MapEntry;
 use redrive_core::class::Reason;
-use redrive_core::guard::Entry;
-use redrive_core::guard::{KeyHash, Version, VersionTable, fingerprint};
+use redrive_core::envelope::Envelope;
+use redrive_core::guard::{Entry, KeyHash, Version, VersionTable, fingerprint};
 use redrive_core::policy::{Guard, OnExhausted, OrderPolicy};
 use redrive_core::state::{DeadPredecessor, GuardKey, Keys, SourceOrder, applied_key};
 use redrive_core::time::Monotonic;
@@ -15,47 +15,47 @@ use super::attempts::{AttemptedVersions, Unapplied};
 use super::clock::GapClock;
 use super::expiry::ExpiryPass;
 use super::held::HeldRecords;
-use super::offsets::{self, OffsetVersions};
-use super::write_ahead::{WaitingCalls, is_forced};
+use super::offsets::{OffsetVersions, is_current};
+use super::waiting::WaitingCalls;
 use crate::delivery::{Disposition, Effect, Settled};
 use crate::prefix::LaneOffset;
 
 #[derive(Debug)]
-pub(super) struct KeyStore {
-    pub(super) mode: OrderMode,
+pub(crate) struct KeyStore {
+    pub(crate) mode: OrderMode,
     /// The newest committed version of each key. Empty if versions are offsets.
-    pub(super) applied: Box<VersionTable>,
+    pub(crate) applied: Box<VersionTable>,
     /// Present if versions are offsets.
-    pub(super) offsets: Option<OffsetVersions>,
+    pub(crate) offsets: Option<OffsetVersions>,
     /// The keys that have a settled, uncommitted record.
-    pub(super) staged: HashMap<KeyHash, Staged, FixedState>,
+    pub(crate) staged: HashMap<KeyHash, Staged, FixedState>,
     /// Empty unless the guard is `latest`.
-    pub(super) attempts: AttemptedVersions,
+    pub(crate) attempts: AttemptedVersions,
     /// Present if tombstones take the next version. Includes settled, uncommitted records.
-    pub(super) source_order: Option<SourceOrder>,
-    pub(super) waiting: WaitingCalls,
+    pub(crate) source_order: Option<SourceOrder>,
+    pub(crate) waiting: WaitingCalls,
     /// How many settled records depend on one that does not precede them in their lane.
-    pub(super) cross_lane_dependencies: usize,
+    pub(crate) cross_lane_dependencies: usize,
     /// Empty if the mode holds no records.
-    pub(super) held: HeldRecords,
+    pub(crate) held: HeldRecords,
     /// Whether the worker has reached its limit of held records.
-    pub(super) worker_is_full: bool,
+    pub(crate) worker_is_full: bool,
     /// Whether the last report said that the source is paused.
-    pub(super) reported_full: bool,
-    pub(super) clock: GapClock,
+    pub(crate) reported_full: bool,
+    pub(crate) clock: GapClock,
     /// The next transaction saves the clock.
-    pub(super) clock_save_due: bool,
-    pub(super) clock_timer_set: bool,
-    pub(super) gap_timer_at: Option<Monotonic>,
-    pub(super) orphan_timer_set: bool,
+    pub(crate) clock_save_due: bool,
+    pub(crate) clock_timer_set: bool,
+    pub(crate) gap_timer_at: Option<Monotonic>,
+    pub(crate) orphan_timer_set: bool,
     /// Retries may wait in a tier that this worker does not read, where no orphan check finds them.
-    pub(super) has_unread_tier: bool,
-    pub(super) expiry: Option<ExpiryPass>,
+    pub(crate) has_unread_tier: bool,
+    pub(crate) expiry: Option<ExpiryPass>,
 }
 
 /// What is tracked for each key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum OrderMode {
+pub(crate) enum OrderMode {
     /// The newest version.
     Latest,
     /// The order in which its records arrived.
@@ -66,16 +66,16 @@ pub(super) enum OrderMode {
 
 /// The last settled, uncommitted record of a key that later ones depend on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Staged {
-    pub(super) at: LaneOffset,
+pub(crate) struct Staged {
+    pub(crate) at: LaneOffset,
     /// The newest uncommitted effect on the key, if there is one.
-    pub(super) newest: Option<Entry>,
+    pub(crate) newest: Option<Entry>,
 }
 
 impl OrderMode {
     /// Whether records are held. If so, the records of a key are committed in the order in which
     /// they were settled.
-    pub(super) const fn holds(self) -> bool {
+    pub(crate) const fn holds(self) -> bool {
         match self {
             Self::Latest => false,
             Self::Arrival | Self::Contiguous => true,
@@ -85,7 +85,7 @@ impl OrderMode {
 
 impl KeyStore {
     /// Builds the store from the content of the state topic.
-    pub(super) fn new(
+    pub(crate) fn new(
         keys: Keys,
         offsets: Option<OffsetVersions>,
         order: &OrderPolicy,
@@ -142,13 +142,13 @@ impl KeyStore {
         }
     }
 
-    pub(super) fn pauses_source(&self) -> bool {
+    pub(crate) fn pauses_source(&self) -> bool {
         // A contiguous guard keeps reading, because the missing versions may still arrive.
         self.mode == OrderMode::Arrival && (self.worker_is_full || self.held.is_full())
     }
 
     /// Whether one more record may be held behind a key that holds at most `per_key`.
-    pub(super) fn has_room(&self, key: KeyHash, per_key: usize) -> bool {
+    pub(crate) fn has_room(&self, key: KeyHash, per_key: usize) -> bool {
         let held = self.held.get(key).map_or(0, |state| state.records.len());
         !self.worker_is_full && held < per_key
     }
@@ -156,7 +156,7 @@ impl KeyStore {
     /// Returns the newest version of a key, and the record that the one at this offset must be
     /// committed with or after. A record that precedes it in its own lane is left out, since it is
     /// committed first anyway.
-    pub(super) fn newest(
+    pub(crate) fn newest(
         &self,
         key: KeyHash,
         (lane, offset): LaneOffset,
@@ -171,7 +171,7 @@ impl KeyStore {
     }
 
     /// The newest version of a key, committed or not.
-    pub(super) fn newest_version(&self, key: KeyHash) -> Option<Version> {
+    pub(crate) fn newest_version(&self, key: KeyHash) -> Option<Version> {
         let staged = self.staged.get(&key).and_then(|staged| staged.newest);
         staged
             .or_else(|| self.applied.get(key))
@@ -179,7 +179,7 @@ impl KeyStore {
     }
 
     /// Fills in what a newly settled record does to its key, and tracks that until the commit.
-    pub(super) fn stage(&mut self, settled: &mut Settled, order: &OrderPolicy) {
+    pub(crate) fn stage(&mut self, settled: &mut Settled, order: &OrderPolicy) {
         let at = (settled.id.lane, settled.id.offset);
         settled.effect = self.effect_of(settled, order);
         settled.dead = self.dead_predecessor(settled, order);
@@ -208,14 +208,14 @@ impl KeyStore {
     }
 
     /// The record is no longer settled: it is committed, or is evaluated again.
-    pub(super) fn drop_dependency(&mut self, settled: &Settled) {
+    pub(crate) fn drop_dependency(&mut self, settled: &Settled) {
         self.cross_lane_dependencies = self
             .cross_lane_dependencies
             .saturating_sub(usize::from(settled.follows.is_some()));
     }
 
     /// Applies the effect of a committed record. Returns the previous entry of its key.
-    pub(super) fn apply(
+    pub(crate) fn apply(
         &mut self,
         at: LaneOffset,
         record: Unapplied<'_>,
@@ -240,7 +240,7 @@ impl KeyStore {
     }
 
     /// The keys of the state entries that are deleted when an order key expires.
-    pub(super) fn entry_keys(&self, name: &[u8]) -> impl Iterator<Item = Bytes> {
+    pub(crate) fn entry_keys(&self, name: &[u8]) -> impl Iterator<Item = Bytes> {
         let key = self.applied.hash(name);
         let attempts = self.attempts.get(key).map(|_| GuardKey::Attempts(name));
         let late = self
@@ -254,7 +254,7 @@ impl KeyStore {
     }
 
     /// The entries of an expired key are deleted.
-    pub(super) fn forget(&mut self, name: &[u8]) {
+    pub(crate) fn forget(&mut self, name: &[u8]) {
         let key = self.applied.hash(name);
         self.applied.remove(key);
         self.attempts.forget(key);
@@ -265,7 +265,7 @@ impl KeyStore {
     }
 
     /// The record at this offset is committed.
-    pub(super) fn unstage(&mut self, key: KeyHash, at: LaneOffset) {
+    pub(crate) fn unstage(&mut self, key: KeyHash, at: LaneOffset) {
         self.waiting.remove_predecessor(key, at);
         if let MapEntry::Occupied(staged) = self.staged.entry(key)
             && staged.get().at == at
@@ -275,7 +275,7 @@ impl KeyStore {
     }
 
     /// The marker for a dead letter that other records of its key are or may be held behind.
-    pub(super) fn dead_predecessor(
+    pub(crate) fn dead_predecessor(
         &self,
         settled: &Settled,
         order: &OrderPolicy,
@@ -329,7 +329,7 @@ impl KeyStore {
                     None => fingerprint(envelope.value.as_deref()),
                     Some(_)
                         if is_forced(envelope)
-                            && !offsets::is_current(self, (key, settled.id.lane), envelope) =>
+                            && !is_current(self, (key, settled.id.lane), envelope) =>
                     {
                         return None;
                     }
@@ -367,4 +367,9 @@ impl KeyStore {
         };
         Some(Effect { key, newest })
     }
+}
+
+pub(crate) fn is_forced(envelope: &Envelope) -> bool {
+    let replay = envelope.life.replay.as_ref();
+    replay.is_some_and(|replay| replay.is_forced)
 }

@@ -32,7 +32,7 @@ use crate::delivery::{Effect, Settled};
 const EXTRA_DELETIONS: usize = 100;
 
 #[derive(Debug, Default)]
-pub(super) struct AttemptedVersions {
+pub(crate) struct AttemptedVersions {
     keys: BTreeMap<KeyHash, Tracked>,
     /// The keys whose entries the next transaction writes.
     changed: BTreeMap<KeyHash, Names>,
@@ -63,15 +63,15 @@ struct Names {
 
 /// A record whose version is above the committed applied version of its key.
 #[derive(Clone, Copy)]
-pub(super) struct Unapplied<'a> {
-    pub(super) key: KeyHash,
-    pub(super) version: Version,
-    pub(super) envelope: &'a Envelope,
-    pub(super) order: &'a OrderPolicy,
+pub(crate) struct Unapplied<'a> {
+    pub(crate) key: KeyHash,
+    pub(crate) version: Version,
+    pub(crate) envelope: &'a Envelope,
+    pub(crate) order: &'a OrderPolicy,
 }
 
 impl AttemptedVersions {
-    pub(super) fn new(
+    pub(crate) fn new(
         attempts: BTreeMap<KeyHash, Attempts>,
         redundant: BTreeMap<KeyHash, Bytes>,
     ) -> Self {
@@ -91,24 +91,24 @@ impl AttemptedVersions {
         }
     }
 
-    pub(super) fn get(&self, key: KeyHash) -> Option<&Attempts> {
+    pub(crate) fn get(&self, key: KeyHash) -> Option<&Attempts> {
         Some(&self.keys.get(&key)?.attempts)
     }
 
     /// Whether a version below `version` could be retried or replayed by the next owner.
-    pub(super) fn has_outstanding_below(&self, key: KeyHash, version: Version) -> bool {
+    pub(crate) fn has_outstanding_below(&self, key: KeyHash, version: Version) -> bool {
         let tracked = self.keys.get(&key);
         tracked.is_some_and(|of| of.attempts.has_outstanding(of.committed, version))
     }
 
     /// Whether the owner of a key has a floor that is not committed yet.
-    pub(super) fn awaits_commit(&self, key: KeyHash) -> bool {
+    pub(crate) fn awaits_commit(&self, key: KeyHash) -> bool {
         let tracked = self.keys.get(&key);
         tracked.is_some_and(|of| of.committed < of.announced.map(|floor| floor.version))
     }
 
     /// Stores the version of a record as the floor, ahead of its call.
-    pub(super) fn announce(&mut self, record: Unapplied<'_>) {
+    pub(crate) fn announce(&mut self, record: Unapplied<'_>) {
         self.update(record, |tracked| {
             tracked.announced = Some(record.floor());
             tracked.attempts.floor_version() < Some(record.version)
@@ -117,7 +117,7 @@ impl AttemptedVersions {
 
     /// With offsets, announces a record of a tracked key. After a first delivery, the next ones need
     /// no commit, because they would be repeated in order.
-    pub(super) fn announce_offset(&mut self, record: Unapplied<'_>, is_first_delivery: bool) {
+    pub(crate) fn announce_offset(&mut self, record: Unapplied<'_>, is_first_delivery: bool) {
         if let Some(tracked) = self.keys.get_mut(&record.key)
             && !(is_first_delivery && tracked.is_overtaken)
         {
@@ -128,7 +128,7 @@ impl AttemptedVersions {
     }
 
     /// The delivery of a record has ended, and it may have taken effect. The entry is up to date.
-    pub(super) fn confirm(&mut self, key: KeyHash) {
+    pub(crate) fn confirm(&mut self, key: KeyHash) {
         if let Some(tracked) = self.keys.get_mut(&key)
             && let Some(floor) = tracked.announced.take()
         {
@@ -137,7 +137,7 @@ impl AttemptedVersions {
     }
 
     /// The delivery of a record has ended, and is known to have had no effect.
-    pub(super) fn retract(&mut self, record: Unapplied<'_>) {
+    pub(crate) fn retract(&mut self, record: Unapplied<'_>) {
         if self.keys.contains_key(&record.key) {
             self.update(record, |tracked| {
                 tracked.committed = tracked.committed.min(tracked.attempts.floor_version());
@@ -148,7 +148,7 @@ impl AttemptedVersions {
     }
 
     /// A forced replay has succeeded, so the handler has its version and no higher one.
-    pub(super) fn lower(&mut self, record: Unapplied<'_>) {
+    pub(crate) fn lower(&mut self, record: Unapplied<'_>) {
         if self.get(record.key).and_then(Attempts::floor_version) > Some(record.version) {
             self.update(record, |tracked| {
                 tracked.attempts.floor = Some(record.floor());
@@ -158,14 +158,14 @@ impl AttemptedVersions {
         }
     }
 
-    pub(super) fn raise(&mut self, record: Unapplied<'_>) {
+    pub(crate) fn raise(&mut self, record: Unapplied<'_>) {
         self.update(record, |tracked| {
             tracked.is_overtaken = false;
             tracked.attempts.raise(record.floor())
         });
     }
 
-    pub(super) fn add_outstanding(&mut self, record: Unapplied<'_>) {
+    pub(crate) fn add_outstanding(&mut self, record: Unapplied<'_>) {
         self.update(record, |tracked| {
             tracked.is_overtaken = false;
             if record.order.uses_offsets() {
@@ -177,12 +177,12 @@ impl AttemptedVersions {
     }
 
     /// Writes the entry of a key again, which postpones its expiry.
-    pub(super) fn renew(&mut self, record: Unapplied<'_>) {
+    pub(crate) fn renew(&mut self, record: Unapplied<'_>) {
         self.update(record, |_| true);
     }
 
     /// With offsets: the transaction that is being built takes this success.
-    pub(super) fn take_success(&mut self, record: Unapplied<'_>) {
+    pub(crate) fn take_success(&mut self, record: Unapplied<'_>) {
         if self.keys.contains_key(&record.key) {
             self.renew(record);
             let newest = self
@@ -196,7 +196,7 @@ impl AttemptedVersions {
     }
 
     /// With offsets: a success was committed.
-    pub(super) fn on_succeeded(&mut self, record: Unapplied<'_>) {
+    pub(crate) fn on_succeeded(&mut self, record: Unapplied<'_>) {
         let Some(tracked) = self.keys.get_mut(&record.key) else {
             return;
         };
@@ -207,12 +207,12 @@ impl AttemptedVersions {
         }
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.keys.len()
     }
 
     /// A version was committed as applied.
-    pub(super) fn on_applied(&mut self, key: KeyHash, name: &[u8], version: Version) {
+    pub(crate) fn on_applied(&mut self, key: KeyHash, name: &[u8], version: Version) {
         let Some(tracked) = self.keys.get_mut(&key) else {
             return;
         };
@@ -224,21 +224,21 @@ impl AttemptedVersions {
         }
     }
 
-    pub(super) fn forget(&mut self, key: KeyHash) {
+    pub(crate) fn forget(&mut self, key: KeyHash) {
         self.keys.remove(&key);
         self.changed.remove(&key);
     }
 
-    pub(super) fn has_changes(&self) -> bool {
+    pub(crate) fn has_changes(&self) -> bool {
         !self.changed.is_empty()
     }
 
-    pub(super) fn has_changed(&self, key: KeyHash) -> bool {
+    pub(crate) fn has_changed(&self, key: KeyHash) -> bool {
         self.changed.contains_key(&key)
     }
 
     /// Moves all changes into the transaction that is being built, which takes this many records.
-    pub(super) fn begin(&mut self, records: usize) {
+    pub(crate) fn begin(&mut self, records: usize) {
         let deletions =
             std::iter::from_fn(|| self.redundant.pop_first()).take(records + EXTRA_DELETIONS);
         let deletions = deletions.map(|(key, order_key)| {
@@ -260,7 +260,7 @@ impl AttemptedVersions {
     }
 
     /// The keys and values of the entries that [`Self::begin`] has just taken.
-    pub(super) fn entries(&self, at: Timestamp) -> impl Iterator<Item = (Bytes, Option<Bytes>)> {
+    pub(crate) fn entries(&self, at: Timestamp) -> impl Iterator<Item = (Bytes, Option<Bytes>)> {
         self.sent.iter().map(move |(key, names, _)| {
             let value = self.keys.get(key).and_then(|tracked| {
                 let mut attempts = match self.successes.get(key) {
@@ -283,7 +283,7 @@ impl AttemptedVersions {
     }
 
     /// Calls `written` for each key whose entry the transaction has written.
-    pub(super) fn on_committed(&mut self, mut written: impl FnMut(KeyHash)) {
+    pub(crate) fn on_committed(&mut self, mut written: impl FnMut(KeyHash)) {
         self.successes.clear();
         for (key, _, floor) in std::mem::take(&mut self.sent) {
             if let Some(tracked) = self.keys.get_mut(&key) {
@@ -293,7 +293,7 @@ impl AttemptedVersions {
         }
     }
 
-    pub(super) fn on_aborted(&mut self) {
+    pub(crate) fn on_aborted(&mut self) {
         self.successes.clear();
         for (key, names, _) in std::mem::take(&mut self.sent) {
             if self.keys.contains_key(&key) {
@@ -334,7 +334,7 @@ impl Tracked {
 
 impl<'a> Unapplied<'a> {
     /// `None` if the record does not change the version of its key.
-    pub(super) fn with_effect(settled: &'a Settled, order: &'a OrderPolicy) -> Option<Self> {
+    pub(crate) fn with_effect(settled: &'a Settled, order: &'a OrderPolicy) -> Option<Self> {
         let Effect { key, newest } = settled.effect?;
         Some(Self {
             key,

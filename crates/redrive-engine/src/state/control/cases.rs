@@ -1,0 +1,183 @@
+//! The cases of a task, and the uncommitted changes that requests and replays make to them.
+//!
+//! Requests and replays are read from two lanes, which are committed in any order. So a case that
+//! one lane changes is reserved for that lane until the change is committed. Otherwise:
+//!
+//! 1. a request closes a case, and waits for its transaction;
+//! 2. a replay of that case is dropped because of it, and the drop is committed;
+//! 3. the worker crashes, and the next one refuses the request: the case is open, and its replay is
+//!    lost.
+
+use std::collections::BTreeMap;
+
+use redrive_core::case::{Case, CaseChangeInfo, CaseId, CaseIndex, Change, Step};
+use redrive_core::control::Head;
+use redrive_core::envelope::Envelope;
+use redrive_core::policy::Policy;
+use redrive_core::position::{Lane, Offset};
+use redrive_core::replay::ReplayKind;
+use redrive_core::time::Timestamp;
+
+use super::Control;
+use crate::case_writer::StagedCases;
+use crate::context::Context;
+use crate::outbox::Outbox;
+use crate::prefix::LaneOffset;
+
+#[derive(Debug, Default)]
+pub(crate) struct CaseState {
+    /// The committed cases; `None` while they are being loaded.
+    pub(crate) index: Option<Box<CaseIndex>>,
+    /// A settled record changes a case before the cases are loaded. The task's records wait, as if
+    /// they were blocked.
+    pub(crate) awaited: bool,
+    /// Cases as uncommitted requests have left them, with the offset of the last request.
+    requested: BTreeMap<CaseId, (Case, Offset)>,
+    /// Cases whose replay is in the window of the replay lane, with its offset.
+    replaying: BTreeMap<CaseId, Offset>,
+}
+
+/// Whether a replay may go ahead.
+pub(crate) enum Reservation {
+    Granted,
+    /// The cases are not loaded, or a change of this case is not committed.
+    Undecided,
+    Denied,
+}
+
+impl CaseState {
+    /// Ends the reservations that are committed, and applies the changes of the transaction.
+    pub(crate) fn on_committed(
+        &mut self,
+        is_uncommitted: impl Fn(LaneOffset) -> bool,
+        staged: Option<&StagedCases>,
+        outbox: &mut Outbox,
+    ) {
+        self.requested
+            .retain(|_, (_, offset)| is_uncommitted((Lane::Control, *offset)));
+        self.replaying
+            .retain(|_, offset| is_uncommitted((Lane::Replay, *offset)));
+        if let Some((staged, index)) = staged.zip(self.index.as_mut()) {
+            staged.apply(index, outbox);
+        }
+    }
+}
+
+impl Control {
+    /// The committed cases; `None` while they are being loaded.
+    pub(crate) fn cases(&self) -> Option<&CaseIndex> {
+        self.cases.index.as_deref()
+    }
+
+    pub(crate) const fn awaits_cases(&self) -> bool {
+        self.cases.awaited
+    }
+
+    /// A settled record changes a case. Returns whether the task's records now wait for the cases.
+    pub(crate) const fn require_cases(&mut self) -> bool {
+        self.cases.awaited = self.cases.index.is_none();
+        self.cases.awaited
+    }
+
+    pub(crate) fn expire_cases(&mut self, policy: &Policy, now: Timestamp) {
+        if let Some(index) = &mut self.cases.index {
+            index.forget(now.minus(policy.dead_letters.cases_retention()));
+        }
+    }
+
+    /// Reserves the case of the replay at `offset` for the replay lane, until its fate is
+    /// committed.
+    pub(crate) fn reserve_case(
+        &mut self,
+        envelope: &Envelope,
+        offset: Offset,
+        kind: &ReplayKind,
+        operator: Option<&str>,
+        staged: Option<&StagedCases>,
+        now: Timestamp,
+    ) -> Reservation {
+        let Some(number) = envelope.life.replay.as_ref().and_then(|replay| replay.case) else {
+            return Reservation::Granted;
+        };
+        let id = CaseId {
+            origin: envelope.origin.clone(),
+            number,
+        };
+        let is_settled = self.knows_case(&id, staged) && !self.cases.requested.contains_key(&id);
+        let Some(index) = self.cases().filter(|_| is_settled) else {
+            return Reservation::Undecided;
+        };
+        let is_import = *kind == ReplayKind::Import;
+        let is_free = if is_import {
+            !index.has_record(&id, envelope.origin_timestamp)
+        } else {
+            index.case(&id).is_none_or(|case| {
+                // Another operator may have claimed it since the replay was planned.
+                let is_claimed = case
+                    .owner(now)
+                    .zip(operator)
+                    .is_some_and(|(owner, operator)| owner != operator);
+                case.state_at(now).awaits_person() && !is_claimed
+            })
+        };
+        match self.cases.replaying.get(&id) {
+            // Whether the other one is the same record shows once it is committed.
+            Some(_) if is_import => Reservation::Undecided,
+            None if is_free => {
+                self.cases.replaying.insert(id, offset);
+                Reservation::Granted
+            }
+            Some(_) | None => Reservation::Denied,
+        }
+    }
+
+    /// Whether the last change of a case is known. Clients may read what the open transaction
+    /// writes before its result arrives here.
+    pub(crate) fn knows_case(&self, id: &CaseId, staged: Option<&StagedCases>) -> bool {
+        self.cases.index.is_some() && !staged.is_some_and(|staged| staged.contains(id))
+    }
+
+    /// Changes a case for the request at offset `request`, if the operator has `seen` its last
+    /// version.
+    pub(crate) fn change_case(
+        &mut self,
+        request: Offset,
+        head: &Head,
+        (id, seen, opened): (&CaseId, u32, Timestamp),
+        change: &Change,
+        cx: &Context<'_>,
+    ) -> Result<Step, String> {
+        let (cases, now) = (&mut self.cases, cx.now.wall);
+        if cases.replaying.contains_key(id) {
+            return Err(format!("case `{id}` is being replayed"));
+        }
+        let requested = cases.requested.get(id).map(|(case, _)| case.clone());
+        let case = requested
+            .or_else(|| cases.index.as_ref()?.case(id))
+            .unwrap_or(Case::open(opened, opened));
+        if case.version != seen {
+            let (version, is) = (case.version, case.in_words(now));
+            return Err(format!(
+                "case `{id}` has changed: its claim-version is `{version}`, not `{seen}`, and it \
+                 is {is}"
+            ));
+        }
+        let by = head.by.as_deref().unwrap_or_default();
+        let case = change
+            .of(&case, by, cx.policy.deadline, now)
+            .map_err(|why| format!("case `{id}` {why}"))?;
+        cases.requested.insert(id.clone(), (case.clone(), request));
+        let note = if let Change::Close(_, note) = change {
+            Some(note.clone())
+        } else {
+            None
+        };
+        let info = CaseChangeInfo {
+            what: change.word().to_owned(),
+            by: head.by.clone(),
+            ticket: head.ticket.clone(),
+            note,
+        };
+        Ok(Step::new(id.clone(), case, &info))
+    }
+}

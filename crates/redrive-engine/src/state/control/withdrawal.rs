@@ -1,0 +1,95 @@
+//! The retries that operators have withdrawn from the tiers of a task.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use redrive_core::headers;
+use redrive_core::position::{Lane, Offset, Origin};
+use redrive_core::record::Record;
+
+use super::Control;
+use crate::lane::LaneState;
+use crate::prefix::LaneOffset;
+
+#[derive(Debug, Default)]
+pub(crate) struct Withdrawals {
+    /// The records that their tiers skip.
+    pub(crate) committed: BTreeMap<LaneOffset, Origin>,
+    /// The records whose requests are not committed, each with the offset of its request.
+    pub(crate) requested: BTreeMap<LaneOffset, (Origin, Offset)>,
+    /// Records were withdrawn from a tier that this worker does not read. A later owner that reads
+    /// it must learn of them.
+    pub(crate) has_unread_tier: bool,
+    /// The record that the runtime is reading for the request at the head of the control lane.
+    pub(crate) lookup: Option<LaneOffset>,
+    /// The unused results of the last lookup. `None` if the tier has no record at that offset.
+    pub(crate) found: BTreeMap<LaneOffset, Option<Record>>,
+}
+
+#[derive(PartialEq, Eq)]
+pub(crate) enum WithdrawalState {
+    Uncommitted,
+    Committed,
+}
+
+impl Withdrawals {
+    /// A transaction has committed, and `lanes` are already advanced.
+    pub(crate) fn on_committed(&mut self, lanes: &[LaneState]) {
+        if let Some(control) = lanes.get(Lane::Control.index()) {
+            let answered = self
+                .requested
+                .extract_if(.., |_, (_, request)| *request < control.committed);
+            self.committed
+                .extend(answered.map(|(at, (origin, _))| (at, origin)));
+            if control.window.is_empty() && control.buffered().is_empty() {
+                self.lookup = None;
+                self.found.clear();
+            }
+        }
+        for (index, state) in lanes.iter().enumerate() {
+            let passed = before(Lane::at(index), state.committed);
+            self.committed
+                .extract_if(passed, |_, _| true)
+                .for_each(drop);
+        }
+    }
+}
+
+impl Control {
+    /// `None` if this record of a lane was not withdrawn.
+    pub(crate) fn withdrawal(&self, lane: Lane, record: &Record) -> Option<WithdrawalState> {
+        let (withdrawals, at) = (&self.withdrawals, (lane, record.offset));
+        let (origin, state) = match withdrawals.committed.get(&at) {
+            Some(origin) => (origin, WithdrawalState::Committed),
+            None => (
+                &withdrawals.requested.get(&at)?.0,
+                WithdrawalState::Uncommitted,
+            ),
+        };
+        // A recreated tier has another record at that offset.
+        (headers::read_held(record).ok()?.origin == *origin).then_some(state)
+    }
+
+    /// The offsets of a lane, starting at `from`, whose withdrawals are committed.
+    pub(crate) fn withdrawn_from(&self, lane: Lane, from: Offset) -> impl Iterator<Item = Offset> {
+        let range = (lane, from)..(lane, Offset(i64::MAX));
+        self.withdrawals
+            .committed
+            .range(range)
+            .map(|((_, offset), _)| *offset)
+    }
+
+    pub(crate) fn has_withdrawals(&self) -> bool {
+        !self.withdrawals.committed.is_empty()
+            || self.has_uncommitted_withdrawal()
+            || self.withdrawals.has_unread_tier
+    }
+
+    pub(crate) fn has_uncommitted_withdrawal(&self) -> bool {
+        !self.withdrawals.requested.is_empty()
+    }
+}
+
+pub(crate) const fn before(lane: Lane, end: Offset) -> Range<LaneOffset> {
+    (lane, Offset(i64::MIN))..(lane, end)
+}

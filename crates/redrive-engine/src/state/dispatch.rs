@@ -1,0 +1,138 @@
+//! A task's calls that are queued or in flight, and its crash recovery data.
+
+use std::collections::VecDeque;
+
+use redrive_core::envelope::DeliveryId;
+use redrive_core::limits::{ByShare, Share};
+use redrive_core::position::{Lane, Offset};
+use redrive_core::recovery::{Claim, CrashEvidence, CrashSuspicion, RecoveryInfo, RecoveryState};
+use redrive_core::time::Monotonic;
+
+use crate::call::DestinationId;
+
+/// The dispatcher's state in one task.
+#[derive(Debug, Default)]
+pub(crate) struct DispatchState {
+    /// Records whose calls are in flight, by destination.
+    pub(crate) in_flight: Vec<usize>,
+    pub(crate) queued: CallQueues,
+    /// Records that cannot take their tenant's turn: the task makes no calls, or the tenant is paused
+    /// and they cannot leave memory.
+    pub(crate) suspended: Vec<DeliveryId>,
+    pub(crate) lookahead: Lookahead,
+    pub(crate) recovery: RecoveryState,
+}
+
+impl DispatchState {
+    pub(crate) fn in_flight(&self) -> usize {
+        self.in_flight.iter().sum()
+    }
+
+    /// Whether a lane admits records although others already wait for a call.
+    pub(crate) fn looks_ahead(&self, lane: Lane) -> bool {
+        match self.lookahead {
+            Lookahead::None => false,
+            Lookahead::Source => lane == Lane::Source,
+            Lookahead::All => true,
+        }
+    }
+
+    pub(crate) fn in_flight_to(&mut self, to: DestinationId) -> Option<&mut usize> {
+        if self.in_flight.len() <= to.0 {
+            self.in_flight.resize(to.0 + 1, 0);
+        }
+        self.in_flight.get_mut(to.0)
+    }
+
+    /// The next record for the first destination.
+    pub(crate) fn first(&self, share: Share) -> Option<DeliveryId> {
+        self.queued
+            .of(DestinationId::default(), share)
+            .front()
+            .copied()
+    }
+
+    /// Whether the task handles one record at a time, to find the one that crashes the process.
+    pub(crate) fn is_isolated(&self) -> bool {
+        self.recovery.standing == CrashSuspicion::OnTrial
+    }
+
+    /// How many of the first unfinished records of each lane an earlier owner may have executed.
+    pub(crate) const fn inherited_doubt(&self) -> usize {
+        self.recovery.inherited.doubt
+    }
+
+    /// Whether the held or deferred record with this source offset may have been executed.
+    pub(crate) fn is_held_in_doubt(&self, origin: Offset) -> bool {
+        self.recovery
+            .inherited
+            .doubt_held
+            .is_some_and(|end| origin < end)
+    }
+
+    pub(crate) fn mark_held_in_doubt(&mut self, origin: Offset) {
+        let end = &mut self.recovery.inherited.doubt_held;
+        *end = (*end).max(Some(origin.next()));
+    }
+
+    /// Whether the next commit makes the in-flight marker effective.
+    pub(crate) fn wants_claim(&self) -> bool {
+        self.recovery.claim == Claim::Wanted
+    }
+
+    /// A transaction with this recovery data has begun.
+    pub(crate) fn on_commit_begun(&mut self, info: RecoveryInfo) {
+        self.recovery.covered = self.recovery.covered.min(info.doubt);
+    }
+
+    /// A transaction that began at `began_at` has committed this recovery data.
+    pub(crate) const fn on_committed(&mut self, info: RecoveryInfo, began_at: Monotonic) {
+        self.recovery.committed = info;
+        self.recovery.covered = info.doubt;
+        self.recovery.confirmed = began_at;
+    }
+
+    pub(crate) const fn confirm_claim(&mut self) {
+        self.recovery.claim = Claim::Made;
+    }
+
+    /// The process has survived a call for this record.
+    pub(crate) fn clear_evidence(&mut self, origin: Offset) {
+        self.recovery
+            .inherited
+            .charge
+            .take_if(|evidence| *evidence == CrashEvidence::Accused(origin));
+    }
+}
+
+/// The lanes that admit records although others already wait for a call.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Lookahead {
+    #[default]
+    None,
+    /// The breaker is open, and needs probes from beyond the records that may have opened it.
+    Source,
+    /// A destination has nothing to do, and its records may be behind those of another.
+    All,
+}
+
+/// One queue for each destination and share.
+#[derive(Debug, Default)]
+pub(crate) struct CallQueues(pub(crate) Vec<ByShare<VecDeque<DeliveryId>>>);
+
+impl CallQueues {
+    pub(crate) fn of(&self, destination: DestinationId, share: Share) -> &VecDeque<DeliveryId> {
+        static EMPTY: VecDeque<DeliveryId> = VecDeque::new();
+        self.0
+            .get(destination.0)
+            .map_or(&EMPTY, |queues| queues.of(share))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.iter().all(|queues| {
+            Share::ALL
+                .into_iter()
+                .all(|share| queues.of(share).is_empty())
+        })
+    }
+}

@@ -1,0 +1,34 @@
+//! The progress of a scan for expired keys.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use redrive_core::expiry::ExpiryScanResult;
+use redrive_core::guard::KeyHash;
+
+/// A few MiB of hashes. A pass during which more keys are renewed deletes no further key.
+const MAX_RENEWED: usize = 100_000;
+
+/// One pass of a [scan](redrive_core::expiry), from the request to the last tombstone.
+#[derive(Debug, Default)]
+pub(crate) struct ExpiryPass {
+    /// The candidates that are left, once the result has arrived.
+    pub(crate) result: Option<ExpiryScanResult>,
+    /// The order keys whose tombstones are in the open transaction.
+    pub(crate) tombstones: Vec<Bytes>,
+    renewed: BTreeSet<KeyHash>,
+}
+
+impl ExpiryPass {
+    /// A key was written again with the same version, so the version table does not show that it is
+    /// younger.
+    pub(crate) fn renew(&mut self, key: KeyHash) {
+        if self.renewed.len() < MAX_RENEWED {
+            self.renewed.insert(key);
+        }
+    }
+
+    pub(crate) fn may_be_renewed(&self, key: KeyHash) -> bool {
+        self.renewed.len() >= MAX_RENEWED || self.renewed.contains(&key)
+    }
+}

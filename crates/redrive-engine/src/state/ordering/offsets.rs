@@ -1,0 +1,38 @@
+//! The state of a task whose versions are source offsets.
+
+use redrive_core::envelope::Envelope;
+use redrive_core::guard::KeyHash;
+use redrive_core::position::Lane;
+use redrive_core::state::{Attempts, OffsetBase};
+
+use super::source_index::SourceIndex;
+use super::store::KeyStore;
+
+#[derive(Debug)]
+pub(crate) struct OffsetVersions {
+    pub(crate) base: OffsetBase,
+    /// Whether the state topic has that base.
+    pub(crate) is_saved: bool,
+    pub(crate) index: Option<SourceIndex>,
+}
+
+/// Whether a record comes in source order, so that no later record of its key is committed.
+pub(crate) const fn is_first_delivery(lane: Lane, envelope: &Envelope) -> bool {
+    matches!(lane, Lane::Source | Lane::Held) && envelope.life.replay.is_none()
+}
+
+/// Whether no later record of the key is known to have reached the handler.
+pub(crate) fn is_current(
+    store: &KeyStore,
+    (key, lane): (KeyHash, Lane),
+    envelope: &Envelope,
+) -> bool {
+    let attempts = store.attempts.get(key);
+    match envelope.version {
+        Some(version) if !is_first_delivery(lane, envelope) => {
+            attempts.is_some_and(|of| of.is_pending(version))
+        }
+        // A retry without a version is older than the guard, and than any floor.
+        version => version >= attempts.and_then(Attempts::floor_version),
+    }
+}

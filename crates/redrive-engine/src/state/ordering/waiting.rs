@@ -1,0 +1,43 @@
+//! The calls that wait for a commit, and the records that they wait for.
+
+use std::collections::BTreeMap;
+
+use redrive_core::envelope::DeliveryId;
+use redrive_core::guard::KeyHash;
+
+use crate::prefix::LaneOffset;
+
+#[derive(Debug, Default)]
+pub(crate) struct WaitingCalls {
+    /// Records that own their key and have passed the guard.
+    pub(crate) records: Vec<(KeyHash, DeliveryId)>,
+    /// The settled record that must be committed before the next call of its key.
+    pub(crate) predecessors: BTreeMap<KeyHash, LaneOffset>,
+    /// The uncommitted records that were evaluated again. In partition order, the commit of a
+    /// predecessor can then depend on the record that waits for it.
+    pub(crate) reordered: Vec<LaneOffset>,
+}
+
+impl WaitingCalls {
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.records.is_empty()
+    }
+
+    /// Removes the waiting record of a key.
+    pub(crate) fn take(&mut self, key: KeyHash) -> Option<DeliveryId> {
+        let index = self.records.iter().position(|(of, _)| *of == key)?;
+        Some(self.records.remove(index).1)
+    }
+
+    /// The record at this offset is committed, or is no longer settled.
+    pub(crate) fn remove_predecessor(&mut self, key: KeyHash, at: LaneOffset) {
+        if self.predecessors.get(&key) == Some(&at) {
+            self.predecessors.remove(&key);
+        }
+    }
+
+    pub(crate) fn on_unsettled(&mut self, key: KeyHash, at: LaneOffset) {
+        self.remove_predecessor(key, at);
+        self.reordered.push(at);
+    }
+}
