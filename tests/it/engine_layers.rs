@@ -16,8 +16,8 @@ const LAYERS: [&str; 9] = [
     "dispatch",
 ];
 
-/// `lib` exports types, and the others embed each component's private state.
-const EXEMPT: [&str; 3] = ["lib", "task", "delivery"];
+/// `lib` exports the types of the components.
+const EXEMPT: [&str; 1] = ["lib"];
 
 /// The code of a file or directory, without tests.
 fn code(path: &Path) -> String {

@@ -1,11 +1,10 @@
 //! What operators control in a task: its pause, its cases, withdrawn retries, and what they must
 //! acknowledge.
 
-use redrive_core::position::{CommitMark, Lane};
+use redrive_core::position::CommitMark;
 
 use crate::case_writer::StagedCases;
 use crate::context::Context;
-use crate::prefix::LaneOffset;
 use crate::task::Task;
 
 pub(crate) mod cases;
@@ -23,13 +22,6 @@ pub(crate) fn on_committed(
     staged: Option<&StagedCases>,
     cx: &mut Context<'_>,
 ) {
-    let control = &mut task.control;
-    (control.pause_is_committed, control.lost) = (mark.paused, mark.lost);
-    let state = |lane: Lane| task.lanes.get(lane.index());
-    control.withdrawals.on_committed(&task.lanes);
-    let is_uncommitted =
-        |(lane, at): LaneOffset| state(lane).is_some_and(|lane| !lane.is_committed(at));
-    control
-        .cases
-        .on_committed(is_uncommitted, staged, cx.outbox);
+    task.control
+        .on_committed(&task.lanes, mark, staged, cx.outbox);
 }

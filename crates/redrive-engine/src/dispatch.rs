@@ -229,7 +229,7 @@ impl Dispatcher {
     pub(crate) fn refresh_task(&mut self, task: &mut Task, cx: &mut Context<'_>) {
         recovery::update(task, cx);
         self.resume_suspended(task, cx);
-        if std::mem::replace(&mut task.dispatch.lookahead, self.lookahead) != self.lookahead {
+        if task.dispatch.set_lookahead(self.lookahead) {
             cx.outbox.mark_dirty(task.partition);
         }
         for to in self.destinations.ids() {
@@ -301,7 +301,7 @@ impl Dispatcher {
         self.cut_calls.remove_task(task.partition);
         for to in self.destinations.ids() {
             let destination = self.destinations.get_mut(to);
-            if let Some(lost @ 1..) = task.dispatch.in_flight.get(to.0) {
+            if let lost @ 1.. = task.dispatch.in_flight_at(to) {
                 destination.in_flight -= lost;
                 destination.breaker.record_lost_calls();
             }

@@ -18,10 +18,10 @@
 //! `assignment` adds and removes tasks, `restore` starts them, `control` applies operator requests,
 //! and `outbox` collects outputs and timers.
 //!
-//! Each component keeps its fields private. A component with per-task state has one field in
-//! `Task`, and its functions receive the `&mut Task`. A component calls only those after it in this
-//! list, and returns anything else to the engine: `assignment`, `restore`, `intake`, `commit`,
-//! `control`, `ordering`, `dispatch`.
+//! A component with per-task state has one field in `Task`, whose type is in `state`, and its
+//! functions receive the `&mut Task`. A component calls only those after it in this list, and
+//! returns anything else to the engine: `assignment`, `restore`, `intake`, `commit`, `control`,
+//! `ordering`, `dispatch`. The shared modules, such as `task` and `delivery`, import no component.
 
 mod assignment;
 mod call;

@@ -1,7 +1,7 @@
 //! A task is partition *p* of all lanes of a pipeline.
 //!
-//! The phase and the lanes are shared by all components. Each other field belongs to one component
-//! and is opaque to the rest.
+//! The phase and the lanes are shared by all components. Each other field belongs to one component,
+//! and the rest use it only through its methods.
 
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::Part;
@@ -12,7 +12,6 @@ use redrive_core::time::Monotonic;
 use crate::context::Context;
 use crate::deferral::Deferral;
 use crate::delivery::{DeliveryStage, PendingDelivery, Settled};
-use crate::dispatch::recovery;
 use crate::lane::{LaneState, LaneTopicState, ReadAhead};
 use crate::prefix::{self, LaneOffset};
 use crate::state::commit::CommitState;
@@ -175,7 +174,9 @@ impl Task {
             return false;
         };
         // Otherwise each aborted try of a transaction would make room for another window.
-        let within_doubt = recovery::most_uncommitted(self, cx.policy)
+        let within_doubt = self
+            .dispatch
+            .most_uncommitted(self.commit_order, cx.policy)
             .is_none_or(|most| state.window.len() < most);
         // A poison pill must be committed before the next one crashes the process, because the
         // commit mark names only one.
@@ -270,8 +271,10 @@ impl Task {
     /// Whether the records of a lane that wait for a call keep later ones from being admitted or
     /// committed, or soon would.
     pub(crate) fn is_held_up_by_queue(&self, lane: Lane, cx: &mut Context<'_>) -> bool {
-        let most =
-            recovery::most_uncommitted(self, cx.policy).unwrap_or(cx.options.out_of_order.queued);
+        let most = self
+            .dispatch
+            .most_uncommitted(self.commit_order, cx.policy)
+            .unwrap_or(cx.options.out_of_order.queued);
         self.commit_order == CommitOrder::Partition
             || self
                 .lane(lane)

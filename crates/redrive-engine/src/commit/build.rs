@@ -80,7 +80,7 @@ impl Committer {
             let Some(task) = tasks.get_mut(partition) else {
                 continue;
             };
-            task.commit.sequence = task.commit.sequence.next();
+            task.commit.advance_sequence();
             if matches!(purpose, Purpose::Regular) {
                 expiry::choose_tombstones(task, cx);
             }
@@ -252,7 +252,7 @@ impl Committer {
                 epoch: plan.epoch,
                 offsets: offsets.collect(),
                 mark: plan.mark,
-                topics: task.commit.topic_ids.clone(),
+                topics: task.commit.topic_ids().to_vec(),
             }
         });
         Transaction {
@@ -415,9 +415,9 @@ fn mark_after(task: &Task, counts: &[usize], cx: &Context<'_>) -> CommitMark {
         ResumeState::On
     };
     CommitMark {
-        sequence: task.commit.sequence,
+        sequence: task.commit.sequence(),
         writer: cx.writer,
-        founding: task.commit.initial_partitions,
+        founding: task.commit.initial_partitions(),
         topic: task.commit.topic_id(Lane::Source),
         paused: pause::is_paused_after(task, counts),
         withdraws: task.control.has_withdrawals(),

@@ -30,15 +30,15 @@ pub(super) struct Checkpoint {
 
 /// Whether a task has something to checkpoint, and can.
 pub(crate) fn is_needed(task: &Task) -> bool {
-    task.commit.started
+    task.commit.has_started()
         && task.can_write_state()
         && (task.order.is_clock_save_due() || !all_exact(task))
 }
 
 /// Sets the timer of a task whose checkpoints are not exact.
 pub(crate) fn schedule(task: &mut Task, cx: &mut Context<'_>) {
-    if task.commit.started && !task.commit.checkpoint_timer_set && !all_exact(task) {
-        task.commit.checkpoint_timer_set = true;
+    if task.commit.has_started() && !task.commit.has_checkpoint_timer() && !all_exact(task) {
+        task.commit.on_checkpoint_timer_set();
         let timer = Timer::Checkpoint(task.partition, task.epoch);
         cx.outbox
             .set_timer(cx.now.mono.plus(CHECKPOINT_INTERVAL), timer);
@@ -46,7 +46,7 @@ pub(crate) fn schedule(task: &mut Task, cx: &mut Context<'_>) {
 }
 
 pub(crate) fn on_timer(task: &mut Task, cx: &mut Context<'_>) {
-    task.commit.checkpoint_timer_set = false;
+    task.commit.on_checkpoint_timer_fired();
     if is_needed(task) {
         task.commit.request_checkpoint();
         cx.queue.hint(task.partition);
@@ -78,7 +78,7 @@ pub(super) fn plan(
                 Checkpointed::Unknown | Checkpointed::Exact
             )
     });
-    let is_due = probes || task.commit.checkpoint_due;
+    let is_due = probes || task.commit.is_checkpoint_due();
     if !is_due && !moves_exact_lane {
         return Vec::new();
     }
@@ -119,7 +119,7 @@ pub(super) fn write(
             offset: state.offset_after(*count),
             standing,
             at: cx.now.wall,
-            founding: task.commit.initial_partitions,
+            founding: task.commit.initial_partitions(),
             topic: cx.policy.topic(lane).clone(),
             id: task.commit.topic_id(lane),
         };
@@ -134,7 +134,9 @@ pub(super) fn write(
 }
 
 pub(super) fn on_committed(task: &mut Task, counts: &[usize], checkpoints: &[Checkpoint]) {
-    task.commit.checkpoint_due &= checkpoints.is_empty();
+    if !checkpoints.is_empty() {
+        task.commit.on_checkpoint_committed();
+    }
     for (index, (lane, count)) in task.lanes.iter_mut().zip(counts).enumerate() {
         let written = checkpoints
             .iter()

@@ -236,8 +236,7 @@ impl Committer {
                 });
             }
             let fate = Fate::from(&settled.fate);
-            task.commit.completed += u64::from(settled.fate.is_success());
-            task.commit.dead_letters += u64::from(matches!(fate, Fate::DeadLetter(_)));
+            task.commit.count_committed(&settled.fate);
             *fates
                 .counts
                 .entry((partition, settled.id.lane, fate))
@@ -279,7 +278,7 @@ fn roll_back(task: &mut Task, plan: &OpenTask, queue: &mut CommitQueue) {
     task.order.on_commit_aborted();
     if task.phase == TaskPhase::Starting || plan.accepts_repeats {
         queue.require(task.partition);
-    } else if task.commit.checkpoint_due
+    } else if task.commit.is_checkpoint_due()
         || plan.key_writes.saves_clock()
         || task.deferral.needs_commit()
         || task.has_passed_offsets()

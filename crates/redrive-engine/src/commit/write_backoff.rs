@@ -11,7 +11,7 @@ use redrive_core::time::Monotonic;
 
 use super::Purpose;
 use crate::outbox::Outbox;
-use crate::state::commit::backoff::{WriteBackoff, next_probe};
+use crate::state::commit::backoff::WriteBackoff;
 use crate::task::Task;
 use crate::tasks::Tasks;
 
@@ -62,15 +62,8 @@ impl UnwritableTasks {
     }
 
     pub(super) fn block(&mut self, task: &mut Task, part: Part, target: Target, now: Monotonic) {
-        let failures = task
-            .backoff(part)
-            .map_or(0, |backoff| backoff.failures)
-            .saturating_add(1);
-        *task.commit.backoffs.slot(part) = Some(WriteBackoff {
-            target,
-            retry_at: next_probe(failures, now),
-            failures,
-        });
+        let current = task.backoff(part);
+        task.commit.backoffs.block(part, target, current, now);
         self.0.insert(task.partition);
     }
 
@@ -85,8 +78,8 @@ impl UnwritableTasks {
         let backoffs = &mut task.commit.backoffs;
         let mut targets = Vec::new();
         for part in Part::ALL {
-            if let Some(WriteBackoff { target, .. }) =
-                backoffs.slot(part).take_if(|_| scope.includes(part))
+            if scope.includes(part)
+                && let Some(target) = backoffs.unblock(part)
             {
                 targets.push(target);
                 outbox.report(Report::Unblocked {
@@ -96,7 +89,7 @@ impl UnwritableTasks {
                 });
             }
         }
-        if backoffs.records.is_none() && backoffs.requests.is_none() {
+        if backoffs.is_empty() {
             self.remove(task.partition);
         }
         targets

@@ -7,9 +7,8 @@ use crate::ordering::gap;
 use crate::task::Task;
 
 pub(crate) fn on_loaded(task: &mut Task, index: Box<CaseIndex>, cx: &mut Context<'_>) {
-    task.control.cases.index.get_or_insert(index);
     cx.outbox.mark_dirty(task.partition);
-    if std::mem::take(&mut task.control.cases.awaited) {
+    if task.control.on_cases_loaded(index) {
         cx.queue.invalidate();
         gap::update_clock(task, cx);
     }

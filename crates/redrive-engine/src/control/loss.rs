@@ -19,16 +19,16 @@ pub(crate) fn restore(task: &mut Task, found: &Restored, deferred: u64, cx: &mut
         .as_ref()
         .zip(found.mark)
         .map_or(0, |(keys, mark)| keys.lost(mark.going));
-    let lost = &mut task.control.lost;
-    *lost = found.mark.and_then(|mark| mark.lost);
+    let mut lost = found.mark.and_then(|mark| mark.lost);
     for records in found
         .deleted
         .into_iter()
         .chain(u64::try_from(held).ok().filter(|held| *held > 0))
         .chain((deferred > 0).then_some(deferred))
     {
-        *lost = Some(Lost::after(*lost, records, cx.now.wall));
+        lost = Some(Lost::after(lost, records, cx.now.wall));
     }
+    task.control.restore_loss(lost);
     if held > 0 {
         cx.outbox.report(Report::HeldLost {
             partition: task.partition,
@@ -47,7 +47,7 @@ pub(crate) fn lost_after(task: &Task, counts: &[usize]) -> Option<Lost> {
         request::traces(task, counts)
             .any(|trace| matches!(trace, Trace::Acknowledged(seen) if lost.at <= *seen))
     };
-    let left = task.control.lost.filter(|lost| !is_acknowledged(lost));
+    let left = task.control.lost().filter(|lost| !is_acknowledged(lost));
     // Only deletions that this commit passes count. The next owner would find the others and count
     // them again.
     let lanes = task

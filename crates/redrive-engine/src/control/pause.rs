@@ -16,27 +16,32 @@ use crate::task::Task;
 
 /// Restores the pause of a task whose lanes are set up.
 pub(crate) fn restore(task: &mut Task, found: &mut Restored, cx: &mut Context<'_>) {
-    task.control.catching_up = task
+    if task
         .lane(Lane::Control)
-        .is_some_and(|lane| !lane.has_caught_up(0));
+        .is_some_and(|lane| !lane.has_caught_up(0))
+    {
+        task.control.start_catch_up();
+    }
     // A pause survives the loss of either the state topic or the group's offsets.
     let in_mark = found
         .mark
         .filter(|mark| mark.paused)
         .map(|_| Pause::default());
     let pause = found.pause.take().or(in_mark);
-    task.control.pause_is_committed = pause.is_some();
+    if pause.is_some() {
+        task.control.mark_pause_committed();
+    }
     set(task, pause, cx);
 }
 
 /// Lets a task admit records once it has read the requests from before its assignment.
 pub(crate) fn finish_catch_up(task: &mut Task, cx: &mut Context<'_>) {
-    if task.control.catching_up
+    if task.control.is_catching_up()
         && task
             .lane(Lane::Control)
             .is_some_and(|lane| lane.has_caught_up(lane.window.all_ready()))
     {
-        task.control.catching_up = false;
+        task.control.finish_catch_up();
         gap::update_clock(task, cx);
     }
 }
@@ -44,7 +49,7 @@ pub(crate) fn finish_catch_up(task: &mut Task, cx: &mut Context<'_>) {
 /// Whether the state topic has a pause after a transaction that takes `counts` records of the
 /// lanes.
 pub(crate) fn is_paused_after(task: &Task, counts: &[usize]) -> bool {
-    request::traces(task, counts).fold(task.control.pause_is_committed, |paused, trace| {
+    request::traces(task, counts).fold(task.control.is_pause_committed(), |paused, trace| {
         if let Trace::Pause(pause) = trace {
             pause.is_some()
         } else {
@@ -54,10 +59,10 @@ pub(crate) fn is_paused_after(task: &Task, counts: &[usize]) -> bool {
 }
 
 pub(super) fn set(task: &mut Task, pause: Option<Pause>, cx: &mut Context<'_>) {
-    if task.control.pause == pause {
+    if !task.control.set_pause(pause.as_ref()) {
         return;
     }
-    task.control.pause.clone_from(&pause);
+
     cx.outbox.report(Report::Pause {
         partition: task.partition,
         pause,

@@ -166,7 +166,7 @@ fn apply(
             (format!("task `{partition}` is resumed"), Trace::Pause(None))
         }
         Command::AcknowledgeLoss(seen) => (
-            loss::acknowledge(task.control.lost, *seen)?,
+            loss::acknowledge(task.control.lost(), *seen)?,
             Trace::Acknowledged(*seen),
         ),
         Command::AcceptRepeats(ranges) => {

@@ -73,7 +73,7 @@ impl Dispatcher {
         };
         if std::mem::replace(&mut self.lookahead, lookahead) != lookahead {
             for task in tasks.iter_mut() {
-                task.dispatch.lookahead = lookahead;
+                task.dispatch.set_lookahead(lookahead);
                 if lookahead != Lookahead::None && !task.dispatch.queued.is_empty() {
                     cx.outbox.mark_dirty(task.partition);
                 }

@@ -1,7 +1,7 @@
 //! The records of a task that own their key and wait for a call.
 
 use redrive_core::envelope::DeliveryId;
-use redrive_core::limits::{ByShare, Share};
+use redrive_core::limits::Share;
 use redrive_core::position::{Lane, Partition};
 
 use crate::call::DestinationId;
@@ -47,9 +47,10 @@ pub(super) fn push(
         return None;
     }
     task.lane_mut(id.lane)?.queued_calls += 1;
-    let queues = &mut task.dispatch.queued.0;
-    queues.resize_with(queues.len().max(destination.0 + 1), ByShare::default);
-    let queue = queues.get_mut(destination.0)?.of_mut(share_of(id.lane));
+    let queue = task
+        .dispatch
+        .queued
+        .of_mut(destination, share_of(id.lane))?;
     match end {
         End::Front => queue.push_front(id),
         End::Back => queue.push_back(id),
@@ -58,8 +59,10 @@ pub(super) fn push(
 }
 
 pub(super) fn remove(task: &mut Task, at: QueuePosition) -> Option<DeliveryId> {
-    let queues = task.dispatch.queued.0.get_mut(at.destination.0)?;
-    let id = queues.of_mut(at.share).remove(at.index)?;
+    let id = task
+        .dispatch
+        .queued
+        .remove(at.destination, at.share, at.index)?;
     task.lane_mut(id.lane)?.queued_calls -= 1;
     Some(id)
 }

@@ -15,15 +15,13 @@ use redrive_core::time::Monotonic;
 
 use crate::context::Context;
 use crate::lane::LaneState;
+use crate::state::dispatch::CRASH_LOOP;
 use crate::task::Task;
 use crate::window::WindowEntry;
 
 /// How long a process must outlive a task's first progress to reset the count of starts. The poison
 /// pill can be anywhere in what the previous owner left uncommitted, which is a few transactions.
 const RESET_AFTER: Duration = Duration::from_secs(10);
-
-/// From this count of starts on, a task is taken to be in a crash loop.
-const CRASH_LOOP: u32 = 2;
 
 /// Whether the commit mark must be committed even if nothing else is.
 pub(crate) fn needs_commit(task: &Task, cx: &Context<'_>) -> bool {
@@ -89,20 +87,6 @@ pub(crate) fn info_after(task: &Task, counts: &[usize], cx: &Context<'_>) -> Rec
         info.doubt = info.doubt.max(reach.unwrap_or(most));
     }
     info
-}
-
-/// The most uncommitted records that a lane may have. With `verify`, the next owner must take all
-/// of them to be in doubt. In a crash loop, its isolation must cover all of them.
-pub(crate) fn most_uncommitted(task: &Task, policy: &Policy) -> Option<usize> {
-    let state = &task.dispatch.recovery;
-    if state.standing == CrashSuspicion::Unproven && state.inherited.starts >= CRASH_LOOP {
-        return Some(policy.flow.window);
-    }
-    let covered = match task.commit_order {
-        CommitOrder::Partition => 0,
-        CommitOrder::Key => state.covered,
-    };
-    Some(policy.most_in_doubt()?.max(covered))
 }
 
 pub(super) fn restore(task: &mut Task, found: &Restored, cx: &mut Context<'_>) {

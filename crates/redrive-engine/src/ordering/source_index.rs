@@ -33,7 +33,7 @@ pub(super) fn rank(
     envelope: &Envelope,
     cx: &mut Context<'_>,
 ) -> Option<SourceRank> {
-    let (offset, end, hasher) = (envelope.origin.offset, read_end(task)?, task.order.hasher);
+    let (offset, end, hasher) = (envelope.origin.offset, read_end(task)?, task.order.hasher());
     match slot(task)? {
         Some(index) if !index.unscanned.is_empty() => None,
         Some(index) if index.section.contains(&offset) => {
@@ -103,7 +103,7 @@ fn request_scan(task: &Task, offsets: Range<Offset>, cx: &mut Context<'_>) {
         partition: task.partition,
         epoch: task.epoch,
         offsets: first_section(offsets),
-        hasher: task.order.hasher,
+        hasher: task.order.hasher(),
         last: BTreeMap::new(),
         is_truncated: false,
     })));

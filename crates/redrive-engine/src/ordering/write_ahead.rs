@@ -69,7 +69,7 @@ pub(super) fn on_settled(task: &mut Task, settled: &Settled, reach: Reach, order
         Disposition::Hold { .. } | Disposition::Drop(_) | Disposition::Answered(_) => return,
     };
     if let Some(key) = settled.key.filter(|_| is_predecessor && store.mode.holds()) {
-        store.waiting.predecessors.insert(key, (lane, offset));
+        store.waiting.set_predecessor(key, (lane, offset));
     }
     let name = || order.key_of(&settled.envelope).filter(|_| is_outstanding);
     let Some(key) = settled.key.or_else(|| Some(store.applied.hash(name()?))) else {
@@ -130,7 +130,7 @@ pub(super) fn on_refused(
         .get(&key)
         .filter(|_| store.mode.holds() && effect.is_none())
     {
-        store.waiting.predecessors.insert(key, last.at);
+        store.waiting.set_predecessor(key, last.at);
     }
     let Some(record) = unapplied(store, (key, lane), envelope, order) else {
         return;
@@ -181,11 +181,11 @@ pub(super) fn dispatch(
             let can_await =
                 |at: &LaneOffset| store.waiting.reordered.is_empty() || task.is_committable(*at);
             store.attempts.awaits_commit(key)
-                || store.waiting.predecessors.get(&key).is_some_and(can_await)
+                || store.waiting.predecessor(key).is_some_and(can_await)
         });
     match task.order.store.as_deref_mut() {
         Some(store) if must_wait => {
-            store.waiting.records.push((key, id));
+            store.waiting.push(key, id);
             cx.queue.hint(task.partition);
         }
         Some(_) | None => dispatcher.dispatch(task, id, cx),
@@ -197,7 +197,7 @@ pub(crate) fn resume(task: &mut Task, dispatcher: &mut Dispatcher, cx: &mut Cont
     let Some(store) = task.order.store.as_deref_mut() else {
         return;
     };
-    for (key, id) in std::mem::take(&mut store.waiting.records) {
+    for (key, id) in store.waiting.take_all() {
         dispatch(task, key, id, dispatcher, cx);
     }
 }

@@ -7,6 +7,7 @@ use redrive_core::finished::FinishedOffsets;
 use redrive_core::position::{InitialPartitionCount, Lane, Sequence, TopicId};
 
 use self::backoff::{Backoffs, WriteBackoff};
+use crate::delivery::Disposition;
 
 pub(crate) mod backoff;
 
@@ -14,21 +15,21 @@ pub(crate) mod backoff;
 #[derive(Debug, Default)]
 pub(crate) struct CommitState {
     /// The highest sequence number that a transaction of this task has used.
-    pub(crate) sequence: Sequence,
-    pub(crate) initial_partitions: InitialPartitionCount,
+    sequence: Sequence,
+    initial_partitions: InitialPartitionCount,
     /// The topic id of each lane, by [`Lane::index`], if the broker reported one.
-    pub(crate) topic_ids: Vec<Option<TopicId>>,
+    topic_ids: Vec<Option<TopicId>>,
     /// The start of the task is committed, so there are positions to checkpoint.
-    pub(crate) started: bool,
+    started: bool,
     /// The next transaction writes a checkpoint.
-    pub(crate) checkpoint_due: bool,
-    pub(crate) checkpoint_timer_set: bool,
+    checkpoint_due: bool,
+    checkpoint_timer_set: bool,
     pub(crate) finished_entries: StoredEntries,
     pub(crate) backoffs: Backoffs,
     /// Successes that this owner has committed.
-    pub(crate) completed: u64,
+    completed: u64,
     /// Dead letters that this owner has committed.
-    pub(crate) dead_letters: u64,
+    dead_letters: u64,
 }
 
 impl CommitState {
@@ -74,6 +75,47 @@ impl CommitState {
 
     pub(crate) fn topic_id(&self, lane: Lane) -> Option<TopicId> {
         self.topic_ids.get(lane.index()).copied().flatten()
+    }
+
+    pub(crate) fn topic_ids(&self) -> &[Option<TopicId>] {
+        &self.topic_ids
+    }
+
+    pub(crate) const fn initial_partitions(&self) -> InitialPartitionCount {
+        self.initial_partitions
+    }
+
+    pub(crate) const fn sequence(&self) -> Sequence {
+        self.sequence
+    }
+
+    pub(crate) fn advance_sequence(&mut self) {
+        self.sequence = self.sequence.next();
+    }
+
+    pub(crate) fn count_committed(&mut self, fate: &Disposition) {
+        self.completed += u64::from(fate.is_success());
+        self.dead_letters += u64::from(matches!(fate, Disposition::DeadLetter(_)));
+    }
+
+    pub(crate) const fn is_checkpoint_due(&self) -> bool {
+        self.checkpoint_due
+    }
+
+    pub(crate) const fn on_checkpoint_committed(&mut self) {
+        self.checkpoint_due = false;
+    }
+
+    pub(crate) const fn has_checkpoint_timer(&self) -> bool {
+        self.checkpoint_timer_set
+    }
+
+    pub(crate) const fn on_checkpoint_timer_set(&mut self) {
+        self.checkpoint_timer_set = true;
+    }
+
+    pub(crate) const fn on_checkpoint_timer_fired(&mut self) {
+        self.checkpoint_timer_set = false;
     }
 }
 

@@ -1,11 +1,15 @@
 //! What operators have requested of a task: its pause, its cases and its withdrawn retries.
 
 use redrive_core::loss::Lost;
-use redrive_core::position::OffsetRange;
+use redrive_core::position::{CommitMark, OffsetRange};
 use redrive_core::state::Pause;
 
 use self::cases::CaseState;
 use self::withdrawal::Withdrawals;
+use crate::case_writer::StagedCases;
+use crate::lane::LaneState;
+use crate::outbox::Outbox;
+use crate::prefix::LaneOffset;
 
 pub(crate) mod cases;
 pub(crate) mod withdrawal;
@@ -14,15 +18,15 @@ pub(crate) mod withdrawal;
 #[derive(Debug, Default)]
 pub(crate) struct Control {
     /// The pause according to the requests that were read.
-    pub(crate) pause: Option<Pause>,
+    pause: Option<Pause>,
     /// Whether the task is paused according to the requests that are committed.
-    pub(crate) pause_is_committed: bool,
+    pause_is_committed: bool,
     /// Requests from before the assignment are still to be read, and one may be a pause.
-    pub(crate) catching_up: bool,
+    catching_up: bool,
     pub(crate) stale: Option<Staleness>,
     /// What the task has lost, until an acknowledgement is committed.
-    pub(crate) lost: Option<Lost>,
-    pub(crate) cases: CaseState,
+    lost: Option<Lost>,
+    cases: CaseState,
     pub(crate) withdrawals: Withdrawals,
 }
 
@@ -40,7 +44,6 @@ impl Control {
         self.stale.is_none() && self.pause.is_none() && !self.catching_up
     }
 
-    #[cfg(test)]
     pub(crate) const fn lost(&self) -> Option<Lost> {
         self.lost
     }
@@ -51,6 +54,55 @@ impl Control {
 
     pub(crate) const fn awaits_acceptance(&self) -> bool {
         matches!(self.stale, Some(Staleness::Unaccepted(_)))
+    }
+
+    /// Returns whether the pause has changed.
+    pub(crate) fn set_pause(&mut self, pause: Option<&Pause>) -> bool {
+        let has_changed = self.pause.as_ref() != pause;
+        if has_changed {
+            self.pause = pause.cloned();
+        }
+        has_changed
+    }
+
+    pub(crate) const fn is_pause_committed(&self) -> bool {
+        self.pause_is_committed
+    }
+
+    /// An earlier owner has committed a pause.
+    pub(crate) const fn mark_pause_committed(&mut self) {
+        self.pause_is_committed = true;
+    }
+
+    pub(crate) const fn start_catch_up(&mut self) {
+        self.catching_up = true;
+    }
+
+    pub(crate) const fn finish_catch_up(&mut self) {
+        self.catching_up = false;
+    }
+
+    pub(crate) const fn restore_loss(&mut self, lost: Option<Lost>) {
+        self.lost = lost;
+    }
+
+    /// A transaction of the task has committed this mark and these case changes. `lanes` are already
+    /// advanced.
+    pub(crate) fn on_committed(
+        &mut self,
+        lanes: &[LaneState],
+        mark: &CommitMark,
+        staged: Option<&StagedCases>,
+        outbox: &mut Outbox,
+    ) {
+        (self.pause_is_committed, self.lost) = (mark.paused, mark.lost);
+        self.withdrawals.on_committed(lanes);
+        let is_uncommitted = |(lane, at): LaneOffset| {
+            lanes
+                .get(lane.index())
+                .is_some_and(|lane| !lane.is_committed(at))
+        };
+        self.cases.on_committed(is_uncommitted, staged, outbox);
     }
 }
 

@@ -4,22 +4,27 @@ use std::collections::VecDeque;
 
 use redrive_core::envelope::DeliveryId;
 use redrive_core::limits::{ByShare, Share};
+use redrive_core::options::CommitOrder;
+use redrive_core::policy::Policy;
 use redrive_core::position::{Lane, Offset};
 use redrive_core::recovery::{Claim, CrashEvidence, CrashSuspicion, RecoveryInfo, RecoveryState};
 use redrive_core::time::Monotonic;
 
 use crate::call::DestinationId;
 
+/// From this count of starts on, a task is taken to be in a crash loop.
+pub(crate) const CRASH_LOOP: u32 = 2;
+
 /// The dispatcher's state in one task.
 #[derive(Debug, Default)]
 pub(crate) struct DispatchState {
     /// Records whose calls are in flight, by destination.
-    pub(crate) in_flight: Vec<usize>,
+    in_flight: Vec<usize>,
     pub(crate) queued: CallQueues,
     /// Records that cannot take their tenant's turn: the task makes no calls, or the tenant is paused
     /// and they cannot leave memory.
     pub(crate) suspended: Vec<DeliveryId>,
-    pub(crate) lookahead: Lookahead,
+    lookahead: Lookahead,
     pub(crate) recovery: RecoveryState,
 }
 
@@ -103,6 +108,30 @@ impl DispatchState {
             .charge
             .take_if(|evidence| *evidence == CrashEvidence::Accused(origin));
     }
+
+    /// The most uncommitted records that a lane may have. With `verify`, the next owner must take all
+    /// of them to be in doubt. In a crash loop, its isolation must cover all of them.
+    pub(crate) fn most_uncommitted(&self, order: CommitOrder, policy: &Policy) -> Option<usize> {
+        let state = &self.recovery;
+        if state.standing == CrashSuspicion::Unproven && state.inherited.starts >= CRASH_LOOP {
+            return Some(policy.flow.window);
+        }
+        let covered = match order {
+            CommitOrder::Partition => 0,
+            CommitOrder::Key => state.covered,
+        };
+        Some(policy.most_in_doubt()?.max(covered))
+    }
+
+    /// Records whose calls to one destination are in flight.
+    pub(crate) fn in_flight_at(&self, to: DestinationId) -> usize {
+        self.in_flight.get(to.0).copied().unwrap_or(0)
+    }
+
+    /// Returns whether it has changed.
+    pub(crate) fn set_lookahead(&mut self, lookahead: Lookahead) -> bool {
+        std::mem::replace(&mut self.lookahead, lookahead) != lookahead
+    }
 }
 
 /// The lanes that admit records although others already wait for a call.
@@ -118,7 +147,7 @@ pub(crate) enum Lookahead {
 
 /// One queue for each destination and share.
 #[derive(Debug, Default)]
-pub(crate) struct CallQueues(pub(crate) Vec<ByShare<VecDeque<DeliveryId>>>);
+pub(crate) struct CallQueues(Vec<ByShare<VecDeque<DeliveryId>>>);
 
 impl CallQueues {
     pub(crate) fn of(&self, destination: DestinationId, share: Share) -> &VecDeque<DeliveryId> {
@@ -134,5 +163,25 @@ impl CallQueues {
                 .into_iter()
                 .all(|share| queues.of(share).is_empty())
         })
+    }
+
+    pub(crate) fn of_mut(
+        &mut self,
+        destination: DestinationId,
+        share: Share,
+    ) -> Option<&mut VecDeque<DeliveryId>> {
+        if self.0.len() <= destination.0 {
+            self.0.resize_with(destination.0 + 1, ByShare::default);
+        }
+        Some(self.0.get_mut(destination.0)?.of_mut(share))
+    }
+
+    pub(crate) fn remove(
+        &mut self,
+        destination: DestinationId,
+        share: Share,
+        index: usize,
+    ) -> Option<DeliveryId> {
+        self.0.get_mut(destination.0)?.of_mut(share).remove(index)
     }
 }

@@ -31,7 +31,7 @@ pub(crate) mod waiting;
 pub(crate) struct KeyOrder {
     /// The keys that have an owner, each with the records that queue behind it.
     pub(crate) owned: HashMap<KeyHash, VecDeque<LaneOffset>, FixedState>,
-    pub(crate) hasher: KeyHasher,
+    hasher: KeyHasher,
     seed: u64,
     /// `None` if the pipeline keeps no state for its keys.
     pub(crate) store: Option<Box<KeyStore>>,
@@ -187,5 +187,9 @@ impl KeyOrder {
         self.store
             .as_ref()
             .map_or(0, |store| store.held.stored_after(taken))
+    }
+
+    pub(crate) const fn hasher(&self) -> KeyHasher {
+        self.hasher
     }
 }

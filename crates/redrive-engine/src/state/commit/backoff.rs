@@ -15,7 +15,7 @@ const MAX_PROBE_INTERVAL: Duration = Duration::from_secs(30);
 pub(crate) struct WriteBackoff {
     pub(crate) target: Target,
     pub(crate) retry_at: Monotonic,
-    pub(crate) failures: u32,
+    failures: u32,
 }
 
 impl WriteBackoff {
@@ -32,8 +32,8 @@ impl WriteBackoff {
 /// The backoffs of one task.
 #[derive(Debug, Default)]
 pub(crate) struct Backoffs {
-    pub(crate) records: Option<WriteBackoff>,
-    pub(crate) requests: Option<WriteBackoff>,
+    records: Option<WriteBackoff>,
+    requests: Option<WriteBackoff>,
 }
 
 impl Backoffs {
@@ -74,7 +74,34 @@ impl Backoffs {
         }
     }
 
-    pub(crate) const fn slot(&mut self, part: Part) -> &mut Option<WriteBackoff> {
+    /// Blocks a part after another failure. `current` is the backoff that applies to it so far.
+    pub(crate) fn block(
+        &mut self,
+        part: Part,
+        target: Target,
+        current: Option<WriteBackoff>,
+        now: Monotonic,
+    ) {
+        let failures = current
+            .map_or(0, |backoff| backoff.failures)
+            .saturating_add(1);
+        *self.slot(part) = Some(WriteBackoff {
+            target,
+            retry_at: next_probe(failures, now),
+            failures,
+        });
+    }
+
+    /// Returns the target that has blocked the part.
+    pub(crate) fn unblock(&mut self, part: Part) -> Option<Target> {
+        Some(self.slot(part).take()?.target)
+    }
+
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.records.is_none() && self.requests.is_none()
+    }
+
+    const fn slot(&mut self, part: Part) -> &mut Option<WriteBackoff> {
         match part {
             Part::Records => &mut self.records,
             Part::Requests => &mut self.requests,
@@ -90,7 +117,7 @@ pub(crate) fn exponential(first: Duration, failures: u32, max: Duration) -> Dura
     first.checked_mul(factor).unwrap_or(max).min(max)
 }
 
-pub(crate) fn next_probe(failures: u32, now: Monotonic) -> Monotonic {
+fn next_probe(failures: u32, now: Monotonic) -> Monotonic {
     now.plus(exponential(FIRST_PROBE, failures, MAX_PROBE_INTERVAL))
 }
 

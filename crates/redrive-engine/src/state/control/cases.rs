@@ -25,12 +25,12 @@ use crate::outbox::Outbox;
 use crate::prefix::LaneOffset;
 
 #[derive(Debug, Default)]
-pub(crate) struct CaseState {
+pub(super) struct CaseState {
     /// The committed cases; `None` while they are being loaded.
-    pub(crate) index: Option<Box<CaseIndex>>,
+    index: Option<Box<CaseIndex>>,
     /// A settled record changes a case before the cases are loaded. The task's records wait, as if
     /// they were blocked.
-    pub(crate) awaited: bool,
+    awaited: bool,
     /// Cases as uncommitted requests have left them, with the offset of the last request.
     requested: BTreeMap<CaseId, (Case, Offset)>,
     /// Cases whose replay is in the window of the replay lane, with its offset.
@@ -47,7 +47,7 @@ pub(crate) enum Reservation {
 
 impl CaseState {
     /// Ends the reservations that are committed, and applies the changes of the transaction.
-    pub(crate) fn on_committed(
+    pub(super) fn on_committed(
         &mut self,
         is_uncommitted: impl Fn(LaneOffset) -> bool,
         staged: Option<&StagedCases>,
@@ -179,5 +179,11 @@ impl Control {
             note,
         };
         Ok(Step::new(id.clone(), case, &info))
+    }
+
+    /// Returns whether the task's records have waited for the cases.
+    pub(crate) fn on_cases_loaded(&mut self, index: Box<CaseIndex>) -> bool {
+        self.cases.index.get_or_insert(index);
+        std::mem::take(&mut self.cases.awaited)
     }
 }

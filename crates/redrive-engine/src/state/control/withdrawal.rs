@@ -34,7 +34,7 @@ pub(crate) enum WithdrawalState {
 
 impl Withdrawals {
     /// A transaction has committed, and `lanes` are already advanced.
-    pub(crate) fn on_committed(&mut self, lanes: &[LaneState]) {
+    pub(super) fn on_committed(&mut self, lanes: &[LaneState]) {
         if let Some(control) = lanes.get(Lane::Control.index()) {
             let answered = self
                 .requested

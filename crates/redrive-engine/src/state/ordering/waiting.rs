@@ -10,9 +10,9 @@ use crate::prefix::LaneOffset;
 #[derive(Debug, Default)]
 pub(crate) struct WaitingCalls {
     /// Records that own their key and have passed the guard.
-    pub(crate) records: Vec<(KeyHash, DeliveryId)>,
+    records: Vec<(KeyHash, DeliveryId)>,
     /// The settled record that must be committed before the next call of its key.
-    pub(crate) predecessors: BTreeMap<KeyHash, LaneOffset>,
+    predecessors: BTreeMap<KeyHash, LaneOffset>,
     /// The uncommitted records that were evaluated again. In partition order, the commit of a
     /// predecessor can then depend on the record that waits for it.
     pub(crate) reordered: Vec<LaneOffset>,
@@ -39,5 +39,21 @@ impl WaitingCalls {
     pub(crate) fn on_unsettled(&mut self, key: KeyHash, at: LaneOffset) {
         self.remove_predecessor(key, at);
         self.reordered.push(at);
+    }
+
+    pub(crate) fn push(&mut self, key: KeyHash, id: DeliveryId) {
+        self.records.push((key, id));
+    }
+
+    pub(crate) fn take_all(&mut self) -> Vec<(KeyHash, DeliveryId)> {
+        std::mem::take(&mut self.records)
+    }
+
+    pub(crate) fn predecessor(&self, key: KeyHash) -> Option<&LaneOffset> {
+        self.predecessors.get(&key)
+    }
+
+    pub(crate) fn set_predecessor(&mut self, key: KeyHash, at: LaneOffset) {
+        self.predecessors.insert(key, at);
     }
 }
