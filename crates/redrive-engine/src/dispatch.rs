@@ -5,51 +5,52 @@
 //! backlog stays in Kafka, holds no key that a record of another share needs, and leaves nothing
 //! half done when the worker stops. [`Lookahead`] describes the exceptions.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use redrive_core::breaker::BreakerState;
-use redrive_core::calls::{CallCounts, FailureKind};
+use redrive_core::calls::CallCounts;
 use redrive_core::class::Reason;
 use redrive_core::envelope::{DeliveryId, Envelope};
-use redrive_core::event::{Delivery, Report, Restored};
+use redrive_core::event::{Delivery, Restored};
 use redrive_core::isolation::{IsolationGrant, IsolationRequest};
-use redrive_core::limits::{Limits, PartitionCounts, Rate, Share};
+use redrive_core::limits::{Limits, PartitionCounts, Share};
 use redrive_core::options::{BreakerRule, Options};
 use redrive_core::policy::Policy;
 use redrive_core::position::{CommitMark, Epoch, Partition};
 use redrive_core::status::WorkerStatus;
-use redrive_core::tenant::TenantLimits;
-use redrive_core::time::{Monotonic, Timestamp};
+use redrive_core::time::Monotonic;
 
 use self::attempt::FailingKeys;
 use self::batch::Batches;
-use self::concurrency::{NextCall, Purpose};
+use self::breaker_report::BreakerReport;
+use self::concurrency::NextCall;
 use self::cut::CutCalls;
 use self::destination::{Destinations, Router};
 use self::isolation::{CrashIsolation, IsolationStep};
+use self::limits::WorkerLimits;
+use self::lookahead::LookaheadControl;
 use self::queue::{End, QueuePosition, share_of};
 use self::random::Random;
-use self::rate::{TokenBucket, Usage};
-use self::tenants::Tenants;
+use self::turns::Turns;
 use crate::Output;
 use crate::call::DestinationId;
 use crate::context::Context;
 use crate::delivery::{DeliveryStage, Disposition, PendingDelivery};
 use crate::invariant;
-use crate::state::dispatch::Lookahead;
 use crate::task::Task;
 use crate::tasks::Tasks;
 
 mod attempt;
 mod batch;
 mod breaker;
+mod breaker_report;
 mod complete;
 pub(crate) mod concurrency;
 pub(crate) mod cut;
 pub(crate) mod destination;
 mod isolation;
+mod limits;
 mod lookahead;
 mod queue;
 mod random;
@@ -60,44 +61,34 @@ mod skip;
 pub(crate) mod tenants;
 mod turns;
 
-/// The lower bound of a worker's share of `flood`. A few bad records in one partition are not a
-/// flood.
-const MIN_FLOOD: u32 = 5;
-
 /// How often a dead letter that is delayed by a flood is checked again.
 const FLOOD_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The limits that all tasks of a worker share, and the calls in flight.
+/// Coordinates the parts that decide on a worker's calls, and counts the calls in flight.
 #[derive(Debug)]
 pub(crate) struct Dispatcher {
-    limits: Limits,
-    partition_counts: PartitionCounts,
-    bucket: TokenBucket,
+    limits: WorkerLimits,
     destinations: Destinations,
     /// The destination of the last queued call. They take turns.
     last_served: DestinationId,
-    failing_keys: FailingKeys,
-    cut_calls: CutCalls,
-    lookahead: Lookahead,
-    isolation: CrashIsolation,
+    breaker_report: BreakerReport,
+    turns: Turns,
     /// `None` if each call carries one record.
     batches: Option<Batches>,
-    tenants: Option<Tenants>,
-    /// Records that should no longer wait for their tenants in memory.
-    leaving: VecDeque<DeliveryId>,
+    lookahead: LookaheadControl,
+    isolation: CrashIsolation,
+    failing_keys: FailingKeys,
+    cut_calls: CutCalls,
     /// Records whose calls are in flight, over all tasks.
     in_flight: usize,
-    /// When a record that waits for a token, a probe or a slot can be called.
-    unblocks_at: Option<Monotonic>,
-    /// The breaker state that was last reported, and when.
-    reported_state: BreakerState,
-    reported_at: Option<Timestamp>,
-    /// When a breaker that has just opened is reported.
-    report_due: Option<Monotonic>,
-    usage: Usage,
+    wakeup: Wakeup,
     counts: CallCounts,
     jitter: Random,
 }
+
+/// When a record that waits for a token, a probe or a slot can be called.
+#[derive(Debug, Default)]
+struct Wakeup(Option<Monotonic>);
 
 /// What a call does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,28 +112,20 @@ impl Dispatcher {
         routing: Option<(usize, Router)>,
         seed: u64,
     ) -> Self {
+        let destinations = Destinations::new(policy, options, routing);
         Self {
-            limits: policy.limits.clone(),
-            partition_counts: PartitionCounts::default(),
-            bucket: TokenBucket::default(),
-            destinations: Destinations::new(policy, options, routing),
+            limits: WorkerLimits::new(policy.limits.clone()),
+            turns: Turns::new(options.tenants.clone(), destinations.ceiling(), seed),
+            destinations,
             last_served: DestinationId::default(),
+            breaker_report: BreakerReport::default(),
+            batches: options.batch.map(Batches::new),
+            lookahead: LookaheadControl::default(),
+            isolation: CrashIsolation::default(),
             failing_keys: FailingKeys::default(),
             cut_calls: CutCalls::default(),
-            lookahead: Lookahead::default(),
-            isolation: CrashIsolation::default(),
-            batches: options.batch.map(Batches::new),
-            tenants: options
-                .tenants
-                .clone()
-                .map(|limits| Tenants::new(limits, seed)),
-            leaving: VecDeque::new(),
             in_flight: 0,
-            unblocks_at: None,
-            reported_state: BreakerState::default(),
-            reported_at: None,
-            report_due: None,
-            usage: Usage::default(),
+            wakeup: Wakeup::default(),
             counts: CallCounts::default(),
             jitter: Random::new(seed),
         }
@@ -161,7 +144,7 @@ impl Dispatcher {
             }
             (pending.destination, pending.queued_at) = (to, now);
         }
-        if !self.take_turn(task, id, cx) {
+        if !self.turns.take_turn(task, id, &self.destinations, cx) {
             return;
         }
         if self.batches.is_none()
@@ -186,11 +169,11 @@ impl Dispatcher {
         open_mark: impl Fn(Partition) -> Option<(Epoch, CommitMark)>,
         cx: &mut Context<'_>,
     ) -> Option<Completion> {
-        self.unblocks_at = None;
+        self.wakeup = Wakeup(None);
         if let Some(batches) = &mut self.batches {
-            batches.due_at = None;
+            batches.clear_deadline();
         }
-        if let Some(completion) = self.evict(tasks, cx) {
+        if let Some(completion) = self.turns.evict(tasks, cx) {
             return Some(completion);
         }
         let first = DestinationId::default();
@@ -202,11 +185,11 @@ impl Dispatcher {
             IsolationStep::Call(partition, share) => {
                 return self.dequeue(
                     tasks.get_mut(partition)?,
-                    QueuePosition::front(first, (partition, share)),
+                    QueuePosition::front(first, partition, share),
                     cx,
                 );
             }
-            IsolationStep::WaitUntil(until) => self.unblocks_at = Some(until),
+            IsolationStep::WaitUntil(until) => self.wakeup = Wakeup(Some(until)),
             IsolationStep::None => {}
         }
         let (count, last) = (self.destinations.len(), self.last_served.0);
@@ -221,7 +204,9 @@ impl Dispatcher {
         if !cx.outbox.has_dirty() {
             self.update_lookahead(tasks, cx);
         }
-        self.fill_queues(tasks, cx);
+        let (shares, lookahead) = (self.limits.shares(), self.lookahead.current());
+        self.turns
+            .fill_queues(tasks, &self.destinations, shares, lookahead, cx);
         None
     }
 
@@ -229,7 +214,7 @@ impl Dispatcher {
     pub(crate) fn refresh_task(&mut self, task: &mut Task, cx: &mut Context<'_>) {
         recovery::update(task, cx);
         self.resume_suspended(task, cx);
-        if task.dispatch.set_lookahead(self.lookahead) {
+        if task.dispatch.set_lookahead(self.lookahead.current()) {
             cx.outbox.mark_dirty(task.partition);
         }
         for to in self.destinations.ids() {
@@ -249,20 +234,7 @@ impl Dispatcher {
         for destination in self.destinations.iter_mut() {
             destination.breaker.tick(cx.now.mono);
         }
-        let state = self.destinations.state();
-        let open = self
-            .destinations
-            .iter()
-            .filter(|destination| destination.breaker.state().is_open());
-        self.report_due = open
-            .map(|destination| destination.breaker.unreported_until(cx.now.mono))
-            .min()
-            .flatten();
-        if self.report_due.is_none() && std::mem::replace(&mut self.reported_state, state) != state
-        {
-            self.reported_at = Some(cx.now.wall);
-            cx.outbox.report(Report::Breaker(state));
-        }
+        self.breaker_report.update(&self.destinations, cx);
         let stalled = self.destinations.ids().any(|to| {
             self.destinations.breaker(to).state().is_open()
                 && !self.destinations.get(to).scheduler.is_empty()
@@ -279,21 +251,7 @@ impl Dispatcher {
     }
 
     pub(crate) fn remove_task(&mut self, task: &mut Task, now: Monotonic) {
-        if let Some(tenants) = &mut self.tenants {
-            tenants.take_waiting(task.partition, None, now);
-            for entry in task
-                .lanes
-                .iter_mut()
-                .flat_map(|lane| lane.window.open_mut())
-            {
-                if let DeliveryStage::Queued(it)
-                | DeliveryStage::Running(it)
-                | DeliveryStage::Backoff(it) = &mut entry.stage
-                {
-                    tenants.end(&it.tenant, &mut it.turn, now);
-                }
-            }
-        }
+        self.turns.remove_task(task, now);
         self.in_flight = self.in_flight.saturating_sub(task.dispatch.in_flight());
         if let Some(batches) = &mut self.batches {
             batches.remove_task(task.partition);
@@ -310,26 +268,29 @@ impl Dispatcher {
             }
         }
         // Other tasks may be waiting for its calls or its suspect.
-        if self.destinations.has_queued() || self.isolation.is_active() || self.tenants.is_some() {
-            self.unblocks_at = Some(Monotonic::default());
+        if self.destinations.has_queued() || self.isolation.is_active() || self.turns.has_tenants()
+        {
+            self.wakeup = Wakeup(Some(Monotonic::default()));
         }
     }
 
     pub(crate) fn set_limits(&mut self, limits: Limits, rule: BreakerRule) {
-        self.limits = limits;
+        self.limits.set(limits);
         for destination in self.destinations.iter_mut() {
             destination.breaker.set_rule(rule);
         }
     }
 
-    pub(crate) fn set_tenant_limits(&mut self, limits: Arc<TenantLimits>) {
-        if let Some(tenants) = &mut self.tenants {
-            tenants.set_limits(limits);
-        }
+    pub(crate) const fn turns(&self) -> &Turns {
+        &self.turns
+    }
+
+    pub(crate) const fn turns_mut(&mut self) -> &mut Turns {
+        &mut self.turns
     }
 
     pub(crate) const fn set_partition_counts(&mut self, counts: PartitionCounts) {
-        self.partition_counts = counts;
+        self.limits.set_partition_counts(counts);
     }
 
     pub(crate) const fn set_isolation_grant(&mut self, grant: IsolationGrant) {
@@ -339,29 +300,8 @@ impl Dispatcher {
     /// Computes the worker's share of the limits, after they or its tasks have changed.
     pub(crate) fn rescale_limits(&mut self, tasks: &Tasks, now: Monotonic) {
         let running = tasks.iter().filter(|task| task.is_running()).count();
-        let running = u32::try_from(running).unwrap_or(u32::MAX);
-        let (limits, counts) = (&self.limits, &self.partition_counts);
-        let total = |partitions: u32| partitions.max(running).max(1);
-        let share =
-            limits.site_share.as_f64() * f64::from(running) / f64::from(total(counts.group));
-        let rate = limits
-            .rate
-            .map(|rate| f64::from(rate.count) / rate.per.as_secs_f64() * share);
-        self.bucket.set_rate(rate, now);
-        if let Some(tenants) = &mut self.tenants {
-            let partitions = f64::from(running) / f64::from(total(counts.pipeline));
-            tenants.rescale(limits.site_share.as_f64(), partitions, now);
-        }
-        let flood = limits.flood.map(|Rate { count, per }| {
-            let share = u64::from(count) * u64::from(running) / u64::from(total(counts.pipeline));
-            Rate {
-                count: u32::try_from(share).unwrap_or(count).max(MIN_FLOOD),
-                per,
-            }
-        });
-        for destination in self.destinations.iter_mut() {
-            destination.breaker.configure(limits.breaker, flood, now);
-        }
+        self.limits
+            .rescale(running, &mut self.turns, &mut self.destinations, now);
     }
 
     /// Counts a fate towards the flood limit, if it is a dead letter that counts.
@@ -398,15 +338,7 @@ impl Dispatcher {
 
     /// Adds the last failure of a record to the call counts.
     pub(crate) fn count_failure(&mut self, envelope: &Envelope, status: Option<u16>) {
-        if let Some(last) = &envelope.life.last_failure {
-            let kind = FailureKind {
-                class: last.class,
-                reason: last.reason.clone(),
-                status,
-            };
-            self.counts
-                .add_record_failure(kind, &last.detail, &envelope.origin);
-        }
+        complete::count_failure(&mut self.counts, envelope, status);
     }
 
     pub(crate) fn take_call_counts(&mut self) -> CallCounts {
@@ -420,13 +352,13 @@ impl Dispatcher {
             .iter()
             .filter_map(|destination| destination.breaker.ramp_step());
         let step_ends = steps.map(|(_, until)| until).min();
-        let batch_due = self.batches.as_ref().and_then(|batches| batches.due_at);
-        let tenants = self.tenants.as_ref().and_then(Tenants::next_deadline);
+        let batch_due = self.batches.as_ref().and_then(Batches::next_deadline);
+        let tenants = self.turns.next_deadline();
         let deadlines = [
-            self.unblocks_at,
+            self.wakeup.0,
             step_ends,
             batch_due,
-            self.report_due,
+            self.breaker_report.next_deadline(),
             tenants,
         ];
         deadlines.into_iter().flatten().min()
@@ -434,7 +366,7 @@ impl Dispatcher {
 
     /// Whether no record will complete soon, so that a transaction has nothing to wait for.
     pub(crate) const fn is_idle(&self) -> bool {
-        self.in_flight == 0 && self.unblocks_at.is_none()
+        self.in_flight == 0 && self.wakeup.0.is_none()
     }
 
     pub(crate) fn is_breaker_open(&self) -> bool {
@@ -446,7 +378,7 @@ impl Dispatcher {
     }
 
     pub(crate) const fn has_breaker(&self) -> bool {
-        self.limits.breaker.is_some()
+        self.limits.has_breaker()
     }
 
     pub(crate) fn concurrency_limit(&self, policy: &Policy) -> Option<usize> {
@@ -473,14 +405,44 @@ impl Dispatcher {
 
     pub(crate) fn status(&self, paused: usize, now: Monotonic) -> WorkerStatus {
         WorkerStatus {
-            breaker: self.reported_state,
-            since: self.reported_at,
-            rate: self.bucket.rate(),
-            tokens: self.bucket.tokens(now),
-            calls: self.usage.total(),
-            recent: self.usage.recent(now),
+            breaker: self.breaker_report.state(),
+            since: self.breaker_report.reported_at(),
+            rate: self.limits.bucket().rate(),
+            tokens: self.limits.bucket().tokens(now),
+            calls: self.limits.usage().total(),
+            recent: self.limits.usage().recent(now),
             paused,
         }
+    }
+
+    /// Returns the suspended records of a task to their tenants, once they may be called.
+    fn resume_suspended(&mut self, task: &mut Task, cx: &mut Context<'_>) {
+        if task.dispatch.suspended.is_empty()
+            || !(recovery::may_call(task, cx) || task.dispatch.is_isolated())
+        {
+            return;
+        }
+        for id in std::mem::take(&mut task.dispatch.suspended) {
+            if turns::stays_suspended(task, id, cx) {
+                task.dispatch.suspended.push(id);
+            } else {
+                self.dispatch(task, id, cx);
+            }
+        }
+    }
+
+    fn update_lookahead(&mut self, tasks: &mut Tasks, cx: &mut Context<'_>) {
+        let now = cx.now.mono;
+        let next_call = |to| {
+            let next_token = NextCall::after(self.limits.bucket().empty_until(now));
+            self.next_slot(to, cx).max(next_token)
+        };
+        let idle = lookahead::idle_beside_busy(&self.destinations, next_call, now);
+        if let Some(NextCall::At(at)) = idle {
+            self.wakeup.no_later_than(at);
+        }
+        self.lookahead
+            .update(idle, &self.destinations, tasks, cx.outbox);
     }
 
     /// Like [`Self::dispatch_next`], for a destination that has queued records.
@@ -498,14 +460,16 @@ impl Dispatcher {
             && self.destinations.get(to).scheduler.has_new_records();
         let blocked_until = probe_at
             .filter(|_| !passes)
-            .max(self.bucket.empty_until(now));
+            .max(self.limits.bucket().empty_until(now));
         match self.next_slot(to, cx).max(NextCall::after(blocked_until)) {
             NextCall::Now => self.last_served = to,
             NextCall::At(at) => {
-                self.wake_at(at);
-                return self.postpone(to, tasks, cx);
+                self.wakeup.no_later_than(at);
+                return lookahead::postpone(&self.destinations, to, tasks, &mut self.wakeup, cx);
             }
-            NextCall::Later => return self.postpone(to, tasks, cx),
+            NextCall::Later => {
+                return lookahead::postpone(&self.destinations, to, tasks, &mut self.wakeup, cx);
+            }
         }
         // Probes and the steps after them test the handler with single records.
         if self.batches.is_some() && state == BreakerState::Closed {
@@ -518,8 +482,8 @@ impl Dispatcher {
             }
             scheduler.next_probe(to, tasks, &mut self.jitter)?
         } else {
-            let queue = scheduler.next(&self.limits.shares, state)?;
-            scheduler.position_in(to, queue, tasks)?
+            let (partition, share) = scheduler.next(self.limits.shares(), state)?;
+            scheduler.position_in(to, partition, share, tasks)?
         };
         cx.outbox.mark_dirty(at.partition);
         // Its in-flight marker may have expired in the queue.
@@ -529,16 +493,12 @@ impl Dispatcher {
         self.dequeue(task, at, cx)
     }
 
-    fn wake_at(&mut self, at: Monotonic) {
-        self.unblocks_at = Some(self.unblocks_at.map_or(at, |other| other.min(at)));
-    }
-
     /// Until when the breaker or the rate limit allows no call.
     fn blocked_until(&self, to: DestinationId, now: Monotonic) -> Option<Monotonic> {
         self.destinations
             .breaker(to)
             .blocked_until(now)
-            .max(self.bucket.empty_until(now))
+            .max(self.limits.bucket().empty_until(now))
     }
 
     /// When one more call may be in flight.
@@ -551,10 +511,7 @@ impl Dispatcher {
             return NextCall::Later;
         }
         let calls = self.calls_for(self.destinations.get(to).in_flight);
-        let purpose = self
-            .tenants
-            .as_ref()
-            .map_or(Purpose::Work, Tenants::purpose);
+        let purpose = self.turns.purpose();
         self.destinations.next_call(to, calls, purpose, cx.now.mono)
     }
 
@@ -677,8 +634,7 @@ impl Dispatcher {
         *task.dispatch.in_flight_to(to)? += 1;
         destination.in_flight += 1;
         self.in_flight = self.in_flight.saturating_add(1);
-        self.bucket.take(now.mono);
-        self.usage.add(share_of(id.lane), now.mono);
+        self.limits.record_call(share_of(id.lane), now.mono);
         invariant::check_due(id, release, cx);
         let kind = if verifies {
             CallKind::Verification
@@ -686,6 +642,12 @@ impl Dispatcher {
             CallKind::Execution
         };
         Some((kind, delivery))
+    }
+}
+
+impl Wakeup {
+    fn no_later_than(&mut self, at: Monotonic) {
+        self.0 = Some(self.0.map_or(at, |other| other.min(at)));
     }
 }
 

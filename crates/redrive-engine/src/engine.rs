@@ -257,7 +257,7 @@ impl Engine {
                 }
             }
             Input::Limits(limits, rule) => dispatcher.set_limits(*limits, rule),
-            Input::TenantLimits(limits) => dispatcher.set_tenant_limits(limits),
+            Input::TenantLimits(limits) => dispatcher.turns_mut().set_limits(limits),
             Input::PartitionCounts(counts) => dispatcher.set_partition_counts(counts),
             Input::Isolation(grant) => dispatcher.set_isolation_grant(grant),
 

@@ -274,7 +274,7 @@ fn settle(
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
 ) {
-    dispatcher.end_turn(&mut pending, cx.now.mono);
+    dispatcher.turns_mut().end_turn(&mut pending, cx.now.mono);
     if fate == Disposition::Defer {
         task.deferral
             .on_deferred(&pending.envelope, &cx.policy.order);

@@ -91,7 +91,9 @@ pub(super) fn apply_to_tenant(
                     "task `{partition}` has reached its limit of paused tenants: resume one, or pause the pipeline"
                 ));
             }
-            dispatcher.pause_tenant(task, &tenant, cx.now.mono);
+            dispatcher
+                .turns_mut()
+                .pause_tenant(task, &tenant, cx.now.mono);
             Ok(format!("the tenant is paused in task `{partition}`"))
         }
         TenantCommand::Resume(tenant) => {
@@ -101,7 +103,7 @@ pub(super) fn apply_to_tenant(
                 TenantCommand::NOT_PAUSED
             };
             task.deferral.resume(&tenant);
-            dispatcher.resume_tenant(&tenant, cx.now.mono);
+            dispatcher.turns_mut().resume_tenant(&tenant, cx.now.mono);
             Ok(format!("{result} in task `{partition}`"))
         }
     }

@@ -17,17 +17,20 @@ use redrive_core::class::{Class, Reason};
 use redrive_core::classify::classify;
 use redrive_core::envelope::{DeliveryId, Envelope};
 use redrive_core::event::Delivery;
-use redrive_core::limits::Share;
+use redrive_core::limits::{Share, Shares};
 use redrive_core::outcome::{Cause, Failure, Outcome};
 use redrive_core::policy::{OrderKey, OrderPolicy, Policy};
 use redrive_core::position::Partition;
 use redrive_core::route::{self, Step};
 use redrive_core::time::Monotonic;
 
+use super::attempt::FailingKeys;
 use super::complete::{load_of, undo_call};
-use super::concurrency::Load;
+use super::concurrency::{ConcurrencyLimiter, Load};
+use super::limits::WorkerLimits;
 use super::queue::{self, End, QueuePosition};
-use super::{Completion, Dispatcher, recovery};
+use super::scheduler::Scheduler;
+use super::{Completion, Dispatcher, Wakeup, recovery};
 use crate::call::{CallPermit, DestinationId};
 use crate::context::Context;
 use crate::delivery::{DeliveryStage, PendingDelivery, Reach};
@@ -53,7 +56,7 @@ pub(super) struct Batches {
     /// The queue whose first record did not fit into the last batch. It starts the next one.
     carried: Option<(Partition, Share)>,
     /// When the queued records have waited for `max-wait`.
-    pub(super) due_at: Option<Monotonic>,
+    due_at: Option<Monotonic>,
 }
 
 #[derive(Debug)]
@@ -61,6 +64,17 @@ struct BatchCall {
     /// The task of each record that this worker still owns.
     partitions: Vec<Partition>,
     ticket: CallPermit,
+}
+
+/// Whether the queued records should be sent.
+pub(super) enum Readiness {
+    NotDue,
+    /// A batch of this many records is due.
+    Due {
+        records: usize,
+    },
+    /// A scheduled queue has no waiting record, which forming a batch corrects.
+    Now,
 }
 
 /// What the records of a batch have so far.
@@ -118,11 +132,122 @@ impl Batches {
         let calls = self.in_flight.values();
         self.records = calls.map(|call| call.partitions.len()).sum();
     }
+
+    pub(super) const fn limits(&self) -> BatchLimits {
+        self.limits
+    }
+
+    pub(super) const fn next_deadline(&self) -> Option<Monotonic> {
+        self.due_at
+    }
+
+    pub(super) const fn clear_deadline(&mut self) {
+        self.due_at = None;
+    }
+
+    /// Sets the deadline of a batch that is not due. `in_flight` counts the worker's records.
+    pub(super) fn readiness(
+        &mut self,
+        scheduler: &Scheduler,
+        tasks: &Tasks,
+        in_flight: usize,
+        cx: &Context<'_>,
+    ) -> Readiness {
+        let (limits, now) = (self.limits, cx.now.mono);
+        let (mut queued, mut due_at) = (0, now.plus(limits.max_wait));
+        for (partition, share) in scheduler.iter() {
+            let first = tasks
+                .get(partition)
+                .and_then(|task| Some((task, task.waiting(task.dispatch.first(share)?)?)));
+            let Some((task, first)) = first else {
+                return Readiness::Now;
+            };
+            queued += task.dispatch.queued.of(DESTINATION, share).len();
+            // Records behind their keys can only join a batch once this one has ended.
+            let has_backlog = || task.lanes.iter().any(|lane| lane.window.behind_key() > 0);
+            let gains_nothing = queued >= limits.max_records
+                || largest_batch(first, cx.policy) < limits.max_records
+                || task.wind_down.is_some()
+                || in_flight == 0 && (has_backlog() || cx.memory.is_exhausted());
+            due_at = due_at.min(if gains_nothing {
+                now
+            } else {
+                first.queued_at.plus(limits.max_wait)
+            });
+            if queued >= limits.max_records {
+                break;
+            }
+        }
+        if due_at > now {
+            self.due_at = Some(due_at);
+            return Readiness::NotDue;
+        }
+        Readiness::Due {
+            records: queued.min(limits.max_records),
+        }
+    }
+
+    /// The queue that supplies the next record of a batch.
+    pub(super) fn next_queue(
+        &mut self,
+        scheduler: &mut Scheduler,
+        shares: &Shares,
+    ) -> Option<(Partition, Share)> {
+        self.carried
+            .take()
+            .or_else(|| scheduler.next(shares, BreakerState::Closed))
+    }
+
+    /// The first record of this queue did not fit, so it starts the next batch.
+    pub(super) const fn carry_over(&mut self, partition: Partition, share: Share) {
+        self.carried = Some((partition, share));
+    }
+
+    /// Makes one call for records whose executions have begun. `in_flight` counts the worker's
+    /// records, including these.
+    pub(super) fn send(
+        &mut self,
+        deliveries: Vec<Delivery>,
+        in_flight: usize,
+        failing_keys: &FailingKeys,
+        limiter: Option<&mut ConcurrencyLimiter>,
+        now: Monotonic,
+    ) {
+        if deliveries.is_empty() {
+            return;
+        }
+        self.records += deliveries.len();
+        let calls = self.calls(in_flight);
+        let attempts = deliveries
+            .iter()
+            .map(|delivery| failing_keys.attempt(delivery.id.lane, None));
+        let attempt = attempts.min().unwrap_or_default();
+        let ticket = limiter.map_or_else(CallPermit::default, |limiter| {
+            limiter.start(attempt, calls, now)
+        });
+        let partitions = deliveries.iter().map(|delivery| delivery.id.partition);
+        let partitions = partitions.collect();
+        self.last_id.0 += 1;
+        let id = self.last_id;
+        self.in_flight.insert(id, BatchCall { partitions, ticket });
+        self.unsent.push_back(Batch { id, deliveries });
+    }
+
+    pub(super) fn pop_unsent(&mut self) -> Option<Batch> {
+        self.unsent.pop_front()
+    }
+
+    /// Returns the permit of a batch, unless all its tasks were removed.
+    pub(super) fn end(&mut self, id: BatchId) -> Option<CallPermit> {
+        let call = self.in_flight.remove(&id)?;
+        self.records -= call.partitions.len();
+        Some(call.ticket)
+    }
 }
 
 impl Dispatcher {
     pub(crate) fn pop_batch(&mut self) -> Option<Batch> {
-        self.batches.as_mut()?.unsent.pop_front()
+        self.batches.as_mut()?.pop_unsent()
     }
 
     /// Sends one batch if it is due. Returns the first queued record instead if it ends without a
@@ -132,15 +257,34 @@ impl Dispatcher {
         tasks: &mut Tasks,
         cx: &mut Context<'_>,
     ) -> Option<Completion> {
-        let mut limits = self.batches.as_ref()?.limits;
-        if !self.is_batch_due(tasks, limits, cx) {
-            return None;
+        let batches = self.batches.as_mut()?;
+        let mut limits = batches.limits();
+        let scheduler = &self.destinations.get(DESTINATION).scheduler;
+        match batches.readiness(scheduler, tasks, self.in_flight, cx) {
+            Readiness::NotDue => return None,
+            Readiness::Due { records } => {
+                // Otherwise a backlog under a rate limit would be sent one record at a time.
+                self.wakeup = Wakeup(self.limits.bucket().short_until(
+                    records,
+                    limits.max_wait,
+                    cx.now.mono,
+                ));
+                if self.wakeup.0.is_some() {
+                    return None;
+                }
+            }
+            Readiness::Now => {}
         }
         let (mut deliveries, mut contents) = (Vec::new(), Contents::default());
         while deliveries.len() < limits.max_records
-            && self.bucket.empty_until(cx.now.mono).is_none()
+            && self.limits.bucket().empty_until(cx.now.mono).is_none()
         {
-            let Some((partition, share)) = self.next_queue() else {
+            let scheduler = &mut self.destinations.get_mut(DESTINATION).scheduler;
+            let next = self
+                .batches
+                .as_mut()?
+                .next_queue(scheduler, self.limits.shares());
+            let Some((partition, share)) = next else {
                 break;
             };
             cx.outbox.mark_dirty(partition);
@@ -158,7 +302,7 @@ impl Dispatcher {
             let execution = task.waiting(id).filter(|pending| {
                 !pending.verifies_first(cx.policy) && self.is_callable(task, id, cx)
             });
-            let at = QueuePosition::front(DESTINATION, (partition, share));
+            let at = QueuePosition::front(DESTINATION, partition, share);
             if execution.is_none() && deliveries.is_empty() {
                 return self.dequeue(task, at, cx);
             }
@@ -169,7 +313,7 @@ impl Dispatcher {
                     && deliveries.len() < limits.max_records
             });
             if !fits && !deliveries.is_empty() {
-                self.batches.as_mut()?.carried = Some((partition, share));
+                self.batches.as_mut()?.carry_over(partition, share);
                 break;
             }
             queue::remove(task, at);
@@ -179,29 +323,11 @@ impl Dispatcher {
         None
     }
 
-    /// Makes one call for records whose executions have begun.
     pub(super) fn send_batch(&mut self, deliveries: Vec<Delivery>, now: Monotonic) {
-        let Some(batches) = self.batches.as_mut().filter(|_| !deliveries.is_empty()) else {
-            return;
-        };
-        batches.records += deliveries.len();
-        let calls = batches.calls(self.in_flight);
-        let attempts = deliveries
-            .iter()
-            .map(|delivery| self.failing_keys.attempt(delivery.id.lane, None));
-        let attempt = attempts.min().unwrap_or_default();
-        let limiter = self.destinations.get_mut(DESTINATION).limiter.as_mut();
-        let ticket = limiter.map_or_else(CallPermit::default, |limiter| {
-            limiter.start(attempt, calls, now)
-        });
-        let partitions = deliveries.iter().map(|delivery| delivery.id.partition);
-        let partitions = partitions.collect();
-        batches.last_id.0 += 1;
-        let id = batches.last_id;
-        batches
-            .in_flight
-            .insert(id, BatchCall { partitions, ticket });
-        batches.unsent.push_back(Batch { id, deliveries });
+        if let Some(batches) = &mut self.batches {
+            let limiter = self.destinations.get_mut(DESTINATION).limiter.as_mut();
+            batches.send(deliveries, self.in_flight, &self.failing_keys, limiter, now);
+        }
     }
 
     /// Ends a batch, and queues its records again if it is split or was cancelled. Returns the other
@@ -214,16 +340,14 @@ impl Dispatcher {
     ) -> Vec<(DeliveryId, Outcome)> {
         let (scope, mut outcomes) = (result.scope, result.outcomes);
         if let Some(batches) = &mut self.batches
-            && let Some(call) = batches.in_flight.remove(&result.id)
+            && let Some(ticket) = batches.end(result.id)
+            && scope != OutcomeScope::Cancelled
         {
-            batches.records -= call.partitions.len();
-            if scope != OutcomeScope::Cancelled {
-                let mut load = load_of_batch(&outcomes);
-                if let Some(tenant) = self.only_tenant(tasks, &outcomes, scope) {
-                    load = self.load_for_all(load, &tenant);
-                }
-                self.adapt_concurrency(DESTINATION, call.ticket, load, cx.now.mono);
+            let mut load = load_of_batch(&outcomes);
+            if let Some(tenant) = self.turns.only_tenant(tasks, &outcomes, scope) {
+                load = self.turns.load_for_all(load, &tenant);
             }
+            self.adapt_concurrency(DESTINATION, ticket, load, cx.now.mono);
         }
         let is_sent = |outcome: &Outcome| !matches!(outcome, Outcome::Failed(failure) if failure.cause.precedes_call());
         let size = outcomes
@@ -238,7 +362,7 @@ impl Dispatcher {
             Outcome::Failed(failure) if scope == OutcomeScope::Cancelled => failure.cause == Cause::Cut,
             Outcome::Failed(failure) => {
                 let pending = tasks.current(id.partition, id.epoch).and_then(|task| task.stage_mut(*id));
-                matches!(pending, Some(DeliveryStage::Running(pending)) if self.is_split(pending, failure, cx))
+                matches!(pending, Some(DeliveryStage::Running(pending)) if is_split(pending, failure, &self.limits, cx))
             }
         });
         let repeated: Vec<_> = repeated.collect();
@@ -257,9 +381,7 @@ impl Dispatcher {
                     || classify(rules, &failure).verdict.class == Class::Unknown;
                 if is_unknown {
                     pending.reach = Reach::Handler;
-                    if let Some(tenants) = &mut self.tenants {
-                        tenants.suspect(&pending.tenant, cx.now.mono);
-                    }
+                    self.turns.suspect(&pending.tenant, cx.now.mono);
                     Arc::make_mut(&mut pending.envelope).life.in_doubt = cx.policy.verifies();
                 }
                 if scope == OutcomeScope::Call {
@@ -271,104 +393,16 @@ impl Dispatcher {
                     let signal =
                         breaker.signal_of(classify(rules, &failure).verdict.class, &failure.cause);
                     is_counted = breaker.automatic().is_none();
-                    self.record_signal(&pending, signal, cx.now.mono);
+                    self.outcome_rules()
+                        .record_signal(&pending, signal, cx.now.mono);
                 }
                 let wait = failure.retry_after.filter(|_| !is_refusal);
                 // It needs another turn of its tenant.
-                let wait = wait.or(self.tenants.as_ref().map(|_| Duration::ZERO));
+                let wait = wait.or(self.turns.has_tenants().then_some(Duration::ZERO));
                 requeue(task, id, pending, wait, cx);
             }
         }
         outcomes
-    }
-
-    /// Whether a record is sent again in a smaller batch, after a failure that another record of its
-    /// batch may have caused.
-    ///
-    /// A status such as 503 is more likely an outage, so it counts as an attempt at first. Halving
-    /// starts with the first retry if a breaker limits its cost, and otherwise in the last tier.
-    fn is_split(&self, pending: &PendingDelivery, failure: &Failure, cx: &Context<'_>) -> bool {
-        let (policy, life, now) = (cx.policy, &pending.envelope.life, cx.now.wall);
-        if batch::is_split_after(&policy.failure.rules, failure) {
-            return true;
-        }
-        let classified = classify(&policy.failure.rules, failure);
-        let wait = failure.retry_after.unwrap_or_default();
-        let is_repeatable = matches!(failure.cause, Cause::Status { .. })
-            && failure.had_no_effect()
-            && wait <= MAX_SPLIT_WAIT
-            && (wait.is_zero()
-                || life
-                    .deadline_at
-                    .is_none_or(|deadline| now.plus(wait) <= deadline));
-        let next = route::after_attempt(
-            policy,
-            &classified,
-            life.attempt.saturating_add(1),
-            now,
-            life.deadline_at,
-        );
-        if classified.verdict.class == Class::Unknown {
-            // Its next attempt would be alone, if it had one.
-            return wait <= MAX_SPLIT_WAIT && next == Step::DeadLetter(Reason::Exhausted);
-        }
-        let counted = if self.has_breaker() {
-            1
-        } else {
-            policy.ladder.tiers().count()
-        };
-        is_repeatable
-            && (matches!(next, Step::DeadLetter(_))
-                || usize::try_from(life.attempt).is_ok_and(|attempt| attempt >= counted))
-    }
-
-    /// Sets the deadline at which it becomes due, if it is not.
-    fn is_batch_due(&mut self, tasks: &Tasks, limits: BatchLimits, cx: &Context<'_>) -> bool {
-        let now = cx.now.mono;
-        let (mut queued, mut due_at) = (0, now.plus(limits.max_wait));
-        for (partition, share) in self.destinations.get(DESTINATION).scheduler.iter() {
-            let first = tasks
-                .get(partition)
-                .and_then(|task| Some((task, task.waiting(task.dispatch.first(share)?)?)));
-            let Some((task, first)) = first else {
-                return true;
-            };
-            queued += task.dispatch.queued.of(DESTINATION, share).len();
-            // Records behind their keys can only join a batch once this one has ended.
-            let has_backlog = || task.lanes.iter().any(|lane| lane.window.behind_key() > 0);
-            let gains_nothing = queued >= limits.max_records
-                || largest_batch(first, cx.policy) < limits.max_records
-                || task.wind_down.is_some()
-                || self.in_flight == 0 && (has_backlog() || cx.memory.is_exhausted());
-            due_at = due_at.min(if gains_nothing {
-                now
-            } else {
-                first.queued_at.plus(limits.max_wait)
-            });
-            if queued >= limits.max_records {
-                break;
-            }
-        }
-        if due_at > now {
-            if let Some(batches) = &mut self.batches {
-                batches.due_at = Some(due_at);
-            }
-            return false;
-        }
-        // Otherwise a backlog under a rate limit would be sent one record at a time.
-        let wanted = queued.min(limits.max_records);
-        self.unblocks_at = self.bucket.short_until(wanted, limits.max_wait, now);
-        self.unblocks_at.is_none()
-    }
-
-    fn next_queue(&mut self) -> Option<(Partition, Share)> {
-        let carried = self.batches.as_mut()?.carried.take();
-        carried.or_else(|| {
-            self.destinations
-                .get_mut(DESTINATION)
-                .scheduler
-                .next(&self.limits.shares, BreakerState::Closed)
-        })
     }
 }
 
@@ -429,4 +463,49 @@ fn load_of_batch(outcomes: &[(DeliveryId, Outcome)]) -> Load {
     let most_telling =
         loads.min_by_key(|load| (*load != Load::Success, *load == Load::NoInformation));
     most_telling.unwrap_or(Load::NoInformation)
+}
+
+/// Whether a record is sent again in a smaller batch, after a failure that another record of its
+/// batch may have caused.
+///
+/// A status such as 503 is more likely an outage, so it counts as an attempt at first. Halving
+/// starts with the first retry if a breaker limits its cost, and otherwise in the last tier.
+fn is_split(
+    pending: &PendingDelivery,
+    failure: &Failure,
+    limits: &WorkerLimits,
+    cx: &Context<'_>,
+) -> bool {
+    let (policy, life, now) = (cx.policy, &pending.envelope.life, cx.now.wall);
+    if batch::is_split_after(&policy.failure.rules, failure) {
+        return true;
+    }
+    let classified = classify(&policy.failure.rules, failure);
+    let wait = failure.retry_after.unwrap_or_default();
+    let is_repeatable = matches!(failure.cause, Cause::Status { .. })
+        && failure.had_no_effect()
+        && wait <= MAX_SPLIT_WAIT
+        && (wait.is_zero()
+            || life
+                .deadline_at
+                .is_none_or(|deadline| now.plus(wait) <= deadline));
+    let next = route::after_attempt(
+        policy,
+        &classified,
+        life.attempt.saturating_add(1),
+        now,
+        life.deadline_at,
+    );
+    if classified.verdict.class == Class::Unknown {
+        // Its next attempt would be alone, if it had one.
+        return wait <= MAX_SPLIT_WAIT && next == Step::DeadLetter(Reason::Exhausted);
+    }
+    let counted = if limits.has_breaker() {
+        1
+    } else {
+        policy.ladder.tiers().count()
+    };
+    is_repeatable
+        && (matches!(next, Step::DeadLetter(_))
+            || usize::try_from(life.attempt).is_ok_and(|attempt| attempt >= counted))
 }

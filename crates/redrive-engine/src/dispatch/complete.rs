@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redrive_core::breaker::Trip;
-use redrive_core::calls::FailureKind;
+use redrive_core::calls::{CallCounts, FailureKind};
 use redrive_core::class::{Class, Reason, ReasonName};
 use redrive_core::classify::{Classified, classify, classify_undecodable, classify_unverified};
-use redrive_core::envelope::DeliveryId;
+use redrive_core::envelope::{DeliveryId, Envelope};
 use redrive_core::filter::FILTERED_OUT;
 use redrive_core::invariant::InvariantId;
 use redrive_core::outcome::{
@@ -18,10 +18,16 @@ use redrive_core::position::Lane;
 use redrive_core::route::{self, Step};
 use redrive_core::time::{Monotonic, Timestamp};
 
+use super::attempt::FailingKeys;
 use super::batch::Batches;
 use super::breaker::{Breaker, Signal};
 use super::concurrency::{Load, Responsiveness};
-use super::{Completion, Dispatcher, cut};
+use super::cut::{self, CutCalls};
+use super::destination::Destinations;
+use super::limits::WorkerLimits;
+use super::random::Random;
+use super::turns::Turns;
+use super::{Completion, Dispatcher};
 use crate::call::{CallPermit, DestinationId};
 use crate::context::Context;
 use crate::delivery::{DeliveryStage, Disposition, PendingDelivery, Reach, Verification};
@@ -58,29 +64,19 @@ impl Dispatcher {
     ) -> Option<Completion> {
         let mut pending = self.end_call(task, id, cx)?;
         if self.batches.is_none() {
-            let load = self.load_for_all(load_of(&outcome), &pending.tenant);
+            let load = self.turns.load_for_all(load_of(&outcome), &pending.tenant);
             self.adapt_concurrency(pending.destination, pending.ticket, load, cx.now.mono);
         }
-        let next = match outcome {
-            // The record stays a crash suspect: it has not shown that the process survives it.
-            Outcome::Failed(failure) if failure.cause.precedes_call() => {
-                undo_execution(&mut pending);
-                self.not_called(id.lane, &mut pending, failure, cx)
-            }
-            Outcome::Done(_) | Outcome::Failed(_) => {
-                if self.isolation.contains(id.partition) {
-                    task.dispatch.clear_evidence(pending.envelope.origin.offset);
-                }
-                match check_outputs(outcome, cx.policy) {
-                    Outcome::Done(outputs) => {
-                        self.record_signal(&pending, Signal::Success, cx.now.mono);
-                        self.failing_keys.record_success(pending.key);
-                        self.succeeded(outputs)
-                    }
-                    Outcome::Failed(failure) => self.failed(id.lane, &mut pending, failure, cx),
-                }
-            }
-        };
+        // Without a call the record stays a crash suspect: it has not shown that the process survives
+        // it.
+        let is_called =
+            !matches!(&outcome, Outcome::Failed(failure) if failure.cause.precedes_call());
+        if is_called && self.isolation.contains(id.partition) {
+            task.dispatch.clear_evidence(pending.envelope.origin.offset);
+        }
+        let next = self
+            .outcome_rules()
+            .after_execution(id.lane, &mut pending, outcome, cx);
         self.proceed(task, id, pending, next, cx)
     }
 
@@ -93,12 +89,9 @@ impl Dispatcher {
         cx: &mut Context<'_>,
     ) -> Option<Completion> {
         let mut pending = self.end_call(task, id, cx)?;
-        let next = match result {
-            VerifyResult::Applied(outcome) => self.applied(id.lane, &mut pending, outcome, cx),
-            VerifyResult::NotApplied => self.not_applied(id.lane, &mut pending, cx),
-            VerifyResult::Pending => self.undecided(id.lane, &mut pending, cx),
-            VerifyResult::NoAnswer(failure) => self.unverified(id.lane, &mut pending, failure, cx),
-        };
+        let next = self
+            .outcome_rules()
+            .after_verification(id.lane, &mut pending, result, cx);
         self.proceed(task, id, pending, next, cx)
     }
 
@@ -126,7 +119,7 @@ impl Dispatcher {
             }
         };
         pending.awaits_connection = false;
-        self.end_turn(&mut pending, cx.now.mono);
+        self.turns.end_turn(&mut pending, cx.now.mono);
         task.dispatch.recovery.suspect = None;
         *task.dispatch.in_flight_to(pending.destination)? -= 1;
         self.destinations.get_mut(pending.destination).in_flight -= 1;
@@ -160,7 +153,8 @@ impl Dispatcher {
                     pending.destination,
                 );
                 *task.stage_mut(id)? = DeliveryStage::Backoff(pending);
-                if is_probe && self.tenants.is_none() && self.can_call_directly(task, id, to, cx) {
+                if is_probe && !self.turns.has_tenants() && self.can_call_directly(task, id, to, cx)
+                {
                     self.start_call(task, id, cx);
                 } else {
                     self.dispatch(task, id, cx);
@@ -195,6 +189,86 @@ impl Dispatcher {
         }
     }
 
+    pub(super) const fn outcome_rules(&mut self) -> OutcomeRules<'_> {
+        OutcomeRules {
+            destinations: &mut self.destinations,
+            turns: &mut self.turns,
+            limits: &mut self.limits,
+            failing_keys: &mut self.failing_keys,
+            cut_calls: &mut self.cut_calls,
+            counts: &mut self.counts,
+            jitter: &mut self.jitter,
+        }
+    }
+}
+
+/// Decides what follows the result of one call, and passes the result to the parts that learn from
+/// it. It sees no task, queue or batch, so it cannot start a call.
+pub(super) struct OutcomeRules<'a> {
+    destinations: &'a mut Destinations,
+    turns: &'a mut Turns,
+    limits: &'a mut WorkerLimits,
+    failing_keys: &'a mut FailingKeys,
+    cut_calls: &'a mut CutCalls,
+    counts: &'a mut CallCounts,
+    jitter: &'a mut Random,
+}
+
+impl OutcomeRules<'_> {
+    fn after_execution(
+        &mut self,
+        lane: Lane,
+        pending: &mut PendingDelivery,
+        outcome: Outcome,
+        cx: &Context<'_>,
+    ) -> AfterCall {
+        match outcome {
+            Outcome::Failed(failure) if failure.cause.precedes_call() => {
+                undo_execution(pending);
+                self.not_called(lane, pending, failure, cx)
+            }
+            Outcome::Done(_) | Outcome::Failed(_) => match check_outputs(outcome, cx.policy) {
+                Outcome::Done(outputs) => {
+                    self.record_signal(pending, Signal::Success, cx.now.mono);
+                    self.failing_keys.record_success(pending.key);
+                    self.succeeded(outputs)
+                }
+                Outcome::Failed(failure) => self.failed(lane, pending, failure, cx),
+            },
+        }
+    }
+
+    fn after_verification(
+        &mut self,
+        lane: Lane,
+        pending: &mut PendingDelivery,
+        result: VerifyResult,
+        cx: &Context<'_>,
+    ) -> AfterCall {
+        match result {
+            VerifyResult::Applied(outcome) => self.applied(lane, pending, outcome, cx),
+            VerifyResult::NotApplied => self.not_applied(lane, pending, cx),
+            VerifyResult::Pending => self.undecided(lane, pending, cx),
+            VerifyResult::NoAnswer(failure) => self.unverified(lane, pending, failure, cx),
+        }
+    }
+
+    /// Passes what a call says about the handler to its tenant's breaker. It goes to the pipeline's
+    /// too, unless it is a failure of that tenant alone.
+    pub(super) fn record_signal(
+        &mut self,
+        pending: &PendingDelivery,
+        signal: Signal,
+        now: Monotonic,
+    ) {
+        if signal.is_failure() && self.turns.fails_alone(&pending.tenant) {
+            self.destinations.probe_again(pending.call, now);
+        } else {
+            self.destinations.record_signal(pending.call, signal, now);
+        }
+        self.turns.record_signal(pending, signal, self.limits, now);
+    }
+
     fn breaker(&self, pending: &PendingDelivery) -> &Breaker {
         self.destinations.breaker(pending.destination)
     }
@@ -207,7 +281,7 @@ impl Dispatcher {
             self.destinations.get(pending.destination),
         );
         breaker.preserves_attempts(now)
-            || (self.tenants.as_ref()).is_some_and(|it| it.preserves_attempts(&pending.tenant, now))
+            || self.turns.preserves_attempts(&pending.tenant, now)
             || breaker.is_failing() && destination.scheduler.has_new_records()
     }
 
@@ -297,12 +371,12 @@ impl Dispatcher {
         let is_dead_letter =
             matches!(failure.cause, Cause::Undecodable(_)) && failure.cause != FILTERED_OUT;
         // During a flood, a dead letter is a failed probe.
-        if !(is_dead_letter && self.is_flooded()) {
+        if !(is_dead_letter && self.destinations.worker_breaker().is_flooded()) {
             self.destinations.probe_again(pending.call, cx.now.mono);
         }
         undo_start(pending);
         if failure.cause == FILTERED_OUT {
-            self.bucket.refund();
+            self.limits.refund();
             pending.is_filtered = true;
             return AfterCall::Settle(Disposition::Filtered);
         }
@@ -314,7 +388,7 @@ impl Dispatcher {
         }
         let verdict = classify_undecodable(&cx.policy.failure.rules, reason).verdict;
         failure::record_masked(&mut pending.envelope, lane, &verdict, failure.detail, cx);
-        self.count_failure(&pending.envelope, None);
+        count_failure(self.counts, &pending.envelope, None);
         AfterCall::Settle(Disposition::DeadLetter(verdict))
     }
 
@@ -433,10 +507,8 @@ impl Dispatcher {
         cx: &Context<'_>,
     ) {
         self.failing_keys.record_failure(pending.key);
-        if let Some((tenants, wait)) = self.tenants.as_mut().zip(failure.retry_after)
-            && !pending.turn.shares_failure
-        {
-            tenants.retry_after(&pending.tenant, wait, cx.now.mono);
+        if let Some(wait) = failure.retry_after {
+            self.turns.retry_after(pending, wait, cx.now.mono);
         }
         if failure.cause == Cause::Cut {
             self.cut_calls.record_cut(cx.now.mono);
@@ -449,7 +521,7 @@ impl Dispatcher {
         } else {
             None
         };
-        self.count_failure(&pending.envelope, status);
+        count_failure(self.counts, &pending.envelope, status);
     }
 
     fn retry_or_end_attempt(
@@ -477,8 +549,7 @@ impl Dispatcher {
             .unwrap_or_default();
         let deadline_at = pending.envelope.life.deadline_at;
         !self.breaker(pending).state().is_open()
-            && !(self.tenants.as_ref())
-                .is_some_and(|it| it.is_stopped(&pending.tenant, cx.now.mono))
+            && !self.turns.is_stopped(&pending.tenant, cx.now.mono)
             && route::fits_in_place(&cx.policy.in_place, spent, wait, cx.now.wall, deadline_at)
     }
 
@@ -528,7 +599,7 @@ impl Dispatcher {
             && failure.verdict.reason == Reason::Cut
             && attempt > pending.envelope.life.attempt
         {
-            *wait = cut::spread(*wait, pending, &mut self.jitter, cx);
+            *wait = cut::spread(*wait, pending, self.jitter, cx);
         }
         Arc::make_mut(&mut pending.envelope).life.attempt = attempt;
         AfterCall::Settle(failure_fate(pending, step, failure.verdict, cx.now.wall))
@@ -623,5 +694,17 @@ pub(super) fn load_of(outcome: &Outcome) -> Load {
         | Cause::NoSchema
         | Cause::Undecodable(_) => Load::NoInformation,
         Cause::Status { .. } | Cause::Named { .. } => Load::Error,
+    }
+}
+
+/// Adds the last failure of a record to the call counts.
+pub(super) fn count_failure(counts: &mut CallCounts, envelope: &Envelope, status: Option<u16>) {
+    if let Some(last) = &envelope.life.last_failure {
+        let kind = FailureKind {
+            class: last.class,
+            reason: last.reason.clone(),
+            status,
+        };
+        counts.add_record_failure(kind, &last.detail, &envelope.origin);
     }
 }

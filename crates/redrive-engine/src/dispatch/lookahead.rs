@@ -9,101 +9,119 @@ use redrive_core::route;
 use redrive_core::time::Monotonic;
 
 use super::concurrency::NextCall;
+use super::destination::Destinations;
 use super::queue::{self, QueuePosition};
-use super::{Completion, Dispatcher, skip};
+use super::{Completion, Wakeup, skip};
 use crate::call::DestinationId;
 use crate::context::Context;
+use crate::outbox::Outbox;
 use crate::state::dispatch::Lookahead;
 use crate::tasks::Tasks;
 
 /// How long the records of other destinations wait for one that does not respond.
 const RESPONSE_WAIT: Duration = Duration::from_millis(250);
 
-impl Dispatcher {
-    /// Moves a record of a failing destination to a tier, if it could hold up those of another.
-    pub(super) fn postpone(
-        &mut self,
-        to: DestinationId,
-        tasks: &mut Tasks,
-        cx: &mut Context<'_>,
-    ) -> Option<Completion> {
-        let (breaker, now) = (self.destinations.breaker(to), cx.now.mono);
-        let is_up = |other| !self.destinations.breaker(other).state().is_open();
-        if !breaker.is_failing() || !self.destinations.ids().any(is_up) {
-            return None;
-        }
-        let destination = self.destinations.get(to);
-        let probe_due = destination.called_at.plus(RESPONSE_WAIT);
-        if destination.in_flight > 0 && now < probe_due {
-            self.wake_at(probe_due);
-            return None;
-        }
-        let passes = breaker.passes_first_attempts(now);
-        // The longer the outage, the less often its records are written again.
-        let tier = route::hop(&cx.policy.ladder, breaker.open_for(destination.failed_at)?)?;
-        let queue = self
-            .destinations
-            .get(to)
-            .scheduler
-            .iter()
-            .filter(|(_, share)| !(passes && *share == Share::New))
-            .find(|(partition, share)| {
-                tasks.get(*partition).is_some_and(|task| {
-                    let first = task.dispatch.queued.of(to, *share).front();
-                    first.is_some_and(|id| task.is_held_up_by_queue(id.lane, cx))
-                })
-            })?;
-        let task = tasks.get_mut(queue.0)?;
-        let id = queue::remove(task, QueuePosition::front(to, queue))?;
-        cx.outbox.mark_dirty(id.partition);
-        skip::postpone(task, id, tier, skip::Postponed::Route, cx)
+/// Decides the [`Lookahead`] of all tasks of a worker.
+#[derive(Debug, Default)]
+pub(super) struct LookaheadControl {
+    current: Lookahead,
+}
+
+impl LookaheadControl {
+    pub(super) const fn current(&self) -> Lookahead {
+        self.current
     }
 
-    pub(super) fn update_lookahead(&mut self, tasks: &mut Tasks, cx: &mut Context<'_>) {
-        let idle = self.idle_beside_busy(cx);
-        if let Some(NextCall::At(at)) = idle {
-            self.wake_at(at);
-        }
+    /// `idle` is the result of [`idle_beside_busy`].
+    pub(super) fn update(
+        &mut self,
+        idle: Option<NextCall>,
+        destinations: &Destinations,
+        tasks: &mut Tasks,
+        outbox: &mut Outbox,
+    ) {
         let lookahead = if idle == Some(NextCall::Now) {
             Lookahead::All
-        } else if self.destinations.state() == BreakerState::Open(Trip::Failing) {
+        } else if destinations.state() == BreakerState::Open(Trip::Failing) {
             Lookahead::Source
         } else {
             Lookahead::None
         };
-        if std::mem::replace(&mut self.lookahead, lookahead) != lookahead {
+        if std::mem::replace(&mut self.current, lookahead) != lookahead {
             for task in tasks.iter_mut() {
                 task.dispatch.set_lookahead(lookahead);
                 if lookahead != Lookahead::None && !task.dispatch.queued.is_empty() {
-                    cx.outbox.mark_dirty(task.partition);
+                    outbox.mark_dirty(task.partition);
                 }
             }
         }
     }
+}
 
-    /// When records wait for one destination while another could take a call.
-    fn idle_beside_busy(&self, cx: &Context<'_>) -> Option<NextCall> {
-        let (all, now) = (
-            Some(&self.destinations).filter(|all| all.len() > 1)?,
-            cx.now.mono,
-        );
-        let busy = all
-            .iter()
-            .filter(|destination| !destination.scheduler.is_empty());
-        let stuck_at = busy
-            .map(|destination| destination.responded_at.plus(RESPONSE_WAIT))
-            .min()?;
-        let idle = all
-            .ids()
-            .filter(|to| all.get(*to).scheduler.is_empty() && !all.breaker(*to).state().is_open());
-        let next_call = |to| {
-            // One that has never had a record may be an unused `url`, and is no reason to read ahead
-            // of a destination that responds.
-            let is_unused = all.get(to).called_at == Monotonic::default();
-            let until = (is_unused && stuck_at > now).then_some(stuck_at);
-            self.next_slot(to, cx)
-                .max(NextCall::after(self.bucket.empty_until(now).max(until)))
-        };
-        idle.map(next_call).min()
+/// Moves a record of a failing destination to a tier, if it could hold up those of another.
+pub(super) fn postpone(
+    destinations: &Destinations,
+    to: DestinationId,
+    tasks: &mut Tasks,
+    wakeup: &mut Wakeup,
+    cx: &mut Context<'_>,
+) -> Option<Completion> {
+    let (breaker, now) = (destinations.breaker(to), cx.now.mono);
+    let is_up = |other| !destinations.breaker(other).state().is_open();
+    if !breaker.is_failing() || !destinations.ids().any(is_up) {
+        return None;
     }
+    let destination = destinations.get(to);
+    let probe_due = destination.called_at.plus(RESPONSE_WAIT);
+    if destination.in_flight > 0 && now < probe_due {
+        wakeup.no_later_than(probe_due);
+        return None;
+    }
+    let passes = breaker.passes_first_attempts(now);
+    // The longer the outage, the less often its records are written again.
+    let tier = route::hop(&cx.policy.ladder, breaker.open_for(destination.failed_at)?)?;
+    let (partition, share) = destinations
+        .get(to)
+        .scheduler
+        .iter()
+        .filter(|(_, share)| !(passes && *share == Share::New))
+        .find(|(partition, share)| {
+            tasks.get(*partition).is_some_and(|task| {
+                let first = task.dispatch.queued.of(to, *share).front();
+                first.is_some_and(|id| task.is_held_up_by_queue(id.lane, cx))
+            })
+        })?;
+    let task = tasks.get_mut(partition)?;
+    let id = queue::remove(task, QueuePosition::front(to, partition, share))?;
+    cx.outbox.mark_dirty(id.partition);
+    skip::postpone(task, id, tier, skip::Postponed::Route, cx)
+}
+
+/// When records wait for one destination while another could take a call. `next_call` says when the
+/// limits allow one.
+pub(super) fn idle_beside_busy(
+    all: &Destinations,
+    next_call: impl Fn(DestinationId) -> NextCall,
+    now: Monotonic,
+) -> Option<NextCall> {
+    if all.len() < 2 {
+        return None;
+    }
+    let busy = all
+        .iter()
+        .filter(|destination| !destination.scheduler.is_empty());
+    let stuck_at = busy
+        .map(|destination| destination.responded_at.plus(RESPONSE_WAIT))
+        .min()?;
+    let idle = all
+        .ids()
+        .filter(|to| all.get(*to).scheduler.is_empty() && !all.breaker(*to).state().is_open());
+    let next_idle_call = |to| {
+        // One that has never had a record may be an unused `url`, and is no reason to read ahead
+        // of a destination that responds.
+        let is_unused = all.get(to).called_at == Monotonic::default();
+        let until = (is_unused && stuck_at > now).then_some(stuck_at);
+        next_call(to).max(NextCall::after(until))
+    };
+    idle.map(next_idle_call).min()
 }

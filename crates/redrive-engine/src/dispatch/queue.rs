@@ -25,7 +25,8 @@ pub(super) enum End {
 impl QueuePosition {
     pub(super) const fn front(
         destination: DestinationId,
-        (partition, share): (Partition, Share),
+        partition: Partition,
+        share: Share,
     ) -> Self {
         Self {
             partition,

@@ -135,10 +135,11 @@ impl Scheduler {
     pub(super) fn position_in(
         &mut self,
         destination: DestinationId,
-        queue: (Partition, Share),
+        partition: Partition,
+        share: Share,
         tasks: &Tasks,
     ) -> Option<QueuePosition> {
-        let mut at = QueuePosition::front(destination, queue);
+        let mut at = QueuePosition::front(destination, partition, share);
         if at.share == Share::New && self.newest_first > 0 {
             self.newest_first -= 1;
             at.index = tasks

@@ -264,7 +264,8 @@ impl Tenants {
 
     pub(super) fn record_signal(
         &mut self,
-        (tenant, turn): (&Tenant, Turn),
+        tenant: &Tenant,
+        turn: Turn,
         signal: Signal,
         probe_every: Duration,
         now: Monotonic,

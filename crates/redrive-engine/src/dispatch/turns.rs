@@ -1,24 +1,27 @@
 //! Passes records from their [tenants](super::tenants) to the call queues, and moves those that
 //! cannot be called soon out of memory: a source record is deferred, and any other goes to a tier.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use redrive_core::batch::OutcomeScope;
 use redrive_core::envelope::DeliveryId;
-use redrive_core::limits::Share;
+use redrive_core::limits::{Share, Shares};
 use redrive_core::outcome::Outcome;
 use redrive_core::position::{Lane, TierIndex};
 use redrive_core::route;
-use redrive_core::tenant::{Tenant, TenantState, TenantStatus, top_tenants};
+use redrive_core::tenant::{Tenant, TenantLimits, TenantState, TenantStatus, top_tenants};
 use redrive_core::time::Monotonic;
 
 use super::breaker::Signal;
-use super::concurrency::Load;
+use super::concurrency::{Load, Purpose};
+use super::destination::Destinations;
+use super::limits::WorkerLimits;
 use super::queue::{self, End};
 use super::skip::{self, Postponed};
 use super::tenants::{Capacity, Demand, Tenants};
-use super::{Completion, Dispatcher, recovery};
+use super::{Completion, recovery};
 use crate::context::Context;
 use crate::delivery::{DeliveryStage, Disposition, PendingDelivery};
 use crate::state::dispatch::Lookahead;
@@ -31,7 +34,35 @@ const PROBE_EVERY: Duration = Duration::from_secs(5);
 /// A record that waits for its tenant goes to no longer tier than this.
 const LONGEST_POSTPONEMENT: Duration = Duration::from_secs(60);
 
-impl Dispatcher {
+/// The records of a worker that wait for their tenants. Without tenants, no record waits.
+#[derive(Debug)]
+pub(crate) struct Turns {
+    tenants: Option<Tenants>,
+    /// Records that should no longer wait for their tenants in memory.
+    evicted: VecDeque<DeliveryId>,
+    /// The most calls that one destination may have in flight.
+    ceiling: Option<usize>,
+}
+
+impl Turns {
+    pub(super) fn new(
+        limits: Option<Arc<TenantLimits>>,
+        ceiling: Option<usize>,
+        seed: u64,
+    ) -> Self {
+        Self {
+            tenants: limits.map(|limits| Tenants::new(limits, seed)),
+            evicted: VecDeque::new(),
+            ceiling,
+        }
+    }
+
+    pub(crate) fn set_limits(&mut self, limits: Arc<TenantLimits>) {
+        if let Some(tenants) = &mut self.tenants {
+            tenants.set_limits(limits);
+        }
+    }
+
     /// Whether a new source record is deferred for its tenant, or because it `crowds` out other tenants.
     pub(crate) fn defers(
         &self,
@@ -61,7 +92,7 @@ impl Dispatcher {
     /// An operator has paused a tenant in this task.
     pub(crate) fn pause_tenant(&mut self, task: &mut Task, tenant: &Tenant, now: Monotonic) {
         if let Some(tenants) = &mut self.tenants {
-            self.leaving
+            self.evicted
                 .extend(tenants.take_waiting(task.partition, Some(tenant), now));
         }
     }
@@ -120,13 +151,14 @@ impl Dispatcher {
         &mut self,
         task: &mut Task,
         id: DeliveryId,
+        destinations: &Destinations,
         cx: &mut Context<'_>,
     ) -> bool {
         if self.tenants.is_none() {
             return true;
         }
         let (capacity, now) = (self.capacity(cx), cx.now.mono);
-        let is_next = !self.destinations.has_queued()
+        let is_next = !destinations.has_queued()
             && task.dispatch.queued.is_empty()
             && recovery::may_call(task, cx);
         let (is_paused, is_isolated) = (is_paused_at(task, id), task.dispatch.is_isolated());
@@ -139,7 +171,7 @@ impl Dispatcher {
             tenants.on_queues_empty();
         }
         if is_paused {
-            self.leaving.push_back(id);
+            self.evicted.push_back(id);
         } else if is_isolated {
             // It is called alone, and crash isolation must find it in the call queue.
             return true;
@@ -155,13 +187,20 @@ impl Dispatcher {
 
     /// Moves records to the call queues until they have enough for one call. The choice of tenant is
     /// so made as late as possible.
-    pub(super) fn fill_queues(&mut self, tasks: &mut Tasks, cx: &mut Context<'_>) -> Option<()> {
+    pub(super) fn fill_queues(
+        &mut self,
+        tasks: &mut Tasks,
+        destinations: &Destinations,
+        shares: &Shares,
+        lookahead: Lookahead,
+        cx: &mut Context<'_>,
+    ) -> Option<()> {
         let (capacity, now) = (self.capacity(cx), cx.now.mono);
         let tenants = self.tenants.as_mut()?;
         tenants.unblock(now);
-        let mut queued: usize = (self.destinations.ids())
+        let mut queued: usize = (destinations.ids())
             .flat_map(|to| {
-                let queues = self.destinations.get(to).scheduler.iter();
+                let queues = destinations.get(to).scheduler.iter();
                 queues.map(move |(partition, share)| (partition, to, share))
             })
             .filter_map(|(at, to, share)| Some(tasks.get(at)?.dispatch.queued.of(to, share).len()))
@@ -169,8 +208,8 @@ impl Dispatcher {
         if queued == 0 {
             tenants.on_queues_empty();
         }
-        let mut has_new = (self.destinations.iter()).any(|it| it.scheduler.has_new_records());
-        let wanted = |tenants: &Tenants, has_new: bool| match self.lookahead {
+        let mut has_new = (destinations.iter()).any(|it| it.scheduler.has_new_records());
+        let wanted = |tenants: &Tenants, has_new: bool| match lookahead {
             // The probes need a first attempt, and a record of each tenant. Any more would go before
             // other tenants once the breaker closes.
             Lookahead::Source if !has_new || tenants.next_holds_no_slot() => capacity.window,
@@ -178,7 +217,7 @@ impl Dispatcher {
             Lookahead::All => capacity.window,
         };
         while queued < wanted(tenants, has_new) {
-            let (tenant, id) = tenants.next(&self.limits.shares, capacity, now)?;
+            let (tenant, id) = tenants.next(shares, capacity, now)?;
             let Some(task) = tasks.current(id.partition, id.epoch) else {
                 continue;
             };
@@ -196,22 +235,6 @@ impl Dispatcher {
         Some(())
     }
 
-    /// Returns the suspended records of a task to their tenants, once they may be called.
-    pub(super) fn resume_suspended(&mut self, task: &mut Task, cx: &mut Context<'_>) {
-        if task.dispatch.suspended.is_empty()
-            || !(recovery::may_call(task, cx) || task.dispatch.is_isolated())
-        {
-            return;
-        }
-        for id in std::mem::take(&mut task.dispatch.suspended) {
-            if is_paused_at(task, id) && exit_of(task, id, cx).is_none() {
-                task.dispatch.suspended.push(id);
-            } else {
-                self.dispatch(task, id, cx);
-            }
-        }
-    }
-
     /// Ends the delivery of one record that should not wait for its tenant in memory.
     pub(super) fn evict(&mut self, tasks: &mut Tasks, cx: &mut Context<'_>) -> Option<Completion> {
         let (capacity, now) = (self.capacity(cx), cx.now.mono);
@@ -222,14 +245,14 @@ impl Dispatcher {
                 let task = tasks.get(id.partition);
                 task.is_some_and(|task| exit_of(task, id, cx).is_some())
             };
-            self.leaving.extend(tenants.sweep(capacity, now, can_leave));
+            self.evicted.extend(tenants.sweep(capacity, now, can_leave));
             for task in tasks.iter_mut().filter(|task| has_backlog(task)) {
                 task.deferral.wake();
                 cx.outbox.mark_dirty(task.partition);
             }
         }
         loop {
-            let id = self.leaving.pop_front()?;
+            let id = self.evicted.pop_front()?;
             let Some(task) = tasks.current(id.partition, id.epoch) else {
                 continue;
             };
@@ -245,25 +268,6 @@ impl Dispatcher {
                 }
                 None => task.dispatch.suspended.push(id),
             }
-        }
-    }
-
-    /// Passes what a call says about the handler to its tenant's breaker. It goes to the pipeline's
-    /// too, unless it is a failure of that tenant alone.
-    pub(super) fn record_signal(
-        &mut self,
-        pending: &PendingDelivery,
-        signal: Signal,
-        now: Monotonic,
-    ) {
-        if signal.is_failure() && self.fails_alone(&pending.tenant) {
-            self.destinations.probe_again(pending.call, now);
-        } else {
-            self.destinations.record_signal(pending.call, signal, now);
-        }
-        if let Some(tenants) = &mut self.tenants {
-            let probe_every = self.limits.breaker.map_or(PROBE_EVERY, |it| it.probe_every);
-            tenants.record_signal((&pending.tenant, pending.turn), signal, probe_every, now);
         }
     }
 
@@ -295,7 +299,89 @@ impl Dispatcher {
         None
     }
 
-    fn fails_alone(&self, tenant: &Tenant) -> bool {
+    pub(super) const fn has_tenants(&self) -> bool {
+        self.tenants.is_some()
+    }
+
+    pub(super) fn remove_task(&mut self, task: &mut Task, now: Monotonic) {
+        if let Some(tenants) = &mut self.tenants {
+            tenants.take_waiting(task.partition, None, now);
+            for entry in task
+                .lanes
+                .iter_mut()
+                .flat_map(|lane| lane.window.open_mut())
+            {
+                if let DeliveryStage::Queued(it)
+                | DeliveryStage::Running(it)
+                | DeliveryStage::Backoff(it) = &mut entry.stage
+                {
+                    tenants.end(&it.tenant, &mut it.turn, now);
+                }
+            }
+        }
+    }
+
+    /// `partitions` is the worker's fraction of the pipeline's partitions.
+    pub(super) fn rescale(&mut self, site_share: f64, partitions: f64, now: Monotonic) {
+        if let Some(tenants) = &mut self.tenants {
+            tenants.rescale(site_share, partitions, now);
+        }
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Monotonic> {
+        self.tenants.as_ref().and_then(Tenants::next_deadline)
+    }
+
+    pub(super) fn purpose(&self) -> Purpose {
+        self.tenants
+            .as_ref()
+            .map_or(Purpose::Work, Tenants::purpose)
+    }
+
+    /// Passes what a call says about the handler to the breaker of its tenant.
+    pub(super) fn record_signal(
+        &mut self,
+        pending: &PendingDelivery,
+        signal: Signal,
+        limits: &WorkerLimits,
+        now: Monotonic,
+    ) {
+        if let Some(tenants) = &mut self.tenants {
+            let probe_every = limits.probe_every().unwrap_or(PROBE_EVERY);
+            tenants.record_signal(&pending.tenant, pending.turn, signal, probe_every, now);
+        }
+    }
+
+    /// Applies a `Retry-After` to the tenant of a record, unless other tenants share the failure.
+    pub(super) fn retry_after(
+        &mut self,
+        pending: &PendingDelivery,
+        wait: Duration,
+        now: Monotonic,
+    ) {
+        if let Some(tenants) = &mut self.tenants
+            && !pending.turn.shares_failure
+        {
+            tenants.retry_after(&pending.tenant, wait, now);
+        }
+    }
+
+    /// A batch with a record of this tenant has an unknown outcome.
+    pub(super) fn suspect(&mut self, tenant: &Tenant, now: Monotonic) {
+        if let Some(tenants) = &mut self.tenants {
+            tenants.suspect(tenant, now);
+        }
+    }
+
+    pub(super) fn preserves_attempts(&self, tenant: &Tenant, now: Monotonic) -> bool {
+        (self.tenants.as_ref()).is_some_and(|it| it.preserves_attempts(tenant, now))
+    }
+
+    pub(super) fn is_stopped(&self, tenant: &Tenant, now: Monotonic) -> bool {
+        (self.tenants.as_ref()).is_some_and(|it| it.is_stopped(tenant, now))
+    }
+
+    pub(super) fn fails_alone(&self, tenant: &Tenant) -> bool {
         self.tenants
             .as_ref()
             .is_some_and(|it| it.fails_alone(tenant))
@@ -304,7 +390,7 @@ impl Dispatcher {
     fn capacity(&self, cx: &Context<'_>) -> Capacity {
         let (per_call, window) = (cx.records_per_call, cx.policy.flow.window);
         // Without a concurrency limit, the windows limit the calls.
-        let slots = self.destinations.ceiling().map(|calls| calls * per_call);
+        let slots = self.ceiling.map(|calls| calls * per_call);
         Capacity {
             slots: slots.unwrap_or(window - window / 4),
             per_call,
@@ -325,6 +411,11 @@ pub(super) fn is_paused_at(task: &Task, id: DeliveryId) -> bool {
         && task
             .waiting(id)
             .is_some_and(|it| is_paused(task, &it.tenant))
+}
+
+/// Whether a record's tenant is paused, and the record cannot leave memory.
+pub(super) fn stays_suspended(task: &Task, id: DeliveryId, cx: &Context<'_>) -> bool {
+    is_paused_at(task, id) && exit_of(task, id, cx).is_none()
 }
 
 fn running(tasks: &mut Tasks, id: DeliveryId) -> Option<&mut PendingDelivery> {

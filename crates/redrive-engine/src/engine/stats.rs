@@ -34,6 +34,7 @@ impl Engine {
             withdrawn: withdrawn.collect(),
             tenants: self
                 .dispatcher
+                .turns()
                 .top_tenants(self.assignment.tasks(), now.mono),
             is_deferral_full: !self.shared.memory.has_room_for_deferred(),
         }

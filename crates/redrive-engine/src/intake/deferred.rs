@@ -40,7 +40,12 @@ pub(super) fn screen(
     let is_deferred = cx.policy.order.key_of(envelope).is_some_and(follows)
         || deferral.stored().get(offset).is_some()
         || matches!(admission, Admission::Deliver { .. })
-            && dispatcher.defers(task, tenant, || crowds_out_others(task, envelope, cx), cx);
+            && dispatcher.turns().defers(
+                task,
+                tenant,
+                || crowds_out_others(task, envelope, cx),
+                cx,
+            );
     if !is_deferred {
         return admission;
     }
@@ -84,7 +89,7 @@ pub(super) fn release(
     });
     let (mut offsets, mut turns) = (Vec::new(), Vec::new());
     for tenant in task.deferral.take_awake() {
-        let demand = dispatcher.demand(task, &tenant, cx);
+        let demand = dispatcher.turns().demand(task, &tenant, cx);
         if demand.to_load == 0 {
             task.deferral.unload(&tenant);
         } else if !task.deferral.is_loading() {
