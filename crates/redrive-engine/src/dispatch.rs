@@ -5,14 +5,13 @@
 //! backlog stays in Kafka, holds no key that a record of another share needs, and leaves nothing
 //! half done when the worker stops. [`Lookahead`] describes the exceptions.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::breaker::BreakerState;
+use redrive_core::batch::Batch;
 use redrive_core::calls::CallCounts;
 use redrive_core::class::Reason;
 use redrive_core::envelope::{DeliveryId, Envelope};
-use redrive_core::event::{Delivery, Restored};
+use redrive_core::event::Restored;
 use redrive_core::isolation::{IsolationGrant, IsolationRequest};
 use redrive_core::limits::{Limits, PartitionCounts, Share};
 use redrive_core::options::{BreakerRule, Options};
@@ -30,14 +29,12 @@ use self::destination::{Destinations, Router};
 use self::isolation::{CrashIsolation, IsolationStep};
 use self::limits::WorkerLimits;
 use self::lookahead::LookaheadControl;
-use self::queue::{End, QueuePosition, share_of};
+use self::queue::{End, QueuePosition};
 use self::random::Random;
 use self::turns::Turns;
-use crate::Output;
 use crate::call::DestinationId;
 use crate::context::Context;
 use crate::delivery::{DeliveryStage, Disposition, PendingDelivery};
-use crate::invariant;
 use crate::task::Task;
 use crate::tasks::Tasks;
 
@@ -52,12 +49,14 @@ pub(crate) mod destination;
 mod isolation;
 mod limits;
 mod lookahead;
+mod outcome;
 mod queue;
 mod random;
 mod rate;
 pub(crate) mod recovery;
 mod scheduler;
 mod skip;
+mod start;
 pub(crate) mod tenants;
 mod turns;
 
@@ -89,13 +88,6 @@ pub(crate) struct Dispatcher {
 /// When a record that waits for a token, a probe or a slot can be called.
 #[derive(Debug, Default)]
 struct Wakeup(Option<Monotonic>);
-
-/// What a call does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum CallKind {
-    Execution,
-    Verification,
-}
 
 /// A record whose delivery has ended, with its fate.
 #[must_use]
@@ -338,7 +330,11 @@ impl Dispatcher {
 
     /// Adds the last failure of a record to the call counts.
     pub(crate) fn count_failure(&mut self, envelope: &Envelope, status: Option<u16>) {
-        complete::count_failure(&mut self.counts, envelope, status);
+        outcome::count_failure(&mut self.counts, envelope, status);
+    }
+
+    pub(crate) fn pop_batch(&mut self) -> Option<Batch> {
+        self.batches.as_mut()?.pop_unsent()
     }
 
     pub(crate) fn take_call_counts(&mut self) -> CallCounts {
@@ -443,205 +439,6 @@ impl Dispatcher {
         }
         self.lookahead
             .update(idle, &self.destinations, tasks, cx.outbox);
-    }
-
-    /// Like [`Self::dispatch_next`], for a destination that has queued records.
-    fn dispatch_to(
-        &mut self,
-        to: DestinationId,
-        tasks: &mut Tasks,
-        cx: &mut Context<'_>,
-    ) -> Option<Completion> {
-        let (now, breaker) = (cx.now.mono, self.destinations.breaker(to));
-        let (state, is_failing) = (breaker.state(), breaker.is_failing());
-        let (probe_at, follows_failures) = (breaker.blocked_until(now), breaker.follows_failures());
-        let passes = probe_at.is_some()
-            && breaker.passes_first_attempts(now)
-            && self.destinations.get(to).scheduler.has_new_records();
-        let blocked_until = probe_at
-            .filter(|_| !passes)
-            .max(self.limits.bucket().empty_until(now));
-        match self.next_slot(to, cx).max(NextCall::after(blocked_until)) {
-            NextCall::Now => self.last_served = to,
-            NextCall::At(at) => {
-                self.wakeup.no_later_than(at);
-                return lookahead::postpone(&self.destinations, to, tasks, &mut self.wakeup, cx);
-            }
-            NextCall::Later => {
-                return lookahead::postpone(&self.destinations, to, tasks, &mut self.wakeup, cx);
-            }
-        }
-        // Probes and the steps after them test the handler with single records.
-        if self.batches.is_some() && state == BreakerState::Closed {
-            return self.dispatch_batch(tasks, cx);
-        }
-        let scheduler = &mut self.destinations.get_mut(to).scheduler;
-        let at = if is_failing && !passes {
-            if follows_failures {
-                scheduler.prefer_newest(to, tasks);
-            }
-            scheduler.next_probe(to, tasks, &mut self.jitter)?
-        } else {
-            let (partition, share) = scheduler.next(self.limits.shares(), state)?;
-            scheduler.position_in(to, partition, share, tasks)?
-        };
-        cx.outbox.mark_dirty(at.partition);
-        // Its in-flight marker may have expired in the queue.
-        let task = tasks
-            .get_mut(at.partition)
-            .filter(|task| recovery::may_call(task, cx))?;
-        self.dequeue(task, at, cx)
-    }
-
-    /// Until when the breaker or the rate limit allows no call.
-    fn blocked_until(&self, to: DestinationId, now: Monotonic) -> Option<Monotonic> {
-        self.destinations
-            .breaker(to)
-            .blocked_until(now)
-            .max(self.limits.bucket().empty_until(now))
-    }
-
-    /// When one more call may be in flight.
-    fn next_slot(&self, to: DestinationId, cx: &Context<'_>) -> NextCall {
-        let is_full = cx
-            .policy
-            .concurrency
-            .is_some_and(|most| self.calls_for(self.in_flight) >= most);
-        if is_full || self.isolation.blocks_others() {
-            return NextCall::Later;
-        }
-        let calls = self.calls_for(self.destinations.get(to).in_flight);
-        let purpose = self.turns.purpose();
-        self.destinations.next_call(to, calls, purpose, cx.now.mono)
-    }
-
-    /// The number of calls that carry this many records in flight.
-    fn calls_for(&self, records: usize) -> usize {
-        self.batches
-            .as_ref()
-            .map_or(records, |batches| batches.calls(records))
-    }
-
-    /// Whether only the rate, the probe and the queue could keep a record from its call. A record
-    /// that ends without a call always goes through the queue: passing its key on from here would
-    /// recurse as deep as the window is long.
-    fn can_call_directly(
-        &self,
-        task: &Task,
-        id: DeliveryId,
-        to: DestinationId,
-        cx: &Context<'_>,
-    ) -> bool {
-        self.next_slot(to, cx) == NextCall::Now
-            && recovery::may_call(task, cx)
-            && self.is_callable(task, id, cx)
-    }
-
-    /// Whether a record neither ends without a call, nor waits for other cut calls or a resume.
-    fn is_callable(&self, task: &Task, id: DeliveryId, cx: &Context<'_>) -> bool {
-        skip::reason(task, id, cx).is_none()
-            && !self.cut_calls.must_wait(task, id, cx.policy)
-            && !turns::is_paused_at(task, id)
-    }
-
-    fn dequeue(
-        &mut self,
-        task: &mut Task,
-        at: QueuePosition,
-        cx: &mut Context<'_>,
-    ) -> Option<Completion> {
-        let id = queue::remove(task, at)?;
-        cx.outbox.mark_dirty(task.partition);
-        if let Some((reason, detail)) = skip::reason(task, id, cx) {
-            return skip::dead_letter(task, id, reason, detail, cx);
-        }
-        if turns::is_paused_at(task, id) {
-            task.dispatch.recovery.suspect = None;
-            self.dispatch(task, id, cx);
-            return None;
-        }
-        // Probes are apart anyway.
-        if self.cut_calls.must_wait(task, id, cx.policy)
-            && !self.destinations.breaker(at.destination).state().is_open()
-        {
-            cut::delay(task, id, &mut self.jitter, cx);
-        } else {
-            self.start_call(task, id, cx);
-        }
-        None
-    }
-
-    /// Starts the next call of a record, and of no other.
-    fn start_call(&mut self, task: &mut Task, id: DeliveryId, cx: &mut Context<'_>) {
-        match self.begin_call(task, id, cx) {
-            Some((CallKind::Verification, delivery)) => cx.outbox.push(Output::Verify(delivery)),
-            Some((CallKind::Execution, delivery)) if self.batches.is_some() => {
-                self.send_batch(vec![delivery], cx.now.mono);
-            }
-            Some((CallKind::Execution, delivery)) => cx.outbox.push(Output::Handle(delivery)),
-            None => {}
-        }
-    }
-
-    /// Counts a waiting record as in flight, and returns what the handler gets.
-    fn begin_call(
-        &mut self,
-        task: &mut Task,
-        id: DeliveryId,
-        cx: &mut Context<'_>,
-    ) -> Option<(CallKind, Delivery)> {
-        let (policy, now) = (cx.policy, cx.now);
-        let stage = task.stage_mut(id)?;
-        let mut pending = stage.take_waiting()?;
-        let (verifies, is_first) = (pending.verifies_first(policy), pending.started_at.is_none());
-        let life = &pending.envelope.life;
-        if life.deadline_at.is_none() || life.in_doubt != policy.verifies() {
-            let life = &mut Arc::make_mut(&mut pending.envelope).life;
-            life.first_attempt_at.get_or_insert(now.wall);
-            life.deadline_at
-                .get_or_insert(now.wall.plus(policy.deadline));
-            // It stays in doubt until the handler reports that it has done nothing.
-            life.in_doubt = policy.verifies();
-        }
-        pending.started_at.get_or_insert(now.mono);
-        let to = pending.destination;
-        let attempt = self.failing_keys.attempt(id.lane, pending.key);
-        pending.call = self.destinations.record_start(to, attempt, now.mono);
-        self.cut_calls.start(id, &mut pending, policy, now.mono);
-        let destination = self.destinations.get_mut(to);
-        if !verifies {
-            pending.executions = pending.executions.saturating_add(1);
-            pending.verification = None;
-            if let (Some(limiter), None) = (&mut destination.limiter, &self.batches) {
-                pending.ticket = limiter.start(attempt, destination.in_flight, now.mono);
-            }
-        }
-        let delivery = Delivery {
-            id,
-            envelope: Arc::clone(&pending.envelope),
-            attempt: pending.envelope.life.attempt.saturating_add(1),
-            execution: pending.executions.max(1),
-            due: pending.due,
-            lateness: pending
-                .due
-                .filter(|_| is_first)
-                .map(|due| now.wall.since(due)),
-            json: None,
-        };
-        let release = pending.release.filter(|_| is_first);
-        *stage = DeliveryStage::Running(pending);
-
-        *task.dispatch.in_flight_to(to)? += 1;
-        destination.in_flight += 1;
-        self.in_flight = self.in_flight.saturating_add(1);
-        self.limits.record_call(share_of(id.lane), now.mono);
-        invariant::check_due(id, release, cx);
-        let kind = if verifies {
-            CallKind::Verification
-        } else {
-            CallKind::Execution
-        };
-        Some((kind, delivery))
     }
 }
 

@@ -6,12 +6,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::BuildHasher;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use hashbrown::HashSet;
-use redrive_core::batch::{self, Batch, BatchId, BatchLimits, BatchResult, OutcomeScope};
+use redrive_core::batch::{self, Batch, BatchId, BatchLimits};
 use redrive_core::breaker::BreakerState;
 use redrive_core::class::{Class, Reason};
 use redrive_core::classify::classify;
@@ -25,20 +24,19 @@ use redrive_core::route::{self, Step};
 use redrive_core::time::Monotonic;
 
 use super::attempt::FailingKeys;
-use super::complete::{load_of, undo_call};
+use super::complete::load_of;
 use super::concurrency::{ConcurrencyLimiter, Load};
 use super::limits::WorkerLimits;
-use super::queue::{self, End, QueuePosition};
+use super::queue::{self, End};
 use super::scheduler::Scheduler;
-use super::{Completion, Dispatcher, Wakeup, recovery};
 use crate::call::{CallPermit, DestinationId};
 use crate::context::Context;
-use crate::delivery::{DeliveryStage, PendingDelivery, Reach};
+use crate::delivery::{DeliveryStage, PendingDelivery};
 use crate::outbox::Timer;
 use crate::task::Task;
 use crate::tasks::Tasks;
 
-const DESTINATION: DestinationId = DestinationId(0);
+pub(super) const DESTINATION: DestinationId = DestinationId(0);
 
 /// The longest `Retry-After` for which the halves of a batch keep their keys and wait in memory.
 const MAX_SPLIT_WAIT: Duration = Duration::from_secs(10);
@@ -79,16 +77,16 @@ pub(super) enum Readiness {
 
 /// What the records of a batch have so far.
 #[derive(Default)]
-struct Contents {
+pub(super) struct Contents {
     ids: HashSet<Bytes>,
     /// Hashes of the ordering keys. A key is unique within a task, but can be in several partitions.
     keys: HashSet<u64>,
-    bytes: usize,
+    pub(super) bytes: usize,
 }
 
 impl Contents {
     /// Returns whether the record shares no id and no key with an earlier one.
-    fn add(&mut self, envelope: &Envelope, order: &OrderPolicy) -> bool {
+    pub(super) fn add(&mut self, envelope: &Envelope, order: &OrderPolicy) -> bool {
         self.bytes += batch::estimated_size(envelope);
         let ids: Vec<_> = batch::ids(envelope).collect();
         let has_new_ids = ids.iter().all(|id| !self.ids.contains(id));
@@ -245,169 +243,8 @@ impl Batches {
     }
 }
 
-impl Dispatcher {
-    pub(crate) fn pop_batch(&mut self) -> Option<Batch> {
-        self.batches.as_mut()?.pop_unsent()
-    }
-
-    /// Sends one batch if it is due. Returns the first queued record instead if it ends without a
-    /// call.
-    pub(super) fn dispatch_batch(
-        &mut self,
-        tasks: &mut Tasks,
-        cx: &mut Context<'_>,
-    ) -> Option<Completion> {
-        let batches = self.batches.as_mut()?;
-        let mut limits = batches.limits();
-        let scheduler = &self.destinations.get(DESTINATION).scheduler;
-        match batches.readiness(scheduler, tasks, self.in_flight, cx) {
-            Readiness::NotDue => return None,
-            Readiness::Due { records } => {
-                // Otherwise a backlog under a rate limit would be sent one record at a time.
-                self.wakeup = Wakeup(self.limits.bucket().short_until(
-                    records,
-                    limits.max_wait,
-                    cx.now.mono,
-                ));
-                if self.wakeup.0.is_some() {
-                    return None;
-                }
-            }
-            Readiness::Now => {}
-        }
-        let (mut deliveries, mut contents) = (Vec::new(), Contents::default());
-        while deliveries.len() < limits.max_records
-            && self.limits.bucket().empty_until(cx.now.mono).is_none()
-        {
-            let scheduler = &mut self.destinations.get_mut(DESTINATION).scheduler;
-            let next = self
-                .batches
-                .as_mut()?
-                .next_queue(scheduler, self.limits.shares());
-            let Some((partition, share)) = next else {
-                break;
-            };
-            cx.outbox.mark_dirty(partition);
-            // Its in-flight marker may have expired in the queue.
-            let task = tasks.get_mut(partition);
-            let task = task.filter(|task| recovery::may_call(task, cx));
-            let Some((id, task)) = task.and_then(|task| Some((task.dispatch.first(share)?, task)))
-            else {
-                self.destinations
-                    .get_mut(DESTINATION)
-                    .scheduler
-                    .remove(partition, share);
-                continue;
-            };
-            let execution = task.waiting(id).filter(|pending| {
-                !pending.verifies_first(cx.policy) && self.is_callable(task, id, cx)
-            });
-            let at = QueuePosition::front(DESTINATION, partition, share);
-            if execution.is_none() && deliveries.is_empty() {
-                return self.dequeue(task, at, cx);
-            }
-            let fits = execution.is_some_and(|pending| {
-                limits.max_records = limits.max_records.min(largest_batch(pending, cx.policy));
-                contents.add(&pending.envelope, &cx.policy.order)
-                    && contents.bytes <= limits.max_bytes
-                    && deliveries.len() < limits.max_records
-            });
-            if !fits && !deliveries.is_empty() {
-                self.batches.as_mut()?.carry_over(partition, share);
-                break;
-            }
-            queue::remove(task, at);
-            deliveries.extend(self.begin_call(task, id, cx).map(|(_, delivery)| delivery));
-        }
-        self.send_batch(deliveries, cx.now.mono);
-        None
-    }
-
-    pub(super) fn send_batch(&mut self, deliveries: Vec<Delivery>, now: Monotonic) {
-        if let Some(batches) = &mut self.batches {
-            let limiter = self.destinations.get_mut(DESTINATION).limiter.as_mut();
-            batches.send(deliveries, self.in_flight, &self.failing_keys, limiter, now);
-        }
-    }
-
-    /// Ends a batch, and queues its records again if it is split or was cancelled. Returns the other
-    /// outcomes, for [`Self::on_handled`].
-    pub(crate) fn on_batch_ended(
-        &mut self,
-        tasks: &mut Tasks,
-        result: BatchResult,
-        cx: &mut Context<'_>,
-    ) -> Vec<(DeliveryId, Outcome)> {
-        let (scope, mut outcomes) = (result.scope, result.outcomes);
-        if let Some(batches) = &mut self.batches
-            && let Some(ticket) = batches.end(result.id)
-            && scope != OutcomeScope::Cancelled
-        {
-            let mut load = load_of_batch(&outcomes);
-            if let Some(tenant) = self.turns.only_tenant(tasks, &outcomes, scope) {
-                load = self.turns.load_for_all(load, &tenant);
-            }
-            self.adapt_concurrency(DESTINATION, ticket, load, cx.now.mono);
-        }
-        let is_sent = |outcome: &Outcome| !matches!(outcome, Outcome::Failed(failure) if failure.cause.precedes_call());
-        let size = outcomes
-            .iter()
-            .filter(|(_, outcome)| is_sent(outcome))
-            .count();
-        if scope == OutcomeScope::Record || scope == OutcomeScope::Call && size < 2 {
-            return outcomes;
-        }
-        let repeated = outcomes.extract_if(.., |(id, outcome)| match outcome {
-            Outcome::Done(_) => false,
-            Outcome::Failed(failure) if scope == OutcomeScope::Cancelled => failure.cause == Cause::Cut,
-            Outcome::Failed(failure) => {
-                let pending = tasks.current(id.partition, id.epoch).and_then(|task| task.stage_mut(*id));
-                matches!(pending, Some(DeliveryStage::Running(pending)) if is_split(pending, failure, &self.limits, cx))
-            }
-        });
-        let repeated: Vec<_> = repeated.collect();
-        let is_split = scope == OutcomeScope::Call && !repeated.is_empty();
-        self.counts.splits += u64::from(is_split);
-        // Thresholds count records. The automatic rule must not open before the halves are tried.
-        let mut is_counted = is_split;
-        for (id, outcome) in repeated.into_iter().rev() {
-            if let Outcome::Failed(failure) = outcome
-                && let Some(task) = tasks.current(id.partition, id.epoch)
-                && let Some(mut pending) = self.end_call(task, id, cx)
-            {
-                undo_call(&mut pending);
-                let rules = &cx.policy.failure.rules;
-                let is_unknown = !failure.had_no_effect()
-                    || classify(rules, &failure).verdict.class == Class::Unknown;
-                if is_unknown {
-                    pending.reach = Reach::Handler;
-                    self.turns.suspect(&pending.tenant, cx.now.mono);
-                    Arc::make_mut(&mut pending.envelope).life.in_doubt = cx.policy.verifies();
-                }
-                if scope == OutcomeScope::Call {
-                    pending.largest_batch = Some(if is_unknown { 1 } else { size.div_ceil(2) });
-                }
-                let is_refusal = batch::is_split_after(rules, &failure);
-                if is_counted && !is_refusal {
-                    let breaker = self.destinations.breaker(DESTINATION);
-                    let signal =
-                        breaker.signal_of(classify(rules, &failure).verdict.class, &failure.cause);
-                    is_counted = breaker.automatic().is_none();
-                    self.outcome_rules()
-                        .record_signal(&pending, signal, cx.now.mono);
-                }
-                let wait = failure.retry_after.filter(|_| !is_refusal);
-                // It needs another turn of its tenant.
-                let wait = wait.or(self.turns.has_tenants().then_some(Duration::ZERO));
-                requeue(task, id, pending, wait, cx);
-            }
-        }
-        outcomes
-    }
-}
-
 /// Returns a record to the front of its call queue, or dispatches it again after a wait.
-fn requeue(
+pub(super) fn requeue(
     task: &mut Task,
     id: DeliveryId,
     pending: Box<PendingDelivery>,
@@ -427,7 +264,7 @@ fn requeue(
 /// The most records of a batch that this one may be part of. After an unknown outcome it is sent
 /// alone: a batch that is too slow, or a record that crashes the handler, would otherwise use up
 /// the attempts of all its records.
-fn largest_batch(pending: &PendingDelivery, policy: &Policy) -> usize {
+pub(super) fn largest_batch(pending: &PendingDelivery, policy: &Policy) -> usize {
     let life = &pending.envelope.life;
     // A later failure, such as a failed connection, must not hide the unknown outcome.
     let earlier = life
@@ -458,7 +295,7 @@ fn largest_batch(pending: &PendingDelivery, policy: &Policy) -> usize {
 }
 
 /// A batch counts as a failed call only if all of its records have failed.
-fn load_of_batch(outcomes: &[(DeliveryId, Outcome)]) -> Load {
+pub(super) fn load_of_batch(outcomes: &[(DeliveryId, Outcome)]) -> Load {
     let loads = outcomes.iter().map(|(_, outcome)| load_of(outcome));
     let most_telling =
         loads.min_by_key(|load| (*load != Load::Success, *load == Load::NoInformation));
@@ -470,7 +307,7 @@ fn load_of_batch(outcomes: &[(DeliveryId, Outcome)]) -> Load {
 ///
 /// A status such as 503 is more likely an outage, so it counts as an attempt at first. Halving
 /// starts with the first retry if a breaker limits its cost, and otherwise in the last tier.
-fn is_split(
+pub(super) fn is_split(
     pending: &PendingDelivery,
     failure: &Failure,
     limits: &WorkerLimits,

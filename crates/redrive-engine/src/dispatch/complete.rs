@@ -1,57 +1,27 @@
-//! Decides what follows a handler call: a fate, an in-place retry, or a verification.
+//! Ends handler calls and batches, and carries out what [follows](super::outcome) them.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use redrive_core::batch::{BatchResult, OutcomeScope, is_split_after};
 use redrive_core::breaker::Trip;
-use redrive_core::calls::{CallCounts, FailureKind};
-use redrive_core::class::{Class, Reason, ReasonName};
-use redrive_core::classify::{Classified, classify, classify_undecodable, classify_unverified};
-use redrive_core::envelope::{DeliveryId, Envelope};
-use redrive_core::filter::FILTERED_OUT;
+use redrive_core::class::Class;
+use redrive_core::classify::classify;
+use redrive_core::envelope::DeliveryId;
 use redrive_core::invariant::InvariantId;
-use redrive_core::outcome::{
-    Cause, Failure, NO_OUTPUT, Outcome, Output, OutputName, Verdict, VerifyResult,
-};
-use redrive_core::policy::Policy;
-use redrive_core::position::Lane;
-use redrive_core::route::{self, Step};
-use redrive_core::time::{Monotonic, Timestamp};
+use redrive_core::outcome::{Cause, Failure, Outcome, VerifyResult};
+use redrive_core::time::Monotonic;
 
-use super::attempt::FailingKeys;
-use super::batch::Batches;
-use super::breaker::{Breaker, Signal};
+use super::batch::{Batches, DESTINATION, is_split, load_of_batch, requeue};
 use super::concurrency::{Load, Responsiveness};
-use super::cut::{self, CutCalls};
-use super::destination::Destinations;
-use super::limits::WorkerLimits;
-use super::random::Random;
-use super::turns::Turns;
+use super::outcome::{AfterCall, OutcomeRules, undo_call};
 use super::{Completion, Dispatcher};
 use crate::call::{CallPermit, DestinationId};
 use crate::context::Context;
-use crate::delivery::{DeliveryStage, Disposition, PendingDelivery, Reach, Verification};
-use crate::failure;
+use crate::delivery::{DeliveryStage, PendingDelivery, Reach};
 use crate::outbox::Timer;
 use crate::task::Task;
-
-/// The wait before a call is tried again whose schema is missing.
-const SCHEMA_WAIT: Duration = Duration::from_millis(500);
-
-/// The wait of a record that cannot connect and has no tier to wait in.
-const CONNECTION_WAIT: Duration = Duration::from_secs(1);
-
-/// The reason in the log while calls wait for a token.
-const NO_TOKEN: ReasonName = ReasonName::from_static("no-token");
-
-/// What a delivery does after a call.
-enum AfterCall {
-    Settle(Disposition),
-    /// It keeps its key, and is called again after this backoff.
-    CallAgain(Duration),
-    /// `verify` has reported that the record was not applied, so it is executed.
-    Execute,
-}
+use crate::tasks::Tasks;
 
 impl Dispatcher {
     /// Handles the outcome of an execution. Returns the record if its delivery has ended.
@@ -96,7 +66,7 @@ impl Dispatcher {
     }
 
     /// Takes a record whose call has ended out of its stage.
-    pub(super) fn end_call(
+    fn end_call(
         &mut self,
         task: &mut Task,
         id: DeliveryId,
@@ -164,7 +134,7 @@ impl Dispatcher {
         None
     }
 
-    pub(super) fn adapt_concurrency(
+    fn adapt_concurrency(
         &mut self,
         to: DestinationId,
         ticket: CallPermit,
@@ -189,7 +159,7 @@ impl Dispatcher {
         }
     }
 
-    pub(super) const fn outcome_rules(&mut self) -> OutcomeRules<'_> {
+    const fn outcome_rules(&mut self) -> OutcomeRules<'_> {
         OutcomeRules {
             destinations: &mut self.destinations,
             turns: &mut self.turns,
@@ -200,478 +170,81 @@ impl Dispatcher {
             jitter: &mut self.jitter,
         }
     }
-}
 
-/// Decides what follows the result of one call, and passes the result to the parts that learn from
-/// it. It sees no task, queue or batch, so it cannot start a call.
-pub(super) struct OutcomeRules<'a> {
-    destinations: &'a mut Destinations,
-    turns: &'a mut Turns,
-    limits: &'a mut WorkerLimits,
-    failing_keys: &'a mut FailingKeys,
-    cut_calls: &'a mut CutCalls,
-    counts: &'a mut CallCounts,
-    jitter: &'a mut Random,
-}
-
-impl OutcomeRules<'_> {
-    fn after_execution(
+    /// Ends a batch, and queues its records again if it is split or was cancelled. Returns the other
+    /// outcomes, for [`Self::on_handled`].
+    pub(crate) fn on_batch_ended(
         &mut self,
-        lane: Lane,
-        pending: &mut PendingDelivery,
-        outcome: Outcome,
-        cx: &Context<'_>,
-    ) -> AfterCall {
-        match outcome {
-            Outcome::Failed(failure) if failure.cause.precedes_call() => {
-                undo_execution(pending);
-                self.not_called(lane, pending, failure, cx)
-            }
-            Outcome::Done(_) | Outcome::Failed(_) => match check_outputs(outcome, cx.policy) {
-                Outcome::Done(outputs) => {
-                    self.record_signal(pending, Signal::Success, cx.now.mono);
-                    self.failing_keys.record_success(pending.key);
-                    self.succeeded(outputs)
-                }
-                Outcome::Failed(failure) => self.failed(lane, pending, failure, cx),
-            },
-        }
-    }
-
-    fn after_verification(
-        &mut self,
-        lane: Lane,
-        pending: &mut PendingDelivery,
-        result: VerifyResult,
-        cx: &Context<'_>,
-    ) -> AfterCall {
-        match result {
-            VerifyResult::Applied(outcome) => self.applied(lane, pending, outcome, cx),
-            VerifyResult::NotApplied => self.not_applied(lane, pending, cx),
-            VerifyResult::Pending => self.undecided(lane, pending, cx),
-            VerifyResult::NoAnswer(failure) => self.unverified(lane, pending, failure, cx),
-        }
-    }
-
-    /// Passes what a call says about the handler to its tenant's breaker. It goes to the pipeline's
-    /// too, unless it is a failure of that tenant alone.
-    pub(super) fn record_signal(
-        &mut self,
-        pending: &PendingDelivery,
-        signal: Signal,
-        now: Monotonic,
-    ) {
-        if signal.is_failure() && self.turns.fails_alone(&pending.tenant) {
-            self.destinations.probe_again(pending.call, now);
-        } else {
-            self.destinations.record_signal(pending.call, signal, now);
-        }
-        self.turns.record_signal(pending, signal, self.limits, now);
-    }
-
-    fn breaker(&self, pending: &PendingDelivery) -> &Breaker {
-        self.destinations.breaker(pending.destination)
-    }
-
-    /// Whether a retry that fails now costs no attempt. While new records wait, the probes include
-    /// them, so the breaker is not open merely for a few bad retries.
-    fn preserves_attempts(&self, pending: &PendingDelivery, now: Monotonic) -> bool {
-        let (breaker, destination) = (
-            self.breaker(pending),
-            self.destinations.get(pending.destination),
-        );
-        breaker.preserves_attempts(now)
-            || self.turns.preserves_attempts(&pending.tenant, now)
-            || breaker.is_failing() && destination.scheduler.has_new_records()
-    }
-
-    fn succeeded(&mut self, outputs: Vec<Output>) -> AfterCall {
-        self.counts.succeeded += 1;
-        self.cut_calls.record_success();
-        AfterCall::Settle(Disposition::Emit(outputs))
-    }
-
-    fn failed(
-        &mut self,
-        lane: Lane,
-        pending: &mut PendingDelivery,
-        failure: Failure,
-        cx: &Context<'_>,
-    ) -> AfterCall {
-        let (policy, now) = (cx.policy, cx.now);
-        if failure.cause == Cause::NoToken {
-            self.await_token(&failure, cx);
-            return requeue_uncounted(pending);
-        }
-        let classified = classify(&policy.failure.rules, &failure);
-        let class = classified.verdict.class;
-        let may_be_applied = class == Class::Unknown || failure.cause.follows_success();
-        if self.destinations.is_flooded_since(pending.call)
-            && !may_be_applied
-            && failure.had_no_effect()
-            && failure.retry_after.is_none()
+        tasks: &mut Tasks,
+        result: BatchResult,
+        cx: &mut Context<'_>,
+    ) -> Vec<(DeliveryId, Outcome)> {
+        let (scope, mut outcomes) = (result.scope, result.outcomes);
+        if let Some(batches) = &mut self.batches
+            && let Some(ticket) = batches.end(result.id)
+            && scope != OutcomeScope::Cancelled
         {
-            return requeue_uncounted(pending);
+            let mut load = load_of_batch(&outcomes);
+            if let Some(tenant) = self.turns.only_tenant(tasks, &outcomes, scope) {
+                load = self.turns.load_for_all(load, &tenant);
+            }
+            self.adapt_concurrency(DESTINATION, ticket, load, cx.now.mono);
         }
-        let is_rejected = matches!(class, Class::Permanent | Class::Poison)
-            && !may_be_applied
-            && failure.had_no_effect();
-        if !is_rejected {
-            pending.reach = Reach::Handler;
+        let is_sent = |outcome: &Outcome| !matches!(outcome, Outcome::Failed(failure) if failure.cause.precedes_call());
+        let size = outcomes
+            .iter()
+            .filter(|(_, outcome)| is_sent(outcome))
+            .count();
+        if scope == OutcomeScope::Record || scope == OutcomeScope::Call && size < 2 {
+            return outcomes;
         }
-        let signal = self.breaker(pending).signal_of(class, &failure.cause);
-        self.record_signal(pending, signal, now.mono);
-        self.record_failed_call(lane, pending, &classified.verdict, failure, cx);
-        let life = &mut Arc::make_mut(&mut pending.envelope).life;
-        life.executions = life
-            .executions
-            .saturating_add(u32::from(!pending.awaits_connection));
-        life.in_doubt &= may_be_applied;
-        if class != Class::Unknown || !policy.verifies() {
-            let tries = pending.executions;
-            return self.retry_or_end_attempt(pending, classified, tries, cx);
-        }
-
-        let wait = self
-            .jitter
-            .up_to(route::longest_wait(&policy.in_place, pending.executions));
-        let in_place = self.fits_in_place(pending, wait, cx) && classified.retry_after.is_none();
-        // A record that goes to a tier is verified when it is due. A dead letter is verified first.
-        if in_place || matches!(self.route(pending, &classified, cx).1, Step::DeadLetter(_)) {
-            pending.verification = Some(Box::new(Verification {
-                after: Some(classified),
-                ..Verification::default()
-            }));
-            return AfterCall::CallAgain(wait);
-        }
-        self.end_attempt(pending, classified, cx)
-    }
-
-    /// Stops the calls, and reports the cause without recording it in the record.
-    fn await_token(&mut self, failure: &Failure, cx: &Context<'_>) {
-        let kind = FailureKind {
-            class: Class::Transient,
-            reason: Reason::Named(NO_TOKEN),
-            status: None,
-        };
-        self.counts.add_failure(kind, &failure.detail);
-        self.destinations
-            .worker_breaker_mut()
-            .open(Trip::NoToken, cx.now.mono);
-    }
-
-    /// The codec or a route has prevented the call, temporarily or permanently.
-    fn not_called(
-        &mut self,
-        lane: Lane,
-        pending: &mut PendingDelivery,
-        failure: Failure,
-        cx: &Context<'_>,
-    ) -> AfterCall {
-        let is_dead_letter =
-            matches!(failure.cause, Cause::Undecodable(_)) && failure.cause != FILTERED_OUT;
-        // During a flood, a dead letter is a failed probe.
-        if !(is_dead_letter && self.destinations.worker_breaker().is_flooded()) {
-            self.destinations.probe_again(pending.call, cx.now.mono);
-        }
-        undo_start(pending);
-        if failure.cause == FILTERED_OUT {
-            self.limits.refund();
-            pending.is_filtered = true;
-            return AfterCall::Settle(Disposition::Filtered);
-        }
-        let Cause::Undecodable(reason) = failure.cause else {
-            return AfterCall::CallAgain(SCHEMA_WAIT);
-        };
-        if self.destinations.is_flooded_since(pending.call) {
-            return AfterCall::CallAgain(Duration::ZERO);
-        }
-        let verdict = classify_undecodable(&cx.policy.failure.rules, reason).verdict;
-        failure::record_masked(&mut pending.envelope, lane, &verdict, failure.detail, cx);
-        count_failure(self.counts, &pending.envelope, None);
-        AfterCall::Settle(Disposition::DeadLetter(verdict))
-    }
-
-    fn applied(
-        &mut self,
-        lane: Lane,
-        pending: &mut PendingDelivery,
-        outcome: Outcome,
-        cx: &Context<'_>,
-    ) -> AfterCall {
-        // An execution of this delivery has counted as a failure, and stays one: all executions may
-        // be timing out.
-        if pending.executions == 0 || self.breaker(pending).state().is_open() {
-            self.record_signal(pending, Signal::Success, cx.now.mono);
-        }
-        match check_outputs(outcome, cx.policy) {
-            Outcome::Done(outputs) => self.succeeded(outputs),
+        let repeated = outcomes.extract_if(.., |(id, outcome)| match outcome {
+            Outcome::Done(_) => false,
+            Outcome::Failed(failure) if scope == OutcomeScope::Cancelled => failure.cause == Cause::Cut,
             Outcome::Failed(failure) => {
-                let classified = classify(&cx.policy.failure.rules, &failure);
-                self.record_failed_call(lane, pending, &classified.verdict, failure, cx);
-                self.end_attempt(pending, classified, cx)
+                let pending = tasks.current(id.partition, id.epoch).and_then(|task| task.stage_mut(*id));
+                matches!(pending, Some(DeliveryStage::Running(pending)) if is_split(pending, failure, &self.limits, cx))
+            }
+        });
+        let repeated: Vec<_> = repeated.collect();
+        let is_split = scope == OutcomeScope::Call && !repeated.is_empty();
+        self.counts.splits += u64::from(is_split);
+        // Thresholds count records. The automatic rule must not open before the halves are tried.
+        let mut is_counted = is_split;
+        for (id, outcome) in repeated.into_iter().rev() {
+            if let Outcome::Failed(failure) = outcome
+                && let Some(task) = tasks.current(id.partition, id.epoch)
+                && let Some(mut pending) = self.end_call(task, id, cx)
+            {
+                undo_call(&mut pending);
+                let rules = &cx.policy.failure.rules;
+                let is_unknown = !failure.had_no_effect()
+                    || classify(rules, &failure).verdict.class == Class::Unknown;
+                if is_unknown {
+                    pending.reach = Reach::Handler;
+                    self.turns.suspect(&pending.tenant, cx.now.mono);
+                    Arc::make_mut(&mut pending.envelope).life.in_doubt = cx.policy.verifies();
+                }
+                if scope == OutcomeScope::Call {
+                    pending.largest_batch = Some(if is_unknown { 1 } else { size.div_ceil(2) });
+                }
+                let is_refusal = is_split_after(rules, &failure);
+                if is_counted && !is_refusal {
+                    let breaker = self.destinations.breaker(DESTINATION);
+                    let signal =
+                        breaker.signal_of(classify(rules, &failure).verdict.class, &failure.cause);
+                    is_counted = breaker.automatic().is_none();
+                    self.outcome_rules()
+                        .record_signal(&pending, signal, cx.now.mono);
+                }
+                let wait = failure.retry_after.filter(|_| !is_refusal);
+                // It needs another turn of its tenant.
+                let wait = wait.or(self.turns.has_tenants().then_some(Duration::ZERO));
+                requeue(task, id, pending, wait, cx);
             }
         }
+        outcomes
     }
-
-    fn not_applied(
-        &mut self,
-        lane: Lane,
-        pending: &mut PendingDelivery,
-        cx: &Context<'_>,
-    ) -> AfterCall {
-        let verification = pending.verification.get_or_insert_default();
-        verification.not_applied = true;
-        let (after, most) = (verification.after.take(), cx.policy.in_place.executions);
-        let in_place = pending.executions < most && self.fits_in_place(pending, Duration::ZERO, cx);
-        if let Some(failure) = after.filter(|failure| !in_place || failure.retry_after.is_some()) {
-            self.destinations.probe_again(pending.call, cx.now.mono);
-            return self.end_attempt(pending, failure, cx);
-        }
-        // A delivery that ends as pending uses no attempt. Without this limit, timeout, pending and
-        // not applied would alternate until the deadline.
-        let life = &pending.envelope.life;
-        let was_pending = life
-            .last_failure
-            .as_ref()
-            .is_some_and(|last| last.reason == Reason::Pending);
-        if was_pending
-            && life.executions >= cx.policy.ladder.most_attempts().saturating_mul(most)
-            && !self.preserves_attempts(pending, cx.now.mono)
-        {
-            let verdict = Verdict {
-                class: Class::Unknown,
-                reason: Reason::Exhausted,
-            };
-            let detail = "`verify` says not applied, and no execution is left".to_owned();
-            failure::record_masked(&mut pending.envelope, lane, &verdict, detail, cx);
-            return AfterCall::Settle(Disposition::DeadLetter(verdict));
-        }
-        AfterCall::Execute
-    }
-
-    fn undecided(
-        &mut self,
-        lane: Lane,
-        pending: &mut PendingDelivery,
-        cx: &Context<'_>,
-    ) -> AfterCall {
-        self.destinations.probe_again(pending.call, cx.now.mono);
-        let verdict = Verdict {
-            class: Class::Unknown,
-            reason: Reason::Pending,
-        };
-        let detail = "`verify` says that it is not decided yet".to_owned();
-        failure::record_masked(&mut pending.envelope, lane, &verdict, detail, cx);
-        let step = route::after_pending(cx.policy, cx.now.wall, pending.envelope.life.deadline_at);
-        AfterCall::Settle(failure_fate(pending, step, verdict, cx.now.wall))
-    }
-
-    /// The verification itself has failed.
-    fn unverified(
-        &mut self,
-        lane: Lane,
-        pending: &mut PendingDelivery,
-        failure: Failure,
-        cx: &Context<'_>,
-    ) -> AfterCall {
-        if failure.cause == Cause::NoToken {
-            self.await_token(&failure, cx);
-            return AfterCall::CallAgain(Duration::ZERO);
-        }
-        if failure.cause.precedes_call() {
-            return self.not_called(lane, pending, failure, cx);
-        }
-        let classified = classify_unverified(&cx.policy.failure.rules, &failure);
-        let signal = self
-            .breaker(pending)
-            .signal_of(classified.verdict.class, &failure.cause);
-        self.record_signal(pending, signal, cx.now.mono);
-        let failure = Failure {
-            detail: format!("verify: {}", failure.detail),
-            ..failure
-        };
-        self.record_failed_call(lane, pending, &classified.verdict, failure, cx);
-        let verification = pending.verification.get_or_insert_default();
-        verification.unanswered = verification.unanswered.saturating_add(1);
-        let tries = verification.unanswered;
-        self.retry_or_end_attempt(pending, classified, tries, cx)
-    }
-
-    fn record_failed_call(
-        &mut self,
-        lane: Lane,
-        pending: &mut PendingDelivery,
-        verdict: &Verdict,
-        failure: Failure,
-        cx: &Context<'_>,
-    ) {
-        self.failing_keys.record_failure(pending.key);
-        if let Some(wait) = failure.retry_after {
-            self.turns.retry_after(pending, wait, cx.now.mono);
-        }
-        if failure.cause == Cause::Cut {
-            self.cut_calls.record_cut(cx.now.mono);
-        }
-        pending.awaits_connection =
-            failure.cause == Cause::NotSent && self.breaker(pending).counts_outages();
-        failure::record_masked(&mut pending.envelope, lane, verdict, failure.detail, cx);
-        let status = if let Cause::Status { status, .. } = failure.cause {
-            Some(status)
-        } else {
-            None
-        };
-        count_failure(self.counts, &pending.envelope, status);
-    }
-
-    fn retry_or_end_attempt(
-        &mut self,
-        pending: &mut PendingDelivery,
-        failure: Classified,
-        tries: u32,
-        cx: &Context<'_>,
-    ) -> AfterCall {
-        let next = route::after_execution(cx.policy, failure.verdict.class, tries);
-        if let route::Next::InPlace { at_most } = next {
-            let wait = self.jitter.up_to(at_most);
-            if failure.retry_after.is_none() && self.fits_in_place(pending, wait, cx) {
-                return AfterCall::CallAgain(wait);
-            }
-        }
-        self.end_attempt(pending, failure, cx)
-    }
-
-    /// Whether a delivery may make another call after this wait.
-    fn fits_in_place(&self, pending: &PendingDelivery, wait: Duration, cx: &Context<'_>) -> bool {
-        let spent = pending
-            .started_at
-            .map(|at| cx.now.mono.since(at))
-            .unwrap_or_default();
-        let deadline_at = pending.envelope.life.deadline_at;
-        !self.breaker(pending).state().is_open()
-            && !self.turns.is_stopped(&pending.tenant, cx.now.mono)
-            && route::fits_in_place(&cx.policy.in_place, spent, wait, cx.now.wall, deadline_at)
-    }
-
-    /// The attempt count of a record whose delivery ends with this failure, and where it goes.
-    fn route(
-        &self,
-        pending: &PendingDelivery,
-        failure: &Classified,
-        cx: &Context<'_>,
-    ) -> (u32, Step) {
-        let life = &pending.envelope.life;
-        let after = |attempt| {
-            route::after_attempt(cx.policy, failure, attempt, cx.now.wall, life.deadline_at)
-        };
-        // It stays in its tier, or the probes of an outage would use up its attempts.
-        let is_free = pending.awaits_connection
-            || self.preserves_attempts(pending, cx.now.mono) && life.attempt > 0;
-        let attempt = life.attempt.saturating_add(1);
-        let is_spared = || {
-            self.breaker(pending).counts_outages()
-                && cut::may_be_innocent(pending, &failure.verdict, cx.policy)
-                && after(attempt) == Step::DeadLetter(Reason::Exhausted)
-        };
-        if (is_free || is_spared())
-            && let step @ Step::Tier { .. } = after(life.attempt.max(1))
-        {
-            return (life.attempt, step);
-        }
-        (attempt, after(attempt))
-    }
-
-    fn end_attempt(
-        &mut self,
-        pending: &mut PendingDelivery,
-        failure: Classified,
-        cx: &Context<'_>,
-    ) -> AfterCall {
-        let (attempt, mut step) = self.route(pending, &failure, cx);
-        if pending.awaits_connection && step == Step::DeadLetter(Reason::Exhausted) {
-            let deadline_at = pending.envelope.life.deadline_at;
-            if deadline_at.is_none_or(|deadline| cx.now.wall.plus(CONNECTION_WAIT) <= deadline) {
-                return AfterCall::CallAgain(CONNECTION_WAIT);
-            }
-            step = Step::DeadLetter(Reason::Deadline);
-        }
-        if let Step::Tier { wait, .. } = &mut step
-            && failure.verdict.reason == Reason::Cut
-            && attempt > pending.envelope.life.attempt
-        {
-            *wait = cut::spread(*wait, pending, self.jitter, cx);
-        }
-        Arc::make_mut(&mut pending.envelope).life.attempt = attempt;
-        AfterCall::Settle(failure_fate(pending, step, failure.verdict, cx.now.wall))
-    }
-}
-
-pub(super) fn failure_fate(
-    pending: &mut PendingDelivery,
-    step: Step,
-    verdict: Verdict,
-    now: Timestamp,
-) -> Disposition {
-    // The delivery may only have verified an execution that nobody counted. Readers reject a
-    // failure without an execution.
-    let life = &mut Arc::make_mut(&mut pending.envelope).life;
-    life.executions = life.executions.max(life.attempt).max(1);
-    match step {
-        Step::Tier { tier, wait } => Disposition::Retry {
-            tier,
-            due: now.plus(wait),
-            verdict,
-        },
-        Step::DeadLetter(reason) => Disposition::DeadLetter(Verdict {
-            class: verdict.class,
-            reason,
-        }),
-    }
-}
-
-/// Queues a record again after an execution that did nothing and says nothing about the record.
-fn requeue_uncounted(pending: &mut PendingDelivery) -> AfterCall {
-    undo_call(pending);
-    AfterCall::CallAgain(Duration::ZERO)
-}
-
-pub(super) fn undo_call(pending: &mut PendingDelivery) {
-    undo_execution(pending);
-    undo_start(pending);
-}
-
-fn undo_execution(pending: &mut PendingDelivery) {
-    pending.executions = pending.executions.saturating_sub(1);
-    Arc::make_mut(&mut pending.envelope).life.in_doubt = false;
-}
-
-/// The in-place budget and the deadline do not start with a call that does not count.
-fn undo_start(pending: &mut PendingDelivery) {
-    if pending.executions == 0 {
-        pending.started_at = None;
-    }
-    let life = &mut Arc::make_mut(&mut pending.envelope).life;
-    if life.executions == 0 {
-        life.deadline_at = None;
-        // A replayed record keeps the time of its original first attempt.
-        if life.replay.is_none() {
-            life.first_attempt_at = None;
-        }
-    }
-}
-
-/// Turns a success into a permanent failure if an output has no topic, because it would be lost.
-fn check_outputs(outcome: Outcome, policy: &Policy) -> Outcome {
-    let Outcome::Done(outputs) = &outcome else {
-        return outcome;
-    };
-    let mut names = outputs.iter().map(|output| &output.to);
-    let detail = match names.find(|name| policy.outputs.target(name).is_none()) {
-        None => return outcome,
-        Some(OutputName::Main) => "the topology names no `output`".to_owned(),
-        Some(OutputName::Named(name)) => format!("the topology names no `{name}` under `outputs`"),
-    };
-    Outcome::failed(Class::Permanent, NO_OUTPUT, detail)
 }
 
 pub(super) fn load_of(outcome: &Outcome) -> Load {
@@ -694,17 +267,5 @@ pub(super) fn load_of(outcome: &Outcome) -> Load {
         | Cause::NoSchema
         | Cause::Undecodable(_) => Load::NoInformation,
         Cause::Status { .. } | Cause::Named { .. } => Load::Error,
-    }
-}
-
-/// Adds the last failure of a record to the call counts.
-pub(super) fn count_failure(counts: &mut CallCounts, envelope: &Envelope, status: Option<u16>) {
-    if let Some(last) = &envelope.life.last_failure {
-        let kind = FailureKind {
-            class: last.class,
-            reason: last.reason.clone(),
-            status,
-        };
-        counts.add_record_failure(kind, &last.detail, &envelope.origin);
     }
 }

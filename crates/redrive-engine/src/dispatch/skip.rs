@@ -11,7 +11,7 @@ use redrive_core::route::{BREAKER_OPEN, Step, TENANT_LIMIT};
 use redrive_core::time::format_duration;
 
 use super::Completion;
-use super::complete::failure_fate;
+use super::outcome::failure_fate;
 use crate::context::Context;
 use crate::delivery::{Disposition, Reach};
 use crate::failure;
