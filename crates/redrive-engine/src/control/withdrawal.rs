@@ -20,7 +20,6 @@ use crate::context::Context;
 use crate::lane::LaneTopicState;
 use crate::ordering::orphan_check;
 use crate::prefix::LaneOffset;
-use crate::state::control::withdrawal::before;
 use crate::task::Task;
 use crate::write;
 
@@ -28,10 +27,8 @@ pub(crate) fn restore(task: &mut Task, Withdrawn(entries): Withdrawn, cx: &Conte
     let withdrawals = &mut task.control.withdrawals;
     for ((tier, offset), origin) in entries {
         match tier_named(&tier, cx) {
-            Some(lane) => {
-                withdrawals.committed.insert((lane, offset), origin);
-            }
-            None => withdrawals.has_unread_tier = true,
+            Some(lane) => withdrawals.restore((lane, offset), origin),
+            None => withdrawals.mark_unread_tier(),
         }
     }
 }
@@ -43,11 +40,7 @@ pub(crate) fn on_lookup(
     record: Option<Record>,
     cx: &mut Context<'_>,
 ) {
-    let withdrawals = &mut task.control.withdrawals;
-    if withdrawals.lookup.is_some() {
-        withdrawals.found.insert(at, record);
-    }
-    if withdrawals.lookup.take_if(|wanted| *wanted == at).is_none() {
+    if !task.control.withdrawals.on_lookup(at, record) {
         return;
     }
     if let Some(lane) = task.lane_mut(Lane::Control) {
@@ -68,9 +61,9 @@ pub(crate) fn write_tombstones(
         return;
     }
     for ((lane, state), count) in task.lanes().zip(counts) {
-        let passed = before(lane, state.offset_after(*count));
-        for ((_, offset), _) in task.control.withdrawals.committed.range(passed) {
-            let key = withdrawn_key(&cx.policy.word(lane), *offset);
+        let end = state.offset_after(*count);
+        for offset in task.control.withdrawals.committed_before(lane, end) {
+            let key = withdrawn_key(&cx.policy.word(lane), offset);
             writes.push(write::state_entry(task.partition, key, None, cx.now.wall));
         }
     }
@@ -89,11 +82,10 @@ pub(super) fn awaits_lookup(
         return false;
     };
     let (withdrawals, at) = (&mut task.control.withdrawals, (lane, offset));
-    if withdrawals.found.contains_key(&at) {
+    if withdrawals.has_result(at) {
         return false;
     }
-    if withdrawals.lookup.replace(at) != Some(at) {
-        withdrawals.found.clear();
+    if withdrawals.start_lookup(at) {
         cx.outbox.push(Output::ReadRecord {
             partition: task.partition,
             epoch: task.epoch,
@@ -114,15 +106,15 @@ pub(super) fn withdraw(
     cx: &Context<'_>,
 ) -> Result<Withdrawal, String> {
     let lane = tier_named(tier, cx).ok_or_else(|| format!("there is no tier `{tier}`"))?;
-    let found = task.control.withdrawals.found.remove(&(lane, offset));
+    let found = task.control.withdrawals.take_result((lane, offset));
     check_waiting(task, (lane, offset))?;
-    let Some(record) = found.flatten() else {
+    let Some(record) = found else {
         return Err(format!("`{tier}` has no record at `{offset}`"));
     };
     let waiting = headers::read_held(&record)
         .map_err(|bad| format!("its {bad}: it is a dead letter when it is due"))?;
-    let requested = &mut task.control.withdrawals.requested;
-    requested.insert((lane, offset), (waiting.origin.clone(), request));
+    let withdrawals = &mut task.control.withdrawals;
+    withdrawals.add((lane, offset), waiting.origin.clone(), request);
     // The check would miss the copy, which is written after the end offsets that it knows.
     orphan_check::cancel(task);
     let mut copy = Record {
@@ -168,8 +160,7 @@ fn check_waiting(task: &Task, (lane, offset): LaneOffset) -> Result<(), String> 
                 .to_owned(),
         );
     }
-    let (withdrawals, at) = (&task.control.withdrawals, (lane, offset));
-    if withdrawals.committed.contains_key(&at) || withdrawals.requested.contains_key(&at) {
+    if task.control.withdrawals.contains((lane, offset)) {
         return Err("too late: it was expedited or cancelled before".to_owned());
     }
     Ok(())

@@ -81,7 +81,7 @@ pub(super) struct Contents {
     ids: HashSet<Bytes>,
     /// Hashes of the ordering keys. A key is unique within a task, but can be in several partitions.
     keys: HashSet<u64>,
-    pub(super) bytes: usize,
+    bytes: usize,
 }
 
 impl Contents {
@@ -96,6 +96,10 @@ impl Contents {
             .filter(|_| order.key != OrderKey::Partition);
         let hash = key.map(|key| self.keys.hasher().hash_one(key));
         hash.is_none_or(|hash| self.keys.insert(hash)) && has_new_ids
+    }
+
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
     }
 }
 

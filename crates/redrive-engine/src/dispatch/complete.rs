@@ -160,15 +160,15 @@ impl Dispatcher {
     }
 
     const fn outcome_rules(&mut self) -> OutcomeRules<'_> {
-        OutcomeRules {
-            destinations: &mut self.destinations,
-            turns: &mut self.turns,
-            limits: &mut self.limits,
-            failing_keys: &mut self.failing_keys,
-            cut_calls: &mut self.cut_calls,
-            counts: &mut self.counts,
-            jitter: &mut self.jitter,
-        }
+        OutcomeRules::new(
+            &mut self.destinations,
+            &mut self.turns,
+            &mut self.limits,
+            &mut self.failing_keys,
+            &mut self.cut_calls,
+            &mut self.counts,
+            &mut self.jitter,
+        )
     }
 
     /// Ends a batch, and queues its records again if it is split or was cancelled. Returns the other

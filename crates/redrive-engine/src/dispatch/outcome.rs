@@ -49,16 +49,36 @@ pub(super) enum AfterCall {
 /// Decides what follows the result of one call, and passes the result to the parts that learn from
 /// it. It sees no task, queue or batch, so it cannot start a call.
 pub(super) struct OutcomeRules<'a> {
-    pub(super) destinations: &'a mut Destinations,
-    pub(super) turns: &'a mut Turns,
-    pub(super) limits: &'a mut WorkerLimits,
-    pub(super) failing_keys: &'a mut FailingKeys,
-    pub(super) cut_calls: &'a mut CutCalls,
-    pub(super) counts: &'a mut CallCounts,
-    pub(super) jitter: &'a mut Random,
+    destinations: &'a mut Destinations,
+    turns: &'a mut Turns,
+    limits: &'a mut WorkerLimits,
+    failing_keys: &'a mut FailingKeys,
+    cut_calls: &'a mut CutCalls,
+    counts: &'a mut CallCounts,
+    jitter: &'a mut Random,
 }
 
-impl OutcomeRules<'_> {
+impl<'a> OutcomeRules<'a> {
+    pub(super) const fn new(
+        destinations: &'a mut Destinations,
+        turns: &'a mut Turns,
+        limits: &'a mut WorkerLimits,
+        failing_keys: &'a mut FailingKeys,
+        cut_calls: &'a mut CutCalls,
+        counts: &'a mut CallCounts,
+        jitter: &'a mut Random,
+    ) -> Self {
+        Self {
+            destinations,
+            turns,
+            limits,
+            failing_keys,
+            cut_calls,
+            counts,
+            jitter,
+        }
+    }
+
     pub(super) fn after_execution(
         &mut self,
         lane: Lane,

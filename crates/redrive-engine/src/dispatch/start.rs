@@ -281,7 +281,7 @@ impl Dispatcher {
             let fits = execution.is_some_and(|pending| {
                 limits.max_records = limits.max_records.min(largest_batch(pending, cx.policy));
                 contents.add(&pending.envelope, &cx.policy.order)
-                    && contents.bytes <= limits.max_bytes
+                    && contents.bytes() <= limits.max_bytes
                     && deliveries.len() < limits.max_records
             });
             if !fits && !deliveries.is_empty() {

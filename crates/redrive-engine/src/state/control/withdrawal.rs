@@ -14,16 +14,16 @@ use crate::prefix::LaneOffset;
 #[derive(Debug, Default)]
 pub(crate) struct Withdrawals {
     /// The records that their tiers skip.
-    pub(crate) committed: BTreeMap<LaneOffset, Origin>,
+    committed: BTreeMap<LaneOffset, Origin>,
     /// The records whose requests are not committed, each with the offset of its request.
-    pub(crate) requested: BTreeMap<LaneOffset, (Origin, Offset)>,
+    requested: BTreeMap<LaneOffset, (Origin, Offset)>,
     /// Records were withdrawn from a tier that this worker does not read. A later owner that reads
     /// it must learn of them.
-    pub(crate) has_unread_tier: bool,
+    has_unread_tier: bool,
     /// The record that the runtime is reading for the request at the head of the control lane.
-    pub(crate) lookup: Option<LaneOffset>,
+    lookup: Option<LaneOffset>,
     /// The unused results of the last lookup. `None` if the tier has no record at that offset.
-    pub(crate) found: BTreeMap<LaneOffset, Option<Record>>,
+    found: BTreeMap<LaneOffset, Option<Record>>,
 }
 
 #[derive(PartialEq, Eq)]
@@ -52,6 +52,56 @@ impl Withdrawals {
                 .extract_if(passed, |_, _| true)
                 .for_each(drop);
         }
+    }
+
+    /// Adds a withdrawal that an earlier owner has committed.
+    pub(crate) fn restore(&mut self, at: LaneOffset, origin: Origin) {
+        self.committed.insert(at, origin);
+    }
+
+    pub(crate) const fn mark_unread_tier(&mut self) {
+        self.has_unread_tier = true;
+    }
+
+    /// Adds the withdrawal that the request at offset `request` makes.
+    pub(crate) fn add(&mut self, at: LaneOffset, origin: Origin, request: Offset) {
+        self.requested.insert(at, (origin, request));
+    }
+
+    pub(crate) fn contains(&self, at: LaneOffset) -> bool {
+        self.committed.contains_key(&at) || self.requested.contains_key(&at)
+    }
+
+    /// The offsets of a lane before `end` whose withdrawals are committed.
+    pub(crate) fn committed_before(&self, lane: Lane, end: Offset) -> impl Iterator<Item = Offset> {
+        self.committed
+            .range(before(lane, end))
+            .map(|((_, offset), _)| *offset)
+    }
+
+    /// Returns `false` if this lookup is already pending.
+    pub(crate) fn start_lookup(&mut self, at: LaneOffset) -> bool {
+        let is_new = self.lookup.replace(at) != Some(at);
+        if is_new {
+            self.found.clear();
+        }
+        is_new
+    }
+
+    /// Keeps a result of the pending lookup. Returns whether it is the requested one.
+    pub(crate) fn on_lookup(&mut self, at: LaneOffset, record: Option<Record>) -> bool {
+        if self.lookup.is_some() {
+            self.found.insert(at, record);
+        }
+        self.lookup.take_if(|wanted| *wanted == at).is_some()
+    }
+
+    pub(crate) fn has_result(&self, at: LaneOffset) -> bool {
+        self.found.contains_key(&at)
+    }
+
+    pub(crate) fn take_result(&mut self, at: LaneOffset) -> Option<Record> {
+        self.found.remove(&at).flatten()
     }
 }
 
@@ -90,6 +140,6 @@ impl Control {
     }
 }
 
-pub(crate) const fn before(lane: Lane, end: Offset) -> Range<LaneOffset> {
+const fn before(lane: Lane, end: Offset) -> Range<LaneOffset> {
     (lane, Offset(i64::MIN))..(lane, end)
 }

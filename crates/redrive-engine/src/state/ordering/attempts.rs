@@ -196,7 +196,7 @@ impl AttemptedVersions {
     }
 
     /// With offsets: a success was committed.
-    pub(crate) fn on_succeeded(&mut self, record: Unapplied<'_>) {
+    pub(super) fn on_succeeded(&mut self, record: Unapplied<'_>) {
         let Some(tracked) = self.keys.get_mut(&record.key) else {
             return;
         };
@@ -212,7 +212,7 @@ impl AttemptedVersions {
     }
 
     /// A version was committed as applied.
-    pub(crate) fn on_applied(&mut self, key: KeyHash, name: &[u8], version: Version) {
+    pub(super) fn on_applied(&mut self, key: KeyHash, name: &[u8], version: Version) {
         let Some(tracked) = self.keys.get_mut(&key) else {
             return;
         };

@@ -13,7 +13,7 @@ pub(crate) struct GapClock {
 }
 
 impl GapClock {
-    pub(crate) const fn stopped_at(accumulated: Duration) -> Self {
+    pub(super) const fn stopped_at(accumulated: Duration) -> Self {
         Self {
             accumulated,
             since: None,

@@ -205,7 +205,7 @@ impl HeldRecords {
         self.prune(key);
     }
 
-    pub(crate) fn restore_blockers(&mut self, key: KeyHash, name: Bytes, blockers: Blockers) {
+    pub(super) fn restore_blockers(&mut self, key: KeyHash, name: Bytes, blockers: Blockers) {
         let state = self.keys.entry(key).or_default();
         state.name = name;
         state.committed = blockers.clone();
@@ -361,7 +361,7 @@ impl HeldRecords {
     }
 
     /// How many records are in the state topic once these are committed.
-    pub(crate) fn stored_after<'a>(&self, settled: impl IntoIterator<Item = &'a Settled>) -> usize {
+    pub(super) fn stored_after<'a>(&self, settled: impl IntoIterator<Item = &'a Settled>) -> usize {
         let change = |settled: &Settled| {
             isize::from(settled.fate.hold_position().is_some())
                 - isize::from(settled.held.is_some())
