@@ -77,7 +77,7 @@ impl CommitQueue {
         self.bisection.remove_record(id);
     }
 
-    /// Gives a newly settled record its place in the order of writes.
+    /// Gives a newly settled record its rank in the order of writes.
     pub(crate) fn register(&mut self, settled: &mut Settled) {
         self.last_order = self.last_order.saturating_add(1);
         settled.order = self.last_order;

@@ -3,7 +3,7 @@
 //!
 //! A lane that has enough records for a call in the call queue admits no further record. So a
 //! backlog stays in Kafka, holds no key that a record of another share needs, and leaves nothing
-//! half done when the worker stops. [`Lookahead`] describes the exceptions.
+//! half done when the worker stops. [`lookahead`] describes the exceptions.
 
 use std::time::Duration;
 
@@ -202,7 +202,7 @@ impl Dispatcher {
         None
     }
 
-    /// Updates the recovery state of a task that has changed, and its place in the schedulers.
+    /// Updates the recovery state of a task that has changed, and its entries in the schedulers.
     pub(crate) fn refresh_task(&mut self, task: &mut Task, cx: &mut Context<'_>) {
         recovery::update(task, cx);
         self.resume_suspended(task, cx);

@@ -60,7 +60,7 @@ pub(crate) struct LaneState {
     /// of this owner. Committing later records does not show that none of these is a poison pill.
     suspects_end: Offset,
     /// The offset after the last admitted record that an earlier owner may have executed.
-    pub(crate) doubt_end: Offset,
+    pub(crate) maybe_executed_end: Offset,
     /// Ranges that were deleted before they were read and that no commit has passed, each with its
     /// end offset.
     pub(crate) deleted: Vec<(Offset, Lost)>,
@@ -128,7 +128,7 @@ impl LaneState {
             had_owner: true,
             committed_records: 0,
             suspects_end: committed,
-            doubt_end: committed,
+            maybe_executed_end: committed,
             deleted: Vec::new(),
         }
     }

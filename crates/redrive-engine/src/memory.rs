@@ -85,7 +85,7 @@ impl MemoryBudget {
         !self.waiting.is_empty()
     }
 
-    pub(crate) const fn charge(&mut self, bytes: usize) {
+    pub(crate) const fn reserve(&mut self, bytes: usize) {
         self.admitted = self.admitted.saturating_add(bytes);
     }
 

@@ -164,7 +164,7 @@ fn push(
     cx: &mut Context<'_>,
 ) {
     if let Some(lane) = task.lane_mut(id.lane) {
-        cx.memory.charge(bytes);
+        cx.memory.reserve(bytes);
         lane.admit(WindowEntry {
             offset: id.offset,
             timestamp,
@@ -338,7 +338,7 @@ fn settle(
     if let Some(entry) = lane.window.entry(id.offset) {
         cx.memory.release(entry.bytes);
         entry.bytes = settled.weight();
-        cx.memory.charge(entry.bytes);
+        cx.memory.reserve(entry.bytes);
         entry.stage = DeliveryStage::Settled(settled);
     }
     let grown = lane.window.on_settled(id.offset);

@@ -32,11 +32,11 @@ pub(crate) fn shrink(lanes: &[LaneState], counts: &mut [usize]) {
 pub(crate) fn grow(lanes: &[LaneState], mut counts: Vec<usize>) -> Option<Vec<usize>> {
     while let Some((_, (lane, offset), _)) = first_unmet_dependency(lanes, &counts) {
         let state = lanes.get(lane.index())?;
-        let place = state.window.count_through(offset)?;
+        let needed = state.window.count_through(offset)?;
         if state.presence == LaneTopicState::Absent {
             return None;
         }
-        *counts.get_mut(lane.index())? = place;
+        *counts.get_mut(lane.index())? = needed;
     }
     Some(counts)
 }
@@ -90,9 +90,9 @@ fn first_unmet_dependency(
             let records = state.window.iter().take(*count).enumerate();
             records
                 .filter_map(|(at, entry)| Some((at, entry.stage.settled()?.follows?)))
-                .find_map(|(at, place)| {
-                    let open = !taken(place);
-                    open.then_some((lane, place, at))
+                .find_map(|(at, dependency)| {
+                    let open = !taken(dependency);
+                    open.then_some((lane, dependency, at))
                 })
         })
 }

@@ -174,7 +174,7 @@ impl Task {
             return false;
         };
         // Otherwise each aborted try of a transaction would make room for another window.
-        let within_doubt = self
+        let is_below_limit = self
             .dispatch
             .most_uncommitted(self.commit_order, cx.policy)
             .is_none_or(|most| state.window.len() < most);
@@ -185,7 +185,7 @@ impl Task {
         let looks_ahead = self.dispatch.looks_ahead(lane) || cx.options.tenants.is_some();
         (state.queued_calls < cx.records_per_call || looks_ahead)
             && (lane != Lane::Source || !self.is_deferral_full(cx))
-            && within_doubt
+            && is_below_limit
             && (is_first || !self.dispatch.is_isolated())
             && self.free_slots(lane, cx) > 0
             && (is_first || cx.memory.has_room(self.partition))

@@ -33,7 +33,7 @@ pub(crate) struct WindowEntry {
     /// Its timestamp in the topic of its lane.
     pub(crate) timestamp: Timestamp,
     pub(crate) stage: DeliveryStage,
-    /// The bytes that it is charged with in the worker's memory budget.
+    /// The bytes that it reserves in the worker's memory budget.
     pub(crate) bytes: usize,
 }
 

@@ -94,12 +94,12 @@ pub(super) fn plan(
             } else {
                 Standing::AtLeast
             };
-            let is_news = match (state.checkpointed, standing) {
+            let has_changed = match (state.checkpointed, standing) {
                 (Checkpointed::Unknown, _) => is_due || count > 0,
                 (Checkpointed::Exact, _) | (Checkpointed::AtLeast, Standing::AtLeast) => count > 0,
                 (Checkpointed::AtLeast, Standing::Exact) | (Checkpointed::Behind, _) => true,
             };
-            is_news.then_some(Checkpoint { lane, standing })
+            has_changed.then_some(Checkpoint { lane, standing })
         })
         .collect()
 }

@@ -18,6 +18,7 @@ use crate::context::Context;
 use crate::delivery::Disposition;
 use crate::dispatch::Dispatcher;
 use crate::ordering;
+use crate::state::control::cases::SeenCase;
 use crate::task::Task;
 
 pub(crate) struct ControlResponse {
@@ -30,7 +31,7 @@ pub(crate) struct ControlResponse {
 pub(crate) fn handle(
     task: &mut Task,
     record: &Record,
-    place: Origin,
+    origin: Origin,
     staged: Option<&StagedCases>,
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
@@ -46,7 +47,7 @@ pub(crate) fn handle(
     }
     let (mut trace, mut skip) = (Trace::Audit, None);
     let result = command.and_then(|command| {
-        let applied = apply(task, place.offset, &head, &command, dispatcher, cx);
+        let applied = apply(task, origin.offset, &head, &command, dispatcher, cx);
         let (message, change) = applied.map_err(|why| Refusal::Declined { why })?;
         trace = change;
         if let Command::SkipVersions { key, to } = command {
@@ -68,7 +69,7 @@ pub(crate) fn handle(
     Some(ControlResponse {
         reply: Box::new(Reply {
             head,
-            place,
+            place: origin,
             answer,
             trace,
         }),
@@ -125,9 +126,12 @@ fn apply(
             opened,
             change,
         } => {
-            let step = task
-                .control
-                .change_case(request, head, (id, *seen, *opened), change, cx)?;
+            let seen = SeenCase {
+                id,
+                version: *seen,
+                opened: *opened,
+            };
+            let step = task.control.change_case(request, head, seen, change, cx)?;
             let message = format!("case `{id}` is {}", step.case.in_words(cx.now.wall));
             (message, Trace::Case(step))
         }

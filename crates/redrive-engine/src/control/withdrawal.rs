@@ -122,7 +122,7 @@ pub(super) fn withdraw(
         ..record
     };
     // An earlier owner may have executed it, which only its offset in the tier shows.
-    if task.dispatch.inherited_doubt() > 0
+    if task.dispatch.maybe_executed_count() > 0
         && task
             .lane(lane)
             .is_some_and(|state| offset < state.initial_end)

@@ -157,7 +157,7 @@ fn candidates(task: &Task) -> impl Iterator<Item = (Share, Offset)> {
 /// Prefers the record that an earlier crash points to, then the lane with the least progress. A
 /// source that never runs dry must not keep a tier isolated.
 fn next_suspect(task: &Task) -> Option<Offset> {
-    let accused = task
+    let suspected = task
         .dispatch
         .recovery
         .inherited
@@ -169,7 +169,7 @@ fn next_suspect(task: &Task) -> Option<Offset> {
             .first(*share)
             .and_then(|id| task.lane(id.lane));
         (
-            accused != Some(*origin),
+            suspected != Some(*origin),
             lane.map(|lane| lane.committed_records),
         )
     };

@@ -7,7 +7,7 @@ use redrive_core::position::{Lane, Partition};
 use crate::call::DestinationId;
 use crate::task::Task;
 
-/// A place in the call queues of a worker.
+/// A position in the call queues of a worker.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct QueuePosition {
     pub(super) partition: Partition,

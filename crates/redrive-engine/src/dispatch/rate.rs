@@ -104,7 +104,7 @@ impl TokenBucket {
 pub(crate) struct RoundRobin(ByShare<i64>);
 
 impl RoundRobin {
-    /// Picks the next share, and charges it for the call.
+    /// Picks the next share, and deducts the call from its credit.
     pub(crate) fn next(
         &mut self,
         Shares(weights): &Shares,

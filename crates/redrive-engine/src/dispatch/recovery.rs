@@ -59,11 +59,11 @@ pub(crate) fn info_after(task: &Task, counts: &[usize], cx: &Context<'_>) -> Rec
         let lanes = task.lanes().filter(|(lane, _)| *lane != Lane::Control);
         lanes.map(|(lane, state)| (state, counts.get(lane.index()).copied().unwrap_or(0)))
     };
-    let leaves_inherited = |(lane, count): (&LaneState, usize)| {
+    let has_inherited_left = |(lane, count): (&LaneState, usize)| {
         let next = lane.offset_after(count);
-        next < lane.doubt_end || lane.is_inherited(count, next, info.doubt)
+        next < lane.maybe_executed_end || lane.is_inherited(count, next, info.doubt)
     };
-    if info.doubt > 0 && !lanes().any(leaves_inherited) {
+    if info.doubt > 0 && !lanes().any(has_inherited_left) {
         info.doubt = 0;
     }
     let was_called = |entry: &WindowEntry| {
@@ -72,9 +72,9 @@ pub(crate) fn info_after(task: &Task, counts: &[usize], cx: &Context<'_>) -> Rec
             .waiting()
             .is_none_or(|pending| pending.envelope.life.in_doubt)
     };
-    let leaves_called =
+    let has_called_left =
         || lanes().any(|(lane, count)| lane.window.iter().skip(count).any(was_called));
-    if has_claimed && (!task.is_revoking() || leaves_called()) {
+    if has_claimed && (!task.is_revoking() || has_called_left()) {
         // Records behind a hot key extend the range. It changes in steps, since each change is
         // committed.
         let window = cx.policy.flow.window.max(1);

@@ -77,7 +77,7 @@ type Rank = (usize, Duration, u64);
 
 /// Where a tenant with waiting records is listed.
 #[derive(Clone, Copy, Debug)]
-enum Place {
+enum Listing {
     Turns(Rank),
     Blocked(Monotonic),
 }
@@ -276,7 +276,7 @@ impl Tenants {
             *before = replaced;
         }
         self.update(tenant, now, |activity| {
-            activity.record_signal(signal, (turn.since, now), probe_every);
+            activity.record_signal(signal, turn.since, now, probe_every);
         });
     }
 
@@ -361,12 +361,12 @@ impl Tenants {
         is_due
     }
 
-    /// Forgets idle tenants, and takes out the records that have waited too long and `can_leave`.
+    /// Forgets idle tenants, and takes out the records that have waited too long and `can_evict`.
     pub(super) fn sweep(
         &mut self,
         capacity: Capacity,
         now: Monotonic,
-        can_leave: impl Fn(DeliveryId) -> bool,
+        can_evict: impl Fn(DeliveryId) -> bool,
     ) -> Vec<DeliveryId> {
         let count = self.active.len();
         self.active.retain(|_, activity| {
@@ -398,7 +398,7 @@ impl Tenants {
                                 Lane::Held => is_stopped,
                                 Lane::Tier(_) | Lane::Replay => now.since(*since) >= MAX_RETRY_WAIT,
                             }
-                            && can_leave(*id);
+                            && can_evict(*id);
                         leaving.extend(leaves.then_some(*id));
                         !leaves
                     });
@@ -433,7 +433,7 @@ impl Tenants {
         taken
     }
 
-    /// Gives the tenants whose wait has ended their place among the turns.
+    /// Gives the tenants whose wait has ended their rank among the turns.
     pub(super) fn unblock(&mut self, now: Monotonic) {
         while let Some((_, tenant)) = self.blocked.first().filter(|(at, _)| *at <= now).cloned() {
             self.update(&tenant, now, |_| ());
@@ -482,7 +482,7 @@ impl Tenants {
         (limit.weight.max(1), rate.map(|rate| rate * self.rate_share))
     }
 
-    /// Changes a tenant, and keeps the totals and its place up to date.
+    /// Changes a tenant, and keeps the totals and its listing up to date.
     fn update<T: Default>(
         &mut self,
         tenant: &Tenant,
@@ -495,7 +495,7 @@ impl Tenants {
             self.active.insert(tenant.clone(), activity);
             return self.update(tenant, now, change);
         };
-        if activity.place.is_none() {
+        if activity.listing.is_none() {
             activity.used = activity.used.max(self.used);
         }
         (self.slots, self.waiting) = (
@@ -505,29 +505,29 @@ impl Tenants {
         let result = change(activity);
         let waiting = activity.waiting();
         (self.slots, self.waiting) = (self.slots + activity.slots, self.waiting + waiting);
-        let place = if waiting == 0 || activity.is_open() && activity.slots > 0 {
+        let listing = if waiting == 0 || activity.is_open() && activity.slots > 0 {
             None
         } else if let Some(at) = activity.blocked_until(now) {
-            Some(Place::Blocked(at))
+            Some(Listing::Blocked(at))
         } else {
             let share = activity.slots * 10_000 / activity.weight.try_into().unwrap_or(1);
             // Most changes leave the rank as it is.
-            if let Some(Place::Turns((listed_share, listed_time, _))) = activity.place
+            if let Some(Listing::Turns((listed_share, listed_time, _))) = activity.listing
                 && (listed_share, listed_time) == (share, activity.used)
             {
                 return result;
             }
             self.last_number += 1;
-            Some(Place::Turns((share, activity.used, self.last_number)))
+            Some(Listing::Turns((share, activity.used, self.last_number)))
         };
-        match std::mem::replace(&mut activity.place, place) {
-            Some(Place::Turns(rank)) => drop(self.turns.remove(&rank)),
-            Some(Place::Blocked(at)) => drop(self.blocked.remove(&(at, tenant.clone()))),
+        match std::mem::replace(&mut activity.listing, listing) {
+            Some(Listing::Turns(rank)) => drop(self.turns.remove(&rank)),
+            Some(Listing::Blocked(at)) => drop(self.blocked.remove(&(at, tenant.clone()))),
             None => {}
         }
-        match place {
-            Some(Place::Turns(rank)) => drop(self.turns.insert(rank, tenant.clone())),
-            Some(Place::Blocked(at)) => drop(self.blocked.insert((at, tenant.clone()))),
+        match listing {
+            Some(Listing::Turns(rank)) => drop(self.turns.insert(rank, tenant.clone())),
+            Some(Listing::Blocked(at)) => drop(self.blocked.insert((at, tenant.clone()))),
             None => {}
         }
         result

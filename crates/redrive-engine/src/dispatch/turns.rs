@@ -241,11 +241,11 @@ impl Turns {
         let tenants = self.tenants.as_mut()?;
         let has_backlog = |task: &Task| !task.deferral.stored().is_empty();
         if tenants.is_sweep_due(|| tasks.iter().any(has_backlog), now) {
-            let can_leave = |id: DeliveryId| {
+            let can_evict = |id: DeliveryId| {
                 let task = tasks.get(id.partition);
                 task.is_some_and(|task| exit_of(task, id, cx).is_some())
             };
-            self.evicted.extend(tenants.sweep(capacity, now, can_leave));
+            self.evicted.extend(tenants.sweep(capacity, now, can_evict));
             for task in tasks.iter_mut().filter(|task| has_backlog(task)) {
                 task.deferral.wake();
                 cx.outbox.mark_dirty(task.partition);

@@ -132,7 +132,7 @@ pub(super) fn decode(
         let inherited = lane.is_inherited(
             lane.window.len(),
             id.offset,
-            task.dispatch.inherited_doubt(),
+            task.dispatch.maybe_executed_count(),
         );
         // The last failure covers a copy that was written before the topology had `verify`.
         let unknown = life
@@ -141,7 +141,7 @@ pub(super) fn decode(
             .is_some_and(|last| last.class == Class::Unknown);
         life.in_doubt |= inherited || unknown;
         if inherited {
-            lane.doubt_end = id.offset.next();
+            lane.maybe_executed_end = id.offset.next();
         }
     }
     admission

@@ -18,7 +18,7 @@ use redrive_core::policy::{Contiguous, Guard, Latest, Policy};
 use redrive_core::position::{Lane, Offset, TierIndex};
 use redrive_core::state::Attempts;
 
-use super::tombstone::{self, Placement};
+use super::tombstone::{self, InferredVersion};
 use super::write_ahead;
 use crate::context::Context;
 use crate::delivery::{DeliveryStage, Disposition, PendingDelivery, Reach};
@@ -106,7 +106,7 @@ pub(super) fn evaluate(
             } else {
                 Reach::NoEffect
             };
-            write_ahead::on_admitted(store, (key, id.lane), &pending.envelope, &cx.policy.order);
+            write_ahead::on_admitted(store, key, id.lane, &pending.envelope, &cx.policy.order);
         }
         Decision::Force => pending.in_sequence = false,
         Decision::HoldAgain(position) => {
@@ -257,8 +257,8 @@ fn decide(
         Guard::None => Decision::Admit(None),
         Guard::Latest(rules) => {
             let decision = match store.offsets {
-                Some(_) => decide_offset(store, (key, lane), newest, &pending.envelope),
-                None => decide_latest(rules, store, (key, lane), newest, pending),
+                Some(_) => decide_offset(store, key, lane, newest, &pending.envelope),
+                None => decide_latest(rules, store, key, lane, newest, pending),
             };
             let is_checked = cx.options.partial_rows && matches!(decision, Decision::Admit(_));
             let rejection = is_checked.then(|| reject_partial_row(store, key, newest, pending, cx));
@@ -289,7 +289,7 @@ fn decide_parking(
     }
     if uses_offsets && !is_source_record && envelope.life.replay.is_none() {
         // Once it is held, a scheduled record would look like one in source order.
-        let is_current = is_current(store, (key, lane), envelope);
+        let is_current = is_current(store, key, lane, envelope);
         return overflow(cx).filter(|_| is_current).map(settle_as);
     }
     let hold = Disposition::Hold {
@@ -309,12 +309,13 @@ fn decide_parking(
 /// `staged` is the newest uncommitted success of the key.
 fn decide_offset(
     store: &KeyStore,
-    at: (KeyHash, Lane),
+    key: KeyHash,
+    lane: Lane,
     staged: Option<Entry>,
     envelope: &Envelope,
 ) -> Decision {
     let (version, staged) = (envelope.version, staged.map(|entry| entry.version));
-    if (staged.is_none() || staged < version) && is_current(store, at, envelope) {
+    if (staged.is_none() || staged < version) && is_current(store, key, lane, envelope) {
         Decision::Admit(version)
     } else if is_forced(envelope) {
         Decision::Force
@@ -362,17 +363,18 @@ fn reject_partial_row(
 fn decide_latest(
     rules: &Latest,
     store: &KeyStore,
-    (key, lane): (KeyHash, Lane),
+    key: KeyHash,
+    lane: Lane,
     newest: Option<Entry>,
     pending: &PendingDelivery,
 ) -> Decision {
     let envelope = &pending.envelope;
     // Any other record without a version was rejected when it was decoded.
-    let place_tombstone = || tombstone::place(store, key, newest, envelope);
-    let version = match envelope.version.map_or_else(place_tombstone, Placement::At) {
-        Placement::At(version) => Some(version),
-        Placement::Duplicate => return settle_as(Disposition::Drop(Dropped::Duplicate)),
-        Placement::Unknown(detail) => return reject(Reason::NoVersion, detail),
+    let infer = || tombstone::infer_version(store, key, newest, envelope);
+    let version = match envelope.version.map_or_else(infer, InferredVersion::At) {
+        InferredVersion::At(version) => Some(version),
+        InferredVersion::Duplicate => return settle_as(Disposition::Drop(Dropped::Duplicate)),
+        InferredVersion::Unknown(detail) => return reject(Reason::NoVersion, detail),
     };
     let is_superseded = version < store.attempts.get(key).and_then(Attempts::floor_version);
     let mut judgement = judge::latest(rules, newest, version, envelope.value.as_deref());
@@ -381,7 +383,7 @@ fn decide_latest(
     }
     match judgement {
         Judgement::Admitted { version }
-            if tombstone::may_be_deleted(store, (key, lane), newest, envelope) =>
+            if tombstone::may_be_deleted(store, key, lane, newest, envelope) =>
         {
             let detail = format!(
                 "a tombstone may have deleted the key after version {version}; to recreate the \

@@ -46,13 +46,7 @@ pub(crate) fn on_dead_lettered(
     }
     settled.dead = store.dead_predecessor(settled, policy);
     let envelope = Arc::clone(&settled.envelope);
-    write_ahead::on_refused(
-        store,
-        &task.lanes,
-        (key, id.lane, &envelope),
-        effect,
-        policy,
-    );
+    write_ahead::on_refused(store, &task.lanes, key, id.lane, &envelope, effect, policy);
     if effect.is_none() && !policy.holds() {
         return;
     }

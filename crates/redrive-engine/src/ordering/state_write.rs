@@ -283,7 +283,7 @@ pub(crate) fn on_committed(
             store.unstage(key, (settled.id.lane, settled.id.offset));
             store
                 .held
-                .on_committed((key, name), settled, stored.get(&settled.id).copied());
+                .on_committed(key, name, settled, stored.get(&settled.id).copied());
         }
     }
     breaches

@@ -15,7 +15,7 @@ use crate::delivery::{Arrival, Disposition, Settled};
 use crate::state::ordering::store::{KeyStore, is_forced};
 
 /// Where a tombstone belongs among the versions of its key.
-pub(super) enum Placement {
+pub(super) enum InferredVersion {
     At(Version),
     /// It may be a repeat, and the key is already deleted.
     Duplicate,
@@ -24,22 +24,22 @@ pub(super) enum Placement {
 }
 
 /// `applied` is the newest success of the key, committed or not.
-pub(super) fn place(
+pub(super) fn infer_version(
     store: &KeyStore,
     key: KeyHash,
     applied: Option<Entry>,
     tombstone: &Envelope,
-) -> Placement {
+) -> InferredVersion {
     let Some(Floor { version, position }) = newest(store, key, applied) else {
         // At or below the usual first version.
-        return Placement::At(Version(0));
+        return InferredVersion::At(Version(0));
     };
     let own = SourcePosition::of(tombstone);
     if own == position {
-        return Placement::At(version);
+        return InferredVersion::At(version);
     }
     let is_late = |order: &SourceOrder| order.late.contains_key(&key);
-    let doubt = match &tombstone.life.replay {
+    let ambiguity = match &tombstone.life.replay {
         Some(replay) if replay.is_forced => None,
         _ if own.precedes(position) => Some("that version has a higher source offset"),
         Some(_) => Some("the tombstone is replayed"),
@@ -49,13 +49,13 @@ pub(super) fn place(
         None => None,
     };
     let is_deleted = position.is_tombstone() && applied.is_some_and(|it| it.version == version);
-    match (doubt, version.next()) {
-        (None, Some(next)) => Placement::At(next),
-        (None, None) => Placement::Unknown(format!(
+    match (ambiguity, version.next()) {
+        (None, Some(next)) => InferredVersion::At(next),
+        (None, None) => InferredVersion::Unknown(format!(
             "the tombstone has no version, and no version can follow {version}"
         )),
-        (Some(_), _) if is_deleted => Placement::Duplicate,
-        (Some(cause), _) => Placement::Unknown(format!(
+        (Some(_), _) if is_deleted => InferredVersion::Duplicate,
+        (Some(cause), _) => InferredVersion::Unknown(format!(
             "the tombstone has no version and may be older than version {version}, because \
              {cause}; to delete the key, replay it with --force-version"
         )),
@@ -66,7 +66,8 @@ pub(super) fn place(
 /// higher than the one that the tombstone was assigned.
 pub(super) fn may_be_deleted(
     store: &KeyStore,
-    (key, lane): (KeyHash, Lane),
+    key: KeyHash,
+    lane: Lane,
     applied: Option<Entry>,
     envelope: &Envelope,
 ) -> bool {

@@ -27,14 +27,15 @@ use crate::task::Task;
 /// A record has passed the guard. Stages its version if that must be committed before the call.
 pub(super) fn on_admitted(
     store: &mut KeyStore,
-    (key, lane): (KeyHash, Lane),
+    key: KeyHash,
+    lane: Lane,
     envelope: &Envelope,
     order: &OrderPolicy,
 ) {
     if !is_redelivery(lane) && store.attempts.get(key).is_none() {
         return;
     }
-    let Some(record) = unapplied(store, (key, lane), envelope, order) else {
+    let Some(record) = unapplied(store, key, lane, envelope, order) else {
         return;
     };
     if store.offsets.is_some() {
@@ -78,7 +79,7 @@ pub(super) fn on_settled(task: &mut Task, settled: &Settled, reach: Reach, order
     if settled.effect.is_some() && reach != Reach::NotAdmitted {
         return store.attempts.confirm(key);
     }
-    let Some(record) = unapplied(store, (key, lane), &settled.envelope, order) else {
+    let Some(record) = unapplied(store, key, lane, &settled.envelope, order) else {
         return;
     };
     match reach {
@@ -120,7 +121,9 @@ pub(super) fn on_settled(task: &mut Task, settled: &Settled, reach: Reach, order
 pub(super) fn on_refused(
     store: &mut KeyStore,
     lanes: &[LaneState],
-    (key, lane, envelope): (KeyHash, Lane, &Envelope),
+    key: KeyHash,
+    lane: Lane,
+    envelope: &Envelope,
     effect: Option<Effect>,
     order: &OrderPolicy,
 ) {
@@ -132,7 +135,7 @@ pub(super) fn on_refused(
     {
         store.waiting.set_predecessor(key, last.at);
     }
-    let Some(record) = unapplied(store, (key, lane), envelope, order) else {
+    let Some(record) = unapplied(store, key, lane, envelope, order) else {
         return;
     };
     store.attempts.add_outstanding(record);
@@ -155,7 +158,7 @@ fn raise_to_admitted(store: &mut KeyStore, lanes: &[LaneState], key: KeyHash, or
         };
         if of == Some(key)
             && is_admitted
-            && let Some(record) = unapplied(store, (key, lane), envelope, order)
+            && let Some(record) = unapplied(store, key, lane, envelope, order)
         {
             store.attempts.raise(record);
         }
@@ -257,7 +260,8 @@ pub(super) const fn is_redelivery(lane: Lane) -> bool {
 
 fn unapplied<'a>(
     store: &KeyStore,
-    (key, lane): (KeyHash, Lane),
+    key: KeyHash,
+    lane: Lane,
     envelope: &'a Envelope,
     order: &'a OrderPolicy,
 ) -> Option<Unapplied<'a>> {
@@ -265,7 +269,7 @@ fn unapplied<'a>(
         .version
         .filter(|_| matches!(order.guard, Guard::Latest(_)))?;
     let is_unapplied = match store.offsets {
-        Some(_) => is_current(store, (key, lane), envelope),
+        Some(_) => is_current(store, key, lane, envelope),
         None => store.applied.get(key).map(|entry| entry.version) < Some(version),
     };
     is_unapplied.then_some(Unapplied {

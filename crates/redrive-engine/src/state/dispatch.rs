@@ -63,7 +63,7 @@ impl DispatchState {
     }
 
     /// How many of the first unfinished records of each lane an earlier owner may have executed.
-    pub(crate) const fn inherited_doubt(&self) -> usize {
+    pub(crate) const fn maybe_executed_count(&self) -> usize {
         self.recovery.inherited.doubt
     }
 

@@ -8,7 +8,7 @@ use redrive_core::limits::{ByShare, Share};
 use redrive_core::tenant::{TenantState, TenantStatus};
 use redrive_core::time::Monotonic;
 
-use super::Place;
+use super::Listing;
 use crate::dispatch::breaker::{FIRST_PROBE, GRACE_PERIOD, Signal};
 use crate::dispatch::rate::{RoundRobin, TokenBucket};
 
@@ -32,7 +32,7 @@ pub(super) struct Activity {
     /// The records that own their keys and wait for their turn, each since when.
     pub(super) queues: ByShare<VecDeque<(DeliveryId, Monotonic)>>,
     pub(super) shares: RoundRobin,
-    pub(super) place: Option<Place>,
+    pub(super) listing: Option<Listing>,
     /// When one of its calls last ended.
     pub(super) ended_at: Monotonic,
     /// Whether its records stay out of batches until one succeeds.
@@ -121,7 +121,8 @@ impl Activity {
     pub(super) fn record_signal(
         &mut self,
         signal: Signal,
-        (started, now): (Monotonic, Monotonic),
+        started: Monotonic,
+        now: Monotonic,
         probe_every: Duration,
     ) {
         if signal != Signal::Success {

@@ -37,6 +37,14 @@ pub(super) struct CaseState {
     replaying: BTreeMap<CaseId, Offset>,
 }
 
+/// A case as the operator saw it before the request.
+#[derive(Clone, Copy)]
+pub(crate) struct SeenCase<'a> {
+    pub(crate) id: &'a CaseId,
+    pub(crate) version: u32,
+    pub(crate) opened: Timestamp,
+}
+
 /// Whether a replay may go ahead.
 pub(crate) enum Reservation {
     Granted,
@@ -143,10 +151,15 @@ impl Control {
         &mut self,
         request: Offset,
         head: &Head,
-        (id, seen, opened): (&CaseId, u32, Timestamp),
+        seen: SeenCase<'_>,
         change: &Change,
         cx: &Context<'_>,
     ) -> Result<Step, String> {
+        let SeenCase {
+            id,
+            version: seen,
+            opened,
+        } = seen;
         let (cases, now) = (&mut self.cases, cx.now.wall);
         if cases.replaying.contains_key(id) {
             return Err(format!("case `{id}` is being replayed"));

@@ -270,7 +270,8 @@ impl HeldRecords {
     /// `stored` is the offset of the record's entry in the state topic, if it is held.
     pub(crate) fn on_committed(
         &mut self,
-        (key, name): (KeyHash, &[u8]),
+        key: KeyHash,
+        name: &[u8],
         settled: &Settled,
         stored: Option<Offset>,
     ) {

@@ -22,11 +22,7 @@ pub(crate) const fn is_first_delivery(lane: Lane, envelope: &Envelope) -> bool {
 }
 
 /// Whether no later record of the key is known to have reached the handler.
-pub(crate) fn is_current(
-    store: &KeyStore,
-    (key, lane): (KeyHash, Lane),
-    envelope: &Envelope,
-) -> bool {
+pub(crate) fn is_current(store: &KeyStore, key: KeyHash, lane: Lane, envelope: &Envelope) -> bool {
     let attempts = store.attempts.get(key);
     match envelope.version {
         Some(version) if !is_first_delivery(lane, envelope) => {

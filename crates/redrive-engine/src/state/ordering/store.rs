@@ -329,7 +329,7 @@ impl KeyStore {
                     None => fingerprint(envelope.value.as_deref()),
                     Some(_)
                         if is_forced(envelope)
-                            && !is_current(self, (key, settled.id.lane), envelope) =>
+                            && !is_current(self, key, settled.id.lane, envelope) =>
                     {
                         return None;
                     }
