@@ -30,6 +30,16 @@ fn code(path: &Path) -> String {
     }
 }
 
+/// The name and the code of each top-level file and directory of the engine.
+fn modules() -> impl Iterator<Item = (String, String)> {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/redrive-engine/src");
+    fs::read_dir(source).unwrap().map(|entry| {
+        let path = entry.unwrap().path();
+        let module = path.file_stem().unwrap().to_str().unwrap();
+        (module.to_owned(), code(&path))
+    })
+}
+
 fn used_layers(code: &str) -> Vec<&str> {
     let paths = code
         .split("crate::")
@@ -54,14 +64,43 @@ fn no_module_uses_a_component_above_it() {
     assert_eq!(used_layers(sample), ["commit", "intake"]);
 
     let rank = |module: &str| LAYERS.iter().take_while(|layer| **layer != module).count();
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/redrive-engine/src");
-    for entry in fs::read_dir(source).unwrap() {
-        let path = entry.unwrap().path();
-        let module = path.file_stem().unwrap().to_str().unwrap();
-        for used in used_layers(&code(&path)) {
+    for (module, code) in modules() {
+        let module = module.as_str();
+        for used in used_layers(&code) {
             assert!(
                 EXEMPT.contains(&module) || rank(used) >= rank(module),
                 "`{module}` uses `{used}`: return the result to the engine instead"
+            );
+        }
+    }
+}
+
+/// Whether `code` accesses a field of `task.STATE`, instead of calling its methods.
+fn accesses_a_field_of(code: &str, state: &str) -> bool {
+    let code: String = code.split_whitespace().collect();
+    code.split(&format!("task.{state}.")).skip(1).any(|rest| {
+        !rest
+            .trim_start_matches(|c: char| c.is_alphanumeric() || c == '_')
+            .starts_with('(')
+    })
+}
+
+#[test]
+fn only_its_component_accesses_the_fields_of_a_task_state() {
+    assert!(accesses_a_field_of("task.order\n.store.clear()", "order"));
+    assert!(!accesses_a_field_of("task.order.is_idle()", "order"));
+
+    let owners = [
+        ("commit", "commit"),
+        ("control", "control"),
+        ("order", "ordering"),
+        ("dispatch", "dispatch"),
+    ];
+    for (module, code) in modules() {
+        for (state, owner) in owners {
+            assert!(
+                module == owner || !accesses_a_field_of(&code, state),
+                "`{module}` accesses a field of `task.{state}`: add a method instead"
             );
         }
     }

@@ -262,7 +262,7 @@ pub(crate) const FAILURE: TableKeys = TableKeys {
     ],
 };
 
-pub(crate) const CLASSES: [(&str, Class); 5] = [
+pub(crate) const CLASSES: [(&str, Class); Class::ALL.len()] = [
     (Class::Permanent.as_str(), Class::Permanent),
     (Class::Transient.as_str(), Class::Transient),
     (Class::Throttled.as_str(), Class::Throttled),

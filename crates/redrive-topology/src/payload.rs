@@ -29,7 +29,7 @@ pub(crate) enum Strategy {
     TopicRecord,
 }
 
-const FORMATS: [(&str, Format); 5] = [
+const FORMATS: [(&str, Format); Format::ALL.len()] = [
     (Format::Bytes.as_str(), Format::Bytes),
     (Format::Json.as_str(), Format::Json),
     (Format::Avro.as_str(), Format::Avro),

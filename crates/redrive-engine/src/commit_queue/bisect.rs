@@ -3,7 +3,7 @@
 //! A broker validates whole batches, so an error often names many records of which one is at fault.
 //! These suspects are tried again in smaller and smaller batches, each a prefix of what is left in
 //! its lanes, until one alone is refused. Regular transactions alternate with those of the
-//! bisection. [`super::refused`] decides what happens to the record.
+//! bisection. `commit::refused` decides what happens to the record.
 
 use std::collections::BTreeSet;
 

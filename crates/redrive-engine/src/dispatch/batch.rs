@@ -72,7 +72,7 @@ pub(super) enum Readiness {
         records: usize,
     },
     /// A scheduled queue has no waiting record, which forming a batch corrects.
-    Now,
+    StaleQueue,
 }
 
 /// What the records of a batch have so far.
@@ -162,7 +162,7 @@ impl Batches {
                 .get(partition)
                 .and_then(|task| Some((task, task.waiting(task.dispatch.first(share)?)?)));
             let Some((task, first)) = first else {
-                return Readiness::Now;
+                return Readiness::StaleQueue;
             };
             queued += task.dispatch.queued.of(DESTINATION, share).len();
             // Records behind their keys can only join a batch once this one has ended.

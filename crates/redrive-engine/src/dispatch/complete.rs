@@ -207,10 +207,10 @@ impl Dispatcher {
             }
         });
         let repeated: Vec<_> = repeated.collect();
-        let is_split = scope == OutcomeScope::Call && !repeated.is_empty();
-        self.counts.splits += u64::from(is_split);
+        let has_split = scope == OutcomeScope::Call && !repeated.is_empty();
+        self.counts.splits += u64::from(has_split);
         // Thresholds count records. The automatic rule must not open before the halves are tried.
-        let mut is_counted = is_split;
+        let mut is_counted = has_split;
         for (id, outcome) in repeated.into_iter().rev() {
             if let Outcome::Failed(failure) = outcome
                 && let Some(task) = tasks.current(id.partition, id.epoch)

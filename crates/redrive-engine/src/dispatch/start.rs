@@ -245,7 +245,7 @@ impl Dispatcher {
                     return None;
                 }
             }
-            Readiness::Now => {}
+            Readiness::StaleQueue => {}
         }
         let (mut deliveries, mut contents) = (Vec::new(), Contents::default());
         while deliveries.len() < limits.max_records

@@ -1,5 +1,5 @@
-//! Runs the [check](super::held::orphans) for retries that keys wait for and that were deleted from
-//! their tier.
+//! Runs the [check](crate::state::ordering::held::orphans) for retries that keys wait for and that
+//! were deleted from their tier.
 
 use std::time::Duration;
 

@@ -13,7 +13,7 @@
 //! So while an older version is outstanding, the floor is committed before the call. A key whose
 //! records all succeed has no entry here.
 //!
-//! With [offsets](super::offsets), no applied version makes an entry redundant. The transaction of a
+//! With offsets as versions, no applied version makes an entry redundant. The transaction of a
 //! success therefore deletes the entry, or stores that version as the floor.
 
 use std::collections::BTreeMap;
