@@ -11,24 +11,10 @@ use crate::dlq::dead_letter::record;
 use redrive_core::control::RequestStatus;
 use redrive_core::mask::MASKED;
 use redrive_core::position::Partition;
-use redrive_kafka::ops::control_client;
 use redrive_kafka::ops::producer::{OpsProducer, OutgoingRecord};
 use redrive_topology::model::{Pipeline, Topology};
 
-/// Who performs an action, as the audit topic records it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Actor {
-    pub by: String,
-    pub ticket: Option<String>,
-}
-
-impl Actor {
-    /// The actor as a control request carries it.
-    pub(crate) fn in_request(&self) -> control_client::Actor {
-        let Self { by, ticket } = self.clone();
-        control_client::Actor { by, ticket }
-    }
-}
+pub use redrive_kafka::ops::control_client::Actor;
 
 /// An operator action, performed or attempted.
 #[derive(Clone, Debug)]

@@ -88,10 +88,7 @@ pub fn send_to_all_tasks(
     let client = ControlClient::open(topology, pipeline)?.for_tenant(tenant);
     let tasks = client.tasks()?;
     let commands = tasks.reachable().map(|task| (task, command.clone()));
-    Ok((
-        tasks,
-        client.ask(&actor.in_request(), now, commands, |_| ())?,
-    ))
+    Ok((tasks, client.ask(actor, now, commands, |_| ())?))
 }
 
 /// Sends each command to its task, and waits for the responses.
@@ -103,7 +100,7 @@ pub fn send(
     now: impl FnOnce() -> Timestamp,
 ) -> Result<Vec<RequestResult>, OpsError> {
     let client = ControlClient::open(topology, pipeline)?;
-    let responses = client.ask(&actor.in_request(), now(), commands, |_| ())?;
+    let responses = client.ask(actor, now(), commands, |_| ())?;
     Ok(responses.into_iter().map(RequestResult::of).collect())
 }
 

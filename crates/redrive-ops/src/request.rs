@@ -133,12 +133,7 @@ impl<'a> RequestSender<'a> {
         let commands = requests
             .iter()
             .map(|prepared| (prepared.task, prepared.command.clone()));
-        let responses = control_client.ask(
-            &actor.in_request(),
-            (self.clocks)().wall,
-            commands,
-            progress,
-        )?;
+        let responses = control_client.ask(actor, (self.clocks)().wall, commands, progress)?;
         let outcomes = (requests.iter().zip(responses))
             .map(|(prepared, response)| RequestOutcome::of(prepared.subject.clone(), response));
         Ok(outcomes.collect())

@@ -180,18 +180,22 @@ const PROXY: TableKeys = TableKeys {
             Shape::Text,
             "The proxy's URL, such as `http://proxy:3128`.",
         ),
-        key(
-            "user",
-            Shape::Text,
-            "The user name for basic authentication.",
-        ),
-        key(
-            "password",
-            Shape::Text,
-            "The password for basic authentication, as `{ env = \"…\" }` or `{ file = \"…\" }`.",
-        ),
+        USER_KEY,
+        PASSWORD_KEY,
     ],
 };
+
+pub(crate) const USER_KEY: Key = key(
+    "user",
+    Shape::Text,
+    "The user name for basic authentication.",
+);
+
+pub(crate) const PASSWORD_KEY: Key = key(
+    "password",
+    Shape::Text,
+    "The password for basic authentication, as `{ env = \"…\" }` or `{ file = \"…\" }`.",
+);
 
 pub(crate) const CA_FILE_KEY: Key = key(
     "ca-file",

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use crate::code::Code;
 use crate::handler::http::{TIMEOUTS, ca_file, check_once, header, token};
-use crate::login::{CA_FILE_KEY, CERT_FILE_KEY, KEY_FILE_KEY, OAUTH2_KEY, PROXY_KEY};
+use crate::login::{
+    CA_FILE_KEY, CERT_FILE_KEY, KEY_FILE_KEY, OAUTH2_KEY, PASSWORD_KEY, PROXY_KEY, USER_KEY,
+};
 use crate::model::{Auth, HttpProtocol, RegistryOptions, SchemaRegistry};
 use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
@@ -176,16 +178,8 @@ pub(crate) const REGISTRY: TableKeys = TableKeys {
 const AUTH: TableKeys = TableKeys {
     id: "auth",
     keys: &[
-        key(
-            "user",
-            Shape::Text,
-            "The user name for basic authentication.",
-        ),
-        key(
-            "password",
-            Shape::Text,
-            "The password for basic authentication, as `{ env = \"…\" }` or `{ file = \"…\" }`.",
-        ),
+        USER_KEY,
+        PASSWORD_KEY,
         key(
             "token",
             Shape::Text,

@@ -181,12 +181,7 @@ pub(in crate::http::operations) fn skip(
         }));
     }
     let commands = [(skip.partition, skip.command())];
-    let responses = control.ask(
-        &context.action.actor.in_request(),
-        client.now(),
-        commands,
-        |_| (),
-    )?;
+    let responses = control.ask(context.action.actor, client.now(), commands, |_| ())?;
     Ok(SkipReply::Sent(Outcomes::of(by_task(responses).collect())))
 }
 

@@ -94,7 +94,7 @@ pub(in crate::http::operations) fn acknowledge(
     }
     let commands = losses.iter().map(control::acknowledgement);
     let control = ControlClient::open(client.topology(), client.pipeline())?;
-    let responses = control.ask(&action.actor.in_request(), client.now(), commands, |_| ())?;
+    let responses = control.ask(action.actor, client.now(), commands, |_| ())?;
     Ok(AcknowledgeReply::Sent(Outcomes::of(
         by_task(responses).collect(),
     )))
