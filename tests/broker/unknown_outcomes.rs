@@ -34,15 +34,15 @@ fn with_verify_every_payment_is_applied_once_although_processes_are_killed() {
     const BETWEEN_KILLS: usize = 100;
     let (bank, kills) = (PaymentService::open(), size::either(3, 20));
     let payments = TestPipeline::of(&draft(&bank, &[&bank.verify()])).keeping_attempts();
-    // A kill before a commit leaves payments that are applied, and whose results are lost.
-    let start_victim = || {
+    // Every record that this pipeline produces is the outcome of a call. A kill after one therefore
+    // leaves an applied payment whose result is lost. Counting commits would not: those of a task's
+    // start and of its in-flight marker precede every call.
+    let start_victim = |killed: usize| {
         let switch = FailPointSwitch::new();
-        (
-            payments.run_with_fail_points(1, &switch.rule("before-commit:3=kill")),
-            switch,
-        )
+        let rule = switch.rule(&format!("after-produce:{}=kill", 1 + killed * 13 % 40));
+        (payments.run_with_fail_points(1, &rule), switch)
     };
-    let (bystander, mut victim, took) = (payments.run(0), start_victim(), Stopwatch::start());
+    let (bystander, mut victim, took) = (payments.run(0), start_victim(0), Stopwatch::start());
     eventually("both have tasks", || {
         is_balanced(Kafka::shared(), &payments.pipeline.group, 2)
     });
@@ -62,20 +62,20 @@ fn with_verify_every_payment_is_applied_once_although_processes_are_killed() {
         victim.1.enable();
         eventually("the victim is killed", || {
             if payments.is_drained() {
-                // Some payments without a response are not applied. Verify must distinguish them from
-                // the others.
-                payments.send_words(BETWEEN_KILLS, |number| {
-                    if number % 50 == 1 {
-                        DROPS
-                    } else {
-                        faulty(number)
-                    }
+                // Until a kill has lost a successful result, all payments succeed. After that, some
+                // without a response are not applied, and verify must tell them from the others.
+                let only_successes = answered() == 0;
+                payments.send_words(BETWEEN_KILLS, |number| match number % 50 {
+                    _ if only_successes => SUCCEEDS,
+                    1 => DROPS,
+                    _ => faulty(number),
                 });
             }
             !victim.0.is_running()
         });
         assert!(victim.0.was_killed());
-        (victim, killed) = (start_victim(), killed + 1);
+        killed += 1;
+        victim = start_victim(killed);
         payments.drain();
     }
     let report = payments.close([bystander, victim.0]);
