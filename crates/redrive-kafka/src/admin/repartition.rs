@@ -7,9 +7,9 @@ use crate::admin::AdminError;
 use crate::admin::group_info::{PAUSE, WITHIN};
 use crate::client::config;
 use crate::fail_point;
-use crate::transaction::producer::{InitError, Producer, SendError, TransactionCallError};
-use redrive_core::event::Target;
-use redrive_core::event::Write;
+use crate::transaction::producer::{
+    InitError, Producer, RecordContent, SendError, TransactionCallError,
+};
 use redrive_core::repartition::Put;
 use redrive_topology::model::{Kafka, Pipeline};
 
@@ -68,17 +68,15 @@ impl<'a> RepartitionWriter<'a> {
             },
         ) in puts.into_iter().enumerate()
         {
-            let write = Write {
-                target: Target::State,
-                partition,
+            let content = RecordContent {
                 timestamp: None,
-                key: Some(key),
-                value,
-                headers: headers.into(),
+                key: Some(&key),
+                value: value.as_deref(),
+                headers: &headers.into(),
             };
             while let Err(error) = self
                 .producer
-                .send(self.topic, Some(partition), index, &write)
+                .send(self.topic, Some(partition), index, content)
             {
                 match error {
                     SendError::QueueFull => thread::sleep(PAUSE),

@@ -19,10 +19,9 @@ use crate::client::stopwatch::MonotonicTimer;
 use crate::ops::request_window::RequestWindow;
 use crate::ops::silence::Silence;
 use crate::restore::start;
-use crate::transaction::producer::{Producer, SendError, TopicState};
+use crate::transaction::producer::{Producer, RecordContent, SendError, TopicState};
 use redrive_core::control::TenantCommand;
 use redrive_core::control::{Answer, BadAnswer, Command, Request, RequestId};
-use redrive_core::event::{Target, Write};
 use redrive_core::headers::Packed;
 use redrive_core::position::{Offset, Partition, TopicName};
 use redrive_core::tenant::Tenant;
@@ -318,18 +317,17 @@ impl<'a> ControlClient<'a> {
                 .tenant
                 .clone()
                 .and_then(|it| TenantCommand::of(&request.command, it));
-            let write = Write {
-                // The target is a placeholder. The core has none for the control topic.
-                target: Target::Cases,
-                partition: *partition,
+            let key = request.key();
+            let value = of_tenant.map_or_else(|| request.value(), |it| it.value(request));
+            let content = RecordContent {
                 timestamp: Some(request.at),
-                key: Some(request.key()),
-                value: Some(of_tenant.map_or_else(|| request.value(), |it| it.value(request))),
-                headers: Packed::default(),
+                key: Some(&key),
+                value: Some(&value),
+                headers: &Packed::default(),
             };
             let sent = self
                 .producer
-                .send(topic.as_str(), Some(*partition), index, &write);
+                .send(topic.as_str(), Some(*partition), index, content);
             sent.map_err(|error| match error {
                 SendError::QueueFull => {
                     not_written(&request.id, "the client's queue is full".to_owned())

@@ -9,9 +9,8 @@ use crate::admin::group_info::{PAUSE, WITHIN};
 use crate::client::config;
 use crate::ops::control_client::{DELIVERY_TIMEOUT, OpsError, REPORT};
 use crate::transaction::producer::{
-    InitError, Producer, SendError, TransactionCallError, record_defect,
+    InitError, Producer, RecordContent, SendError, TransactionCallError, record_defect,
 };
-use redrive_core::event::{Target, Write};
 use redrive_core::position::{Partition, TopicName};
 use redrive_core::record::Record;
 use redrive_topology::model::{Kafka, Pipeline};
@@ -153,25 +152,15 @@ impl OpsProducer {
 
     fn send<'a>(&self, lines: &[OutgoingRecord<'a>]) -> Result<(), Undelivered<'a>> {
         for (index, (topic, partition, record)) in lines.iter().enumerate() {
-            let Record {
-                timestamp,
-                key,
-                value,
-                headers,
-                ..
-            } = record.clone();
-            // The target is a placeholder, since the topic is passed explicitly.
-            let write = Write {
-                target: Target::Replay,
-                partition: *partition,
-                timestamp: Some(timestamp),
-                key,
-                value,
-                headers: headers.into(),
+            let content = RecordContent {
+                timestamp: Some(record.timestamp),
+                key: record.key.as_deref(),
+                value: record.value.as_deref(),
+                headers: &record.headers.clone().into(),
             };
             while let Err(error) =
                 self.producer
-                    .send(topic.as_str(), Some(*partition), index, &write)
+                    .send(topic.as_str(), Some(*partition), index, content)
             {
                 match error {
                     SendError::QueueFull => thread::sleep(PAUSE),

@@ -216,7 +216,7 @@ impl TransactorLoop {
             let topic = self.topic(write.target)?;
             let partition = explicit_partition(write);
             loop {
-                match producer.send(topic.as_str(), partition, index, write) {
+                match producer.send(topic.as_str(), partition, index, write.into()) {
                     Ok(()) => break,
                     Err(SendError::QueueFull) => self.settle(producer, transaction)?,
                     // The client would commit without this record.

@@ -17,7 +17,9 @@ use crate::client::rebootstrap::WatchedClient;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::group::GroupMetadata;
 use redrive_core::event::Write;
+use redrive_core::headers::Packed;
 use redrive_core::position::{Offset, Partition, TopicName};
+use redrive_core::time::Timestamp;
 use redrive_telemetry::Telemetry;
 use redrive_topology::model::Kafka;
 
@@ -65,6 +67,27 @@ impl TransactionCallError {
             | Self::Abort { detail, .. }
             | Self::Fenced(detail)
             | Self::Broken(detail) => detail,
+        }
+    }
+}
+
+/// A record to send, without its topic and partition.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RecordContent<'a> {
+    /// With `None`, the producer uses the current time.
+    pub(crate) timestamp: Option<Timestamp>,
+    pub(crate) key: Option<&'a [u8]>,
+    pub(crate) value: Option<&'a [u8]>,
+    pub(crate) headers: &'a Packed,
+}
+
+impl<'a> From<&'a Write> for RecordContent<'a> {
+    fn from(write: &'a Write) -> Self {
+        Self {
+            timestamp: write.timestamp,
+            key: write.key.as_deref(),
+            value: write.value.as_deref(),
+            headers: &write.headers,
         }
     }
 }
@@ -165,24 +188,25 @@ impl Producer {
         topic: &str,
         partition: Option<Partition>,
         index: usize,
-        write: &Write,
+        content: RecordContent<'_>,
     ) -> Result<(), SendError> {
         // Skip the allocation for state entries, which have no headers and are as frequent as
         // outputs.
-        let headers = (!write.headers.is_empty()).then(|| {
-            let headers = OwnedHeaders::new_with_capacity(write.headers.len());
-            write.headers.iter().fold(headers, |headers, (key, value)| {
-                headers.insert(ClientHeader { key, value })
-            })
+        let headers = (!content.headers.is_empty()).then(|| {
+            let headers = OwnedHeaders::new_with_capacity(content.headers.len());
+            content
+                .headers
+                .iter()
+                .fold(headers, |headers, (key, value)| {
+                    headers.insert(ClientHeader { key, value })
+                })
         });
         let record = BaseRecord::<[u8], [u8], usize> {
             topic,
             partition: partition.map(|partition| partition.0),
-            payload: write.value.as_deref(),
-            key: write.key.as_deref(),
-            timestamp: write
-                .timestamp
-                .map(redrive_core::time::Timestamp::as_millis),
+            payload: content.value,
+            key: content.key,
+            timestamp: content.timestamp.map(Timestamp::as_millis),
             headers,
             delivery_opaque: index,
         };

@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use crate::admin::probe::{ClusterProbe, OffsetMetadata, REQUEST_TIMEOUT};
 use crate::client::config;
 use crate::ops::control_client::random;
 use crate::transaction::TransactorError;
-use crate::transaction::producer::{InitError, Producer, SendError, TransactionCallError};
-use redrive_core::event::{Target, Write};
+use crate::transaction::producer::{
+    InitError, Producer, RecordContent, SendError, TransactionCallError,
+};
 use redrive_core::headers::Packed;
 use redrive_core::position::Partition;
 use redrive_topology::model::Pipeline;
@@ -99,16 +98,13 @@ impl ClusterProbe<'_> {
 }
 
 fn write(producer: &Producer, topic: &str, key: &str, timeout: Duration) -> Result<(), String> {
-    let tombstone = Write {
-        // The target is a placeholder. The core has none for the heartbeat topic.
-        target: Target::Audit,
-        partition: Partition(0),
+    let tombstone = RecordContent {
         timestamp: None,
-        key: Some(Bytes::copy_from_slice(key.as_bytes())),
+        key: Some(key.as_bytes()),
         value: None,
-        headers: Packed::default(),
+        headers: &Packed::default(),
     };
-    if let Err(error) = producer.send(topic, Some(tombstone.partition), 0, &tombstone) {
+    if let Err(error) = producer.send(topic, Some(Partition(0)), 0, tombstone) {
         return Err(match error {
             SendError::QueueFull => "the client's queue is full".to_owned(),
             SendError::Failed(code) => code.to_string(),

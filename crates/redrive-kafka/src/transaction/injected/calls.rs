@@ -139,7 +139,9 @@ fn a_commit_that_runs_out_of_time_before_it_is_sent_may_be_repeated() {
         .broker_round_trip_time(-1, Duration::from_millis(500))
         .unwrap();
     let write = transaction(1, &[b"value"]).writes.remove(0);
-    producer.send(tier(&rig), Some(TASK), 0, &write).unwrap();
+    producer
+        .send(tier(&rig), Some(TASK), 0, (&write).into())
+        .unwrap();
     let early = producer.commit(Duration::from_millis(50));
     assert!(
         matches!(early, Err(TransactionCallError::Again(_))),
@@ -181,7 +183,8 @@ fn a_batch_that_is_retried_after_its_transaction_failed_does_not_wait_for_the_me
     producer.initialise(PATIENCE).unwrap();
     producer.begin().unwrap();
     let write = transaction(1, &[b"value"]).writes.remove(0);
-    let send = |partition| producer.send(tier(&rig), Some(Partition(partition)), 0, &write);
+    let send =
+        |partition| producer.send(tier(&rig), Some(Partition(partition)), 0, (&write).into());
 
     let retriable = RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS;
     rig.answer(RDKafkaApiKey::Produce, retriable, Duration::from_secs(2));

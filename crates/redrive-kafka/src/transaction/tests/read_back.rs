@@ -41,7 +41,7 @@ fn an_abandoned_transaction_is_aborted_before_marks_are_read() {
         rig.pipeline.tiers[0].topic.name.as_str(),
         Some(TASK),
         0,
-        &write(TIER, "open"),
+        (&write(TIER, "open")).into(),
     )
     .unwrap();
     dead.wait_for_deliveries(BROKER_TIMEOUT).unwrap();
