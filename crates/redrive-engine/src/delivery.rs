@@ -127,6 +127,26 @@ pub(crate) enum CopyForm {
     Reference,
 }
 
+/// Where the record of a delivery comes from. Released and deferred records share the held lane.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReadFrom {
+    /// The topic of its lane.
+    Lane,
+    /// The held records of its key, at this position.
+    Held(i64),
+    /// The source, after it was deferred.
+    Deferred,
+}
+
+impl ReadFrom {
+    pub(crate) const fn held_position(self) -> Option<i64> {
+        match self {
+            Self::Held(position) => Some(position),
+            Self::Lane | Self::Deferred => None,
+        }
+    }
+}
+
 /// A record whose delivery has not ended.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingDelivery {
@@ -149,8 +169,7 @@ pub(crate) struct PendingDelivery {
     pub(crate) executions: u32,
     /// Its retry state before the guard settled it. `None` if the guard did not.
     pub(crate) life_before_guard: Option<Box<RetryState>>,
-    /// Its position among the held records of its key, if it was released from there.
-    pub(crate) held: Option<i64>,
+    pub(crate) read_from: ReadFrom,
     /// A contiguous guard has passed it as the next version of its key.
     pub(crate) in_sequence: bool,
     pub(crate) reach: Reach,
@@ -198,7 +217,7 @@ impl PendingDelivery {
 
     /// Whether it was read from the source, now or after it was deferred.
     pub(crate) fn is_source_record(&self, lane: Lane) -> bool {
-        lane == Lane::Source || lane == Lane::Held && self.held.is_none()
+        lane == Lane::Source || self.read_from == ReadFrom::Deferred
     }
 
     /// A record at the start of its delivery.
@@ -214,7 +233,7 @@ impl PendingDelivery {
             started_at: None,
             executions: 0,
             life_before_guard: None,
-            held: None,
+            read_from: ReadFrom::Lane,
             in_sequence: false,
             reach: Reach::NotAdmitted,
             destination: DestinationId::default(),
@@ -243,7 +262,7 @@ impl PendingDelivery {
         Self {
             tenant: settled.tenant.clone(),
             due: settled.due,
-            held: settled.held,
+            read_from: settled.read_from,
             is_filtered: settled.is_filtered,
             ..Self::new(envelope, settled.key)
         }
@@ -263,7 +282,7 @@ pub(crate) struct Settled {
     pub(crate) follows: Option<LaneOffset>,
     pub(crate) due: Option<Timestamp>,
     pub(crate) life_before_guard: Option<Box<RetryState>>,
-    pub(crate) held: Option<i64>,
+    pub(crate) read_from: ReadFrom,
     pub(crate) in_sequence: bool,
     pub(crate) is_filtered: bool,
     /// Set only if the pipeline has a guard.

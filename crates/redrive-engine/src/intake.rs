@@ -16,7 +16,7 @@ use crate::Output;
 use crate::case_writer::{self, StagedCases};
 use crate::context::Context;
 use crate::control::pause;
-use crate::delivery::{Disposition, PendingDelivery};
+use crate::delivery::{Disposition, PendingDelivery, ReadFrom};
 use crate::dispatch::{self, Completion, Dispatcher};
 use crate::lane::{Buffered, LaneState, LaneTopicState};
 use crate::ordering::{self, release};
@@ -32,6 +32,7 @@ mod replay;
 /// How a record enters the window.
 struct Arrival {
     id: DeliveryId,
+    read_from: ReadFrom,
     /// Its timestamp in the topic of its lane.
     timestamp: Timestamp,
     /// When its lane could release it; `None` if at once.
@@ -75,6 +76,7 @@ pub(crate) fn admit(
                 && (task.lane_mut(lane)).is_some_and(|lane| lane.filtered.remove(&id.offset));
             let arrival = Arrival {
                 id,
+                read_from: ReadFrom::Lane,
                 timestamp,
                 release,
                 tenant,
@@ -303,6 +305,7 @@ fn enter_window(
     let order = &cx.policy.order;
     let Arrival {
         id,
+        read_from,
         timestamp,
         release,
         tenant,
@@ -318,6 +321,7 @@ fn enter_window(
         Admission::Deliver { envelope, due } => {
             let key = task.order.key_of(&envelope, order);
             let pending = Box::new(PendingDelivery {
+                read_from,
                 tenant,
                 due,
                 release,
@@ -341,6 +345,7 @@ fn enter_window(
             let may_block = !(is_filtered && matches!(id.lane, Lane::Source | Lane::Held));
             let tracked = key.filter(|_| may_block && task.order.holds_records());
             let pending = Box::new(PendingDelivery {
+                read_from,
                 tenant,
                 is_filtered,
                 ..PendingDelivery::new(envelope, tracked)

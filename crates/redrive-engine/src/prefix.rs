@@ -159,7 +159,7 @@ mod tests {
                     follows: *follows,
                     due: None,
                     life_before_guard: None,
-                    held: None,
+                    read_from: crate::delivery::ReadFrom::Lane,
                     in_sequence: false,
                     is_filtered: false,
                     effect: None,

@@ -10,7 +10,7 @@ use redrive_core::policy::OrderPolicy;
 use redrive_core::position::{Lane, Offset};
 
 use super::{Deferral, Stage, digest};
-use crate::delivery::{Disposition, Settled};
+use crate::delivery::{Disposition, ReadFrom, Settled};
 
 /// Changes that no settled record stands for, and that no transaction has committed.
 #[derive(Clone, Debug, Default)]
@@ -109,7 +109,7 @@ impl Deferral {
                         key: digest(&settled.envelope, order),
                     });
                 }
-            } else if settled.id.lane == Lane::Held && settled.held.is_none() {
+            } else if settled.read_from == ReadFrom::Deferred {
                 changes.removed.push(offset);
             }
         }

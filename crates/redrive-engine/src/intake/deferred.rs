@@ -13,7 +13,7 @@ use super::decode::{self, Admission};
 use crate::Output;
 use crate::context::Context;
 use crate::deferral::Loaded;
-use crate::delivery::Disposition;
+use crate::delivery::{Disposition, ReadFrom};
 use crate::dispatch::Dispatcher;
 use crate::task::Task;
 
@@ -167,6 +167,7 @@ fn admit_next(
     } = task.deferral.admit(offset)?;
     let arrival = Arrival {
         id: task.next_held_id()?,
+        read_from: ReadFrom::Deferred,
         timestamp: cx.now.wall,
         release: None,
         tenant: tenant.clone(),

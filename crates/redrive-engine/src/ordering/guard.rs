@@ -88,7 +88,7 @@ pub(super) fn evaluate(
     let is_contiguous = store.mode == OrderMode::Contiguous;
     let mut decision = decide(store, key, id.lane, &pending, newest, cx);
     if let (Decision::Settle(Disposition::DeadLetter(verdict), _), Some(position)) =
-        (&decision, pending.held)
+        (&decision, pending.read_from.held_position())
         && verdict.reason == Reason::VersionGap
         && (cx.policy.order.key_of(&pending.envelope)).is_some_and(|key| task.deferral.has_key(key))
     {
@@ -277,7 +277,7 @@ fn decide_parking(
     cx: &Context<'_>,
 ) -> Option<Decision> {
     let state = store.held.get(key)?;
-    if let Some(position) = pending.held {
+    if let Some(position) = pending.read_from.held_position() {
         return (!state.blockers.waiting.is_empty()).then_some(Decision::HoldAgain(position));
     }
     let (envelope, uses_offsets) = (&pending.envelope, store.offsets.is_some());
@@ -446,7 +446,7 @@ fn decide_gap(
     cx: &Context<'_>,
 ) -> Decision {
     let state = store.held.get(key);
-    if let Some(position) = pending.held {
+    if let Some(position) = pending.read_from.held_position() {
         let may_close = || state.is_some_and(|state| state.gap_may_close(newest, version));
         return if store.held.gaps.is_expired((key, position)) && !may_close() {
             reject(Reason::VersionGap, describe_gap(newest, state, version))

@@ -19,7 +19,7 @@ use redrive_core::time::Monotonic;
 use super::{gap, orphan_check};
 use crate::Output;
 use crate::context::Context;
-use crate::delivery::{Disposition, PendingDelivery};
+use crate::delivery::{Disposition, PendingDelivery, ReadFrom};
 use crate::dispatch::{Completion, Dispatcher};
 use crate::failure;
 use crate::outbox::Timer;
@@ -186,7 +186,7 @@ fn release_next(task: &mut Task, key: KeyHash, dispatcher: &mut Dispatcher, cx: 
         return;
     };
     let mut pending = Box::new(PendingDelivery {
-        held: Some(position),
+        read_from: ReadFrom::Held(position),
         tenant,
         ..PendingDelivery::new(envelope, Some(key))
     });

@@ -128,7 +128,7 @@ impl NewestEffects {
                 (arrival == Arrival::Late).then(|| late_value(settled.envelope.origin.offset));
             writes.push(write::state_entry(partition, key, value, now));
         }
-        if let Some(position) = settled.held
+        if let Some(position) = settled.read_from.held_position()
             && settled.fate.hold_position().is_none()
         {
             writes.push(write::state_entry(

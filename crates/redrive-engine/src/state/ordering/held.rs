@@ -286,7 +286,7 @@ impl HeldRecords {
         if state.committed.in_tiers() && state.name.is_empty() {
             state.name = Bytes::copy_from_slice(name);
         }
-        if let Some(position) = settled.held {
+        if let Some(position) = settled.read_from.held_position() {
             let released = HeldStage::Released(settled.id.offset);
             if state
                 .records
@@ -365,7 +365,7 @@ impl HeldRecords {
     pub(super) fn stored_after<'a>(&self, settled: impl IntoIterator<Item = &'a Settled>) -> usize {
         let change = |settled: &Settled| {
             isize::from(settled.fate.hold_position().is_some())
-                - isize::from(settled.held.is_some())
+                - isize::from(settled.read_from.held_position().is_some())
         };
         self.stored
             .saturating_add_signed(settled.into_iter().map(change).sum())

@@ -300,7 +300,7 @@ impl KeyStore {
         let state = self.held.get(key)?;
         let (last, _) = state.records.last_key_value()?;
         // A record that arrives behind parked ones and fails at once precedes none of them.
-        let precedes = match settled.held {
+        let precedes = match settled.read_from.held_position() {
             Some(position) => position < *last,
             None => state.blockers.waits(origin) || state.committed.waits(origin),
         };

@@ -79,7 +79,8 @@ fn after(dead: DeadPredecessor, settled: &Settled) -> Option<DeadPredecessor> {
             ..dead
         }),
         None => settled
-            .held
+            .read_from
+            .held_position()
             .is_none_or(|position| position < last)
             .then_some(dead),
     }
