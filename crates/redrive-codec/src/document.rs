@@ -5,17 +5,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::avro;
 use crate::cache::Cache;
 use crate::connect::{EmbeddedSchemas, Payload};
 use crate::frame::{Frame, RecordParts, SchemaName, Side};
 use crate::plan::FieldPlan;
 use crate::registry::{Awaited, Registry, SchemaStatus, Subject};
 use crate::schema::{CompiledSchema, SchemaKind};
-use crate::{Codec, avro};
 use redrive_core::class::Reason;
 use redrive_core::decoded::{Decoded, Undecodable};
 use redrive_core::position::TopicName;
-use redrive_core::record::Record;
 use redrive_topology::model::{Format, Pipeline, Unwrap};
 
 /// Resolves the schemas of a pipeline's keys and values. Recently used schemas need no lock.
@@ -295,35 +294,6 @@ impl Document {
             Reason::DecodeFailed,
             &format!("is {what}"),
         )
-    }
-}
-
-impl Codec {
-    /// Renders a record's key and value. Blocks for one registry attempt per missing schema.
-    pub fn render(&mut self, record: &Record) -> Rendered {
-        let mut rendered = Rendered::default();
-        for side in [Side::Key, Side::Value] {
-            let is_decoded =
-                record.value.is_some() || self.resolver.unwrap.is_some() || self.reads_key_field();
-            if !is_decoded || !self.resolver.renders(side) {
-                continue;
-            }
-            let mut awaited = Awaited::one_try();
-            let opened = self.resolver.open(side, record.into(), &mut awaited);
-            match opened
-                .and_then(|document| Ok(document.map(|document| document.to_json()).transpose()?))
-            {
-                Ok(json) if side == Side::Key => rendered.key = json,
-                Ok(json) => rendered.value = json,
-                Err(DecodeError::Never(undecodable)) => rendered.why_not = Some(undecodable.detail),
-                Err(DecodeError::NotYet) => {
-                    rendered.why_not = Some(awaited.hindrance().unwrap_or_else(|| {
-                        "its schema has only just been fetched; try again".to_owned()
-                    }))
-                }
-            }
-        }
-        rendered
     }
 }
 

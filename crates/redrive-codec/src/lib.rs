@@ -19,6 +19,7 @@ use redrive_core::mask::Mask;
 use redrive_core::policy::Guard;
 use redrive_core::position::{Lane, Offset};
 use redrive_core::record::Record;
+use redrive_core::tenant::Tenant;
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::{
     Body, Format, OutputSchema, Pipeline, PipelineSettings, Route, Topology,
@@ -166,6 +167,20 @@ impl Codec {
         let key = config.tenants.take().map(|tenants| tenants.key);
         self.with_tenants(key)
             .with_settings(&config.into_settings())
+    }
+
+    /// Makes [`Self::decode`] add the tenant to each record's headers.
+    #[must_use]
+    fn with_tenants(mut self, key: Option<RecordPart>) -> Self {
+        if let (Some(RecordPart::Field(place)), Some(source)) = (&key, &mut self.source) {
+            source.add_tenant(place);
+            let tiers = self.tiers.get_or_insert_with(FieldPlan::nothing);
+            tiers.add_tenant(place);
+        }
+        Self {
+            tenant: key,
+            ..self
+        }
     }
 
     fn reading(pipeline: &Pipeline, registry: Option<&Registry>) -> Result<Self, CodecError> {
@@ -322,6 +337,55 @@ impl Codec {
             }
         }
         first
+    }
+
+    /// The tenant of a source record or of a copy. Blocks for one registry attempt per missing schema.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the pipeline has no tenants, or a schema is unavailable.
+    pub fn tenant_of(&mut self, record: &Record) -> Result<Tenant, String> {
+        if self.tenant.is_none() {
+            return Err("the pipeline has no `tenants` table".to_owned());
+        }
+        let (mut record, mut awaited) = (record.clone(), Awaited::one_try());
+        if self.decode(
+            Lane::Replay,
+            std::slice::from_mut(&mut record),
+            &mut awaited,
+        ) == 0
+        {
+            let late = || "its schema has only just been fetched".to_owned();
+            return Err(awaited.hindrance().unwrap_or_else(late));
+        }
+        Ok(Tenant::in_headers(&record.headers))
+    }
+
+    /// Renders a record's key and value. Blocks for one registry attempt per missing schema.
+    pub fn render(&mut self, record: &Record) -> Rendered {
+        let mut rendered = Rendered::default();
+        for side in [Side::Key, Side::Value] {
+            let is_decoded =
+                record.value.is_some() || self.resolver.unwrap.is_some() || self.reads_key_field();
+            if !is_decoded || !self.resolver.renders(side) {
+                continue;
+            }
+            let mut awaited = Awaited::one_try();
+            let opened = self.resolver.open(side, record.into(), &mut awaited);
+            match opened
+                .and_then(|document| Ok(document.map(|document| document.to_json()).transpose()?))
+            {
+                Ok(json) if side == Side::Key => rendered.key = json,
+                Ok(json) => rendered.value = json,
+                Err(DecodeError::Never(undecodable)) => rendered.why_not = Some(undecodable.detail),
+                Err(DecodeError::NotYet) => {
+                    rendered.why_not = Some(awaited.hindrance().unwrap_or_else(|| {
+                        "its schema has only just been fetched; try again".to_owned()
+                    }))
+                }
+            }
+        }
+        rendered
     }
 
     /// Whether a record can end as filtered.

@@ -2,53 +2,13 @@
 
 use bytes::Bytes;
 use redrive_core::filter::{RecordPart, RecordView};
-use redrive_core::position::Lane;
 use redrive_core::record::{Header, Record};
-use redrive_core::tenant::{TENANT_HEADER, Tenant};
+use redrive_core::tenant::TENANT_HEADER;
 
-use crate::Codec;
 use crate::document::{DecodeError, SchemaResolver};
 use crate::frame::RecordParts;
 use crate::registry::Awaited;
 use crate::unwrap::Unwrapped;
-
-impl Codec {
-    /// Makes [`Self::decode`] add the tenant to each record's headers.
-    #[must_use]
-    pub(super) fn with_tenants(mut self, key: Option<RecordPart>) -> Self {
-        if let (Some(RecordPart::Field(place)), Some(source)) = (&key, &mut self.source) {
-            source.add_tenant(place);
-            let tiers = self.tiers.get_or_insert_with(crate::FieldPlan::nothing);
-            tiers.add_tenant(place);
-        }
-        Self {
-            tenant: key,
-            ..self
-        }
-    }
-
-    /// The tenant of a source record or of a copy. Blocks for one registry attempt per missing schema.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the pipeline has no tenants, or a schema is unavailable.
-    pub fn tenant_of(&mut self, record: &Record) -> Result<Tenant, String> {
-        if self.tenant.is_none() {
-            return Err("the pipeline has no `tenants` table".to_owned());
-        }
-        let (mut record, mut awaited) = (record.clone(), Awaited::one_try());
-        if self.decode(
-            Lane::Replay,
-            std::slice::from_mut(&mut record),
-            &mut awaited,
-        ) == 0
-        {
-            let late = || "its schema has only just been fetched".to_owned();
-            return Err(awaited.hindrance().unwrap_or_else(late));
-        }
-        Ok(Tenant::in_headers(&record.headers))
-    }
-}
 
 /// Adds the header, also without a tenant, so that no producer can set it. `field` is what the plan
 /// has found in the value. Returns `false` if the record must wait for a schema.
