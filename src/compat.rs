@@ -35,14 +35,18 @@ pub mod core {
     }
     pub mod envelope {
         pub use redrive_core::envelope::{
-            DeliveryId, Envelope, FirstFailure, Identity, LastFailure, RetryState as Life,
+            Envelope, FirstFailure, Identity, LastFailure, RetryState as Life,
         };
+        pub use redrive_core::released::envelope::DeliveryId;
     }
     pub mod event {
         pub use redrive_core::event::{
-            AbortCause, Delivery, Dropped, Fate, FateKind, Generation, LaneStart, Part,
-            RecordDefect as Flaw, Report, Restored, Slot, StopReason, Suspects, Target, TaskCommit,
-            Transaction, TransactionId, TransactionResult, Write,
+            Dropped, Generation, LaneStart, Part, RecordDefect as Flaw, Slot, Suspects,
+            TransactionId,
+        };
+        pub use redrive_core::released::event::{
+            AbortCause, Delivery, Fate, FateKind, Report, Restored, StopReason, Target, TaskCommit,
+            Transaction, TransactionResult, Write,
         };
         pub use redrive_engine::released::{Action, Event};
     }
@@ -120,10 +124,11 @@ pub mod core {
     }
     pub mod position {
         pub use redrive_core::position::{
-            BadCommitMark, BadOffsetRange, CommitMark, Epoch, InitialPartitionCount as Founding,
-            Lane, LaneMark, Offset, OffsetRange, Origin, Partition, ResumeState as Going, Sequence,
-            TierIndex, TopicId, TopicName, WriterId,
+            BadCommitMark, BadOffsetRange, Epoch, InitialPartitionCount as Founding, LaneMark,
+            Offset, OffsetRange, Origin, Partition, ResumeState as Going, Sequence, TierIndex,
+            TopicId, TopicName, WriterId,
         };
+        pub use redrive_core::released::position::{CommitMark, Lane};
     }
     pub mod processor {
         pub use redrive_engine::released::{NotAccepted, Processor};
@@ -152,12 +157,12 @@ pub mod core {
         };
     }
     pub mod status {
-        pub use redrive_core::status::{Head, KeyStatus, TaskStatus, WorkerStatus};
+        pub use redrive_core::released::status::TaskStatus;
+        pub use redrive_core::status::{Head, KeyStatus, WorkerStatus};
     }
     pub mod sweep {
-        pub use redrive_core::expiry::{
-            ExpiryFilter as Sieve, ExpiryScan as Sweep, ExpiryScanResult as Swept,
-        };
+        pub use redrive_core::expiry::{ExpiryFilter as Sieve, ExpiryScanResult as Swept};
+        pub use redrive_core::released::expiry::ExpiryScan as Sweep;
     }
     pub mod time {
         pub use redrive_core::time::{
@@ -232,24 +237,28 @@ pub mod lag {
 pub mod telemetry {
     pub use redrive_telemetry::Telemetry;
     pub mod blocked {
-        pub use redrive_telemetry::blocked::{BlockedBy, unread};
+        pub use redrive_telemetry::blocked::BlockedBy;
+        pub use redrive_telemetry::released::unread;
     }
     pub mod event {
         pub use redrive_telemetry::event::{
             APPLY, AccessRefused, AdminEvent as Operated, BrokerReachable as BrokerFound,
-            BrokersUnreachable as BrokerLost, ClientSampled, EngineReported as Reported,
-            ExecutionEnded, ExecutionStarted, ExpiryScanFailed as SweepFailed, FatalError,
-            HeartbeatEvent as Published, HeldMissing, InstanceIdAcquired as MemberNameGiven,
-            InstanceIdInUse as MemberNameTaken, LanePastLogEnd as LaneBehindEnd,
-            LaneTopicAvailable as LaneBack, LaneTopicDeleted as LaneVanished,
-            LaneTopicRecreated as LaneRemade, PartitionsAdded as PartitionsFollowed,
-            ProducerRecreated as ProducerRemade, ReadinessProbed as Probed, Rebalance,
-            RebalanceSeen, RecordsFetched, RecordsLost, RecreateCause as RemakeCause, Reloaded,
-            RoundTrips, SchemasAwaited, SchemasResolved as SchemasSettled, StateUnusable,
+            BrokersUnreachable as BrokerLost, ClientSampled, ExpiryScanFailed as SweepFailed,
+            FatalError, HeartbeatEvent as Published, HeldMissing,
+            InstanceIdAcquired as MemberNameGiven, InstanceIdInUse as MemberNameTaken,
+            PartitionsAdded as PartitionsFollowed, ProducerRecreated as ProducerRemade,
+            ReadinessProbed as Probed, Rebalance, RebalanceSeen, RecreateCause as RemakeCause,
+            Reloaded, RoundTrips, SchemasAwaited, SchemasResolved as SchemasSettled, StateUnusable,
             StateUsable, TaskLeft, TaskRestoreProgress as TaskRestores,
             TaskRestoreStalled as TaskWaits, TaskRestored, TaskState, TasksCounted,
-            TelemetryEvent as Happening, TimePassed, TooFewPartitions, TransactionEnded,
-            TransactionLate, VersionsUnknown, WorkerSampled, WorkerStarted, WorkerStopped,
+            TelemetryEvent as Happening, TimePassed, TooFewPartitions, TransactionLate,
+            VersionsUnknown, WorkerSampled, WorkerStarted,
+        };
+        pub use redrive_telemetry::released::{
+            EngineReported as Reported, ExecutionEnded, ExecutionStarted,
+            LanePastLogEnd as LaneBehindEnd, LaneTopicAvailable as LaneBack,
+            LaneTopicDeleted as LaneVanished, LaneTopicRecreated as LaneRemade, RecordsFetched,
+            RecordsLost, TransactionEnded, WorkerStopped,
         };
     }
     pub mod metrics {

@@ -64,8 +64,8 @@ fn commands(
     };
     let lanes: Vec<&str> = pipeline
         .policy
-        .lanes()
-        .map(|lane| pipeline.policy.topic(lane).as_str())
+        .topic_lanes()
+        .map(|lane| pipeline.policy.topic_of(lane).as_str())
         .collect();
     let mut tasks: BTreeMap<Partition, BTreeSet<OffsetRange>> = BTreeMap::new();
     for text in ranges {

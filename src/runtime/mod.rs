@@ -325,7 +325,7 @@ fn spawn(
                      the next owner of its tasks processes them again\nhint: check for unreachable brokers or an unwritable topic"
                 ),
             }),
-            Ok(StopReason::TwinProcess { times }) => Err(RunError {
+            Ok(StopReason::DuplicateInstance { times }) => Err(RunError {
                 ended: Ended::Fatal,
                 detail: format!(
                     "another process uses the transactional id `{id}`: fenced {times} times\nhint: give each process an \

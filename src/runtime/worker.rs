@@ -388,7 +388,6 @@ impl WorkerLoop {
                 partition,
                 epoch,
                 found,
-                finished,
                 losses,
                 recreated,
             } => {
@@ -416,7 +415,6 @@ impl WorkerLoop {
                         partition,
                         epoch,
                         found,
-                        finished,
                     });
                 }
             }
@@ -521,7 +519,7 @@ impl WorkerLoop {
                     self.membership.request_restart(partition);
                 } else {
                     // The task is being restored, and the restorer keeps checking the offset.
-                    let topic = self.settings.pipeline.lane_topic(id.lane);
+                    let topic = self.settings.pipeline.topic_of(id.lane);
                     self.reporter.out_of_range(id, topic, next, end);
                 }
             }

@@ -77,8 +77,8 @@ pub(crate) fn committed(kafka: &Kafka, pipeline: &Pipeline) -> Vec<Option<i64>> 
 pub(crate) fn try_committed(kafka: &Kafka, pipeline: &Pipeline) -> KafkaResult<Vec<Option<i64>>> {
     let client = kafka.group_client(&pipeline.group);
     let mut list = TopicPartitionList::new();
-    for lane in pipeline.policy.lanes() {
-        list.add_partition(pipeline.lane_topic(lane).as_str(), 0);
+    for lane in pipeline.policy.topic_lanes() {
+        list.add_partition(pipeline.topic_of(lane).as_str(), 0);
     }
     let found = client.committed_offsets(list, BROKER_TIMEOUT)?;
     let offset = |element: &TopicPartitionListElem<'_>| {
@@ -90,7 +90,11 @@ pub(crate) fn try_committed(kafka: &Kafka, pipeline: &Pipeline) -> KafkaResult<V
 /// The committed offset of a lane of task 0, or 0 if there is none or the coordinator is
 /// unavailable.
 pub(crate) fn committed_of(kafka: &Kafka, pipeline: &Pipeline, lane: Lane) -> i64 {
-    let place = pipeline.policy.lanes().position(|of| of == lane).unwrap();
+    let place = pipeline
+        .policy
+        .topic_lanes()
+        .position(|of| of == lane)
+        .unwrap();
     let committed = try_committed(kafka, pipeline).unwrap_or_default();
     committed.get(place).copied().flatten().unwrap_or(0)
 }
@@ -105,8 +109,8 @@ fn lagging(kafka: &Kafka, pipeline: &Pipeline) -> Vec<(String, i64, i64)> {
         .create()
         .unwrap();
     let mut list = TopicPartitionList::new();
-    for lane in pipeline.policy.lanes() {
-        list.add_partition(pipeline.lane_topic(lane).as_str(), 0);
+    for lane in pipeline.policy.topic_lanes() {
+        list.add_partition(pipeline.topic_of(lane).as_str(), 0);
     }
     let committed = client
         .committed_offsets(list, BROKER_TIMEOUT)

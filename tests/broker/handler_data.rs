@@ -141,7 +141,7 @@ fn send(it: &TestPipeline, keys: impl IntoIterator<Item = usize>, versions: &[Op
 }
 
 fn wait_until_consumed(it: &TestPipeline, lane: Lane) {
-    let records = it.kafka.read_stable(it.pipeline.lane_topic(lane).as_str());
+    let records = it.kafka.read_stable(it.pipeline.topic_of(lane).as_str());
     let end = records.last().map_or(0, |last| last.offset + 1);
     eventually("the lane is consumed", || {
         committed_of(it.kafka, &it.pipeline, lane) >= end

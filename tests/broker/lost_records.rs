@@ -63,7 +63,11 @@ fn write(kafka: &Kafka, pipeline: &Pipeline, values: std::ops::Range<usize>) {
 }
 
 fn offset_of(kafka: &Kafka, pipeline: &Pipeline, lane: Lane) -> i64 {
-    let place = pipeline.policy.lanes().position(|of| of == lane).unwrap();
+    let place = pipeline
+        .policy
+        .topic_lanes()
+        .position(|of| of == lane)
+        .unwrap();
     committed(kafka, pipeline)[place].expect("an offset")
 }
 
@@ -120,7 +124,11 @@ fn records_deleted_while_stopped_are_counted_once_per_lane() {
     assert!(outputs(kafka, pipeline).is_empty(), "none is due yet");
 
     let waiting = kafka.read(tier);
-    let from = offset_of(kafka, pipeline, pipeline.policy.lanes().last().unwrap());
+    let from = offset_of(
+        kafka,
+        pipeline,
+        pipeline.policy.topic_lanes().last().unwrap(),
+    );
     write(kafka, pipeline, 100..150);
     kafka.delete_before(source, 0, 120);
     kafka.delete_before(tier, 0, waiting[60].offset);

@@ -1,6 +1,6 @@
 //! A panic in a handler is a bug, so the process exits with an error.
 
-use redrive_core::event::Delivery;
+use redrive::Delivery;
 use redrive_core::outcome::Outcome;
 use redrive_handler::{Handler, Handlers};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use redrive_core::event::Delivery;
+use redrive::Delivery;
 use redrive_core::outcome::{Outcome, Output, OutputName};
 use redrive_handler::{Handler, Handlers};
 use redrive_topology::model::Topology;

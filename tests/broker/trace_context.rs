@@ -7,7 +7,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::{KeyValue, any_value};
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, Span};
 use prost::Message;
-use redrive_core::event::Delivery;
+use redrive::Delivery;
 use redrive_core::outcome::{Outcome, Output, OutputName};
 use redrive_handler::{Handler, Handlers};
 use serde_json::Value;

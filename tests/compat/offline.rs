@@ -17,8 +17,8 @@ mod stored;
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
 
-use redrive_core::finished::{FinishedEntries, FinishedField, has_finished_entries};
-use redrive_core::position::Offset;
+use redrive_core::finished::{FinishedEntries, FinishedField};
+use redrive_core::position::{CommitMark, Offset};
 use redrive_testkit::compat::facts::{self, Facts, assert_kept};
 use redrive_testkit::compat::release::Release;
 
@@ -103,7 +103,7 @@ fn released_finished_offsets_are_read_from_the_metadata_and_the_state_topic() {
             .unwrap();
         let metadata = str::from_utf8(commit.value.as_ref().unwrap()).unwrap();
 
-        assert!(has_finished_entries(metadata));
+        assert!(metadata.parse::<CommitMark>().unwrap().has_entries);
         let needs_entry = !FinishedField::read(metadata).unwrap().is_complete();
         assert_eq!(needs_entry, partition == 0);
         let odd = (1..)

@@ -6,22 +6,25 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use redrive_core::class::{Class, Reason};
-use redrive_core::event::{
+use redrive::core::event::{
     AbortCause, Fate, FateKind, Generation, Part, Report, Slot, Target, TransactionResult,
 };
+use redrive::core::position::Lane;
+use redrive::telemetry::event::{
+    ExecutionEnded, ExecutionStarted, RecordsFetched, RecordsLost, Reported, TransactionEnded,
+};
+use redrive_core::class::{Class, Reason};
 use redrive_core::invariant::{Breach, InvariantId};
 use redrive_core::outcome::{Outcome, Verdict};
-use redrive_core::position::{Lane, Offset, Partition, TierIndex};
+use redrive_core::position::{Offset, Partition, TierIndex};
 use redrive_core::time::Monotonic;
 use redrive_ops::http::health::Health;
 use redrive_ops::http::{Listener, Sources, listen};
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::blocked::BlockedBy;
 use redrive_telemetry::event::{
-    BrokerReachable, BrokersUnreachable, EngineReported, ExecutionEnded, ExecutionStarted,
-    ProducerRecreated, Rebalance, RebalanceSeen, RecordsFetched, RecordsLost, RecreateCause,
-    TaskLeft, TaskRestored, TaskState, TasksCounted, TimePassed, TransactionEnded,
+    BrokerReachable, BrokersUnreachable, ProducerRecreated, Rebalance, RebalanceSeen,
+    RecreateCause, TaskLeft, TaskRestored, TaskState, TasksCounted, TimePassed,
 };
 use redrive_telemetry::metrics::Metrics;
 use redrive_topology::model::{HandlerSpec, Passthrough};
@@ -161,7 +164,7 @@ fn fates_are_counted_by_lane_class_and_reason() {
         count,
     };
     let tier = Lane::Tier(TierIndex(0));
-    telemetry.emit(EngineReported {
+    telemetry.emit(Reported {
         report: &Report::Settled(vec![
             fate(Lane::Source, FateKind::Emit, 7),
             fate(
@@ -403,7 +406,7 @@ fn task_lifecycle_events_and_blocks_are_counted() {
         target,
         detail,
     };
-    telemetry.emit(EngineReported {
+    telemetry.emit(Reported {
         report: &report,
         now: at(10),
     });
@@ -418,7 +421,7 @@ fn task_lifecycle_events_and_blocks_are_counted() {
         partitions,
         target,
     };
-    telemetry.emit(EngineReported {
+    telemetry.emit(Reported {
         report: &report,
         now: at(20),
     });
@@ -427,7 +430,7 @@ fn task_lifecycle_events_and_blocks_are_counted() {
         id: InvariantId::R3,
         detail: "1 ms early".into(),
     };
-    telemetry.emit(EngineReported {
+    telemetry.emit(Reported {
         report: &Report::Broken(breach),
         now: at(99),
     });

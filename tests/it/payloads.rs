@@ -66,7 +66,7 @@ impl Lab {
     fn turn(&mut self) -> Vec<Option<Result<Decoded, Undecodable>>> {
         let ready = self
             .codec
-            .decode(Lane::Source, &mut self.records, &mut self.awaited);
+            .decode_lane(Lane::Source, &mut self.records, &mut self.awaited);
         if ready == self.records.len() {
             self.awaited = Awaited::default();
         }

@@ -67,10 +67,10 @@ order = { guard = "latest", version = { json = "/version" }, key = { json = "/cu
             unnamed_headers: 0,
             decoded: None,
         };
-        codec.decode(Lane::Source, &mut [record(0)], &mut Awaited::default());
+        codec.decode_lane(Lane::Source, &mut [record(0)], &mut Awaited::default());
         let mut records: Vec<Record> = (0..10_000).map(record).collect();
         let (before, begun) = (count(), Instant::now());
-        codec.decode(Lane::Source, &mut records, &mut Awaited::default());
+        codec.decode_lane(Lane::Source, &mut records, &mut Awaited::default());
         let (took, after) = (begun.elapsed(), count());
         assert_eq!(after.allocations - before.allocations, each * records.len());
         let bytes = (after.bytes - before.bytes) / records.len();

@@ -64,7 +64,7 @@ fn a_record_allocates_only_its_envelope_its_two_stages_and_its_result() {
             match action {
                 Output::Restore { partition, epoch } => {
                     let lanes = policy
-                        .lanes()
+                        .topic_lanes()
                         .map(|_| LaneStart::Committed(Offset(0)))
                         .collect();
                     let found = Box::new(Restored {
@@ -75,7 +75,6 @@ fn a_record_allocates_only_its_envelope_its_two_stages_and_its_result() {
                         partition,
                         epoch,
                         found,
-                        finished: Default::default(),
                     });
                 }
                 Output::LoadCases { partition, epoch } => {
@@ -109,7 +108,7 @@ fn a_record_allocates_only_its_envelope_its_two_stages_and_its_result() {
                         _ => events.push_back(Input::Handled(vec![(delivery.id, outcome)])),
                     }
                 }
-                Output::Transact(formed, _) => {
+                Output::Transact(formed) => {
                     committed += formed.records;
                     commit = Some(Input::Transacted {
                         transaction: formed.id,

@@ -13,7 +13,7 @@ use crate::{Codec, filter};
 use redrive_core::class::Class;
 use redrive_core::decoded::AsJson;
 use redrive_core::envelope::Envelope;
-use redrive_core::event::Delivery;
+use redrive_core::event::HandlerCall;
 use redrive_core::filter::{DECODED_KEY, FILTERED_OUT};
 use redrive_core::mask::{Mask, Secrets};
 use redrive_core::outcome::{
@@ -54,9 +54,9 @@ impl Codec {
     ///
     /// Fails with [`Cause::NoSchema`] if a schema is pending, with [`Cause::Undecodable`] if the
     /// record can no longer be decoded, and with [`FILTERED_OUT`] if the filter excludes it.
-    pub fn prepare(
+    pub fn prepare_call(
         &mut self,
-        delivery: &mut Delivery,
+        delivery: &mut HandlerCall,
         awaited: &mut Awaited,
     ) -> Result<Option<Box<OutputEncoder>>, Failure> {
         let parts = (&*delivery.envelope).into();

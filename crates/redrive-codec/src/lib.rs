@@ -40,6 +40,7 @@ mod output;
 mod plan;
 mod protobuf;
 mod registry;
+mod released;
 mod schema;
 mod tenant;
 mod unwrap;
@@ -169,7 +170,7 @@ impl Codec {
             .with_settings(&config.into_settings())
     }
 
-    /// Makes [`Self::decode`] add the tenant to each record's headers.
+    /// Makes [`Self::decode_lane`] add the tenant to each record's headers.
     #[must_use]
     fn with_tenants(mut self, key: Option<RecordPart>) -> Self {
         if let (Some(RecordPart::Field(place)), Some(source)) = (&key, &mut self.source) {
@@ -223,7 +224,12 @@ impl Codec {
 
     /// Decodes a lane's records in order, stopping at the first one that must wait for a schema.
     /// Returns the number decoded. Pass the same `awaited` again with the remaining records.
-    pub fn decode(&mut self, lane: Lane, records: &mut [Record], awaited: &mut Awaited) -> usize {
+    pub fn decode_lane(
+        &mut self,
+        lane: Lane,
+        records: &mut [Record],
+        awaited: &mut Awaited,
+    ) -> usize {
         let reads_key_field = self.reads_key_field();
         let Self {
             resolver,
@@ -349,7 +355,7 @@ impl Codec {
             return Err("the pipeline has no `tenants` table".to_owned());
         }
         let (mut record, mut awaited) = (record.clone(), Awaited::one_try());
-        if self.decode(
+        if self.decode_lane(
             Lane::Replay,
             std::slice::from_mut(&mut record),
             &mut awaited,
@@ -393,7 +399,7 @@ impl Codec {
         self.filter.is_some() || self.resolver.unwrap.is_some()
     }
 
-    /// Returns the offsets of the records that the filter has excluded in the last [`Self::decode`].
+    /// Returns the offsets of the records that the filter has excluded in the last [`Self::decode_lane`].
     pub fn take_filtered(&mut self) -> Vec<Offset> {
         std::mem::take(&mut self.filtered)
     }

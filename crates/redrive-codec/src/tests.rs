@@ -48,7 +48,7 @@ fn decoded(
     value: &'static str,
 ) -> Option<Result<Decoded, Undecodable>> {
     let mut records = [record(Some(value))];
-    codec.decode(lane, &mut records, &mut Awaited::default());
+    codec.decode_lane(lane, &mut records, &mut Awaited::default());
     let [
         Record {
             decoded,
@@ -147,7 +147,7 @@ fn invalid_json_is_reported_on_every_decoded_lane() {
 #[test]
 fn tombstones_requests_and_plain_bytes_are_not_read() {
     let mut tombstone = [record(None)];
-    codec(EVERYTHING).decode(Lane::Source, &mut tombstone, &mut Awaited::default());
+    codec(EVERYTHING).decode_lane(Lane::Source, &mut tombstone, &mut Awaited::default());
     assert_eq!(tombstone, [record(None)]);
     assert_eq!(
         decoded(&mut codec(EVERYTHING), Lane::Control, "no json"),
@@ -170,7 +170,7 @@ fn extracted_fields_share_the_bytes_of_the_value() {
         value: Some(value.clone()),
         ..record(None)
     }];
-    codec(EVERYTHING).decode(Lane::Source, &mut records, &mut Awaited::default());
+    codec(EVERYTHING).decode_lane(Lane::Source, &mut records, &mut Awaited::default());
     let [Record { decoded, .. }] = records;
     let Ok(Decoded {
         event_id,

@@ -16,7 +16,7 @@ use redrive_core::cdc;
 use redrive_core::class::{Reason, ReasonName};
 use redrive_core::decoded::{AsJson, Decoded, Undecodable};
 use redrive_core::envelope::Envelope;
-use redrive_core::event::Delivery;
+use redrive_core::event::HandlerCall;
 use redrive_core::filter::{Filter, RecordPart, RecordView, ValueView};
 use redrive_core::record::Header;
 use redrive_topology::model::Unwrap;
@@ -204,7 +204,7 @@ impl Unwrapped {
     }
 
     /// Puts this form into a delivery. Returns the documents in which to find masked fields.
-    pub(super) fn deliver(self, delivery: &mut Delivery) -> Result<Vec<Document>, Undecodable> {
+    pub(super) fn deliver(self, delivery: &mut HandlerCall) -> Result<Vec<Document>, Undecodable> {
         let (row, key) = (self.row()?.cloned(), self.key_json);
         let envelope = Arc::make_mut(&mut delivery.envelope);
         (envelope.key, envelope.foreign) = (self.key, self.event.headers);

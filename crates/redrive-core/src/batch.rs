@@ -8,7 +8,7 @@ use crate::breaker::is_outage_status;
 use crate::class::Class;
 use crate::classify::classify;
 use crate::envelope::{DeliveryId, Envelope};
-use crate::event::Delivery;
+use crate::event::HandlerCall;
 use crate::outcome::{Cause, Failure, INCOMPLETE_REQUEST, Outcome};
 use crate::rule::Rule;
 
@@ -29,7 +29,7 @@ pub struct BatchId(pub u64);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
     pub id: BatchId,
-    pub deliveries: Vec<Delivery>,
+    pub deliveries: Vec<HandlerCall>,
 }
 
 /// How a batch has ended.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::class::{Class, Reason, ReasonName};
-use crate::position::{Lane, Origin};
+use crate::position::Origin;
 
 /// Handlers choose reasons freely, so the number of kinds needs a bound.
 const MAX_KINDS: usize = 64;
@@ -38,8 +38,6 @@ pub struct CallCounts {
     pub failed: BTreeMap<FailureKind, Failures>,
     /// Batches that failed as a whole, and were sent again in halves.
     pub splits: u64,
-    /// The committed records that the filter has excluded, by lane.
-    pub filtered: BTreeMap<Lane, u64>,
 }
 
 impl CallCounts {

@@ -18,7 +18,7 @@ use crate::time::Timestamp;
 /// The key, value and user headers are those of the source record on every attempt.
 ///
 /// ```
-/// # mod redrive { pub use redrive_core::event::*; }
+/// # mod redrive { pub use redrive_core::released::event::*; }
 /// use redrive::Delivery;
 ///
 /// let envelope = Delivery::builder().origin("orders", 3, 17).build().envelope;

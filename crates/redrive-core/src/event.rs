@@ -7,36 +7,25 @@ use bytes::Bytes;
 
 use crate::decoded::AsJson;
 use crate::envelope::{DeliveryId, Envelope};
+use crate::finished::TaskFinished;
 use crate::headers::Packed;
 use crate::position::{CommitMark, Epoch, Lane, Offset, Partition, TopicId};
 use crate::time::Timestamp;
 
-pub use builder::DeliveryBuilder;
-pub use report::{Dropped, Fate, FateKind, Report, StopReason};
+pub use report::{Dropped, Report, StopReason};
 pub use restored::{LaneStart, Restored};
 pub use result::{
     AbortCause, Generation, RecordDefect, Slot, Suspects, Target, TransactionId, TransactionResult,
 };
 
-mod builder;
 mod report;
 mod restored;
 mod result;
 
-/// The input of one handler call: a record and its retry counters.
-///
-/// [`Self::body`] returns the payload. [`Self::envelope`] has the key, headers and ids.
-///
-/// ```
-/// # mod redrive { pub use redrive_core::event::*; }
-/// use redrive::Delivery;
-///
-/// let retry = Delivery::builder().value("42").attempt(2).build();
-/// assert_eq!(retry.body(), Some(&"42".into()));
-/// assert_eq!(retry.attempt, 2);
-/// ```
+/// One call of the handler: a record and its retry counters. The runtime converts it to the
+/// handler's [`Delivery`](crate::released::event::Delivery).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Delivery {
+pub struct HandlerCall {
     /// The lane and offset that the record was read from. Matches the outcome to this call.
     pub id: DeliveryId,
     /// The record, with its identity, origin and earlier failures.
@@ -53,17 +42,6 @@ pub struct Delivery {
     /// The key and value as JSON, if the handler has `body = "json"`. `None` for a tombstone. The
     /// envelope keeps the original bytes.
     pub json: Option<Arc<AsJson>>,
-}
-
-impl Delivery {
-    /// Returns the payload: the value as JSON with `body = "json"`, otherwise the original bytes.
-    /// Returns `None` for a tombstone.
-    pub fn body(&self) -> Option<&Bytes> {
-        self.json
-            .as_ref()
-            .map(|json| &json.value)
-            .or(self.envelope.value.as_ref())
-    }
 }
 
 /// The writes and offset commits of one Kafka transaction.
@@ -97,6 +75,8 @@ pub struct TaskCommit {
     /// The topic id of each lane, in [`Lane::index`] order, for the offset metadata of the other
     /// lanes.
     pub topics: Vec<Option<TopicId>>,
+    /// The finished offsets that the metadata of each lane lists.
+    pub finished: TaskFinished,
 }
 
 /// One record to write.
@@ -129,12 +109,14 @@ pub enum Part {
 impl Part {
     /// Both parts.
     pub const ALL: [Self; 2] = [Self::Records, Self::Requests];
+}
 
-    /// Returns the part that a lane belongs to.
-    pub const fn of(lane: Lane) -> Self {
-        match lane {
-            Lane::Control => Self::Requests,
-            Lane::Source | Lane::Held | Lane::Replay | Lane::Tier(_) => Self::Records,
+impl Lane {
+    /// Returns the part that the lane belongs to.
+    pub const fn part(self) -> Part {
+        match self {
+            Self::Control => Part::Requests,
+            Self::Source | Self::Held | Self::Replay | Self::Tier(_) => Part::Records,
         }
     }
 }

@@ -53,23 +53,25 @@ pub struct ExpiryFilter {
     found: ExpiryScanResult,
 }
 
-impl ExpiryFilter {
+impl ExpiryScan {
     /// Creates a filter that keeps about `room` bytes of keys.
     ///
-    /// `backlog` has the timestamp of the first record of each of [`ExpiryScan::lanes`]. Ages are
+    /// `backlog` has the timestamp of the first record of each of [`Self::lanes`]. Ages are
     /// measured at the earliest of them, so that records delayed by downtime see the versions that
     /// they would have seen without it.
-    pub fn new(scan: &ExpiryScan, backlog: &[Timestamp], room: usize) -> Self {
-        let at = backlog.iter().copied().fold(scan.at, Timestamp::min);
-        Self {
+    pub fn filter(&self, backlog: &[Timestamp], room: usize) -> ExpiryFilter {
+        let at = backlog.iter().copied().fold(self.at, Timestamp::min);
+        ExpiryFilter {
             at,
-            age: scan.age,
+            age: self.age,
             room,
             used: 0,
             found: ExpiryScanResult::default(),
         }
     }
+}
 
+impl ExpiryFilter {
     /// Processes the next committed record of the partition.
     pub fn take(&mut self, offset: Offset, key: Option<&[u8]>, value: Option<&[u8]>) {
         if let Ok(StateEntry::Applied { key, applied }) = StateEntry::read(key, value) {

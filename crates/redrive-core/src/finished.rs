@@ -12,7 +12,7 @@ use std::str::FromStr;
 use crate::position::Offset;
 
 pub use entry::{FinishedEntries, RestoredFinished, finished_entry, is_finished_key};
-pub use metadata::{FinishedField, OffsetMetadata, TaskFinished, has_finished_entries};
+pub use metadata::{FinishedField, TaskFinished};
 
 mod entry;
 mod metadata;

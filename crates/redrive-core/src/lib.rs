@@ -33,6 +33,7 @@ pub mod policy;
 pub mod position;
 pub mod record;
 pub mod recovery;
+pub mod released;
 pub mod repartition;
 pub mod replay;
 pub mod route;

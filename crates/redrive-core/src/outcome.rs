@@ -16,7 +16,7 @@ use crate::record::Header;
 /// directly to write several records or to set [`Failure::retry_after`].
 ///
 /// ```
-/// # mod redrive { pub use redrive_core::{class::*, event::*, outcome::*}; }
+/// # mod redrive { pub use redrive_core::{class::*, outcome::*, released::event::Delivery}; }
 /// use redrive::{Class, Delivery, Outcome, ReasonName};
 ///
 /// const NO_VALUE: ReasonName = ReasonName::from_static("no-value");

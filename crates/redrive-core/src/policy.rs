@@ -79,7 +79,7 @@ impl Policy {
     }
 
     /// Returns a lane's topic. The held lane maps to the source topic.
-    pub fn topic(&self, lane: Lane) -> &TopicName {
+    pub fn topic_of(&self, lane: Lane) -> &TopicName {
         match lane {
             Lane::Source | Lane::Held => &self.source,
             Lane::Control => &self.control,
@@ -89,19 +89,19 @@ impl Policy {
     }
 
     /// The lanes of a task that are read from a topic, in the order of [`Lane::index`].
-    pub fn lanes(&self) -> impl Iterator<Item = Lane> + use<> {
-        self.all_lanes().filter(|lane| *lane != Lane::Held)
+    pub fn topic_lanes(&self) -> impl Iterator<Item = Lane> + use<> {
+        self.task_lanes().filter(|lane| *lane != Lane::Held)
     }
 
     /// All lanes of a task, in the order of [`Lane::index`].
-    pub fn all_lanes(&self) -> impl Iterator<Item = Lane> + use<> {
+    pub fn task_lanes(&self) -> impl Iterator<Item = Lane> + use<> {
         let tiers = self.ladder.delays.len().saturating_add(self.draining.len());
         let first = Lane::Tier(TierIndex(0)).index();
         (0..first.saturating_add(tiers)).map(Lane::at)
     }
 
     /// Returns a tier's delay, or `None` for other lanes.
-    pub fn lane_delay(&self, lane: Lane) -> Option<Duration> {
+    pub fn delay_of(&self, lane: Lane) -> Option<Duration> {
         match lane {
             Lane::Source | Lane::Control | Lane::Held | Lane::Replay => None,
             Lane::Tier(tier) => self.ladder.delay(tier).or_else(|| {
@@ -115,7 +115,7 @@ impl Policy {
     ///
     /// They do not wait for the control or replay topic, since nobody can write to a missing one,
     /// or for a draining tier, which may be deleted.
-    pub fn needs(&self, lane: Lane) -> bool {
+    pub fn requires(&self, lane: Lane) -> bool {
         match lane {
             Lane::Source => true,
             Lane::Control | Lane::Held | Lane::Replay => false,
@@ -125,7 +125,7 @@ impl Policy {
 
     /// Returns the lane name used in headers, logs and metrics: `source`, `control`, `held`,
     /// `replay` or `retry.5s`.
-    pub fn word(&self, lane: Lane) -> String {
+    pub fn name_of(&self, lane: Lane) -> String {
         match lane {
             Lane::Source => "source".to_owned(),
             Lane::Control => "control".to_owned(),
@@ -133,7 +133,7 @@ impl Policy {
             Lane::Replay => "replay".to_owned(),
             Lane::Tier(_) => format!(
                 "retry.{}",
-                format_duration(self.lane_delay(lane).unwrap_or_default())
+                format_duration(self.delay_of(lane).unwrap_or_default())
             ),
         }
     }
@@ -150,7 +150,7 @@ pub struct Outputs {
 
 impl Outputs {
     /// Resolves an output name. Returns `None` if the topology has no such output.
-    pub fn target(&self, name: &OutputName) -> Option<Target> {
+    pub fn target_of(&self, name: &OutputName) -> Option<Target> {
         match name {
             OutputName::Main => self.main.as_ref().map(|_| Target::Output),
             OutputName::Named(name) => {
@@ -161,7 +161,7 @@ impl Outputs {
     }
 
     /// Returns the topic of a target, or `None` if the target is not an output.
-    pub fn topic(&self, target: Target) -> Option<&TopicName> {
+    pub fn topic_of(&self, target: Target) -> Option<&TopicName> {
         if let Target::Named(place) = target {
             return self.named.get(usize::from(place)).map(|(_, topic)| topic);
         }

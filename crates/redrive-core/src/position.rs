@@ -5,6 +5,7 @@ use std::num::ParseIntError;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use crate::deferred::DeferredSummary;
 use crate::loss::Lost;
 use crate::recovery::RecoveryInfo;
 
@@ -233,8 +234,7 @@ impl FromStr for TopicId {
 }
 
 /// The metadata of a task's committed source offset. Text form:
-/// `1 seq=17 by=00000000000000ab of=6`. Format 2 has the same fields, and says that records above
-/// the committed offsets may be finished.
+/// `1 seq=17 by=00000000000000ab of=6`, where the first word is the format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CommitMark {
     /// The number of the transaction that wrote it.
@@ -242,19 +242,24 @@ pub struct CommitMark {
     /// The worker that wrote it.
     pub writer: WriterId,
     /// The source's partition count at first start.
-    pub founding: InitialPartitionCount,
+    pub initial_partitions: InitialPartitionCount,
     /// The source's topic id, if the broker reported one.
     pub topic: Option<TopicId>,
     /// Whether the task may resume from this offset.
-    pub going: ResumeState,
+    pub resume: ResumeState,
     /// Whether the task is paused. The details are in the state topic.
     pub paused: bool,
     /// Whether the tiers may have records to skip. The state topic lists them.
-    pub withdraws: bool,
+    pub has_withdrawals: bool,
     /// The calls that the owner may have made, for crash recovery.
-    pub custody: RecoveryInfo,
+    pub recovery: RecoveryInfo,
     /// Unacknowledged data loss.
     pub lost: Option<Lost>,
+    /// Whether the state topic has finished offsets, deferred records or paused tenants. The mark
+    /// then has format 2.
+    pub has_entries: bool,
+    /// The deferred records, if there are any. Only in format 2.
+    pub deferred: Option<DeferredSummary>,
 }
 
 /// Whether a task may resume from its committed offset.
@@ -272,10 +277,11 @@ pub enum ResumeState {
 
 impl fmt::Display for CommitMark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let format = if self.has_entries { 2 } else { 1 };
         write!(
             f,
-            "1 seq={} by={:016x} of={}",
-            self.sequence.0, self.writer.0, self.founding.0
+            "{format} seq={} by={:016x} of={}",
+            self.sequence.0, self.writer.0, self.initial_partitions.0
         )?;
         if let Some(id) = self.topic {
             write!(f, " id={id}")?;
@@ -283,18 +289,24 @@ impl fmt::Display for CommitMark {
         write!(
             f,
             "{}{}",
-            self.custody,
+            self.recovery,
             if self.paused { " paused" } else { "" }
         )?;
-        f.write_str(if self.withdraws { " withdraws" } else { "" })?;
+        f.write_str(if self.has_withdrawals {
+            " withdraws"
+        } else {
+            ""
+        })?;
         if let Some(lost) = self.lost {
             write!(f, " lost={lost}")?;
         }
-        match self.going {
-            ResumeState::On => Ok(()),
-            ResumeState::Holding(count) => write!(f, " held={count}"),
-            ResumeState::Stale => f.write_str(" stale"),
+        match self.resume {
+            ResumeState::On => {}
+            ResumeState::Holding(count) => write!(f, " held={count}")?,
+            ResumeState::Stale => f.write_str(" stale")?,
         }
+        self.deferred
+            .map_or(Ok(()), |deferred| write!(f, " {deferred}"))
     }
 }
 
@@ -400,46 +412,50 @@ impl FromStr for CommitMark {
             text: text.to_owned(),
         };
         let mut words = text.split(' ');
-        if !matches!(words.next(), Some("1" | "2")) {
-            return Err(bad());
-        }
-        let (mut sequence, mut writer, mut founding) = (None, None, None);
-        let (mut topic, mut going, mut withdraws) = (None, ResumeState::On, false);
-        let (mut paused, mut custody, mut lost) = (false, RecoveryInfo::default(), None);
+        let has_entries = match words.next() {
+            Some("1") => false,
+            Some("2") => true,
+            _ => return Err(bad()),
+        };
+        let (mut sequence, mut writer, mut initial_partitions) = (None, None, None);
+        let (mut topic, mut resume, mut has_withdrawals) = (None, ResumeState::On, false);
+        let (mut paused, mut recovery, mut lost) = (false, RecoveryInfo::default(), None);
         for word in words {
             if let Some(number) = word.strip_prefix("seq=") {
                 sequence = number.parse().ok().map(Sequence);
             } else if let Some(id) = word.strip_prefix("by=") {
                 writer = u64::from_str_radix(id, 16).ok().map(WriterId);
             } else if let Some(partitions) = word.strip_prefix("of=") {
-                founding = partitions.parse().ok().map(InitialPartitionCount);
+                initial_partitions = partitions.parse().ok().map(InitialPartitionCount);
             } else if let Some(id) = word.strip_prefix("id=") {
                 topic = id.parse().ok();
             } else if let Some(count) = word.strip_prefix("held=") {
-                going = ResumeState::Holding(count.parse().map_err(|_| bad())?);
+                resume = ResumeState::Holding(count.parse().map_err(|_| bad())?);
             } else if let Some(text) = word.strip_prefix("lost=") {
                 lost = Lost::read(text);
             } else if word == "stale" {
-                going = ResumeState::Stale;
+                resume = ResumeState::Stale;
             } else if word == "paused" {
                 paused = true;
             } else if word == "withdraws" {
-                withdraws = true;
+                has_withdrawals = true;
             } else {
-                custody.read(word);
+                recovery.read(word);
             }
         }
-        match (sequence, writer, founding) {
-            (Some(sequence), Some(writer), Some(founding)) => Ok(Self {
+        match (sequence, writer, initial_partitions) {
+            (Some(sequence), Some(writer), Some(initial_partitions)) => Ok(Self {
                 sequence,
                 writer,
-                founding,
+                initial_partitions,
                 topic,
-                going,
+                resume,
                 paused,
-                withdraws,
-                custody,
+                has_withdrawals,
+                recovery,
                 lost,
+                has_entries,
+                deferred: DeferredSummary::read(text),
             }),
             (None, ..) | (_, None, _) | (.., None) => Err(bad()),
         }

@@ -262,7 +262,7 @@ impl StateSnapshot {
             ..old.clone()
         }
         .to_bytes();
-        let key = position_key(&policy.word(Lane::Source));
+        let key = position_key(&policy.name_of(Lane::Source));
         let is_new = |on: &Partition| {
             !old.founding.includes(*on) && !self.positions.contains_key(&(old.topic.clone(), *on))
         };

@@ -11,8 +11,8 @@ use crate::state::Pause;
 use crate::tenant::{Tenant, TenantStatus};
 use crate::time::Timestamp;
 
-/// One snapshot of an engine's statistics, for metrics, probes and heartbeats. It is not released,
-/// so new values go here and not into the types below.
+/// One snapshot of an engine's statistics, for metrics, probes and heartbeats. New values go
+/// here or into [`TaskStatus`], because the other types below are released.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Stats {
     pub worker: WorkerStatus,
@@ -39,7 +39,7 @@ pub struct TaskStatus {
     /// Who paused the task, if it is paused.
     pub pause: Option<Pause>,
     /// Whether records are handled one at a time to find one that crashes the process.
-    pub on_trial: bool,
+    pub is_isolated: bool,
     /// The committed source offset, and the number of source records committed since assignment.
     pub source: Option<(Offset, usize)>,
     /// Successes committed since assignment. Failures, hops and drops do not count.

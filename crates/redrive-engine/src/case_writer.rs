@@ -64,7 +64,7 @@ impl StagedCases {
         };
         if let Some(replay) = &settled.envelope.life.replay {
             let copy = Origin {
-                topic: cx.policy.topic(settled.id.lane).clone(),
+                topic: cx.policy.topic_of(settled.id.lane).clone(),
                 partition,
                 offset: settled.id.offset,
             };

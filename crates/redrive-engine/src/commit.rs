@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::{Part, Target, TransactionId};
-use redrive_core::finished::OffsetMetadata;
 use redrive_core::headers::Packer;
 use redrive_core::policy::Policy;
 use redrive_core::position::{CommitMark, Epoch, Lane, Offset, Partition};
@@ -210,19 +209,6 @@ impl Committer {
     pub(crate) fn open_mark(&self, partition: Partition) -> Option<(Epoch, CommitMark)> {
         let open = self.open_tasks().find(|open| open.partition == partition)?;
         Some((open.epoch, open.mark))
-    }
-
-    pub(crate) fn offset_metadata(&self) -> OffsetMetadata {
-        let of = |task: &OpenTask| {
-            let lanes = task.finished.metadata().cloned();
-            let lanes = lanes.or_else(|| task.deferrals.has_entries().then(BTreeMap::new))?;
-            Some((task.partition, lanes))
-        };
-        let deferred = |task: &OpenTask| Some((task.partition, task.deferrals.summary()?));
-        OffsetMetadata(
-            self.open_tasks().filter_map(of).collect(),
-            self.open_tasks().filter_map(deferred).collect(),
-        )
     }
 
     pub(crate) fn staged_cases(&self, partition: Partition) -> Option<&StagedCases> {

@@ -88,7 +88,7 @@ pub(crate) struct LaneNames(Vec<Bytes>);
 
 impl LaneNames {
     pub(crate) fn new(policy: &Policy) -> Self {
-        let names = policy.all_lanes().map(|lane| policy.word(lane));
+        let names = policy.task_lanes().map(|lane| policy.name_of(lane));
         Self(names.map(Bytes::from).collect())
     }
 

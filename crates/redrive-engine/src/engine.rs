@@ -167,8 +167,7 @@ impl Engine {
                 partition,
                 epoch,
                 found,
-                finished,
-            } => restore::start(tasks, (partition, epoch), *found, finished, dispatcher, cx)?,
+            } => restore::start(tasks, (partition, epoch), *found, dispatcher, cx)?,
 
             Input::Fetched {
                 partition,

@@ -8,7 +8,6 @@ use redrive_core::deferred::DeferredLoad;
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::{Restored, TransactionId, TransactionResult};
 use redrive_core::expiry::ExpiryScanResult;
-use redrive_core::finished::RestoredFinished;
 use redrive_core::isolation::IsolationGrant;
 use redrive_core::limits::{Limits, PartitionCounts};
 use redrive_core::options::BreakerRule;
@@ -33,8 +32,6 @@ pub enum Input {
         epoch: Epoch,
         /// The task's committed offsets and state.
         found: Box<Restored>,
-        /// The offsets that earlier owners have finished out of order.
-        finished: RestoredFinished,
     },
     /// The group is revoking these partitions and waits for an [`Output::Release`] for each.
     Revoked(Vec<Partition>),

@@ -115,7 +115,7 @@ pub(crate) fn on_fetched(
     if !task.is_running() {
         return;
     }
-    let (partition, now, delay) = (task.partition, cx.now, cx.policy.lane_delay(lane));
+    let (partition, now, delay) = (task.partition, cx.now, cx.policy.delay_of(lane));
     let Some(state) = task.lane_mut(lane) else {
         return;
     };
@@ -207,7 +207,7 @@ pub(crate) fn set_presence(
         // after them if the topic returns.
         LaneTopicState::Absent => cx.policy.order.keeps_state(),
         // Tasks that were restored while the topic was missing have no position in it.
-        LaneTopicState::Present => !cx.policy.needs(lane),
+        LaneTopicState::Present => !cx.policy.requires(lane),
     };
     if needs_restart {
         restart_all(tasks, cx.outbox);

@@ -7,7 +7,6 @@ use std::collections::VecDeque;
 
 use hashbrown::hash_map::Entry as KeyEntry;
 use redrive_core::envelope::DeliveryId;
-use redrive_core::event::Part;
 use redrive_core::guard::KeyHash;
 use redrive_core::options::CommitOrder;
 use redrive_core::policy::OrderPolicy;
@@ -344,7 +343,7 @@ fn settle(
     let grown = lane.window.on_settled(id.offset);
     if grown > 0
         && lane.presence == LaneTopicState::Present
-        && task.backoff(Part::of(id.lane)).is_none()
+        && task.backoff(id.lane.part()).is_none()
     {
         cx.queue.add_ready(task, grown, cx.now.mono);
     }

@@ -69,7 +69,7 @@ impl Outbox {
 
     /// Reports a violated invariant.
     pub(crate) fn breach(&mut self, id: InvariantId, detail: String) {
-        self.report(Report::Broken(Breach { id, detail }));
+        self.report(Report::InvariantViolated(Breach { id, detail }));
     }
 
     /// Stops the worker. It ignores all later inputs.

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use redrive_core::batch::Batch;
 use redrive_core::deferred::DeferredLoad;
 use redrive_core::envelope::{DeliveryId, Envelope};
-use redrive_core::event::{Delivery, Report, StopReason, Transaction, TransactionId};
+use redrive_core::event::{HandlerCall, Report, StopReason, Transaction, TransactionId};
 use redrive_core::expiry::ExpiryScan;
 use redrive_core::fate::FateCounts;
-use redrive_core::finished::OffsetMetadata;
 use redrive_core::position::{Epoch, Lane, Offset, Partition};
 use redrive_core::source_scan::SourceScan;
 
@@ -78,14 +77,14 @@ pub enum Output {
     /// Read a range of the source in the background. At most one scan is pending per task.
     ScanSource(Box<SourceScan>),
     /// Call the handler once.
-    Handle(Delivery),
+    Handle(HandlerCall),
     /// Call the handler once for several records. The runtime may cancel the call only when all of
     /// its tasks are closed.
     Batch(Batch),
     /// Ask the handler whether an earlier call took effect.
-    Verify(Delivery),
+    Verify(HandlerCall),
     /// Execute a transaction. At most one is open per worker.
-    Transact(Box<Transaction>, OffsetMetadata),
+    Transact(Box<Transaction>),
     /// Resolve a commit whose result is unknown: create a new producer with the same transactional
     /// id, **then** fetch the stable committed marks of these tasks. No [`Output::Transact`]
     /// follows until the response arrives.

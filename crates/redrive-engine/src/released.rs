@@ -4,18 +4,22 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::batch::{Batch, BatchResult};
-use redrive_core::calls::CallCounts;
-use redrive_core::envelope::DeliveryId;
-use redrive_core::event::{Fate as FateCount, FateKind, Report};
+use redrive_core::event::Restored;
 use redrive_core::fate::{Fate, FateCounts};
-use redrive_core::finished::{OffsetMetadata, RestoredFinished};
 use redrive_core::isolation::IsolationRequest;
 use redrive_core::options::Options;
 use redrive_core::outcome::Outcome;
 use redrive_core::policy::Policy;
-use redrive_core::position::{Epoch, Lane, Offset, OffsetRange, Partition, WriterId};
-use redrive_core::status::{MemoryUse, TaskStatus, WorkerStatus};
+use redrive_core::position::{Epoch, Offset, OffsetRange, Partition, WriterId};
+use redrive_core::released::batch::{Batch, BatchResult};
+use redrive_core::released::calls::CallCounts;
+use redrive_core::released::envelope::DeliveryId;
+use redrive_core::released::event::{Fate as FateCount, FateKind, Report};
+use redrive_core::released::finished::{OffsetMetadata, RestoredFinished, metadata_of};
+use redrive_core::released::keys;
+use redrive_core::released::position::Lane;
+use redrive_core::released::status::TaskStatus;
+use redrive_core::status::{MemoryUse, WorkerStatus};
 use redrive_core::time::Now;
 
 use crate::context::Context;
@@ -34,6 +38,8 @@ pub struct Processor {
     pub(crate) engine: Engine,
     /// Kept for the [`Event::Restored`] of a task.
     finished: BTreeMap<Partition, (Epoch, RestoredFinished)>,
+    /// That of the last transaction.
+    metadata: OffsetMetadata,
     actions: VecDeque<Action>,
     batches: VecDeque<Batch>,
     restarts: BTreeSet<Partition>,
@@ -61,6 +67,7 @@ impl Processor {
         Self {
             engine: Engine::new(EngineConfig::new(policy, options), None, writer, seed),
             finished: BTreeMap::new(),
+            metadata: OffsetMetadata::default(),
             actions: VecDeque::new(),
             batches: VecDeque::new(),
             restarts: BTreeSet::new(),
@@ -81,12 +88,12 @@ impl Processor {
         outcomes: impl IntoIterator<Item = (DeliveryId, Outcome)>,
         now: Now,
     ) {
-        self.forward(Input::Handled(outcomes.into_iter().collect()), now);
+        self.forward(Input::Handled(keys(outcomes)), now);
     }
 
     /// Handles the end of a batch from [`Processor::poll_batch`].
     pub fn handle_batch(&mut self, result: BatchResult, now: Now) {
-        self.forward(Input::BatchEnded(result), now);
+        self.forward(Input::BatchEnded(result.into()), now);
     }
 
     /// Starts a graceful shutdown, like [`Event::Drain`], with the results of reading each lane
@@ -109,7 +116,7 @@ impl Processor {
         offsets: Vec<Offset>,
     ) {
         let task = self.engine.assignment.tasks_mut().current(partition, epoch);
-        if let Some(state) = task.and_then(|task| task.lane_mut(lane)) {
+        if let Some(state) = task.and_then(|task| task.lane_mut(lane.into())) {
             state.filtered.extend(offsets);
         }
     }
@@ -193,7 +200,12 @@ impl Processor {
 
     /// Returns the offset metadata that the runtime must commit with the open transaction.
     pub fn offset_metadata(&self) -> OffsetMetadata {
-        self.engine.committer.offset_metadata()
+        let is_open = |partition: &Partition| self.engine.committer.open_mark(*partition).is_some();
+        if self.metadata.0.keys().any(is_open) {
+            self.metadata.clone()
+        } else {
+            OffsetMetadata::default()
+        }
     }
 
     /// Returns the partitions of this worker's tasks, in any phase.
@@ -208,14 +220,18 @@ impl Processor {
 
     /// Returns the status of each task. The cost does not depend on the number of records.
     pub fn task_statuses(&self, now: Now) -> impl Iterator<Item = (Partition, TaskStatus)> {
-        self.engine.task_statuses(now)
+        let statuses = self.engine.task_statuses(now);
+        statuses.map(|(partition, status)| (partition, status.into()))
     }
 
     /// Returns how handler calls have ended since this method was last called.
     pub fn take_call_counts(&mut self) -> CallCounts {
+        let counts = self.engine.dispatcher.take_call_counts();
         CallCounts {
+            succeeded: counts.succeeded,
+            failed: counts.failed,
+            splits: counts.splits,
             filtered: std::mem::take(&mut self.filtered),
-            ..self.engine.dispatcher.take_call_counts()
         }
     }
 
@@ -271,13 +287,15 @@ impl Processor {
                     .finished
                     .get_mut(&partition)
                     .filter(|(of, _)| *of == epoch);
+                let finished = kept.map(|(_, finished)| std::mem::take(finished));
+                let found = Box::new(Restored {
+                    finished: finished.unwrap_or_default().into(),
+                    ..(*found).into()
+                });
                 Input::Restored {
                     partition,
                     epoch,
                     found,
-                    finished: kept
-                        .map(|(_, finished)| std::mem::take(finished))
-                        .unwrap_or_default(),
                 }
             }
             Event::Fetched {
@@ -288,11 +306,13 @@ impl Processor {
             } => Input::Fetched {
                 partition,
                 epoch,
-                lane,
+                lane: lane.into(),
                 records,
                 filtered: Vec::new(),
             },
-            Event::Handled { delivery, outcome } => Input::Handled(vec![(delivery, outcome)]),
+            Event::Handled { delivery, outcome } => {
+                Input::Handled(vec![(delivery.into(), outcome)])
+            }
             Event::Limits(limits) => Input::Limits(limits, self.engine.config.options.breaker_rule),
             Event::Drain => Input::Shutdown(Vec::new()),
             Event::Assigned(value) => Input::Assigned(value),
@@ -306,7 +326,7 @@ impl Processor {
             } => Input::Passed {
                 partition,
                 epoch,
-                lane,
+                lane: lane.into(),
                 next,
             },
             Event::Deleted {
@@ -317,11 +337,11 @@ impl Processor {
             } => Input::Deleted {
                 partition,
                 epoch,
-                lane,
+                lane: lane.into(),
                 offsets,
             },
-            Event::Absent { lane } => Input::TopicDeleted { lane },
-            Event::Present { lane } => Input::TopicAvailable { lane },
+            Event::Absent { lane } => Input::TopicDeleted { lane: lane.into() },
+            Event::Present { lane } => Input::TopicAvailable { lane: lane.into() },
             Event::End {
                 partition,
                 epoch,
@@ -330,7 +350,7 @@ impl Processor {
             } => Input::EndOffset {
                 partition,
                 epoch,
-                lane,
+                lane: lane.into(),
                 end,
             },
             Event::Recalled {
@@ -351,7 +371,10 @@ impl Processor {
                 epoch,
                 cases: docket,
             },
-            Event::Sought { at, record } => Input::RecordRead { at, record },
+            Event::Sought { at, record } => Input::RecordRead {
+                at: at.into(),
+                record,
+            },
             Event::Stored {
                 transaction,
                 offsets,
@@ -368,7 +391,10 @@ impl Processor {
                 epoch,
                 found,
             },
-            Event::Verified { delivery, finding } => Input::Verified { delivery, finding },
+            Event::Verified { delivery, finding } => Input::Verified {
+                delivery: delivery.into(),
+                finding,
+            },
             Event::Spread(value) => Input::PartitionCounts(value),
             Event::Floor(value) => Input::Isolation(value),
             Event::Transacted {
@@ -376,9 +402,15 @@ impl Processor {
                 result,
             } => Input::Transacted {
                 transaction,
-                result,
+                result: result.into(),
             },
-            Event::ReadBack { transaction, marks } => Input::ReadBack { transaction, marks },
+            Event::ReadBack { transaction, marks } => Input::ReadBack {
+                transaction,
+                marks: marks
+                    .into_iter()
+                    .map(|(task, mark)| (task, mark.map(Into::into)))
+                    .collect(),
+            },
             Event::Tick => Input::Tick,
         }
     }
@@ -387,7 +419,7 @@ impl Processor {
         while let Some(output) = self.engine.poll() {
             let action = match output {
                 Output::Batch(batch) => {
-                    self.batches.push_back(batch);
+                    self.batches.push_back(batch.into());
                     continue;
                 }
                 Output::ScanSource(scan) => {
@@ -399,7 +431,10 @@ impl Processor {
                     continue;
                 }
                 Output::Committed(committed) => Action::Report(self.report_of(committed.counts)),
-                Output::Transact(transaction, _) => Action::Transact(transaction),
+                Output::Transact(transaction) => {
+                    self.metadata = metadata_of(&transaction);
+                    Action::Transact(Box::new((*transaction).into()))
+                }
                 Output::Restore { partition, epoch } => Action::Restore { partition, epoch },
                 Output::Open {
                     partition,
@@ -408,14 +443,14 @@ impl Processor {
                 } => Action::Open {
                     partition,
                     epoch,
-                    lanes,
+                    lanes: keys(lanes),
                 },
                 Output::FindEnd {
                     lane,
                     partition,
                     epoch,
                 } => Action::FindEnd {
-                    lane,
+                    lane: lane.into(),
                     partition,
                     epoch,
                 },
@@ -427,7 +462,7 @@ impl Processor {
                 } => Action::Fetch {
                     partition,
                     epoch,
-                    lane,
+                    lane: lane.into(),
                     most,
                 },
                 Output::LoadHeld {
@@ -450,7 +485,7 @@ impl Processor {
                 } => Action::Seek {
                     partition,
                     epoch,
-                    lane,
+                    lane: lane.into(),
                     offset,
                 },
                 Output::HeldMissing {
@@ -462,9 +497,9 @@ impl Processor {
                     epoch,
                     missing,
                 },
-                Output::ScanExpiry(value) => Action::Sweep(value),
-                Output::Handle(value) => Action::Handle(value),
-                Output::Verify(value) => Action::Verify(value),
+                Output::ScanExpiry(value) => Action::Sweep(Box::new((*value).into())),
+                Output::Handle(value) => Action::Handle(value.into()),
+                Output::Verify(value) => Action::Verify(value.into()),
                 Output::ReadBack {
                     transaction,
                     partitions,
@@ -473,8 +508,8 @@ impl Processor {
                     partitions,
                 },
                 Output::Release { partition, epoch } => Action::GiveBack { partition, epoch },
-                Output::Report(value) => Action::Report(value),
-                Output::Stop(value) => Action::Stop(value),
+                Output::Report(value) => Action::Report(value.into()),
+                Output::Stop(value) => Action::Stop(value.into()),
             };
             self.actions.push_back(action);
         }
@@ -483,6 +518,7 @@ impl Processor {
     fn report_of(&mut self, counts: FateCounts) -> Report {
         let mut released = BTreeMap::new();
         for ((partition, lane, fate), mut count) in counts {
+            let lane = Lane::from(lane);
             let kind = match fate {
                 // An entry with a count of zero still shows that the task has committed records.
                 Fate::Filtered => {

@@ -2,7 +2,6 @@
 
 use redrive_core::deferred::RestoredDeferrals;
 use redrive_core::event::{LaneStart, Report, Restored};
-use redrive_core::finished::RestoredFinished;
 use redrive_core::invariant::InvariantId;
 use redrive_core::options::CommitOrder;
 use redrive_core::position::{Epoch, Lane, Offset, Partition};
@@ -25,7 +24,6 @@ pub(crate) fn start(
     tasks: &mut Tasks,
     (partition, epoch): (Partition, Epoch),
     mut found: Restored,
-    mut finished: RestoredFinished,
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
 ) -> Option<()> {
@@ -39,7 +37,7 @@ pub(crate) fn start(
         return None;
     }
     task.commit.restore(&mut found);
-    let deferrals = std::mem::take(&mut *finished.deferrals);
+    let deferrals = std::mem::take(&mut *found.finished.deferrals);
     loss::restore(task, &found, deferrals.lost, cx);
     restore_deferrals(task, deferrals, cx);
     if let Some(keys) = found.keys.take() {
@@ -50,7 +48,7 @@ pub(crate) fn start(
         task.commit.request_checkpoint();
     }
     task.lanes = lanes_of(&found, cx.options.commit_order, cx.now.mono);
-    finished::restore(task, finished, cx);
+    finished::restore(task, std::mem::take(&mut found.finished), cx);
     commit::schedule_recommit(task, cx);
     pause::restore(task, &mut found, cx);
     dispatcher.restore_task(task, &found, cx);
@@ -129,7 +127,7 @@ fn lanes_of(found: &Restored, order: CommitOrder, now: Monotonic) -> Vec<LaneSta
     };
     let mut lanes: Vec<LaneState> = found.lanes.iter().map(state).collect();
     let is_fresh = matches!(found.lanes.first(), Some(LaneStart::Fresh(_)));
-    let had_owner = !is_fresh || found.mark.is_some() || found.mark_is_gone;
+    let had_owner = !is_fresh || found.mark.is_some() || found.is_mark_missing;
     for (lane, end) in lanes.iter_mut().zip(&found.ends) {
         (lane.initial_end, lane.had_owner) = (*end, had_owner);
     }

@@ -161,7 +161,7 @@ impl Task {
         let allowed = self.control.allows_records() || lane == Lane::Control;
         // Earlier requests are read even while they cannot be answered, because records wait for
         // them.
-        let unblocked = self.backoff(Part::of(lane)).is_none() || self.control.is_catching_up();
+        let unblocked = self.backoff(lane.part()).is_none() || self.control.is_catching_up();
         // This cannot deadlock: releasing held records depends on nothing later in the source.
         let full = lane == Lane::Source && self.order.pauses_source();
         let has_cases = lane != Lane::Replay || self.control.cases().is_some();
@@ -338,7 +338,7 @@ impl Task {
     ) -> impl Iterator<Item = (&LaneState, usize)> {
         let prefix = |(lane, state): (Lane, &LaneState)| {
             let writable =
-                state.presence == LaneTopicState::Present && self.backoff(Part::of(lane)).is_none();
+                state.presence == LaneTopicState::Present && self.backoff(lane.part()).is_none();
             let more = if writable { limit(lane, state) } else { 0 };
             state.window.in_transaction().saturating_add(more)
         };

@@ -40,7 +40,7 @@ pub(crate) fn write_fate(
         Disposition::Emit(outputs) => writes.extend(outputs.iter().filter_map(|output| {
             Some(Write {
                 // The target was checked when the handler returned.
-                target: policy.outputs.target(&output.to)?,
+                target: policy.outputs.target_of(&output.to)?,
                 partition,
                 timestamp: None,
                 key: output.key.clone(),
@@ -200,7 +200,7 @@ pub(crate) fn largest_payload(settled: &Settled, target: Target, policy: &Policy
         Disposition::Emit(outputs) => {
             let there = outputs
                 .iter()
-                .filter(|output| policy.outputs.target(&output.to) == Some(target));
+                .filter(|output| policy.outputs.target_of(&output.to) == Some(target));
             there
                 .map(|output| size(output.key.as_ref()) + size(output.value.as_ref()))
                 .max()

@@ -11,7 +11,6 @@ use std::task::{Context, Poll, Waker};
 use futures_util::future::{BoxFuture, join_all};
 
 use redrive_core::class::Class;
-use redrive_core::event::Delivery;
 use redrive_core::outcome::{Cause, Failure, NO_RESULT, Outcome, VerifyResult};
 
 mod build;
@@ -20,6 +19,7 @@ mod passthrough;
 mod registry;
 
 pub use build::{BuildHandlerError, build, build_with};
+pub use redrive_core::released::event::Delivery;
 pub use registry::Handlers;
 
 /// The work that a pipeline does for each record.
@@ -37,9 +37,8 @@ pub use registry::Handlers;
 ///
 /// ```
 /// # use redrive_core::class::{Class, ReasonName};
-/// # use redrive_core::event::Delivery;
 /// # use redrive_core::outcome::Outcome;
-/// # use redrive_handler::{Handler, Handlers};
+/// # use redrive_handler::{Delivery, Handler, Handlers};
 /// # /*
 /// use redrive::{Class, Delivery, Handler, Handlers, Outcome, ReasonName};
 /// # */

@@ -3,8 +3,7 @@
 //!
 //! It does no I/O, so benchmarks with it measure redrive itself.
 
-use crate::Handler;
-use redrive_core::event::Delivery;
+use crate::{Delivery, Handler};
 use redrive_core::outcome::{Cause, Failure, Outcome};
 use redrive_topology::model::{FailRule, Passthrough as Spec};
 

@@ -19,7 +19,6 @@ use crate::consumer::epochs::Epochs;
 use crate::consumer::group::GroupMetadata;
 use crate::restore::stored_topology::StoredTopology;
 use redrive_core::event::{Target, Transaction, TransactionId, TransactionResult};
-use redrive_core::finished::OffsetMetadata;
 use redrive_core::position::{CommitMark, Offset, Partition, TopicName};
 use redrive_telemetry::Telemetry;
 use redrive_topology::model::{Kafka, Pipeline};
@@ -146,7 +145,7 @@ pub struct Transactor {
 }
 
 enum TransactorJob {
-    Transact(Box<Transaction>, OffsetMetadata, GroupMetadata),
+    Transact(Box<Transaction>, GroupMetadata),
     ReadBack(TransactionId, Vec<Partition>),
 }
 
@@ -185,14 +184,9 @@ impl Transactor {
 
     /// Queues a transaction, with the group metadata captured when it was built. The result is
     /// [`TransactorEvent::Transacted`].
-    pub fn transact(
-        &self,
-        transaction: Box<Transaction>,
-        metadata: OffsetMetadata,
-        group: GroupMetadata,
-    ) {
+    pub fn transact(&self, transaction: Box<Transaction>, group: GroupMetadata) {
         self.thread
-            .order(TransactorJob::Transact(transaction, metadata, group));
+            .order(TransactorJob::Transact(transaction, group));
     }
 
     /// Resolves [`TransactionResult::Unknown`]: recreates the producer, then fetches the committed
@@ -243,8 +237,8 @@ impl TransactorLoop {
             // Borrowed, so that the records are freed after the result is sent, while the worker
             // builds the next transaction.
             let answered = match job {
-                TransactorJob::Transact(ref transaction, ref metadata, ref group) => self
-                    .execute(transaction, metadata, group, answer)
+                TransactorJob::Transact(ref transaction, ref group) => self
+                    .execute(transaction, group, answer)
                     .map(|result| TransactorEvent::Transacted {
                         transaction: transaction.id,
                         result,

@@ -223,7 +223,7 @@ impl<'a> PendingRecords<'a> {
             marks
                 .get(&range.partition)
                 .and_then(|(_, mark)| *mark)
-                .is_none_or(|mark| mark.withdraws)
+                .is_none_or(|mark| mark.has_withdrawals)
         });
         let mut notes: BTreeMap<Partition, Withdrawn> = BTreeMap::new();
         self.client.logs.read(&ranges, |task, record| {

@@ -115,7 +115,7 @@ impl BlockedBy {
 pub fn unread(policy: &Policy, lane: Lane) -> Option<BlockedBy> {
     match lane {
         Lane::Source => Some(BlockedBy::Source),
-        Lane::Tier(_) => policy.needs(lane).then_some(BlockedBy::Tier),
+        Lane::Tier(_) => policy.requires(lane).then_some(BlockedBy::Tier),
         Lane::Control | Lane::Held | Lane::Replay => None,
     }
 }

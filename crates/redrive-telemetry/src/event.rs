@@ -51,7 +51,7 @@ pub use state::{ExpiryScanFailed, HeldMissing, StateUnusable, StateUsable};
 pub use task::{
     LanePastLogEnd, Rebalance, RebalanceSeen, RecordsFetched, RecordsLost, TaskLeft,
     TaskRestoreProgress, TaskRestoreStalled, TaskRestored, TaskState, TasksCounted,
-    UnfinishedRecordsLost, VersionsUnknown,
+    VersionsUnknown,
 };
 pub use transaction::{ProducerRecreated, RecreateCause, TransactionEnded, TransactionLate};
 pub use worker::{

@@ -178,7 +178,6 @@ mod tests {
         };
         CallCounts {
             splits: 0,
-            filtered: Default::default(),
             succeeded,
             failed: failed.iter().map(entry).collect(),
         }

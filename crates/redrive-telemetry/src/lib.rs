@@ -26,6 +26,7 @@ pub mod event;
 pub mod failure_log;
 mod guard;
 pub mod metrics;
+pub mod released;
 mod series;
 pub mod span;
 pub mod stale_log;
@@ -68,8 +69,8 @@ impl Telemetry {
     pub fn new(metrics: &Metrics, pipeline: &Pipeline, worker: usize) -> Self {
         let lanes = pipeline
             .policy
-            .all_lanes()
-            .map(|lane| pipeline.lane_label(lane));
+            .task_lanes()
+            .map(|lane| pipeline.label_of(lane));
         Self {
             metrics: metrics.clone(),
             pipeline: pipeline.name.clone(),
@@ -160,14 +161,14 @@ impl Telemetry {
     }
 
     /// Returns the label of a lane in logs and metrics.
-    pub fn lane_label(&self, lane: Lane) -> &str {
+    pub fn label_of(&self, lane: Lane) -> &str {
         self.lane(lane).map_or("none", |series| &series.label)
     }
 
     /// Counts records that were deleted before they were read.
     fn count_lost(&self, lane: Lane, partition: Partition, count: u64) {
         let number = partition.to_string();
-        let labels = [self.pipeline.as_str(), self.lane_label(lane), &number];
+        let labels = [self.pipeline.as_str(), self.label_of(lane), &number];
         self.metrics
             .families()
             .lost
@@ -186,7 +187,7 @@ impl Telemetry {
         lost.retain(|(of, lane)| {
             if *of == partition {
                 let number = partition.to_string();
-                let labels = [self.pipeline.as_str(), self.lane_label(*lane), &number];
+                let labels = [self.pipeline.as_str(), self.label_of(*lane), &number];
                 let _ = self.metrics.families().lost.remove_label_values(&labels);
             }
             *of != partition

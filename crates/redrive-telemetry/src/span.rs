@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed, xxh3_128_with_seed};
 
 use redrive_core::classify::{classify, classify_unverified};
 use redrive_core::envelope::Envelope;
-use redrive_core::event::Delivery;
+use redrive_core::event::HandlerCall;
 use redrive_core::limits::Fraction;
 use redrive_core::outcome::{Outcome, Verdict, VerifyResult};
 use redrive_core::time::Timestamp;
@@ -70,7 +70,11 @@ impl Tracer {
     ///
     /// `delivery` then gets a copy of its envelope with the span as its trace context. The engine's
     /// envelope is unchanged, because retries and dead letters are written from it (G7).
-    pub fn begin(self: &Arc<Self>, call: CallKind, delivery: &mut Delivery) -> Option<Box<Span>> {
+    pub fn begin(
+        self: &Arc<Self>,
+        call: CallKind,
+        delivery: &mut HandlerCall,
+    ) -> Option<Box<Span>> {
         let envelope = &*delivery.envelope;
         let parent = TraceContext::of(&envelope.foreign);
         let trace_id = parent
@@ -157,7 +161,7 @@ impl Tracer {
 pub struct Span {
     tracer: Arc<Tracer>,
     call: CallKind,
-    delivery: Delivery,
+    delivery: HandlerCall,
     parent: Option<TraceContext>,
     context: TraceContext,
     began: SystemTime,
@@ -236,7 +240,7 @@ impl Span {
             KeyValue::new("redrive.pipeline", pipeline.name.clone()),
             KeyValue::new(
                 "redrive.lane",
-                pipeline.lane_label(delivery.id.lane).to_owned(),
+                pipeline.label_of(delivery.id.lane).to_owned(),
             ),
             KeyValue::new("redrive.attempt", i64::from(delivery.attempt)),
             KeyValue::new("redrive.execution", i64::from(delivery.execution)),

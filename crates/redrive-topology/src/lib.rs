@@ -36,6 +36,7 @@ mod pipeline;
 mod precision;
 pub mod rate;
 mod registry;
+mod released;
 mod restart_only;
 mod retry;
 pub mod schema;

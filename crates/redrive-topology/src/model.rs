@@ -413,7 +413,7 @@ impl Pipeline {
     }
 
     /// Returns the label of a lane, such as `source`, `control` or `retry.5s`.
-    pub fn lane_label(&self, lane: Lane) -> &str {
+    pub fn label_of(&self, lane: Lane) -> &str {
         match lane {
             Lane::Source => "source",
             Lane::Control => "control",
@@ -424,7 +424,7 @@ impl Pipeline {
     }
 
     /// The topic of a lane of this pipeline.
-    pub fn lane_topic(&self, lane: Lane) -> &TopicName {
+    pub fn topic_of(&self, lane: Lane) -> &TopicName {
         match lane {
             Lane::Source | Lane::Held => &self.source,
             Lane::Control => &self.control.name,

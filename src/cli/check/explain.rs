@@ -199,7 +199,7 @@ impl Explanation {
         };
         let steps = steps.iter().map(|TimedStep { attempt, at, step }| match step {
             Step::Tier { tier, wait } => {
-                let lane = pipeline.lane_label(Lane::Tier(*tier));
+                let lane = pipeline.label_of(Lane::Tier(*tier));
                 json!({ "attempt": attempt, "at": format_duration(*at), "to": lane, "wait": format_duration(*wait) })
             }
             Step::DeadLetter(reason) => {
@@ -268,7 +268,7 @@ impl FailurePath {
                 Step::Tier { tier, wait } => {
                     format!(
                         "{}, waits {}",
-                        pipeline.lane_label(Lane::Tier(*tier)),
+                        pipeline.label_of(Lane::Tier(*tier)),
                         format_all_units(*wait)
                     )
                 }

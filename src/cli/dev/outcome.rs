@@ -68,8 +68,8 @@ impl OutcomeKind {
         let kind = match fate {
             Disposition::Emit(outputs) => {
                 let written = outputs.into_iter().filter_map(|output| {
-                    let target = policy.outputs.target(&output.to)?;
-                    let (topic, value) = (policy.outputs.topic(target)?.clone(), output.value);
+                    let target = policy.outputs.target_of(&output.to)?;
+                    let (topic, value) = (policy.outputs.topic_of(target)?.clone(), output.value);
                     Some(Self::Output { topic, value })
                 });
                 let written: Vec<_> = written.collect();
@@ -81,7 +81,7 @@ impl OutcomeKind {
             Disposition::Filtered => Self::Filtered,
             Disposition::Retry { tier, .. } | Disposition::Hop { tier, .. } => {
                 let (_, cause) = take_copy(Target::Tier(tier));
-                let tier = pipeline.lane_label(Lane::Tier(tier)).to_owned();
+                let tier = pipeline.label_of(Lane::Tier(tier)).to_owned();
                 Self::Retry { tier, cause }
             }
             Disposition::Hold { .. } => Self::Held,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::outcome::{Outcome, OutcomeKind, WrittenCopy};
 use crate::runtime::observer::Observation;
-use redrive_core::event::{Delivery, Report, Transaction};
+use redrive_core::event::{HandlerCall, Report, Transaction};
 use redrive_core::headers;
 use redrive_core::position::{Lane, Offset, Origin, Partition};
 use redrive_core::record::Record;
@@ -132,9 +132,7 @@ impl<'a> Tracker<'a> {
             Observation::Output(Output::Batch(batch)) => {
                 batch.deliveries.iter().for_each(|call| self.on_call(call))
             }
-            Observation::Output(Output::Transact(transaction, _)) => {
-                self.on_transaction(&transaction)
-            }
+            Observation::Output(Output::Transact(transaction)) => self.on_transaction(&transaction),
             Observation::Output(Output::Committed(committed)) => return self.on_commit(committed),
             Observation::Output(Output::Report(Report::Pause { partition, pause })) => {
                 if pause.is_some() {
@@ -156,7 +154,7 @@ impl<'a> Tracker<'a> {
         }
         last_read.insert(lane, offset);
         let position = Origin {
-            topic: self.pipeline.lane_topic(lane).clone(),
+            topic: self.pipeline.topic_of(lane).clone(),
             partition,
             offset,
         };
@@ -171,7 +169,7 @@ impl<'a> Tracker<'a> {
         self.unfinished.entry(origin).or_insert(Stage::InProgress);
     }
 
-    fn on_call(&mut self, Delivery { id, envelope, .. }: &Delivery) {
+    fn on_call(&mut self, HandlerCall { id, envelope, .. }: &HandlerCall) {
         if id.lane == Lane::Held {
             let task = self.tasks.entry(id.partition).or_default();
             task.released.insert(envelope.origin.clone());

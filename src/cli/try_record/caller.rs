@@ -12,7 +12,7 @@ use crate::cli::print_stderr;
 use crate::runtime::RunError;
 use crate::runtime::clock::Clock;
 use redrive_codec::{Awaited, Codec, OutputEncoder, Rendered};
-use redrive_core::event::Delivery;
+use redrive_core::event::HandlerCall;
 use redrive_core::outcome::{Failure, Outcome, VerifyResult};
 use redrive_core::position::{Lane, Offset};
 use redrive_core::record::Record;
@@ -83,7 +83,7 @@ impl Caller {
         let mut awaited = Awaited::one_try();
         while self
             .codec
-            .decode(lane, std::slice::from_mut(record), &mut awaited)
+            .decode_lane(lane, std::slice::from_mut(record), &mut awaited)
             == 0
         {
             if let Some(why) = awaited.hindrance() {
@@ -97,8 +97,11 @@ impl Caller {
         Ok(self.codec.take_filtered())
     }
 
-    fn prepare(&mut self, delivery: &mut Delivery) -> Result<Option<Box<OutputEncoder>>, Failure> {
-        self.codec.prepare(delivery, &mut Awaited::one_try())
+    fn prepare(
+        &mut self,
+        delivery: &mut HandlerCall,
+    ) -> Result<Option<Box<OutputEncoder>>, Failure> {
+        self.codec.prepare_call(delivery, &mut Awaited::one_try())
     }
 
     fn record(&mut self, result: CallResult, took: Duration) {
@@ -111,7 +114,7 @@ impl Caller {
 }
 
 impl Responder for Caller {
-    fn handle(&mut self, mut delivery: Delivery) -> (Outcome, Duration) {
+    fn handle(&mut self, mut delivery: HandlerCall) -> (Outcome, Duration) {
         for call in &self.calls {
             if let CallResult::Handled(outcome) = &call.result {
                 return (outcome.clone(), call.took);
@@ -129,10 +132,11 @@ impl Responder for Caller {
         let mut outcome = if self.takes_batches {
             let result = self
                 .runtime
-                .block_on(self.handler.handle_batch(vec![delivery.clone()]));
+                .block_on(self.handler.handle_batch(vec![delivery.clone().into()]));
             result.map_or_else(Outcome::Failed, |mut outcomes| outcomes.swap_remove(0))
         } else {
-            self.runtime.block_on(self.handler.handle(delivery.clone()))
+            self.runtime
+                .block_on(self.handler.handle(delivery.clone().into()))
         };
         if let Some(encoder) = encoder {
             encoder.handled(&mut outcome);
@@ -144,7 +148,7 @@ impl Responder for Caller {
     }
 
     /// A result from before the handler call is not reused after it.
-    fn verify(&mut self, mut delivery: Delivery) -> (VerifyResult, Duration) {
+    fn verify(&mut self, mut delivery: HandlerCall) -> (VerifyResult, Duration) {
         if let Some(Call {
             result: CallResult::Verified(result),
             took,
@@ -162,7 +166,9 @@ impl Responder for Caller {
         ));
         let clock = Clock::start();
         let began = clock.mono();
-        let mut result = self.runtime.block_on(self.handler.verify(delivery.clone()));
+        let mut result = self
+            .runtime
+            .block_on(self.handler.verify(delivery.clone().into()));
         if let Some(encoder) = encoder {
             encoder.verified(&mut result);
         }

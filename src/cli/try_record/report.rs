@@ -225,8 +225,8 @@ impl Next {
 
     fn of(pipeline: &Pipeline, fate: &Fate, redactor: &CallRedactor<'_>) -> Self {
         let wait = fate.retry_copy().map(|(lane, copy, due)| TierWait {
-            tier: pipeline.policy.word(lane),
-            topic: pipeline.lane_topic(lane).to_string(),
+            tier: pipeline.policy.name_of(lane),
+            topic: pipeline.topic_of(lane).to_string(),
             delay_ms: u64::try_from(due.since(copy.timestamp).as_millis()).unwrap_or(u64::MAX),
         });
         let failure = fate.state.last_failure.as_ref();
@@ -234,7 +234,7 @@ impl Next {
             (Some(Disposition::Filtered), _) => Self::Filter,
             (Some(Disposition::Emit(_)), _) => {
                 let outputs = fate.writes.iter().filter_map(|write| {
-                    let topic = pipeline.policy.outputs.topic(write.target)?;
+                    let topic = pipeline.policy.outputs.topic_of(write.target)?;
                     Some(OutputView::of(topic, write, redactor))
                 });
                 Self::Commit {

@@ -12,7 +12,7 @@ use super::input;
 use redrive_core::class::{Class, ReasonName};
 use redrive_core::envelope::RetryState;
 use redrive_core::event::{
-    Delivery, LaneStart, Report, Restored, Target, TransactionResult, Write,
+    HandlerCall, LaneStart, Report, Restored, Target, TransactionResult, Write,
 };
 use redrive_core::guard::KeyHasher;
 use redrive_core::options::Options;
@@ -35,19 +35,19 @@ const MAX_STEPS: u32 = 10_000;
 
 /// Supplies the result and the duration of each call.
 pub(in crate::cli) trait Responder {
-    fn handle(&mut self, delivery: Delivery) -> (Outcome, Duration);
-    fn verify(&mut self, delivery: Delivery) -> (VerifyResult, Duration);
+    fn handle(&mut self, delivery: HandlerCall) -> (Outcome, Duration);
+    fn verify(&mut self, delivery: HandlerCall) -> (VerifyResult, Duration);
 }
 
 /// Gives every call the same result, immediately.
 pub(in crate::cli) struct FixedResults(pub Outcome, pub VerifyResult);
 
 impl Responder for FixedResults {
-    fn handle(&mut self, _: Delivery) -> (Outcome, Duration) {
+    fn handle(&mut self, _: HandlerCall) -> (Outcome, Duration) {
         (self.0.clone(), Duration::ZERO)
     }
 
-    fn verify(&mut self, _: Delivery) -> (VerifyResult, Duration) {
+    fn verify(&mut self, _: HandlerCall) -> (VerifyResult, Duration) {
         (self.1.clone(), Duration::ZERO)
     }
 }
@@ -181,7 +181,7 @@ impl Worker {
             .handle(Input::Assigned(vec![partition]), self.now());
         for _ in 0..MAX_STEPS {
             if let Some(output) = self.engine.poll() {
-                if let Output::Report(Report::Broken(breach)) = output {
+                if let Output::Report(Report::InvariantViolated(breach)) = output {
                     bail!("the engine violated an invariant: {breach:?}")
                 }
                 if let Some(input) = self.execute(output, responder) {
@@ -206,7 +206,6 @@ impl Worker {
                 partition,
                 epoch,
                 found: Box::new(self.restored()),
-                finished: Default::default(),
             },
             Output::LoadCases { partition, epoch } => Input::CasesLoaded {
                 partition,
@@ -240,7 +239,7 @@ impl Worker {
                 self.fate.took += took;
                 Input::Verified { delivery, finding }
             }
-            Output::Transact(transaction, _) => {
+            Output::Transact(transaction) => {
                 self.fate.writes.extend(transaction.writes);
                 Input::Transacted {
                     transaction: transaction.id,
@@ -278,7 +277,7 @@ impl Worker {
         };
         let order = &self.policy.order;
         Restored {
-            lanes: self.policy.lanes().map(start).collect(),
+            lanes: self.policy.topic_lanes().map(start).collect(),
             keys: order
                 .keeps_state()
                 .then(|| Box::new(Keys::new(KeyHasher::new(SEED), order))),

@@ -15,7 +15,7 @@ use crate::runtime::worker::mailbox::WorkerMessage;
 use redrive_codec::OutputEncoder;
 use redrive_core::batch::BatchId;
 use redrive_core::envelope::DeliveryId;
-use redrive_core::event::Delivery;
+use redrive_core::event::HandlerCall;
 use redrive_core::mask::Mask;
 use redrive_core::outcome::{Outcome, VerifyResult};
 use redrive_core::position::Partition;
@@ -83,7 +83,7 @@ impl HandlerCalls {
     /// task.
     pub(crate) fn begin(
         &mut self,
-        mut delivery: Delivery,
+        mut delivery: HandlerCall,
         encoder: Option<Box<OutputEncoder>>,
         began: Monotonic,
     ) -> Option<(DeliveryId, Outcome)> {
@@ -92,7 +92,7 @@ impl HandlerCalls {
         self.telemetry.emit(ExecutionStarted {
             delivery: &delivery,
         });
-        let call = match self.caller.begin(delivery.clone()) {
+        let call = match self.caller.begin(delivery.clone().into()) {
             StartedCall::Runs(call) => call,
             StartedCall::Ended(mut outcome) => {
                 encoder
@@ -129,10 +129,14 @@ impl HandlerCalls {
     }
 
     /// Starts a verification.
-    pub(crate) fn verify(&mut self, mut delivery: Delivery, encoder: Option<Box<OutputEncoder>>) {
+    pub(crate) fn verify(
+        &mut self,
+        mut delivery: HandlerCall,
+        encoder: Option<Box<OutputEncoder>>,
+    ) {
         let (id, messages) = (delivery.id, self.messages.clone());
         let span = self.span(CallKind::Verification, &mut delivery);
-        let call = self.handler.verify(delivery.clone());
+        let call = self.handler.verify(delivery.clone().into());
         let task = self.runtime.spawn(async move {
             let _abort = AbortOnPanic;
             let mut result = call.await;
@@ -178,13 +182,13 @@ impl HandlerCalls {
             .retain(|_, batch| !batch.partitions.contains(&partition));
     }
 
-    fn span(&self, call: CallKind, delivery: &mut Delivery) -> Option<Box<Span>> {
+    fn span(&self, call: CallKind, delivery: &mut HandlerCall) -> Option<Box<Span>> {
         self.tracer.as_ref()?.begin(call, delivery)
     }
 }
 
 /// Ends the span of a call and propagates the trace context to the output.
-fn traced(mut outcome: Outcome, delivery: &Delivery, span: Option<Box<Span>>) -> Outcome {
+fn traced(mut outcome: Outcome, delivery: &HandlerCall, span: Option<Box<Span>>) -> Outcome {
     if let Some(span) = span {
         span.handled(&outcome);
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use redrive_codec::{Awaited, Codec, OutputEncoder};
 use redrive_core::deferred::DeferredLoad;
-use redrive_core::event::Delivery;
+use redrive_core::event::HandlerCall;
 use redrive_core::outcome::Failure;
 use redrive_core::position::{Lane, Offset, Partition};
 use redrive_core::record::Record;
@@ -75,20 +75,20 @@ impl Decoder {
     pub(crate) fn decode_loads(&mut self) -> impl Iterator<Item = Box<DeferredLoad>> {
         let decoded = self.loads.extract_if(.., |_, (load, decoded, awaited)| {
             let rest = load.records.split_at_mut(*decoded).1;
-            *decoded += self.codec.decode(Lane::Source, rest, awaited);
+            *decoded += self.codec.decode_lane(Lane::Source, rest, awaited);
             load.filtered.extend(self.codec.take_filtered());
             *decoded == load.records.len()
         });
         decoded.map(|(_, (load, ..))| load)
     }
 
-    /// See [`Codec::prepare`].
+    /// See [`Codec::prepare_call`].
     pub(crate) fn prepare(
         &mut self,
-        delivery: &mut Delivery,
+        delivery: &mut HandlerCall,
     ) -> Result<Option<Box<OutputEncoder>>, Failure> {
         let mut awaited = Awaited::default();
-        let prepared = self.codec.prepare(delivery, &mut awaited);
+        let prepared = self.codec.prepare_call(delivery, &mut awaited);
         if !awaited.is_empty() {
             self.calls
                 .entry(delivery.id.partition)
@@ -134,7 +134,7 @@ impl Decoder {
         let wanted = most.min(records.len());
         let ready = self
             .codec
-            .decode(id.lane, records.split_at_mut(wanted).0, &mut awaited);
+            .decode_lane(id.lane, records.split_at_mut(wanted).0, &mut awaited);
         if ready == records.len() {
             return records;
         }

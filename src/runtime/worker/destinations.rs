@@ -83,7 +83,7 @@ fn server_of(url: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use redrive_core::event::Delivery;
+    use crate::Delivery;
     use redrive_topology::environment::Process;
     use redrive_topology::model::Topology;
 

@@ -120,7 +120,7 @@ impl Fetcher {
             let lane = *lane;
             Begin {
                 id: LaneId { partition, lane },
-                topic: pipeline.lane_topic(lane).clone(),
+                topic: pipeline.topic_of(lane).clone(),
                 offset: *offset,
             }
         });

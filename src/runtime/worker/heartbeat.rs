@@ -160,7 +160,7 @@ fn task_heartbeat(
             stood: 0,
             withdrawn: u64::try_from(withdrawn(lane)).unwrap_or(u64::MAX),
         };
-        (telemetry.lane_label(lane).to_owned(), summary)
+        (telemetry.label_of(lane).to_owned(), summary)
     };
     TaskHeartbeat {
         progress: Progress {
@@ -170,7 +170,7 @@ fn task_heartbeat(
             dead: status.dead_letters,
         },
         restoring: status.restoring,
-        on_trial: status.on_trial,
+        on_trial: status.is_isolated,
         pause: status.pause.map(|Pause { by, at, ticket }| PauseSummary {
             at: at.map(Timestamp::as_millis),
             by,

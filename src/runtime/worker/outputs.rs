@@ -3,7 +3,7 @@
 use crate::runtime::worker::{LoopControl, WorkerError, WorkerLoop};
 use redrive_core::batch::Batch;
 use redrive_core::envelope::DeliveryId;
-use redrive_core::event::Delivery;
+use redrive_core::event::HandlerCall;
 use redrive_core::outcome::{Outcome, VerifyResult};
 use redrive_core::position::{Epoch, Lane, Offset, Partition};
 use redrive_engine::{Input, Output};
@@ -105,16 +105,12 @@ impl WorkerLoop {
                     self.verify(delivery);
                 }
             }
-            Output::Transact(mut transaction, metadata) => {
+            Output::Transact(mut transaction) => {
                 let topology = &self.settings.topology;
                 topology.add_entries(&mut transaction);
                 let (source, reporter) = (self.fetcher.source(), &self.reporter);
-                self.inputs.extend(self.transactions.begin(
-                    transaction,
-                    metadata,
-                    source,
-                    reporter,
-                ));
+                self.inputs
+                    .extend(self.transactions.begin(transaction, source, reporter));
             }
             Output::ReadBack {
                 transaction,
@@ -138,7 +134,7 @@ impl WorkerLoop {
         self.epochs.is_current(id.partition, id.epoch)
     }
 
-    fn handle(&mut self, mut delivery: Delivery) {
+    fn handle(&mut self, mut delivery: HandlerCall) {
         match self.fetcher.decoder().prepare(&mut delivery) {
             Ok(encoder) => {
                 let now = self.clock.mono();
@@ -167,7 +163,7 @@ impl WorkerLoop {
         self.calls.begin_batch(id, records);
     }
 
-    fn verify(&mut self, mut delivery: Delivery) {
+    fn verify(&mut self, mut delivery: HandlerCall) {
         match self.fetcher.decoder().prepare(&mut delivery) {
             Ok(encoder) => {
                 let now = self.clock.mono();

@@ -27,7 +27,7 @@ use redrive_telemetry::event::{
     LaneTopicDeleted, OutsideGroup, PartitionsAdded, Rebalance, RebalanceSeen, RecordsFetched,
     RecordsLost, SchemasAwaited, SchemasResolved, StateUnusable, StateUsable, TaskLeft,
     TaskRestoreProgress, TaskRestored, TaskState, TasksCounted, TelemetryEvent, TimePassed,
-    TooFewPartitions, UnfinishedRecordsLost, VersionsUnknown, WorkerStarted, WorkerStopped,
+    TooFewPartitions, VersionsUnknown, WorkerStarted, WorkerStopped,
 };
 use redrive_telemetry::failure_log::FailureLog;
 use redrive_telemetry::stale_log::StaleLog;
@@ -303,27 +303,26 @@ impl Reporter {
             to,
         } = loss;
         if count > 0 {
-            let range = RecordsLost {
+            self.emit(RecordsLost {
                 partition,
                 lane,
                 from,
                 to,
-            };
-            self.emit(UnfinishedRecordsLost { range, count });
+                count,
+            });
         }
     }
 
     /// Reports the deferred records that retention has deleted.
     pub(crate) fn deferred_loaded(&self, load: &DeferredLoad) {
         if let Some((from, last)) = load.deleted.first().zip(load.deleted.last()) {
-            let range = RecordsLost {
+            self.emit(RecordsLost {
                 partition: load.partition,
                 lane: Lane::Source,
                 from: *from,
                 to: last.next(),
-            };
-            let count = load.deleted.len().try_into().unwrap_or(u64::MAX);
-            self.emit(UnfinishedRecordsLost { range, count });
+                count: load.deleted.len().try_into().unwrap_or(u64::MAX),
+            });
         }
     }
 
@@ -523,7 +522,7 @@ impl Reporter {
                 return;
             }
         }
-        if let Report::Stale { partition, .. } | Report::Full { partition } = &report
+        if let Report::Stale { partition, .. } | Report::HeldLimitReached { partition } = &report
             && !self.tasks.contains_key(partition)
         {
             return;
@@ -559,22 +558,23 @@ impl Reporter {
             Report::Unblocked {
                 part, partitions, ..
             } => self.blocked.unblock(BlockedScope::Part(*part), partitions),
-            Report::Full { partition } => {
+            Report::HeldLimitReached { partition } => {
                 self.blocked
                     .block(BlockedScope::Source, BlockedBy::Held, &[*partition])
             }
-            Report::Room { partition } => self.blocked.unblock(BlockedScope::Source, &[*partition]),
-            Report::Settled(_)
-            | Report::CopiesGone { .. }
+            Report::HeldLimitCleared { partition } => {
+                self.blocked.unblock(BlockedScope::Source, &[*partition])
+            }
+            Report::RetriesMissing { .. }
             | Report::HeldLost { .. }
             | Report::Answered { .. }
-            | Report::Forgotten { .. }
+            | Report::KeysExpired { .. }
             | Report::Breaker(_)
             | Report::Pause { .. }
-            | Report::Trial { .. }
-            | Report::TrialOver { .. }
+            | Report::CrashIsolationStarted { .. }
+            | Report::CrashIsolationEnded { .. }
             | Report::Replayed(..)
-            | Report::Broken(_) => {}
+            | Report::InvariantViolated(_) => {}
         }
     }
 

@@ -8,7 +8,6 @@ use std::time::Duration;
 use crate::runtime::clock::Clock;
 use crate::runtime::worker::reporter::Reporter;
 use redrive_core::event::{AbortCause, Transaction, TransactionId, TransactionResult};
-use redrive_core::finished::OffsetMetadata;
 use redrive_core::position::Partition;
 use redrive_core::time::Monotonic;
 use redrive_engine::Input;
@@ -49,7 +48,6 @@ impl Transactions {
     pub(super) fn begin(
         &mut self,
         transaction: Box<Transaction>,
-        metadata: OffsetMetadata,
         source: &SourceConsumer,
         reporter: &Reporter,
     ) -> Option<Input> {
@@ -63,11 +61,11 @@ impl Transactions {
         self.set_active(Some(active), reporter);
         let Some(group) = source.metadata() else {
             let detail = "this worker is not currently a member of the group".to_owned();
-            let result = TransactionResult::Aborted(AbortCause::Passing { detail });
+            let result = TransactionResult::Aborted(AbortCause::Transient { detail });
             return Some(self.on_result(transaction.id, result, reporter));
         };
         fail_point!(Formed);
-        self.transactor.transact(transaction, metadata, group);
+        self.transactor.transact(transaction, group);
         None
     }
 

@@ -6,8 +6,8 @@ use std::io::Write as _;
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
+use redrive::Delivery;
 use redrive_core::class::{Class, ReasonName};
-use redrive_core::event::Delivery;
 use redrive_core::outcome::Outcome;
 use redrive_handler::{Handler, Handlers};
 use serde_json::Value;

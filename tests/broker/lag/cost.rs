@@ -107,8 +107,8 @@ fn measure_many_partitions(real: Option<&Kafka>, refreshes: usize) -> (Vec<f64>,
         .unwrap();
     for topic in pipeline
         .policy
-        .lanes()
-        .map(|lane| pipeline.lane_topic(lane).as_str())
+        .topic_lanes()
+        .map(|lane| pipeline.topic_of(lane).as_str())
     {
         create(topic, PARTITIONS);
         eventually("the broker has created the partitions", || {

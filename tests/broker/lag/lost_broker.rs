@@ -59,8 +59,8 @@ fn a_leaderless_tier_does_not_hide_other_lanes() {
     let pipeline = &topology.pipelines[0];
     let lanes = pipeline
         .policy
-        .lanes()
-        .map(|lane| pipeline.lane_topic(lane));
+        .topic_lanes()
+        .map(|lane| pipeline.topic_of(lane));
     for topic in lanes.chain([&topology.bulletins.name]) {
         brokers.create_topic(topic.as_str(), 1, 1).unwrap();
     }
@@ -79,9 +79,9 @@ fn a_leaderless_tier_does_not_hide_other_lanes() {
     page.until("the tier is measured", |sample| {
         sample.partitions().count() == 4 && !sample.finds("BLOCKED")
     });
-    for lane in pipeline.policy.lanes() {
+    for lane in pipeline.policy.topic_lanes() {
         brokers
-            .partition_leader(pipeline.lane_topic(lane).as_str(), 0, None)
+            .partition_leader(pipeline.topic_of(lane).as_str(), 0, None)
             .unwrap();
     }
     eventually("the lag is unknown", || {

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use redrive::Delivery;
 use redrive_core::class::Class;
 use redrive_core::classify::classify;
 use redrive_core::envelope::Envelope;
-use redrive_core::event::Delivery;
 use redrive_core::guard::Version;
 use redrive_core::outcome::{Cause, Failure, Outcome};
 use redrive_handler::{AnyHandler, Handler};

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use redrive::Delivery;
 use redrive_core::class::Class;
-use redrive_core::event::Delivery;
 use redrive_core::outcome::{Cause, Outcome, Output, OutputName};
 use redrive_handler::build;
 use redrive_handler::{Handler, Handlers};

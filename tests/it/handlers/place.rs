@@ -5,15 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use redrive::Delivery;
+use redrive::core::envelope::DeliveryId;
+use redrive::core::position::Lane;
 use redrive_core::class::Class;
-use redrive_core::envelope::{DeliveryId, Envelope, Identity, RetryState};
-use redrive_core::event::Delivery;
+use redrive_core::envelope::{Envelope, Identity, RetryState};
 use redrive_core::outcome::{Cause, Failure, Outcome};
 use redrive_core::policy::{
     DuplicateInstances, Flow, IdentityPolicy, InPlace, OrderPolicy, Outputs, Policy, RetrySchedule,
     UnknownOutcome,
 };
-use redrive_core::position::{Epoch, Lane, Offset, Origin, Partition, TopicName};
+use redrive_core::position::{Epoch, Offset, Origin, Partition, TopicName};
 use redrive_core::record::{Header, HeaderName};
 use redrive_core::time::Timestamp;
 use redrive_handler::build;

@@ -31,7 +31,7 @@ fn tenant(keys: &str, mut record: Record) -> String {
     let copy = record.clone();
     let mut records = [record];
     until("it is decoded", || {
-        codec.decode(Lane::Source, &mut records, &mut awaited) == 1
+        codec.decode_lane(Lane::Source, &mut records, &mut awaited) == 1
     });
     let found = Tenant::in_headers(&records[0].headers);
     assert_eq!(codec.tenant_of(&copy).as_ref(), Ok(&found), "{keys}");

@@ -1,11 +1,11 @@
 //! `unwrap`: what filters, handlers and tools see of Connect's and Debezium's records.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use redrive::Delivery;
 use redrive_codec::{Awaited, OutputEncoder};
 use redrive_core::cdc::has_unavailable_column;
 use redrive_core::class::{Class, ReasonName};
 use redrive_core::decoded::Found;
-use redrive_core::event::Delivery;
 use redrive_core::filter::FILTERED_OUT;
 use redrive_core::outcome::Outcome;
 use redrive_core::position::Lane;
@@ -499,7 +499,7 @@ fn a_filter_sees_the_unwrapped_record_also_when_it_was_held() {
         );
         assert_eq!(is_filtered(&mut lab, record.clone()), expected, "{filter}");
         let mut held = delivery_of(record);
-        held.id.lane = Lane::Held;
+        held.id.lane = Lane::Held.into();
         let prepared = lab.codec.prepare(&mut held, &mut Awaited::default());
         assert_eq!(
             prepared.err().map(|it| it.cause),

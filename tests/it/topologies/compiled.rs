@@ -187,12 +187,12 @@ fn own_topics_are_named_after_app_pipeline_and_lane() {
         (Some(3), Some(2))
     );
     assert_eq!(pipeline.group, "shop.orders");
-    for lane in pipeline.policy.lanes() {
-        assert_eq!(pipeline.lane_label(lane), pipeline.policy.word(lane));
-        assert_eq!(pipeline.lane_topic(lane), pipeline.policy.topic(lane));
+    for lane in pipeline.policy.topic_lanes() {
+        assert_eq!(pipeline.label_of(lane), pipeline.policy.name_of(lane));
+        assert_eq!(pipeline.topic_of(lane), pipeline.policy.topic_of(lane));
     }
     assert_eq!(
-        pipeline.lane_topic(Lane::Tier(TierIndex(0))).as_str(),
+        pipeline.topic_of(Lane::Tier(TierIndex(0))).as_str(),
         "shop.orders.retry.5s"
     );
 }

@@ -2,10 +2,10 @@
 
 use std::sync::LazyLock;
 
+use redrive::Delivery;
 use redrive_codec::json::Finder;
 use redrive_codec::{Awaited, Codec};
 use redrive_core::cdc;
-use redrive_core::event::Delivery;
 use redrive_core::position::{Lane, Offset};
 use redrive_core::record::Record;
 use redrive_core::time::Timestamp;
@@ -64,7 +64,7 @@ fn deliver(codec: &mut Codec, mut delivery: Delivery) -> Result<(), String> {
         decoded: None,
     }];
     assert_eq!(
-        codec.decode(Lane::Source, &mut records, &mut Awaited::default()),
+        codec.decode_lane(Lane::Source, &mut records, &mut Awaited::default()),
         1
     );
     let [record] = records;

@@ -3,7 +3,7 @@
 use crate::breaker::BreakerState;
 use crate::control::Reply;
 use crate::event::{Part, Target};
-use crate::position::{Lane, OffsetRange, Origin, Partition};
+use crate::position::{OffsetRange, Origin, Partition};
 use crate::recovery::CrashEvidence;
 use crate::replay::ReplayResult;
 use crate::state::Pause;
@@ -47,7 +47,7 @@ pub enum Report {
     },
     /// Retry copies that blocked their keys are no longer in any tier. Those keys continue without
     /// them.
-    CopiesGone {
+    RetriesMissing {
         /// The task's partition.
         partition: Partition,
         /// The origins of the missing copies.
@@ -62,17 +62,17 @@ pub enum Report {
     },
     /// The held-record limit is reached. The task's source partition is paused until records are
     /// released.
-    Full {
+    HeldLimitReached {
         /// The task's partition.
         partition: Partition,
     },
     /// The task is below the held-record limit again.
-    Room {
+    HeldLimitCleared {
         /// The task's partition.
         partition: Partition,
     },
     /// The deletion of expired keys was committed.
-    Forgotten {
+    KeysExpired {
         /// The task's partition.
         partition: Partition,
         /// The number of keys.
@@ -88,16 +88,16 @@ pub enum Report {
         pause: Option<Pause>,
     },
     /// A task reached `crash-limit` and now handles its records one at a time.
-    Trial {
+    CrashIsolationStarted {
         /// The task's partition.
         partition: Partition,
         /// The number of starts without progress.
         starts: u32,
         /// The evidence against a record, if any.
-        charge: Option<CrashEvidence>,
+        evidence: Option<CrashEvidence>,
     },
     /// Crash isolation ended, and records are handled concurrently again.
-    TrialOver {
+    CrashIsolationEnded {
         /// The task's partition.
         partition: Partition,
     },
@@ -110,42 +110,9 @@ pub enum Report {
     },
     /// This many replayed records were committed with this result.
     Replayed(ReplayResult, u64),
-    /// The fates of records were committed.
-    Settled(Vec<Fate>),
+
     /// An invariant was violated. This is a bug in redrive.
-    Broken(crate::invariant::Breach),
-}
-
-/// A count of committed records with the same lane, fate and reason.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fate {
-    /// The task's partition.
-    pub partition: Partition,
-    /// The lane that they were read from.
-    pub lane: Lane,
-    /// Their fate.
-    pub kind: FateKind,
-    /// The number of records.
-    pub count: u64,
-}
-
-/// What happened to a consumed record.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum FateKind {
-    /// Handled successfully. Any output is written.
-    Emit,
-    /// Sent to a tier after a failed attempt.
-    Retry(crate::outcome::Verdict),
-    /// Copied to another tier without an attempt.
-    Hop,
-    /// Held behind its key.
-    Hold,
-    /// Dead-lettered.
-    DeadLetter(crate::outcome::Verdict),
-    /// Dropped without effect.
-    Drop(Dropped),
-    /// A control request that was applied or rejected.
-    Obeyed,
+    InvariantViolated(crate::invariant::Breach),
 }
 
 /// Why a record was dropped.
@@ -186,7 +153,7 @@ pub enum StopReason {
         records: usize,
     },
     /// Another process uses this worker's transactional id.
-    TwinProcess {
+    DuplicateInstance {
         /// How many times the producer was fenced.
         times: usize,
     },

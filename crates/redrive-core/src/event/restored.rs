@@ -1,5 +1,6 @@
 //! The offsets and state that a worker restores for an assigned task.
 
+use crate::finished::RestoredFinished;
 use crate::position::{CommitMark, InitialPartitionCount, Offset, TopicId};
 use crate::state::{Keys, Pause, Withdrawn};
 
@@ -9,8 +10,8 @@ pub struct Restored {
     /// The mark at the source partition's committed offset.
     pub mark: Option<CommitMark>,
     /// The source's partition count at first start. Every commit carries it forward.
-    pub founding: InitialPartitionCount,
-    /// The start of each lane, in the order of [`crate::policy::Policy::lanes`].
+    pub initial_partitions: InitialPartitionCount,
+    /// The start of each lane, in the order of [`crate::policy::Policy::topic_lanes`].
     pub lanes: Vec<LaneStart>,
     /// The topic id of each lane, in the same order, if the broker reported one.
     pub topics: Vec<Option<TopicId>>,
@@ -23,10 +24,12 @@ pub struct Restored {
     /// The tier records to skip, as recorded in the state topic.
     pub withdrawn: Withdrawn,
     /// Whether the task has run before but the group no longer has its commit mark.
-    pub mark_is_gone: bool,
+    pub is_mark_missing: bool,
     /// The number of offsets deleted unread before the lanes' start offsets. `Some(0)` means that
     /// the number is unknown.
     pub deleted: Option<u64>,
+    /// The offsets that earlier owners have finished out of order, or deferred.
+    pub finished: RestoredFinished,
 }
 
 /// Where a lane resumes after an assignment.

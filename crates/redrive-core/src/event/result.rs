@@ -49,7 +49,7 @@ pub enum Slot {
 pub enum AbortCause {
     /// A transient error not tied to a record or topic: group, coordinator, timeout, sequence, or a
     /// lost task.
-    Passing {
+    Transient {
         /// The error message of the Kafka client.
         detail: String,
     },
@@ -67,7 +67,7 @@ pub enum AbortCause {
         /// The task that writes it.
         partition: Partition,
         /// Why the record was rejected.
-        flaw: RecordDefect,
+        defect: RecordDefect,
         /// The writes that may be at fault.
         suspects: Suspects,
         /// The error message of the Kafka client.
@@ -97,7 +97,7 @@ impl AbortCause {
     /// The error message of the Kafka client.
     pub fn detail(&self) -> &str {
         match self {
-            Self::Passing { detail }
+            Self::Transient { detail }
             | Self::Unwritable { detail, .. }
             | Self::Refused { detail, .. } => detail,
         }

@@ -8,9 +8,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use super::{BadFinishedOffsets, FinishedOffsets};
-use crate::deferred::DeferredSummary;
 use crate::event::TaskCommit;
-use crate::position::{Lane, LaneMark, Partition};
+use crate::position::{Lane, LaneMark};
 
 const FIELD: &str = "finished=";
 
@@ -23,23 +22,8 @@ pub struct FinishedField {
     pub listed: FinishedOffsets,
 }
 
-/// The part of a transaction's offset metadata that [`TaskCommit`] has no field for. It lists only
-/// the tasks whose commit mark has format 2.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct OffsetMetadata(
-    pub BTreeMap<Partition, TaskFinished>,
-    /// Those of them that have deferred records.
-    pub BTreeMap<Partition, DeferredSummary>,
-);
-
 /// The lanes of a task that have finished offsets.
 pub type TaskFinished = BTreeMap<Lane, FinishedField>;
-
-/// Whether the metadata of a source offset says that the state topic has finished offsets, deferred
-/// records or paused tenants.
-pub fn has_finished_entries(metadata: &str) -> bool {
-    metadata.starts_with("2 ")
-}
 
 impl FinishedField {
     /// Reads the field from offset metadata. Metadata without it, or that another program wrote,
@@ -72,25 +56,16 @@ impl fmt::Display for FinishedField {
     }
 }
 
-impl OffsetMetadata {
+impl TaskCommit {
     /// The metadata to commit with the offset of a lane.
-    pub fn of(&self, task: &TaskCommit, lane: Lane) -> String {
-        let finished = self.0.get(&task.partition);
-        let mut text = if lane == Lane::Source {
-            task.mark.to_string()
+    pub fn metadata(&self, lane: Lane) -> String {
+        let text = if lane == Lane::Source {
+            self.mark.to_string()
         } else {
-            let id = task.topics.get(lane.index()).copied().flatten();
+            let id = self.topics.get(lane.index()).copied().flatten();
             id.map(|id| LaneMark(id).to_string()).unwrap_or_default()
         };
-        if lane == Lane::Source && finished.is_some() {
-            text.replace_range(..1, "2");
-            text.extend(
-                self.1
-                    .get(&task.partition)
-                    .map(|deferred| format!(" {deferred}")),
-            );
-        }
-        match finished.and_then(|lanes| lanes.get(&lane)) {
+        match self.finished.get(&lane) {
             None => text,
             Some(field) if text.is_empty() => format!("1 {field}"),
             Some(field) => format!("{text} {field}"),

@@ -29,11 +29,14 @@ fn metadata(lanes: Option<TaskFinished>, lane: Lane) -> String {
         partition: Partition(0),
         epoch: Epoch(1),
         offsets: Vec::new(),
-        mark: MARK.parse().unwrap(),
+        mark: CommitMark {
+            has_entries: lanes.is_some(),
+            ..MARK.parse().unwrap()
+        },
         topics: Vec::new(),
+        finished: lanes.unwrap_or_default(),
     };
-    let tasks = lanes.map(|lanes| (task.partition, lanes));
-    OffsetMetadata(tasks.into_iter().collect(), BTreeMap::new()).of(&task, lane)
+    task.metadata(lane)
 }
 
 /// These bytes are stored in Kafka. Every later version must read them.
@@ -59,10 +62,20 @@ fn the_stored_forms_do_not_change() {
 fn the_mark_has_format_2_only_while_the_task_has_finished_offsets_or_their_entries() {
     assert_eq!(metadata(None, Lane::Source), MARK);
     assert_eq!(metadata(None, TIER), "");
-    assert!(!has_finished_entries(MARK));
+    assert!(!MARK.parse::<CommitMark>().unwrap().has_entries);
     let mark = metadata(Some(BTreeMap::new()), Lane::Source);
-    assert!(has_finished_entries(&mark));
-    assert_eq!(mark.parse::<CommitMark>(), MARK.parse());
+    assert!(mark.parse::<CommitMark>().unwrap().has_entries);
+}
+
+#[test]
+fn a_mark_counts_the_deferred_records_after_its_other_fields() {
+    let text = "2 seq=17 by=00000000000000ab of=6 held=2 deferred=3@510";
+    let mark: CommitMark = text.parse().unwrap();
+    assert_eq!(
+        mark.deferred.map(|it| (it.count, it.first)),
+        Some((3, Offset(510)))
+    );
+    assert_eq!(mark.to_string(), text);
 }
 
 #[test]

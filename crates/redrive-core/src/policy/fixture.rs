@@ -59,7 +59,10 @@ pub fn policy(tiers: &[u64]) -> Policy {
 fn lanes_are_named_by_the_largest_unit_that_divides_their_delay() {
     let mut policy = policy(&[5, 60, 90, 7200]);
     policy.draining = vec![Duration::from_secs(86_400)];
-    let words: Vec<String> = policy.lanes().map(|lane| policy.word(lane)).collect();
+    let words: Vec<String> = policy
+        .topic_lanes()
+        .map(|lane| policy.name_of(lane))
+        .collect();
     assert_eq!(
         words,
         [

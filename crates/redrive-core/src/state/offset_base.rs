@@ -107,36 +107,38 @@ fn is_pending(envelope: &Envelope, attempts: Option<&Attempts>) -> bool {
     both.is_some_and(|(attempts, version)| attempts.is_pending(version))
 }
 
-impl OffsetState {
-    /// Returns the base of a task that starts as `found` says.
-    pub fn resume(&self, found: &Restored, source: &TopicName) -> OffsetBase {
-        let lane = found.lanes.first().copied();
+impl Restored {
+    /// Returns the base of a task that starts like this.
+    pub fn offset_base(&self, state: &OffsetState, source: &TopicName) -> OffsetBase {
+        let lane = self.lanes.first().copied();
         let start = lane.map_or(Offset(0), LaneStart::offset);
-        let id = found.topics.first().copied().flatten();
-        let checkpoint = self.checkpoint.as_ref();
+        let id = self.topics.first().copied().flatten();
+        let checkpoint = state.checkpoint.as_ref();
         let is_replaced = checkpoint.is_some_and(|old| {
             old.topic != *source || old.id.zip(id).is_some_and(|(old, new)| old != new)
         });
         let read_to = checkpoint.map_or(Offset(0), |old| old.offset);
         // A tool that sets the group's offsets removes the commit mark.
-        let is_reset =
-            start < read_to || found.mark_is_gone && matches!(lane, Some(LaneStart::Committed(_)));
-        if let Some(stored) = self.stored
-            && !(is_replaced || is_reset || self.has_grown)
+        let is_reset = start < read_to
+            || self.is_mark_missing && matches!(lane, Some(LaneStart::Committed(_)));
+        if let Some(stored) = state.stored
+            && !(is_replaced || is_reset || state.has_grown)
         {
             return stored;
         }
-        let highest = self.highest.max(self.stored.map(|it| it.version(read_to)));
+        let highest = state
+            .highest
+            .max(state.stored.map(|it| it.version(read_to)));
         let base = highest.map_or(0, |Version(highest)| {
             (highest.max(0).saturating_add(MARGIN) / STEP + 1).saturating_mul(STEP)
         });
         let first = Version(base.saturating_add(start.0));
         OffsetBase {
             base,
-            first: self.stored.map_or(first, |stored| stored.first),
-            grown_at: match self.stored {
+            first: state.stored.map_or(first, |stored| stored.first),
+            grown_at: match state.stored {
                 _ if is_replaced => Offset(0),
-                _ if self.has_grown => start.max(read_to),
+                _ if state.has_grown => start.max(read_to),
                 Some(stored) => stored.grown_at,
                 None => Offset(0),
             },
@@ -178,7 +180,7 @@ mod tests {
             ..Restored::default()
         };
         change(&mut state, &mut found);
-        let resumed = state.resume(&found, &topic);
+        let resumed = found.offset_base(&state, &topic);
         (resumed.base, resumed.grown_at.0)
     }
 
@@ -186,7 +188,7 @@ mod tests {
     fn the_base_rises_only_when_offsets_stop_being_comparable() {
         assert_eq!(resume(|_, _| {}), (0, 3));
         assert_eq!(resume(|state, _| state.stored = None), (0, 0));
-        assert_eq!(resume(|_, found| found.mark_is_gone = true), (STEP, 3));
+        assert_eq!(resume(|_, found| found.is_mark_missing = true), (STEP, 3));
         let rewound = vec![LaneStart::Committed(Offset(49))];
         assert_eq!(resume(|_, found| found.lanes = rewound), (STEP, 3));
         let recreated = vec![Some(TopicId([2; 16]))];

@@ -58,7 +58,7 @@ impl Committer {
         }
 
         let (target, detail, parts): (_, _, Vec<(Partition, Part)>) = match cause {
-            AbortCause::Passing { .. } => return self.back_off(aborts, cx),
+            AbortCause::Transient { .. } => return self.back_off(aborts, cx),
             AbortCause::Unwritable { target, detail } => {
                 let writers = sources
                     .targets
@@ -75,13 +75,13 @@ impl Committer {
             AbortCause::Refused {
                 target,
                 partition,
-                flaw,
+                defect,
                 suspects,
                 detail,
             } => {
                 let refusal = WriteRefusal {
                     target: *target,
-                    defect: *flaw,
+                    defect: *defect,
                     detail,
                 };
                 let parts = match blame(&sources, suspects, refusal, tasks, dispatcher, cx) {
@@ -182,7 +182,7 @@ fn blame(
             && task.settled_mut(id).is_some()
             && !refused::degrade(task, id, refusal, dispatcher, cx)
         {
-            stuck.insert((id.partition, Part::of(id.lane)));
+            stuck.insert((id.partition, id.lane.part()));
         }
     }
     if stuck.is_empty() {

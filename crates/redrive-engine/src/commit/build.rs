@@ -16,6 +16,7 @@ use crate::commit_queue::bisect::Bisection;
 use crate::commit_queue::{CommitQueue, MAX_RECORDS};
 use crate::context::Context;
 use crate::control::{loss, pause, stale, withdrawal};
+use crate::deferral::DeferralChanges;
 use crate::delivery::Settled;
 use crate::dispatch::recovery;
 use crate::lane::{LaneState, LaneTopicState};
@@ -119,7 +120,7 @@ impl Committer {
         let transaction = self.encode(&mut open, probe, tasks, cx);
         for plan in &open.tasks {
             if let Some(task) = tasks.get_mut(plan.partition) {
-                task.dispatch.on_commit_begun(plan.mark.custody);
+                task.dispatch.on_commit_begun(plan.mark.recovery);
                 for (lane, count) in task.lanes.iter_mut().zip(&plan.counts) {
                     lane.window.begin(*count);
                 }
@@ -139,10 +140,7 @@ impl Committer {
             .on_begun(open.tasks.iter().map(|task| task.partition), tasks);
         self.next_id = TransactionId(open.id.0.saturating_add(1));
         self.open = Some(open);
-        cx.outbox.push(Output::Transact(
-            Box::new(transaction),
-            self.offset_metadata(),
-        ));
+        cx.outbox.push(Output::Transact(Box::new(transaction)));
     }
 
     /// The tasks of a regular transaction, in round-robin order.
@@ -188,7 +186,7 @@ impl Committer {
         let mut writes = Vec::with_capacity(taken.len() + newest.count());
         let (mut case_writes, mut last_target) = (Vec::new(), None);
         for settled in taken.iter().copied() {
-            let (partition, part) = (settled.id.partition, Part::of(settled.id.lane));
+            let (partition, part) = (settled.id.partition, settled.id.lane.part());
             let (first, mut case) = (writes.len(), 0);
             if settled.fate.changes_case(&settled.envelope)
                 && let Some(index) = tasks.get(partition).and_then(|task| task.control.cases())
@@ -253,6 +251,7 @@ impl Committer {
                 offsets: offsets.collect(),
                 mark: plan.mark,
                 topics: task.commit.topic_ids().to_vec(),
+                finished: plan.finished.fields().clone(),
             }
         });
         Transaction {
@@ -276,7 +275,7 @@ fn choose_records(
     budget: &mut TransactionBudget,
 ) -> Vec<usize> {
     let mut count = |lane: Lane, state: &LaneState| {
-        if state.presence != LaneTopicState::Present || !scope.includes(Part::of(lane)) {
+        if state.presence != LaneTopicState::Present || !scope.includes(lane.part()) {
             return 0;
         }
         let last_tried = tried
@@ -333,7 +332,7 @@ fn fit_to_dependencies(
 /// The fewest records of a task that can be committed together.
 fn smallest_group(task: &Task, scope: Scope, bisection: &Bisection) -> Vec<usize> {
     let limit = |(lane, state): (Lane, &LaneState)| {
-        if state.presence == LaneTopicState::Present && scope.includes(Part::of(lane)) {
+        if state.presence == LaneTopicState::Present && scope.includes(lane.part()) {
             bisection.ready_before_suspects(task, lane, state)
         } else {
             0
@@ -370,7 +369,8 @@ fn plan_task(
     {
         return None;
     }
-    let mut mark = mark_after(task, &counts, cx);
+    let finished = FinishedPlan::new(task, &counts, &checkpoints, cx);
+    let mut mark = mark_after(task, &counts, &finished, &deferrals, cx);
     if deferrals.lost() > 0 {
         mark.lost = Some(Lost::after(mark.lost, deferrals.lost(), cx.now.wall));
     }
@@ -380,7 +380,7 @@ fn plan_task(
         mark,
         deferrals,
         offsets: offsets_after(task, &counts, cx),
-        finished: FinishedPlan::new(task, &counts, &checkpoints, cx),
+        finished,
         scope,
         checkpoints,
         key_writes,
@@ -406,8 +406,14 @@ fn offsets_after(task: &Task, counts: &[usize], cx: &Context<'_>) -> Vec<(Lane, 
     task.lanes().zip(counts).filter_map(offset).collect()
 }
 
-fn mark_after(task: &Task, counts: &[usize], cx: &Context<'_>) -> CommitMark {
-    let going = if stale::is_stale_after(task, counts) {
+fn mark_after(
+    task: &Task,
+    counts: &[usize],
+    finished: &FinishedPlan,
+    deferrals: &DeferralChanges,
+    cx: &Context<'_>,
+) -> CommitMark {
+    let resume = if stale::is_stale_after(task, counts) {
         ResumeState::Stale
     } else if cx.policy.order.holds() {
         ResumeState::Holding(task.order.held_after(all_taken(task, counts)))
@@ -417,13 +423,15 @@ fn mark_after(task: &Task, counts: &[usize], cx: &Context<'_>) -> CommitMark {
     CommitMark {
         sequence: task.commit.sequence(),
         writer: cx.writer,
-        founding: task.commit.initial_partitions(),
+        initial_partitions: task.commit.initial_partitions(),
         topic: task.commit.topic_id(Lane::Source),
         paused: pause::is_paused_after(task, counts),
-        withdraws: task.control.has_withdrawals(),
+        has_withdrawals: task.control.has_withdrawals(),
         lost: loss::lost_after(task, counts),
-        custody: recovery::info_after(task, counts, cx),
-        going,
+        recovery: recovery::info_after(task, counts, cx),
+        resume,
+        has_entries: finished.has_entries() || deferrals.has_entries(),
+        deferred: deferrals.summary(),
     }
 }
 

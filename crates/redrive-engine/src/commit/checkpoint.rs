@@ -120,10 +120,10 @@ pub(super) fn write(
             standing,
             at: cx.now.wall,
             founding: task.commit.initial_partitions(),
-            topic: cx.policy.topic(lane).clone(),
+            topic: cx.policy.topic_of(lane).clone(),
             id: task.commit.topic_id(lane),
         };
-        let (key, value) = (position_key(&cx.policy.word(lane)), position.to_bytes());
+        let (key, value) = (position_key(&cx.policy.name_of(lane)), position.to_bytes());
         writes.push(write::state_entry(
             task.partition,
             key,

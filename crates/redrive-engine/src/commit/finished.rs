@@ -25,8 +25,10 @@ pub(super) struct FinishedPlan {
     lanes: BTreeMap<Lane, FinishedOffsets>,
     /// The lanes whose entries are written, or deleted if they have none.
     entries: Vec<Lane>,
-    /// `None` if the commit mark can have format 1.
-    metadata: Option<TaskFinished>,
+    /// What the offset metadata lists.
+    fields: TaskFinished,
+    /// Whether an entry stays in the state topic.
+    keeps_entry: bool,
 }
 
 impl FinishedPlan {
@@ -38,7 +40,7 @@ impl FinishedPlan {
         cx: &Context<'_>,
     ) -> Self {
         let entries = &task.commit.finished_entries;
-        let (mut plan, mut fields) = (Self::default(), TaskFinished::new());
+        let mut plan = Self::default();
         for ((lane, state), count) in task.lanes().zip(counts.iter().copied()) {
             let (finished, stored) = (state.finished_after(count), entries.lanes.get(&lane));
             // Held records are finished by the tombstones of their own entries.
@@ -54,7 +56,7 @@ impl FinishedPlan {
                 }
                 if !finished.is_empty() {
                     let (count, listed) = (finished.count(), listed.unwrap_or_default());
-                    fields.insert(lane, FinishedField { count, listed });
+                    plan.fields.insert(lane, FinishedField { count, listed });
                 }
             }
             if !finished.is_empty() {
@@ -62,9 +64,8 @@ impl FinishedPlan {
             }
         }
         let mut stored = entries.lanes.keys();
-        let keeps_entry =
+        plan.keeps_entry =
             entries.has_unread_tier || stored.any(|lane| !plan.entries.contains(lane));
-        plan.metadata = (keeps_entry || !fields.is_empty()).then_some(fields);
         plan
     }
 
@@ -72,15 +73,20 @@ impl FinishedPlan {
         self.lanes.get(&lane)
     }
 
-    pub(super) const fn metadata(&self) -> Option<&TaskFinished> {
-        self.metadata.as_ref()
+    pub(super) const fn fields(&self) -> &TaskFinished {
+        &self.fields
+    }
+
+    /// Whether the commit mark needs format 2.
+    pub(super) fn has_entries(&self) -> bool {
+        self.keeps_entry || !self.fields.is_empty()
     }
 
     pub(super) fn write(&self, task: &Task, cx: &Context<'_>, writes: &mut Vec<Write>) {
         let none = FinishedOffsets::default();
         for lane in &self.entries {
             let offsets = self.of(*lane).unwrap_or(&none);
-            let (key, value) = finished_entry(&cx.policy.word(*lane), offsets);
+            let (key, value) = finished_entry(&cx.policy.name_of(*lane), offsets);
             writes.push(write::state_entry(task.partition, key, value, cx.now.wall));
         }
     }
@@ -117,7 +123,7 @@ pub(crate) fn restore(task: &mut Task, restored: RestoredFinished, cx: &Context<
     }
     let mut stored = BTreeMap::new();
     for (lane, state) in task.lanes().filter(|(lane, _)| *lane != Lane::Held) {
-        let Some(entry) = entries.remove(&cx.policy.word(lane)) else {
+        let Some(entry) = entries.remove(&cx.policy.name_of(lane)) else {
             continue;
         };
         // If an operator has reset the lane's offset, the entry lists records that are not finished.

@@ -128,7 +128,7 @@ fn describe(target: Target, policy: &Policy) -> String {
                 output.map_or("", |(name, _)| name.as_str())
             )
         }
-        Target::Tier(tier) => format!("`{}`", policy.word(Lane::Tier(tier))),
+        Target::Tier(tier) => format!("`{}`", policy.name_of(Lane::Tier(tier))),
         Target::StaleOutput => "the topic of stale records".to_owned(),
         Target::Replay => "the replay topic".to_owned(),
         Target::DeadLetter => "the dead letter topic".to_owned(),

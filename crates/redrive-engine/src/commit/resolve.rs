@@ -69,9 +69,9 @@ impl Committer {
                 if after < flow.transaction_timeout
                     && let Some(times) = self.duplicates.fenced(fence, flow.twins)
                 {
-                    cx.outbox.stop(StopReason::TwinProcess { times });
+                    cx.outbox.stop(StopReason::DuplicateInstance { times });
                 }
-                let cause = AbortCause::Passing {
+                let cause = AbortCause::Transient {
                     detail: "fenced".to_owned(),
                 };
                 self.on_aborted(&cause, tasks, dispatcher, cx);
@@ -175,7 +175,7 @@ impl Committer {
         }
 
         for breach in breaches {
-            cx.outbox.report(Report::Broken(breach));
+            cx.outbox.report(Report::InvariantViolated(breach));
         }
         // A target that one task could write to is worth trying for the others now.
         for task in tasks.iter_mut() {
@@ -200,7 +200,8 @@ impl Committer {
         cx: &mut Context<'_>,
     ) -> Vec<Breach> {
         let partition = task.partition;
-        task.dispatch.on_committed(plan.mark.custody, open.began_at);
+        task.dispatch
+            .on_committed(plan.mark.recovery, open.began_at);
         if plan.claims {
             task.dispatch.confirm_claim();
         }

@@ -46,7 +46,7 @@ impl Bisection {
         self.suspects
             .iter()
             .copied()
-            .find(|id| id.partition == partition && Part::of(id.lane) == part)
+            .find(|id| id.partition == partition && id.lane.part() == part)
     }
 
     /// Only the bisection takes the first suspect of a lane and the records behind it.
@@ -178,7 +178,7 @@ fn can_try(tasks: &Tasks, id: &DeliveryId) -> bool {
 }
 
 fn is_blocked(task: &Task, id: &DeliveryId) -> bool {
-    task.backoff(Part::of(id.lane)).is_some()
+    task.backoff(id.lane.part()).is_some()
 }
 
 #[cfg(test)]

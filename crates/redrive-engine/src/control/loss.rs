@@ -18,7 +18,7 @@ pub(crate) fn restore(task: &mut Task, found: &Restored, deferred: u64, cx: &mut
         .keys
         .as_ref()
         .zip(found.mark)
-        .map_or(0, |(keys, mark)| keys.lost(mark.going));
+        .map_or(0, |(keys, mark)| keys.lost(mark.resume));
     let mut lost = found.mark.and_then(|mark| mark.lost);
     for records in found
         .deleted

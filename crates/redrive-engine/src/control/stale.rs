@@ -40,13 +40,13 @@ pub(crate) fn restore(task: &mut Task, lanes: &[LaneStart], policy: &Policy) -> 
     let range = |(lane, start): (Lane, &LaneStart)| match *start {
         LaneStart::Committed(_) | LaneStart::Fresh(_) | LaneStart::Absent => None,
         LaneStart::Stale { from, to } => (from < to).then(|| OffsetRange {
-            topic: policy.topic(lane).clone(),
+            topic: policy.topic_of(lane).clone(),
             partition: task.partition,
             from,
             to,
         }),
     };
-    let ranges: Vec<OffsetRange> = policy.lanes().zip(lanes).filter_map(range).collect();
+    let ranges: Vec<OffsetRange> = policy.topic_lanes().zip(lanes).filter_map(range).collect();
     if !ranges.is_empty() {
         task.control.stale = Some(Staleness::Unaccepted(ranges.clone()));
     }

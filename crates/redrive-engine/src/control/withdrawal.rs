@@ -63,7 +63,7 @@ pub(crate) fn write_tombstones(
     for ((lane, state), count) in task.lanes().zip(counts) {
         let end = state.offset_after(*count);
         for offset in task.control.withdrawals.committed_before(lane, end) {
-            let key = withdrawn_key(&cx.policy.word(lane), offset);
+            let key = withdrawn_key(&cx.policy.name_of(lane), offset);
             writes.push(write::state_entry(task.partition, key, None, cx.now.wall));
         }
     }
@@ -142,7 +142,7 @@ pub(super) fn withdraw(
 
 fn tier_named(name: &str, cx: &Context<'_>) -> Option<Lane> {
     cx.policy
-        .lanes()
+        .topic_lanes()
         .find(|lane| matches!(lane, Lane::Tier(_)) && cx.lane_names.get(*lane) == name)
 }
 

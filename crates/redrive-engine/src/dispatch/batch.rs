@@ -15,7 +15,7 @@ use redrive_core::breaker::BreakerState;
 use redrive_core::class::{Class, Reason};
 use redrive_core::classify::classify;
 use redrive_core::envelope::{DeliveryId, Envelope};
-use redrive_core::event::Delivery;
+use redrive_core::event::HandlerCall;
 use redrive_core::limits::{Share, Shares};
 use redrive_core::outcome::{Cause, Failure, Outcome};
 use redrive_core::policy::{OrderKey, OrderPolicy, Policy};
@@ -209,7 +209,7 @@ impl Batches {
     /// records, including these.
     pub(super) fn send(
         &mut self,
-        deliveries: Vec<Delivery>,
+        deliveries: Vec<HandlerCall>,
         in_flight: usize,
         failing_keys: &FailingKeys,
         limiter: Option<&mut ConcurrencyLimiter>,

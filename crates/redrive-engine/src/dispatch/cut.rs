@@ -105,7 +105,7 @@ pub(super) fn delay(
     random: &mut Random,
     cx: &mut Context<'_>,
 ) -> Option<()> {
-    let wait = random.up_to(cx.policy.lane_delay(id.lane)?.min(SPREAD));
+    let wait = random.up_to(cx.policy.delay_of(id.lane)?.min(SPREAD));
     let stage = task.stage_mut(id)?;
     *stage = DeliveryStage::Backoff(Box::new(PendingDelivery {
         separation: Separation::Spread,

@@ -85,7 +85,8 @@ impl CrashIsolation {
         }
         let names_suspect = |task: &Task| {
             task.dispatch.recovery.committed.suspect.is_some()
-                || open_mark(task.partition).is_some_and(|(_, mark)| mark.custody.suspect.is_some())
+                || open_mark(task.partition)
+                    .is_some_and(|(_, mark)| mark.recovery.suspect.is_some())
         };
         self.partitions.retain(|partition| {
             tasks

@@ -530,7 +530,7 @@ fn check_outputs(outcome: Outcome, policy: &Policy) -> Outcome {
         return outcome;
     };
     let mut names = outputs.iter().map(|output| &output.to);
-    let detail = match names.find(|name| policy.outputs.target(name).is_none()) {
+    let detail = match names.find(|name| policy.outputs.target_of(name).is_none()) {
         None => return outcome,
         Some(OutputName::Main) => "the topology names no `output`".to_owned(),
         Some(OutputName::Named(name)) => format!("the topology names no `{name}` under `outputs`"),

@@ -91,14 +91,14 @@ pub(crate) fn info_after(task: &Task, counts: &[usize], cx: &Context<'_>) -> Rec
 
 pub(super) fn restore(task: &mut Task, found: &Restored, cx: &mut Context<'_>) {
     let state = &mut task.dispatch.recovery;
-    let previous = found.mark.map(|mark| mark.custody).unwrap_or_default();
+    let previous = found.mark.map(|mark| mark.recovery).unwrap_or_default();
     let mut inherited = RecoveryInfo::default();
     if let Some(most) = cx.policy.most_in_doubt() {
         let is_stale = found
             .lanes
             .iter()
             .any(|lane| matches!(lane, LaneStart::Stale { .. }));
-        inherited.doubt = match (is_stale, found.mark_is_gone) {
+        inherited.doubt = match (is_stale, found.is_mark_missing) {
             (true, _) => usize::MAX,
             // The last owner may have extended its range for hot keys.
             (false, true) => most + cx.policy.flow.window + cx.options.out_of_order.queued,
@@ -126,10 +126,10 @@ pub(super) fn restore(task: &mut Task, found: &Restored, cx: &mut Context<'_>) {
             inherited.charge = previous.evidence_after();
             state.standing = CrashSuspicion::OnTrial;
             state.asking_kills = previous.suspect.is_some() && previous.charge == inherited.charge;
-            cx.outbox.report(Report::Trial {
+            cx.outbox.report(Report::CrashIsolationStarted {
                 partition: task.partition,
                 starts: inherited.starts,
-                charge: inherited.charge,
+                evidence: inherited.charge,
             });
         }
     }
@@ -168,7 +168,7 @@ pub(super) fn update(task: &mut Task, cx: &mut Context<'_>) {
     };
     if is_cleared && std::mem::take(&mut task.dispatch.recovery.standing) == CrashSuspicion::OnTrial
     {
-        cx.outbox.report(Report::TrialOver { partition });
+        cx.outbox.report(Report::CrashIsolationEnded { partition });
         cx.outbox.mark_dirty(partition);
     }
     // A call that a revocation cuts off is no evidence of a crash.

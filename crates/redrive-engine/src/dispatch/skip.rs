@@ -89,7 +89,7 @@ pub(super) fn postpone(
     cause: Postponed,
     cx: &Context<'_>,
 ) -> Option<Completion> {
-    let (now, wait) = (cx.now.wall, cx.policy.lane_delay(Lane::Tier(tier))?);
+    let (now, wait) = (cx.now.wall, cx.policy.delay_of(Lane::Tier(tier))?);
     let mut pending = task.stage_mut(id)?.take_waiting()?;
     let life = &mut Arc::make_mut(&mut pending.envelope).life;
     // A first attempt that has failed and waits for an in-place retry counts, as a probe would.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use redrive_core::breaker::BreakerState;
 use redrive_core::envelope::DeliveryId;
-use redrive_core::event::Delivery;
+use redrive_core::event::HandlerCall;
 use redrive_core::time::Monotonic;
 
 use super::batch::{Contents, DESTINATION, Readiness, largest_batch};
@@ -171,7 +171,7 @@ impl Dispatcher {
         task: &mut Task,
         id: DeliveryId,
         cx: &mut Context<'_>,
-    ) -> Option<(CallKind, Delivery)> {
+    ) -> Option<(CallKind, HandlerCall)> {
         let (policy, now) = (cx.policy, cx.now);
         let stage = task.stage_mut(id)?;
         let mut pending = stage.take_waiting()?;
@@ -198,7 +198,7 @@ impl Dispatcher {
                 pending.ticket = limiter.start(attempt, destination.in_flight, now.mono);
             }
         }
-        let delivery = Delivery {
+        let delivery = HandlerCall {
             id,
             envelope: Arc::clone(&pending.envelope),
             attempt: pending.envelope.life.attempt.saturating_add(1),
@@ -295,7 +295,7 @@ impl Dispatcher {
         None
     }
 
-    fn send_batch(&mut self, deliveries: Vec<Delivery>, now: Monotonic) {
+    fn send_batch(&mut self, deliveries: Vec<HandlerCall>, now: Monotonic) {
         if let Some(batches) = &mut self.batches {
             let limiter = self.destinations.get_mut(DESTINATION).limiter.as_mut();
             batches.send(deliveries, self.in_flight, &self.failing_keys, limiter, now);

@@ -90,7 +90,7 @@ fn task_status(task: &Task, policy: &Policy, now: Now) -> TaskStatus {
     TaskStatus {
         restoring: matches!(task.phase, TaskPhase::Restoring | TaskPhase::Starting),
         pause: task.control.pause().cloned(),
-        on_trial: task.dispatch.is_isolated(),
+        is_isolated: task.dispatch.is_isolated(),
         source: task
             .lane(Lane::Source)
             .map(|source| (source.committed, source.committed_records)),
@@ -125,7 +125,7 @@ fn head(lane: Lane, state: &LaneState, policy: &Policy, now: Now) -> Option<Head
             )
         }
     };
-    let delay = policy.lane_delay(lane).unwrap_or_default();
+    let delay = policy.delay_of(lane).unwrap_or_default();
     let due = match delayed_until {
         Some(until) => now.wall.plus(until.since(now.mono)),
         None => stamp.plus(delay).min(now.wall),

@@ -23,7 +23,7 @@ use redrive_core::calls::CallCounts;
 use redrive_core::case::CaseIndex;
 use redrive_core::class::{Class, Reason};
 use redrive_core::event::{
-    AbortCause, Delivery, Generation, Part, RecordDefect, Slot, Suspects, Target, Transaction,
+    AbortCause, Generation, HandlerCall, Part, RecordDefect, Slot, Suspects, Target, Transaction,
     TransactionResult, Write,
 };
 use redrive_core::headers::Packed;
@@ -97,7 +97,7 @@ struct Worker {
     filtered: u64,
     millis: u64,
     skew: i64,
-    deliveries: Vec<Delivery>,
+    deliveries: Vec<HandlerCall>,
     transactions: Vec<Transaction>,
     /// The checkpoints that transactions have written. They are removed from `transactions`.
     checkpoints: Vec<(String, Offset, Standing)>,
@@ -144,7 +144,7 @@ impl Worker {
     /// Like [`Self::running`], with these cases.
     fn with_cases(policy: Policy, cases: Option<CaseIndex>) -> Self {
         let lanes = policy
-            .lanes()
+            .topic_lanes()
             .map(|_| LaneStart::Committed(Offset(0)))
             .collect();
         let mut worker = Self {
@@ -158,13 +158,12 @@ impl Worker {
             epoch,
             found: Box::new(Restored {
                 mark: None,
-                founding: InitialPartitionCount(1),
+                initial_partitions: InitialPartitionCount(1),
                 lanes,
                 topics: Vec::new(),
                 keys: None,
                 ..Restored::default()
             }),
-            finished: Default::default(),
         });
         worker
     }
@@ -191,7 +190,7 @@ impl Worker {
         while let Some(action) = self.engine.poll() {
             match action {
                 Output::Handle(delivery) => self.deliveries.push(delivery),
-                Output::Transact(mut transaction, _) => {
+                Output::Transact(mut transaction) => {
                     let checkpoints = transaction
                         .writes
                         .extract_if(.., |write| is_checkpoint(write));
@@ -259,7 +258,7 @@ impl Worker {
     }
 
     /// Completes the oldest delivery in flight.
-    fn answer(&mut self, outcome: Outcome) -> Delivery {
+    fn answer(&mut self, outcome: Outcome) -> HandlerCall {
         let delivery = self.deliveries.remove(0);
         self.handle(Input::Handled(vec![(delivery.id, outcome)]));
         delivery
@@ -277,7 +276,7 @@ impl Worker {
     fn breaches(&self) -> Vec<&Output> {
         self.others
             .iter()
-            .filter(|action| matches!(action, Output::Report(Report::Broken(_))))
+            .filter(|action| matches!(action, Output::Report(Report::InvariantViolated(_))))
             .collect()
     }
 }
@@ -350,7 +349,7 @@ fn fails(class: Class) -> Outcome {
 }
 
 fn passing() -> TransactionResult {
-    TransactionResult::Aborted(AbortCause::Passing {
+    TransactionResult::Aborted(AbortCause::Transient {
         detail: "coordinator".to_owned(),
     })
 }

@@ -101,7 +101,7 @@ pub(super) fn decode(
     let original = dispatcher.is_flooded().then(|| record.clone());
     let bad_names = record.unnamed_headers;
     let here = Origin {
-        topic: cx.policy.topic(id.lane).clone(),
+        topic: cx.policy.topic_of(id.lane).clone(),
         partition: id.partition,
         offset: id.offset,
     };
@@ -311,7 +311,7 @@ fn decode_retry(
         None => {}
     }
     let (policy, now) = (cx.policy, cx.now.wall);
-    let delay = policy.lane_delay(lane).unwrap_or_default();
+    let delay = policy.delay_of(lane).unwrap_or_default();
     // The deadline may have been shortened below a delay since the record was written.
     let longest = policy.deadline.max(delay);
     let Waiting { envelope, due } = match headers::read_waiting(&record, &policy.source, longest) {

@@ -121,7 +121,7 @@ pub(crate) fn on_transaction_end(task: &mut Task, ended: CommitOutcome, cx: &mut
         for name in &names {
             store.forget(name);
         }
-        cx.outbox.report(Report::Forgotten {
+        cx.outbox.report(Report::KeysExpired {
             partition: task.partition,
             keys: names.len(),
         });

@@ -65,7 +65,7 @@ pub(super) fn advance(task: &mut Task, cx: &mut Context<'_>) {
                 .ends
                 .get(&lane)
                 .is_some_and(|end| state.committed >= *end),
-            LaneTopicState::Absent => !cx.policy.needs(lane),
+            LaneTopicState::Absent => !cx.policy.requires(lane),
         })
     });
     let Some(store) = task.order.store.as_deref_mut() else {
@@ -77,7 +77,8 @@ pub(super) fn advance(task: &mut Task, cx: &mut Context<'_>) {
             .held
             .finish_orphan_check(window.filter_map(|entry| entry.stage.settled()));
         if !origins.is_empty() {
-            cx.outbox.report(Report::CopiesGone { partition, origins });
+            cx.outbox
+                .report(Report::RetriesMissing { partition, origins });
         }
     }
     if store.held.outdated().len() > 0 {

@@ -87,9 +87,9 @@ pub(crate) fn enforce_limits(tasks: &mut Tasks, cx: &mut Context<'_>) {
         let pauses = store.pauses_source();
         if std::mem::replace(&mut store.reported_full, pauses) != pauses {
             cx.outbox.report(if pauses {
-                Report::Full { partition }
+                Report::HeldLimitReached { partition }
             } else {
-                Report::Room { partition }
+                Report::HeldLimitCleared { partition }
             });
         }
     }

@@ -1,16 +1,19 @@
 //! The released forms of [`Input`](crate::Input) and [`Output`](crate::Output).
 
 use redrive_core::case::CaseIndex;
-use redrive_core::envelope::DeliveryId;
-use redrive_core::event::{
-    Delivery, Report, Restored, StopReason, Transaction, TransactionId, TransactionResult,
-};
-use redrive_core::expiry::{ExpiryScan, ExpiryScanResult};
+use redrive_core::event::TransactionId;
+use redrive_core::expiry::ExpiryScanResult;
 use redrive_core::isolation::IsolationGrant;
 use redrive_core::limits::{Limits, PartitionCounts};
 use redrive_core::outcome::{Outcome, VerifyResult};
-use redrive_core::position::{CommitMark, Epoch, Lane, Offset, Partition};
+use redrive_core::position::{Epoch, Offset, Partition};
 use redrive_core::record::Record;
+use redrive_core::released::envelope::DeliveryId;
+use redrive_core::released::event::{
+    Delivery, Report, Restored, StopReason, Transaction, TransactionResult,
+};
+use redrive_core::released::expiry::ExpiryScan;
+use redrive_core::released::position::{CommitMark, Lane};
 
 /// An input to the engine. A worker's events are handled one at a time.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -49,7 +49,7 @@ impl KeyOrder {
 
     pub(crate) fn restore(&mut self, keys: Keys, found: &Restored, policy: &Policy) {
         let offsets = keys.offsets.as_ref().map(|state| {
-            let base = state.resume(found, &policy.source);
+            let base = found.offset_base(state, &policy.source);
             OffsetVersions {
                 base,
                 is_saved: state.stored == Some(base),

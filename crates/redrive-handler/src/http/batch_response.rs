@@ -13,13 +13,13 @@ use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+use crate::Delivery;
 use crate::http::outcome::{REDRIVE_REASON, ResponseReader};
 use crate::http::outputs::{self, Members};
 use crate::http::response_body::{FullResponse, ResponseBody};
 use crate::passthrough::OutputMode;
 use redrive_core::class::Class;
 use redrive_core::envelope::Envelope;
-use redrive_core::event::Delivery;
 use redrive_core::invisible::without_bom;
 use redrive_core::outcome::{ENCODE_FAILED, Failure, NO_RESULT, Outcome};
 use redrive_topology::model::{HandlerSpec, OutputHeaders, Pipeline};

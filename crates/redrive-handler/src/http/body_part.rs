@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use crate::Delivery;
 use redrive_core::decoded::AsJson;
-use redrive_core::event::Delivery;
 use redrive_core::filter::json_at;
 use redrive_core::outcome::{Failure, Outcome, UNROUTABLE};
 use redrive_core::pointer::Pointer;

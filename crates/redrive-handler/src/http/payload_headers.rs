@@ -8,8 +8,8 @@ use percent_encoding::percent_decode;
 use serde::de::IgnoredAny;
 use url::Url;
 
+use crate::Delivery;
 use crate::http::value;
-use redrive_core::event::Delivery;
 use redrive_core::invisible::without_bom;
 use redrive_core::record::{self, Header};
 use redrive_core::time::Timestamp;

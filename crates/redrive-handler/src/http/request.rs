@@ -13,10 +13,9 @@ use hyper::header::{
 use hyper::{Method, Uri};
 use url::Url;
 
-use crate::BuildHandlerError;
 use crate::http::client::HttpRequest;
 use crate::http::{payload_headers, value};
-use redrive_core::event::Delivery;
+use crate::{BuildHandlerError, Delivery};
 use redrive_core::record::Header;
 use redrive_core::trace::{self, TraceContext};
 use redrive_topology::model::{

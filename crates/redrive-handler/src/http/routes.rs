@@ -6,10 +6,9 @@ use std::sync::Arc;
 use hyper::{Method, StatusCode, Uri};
 use url::{Origin, Url};
 
-use crate::BuildHandlerError;
 use crate::http::client::EndpointClient;
 use crate::http::url_template::UrlTemplate;
-use redrive_core::event::Delivery;
+use crate::{BuildHandlerError, Delivery};
 use redrive_core::filter::{DECODED_KEY, RecordView, ValueView};
 use redrive_core::outcome::{Failure, Outcome, UNROUTABLE};
 use redrive_topology::model::{Placeholder, Route};

@@ -5,13 +5,12 @@
 
 use hyper::Uri;
 
-use crate::BuildHandlerError;
 use crate::http::client::EndpointClient;
 use crate::http::signature::Nonce;
 use crate::http::url_template::UrlTemplate;
 use crate::http::{EndpointHandler, client};
+use crate::{BuildHandlerError, Delivery};
 use redrive_core::class::{Class, ReasonName};
-use redrive_core::event::Delivery;
 use redrive_core::outcome::{Cause, Failure, VerifyResult};
 use redrive_topology::model::{HttpHandler, HttpOptions, Verify, VerifyStatus};
 

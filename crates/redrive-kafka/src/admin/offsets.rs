@@ -21,7 +21,7 @@ use crate::client::session::SessionClient;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::reader::LaneId;
 use redrive_core::deferred::DeferredSummary;
-use redrive_core::finished::{FinishedField, has_finished_entries};
+use redrive_core::finished::FinishedField;
 use redrive_core::position::{CommitMark, Lane, Offset, Partition};
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Kafka, Pipeline, Topology};
@@ -287,7 +287,7 @@ impl OffsetFetcher {
     fn by_due(&self, ids: &[LaneId], time: Timestamp) -> KafkaResult<BTreeMap<LaneId, Offset>> {
         let written = |id: &LaneId| {
             Some(
-                time.minus(self.pipeline.policy.lane_delay(id.lane)?)
+                time.minus(self.pipeline.policy.delay_of(id.lane)?)
                     .as_millis()
                     .max(0),
             )
@@ -301,8 +301,8 @@ impl OffsetFetcher {
 
     /// Uses both clients, so that both learn of new leaders and partitions.
     fn leaders(&self) -> KafkaResult<BTreeMap<Lane, raw::Leaders>> {
-        let lanes = || self.pipeline.policy.lanes();
-        let names: Vec<_> = lanes().map(|lane| self.pipeline.lane_topic(lane)).collect();
+        let lanes = || self.pipeline.policy.topic_lanes();
+        let names: Vec<_> = lanes().map(|lane| self.pipeline.topic_of(lane)).collect();
         let found = raw::leaders(&self.logs.uncommitted, &names, WITHIN)?;
         raw::topics(&self.logs.stable, &names, WITHIN)?;
         Ok(lanes()
@@ -326,16 +326,16 @@ impl OffsetFetcher {
                 continue;
             };
             let (partition, metadata) = (Partition(found.partition()), found.metadata());
-            if lane == Lane::Source {
-                if let Ok(mark) = metadata.parse() {
-                    reading.marks.insert(partition, mark);
-                }
-                if has_finished_entries(metadata) {
-                    reading.format_2.insert(partition);
-                    reading
-                        .deferred
-                        .extend(DeferredSummary::read(metadata).map(|it| (partition, it)));
-                }
+            if lane == Lane::Source
+                && let Ok(mark) = metadata.parse::<CommitMark>()
+            {
+                reading.marks.insert(partition, mark);
+                reading
+                    .format_2
+                    .extend(mark.has_entries.then_some(partition));
+                reading
+                    .deferred
+                    .extend(mark.deferred.map(|it| (partition, it)));
             }
             // The task's owner reports an unreadable list. Its records count as lag.
             if let Ok(finished) = FinishedField::read(metadata)
@@ -387,16 +387,16 @@ impl OffsetFetcher {
         let mut list = TopicPartitionList::new();
         for (id, offset) in at {
             // `add_partition_offset` would search the list each time.
-            list.add_partition(self.pipeline.lane_topic(id.lane).as_str(), id.partition.0)
+            list.add_partition(self.pipeline.topic_of(id.lane).as_str(), id.partition.0)
                 .set_offset(offset)?;
         }
         Ok(list)
     }
 
     fn lanes_by_topic(&self) -> BTreeMap<&str, Lane> {
-        let lanes = self.pipeline.policy.lanes();
+        let lanes = self.pipeline.policy.topic_lanes();
         lanes
-            .map(|lane| (self.pipeline.lane_topic(lane).as_str(), lane))
+            .map(|lane| (self.pipeline.topic_of(lane).as_str(), lane))
             .collect()
     }
 

@@ -168,7 +168,7 @@ impl CaseLoaderLoop {
         while let Some(lane) = self.records.last().map(|at| at.lane) {
             let of_lane = self.records.iter().filter(|at| at.lane == lane);
             let lookups: BTreeMap<_, _> = of_lane.map(|at| (at.partition, *at)).collect();
-            let topic = self.pipeline.lane_topic(lane);
+            let topic = self.pipeline.topic_of(lane);
             let mut found = BTreeMap::new();
             if logs.partitions(topic)?.is_some() {
                 let range = |at: &DeliveryId| {

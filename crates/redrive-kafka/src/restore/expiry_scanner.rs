@@ -1,7 +1,7 @@
 //! Scans the state topic for expired keys.
 //!
 //! A dedicated thread does this, so that it delays neither restores nor releases. Its consumers
-//! exist for one pass. [`ExpiryFilter`] decides which keys have expired.
+//! exist for one pass. [`ExpiryScan::filter`] decides which keys have expired.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::client::round_trip::is_unanswered;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
 use crate::restore::restorer::{BackgroundResult, LONG, RestoreConsumer, TRY, ends_reading};
-use redrive_core::expiry::{ExpiryFilter, ExpiryScan, ExpiryScanResult};
+use redrive_core::expiry::{ExpiryScan, ExpiryScanResult};
 use redrive_core::position::{Offset, TopicName};
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Kafka, Pipeline};
@@ -105,17 +105,15 @@ impl<'a> Pass<'a> {
             |topic: &TopicName, error| format!("`{topic}/{partition}` cannot be read: {error}");
         let mut backlog = Vec::new();
         for (lane, from) in &sweep.lanes {
-            let topic = pipeline.policy.topic(*lane);
+            let topic = pipeline.policy.topic_of(*lane);
             let read = pass.read(topic, *from, |first| {
                 backlog.extend(first.timestamp().to_millis().map(Timestamp::from_millis));
                 ControlFlow::Break(())
             });
             read.map_err(|error| failed(topic, error))?;
         }
-        let (mut expiry_filter, topic) = (
-            ExpiryFilter::new(sweep, &backlog, MAX_KEY_BYTES),
-            &pipeline.state.name,
-        );
+        let (mut expiry_filter, topic) =
+            (sweep.filter(&backlog, MAX_KEY_BYTES), &pipeline.state.name);
         let read = pass.read(topic, sweep.from, |entry| {
             expiry_filter.take(Offset(entry.offset()), entry.key(), entry.payload());
             ControlFlow::Continue(())

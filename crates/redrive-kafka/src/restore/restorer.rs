@@ -136,7 +136,7 @@ impl Restorer {
             topology,
             source_check: RefCell::new(source_check),
             hasher,
-            founding: Cell::new(None),
+            initial_partitions: Cell::new(None),
             timeout: Cell::new(TRY),
             stable: LazyConsumer::default(),
             uncommitted: LazyConsumer::default(),
@@ -212,7 +212,7 @@ struct RestoreLoop {
     source_check: RefCell<SourceCheck>,
     /// Hashes the keys whose versions are restored.
     hasher: KeyHasher,
-    founding: Cell<Option<InitialPartitionCount>>,
+    initial_partitions: Cell<Option<InitialPartitionCount>>,
     /// The timeout of one broker request. It follows the round trip.
     timeout: Cell<Duration>,
     /// A `read_committed` client for the offsets at which lanes resume.
@@ -436,7 +436,7 @@ impl RestoreLoop {
                 Err(error) => not_yet(&error),
             }),
             RestoreRequest::End { id, epoch } => self.with_uncommitted(|client| {
-                let topic = self.pipeline.lane_topic(id.lane).as_str();
+                let topic = self.pipeline.topic_of(id.lane).as_str();
                 let end = client.end(topic, id.partition, timeout)?;
                 Ok(AttemptOutcome::Answered(BackgroundResult::End {
                     id: *id,
@@ -486,31 +486,31 @@ impl RestoreLoop {
 
     /// Cached, since the value never changes while the group has offsets. Partitions that appear
     /// later are new.
-    fn founding(&self) -> Result<InitialPartitionCount, ClientError> {
-        if let Some(founding) = self.founding.get() {
-            return Ok(founding);
+    fn initial_partitions(&self) -> Result<InitialPartitionCount, ClientError> {
+        if let Some(initial_partitions) = self.initial_partitions.get() {
+            return Ok(initial_partitions);
         }
-        let founding = start::founding(
+        let initial_partitions = start::initial_partitions(
             &self.own_group,
             &self.kafka,
             &self.pipeline,
             self.timeout.get(),
         )?;
-        self.founding.set(Some(founding));
-        Ok(founding)
+        self.initial_partitions.set(Some(initial_partitions));
+        Ok(initial_partitions)
     }
 
     fn resolver<'a>(
         &'a self,
         RestoreConsumer(consumer): &'a RestoreConsumer,
-        founding: InitialPartitionCount,
+        initial_partitions: InitialPartitionCount,
     ) -> StartResolver<'a> {
         StartResolver {
             consumer,
             other_group: &self.other_group,
             kafka: &self.kafka,
             pipeline: &self.pipeline,
-            founding,
+            initial_partitions,
             timeout: self.timeout.get(),
         }
     }

@@ -31,7 +31,7 @@ pub(crate) struct StartResolver<'a> {
     pub(crate) other_group: &'a LazyConsumer,
     pub(crate) kafka: &'a Kafka,
     pub(crate) pipeline: &'a Pipeline,
-    pub(crate) founding: InitialPartitionCount,
+    pub(crate) initial_partitions: InitialPartitionCount,
     pub(crate) timeout: Duration,
 }
 
@@ -43,12 +43,14 @@ impl StartResolver<'_> {
         log: LogRange,
     ) -> Result<Offset, ClientError> {
         // The partition was added after the pipeline first started, so all its records are new.
-        if self.founding != InitialPartitionCount::default() && !self.founding.includes(partition) {
+        if self.initial_partitions != InitialPartitionCount::default()
+            && !self.initial_partitions.includes(partition)
+        {
             return Ok(log.start);
         }
         match &self.pipeline.start {
             Start::Earliest => Ok(log.start),
-            Start::Latest if self.founding.includes(partition) => Ok(log.end),
+            Start::Latest if self.initial_partitions.includes(partition) => Ok(log.end),
             // A tool set the group's offsets, but none for this partition.
             Start::Latest => Ok(log.start),
             Start::At(time) => self.at(partition, *time, log),
@@ -112,7 +114,7 @@ impl StartResolver<'_> {
 /// Returns the source's partition count at the group's first start. It comes from the commit marks,
 /// or is the current count if nothing is committed. Offsets without a mark, as tools write them,
 /// give the default: every partition without an offset is new.
-pub(crate) fn founding(
+pub(crate) fn initial_partitions(
     consumer: &LazyConsumer,
     kafka: &Kafka,
     pipeline: &Pipeline,
@@ -120,7 +122,7 @@ pub(crate) fn founding(
 ) -> Result<InitialPartitionCount, ClientError> {
     let config = || config::uncommitted_consumer(kafka, pipeline);
     group_offsets(&consumer.get(kafka, config)?.0, pipeline, timeout)
-        .map(|found| found.founding)
+        .map(|found| found.initial_partitions)
         .map_err(|source| refused("fetch the group's offsets", source))
 }
 
@@ -132,14 +134,17 @@ pub(crate) fn is_committed(
     pipeline: &Pipeline,
     timeout: Duration,
 ) -> KafkaResult<bool> {
-    let GroupOffsets { founding, missing } = group_offsets(consumer, pipeline, timeout)?;
+    let GroupOffsets {
+        initial_partitions,
+        missing,
+    } = group_offsets(consumer, pipeline, timeout)?;
     Ok(!missing
         .into_iter()
-        .any(|partition| founding.includes(partition)))
+        .any(|partition| initial_partitions.includes(partition)))
 }
 
 struct GroupOffsets {
-    founding: InitialPartitionCount,
+    initial_partitions: InitialPartitionCount,
     /// The source partitions without a committed offset.
     missing: Vec<Partition>,
 }
@@ -168,18 +173,21 @@ fn group_offsets(
             let mark = element.metadata().parse::<CommitMark>().ok();
             founded = founded
                 .into_iter()
-                .chain(mark.map(|mark| mark.founding))
+                .chain(mark.map(|mark| mark.initial_partitions))
                 .min();
         } else {
             missing.push(Partition(element.partition()));
         }
     }
-    let founding = if missing.len() == partitions {
+    let initial_partitions = if missing.len() == partitions {
         InitialPartitionCount(u32::try_from(partitions).unwrap_or(u32::MAX))
     } else {
         founded.unwrap_or_default()
     };
-    Ok(GroupOffsets { founding, missing })
+    Ok(GroupOffsets {
+        initial_partitions,
+        missing,
+    })
 }
 
 /// Returns the first offset with a timestamp of `time` or later, if any.

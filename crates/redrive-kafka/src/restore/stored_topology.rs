@@ -60,7 +60,10 @@ impl StoredTopology {
         let location = |source| location(source, unwrap);
         let (policy, order) = (&pipeline.policy, &pipeline.policy.order);
         let stores = [&pipeline.state, &pipeline.cases, &pipeline.dead_letter];
-        let lanes: BTreeSet<_> = policy.lanes().map(|it| policy.topic(it).as_str()).collect();
+        let lanes: BTreeSet<_> = policy
+            .topic_lanes()
+            .map(|it| policy.topic_of(it).as_str())
+            .collect();
         let event_id = policy.identity.event_id.as_ref().map(location);
         let ids = match (&policy.identity.operation_id, &options.default_id) {
             (Some(id), _) => location(id),

@@ -23,7 +23,6 @@ use redrive_core::event::{
     AbortCause, Generation, RecordDefect, Slot, Suspects, Target, Transaction, TransactionResult,
     Write,
 };
-use redrive_core::finished::OffsetMetadata;
 use redrive_core::position::{Partition, TopicName};
 use redrive_telemetry::event::RecreateCause;
 
@@ -39,7 +38,6 @@ impl TransactorLoop {
     pub(super) fn execute(
         &mut self,
         transaction: &Transaction,
-        metadata: &OffsetMetadata,
         group: &GroupMetadata,
         answer: &dyn Fn(TransactorEvent),
     ) -> Result<TransactionResult, Fatal> {
@@ -62,7 +60,7 @@ impl TransactorLoop {
         }
         self.slots.coordinator().on_request();
         fail_point!(BeforeBegin);
-        match self.prepare(producer, transaction, metadata, group, clock) {
+        match self.prepare(producer, transaction, group, clock) {
             Ok(()) => {
                 let offsets = producer.take_stored();
                 if !offsets.is_empty() {
@@ -96,7 +94,7 @@ impl TransactorLoop {
             .collect();
         if let AbortCause::Refused {
             target,
-            flaw: RecordDefect::TooLarge,
+            defect: RecordDefect::TooLarge,
             ..
         } = cause
         {
@@ -107,7 +105,7 @@ impl TransactorLoop {
                 && self.slots.require_compression(topic)
             {
                 let detail = format!("a large record for `{topic}` needs compression");
-                return Fault::Abort(AbortCause::Passing { detail }, ProducerHealth::Worn);
+                return Fault::Abort(AbortCause::Transient { detail }, ProducerHealth::Worn);
             }
         }
         fault
@@ -118,7 +116,6 @@ impl TransactorLoop {
         &self,
         producer: &Producer,
         transaction: &Transaction,
-        metadata: &OffsetMetadata,
         group: &GroupMetadata,
         clock: MonotonicTimer,
     ) -> Result<(), Fault> {
@@ -128,7 +125,7 @@ impl TransactorLoop {
         fail_point!(BeforeDeliveries);
         if !self.overlap.is_enabled() {
             self.flush(producer, transaction)?;
-            return self.send_offsets(producer, transaction, metadata, group, clock);
+            return self.send_offsets(producer, transaction, group, clock);
         }
         // The offsets may now be pending for as long as the records take. That is safe:
         //
@@ -136,7 +133,7 @@ impl TransactorLoop {
         // 2. The partition is lost and assigned to another worker.
         // 3. That worker's fetch of committed offsets waits until this transaction ends (KIP-447).
         // 4. It starts after this transaction if it committed, and before it otherwise.
-        let sent = self.send_offsets(producer, transaction, metadata, group, clock);
+        let sent = self.send_offsets(producer, transaction, group, clock);
         match (self.flush(producer, transaction), sent) {
             // A task that was lost meanwhile aborts the transaction, as it does in sequence.
             (Ok(()), Ok(())) => self.check_epochs(transaction),
@@ -161,7 +158,7 @@ impl TransactorLoop {
                     task.partition
                 );
                 return Err(Fault::Abort(
-                    AbortCause::Passing { detail },
+                    AbortCause::Transient { detail },
                     ProducerHealth::Sound,
                 ));
             }
@@ -174,12 +171,11 @@ impl TransactorLoop {
         &self,
         producer: &Producer,
         transaction: &Transaction,
-        metadata: &OffsetMetadata,
         group: &GroupMetadata,
         clock: MonotonicTimer,
     ) -> Result<(), Fault> {
         self.check_epochs(transaction)?;
-        let offsets = self.offsets(transaction, metadata)?;
+        let offsets = self.offsets(transaction)?;
         fail_point!(BeforeOffsets);
         let bound = self.settings.pipeline.policy.flow.transaction_timeout;
         loop {
@@ -283,7 +279,7 @@ impl TransactorLoop {
             (Some(write), Some(_) | None) => {
                 self.cause(producer, transaction, (failure.index, write), failure.code)
             }
-            (None, Some(_) | None) => AbortCause::Passing {
+            (None, Some(_) | None) => AbortCause::Transient {
                 detail: failure.code.to_string(),
             },
         };
@@ -300,7 +296,7 @@ impl TransactorLoop {
     ) -> AbortCause {
         let (target, detail) = (write.target, code.to_string());
         match fault::classify_delivery_error(code) {
-            ErrorScope::Record(flaw) => {
+            ErrorScope::Record(defect) => {
                 let mut places = producer.refused(code);
                 // Handle one topic at a time. Other topics will reject their records again.
                 places.retain(|place| {
@@ -313,11 +309,11 @@ impl TransactorLoop {
                     // librdkafka rejected the record locally, so it has no delivery report.
                     places = vec![place];
                 }
-                let suspects = suspects(places, flaw, transaction, self.settings.batch_bytes);
+                let suspects = suspects(places, defect, transaction, self.settings.batch_bytes);
                 AbortCause::Refused {
                     target,
                     partition: write.partition,
-                    flaw,
+                    defect,
                     suspects,
                     detail,
                 }
@@ -338,10 +334,10 @@ impl TransactorLoop {
                         target,
                         detail: format!("{detail}: {obstacle}"),
                     },
-                    None => AbortCause::Passing { detail },
+                    None => AbortCause::Transient { detail },
                 }
             }
-            ErrorScope::Nobody => AbortCause::Passing { detail },
+            ErrorScope::Nobody => AbortCause::Transient { detail },
         }
     }
 
@@ -393,22 +389,18 @@ impl TransactorLoop {
             .map(|detail| AbortCause::Unwritable { target, detail })
     }
 
-    fn offsets(
-        &self,
-        transaction: &Transaction,
-        metadata: &OffsetMetadata,
-    ) -> Result<TopicPartitionList, Fault> {
+    fn offsets(&self, transaction: &Transaction) -> Result<TopicPartitionList, Fault> {
         let mut list = TopicPartitionList::with_capacity(transaction.tasks.len());
         for task in &transaction.tasks {
             for (lane, offset) in &task.offsets {
-                let topic = self.settings.pipeline.lane_topic(*lane);
+                let topic = self.settings.pipeline.topic_of(*lane);
                 let mut element = list.add_partition(topic.as_str(), task.partition.0);
                 element
                     .set_offset(ClientOffset::Offset(offset.0))
                     .map_err(|error| {
                         Fault::Broken(format!("offset `{offset}` of `{topic}`: {error}"))
                     })?;
-                element.set_metadata(self.settings.topology.add_hashes(&metadata.of(task, *lane)));
+                element.set_metadata(self.settings.topology.add_hashes(&task.metadata(*lane)));
             }
         }
         Ok(list)
@@ -563,7 +555,7 @@ fn explicit_partition(write: &Write) -> Option<Partition> {
 /// Narrows the failed records down to those that may have caused the error.
 fn suspects(
     places: Vec<usize>,
-    flaw: RecordDefect,
+    defect: RecordDefect,
     transaction: &Transaction,
     batch_bytes: usize,
 ) -> Suspects {
@@ -575,7 +567,7 @@ fn suspects(
             .get(*place)
             .is_some_and(|write| bytes_of(write) > batch_bytes)
     };
-    let alone: Vec<usize> = match flaw {
+    let alone: Vec<usize> = match defect {
         RecordDefect::TooLarge => places.iter().copied().filter(is_alone).collect(),
         RecordDefect::Invalid => Vec::new(),
     };
@@ -605,5 +597,5 @@ fn ran_out_of_time(code: RDKafkaErrorCode) -> bool {
 }
 
 fn passing(detail: String) -> TransactionResult {
-    TransactionResult::Aborted(AbortCause::Passing { detail })
+    TransactionResult::Aborted(AbortCause::Transient { detail })
 }

@@ -40,10 +40,10 @@ impl From<TransactionCallError> for Fault {
     fn from(trouble: TransactionCallError) -> Self {
         match trouble {
             TransactionCallError::Again(detail) => {
-                Self::Abort(AbortCause::Passing { detail }, ProducerHealth::Worn)
+                Self::Abort(AbortCause::Transient { detail }, ProducerHealth::Worn)
             }
             TransactionCallError::Abort { detail, .. } => {
-                Self::Abort(AbortCause::Passing { detail }, ProducerHealth::Sound)
+                Self::Abort(AbortCause::Transient { detail }, ProducerHealth::Sound)
             }
             TransactionCallError::Fenced(detail) => Self::Fenced(detail),
             TransactionCallError::Broken(detail) => Self::Broken(detail),
@@ -53,8 +53,8 @@ impl From<TransactionCallError> for Fault {
 
 /// Classifies a delivery error.
 pub(super) fn classify_delivery_error(code: RDKafkaErrorCode) -> ErrorScope {
-    if let Some(flaw) = record_defect(code) {
-        return ErrorScope::Record(flaw);
+    if let Some(defect) = record_defect(code) {
+        return ErrorScope::Record(defect);
     }
     #[expect(
         clippy::wildcard_enum_match_arm,

@@ -206,11 +206,9 @@ impl Rig {
         values: &[&[u8]],
     ) -> TransactorEvent {
         let group = GroupMetadata::unchecked(self.outsider.group_metadata().unwrap());
-        running.transactor.transact(
-            Box::new(transaction(number, values)),
-            Default::default(),
-            group,
-        );
+        running
+            .transactor
+            .transact(Box::new(transaction(number, values)), group);
         running.answers.recv_timeout(PATIENCE).unwrap()
     }
 
@@ -229,15 +227,17 @@ impl Rig {
 fn transaction(number: u64, values: &[&[u8]]) -> Transaction {
     let offset = Offset(i64::try_from(number).unwrap());
     let mark = CommitMark {
-        withdraws: false,
+        has_withdrawals: false,
         sequence: Sequence(number),
         writer: WriterId(0xab),
-        founding: InitialPartitionCount::default(),
+        initial_partitions: InitialPartitionCount::default(),
         topic: None,
-        going: ResumeState::On,
+        resume: ResumeState::On,
         paused: false,
         lost: None,
-        custody: Default::default(),
+        recovery: Default::default(),
+        has_entries: false,
+        deferred: None,
     };
     let offsets = vec![(Lane::Source, offset), (Lane::Tier(TierIndex(0)), offset)];
     let tasks = vec![TaskCommit {
@@ -246,6 +246,7 @@ fn transaction(number: u64, values: &[&[u8]]) -> Transaction {
         offsets,
         mark,
         topics: Vec::new(),
+        finished: Default::default(),
     }];
     let write = |value: &&[u8]| Write {
         target: TIER,
@@ -356,8 +357,8 @@ fn ends(
 ) -> Ends {
     match (result, rig.remade()) {
         (TransactionResult::Committed, 0) => Ends::Committed,
-        (TransactionResult::Aborted(AbortCause::Passing { .. }), 0) => Ends::Passing,
-        (TransactionResult::Aborted(AbortCause::Passing { .. }), 1) => {
+        (TransactionResult::Aborted(AbortCause::Transient { .. }), 0) => Ends::Transient,
+        (TransactionResult::Aborted(AbortCause::Transient { .. }), 1) => {
             Ends::TransientWithNewProducer
         }
         (TransactionResult::Aborted(AbortCause::Unwritable { target, .. }), made) => {

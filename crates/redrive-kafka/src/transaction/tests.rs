@@ -108,7 +108,7 @@ impl Rig {
 
     fn transact(&self, transaction: Transaction) -> TransactionResult {
         self.transactor
-            .transact(Box::new(transaction), Default::default(), self.group());
+            .transact(Box::new(transaction), self.group());
         result(&self.answers)
     }
 
@@ -221,6 +221,7 @@ fn transaction(number: u64, writes: Vec<Write>) -> Transaction {
         ],
         mark: mark(number),
         topics: Vec::new(),
+        finished: Default::default(),
     }];
     Transaction {
         id: TransactionId(number),
@@ -233,15 +234,17 @@ fn transaction(number: u64, writes: Vec<Write>) -> Transaction {
 
 fn mark(number: u64) -> CommitMark {
     CommitMark {
-        withdraws: false,
+        has_withdrawals: false,
         sequence: Sequence(number),
         writer: WriterId(0xab),
-        founding: InitialPartitionCount(1),
+        initial_partitions: InitialPartitionCount(1),
         topic: None,
-        going: ResumeState::On,
+        resume: ResumeState::On,
         paused: false,
         lost: None,
-        custody: Default::default(),
+        recovery: Default::default(),
+        has_entries: false,
+        deferred: None,
     }
 }
 

@@ -115,7 +115,7 @@ impl Versions<'_> {
             return Some(false);
         }
         let mut records = [letter.record.clone()];
-        let decoded = (self.codec).decode(Lane::Source, &mut records, &mut Awaited::one_try());
+        let decoded = (self.codec).decode_lane(Lane::Source, &mut records, &mut Awaited::one_try());
         (decoded > 0).then(|| !self.codec.take_filtered().is_empty())
     }
 
@@ -125,7 +125,7 @@ impl Versions<'_> {
         let (policy, mut records) = (&self.pipeline.policy, [letter.record.clone()]);
         let mut awaited = Awaited::one_try();
         if let Some(lane) = read_as.filter(|_| self.registry_error.is_none())
-            && self.codec.decode(lane, &mut records, &mut awaited) == 0
+            && self.codec.decode_lane(lane, &mut records, &mut awaited) == 0
         {
             self.registry_error = Some(
                 awaited

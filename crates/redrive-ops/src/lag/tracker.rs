@@ -135,7 +135,7 @@ impl Tracker {
                 (
                     *lane == Lane::Control,
                     *lane == Lane::Replay,
-                    pipeline.policy.lane_delay(*lane),
+                    pipeline.policy.delay_of(*lane),
                 )
             });
             for lane in lanes {
@@ -319,7 +319,7 @@ impl Tracker {
         lane: Lane,
         backlogs: &mut BTreeMap<Partition, TaskBacklog>,
     ) -> LaneLag {
-        let label = sample.pipeline.lane_label(lane);
+        let label = sample.pipeline.label_of(lane);
         let mut partitions = Vec::with_capacity(sample.reading.tasks().count());
         for (id, followed) in self.lanes.iter_mut().filter(|(id, _)| id.lane == lane) {
             let (mut numbers, spans) = (followed.numbers(sample, *id), followed.spans);
@@ -360,11 +360,11 @@ impl Tracker {
         }
         LaneLag {
             lane: label.to_owned(),
-            topic: sample.pipeline.lane_topic(lane).to_string(),
+            topic: sample.pipeline.topic_of(lane).to_string(),
             delay_seconds: sample
                 .pipeline
                 .policy
-                .lane_delay(lane)
+                .delay_of(lane)
                 .map(|delay| delay.as_secs_f64()),
             retention_seconds: sample.retention_seconds(lane),
             waiting_records: None,
@@ -536,13 +536,7 @@ impl TrackedPartition {
                 let (_, stamp) = self.first??;
                 FirstRecord {
                     stamp,
-                    due: stamp.plus(
-                        sample
-                            .pipeline
-                            .policy
-                            .lane_delay(id.lane)
-                            .unwrap_or_default(),
-                    ),
+                    due: stamp.plus(sample.pipeline.policy.delay_of(id.lane).unwrap_or_default()),
                     as_of: now,
                 }
             }
@@ -557,7 +551,7 @@ impl PipelineSample<'_> {
         let (worker, task) = self.live_workers.owner(id.partition)?;
         Some((
             Timestamp::from_millis(worker.at),
-            *task.heads.get(self.pipeline.lane_label(id.lane))?,
+            *task.heads.get(self.pipeline.label_of(id.lane))?,
         ))
     }
 

@@ -51,14 +51,14 @@ impl WaitingCounter {
         }
         let mut due_times = Vec::new();
         let mut counts = BTreeMap::new();
-        for lane in pipeline.policy.lanes() {
-            let Some(delay) = pipeline.policy.lane_delay(lane) else {
+        for lane in pipeline.policy.topic_lanes() {
+            let Some(delay) = pipeline.policy.delay_of(lane) else {
                 continue;
             };
             let Some(stamps) = self.read((kafka, pipeline), lane, waiting, scan) else {
                 return;
             };
-            counts.insert(pipeline.lane_label(lane), stamps.len());
+            counts.insert(pipeline.label_of(lane), stamps.len());
             due_times.extend(stamps.into_iter().map(|stamp| stamp.plus(delay)));
         }
         for lane in &mut lag.lanes {
@@ -82,7 +82,7 @@ impl WaitingCounter {
         waiting: &BTreeMap<LaneId, Range<Offset>>,
         scan: &Scan,
     ) -> Option<Vec<Timestamp>> {
-        let topic = pipeline.lane_topic(lane);
+        let topic = pipeline.topic_of(lane);
         let (mut own, mut unread) = (BTreeMap::new(), Vec::new());
         for (LaneId { partition, .. }, range) in waiting.iter().filter(|(id, _)| id.lane == lane) {
             let known = self.partitions.remove(&(topic.clone(), *partition));

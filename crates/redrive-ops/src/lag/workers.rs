@@ -62,8 +62,8 @@ impl<'a> LiveWorkers<'a> {
         read.any(|word| {
             pipeline
                 .policy
-                .lanes()
-                .all(|lane| pipeline.lane_label(lane) != word)
+                .topic_lanes()
+                .all(|lane| pipeline.label_of(lane) != word)
         })
     }
 
@@ -149,7 +149,7 @@ impl<'a> LiveWorkers<'a> {
 
     fn held(&self, task: Partition, reading: &OffsetSnapshot, now: Timestamp) -> KeyStateReport {
         let keys = self.owner(task).and_then(|(_, news)| news.keys);
-        let committed = match reading.marks.get(&task).map(|mark| mark.going) {
+        let committed = match reading.marks.get(&task).map(|mark| mark.resume) {
             Some(ResumeState::Holding(records)) => records,
             Some(ResumeState::On | ResumeState::Stale) | None => 0,
         };
@@ -169,7 +169,7 @@ impl<'a> LiveWorkers<'a> {
 
     fn blocked(&self, pipeline: &Pipeline, reading: &OffsetSnapshot) -> Vec<Blocked> {
         let seen = |task| {
-            let (by, why) = pipeline.policy.lanes().find_map(|lane| {
+            let (by, why) = pipeline.policy.topic_lanes().find_map(|lane| {
                 Self::obstacle(
                     pipeline,
                     reading,
@@ -243,7 +243,7 @@ impl<'a> LiveWorkers<'a> {
         id: LaneId,
     ) -> Option<(BlockedBy, String)> {
         let (topic, tasks) = (
-            pipeline.lane_topic(id.lane),
+            pipeline.topic_of(id.lane),
             reading.partitions.get(&Lane::Source)?,
         );
         let by = unread(&pipeline.policy, id.lane);

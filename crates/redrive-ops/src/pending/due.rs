@@ -16,7 +16,7 @@ impl PendingRecords<'_> {
         let source = &self.client.pipeline.source;
         let mut ranges = self.client.logs.ranges(source)?;
         let partitions: Vec<_> = ranges.iter().map(|range| range.partition).collect();
-        let lane = self.client.pipeline.policy.word(Lane::Source);
+        let lane = self.client.pipeline.policy.name_of(Lane::Source);
         let progress = self.client.logs.progress(&lane, source, &partitions)?;
         if progress.is_empty() && self.client.pipeline.start == Start::Latest {
             return Ok(Vec::new());

@@ -61,8 +61,8 @@ impl Snapshot {
         // A task commits offsets no later than its first state entry.
         let states = logs.bounds(&pipeline.state.name)?;
         let has_run = |task| (states.iter()).any(|it| it.partition == task && it.to > Offset(0));
-        let source = Progress::of(client, &policy.word(Lane::Source), &pipeline.source)?;
-        let replays = Progress::of(client, &policy.word(Lane::Replay), &pipeline.replay.name)?;
+        let source = Progress::of(client, &policy.name_of(Lane::Source), &pipeline.source)?;
+        let replays = Progress::of(client, &policy.name_of(Lane::Replay), &pipeline.replay.name)?;
         let mut tiers = Vec::new();
         for tier in [pipeline.tiers.clone(), logs.removed_tiers()?].concat() {
             let progress = Progress::of(client, &tier.label, &tier.topic.name)?;

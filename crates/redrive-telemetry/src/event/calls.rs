@@ -77,12 +77,6 @@ impl TelemetryEvent for FailureLogEntry {
 impl TelemetryEvent for &CallCounts {
     fn tell(self, t: &Telemetry) {
         t.series.batch_splits.inc_by(self.splits);
-        // Only the released `Processor` fills this. Workers report filtered records as a fate.
-        for (lane, count) in &self.filtered {
-            if let Some(lane) = t.lane(*lane) {
-                lane.filtered.inc_by(*count);
-            }
-        }
     }
 }
 

@@ -6,7 +6,6 @@ use tracing::info;
 use crate::Telemetry;
 use crate::blocked::BlockedBy;
 use crate::event::TelemetryEvent;
-use redrive_core::event::Part;
 use redrive_core::position::{Lane, Partition};
 use redrive_core::time::Monotonic;
 
@@ -31,8 +30,7 @@ impl TelemetryEvent for CorruptBatch<'_> {
             now,
         } = self;
         t.advance(now);
-        let (pipeline, worker, part, lane) =
-            (&t.pipeline, t.worker, Part::of(lane), t.lane_label(lane));
+        let (pipeline, worker, part, lane) = (&t.pipeline, t.worker, lane.part(), t.label_of(lane));
         if let Some(detail) = detail {
             t.blocked_clock().block(part, by, &[partition]);
             error!(pipeline, worker, %partition, lane, detail, "corrupt record batch; the partition is not read further");

@@ -6,7 +6,7 @@ use tracing::debug;
 
 use crate::Telemetry;
 use crate::event::TelemetryEvent;
-use redrive_core::event::Delivery;
+use redrive_core::event::HandlerCall;
 use redrive_core::outcome::Outcome;
 use redrive_core::trace::TraceContext;
 
@@ -14,7 +14,7 @@ use redrive_core::trace::TraceContext;
 #[derive(Clone, Copy, Debug)]
 pub struct ExecutionStarted<'a> {
     /// The delivery passed to the handler.
-    pub delivery: &'a Delivery,
+    pub delivery: &'a HandlerCall,
 }
 
 impl TelemetryEvent for ExecutionStarted<'_> {
@@ -29,7 +29,7 @@ impl TelemetryEvent for ExecutionStarted<'_> {
 #[derive(Clone, Copy, Debug)]
 pub struct ExecutionEnded<'a> {
     /// The delivery passed to the handler.
-    pub delivery: &'a Delivery,
+    pub delivery: &'a HandlerCall,
     /// The result of the call.
     pub outcome: &'a Outcome,
     /// The duration of the call.

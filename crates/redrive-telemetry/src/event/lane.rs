@@ -24,7 +24,7 @@ pub struct LaneTopicDeleted {
 impl TelemetryEvent for LaneTopicDeleted {
     fn tell(self, t: &Telemetry) {
         t.advance(self.now);
-        let (pipeline, worker, lane) = (&t.pipeline, t.worker, t.lane_label(self.lane));
+        let (pipeline, worker, lane) = (&t.pipeline, t.worker, t.label_of(self.lane));
         let Some(by) = self.blocks else {
             info!(
                 pipeline,
@@ -63,7 +63,7 @@ impl TelemetryEvent for LaneTopicAvailable {
         info!(
             pipeline = t.pipeline,
             worker = t.worker,
-            lane = t.lane_label(self.lane),
+            lane = t.label_of(self.lane),
             "lane topic exists again"
         );
     }
@@ -90,7 +90,7 @@ impl TelemetryEvent for LaneTopicRecreated {
         error!(
             pipeline = t.pipeline,
             worker = t.worker,
-            lane = t.lane_label(lane),
+            lane = t.label_of(lane),
             %partition,
             %left,
             "lane topic was recreated: records of the old topic from this offset on are lost; \

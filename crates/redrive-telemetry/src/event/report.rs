@@ -11,7 +11,7 @@ use crate::event::{Partitions, TelemetryEvent};
 use redrive_core::breaker::{BreakerState, Trip};
 use redrive_core::class::Reason;
 use redrive_core::control::{Reply, RequestId, Trace};
-use redrive_core::event::{FateKind, Part, Report, Target};
+use redrive_core::event::{Part, Report, Target};
 use redrive_core::fate::{Fate, FateCounts};
 use redrive_core::outcome::Verdict;
 use redrive_core::position::{Lane, Partition};
@@ -102,7 +102,7 @@ impl TelemetryEvent for EngineReported<'_> {
                     .unblock(Part::Records, BlockedBy::PositionsStale, &[*partition]);
                 info!(pipeline = t.pipeline, worker = t.worker, %partition, "repeats accepted: task resumed");
             }
-            Report::CopiesGone { partition, origins } => {
+            Report::RetriesMissing { partition, origins } => {
                 let first: Vec<String> = origins
                     .iter()
                     .take(MAX_LISTED_RECORDS)
@@ -136,7 +136,7 @@ impl TelemetryEvent for EngineReported<'_> {
                     "held records are lost: the task continues without them"
                 );
             }
-            Report::Full { partition } => {
+            Report::HeldLimitReached { partition } => {
                 t.advance(self.now);
                 t.blocked_clock()
                     .block(Part::Records, BlockedBy::Held, &[*partition]);
@@ -152,12 +152,12 @@ impl TelemetryEvent for EngineReported<'_> {
                     );
                 }
             }
-            Report::Room { partition } => {
+            Report::HeldLimitCleared { partition } => {
                 t.advance(self.now);
                 t.blocked_clock()
                     .unblock(Part::Records, BlockedBy::Held, &[*partition]);
             }
-            Report::Forgotten { partition, keys } => {
+            Report::KeysExpired { partition, keys } => {
                 let count = u64::try_from(*keys).unwrap_or(u64::MAX);
                 t.metrics
                     .families()
@@ -185,12 +185,12 @@ impl TelemetryEvent for EngineReported<'_> {
             } => {
                 info!(pipeline = t.pipeline, worker = t.worker, %partition, "the task is resumed");
             }
-            Report::Trial {
+            Report::CrashIsolationStarted {
                 partition,
                 starts,
-                charge,
-            } => log_crash_isolation(t, *partition, *starts, *charge),
-            Report::TrialOver { partition } => {
+                evidence,
+            } => log_crash_isolation(t, *partition, *starts, *evidence),
+            Report::CrashIsolationEnded { partition } => {
                 info!(pipeline = t.pipeline, worker = t.worker, %partition, "crash isolation finished: task resumed");
             }
             Report::Answered { partition, reply } => log_reply(t, *partition, reply, self.now),
@@ -200,14 +200,7 @@ impl TelemetryEvent for EngineReported<'_> {
                 .replays
                 .with_label_values(&[&t.pipeline, result.as_str()])
                 .inc_by(*count),
-            // Only the released `Processor` reports this. Workers emit `FatesCommitted`.
-            Report::Settled(fates) => {
-                for fate in fates {
-                    let key = (fate.partition, fate.lane, fate_of(fate.kind.clone()));
-                    count_fate(t, &key, fate.count, self.now);
-                }
-            }
-            Report::Broken(breach) => {
+            Report::InvariantViolated(breach) => {
                 let id = breach.id.to_string();
                 t.metrics
                     .families()
@@ -224,18 +217,6 @@ impl TelemetryEvent for EngineReported<'_> {
                 );
             }
         }
-    }
-}
-
-fn fate_of(released: FateKind) -> Fate {
-    match released {
-        FateKind::Emit => Fate::Emit,
-        FateKind::Retry(verdict) => Fate::Retry(verdict),
-        FateKind::Hop => Fate::Hop,
-        FateKind::Hold => Fate::Hold,
-        FateKind::DeadLetter(verdict) => Fate::DeadLetter(verdict),
-        FateKind::Drop(reason) => Fate::Drop(reason),
-        FateKind::Obeyed => Fate::Answered,
     }
 }
 
@@ -258,7 +239,7 @@ impl TelemetryEvent for FatesCommitted<'_> {
 fn target_label(t: &Telemetry, target: Target) -> &str {
     match target {
         Target::Output | Target::Named(_) => "output",
-        Target::Tier(tier) => t.lane_label(Lane::Tier(tier)),
+        Target::Tier(tier) => t.label_of(Lane::Tier(tier)),
         Target::StaleOutput => "stale-output",
         Target::Replay => "replay",
         Target::DeadLetter => "dlq",
@@ -302,9 +283,9 @@ fn log_crash_isolation(
     t: &Telemetry,
     partition: Partition,
     starts: u32,
-    charge: Option<CrashEvidence>,
+    evidence: Option<CrashEvidence>,
 ) {
-    let (offset, what) = match charge {
+    let (offset, what) = match evidence {
         None => (
             None,
             "processing its records one at a time to find the one that crashes the process",
@@ -430,7 +411,7 @@ fn dead_letters(
         pipeline = t.pipeline,
         worker = t.worker,
         %partition,
-        lane = t.lane_label(lane),
+        lane = t.label_of(lane),
         class = verdict.class.as_str(),
         reason = %verdict.reason,
         count,

@@ -238,37 +238,24 @@ pub struct RecordsLost {
     pub from: Offset,
     /// The first available offset.
     pub to: Offset,
+    /// The number of offsets in the range that were not finished out of order.
+    pub count: u64,
 }
 
 impl TelemetryEvent for RecordsLost {
     fn tell(self, t: &Telemetry) {
-        let count = self.to.since(self.from);
-        UnfinishedRecordsLost { range: self, count }.tell(t);
-    }
-}
-
-/// Like [`RecordsLost`], for a range in which some records were committed out of order.
-#[derive(Clone, Copy, Debug)]
-pub struct UnfinishedRecordsLost {
-    pub range: RecordsLost,
-    /// The number of offsets in the range that were not finished.
-    pub count: u64,
-}
-
-impl TelemetryEvent for UnfinishedRecordsLost {
-    fn tell(self, t: &Telemetry) {
-        let Self { range, count } = self;
-        let RecordsLost {
+        let Self {
             partition,
             lane,
             from,
             to,
-        } = range;
+            count,
+        } = self;
         t.count_lost(lane, partition, count);
         error!(
             pipeline = t.pipeline,
             worker = t.worker,
-            lane = t.lane_label(lane),
+            lane = t.label_of(lane),
             %partition,
             %from,
             %to,
@@ -303,7 +290,7 @@ impl TelemetryEvent for LanePastLogEnd {
         error!(
             pipeline = t.pipeline,
             worker = t.worker,
-            lane = t.lane_label(lane),
+            lane = t.label_of(lane),
             %partition,
             %next,
             %end,

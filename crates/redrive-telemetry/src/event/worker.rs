@@ -54,7 +54,7 @@ impl TelemetryEvent for WorkerStopped<'_> {
                 "worker stopped before it could commit its processed records; the next owner of \
                  its tasks reprocesses them"
             ),
-            StopReason::TwinProcess { times } => error!(
+            StopReason::DuplicateInstance { times } => error!(
                 pipeline = t.pipeline,
                 worker = t.worker,
                 times,

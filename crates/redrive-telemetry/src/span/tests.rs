@@ -54,7 +54,7 @@ fn rig(keys: &str, (sender, spans): (Sender<SpanData>, Receiver<SpanData>)) -> R
 }
 
 /// Builds a delivery whose trace context has `flags`, or that has no trace context.
-fn delivery(offset: i64, flags: Option<u8>) -> Delivery {
+fn delivery(offset: i64, flags: Option<u8>) -> HandlerCall {
     let (partition, offset, mut foreign) = (Partition(0), Offset(offset), Vec::new());
     if let Some(flags) = flags {
         TraceContext {
@@ -88,7 +88,7 @@ fn delivery(offset: i64, flags: Option<u8>) -> Delivery {
         lane: Lane::Source,
         offset,
     };
-    Delivery {
+    HandlerCall {
         id,
         envelope,
         attempt: 1,

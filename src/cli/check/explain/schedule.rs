@@ -6,12 +6,12 @@ use std::time::Duration;
 use anyhow::Result;
 
 use super::question::{ExplainQuery, ExplainedCall};
+use crate::Delivery;
 use crate::cli::try_record::simulation::{Fate, FixedResults, Worker};
 use redrive_core::class::{Class, Reason};
 use redrive_core::classify::Classified;
 use redrive_core::decoded::Undecodable;
 use redrive_core::envelope::{FirstFailure, LastFailure, RetryState};
-use redrive_core::event::Delivery;
 use redrive_core::headers::Packer;
 use redrive_core::options::Options;
 use redrive_core::outcome::{Outcome, VerifyResult};
@@ -216,7 +216,7 @@ impl Scenario<'_> {
     }
 
     fn fate(&mut self, attempt: u32, now: Timestamp) -> Result<Fate> {
-        let lane = self.policy.lanes().last().unwrap_or(Lane::Source);
+        let lane = self.policy.topic_lanes().last().unwrap_or(Lane::Source);
         let unread = (lane, self.record(attempt, now), Vec::new());
         let worker = Worker::new(&self.policy, self.options, unread, now);
         worker.run(Partition(0), &mut self.results)

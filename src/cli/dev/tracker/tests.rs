@@ -24,8 +24,11 @@ fn pipeline() -> Pipeline {
         .remove(0)
 }
 
-fn delivery(offset: i64) -> Delivery {
-    Delivery::builder().origin("orders", 0, offset).build()
+fn delivery(offset: i64) -> HandlerCall {
+    crate::Delivery::builder()
+        .origin("orders", 0, offset)
+        .build()
+        .into()
 }
 
 fn dead_letter(offset: i64, case: u32) -> Write {
@@ -80,6 +83,7 @@ impl Tracker<'_> {
             offsets: Vec::new(),
             mark: "1 seq=1 by=00000000000000ab of=1".parse().unwrap(),
             topics: Vec::new(),
+            finished: Default::default(),
         };
         let transaction = Transaction {
             id: TransactionId(1),
@@ -89,18 +93,15 @@ impl Tracker<'_> {
             probe: None,
         };
         assert!(
-            self.observe(Observation::Output(Output::Transact(
-                transaction.into(),
-                Default::default()
-            )))
-            .is_empty()
+            self.observe(Observation::Output(Output::Transact(transaction.into())))
+                .is_empty()
         );
     }
 
     fn commit(&mut self, fates: &[(Lane, i64, Disposition)]) -> Vec<String> {
         let mut committed = Committed::default();
         for (lane, offset, fate) in fates {
-            let Delivery {
+            let HandlerCall {
                 mut id, envelope, ..
             } = delivery(*offset);
             id.lane = *lane;

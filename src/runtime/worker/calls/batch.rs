@@ -10,7 +10,7 @@ use crate::runtime::panic::AbortOnPanic;
 use crate::runtime::worker::mailbox::WorkerMessage;
 use redrive_codec::OutputEncoder;
 use redrive_core::batch::{BatchId, BatchResult, OutcomeScope};
-use redrive_core::event::Delivery;
+use redrive_core::event::HandlerCall;
 use redrive_core::mask::{Mask, Secrets};
 use redrive_core::outcome::{Cause, Failure, Outcome};
 use redrive_core::position::Partition;
@@ -18,8 +18,8 @@ use redrive_core::time::Monotonic;
 use redrive_telemetry::event::{BatchSent, ExecutionEnded, ExecutionStarted};
 use redrive_telemetry::span::{CallKind, Span};
 
-/// A record of a batch, and the result of [`redrive_codec::Codec::prepare`] for it.
-pub(crate) type Prepared = (Delivery, Result<Option<Box<OutputEncoder>>, Failure>);
+/// A record of a batch, and the result of [`redrive_codec::Codec::prepare_call`] for it.
+pub(crate) type Prepared = (HandlerCall, Result<Option<Box<OutputEncoder>>, Failure>);
 
 /// A batch in flight. Dropping this cancels the call.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ pub(super) struct RunningBatch {
 
 /// A record that is sent.
 struct Member {
-    delivery: Delivery,
+    delivery: HandlerCall,
     encoder: Option<Box<OutputEncoder>>,
     span: Option<Box<Span>>,
 }
@@ -78,7 +78,7 @@ impl HandlerCalls {
             let began = clock.mono();
             let deliveries: Vec<_> = members
                 .iter()
-                .map(|member| member.delivery.clone())
+                .map(|member| member.delivery.clone().into())
                 .collect();
             let result = if deliveries.is_empty() {
                 Some(Ok(Vec::new()))

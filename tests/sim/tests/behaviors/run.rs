@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use redrive_core::batch::{BatchId, BatchResult};
 use redrive_core::event::{
-    Delivery, LaneStart, Report, Restored, Target, Transaction, TransactionResult,
+    HandlerCall, LaneStart, Report, Restored, Target, Transaction, TransactionResult,
 };
 use redrive_core::outcome::Outcome;
 use redrive_core::policy::Policy;
@@ -65,7 +65,7 @@ enum Step {
     Event(usize, Input),
     Fetch(Partition, Lane),
     Commit(usize, Transaction),
-    Respond(usize, Option<BatchId>, Vec<Delivery>, Response),
+    Respond(usize, Option<BatchId>, Vec<HandlerCall>, Response),
 }
 
 impl World {
@@ -212,7 +212,7 @@ impl World {
         while let Some(action) = self.workers[worker].poll() {
             match action {
                 Output::Restore { partition, epoch } => {
-                    let lanes = || self.policy.lanes();
+                    let lanes = || self.policy.topic_lanes();
                     let end =
                         |lane| Offset(self.logs.get(&(partition, lane)).map_or(0, |log| log.end));
                     let found = Box::new(Restored {
@@ -228,7 +228,6 @@ impl World {
                                 partition,
                                 epoch,
                                 found,
-                                finished: Default::default(),
                             },
                         ),
                     );
@@ -256,20 +255,24 @@ impl World {
                     self.logs.entry((partition, lane)).or_default().fetch = Some((epoch, most));
                     self.schedule(self.now + MS, Step::Fetch(partition, lane));
                 }
-                Output::Transact(transaction, _) => {
+                Output::Transact(transaction) => {
                     self.schedule(self.now + COMMIT_TIME, Step::Commit(worker, *transaction));
                 }
                 Output::Batch(batch) => self.call(worker, Some(batch.id), batch.deliveries),
                 Output::Handle(delivery) => self.call(worker, None, vec![delivery]),
                 Output::Report(Report::Breaker(_)) => self.measurement.breaker_reports += 1,
-                Output::Report(Report::Broken(breach)) => panic!("{}: {breach:?}", self.scenario),
+                Output::Report(Report::InvariantViolated(breach)) => {
+                    panic!("{}: {breach:?}", self.scenario)
+                }
                 _ => {}
             }
         }
     }
 
-    fn call(&mut self, worker: usize, batch: Option<BatchId>, deliveries: Vec<Delivery>) {
-        let numbers = deliveries.iter().map(|delivery| number_in(delivery.body()));
+    fn call(&mut self, worker: usize, batch: Option<BatchId>, deliveries: Vec<HandlerCall>) {
+        let numbers = deliveries
+            .iter()
+            .map(|delivery| number_in(delivery.envelope.value.as_ref()));
         let numbers: Vec<usize> = numbers.collect();
         for number in &numbers {
             self.measurement.first_called_at[*number].get_or_insert(self.now);
@@ -283,12 +286,12 @@ impl World {
         );
     }
 
-    fn observe(&mut self, deliveries: &[Delivery], response: &Response) {
+    fn observe(&mut self, deliveries: &[HandlerCall], response: &Response) {
         self.in_flight -= 1;
         let mut has_success = false;
         for (delivery, outcome) in deliveries.iter().zip(&response.outcomes) {
             if matches!(outcome, Outcome::Done(_)) {
-                let number = number_in(delivery.body());
+                let number = number_in(delivery.envelope.value.as_ref());
                 let at = &mut self.measurement.succeeded_at[number];
                 assert_eq!(at.replace(self.now), None, "{}", self.scenario);
                 self.remaining -= usize::from(!self.scenario.is_bad(number));

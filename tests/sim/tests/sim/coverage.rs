@@ -100,17 +100,16 @@ fn of_report(report: &Report) -> Vec<Situation> {
         Report::Replayed(result, _) => vec![Situation::Replayed(*result)],
         Report::Breaker(state) => vec![Situation::Breaker(state.as_str())],
         Report::Pause { .. } => vec![Situation::Paused],
-        Report::Full { .. } => vec![Situation::Full],
-        Report::Settled(_)
-        | Report::Forgotten { .. }
-        | Report::Trial { .. }
-        | Report::TrialOver { .. }
-        | Report::Room { .. }
-        | Report::CopiesGone { .. }
+        Report::HeldLimitReached { .. } => vec![Situation::Full],
+        Report::KeysExpired { .. }
+        | Report::CrashIsolationStarted { .. }
+        | Report::CrashIsolationEnded { .. }
+        | Report::HeldLimitCleared { .. }
+        | Report::RetriesMissing { .. }
         | Report::HeldLost { .. }
         | Report::Stale { .. }
         | Report::RepeatsAccepted { .. }
-        | Report::Broken(_) => Vec::new(),
+        | Report::InvariantViolated(_) => Vec::new(),
     }
 }
 
@@ -299,15 +298,11 @@ pub(crate) fn expected_out_of_order() -> Reached {
 
 impl World {
     /// Notes the situation in which a worker restores finished offsets.
-    pub(crate) fn note_restored(
-        &mut self,
-        slot: usize,
-        found: &Restored,
-        finished: &RestoredFinished,
-    ) {
+    pub(crate) fn note_restored(&mut self, slot: usize, found: &Restored) {
+        let finished = &found.finished;
         let is_stale = |lane: &LaneStart| matches!(lane, LaneStart::Stale { .. });
         let is_stale = found.lanes.iter().any(is_stale);
-        if found.mark_is_gone {
+        if found.is_mark_missing {
             self.reached.insert(Situation::OutOfOrder(if is_stale {
                 "expired with lower bounds"
             } else {
@@ -324,7 +319,7 @@ impl World {
         let machine = self.slots[slot].machine.as_ref().expect("it is running");
         let doubt = found
             .mark
-            .map(|mark| mark.custody.doubt)
+            .map(|mark| mark.recovery.doubt)
             .filter(|doubt| *doubt > 0);
         let situations = [
             (true, "restored"),
@@ -333,7 +328,7 @@ impl World {
                 "restored in partition order",
             ),
             (
-                found.mark_is_gone && !is_stale,
+                found.is_mark_missing && !is_stale,
                 "restored from an exact checkpoint",
             ),
             (found.deleted.is_some(), "restored after a loss"),
@@ -353,10 +348,10 @@ impl World {
         if let Report::Stale { partition, ranges } = report {
             self.accept_repeats(*partition, ranges);
         }
-        if let Report::CopiesGone { .. } | Report::HeldLost { .. } = report {
+        if let Report::RetriesMissing { .. } | Report::HeldLost { .. } = report {
             self.fail_on_reported_loss(report);
         }
-        if let Report::Broken(breach) = report {
+        if let Report::InvariantViolated(breach) = report {
             // The checker must detect a planted bug, not the engine itself.
             if self.bug.is_none() {
                 let detail = format!("the engine reports: {}", breach.detail);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use redrive_core::control::{self, Command};
-use redrive_core::event::{Delivery, Restored};
+use redrive_core::event::{HandlerCall, Restored};
 use redrive_core::invariant::{Breach, InvariantId};
 use redrive_core::outcome::{Cause, Failure, Outcome, VerifyResult};
 use redrive_core::position::{Epoch, Lane};
@@ -36,7 +36,7 @@ pub(crate) struct Downstream {
     calls: VecDeque<Duration>,
 }
 
-fn root_of(delivery: &Delivery) -> RecordOrigin {
+fn root_of(delivery: &HandlerCall) -> RecordOrigin {
     let origin = &delivery.envelope.origin;
     RecordOrigin::source(origin.partition.0, origin.offset.0)
 }
@@ -60,26 +60,31 @@ impl World {
             );
         }
         let Some(mark) = &mut found.mark else { return };
-        if let Some(suspect) = mark.custody.suspect {
+        if let Some(suspect) = mark.recovery.suspect {
             self.checker
                 .left_as_suspect(RecordOrigin::source(partition, suspect.0), mark);
         }
         match self.bug {
-            Some(Bug::DoubtForgotten) => mark.custody.doubt = 0,
+            Some(Bug::DoubtForgotten) => mark.recovery.doubt = 0,
             Some(Bug::DoubtOfOneWindow) => {
                 let most = self.plan.policy.most_in_doubt().unwrap_or(0);
-                mark.custody.doubt = mark.custody.doubt.min(most);
+                mark.recovery.doubt = mark.recovery.doubt.min(most);
             }
             Some(Bug::PauseForgotten) => mark.paused = false,
             Some(Bug::CondemnedAtOnce) => {
-                mark.custody.charge = mark.custody.suspect.map(CrashEvidence::Accused)
+                mark.recovery.charge = mark.recovery.suspect.map(CrashEvidence::Accused)
             }
             _ => {}
         }
     }
 
     /// Begins an execution that will have this outcome. Returns false if it crashes the process.
-    pub(crate) fn survives(&mut self, slot: usize, delivery: &Delivery, outcome: &Outcome) -> bool {
+    pub(crate) fn survives(
+        &mut self,
+        slot: usize,
+        delivery: &HandlerCall,
+        outcome: &Outcome,
+    ) -> bool {
         let root = root_of(delivery);
         self.called(slot, delivery);
         let id = delivery.id;
@@ -121,7 +126,7 @@ impl World {
         true
     }
 
-    pub(crate) fn verify(&mut self, slot: usize, delivery: &Delivery) {
+    pub(crate) fn verify(&mut self, slot: usize, delivery: &HandlerCall) {
         let root = root_of(delivery);
         self.called(slot, delivery);
         self.checker.unverified.remove(&root);
@@ -154,7 +159,7 @@ impl World {
         self.worker_after(slot, takes, WorkerStep::Deliver(Box::new(event)));
     }
 
-    fn called(&mut self, slot: usize, delivery: &Delivery) {
+    fn called(&mut self, slot: usize, delivery: &HandlerCall) {
         let partition = delivery.id.partition.0;
         let holding = (self.slots[slot].process(), partition, delivery.id.epoch);
         match self
@@ -226,7 +231,7 @@ impl World {
         Ok(())
     }
 
-    fn alone(&self, slot: usize, delivery: &Delivery) -> Result<(), Breach> {
+    fn alone(&self, slot: usize, delivery: &HandlerCall) -> Result<(), Breach> {
         let worker = &self.slots[slot];
         for (partition, epoch) in &worker.epochs {
             if self
@@ -240,7 +245,7 @@ impl World {
                     .has_formed((worker.process(), *partition, *epoch), mark)
             });
             let suspect = own
-                .and_then(|mark| mark.custody.suspect)
+                .and_then(|mark| mark.recovery.suspect)
                 .map(|offset| RecordOrigin::source(*partition, offset.0));
             if suspect.is_some_and(|suspect| suspect != root_of(delivery)) {
                 return broken(

@@ -247,7 +247,7 @@ impl World {
                 if let Some(job) =
                     job.filter(|job| !matches!(job.stage, TxnStage::Abort(_) | TxnStage::Sent))
                 {
-                    job.stage = TxnStage::Abort(AbortCause::Passing { detail });
+                    job.stage = TxnStage::Abort(AbortCause::Transient { detail });
                 }
             }
         }

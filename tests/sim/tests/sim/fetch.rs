@@ -5,7 +5,6 @@ use std::time::Duration;
 use redrive_core::case::{CaseIndex, Step};
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::{LaneStart, Restored};
-use redrive_core::finished::{RestoredFinished, has_finished_entries};
 use redrive_core::position::{Epoch, InitialPartitionCount, Lane, Offset, Partition, ResumeState};
 use redrive_engine::Input;
 
@@ -40,7 +39,7 @@ impl World {
             .any(|place| self.cluster.has_pending_offsets(*place));
         let mark = self.mark(partition);
         let reads_state = self.plan.policy.order.keeps_state()
-            || mark.is_some_and(|mark| mark.withdraws)
+            || mark.is_some_and(|mark| mark.has_withdrawals)
             || self.plan.out_of_order.is_some() && self.needs_positions(&places);
         let waits = is_pending && self.bug != Some(Bug::UnstableRestore)
             || reads_state && !self.state_is_stable(partition);
@@ -55,11 +54,11 @@ impl World {
                 None => LaneStart::Fresh(Offset(0)),
             })
             .collect();
-        let founding = InitialPartitionCount(self.plan.partitions as u32);
+        let initial_partitions = InitialPartitionCount(self.plan.partitions as u32);
         let keys = self.keys(slot, partition);
         let mut found = Restored {
             mark,
-            founding,
+            initial_partitions,
             lanes: starts,
             topics: Vec::new(),
             keys,
@@ -79,10 +78,9 @@ impl World {
                     .take(stored.record.key.as_deref(), stored.record.value.as_deref());
             }
         }
-        let mut finished = RestoredFinished::default();
         if self.plan.out_of_order.is_some() {
-            finished = self.restore_positions(partition, &lanes, reads_state, &mut found);
-            self.note_restored(slot, &found, &finished);
+            self.restore_positions(partition, &lanes, reads_state, &mut found);
+            self.note_restored(slot, &found);
         }
         if self.plan.has_failure_policy() || self.plan.policy.order.is_guarded() {
             let end = |place: &TopicPartition| Offset(self.cluster.log(*place).last_stable());
@@ -102,19 +100,14 @@ impl World {
             partition,
             epoch,
             found: Box::new(found),
-            finished,
         };
         self.worker_after(slot, wait, WorkerStep::Deliver(Box::new(event)));
     }
 
     /// Whether the commit mark or a missing offset requires the positions in the state topic.
     fn needs_positions(&self, places: &[TopicPartition]) -> bool {
-        let Some(source) = self.cluster.committed(places[0]) else {
-            return true;
-        };
         let mark = self.mark(places[0].partition);
-        has_finished_entries(&source.metadata)
-            || mark.is_none_or(|mark| mark.paused || mark.going == ResumeState::Stale)
+        mark.is_none_or(|mark| mark.has_entries || mark.paused || mark.resume == ResumeState::Stale)
             || places
                 .iter()
                 .any(|at| self.cluster.committed(*at).is_none())
@@ -126,7 +119,7 @@ impl World {
         lanes: &[Lane],
         reads_state: bool,
         found: &mut Restored,
-    ) -> RestoredFinished {
+    ) {
         let lanes = lanes.iter().map(|lane| {
             let place = TopicPartition::lane(*lane, partition);
             let (committed, log) = (self.cluster.committed(place), self.cluster.log(place));
@@ -142,11 +135,10 @@ impl World {
             .data(0, if reads_state { log.end() } else { 0 })
             .filter(|(_, stored)| self.cluster.counts(stored.by))
             .map(|(_, stored)| &stored.record);
-        let mut finished = positions::restore(&self.plan.policy, lanes, state, found);
+        positions::restore(&self.plan.policy, lanes, state, found);
         if let Some(bug) = self.bug {
-            self.corrupt_finished_restore(bug, partition, &mut finished);
+            self.corrupt_finished_restore(bug, partition, &mut found.finished);
         }
-        finished
     }
 
     pub(crate) fn ask_cases(&mut self, slot: usize, partition: Partition, epoch: Epoch) {
@@ -261,7 +253,7 @@ impl World {
         self.slots[slot]
             .machine
             .as_ref()
-            .map(|machine| machine.policy().lanes().collect())
+            .map(|machine| machine.policy().topic_lanes().collect())
     }
 
     pub(crate) fn ask_records(

@@ -1,7 +1,7 @@
 //! Planted bugs in how finished offsets are stored and restored.
 
 use redrive_core::event::{Target, Transaction, Write};
-use redrive_core::finished::{FinishedEntries, OffsetMetadata, RestoredFinished, is_finished_key};
+use redrive_core::finished::{FinishedEntries, RestoredFinished, is_finished_key};
 use redrive_core::position::Offset;
 use redrive_core::state::{Standing, StateEntry};
 
@@ -11,23 +11,18 @@ use super::planted_bugs::Bug;
 use super::world::World;
 
 impl World {
-    pub(crate) fn corrupt_finished_commit(
-        &self,
-        bug: Bug,
-        transaction: &mut Transaction,
-        metadata: &mut OffsetMetadata,
-    ) {
+    pub(crate) fn corrupt_finished_commit(&self, bug: Bug, transaction: &mut Transaction) {
         let is_entry = |write: &Write| {
             write.target == Target::State && write.key.as_deref().is_some_and(is_finished_key)
         };
         let has_entry = |write: &Write| self.stored_entries(write.partition.0).lanes().len() == 1;
         let replaces = |write: &Write| is_entry(write) && write.value.is_some() && has_entry(write);
-        let writes = &mut transaction.writes;
-        let mut fields = metadata.0.values().flat_map(|lanes| lanes.values());
+        let Transaction { tasks, writes, .. } = transaction;
+        let mut fields = tasks.iter().flat_map(|task| task.finished.values());
         match bug {
-            Bug::FinishedDropped => metadata.0.values_mut().for_each(|lanes| lanes.clear()),
+            Bug::FinishedDropped => tasks.iter_mut().for_each(|task| task.finished.clear()),
             Bug::FinishedCoversHole => {
-                let fields = metadata.0.values_mut().flat_map(|lanes| lanes.values_mut());
+                let fields = tasks.iter_mut().flat_map(|task| task.finished.values_mut());
                 for field in fields.filter(|field| field.is_complete()) {
                     let all = field.listed.ranges()[0].start..field.listed.end().unwrap();
                     field.listed = std::iter::once(all).collect();
@@ -43,9 +38,9 @@ impl World {
             }
             Bug::EntryKept => {
                 writes.retain(|write| !is_entry(write) || write.value.is_some());
-                for task in &transaction.tasks {
+                for task in tasks {
                     if !self.stored_entries(task.partition.0).lanes().is_empty() {
-                        metadata.0.entry(task.partition).or_default();
+                        task.mark.has_entries = true;
                     }
                 }
             }
@@ -64,7 +59,7 @@ impl World {
             Bug::StaleEntryRestored => {
                 let entries = self.stored_entries(partition);
                 for (lane, offsets) in &mut finished.lanes {
-                    let name = self.plan.policy.word(*lane);
+                    let name = self.plan.policy.name_of(*lane);
                     *offsets = entries.at_checkpoint(&name, Offset(0)).unwrap();
                 }
             }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use redrive_core::envelope::DeliveryId;
-use redrive_core::event::Delivery;
+use redrive_core::event::HandlerCall;
 use redrive_core::outcome::Outcome;
 use redrive_core::record::Record;
 use redrive_engine::Input;
@@ -18,7 +18,7 @@ use super::source;
 use super::world::{Step, WorkerStep, World};
 
 impl World {
-    pub(crate) fn handle(&mut self, slot: usize, delivery: Delivery) {
+    pub(crate) fn handle(&mut self, slot: usize, delivery: HandlerCall) {
         let process = self.slots[slot].process();
         let id = delivery.id;
         let (outcome, takes) = source::answer(
@@ -51,7 +51,7 @@ impl World {
     pub(crate) fn begin_execution(
         &mut self,
         slot: usize,
-        delivery: &Delivery,
+        delivery: &HandlerCall,
         outcome: &Outcome,
     ) -> bool {
         self.counts.handled += 1;

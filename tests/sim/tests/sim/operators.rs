@@ -102,7 +102,7 @@ impl World {
                 self.random.chance(60).then_some(aim)
             }
             OperatorTarget::Waiting(tier, partition, offset) => {
-                let (lane, offset) = (self.plan.policy.word(Lane::Tier(tier)), Offset(offset));
+                let (lane, offset) = (self.plan.policy.name_of(Lane::Tier(tier)), Offset(offset));
                 let cancels = self.random.chance(30);
                 let command = if cancels {
                     Command::Cancel { lane, offset }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use redrive_core::event::{LaneStart, Restored};
-use redrive_core::finished::{FinishedEntries, RestoredFinished};
+use redrive_core::finished::FinishedEntries;
 use redrive_core::policy::Policy;
 use redrive_core::position::{Lane, Offset, ResumeState};
 use redrive_core::record::Record;
@@ -24,7 +24,7 @@ pub(crate) fn restore<'a>(
     lanes: impl Iterator<Item = StoredLane<'a>>,
     state: impl Iterator<Item = &'a Record>,
     found: &mut Restored,
-) -> RestoredFinished {
+) {
     let (mut entries, mut checkpoints) = (FinishedEntries::default(), BTreeMap::new());
     for record in state {
         let (key, value) = (record.key.as_deref(), record.value.as_deref());
@@ -37,21 +37,17 @@ pub(crate) fn restore<'a>(
     }
     let is_stale = found
         .mark
-        .is_some_and(|mark| mark.going == ResumeState::Stale);
-    found.mark_is_gone = found.mark.is_none() && !checkpoints.is_empty();
+        .is_some_and(|mark| mark.resume == ResumeState::Stale);
+    found.is_mark_missing = found.mark.is_none() && !checkpoints.is_empty();
     (found.lanes, found.ends) = (Vec::new(), Vec::new());
-    let mut finished = RestoredFinished {
-        lanes: BTreeMap::new(),
-        entries: entries.lanes(),
-        ..RestoredFinished::default()
-    };
+    found.finished.entries = entries.lanes();
     for StoredLane {
         lane,
         committed,
         log,
     } in lanes
     {
-        let (name, start, end) = (policy.word(lane), Offset(log.start), Offset(log.end));
+        let (name, start, end) = (policy.name_of(lane), Offset(log.start), Offset(log.end));
         let committed = committed.filter(|_| !is_stale || lane == Lane::Control);
         let (offset, standing, done) = match (committed, checkpoints.remove(&name).flatten()) {
             (Some((offset, metadata)), _) => {
@@ -75,7 +71,6 @@ pub(crate) fn restore<'a>(
             Some(Standing::AtLeast) => LaneStart::Stale { from, to: end },
         });
         found.ends.push(end);
-        finished.lanes.insert(lane, done);
+        found.finished.lanes.insert(lane, done);
     }
-    finished
 }

@@ -393,18 +393,20 @@ proptest! {
     #[test]
     fn a_commit_mark_is_read_back_whatever_later_versions_add(
         sequence in any::<u64>(), writer in any::<u64>(), partitions in any::<u32>(), topic in option::of(any::<[u8; 16]>()),
-        stale in any::<bool>(), withdraws in any::<bool>(), more in "( [a-z]{1,5}=[a-z0-9]{0,5}){0,3}",
+        stale in any::<bool>(), has_withdrawals in any::<bool>(), more in "( [a-z]{1,5}=[a-z0-9]{0,5}){0,3}",
     ) {
         prop_assume!([" seq=", " by=", " of=", " id="].iter().all(|ours| !more.contains(ours)));
         let mark = CommitMark {
             sequence: Sequence(sequence),
             writer: WriterId(writer),
-            founding: InitialPartitionCount(partitions),
+            initial_partitions: InitialPartitionCount(partitions),
             topic: topic.map(TopicId),
-            going: if stale { ResumeState::Stale } else { ResumeState::On },
+            resume: if stale { ResumeState::Stale } else { ResumeState::On },
             paused: false,
-            withdraws,
-            custody: Default::default(),
+            has_withdrawals,
+            recovery: Default::default(),
+            has_entries: false,
+            deferred: None,
             lost: None,
         };
         prop_assert_eq!(format!("{mark}{more}").parse::<CommitMark>().unwrap(), mark);

@@ -82,7 +82,7 @@ impl World {
             return None;
         }
         let invalid = root.is_some_and(|root| temper(self.plan.seed, root, 4).is_multiple_of(5));
-        let flaw = if invalid {
+        let defect = if invalid {
             RecordDefect::Invalid
         } else {
             RecordDefect::TooLarge
@@ -98,7 +98,7 @@ impl World {
         Some(AbortCause::Refused {
             target: write.target,
             partition: write.partition,
-            flaw,
+            defect,
             suspects,
             detail: "as planned".to_owned(),
         })

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::expiry::{ExpiryFilter, ExpiryScan};
+use redrive_core::expiry::ExpiryScan;
 use redrive_core::position::{Lane, Offset, Partition, TierIndex};
 use redrive_core::record::Record;
 use redrive_engine::Input;
@@ -188,7 +188,7 @@ impl World {
             topic: Topic::State,
             partition: scan.partition.0,
         };
-        let mut filter = ExpiryFilter::new(scan, &[], usize::MAX);
+        let mut filter = scan.filter(&[], usize::MAX);
         for record in self
             .cluster
             .read(place, scan.from.0, usize::MAX, Isolation::Committed)

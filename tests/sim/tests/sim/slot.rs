@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use redrive_core::event::{Transaction, TransactionId};
-use redrive_core::finished::OffsetMetadata;
 use redrive_core::position::{CommitMark, Epoch, Lane};
 use redrive_core::state::Keys;
 use redrive_core::time::{Monotonic, Now, Timestamp};
@@ -36,7 +35,6 @@ pub(crate) struct Reader {
 #[derive(Debug)]
 pub(crate) struct Job {
     pub(crate) transaction: Box<Transaction>,
-    pub(crate) metadata: OffsetMetadata,
     pub(crate) turn: usize,
     /// Captured when the batch was built.
     pub(crate) membership: Option<Membership>,

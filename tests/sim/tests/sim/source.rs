@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use redrive_core::class::Class;
-use redrive_core::event::Delivery;
+use redrive_core::event::HandlerCall;
 use redrive_core::outcome::{Cause, Failure, Outcome, Output, OutputName};
 use redrive_core::position::Offset;
 use redrive_core::record::{Header, HeaderName, Record};
@@ -139,7 +139,7 @@ pub(crate) enum HandlerHealth {
 pub(crate) fn answer(
     plan: &Plan,
     mood: HandlerHealth,
-    delivery: &Delivery,
+    delivery: &HandlerCall,
     now: Duration,
     random: &mut Random,
 ) -> (Outcome, Duration) {
@@ -224,7 +224,7 @@ fn failed(cause: Cause, retry_after: Option<Duration>) -> Outcome {
     })
 }
 
-pub(crate) fn done(seed: u64, source: RecordOrigin, delivery: &Delivery) -> Outcome {
+pub(crate) fn done(seed: u64, source: RecordOrigin, delivery: &HandlerCall) -> Outcome {
     let outputs = (0..outputs_of(seed, source))
         .map(|index| Output {
             to: OutputName::Main,

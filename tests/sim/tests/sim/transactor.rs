@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redrive_core::event::{AbortCause, Target, TaskCommit, Transaction, TransactionResult, Write};
-use redrive_core::finished::OffsetMetadata;
 use redrive_core::policy::Policy;
 use redrive_core::position::{Epoch, Lane, Offset};
 use redrive_core::record::{Header, Record};
@@ -71,25 +70,22 @@ enum Reply {
 }
 
 fn passing(detail: &str) -> AbortCause {
-    AbortCause::Passing {
+    AbortCause::Transient {
         detail: detail.to_owned(),
     }
 }
 
 impl World {
-    pub(crate) fn begin_job(
-        &mut self,
-        slot: usize,
-        mut transaction: Box<Transaction>,
-        mut metadata: OffsetMetadata,
-    ) {
+    pub(crate) fn begin_job(&mut self, slot: usize, mut transaction: Box<Transaction>) {
         if let Some(bug) = self.bug {
-            self.corrupt_finished_commit(bug, &mut transaction, &mut metadata);
+            self.corrupt_finished_commit(bug, &mut transaction);
         }
-        if !metadata.0.is_empty() {
-            let lanes = metadata.0.iter().flat_map(|(partition, lanes)| {
-                lanes.iter().map(move |(lane, field)| {
-                    (partition.0, lane, field.count, field.listed.ranges())
+        let mut tasks = Vec::from_iter(transaction.tasks.iter().filter(|it| it.mark.has_entries));
+        tasks.sort_by_key(|task| task.partition);
+        if !tasks.is_empty() {
+            let lanes = tasks.iter().flat_map(|task| {
+                task.finished.iter().map(move |(lane, field)| {
+                    (task.partition.0, lane, field.count, field.listed.ranges())
                 })
             });
             self.log_line(format_args!(
@@ -110,7 +106,6 @@ impl World {
         worker.turn = 1 - turn;
         worker.job = Some(Job {
             transaction,
-            metadata,
             turn,
             membership: worker.membership,
             begun: self.now,
@@ -328,7 +323,7 @@ impl World {
         let mut offsets = Vec::new();
         for task in &job.transaction.tasks {
             for (lane, offset) in &task.offsets {
-                let mut metadata = job.metadata.of(task, *lane);
+                let mut metadata = task.metadata(*lane);
                 if self.bug == Some(Bug::FinishedInFormatOne) && *lane == Lane::Source {
                     metadata.replace_range(..1, "1");
                 }

@@ -492,7 +492,7 @@ impl World {
             }
             Output::HeldMissing { .. } => self.fail_on_reported_loss(&action),
             Output::Handle(delivery) => self.handle(slot, delivery),
-            Output::Transact(transaction, metadata) => self.begin_job(slot, transaction, metadata),
+            Output::Transact(transaction) => self.begin_job(slot, transaction),
             Output::Batch(batch) => self.handle_batch(slot, batch),
             Output::Committed(committed) => {
                 let fates = committed.counts.keys();
@@ -531,7 +531,7 @@ impl World {
             // A drain that is cut off acts like a crash: the next process ends the open
             // transaction.
             StopReason::Drained | StopReason::CutOff { .. } => self.slots[slot].restart,
-            StopReason::TwinProcess { .. } => {
+            StopReason::DuplicateInstance { .. } => {
                 self.reached.insert(Situation::Twin);
                 self.duplicates_exited += 1;
                 Duration::from_secs(1)

@@ -87,7 +87,7 @@ fn a_task_restored_with_an_absent_lane_starts_at_once_and_reads_the_others() {
     ];
     let found = Restored {
         mark: None,
-        founding: InitialPartitionCount(1),
+        initial_partitions: InitialPartitionCount(1),
         lanes: lanes_found,
         topics: vec![None; 4],
         keys: None,
@@ -97,7 +97,6 @@ fn a_task_restored_with_an_absent_lane_starts_at_once_and_reads_the_others() {
         partition: P,
         epoch,
         found: Box::new(found),
-        finished: Default::default(),
     });
     let fetched = |action: &Output| match action {
         Output::Fetch { lane, .. } => Some(*lane),

@@ -22,10 +22,12 @@ fn batching(policy: Policy, limits: BatchLimits) -> Worker {
 }
 
 fn add_task(worker: &mut Worker, policy: &Policy, partition: Partition) -> Epoch {
-    let lanes = policy.lanes().map(|_| LaneStart::Committed(Offset(0)));
+    let lanes = policy
+        .topic_lanes()
+        .map(|_| LaneStart::Committed(Offset(0)));
     let found = Box::new(Restored {
         lanes: lanes.collect(),
-        founding: InitialPartitionCount(2),
+        initial_partitions: InitialPartitionCount(2),
         ..Restored::default()
     });
     worker.handle(Input::Assigned(vec![partition]));
@@ -40,7 +42,6 @@ fn add_task(worker: &mut Worker, policy: &Policy, partition: Partition) -> Epoch
         partition,
         epoch,
         found,
-        finished: Default::default(),
     });
     epoch
 }

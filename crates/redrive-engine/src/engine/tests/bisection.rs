@@ -37,7 +37,7 @@ fn refusal(transaction: &Transaction, is_bad: fn(&Write) -> bool) -> Option<Abor
     Some(AbortCause::Refused {
         target: bad.target,
         partition: bad.partition,
-        flaw: RecordDefect::TooLarge,
+        defect: RecordDefect::TooLarge,
         suspects: Suspects::OneOf(mates.map(|(place, _)| place).collect()),
         detail: "too large".to_owned(),
     })
@@ -205,12 +205,12 @@ fn two_tasks() -> (Worker, Partition, Epoch) {
         .engine
         .config
         .policy
-        .lanes()
+        .topic_lanes()
         .map(|_| LaneStart::Committed(Offset(0)))
         .collect();
     let found = Restored {
         mark: None,
-        founding: InitialPartitionCount(2),
+        initial_partitions: InitialPartitionCount(2),
         lanes,
         topics: Vec::new(),
         keys: None,
@@ -220,7 +220,6 @@ fn two_tasks() -> (Worker, Partition, Epoch) {
         partition: other,
         epoch,
         found: Box::new(found),
-        finished: Default::default(),
     });
     (worker, other, epoch)
 }

@@ -150,7 +150,7 @@ fn a_success_does_not_wait_for_the_cases_unless_its_output_is_refused() {
     let mut worker = Worker::with_cases(policy(&[]), None);
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(done());
-    let (flaw, suspects, detail) = (
+    let (defect, suspects, detail) = (
         RecordDefect::TooLarge,
         Suspects::Each(vec![0]),
         String::new(),
@@ -158,7 +158,7 @@ fn a_success_does_not_wait_for_the_cases_unless_its_output_is_refused() {
     let cause = AbortCause::Refused {
         target: Target::Output,
         partition: P,
-        flaw,
+        defect,
         suspects,
         detail,
     };

@@ -79,7 +79,7 @@ fn after_an_abort_the_same_results_are_tried_again_and_no_handler_runs() {
 #[test]
 fn a_task_with_large_records_does_not_starve_the_others() {
     let lanes: Vec<LaneStart> = policy(&[])
-        .lanes()
+        .topic_lanes()
         .map(|_| LaneStart::Committed(Offset(0)))
         .collect();
     let mut worker = Worker::new(policy(&[]));
@@ -95,7 +95,7 @@ fn a_task_with_large_records_does_not_starve_the_others() {
     for (partition, epoch) in [P, other].into_iter().zip(epochs.clone()) {
         let found = Restored {
             mark: None,
-            founding: InitialPartitionCount(1),
+            initial_partitions: InitialPartitionCount(1),
             lanes: lanes.clone(),
             topics: Vec::new(),
             keys: None,
@@ -105,7 +105,6 @@ fn a_task_with_large_records_does_not_starve_the_others() {
             partition,
             epoch,
             found: Box::new(found),
-            finished: Default::default(),
         });
     }
     let large = || {
@@ -262,7 +261,7 @@ fn fenced_in(generation: i32, slot: Slot) -> TransactionResult {
 
 fn stops_for(worker: &Worker) -> Option<usize> {
     worker.others.iter().find_map(|action| match action {
-        Output::Stop(StopReason::TwinProcess { times }) => Some(*times),
+        Output::Stop(StopReason::DuplicateInstance { times }) => Some(*times),
         _ => None,
     })
 }
@@ -297,7 +296,7 @@ fn the_newer_of_two_duplicate_instances_stops_at_its_first_fence() {
     worker.end(fenced(Slot::First));
     assert_eq!(
         worker.others,
-        [Output::Stop(StopReason::TwinProcess { times: 1 })]
+        [Output::Stop(StopReason::DuplicateInstance { times: 1 })]
     );
 }
 
@@ -346,7 +345,7 @@ fn a_refused_write_that_belongs_to_no_record_blocks_only_its_task() {
     let epoch = worker.engine.assignment.tasks().get(other).unwrap().epoch;
     let found = Restored {
         mark: None,
-        founding: InitialPartitionCount(2),
+        initial_partitions: InitialPartitionCount(2),
         lanes: vec![LaneStart::Committed(Offset(0))],
         topics: Vec::new(),
         keys: None,
@@ -356,7 +355,6 @@ fn a_refused_write_that_belongs_to_no_record_blocks_only_its_task() {
         partition: other,
         epoch,
         found: Box::new(found),
-        finished: Default::default(),
     });
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.handle(Input::Fetched {
@@ -371,7 +369,7 @@ fn a_refused_write_that_belongs_to_no_record_blocks_only_its_task() {
     let cause = AbortCause::Refused {
         target: Target::State,
         partition: P,
-        flaw: RecordDefect::TooLarge,
+        defect: RecordDefect::TooLarge,
         suspects: Suspects::OneOf(vec![7]),
         detail: "too large".to_owned(),
     };
@@ -392,13 +390,15 @@ fn the_commit_mark_resolves_an_unknown_transaction_result() {
         Some(CommitMark {
             writer: WriterId(by),
             sequence: Sequence(sequence),
-            founding: InitialPartitionCount(1),
+            initial_partitions: InitialPartitionCount(1),
             topic: None,
-            going: ResumeState::On,
+            resume: ResumeState::On,
             paused: false,
-            withdraws: false,
+            has_withdrawals: false,
             lost: None,
-            custody: Default::default(),
+            recovery: Default::default(),
+            has_entries: false,
+            deferred: None,
         })
     };
     let cases = [
@@ -443,13 +443,12 @@ fn a_first_start_is_committed_before_anything_is_read() {
         epoch,
         found: Box::new(Restored {
             mark: None,
-            founding: InitialPartitionCount(1),
+            initial_partitions: InitialPartitionCount(1),
             lanes,
             topics: Vec::new(),
             keys: None,
             ..Restored::default()
         }),
-        finished: Default::default(),
     });
     let open = |action: &Output| matches!(action, Output::Open { .. } | Output::Fetch { .. });
     assert!(!worker.others.iter().any(open));
@@ -678,7 +677,7 @@ fn a_failed_probe_lets_other_tasks_commit_before_the_next_one() {
         detail,
     }));
     worker.wait(1_000);
-    let probe = worker.end(TransactionResult::Aborted(AbortCause::Passing {
+    let probe = worker.end(TransactionResult::Aborted(AbortCause::Transient {
         detail: "no answer".to_owned(),
     }));
     assert_eq!(probe.probe, Some(target));

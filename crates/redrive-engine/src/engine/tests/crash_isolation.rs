@@ -6,7 +6,7 @@ use redrive_core::control::Command;
 use redrive_core::isolation::{IsolationGrant, IsolationLock, IsolationRequest};
 use redrive_core::options::CommitOrder;
 
-fn crashing(tasks: i32, kills: fn(&Delivery) -> bool) -> Deployment {
+fn crashing(tasks: i32, kills: fn(&HandlerCall) -> bool) -> Deployment {
     let mut policy = once(policy(&[5]));
     policy.failure.crash_limit = Some(3);
     let mut deployment = Deployment::new(policy, tasks);
@@ -49,7 +49,7 @@ fn only_the_record_that_crashes_the_process_is_dead_lettered() {
         deployment
             .marks
             .values()
-            .all(|mark| mark.custody == Default::default())
+            .all(|mark| mark.recovery == Default::default())
     );
 }
 
@@ -116,12 +116,12 @@ fn kills_that_follow_progress_isolate_nothing_and_a_longer_run_resets_the_count(
     deployment.send(1_500);
     for _ in 0..10 {
         deployment.restart();
-        assert!(!deployment.status().on_trial);
+        assert!(!deployment.status().is_isolated);
         deployment.run(3_500);
     }
-    assert_eq!(deployment.marks[&P].custody.starts, 4);
+    assert_eq!(deployment.marks[&P].recovery.starts, 4);
     deployment.run(12_000);
-    assert_eq!(deployment.marks[&P].custody.starts, 0);
+    assert_eq!(deployment.marks[&P].recovery.starts, 0);
     assert!(deployment.to(Target::Output).len() < 3_000);
 }
 
@@ -221,7 +221,7 @@ fn progress_of_the_source_does_not_hide_a_poison_pill_in_a_tier() {
         (
             of_tier.len(),
             source_offset(&commit),
-            commit.tasks[0].mark.custody.starts
+            commit.tasks[0].mark.recovery.starts
         ),
         (1, Offset(1), 1)
     );
@@ -248,9 +248,9 @@ fn starts_that_make_progress_or_have_nothing_to_do_do_not_reach_the_limit() {
     for _ in 0..10 {
         deployment.run(1);
         deployment.restart();
-        assert!(!deployment.status().on_trial);
+        assert!(!deployment.status().is_isolated);
     }
-    assert_eq!(deployment.marks[&P].custody.starts, 0);
+    assert_eq!(deployment.marks[&P].recovery.starts, 0);
 }
 
 #[test]
@@ -265,8 +265,8 @@ fn a_graceful_shutdown_clears_the_start_count_and_a_rebalance_keeps_it() {
         deployment.run(1_000);
         assert_eq!(
             (
-                deployment.marks[&P].custody.starts,
-                deployment.marks[&P].custody.suspect
+                deployment.marks[&P].recovery.starts,
+                deployment.marks[&P].recovery.suspect
             ),
             (starts, None)
         );
@@ -300,7 +300,7 @@ fn isolation_waits_for_the_lock_and_releases_it_when_paused() {
     assert_eq!(
         (
             deployment.worker.engine.isolation_request().wants,
-            deployment.marks[&P].custody.suspect
+            deployment.marks[&P].recovery.suspect
         ),
         (false, None)
     );
@@ -346,7 +346,7 @@ fn one_kill_after_a_graceful_shutdown_does_not_reach_a_limit_of_two() {
     deployment.send(40);
     for is_isolated in [false, false, true] {
         deployment.restart();
-        assert_eq!(deployment.status().on_trial, is_isolated);
+        assert_eq!(deployment.status().is_isolated, is_isolated);
         deployment.run(10);
     }
 }

@@ -65,7 +65,7 @@ fn keyed(version: Vec<Source>) -> Policy {
 /// A worker with task 0, which has no applied versions.
 fn worker(policy: Policy) -> Worker {
     let lanes = policy
-        .lanes()
+        .topic_lanes()
         .map(|_| LaneStart::Committed(Offset(0)))
         .collect();
     let keys = policy
@@ -77,7 +77,7 @@ fn worker(policy: Policy) -> Worker {
     worker.handle(Input::Assigned(vec![P]));
     let found = Restored {
         mark: None,
-        founding: InitialPartitionCount(1),
+        initial_partitions: InitialPartitionCount(1),
         lanes,
         topics: Vec::new(),
         keys,
@@ -88,7 +88,6 @@ fn worker(policy: Policy) -> Worker {
         partition: P,
         epoch,
         found: Box::new(found),
-        finished: Default::default(),
     });
     worker
 }

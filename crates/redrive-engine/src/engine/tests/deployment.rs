@@ -15,11 +15,11 @@ use redrive_core::status::TaskStatus;
 pub(super) struct Call {
     pub(super) at: u64,
     pub(super) asks: bool,
-    pub(super) delivery: Delivery,
+    pub(super) delivery: HandlerCall,
 }
 
 /// The outcome of a call; `None` crashes the process.
-type Handler = Box<dyn FnMut(&Delivery) -> Option<Outcome>>;
+type Handler = Box<dyn FnMut(&HandlerCall) -> Option<Outcome>>;
 
 pub(super) struct Deployment {
     pub(super) policy: Policy,
@@ -109,7 +109,7 @@ impl Deployment {
             if self
                 .marks
                 .get(&partition)
-                .is_some_and(|mark| mark.withdraws)
+                .is_some_and(|mark| mark.has_withdrawals)
             {
                 let state = own().filter(|write| write.target == Target::State);
                 state
@@ -126,25 +126,24 @@ impl Deployment {
                     .marks
                     .get(&partition)
                     .map(|mark| mark.to_string().parse().unwrap()),
-                lanes: self.policy.lanes().map(start).collect(),
+                lanes: self.policy.topic_lanes().map(start).collect(),
                 ends: self
                     .policy
-                    .lanes()
+                    .topic_lanes()
                     .map(|lane| self.end(partition, lane))
                     .collect(),
                 withdrawn,
+                finished: RestoredFinished {
+                    lanes: self.finished.get(&partition).cloned().unwrap_or_default(),
+                    ..RestoredFinished::default()
+                },
                 ..Restored::default()
             });
             let epoch = self.worker.engine.assignment.last_epoch();
-            let finished = RestoredFinished {
-                lanes: self.finished.get(&partition).cloned().unwrap_or_default(),
-                ..RestoredFinished::default()
-            };
             self.worker.handle(Input::Restored {
                 partition,
                 epoch,
                 found,
-                finished,
             });
         }
     }
@@ -335,7 +334,7 @@ impl Deployment {
                         self.answers.push_back((at + self.takes, sought));
                     }
                 }
-                Output::Report(Report::Broken(_)) => self.worker.others.push(action),
+                Output::Report(Report::InvariantViolated(_)) => self.worker.others.push(action),
                 _ => {}
             }
         }
@@ -363,11 +362,10 @@ impl Deployment {
                 result: passing(),
             });
         }
-        let metadata = self.worker.engine.committer.offset_metadata();
         for task in tasks {
             let finished = self.finished.entry(task.partition).or_default();
             for (lane, _) in &task.offsets {
-                let field = FinishedField::read(&metadata.of(&task, *lane)).unwrap();
+                let field = FinishedField::read(&task.metadata(*lane)).unwrap();
                 finished.insert(*lane, field.listed);
             }
             self.marks.insert(task.partition, task.mark);

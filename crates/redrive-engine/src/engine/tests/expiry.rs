@@ -3,7 +3,7 @@
 
 use super::guard_fixture::{GuardFixture, contiguous, echo, guarded, latest, versioned, word};
 use super::*;
-use redrive_core::expiry::{ExpiryFilter, ExpiryScan};
+use redrive_core::expiry::ExpiryScan;
 use redrive_core::policy::{Equal, Latest};
 
 const AGE: u64 = 100_000;
@@ -33,7 +33,7 @@ impl GuardFixture {
     /// The result of the requested pass, from the current state topic.
     fn pass(&mut self, backlog: &[Timestamp], room: usize) -> Input {
         let sweep = self.requested_scan().unwrap();
-        let mut sieve = ExpiryFilter::new(&sweep, backlog, room);
+        let mut sieve = sweep.filter(backlog, room);
         for (offset, write) in (0..)
             .map(Offset)
             .zip(&self.state)
@@ -65,7 +65,7 @@ impl GuardFixture {
     fn forgotten(&mut self) -> Vec<usize> {
         self.commit_all();
         let keys = |report: &Report| match report {
-            Report::Forgotten { keys, .. } => Some(*keys),
+            Report::KeysExpired { keys, .. } => Some(*keys),
             _ => None,
         };
         self.reports.iter().filter_map(keys).collect()
@@ -230,7 +230,7 @@ fn the_scan_result_of_a_lost_task_expires_nothing() {
         let keys = Some(Box::new(fixture.keys()));
         let found = Restored {
             mark: None,
-            founding: InitialPartitionCount(1),
+            initial_partitions: InitialPartitionCount(1),
             lanes,
             topics: Vec::new(),
             keys,
@@ -240,7 +240,6 @@ fn the_scan_result_of_a_lost_task_expires_nothing() {
             partition: P,
             epoch: fixture.worker.epoch(),
             found: Box::new(found),
-            finished: Default::default(),
         });
         fixture.worker.wait(5_000);
     });

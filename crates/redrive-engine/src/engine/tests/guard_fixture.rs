@@ -101,7 +101,7 @@ pub(super) struct GuardFixture {
 
 impl GuardFixture {
     pub(super) fn new(policy: Policy) -> Self {
-        let offsets = policy.lanes().map(|lane| (lane, Offset(0))).collect();
+        let offsets = policy.topic_lanes().map(|lane| (lane, Offset(0))).collect();
         let worker = Worker::new(policy.clone());
         let mut fixture = Self {
             policy,
@@ -136,7 +136,6 @@ impl GuardFixture {
             partition: P,
             epoch,
             found: Box::new(found),
-            finished: Default::default(),
         });
     }
 
@@ -148,17 +147,17 @@ impl GuardFixture {
             .then(|| Box::new(self.keys()));
         let lanes = self
             .policy
-            .lanes()
+            .topic_lanes()
             .map(|lane| LaneStart::Committed(self.offsets[&lane]))
             .collect();
         Restored {
             mark: None,
-            founding: InitialPartitionCount(1),
+            initial_partitions: InitialPartitionCount(1),
             lanes,
             topics: Vec::new(),
             keys,
             ends: vec![self.source_end],
-            mark_is_gone: self.is_reset,
+            is_mark_missing: self.is_reset,
             ..Restored::default()
         }
     }
@@ -266,7 +265,7 @@ impl GuardFixture {
     }
 
     /// Completes and commits deliveries until nothing is left to do.
-    pub(super) fn run(&mut self, mut answer: impl FnMut(&Delivery) -> Outcome) {
+    pub(super) fn run(&mut self, mut answer: impl FnMut(&HandlerCall) -> Outcome) {
         loop {
             self.answer_ends();
             self.answer_reloads();
@@ -388,7 +387,7 @@ impl GuardFixture {
             .end(TransactionResult::Aborted(AbortCause::Refused {
                 target,
                 partition: P,
-                flaw: RecordDefect::TooLarge,
+                defect: RecordDefect::TooLarge,
                 suspects: Suspects::Each(vec![place.unwrap()]),
                 detail: "too large".to_owned(),
             }));
@@ -423,7 +422,7 @@ impl GuardFixture {
                         self.lanes.extend((0..count).map(|_| lane));
                     }
                 }
-                Output::Report(Report::Broken(breach)) => panic!("{breach}"),
+                Output::Report(Report::InvariantViolated(breach)) => panic!("{breach}"),
                 Output::Report(report) => self.reports.push(report),
                 _ => {}
             }
@@ -432,7 +431,7 @@ impl GuardFixture {
 }
 
 /// A handler that outputs the version of its record.
-pub(super) fn echo(delivery: &Delivery) -> Outcome {
+pub(super) fn echo(delivery: &HandlerCall) -> Outcome {
     let value = header(&delivery.envelope.foreign.clone().into(), "rev").map(Bytes::from);
     Outcome::Done(vec![OutputRecord {
         to: OutputName::Main,

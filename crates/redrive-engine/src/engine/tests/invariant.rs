@@ -11,7 +11,7 @@ impl Worker {
     /// The ids of the breaches reported so far.
     fn broken(&self) -> Vec<InvariantId> {
         let breach = |action: &Output| match action {
-            Output::Report(Report::Broken(breach)) => Some(breach.id),
+            Output::Report(Report::InvariantViolated(breach)) => Some(breach.id),
             _ => None,
         };
         self.others.iter().filter_map(breach).collect()

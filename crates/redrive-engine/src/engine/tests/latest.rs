@@ -152,7 +152,7 @@ fn another_value_of_a_version_whose_output_is_refused_is_applied_after_all() {
 
 /// Version 12 from the tier is settled and depends on 11 from the source, which is behind one
 /// record in flight and one queued record.
-fn crossing() -> (GuardFixture, Delivery) {
+fn crossing() -> (GuardFixture, HandlerCall) {
     let mut fixture = GuardFixture::new(guarded(latest()));
     fixture.fetch(Lane::Source, versioned(0, 12, Some("twelve")));
     fixture.worker.answer(fails(Class::Transient));
@@ -225,12 +225,12 @@ fn a_task_restored_without_its_versions_does_not_start() {
     let mut worker = Worker::new(policy.clone());
     worker.handle(Input::Assigned(vec![P]));
     let lanes = policy
-        .lanes()
+        .topic_lanes()
         .map(|_| LaneStart::Committed(Offset(0)))
         .collect();
     let found = Restored {
         mark: None,
-        founding: InitialPartitionCount(1),
+        initial_partitions: InitialPartitionCount(1),
         lanes,
         topics: Vec::new(),
         keys: None,
@@ -241,7 +241,6 @@ fn a_task_restored_without_its_versions_does_not_start() {
         partition: P,
         epoch,
         found: Box::new(found),
-        finished: Default::default(),
     });
     assert!(
         !worker

@@ -50,7 +50,7 @@ fn records_parked_behind_a_deleted_retry_continue_once_the_tiers_are_read() {
     copy_is_deleted(&mut fixture);
     fixture.run(echo_offset);
     assert_eq!(fixture.effects(), [1, 2, 3]);
-    let [Report::CopiesGone { origins, .. }] = &fixture.reports[..] else {
+    let [Report::RetriesMissing { origins, .. }] = &fixture.reports[..] else {
         panic!("{:?}", fixture.reports)
     };
     assert_eq!(
@@ -107,7 +107,6 @@ fn a_worker_that_does_not_read_every_tier_runs_no_orphan_check() {
             partition: P,
             epoch: worker.epoch(),
             found: Box::new(found),
-            finished: Default::default(),
         });
         assert_ne!(
             worker

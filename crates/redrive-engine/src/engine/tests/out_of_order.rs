@@ -27,15 +27,17 @@ impl Worker {
     /// A worker whose source is committed at 0, with these offsets finished.
     fn resuming(options: Options, finished: FinishedOffsets) -> Self {
         let policy = policy(&[]);
-        let lanes = policy.lanes().map(|_| LaneStart::Committed(Offset(0)));
-        let found = Box::new(Restored {
+        let lanes = policy
+            .topic_lanes()
+            .map(|_| LaneStart::Committed(Offset(0)));
+        let mut found = Box::new(Restored {
             lanes: lanes.collect(),
             ..Restored::default()
         });
         let mut worker = Self::with_options(policy, options);
         worker.handle(Input::Assigned(vec![P]));
         let (partition, epoch) = (P, worker.epoch());
-        let finished = RestoredFinished {
+        found.finished = RestoredFinished {
             deferrals: Box::default(),
             entries: (!finished.is_empty())
                 .then(|| ("source".to_owned(), finished.clone()))
@@ -47,7 +49,6 @@ impl Worker {
             partition,
             epoch,
             found,
-            finished,
         });
         worker
     }
@@ -69,11 +70,7 @@ impl Worker {
     fn commit_next(&mut self) -> (i64, FinishedField, bool) {
         self.wait(50);
         let task = &self.transactions[0].tasks[0];
-        let metadata = self
-            .engine
-            .committer
-            .offset_metadata()
-            .of(task, Lane::Source);
+        let metadata = task.metadata(Lane::Source);
         let transaction = self.end(TransactionResult::Committed);
         assert!(self.breaches().is_empty());
         let mut keys = transaction.writes.iter().flat_map(|write| &write.key);
@@ -164,10 +161,7 @@ fn the_entry_is_deleted_if_the_last_gap_closes_after_an_exact_checkpoint() {
 
     worker.wait(60_000);
 
-    assert_eq!(
-        worker.engine.committer.offset_metadata(),
-        Default::default()
-    );
+    assert!(!worker.transactions[0].tasks[0].mark.has_entries);
     assert_eq!(worker.commit_next(), (3, FinishedField::default(), true));
 }
 

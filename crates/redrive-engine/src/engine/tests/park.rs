@@ -7,7 +7,7 @@ use super::*;
 use redrive_core::policy::{OnExhausted, OrderKey, WhileRetrying};
 
 /// A handler that outputs the source offset of its record.
-pub(super) fn echo_offset(delivery: &Delivery) -> Outcome {
+pub(super) fn echo_offset(delivery: &HandlerCall) -> Outcome {
     let value = Some(Bytes::from(delivery.envelope.origin.offset.to_string()));
     Outcome::Done(vec![OutputRecord {
         to: OutputName::Main,
@@ -20,7 +20,7 @@ pub(super) fn echo_offset(delivery: &Delivery) -> Outcome {
 pub(super) fn arrive(
     fixture: &mut GuardFixture,
     count: usize,
-    mut answer: impl FnMut(&Delivery) -> Outcome,
+    mut answer: impl FnMut(&HandlerCall) -> Outcome,
 ) {
     for _ in 0..count {
         let offset = fixture.offsets[&Lane::Source].0;
@@ -83,7 +83,7 @@ fn other_keys_continue() {
 fn a_released_record_that_fails_keeps_the_others_parked() {
     let mut fixture = parked(OnExhausted::Continue);
     fixture.retry_arrives(0);
-    let second_fails = |delivery: &Delivery| match delivery.envelope.origin.offset.0 {
+    let second_fails = |delivery: &HandlerCall| match delivery.envelope.origin.offset.0 {
         1 if delivery.attempt == 1 => fails(Class::Transient),
         _ => echo_offset(delivery),
     };
@@ -99,7 +99,7 @@ fn a_released_record_that_fails_keeps_the_others_parked() {
 fn parked_records_continue_after_a_dead_letter() {
     let mut fixture = parked(OnExhausted::Continue);
     fixture.retry_arrives(0);
-    let first_dies = |delivery: &Delivery| match delivery.envelope.origin.offset.0 {
+    let first_dies = |delivery: &HandlerCall| match delivery.envelope.origin.offset.0 {
         0 => fails(Class::Permanent),
         _ => echo_offset(delivery),
     };
@@ -203,7 +203,7 @@ fn the_source_pauses_while_a_key_is_at_its_held_limit() {
         (vec![], Offset(6)),
         "it stands"
     );
-    assert_eq!(fixture.reports, [Report::Full { partition: P }]);
+    assert_eq!(fixture.reports, [Report::HeldLimitReached { partition: P }]);
     fixture.retry_arrives(0);
     fixture.run(echo_offset);
     assert_eq!(
@@ -218,7 +218,10 @@ fn the_source_pauses_while_a_key_is_at_its_held_limit() {
         (fixture.held(), fixture.offsets[&Lane::Source]),
         (vec![], Offset(7))
     );
-    assert_eq!(fixture.reports[1..], [Report::Room { partition: P }]);
+    assert_eq!(
+        fixture.reports[1..],
+        [Report::HeldLimitCleared { partition: P }]
+    );
 }
 
 #[test]
@@ -373,10 +376,12 @@ fn a_task_has_room_again_when_the_one_that_filled_the_worker_leaves() {
             partition,
             epoch: Epoch(2),
             found: Box::new(found),
-            finished: Default::default(),
         });
         fixture.worker.handle(leaves(vec![P]));
         fixture.run(echo_offset);
-        assert_eq!(fixture.reports.last(), Some(&Report::Room { partition }));
+        assert_eq!(
+            fixture.reports.last(),
+            Some(&Report::HeldLimitCleared { partition })
+        );
     }
 }

@@ -60,7 +60,7 @@ fn the_first_owner_of_a_task_fills_its_transactions_at_once() {
     policy.flow.batch = BATCH;
     let found = Box::new(Restored {
         lanes: policy
-            .lanes()
+            .topic_lanes()
             .map(|_| LaneStart::Fresh(Offset(0)))
             .collect(),
         ends: vec![Offset(1_000)],
@@ -73,7 +73,6 @@ fn the_first_owner_of_a_task_fills_its_transactions_at_once() {
         partition,
         epoch,
         found,
-        finished: Default::default(),
     });
     worker.end(TransactionResult::Committed);
     worker.fetch(
@@ -223,7 +222,7 @@ fn batched_outcomes_produce_the_same_transaction_as_single_ones() {
         ),
         now,
     );
-    let Some(Output::Transact(mut transaction, _)) = together.engine.poll() else {
+    let Some(Output::Transact(mut transaction)) = together.engine.poll() else {
         panic!("none")
     };
     transaction.writes.retain(|write| !is_checkpoint(write));

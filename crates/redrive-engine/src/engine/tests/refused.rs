@@ -3,12 +3,12 @@
 use super::*;
 
 /// Refuses the first write of the open transaction, naming it unambiguously.
-fn refuse(worker: &mut Worker, flaw: RecordDefect) -> Write {
+fn refuse(worker: &mut Worker, defect: RecordDefect) -> Write {
     let write = worker.transactions[0].writes[0].clone();
     let cause = AbortCause::Refused {
         target: write.target,
         partition: write.partition,
-        flaw,
+        defect,
         suspects: Suspects::Each(vec![0]),
         detail: "no".to_owned(),
     };
@@ -162,7 +162,7 @@ fn records_before_one_that_blocks_its_task_are_written() {
     let cause = AbortCause::Refused {
         target: Target::DeadLetter,
         partition: P,
-        flaw: RecordDefect::TooLarge,
+        defect: RecordDefect::TooLarge,
         suspects: Suspects::Each(vec![2]),
         detail: "no".to_owned(),
     };

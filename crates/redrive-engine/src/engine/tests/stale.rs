@@ -35,7 +35,7 @@ fn stale() -> Worker {
     let epoch = worker.epoch();
     let found = Restored {
         mark: None,
-        founding: InitialPartitionCount(1),
+        initial_partitions: InitialPartitionCount(1),
         lanes,
         topics: Vec::new(),
         keys: None,
@@ -45,7 +45,6 @@ fn stale() -> Worker {
         partition: P,
         epoch,
         found: Box::new(found),
-        finished: Default::default(),
     });
     worker
 }
@@ -87,7 +86,7 @@ fn a_request_applied_by_a_stale_task_is_committed_with_a_stale_mark() {
     let mut worker = stale();
     worker.fetch(Lane::Control, vec![record(7, "")]);
     let transaction = worker.end(TransactionResult::Committed);
-    assert_eq!(transaction.tasks[0].mark.going, ResumeState::Stale);
+    assert_eq!(transaction.tasks[0].mark.resume, ResumeState::Stale);
     assert!(
         transaction.tasks[0]
             .offsets
@@ -129,7 +128,7 @@ fn an_accepted_task_commits_its_start_and_then_reads_all_lanes() {
     let aborted = worker.end(passing());
     worker.wait(20);
     let transaction = worker.end(TransactionResult::Committed);
-    assert_eq!(transaction.tasks[0].mark.going, ResumeState::On);
+    assert_eq!(transaction.tasks[0].mark.resume, ResumeState::On);
     assert_eq!(transaction.tasks[0].offsets, aborted.tasks[0].offsets);
     let standing = |lane: &str, offset| (lane.to_owned(), Offset(offset), Standing::Exact);
     assert!(
@@ -182,7 +181,7 @@ fn stale_positions_without_later_records_need_no_acceptance() {
     let epoch = worker.epoch();
     let found = Restored {
         mark: None,
-        founding: InitialPartitionCount(1),
+        initial_partitions: InitialPartitionCount(1),
         lanes,
         topics: Vec::new(),
         keys: None,
@@ -192,7 +191,6 @@ fn stale_positions_without_later_records_need_no_acceptance() {
         partition: P,
         epoch,
         found: Box::new(found),
-        finished: Default::default(),
     });
     worker.end(TransactionResult::Committed);
     assert_eq!(asked(&worker), [Lane::Control, Lane::Replay, Lane::Source]);

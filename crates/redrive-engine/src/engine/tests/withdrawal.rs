@@ -60,7 +60,7 @@ fn an_expedited_record_is_handled_at_once_and_the_next_owner_skips_it() {
         .filter(|write| write.value.is_none())
         .count();
     assert_eq!(
-        (ended, deployment.marks[&P].withdraws),
+        (ended, deployment.marks[&P].has_withdrawals),
         (1, false),
         "its note is gone"
     );

@@ -15,9 +15,9 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::{RequestTemplate, add_defaults, set_body};
+use crate::Delivery;
 use crate::http::client::HttpRequest;
 use crate::http::{BATCH_MEDIA_TYPE, payload_headers, value};
-use redrive_core::event::Delivery;
 use redrive_core::invisible::without_bom;
 use redrive_core::trace::TraceContext;
 use redrive_topology::model::CloudEvents;

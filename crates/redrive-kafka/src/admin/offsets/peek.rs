@@ -77,7 +77,7 @@ impl OffsetFetcher {
             let Some(first) = alike.first().filter(|_| !left.is_zero()) else {
                 break;
             };
-            let topic = self.pipeline.lane_topic(first.id.lane).as_str();
+            let topic = self.pipeline.topic_of(first.id.lane).as_str();
             let kept = open.remove(&first.isolation).map(|(client, _)| client);
             let Some(client) = kept.or_else(|| self.connect(first.isolation, topic)) else {
                 break;

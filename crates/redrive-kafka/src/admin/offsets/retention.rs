@@ -22,8 +22,8 @@ pub enum Retention {
 
 /// Fetches the retention of each lane. Omits lanes whose configuration is unavailable.
 pub(super) fn of(client: &OffsetConsumer, pipeline: &Pipeline) -> Vec<(Lane, Retention)> {
-    let described = run_concurrently(pipeline.policy.lanes().collect(), |lane| {
-        let topic = Resource::Topic(pipeline.lane_topic(lane).as_str());
+    let described = run_concurrently(pipeline.policy.topic_lanes().collect(), |lane| {
+        let topic = Resource::Topic(pipeline.topic_of(lane).as_str());
         let response = configs::request(client.client(), topic, ConfigRequest::Describe, WITHIN);
         Some((lane, read(&response.ok()?.ok()?)?))
     });

@@ -75,8 +75,8 @@ fn needed(topology: &Topology) -> BTreeMap<Resource<'_>, BTreeSet<Operation>> {
         add(Resource::Group(&pipeline.group), Operation::Read);
         let lanes = pipeline
             .policy
-            .lanes()
-            .map(|lane| pipeline.lane_topic(lane));
+            .topic_lanes()
+            .map(|lane| pipeline.topic_of(lane));
         let restored = [&pipeline.state, &pipeline.cases, &topology.bulletins];
         for topic in lanes.chain(restored.map(|topic| &topic.name)) {
             add(Resource::Topic(topic.as_str()), Operation::Read);

@@ -33,7 +33,7 @@ impl RestoreLoop {
         self.check_source(state)?;
         self.check_order(state)?;
         self.check_ids(partition, committed, state)?;
-        let mut lanes = self.pipeline.policy.lanes();
+        let mut lanes = self.pipeline.policy.topic_lanes();
         // Offsets of versions before 0.3.0 have no hashes, but a renamed lane has no offset.
         if self.has_changed(committed) || lanes.any(|lane| !committed.has_offset(lane)) {
             self.check_abandoned_lanes(partition, state)?;
@@ -146,11 +146,11 @@ impl RestoreLoop {
         }
         let Some(position) = state
             .positions
-            .get(&self.pipeline.policy.word(Lane::Source))
+            .get(&self.pipeline.policy.name_of(Lane::Source))
         else {
             return Ok(());
         };
-        let calls = committed.mark.map(|mark| mark.custody).unwrap_or_default();
+        let calls = committed.mark.map(|mark| mark.recovery).unwrap_or_default();
         let was_interrupted =
             position.standing == Standing::AtLeast || calls.starts > 0 || calls.doubt > 0;
         if was_interrupted
@@ -173,11 +173,15 @@ impl RestoreLoop {
         let policy = &self.pipeline.policy;
         for (name, position) in &state.positions {
             let topic = &position.topic;
-            let is_read = policy.lanes().any(|lane| policy.topic(lane) == topic);
+            let is_read = policy
+                .topic_lanes()
+                .any(|lane| policy.topic_of(lane) == topic);
             // A tier that was added since this process started. Its next start finds it by name.
-            let is_added = policy.lanes().all(|lane| policy.word(lane) != *name)
+            let is_added = policy
+                .topic_lanes()
+                .all(|lane| policy.name_of(lane) != *name)
                 && self.pipeline.delay_of_tier_topic(topic.as_str()).is_some();
-            if is_read || is_added || *name == policy.word(Lane::Source) {
+            if is_read || is_added || *name == policy.name_of(Lane::Source) {
                 continue;
             }
             if self.unread(partition, position)? > 0 {

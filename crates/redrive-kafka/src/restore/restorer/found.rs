@@ -9,7 +9,6 @@ use redrive_core::deferred::DeferredLoad;
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::Restored;
 use redrive_core::expiry::ExpiryScanResult;
-use redrive_core::finished::RestoredFinished;
 use redrive_core::position::{Epoch, Lane, Offset, Partition};
 use redrive_core::record::Record;
 use redrive_core::source_scan::SourceScan;
@@ -30,8 +29,6 @@ pub enum BackgroundResult {
         epoch: Epoch,
         /// The resume offsets and restored state.
         found: Box<Restored>,
-        /// The later offsets that are committed already.
-        finished: RestoredFinished,
         /// Offsets that retention deleted before they were read, and how many were unfinished.
         losses: Vec<(Loss, u64)>,
         /// Lanes whose topics were recreated, with the last position in the old topic.

@@ -16,11 +16,9 @@ use crate::restore::restorer::entries::{NotRead, RestoredState};
 use crate::restore::restorer::{AttemptOutcome, BackgroundResult, Loss, RestoreLoop, not_yet};
 use crate::restore::start::LogRange;
 use crate::restore::stored_topology::Hashes;
-use redrive_core::deferred::{DeferredSummary, SourceId};
+use redrive_core::deferred::SourceId;
 use redrive_core::event::{LaneStart, Restored};
-use redrive_core::finished::{
-    FinishedEntries, FinishedOffsets, RestoredFinished, has_finished_entries,
-};
+use redrive_core::finished::{FinishedEntries, FinishedOffsets, RestoredFinished};
 use redrive_core::position::{
     CommitMark, Epoch, InitialPartitionCount, Lane, LaneMark, Offset, Partition, ResumeState,
     TopicId,
@@ -80,12 +78,12 @@ impl RestoreLoop {
         let mut committed = self.committed(partition)?;
         fail_point!(AfterCommitted);
         let mut mark = committed.mark;
-        if mark.is_some_and(|mark| mark.going == ResumeState::Stale) {
+        if mark.is_some_and(|mark| mark.resume == ResumeState::Stale) {
             // Offsets committed while the task waited for an operator are valid only for the
             // control lane.
             committed.stood.retain(|lane, _| *lane == Lane::Control);
         }
-        let lanes: Vec<Lane> = self.pipeline.policy.lanes().collect();
+        let lanes: Vec<Lane> = self.pipeline.policy.topic_lanes().collect();
         let (topics, short) = self.topics_for(partition, &lanes)?;
         if let Some(detail) = short {
             if self.pipeline.policy.order.keeps_state() {
@@ -101,9 +99,11 @@ impl RestoreLoop {
         let has_changed = self.has_changed(&committed);
         let state = if self.pipeline.policy.order.keeps_state()
             || has_changed
-            || committed.has_finished_entries
             || mark.is_none_or(|mark| {
-                mark.paused || mark.withdraws || matches!(mark.going, ResumeState::Holding(_))
+                mark.has_entries
+                    || mark.paused
+                    || mark.has_withdrawals
+                    || matches!(mark.resume, ResumeState::Holding(_))
             })
             || !lanes.iter().all(|lane| committed.has_offset(*lane))
         {
@@ -130,34 +130,36 @@ impl RestoreLoop {
         } = state;
         let policy = &self.pipeline.policy;
         let old_source = notes
-            .get(&policy.word(Lane::Source))
+            .get(&policy.name_of(Lane::Source))
             .filter(|note| note.topic != policy.source);
         let mut warnings = Vec::from_iter(
             old_source.map(|old| ResumeWarning::SourceChanged(old.topic.clone(), old.offset)),
         );
         // After a return to an earlier source, its mark has an outdated count of held records.
         if let Some(mark) = mark.as_mut().filter(|_| old_source.is_some())
-            && matches!(mark.going, ResumeState::Holding(_))
+            && matches!(mark.resume, ResumeState::Holding(_))
         {
-            mark.going = ResumeState::On;
+            mark.resume = ResumeState::On;
         }
         if let Some(keys) = keys.as_mut().filter(|keys| !keys.blockers.is_empty()) {
             keys.has_unread_tier = self.has_unread_tier(&notes)?;
         }
-        let founding = match (mark, notes.values().next()) {
-            (Some(mark), _) => mark.founding,
+        let initial_partitions = match (mark, notes.values().next()) {
+            (Some(mark), _) => mark.initial_partitions,
             // `start` applies to all partitions of a new source, unless keys must move first.
             (None, Some(note)) if old_source.is_none() || policy.order.keeps_state() => {
                 note.founding
             }
-            (None, _) => self.founding().map_err(NotRead::Never)?,
+            (None, _) => self.initial_partitions().map_err(NotRead::Never)?,
         };
         // If a tool set the group's offsets, there is no initial partition count. The partitions
         // that have offsets count as the initial ones.
-        let is_given =
-            founding == InitialPartitionCount::default() && committed.has_offset(Lane::Source);
-        let is_new =
-            mark.is_none() && notes.is_empty() && !founding.includes(partition) && !is_given;
+        let is_given = initial_partitions == InitialPartitionCount::default()
+            && committed.has_offset(Lane::Source);
+        let is_new = mark.is_none()
+            && notes.is_empty()
+            && !initial_partitions.includes(partition)
+            && !is_given;
         if is_new && policy.order.keeps_state() && !gate.is_placed {
             return Err(NotRead::Unusable(format!(
                 "partition `{partition}` is new, and other tasks have its keys; {HOLD_HINT}"
@@ -165,29 +167,29 @@ impl RestoreLoop {
         }
         if let Some((lane, _)) = topics
             .iter()
-            .find(|(lane, topic)| **topic == DescribedTopic::Missing && policy.needs(**lane))
+            .find(|(lane, topic)| **topic == DescribedTopic::Missing && policy.requires(**lane))
         {
-            let topic = self.pipeline.lane_topic(*lane);
+            let topic = self.pipeline.topic_of(*lane);
             return Err(NotRead::Yet(format!("there is no topic `{topic}`")));
         }
         let ids: Vec<Option<TopicId>> = topics.values().map(|topic| topic.id()).collect();
-        let mark_is_gone = mark.is_none() && !notes.is_empty();
+        let is_mark_missing = mark.is_none() && !notes.is_empty();
         let mut task = Restored {
             mark,
-            founding,
+            initial_partitions,
             topics: ids.clone(),
             keys,
             pause,
             withdrawn,
-            mark_is_gone,
+            is_mark_missing,
             ..Restored::default()
         };
         let (mut losses, mut recreated) = (Vec::new(), Vec::new());
         let source = SourceId::new(&policy.source, ids.first().copied().flatten());
-        let deferrals = deferrals.restore(source, committed.deferred);
+        let deferrals = deferrals.restore(source, mark.and_then(|mark| mark.deferred));
         warnings
             .extend((deferrals.lost > 0).then_some(ResumeWarning::DeferredLost(deferrals.lost)));
-        let mut finished = RestoredFinished {
+        task.finished = RestoredFinished {
             deferrals: Box::new(deferrals),
             lanes: BTreeMap::new(),
             entries: entries.lanes(),
@@ -198,12 +200,12 @@ impl RestoreLoop {
                 task.ends.push(Offset(0));
                 continue;
             }
-            let topic = self.pipeline.lane_topic(lane);
+            let topic = self.pipeline.topic_of(lane);
             let log = self.log(topic, partition)?;
             task.ends.push(log.end);
             let at = LaneId { partition, lane };
             let note = notes
-                .get(&self.pipeline.policy.word(lane))
+                .get(&self.pipeline.policy.name_of(lane))
                 .filter(|note| note.topic == *topic);
             let Some(stood) = committed
                 .stood
@@ -212,7 +214,7 @@ impl RestoreLoop {
             else {
                 let start = match lane {
                     Lane::Source => self
-                        .resolver(&*self.stable()?, founding)
+                        .resolver(&*self.stable()?, initial_partitions)
                         .resolve(partition, log)
                         .map_err(NotRead::Never)?,
                     Lane::Tier(_) => {
@@ -259,12 +261,12 @@ impl RestoreLoop {
                 PositionOrigin::Noted(Standing::AtLeast) => LaneStart::Stale { from, to: log.end },
             });
             losses.extend(lost);
-            finished.lanes.insert(lane, done);
+            task.finished.lanes.insert(lane, done);
         }
         let losses: Vec<_> = losses
             .into_iter()
             .map(|loss| {
-                let done = finished.lanes.get(&loss.id.lane);
+                let done = task.finished.lanes.get(&loss.id.lane);
                 let done = done.map_or(0, |done| done.count_in(loss.from..loss.to));
                 (loss, loss.to.since(loss.from).saturating_sub(done))
             })
@@ -282,7 +284,6 @@ impl RestoreLoop {
             partition,
             epoch,
             found: Box::new(task),
-            finished,
             losses,
             recreated,
         }))
@@ -295,13 +296,13 @@ impl RestoreLoop {
         stood: &LastPosition,
         entries: &FinishedEntries,
     ) -> Result<FinishedOffsets, NotRead> {
-        let name = self.pipeline.policy.word(lane);
+        let name = self.pipeline.policy.name_of(lane);
         let found = match &stood.known {
             PositionOrigin::Committed(metadata) => entries.at_commit(&name, stood.offset, metadata),
             PositionOrigin::Noted(standing) => entries.at_position(&name, stood.offset, *standing),
         };
         found.map_err(|bad| {
-            let (topic, group) = (self.pipeline.lane_topic(lane), &self.pipeline.group);
+            let (topic, group) = (self.pipeline.topic_of(lane), &self.pipeline.group);
             NotRead::Unusable(format!(
                 "`{topic}/{partition}`: {bad}; restore the state topic, or reset the offset of group \
                  `{group}` to {} to accept that later records are handled again",
@@ -312,22 +313,20 @@ impl RestoreLoop {
 
     /// The stable committed offsets of all lanes of a task. Fails while a transaction holds one.
     fn committed(&self, partition: Partition) -> Result<Committed, KafkaError> {
-        let lanes: Vec<Lane> = self.pipeline.policy.lanes().collect();
+        let lanes: Vec<Lane> = self.pipeline.policy.topic_lanes().collect();
         let mut list = TopicPartitionList::with_capacity(lanes.len());
         for lane in &lanes {
-            list.add_partition(self.pipeline.lane_topic(*lane).as_str(), partition.0);
+            list.add_partition(self.pipeline.topic_of(*lane).as_str(), partition.0);
         }
         let client = self.stable()?;
         let list = client.0.committed_offsets(list, self.timeout.get())?;
         let mut committed = Committed {
             mark: None,
-            has_finished_entries: false,
-            deferred: None,
             hashes: BTreeMap::new(),
             stood: BTreeMap::new(),
         };
         for lane in lanes {
-            let found = list.find_partition(self.pipeline.lane_topic(lane).as_str(), partition.0);
+            let found = list.find_partition(self.pipeline.topic_of(lane).as_str(), partition.0);
             let Some(found) = found else {
                 return Err(KafkaError::NoMessageReceived);
             };
@@ -341,8 +340,6 @@ impl RestoreLoop {
             let id = match lane {
                 Lane::Source => {
                     committed.mark = found.metadata().parse().ok();
-                    committed.has_finished_entries = has_finished_entries(found.metadata());
-                    committed.deferred = DeferredSummary::read(found.metadata());
                     committed.mark.and_then(|mark| mark.topic)
                 }
                 Lane::Control | Lane::Held | Lane::Replay | Lane::Tier(_) => {
@@ -365,8 +362,6 @@ impl RestoreLoop {
 pub(super) struct Committed {
     pub(super) mark: Option<CommitMark>,
     pub(super) hashes: BTreeMap<Lane, Hashes>,
-    has_finished_entries: bool,
-    deferred: Option<DeferredSummary>,
     stood: BTreeMap<Lane, LastPosition>,
 }
 

@@ -153,7 +153,7 @@ impl RestoreLoop {
         }
         let clock = MonotonicTimer::start();
         self.watched.borrow_mut().looked = clock;
-        let lanes: Vec<Lane> = self.pipeline.policy.lanes().collect();
+        let lanes: Vec<Lane> = self.pipeline.policy.topic_lanes().collect();
         let described = self.topics_of(&lanes);
         let response = self.adapt_timeout(described.is_ok().then(|| clock.elapsed()));
         match described {
@@ -232,7 +232,7 @@ impl RestoreLoop {
             [&pipeline.dead_letter, &pipeline.state, &pipeline.cases].map(|topic| &topic.name);
         let names: Vec<&TopicName> = lanes
             .iter()
-            .map(|lane| pipeline.lane_topic(*lane))
+            .map(|lane| pipeline.topic_of(*lane))
             .chain(written)
             .collect();
         let topics = raw::topics(&self.stable()?.0, &names, self.timeout.get())?;
@@ -253,8 +253,11 @@ impl RestoreLoop {
     /// not.
     pub(super) fn has_unread_tier(&self, notes: &Positions) -> Result<bool, KafkaError> {
         let policy = &self.pipeline.policy;
-        let is_unread =
-            |topic: &&TopicName| policy.lanes().all(|lane| policy.topic(lane) != *topic);
+        let is_unread = |topic: &&TopicName| {
+            policy
+                .topic_lanes()
+                .all(|lane| policy.topic_of(lane) != *topic)
+        };
         let unread: Vec<&TopicName> = notes
             .values()
             .map(|note| &note.topic)
@@ -270,7 +273,7 @@ impl RestoreLoop {
     fn topics_of(&self, lanes: &[Lane]) -> Result<BTreeMap<Lane, DescribedTopic>, KafkaError> {
         let names: Vec<&TopicName> = lanes
             .iter()
-            .map(|lane| self.pipeline.lane_topic(*lane))
+            .map(|lane| self.pipeline.topic_of(*lane))
             .collect();
         let topics = raw::topics(&self.session, &names, self.timeout.get())?;
         Ok(lanes.iter().copied().zip(topics).collect())

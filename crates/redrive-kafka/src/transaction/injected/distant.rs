@@ -51,7 +51,7 @@ fn an_error_has_the_same_cause_as_in_sequence() {
         let rig = Rig::for_row(row);
         let found = ending_after_start(&rig, &start_distant(&rig), row);
         // Refused offsets purge the record if it is still queued.
-        let is_purged = (row.ends, found) == (Ends::Passing, Ends::TransientWithNewProducer);
+        let is_purged = (row.ends, found) == (Ends::Transient, Ends::TransientWithNewProducer);
         (found != row.ends && !is_purged).then_some(found)
     });
 }
@@ -76,7 +76,7 @@ fn the_offsets_of_a_lost_task_are_not_sent() {
     let running = start_distant(&rig);
     rig.inject(AddOffsetsToTxn, RD_KAFKA_RESP_ERR_NO_ERROR, 1);
     rig.epochs.invalidate(TASK);
-    assert_eq!(outcome(&rig, &running), Ends::Passing);
+    assert_eq!(outcome(&rig, &running), Ends::Transient);
     assert_eq!(rig.not_given(AddOffsetsToTxn), 1);
 }
 
@@ -101,7 +101,7 @@ fn a_task_that_is_lost_between_the_offsets_and_the_delivery_aborts_the_transacti
             rig.epochs.invalidate(TASK);
             rig.heal(Produce);
         });
-        assert_eq!(outcome(&rig, &running), Ends::Passing);
+        assert_eq!(outcome(&rig, &running), Ends::Transient);
     });
 }
 
@@ -123,6 +123,6 @@ fn a_task_that_restarts_while_its_offsets_are_sent_aborts_the_transaction_also_i
             rig.epochs.set(TASK, EPOCH.next());
             rig.heal(TxnOffsetCommit);
         });
-        assert_eq!(outcome(&rig, &running), Ends::Passing);
+        assert_eq!(outcome(&rig, &running), Ends::Transient);
     });
 }

@@ -26,8 +26,8 @@ pub(super) enum Ends {
     /// Committed after retries.
     Committed,
     /// Aborted with a transient cause. The producer is reused.
-    Passing,
-    /// As [`Self::Passing`], with a new producer.
+    Transient,
+    /// As [`Self::Transient`], with a new producer.
     TransientWithNewProducer,
     /// Aborted because of the topic. The producer is reused.
     Unwritable,
@@ -59,7 +59,7 @@ impl Ends {
     pub(super) fn is_of(self, kind: ErrorClass) -> bool {
         match self {
             Self::Committed => kind == ErrorClass::Retried,
-            Self::Passing | Self::Unwritable | Self::Refused => kind == ErrorClass::Abortable,
+            Self::Transient | Self::Unwritable | Self::Refused => kind == ErrorClass::Abortable,
             Self::UnwritableWithNewProducer | Self::RefusedWithNewProducer => {
                 kind == ErrorClass::Abortable
             }
@@ -310,7 +310,7 @@ pub(super) fn rows() -> Vec<Row> {
         Occasion::Commit,
         FOR_EVER,
         TxnOffsetCommit,
-        Ends::Passing,
+        Ends::Transient,
         &[RD_KAFKA_RESP_ERR_COORDINATOR_LOAD_IN_PROGRESS],
     );
 
@@ -320,7 +320,7 @@ pub(super) fn rows() -> Vec<Row> {
         Occasion::Commit,
         1,
         TxnOffsetCommit,
-        Ends::Passing,
+        Ends::Transient,
         &[
             RD_KAFKA_RESP_ERR_ILLEGAL_GENERATION,
             RD_KAFKA_RESP_ERR_UNKNOWN_MEMBER_ID,
@@ -336,7 +336,7 @@ pub(super) fn rows() -> Vec<Row> {
             Occasion::Commit,
             1,
             request,
-            Ends::Passing,
+            Ends::Transient,
             &[
                 RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED,
                 RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED,
@@ -455,7 +455,7 @@ pub(super) fn rows() -> Vec<Row> {
             RD_KAFKA_RESP_ERR_INVALID_TXN_STATE,
         ],
     );
-    add(Occasion::Abort, 1, EndTxn, Ends::Passing, &coordinator);
+    add(Occasion::Abort, 1, EndTxn, Ends::Transient, &coordinator);
 
     // The producer has failed. Recreating it shows whether its id is still usable.
     for request in [AddPartitionsToTxn, AddOffsetsToTxn, TxnOffsetCommit] {

@@ -153,7 +153,7 @@ fn an_old_epoch_aborts_the_whole_transaction_and_nothing_of_it_is_visible() {
     assert!(
         matches!(
             result,
-            TransactionResult::Aborted(AbortCause::Passing { .. })
+            TransactionResult::Aborted(AbortCause::Transient { .. })
         ),
         "{result:?}"
     );
@@ -176,17 +176,14 @@ fn a_member_that_left_the_group_cannot_commit() {
     drop(rig.member);
     let _successor = member(&rig.kafka, &rig.pipeline);
 
-    rig.transactor.transact(
-        Box::new(transaction(1, vec![write(TIER, "late")])),
-        Default::default(),
-        stale,
-    );
+    rig.transactor
+        .transact(Box::new(transaction(1, vec![write(TIER, "late")])), stale);
 
     let result = super::result(&rig.answers);
     assert!(
         matches!(
             result,
-            TransactionResult::Aborted(AbortCause::Passing { .. })
+            TransactionResult::Aborted(AbortCause::Transient { .. })
         ),
         "{result:?}"
     );

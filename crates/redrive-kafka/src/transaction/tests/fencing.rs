@@ -22,7 +22,6 @@ fn a_zombie_is_fenced_by_the_next_transactor_of_its_ids_and_comes_back_by_fencin
     );
     twin.transact(
         Box::new(transaction(3, vec![write(TIER, "twin")])),
-        Default::default(),
         rig.group(),
     );
     let result = super::result(&answers);

@@ -3,7 +3,7 @@ use redrive_core::event::AbortCause;
 use redrive_topology::model::Membership;
 
 fn passed(result: &TransactionResult, word: &str) -> bool {
-    matches!(result, TransactionResult::Aborted(AbortCause::Passing { detail }) if detail.contains(word))
+    matches!(result, TransactionResult::Aborted(AbortCause::Transient { detail }) if detail.contains(word))
 }
 
 fn reinits(rig: &Rig) -> bool {
@@ -31,11 +31,8 @@ fn an_older_epoch_of_a_member_costs_one_abort_and_no_producer() {
         let _ = second.poll(Duration::from_millis(50));
     }
 
-    rig.transactor.transact(
-        Box::new(transaction(2, vec![write(TIER, "b")])),
-        Default::default(),
-        old,
-    );
+    rig.transactor
+        .transact(Box::new(transaction(2, vec![write(TIER, "b")])), old);
     let result = result(&rig.answers);
     // For transactional offset commits, the broker returns the same error as under the classic
     // protocol.

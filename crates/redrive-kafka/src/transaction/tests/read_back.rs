@@ -83,7 +83,7 @@ fn offsets_of_all_lanes_are_those_of_the_transaction() {
         Lane::Tier(TierIndex(0)),
         Lane::Tier(TierIndex(1)),
     ] {
-        list.add_partition(rig.pipeline.lane_topic(lane).as_str(), TASK.0);
+        list.add_partition(rig.pipeline.topic_of(lane).as_str(), TASK.0);
     }
     let found = reader.committed_offsets(list, BROKER_TIMEOUT).unwrap();
     let offsets: Vec<_> = found

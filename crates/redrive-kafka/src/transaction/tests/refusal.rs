@@ -24,7 +24,7 @@ fn until_named(rig: &Rig, transaction: &Transaction) -> TransactionResult {
     let again = |result: &TransactionResult| {
         matches!(
             result,
-            TransactionResult::Aborted(AbortCause::Passing { .. })
+            TransactionResult::Aborted(AbortCause::Transient { .. })
         )
     };
     let mut result = rig.transact(transaction.clone());
@@ -46,14 +46,17 @@ fn a_record_too_large_for_its_topic_is_refused_and_the_next_transactions_commit(
 
     let TransactionResult::Aborted(AbortCause::Refused {
         target,
-        flaw,
+        defect,
         suspects,
         ..
     }) = result
     else {
         panic!("{result:?}");
     };
-    assert_eq!((target, flaw), (Target::DeadLetter, RecordDefect::TooLarge));
+    assert_eq!(
+        (target, defect),
+        (Target::DeadLetter, RecordDefect::TooLarge)
+    );
     assert_eq!(
         suspects,
         Suspects::Each(vec![1]),
@@ -199,11 +202,9 @@ fn small_records_go_through_a_topic_that_takes_small_batches_only() {
     let writes = (0..1_000)
         .map(|_| write(Target::DeadLetter, incompressible(500)))
         .collect();
-    transactor.unwrap().transact(
-        Box::new(transaction(1, writes)),
-        Default::default(),
-        rig.group(),
-    );
+    transactor
+        .unwrap()
+        .transact(Box::new(transaction(1, writes)), rig.group());
 
     assert_eq!(result(&answers), TransactionResult::Committed);
     assert_eq!(rig.broker.read_stable(&topic).len(), 1_000);

@@ -42,8 +42,8 @@ impl Rig {
             matches!(
                 results,
                 [
-                    TransactionResult::Aborted(AbortCause::Passing { .. }),
-                    TransactionResult::Aborted(AbortCause::Passing { .. })
+                    TransactionResult::Aborted(AbortCause::Transient { .. }),
+                    TransactionResult::Aborted(AbortCause::Transient { .. })
                         | TransactionResult::Committed
                 ]
             ),

@@ -227,7 +227,7 @@ impl<'a> Replayer<'a> {
         );
         // Read this first, so that the scan below finds the dead letter of every committed record.
         let partitions: Vec<_> = source.iter().map(|range| range.partition).collect();
-        let lane = self.client.pipeline.policy.word(Lane::Source);
+        let lane = self.client.pipeline.policy.name_of(Lane::Source);
         planner.committed = Some(self.client.logs.progress(&lane, topic, &partitions)?);
         // Resending a dead-lettered record would leave its case open, and a later replay would run
         // it again.

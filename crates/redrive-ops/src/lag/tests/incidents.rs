@@ -57,7 +57,6 @@ fn worker(phases: &[Phase]) -> CallSummary {
             history.record(
                 CallCounts {
                     splits: 0,
-                    filtered: Default::default(),
                     succeeded: *succeeded,
                     failed,
                 },

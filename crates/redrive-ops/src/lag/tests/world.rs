@@ -88,7 +88,7 @@ impl World {
         Self {
             logs: pipeline
                 .policy
-                .lanes()
+                .topic_lanes()
                 .map(|lane| (lane, Log::default()))
                 .collect(),
             pipeline,
@@ -126,8 +126,8 @@ impl World {
     fn lane(&self, word: &str) -> Lane {
         self.pipeline
             .policy
-            .lanes()
-            .find(|lane| self.pipeline.lane_label(*lane) == word)
+            .topic_lanes()
+            .find(|lane| self.pipeline.label_of(*lane) == word)
             .unwrap()
     }
 
@@ -180,7 +180,7 @@ impl World {
                 ["retention", seconds] => {
                     self.retention = Retention::Age(now.wall.since(ago(seconds)))
                 }
-                ["hold", records] => self.mark.going = ResumeState::Holding(count(records)),
+                ["hold", records] => self.mark.resume = ResumeState::Holding(count(records)),
                 ["oldest-held", age] => {
                     let keys = self.task("0").keys.get_or_insert_with(KeySummary::default);
                     keys.oldest_held = (age != "none").then(|| ago(age).as_millis());
@@ -287,7 +287,7 @@ impl World {
                 let due = self
                     .pipeline
                     .policy
-                    .lane_delay(*lane)
+                    .delay_of(*lane)
                     .map_or(stamp.min(now), |delay| stamp.plus(delay));
                 if left == 0 || due > now {
                     let head = HeadSummary {
@@ -298,7 +298,7 @@ impl World {
                         ..HeadSummary::default()
                     };
                     task.heads
-                        .insert(self.pipeline.lane_label(*lane).to_owned(), head);
+                        .insert(self.pipeline.label_of(*lane).to_owned(), head);
                     break;
                 }
                 (log.committed, self.mark.sequence) =
@@ -318,7 +318,7 @@ impl World {
                 }
             }
             if let Some((at, stamp)) = log.hanging.and_then(|at| log.first(at)) {
-                let delay = self.pipeline.policy.lane_delay(*lane).unwrap_or_default();
+                let delay = self.pipeline.policy.delay_of(*lane).unwrap_or_default();
                 let head = HeadSummary {
                     offset: at.0,
                     stamp: stamp.as_millis(),
@@ -326,7 +326,7 @@ impl World {
                     ..HeadSummary::default()
                 };
                 task.heads
-                    .insert(self.pipeline.lane_label(*lane).to_owned(), head);
+                    .insert(self.pipeline.label_of(*lane).to_owned(), head);
             }
         }
     }
@@ -371,7 +371,7 @@ impl World {
                 let first_waiting = self
                     .pipeline
                     .policy
-                    .lane_delay(lane)
+                    .delay_of(lane)
                     .and_then(waits)
                     .map(offset);
                 reading.offsets.insert(

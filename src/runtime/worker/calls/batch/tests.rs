@@ -8,7 +8,7 @@ use super::*;
 use crate::runtime::clock::Clock;
 use redrive_core::class::{Class, ReasonName};
 use redrive_core::record::HeaderName;
-use redrive_handler::{AnyHandler, Handler};
+use redrive_handler::{AnyHandler, Delivery, Handler};
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::metrics::Metrics;
 use redrive_topology::environment::Process;
@@ -69,7 +69,7 @@ impl Fixture {
                 "bob@mail.test"
             };
             let value = format!(r#"{{"email": "{email}"}}"#);
-            let mut delivery = Delivery::builder().value(value).build();
+            let mut delivery = HandlerCall::from(Delivery::builder().value(value).build());
             delivery.id.partition = Partition(partition);
             (delivery, Ok(None))
         });
@@ -136,7 +136,7 @@ fn a_quoted_header_is_masked_whole_even_if_it_resembles_that_of_another_record()
         headers: vec![HeaderName::new("email")],
     };
     let members = ["bob@warehouse.example", "ann.lee@warehouse.example"].map(|email| Member {
-        delivery: Delivery::builder().header("email", email).build(),
+        delivery: Delivery::builder().header("email", email).build().into(),
         encoder: None,
         span: None,
     });

@@ -128,7 +128,7 @@ fn check(plan: &Plan) -> Result<usize, String> {
     world.history.finish(&plan.records, &world.policy)?;
     let mut tasks = (0..plan.partitions).map(Partition);
     let is_left = |task: &Partition| {
-        let (_, finished) = world.kafka.restore(*task, &world.policy);
+        let finished = world.kafka.restore(*task, &world.policy).finished;
         world.kafka.deferred(*task).is_some() || !finished.deferrals.records.is_empty()
     };
     match tasks.find(is_left) {

@@ -7,7 +7,7 @@ use redrive_core::deferred::{
     StoredDeferrals, is_deferral_key,
 };
 use redrive_core::event::{LaneStart, Restored, Target, Transaction};
-use redrive_core::finished::{FinishedEntries, OffsetMetadata, RestoredFinished};
+use redrive_core::finished::{FinishedEntries, RestoredFinished};
 use redrive_core::guard::KeyHasher;
 use redrive_core::policy::Policy;
 use redrive_core::position::{CommitMark, Lane, Offset, Partition};
@@ -65,7 +65,7 @@ impl Kafka {
     /// Returns the offsets of the writes to the state topic.
     pub(super) fn commit(
         &mut self,
-        (transaction, metadata): (&Transaction, &OffsetMetadata),
+        transaction: &Transaction,
         now: Timestamp,
     ) -> Vec<(usize, Offset)> {
         let mut stored = Vec::new();
@@ -100,17 +100,13 @@ impl Kafka {
         for task in &transaction.tasks {
             for (lane, offset) in &task.offsets {
                 self.offsets
-                    .insert((task.partition, *lane), (*offset, metadata.of(task, *lane)));
+                    .insert((task.partition, *lane), (*offset, task.metadata(*lane)));
             }
         }
         stored
     }
 
-    pub(super) fn restore(
-        &self,
-        partition: Partition,
-        policy: &Policy,
-    ) -> (Restored, RestoredFinished) {
+    pub(super) fn restore(&self, partition: Partition, policy: &Policy) -> Restored {
         let mut keys = Box::new(Keys::new(KeyHasher::new(7), &policy.order));
         let (mut entries, mut deferrals) = (FinishedEntries::default(), StoredDeferrals::default());
         let is_read = !self.committed(partition, Lane::Source).1.starts_with("1 ");
@@ -138,27 +134,26 @@ impl Kafka {
             (
                 lane,
                 entries
-                    .at_commit(&policy.word(lane), offset, metadata)
+                    .at_commit(&policy.name_of(lane), offset, metadata)
                     .unwrap(),
             )
         };
         let start = |lane| LaneStart::Committed(self.committed(partition, lane).0);
-        let found = Restored {
+        Restored {
             mark: self.mark(partition),
-            lanes: policy.lanes().map(start).collect(),
+            lanes: policy.topic_lanes().map(start).collect(),
             ends: policy
-                .lanes()
+                .topic_lanes()
                 .map(|lane| self.end(partition, lane))
                 .collect(),
             keys: policy.order.keeps_state().then_some(keys),
+            finished: RestoredFinished {
+                lanes: policy.topic_lanes().map(finished).collect(),
+                entries: entries.lanes(),
+                deferrals: Box::new(deferrals),
+            },
             ..Restored::default()
-        };
-        let finished = RestoredFinished {
-            lanes: policy.lanes().map(finished).collect(),
-            entries: entries.lanes(),
-            deferrals: Box::new(deferrals),
-        };
-        (found, finished)
+        }
     }
 
     /// Reads at most `most` records of a load.

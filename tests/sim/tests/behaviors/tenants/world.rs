@@ -7,8 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use redrive_core::batch::{BatchId, BatchResult, OutcomeScope};
 use redrive_core::control::{Command, Request, RequestId, TenantCommand};
-use redrive_core::event::{AbortCause, Delivery, Report, Transaction, TransactionResult};
-use redrive_core::finished::OffsetMetadata;
+use redrive_core::event::{AbortCause, HandlerCall, Report, Transaction, TransactionResult};
 use redrive_core::isolation::IsolationGrant;
 use redrive_core::limits::PartitionCounts;
 use redrive_core::outcome::{Outcome, VerifyResult};
@@ -70,8 +69,8 @@ enum Step {
     Incident(Incident),
     Fetch(Partition, Lane),
     Input(WriterId, Input),
-    Commit(WriterId, Box<Transaction>, OffsetMetadata),
-    Respond(WriterId, Vec<Delivery>, Input),
+    Commit(WriterId, Box<Transaction>),
+    Respond(WriterId, Vec<HandlerCall>, Input),
 }
 
 impl<'a> World<'a> {
@@ -178,9 +177,7 @@ impl<'a> World<'a> {
             Step::Incident(incident) => self.apply(incident),
             Step::Fetch(partition, lane) => self.fetch(partition, lane),
             Step::Input(writer, input) => self.send(writer, input),
-            Step::Commit(writer, transaction, metadata) => {
-                self.commit(writer, &transaction, &metadata)
-            }
+            Step::Commit(writer, transaction) => self.commit(writer, &transaction),
             Step::Respond(writer, deliveries, input) => {
                 if let Some(worker) = self.worker(writer) {
                     self.workers[worker].in_flight -= 1;
@@ -300,13 +297,11 @@ impl<'a> World<'a> {
         match output {
             Output::Restore { partition, epoch } => {
                 self.tasks.get_mut(&partition).unwrap().epoch = epoch;
-                let (found, finished) = self.kafka.restore(partition, &self.policy);
-                let found = Box::new(found);
+                let found = Box::new(self.kafka.restore(partition, &self.policy));
                 return Ok(Some(Input::Restored {
                     partition,
                     epoch,
                     found,
-                    finished,
                 }));
             }
             Output::LoadCases { partition, epoch } => {
@@ -375,11 +370,8 @@ impl<'a> World<'a> {
                     .abandon(|key, _| key % partitions == partition.0 as u32);
                 self.assign(partition, (worker + 1) % self.workers.len());
             }
-            Output::Transact(transaction, metadata) => {
-                self.schedule(
-                    self.now + 10 * MS,
-                    Step::Commit(writer, transaction, metadata),
-                );
+            Output::Transact(transaction) => {
+                self.schedule(self.now + 10 * MS, Step::Commit(writer, transaction));
             }
             Output::Handle(delivery) => self.call(worker, None, vec![delivery])?,
             Output::Batch(batch) => self.call(worker, Some(batch.id), batch.deliveries)?,
@@ -399,7 +391,7 @@ impl<'a> World<'a> {
             Output::Report(Report::Breaker(state)) => {
                 self.history.breaker_opened |= state.is_open()
             }
-            Output::Report(Report::Broken(breach)) => return Err(format!("{breach:?}")),
+            Output::Report(Report::InvariantViolated(breach)) => return Err(format!("{breach:?}")),
             _ => {}
         }
         Ok(None)
@@ -410,7 +402,7 @@ impl<'a> World<'a> {
         &mut self,
         worker: usize,
         batch: Option<BatchId>,
-        deliveries: Vec<Delivery>,
+        deliveries: Vec<HandlerCall>,
     ) -> Checked {
         let (plan, now, timeout) = (
             self.plan,
@@ -463,18 +455,16 @@ impl<'a> World<'a> {
         Ok(())
     }
 
-    fn commit(&mut self, writer: WriterId, transaction: &Transaction, metadata: &OffsetMetadata) {
+    fn commit(&mut self, writer: WriterId, transaction: &Transaction) {
         if self.worker(writer).is_none() {
             return;
         }
         let id = transaction.id;
-        let mut result = TransactionResult::Aborted(AbortCause::Passing {
+        let mut result = TransactionResult::Aborted(AbortCause::Transient {
             detail: String::new(),
         });
         if !self.random.chance(self.plan.aborts) {
-            let offsets = self
-                .kafka
-                .commit((transaction, metadata), self.clock().wall);
+            let offsets = self.kafka.commit(transaction, self.clock().wall);
             self.send(
                 writer,
                 Input::Stored {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redrive_core::envelope::DeliveryId;
-use redrive_core::event::Delivery;
+use redrive_core::event::HandlerCall;
 use redrive_core::invariant::{Breach, InvariantId};
 use redrive_core::outcome::{Cause, Outcome, VerifyResult};
 use redrive_core::position::{Epoch, Lane};
@@ -55,7 +55,7 @@ impl Checker {
         &mut self,
         cluster: &Cluster,
         slot: &Slot,
-        delivery: &Delivery,
+        delivery: &HandlerCall,
         now: Duration,
     ) -> Result<(), Breach> {
         let id = delivery.id;
@@ -127,7 +127,7 @@ impl Checker {
         stored: &Stored,
         now: Duration,
     ) -> Result<(), Breach> {
-        let Some(delay) = self.policy.lane_delay(lane) else {
+        let Some(delay) = self.policy.delay_of(lane) else {
             return Ok(());
         };
         let offset = stored.record.offset.0;
@@ -168,7 +168,7 @@ impl Checker {
         &mut self,
         holding: Ownership,
         process: Process,
-        delivery: &Delivery,
+        delivery: &HandlerCall,
     ) -> Result<(), Breach> {
         let id = delivery.id;
         let formed = self.formed.get(&(holding, id.lane)).copied().unwrap_or(0);
@@ -232,7 +232,7 @@ impl Checker {
         Ok(())
     }
 
-    fn one_per_key(&mut self, holding: Ownership, delivery: &Delivery) -> Result<(), Breach> {
+    fn one_per_key(&mut self, holding: Ownership, delivery: &HandlerCall) -> Result<(), Breach> {
         let policy = Arc::clone(&self.policy);
         let Some(key) = policy.order.key_of(&delivery.envelope) else {
             return Ok(());
@@ -302,7 +302,7 @@ impl Checker {
     pub(crate) fn verified(
         &mut self,
         process: Process,
-        delivery: &Delivery,
+        delivery: &HandlerCall,
         root: RecordOrigin,
         finding: &VerifyResult,
     ) {

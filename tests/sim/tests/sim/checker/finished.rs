@@ -203,8 +203,8 @@ impl Checker {
             let Some(name) = key.and_then(stored_offsets::entry_lane) else {
                 continue;
             };
-            let mut lanes = self.policy.lanes();
-            let Some(lane) = lanes.find(|lane| self.policy.word(*lane) == name) else {
+            let mut lanes = self.policy.topic_lanes();
+            let Some(lane) = lanes.find(|lane| self.policy.name_of(*lane) == name) else {
                 return broken(InvariantId::R1, format!("`{name}` is not a lane"));
             };
             let place = TopicPartition::lane(lane, state.partition);

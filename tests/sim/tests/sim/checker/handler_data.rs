@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use redrive_core::event::Delivery;
+use redrive_core::event::HandlerCall;
 use redrive_core::invariant::{Breach, InvariantId};
 use redrive_core::outcome::Outcome;
 use redrive_core::position::Lane;
@@ -45,7 +45,7 @@ impl Checker {
         &mut self,
         cluster: &Cluster,
         caller: Ownership,
-        delivery: &Delivery,
+        delivery: &HandlerCall,
         outcome: &Outcome,
     ) -> Result<(), Breach> {
         let (order, envelope) = (&self.policy.order, &delivery.envelope);

@@ -294,22 +294,22 @@ impl Checker {
             let source = cluster.committed(TopicPartition::lane(Lane::Source, task.partition.0));
             let mark = source.and_then(|known| known.metadata.parse::<CommitMark>().ok());
             changes |= mark.is_some_and(|mark| {
-                (mark.going, mark.custody) != (task.mark.going, task.mark.custody)
+                (mark.resume, mark.recovery) != (task.mark.resume, task.mark.recovery)
             });
             // An owner commits before its first call, even if nothing changed since the previous
             // owner. A mark may also still be in flight.
             changes |=
-                task.mark.custody != RecoveryInfo::default() && !self.calling.contains(&holding);
+                task.mark.recovery != RecoveryInfo::default() && !self.calling.contains(&holding);
             changes |= self.policy.failure.crash_limit.is_some()
                 && cluster
                     .has_pending_offsets(TopicPartition::lane(Lane::Source, task.partition.0));
             // With `verify`, it also commits before a call that comes long after the last commit.
-            changes |= task.mark.custody.doubt > 0;
+            changes |= task.mark.recovery.doubt > 0;
             // An aborted acceptance of repeats asks for one more commit, even if requests are blocked.
-            changes |= task.mark.going == ResumeState::Stale;
+            changes |= task.mark.resume == ResumeState::Stale;
             self.named.extend(
                 task.mark
-                    .custody
+                    .recovery
                     .suspect
                     .map(|_| (holding, task.mark.to_string())),
             );
@@ -361,7 +361,7 @@ impl Checker {
     }
 
     pub(crate) fn has_formed(&self, holding: Ownership, mark: &CommitMark) -> bool {
-        mark.custody.suspect.is_some() && self.named.contains(&(holding, mark.to_string()))
+        mark.recovery.suspect.is_some() && self.named.contains(&(holding, mark.to_string()))
     }
 
     pub(crate) fn left_as_suspect(&mut self, root: RecordOrigin, mark: &CommitMark) {

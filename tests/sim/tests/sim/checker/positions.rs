@@ -48,8 +48,8 @@ impl Checker {
             };
             let lane = self
                 .policy
-                .lanes()
-                .find(|known| self.policy.word(*known) == lane);
+                .topic_lanes()
+                .find(|known| self.policy.name_of(*known) == lane);
             let Some(lane) = lane else {
                 return broken(
                     InvariantId::R1,

@@ -33,8 +33,8 @@ impl Checker {
             {
                 let lane = self
                     .policy
-                    .lanes()
-                    .find(|known| self.policy.word(*known) == *lane)
+                    .topic_lanes()
+                    .find(|known| self.policy.name_of(*known) == *lane)
                     .expect("a tier");
                 let cancels = matches!(command, Command::Cancel { .. });
                 asked.push((
@@ -91,7 +91,7 @@ impl Checker {
             let Topic::Tier(tier) = place.topic else {
                 return false;
             };
-            let key = || withdrawn_key(&self.policy.word(Lane::Tier(tier)), Offset(*offset));
+            let key = || withdrawn_key(&self.policy.name_of(Lane::Tier(tier)), Offset(*offset));
             place.partition == state.partition && note.key == Some(key())
         })
     }

@@ -103,10 +103,11 @@ fn write_event(f: &mut Formatter<'_>, event: &Input) -> fmt::Result {
             partition,
             epoch,
             found,
-            ..
         } => {
             // The hash of a trace does not depend on state that its pipeline cannot have.
             let found = format!("{found:?}").replace(" offsets: None,", "");
+            // `note_restored` logs the finished offsets.
+            let (found, _) = found.split_once(", finished: RestoredFinished").unwrap();
             write!(f, "Restored p{partition} e{} {found}", epoch.0)
         }
         Input::Shutdown(reads) => {
@@ -128,7 +129,7 @@ fn write_action(f: &mut Formatter<'_>, action: &Output) -> fmt::Result {
             )
         }
         Output::Verify(asked) => write!(f, "Verify {}", delivery(&asked.id)),
-        Output::Transact(transaction, _) => write_transaction(f, transaction),
+        Output::Transact(transaction) => write_transaction(f, transaction),
         Output::Batch(batch) => {
             let ids: Vec<_> = batch.deliveries.iter().map(|it| it.id).collect();
             write!(f, "Batch {} of {ids:?}", batch.id.0)

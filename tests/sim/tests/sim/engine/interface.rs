@@ -3,32 +3,38 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use redrive_core::event::Transaction;
 use redrive_core::isolation::IsolationRequest;
 use redrive_core::options::Options;
 use redrive_core::policy::Policy;
 use redrive_core::position::WriterId;
+use redrive_core::released::finished::apply_metadata;
+use redrive_core::released::keys;
 use redrive_core::status::MemoryUse;
 use redrive_core::time::Now;
 use redrive_engine::released::{Action, Event, Processor};
-use redrive_engine::{Engine, EngineConfig, Input, Output};
+use redrive_engine::{Committed, Engine, EngineConfig, Input, Output};
 
 pub(super) enum Interface {
-    Internal(Engine),
-    Released(Processor),
+    Internal(Box<Engine>),
+    Released(Box<Processor>),
 }
 
 impl Interface {
     pub(super) fn new(seed: u64, policy: Arc<Policy>, options: Options, writer: WriterId) -> Self {
         match crate::failure_policy::routing(seed) {
             None if seed % 7 == 3 => {
-                Self::Released(Processor::with_options(policy, options, writer, writer.0))
+                Self::Released(Processor::with_options(policy, options, writer, writer.0).into())
             }
-            routing => Self::Internal(Engine::new(
-                EngineConfig::new(policy, options),
-                routing,
-                writer,
-                writer.0,
-            )),
+            routing => Self::Internal(
+                Engine::new(
+                    EngineConfig::new(policy, options),
+                    routing,
+                    writer,
+                    writer.0,
+                )
+                .into(),
+            ),
         }
     }
 
@@ -39,9 +45,9 @@ impl Interface {
         };
         match input {
             Input::Handled(outcomes) if outcomes.len() > 1 => {
-                processor.handle_outcomes(outcomes, now)
+                processor.handle_outcomes(keys::<_, _, _, Vec<_>>(outcomes), now)
             }
-            Input::BatchEnded(result) => processor.handle_batch(result, now),
+            Input::BatchEnded(result) => processor.handle_batch(result.into(), now),
             Input::TopicRecreated => processor.handle_topic_recreated(),
             Input::Shutdown(reads) if !reads.is_empty() => {
                 let reads = reads
@@ -63,7 +69,7 @@ impl Interface {
             Self::Released(processor) => processor
                 .poll_action()
                 .map(|action| output_of(action, processor))
-                .or_else(|| processor.poll_batch().map(Output::Batch))
+                .or_else(|| processor.poll_batch().map(|it| Output::Batch(it.into())))
                 .or_else(|| processor.poll_restart().map(Output::Restart)),
         }
     }
@@ -98,19 +104,19 @@ impl Interface {
 }
 
 /// Also makes the calls that precede the event.
-fn event_of(input: Input, processor: &mut Processor) -> Event {
+pub(crate) fn event_of(input: Input, processor: &mut Processor) -> Event {
     match input {
         Input::Restored {
             partition,
             epoch,
-            found,
-            finished,
+            mut found,
         } => {
-            processor.handle_finished_offsets(partition, epoch, finished);
+            let finished = std::mem::take(&mut found.finished);
+            processor.handle_finished_offsets(partition, epoch, finished.into());
             Event::Restored {
                 partition,
                 epoch,
-                found,
+                found: Box::new((*found).into()),
             }
         }
         Input::Fetched {
@@ -120,17 +126,20 @@ fn event_of(input: Input, processor: &mut Processor) -> Event {
             records,
             filtered,
         } => {
-            processor.handle_filtered_offsets(partition, epoch, lane, filtered);
+            processor.handle_filtered_offsets(partition, epoch, lane.into(), filtered);
             Event::Fetched {
                 partition,
                 epoch,
-                lane,
+                lane: lane.into(),
                 records,
             }
         }
         Input::Handled(mut outcomes) => {
             let (delivery, outcome) = outcomes.remove(0);
-            Event::Handled { delivery, outcome }
+            Event::Handled {
+                delivery: delivery.into(),
+                outcome,
+            }
         }
         Input::Limits(limits, _) => Event::Limits(limits),
         Input::Shutdown(_) => Event::Drain,
@@ -146,7 +155,7 @@ fn event_of(input: Input, processor: &mut Processor) -> Event {
         } => Event::Passed {
             partition,
             epoch,
-            lane,
+            lane: lane.into(),
             next,
         },
         Input::Deleted {
@@ -157,11 +166,11 @@ fn event_of(input: Input, processor: &mut Processor) -> Event {
         } => Event::Deleted {
             partition,
             epoch,
-            lane,
+            lane: lane.into(),
             offsets,
         },
-        Input::TopicDeleted { lane } => Event::Absent { lane },
-        Input::TopicAvailable { lane } => Event::Present { lane },
+        Input::TopicDeleted { lane } => Event::Absent { lane: lane.into() },
+        Input::TopicAvailable { lane } => Event::Present { lane: lane.into() },
         Input::EndOffset {
             partition,
             epoch,
@@ -170,7 +179,7 @@ fn event_of(input: Input, processor: &mut Processor) -> Event {
         } => Event::End {
             partition,
             epoch,
-            lane,
+            lane: lane.into(),
             end,
         },
         Input::HeldLoaded {
@@ -191,7 +200,10 @@ fn event_of(input: Input, processor: &mut Processor) -> Event {
             epoch,
             docket,
         },
-        Input::RecordRead { at, record } => Event::Sought { at, record },
+        Input::RecordRead { at, record } => Event::Sought {
+            at: at.into(),
+            record,
+        },
         Input::Stored {
             transaction,
             offsets,
@@ -208,7 +220,10 @@ fn event_of(input: Input, processor: &mut Processor) -> Event {
             epoch,
             found,
         },
-        Input::Verified { delivery, finding } => Event::Verified { delivery, finding },
+        Input::Verified { delivery, finding } => Event::Verified {
+            delivery: delivery.into(),
+            finding,
+        },
         Input::PartitionCounts(value) => Event::Spread(value),
         Input::Isolation(value) => Event::Floor(value),
         Input::Transacted {
@@ -216,18 +231,31 @@ fn event_of(input: Input, processor: &mut Processor) -> Event {
             result,
         } => Event::Transacted {
             transaction,
-            result,
+            result: result.into(),
         },
-        Input::ReadBack { transaction, marks } => Event::ReadBack { transaction, marks },
+        Input::ReadBack { transaction, marks } => Event::ReadBack {
+            transaction,
+            marks: marks
+                .into_iter()
+                .map(|(task, mark)| (task, mark.map(Into::into)))
+                .collect(),
+        },
         Input::SourceScanned(_) => unreachable!("no action scans the source"),
         Input::DeferredLoaded(_) | Input::TenantLimits(_) => unreachable!("no tenants"),
         Input::Tick => Event::Tick,
     }
 }
 
-fn output_of(action: Action, processor: &Processor) -> Output {
+pub(crate) fn output_of(action: Action, processor: &Processor) -> Output {
     match action {
-        Action::Transact(transaction) => Output::Transact(transaction, processor.offset_metadata()),
+        Action::Transact(transaction) => {
+            let mut transaction = Transaction::from(*transaction);
+            let metadata = processor.offset_metadata();
+            for task in &mut transaction.tasks {
+                apply_metadata(&metadata, task);
+            }
+            Output::Transact(Box::new(transaction))
+        }
         Action::Restore { partition, epoch } => Output::Restore { partition, epoch },
         Action::Open {
             partition,
@@ -236,14 +264,14 @@ fn output_of(action: Action, processor: &Processor) -> Output {
         } => Output::Open {
             partition,
             epoch,
-            lanes,
+            lanes: keys(lanes),
         },
         Action::FindEnd {
             lane,
             partition,
             epoch,
         } => Output::FindEnd {
-            lane,
+            lane: lane.into(),
             partition,
             epoch,
         },
@@ -255,7 +283,7 @@ fn output_of(action: Action, processor: &Processor) -> Output {
         } => Output::Fetch {
             partition,
             epoch,
-            lane,
+            lane: lane.into(),
             most,
         },
         Action::Recall {
@@ -276,7 +304,7 @@ fn output_of(action: Action, processor: &Processor) -> Output {
         } => Output::ReadRecord {
             partition,
             epoch,
-            lane,
+            lane: lane.into(),
             offset,
         },
         Action::BeginAnew {
@@ -288,9 +316,9 @@ fn output_of(action: Action, processor: &Processor) -> Output {
             epoch,
             missing,
         },
-        Action::Sweep(value) => Output::ScanExpiry(value),
-        Action::Handle(value) => Output::Handle(value),
-        Action::Verify(value) => Output::Verify(value),
+        Action::Sweep(value) => Output::ScanExpiry(Box::new((*value).into())),
+        Action::Handle(value) => Output::Handle(value.into()),
+        Action::Verify(value) => Output::Verify(value.into()),
         Action::ReadBack {
             transaction,
             partitions,
@@ -299,7 +327,13 @@ fn output_of(action: Action, processor: &Processor) -> Output {
             partitions,
         },
         Action::GiveBack { partition, epoch } => Output::Release { partition, epoch },
-        Action::Report(value) => Output::Report(value),
-        Action::Stop(value) => Output::Stop(value),
+        Action::Report(value) => match value.try_into() {
+            Ok(report) => Output::Report(report),
+            Err(counts) => Output::Committed(Committed {
+                counts,
+                records: Vec::new(),
+            }),
+        },
+        Action::Stop(value) => Output::Stop(value.into()),
     }
 }

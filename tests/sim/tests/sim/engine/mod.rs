@@ -3,7 +3,7 @@
 
 mod blocked_control;
 pub(crate) mod describe;
-mod interface;
+pub(crate) mod interface;
 mod rejection_bugs;
 mod reordering;
 
@@ -15,9 +15,8 @@ use bytes::Bytes;
 use redrive_core::batch::BatchResult;
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::{
-    Delivery, Target, TaskCommit, Transaction, TransactionId, TransactionResult, Write,
+    HandlerCall, Target, TaskCommit, Transaction, TransactionId, TransactionResult, Write,
 };
-use redrive_core::finished::OffsetMetadata;
 use redrive_core::isolation::IsolationGrant;
 use redrive_core::options::Options;
 use redrive_core::outcome::Outcome;
@@ -53,7 +52,7 @@ pub(crate) struct SimEngine {
     /// The actions that a planted bug adds.
     added: VecDeque<Output>,
     /// The deliveries since the last commit.
-    deliveries: Vec<Delivery>,
+    deliveries: Vec<HandlerCall>,
     /// The newest attempt of each record that was handled here.
     attempts: BTreeMap<RecordOrigin, u32>,
     epochs: BTreeMap<Partition, Epoch>,
@@ -162,7 +161,7 @@ impl SimEngine {
             let Some(mut action) = self.engine.poll() else {
                 let idle = self.idle.take().filter(|_| self.open.is_none())?;
                 self.open = Some(idle.clone());
-                return Some(Output::Transact(idle, OffsetMetadata::default()));
+                return Some(Output::Transact(idle));
             };
             let Some(bug) = self.bug else {
                 return Some(action);
@@ -245,7 +244,7 @@ impl SimEngine {
     /// Makes the records of every tier look as due as those of the first tier.
     fn bring_forward(&self, lane: Lane, records: &mut [Record]) {
         let Lane::Tier(_) = lane else { return };
-        let delay = self.policy.lane_delay(lane).unwrap_or_default();
+        let delay = self.policy.delay_of(lane).unwrap_or_default();
         let less = delay
             .saturating_sub(self.policy.ladder.delays[0])
             .as_millis() as i64;
@@ -259,8 +258,8 @@ impl SimEngine {
         }
     }
 
-    fn delivered_in(&self, open: &Transaction) -> Option<Delivery> {
-        let is_in = |task: &TaskCommit, delivery: &Delivery| {
+    fn delivered_in(&self, open: &Transaction) -> Option<HandlerCall> {
+        let is_in = |task: &TaskCommit, delivery: &HandlerCall| {
             task.partition == delivery.id.partition
                 && task.epoch == delivery.id.epoch
                 && task
@@ -289,7 +288,7 @@ impl SimEngine {
                 self.deliveries.push(delivery.clone());
                 self.followers.handed(delivery);
             }
-            Output::Transact(transaction, _) => {
+            Output::Transact(transaction) => {
                 self.corrupt_transaction(bug, transaction);
                 self.open = Some(transaction.clone());
             }

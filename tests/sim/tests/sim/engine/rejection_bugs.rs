@@ -15,12 +15,12 @@ pub(super) fn accuse(bug: Bug, result: &mut TransactionResult, open: &Transactio
         return;
     };
     match (bug, &mut *cause) {
-        (Bug::GroupErrorAccuses, AbortCause::Passing { detail }) => {
+        (Bug::GroupErrorAccuses, AbortCause::Transient { detail }) => {
             if let Some(first) = open.writes.first() {
                 *cause = AbortCause::Refused {
                     target: first.target,
                     partition: first.partition,
-                    flaw: RecordDefect::TooLarge,
+                    defect: RecordDefect::TooLarge,
                     suspects: Suspects::Each(vec![0]),
                     detail: detail.clone(),
                 };

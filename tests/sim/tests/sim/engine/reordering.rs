@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use redrive_core::event::{
-    AbortCause, Delivery, Suspects, Target, TaskCommit, Transaction, TransactionResult, Write,
+    AbortCause, HandlerCall, Suspects, Target, TaskCommit, Transaction, TransactionResult, Write,
 };
 use redrive_core::position::{CommitMark, Epoch, Lane, Offset, Partition};
 use redrive_core::state::StateEntry;
@@ -76,8 +76,8 @@ impl Reordering {
     }
 
     /// Notes that a record is passed to a handler.
-    pub(super) fn handed(&mut self, delivery: &Delivery) {
-        let Delivery { id, envelope, .. } = delivery;
+    pub(super) fn handed(&mut self, delivery: &HandlerCall) {
+        let HandlerCall { id, envelope, .. } = delivery;
         let origin = &envelope.origin;
         let root = RecordOrigin::new(
             origin.topic.as_str(),
@@ -261,7 +261,7 @@ fn blame_own(cause: &mut AbortCause, places: &[usize]) {
         .filter_map(|place| places.get(*place).copied())
         .collect();
     if suspects.is_empty() {
-        *cause = AbortCause::Passing {
+        *cause = AbortCause::Transient {
             detail: "the broker rejected postponed writes".to_owned(),
         };
     }

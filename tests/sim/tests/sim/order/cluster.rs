@@ -11,9 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use redrive_core::class::Class;
 use redrive_core::event::{
-    AbortCause, Delivery, Report, Restored, Target, Transaction, TransactionResult, Write,
+    AbortCause, HandlerCall, Report, Restored, Target, Transaction, TransactionResult, Write,
 };
-use redrive_core::finished::{OffsetMetadata, RestoredFinished};
 use redrive_core::guard::KeyHasher;
 use redrive_core::headers::name;
 use redrive_core::options::Options;
@@ -25,8 +24,10 @@ use redrive_core::position::{
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::state::{Keys, LanePosition, Standing, StateEntry, position_key};
 use redrive_core::time::{Monotonic, Now, Timestamp};
-use redrive_engine::released::{Action, Event, Processor};
+use redrive_engine::released::Processor;
+use redrive_engine::{Input, Output};
 
+use crate::engine::interface::{event_of, output_of};
 use crate::positions::{self, StoredLane};
 use crate::stored_offsets::{self, Offsets};
 
@@ -103,8 +104,8 @@ pub(crate) struct Cluster {
     held: BTreeMap<(Partition, Bytes), RecordInfo>,
     /// The read position of each lane, and the number of records requested.
     readers: BTreeMap<(Partition, Lane), (Epoch, Offset, Option<usize>)>,
-    running: Vec<Delivery>,
-    open: Option<(Box<Transaction>, OffsetMetadata)>,
+    running: Vec<HandlerCall>,
+    open: Option<Box<Transaction>>,
     history: History,
 }
 
@@ -210,7 +211,7 @@ impl Cluster {
         if self.running.is_empty() {
             return;
         }
-        let Delivery { id, envelope, .. } = self.running.remove(which % self.running.len());
+        let HandlerCall { id, envelope, .. } = self.running.remove(which % self.running.len());
         let outcome = match answer {
             HandlerResponse::Done => Outcome::output(&envelope, envelope.value.clone()),
             HandlerResponse::Transient => {
@@ -220,28 +221,25 @@ impl Cluster {
                 Outcome::failed(Class::Permanent, "never".parse().unwrap(), "")
             }
         };
-        self.handle(Event::Handled {
-            delivery: id,
-            outcome,
-        });
+        self.handle(Input::Handled(vec![(id, outcome)]));
     }
 
     /// Ends the open transaction, if there is one.
     pub(crate) fn end(&mut self, ending: TxnEnd) {
-        let Some((open, metadata)) = self.open.take() else {
+        let Some(open) = self.open.take() else {
             return;
         };
         if matches!(ending, TxnEnd::Committed | TxnEnd::Unheard) {
-            self.commit(&open, &metadata);
+            self.commit(&open);
         }
         let result = match ending {
             TxnEnd::Committed => TransactionResult::Committed,
-            TxnEnd::Aborted => TransactionResult::Aborted(AbortCause::Passing {
+            TxnEnd::Aborted => TransactionResult::Aborted(AbortCause::Transient {
                 detail: String::new(),
             }),
             TxnEnd::Unheard | TxnEnd::Unsent => TransactionResult::Unknown,
         };
-        self.handle(Event::Transacted {
+        self.handle(Input::Transacted {
             transaction: open.id,
             result,
         });
@@ -291,21 +289,21 @@ impl Cluster {
         self.readers.retain(|(of, _), _| *of != partition);
         self.running
             .retain(|delivery| delivery.id.partition != partition);
-        self.handle(Event::Lost(vec![partition]));
+        self.handle(Input::Lost(vec![partition]));
         // The group fences its transaction.
         if self
             .open
             .as_ref()
-            .is_some_and(|(open, _)| open.tasks.iter().any(|task| task.partition == partition))
+            .is_some_and(|open| open.tasks.iter().any(|task| task.partition == partition))
         {
             self.end(TxnEnd::Aborted);
         }
-        self.handle(Event::Assigned(vec![partition]));
+        self.handle(Input::Assigned(vec![partition]));
     }
 
     pub(crate) fn wait(&mut self, wait: Duration) {
         self.now += wait;
-        self.handle(Event::Tick);
+        self.handle(Input::Tick);
     }
 
     /// Lets all remaining work succeed and returns the fates of all records.
@@ -345,7 +343,7 @@ impl Cluster {
     }
 
     fn checkpoint(&self, (partition, lane): (Partition, Lane)) -> Option<LanePosition> {
-        let key = position_key(&self.policy.word(lane));
+        let key = position_key(&self.policy.name_of(lane));
         let record = self.state.get(&(partition, key))?;
         match StateEntry::read(record.key.as_deref(), record.value.as_deref()) {
             Ok(StateEntry::Position { position, .. }) => position,
@@ -355,13 +353,13 @@ impl Cluster {
 
     /// The finished offsets of a lane in the state topic.
     fn entry(&self, (partition, lane): (Partition, Lane)) -> Option<Offsets> {
-        let key = position_key(&format!("finished:{}", self.policy.word(lane)));
+        let key = position_key(&format!("finished:{}", self.policy.name_of(lane)));
         let value = self.state.get(&(partition, key))?.value.as_ref()?;
         Some(stored_offsets::in_entry(value))
     }
 
     fn begin(&mut self) {
-        self.handle(Event::Assigned(
+        self.handle(Input::Assigned(
             (0..self.partitions).map(Partition).collect(),
         ));
     }
@@ -396,30 +394,30 @@ impl Cluster {
         });
     }
 
-    fn handle(&mut self, event: Event) {
+    fn send(&mut self, input: Input) {
+        let event = event_of(input, &mut self.processor);
         self.processor.handle(event, self.time());
+    }
+
+    fn handle(&mut self, event: Input) {
+        self.send(event);
         while let Some(action) = self.processor.poll_action() {
-            self.act(action);
+            self.act(output_of(action, &self.processor));
         }
         self.pump();
     }
 
-    fn act(&mut self, action: Action) {
+    fn act(&mut self, action: Output) {
         match action {
-            Action::Restore { partition, epoch } => {
-                let (found, finished) = self.restored(partition);
-                self.processor
-                    .handle_finished_offsets(partition, epoch, finished);
-                self.processor.handle(
-                    Event::Restored {
-                        partition,
-                        epoch,
-                        found: Box::new(found),
-                    },
-                    self.time(),
-                );
+            Output::Restore { partition, epoch } => {
+                let found = self.restored(partition);
+                self.send(Input::Restored {
+                    partition,
+                    epoch,
+                    found: Box::new(found),
+                });
             }
-            Action::Open {
+            Output::Open {
                 partition,
                 epoch,
                 lanes,
@@ -428,7 +426,7 @@ impl Cluster {
                     self.readers.insert((partition, lane), (epoch, next, None));
                 }
             }
-            Action::Fetch {
+            Output::Fetch {
                 partition,
                 epoch,
                 lane,
@@ -439,36 +437,30 @@ impl Cluster {
                     reader.2 = Some(most);
                 }
             }
-            Action::FindEnd {
+            Output::FindEnd {
                 partition,
                 epoch,
                 lane,
             } => {
                 let end = Offset(self.logs.get(&(partition, lane)).map_or(0, Vec::len) as i64);
-                self.processor.handle(
-                    Event::End {
-                        partition,
-                        epoch,
-                        lane,
-                        end,
-                    },
-                    self.time(),
-                );
+                self.send(Input::EndOffset {
+                    partition,
+                    epoch,
+                    lane,
+                    end,
+                });
             }
-            Action::ReadCases { partition, epoch } => {
-                self.processor.handle(
-                    Event::Cases {
-                        partition,
-                        epoch,
-                        docket: Box::default(),
-                    },
-                    self.time(),
-                );
+            Output::LoadCases { partition, epoch } => {
+                self.send(Input::CasesLoaded {
+                    partition,
+                    epoch,
+                    cases: Box::default(),
+                });
             }
-            Action::Sweep(_) | Action::Verify(_) | Action::Seek { .. } => {
+            Output::ScanExpiry(_) | Output::Verify(_) | Output::ReadRecord { .. } => {
                 unreachable!("no pipeline here needs it")
             }
-            Action::Recall {
+            Output::LoadHeld {
                 partition,
                 epoch,
                 offsets,
@@ -478,21 +470,18 @@ impl Cluster {
                     .filter(|entry| offsets.contains(&entry.offset))
                     .cloned()
                     .collect();
-                self.processor.handle(
-                    Event::Recalled {
-                        partition,
-                        epoch,
-                        entries,
-                    },
-                    self.time(),
-                );
+                self.send(Input::HeldLoaded {
+                    partition,
+                    epoch,
+                    entries,
+                });
             }
-            Action::Handle(delivery) => self.running.push(delivery),
-            Action::Transact(transaction) => {
+            Output::Handle(delivery) => self.running.push(delivery),
+            Output::Transact(transaction) => {
                 assert!(self.open.is_none(), "two transactions at a time");
-                self.open = Some((transaction, self.processor.offset_metadata()));
+                self.open = Some(transaction);
             }
-            Action::ReadBack {
+            Output::ReadBack {
                 transaction,
                 partitions,
             } => {
@@ -500,18 +489,17 @@ impl Cluster {
                     .into_iter()
                     .map(|partition| (partition, self.mark(partition)));
                 let marks = marks.collect();
-                self.processor
-                    .handle(Event::ReadBack { transaction, marks }, self.time());
+                self.send(Input::ReadBack { transaction, marks });
             }
-            Action::Report(Report::Broken(breach)) => panic!("{breach}"),
-            Action::Report(Report::Stale { partition, ranges }) => {
+            Output::Report(Report::InvariantViolated(breach)) => panic!("{breach}"),
+            Output::Report(Report::Stale { partition, ranges }) => {
                 let now = self.time();
                 self.processor
                     .accept_repeats(partition, &ranges, now)
                     .unwrap();
             }
-            Action::Report(_) => {}
-            Action::BeginAnew { .. } | Action::GiveBack { .. } | Action::Stop(_) => {
+            Output::Report(_) | Output::Committed(_) => {}
+            _ => {
                 panic!("unexpected action {action:?}")
             }
         }
@@ -523,15 +511,16 @@ impl Cluster {
             let reader = self.readers.get_mut(&lane).unwrap();
             (reader.1, reader.2) = (records.last().unwrap().offset.next(), None);
             let (partition, lane) = lane;
-            let event = Event::Fetched {
+            let event = Input::Fetched {
                 partition,
                 epoch,
                 lane,
                 records,
+                filtered: Vec::new(),
             };
-            self.processor.handle(event, self.time());
+            self.send(event);
             while let Some(action) = self.processor.poll_action() {
-                self.act(action);
+                self.act(output_of(action, &self.processor));
             }
         }
     }
@@ -554,7 +543,7 @@ impl Cluster {
     }
 
     /// The state of a task as restored from Kafka.
-    fn restored(&self, partition: Partition) -> (Restored, RestoredFinished) {
+    fn restored(&self, partition: Partition) -> Restored {
         let mut keys = Keys::new(KeyHasher::new(self.lives), &self.policy.order);
         for Record {
             offset,
@@ -572,11 +561,11 @@ impl Cluster {
         assert_eq!(keys.unreadable(), None);
         let mut found = Restored {
             mark: self.mark(partition),
-            founding: InitialPartitionCount(1),
+            initial_partitions: InitialPartitionCount(1),
             keys: self.policy.order.keeps_state().then(|| Box::new(keys)),
             ..Restored::default()
         };
-        let lanes = self.policy.lanes().map(|lane| StoredLane {
+        let lanes = self.policy.topic_lanes().map(|lane| StoredLane {
             lane,
             committed: self
                 .offsets
@@ -584,11 +573,11 @@ impl Cluster {
                 .map(|(at, text)| (*at, text.as_str())),
             log: 0..self.logs.get(&(partition, lane)).map_or(0, Vec::len) as i64,
         });
-        let finished = positions::restore(&self.policy, lanes, self.entries(partition), &mut found);
-        (found, finished)
+        positions::restore(&self.policy, lanes, self.entries(partition), &mut found);
+        found
     }
 
-    fn commit(&mut self, transaction: &Transaction, metadata: &OffsetMetadata) {
+    fn commit(&mut self, transaction: &Transaction) {
         let state = || {
             transaction
                 .writes
@@ -606,7 +595,7 @@ impl Cluster {
         let mut consumed: Vec<RecordInfo> = Vec::new();
         for task in &transaction.tasks {
             for (lane, Offset(to)) in task.offsets.iter().copied() {
-                let (metadata, lane) = (metadata.of(task, lane), (task.partition, lane));
+                let (metadata, lane) = (task.metadata(lane), (task.partition, lane));
                 let finished = stored_offsets::at_commit(to, &metadata, self.entry(lane).as_ref());
                 let after: Offsets = (0..to).chain(finished.expect("the right count")).collect();
                 let before = self.committed.remove(&lane).unwrap_or_default();

@@ -6,10 +6,12 @@ use bytes::Bytes;
 
 use super::Delivery;
 use crate::decoded::AsJson;
-use crate::envelope::{DeliveryId, Envelope, Identity, RetryState};
+use crate::envelope::{Envelope, Identity, RetryState};
 use crate::guard::Version;
-use crate::position::{Epoch, Lane, Offset, Origin, Partition, TopicName};
+use crate::position::{Epoch, Offset, Origin, Partition, TopicName};
 use crate::record::{Header, HeaderName};
+use crate::released::envelope::DeliveryId;
+use crate::released::position::Lane;
 use crate::time::Timestamp;
 
 /// Builds a [`Delivery`] for the unit tests of a handler. [`Delivery::builder`] creates one.

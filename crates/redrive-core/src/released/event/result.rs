@@ -1,0 +1,113 @@
+//! The released transaction results and targets.
+
+use std::time::Duration;
+
+use crate::event::{self as internal, Generation, RecordDefect, Slot, Suspects};
+use crate::position::{Partition, TierIndex};
+
+/// How a transaction ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TransactionResult {
+    /// The broker confirmed the commit.
+    Committed,
+    /// The commit was never sent, or the broker aborted it. The producer is usable or was
+    /// recreated.
+    Aborted(AbortCause),
+    /// Aborted because another producer took over the transactional id or the broker expired the
+    /// transaction. The producer is recreated only when the next transaction begins.
+    Fenced {
+        /// The fenced producer.
+        slot: Slot,
+        /// The time from the start of the transaction to the error.
+        after: Duration,
+        /// The group generation when the transaction was built.
+        generation: Generation,
+    },
+    /// The commit was sent, but no result arrived.
+    Unknown,
+}
+
+twin! {
+    enum TransactionResult = internal::TransactionResult {
+        Committed, Aborted(cause: Into::into), Fenced { slot, after, generation }, Unknown,
+    }
+}
+
+/// Why a transaction was aborted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AbortCause {
+    /// A transient error not tied to a record or topic: group, coordinator, timeout, sequence, or a
+    /// lost task.
+    Passing {
+        /// The error message of the Kafka client.
+        detail: String,
+    },
+    /// A topic is unwritable: it is missing, not authorized, or has no leader.
+    Unwritable {
+        /// The destination.
+        target: Target,
+        /// The error message of the Kafka client.
+        detail: String,
+    },
+    /// The broker or the client rejected a record.
+    Refused {
+        /// Its destination.
+        target: Target,
+        /// The task that writes it.
+        partition: Partition,
+        /// Why the record was rejected.
+        flaw: RecordDefect,
+        /// The writes that may be at fault.
+        suspects: Suspects,
+        /// The error message of the Kafka client.
+        detail: String,
+    },
+}
+
+impl AbortCause {
+    /// The error message of the Kafka client.
+    pub fn detail(&self) -> &str {
+        match self {
+            Self::Passing { detail }
+            | Self::Unwritable { detail, .. }
+            | Self::Refused { detail, .. } => detail,
+        }
+    }
+}
+
+twin! {
+    enum AbortCause = internal::AbortCause {
+        Passing as Transient { detail },
+        Unwritable { target: Into::into, detail },
+        Refused { target: Into::into, partition, flaw as defect, suspects, detail },
+    }
+}
+
+/// A topic that the engine writes to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Target {
+    /// The pipeline's output.
+    Output,
+    /// A named output, as an index into [`crate::policy::Outputs::named`].
+    Named(u16),
+    /// The topic for records that the guard dropped as stale.
+    StaleOutput,
+    /// A retry topic.
+    Tier(TierIndex),
+    /// The replay lane.
+    Replay,
+    /// The dead letter topic.
+    DeadLetter,
+    /// The state topic. Only the task's owner writes to it.
+    State,
+    /// The cases topic: case changes and responses to control requests.
+    Cases,
+    /// The audit topic, shared by all pipelines.
+    Audit,
+}
+
+twin! {
+    enum Target = internal::Target {
+        Output, Named(index), StaleOutput, Tier(tier), Replay, DeadLetter, State, Cases, Audit,
+    }
+}
