@@ -23,9 +23,10 @@ pub mod core {
     }
     pub mod control {
         pub use redrive_core::control::{
-            Answer, BadAnswer, BadRequestId, Command, Head, LONGEST_NAME, Refusal, Reply, Request,
-            RequestId, RequestStatus as Compliance, Trace, Withdrawal, is_name, read,
+            BadAnswer, BadRequestId, Head, LONGEST_NAME, Refusal, RequestId,
+            RequestStatus as Compliance, Trace, Withdrawal, is_name,
         };
+        pub use redrive_core::released::control::{Answer, Command, Reply, Request, read};
     }
     pub mod custody {
         pub use redrive_core::recovery::{CrashEvidence as Charge, RecoveryInfo as Custody};

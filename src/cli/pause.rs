@@ -11,8 +11,8 @@ use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::{FileFlag, quoted};
 use crate::cli::pipeline_of;
 use crate::runtime::clock::Clock;
-use redrive_core::control::{Command, TenantCommand};
-use redrive_ops::control::{self, RequestResult, TOO_FEW_PARTITIONS};
+use redrive_core::control::Decision;
+use redrive_ops::control::{self, ControlResult, PauseChange, RequestResult, TOO_FEW_PARTITIONS};
 use redrive_ops::lag::task_list::{grouped, named};
 use redrive_topology::model::Topology;
 
@@ -46,12 +46,12 @@ pub(crate) fn run(
     file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    send_to_all_tasks(&Command::Pause, args, topology, file, out)
+    send_to_all_tasks(PauseChange::Pause, args, topology, file, out)
 }
 
 /// Sends the same request to every task.
 pub(super) fn send_to_all_tasks(
-    command: &Command,
+    change: PauseChange,
     PauseArgs {
         tenant: tenant_name,
         request: args,
@@ -67,24 +67,25 @@ pub(super) fn send_to_all_tasks(
         .as_ref()
         .map(|it| format!(" --tenant={}", quoted(it.as_str())));
     let flag = flag.unwrap_or_default();
+    // The subcommand has the same name with and without a tenant.
+    let subcommand = change.command(None).word();
     if !args.request_args.yes() {
         match args.output {
             OutputFormat::Text => {
                 writeln!(
                     out,
-                    "would send `{command}{flag}` to every task of `{name}`  (by {})",
+                    "would send `{subcommand}{flag}` to every task of `{name}`  (by {})",
                     requester.by()
                 )?;
                 writeln!(
                     out,
-                    "next: redrive {command} {name}{flag}{}{file} --yes",
+                    "next: redrive {subcommand} {name}{flag}{}{file} --yes",
                     requester.flags()
                 )?;
             }
             OutputFormat::Json => {
-                let asked = [
-                    json!({ "partition": null, "command": command.word(), "tenant": tenant_name }),
-                ];
+                let asked =
+                    [json!({ "partition": null, "command": subcommand, "tenant": tenant_name })];
                 writeln!(
                     out,
                     "{:#}",
@@ -95,8 +96,13 @@ pub(super) fn send_to_all_tasks(
         return Ok(ExitCode::SUCCESS);
     }
     let now = Clock::start().now().wall;
-    let (tasks, responses) =
-        control::send_to_all_tasks(topology, pipeline, command, tenant, &requester.0, now)?;
+    let (tasks, responses) = control::send_to_all_tasks(
+        topology,
+        pipeline,
+        &change.command(tenant),
+        &requester.0,
+        now,
+    )?;
     let lines: Vec<RequestResult> = responses.into_iter().map(RequestResult::of).collect();
     let not_asked: Vec<i32> = tasks.unreachable().map(|task| task.0).collect();
     let applied = lines.iter().filter(|line| line.is_applied()).count();
@@ -104,15 +110,15 @@ pub(super) fn send_to_all_tasks(
         OutputFormat::Text => {
             writeln!(
                 out,
-                "{command}{flag} `{name}`: applied by {applied} of {} tasks",
+                "{subcommand}{flag} `{name}`: applied by {applied} of {} tasks",
                 tasks.all
             )?;
             print_unapplied(&lines, out)?;
-            let not_paused = TenantCommand::NOT_PAUSED;
-            if applied > 0 && lines.iter().all(|it| it.words.starts_with(not_paused)) {
+            let not_paused = ControlResult::Answered(Decision::TenantNotPaused);
+            if applied > 0 && lines.iter().all(|it| it.result == not_paused) {
                 writeln!(
                     out,
-                    "warning: {not_paused}; check the name, unless you meant to close its circuit breaker"
+                    "warning: this tenant was not paused; check the name, unless you meant to close its circuit breaker"
                 )?;
             }
             if not_asked.is_empty() {

@@ -13,6 +13,7 @@ use crate::cli::pause::{PauseArgs, send_to_all_tasks};
 use crate::cli::{BadInput, pipeline_of};
 use redrive_core::control::Command;
 use redrive_core::position::{OffsetRange, Partition};
+use redrive_ops::control::PauseChange;
 use redrive_topology::model::{Pipeline, Topology};
 
 /// Arguments of `redrive resume`.
@@ -34,7 +35,7 @@ pub(crate) fn run(
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     if args.accept_repeats.is_empty() {
-        return send_to_all_tasks(&Command::Resume, &args.target, topology, file, out);
+        return send_to_all_tasks(PauseChange::Resume, &args.target, topology, file, out);
     }
     let pipeline = pipeline_of(topology, args.target.request.pipeline.as_deref())?;
     let commands = commands(pipeline, &args.accept_repeats)?;

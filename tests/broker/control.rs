@@ -123,10 +123,10 @@ fn malformed_and_unsupported_requests_are_refused_while_processing_continues() {
 
     let (id, answer) = &answers(kafka, pipeline)[0];
     assert_eq!(
-        (id.as_str(), answer.compliance),
+        (id.as_str(), answer.decision.status()),
         ("one", RequestStatus::Refused)
     );
-    assert!(answer.words.contains("older"), "{}", answer.words);
+    assert!(answer.message.contains("older"), "{}", answer.message);
     let reported: Vec<_> = audits(kafka, &topology, pipeline)
         .iter()
         .map(|line| line["by"].clone())

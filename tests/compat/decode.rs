@@ -215,7 +215,7 @@ fn decode(stored: &Stored, topology: &Topology) -> Option<String> {
             ))
         } else if topic == pipeline.control.name {
             let (head, command) = control::read(&record);
-            // The commands for tenants have a reader of their own.
+            // The released reader refuses the commands for tenants.
             Some(command.map_or_else(|_| format!("{head:?}"), |it| format!("{head:?} {it:?}")))
         } else if topic == pipeline.cases.name {
             Some(case_entry(&record))

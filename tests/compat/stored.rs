@@ -3,7 +3,7 @@
 //! The expected values follow from `take_over::leave_state`, which the released binary ran. They are plain values, so
 //! the types may change.
 
-use redrive_core::control::TenantCommand;
+use redrive_core::control::{self, Command};
 use redrive_core::deferred::{DeferredSummary, KeyDigest, SourceId, StoredDeferrals};
 use redrive_core::guard::{KeyHasher, MICROSECONDS_KEY, Version};
 use redrive_core::position::Offset;
@@ -105,8 +105,8 @@ fn a_released_pause_of_a_tenant_is_read_from_the_control_and_state_topics() {
         assert_eq!(Vec::from_iter(paused.iter().map(Tenant::as_str)), ["acme"]);
     }
     for request in topic("shop.customers.control") {
-        let command = TenantCommand::read(&decode::record(&request));
-        assert_eq!(command, Some(TenantCommand::Pause("acme".into())));
+        let (_, command) = control::read(&decode::record(&request));
+        assert_eq!(command, Ok(Command::PauseTenant("acme".into())));
     }
 }
 

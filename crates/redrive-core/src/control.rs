@@ -8,13 +8,12 @@ mod answer;
 mod command;
 mod reply;
 mod request;
-mod tenant;
 
-pub use answer::{Answer, BadAnswer, RequestStatus};
+pub use answer::{Answer, Applied, BadAnswer, Decision, RequestStatus};
 pub use command::Command;
+pub(crate) use command::name;
 pub use reply::{Reply, Trace, Withdrawal};
 pub use request::{BadRequestId, Head, LONGEST_NAME, Refusal, Request, RequestId, is_name, read};
-pub use tenant::TenantCommand;
 
 /// Truncates `text` to `most` bytes at a character boundary and replaces control characters with
 /// spaces.

@@ -64,6 +64,7 @@ macro_rules! twin {
 
 pub mod batch;
 pub mod calls;
+pub mod control;
 pub mod envelope;
 pub mod event;
 pub mod expiry;

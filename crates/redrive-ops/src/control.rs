@@ -1,16 +1,18 @@
 //! Operations on a whole pipeline: pause and resume, also of one tenant, and acknowledging lost records.
 
-use serde::Serialize;
+use std::fmt;
+
+use serde::{Serialize, Serializer};
 
 use crate::audit::Actor;
 use crate::dlq::DlqError;
 use crate::lag::report::{LossReport, PipelineLag};
-use redrive_core::control::{Command, RequestId, RequestStatus};
+use redrive_core::control::{Command, Decision, RequestId, RequestStatus};
 use redrive_core::position::Partition;
 use redrive_core::tenant::Tenant;
 use redrive_core::time::Timestamp;
 use redrive_kafka::ops::control_client::{
-    ControlClient, OpsError, QUEUED, RequestState, Responses, TaskCount,
+    ControlClient, OpsError, RequestState, Responses, TaskCount,
 };
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::{Pipeline, Topology};
@@ -18,13 +20,69 @@ use redrive_topology::model::{Pipeline, Topology};
 /// Why no request can be sent to a task.
 pub const TOO_FEW_PARTITIONS: &str = "the source has more partitions than redrive's own topics";
 
+/// How far a control request has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ControlResult {
+    Answered(Decision),
+    /// The response has a format that this version does not know.
+    Unreadable,
+    /// It is in the control topic and has no response yet.
+    Queued,
+    /// Its task does not respond, or cannot receive requests.
+    NotSent,
+    /// A version skip was not sent, because the request before it has no response.
+    NotSkipped,
+}
+
+impl ControlResult {
+    /// The result of a request, and its description.
+    pub(crate) fn of(state: RequestState) -> (Self, String) {
+        match state {
+            RequestState::Answered(answer) => (Self::Answered(answer.decision), answer.message),
+            RequestState::Unreadable(bad) => (Self::Unreadable, bad.to_string()),
+            RequestState::Queued(silence) => (Self::Queued, silence.to_string()),
+            RequestState::NotSent => (
+                Self::NotSent,
+                "the task does not respond; check `redrive status`, then repeat the request"
+                    .to_owned(),
+            ),
+        }
+    }
+
+    pub(crate) fn is_applied(self) -> bool {
+        matches!(self, Self::Answered(decision) if decision.status() == RequestStatus::Obeyed)
+    }
+
+    /// The name in JSON and text output.
+    pub(crate) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Answered(decision) => decision.status().as_str(),
+            Self::Unreadable => "unreadable",
+            Self::Queued => "queued",
+            Self::NotSent => "not-sent",
+            Self::NotSkipped => "not-skipped",
+        }
+    }
+}
+
+impl fmt::Display for ControlResult {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+impl Serialize for ControlResult {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.as_str())
+    }
+}
+
 /// The result of one request.
 #[derive(Debug, Serialize)]
 pub struct RequestResult {
     pub partition: Option<i32>,
     pub request: String,
-    /// `obeyed`, `refused`, `queued`, or `unreadable`.
-    pub result: &'static str,
+    pub result: ControlResult,
     pub words: String,
     at: Option<i64>,
     writer: Option<String>,
@@ -40,7 +98,7 @@ impl RequestResult {
         } else {
             (None, None)
         };
-        let (result, words) = state.describe();
+        let (result, words) = ControlResult::of(state);
         Self {
             partition: id.asked().map(|(Partition(partition), _)| partition),
             request: id.to_string(),
@@ -52,12 +110,28 @@ impl RequestResult {
     }
 
     pub fn is_applied(&self) -> bool {
-        self.result == RequestStatus::Obeyed.as_str()
+        self.result.is_applied()
     }
 
     /// Whether the request is in the control topic and has no response yet.
     pub fn is_queued(&self) -> bool {
-        self.result == QUEUED
+        self.result == ControlResult::Queued
+    }
+}
+
+/// A pause or a resume, of all records or of one tenant's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PauseChange {
+    Pause,
+    Resume,
+}
+
+impl PauseChange {
+    pub fn command(self, tenant: Option<Tenant>) -> Command {
+        match self {
+            Self::Pause => tenant.map_or(Command::Pause, Command::PauseTenant),
+            Self::Resume => tenant.map_or(Command::Resume, Command::ResumeTenant),
+        }
     }
 }
 
@@ -81,11 +155,10 @@ pub fn send_to_all_tasks(
     topology: &Topology,
     pipeline: &Pipeline,
     command: &Command,
-    tenant: Option<Tenant>,
     actor: &Actor,
     now: Timestamp,
 ) -> Result<(TaskCount, Responses), OpsError> {
-    let client = ControlClient::open(topology, pipeline)?.for_tenant(tenant);
+    let client = ControlClient::open(topology, pipeline)?;
     let tasks = client.tasks()?;
     let commands = tasks.reachable().map(|task| (task, command.clone()));
     Ok((tasks, client.ask(actor, now, commands, |_| ())?))

@@ -9,10 +9,11 @@ use utoipa::ToSchema;
 
 use crate::audit::{Actor, AuditAction, AuditLog};
 use crate::client::{Clocks, PipelineClient};
+use crate::control::ControlResult;
 use crate::dlq::DlqError;
-use redrive_core::control::{Command, RequestId, RequestStatus};
+use redrive_core::control::{Command, RequestId};
 use redrive_core::position::Partition;
-use redrive_kafka::ops::control_client::{ControlClient, NOT_SENT, QUEUED, RequestState};
+use redrive_kafka::ops::control_client::{ControlClient, RequestState};
 use redrive_topology::model::{Pipeline, Topology};
 
 /// A control request that is ready to be sent.
@@ -34,7 +35,8 @@ pub struct RequestOutcome {
     pub subject: String,
     /// `obeyed`, `refused`, `queued`, `not-sent` or `unreadable`. `not-skipped` reports a version
     /// skip that was not sent, because the close is still queued or the task stopped responding.
-    pub result: &'static str,
+    #[schema(value_type = String)]
+    pub result: ControlResult,
     pub words: String,
     /// The request id, for `redrive answer`. Empty if no request was sent.
     pub request: String,
@@ -98,7 +100,7 @@ impl<'a> RequestSender<'a> {
         let queued = requests
             .iter()
             .zip(&responses)
-            .filter(|(prepared, response)| prepared.skips() && response.result == QUEUED);
+            .filter(|(prepared, response)| prepared.skips() && response.is_queued());
         let queued: Vec<_> = queued
             .map(|(prepared, _)| RequestOutcome::not_skipped(prepared.subject.clone()))
             .collect();
@@ -153,7 +155,7 @@ pub fn tally(responses: &[RequestOutcome]) -> BTreeMap<&'static str, u64> {
     let mut results = BTreeMap::new();
     responses
         .iter()
-        .for_each(|response| *results.entry(response.result).or_default() += 1);
+        .for_each(|response| *results.entry(response.result.as_str()).or_default() += 1);
     results
 }
 
@@ -166,12 +168,12 @@ impl PreparedRequest {
 
 impl RequestOutcome {
     pub(crate) fn of(subject: String, (id, state): (RequestId, RequestState)) -> Self {
-        let (result, words) = state.describe();
+        let (result, words) = ControlResult::of(state);
         Self {
             subject,
             result,
             words,
-            request: if result == NOT_SENT {
+            request: if result == ControlResult::NotSent {
                 String::new()
             } else {
                 id.to_string()
@@ -180,22 +182,22 @@ impl RequestOutcome {
     }
 
     pub fn is_applied(&self) -> bool {
-        self.result == RequestStatus::Obeyed.as_str()
+        self.result.is_applied()
     }
 
     /// Whether the request is in the control topic and has no response yet.
     pub fn is_queued(&self) -> bool {
-        self.result == QUEUED
+        self.result == ControlResult::Queued
     }
 
     /// Whether the request was not sent, because its task does not respond.
     pub fn is_unsent(&self) -> bool {
-        self.result == NOT_SENT
+        self.result == ControlResult::NotSent
     }
 
     /// Repeating the command would not send a version skip, since its case is closed.
     fn for_skip(self) -> Self {
-        if self.result == NOT_SENT {
+        if self.result == ControlResult::NotSent {
             Self::not_skipped(self.subject)
         } else {
             self
@@ -205,7 +207,7 @@ impl RequestOutcome {
     fn not_skipped(subject: String) -> Self {
         Self {
             subject,
-            result: "not-skipped",
+            result: ControlResult::NotSkipped,
             words: "later versions keep waiting; once the case is closed, \
                     `redrive versions skip KEY --to N` unblocks them"
                 .to_owned(),
@@ -220,7 +222,7 @@ mod tests {
 
     #[test]
     fn an_unsent_version_skip_names_the_command_that_sends_it() {
-        let [unsent, queued] = [NOT_SENT, QUEUED].map(|result| {
+        let [unsent, queued] = [ControlResult::NotSent, ControlResult::Queued].map(|result| {
             let [subject, words, request] = Default::default();
             RequestOutcome {
                 subject,
@@ -230,7 +232,10 @@ mod tests {
             }
             .for_skip()
         });
-        assert_eq!((unsent.result, queued.result), ("not-skipped", QUEUED));
+        assert_eq!(
+            (unsent.result, queued.result),
+            (ControlResult::NotSkipped, ControlResult::Queued)
+        );
         assert!(unsent.words.contains("redrive versions skip"));
     }
 }

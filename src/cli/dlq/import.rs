@@ -157,7 +157,7 @@ fn import(
     if !request_args.yes() {
         return context.finish_dry_run(out, "--yes");
     }
-    if done.results.contains_key("queued") {
+    if done.has_queued() {
         print_stderr(format_args!(
             "queued: {}; the import completes when a worker reads the replay topic",
             client.silence()
@@ -165,6 +165,6 @@ fn import(
     }
     context.next(out, "dlq groups", &[])?;
     Ok(ExitCode::from(u8::from(
-        done.results.contains_key("queued") || done.results.contains_key("failed"),
+        done.has_queued() || done.has_failed(),
     )))
 }

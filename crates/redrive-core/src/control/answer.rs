@@ -7,7 +7,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use serde_json::{Value, json};
 
 use super::{Refusal, RequestId, sanitize};
-use crate::position::WriterId;
+use crate::position::{Partition, WriterId};
 use crate::state::key_of;
 use crate::time::Timestamp;
 
@@ -16,7 +16,10 @@ const KIND: &[u8] = b"a";
 /// The format version.
 const FORMAT: u8 = 1;
 /// The maximum length of a response message, in bytes.
-const LONGEST_WORDS: usize = 2 << 10;
+const LONGEST_MESSAGE: usize = 2 << 10;
+/// How the message of [`Decision::TenantNotPaused`] starts. The format has no field for it, so
+/// every version matches this text.
+const TENANT_NOT_PAUSED: &str = "this tenant was not paused";
 
 /// Whether a request was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,13 +40,40 @@ impl RequestStatus {
     }
 }
 
+/// What a task's owner decided about a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decision {
+    Applied,
+    /// A resume was applied to a tenant that the task had not paused.
+    TenantNotPaused,
+    /// Nothing changed.
+    Refused,
+}
+
+impl Decision {
+    pub const fn status(self) -> RequestStatus {
+        match self {
+            Self::Applied | Self::TenantNotPaused => RequestStatus::Obeyed,
+            Self::Refused => RequestStatus::Refused,
+        }
+    }
+}
+
+/// The effect of a request that was not refused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Applied {
+    /// It had the effect that this message describes.
+    Done(String),
+    /// It resumed a tenant that this task had not paused.
+    TenantNotPaused(Partition),
+}
+
 /// The response to a control request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// Whether the request was applied.
-    pub compliance: RequestStatus,
+    pub decision: Decision,
     /// What was done, or why the request was rejected.
-    pub words: String,
+    pub message: String,
     /// When the request was processed.
     pub at: Timestamp,
     /// The worker that processed it.
@@ -63,15 +93,18 @@ pub struct BadAnswer {
 }
 
 impl Answer {
-    /// Creates a response from a success message or a refusal.
-    pub fn new(result: Result<String, Refusal>, at: Timestamp, writer: WriterId) -> Self {
-        let (compliance, words) = match result {
-            Ok(words) => (RequestStatus::Obeyed, words),
-            Err(refusal) => (RequestStatus::Refused, refusal.to_string()),
+    pub fn new(result: Result<Applied, Refusal>, at: Timestamp, writer: WriterId) -> Self {
+        let (decision, message) = match result {
+            Ok(Applied::Done(message)) => (Decision::Applied, message),
+            Ok(Applied::TenantNotPaused(partition)) => (
+                Decision::TenantNotPaused,
+                format!("{TENANT_NOT_PAUSED} in task `{partition}`"),
+            ),
+            Err(refusal) => (Decision::Refused, refusal.to_string()),
         };
         Self {
-            compliance,
-            words: sanitize(&words, LONGEST_WORDS),
+            decision,
+            message: sanitize(&message, LONGEST_MESSAGE),
             at,
             writer,
         }
@@ -85,8 +118,8 @@ impl Answer {
     /// Encodes the record value.
     pub fn to_bytes(&self) -> Bytes {
         let value = json!({
-            "result": self.compliance.as_str(),
-            "words": self.words,
+            "result": self.decision.status().as_str(),
+            "words": self.message,
             "at": self.at.as_millis(),
             "writer": format!("{:016x}", self.writer.0),
         });
@@ -116,14 +149,16 @@ impl Answer {
     fn parse(value: &[u8]) -> Option<Self> {
         let text = value.strip_prefix(&[FORMAT])?;
         let value: Value = serde_json::from_slice(text).ok()?;
-        let compliance = match value.get("result")?.as_str()? {
-            "obeyed" => RequestStatus::Obeyed,
-            "refused" => RequestStatus::Refused,
+        let message = value.get("words")?.as_str()?;
+        let decision = match value.get("result")?.as_str()? {
+            "obeyed" if message.starts_with(TENANT_NOT_PAUSED) => Decision::TenantNotPaused,
+            "obeyed" => Decision::Applied,
+            "refused" => Decision::Refused,
             _ => return None,
         };
         Some(Self {
-            compliance,
-            words: value.get("words")?.as_str()?.to_owned(),
+            decision,
+            message: message.to_owned(),
             at: Timestamp::from_millis(value.get("at")?.as_i64()?),
             writer: WriterId(u64::from_str_radix(value.get("writer")?.as_str()?, 16).ok()?),
         })

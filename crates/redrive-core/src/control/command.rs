@@ -12,11 +12,26 @@ use super::{LONGEST_NAME, Refusal, sanitize};
 use crate::case::{CaseId, Change, State};
 use crate::class::UnknownWord;
 use crate::guard::Version;
+use crate::mask::MASKED;
 use crate::position::{Offset, OffsetRange};
+use crate::tenant::Tenant;
 use crate::time::{Timestamp, format_duration};
 
 /// Notes are truncated to this many bytes.
 const LONGEST_NOTE: usize = 512;
+
+/// The stored names of the commands. [`Change::word`] has those for cases.
+pub(crate) mod name {
+    pub(crate) const PAUSE: &str = "pause";
+    pub(crate) const RESUME: &str = "resume";
+    pub(crate) const PAUSE_TENANT: &str = "pause-tenant";
+    pub(crate) const RESUME_TENANT: &str = "resume-tenant";
+    pub(crate) const ACKNOWLEDGE_LOSS: &str = "acknowledge-loss";
+    pub(crate) const ACCEPT_REPEATS: &str = "accept-repeats";
+    pub(crate) const SKIP_VERSIONS: &str = "skip-versions";
+    pub(crate) const EXPEDITE: &str = "expedite";
+    pub(crate) const CANCEL: &str = "cancel";
+}
 
 /// A command from an operator to a task's owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +40,11 @@ pub enum Command {
     Pause,
     /// Resume the task and close its worker's circuit breaker.
     Resume,
+    /// Stop calling the handler for one tenant. It has its own name, so that an older worker
+    /// refuses it instead of pausing the task.
+    PauseTenant(Tenant),
+    /// Resume one tenant and close its circuit breaker.
+    ResumeTenant(Tenant),
     /// Stop reporting the data loss that occurred up to this time.
     AcknowledgeLoss(Timestamp),
     /// Resume even though these records may be handled again.
@@ -67,20 +87,34 @@ impl Command {
     /// Returns the name used in requests, responses and audit records.
     pub const fn word(&self) -> &'static str {
         match self {
-            Self::Pause => "pause",
-            Self::Resume => "resume",
-            Self::AcknowledgeLoss(_) => "acknowledge-loss",
-            Self::AcceptRepeats(_) => "accept-repeats",
-            Self::SkipVersions { .. } => "skip-versions",
+            Self::Pause => name::PAUSE,
+            Self::Resume => name::RESUME,
+            Self::PauseTenant(_) => name::PAUSE_TENANT,
+            Self::ResumeTenant(_) => name::RESUME_TENANT,
+            Self::AcknowledgeLoss(_) => name::ACKNOWLEDGE_LOSS,
+            Self::AcceptRepeats(_) => name::ACCEPT_REPEATS,
+            Self::SkipVersions { .. } => name::SKIP_VERSIONS,
             Self::Case { change, .. } => change.word(),
-            Self::Expedite { .. } => "expedite",
-            Self::Cancel { .. } => "cancel",
+            Self::Expedite { .. } => name::EXPEDITE,
+            Self::Cancel { .. } => name::CANCEL,
         }
+    }
+
+    /// The text of a command for one tenant in its audit record. `None` for other commands.
+    pub fn with_tenant_name(&self, is_masked: bool) -> Option<String> {
+        let (Self::PauseTenant(tenant) | Self::ResumeTenant(tenant)) = self else {
+            return None;
+        };
+        let name = if is_masked { MASKED } else { tenant.as_str() };
+        Some(format!("{self} `{}`", name.escape_debug()))
     }
 
     pub(super) fn arguments(&self) -> Value {
         match self {
             Self::Pause | Self::Resume => json!({}),
+            Self::PauseTenant(tenant) | Self::ResumeTenant(tenant) => {
+                json!({ "tenant": tenant.as_str() })
+            }
             Self::AcknowledgeLoss(until) => json!({ "until": until.as_millis() }),
             Self::AcceptRepeats(ranges) => {
                 json!({ "ranges": ranges.iter().map(OffsetRange::to_string).collect::<Vec<_>>() })
@@ -126,6 +160,10 @@ impl Command {
                 .filter(|number| *number >= 0);
             number.ok_or_else(|| bad(format!("missing non-negative integer `{name}`")))
         };
+        let unknown = || Refusal::UnknownCommand {
+            command: sanitize(word, LONGEST_NAME),
+        };
+        let tenant = || text("tenant").map(Tenant::from).map_err(|_| unknown());
         let of_case = |change| {
             let id = text("case")?
                 .parse()
@@ -152,17 +190,19 @@ impl Command {
                 of_case(Change::Close(closed, sanitize(text("note")?, LONGEST_NOTE)))
             }
             "reopen" => of_case(Change::Reopen),
-            "expedite" => Ok(Self::Expedite {
+            name::EXPEDITE => Ok(Self::Expedite {
                 lane: sanitize(text("lane")?, LONGEST_NAME),
                 offset: Offset(number("offset")?),
             }),
-            "cancel" => Ok(Self::Cancel {
+            name::CANCEL => Ok(Self::Cancel {
                 lane: sanitize(text("lane")?, LONGEST_NAME),
                 offset: Offset(number("offset")?),
             }),
-            "pause" => Ok(Self::Pause),
-            "resume" => Ok(Self::Resume),
-            "acknowledge-loss" => {
+            name::PAUSE => Ok(Self::Pause),
+            name::RESUME => Ok(Self::Resume),
+            name::PAUSE_TENANT => tenant().map(Self::PauseTenant),
+            name::RESUME_TENANT => tenant().map(Self::ResumeTenant),
+            name::ACKNOWLEDGE_LOSS => {
                 let until = arguments
                     .get("until")
                     .and_then(Value::as_i64)
@@ -171,7 +211,7 @@ impl Command {
                     .map(Self::AcknowledgeLoss)
                     .ok_or_else(|| bad("missing timestamp `until`".to_owned()))
             }
-            "accept-repeats" => {
+            name::ACCEPT_REPEATS => {
                 let ranges = arguments.get("ranges").and_then(Value::as_array);
                 let ranges = ranges.filter(|ranges| !ranges.is_empty());
                 let ranges = ranges.ok_or_else(|| bad("missing or empty `ranges`".to_owned()))?;
@@ -186,7 +226,7 @@ impl Command {
                     ranges.iter().map(range).collect::<Result<_, _>>()?,
                 ))
             }
-            "skip-versions" => {
+            name::SKIP_VERSIONS => {
                 let key = arguments.get("key").and_then(Value::as_str);
                 let key = key.and_then(|key| STANDARD.decode(key).ok());
                 let key = key.ok_or_else(|| bad("missing base64 `key`".to_owned()))?;
@@ -197,9 +237,7 @@ impl Command {
                     to: Version(to),
                 })
             }
-            _ => Err(Refusal::UnknownCommand {
-                command: sanitize(word, LONGEST_NAME),
-            }),
+            _ => Err(unknown()),
         }
     }
 }
@@ -208,7 +246,8 @@ impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.word())?;
         match self {
-            Self::Pause | Self::Resume => Ok(()),
+            // A tenant's name is record data, which may be masked.
+            Self::Pause | Self::Resume | Self::PauseTenant(_) | Self::ResumeTenant(_) => Ok(()),
             Self::AcknowledgeLoss(until) => write!(f, " until {}", until.to_rfc3339()),
             Self::AcceptRepeats(ranges) => {
                 ranges.iter().try_for_each(|range| write!(f, " {range}"))

@@ -16,7 +16,7 @@ pub struct Reply {
     /// The request's metadata.
     pub head: Head,
     /// The request's position in the control topic.
-    pub place: Origin,
+    pub origin: Origin,
     /// The response. It is written only if the request has an id.
     pub answer: Answer,
     /// What is written along with the response.
@@ -54,7 +54,7 @@ impl Reply {
     pub fn audit(&self, pipeline: &str) -> Bytes {
         let Self {
             head,
-            place,
+            origin,
             answer,
             ..
         } = self;
@@ -64,13 +64,13 @@ impl Reply {
             "by": head.by,
             "what": head.command,
             "pipeline": pipeline,
-            "partition": place.partition.0,
+            "partition": origin.partition.0,
             "ticket": head.ticket,
-            "result": answer.compliance.as_str(),
-            "words": answer.words,
+            "result": answer.decision.status().as_str(),
+            "words": answer.message,
             "request": head.id.as_ref().map(ToString::to_string),
             "asked-at": head.at.map(Timestamp::as_millis),
-            "asked-in": place.to_string(),
+            "asked-in": origin.to_string(),
             "writer": format!("{:016x}", answer.writer.0),
         });
         Bytes::from(line.to_string())
@@ -84,7 +84,7 @@ impl Reply {
             None
         };
         self.answer
-            .words
+            .message
             .len()
             .saturating_mul(2)
             .saturating_add(1024)

@@ -115,17 +115,13 @@ impl Request {
 
     /// Encodes the record value.
     pub fn value(&self) -> Bytes {
-        self.value_with(self.command.word(), &self.command.arguments())
-    }
-
-    pub(super) fn value_with(&self, command: &str, arguments: &Value) -> Bytes {
         let value = json!({
             "version": VERSION,
             "by": self.by,
             "at": self.at.as_millis(),
             "ticket": self.ticket,
-            "command": command,
-            "arguments": arguments,
+            "command": self.command.word(),
+            "arguments": self.command.arguments(),
         });
         Bytes::from(value.to_string())
     }

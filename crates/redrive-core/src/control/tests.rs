@@ -79,7 +79,7 @@ fn a_request_round_trips_in_the_released_format() {
 }
 
 #[test]
-fn commands_about_cases_and_waiting_records_are_read_back() {
+fn commands_about_cases_tenants_and_waiting_records_are_read_back() {
     let changes = [
         Change::Claim(Duration::from_secs(60)),
         Change::Release,
@@ -101,7 +101,11 @@ fn commands_about_cases_and_waiting_records_are_read_back() {
         },
         Command::Cancel { lane, offset },
     ];
-    for command in of_cases.into_iter().chain(of_tiers) {
+    let of_tenants = [
+        Command::PauseTenant("acme".into()),
+        Command::ResumeTenant("".into()),
+    ];
+    for command in of_cases.into_iter().chain(of_tenants).chain(of_tiers) {
         let asked = Request {
             command,
             ..request()
@@ -164,6 +168,16 @@ fn an_answer_round_trips_in_the_released_format() {
         Answer::read(ANSWER_KEY, Some(&ANSWER[..ANSWER.len() - 1])),
         cut
     );
+}
+
+#[test]
+fn the_resume_of_a_tenant_that_was_not_paused_keeps_its_released_text() {
+    let applied = Applied::TenantNotPaused(Partition(3));
+    let stored = Answer::new(Ok(applied), Timestamp::from_millis(0), WriterId(1)).to_bytes();
+    let read = Answer::read(ANSWER_KEY, Some(&stored)).unwrap().1.unwrap();
+    assert_eq!(read.decision, Decision::TenantNotPaused);
+    assert_eq!(read.decision.status(), RequestStatus::Obeyed);
+    assert_eq!(read.message, "this tenant was not paused in task `3`");
 }
 
 #[test]
@@ -265,20 +279,20 @@ fn junk_is_rejected_with_a_small_audit_record() {
     junk.push(record(Some(b"id-1"), Some(names.as_bytes())));
     for record in junk {
         let (head, command) = read(&record);
-        let place = Origin {
+        let origin = Origin {
             topic: TopicName::new("c"),
             partition: Partition(0),
             offset: Offset(17),
         };
         let answer = Answer::new(
-            command.map(|_| String::new()),
+            command.map(|_| Applied::Done(String::new())),
             Timestamp::from_millis(0),
             WriterId(1),
         );
-        assert_eq!(answer.compliance, RequestStatus::Refused);
+        assert_eq!(answer.decision.status(), RequestStatus::Refused);
         let audit = Reply {
             head,
-            place,
+            origin,
             answer,
             trace: Trace::Audit,
         }

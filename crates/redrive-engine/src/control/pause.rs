@@ -3,10 +3,11 @@
 //! A pause takes effect when it is read. If it is never committed, the next owner reads it again
 //! before any record.
 
-use redrive_core::control::{TenantCommand, Trace};
+use redrive_core::control::{Applied, Trace};
 use redrive_core::event::{Report, Restored};
 use redrive_core::position::Lane;
 use redrive_core::state::Pause;
+use redrive_core::tenant::Tenant;
 
 use super::request;
 use crate::context::Context;
@@ -70,41 +71,52 @@ pub(super) fn set(task: &mut Task, pause: Option<Pause>, cx: &mut Context<'_>) {
     gap::update_clock(task, cx);
 }
 
-/// Pauses or resumes a tenant. The task's next transaction stores that. Returns the text of the
-/// response, which leaves the name out because it is record data.
-pub(super) fn apply_to_tenant(
+/// Pauses a tenant. The task's next transaction stores that. Returns the text of the response,
+/// which leaves the name out because it is record data.
+pub(super) fn pause_tenant(
     task: &mut Task,
-    command: TenantCommand,
+    tenant: &Tenant,
     dispatcher: &mut Dispatcher,
     cx: &Context<'_>,
 ) -> Result<String, String> {
-    let (partition, pipeline) = (task.partition, &cx.policy.name);
-    if cx.options.tenants.is_none() {
+    check_has_tenants(cx)?;
+    let partition = task.partition;
+    if !task.deferral.pause(tenant.clone()) {
         return Err(format!(
-            "this worker runs pipeline `{pipeline}` without `tenants`"
+            "task `{partition}` has reached its limit of paused tenants: resume one, or pause the pipeline"
         ));
     }
-    match command {
-        TenantCommand::Pause(tenant) => {
-            if !task.deferral.pause(tenant.clone()) {
-                return Err(format!(
-                    "task `{partition}` has reached its limit of paused tenants: resume one, or pause the pipeline"
-                ));
-            }
-            dispatcher
-                .turns_mut()
-                .pause_tenant(task, &tenant, cx.now.mono);
-            Ok(format!("the tenant is paused in task `{partition}`"))
-        }
-        TenantCommand::Resume(tenant) => {
-            let result = if task.deferral.paused().contains(&tenant) {
-                "the tenant is resumed"
-            } else {
-                TenantCommand::NOT_PAUSED
-            };
-            task.deferral.resume(&tenant);
-            dispatcher.turns_mut().resume_tenant(&tenant, cx.now.mono);
-            Ok(format!("{result} in task `{partition}`"))
-        }
+    dispatcher
+        .turns_mut()
+        .pause_tenant(task, tenant, cx.now.mono);
+    Ok(format!("the tenant is paused in task `{partition}`"))
+}
+
+/// Resumes a tenant. The task's next transaction stores that.
+pub(super) fn resume_tenant(
+    task: &mut Task,
+    tenant: &Tenant,
+    dispatcher: &mut Dispatcher,
+    cx: &Context<'_>,
+) -> Result<Applied, String> {
+    check_has_tenants(cx)?;
+    let partition = task.partition;
+    let applied = if task.deferral.paused().contains(tenant) {
+        Applied::Done(format!("the tenant is resumed in task `{partition}`"))
+    } else {
+        Applied::TenantNotPaused(partition)
+    };
+    task.deferral.resume(tenant);
+    dispatcher.turns_mut().resume_tenant(tenant, cx.now.mono);
+    Ok(applied)
+}
+
+fn check_has_tenants(cx: &Context<'_>) -> Result<(), String> {
+    if cx.options.tenants.is_some() {
+        return Ok(());
     }
+    let pipeline = &cx.policy.name;
+    Err(format!(
+        "this worker runs pipeline `{pipeline}` without `tenants`"
+    ))
 }

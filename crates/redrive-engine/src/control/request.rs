@@ -5,7 +5,7 @@
 //! the control lane.
 
 use bytes::Bytes;
-use redrive_core::control::{Answer, Command, Head, Refusal, Reply, TenantCommand, Trace};
+use redrive_core::control::{Answer, Applied, Command, Head, Refusal, Reply, Trace};
 use redrive_core::guard::Version;
 use redrive_core::position::{Lane, Offset, Origin};
 use redrive_core::record::Record;
@@ -37,8 +37,6 @@ pub(crate) fn handle(
     cx: &mut Context<'_>,
 ) -> Option<ControlResponse> {
     let (mut head, command) = redrive_core::control::read(record);
-    let is_unknown = matches!(command, Err(Refusal::UnknownCommand { .. }));
-    let of_tenant = is_unknown.then(|| TenantCommand::read(record)).flatten();
     if command
         .as_ref()
         .is_ok_and(|command| must_wait(task, command, staged, cx))
@@ -47,29 +45,27 @@ pub(crate) fn handle(
     }
     let (mut trace, mut skip) = (Trace::Audit, None);
     let result = command.and_then(|command| {
-        let applied = apply(task, origin.offset, &head, &command, dispatcher, cx);
-        let (message, change) = applied.map_err(|why| Refusal::Declined { why })?;
-        trace = change;
-        if let Command::SkipVersions { key, to } = command {
-            skip = Some((key, to));
-        }
-        Ok(message)
-    });
-    let result = of_tenant.map_or(result, |command| {
         let is_masked = cx
             .options
             .tenants
             .as_ref()
             .is_none_or(|it| it.are_names_masked);
-        head.command = Some(command.for_audit(is_masked));
-        pause::apply_to_tenant(task, command, dispatcher, cx)
-            .map_err(|why| Refusal::Declined { why })
+        if let Some(text) = command.with_tenant_name(is_masked) {
+            head.command = Some(text);
+        }
+        let applied = apply(task, origin.offset, &head, &command, dispatcher, cx);
+        let (applied, change) = applied.map_err(|why| Refusal::Declined { why })?;
+        trace = change;
+        if let Command::SkipVersions { key, to } = command {
+            skip = Some((key, to));
+        }
+        Ok(applied)
     });
     let answer = Answer::new(result, cx.now.wall, cx.writer);
     Some(ControlResponse {
         reply: Box::new(Reply {
             head,
-            place: origin,
+            origin,
             answer,
             trace,
         }),
@@ -102,13 +98,15 @@ fn must_wait(
         }
         Command::Pause
         | Command::Resume
+        | Command::PauseTenant(_)
+        | Command::ResumeTenant(_)
         | Command::AcknowledgeLoss(_)
         | Command::AcceptRepeats(_)
         | Command::SkipVersions { .. } => false,
     }
 }
 
-/// Applies the request at offset `request`. Returns the message and the change to commit, or why it
+/// Applies the request at offset `request`. Returns its effect and the change to commit, or why it
 /// is refused.
 fn apply(
     task: &mut Task,
@@ -117,9 +115,9 @@ fn apply(
     command: &Command,
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
-) -> Result<(String, Trace), String> {
+) -> Result<(Applied, Trace), String> {
     let partition = task.partition;
-    Ok(match command {
+    let (message, trace) = match command {
         Command::Case {
             id,
             seen,
@@ -169,6 +167,16 @@ fn apply(
             dispatcher.reset_breaker(cx.now.mono);
             (format!("task `{partition}` is resumed"), Trace::Pause(None))
         }
+        Command::PauseTenant(tenant) => (
+            pause::pause_tenant(task, tenant, dispatcher, cx)?,
+            Trace::Audit,
+        ),
+        Command::ResumeTenant(tenant) => {
+            return Ok((
+                pause::resume_tenant(task, tenant, dispatcher, cx)?,
+                Trace::Audit,
+            ));
+        }
         Command::AcknowledgeLoss(seen) => (
             loss::acknowledge(task.control.lost(), *seen)?,
             Trace::Acknowledged(*seen),
@@ -181,5 +189,6 @@ fn apply(
             ordering::check_skip(task, key, *to, cx.policy)?,
             Trace::Audit,
         ),
-    })
+    };
+    Ok((Applied::Done(message), trace))
 }

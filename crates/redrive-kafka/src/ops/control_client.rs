@@ -20,11 +20,9 @@ use crate::ops::request_window::RequestWindow;
 use crate::ops::silence::Silence;
 use crate::restore::start;
 use crate::transaction::producer::{Producer, RecordContent, SendError, TopicState};
-use redrive_core::control::TenantCommand;
 use redrive_core::control::{Answer, BadAnswer, Command, Request, RequestId};
 use redrive_core::headers::Packed;
 use redrive_core::position::{Offset, Partition, TopicName};
-use redrive_core::tenant::Tenant;
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Pipeline, Topology};
 
@@ -44,11 +42,6 @@ const MAX_WRITE: usize = 10_000;
 /// The longest wait for a response before the next requests are considered.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The result of a request that has no response yet.
-pub const QUEUED: &str = "queued";
-/// The result of a request that was not written.
-pub const NOT_SENT: &str = "not-sent";
-
 /// The id and the state of each request, in order.
 pub type Responses = Vec<(RequestId, RequestState)>;
 
@@ -61,22 +54,6 @@ pub enum RequestState {
     Queued(Silence),
     /// Its task has not answered earlier requests.
     NotSent,
-}
-
-impl RequestState {
-    /// The name of the result, and its description.
-    pub fn describe(self) -> (&'static str, String) {
-        match self {
-            Self::Answered(answer) => (answer.compliance.as_str(), answer.words),
-            Self::Unreadable(bad) => ("unreadable", bad.to_string()),
-            Self::Queued(silence) => (QUEUED, silence.to_string()),
-            Self::NotSent => (
-                NOT_SENT,
-                "the task does not respond; check `redrive status`, then repeat the request"
-                    .to_owned(),
-            ),
-        }
-    }
 }
 
 /// An operator tool failed to read from or write to Kafka.
@@ -168,7 +145,6 @@ pub struct ControlClient<'a> {
     pipeline: &'a Pipeline,
     producer: Producer,
     reader: WatchedClient<BaseConsumer<ErrorContext>>,
-    tenant: Option<Tenant>,
 }
 
 impl fmt::Debug for ControlClient<'_> {
@@ -194,14 +170,7 @@ impl<'a> ControlClient<'a> {
             pipeline,
             producer,
             reader,
-            tenant: None,
         })
-    }
-
-    /// Limits every pause and resume to one tenant.
-    #[must_use]
-    pub fn for_tenant(self, tenant: Option<Tenant>) -> Self {
-        Self { tenant, ..self }
     }
 
     /// Fetches the current task counts.
@@ -313,12 +282,7 @@ impl<'a> ControlClient<'a> {
             detail,
         };
         for (index, (partition, request)) in requests.iter().enumerate() {
-            let of_tenant = self
-                .tenant
-                .clone()
-                .and_then(|it| TenantCommand::of(&request.command, it));
-            let key = request.key();
-            let value = of_tenant.map_or_else(|| request.value(), |it| it.value(request));
+            let (key, value) = (request.key(), request.value());
             let content = RecordContent {
                 timestamp: Some(request.at),
                 key: Some(&key),
@@ -519,6 +483,7 @@ fn draw(partition: Partition, at: Timestamp) -> RequestId {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use redrive_core::control::Applied;
 
     #[test]
     fn a_silent_task_gets_no_more_requests_and_does_not_delay_another() {
@@ -529,19 +494,26 @@ mod tests {
         };
         let commands = (0..200).map(|index| (Partition(index / 100), Command::Resume));
         let mut requests = Requests::new(commands, at);
-        let answer = Answer::new(Ok(String::new()), at, redrive_core::position::WriterId(1));
+        let answer = Answer::new(
+            Ok(Applied::Done(String::new())),
+            at,
+            redrive_core::position::WriterId(1),
+        );
         for _ in 0..3 {
             let sent = requests.take(&actor, at, |window| window.room(now));
             for (_, request) in sent.iter().filter(|(task, _)| *task == Partition(1)) {
                 requests.on_response(&request.id, RequestState::Answered(answer.clone()), now);
             }
         }
-        let responses = requests.finish(Silence::NoResponse).into_iter();
-        let results: Vec<_> = responses.map(|(_, state)| state.describe().0).collect();
-        assert_eq!(
-            results,
-            [&[QUEUED; 16][..], &[NOT_SENT; 84], &["obeyed"; 100]].concat()
-        );
+        let responses = requests.finish(Silence::NoResponse);
+        for (index, (_, state)) in responses.iter().enumerate() {
+            let is_expected = match index {
+                ..16 => matches!(state, RequestState::Queued(_)),
+                16..100 => matches!(state, RequestState::NotSent),
+                _ => matches!(state, RequestState::Answered(_)),
+            };
+            assert!(is_expected, "{index}: {state:?}");
+        }
     }
 
     #[test]

@@ -14,6 +14,7 @@ use serde_json::json;
 
 use crate::audit::{AuditAction, AuditLog};
 use crate::client::PipelineClient;
+use crate::control::ControlResult;
 use crate::dlq::DlqError;
 use crate::dlq::dead_letter::{DeadLetter, header, origin_headers, record};
 use crate::dlq::filter::{Filter, FilterArgs};
@@ -59,6 +60,17 @@ pub struct ImportSummary {
     /// Set after the import: `imported`, `dropped`, `failed`, and `queued` for records that no
     /// worker has read yet.
     pub results: BTreeMap<&'static str, u64>,
+}
+
+impl ImportSummary {
+    /// Whether a worker has yet to read some of the records.
+    pub fn has_queued(&self) -> bool {
+        self.results.contains_key(ControlResult::Queued.as_str())
+    }
+
+    pub fn has_failed(&self) -> bool {
+        self.results.contains_key(ReplayResult::Failed.as_str())
+    }
 }
 
 /// Assigns dead letters to tasks and detects duplicates.
@@ -184,8 +196,11 @@ impl<'a> Importer<'a> {
             .map(|(result, count)| (ReplayResult::as_str(*result), *count))
             .collect();
         counts.results.extend(
-            Some(("queued", counts.sent.saturating_sub(results.ended())))
-                .filter(|(_, count)| *count > 0),
+            Some((
+                ControlResult::Queued.as_str(),
+                counts.sent.saturating_sub(results.ended()),
+            ))
+            .filter(|(_, count)| *count > 0),
         );
         Ok(counts)
     }

@@ -306,13 +306,13 @@ fn log_crash_isolation(
 fn log_reply(t: &Telemetry, partition: Partition, reply: &Reply, now: Monotonic) {
     let Reply {
         head,
-        place,
+        origin,
         answer,
         trace,
     } = reply;
     // A bulk request has one of these for each record, and the audit topic has them all.
     if matches!(trace, Trace::Case(_) | Trace::Withdrawn(_)) {
-        let (pipeline, detail) = (&t.pipeline, &answer.words);
+        let (pipeline, detail) = (&t.pipeline, &answer.message);
         let excess = t
             .changes
             .lock()
@@ -326,7 +326,7 @@ fn log_reply(t: &Telemetry, partition: Partition, reply: &Reply, now: Monotonic)
             );
         }
         if excess > 0 {
-            return debug!(pipeline, %place, detail, "a request was answered");
+            return debug!(pipeline, place = %origin, detail, "a request was answered");
         }
     }
     info!(
@@ -337,9 +337,9 @@ fn log_reply(t: &Telemetry, partition: Partition, reply: &Reply, now: Monotonic)
         by = head.by.as_deref().unwrap_or_default(),
         ticket = head.ticket.as_deref().unwrap_or_default(),
         command = head.command.as_deref().unwrap_or_default(),
-        place = %place,
-        result = answer.compliance.as_str(),
-        detail = answer.words,
+        place = %origin,
+        result = answer.decision.status().as_str(),
+        detail = answer.message,
         "a request was answered"
     );
 }

@@ -150,7 +150,7 @@ fn of_reply(reply: &Reply) -> Option<Situation> {
     let word = COMMANDS
         .into_iter()
         .find(|word| command.starts_with(word))?;
-    Some(match reply.answer.compliance {
+    Some(match reply.answer.decision.status() {
         RequestStatus::Obeyed => Situation::Obeyed(word),
         RequestStatus::Refused => Situation::Declined(word),
     })

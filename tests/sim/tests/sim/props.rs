@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 use redrive_core::class::{Class, Reason};
 use redrive_core::classify::Classified;
-use redrive_core::control::{self, Answer, Reply, Trace};
+use redrive_core::control::{self, Answer, Applied, Reply, Trace};
 use redrive_core::envelope::{Envelope, FirstFailure, LastFailure, RetryState};
 use redrive_core::headers::{
     self, LONGEST_DETAIL, PREFIX, Packer, cut_detail, from_source, read_waiting,
@@ -270,13 +270,13 @@ proptest! {
         };
         let (head, command) = control::read(&record);
         let obeyed = command.is_ok();
-        let answer = Answer::new(command.map(|command| command.to_string()), Timestamp::from_millis(NOW), WriterId(1));
+        let answer = Answer::new(command.map(|command| Applied::Done(command.to_string())), Timestamp::from_millis(NOW), WriterId(1));
         prop_assert!(!obeyed || (head.id.is_some() && head.by.is_some()));
         if let Some(id) = head.id.clone() {
             let read = Answer::read(&Answer::key(&id), Some(&answer.to_bytes()));
             prop_assert_eq!(read, Some((id, Ok(answer.clone()))));
         }
-        let audit = Reply { head, place: origin(), answer, trace: Trace::Audit}.audit("orders");
+        let audit = Reply { head, origin: origin(), answer, trace: Trace::Audit}.audit("orders");
         let line: serde_json::Value = serde_json::from_slice(&audit).unwrap();
         prop_assert!(line["by"].is_string() || line["result"] == "refused");
         prop_assert!(audit.len() < 8_000);

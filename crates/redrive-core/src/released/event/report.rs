@@ -2,11 +2,11 @@
 
 use super::Target;
 use crate::breaker::BreakerState;
-use crate::control::Reply;
 use crate::event::{self as internal, Dropped, Part};
 use crate::fate::{self, FateCounts};
 use crate::position::{OffsetRange, Origin, Partition};
 use crate::recovery::CrashEvidence;
+use crate::released::control::Reply;
 use crate::released::position::Lane;
 use crate::replay::ReplayResult;
 use crate::state::Pause;
@@ -221,7 +221,10 @@ impl From<internal::Report> for Report {
                 charge: evidence,
             },
             internal::Report::CrashIsolationEnded { partition } => Self::TrialOver { partition },
-            internal::Report::Answered { partition, reply } => Self::Answered { partition, reply },
+            internal::Report::Answered { partition, reply } => Self::Answered {
+                partition,
+                reply: Box::new((*reply).into()),
+            },
             internal::Report::Replayed(result, count) => Self::Replayed(result, count),
             internal::Report::InvariantViolated(breach) => Self::Broken(breach),
         }
@@ -276,7 +279,10 @@ impl TryFrom<Report> for internal::Report {
                 evidence: charge,
             },
             Report::TrialOver { partition } => Self::CrashIsolationEnded { partition },
-            Report::Answered { partition, reply } => Self::Answered { partition, reply },
+            Report::Answered { partition, reply } => Self::Answered {
+                partition,
+                reply: Box::new((*reply).into()),
+            },
             Report::Replayed(result, count) => Self::Replayed(result, count),
             Report::Broken(breach) => Self::InvariantViolated(breach),
         })

@@ -61,7 +61,7 @@ pub(super) fn answers(writes: &[Write]) -> Vec<(RequestStatus, String)> {
     let cases = writes.iter().filter(|write| write.target == Target::Cases);
     let read = cases.filter_map(|write| Answer::read(write.key.as_ref()?, write.value.as_deref()));
     read.map(|(_, answer)| answer.unwrap())
-        .map(|answer| (answer.compliance, answer.words))
+        .map(|answer| (answer.decision.status(), answer.message))
         .collect()
 }
 

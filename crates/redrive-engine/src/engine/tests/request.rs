@@ -36,7 +36,7 @@ fn answers(transaction: &Transaction) -> Vec<(String, RequestStatus)> {
         |write: &Write| Answer::read(write.key.as_ref().unwrap(), write.value.as_deref()).unwrap();
     cases
         .map(read)
-        .map(|(id, answer)| (id.to_string(), answer.unwrap().compliance))
+        .map(|(id, answer)| (id.to_string(), answer.unwrap().decision.status()))
         .collect()
 }
 
@@ -327,5 +327,5 @@ fn the_report_of_a_response_names_its_request() {
         ..
     } = &**reply.expect("a report");
     assert_eq!(id.as_ref().map(RequestId::as_str), Some("one"));
-    assert_eq!(answer.compliance, RequestStatus::Refused);
+    assert_eq!(answer.decision.status(), RequestStatus::Refused);
 }

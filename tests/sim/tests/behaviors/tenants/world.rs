@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use redrive_core::batch::{BatchId, BatchResult, OutcomeScope};
-use redrive_core::control::{Command, Request, RequestId, TenantCommand};
+use redrive_core::control::{Command, Request, RequestId};
 use redrive_core::event::{AbortCause, HandlerCall, Report, Transaction, TransactionResult};
 use redrive_core::isolation::IsolationGrant;
 use redrive_core::limits::PartitionCounts;
@@ -206,7 +206,7 @@ impl<'a> World<'a> {
                         .or_insert(self.kafka.end(partition, Lane::Control));
                     self.request(
                         partition,
-                        &TenantCommand::Pause(name(Some(tenant)).as_str().into()),
+                        Command::PauseTenant(name(Some(tenant)).as_str().into()),
                     );
                 }
             }
@@ -216,7 +216,7 @@ impl<'a> World<'a> {
                 for partition in partitions() {
                     self.request(
                         partition,
-                        &TenantCommand::Resume(name(Some(tenant)).as_str().into()),
+                        Command::ResumeTenant(name(Some(tenant)).as_str().into()),
                     );
                 }
             }
@@ -255,16 +255,16 @@ impl<'a> World<'a> {
         }
     }
 
-    fn request(&mut self, partition: Partition, command: &TenantCommand) {
+    fn request(&mut self, partition: Partition, command: Command) {
         let at = self.clock().wall;
         let request = Request {
             id: RequestId::draw(partition, at, self.random.next()),
             by: "ada".to_owned(),
             at,
             ticket: None,
-            command: Command::Pause,
+            command,
         };
-        let record = (Some(request.key()), Some(command.value(&request)));
+        let record = (Some(request.key()), Some(request.value()));
         self.append(partition, Lane::Control, record, Vec::new());
     }
 

@@ -130,7 +130,7 @@ impl Checker {
                         Answer::read(stored.record.key.as_ref()?, stored.record.value.as_deref());
                     answer.filter(|(id, _)| head.id.as_ref() == Some(id))
                 })?;
-            (answer.ok()?.compliance == RequestStatus::Obeyed)
+            (answer.ok()?.decision.status() == RequestStatus::Obeyed)
                 .then_some((root.place.partition, command.ok()?))
         };
         self.cases.requests.iter().filter_map(obeyed).collect()

@@ -7,10 +7,11 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::MAX_LISTED;
+use crate::control::ControlResult;
 use crate::http::operations::response::ErrorCode;
 use crate::request::{RequestOutcome, tally};
-use redrive_core::control::RequestStatus;
-use redrive_kafka::ops::control_client::{NOT_SENT, Responses};
+use redrive_core::control::Decision;
+use redrive_kafka::ops::control_client::Responses;
 
 /// The responses of the task owners.
 #[derive(Debug, Serialize, ToSchema)]
@@ -31,10 +32,14 @@ impl Outcomes {
     pub(super) fn of(mut responses: Vec<RequestOutcome>) -> Self {
         let counts = tally(&responses);
         let code = |response: &RequestOutcome| match response.result {
-            NOT_SENT => Some(ErrorCode::NotSent),
-            result => (result == RequestStatus::Refused.as_str()).then_some(ErrorCode::Refused),
+            ControlResult::NotSent => Some(ErrorCode::NotSent),
+            ControlResult::Answered(Decision::Refused) => Some(ErrorCode::Refused),
+            ControlResult::Answered(Decision::Applied | Decision::TenantNotPaused)
+            | ControlResult::Unreadable
+            | ControlResult::Queued
+            | ControlResult::NotSkipped => None,
         };
-        responses.sort_by_key(|it| (it.result != NOT_SENT, code(it).is_none(), it.is_applied()));
+        responses.sort_by_key(|it| (!it.is_unsent(), code(it).is_none(), it.is_applied()));
         responses.truncate(MAX_LISTED);
         let failed = responses.first().filter(|first| code(first).is_some());
         Self {

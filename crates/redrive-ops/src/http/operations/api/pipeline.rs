@@ -6,13 +6,12 @@ use utoipa::ToSchema;
 use super::outcomes::{Outcomes, by_task, preview_or_outcomes};
 use super::{Context, Request};
 use crate::audit::AuditLog;
-use crate::control::{self, TOO_FEW_PARTITIONS};
+use crate::control::{self, ControlResult, PauseChange, TOO_FEW_PARTITIONS};
 use crate::dlq::digest::Digest;
 use crate::http::operations::response::ApiError;
 use crate::lag::report::{LossReport, PipelineLag};
 use crate::request::RequestOutcome;
-use redrive_core::control::Command;
-use redrive_kafka::ops::control_client::{ControlClient, NOT_SENT};
+use redrive_kafka::ops::control_client::ControlClient;
 
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -56,14 +55,14 @@ pub(in crate::http::operations) fn pause(
     request: PauseRequest,
     context: &Context<'_>,
 ) -> Result<PauseReply, ApiError> {
-    request.run(&Command::Pause, context)
+    request.run(PauseChange::Pause, context)
 }
 
 pub(in crate::http::operations) fn resume(
     request: PauseRequest,
     context: &Context<'_>,
 ) -> Result<PauseReply, ApiError> {
-    request.run(&Command::Resume, context)
+    request.run(PauseChange::Resume, context)
 }
 
 pub(in crate::http::operations) fn acknowledge(
@@ -101,7 +100,7 @@ pub(in crate::http::operations) fn acknowledge(
 }
 
 impl PauseRequest {
-    fn run(self, command: &Command, context: &Context<'_>) -> Result<PauseReply, ApiError> {
+    fn run(self, change: PauseChange, context: &Context<'_>) -> Result<PauseReply, ApiError> {
         let (client, actor) = (context.client, context.action.actor);
         let (topology, pipeline) = (client.topology(), client.pipeline());
         let tenant = control::tenant_of(topology, pipeline, self.tenant.as_deref())?;
@@ -114,11 +113,16 @@ impl PauseRequest {
                 workers: lag.workers.len(),
             }));
         }
-        let (tasks, responses) =
-            control::send_to_all_tasks(topology, pipeline, command, tenant, actor, client.now())?;
+        let (tasks, responses) = control::send_to_all_tasks(
+            topology,
+            pipeline,
+            &change.command(tenant),
+            actor,
+            client.now(),
+        )?;
         let unsent = tasks.unreachable().map(|task| RequestOutcome {
             subject: format!("task {task}"),
-            result: NOT_SENT,
+            result: ControlResult::NotSent,
             words: TOO_FEW_PARTITIONS.to_owned(),
             request: String::new(),
         });
