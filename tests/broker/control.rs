@@ -72,6 +72,18 @@ pub(crate) fn audits(kafka: &Kafka, topology: &Topology, pipeline: &Pipeline) ->
         .collect()
 }
 
+/// Repeats `lag` or `status` until it has heard from a worker and from the brokers. One run listens
+/// for heartbeats for only about 3 s.
+pub(crate) fn report_with_worker(text: &str, arguments: &[&str]) -> (Option<i32>, String, String) {
+    let mut result = (None, String::new(), String::new());
+    eventually("the report has a worker's heartbeat", || {
+        result = redrive(text, arguments);
+        println!("{}{}", result.1, result.2);
+        !result.1.contains("STOPPED: ") && !result.1.contains("UNKNOWN: ")
+    });
+    result
+}
+
 /// Runs a `redrive` command with this topology. Returns the exit code, stdout and stderr.
 pub(crate) fn redrive(text: &str, arguments: &[&str]) -> (Option<i32>, String, String) {
     let mut file = tempfile::NamedTempFile::new().expect("a file");

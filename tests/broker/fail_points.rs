@@ -119,6 +119,10 @@ fn killed_at(point: FailPoint, calls: Calls) {
     let scene = scene(point, calls);
     for _ in 0..size::repetitions() {
         kill(&scene, point);
+        // Without work for the next process, SIGTERM could arrive before its signal handlers exist.
+        if scene.is_drained() {
+            scene.send(1, |_| Plan::Succeeds);
+        }
         let process = scene.run(0);
         scene.drain();
         assert_eq!(process.end().code(), Some(0), "{point}");

@@ -10,7 +10,7 @@ use tempfile::NamedTempFile;
 use tokio::runtime::Runtime;
 
 use crate::binary::{Binary, CapturedLog};
-use crate::control::redrive;
+use crate::control::report_with_worker;
 use crate::handler::{HandlerResponse, HttpHandler, text_response};
 use crate::probe::Probes;
 use crate::process::eventually;
@@ -131,8 +131,8 @@ fn is_visible(
     }
 
     let (strict, (code, status, _)) = thread::scope(|scope| {
-        let strict = scope.spawn(|| redrive(&topology, &["lag", "--strict"]));
-        let status = redrive(&topology, &["status"]);
+        let strict = scope.spawn(|| report_with_worker(&topology, &["lag", "--strict"]));
+        let status = report_with_worker(&topology, &["status"]);
         (strict.join().unwrap(), status)
     });
     assert_eq!((code, strict.0), (Some(exit_code), Some(1)), "{status}");

@@ -134,7 +134,10 @@ fn after_a_graceful_shutdown_finished_records_are_skipped_despite_expired_offset
     delete_group(test.kafka, &test.pipeline);
 
     let process = test.run(0);
-    json(topology, &["resume", "--yes"]);
+    // The command waits just 10 s for a response, and the worker may take longer to start.
+    eventually("the worker applies the resume", || {
+        redrive(topology, &["resume", "--yes"]).0 == Some(0)
+    });
 
     assert_eq!(finish(&test, process, 20), [""; 0]);
 }

@@ -8,7 +8,7 @@ use tokio::runtime::Runtime;
 
 use crate::admin_api::AdminPort;
 use crate::binary::Binary;
-use crate::control::redrive;
+use crate::control::{redrive, report_with_worker};
 use crate::fixture::TestPipeline;
 use crate::handler::{HandlerResponse, HttpHandler, text_response};
 use crate::probe::Probes;
@@ -158,7 +158,7 @@ fn a_paused_tenant_waits_in_kafka_across_a_kill_and_keeps_the_order_of_its_keys(
             admin.call("vic", &format!("GET {api}/tenants"), &none).1["tenants"]["top"][0].take();
         top == json!({ "name": ACME, "state": "paused", "deferred": 2, "failures": 0 })
     });
-    let (_, status, _) = redrive(&payments.text, &["status"]);
+    let (_, status, _) = report_with_worker(&payments.text, &["status"]);
     assert!(
         status.contains(r#"`acme \"<b>\\`  paused  deferred 2"#),
         "{status}"

@@ -132,6 +132,7 @@ fn a_case_has_one_owner_and_every_action_is_audited_once() {
     assert_eq!(incident.states(), json!({ "open": 3 }));
     incident.run(0, &format!("dlq claim {one} --by ada --yes"));
     incident.restart();
+    incident.await_task();
 
     assert_contains(
         &incident.run(1, &format!("dlq claim {one} --yes")),

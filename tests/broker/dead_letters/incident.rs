@@ -85,6 +85,17 @@ impl Incident {
         self.process = Some(Process::start_with(&self.fixture.topology, "a", handlers));
     }
 
+    /// Waits until the worker has restored its only task. A command waits just 10 s for a response,
+    /// and a restart on a busy machine can take longer.
+    pub(super) fn await_task(&self) {
+        eventually("the worker has restored its task", || {
+            let (_, stdout, _) = redrive(&self.fixture.text, &["status", "--output", "json"]);
+            let report: Value = serde_json::from_str(&stdout).unwrap_or_default();
+            let status = &report["pipelines"][0];
+            status["workers"][0]["tasks"][0].is_number() && status["restoring"][0].is_null()
+        });
+    }
+
     /// Sets the handler's failure rule and clears the recorded calls.
     pub(super) fn set_failures(&self, rule: FailureRule) {
         *self.handler.0.lock().unwrap() = (rule, Vec::new());

@@ -62,6 +62,7 @@ fn an_expedited_or_cancelled_record_is_skipped_by_its_tier() {
     );
 
     incident.restart();
+    incident.await_task();
     assert_contains(
         &incident.run(1, &format!("pending expedite {second} --yes")),
         &["too late"],
@@ -80,6 +81,7 @@ fn an_expedited_or_cancelled_record_is_skipped_by_its_tier() {
         });
         assert_eq!(process.end().code(), Some(0));
     });
+    incident.await_task();
     assert_contains(
         &incident.run(1, &format!("pending cancel {third} --yes")),
         &["too late"],

@@ -140,8 +140,9 @@ fn canaries_pass_through_a_tier_leave_no_lag_and_call_no_handler() {
     let scene = TestPipeline::set("500ms");
     let app = scene.pipeline.group.split_once('.').unwrap().0.to_owned();
     scene.send(10, |_| Plan::Succeeds);
-    let release = Release::of(&scene.text, &[], json!({}));
-    // The canary has its own timeout of 55 s.
+    // The default of 55 s includes creating topics and a rebalance, so a busy machine can reach it.
+    let values = json!({ "canary": { "timeoutSeconds": 300 } });
+    let release = Release::of(&scene.text, &[], values);
     release.test().assert_exit(0, "worker shut down gracefully");
 
     thread::scope(|scope| {

@@ -235,10 +235,7 @@ fn a_loss_is_reported_across_kills_until_it_is_acknowledged() {
     let _worker = start_worker(&it, 0);
     model.write(source, "key", 0..1);
     has_passed(22);
-    assert!(
-        !measure(&it).finds("the loss must not reappear"),
-        "nor does it come back"
-    );
+    assert!(!measure(&it).finds("LOST"), "the loss must not reappear");
 }
 
 #[test]

@@ -4,6 +4,11 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
+use crate::size::wait_timeout;
+
+/// The timeout of a GET request. It is short, so that a caller can poll a process that hangs.
+const GET_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// The address of one of redrive's HTTP listeners.
 #[derive(Clone, Debug)]
 pub struct Probes(String);
@@ -31,15 +36,24 @@ impl Probes {
 
     /// Sends a GET request. Returns `None` if there is no response.
     pub fn ask(&self, path: &str) -> Option<ProbeResponse> {
-        self.call(&format!("GET {path}"), "", "")
+        self.exchange(&format!("GET {path}"), "", "", GET_TIMEOUT)
     }
 
     /// Sends a request. `what` is the method and path, and `headers` holds complete header lines.
+    /// An admin route waits for the brokers, so this has the timeout of a test's longest wait.
     pub fn call(&self, what: &str, headers: &str, body: &str) -> Option<ProbeResponse> {
+        self.exchange(what, headers, body, wait_timeout())
+    }
+
+    fn exchange(
+        &self,
+        what: &str,
+        headers: &str,
+        body: &str,
+        timeout: Duration,
+    ) -> Option<ProbeResponse> {
         let mut connection = TcpStream::connect(&self.0).ok()?;
-        connection
-            .set_read_timeout(Some(Duration::from_secs(10)))
-            .ok()?;
+        connection.set_read_timeout(Some(timeout)).ok()?;
         let framing = format!(
             "Host: {}\r\nConnection: close\r\nContent-Length: {}",
             self.0,

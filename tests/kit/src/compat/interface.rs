@@ -314,12 +314,21 @@ fn query(scenario: &Scenario, worker: &Worker, release: Release, released: Optio
         thread::scope(|scope| {
             for first in 0..THREADS {
                 let share = commands.iter().skip(first).step_by(THREADS);
-                scope.spawn(move || share.for_each(|(code, line)| drop(scenario.run(*code, line))));
+                scope
+                    .spawn(move || share.for_each(|(code, line)| run_query(scenario, *code, line)));
             }
             requests
                 .iter()
                 .for_each(|(to, status, line, body)| request(scenario, to, *status, line, body));
         });
+    }
+}
+
+fn run_query(scenario: &Scenario, code: i32, line: &str) {
+    if matches!((code, line), (0, "lag" | "status")) {
+        scenario.run_report(line);
+    } else {
+        scenario.run(code, line);
     }
 }
 

@@ -177,6 +177,25 @@ impl Scenario {
         self.note_json(line, &stdout)
     }
 
+    /// Like [`Self::run`], but repeats `lag` or `status` until it exits with 0. One run listens for
+    /// heartbeats for only about 3 s, and exits with 1 if none arrives.
+    pub fn run_report(&self, line: &str) {
+        eventually(&format!("`redrive {line}` exits with 0"), || {
+            let output = self
+                .command(line)
+                .args(["--output", "json"])
+                .output()
+                .unwrap();
+            let stdout = String::from_utf8_lossy(&output.stdout);
+            if output.status.success() {
+                self.note_json(line, &stdout);
+            } else {
+                println!("{stdout}{}", String::from_utf8_lossy(&output.stderr));
+            }
+            output.status.success()
+        });
+    }
+
     pub fn note_json(&self, subject: &str, text: &str) -> Vec<Value> {
         let text = text.replace(&self.topology.app, "shop");
         let values: Result<Vec<Value>, _> = serde_json::Deserializer::from_str(&text)
