@@ -150,11 +150,12 @@ pub mod core {
         pub use redrive_core::rule::{Condition, Rule, Stage};
     }
     pub mod state {
+        pub use redrive_core::released::state::StateEntry;
         pub use redrive_core::state::{
             Applied, BadStateEntry, Blocker, Blockers, DeadPredecessor, Held, HeldEntry, Keys,
-            LanePosition, PAUSE_KEY, Pause, Standing, StateEntry, TaskClock, Withdrawn,
-            applied_key, blockers_key, clock_key, held_key, is_held_key, position_key,
-            withdrawn_key, withdrawn_value,
+            LanePosition, PAUSE_KEY, Pause, Standing, TaskClock, Withdrawn, applied_key,
+            blockers_key, clock_key, held_key, is_held_key, position_key, withdrawn_key,
+            withdrawn_value,
         };
     }
     pub mod status {

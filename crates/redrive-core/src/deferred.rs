@@ -12,6 +12,7 @@ use crate::record::Record;
 use crate::tenant::Tenant;
 
 pub use chunk::{Chunk, ChunkId};
+pub(crate) use entry::entry_of;
 pub use entry::{SourceId, StoredDeferrals, chunk_entry, is_deferral_key, paused_entry};
 
 mod chunk;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::guard::Version;
 use crate::position::{Epoch, Lane, Offset, Partition};
-use crate::state::{GuardKey, StateEntry, StoredAttempts};
+use crate::state::{StateEntry, StoredAttempts};
 use crate::time::Timestamp;
 
 /// The approximate map overhead per key, in bytes.
@@ -74,19 +74,37 @@ impl ExpiryScan {
 impl ExpiryFilter {
     /// Processes the next committed record of the partition.
     pub fn take(&mut self, offset: Offset, key: Option<&[u8]>, value: Option<&[u8]>) {
-        if let Ok(StateEntry::Applied { key, applied }) = StateEntry::read(key, value) {
-            self.note(offset, key, applied.map(|it| (it.version, it.at)));
-        } else if let Some(GuardKey::Attempts(key)) = key.and_then(GuardKey::read)
-            && let Some(stored) = value.and_then(StoredAttempts::read)
-        {
-            // The same transaction may have applied a higher version.
-            let version = self
-                .found
-                .old
-                .get(key)
-                .copied()
-                .max(stored.attempts.highest());
-            self.note(offset, key, version.zip(Some(stored.at)));
+        match StateEntry::read(key, value) {
+            Ok(StateEntry::Applied { key, applied }) => {
+                self.note(offset, key, applied.map(|it| (it.version, it.at)));
+            }
+            Ok(StateEntry::Attempts(key)) => {
+                if let Some(stored) = value.and_then(StoredAttempts::read) {
+                    // The same transaction may have applied a higher version.
+                    let applied = self.found.old.get(key).copied();
+                    let version = applied.max(stored.attempts.highest());
+                    self.note(offset, key, version.zip(Some(stored.at)));
+                }
+            }
+            Ok(
+                StateEntry::Position { .. }
+                | StateEntry::Held { .. }
+                | StateEntry::Blockers { .. }
+                | StateEntry::Clock(_)
+                | StateEntry::Pause(_)
+                | StateEntry::Late(_)
+                | StateEntry::OffsetBase
+                | StateEntry::Finished(_)
+                | StateEntry::VersionPrecision
+                | StateEntry::Withdrawn(..)
+                | StateEntry::Deferred(_)
+                | StateEntry::PausedTenants
+                | StateEntry::Stage
+                | StateEntry::Placed
+                | StateEntry::Setting(_)
+                | StateEntry::Unknown,
+            )
+            | Err(_) => {}
         }
     }
 

@@ -11,6 +11,7 @@ use std::str::FromStr;
 
 use crate::position::Offset;
 
+pub(crate) use entry::lane_in;
 pub use entry::{FinishedEntries, RestoredFinished, finished_entry, is_finished_key};
 pub use metadata::{FinishedField, TaskFinished};
 

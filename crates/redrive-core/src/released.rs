@@ -71,7 +71,7 @@ pub mod expiry;
 pub mod finished;
 mod policy;
 pub mod position;
-mod state;
+pub mod state;
 pub mod status;
 
 /// Converts the first item of each pair.

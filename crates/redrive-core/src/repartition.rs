@@ -170,21 +170,7 @@ impl StateSnapshot {
         if !self.unreadable.is_empty() {
             self.unreadable.remove(&(on, key.to_vec()));
         }
-        self.deferrals.entry(on).or_default().take(Some(key), value);
-        if key == PLACED_KEY {
-            if value.is_some() {
-                self.placed.insert(on);
-            } else {
-                self.placed.remove(&on);
-            }
-        }
-        if key == STAGE_KEY {
-            return match value.map(Stage::read) {
-                Some(Some(stage)) => drop(self.stages.insert(on, stage)),
-                Some(None) => drop(self.unreadable.insert((on, key.to_vec()))),
-                None => drop(self.stages.remove(&on)),
-            };
-        }
+        let deferrals = self.deferrals.entry(on).or_default();
         let (of, kind, headers) = match StateEntry::read(Some(key), value) {
             Ok(StateEntry::Applied { key, .. }) => (key, StateEntryKind::Applied, Vec::new()),
             Ok(StateEntry::Held { key, place, .. }) => {
@@ -202,15 +188,37 @@ impl StateSnapshot {
                     .extend(position.map(|noted| ((noted.topic.clone(), on), noted)));
             }
             Ok(StateEntry::Pause(pause)) => return drop(self.pauses.insert(on, pause)),
-            Ok(StateEntry::Unknown) | Err(BadStateEntry::Key) => match GuardKey::read(key) {
-                Some(GuardKey::Attempts(_)) if value.map(StoredAttempts::read) == Some(None) => {
-                    self.unreadable.insert((on, key.to_vec()));
-                    return;
-                }
-                Some(GuardKey::Attempts(key)) => (key, StateEntryKind::Attempts, Vec::new()),
-                Some(GuardKey::Late(key)) => (key, StateEntryKind::Late, Vec::new()),
-                None => return,
-            },
+            Ok(StateEntry::Attempts(_)) if value.map(StoredAttempts::read) == Some(None) => {
+                self.unreadable.insert((on, key.to_vec()));
+                return;
+            }
+            Ok(StateEntry::Attempts(key)) => (key, StateEntryKind::Attempts, Vec::new()),
+            Ok(StateEntry::Late(key)) => (key, StateEntryKind::Late, Vec::new()),
+            Ok(StateEntry::Deferred(id)) => return deferrals.set_chunk(id, value),
+            Ok(StateEntry::PausedTenants) => return deferrals.set_paused(value),
+            Ok(StateEntry::Placed) => {
+                match value {
+                    Some(_) => self.placed.insert(on),
+                    None => self.placed.remove(&on),
+                };
+                return;
+            }
+            Ok(StateEntry::Stage) => {
+                return match value.map(Stage::read) {
+                    Some(Some(stage)) => drop(self.stages.insert(on, stage)),
+                    Some(None) => drop(self.unreadable.insert((on, key.to_vec()))),
+                    None => drop(self.stages.remove(&on)),
+                };
+            }
+            Ok(
+                StateEntry::OffsetBase
+                | StateEntry::Finished(_)
+                | StateEntry::VersionPrecision
+                | StateEntry::Withdrawn(..)
+                | StateEntry::Setting(_)
+                | StateEntry::Unknown,
+            )
+            | Err(BadStateEntry::Key) => return,
             Err(_) => {
                 self.unreadable.insert((on, key.to_vec()));
                 return;

@@ -14,6 +14,7 @@ pub use keys::{HeldEntry, Keys};
 pub use latest::{LatestState, SourceOrder};
 pub use offset_base::{OFFSET_BASE_KEY, OffsetBase, OffsetState};
 pub use pause::{PAUSE_KEY, Pause};
+pub use setting::Setting;
 pub use withdrawn::{Withdrawn, withdrawn_key, withdrawn_value};
 
 mod applied;
@@ -24,11 +25,14 @@ mod keys;
 mod latest;
 mod offset_base;
 mod pause;
+mod setting;
 mod withdrawn;
 
-use crate::deferred::is_deferral_key;
-use crate::finished::is_finished_key;
+use crate::deferred::{self, ChunkId};
+use crate::finished;
+use crate::guard::MICROSECONDS_KEY;
 use crate::position::{InitialPartitionCount, Offset, TopicId, TopicName};
+use crate::repartition::{PLACED_KEY, STAGE_KEY};
 use crate::time::Timestamp;
 use applied::APPLIED;
 use blockers::BLOCKERS;
@@ -39,7 +43,10 @@ const POSITION: &[u8] = b"p";
 /// The only format of a position so far.
 const POSITION_FORMAT: u8 = 1;
 
-/// A decoded record of the state topic.
+/// A record of the state topic.
+///
+/// A variant without a value names only the entry. The type that collects such entries decodes the
+/// value, and decides what an unreadable one means.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StateEntry<'a> {
     /// A lane's recorded position.
@@ -76,6 +83,28 @@ pub enum StateEntry<'a> {
     Clock(Option<TaskClock>),
     /// The task's pause, or `None` once it is resumed.
     Pause(Option<Pause>),
+    /// The [`StoredAttempts`] of this order key.
+    Attempts(&'a [u8]),
+    /// The offset of a late record of this order key.
+    Late(&'a [u8]),
+    /// The task's [`OffsetBase`].
+    OffsetBase,
+    /// The finished offsets of the lane with this name.
+    Finished(&'a str),
+    /// The marker that versions are in microseconds.
+    VersionPrecision,
+    /// The record at this offset of the named tier was withdrawn.
+    Withdrawn(&'a str, Offset),
+    /// A chunk of deferred records.
+    Deferred(ChunkId),
+    /// The list of paused tenants.
+    PausedTenants,
+    /// The stage of repartitioning.
+    Stage,
+    /// The marker that repartitioning has written the partition's keys.
+    Placed,
+    /// A topology setting that the state depends on.
+    Setting(Setting),
     /// Of a kind that this version does not know.
     Unknown,
 }
@@ -169,11 +198,14 @@ pub enum BadStateEntry {
 impl<'a> StateEntry<'a> {
     /// Reads one record of the state topic.
     pub fn read(key: Option<&'a [u8]>, value: Option<&'a [u8]>) -> Result<Self, BadStateEntry> {
-        let mut rest = PartReader(key.unwrap_or_default());
+        let whole = key.unwrap_or_default();
+        let mut rest = PartReader(whole);
         match rest.part().ok_or(BadStateEntry::Key)? {
-            POSITION if key.is_some_and(is_finished_key) => Ok(Self::Unknown),
-            POSITION if key == Some(crate::guard::MICROSECONDS_KEY) => Ok(Self::Unknown),
+            POSITION if whole == MICROSECONDS_KEY => Ok(Self::VersionPrecision),
             POSITION => {
+                if let Some(lane) = finished::lane_in(whole) {
+                    return Ok(Self::Finished(lane));
+                }
                 let lane = rest
                     .part()
                     .filter(|_| rest.0.is_empty())
@@ -202,8 +234,10 @@ impl<'a> StateEntry<'a> {
                 let applied = read_value(value, Applied::read, bad)?;
                 Ok(Self::Applied { key, applied })
             }
-            HELD if key.is_some_and(is_deferral_key) => Ok(Self::Unknown),
             HELD => {
+                if let Some(entry) = deferred::entry_of(whole) {
+                    return Ok(entry);
+                }
                 let key = rest.part().ok_or(BadStateEntry::Key)?;
                 let place = rest
                     .part()
@@ -239,8 +273,19 @@ impl<'a> StateEntry<'a> {
                 Ok(Self::Clock(read_value(value, TaskClock::read, bad)?))
             }
             CLOCK => Err(BadStateEntry::Key),
-            _ if key == Some(PAUSE_KEY) => Ok(Self::Pause(value.map(Pause::read))),
-            _ => Ok(Self::Unknown),
+            _ => Ok(match whole {
+                PAUSE_KEY => Self::Pause(value.map(Pause::read)),
+                OFFSET_BASE_KEY => Self::OffsetBase,
+                STAGE_KEY => Self::Stage,
+                PLACED_KEY => Self::Placed,
+                _ => match GuardKey::read(whole) {
+                    Some(GuardKey::Attempts(key)) => Self::Attempts(key),
+                    Some(GuardKey::Late(key)) => Self::Late(key),
+                    None => withdrawn::entry_of(whole)
+                        .or_else(|| Setting::read(whole).map(Self::Setting))
+                        .unwrap_or(Self::Unknown),
+                },
+            }),
         }
     }
 }

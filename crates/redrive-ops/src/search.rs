@@ -358,6 +358,17 @@ impl Search<'_> {
                     | StateEntry::Applied { .. }
                     | StateEntry::Clock(_)
                     | StateEntry::Pause(_)
+                    | StateEntry::Attempts(_)
+                    | StateEntry::Late(_)
+                    | StateEntry::OffsetBase
+                    | StateEntry::Finished(_)
+                    | StateEntry::VersionPrecision
+                    | StateEntry::Withdrawn(..)
+                    | StateEntry::Deferred(_)
+                    | StateEntry::PausedTenants
+                    | StateEntry::Stage
+                    | StateEntry::Placed
+                    | StateEntry::Setting(_)
                     | StateEntry::Unknown,
                 )
                 | Err(_) => {}

@@ -10,7 +10,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::{Chunk, ChunkId, DeferredRecords, DeferredSummary, RestoredDeferrals};
 use crate::guard::fingerprint;
 use crate::position::{TopicId, TopicName};
-use crate::state::{PartReader, held_key, put_part};
+use crate::state::{PartReader, StateEntry, held_key, put_part};
 use crate::tenant::Tenant;
 
 /// Takes the place of the order key. The position is the id of a chunk, or [`PAUSED`].
@@ -77,9 +77,22 @@ pub struct StoredDeferrals {
 impl StoredDeferrals {
     /// Applies one record of the state topic, ignoring other kinds.
     pub fn take(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) {
-        let Some(position) = key.and_then(position_in) else {
-            return;
-        };
+        if let Some(position) = key.and_then(position_in) {
+            self.set(position, value);
+        }
+    }
+
+    /// Applies the value of a [`StateEntry::Deferred`].
+    pub fn set_chunk(&mut self, id: ChunkId, value: Option<&[u8]>) {
+        self.set(id.0, value);
+    }
+
+    /// Applies the value of [`StateEntry::PausedTenants`].
+    pub fn set_paused(&mut self, value: Option<&[u8]>) {
+        self.set(PAUSED, value);
+    }
+
+    fn set(&mut self, position: i64, value: Option<&[u8]>) {
         if self.apply(position, value).is_some() {
             self.unreadable.remove(&position);
         } else {
@@ -146,6 +159,13 @@ impl StoredDeferrals {
         }
         Some(())
     }
+}
+
+pub(crate) fn entry_of(key: &[u8]) -> Option<StateEntry<'static>> {
+    Some(match position_in(key)? {
+        PAUSED => StateEntry::PausedTenants,
+        id => StateEntry::Deferred(ChunkId(id)),
+    })
 }
 
 fn position_in(key: &[u8]) -> Option<i64> {

@@ -43,10 +43,10 @@ fn the_stored_format_does_not_change() {
     let expected = [&[2][..], &name, &[0, 0, 0, 16], &[1; 16], chunk].concat();
     assert_eq!(value.unwrap(), expected);
     assert!(is_held_key(&key));
-    assert_eq!(
+    assert!(matches!(
         StateEntry::read(Some(&key), Some(&expected)),
-        Ok(StateEntry::Unknown)
-    );
+        Ok(StateEntry::Deferred(_))
+    ));
 }
 
 #[test]

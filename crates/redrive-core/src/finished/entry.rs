@@ -49,9 +49,13 @@ pub fn is_finished_key(key: &[u8]) -> bool {
 impl FinishedEntries {
     /// Applies one record of the state topic, ignoring other kinds.
     pub fn take(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) {
-        let Some(lane) = key.and_then(lane_in) else {
-            return;
-        };
+        if let Some(lane) = key.and_then(lane_in) {
+            self.set(lane, value);
+        }
+    }
+
+    /// Applies the value of a lane's entry.
+    pub fn set(&mut self, lane: &str, value: Option<&[u8]>) {
         let read = |value: &[u8]| {
             let text = value.strip_prefix(&[FORMAT]).map(str::from_utf8);
             text.and_then(Result::ok)
@@ -130,6 +134,6 @@ impl FinishedEntries {
     }
 }
 
-fn lane_in(key: &[u8]) -> Option<&str> {
+pub(crate) fn lane_in(key: &[u8]) -> Option<&str> {
     position_name(key)?.strip_prefix(PREFIX)
 }

@@ -82,7 +82,7 @@ fn a_mark_counts_the_deferred_records_after_its_other_fields() {
 fn an_entry_is_not_taken_for_a_position() {
     let (key, value) = finished_entry("source", &set(&[(1, 2)]));
     let read = StateEntry::read(Some(&key), value.as_deref());
-    assert_eq!(read, Ok(StateEntry::Unknown));
+    assert_eq!(read, Ok(StateEntry::Finished("source")));
 }
 
 #[test]

@@ -54,14 +54,3 @@ pub struct Barrier {
     /// The partition has received its keys.
     pub is_placed: bool,
 }
-
-impl Barrier {
-    /// Applies one record of the state topic.
-    pub fn take(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) {
-        match key {
-            Some(STAGE_KEY) => self.is_closed = value.is_some(),
-            Some(PLACED_KEY) => self.is_placed = value.is_some(),
-            _ => {}
-        }
-    }
-}

@@ -11,7 +11,6 @@ use crate::guard::{Entry, KeyHasher, VersionTable, fingerprint};
 use crate::policy::{Guard, OrderPolicy};
 use crate::position::{Offset, ResumeState};
 use crate::record::Header;
-use crate::repartition::PLACED_KEY;
 use crate::time::Timestamp;
 
 /// A task's per-key state.
@@ -85,7 +84,7 @@ impl Keys {
     ///
     /// Fails for a malformed key or lane position. Other unreadable entries are reported by
     /// [`Self::unreadable`].
-    pub fn take<'a>(
+    pub fn take_record<'a>(
         &mut self,
         offset: Offset,
         key: Option<&'a [u8]>,
@@ -113,25 +112,18 @@ impl Keys {
         if !self.bad.is_empty() {
             self.bad.remove(key.unwrap_or_default());
         }
-        if let Some(of) = key.and_then(GuardKey::read) {
-            if let Some(latest) = &mut self.latest
-                && let Err(bad) = latest.take(of, value, &self.versions)
-            {
-                self.bad.insert(key.unwrap_or_default().to_vec(), bad);
-            }
-            if let Some((offsets, GuardKey::Attempts(_))) = self.offsets.as_mut().zip(Some(of)) {
-                let stored = value.and_then(StoredAttempts::read);
-                offsets.highest = offsets
-                    .highest
-                    .max(stored.and_then(|it| it.attempts.highest()));
-            }
-            return Ok(None);
-        }
-        if key == Some(OFFSET_BASE_KEY) {
-            self.take_base(value);
-            return Ok(None);
-        }
         match entry {
+            StateEntry::Attempts(of) => {
+                self.take_guard(GuardKey::Attempts(of), value);
+                if let Some(offsets) = &mut self.offsets {
+                    let stored = value.and_then(StoredAttempts::read);
+                    offsets.highest = offsets
+                        .highest
+                        .max(stored.and_then(|it| it.attempts.highest()));
+                }
+            }
+            StateEntry::Late(of) => self.take_guard(GuardKey::Late(of), value),
+            StateEntry::OffsetBase => self.take_base(value),
             StateEntry::Applied { key, applied } => self.apply(key, applied),
             StateEntry::Held {
                 key: of,
@@ -180,19 +172,37 @@ impl Keys {
             StateEntry::Clock(clock) => {
                 self.clock = clock.map_or(Duration::ZERO, |TaskClock(clock)| clock)
             }
-            other @ (StateEntry::Position { .. } | StateEntry::Pause(_) | StateEntry::Unknown) => {
-                self.has_grown =
-                    key == Some(PLACED_KEY) || self.has_grown && other == StateEntry::Unknown;
+            StateEntry::Placed => {
+                self.has_grown = true;
                 if let Some(offsets) = &mut self.offsets {
-                    offsets.has_grown |= key == Some(PLACED_KEY);
-                    if let StateEntry::Position { lane, position } = &other
-                        && lane == "source"
-                    {
-                        offsets.checkpoint.clone_from(position);
-                    }
+                    offsets.has_grown = true;
                 }
-                return Ok(Some(other));
+                return Ok(Some(entry));
             }
+            StateEntry::Position {
+                ref lane,
+                ref position,
+            } => {
+                self.has_grown = false;
+                if let Some(offsets) = &mut self.offsets
+                    && lane == "source"
+                {
+                    offsets.checkpoint.clone_from(position);
+                }
+                return Ok(Some(entry));
+            }
+            StateEntry::Pause(_) => {
+                self.has_grown = false;
+                return Ok(Some(entry));
+            }
+            StateEntry::Finished(_)
+            | StateEntry::VersionPrecision
+            | StateEntry::Withdrawn(..)
+            | StateEntry::Deferred(_)
+            | StateEntry::PausedTenants
+            | StateEntry::Stage
+            | StateEntry::Setting(_)
+            | StateEntry::Unknown => return Ok(Some(entry)),
         }
         Ok(None)
     }
@@ -214,6 +224,14 @@ impl Keys {
     /// release out of order.
     pub fn misfits(&self) -> usize {
         self.held.values().filter(|entry| !entry.fits).count()
+    }
+
+    fn take_guard(&mut self, key: GuardKey<'_>, value: Option<&[u8]>) {
+        if let Some(latest) = &mut self.latest
+            && let Err(bad) = latest.take(key, value, &self.versions)
+        {
+            self.bad.insert(key.to_bytes().to_vec(), bad);
+        }
     }
 
     fn take_base(&mut self, value: Option<&[u8]>) {

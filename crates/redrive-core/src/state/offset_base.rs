@@ -204,12 +204,12 @@ mod tests {
     }
 
     #[test]
-    fn the_stored_format_is_fixed_and_unknown_to_released_readers() {
+    fn the_stored_format_is_fixed() {
         let value = [&[1], [0_i64, 2, 3].map(i64::to_be_bytes).as_flattened()].concat();
         assert_eq!(STORED.to_bytes(), value);
         assert_eq!(OffsetBase::read(&value), Some(STORED));
         assert_eq!(OffsetBase::read(&value[..24]), None);
         let entry = StateEntry::read(Some(OFFSET_BASE_KEY), Some(&value));
-        assert_eq!(entry, Ok(StateEntry::Unknown));
+        assert_eq!(entry, Ok(StateEntry::OffsetBase));
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::{PartReader, key_of};
+use super::{PartReader, StateEntry, key_of};
 use crate::position::{Offset, Origin};
 
 const WITHDRAWN: &[u8] = b"x";
@@ -31,11 +31,9 @@ pub fn withdrawn_value(origin: &Origin) -> Bytes {
 pub struct Withdrawn(pub BTreeMap<(String, Offset), Origin>);
 
 impl Withdrawn {
-    /// Applies one record of the state topic, ignoring other kinds.
-    pub fn take(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) {
-        let Some(place) = key.and_then(place_in) else {
-            return;
-        };
+    /// Applies the value of a [`StateEntry::Withdrawn`].
+    pub fn set(&mut self, lane: &str, offset: Offset, value: Option<&[u8]>) {
+        let place = (lane.to_owned(), offset);
         let origin = value
             .and_then(|value| Origin::read(str::from_utf8(value.strip_prefix(&[FORMAT])?).ok()?));
         match origin {
@@ -45,11 +43,11 @@ impl Withdrawn {
     }
 }
 
-fn place_in(key: &[u8]) -> Option<(String, Offset)> {
+pub(super) fn entry_of(key: &[u8]) -> Option<StateEntry<'_>> {
     let mut rest = PartReader(key);
     rest.part().filter(|kind| *kind == WITHDRAWN)?;
-    let lane = str::from_utf8(rest.part()?).ok()?.to_owned();
-    Some((
+    let lane = str::from_utf8(rest.part()?).ok()?;
+    Some(StateEntry::Withdrawn(
         lane,
         Offset(i64::from_be_bytes(rest.part()?.try_into().ok()?)),
     ))

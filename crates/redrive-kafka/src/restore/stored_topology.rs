@@ -16,7 +16,7 @@ use redrive_core::headers::name::ORIGIN_OFFSET;
 use redrive_core::options::{DefaultId, Options};
 use redrive_core::pointer::Pointer;
 use redrive_core::policy::{OrderKey, Source};
-use redrive_core::state::StateEntry;
+use redrive_core::state::{Setting, StateEntry};
 use redrive_topology::model::{Pipeline, Unwrap};
 
 /// The format byte of an entry. The setting follows as text, with one line per list item.
@@ -42,13 +42,6 @@ pub(crate) struct Hashes {
     pub(crate) lanes: u64,
     /// How a source record gets its idempotency key.
     pub(crate) ids: u64,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Setting {
-    Group,
-    Key,
-    Version,
 }
 
 /// The settings in one state partition, or those that a worker writes there.
@@ -157,26 +150,13 @@ impl fmt::Display for Hashes {
     }
 }
 
-impl Setting {
-    const fn key(self) -> &'static [u8] {
-        match self {
-            Self::Group => b"\0\0\0\x01t\0\0\0\x05group",
-            Self::Key => b"\0\0\0\x01t\0\0\0\x03key",
-            Self::Version => b"\0\0\0\x01t\0\0\0\x07version",
-        }
-    }
-}
-
 impl Settings {
-    /// Applies one record of the state topic. Ignores other kinds, and formats of later versions.
-    pub(crate) fn take(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) {
-        let mut all = [Setting::Group, Setting::Key, Setting::Version].into_iter();
-        if let Some(setting) = all.find(|setting| key == Some(setting.key())) {
-            match value.and_then(|value| value.strip_prefix(&[FORMAT])) {
-                Some(text) => self.0.insert(setting, String::from_utf8_lossy(text).into()),
-                None => self.0.remove(&setting),
-            };
-        }
+    /// Applies the value of a setting's entry. Ignores formats of later versions.
+    pub(crate) fn set(&mut self, setting: Setting, value: Option<&[u8]>) {
+        match value.and_then(|value| value.strip_prefix(&[FORMAT])) {
+            Some(text) => self.0.insert(setting, String::from_utf8_lossy(text).into()),
+            None => self.0.remove(&setting),
+        };
     }
 
     pub(crate) fn uses_offsets(&self) -> bool {
@@ -235,7 +215,8 @@ mod tests {
         assert_eq!(metadata, "1 topology=b68ff8e9.f559f8cb.84926548");
         assert_eq!(Hashes::read(&metadata), Some(stored.hashes));
         let mut settings = Settings::default();
-        settings.take(Some(b"\0\0\0\x01t\0\0\0\x05group"), Some(b"\x01`t.p`"));
+        assert_eq!(Setting::Group.key(), b"\0\0\0\x01t\0\0\0\x05group");
+        settings.set(Setting::Group, Some(b"\x01`t.p`"));
         assert_eq!(settings, stored.settings);
         let header = Source::Header(HeaderName::from_static("rev"));
         assert_eq!(location(&header, None), "header `rev`");

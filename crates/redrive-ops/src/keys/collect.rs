@@ -7,7 +7,7 @@ use super::key_format;
 use redrive_core::guard::Version;
 use redrive_core::position::{Origin, Partition};
 use redrive_core::state::{
-    Applied, BadStateEntry, Blockers, GuardKey, Held, StateEntry, StoredAttempts, TaskClock,
+    Applied, BadStateEntry, Blockers, Held, StateEntry, StoredAttempts, TaskClock,
 };
 use redrive_core::time::Timestamp;
 use redrive_kafka::ops::state_log::StateRecord;
@@ -145,7 +145,7 @@ impl StateCollector {
             );
             return;
         }
-        let Some(key) = key_of(logged, &entry) else {
+        let Some(key) = key_of(&entry) else {
             return;
         };
         let whole = match &self.wanted {
@@ -156,7 +156,7 @@ impl StateCollector {
         if !whole
             && matches!(
                 entry,
-                Ok(StateEntry::Applied { .. } | StateEntry::Unknown) | Err(_)
+                Ok(StateEntry::Applied { .. } | StateEntry::Attempts(_)) | Err(_)
             )
         {
             return;
@@ -186,8 +186,7 @@ impl StateCollector {
                 of_key.blocked_since = blockers.is_some().then_some(logged.at);
                 of_key.blockers = blockers.unwrap_or_default();
             }
-            // Of these, only an attempts entry has an order key.
-            Ok(StateEntry::Unknown) => {
+            Ok(StateEntry::Attempts(_)) => {
                 of_key.attempted = attempted_version(key, logged.value).unwrap_or_else(|problem| {
                     of_key.unreadable.insert(entry_key.to_vec(), problem);
                     None
@@ -197,7 +196,8 @@ impl StateCollector {
                 of_key.unresolved =
                     (stored.iter().flat_map(|it| it.attempts.outstanding())).collect();
             }
-            Ok(StateEntry::Position { .. } | StateEntry::Clock(_) | StateEntry::Pause(_)) => {}
+            // `key_of` has no key for the other kinds.
+            Ok(_) => {}
             Err(bad) => {
                 of_key.forget(&bad);
                 of_key
@@ -212,34 +212,38 @@ impl StateCollector {
 }
 
 /// The order key of an entry, even if its value is unreadable.
-pub fn key_of<'a>(
-    logged: &StateRecord<'a>,
-    entry: &'a Result<StateEntry<'a>, BadStateEntry>,
-) -> Option<&'a [u8]> {
+pub fn key_of<'a>(entry: &'a Result<StateEntry<'a>, BadStateEntry>) -> Option<&'a [u8]> {
     match entry {
         Ok(
             StateEntry::Applied { key, .. }
             | StateEntry::Held { key, .. }
-            | StateEntry::Blockers { key, .. },
+            | StateEntry::Blockers { key, .. }
+            | StateEntry::Attempts(key),
         ) => Some(key),
         Err(
             BadStateEntry::Applied { key, .. }
             | BadStateEntry::Held { key, .. }
             | BadStateEntry::Blockers { key, .. },
         ) => Some(key),
-        Ok(StateEntry::Unknown) => attempts_key(logged),
-        Ok(StateEntry::Position { .. } | StateEntry::Clock(_) | StateEntry::Pause(_))
+        Ok(
+            StateEntry::Position { .. }
+            | StateEntry::Clock(_)
+            | StateEntry::Pause(_)
+            | StateEntry::Late(_)
+            | StateEntry::OffsetBase
+            | StateEntry::Finished(_)
+            | StateEntry::VersionPrecision
+            | StateEntry::Withdrawn(..)
+            | StateEntry::Deferred(_)
+            | StateEntry::PausedTenants
+            | StateEntry::Stage
+            | StateEntry::Placed
+            | StateEntry::Setting(_)
+            | StateEntry::Unknown,
+        )
         | Err(BadStateEntry::Key | BadStateEntry::Position { .. } | BadStateEntry::Clock { .. }) => {
             None
         }
-    }
-}
-
-/// The order key of an attempts entry, which [`StateEntry`] reports as unknown.
-pub fn attempts_key<'a>(logged: &StateRecord<'a>) -> Option<&'a [u8]> {
-    match GuardKey::read(logged.key?)? {
-        GuardKey::Attempts(key) => Some(key),
-        GuardKey::Late(_) => None,
     }
 }
 

@@ -61,7 +61,7 @@ impl KeyDecoder {
         let mut unavailable = None;
         log.read(|logged| {
             let entry = StateEntry::read(logged.key, logged.value);
-            let Some(key) = key_of(logged, &entry).filter(|_| unavailable.is_none()) else {
+            let Some(key) = key_of(&entry).filter(|_| unavailable.is_none()) else {
                 return;
             };
             match self.decode(key) {

@@ -207,19 +207,19 @@ fn an_unreadable_entry_is_reported_until_it_is_replaced() {
     let newer = Bytes::from_static(b"\x02");
     for (key, good) in [(BLOCKERS_KEY, WAITING), (CLOCK_KEY, CLOCK)] {
         assert_eq!(
-            keys.take(Offset(0), Some(key), Some(&newer), Vec::new),
+            keys.take_record(Offset(0), Some(key), Some(&newer), Vec::new),
             Ok(None)
         );
         assert!(keys.unreadable().is_some());
         assert_eq!(
-            keys.take(Offset(0), Some(key), Some(good), Vec::new),
+            keys.take_record(Offset(0), Some(key), Some(good), Vec::new),
             Ok(None)
         );
         assert_eq!(keys.unreadable(), None);
     }
     // A held record without control headers is invalid.
     assert_eq!(
-        keys.take(Offset(0), Some(HELD_KEY), Some(HELD), Vec::new),
+        keys.take_record(Offset(0), Some(HELD_KEY), Some(HELD), Vec::new),
         Ok(None)
     );
     let result = keys.unreadable().map(ToString::to_string).unwrap();
@@ -228,7 +228,7 @@ fn an_unreadable_entry_is_reported_until_it_is_replaced() {
         "{result}"
     );
     assert_eq!(
-        keys.take(Offset(0), Some(HELD_KEY), None, Vec::new),
+        keys.take_record(Offset(0), Some(HELD_KEY), None, Vec::new),
         Ok(None)
     );
     assert_eq!(

@@ -175,7 +175,7 @@ impl GuardFixture {
             },
         ) in (0..).zip(&self.state)
         {
-            let other = keys.take(Offset(offset), key.as_deref(), value.as_deref(), || {
+            let other = keys.take_record(Offset(offset), key.as_deref(), value.as_deref(), || {
                 headers.to_vec()
             });
             assert_eq!(other, Ok(None));

@@ -11,8 +11,8 @@ use crate::restore::restorer::RestoreLoop;
 use crate::restore::restorer::entries::{NotRead, RestoredState};
 use crate::restore::restorer::restore::Committed;
 use crate::restore::start::LogRange;
-use crate::restore::stored_topology::Setting;
 use redrive_core::position::{Lane, Partition, TopicName};
+use redrive_core::state::Setting;
 use redrive_core::state::{Blockers, LanePosition, Standing};
 use redrive_telemetry::event::ResumeWarning;
 

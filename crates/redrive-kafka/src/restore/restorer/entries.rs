@@ -115,14 +115,11 @@ impl Entries {
     /// Applies one record.
     pub(super) fn take(&mut self, found: &BorrowedMessage<'_>) {
         let (key, value) = (found.key(), found.payload());
-        self.gate.take(key, value);
-        self.withdrawn.take(key, value);
-        self.finished.take(key, value);
-        self.deferrals.take(key, value);
-        self.settings.take(key, value);
-        let entry = self.keys.take(Offset(found.offset()), key, value, || {
-            Converter::default().record(found).headers
-        });
+        let entry = self
+            .keys
+            .take_record(Offset(found.offset()), key, value, || {
+                Converter::default().record(found).headers
+            });
         match entry {
             Ok(Some(StateEntry::Position {
                 lane,
@@ -135,7 +132,29 @@ impl Entries {
                 position: None,
             })) => drop(self.positions.remove(&lane)),
             Ok(Some(StateEntry::Pause(pause))) => self.pause = pause,
-            Ok(_) => {}
+            Ok(Some(StateEntry::Stage)) => self.gate.is_closed = value.is_some(),
+            Ok(Some(StateEntry::Placed)) => self.gate.is_placed = value.is_some(),
+            Ok(Some(StateEntry::Withdrawn(lane, offset))) => {
+                self.withdrawn.set(lane, offset, value)
+            }
+            Ok(Some(StateEntry::Finished(lane))) => self.finished.set(lane, value),
+            Ok(Some(StateEntry::Deferred(id))) => self.deferrals.set_chunk(id, value),
+            Ok(Some(StateEntry::PausedTenants)) => self.deferrals.set_paused(value),
+            Ok(Some(StateEntry::Setting(setting))) => self.settings.set(setting, value),
+            Ok(
+                None
+                | Some(
+                    StateEntry::Applied { .. }
+                    | StateEntry::Held { .. }
+                    | StateEntry::Blockers { .. }
+                    | StateEntry::Clock(_)
+                    | StateEntry::Attempts(_)
+                    | StateEntry::Late(_)
+                    | StateEntry::OffsetBase
+                    | StateEntry::VersionPrecision
+                    | StateEntry::Unknown,
+                ),
+            ) => {}
             Err(BadStateEntry::Key) => {
                 tracing::debug!("the state topic has a key that redrive did not write")
             }

@@ -5,11 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 
-use crate::keys::collect::{attempted_version, attempts_key, key_of};
+use crate::keys::collect::{attempted_version, key_of};
 use redrive_core::guard::{KeyHash, KeyHasher, Version};
 use redrive_core::policy::{Contiguous, First, Guard, OrderKey, OrderPolicy};
 use redrive_core::position::{Offset, Partition};
-use redrive_core::repartition::STAGE_KEY;
 use redrive_core::state::{BadStateEntry, StateEntry};
 use redrive_kafka::ops::state_log::StateRecord;
 
@@ -206,8 +205,7 @@ impl StateVerifier {
             place: here,
             problem: bad.to_string(),
         };
-        let mut found = (key == Some(STAGE_KEY) && value.is_some())
-            .then_some(StateProblem::Growing { place: here });
+        let mut found = None;
         match StateEntry::read(key, value) {
             Ok(StateEntry::Applied { key, applied }) => {
                 let known = self.known(key, logged, applied.is_some());
@@ -242,25 +240,34 @@ impl StateVerifier {
                     })),
                 });
             }
-            Ok(StateEntry::Unknown) if matches!(self.order.guard, Guard::Latest(_)) => {
-                if let Some(key) = attempts_key(logged) {
-                    match attempted_version(key, value) {
-                        Ok(version) => {
-                            self.known(key, logged, version.is_some()).attempted = version.is_some()
-                        }
-                        Err(problem) => {
-                            found = Some(StateProblem::Unreadable {
-                                place: here,
-                                problem,
-                            })
-                        }
+            Ok(StateEntry::Attempts(key)) if matches!(self.order.guard, Guard::Latest(_)) => {
+                match attempted_version(key, value) {
+                    Ok(version) => {
+                        self.known(key, logged, version.is_some()).attempted = version.is_some()
+                    }
+                    Err(problem) => {
+                        found = Some(StateProblem::Unreadable {
+                            place: here,
+                            problem,
+                        })
                     }
                 }
             }
+            Ok(StateEntry::Stage) => found = value.map(|_| StateProblem::Growing { place: here }),
             Ok(
                 StateEntry::Position { .. }
                 | StateEntry::Clock(_)
                 | StateEntry::Pause(_)
+                | StateEntry::Attempts(_)
+                | StateEntry::Late(_)
+                | StateEntry::OffsetBase
+                | StateEntry::Finished(_)
+                | StateEntry::VersionPrecision
+                | StateEntry::Withdrawn(..)
+                | StateEntry::Deferred(_)
+                | StateEntry::PausedTenants
+                | StateEntry::Placed
+                | StateEntry::Setting(_)
                 | StateEntry::Unknown,
             ) => {}
             // A tombstone with an unknown key is harmless.
@@ -416,7 +423,7 @@ impl KeyNames {
     /// Applies one state topic record.
     pub(super) fn take(&mut self, logged: &StateRecord<'_>) {
         let entry = StateEntry::read(logged.key, logged.value);
-        let Some(key) = key_of(logged, &entry) else {
+        let Some(key) = key_of(&entry) else {
             return;
         };
         if let Some(name @ None) = self.names.get_mut(&self.hasher.hash(key)) {

@@ -1,0 +1,28 @@
+//! The keys of the entries that store topology settings.
+
+/// A setting that gives the state its meaning.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Setting {
+    /// The consumer group.
+    Group,
+    /// The order key.
+    Key,
+    /// The locations of the version.
+    Version,
+}
+
+impl Setting {
+    /// The key of the state entry.
+    pub const fn key(self) -> &'static [u8] {
+        match self {
+            Self::Group => b"\0\0\0\x01t\0\0\0\x05group",
+            Self::Key => b"\0\0\0\x01t\0\0\0\x03key",
+            Self::Version => b"\0\0\0\x01t\0\0\0\x07version",
+        }
+    }
+
+    pub(super) fn read(key: &[u8]) -> Option<Self> {
+        let mut all = [Self::Group, Self::Key, Self::Version].into_iter();
+        all.find(|setting| setting.key() == key)
+    }
+}
