@@ -22,7 +22,8 @@ use redrive_core::batch::BatchResult;
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::StopReason;
 use redrive_core::outcome::Outcome;
-use redrive_core::position::{Lane, Partition};
+use redrive_core::position::{Lane, Offset, Partition};
+use redrive_core::read::RestoredTask;
 use redrive_core::time::{Monotonic, Now};
 use redrive_engine::{Engine, Input};
 use redrive_kafka::GroupChange;
@@ -34,7 +35,7 @@ use redrive_kafka::restore::case_loader::CaseLoader;
 use redrive_kafka::restore::deferred_reader::DeferredReader;
 use redrive_kafka::restore::expiry_scanner::ExpiryScanner;
 use redrive_kafka::restore::held_reader::HeldReader;
-use redrive_kafka::restore::restorer::{BackgroundResult, Restorer};
+use redrive_kafka::restore::restorer::{BackgroundResult, Loss, Restorer};
 use redrive_kafka::transaction::{TransactorError, TransactorSettings};
 use redrive_ops::lag::warning::hung_calls;
 use redrive_telemetry::blocked::unread;
@@ -385,39 +386,10 @@ impl WorkerLoop {
     fn on_background_result(&mut self, found: BackgroundResult) -> Result<(), WorkerError> {
         match found {
             BackgroundResult::Task {
-                partition,
-                epoch,
-                found,
+                task,
                 losses,
                 recreated,
-            } => {
-                if self.epochs.is_current(partition, epoch) {
-                    self.reporter.state_loaded(partition);
-                    if self.engine.config().ids_are_offsets()
-                        && recreated.iter().any(|(id, _)| id.lane == Lane::Source)
-                    {
-                        self.reporter.emit(IdsRepeat { partition });
-                    }
-                    for (LaneId { partition, lane }, left) in recreated {
-                        self.reporter.emit(LaneTopicRecreated {
-                            partition,
-                            lane,
-                            left,
-                        });
-                    }
-                    for (loss, count) in losses {
-                        self.reporter.records_lost(loss, count);
-                    }
-                    if self.settings.pipeline.policy.order.is_guarded() {
-                        self.reporter.check_versions(partition, &found);
-                    }
-                    self.inputs.push_back(Input::Restored {
-                        partition,
-                        epoch,
-                        found,
-                    });
-                }
-            }
+            } => self.on_restored(task, losses, recreated),
             BackgroundResult::Position { epoch, loss } => {
                 // A repeated request gets a second response, by which time the lane has moved on.
                 let is_unmoved = self
@@ -444,29 +416,12 @@ impl WorkerLoop {
                     });
                 }
             }
-            BackgroundResult::End {
-                id: LaneId { partition, lane },
-                epoch,
-                end,
-            } => {
-                self.inputs.push_back(Input::EndOffset {
-                    partition,
-                    epoch,
-                    lane,
-                    end,
-                });
-            }
-            BackgroundResult::Entries {
-                partition,
-                epoch,
-                entries,
-            } => {
-                self.inputs.push_back(Input::HeldLoaded {
-                    partition,
-                    epoch,
-                    entries,
-                });
-            }
+            BackgroundResult::End(end) => self.inputs.push_back(Input::EndOffset(end)),
+            BackgroundResult::Held(held) => self.inputs.push_back(Input::HeldLoaded(held)),
+            BackgroundResult::Cases(cases) => self.inputs.push_back(Input::CasesLoaded(cases)),
+            BackgroundResult::Record(record) => self.inputs.push_back(Input::RecordRead(record)),
+            BackgroundResult::SourceScan(scan) => self.inputs.push_back(Input::SourceScanned(scan)),
+            BackgroundResult::Expiry(keys) => self.inputs.push_back(Input::ExpiryScanned(keys)),
             BackgroundResult::Deferred(load) => {
                 if self.epochs.is_current(load.partition, load.epoch) {
                     self.reporter.deferred_loaded(&load);
@@ -476,30 +431,9 @@ impl WorkerLoop {
                         .extend(decoder.decode_loads().map(Input::DeferredLoaded));
                 }
             }
-            BackgroundResult::Cases(partition, epoch, cases) => {
-                self.inputs.push_back(Input::CasesLoaded {
-                    partition,
-                    epoch,
-                    cases,
-                })
-            }
-            BackgroundResult::Record(at, record) => {
-                self.inputs.push_back(Input::RecordRead { at, record })
-            }
-            BackgroundResult::SourceScan(scan) => self.inputs.push_back(Input::SourceScanned(scan)),
-            BackgroundResult::Swept {
-                partition,
-                epoch,
-                found,
-            } => {
-                let found = found.inspect_err(|detail| {
-                    self.reporter.emit(ExpiryScanFailed { partition, detail })
-                });
-                self.inputs.push_back(Input::ExpiryScanned {
-                    partition,
-                    epoch,
-                    found: found.unwrap_or_default(),
-                });
+            BackgroundResult::ExpiryScanFailed { partition, detail } => {
+                let detail = &detail;
+                self.reporter.emit(ExpiryScanFailed { partition, detail });
             }
             BackgroundResult::TooFewPartitions { partition, detail } => {
                 self.reporter.too_few_partitions(partition, &detail);
@@ -555,6 +489,39 @@ impl WorkerLoop {
             BackgroundResult::Failed(error) => return Err(error.into()),
         }
         Ok(())
+    }
+
+    /// Reports what a restore found, and passes it on unless the task has been closed since.
+    fn on_restored(
+        &mut self,
+        task: RestoredTask,
+        losses: Vec<(Loss, u64)>,
+        recreated: Vec<(LaneId, Offset)>,
+    ) {
+        let partition = task.partition;
+        if !self.epochs.is_current(partition, task.epoch) {
+            return;
+        }
+        self.reporter.state_loaded(partition);
+        if self.engine.config().ids_are_offsets()
+            && recreated.iter().any(|(id, _)| id.lane == Lane::Source)
+        {
+            self.reporter.emit(IdsRepeat { partition });
+        }
+        for (LaneId { partition, lane }, left) in recreated {
+            self.reporter.emit(LaneTopicRecreated {
+                partition,
+                lane,
+                left,
+            });
+        }
+        for (loss, count) in losses {
+            self.reporter.records_lost(loss, count);
+        }
+        if self.settings.pipeline.policy.order.is_guarded() {
+            self.reporter.check_versions(partition, &task.found);
+        }
+        self.inputs.push_back(Input::Restored(task));
     }
 
     fn poll_consumers(&mut self) -> Result<(), WorkerError> {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use redrive_core::event::{LaneStart, Restored, TransactionResult};
 use redrive_core::outcome::Outcome;
 use redrive_core::position::{Lane, Offset, Partition, WriterId};
+use redrive_core::read::{CaseLoad, LoadedCases, RestoredTask, TaskRestore};
 use redrive_core::record::Record;
 use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_engine::{Engine, EngineConfig, Input, Output};
@@ -62,7 +63,7 @@ fn a_record_allocates_only_its_envelope_its_two_stages_and_its_result() {
                 reason = "nothing else needs an answer"
             )]
             match action {
-                Output::Restore { partition, epoch } => {
+                Output::Restore(TaskRestore { partition, epoch }) => {
                     let lanes = policy
                         .topic_lanes()
                         .map(|_| LaneStart::Committed(Offset(0)))
@@ -71,18 +72,18 @@ fn a_record_allocates_only_its_envelope_its_two_stages_and_its_result() {
                         lanes,
                         ..Restored::default()
                     });
-                    events.push_back(Input::Restored {
+                    events.push_back(Input::Restored(RestoredTask {
                         partition,
                         epoch,
                         found,
-                    });
+                    }));
                 }
-                Output::LoadCases { partition, epoch } => {
-                    events.push_back(Input::CasesLoaded {
+                Output::LoadCases(CaseLoad { partition, epoch }) => {
+                    events.push_back(Input::CasesLoaded(LoadedCases {
                         partition,
                         epoch,
                         cases: Box::default(),
-                    });
+                    }));
                 }
                 Output::Fetch {
                     partition,

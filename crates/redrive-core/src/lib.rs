@@ -31,6 +31,7 @@ pub mod outcome;
 pub mod pointer;
 pub mod policy;
 pub mod position;
+pub mod read;
 pub mod record;
 pub mod recovery;
 pub mod released;

@@ -6,6 +6,7 @@ use redrive_core::event::{Part, StopReason};
 use redrive_core::options::CommitOrder;
 use redrive_core::policy::Flow;
 use redrive_core::position::{Epoch, Partition};
+use redrive_core::read::TaskRestore;
 use redrive_core::time::Monotonic;
 
 use crate::Output;
@@ -83,7 +84,8 @@ impl Assignment {
                 self.seed,
                 cx.options.commit_order,
             ));
-            cx.outbox.push(Output::Restore { partition, epoch });
+            cx.outbox
+                .push(Output::Restore(TaskRestore { partition, epoch }));
         }
     }
 

@@ -7,6 +7,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use redrive_core::position::{Lane, Offset, Partition, WriterId};
+use redrive_core::read::{
+    ExpiredKeys, FoundEnd, FoundRecord, LoadedCases, LoadedHeld, RestoredTask,
+};
 use redrive_core::time::Now;
 
 use crate::assignment::Assignment;
@@ -163,11 +166,11 @@ impl Engine {
             Input::Revoked(partitions) => assignment.revoke(&partitions, dispatcher, committer, cx),
             Input::Lost(partitions) => assignment.lose(&partitions, dispatcher, committer, cx),
             Input::Shutdown(_) => assignment.drain(dispatcher, committer, cx),
-            Input::Restored {
+            Input::Restored(RestoredTask {
                 partition,
                 epoch,
                 found,
-            } => restore::start(tasks, (partition, epoch), *found, dispatcher, cx)?,
+            }) => restore::start(tasks, (partition, epoch), *found, dispatcher, cx)?,
 
             Input::Fetched {
                 partition,
@@ -205,33 +208,33 @@ impl Engine {
                 intake::set_presence(tasks, lane, LaneTopicState::Present, cx);
             }
 
-            Input::EndOffset {
+            Input::EndOffset(FoundEnd {
                 partition,
                 epoch,
                 lane,
                 end,
-            } => ordering::on_end_offset(tasks.current(partition, epoch)?, lane, end, cx),
-            Input::HeldLoaded {
+            }) => ordering::on_end_offset(tasks.current(partition, epoch)?, lane, end, cx),
+            Input::HeldLoaded(LoadedHeld {
                 partition,
                 epoch,
                 entries,
-            } => release::on_reloaded(tasks.current(partition, epoch)?, entries, cx),
-            Input::ExpiryScanned {
+            }) => release::on_reloaded(tasks.current(partition, epoch)?, entries, cx),
+            Input::ExpiryScanned(ExpiredKeys {
                 partition,
                 epoch,
                 found,
-            } => expiry::on_scanned(tasks.current(partition, epoch)?, found, cx),
+            }) => expiry::on_scanned(tasks.current(partition, epoch)?, found, cx),
             Input::SourceScanned(scan) => {
                 let task = tasks.current(scan.partition, scan.epoch)?;
                 ordering::source_index::on_scanned(task, *scan, cx)?;
             }
 
-            Input::CasesLoaded {
+            Input::CasesLoaded(LoadedCases {
                 partition,
                 epoch,
                 cases,
-            } => cases::on_loaded(tasks.current(partition, epoch)?, cases, cx),
-            Input::RecordRead { at, record } => {
+            }) => cases::on_loaded(tasks.current(partition, epoch)?, cases, cx),
+            Input::RecordRead(FoundRecord { at, record }) => {
                 let task = tasks.current(at.partition, at.epoch)?;
                 withdrawal::on_lookup(task, (at.lane, at.offset), record.map(|record| *record), cx);
             }

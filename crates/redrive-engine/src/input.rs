@@ -3,16 +3,17 @@
 use std::sync::Arc;
 
 use redrive_core::batch::BatchResult;
-use redrive_core::case::CaseIndex;
 use redrive_core::deferred::DeferredLoad;
 use redrive_core::envelope::DeliveryId;
-use redrive_core::event::{Restored, TransactionId, TransactionResult};
-use redrive_core::expiry::ExpiryScanResult;
+use redrive_core::event::{TransactionId, TransactionResult};
 use redrive_core::isolation::IsolationGrant;
 use redrive_core::limits::{Limits, PartitionCounts};
 use redrive_core::options::BreakerRule;
 use redrive_core::outcome::{Outcome, VerifyResult};
 use redrive_core::position::{CommitMark, Epoch, Lane, Offset, Partition};
+use redrive_core::read::{
+    ExpiredKeys, FoundEnd, FoundRecord, LoadedCases, LoadedHeld, RestoredTask,
+};
 use redrive_core::record::Record;
 use redrive_core::source_scan::SourceScan;
 use redrive_core::tenant::TenantLimits;
@@ -27,12 +28,7 @@ pub enum Input {
     /// The group assigned these source partitions to this worker.
     Assigned(Vec<Partition>),
     /// Response to [`Output::Restore`].
-    Restored {
-        partition: Partition,
-        epoch: Epoch,
-        /// The task's committed offsets and state.
-        found: Box<Restored>,
-    },
+    Restored(RestoredTask),
     /// The group is revoking these partitions and waits for an [`Output::Release`] for each.
     Revoked(Vec<Partition>),
     /// These partitions already belong to another member. The runtime must invalidate their epochs
@@ -71,34 +67,15 @@ pub enum Input {
     /// A lane's topic was deleted and recreated, which invalidates all positions.
     TopicRecreated,
     /// Response to [`Output::FindEnd`].
-    EndOffset {
-        partition: Partition,
-        epoch: Epoch,
-        lane: Lane,
-        /// The end offset, including records of open transactions.
-        end: Offset,
-    },
+    EndOffset(FoundEnd),
     /// Response to [`Output::LoadHeld`].
-    HeldLoaded {
-        partition: Partition,
-        epoch: Epoch,
-        /// The requested entries that still exist.
-        entries: Vec<Record>,
-    },
+    HeldLoaded(LoadedHeld),
     /// Response to [`Output::LoadDeferred`]. Its records are decoded like those of the source.
     DeferredLoaded(Box<DeferredLoad>),
     /// Response to [`Output::LoadCases`].
-    CasesLoaded {
-        partition: Partition,
-        epoch: Epoch,
-        cases: Box<CaseIndex>,
-    },
+    CasesLoaded(LoadedCases),
     /// Response to [`Output::ReadRecord`].
-    RecordRead {
-        at: DeliveryId,
-        /// The committed record at that position, if any.
-        record: Option<Box<Record>>,
-    },
+    RecordRead(FoundRecord),
     /// The broker acknowledged the held records of the open transaction. Precedes the transaction's
     /// result.
     Stored {
@@ -107,11 +84,7 @@ pub enum Input {
         offsets: Vec<(usize, Offset)>,
     },
     /// Response to [`Output::ScanExpiry`].
-    ExpiryScanned {
-        partition: Partition,
-        epoch: Epoch,
-        found: ExpiryScanResult,
-    },
+    ExpiryScanned(ExpiredKeys),
     /// Response to [`Output::ScanSource`].
     SourceScanned(Box<SourceScan>),
     /// Responses to [`Output::Handle`]. Each task advances once for all of them.

@@ -9,6 +9,7 @@ use redrive_core::event::{HandlerCall, Report, StopReason, Transaction, Transact
 use redrive_core::expiry::ExpiryScan;
 use redrive_core::fate::FateCounts;
 use redrive_core::position::{Epoch, Lane, Offset, Partition};
+use redrive_core::read::{CaseLoad, EndLookup, HeldLoad, TaskRestore};
 use redrive_core::source_scan::SourceScan;
 
 use crate::delivery::Disposition;
@@ -17,12 +18,8 @@ use crate::delivery::Disposition;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Load a task's committed offsets and state in the background, waiting for pending
-    /// transactions.
-    Restore {
-        partition: Partition,
-        /// The task's new epoch, which the transactor accepts from now on.
-        epoch: Epoch,
-    },
+    /// transactions. The transactor accepts the new epoch from now on.
+    Restore(TaskRestore),
     /// Start reading a task's lanes.
     Open {
         partition: Partition,
@@ -31,11 +28,7 @@ pub enum Output {
         lanes: Vec<(Lane, Offset)>,
     },
     /// Look up the current end offset of a lane.
-    FindEnd {
-        lane: Lane,
-        partition: Partition,
-        epoch: Epoch,
-    },
+    FindEnd(EndLookup),
     /// Deliver up to `most` records of a lane once there are any. At most one fetch is pending per
     /// lane.
     Fetch {
@@ -45,26 +38,13 @@ pub enum Output {
         most: usize,
     },
     /// Re-read committed entries from a task's state partition. At most one is pending per task.
-    LoadHeld {
-        partition: Partition,
-        epoch: Epoch,
-        /// The offsets of the entries, ascending. Never empty.
-        offsets: Vec<Offset>,
-    },
+    LoadHeld(HeldLoad),
     /// Read deferred records from the source. At most one load is pending per task.
     LoadDeferred(Box<DeferredLoad>),
     /// Load, in the background, all cases that earlier owners of the task wrote.
-    LoadCases {
-        partition: Partition,
-        epoch: Epoch,
-    },
+    LoadCases(CaseLoad),
     /// Read a single record of a tier by offset. At most one is pending per task.
-    ReadRecord {
-        partition: Partition,
-        epoch: Epoch,
-        lane: Lane,
-        offset: Offset,
-    },
+    ReadRecord(DeliveryId),
     /// Restore the task again from the state topic, because a re-read entry is missing.
     HeldMissing {
         partition: Partition,

@@ -11,6 +11,10 @@ use redrive_core::options::Options;
 use redrive_core::outcome::Outcome;
 use redrive_core::policy::Policy;
 use redrive_core::position::{Epoch, Offset, OffsetRange, Partition, WriterId};
+use redrive_core::read::{
+    CaseLoad, EndLookup, ExpiredKeys, FoundEnd, FoundRecord, HeldLoad, LoadedCases, LoadedHeld,
+    RestoredTask, TaskRestore,
+};
 use redrive_core::released::batch::{Batch, BatchResult};
 use redrive_core::released::calls::CallCounts;
 use redrive_core::released::envelope::DeliveryId;
@@ -292,11 +296,11 @@ impl Processor {
                     finished: finished.unwrap_or_default().into(),
                     ..(*found).into()
                 });
-                Input::Restored {
+                Input::Restored(RestoredTask {
                     partition,
                     epoch,
                     found,
-                }
+                })
             }
             Event::Fetched {
                 partition,
@@ -347,34 +351,34 @@ impl Processor {
                 epoch,
                 lane,
                 end,
-            } => Input::EndOffset {
+            } => Input::EndOffset(FoundEnd {
                 partition,
                 epoch,
                 lane: lane.into(),
                 end,
-            },
+            }),
             Event::Recalled {
                 partition,
                 epoch,
                 entries,
-            } => Input::HeldLoaded {
+            } => Input::HeldLoaded(LoadedHeld {
                 partition,
                 epoch,
                 entries,
-            },
+            }),
             Event::Cases {
                 partition,
                 epoch,
                 docket,
-            } => Input::CasesLoaded {
+            } => Input::CasesLoaded(LoadedCases {
                 partition,
                 epoch,
                 cases: docket,
-            },
-            Event::Sought { at, record } => Input::RecordRead {
+            }),
+            Event::Sought { at, record } => Input::RecordRead(FoundRecord {
                 at: at.into(),
                 record,
-            },
+            }),
             Event::Stored {
                 transaction,
                 offsets,
@@ -386,11 +390,11 @@ impl Processor {
                 partition,
                 epoch,
                 found,
-            } => Input::ExpiryScanned {
+            } => Input::ExpiryScanned(ExpiredKeys {
                 partition,
                 epoch,
                 found,
-            },
+            }),
             Event::Verified { delivery, finding } => Input::Verified {
                 delivery: delivery.into(),
                 finding,
@@ -435,7 +439,9 @@ impl Processor {
                     self.metadata = metadata_of(&transaction);
                     Action::Transact(Box::new((*transaction).into()))
                 }
-                Output::Restore { partition, epoch } => Action::Restore { partition, epoch },
+                Output::Restore(TaskRestore { partition, epoch }) => {
+                    Action::Restore { partition, epoch }
+                }
                 Output::Open {
                     partition,
                     epoch,
@@ -445,11 +451,11 @@ impl Processor {
                     epoch,
                     lanes: keys(lanes),
                 },
-                Output::FindEnd {
+                Output::FindEnd(EndLookup {
                     lane,
                     partition,
                     epoch,
-                } => Action::FindEnd {
+                }) => Action::FindEnd {
                     lane: lane.into(),
                     partition,
                     epoch,
@@ -465,28 +471,25 @@ impl Processor {
                     lane: lane.into(),
                     most,
                 },
-                Output::LoadHeld {
+                Output::LoadHeld(HeldLoad {
                     partition,
                     epoch,
                     offsets,
-                } => Action::Recall {
+                }) => Action::Recall {
                     partition,
                     epoch,
                     offsets,
                 },
                 // A processor has no tenants, and is restored without deferred records.
                 Output::LoadDeferred(_) => continue,
-                Output::LoadCases { partition, epoch } => Action::ReadCases { partition, epoch },
-                Output::ReadRecord {
-                    partition,
-                    epoch,
-                    lane,
-                    offset,
-                } => Action::Seek {
-                    partition,
-                    epoch,
-                    lane: lane.into(),
-                    offset,
+                Output::LoadCases(CaseLoad { partition, epoch }) => {
+                    Action::ReadCases { partition, epoch }
+                }
+                Output::ReadRecord(at) => Action::Seek {
+                    partition: at.partition,
+                    epoch: at.epoch,
+                    lane: at.lane.into(),
+                    offset: at.offset,
                 },
                 Output::HeldMissing {
                     partition,

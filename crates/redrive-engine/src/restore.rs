@@ -5,6 +5,7 @@ use redrive_core::event::{LaneStart, Report, Restored};
 use redrive_core::invariant::InvariantId;
 use redrive_core::options::CommitOrder;
 use redrive_core::position::{Epoch, Lane, Offset, Partition};
+use redrive_core::read::CaseLoad;
 use redrive_core::time::Monotonic;
 
 use crate::Output;
@@ -53,7 +54,8 @@ pub(crate) fn start(
     pause::restore(task, &mut found, cx);
     dispatcher.restore_task(task, &found, cx);
     withdrawal::restore(task, std::mem::take(&mut found.withdrawn), cx);
-    cx.outbox.push(Output::LoadCases { partition, epoch });
+    cx.outbox
+        .push(Output::LoadCases(CaseLoad { partition, epoch }));
 
     let ranges = stale::restore(task, &found.lanes, cx.policy);
     let is_committed =

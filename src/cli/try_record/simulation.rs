@@ -19,6 +19,7 @@ use redrive_core::options::Options;
 use redrive_core::outcome::{Cause, Failure, Outcome, VerifyResult};
 use redrive_core::policy::{First, Guard, Policy};
 use redrive_core::position::{Lane, Offset, Partition, WriterId};
+use redrive_core::read::{CaseLoad, LoadedCases, RestoredTask, TaskRestore};
 use redrive_core::record::Record;
 use redrive_core::state::Keys;
 use redrive_core::time::{Monotonic, Now, Timestamp};
@@ -202,16 +203,16 @@ impl Worker {
     /// Returns the input that the runtime would respond with.
     fn execute(&mut self, output: Output, responder: &mut dyn Responder) -> Option<Input> {
         Some(match output {
-            Output::Restore { partition, epoch } => Input::Restored {
+            Output::Restore(TaskRestore { partition, epoch }) => Input::Restored(RestoredTask {
                 partition,
                 epoch,
                 found: Box::new(self.restored()),
-            },
-            Output::LoadCases { partition, epoch } => Input::CasesLoaded {
+            }),
+            Output::LoadCases(CaseLoad { partition, epoch }) => Input::CasesLoaded(LoadedCases {
                 partition,
                 epoch,
                 cases: Box::default(),
-            },
+            }),
             Output::Fetch {
                 partition,
                 epoch,
@@ -254,10 +255,10 @@ impl Worker {
             // One record on empty state needs no response to these.
             Output::Report(_)
             | Output::Open { .. }
-            | Output::FindEnd { .. }
-            | Output::LoadHeld { .. }
+            | Output::FindEnd(_)
+            | Output::LoadHeld(_)
             | Output::LoadDeferred(_)
-            | Output::ReadRecord { .. }
+            | Output::ReadRecord(_)
             | Output::HeldMissing { .. }
             | Output::ScanExpiry(_)
             | Output::ScanSource(_)

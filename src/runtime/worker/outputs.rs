@@ -22,10 +22,10 @@ impl WorkerLoop {
     /// 3. The engine sees the records before the loss, and asks to handle them and to fetch more.
     pub(super) fn execute(&mut self, output: Output) -> Result<LoopControl, WorkerError> {
         match output {
-            Output::Restore { partition, epoch } => {
-                if self.fetcher.source().owns(partition) {
-                    self.epochs.set(partition, epoch);
-                    self.restorer.restore(partition, epoch);
+            Output::Restore(restore) => {
+                if self.fetcher.source().owns(restore.partition) {
+                    self.epochs.set(restore.partition, restore.epoch);
+                    self.restorer.restore(restore);
                 }
             }
             Output::Open {
@@ -45,39 +45,19 @@ impl WorkerLoop {
                     self.on_fetch_result(id, fetched);
                 }
             }
-            Output::FindEnd {
-                partition,
-                epoch,
-                lane,
-            } => {
-                if self.epochs.is_current(partition, epoch) {
-                    self.restorer.find_end(LaneId { partition, lane }, epoch);
+            Output::FindEnd(lookup) => {
+                if self.epochs.is_current(lookup.partition, lookup.epoch) {
+                    self.restorer.find_end(lookup);
                 }
             }
-            Output::LoadHeld {
-                partition,
-                epoch,
-                offsets,
-            } => {
+            Output::LoadHeld(load) => {
                 if let Some(held_reader) = &self.held_reader {
-                    held_reader.recall(partition, epoch, offsets);
+                    held_reader.load(load);
                 }
             }
             Output::LoadDeferred(load) => self.deferred_reader.load(*load)?,
-            Output::LoadCases { partition, epoch } => self
-                .case_loader
-                .read(LoadRequest::Cases(partition, epoch))?,
-            Output::ReadRecord {
-                partition,
-                epoch,
-                lane,
-                offset,
-            } => self.case_loader.read(LoadRequest::Record(DeliveryId {
-                partition,
-                epoch,
-                lane,
-                offset,
-            }))?,
+            Output::LoadCases(load) => self.case_loader.read(LoadRequest::Cases(load))?,
+            Output::ReadRecord(at) => self.case_loader.read(LoadRequest::Record(at))?,
             Output::ScanSource(scan) => self.case_loader.read(LoadRequest::SourceScan(scan))?,
             Output::HeldMissing {
                 partition,
@@ -89,9 +69,9 @@ impl WorkerLoop {
                     self.membership.request_restart(partition);
                 }
             }
-            Output::ScanExpiry(sweep) => {
+            Output::ScanExpiry(scan) => {
                 if let Some(expiry_scanner) = &self.expiry_scanner {
-                    expiry_scanner.sweep(*sweep);
+                    expiry_scanner.scan(*scan);
                 }
             }
             Output::Handle(delivery) => {

@@ -8,6 +8,7 @@
 //! requested one. A bulk request names records in offset order, so few of them need a lookup.
 
 use redrive_core::control::Withdrawal;
+use redrive_core::envelope::DeliveryId;
 use redrive_core::event::Write;
 use redrive_core::headers::{self, name};
 use redrive_core::position::{Lane, Offset};
@@ -86,12 +87,12 @@ pub(super) fn awaits_lookup(
         return false;
     }
     if withdrawals.start_lookup(at) {
-        cx.outbox.push(Output::ReadRecord {
+        cx.outbox.push(Output::ReadRecord(DeliveryId {
             partition: task.partition,
             epoch: task.epoch,
             lane,
             offset,
-        });
+        }));
     }
     true
 }

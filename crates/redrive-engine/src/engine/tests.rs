@@ -17,6 +17,7 @@ use redrive_core::finished::RestoredFinished;
 use redrive_core::invariant::InvariantId;
 use redrive_core::options::Options;
 use redrive_core::policy::Policy;
+use redrive_core::read::{CaseLoad, LoadedCases, RestoredTask};
 use std::sync::Arc;
 
 use redrive_core::calls::CallCounts;
@@ -153,7 +154,7 @@ impl Worker {
         };
         worker.handle(Input::Assigned(vec![P]));
         let epoch = worker.epoch();
-        worker.handle(Input::Restored {
+        worker.handle(Input::Restored(RestoredTask {
             partition: P,
             epoch,
             found: Box::new(Restored {
@@ -164,7 +165,7 @@ impl Worker {
                 keys: None,
                 ..Restored::default()
             }),
-        });
+        }));
         worker
     }
 
@@ -213,14 +214,14 @@ impl Worker {
                         self.transactions.push(*transaction);
                     }
                 }
-                Output::LoadCases { partition, epoch } if self.cases.is_some() => {
+                Output::LoadCases(CaseLoad { partition, epoch }) if self.cases.is_some() => {
                     let cases = Box::new(self.cases.clone().unwrap());
                     self.engine.handle(
-                        Input::CasesLoaded {
+                        Input::CasesLoaded(LoadedCases {
                             partition,
                             epoch,
                             cases,
-                        },
+                        }),
                         self.now(),
                     );
                 }

@@ -3,6 +3,7 @@
 use redrive_core::guard::Version;
 use redrive_core::policy::Guard;
 use redrive_core::position::{Lane, Offset};
+use redrive_core::read::EndLookup;
 
 use crate::Output;
 use crate::context::Context;
@@ -85,11 +86,11 @@ pub(super) fn expire(task: &mut Task, cx: &mut Context<'_>) {
         }
     }
     if store.held.gaps.request_end_offset(elapsed) {
-        cx.outbox.push(Output::FindEnd {
+        cx.outbox.push(Output::FindEnd(EndLookup {
             partition: task.partition,
             epoch: task.epoch,
             lane: Lane::Source,
-        });
+        }));
     }
     set_timers(task, cx);
 }

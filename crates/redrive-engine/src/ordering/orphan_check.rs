@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use redrive_core::event::Report;
 use redrive_core::position::Lane;
+use redrive_core::read::EndLookup;
 
 use crate::Output;
 use crate::context::Context;
@@ -31,11 +32,11 @@ pub(crate) fn start(task: &mut Task, cx: &mut Context<'_>) {
         for (lane, _) in
             retry_lanes(task).filter(|(_, state)| state.presence == LaneTopicState::Present)
         {
-            cx.outbox.push(Output::FindEnd {
+            cx.outbox.push(Output::FindEnd(EndLookup {
                 partition: task.partition,
                 epoch: task.epoch,
                 lane,
-            });
+            }));
         }
     }
     cx.outbox.mark_dirty(task.partition);

@@ -11,6 +11,7 @@ use redrive_core::event::Report;
 use redrive_core::guard::KeyHash;
 use redrive_core::policy::{First, Guard, OrderKey};
 use redrive_core::position::Lane;
+use redrive_core::read::HeldLoad;
 use redrive_core::record::Record;
 use redrive_core::state::StateEntry;
 use redrive_core::tenant::Tenant;
@@ -48,11 +49,11 @@ pub(crate) fn release_ready(
             // Reloads in progress come on top of the budget.
             let offsets = store.held.start_reload(held_bytes / 4);
             if !offsets.is_empty() {
-                cx.outbox.push(Output::LoadHeld {
+                cx.outbox.push(Output::LoadHeld(HeldLoad {
                     partition: task.partition,
                     epoch: task.epoch,
                     offsets,
-                });
+                }));
             }
             return;
         };

@@ -22,6 +22,7 @@ use crate::restore::restorer::{BackgroundResult, LONG, TRY};
 use redrive_core::case::{CaseIndex, Step};
 use redrive_core::envelope::DeliveryId;
 use redrive_core::position::{Epoch, Offset, Partition};
+use redrive_core::read::{CaseLoad, FoundRecord, LoadedCases};
 use redrive_core::record::Record;
 use redrive_core::source_scan::SourceScan;
 use redrive_topology::model::{Kafka, Pipeline};
@@ -44,7 +45,7 @@ pub struct CaseLoader(OnDemandThread<LoadRequest>);
 #[derive(Clone, Debug)]
 pub enum LoadRequest {
     /// Answered by [`BackgroundResult::Cases`].
-    Cases(Partition, Epoch),
+    Cases(CaseLoad),
     /// Answered by [`BackgroundResult::Record`], after one for each record that was read ahead.
     Record(DeliveryId),
     /// Answered by [`BackgroundResult::SourceScan`].
@@ -111,7 +112,7 @@ impl CaseLoaderLoop {
             };
             for wanted in first.into_iter().chain(inbox.try_iter()) {
                 match wanted {
-                    LoadRequest::Cases(partition, epoch) => {
+                    LoadRequest::Cases(CaseLoad { partition, epoch }) => {
                         self.cases.insert(partition, epoch);
                     }
                     LoadRequest::Record(at) => self.records.push(at),
@@ -207,7 +208,11 @@ impl CaseLoaderLoop {
         }
         for (partition, epoch) in std::mem::take(&mut self.cases) {
             let cases = indexes.remove(&partition).unwrap_or_default();
-            answer(BackgroundResult::Cases(partition, epoch, cases));
+            answer(BackgroundResult::Cases(LoadedCases {
+                partition,
+                epoch,
+                cases,
+            }));
         }
         // One scan at a time, because a task's records can be waiting for its cases.
         if let Some(scan) = self.scans.front() {
@@ -246,6 +251,9 @@ fn lookup_results(at: DeliveryId, records: Vec<Record>) -> impl Iterator<Item = 
         .map(|record| (record.offset, Some(record)))
         .chain([(at.offset, requested)])
         .map(move |(offset, record)| {
-            BackgroundResult::Record(DeliveryId { offset, ..at }, record.map(Box::new))
+            BackgroundResult::Record(FoundRecord {
+                at: DeliveryId { offset, ..at },
+                record: record.map(Box::new),
+            })
         })
 }

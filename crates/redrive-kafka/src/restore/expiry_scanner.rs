@@ -22,6 +22,7 @@ use crate::consumer::epochs::Epochs;
 use crate::restore::restorer::{BackgroundResult, LONG, RestoreConsumer, TRY, ends_reading};
 use redrive_core::expiry::{ExpiryScan, ExpiryScanResult};
 use redrive_core::position::{Offset, TopicName};
+use redrive_core::read::ExpiredKeys;
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Kafka, Pipeline};
 
@@ -47,18 +48,22 @@ impl ExpiryScanner {
         let (kafka, pipeline) = (kafka.clone(), Arc::clone(pipeline));
         let started =
             BackgroundThread::start(format!("{}-expiry", pipeline.name), move |inbox, ending| {
-                for sweep in inbox {
+                for scan in inbox {
                     let ExpiryScan {
                         partition, epoch, ..
-                    } = sweep;
+                    } = scan;
                     let wanted = || !ending.is_cancelled() && epochs.is_current(partition, epoch);
-                    let found = wanted().then(|| Pass::run(&kafka, &pipeline, &sweep, &wanted));
+                    let found = wanted().then(|| Pass::run(&kafka, &pipeline, &scan, &wanted));
                     if let Some(found) = found.filter(|_| wanted()) {
-                        answer(BackgroundResult::Swept {
+                        let found = found.unwrap_or_else(|detail| {
+                            answer(BackgroundResult::ExpiryScanFailed { partition, detail });
+                            ExpiryScanResult::default()
+                        });
+                        answer(BackgroundResult::Expiry(ExpiredKeys {
                             partition,
                             epoch,
                             found,
-                        });
+                        }));
                     }
                 }
             });
@@ -68,9 +73,10 @@ impl ExpiryScanner {
         })
     }
 
-    /// Queues one pass, which runs while its epoch is current. The result is [`BackgroundResult::Swept`].
-    pub fn sweep(&self, sweep: ExpiryScan) {
-        self.0.order(sweep);
+    /// Queues one pass, which runs while its epoch is current. The result is
+    /// [`BackgroundResult::Expiry`].
+    pub fn scan(&self, scan: ExpiryScan) {
+        self.0.order(scan);
     }
 }
 
@@ -86,14 +92,14 @@ impl<'a> Pass<'a> {
     fn run(
         kafka: &Kafka,
         pipeline: &Pipeline,
-        sweep: &ExpiryScan,
+        scan: &ExpiryScan,
         wanted: &'a dyn Fn() -> bool,
     ) -> Result<ExpiryScanResult, String> {
         let client =
             |config| RestoreConsumer::new(&config, kafka).map_err(|error| error.to_string());
         let (reader, partition) = (
             client(config::state_consumer(kafka, pipeline))?,
-            sweep.partition.0,
+            scan.partition.0,
         );
         let pass = Self {
             reader,
@@ -104,7 +110,7 @@ impl<'a> Pass<'a> {
         let failed =
             |topic: &TopicName, error| format!("`{topic}/{partition}` cannot be read: {error}");
         let mut backlog = Vec::new();
-        for (lane, from) in &sweep.lanes {
+        for (lane, from) in &scan.lanes {
             let topic = pipeline.policy.topic_of(*lane);
             let read = pass.read(topic, *from, |first| {
                 backlog.extend(first.timestamp().to_millis().map(Timestamp::from_millis));
@@ -113,8 +119,8 @@ impl<'a> Pass<'a> {
             read.map_err(|error| failed(topic, error))?;
         }
         let (mut expiry_filter, topic) =
-            (sweep.filter(&backlog, MAX_KEY_BYTES), &pipeline.state.name);
-        let read = pass.read(topic, sweep.from, |entry| {
+            (scan.filter(&backlog, MAX_KEY_BYTES), &pipeline.state.name);
+        let read = pass.read(topic, scan.from, |entry| {
             expiry_filter.take(Offset(entry.offset()), entry.key(), entry.payload());
             ControlFlow::Continue(())
         });

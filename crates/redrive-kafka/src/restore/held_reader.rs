@@ -21,8 +21,8 @@ use crate::client::round_trip::is_unanswered;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
 use crate::restore::restorer::{BackgroundResult, LONG, RestoreConsumer, TRY, ends_reading};
-use redrive_core::position::{Epoch, Offset, Partition};
-use redrive_core::record::Record;
+use redrive_core::position::Offset;
+use redrive_core::read::{HeldLoad, LoadedHeld};
 use redrive_topology::model::{Kafka, Pipeline};
 
 /// An idle consumer is closed after this time.
@@ -41,10 +41,8 @@ pub struct HeldReader(BackgroundThread<HeldReadJob>);
 
 #[derive(Debug)]
 struct HeldReadJob {
-    partition: Partition,
-    epoch: Epoch,
     left: VecDeque<Offset>,
-    entries: Vec<Record>,
+    loaded: LoadedHeld,
     /// The job's age. `None` once its delay has been reported.
     unreported: Option<MonotonicTimer>,
 }
@@ -76,14 +74,16 @@ impl HeldReader {
         })
     }
 
-    /// Queues a read of these ascending offsets, which runs while the epoch is current. The result
-    /// is [`BackgroundResult::Entries`].
-    pub fn recall(&self, partition: Partition, epoch: Epoch, offsets: Vec<Offset>) {
+    /// Queues a load, which runs while its epoch is current. The result is
+    /// [`BackgroundResult::Held`].
+    pub fn load(&self, load: HeldLoad) {
         let job = HeldReadJob {
-            partition,
-            epoch,
-            left: offsets.into(),
-            entries: Vec::new(),
+            left: load.offsets.into(),
+            loaded: LoadedHeld {
+                partition: load.partition,
+                epoch: load.epoch,
+                entries: Vec::new(),
+            },
             unreported: Some(MonotonicTimer::start()),
         };
         self.0.order(job);
@@ -107,8 +107,10 @@ impl HeldReaderLoop {
         } else {
             std::mem::take(&mut pause)
         }) {
-            self.jobs
-                .retain(|job| self.epochs.is_current(job.partition, job.epoch));
+            self.jobs.retain(|job| {
+                self.epochs
+                    .is_current(job.loaded.partition, job.loaded.epoch)
+            });
             let (Some(mut job), client) = (self.jobs.pop_front(), kept.take()) else {
                 continue;
             };
@@ -122,7 +124,7 @@ impl HeldReaderLoop {
                 Some(kept) => kept,
                 None => (make()?, MonotonicTimer::start()),
             };
-            let partition = job.partition;
+            let partition = job.loaded.partition;
             match self
                 .read(&client, &mut job)
                 .and_then(|()| client.0.unassign())
@@ -151,11 +153,7 @@ impl HeldReaderLoop {
                 }
             }
             if job.left.is_empty() {
-                answer(BackgroundResult::Entries {
-                    partition,
-                    epoch: job.epoch,
-                    entries: job.entries,
-                });
+                answer(BackgroundResult::Held(job.loaded));
             } else {
                 self.jobs.push_back(job);
             }
@@ -179,7 +177,7 @@ impl HeldReaderLoop {
         job: &mut HeldReadJob,
     ) -> Result<(), KafkaError> {
         let pipeline = Arc::clone(&self.pipeline);
-        let (topic, partition) = (pipeline.state.name.as_str(), job.partition.0);
+        let (topic, partition) = (pipeline.state.name.as_str(), job.loaded.partition.0);
         let Some(Offset(mut at)) = job.left.front().copied() else {
             return Ok(());
         };
@@ -199,7 +197,7 @@ impl HeldReaderLoop {
                     (at, silent) = (found.offset(), None);
                     if at == next {
                         job.left.pop_front();
-                        job.entries.push(converter.record(&found));
+                        job.loaded.entries.push(converter.record(&found));
                         passed = 0;
                     } else if at > next {
                         job.left.clear();
@@ -244,6 +242,7 @@ impl HeldReaderLoop {
 mod tests {
     use super::*;
     use crate::fixture;
+    use redrive_core::position::{Epoch, Partition};
     use redrive_testkit::kafka as broker;
 
     #[test]
@@ -262,7 +261,7 @@ mod tests {
         let (epochs, (answers, inbox)) =
             (Arc::new(Epochs::default()), crossbeam_channel::unbounded());
         epochs.set(Partition(0), Epoch(1));
-        let recaller = HeldReader::start(&topology.kafka, &pipeline, epochs, move |found| {
+        let reader = HeldReader::start(&topology.kafka, &pipeline, epochs, move |found| {
             answers.send(found).unwrap()
         })
         .unwrap();
@@ -273,8 +272,12 @@ mod tests {
             ([0, 1, 2], 3),
         ] {
             let (offsets, clock) = (offsets.map(Offset), MonotonicTimer::start());
-            recaller.recall(Partition(0), Epoch(1), offsets.to_vec());
-            let Ok(BackgroundResult::Entries { entries, .. }) =
+            reader.load(HeldLoad {
+                partition: Partition(0),
+                epoch: Epoch(1),
+                offsets: offsets.to_vec(),
+            });
+            let Ok(BackgroundResult::Held(LoadedHeld { entries, .. })) =
                 inbox.recv_timeout(broker::BROKER_TIMEOUT)
             else {
                 panic!("{offsets:?}")

@@ -28,6 +28,7 @@ use crate::restore::start::{LogRange, StartResolver};
 use crate::restore::stored_topology::StoredTopology;
 use redrive_core::guard::KeyHasher;
 use redrive_core::position::{Epoch, InitialPartitionCount, Offset, Partition, TopicName};
+use redrive_core::read::{EndLookup, FoundEnd, TaskRestore};
 use redrive_topology::model::{Kafka, Pipeline};
 
 mod change;
@@ -61,20 +62,14 @@ pub struct Restorer(BackgroundThread<RestorerCommand>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum RestoreRequest {
-    Task {
-        partition: Partition,
-        epoch: Epoch,
-    },
+    Task(TaskRestore),
     Position {
         id: LaneId,
         topic: TopicName,
         next: Offset,
         epoch: Epoch,
     },
-    End {
-        id: LaneId,
-        epoch: Epoch,
-    },
+    End(EndLookup),
     Reach,
     StartOffsets,
 }
@@ -162,11 +157,9 @@ impl Restorer {
     }
 
     /// Requests the resume offsets of a task's lanes.
-    pub fn restore(&self, partition: Partition, epoch: Epoch) {
-        self.0.order(RestorerCommand::Ask(RestoreRequest::Task {
-            partition,
-            epoch,
-        }));
+    pub fn restore(&self, restore: TaskRestore) {
+        self.0
+            .order(RestorerCommand::Ask(RestoreRequest::Task(restore)));
     }
 
     /// Requests the resume offset of a lane whose position `next` is out of range.
@@ -180,9 +173,9 @@ impl Restorer {
     }
 
     /// Requests the high watermark of a lane.
-    pub fn find_end(&self, id: LaneId, epoch: Epoch) {
+    pub fn find_end(&self, lookup: EndLookup) {
         self.0
-            .order(RestorerCommand::Ask(RestoreRequest::End { id, epoch }));
+            .order(RestorerCommand::Ask(RestoreRequest::End(lookup)));
     }
 
     /// Requests a notification once any broker responds.
@@ -338,9 +331,11 @@ impl RestoreLoop {
         let about = match &request {
             RestoreRequest::Reach => RequestKey::Broker,
             RestoreRequest::StartOffsets => RequestKey::StartOffsets,
-            RestoreRequest::Task { partition, .. } => RequestKey::Task(*partition),
+            RestoreRequest::Task(restore) => RequestKey::Task(restore.partition),
             RestoreRequest::Position { id, .. } => RequestKey::Lane(*id),
-            RestoreRequest::End { id, .. } => RequestKey::End(*id),
+            &RestoreRequest::End(EndLookup {
+                partition, lane, ..
+            }) => RequestKey::End(LaneId { partition, lane }),
         };
         // A repeated request keeps its age and is not reported again.
         if open
@@ -404,13 +399,11 @@ impl RestoreLoop {
     fn attempt(&self, request: &RestoreRequest) -> Result<AttemptOutcome, ClientError> {
         let timeout = self.timeout.get();
         match request {
-            RestoreRequest::Task { .. }
-                if *self.source_check.borrow().sources() != Sources::Same =>
-            {
+            RestoreRequest::Task(_) if *self.source_check.borrow().sources() != Sources::Same => {
                 let detail = "the group is rebalancing, or its coordinator has not described it";
                 Ok(AttemptOutcome::NotYet(detail.to_owned()))
             }
-            RestoreRequest::Task { partition, epoch } => self.task(*partition, *epoch),
+            RestoreRequest::Task(TaskRestore { partition, epoch }) => self.task(*partition, *epoch),
             RestoreRequest::Position {
                 id,
                 topic,
@@ -435,14 +428,20 @@ impl RestoreLoop {
                 }
                 Err(error) => not_yet(&error),
             }),
-            RestoreRequest::End { id, epoch } => self.with_uncommitted(|client| {
-                let topic = self.pipeline.topic_of(id.lane).as_str();
-                let end = client.end(topic, id.partition, timeout)?;
-                Ok(AttemptOutcome::Answered(BackgroundResult::End {
-                    id: *id,
-                    epoch: *epoch,
+            &RestoreRequest::End(EndLookup {
+                lane,
+                partition,
+                epoch,
+            }) => self.with_uncommitted(|client| {
+                let topic = self.pipeline.topic_of(lane).as_str();
+                let end = client.end(topic, partition, timeout)?;
+                let found = FoundEnd {
+                    partition,
+                    epoch,
+                    lane,
                     end,
-                }))
+                };
+                Ok(AttemptOutcome::Answered(BackgroundResult::End(found)))
             }),
             RestoreRequest::StartOffsets => self.with_uncommitted(|RestoreConsumer(client)| {
                 Ok(if start::is_committed(client, &self.pipeline, timeout)? {

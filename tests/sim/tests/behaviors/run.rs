@@ -12,6 +12,7 @@ use redrive_core::event::{
 use redrive_core::outcome::Outcome;
 use redrive_core::policy::Policy;
 use redrive_core::position::{Epoch, Lane, Offset, Partition, WriterId};
+use redrive_core::read::{CaseLoad, LoadedCases, RestoredTask, TaskRestore};
 use redrive_core::record::{Header, Record};
 use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_engine::{Engine, EngineConfig, Input, Output, Router};
@@ -211,7 +212,7 @@ impl World {
     fn act(&mut self, worker: usize) {
         while let Some(action) = self.workers[worker].poll() {
             match action {
-                Output::Restore { partition, epoch } => {
+                Output::Restore(TaskRestore { partition, epoch }) => {
                     let lanes = || self.policy.topic_lanes();
                     let end =
                         |lane| Offset(self.logs.get(&(partition, lane)).map_or(0, |log| log.end));
@@ -224,25 +225,25 @@ impl World {
                         self.now,
                         Step::Event(
                             worker,
-                            Input::Restored {
+                            Input::Restored(RestoredTask {
                                 partition,
                                 epoch,
                                 found,
-                            },
+                            }),
                         ),
                     );
                 }
-                Output::LoadCases { partition, epoch } => {
+                Output::LoadCases(CaseLoad { partition, epoch }) => {
                     let cases = Box::default();
                     self.schedule(
                         self.now,
                         Step::Event(
                             worker,
-                            Input::CasesLoaded {
+                            Input::CasesLoaded(LoadedCases {
                                 partition,
                                 epoch,
                                 cases,
-                            },
+                            }),
                         ),
                     );
                 }

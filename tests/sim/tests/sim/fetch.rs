@@ -6,6 +6,7 @@ use redrive_core::case::{CaseIndex, Step};
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::{LaneStart, Restored};
 use redrive_core::position::{Epoch, InitialPartitionCount, Lane, Offset, Partition, ResumeState};
+use redrive_core::read::{FoundEnd, FoundRecord, LoadedCases, RestoredTask};
 use redrive_engine::Input;
 
 use super::cluster::log::Isolation;
@@ -96,11 +97,11 @@ impl World {
         }
         let partition = Partition(partition);
         let wait = self.latency();
-        let event = Input::Restored {
+        let event = Input::Restored(RestoredTask {
             partition,
             epoch,
             found: Box::new(found),
-        };
+        });
         self.worker_after(slot, wait, WorkerStep::Deliver(Box::new(event)));
     }
 
@@ -171,11 +172,11 @@ impl World {
         }
         let (wait, event) = (
             self.latency(),
-            Input::CasesLoaded {
+            Input::CasesLoaded(LoadedCases {
                 partition,
                 epoch,
                 cases,
-            },
+            }),
         );
         self.worker_after(slot, wait, WorkerStep::Deliver(Box::new(event)));
     }
@@ -191,10 +192,10 @@ impl World {
         let ahead = found.map(|record| (record.offset, Some(record)));
         let wait = self.reading_time();
         for (offset, record) in ahead.chain([(at.offset, requested)]) {
-            let event = Input::RecordRead {
+            let event = Input::RecordRead(FoundRecord {
                 at: DeliveryId { offset, ..at },
                 record: record.map(Box::new),
-            };
+            });
             self.worker_after(slot, wait, WorkerStep::Deliver(Box::new(event)));
         }
     }
@@ -239,12 +240,12 @@ impl World {
             .log(TopicPartition::lane(lane, partition.0))
             .end();
         let wait = self.latency();
-        let event = Input::EndOffset {
+        let event = Input::EndOffset(FoundEnd {
             partition,
             epoch,
             lane,
             end: Offset(end),
-        };
+        });
         self.worker_after(slot, wait, WorkerStep::Deliver(Box::new(event)));
     }
 

@@ -11,6 +11,7 @@ use redrive_core::policy::{
     Contiguous, First, Guard, HeldBounds, OnExhausted, OrderPolicy, Source, WhileRetrying,
 };
 use redrive_core::position::{Epoch, Offset, Partition, TopicName};
+use redrive_core::read::LoadedHeld;
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::state::{Held, Keys, StateEntry};
 use redrive_engine::Input;
@@ -202,11 +203,11 @@ impl World {
                 ..stored.record.clone()
             })
         };
-        let event = Input::HeldLoaded {
+        let event = Input::HeldLoaded(LoadedHeld {
             partition,
             epoch,
             entries: offsets.iter().filter_map(entry).collect(),
-        };
+        });
         let wait = if self.random.chance(10) {
             self.random.millis(100, 3_000)
         } else {

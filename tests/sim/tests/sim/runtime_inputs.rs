@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use redrive_core::expiry::ExpiryScan;
 use redrive_core::position::{Lane, Offset, Partition, TierIndex};
+use redrive_core::read::ExpiredKeys;
 use redrive_core::record::Record;
 use redrive_engine::Input;
 
@@ -203,11 +204,11 @@ impl World {
         self.deliver(
             slot,
             wait,
-            Input::ExpiryScanned {
+            Input::ExpiryScanned(ExpiredKeys {
                 partition: scan.partition,
                 epoch: scan.epoch,
                 found: filter.end(),
-            },
+            }),
         );
     }
 

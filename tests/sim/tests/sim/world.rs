@@ -9,6 +9,7 @@ use redrive_core::event::{StopReason, Target, TransactionResult};
 use redrive_core::invariant::Breach;
 use redrive_core::outcome::Outcome;
 use redrive_core::position::{Epoch, Lane, Partition, TierIndex};
+use redrive_core::read::{CaseLoad, EndLookup, HeldLoad, TaskRestore};
 use redrive_core::record::Record;
 use redrive_core::time::Timestamp;
 use redrive_engine::{Input, Output};
@@ -441,7 +442,7 @@ impl World {
 
     fn act(&mut self, slot: usize, action: Output) {
         match action {
-            Output::Restore { partition, epoch } => {
+            Output::Restore(TaskRestore { partition, epoch }) => {
                 self.slots[slot].epochs.insert(partition.0, epoch);
                 let wait = self.random.millis(0, 5);
                 self.worker_after(slot, wait, WorkerStep::Restore(partition.0, epoch));
@@ -459,37 +460,24 @@ impl World {
             } => {
                 self.ask_records(slot, partition, epoch, lane, most);
             }
-            Output::FindEnd {
+            Output::FindEnd(EndLookup {
                 partition,
                 epoch,
                 lane,
-            } => self.find_end(slot, partition, epoch, lane),
+            }) => self.find_end(slot, partition, epoch, lane),
             Output::ScanExpiry(scan) => self.scan_expiry(slot, &scan),
             Output::Verify(delivery) => self.verify(slot, &delivery),
-            Output::LoadHeld {
+            Output::LoadHeld(HeldLoad {
                 partition,
                 epoch,
                 offsets,
-            } => self.recall(slot, partition, epoch, &offsets),
-            Output::LoadCases { partition, epoch } => self.ask_cases(slot, partition, epoch),
+            }) => self.recall(slot, partition, epoch, &offsets),
+            Output::LoadCases(CaseLoad { partition, epoch }) => {
+                self.ask_cases(slot, partition, epoch)
+            }
             Output::LoadDeferred(load) => panic!("the plan has no tenants: {load:?}"),
             Output::ScanSource(scan) => panic!("the state does not cover a replay: {scan:?}"),
-            Output::ReadRecord {
-                partition,
-                epoch,
-                lane,
-                offset,
-            } => {
-                self.seek(
-                    slot,
-                    DeliveryId {
-                        partition,
-                        epoch,
-                        lane,
-                        offset,
-                    },
-                );
-            }
+            Output::ReadRecord(at) => self.seek(slot, at),
             Output::HeldMissing { .. } => self.fail_on_reported_loss(&action),
             Output::Handle(delivery) => self.handle(slot, delivery),
             Output::Transact(transaction) => self.begin_job(slot, transaction),

@@ -1,6 +1,7 @@
 //! Lanes whose topics are deleted.
 
 use super::*;
+use redrive_core::read::RestoredTask;
 
 const TIER: Lane = Lane::Tier(TierIndex(0));
 
@@ -93,11 +94,11 @@ fn a_task_restored_with_an_absent_lane_starts_at_once_and_reads_the_others() {
         keys: None,
         ..Restored::default()
     };
-    worker.handle(Input::Restored {
+    worker.handle(Input::Restored(RestoredTask {
         partition: P,
         epoch,
         found: Box::new(found),
-    });
+    }));
     let fetched = |action: &Output| match action {
         Output::Fetch { lane, .. } => Some(*lane),
         _ => None,

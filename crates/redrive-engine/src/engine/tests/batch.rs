@@ -4,6 +4,7 @@ use super::*;
 use redrive_core::batch::{BatchLimits, OutcomeScope};
 use redrive_core::limits::Rate;
 use redrive_core::policy::{Source, UnknownOutcome};
+use redrive_core::read::RestoredTask;
 use redrive_core::record::HeaderName;
 
 const LIMITS: BatchLimits = BatchLimits {
@@ -38,11 +39,11 @@ fn add_task(worker: &mut Worker, policy: &Policy, partition: Partition) -> Epoch
         .get(partition)
         .unwrap()
         .epoch;
-    worker.handle(Input::Restored {
+    worker.handle(Input::Restored(RestoredTask {
         partition,
         epoch,
         found,
-    });
+    }));
     epoch
 }
 

@@ -1,6 +1,7 @@
 //! How bisection finds a refused record in its batch.
 
 use super::*;
+use redrive_core::read::RestoredTask;
 
 /// Acts as a broker that refuses a whole batch (one per target) if it has a write that `is_bad`.
 /// Returns the committed writes except cases, and how many transactions were aborted.
@@ -216,10 +217,10 @@ fn two_tasks() -> (Worker, Partition, Epoch) {
         keys: None,
         ..Restored::default()
     };
-    worker.handle(Input::Restored {
+    worker.handle(Input::Restored(RestoredTask {
         partition: other,
         epoch,
         found: Box::new(found),
-    });
+    }));
     (worker, other, epoch)
 }

@@ -4,6 +4,7 @@ use super::deployment::Deployment;
 use super::*;
 use redrive_core::case::{Case, Change, State, Step};
 use redrive_core::control::{Answer, Command, Request, RequestStatus};
+use redrive_core::read::LoadedCases;
 
 pub(super) const CLAIM: Change = Change::Claim(Duration::from_secs(60));
 
@@ -103,11 +104,11 @@ pub(super) fn load_case(worker: &mut Worker, state: State) {
             ..Case::open(at, at)
         },
     );
-    worker.handle(Input::CasesLoaded {
+    worker.handle(Input::CasesLoaded(LoadedCases {
         partition: P,
         epoch: worker.epoch(),
         cases,
-    });
+    }));
 }
 
 #[test]
@@ -129,11 +130,11 @@ fn a_dead_letter_and_its_case_commit_together_and_an_abort_uses_no_case_number()
 #[test]
 fn a_dead_letter_waits_for_the_cases_of_its_epoch_and_takes_the_next_number() {
     let mut worker = with_uncommitted_dead_letter(None);
-    worker.handle(Input::CasesLoaded {
+    worker.handle(Input::CasesLoaded(LoadedCases {
         partition: P,
         epoch: worker.epoch().next(),
         cases: Box::default(),
-    });
+    }));
     worker.wait(10_000);
     assert!(worker.transactions.is_empty());
     load_case(&mut worker, State::WontFix);

@@ -1,6 +1,7 @@
 //! When transactions begin, and how their results are applied.
 
 use super::*;
+use redrive_core::read::RestoredTask;
 
 #[test]
 fn only_a_prefix_of_settled_records_is_committed() {
@@ -101,11 +102,11 @@ fn a_task_with_large_records_does_not_starve_the_others() {
             keys: None,
             ..Restored::default()
         };
-        worker.handle(Input::Restored {
+        worker.handle(Input::Restored(RestoredTask {
             partition,
             epoch,
             found: Box::new(found),
-        });
+        }));
     }
     let large = || {
         let value = Some(Bytes::from(vec![0; 20 << 20]));
@@ -351,11 +352,11 @@ fn a_refused_write_that_belongs_to_no_record_blocks_only_its_task() {
         keys: None,
         ..Restored::default()
     };
-    worker.handle(Input::Restored {
+    worker.handle(Input::Restored(RestoredTask {
         partition: other,
         epoch,
         found: Box::new(found),
-    });
+    }));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.handle(Input::Fetched {
         partition: other,
@@ -438,7 +439,7 @@ fn a_first_start_is_committed_before_anything_is_read() {
         .map(|offset| LaneStart::Fresh(Offset(offset)))
         .to_vec();
     let epoch = worker.epoch();
-    worker.handle(Input::Restored {
+    worker.handle(Input::Restored(RestoredTask {
         partition: P,
         epoch,
         found: Box::new(Restored {
@@ -449,7 +450,7 @@ fn a_first_start_is_committed_before_anything_is_read() {
             keys: None,
             ..Restored::default()
         }),
-    });
+    }));
     let open = |action: &Output| matches!(action, Output::Open { .. } | Output::Fetch { .. });
     assert!(!worker.others.iter().any(open));
     let start = worker.end(TransactionResult::Committed);

@@ -9,6 +9,7 @@ use redrive_core::fate::Fate;
 use redrive_core::guard::Version;
 use redrive_core::policy::{First, Guard, OnExhausted};
 use redrive_core::position::TopicName;
+use redrive_core::read::{EndLookup, FoundEnd};
 
 const GAP: u64 = 60;
 
@@ -258,20 +259,20 @@ fn a_gap_does_not_expire_before_the_source_is_read_to_its_end_offset() {
     let asked = |action: &mut Output| {
         matches!(
             action,
-            Output::FindEnd {
+            Output::FindEnd(EndLookup {
                 lane: Lane::Source,
                 ..
-            }
+            })
         )
     };
     assert_eq!(fixture.worker.others.extract_if(.., asked).count(), 1);
     let (epoch, end) = (fixture.worker.epoch(), Offset(5));
-    fixture.worker.handle(Input::EndOffset {
+    fixture.worker.handle(Input::EndOffset(FoundEnd {
         partition: P,
         epoch,
         lane: Lane::Source,
         end,
-    });
+    }));
     fixture.worker.wait(1_000);
     assert!(fixture.letters.is_empty() && fixture.worker.transactions.is_empty());
     // The missing version was in the source, not yet read.

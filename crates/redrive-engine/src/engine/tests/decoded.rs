@@ -6,6 +6,7 @@ use redrive_core::decoded::{Decoded, Found, Undecodable};
 use redrive_core::guard::{KeyHasher, Version};
 use redrive_core::headers::LONGEST_ID;
 use redrive_core::policy::{Equal, Guard, Latest, OrderKey, Source, TombstoneVersion};
+use redrive_core::read::RestoredTask;
 use redrive_core::record::HeaderName;
 use redrive_core::state::Keys;
 
@@ -84,11 +85,11 @@ fn worker(policy: Policy) -> Worker {
         ..Restored::default()
     };
     let epoch = worker.epoch();
-    worker.handle(Input::Restored {
+    worker.handle(Input::Restored(RestoredTask {
         partition: P,
         epoch,
         found: Box::new(found),
-    });
+    }));
     worker
 }
 

@@ -7,6 +7,7 @@ use redrive_core::finished::{FinishedField, FinishedOffsets};
 use redrive_core::isolation::IsolationGrant;
 use redrive_core::limits::PartitionCounts;
 use redrive_core::outcome::VerifyResult;
+use redrive_core::read::{FoundRecord, RestoredTask};
 use redrive_core::state::Withdrawn;
 use redrive_core::status::TaskStatus;
 
@@ -140,11 +141,11 @@ impl Deployment {
                 ..Restored::default()
             });
             let epoch = self.worker.engine.assignment.last_epoch();
-            self.worker.handle(Input::Restored {
+            self.worker.handle(Input::Restored(RestoredTask {
                 partition,
                 epoch,
                 found,
-            });
+            }));
         }
     }
 
@@ -309,12 +310,13 @@ impl Deployment {
                         delivery,
                     });
                 }
-                Output::ReadRecord {
-                    partition,
-                    epoch,
-                    lane,
-                    offset,
-                } => {
+                Output::ReadRecord(id) => {
+                    let DeliveryId {
+                        partition,
+                        lane,
+                        offset,
+                        ..
+                    } = id;
                     // The requested record comes last.
                     for offset in (offset.0..=offset.0 + self.lookup_ahead).rev().map(Offset) {
                         let mut log = self.logs.get(&(partition, lane)).into_iter().flatten();
@@ -322,15 +324,10 @@ impl Deployment {
                             .find(|record| record.offset == offset)
                             .cloned()
                             .map(Box::new);
-                        let sought = Input::RecordRead {
-                            at: DeliveryId {
-                                partition,
-                                epoch,
-                                lane,
-                                offset,
-                            },
+                        let sought = Input::RecordRead(FoundRecord {
+                            at: DeliveryId { offset, ..id },
                             record,
-                        };
+                        });
                         self.answers.push_back((at + self.takes, sought));
                     }
                 }

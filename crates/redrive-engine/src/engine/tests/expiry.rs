@@ -5,6 +5,7 @@ use super::guard_fixture::{GuardFixture, contiguous, echo, guarded, latest, vers
 use super::*;
 use redrive_core::expiry::ExpiryScan;
 use redrive_core::policy::{Equal, Latest};
+use redrive_core::read::{ExpiredKeys, RestoredTask};
 
 const AGE: u64 = 100_000;
 
@@ -41,11 +42,11 @@ impl GuardFixture {
         {
             sieve.take(offset, write.key.as_deref(), write.value.as_deref());
         }
-        Input::ExpiryScanned {
+        Input::ExpiryScanned(ExpiredKeys {
             partition: P,
             epoch: sweep.epoch,
             found: sieve.end(),
-        }
+        })
     }
 
     /// Scans the state topic, runs `meanwhile`, and delivers the result.
@@ -236,11 +237,11 @@ fn the_scan_result_of_a_lost_task_expires_nothing() {
             keys,
             ..Restored::default()
         };
-        fixture.worker.handle(Input::Restored {
+        fixture.worker.handle(Input::Restored(RestoredTask {
             partition: P,
             epoch: fixture.worker.epoch(),
             found: Box::new(found),
-        });
+        }));
         fixture.worker.wait(5_000);
     });
     assert!(fixture.forgotten().is_empty());

@@ -10,6 +10,7 @@ use redrive_core::guard::{KeyHasher, VersionTable};
 use redrive_core::policy::{
     Contiguous, Equal, First, Guard, Latest, OnExhausted, Source, TombstoneVersion, WhileRetrying,
 };
+use redrive_core::read::{EndLookup, FoundEnd, HeldLoad, LoadedHeld, RestoredTask};
 use redrive_core::record::HeaderName;
 use redrive_core::state::Keys;
 
@@ -132,11 +133,11 @@ impl GuardFixture {
         self.worker.handle(Input::Assigned(vec![P]));
         let found = self.restored();
         let epoch = self.worker.epoch();
-        self.worker.handle(Input::Restored {
+        self.worker.handle(Input::Restored(RestoredTask {
             partition: P,
             epoch,
             found: Box::new(found),
-        });
+        }));
     }
 
     pub(super) fn restored(&self) -> Restored {
@@ -293,32 +294,32 @@ impl GuardFixture {
         let asked = |action: &mut Output| {
             matches!(
                 action,
-                Output::FindEnd {
+                Output::FindEnd(EndLookup {
                     lane: Lane::Source,
                     ..
-                }
+                })
             )
         };
         if self.worker.others.extract_if(.., asked).count() > 0 {
             let (epoch, end) = (self.worker.epoch(), self.offsets[&Lane::Source]);
-            self.worker.handle(Input::EndOffset {
+            self.worker.handle(Input::EndOffset(FoundEnd {
                 partition: P,
                 epoch,
                 lane: Lane::Source,
                 end,
-            });
+            }));
         }
     }
 
     /// Returns the requested entries of the state topic.
     pub(super) fn answer_reloads(&mut self) {
-        let asked = |action: &Output| matches!(action, Output::LoadHeld { .. });
+        let asked = |action: &Output| matches!(action, Output::LoadHeld(_));
         while let Some(place) = self.worker.others.iter().position(asked)
-            && let Output::LoadHeld {
+            && let Output::LoadHeld(HeldLoad {
                 partition,
                 epoch,
                 offsets,
-            } = self.worker.others.remove(place)
+            }) = self.worker.others.remove(place)
         {
             self.reloads.push(offsets.len());
             let there = (0..)
@@ -327,11 +328,11 @@ impl GuardFixture {
             let entries = there
                 .map(|(offset, write)| as_record(write, offset))
                 .collect();
-            self.worker.handle(Input::HeldLoaded {
+            self.worker.handle(Input::HeldLoaded(LoadedHeld {
                 partition,
                 epoch,
                 entries,
-            });
+            }));
         }
     }
 

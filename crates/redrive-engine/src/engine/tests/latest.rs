@@ -10,6 +10,7 @@ use redrive_core::fate::Fate;
 use redrive_core::guard::{Entry, Version, fingerprint};
 use redrive_core::policy::{Equal, Latest, TombstoneVersion};
 use redrive_core::position::TopicName;
+use redrive_core::read::RestoredTask;
 use redrive_core::record::HeaderName;
 
 #[test]
@@ -237,11 +238,11 @@ fn a_task_restored_without_its_versions_does_not_start() {
         ..Restored::default()
     };
     let epoch = worker.epoch();
-    worker.handle(Input::Restored {
+    worker.handle(Input::Restored(RestoredTask {
         partition: P,
         epoch,
         found: Box::new(found),
-    });
+    }));
     assert!(
         !worker
             .others

@@ -5,6 +5,7 @@ use super::guard_fixture::{GuardFixture, echo, parking};
 use super::park::{arrive, echo_offset, parked};
 use super::*;
 use redrive_core::policy::OnExhausted;
+use redrive_core::read::{EndLookup, FoundEnd, RestoredTask};
 
 const TIER: Lane = Lane::Tier(TierIndex(0));
 
@@ -12,23 +13,23 @@ const TIER: Lane = Lane::Tier(TierIndex(0));
 fn run_orphan_check(fixture: &mut GuardFixture) {
     fixture.worker.wait(60_000);
     let epoch = fixture.worker.epoch();
-    assert!(fixture.worker.others.contains(&Output::FindEnd {
+    assert!(fixture.worker.others.contains(&Output::FindEnd(EndLookup {
         partition: P,
         epoch,
         lane: TIER
-    }));
-    fixture.worker.handle(Input::EndOffset {
+    })));
+    fixture.worker.handle(Input::EndOffset(FoundEnd {
         partition: P,
         epoch,
         lane: TIER,
         end: Offset(1),
-    });
-    fixture.worker.handle(Input::EndOffset {
+    }));
+    fixture.worker.handle(Input::EndOffset(FoundEnd {
         partition: P,
         epoch,
         lane: Lane::Replay,
         end: Offset(0),
-    });
+    }));
 }
 
 fn copy_is_deleted(fixture: &mut GuardFixture) {
@@ -103,16 +104,16 @@ fn a_worker_that_does_not_read_every_tier_runs_no_orphan_check() {
         found.keys.as_mut().unwrap().has_unread_tier = has_unread_tier;
         let mut worker = Worker::new(fixture.policy);
         worker.handle(Input::Assigned(vec![P]));
-        worker.handle(Input::Restored {
+        worker.handle(Input::Restored(RestoredTask {
             partition: P,
             epoch: worker.epoch(),
             found: Box::new(found),
-        });
+        }));
         assert_ne!(
             worker
                 .others
                 .iter()
-                .any(|action| matches!(action, Output::FindEnd { .. })),
+                .any(|action| matches!(action, Output::FindEnd(_))),
             has_unread_tier
         );
     }

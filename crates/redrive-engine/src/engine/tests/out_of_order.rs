@@ -2,6 +2,7 @@
 
 use redrive_core::finished::{FinishedField, FinishedOffsets, is_finished_key};
 use redrive_core::options::CommitOrder;
+use redrive_core::read::RestoredTask;
 
 use super::*;
 
@@ -45,11 +46,11 @@ impl Worker {
                 .collect(),
             lanes: [(Lane::Source, finished)].into(),
         };
-        worker.handle(Input::Restored {
+        worker.handle(Input::Restored(RestoredTask {
             partition,
             epoch,
             found,
-        });
+        }));
         worker
     }
 

@@ -5,6 +5,7 @@ use super::guard_fixture::{
 };
 use super::*;
 use redrive_core::policy::{OnExhausted, OrderKey, WhileRetrying};
+use redrive_core::read::RestoredTask;
 
 /// A handler that outputs the source offset of its record.
 pub(super) fn echo_offset(delivery: &HandlerCall) -> Outcome {
@@ -372,11 +373,11 @@ fn a_task_has_room_again_when_the_one_that_filled_the_worker_leaves() {
             GuardFixture::new(fixture.policy.clone()).restored(),
         );
         fixture.worker.handle(Input::Assigned(vec![partition]));
-        fixture.worker.handle(Input::Restored {
+        fixture.worker.handle(Input::Restored(RestoredTask {
             partition,
             epoch: Epoch(2),
             found: Box::new(found),
-        });
+        }));
         fixture.worker.handle(leaves(vec![P]));
         fixture.run(echo_offset);
         assert_eq!(

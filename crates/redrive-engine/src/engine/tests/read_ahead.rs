@@ -2,6 +2,7 @@
 
 use super::*;
 use redrive_core::policy::UnknownOutcome;
+use redrive_core::read::RestoredTask;
 
 const BATCH: usize = 100;
 /// The source's share of a window of 16.
@@ -69,11 +70,11 @@ fn the_first_owner_of_a_task_fills_its_transactions_at_once() {
     let mut worker = Worker::new(policy);
     worker.handle(Input::Assigned(vec![P]));
     let (partition, epoch) = (P, worker.epoch());
-    worker.handle(Input::Restored {
+    worker.handle(Input::Restored(RestoredTask {
         partition,
         epoch,
         found,
-    });
+    }));
     worker.end(TransactionResult::Committed);
     worker.fetch(
         Lane::Source,

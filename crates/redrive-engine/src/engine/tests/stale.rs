@@ -2,6 +2,7 @@
 
 use super::*;
 use redrive_core::position::{OffsetRange, TopicName};
+use redrive_core::read::RestoredTask;
 
 fn ranges() -> Vec<OffsetRange> {
     let range = |topic: &str, from, to| OffsetRange {
@@ -41,11 +42,11 @@ fn stale() -> Worker {
         keys: None,
         ..Restored::default()
     };
-    worker.handle(Input::Restored {
+    worker.handle(Input::Restored(RestoredTask {
         partition: P,
         epoch,
         found: Box::new(found),
-    });
+    }));
     worker
 }
 
@@ -187,11 +188,11 @@ fn stale_positions_without_later_records_need_no_acceptance() {
         keys: None,
         ..Restored::default()
     };
-    worker.handle(Input::Restored {
+    worker.handle(Input::Restored(RestoredTask {
         partition: P,
         epoch,
         found: Box::new(found),
-    });
+    }));
     worker.end(TransactionResult::Committed);
     assert_eq!(asked(&worker), [Lane::Control, Lane::Replay, Lane::Source]);
 }

@@ -7,6 +7,7 @@ use super::*;
 use redrive_core::control::Command;
 use redrive_core::outcome::VerifyResult;
 use redrive_core::policy::UnknownOutcome;
+use redrive_core::read::FoundRecord;
 
 fn expedite(offset: i64) -> Command {
     Command::Expedite {
@@ -125,10 +126,10 @@ fn a_tier_does_not_skip_a_record_for_an_uncommitted_request() {
         lane: tier,
         offset: Offset(0),
     };
-    worker.handle(Input::RecordRead {
+    worker.handle(Input::RecordRead(FoundRecord {
         at,
         record: Some(Box::new(waiting(0, 60_000))),
-    });
+    }));
     worker.end(TransactionResult::Aborted(AbortCause::Unwritable {
         target: Target::Replay,
         detail: String::new(),
@@ -241,9 +242,9 @@ fn one_lookup_and_one_transaction_serve_the_requests_for_consecutive_records() {
             offset: Offset(offset),
         };
         let record = Some(Box::new(waiting(offset, 60_000)));
-        worker.handle(Input::RecordRead { at, record });
+        worker.handle(Input::RecordRead(FoundRecord { at, record }));
     }
-    let is_lookup = |action: &&Output| matches!(action, Output::ReadRecord { .. });
+    let is_lookup = |action: &&Output| matches!(action, Output::ReadRecord(_));
     assert_eq!(worker.others.iter().filter(is_lookup).count(), 1);
     assert_eq!(worker.end(TransactionResult::Committed).records, 8);
 }

@@ -4,31 +4,26 @@ use crate::client::error::ClientError;
 use crate::consumer::reader::LaneId;
 use crate::restore::restorer::RestoreProgress;
 use crate::restore::source_check::Sources;
-use redrive_core::case::CaseIndex;
 use redrive_core::deferred::DeferredLoad;
-use redrive_core::envelope::DeliveryId;
-use redrive_core::event::Restored;
-use redrive_core::expiry::ExpiryScanResult;
 use redrive_core::position::{Epoch, Lane, Offset, Partition};
-use redrive_core::record::Record;
+use redrive_core::read::{
+    ExpiredKeys, FoundEnd, FoundRecord, LoadedCases, LoadedHeld, RestoredTask,
+};
 use redrive_core::source_scan::SourceScan;
 
 /// A result or report from a background thread.
 #[derive(Debug)]
 pub enum BackgroundResult {
     /// An expiry scan has finished.
-    Swept {
+    Expiry(ExpiredKeys),
+    /// An expiry scan has failed. An empty [`Self::Expiry`] follows.
+    ExpiryScanFailed {
         partition: Partition,
-        epoch: Epoch,
-        /// The expired keys, or the error.
-        found: Result<ExpiryScanResult, String>,
+        detail: String,
     },
     /// Answer to [`super::Restorer::restore`].
     Task {
-        partition: Partition,
-        epoch: Epoch,
-        /// The resume offsets and restored state.
-        found: Box<Restored>,
+        task: RestoredTask,
         /// Offsets that retention deleted before they were read, and how many were unfinished.
         losses: Vec<(Loss, u64)>,
         /// Lanes whose topics were recreated, with the last position in the old topic.
@@ -41,24 +36,15 @@ pub enum BackgroundResult {
         loss: Loss,
     },
     /// Answer to [`super::Restorer::find_end`].
-    End {
-        id: LaneId,
-        epoch: Epoch,
-        end: Offset,
-    },
-    /// Answer to [`crate::restore::held_reader::HeldReader::recall`].
-    Entries {
-        partition: Partition,
-        epoch: Epoch,
-        /// The entries before the first missing one.
-        entries: Vec<Record>,
-    },
+    End(FoundEnd),
+    /// Answer to [`crate::restore::held_reader::HeldReader::load`].
+    Held(LoadedHeld),
     /// Answer to [`crate::restore::deferred_reader::DeferredReader::load`].
     Deferred(Box<DeferredLoad>),
     /// The cases that earlier owners of a task wrote.
-    Cases(Partition, Epoch, Box<CaseIndex>),
+    Cases(LoadedCases),
     /// The committed record at a position of a tier, if any.
-    Record(DeliveryId, Option<Box<Record>>),
+    Record(FoundRecord),
     /// The last record of each key in a range of the source.
     SourceScan(Box<SourceScan>),
     /// The task cannot start, because redrive's own topics have fewer partitions than the source.

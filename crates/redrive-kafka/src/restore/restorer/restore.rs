@@ -23,6 +23,7 @@ use redrive_core::position::{
     CommitMark, Epoch, InitialPartitionCount, Lane, LaneMark, Offset, Partition, ResumeState,
     TopicId,
 };
+use redrive_core::read::RestoredTask;
 use redrive_core::state::{LanePosition, Standing};
 use redrive_telemetry::event::ResumeWarning;
 
@@ -281,9 +282,11 @@ impl RestoreLoop {
             warning.tell(&self.pipeline.name, partition);
         }
         Ok(AttemptOutcome::Answered(BackgroundResult::Task {
-            partition,
-            epoch,
-            found: Box::new(task),
+            task: RestoredTask {
+                partition,
+                epoch,
+                found: Box::new(task),
+            },
             losses,
             recreated,
         }))

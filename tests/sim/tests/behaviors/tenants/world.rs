@@ -13,6 +13,9 @@ use redrive_core::limits::PartitionCounts;
 use redrive_core::outcome::{Outcome, VerifyResult};
 use redrive_core::policy::Policy;
 use redrive_core::position::{Epoch, Lane, Offset, Partition, WriterId};
+use redrive_core::read::{
+    CaseLoad, EndLookup, FoundEnd, HeldLoad, LoadedCases, LoadedHeld, RestoredTask, TaskRestore,
+};
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::tenant::TENANT_HEADER;
 use redrive_core::time::{Monotonic, Now, Timestamp};
@@ -295,50 +298,50 @@ impl<'a> World<'a> {
     fn execute(&mut self, worker: usize, output: Output) -> Result<Option<Input>, String> {
         let writer = self.workers[worker].writer;
         match output {
-            Output::Restore { partition, epoch } => {
+            Output::Restore(TaskRestore { partition, epoch }) => {
                 self.tasks.get_mut(&partition).unwrap().epoch = epoch;
                 let found = Box::new(self.kafka.restore(partition, &self.policy));
-                return Ok(Some(Input::Restored {
+                return Ok(Some(Input::Restored(RestoredTask {
                     partition,
                     epoch,
                     found,
-                }));
+                })));
             }
-            Output::LoadCases { partition, epoch } => {
-                return Ok(Some(Input::CasesLoaded {
+            Output::LoadCases(CaseLoad { partition, epoch }) => {
+                return Ok(Some(Input::CasesLoaded(LoadedCases {
                     partition,
                     epoch,
                     cases: Box::default(),
-                }));
+                })));
             }
-            Output::FindEnd {
+            Output::FindEnd(EndLookup {
                 partition,
                 epoch,
                 lane,
-            } => {
+            }) => {
                 let end = self.kafka.end(partition, lane);
-                return Ok(Some(Input::EndOffset {
+                return Ok(Some(Input::EndOffset(FoundEnd {
                     partition,
                     epoch,
                     lane,
                     end,
-                }));
+                })));
             }
-            Output::LoadHeld {
+            Output::LoadHeld(HeldLoad {
                 partition,
                 epoch,
                 offsets,
-            } => {
+            }) => {
                 let log = self.kafka.log(partition, Lane::Held);
                 let entries = offsets
                     .iter()
                     .map(|at| log[at.0 as usize].clone())
                     .collect();
-                return Ok(Some(Input::HeldLoaded {
+                return Ok(Some(Input::HeldLoaded(LoadedHeld {
                     partition,
                     epoch,
                     entries,
-                }));
+                })));
             }
             Output::LoadDeferred(mut load) => {
                 let is_cut = self.random.chance(self.plan.aborts);

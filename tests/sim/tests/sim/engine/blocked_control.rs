@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use redrive_core::event::{Part, Report};
 use redrive_core::position::{Lane, Partition};
+use redrive_core::read::TaskRestore;
 use redrive_engine::{Input, Output};
 
 /// The blocked tasks and the events withheld from them.
@@ -30,7 +31,7 @@ impl WithheldControl {
                 self.blocked
                     .retain(|partition| !partitions.contains(partition));
             }
-            Output::Release { partition, .. } | Output::Restore { partition, .. } => {
+            Output::Release { partition, .. } | Output::Restore(TaskRestore { partition, .. }) => {
                 self.blocked.remove(partition);
             }
             _ => {}

@@ -6,6 +6,7 @@ use redrive_core::envelope::DeliveryId;
 use redrive_core::event::Transaction;
 use redrive_core::outcome::Outcome;
 use redrive_core::position::Lane;
+use redrive_core::read::{FoundRecord, LoadedCases, LoadedHeld, RestoredTask};
 use redrive_engine::{Input, Output};
 
 pub(crate) fn event(event: &Input) -> impl Display + '_ {
@@ -76,18 +77,18 @@ fn write_event(f: &mut Formatter<'_>, event: &Input) -> fmt::Result {
         } => {
             write!(f, "Passed p{partition} e{} {} {next}", epoch.0, lane(*of))
         }
-        Input::HeldLoaded {
+        Input::HeldLoaded(LoadedHeld {
             partition,
             epoch,
             entries,
-        } => {
+        }) => {
             write!(f, "Recalled p{partition} e{}: {}", epoch.0, entries.len())
         }
-        Input::CasesLoaded {
+        Input::CasesLoaded(LoadedCases {
             partition,
             epoch,
             cases,
-        } => {
+        }) => {
             write!(
                 f,
                 "Cases p{partition} e{}: {}",
@@ -96,14 +97,14 @@ fn write_event(f: &mut Formatter<'_>, event: &Input) -> fmt::Result {
             )
         }
         Input::SourceScanned(scan) => write!(f, "SourceScanned {:?}", scan.offsets),
-        Input::RecordRead { at, record } => {
+        Input::RecordRead(FoundRecord { at, record }) => {
             write!(f, "Sought {}: {}", delivery(at), record.is_some())
         }
-        Input::Restored {
+        Input::Restored(RestoredTask {
             partition,
             epoch,
             found,
-        } => {
+        }) => {
             // The hash of a trace does not depend on state that its pipeline cannot have.
             let found = format!("{found:?}").replace(" offsets: None,", "");
             // `note_restored` logs the finished offsets.

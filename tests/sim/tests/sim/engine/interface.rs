@@ -3,11 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use redrive_core::envelope::DeliveryId;
 use redrive_core::event::Transaction;
 use redrive_core::isolation::IsolationRequest;
 use redrive_core::options::Options;
 use redrive_core::policy::Policy;
 use redrive_core::position::WriterId;
+use redrive_core::read::{
+    CaseLoad, EndLookup, ExpiredKeys, FoundEnd, FoundRecord, HeldLoad, LoadedCases, LoadedHeld,
+    RestoredTask, TaskRestore,
+};
 use redrive_core::released::finished::apply_metadata;
 use redrive_core::released::keys;
 use redrive_core::status::MemoryUse;
@@ -106,11 +111,11 @@ impl Interface {
 /// Also makes the calls that precede the event.
 pub(crate) fn event_of(input: Input, processor: &mut Processor) -> Event {
     match input {
-        Input::Restored {
+        Input::Restored(RestoredTask {
             partition,
             epoch,
             mut found,
-        } => {
+        }) => {
             let finished = std::mem::take(&mut found.finished);
             processor.handle_finished_offsets(partition, epoch, finished.into());
             Event::Restored {
@@ -171,36 +176,36 @@ pub(crate) fn event_of(input: Input, processor: &mut Processor) -> Event {
         },
         Input::TopicDeleted { lane } => Event::Absent { lane: lane.into() },
         Input::TopicAvailable { lane } => Event::Present { lane: lane.into() },
-        Input::EndOffset {
+        Input::EndOffset(FoundEnd {
             partition,
             epoch,
             lane,
             end,
-        } => Event::End {
+        }) => Event::End {
             partition,
             epoch,
             lane: lane.into(),
             end,
         },
-        Input::HeldLoaded {
+        Input::HeldLoaded(LoadedHeld {
             partition,
             epoch,
             entries,
-        } => Event::Recalled {
+        }) => Event::Recalled {
             partition,
             epoch,
             entries,
         },
-        Input::CasesLoaded {
+        Input::CasesLoaded(LoadedCases {
             partition,
             epoch,
             cases: docket,
-        } => Event::Cases {
+        }) => Event::Cases {
             partition,
             epoch,
             docket,
         },
-        Input::RecordRead { at, record } => Event::Sought {
+        Input::RecordRead(FoundRecord { at, record }) => Event::Sought {
             at: at.into(),
             record,
         },
@@ -211,11 +216,11 @@ pub(crate) fn event_of(input: Input, processor: &mut Processor) -> Event {
             transaction,
             offsets,
         },
-        Input::ExpiryScanned {
+        Input::ExpiryScanned(ExpiredKeys {
             partition,
             epoch,
             found,
-        } => Event::Swept {
+        }) => Event::Swept {
             partition,
             epoch,
             found,
@@ -256,7 +261,7 @@ pub(crate) fn output_of(action: Action, processor: &Processor) -> Output {
             }
             Output::Transact(Box::new(transaction))
         }
-        Action::Restore { partition, epoch } => Output::Restore { partition, epoch },
+        Action::Restore { partition, epoch } => Output::Restore(TaskRestore { partition, epoch }),
         Action::Open {
             partition,
             epoch,
@@ -270,11 +275,11 @@ pub(crate) fn output_of(action: Action, processor: &Processor) -> Output {
             lane,
             partition,
             epoch,
-        } => Output::FindEnd {
+        } => Output::FindEnd(EndLookup {
             lane: lane.into(),
             partition,
             epoch,
-        },
+        }),
         Action::Fetch {
             partition,
             epoch,
@@ -290,23 +295,23 @@ pub(crate) fn output_of(action: Action, processor: &Processor) -> Output {
             partition,
             epoch,
             offsets,
-        } => Output::LoadHeld {
+        } => Output::LoadHeld(HeldLoad {
             partition,
             epoch,
             offsets,
-        },
-        Action::ReadCases { partition, epoch } => Output::LoadCases { partition, epoch },
+        }),
+        Action::ReadCases { partition, epoch } => Output::LoadCases(CaseLoad { partition, epoch }),
         Action::Seek {
             partition,
             epoch,
             lane,
             offset,
-        } => Output::ReadRecord {
+        } => Output::ReadRecord(DeliveryId {
             partition,
             epoch,
             lane: lane.into(),
             offset,
-        },
+        }),
         Action::BeginAnew {
             partition,
             epoch,

@@ -22,6 +22,7 @@ use redrive_core::options::Options;
 use redrive_core::outcome::Outcome;
 use redrive_core::policy::Policy;
 use redrive_core::position::{Epoch, Lane, Offset, Partition, Sequence, WriterId};
+use redrive_core::read::TaskRestore;
 use redrive_core::record::Record;
 use redrive_core::state::{Standing, StateEntry};
 use redrive_core::status::MemoryUse;
@@ -276,7 +277,7 @@ impl SimEngine {
 
     fn corrupt_action(&mut self, bug: Bug, action: &mut Output) {
         match action {
-            Output::Restore { partition, epoch } => {
+            Output::Restore(TaskRestore { partition, epoch }) => {
                 self.epochs.insert(*partition, *epoch);
             }
             Output::Handle(delivery) => {

@@ -21,6 +21,9 @@ use redrive_core::policy::Policy;
 use redrive_core::position::{
     CommitMark, Epoch, InitialPartitionCount, Lane, Offset, Partition, WriterId,
 };
+use redrive_core::read::{
+    CaseLoad, EndLookup, FoundEnd, HeldLoad, LoadedCases, LoadedHeld, RestoredTask, TaskRestore,
+};
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::state::{Keys, LanePosition, Standing, StateEntry, position_key};
 use redrive_core::time::{Monotonic, Now, Timestamp};
@@ -409,13 +412,13 @@ impl Cluster {
 
     fn act(&mut self, action: Output) {
         match action {
-            Output::Restore { partition, epoch } => {
+            Output::Restore(TaskRestore { partition, epoch }) => {
                 let found = self.restored(partition);
-                self.send(Input::Restored {
+                self.send(Input::Restored(RestoredTask {
                     partition,
                     epoch,
                     found: Box::new(found),
-                });
+                }));
             }
             Output::Open {
                 partition,
@@ -437,44 +440,44 @@ impl Cluster {
                     reader.2 = Some(most);
                 }
             }
-            Output::FindEnd {
+            Output::FindEnd(EndLookup {
                 partition,
                 epoch,
                 lane,
-            } => {
+            }) => {
                 let end = Offset(self.logs.get(&(partition, lane)).map_or(0, Vec::len) as i64);
-                self.send(Input::EndOffset {
+                self.send(Input::EndOffset(FoundEnd {
                     partition,
                     epoch,
                     lane,
                     end,
-                });
+                }));
             }
-            Output::LoadCases { partition, epoch } => {
-                self.send(Input::CasesLoaded {
+            Output::LoadCases(CaseLoad { partition, epoch }) => {
+                self.send(Input::CasesLoaded(LoadedCases {
                     partition,
                     epoch,
                     cases: Box::default(),
-                });
+                }));
             }
-            Output::ScanExpiry(_) | Output::Verify(_) | Output::ReadRecord { .. } => {
+            Output::ScanExpiry(_) | Output::Verify(_) | Output::ReadRecord(_) => {
                 unreachable!("no pipeline here needs it")
             }
-            Output::LoadHeld {
+            Output::LoadHeld(HeldLoad {
                 partition,
                 epoch,
                 offsets,
-            } => {
+            }) => {
                 let entries = self
                     .entries(partition)
                     .filter(|entry| offsets.contains(&entry.offset))
                     .cloned()
                     .collect();
-                self.send(Input::HeldLoaded {
+                self.send(Input::HeldLoaded(LoadedHeld {
                     partition,
                     epoch,
                     entries,
-                });
+                }));
             }
             Output::Handle(delivery) => self.running.push(delivery),
             Output::Transact(transaction) => {
