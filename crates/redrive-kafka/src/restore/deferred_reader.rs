@@ -10,17 +10,17 @@ use crossbeam_channel::{Receiver, RecvTimeoutError};
 use rdkafka::consumer::Consumer;
 use rdkafka::error::KafkaError;
 use rdkafka::message::Message;
-use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use crate::client::background::OnDemandThread;
 use crate::client::config;
 use crate::client::convert::Converter;
-use crate::client::error::{ClientError, is_corrupt};
+use crate::client::error::ClientError;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
-use crate::restore::restorer::{BackgroundResult, LONG, RestoreConsumer, TRY, ends_reading};
+use crate::restore::partition_reader::{Found, PartitionReader};
+use crate::restore::restorer::{BackgroundResult, LONG, RestoreConsumer, TRY};
 use redrive_core::deferred::DeferredLoad;
-use redrive_core::position::{Offset, Partition};
+use redrive_core::position::Offset;
 use redrive_topology::model::{Kafka, Pipeline};
 
 /// An idle thread ends after this time.
@@ -138,56 +138,38 @@ impl Reader<'_> {
 
     /// Reads a job's next run of nearby records.
     fn read(&mut self, client: &RestoreConsumer, job: &mut Job) -> Result<(), KafkaError> {
-        let Some(Offset(mut at)) = job.next() else {
+        let Some(from) = job.next() else {
             return Ok(());
         };
-        let (pipeline, consumer) = (self.pipeline, &client.0);
-        let (topic, Partition(partition)) = (pipeline.source.as_str(), job.load.partition);
-        let mut list = TopicPartitionList::with_capacity(1);
-        list.add_partition_offset(topic, partition, ClientOffset::Offset(at))?;
-        consumer.assign(&list)?;
-        let (mut converter, mut silent) = (Converter::default(), None);
-        while let Some(next) = job.next().filter(|next| next.0.saturating_sub(at) < FAR) {
-            let error = match consumer.poll(TRY) {
-                Some(Ok(found)) => {
-                    (at, silent) = (found.offset(), None);
+        let (topic, partition) = (&self.pipeline.source, job.load.partition);
+        let reader = PartitionReader::assign(client, topic, partition, from, RECORD_TIMEOUT)?;
+        let mut converter = Converter::default();
+        let may_wait = || self.receive(Duration::ZERO);
+        reader.read_selected(FAR, may_wait, |found| {
+            match found {
+                Found::Record(record) => {
+                    let at = Offset(record.offset());
                     // Reading from before the log start is an error, so these were compacted.
                     job.load.compacted.extend(take_before(&mut job.left, at));
-                    if job.left.front() == Some(&Offset(at)) {
+                    if job.left.front() == Some(&at) {
                         job.left.pop_front();
-                        let record = converter.record(&found);
+                        let record = converter.record(record);
                         job.bytes += DeferredLoad::weight(&record);
                         job.load.records.push(record);
                     }
-                    continue;
                 }
-                Some(Err(error)) if is_corrupt(&error) => return Err(error),
-                Some(Err(error)) => error,
-                None => KafkaError::NoMessageReceived,
-            };
-            if ends_reading(&error) || matches!(error, KafkaError::PartitionEOF(_)) {
-                // Either error may be left over from the previous read, so the log confirms it.
-                let (start, _) = consumer.fetch_watermarks(topic, partition, RECORD_TIMEOUT)?;
-                let positions = consumer.position()?;
-                let position = positions
-                    .elements()
-                    .first()
-                    .and_then(|it| it.offset().to_raw());
-                job.load.deleted.extend(take_before(&mut job.left, start));
-                job.load
-                    .compacted
-                    .extend(take_before(&mut job.left, position.unwrap_or(0)));
-                if job.next() != Some(next) {
-                    return Ok(());
+                Found::NoRecord { log, position } => {
+                    let position = position.unwrap_or(Offset(0));
+                    job.load
+                        .deleted
+                        .extend(take_before(&mut job.left, log.start));
+                    job.load
+                        .compacted
+                        .extend(take_before(&mut job.left, position));
                 }
             }
-            if silent.get_or_insert_with(MonotonicTimer::start).elapsed() >= RECORD_TIMEOUT
-                || !self.receive(Duration::ZERO)
-            {
-                return Err(error);
-            }
-        }
-        Ok(())
+            job.next()
+        })
     }
 }
 
@@ -201,6 +183,6 @@ impl Job {
     }
 }
 
-fn take_before(offsets: &mut VecDeque<Offset>, end: i64) -> impl Iterator<Item = Offset> {
-    offsets.drain(..offsets.partition_point(|offset| offset.0 < end))
+fn take_before(offsets: &mut VecDeque<Offset>, end: Offset) -> impl Iterator<Item = Offset> {
+    offsets.drain(..offsets.partition_point(|offset| *offset < end))
 }

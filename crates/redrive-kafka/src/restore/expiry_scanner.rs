@@ -9,9 +9,8 @@ use std::thread;
 use std::time::Duration;
 
 use rdkafka::consumer::Consumer;
-use rdkafka::error::{KafkaError, KafkaResult};
+use rdkafka::error::KafkaResult;
 use rdkafka::message::{BorrowedMessage, Message};
-use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use crate::client::background::BackgroundThread;
 use crate::client::config;
@@ -19,9 +18,10 @@ use crate::client::error::ClientError;
 use crate::client::round_trip::is_unanswered;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
-use crate::restore::restorer::{BackgroundResult, LONG, RestoreConsumer, TRY, ends_reading};
+use crate::restore::partition_reader::PartitionReader;
+use crate::restore::restorer::{BackgroundResult, LONG, RestoreConsumer, TRY};
 use redrive_core::expiry::{ExpiryScan, ExpiryScanResult};
-use redrive_core::position::{Offset, TopicName};
+use redrive_core::position::{Offset, Partition, TopicName};
 use redrive_core::read::ExpiredKeys;
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Kafka, Pipeline};
@@ -84,7 +84,7 @@ struct Pass<'a> {
     reader: RestoreConsumer,
     /// Fetches high watermarks. The last stable offset can lag behind an acknowledged commit.
     uncommitted: RestoreConsumer,
-    partition: i32,
+    partition: Partition,
     wanted: &'a dyn Fn() -> bool,
 }
 
@@ -99,7 +99,7 @@ impl<'a> Pass<'a> {
             |config| RestoreConsumer::new(&config, kafka).map_err(|error| error.to_string());
         let (reader, partition) = (
             client(config::state_consumer(kafka, pipeline))?,
-            scan.partition.0,
+            scan.partition,
         );
         let pass = Self {
             reader,
@@ -132,7 +132,7 @@ impl<'a> Pass<'a> {
     fn watermarks(&self, topic: &TopicName) -> KafkaResult<(i64, i64)> {
         let (RestoreConsumer(client), clock) = (&self.uncommitted, MonotonicTimer::start());
         loop {
-            match client.fetch_watermarks(topic.as_str(), self.partition, REQUEST_TIMEOUT) {
+            match client.fetch_watermarks(topic.as_str(), self.partition.0, REQUEST_TIMEOUT) {
                 Err(error)
                     if is_unanswered(&error) && clock.elapsed() < LONG && (self.wanted)() =>
                 {
@@ -149,46 +149,17 @@ impl<'a> Pass<'a> {
         &self,
         topic: &TopicName,
         from: Offset,
-        mut each: impl FnMut(&BorrowedMessage<'_>) -> ControlFlow<()>,
+        each: impl FnMut(&BorrowedMessage<'_>) -> ControlFlow<()>,
     ) -> KafkaResult<()> {
-        let RestoreConsumer(reader) = &self.reader;
         let (start, end) = self.watermarks(topic)?;
-        let from = from.0.max(start);
+        let (from, end) = (from.max(Offset(start)), Offset(end));
         if from >= end {
             return Ok(());
         }
-        let mut list = TopicPartitionList::with_capacity(1);
-        list.add_partition_offset(topic.as_str(), self.partition, ClientOffset::Offset(from))?;
-        reader.assign(&list)?;
-        let mut silent = None;
-        while (self.wanted)() {
-            let error = match reader.poll(TRY) {
-                Some(Ok(found)) => {
-                    if each(&found).is_break() || found.offset().saturating_add(1) >= end {
-                        return Ok(());
-                    }
-                    silent = None;
-                    continue;
-                }
-                Some(Err(error)) => error,
-                None => KafkaError::NoMessageReceived,
-            };
-            // The end may be a marker, or lie in aborted records.
-            if reader
-                .position()?
-                .elements()
-                .first()
-                .and_then(|of| of.offset().to_raw())
-                >= Some(end)
-            {
-                return Ok(());
-            }
-            if ends_reading(&error)
-                || silent.get_or_insert_with(MonotonicTimer::start).elapsed() >= RECORD_TIMEOUT
-            {
-                return Err(error);
-            }
-        }
-        Err(KafkaError::Canceled)
+        PartitionReader::assign(&self.reader, topic, self.partition, from, RECORD_TIMEOUT)?.read_to(
+            end,
+            self.wanted,
+            each,
+        )
     }
 }

@@ -3,6 +3,7 @@
 //! A dedicated thread does this, so that a release does not wait for a restore. Its consumer exists
 //! only while there is work.
 
+use std::cmp::Ordering;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,16 +12,16 @@ use crossbeam_channel::{Receiver, RecvTimeoutError};
 use rdkafka::consumer::Consumer;
 use rdkafka::error::KafkaError;
 use rdkafka::message::Message;
-use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use crate::client::background::BackgroundThread;
 use crate::client::config;
 use crate::client::convert::Converter;
-use crate::client::error::{ClientError, is_corrupt};
+use crate::client::error::ClientError;
 use crate::client::round_trip::is_unanswered;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
-use crate::restore::restorer::{BackgroundResult, LONG, RestoreConsumer, TRY, ends_reading};
+use crate::restore::partition_reader::{Found, PartitionReader};
+use crate::restore::restorer::{BackgroundResult, LONG, RestoreConsumer, TRY};
 use redrive_core::position::Offset;
 use redrive_core::read::{HeldLoad, LoadedHeld};
 use redrive_topology::model::{Kafka, Pipeline};
@@ -171,69 +172,46 @@ impl HeldReaderLoop {
     }
 
     /// Reads a job's next run of nearby entries, for one time slice. A missing entry ends the job.
-    fn read(
-        &mut self,
-        RestoreConsumer(consumer): &RestoreConsumer,
-        job: &mut HeldReadJob,
-    ) -> Result<(), KafkaError> {
-        let pipeline = Arc::clone(&self.pipeline);
-        let (topic, partition) = (pipeline.state.name.as_str(), job.loaded.partition.0);
-        let Some(Offset(mut at)) = job.left.front().copied() else {
+    fn read(&mut self, client: &RestoreConsumer, job: &mut HeldReadJob) -> Result<(), KafkaError> {
+        let Some(&from) = job.left.front() else {
             return Ok(());
         };
-        let mut list = TopicPartitionList::with_capacity(1);
-        list.add_partition_offset(topic, partition, ClientOffset::Offset(at))?;
-        consumer.assign(&list)?;
-        let (mut converter, mut silent) = (Converter::default(), None);
-        let (turn, mut passed) = (MonotonicTimer::start(), 0_usize);
-        while let Some(Offset(next)) = job
-            .left
-            .front()
-            .copied()
-            .filter(|next| next.0.saturating_sub(at) < FAR)
-        {
-            let error = match consumer.poll(TRY) {
-                Some(Ok(found)) => {
-                    (at, silent) = (found.offset(), None);
-                    if at == next {
-                        job.left.pop_front();
-                        job.loaded.entries.push(converter.record(&found));
-                        passed = 0;
-                    } else if at > next {
-                        job.left.clear();
-                    } else {
-                        passed = passed.saturating_add(found.payload_len());
+        let (pipeline, partition) = (Arc::clone(&self.pipeline), job.loaded.partition);
+        let reader = PartitionReader::assign(
+            client,
+            &pipeline.state.name,
+            partition,
+            from,
+            RECORD_TIMEOUT,
+        )?;
+        let (mut converter, turn, mut passed) =
+            (Converter::default(), MonotonicTimer::start(), 0_usize);
+        let may_wait = || self.receive_job(Duration::ZERO);
+        reader.read_selected(FAR, may_wait, |found| {
+            let next = *job.left.front()?;
+            match found {
+                Found::Record(record) => {
+                    match Offset(record.offset()).cmp(&next) {
+                        Ordering::Equal => {
+                            job.left.pop_front();
+                            job.loaded.entries.push(converter.record(record));
+                            passed = 0;
+                        }
+                        Ordering::Greater => job.left.clear(),
+                        Ordering::Less => passed = passed.saturating_add(record.payload_len()),
                     }
                     if passed > FAR_BYTES || turn.elapsed() > TRY {
-                        return Ok(());
+                        return None;
                     }
-                    continue;
                 }
-                Some(Err(error)) if is_corrupt(&error) => return Err(error),
-                Some(Err(error)) => error,
-                None => KafkaError::NoMessageReceived,
-            };
-            if ends_reading(&error) || matches!(error, KafkaError::PartitionEOF(_)) {
-                // Either error may be left over from the previous read. Confirm it with the
-                // watermarks and the position.
-                let (start, end) = consumer.fetch_watermarks(topic, partition, RECORD_TIMEOUT)?;
-                let position = consumer
-                    .position()?
-                    .elements()
-                    .first()
-                    .and_then(|of| of.offset().to_raw());
-                if !(start..end).contains(&next) || position > Some(next) {
-                    job.left.clear();
-                    return Ok(());
+                Found::NoRecord { log, position } => {
+                    if !log.contains(&next) || position > Some(next) {
+                        job.left.clear();
+                    }
                 }
             }
-            if silent.get_or_insert_with(MonotonicTimer::start).elapsed() >= RECORD_TIMEOUT
-                || !self.receive_job(Duration::ZERO)
-            {
-                return Err(error);
-            }
-        }
-        Ok(())
+            job.left.front().copied()
+        })
     }
 }
 
