@@ -10,6 +10,7 @@ use crate::cli::file_flag::FileFlag;
 use crate::cli::lag::report;
 use crate::cli::lag::report::{ReportArgs, labelled};
 use crate::cli::lag::table::{self, Rows};
+use redrive_core::gauge;
 use redrive_core::limits::Share;
 use redrive_core::mask::MASKED;
 use redrive_core::time::Timestamp;
@@ -101,7 +102,7 @@ fn lines(lag: &PipelineLag) -> Vec<String> {
         open,
         breaker_off,
         since: at,
-        concurrency_limit,
+        gauges,
         hung,
         calls,
         ..
@@ -113,10 +114,12 @@ fn lines(lag: &PipelineLag) -> Vec<String> {
         } else {
             format!("{open}{breaker}{}", since(*at))
         };
-        let limit = prefixed("  concurrency limit ", *concurrency_limit);
+        let gauges: String = gauge::reported()
+            .map(|(gauge, field)| prefixed(&format!("  {} ", field.label), (gauge.value)(gauges)))
+            .collect();
         line(
             "worker",
-            format!("{name}  {}  breaker {breaker}{limit}", named(tasks)),
+            format!("{name}  {}  breaker {breaker}{gauges}", named(tasks)),
         );
         line("", used(calls));
         if let Some(hung) = hung {

@@ -17,6 +17,7 @@ pub mod fate;
 pub mod filter;
 pub mod finished;
 pub mod forecast;
+pub mod gauge;
 pub mod guard;
 pub mod headers;
 pub mod history;

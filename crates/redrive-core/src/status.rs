@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crate::breaker::BreakerState;
 use crate::calls::CallCounts;
 use crate::case::Tally;
+use crate::gauge::Gauges;
 use crate::limits::ByShare;
 use crate::position::{Lane, Offset, Partition};
 use crate::state::Pause;
@@ -12,13 +13,11 @@ use crate::tenant::{Tenant, TenantStatus};
 use crate::time::Timestamp;
 
 /// One snapshot of an engine's statistics, for metrics, probes and heartbeats. New values go
-/// here or into [`TaskStatus`], because the other types below are released.
+/// here, into [`Gauges`] or into [`TaskStatus`], because the other types below are released.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Stats {
     pub worker: WorkerStatus,
-    /// The most calls that may be in flight now; `None` if the handler has no limit.
-    pub concurrency_limit: Option<usize>,
-    pub has_breaker: bool,
+    pub gauges: Gauges,
     pub memory: MemoryUse,
     /// How calls have ended since the previous snapshot.
     pub calls: CallCounts,

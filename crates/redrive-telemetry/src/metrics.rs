@@ -14,6 +14,7 @@ use prometheus::{
 
 use crate::client::ClientFamilies;
 use redrive_core::class::Reason;
+use redrive_core::gauge::GAUGES;
 use redrive_topology::model::Topology;
 
 /// The maximum number of handler-defined reasons with their own series. The rest are counted as
@@ -81,8 +82,8 @@ pub(super) struct Families {
     pub(super) restore: HistogramVec,
     pub(super) breaches: IntCounterVec,
     pub(super) breaker: IntGaugeVec,
-    pub(super) breaker_configured: IntGaugeVec,
-    pub(super) concurrency: IntGaugeVec,
+    /// One for each row of [`GAUGES`].
+    pub(super) gauges: Vec<IntGaugeVec>,
     pub(super) batch_records: HistogramVec,
     pub(super) batch_splits: IntCounterVec,
     pub(super) memory_budget: IntGaugeVec,
@@ -287,11 +288,10 @@ impl Families {
                 "1 for the state of a worker's breaker: closed, closing, or why it is open; else 0.",
                 &["pipeline", "worker", "state"],
             ),
-            breaker_configured: gauge(
-                "breaker_configured",
-                "1 if a worker has a circuit breaker, 0 if it is off.",
-                &["pipeline", "worker"],
-            ),
+            gauges: GAUGES
+                .iter()
+                .map(|it| gauge(it.name, it.help, &["pipeline", "worker"]))
+                .collect(),
             batch_records: histogram(
                 "batch_records",
                 "Records per handler call, if the handler takes batches.",
@@ -302,11 +302,6 @@ impl Families {
                 "batch_splits_total",
                 "Batches that failed as a whole and were sent again in halves.",
                 &["pipeline"],
-            ),
-            concurrency: gauge(
-                "concurrency_limit",
-                "Current limit on a worker's concurrent handler calls; absent if the handler has none.",
-                &["pipeline", "worker"],
             ),
             memory_budget: gauge(
                 "memory_budget_bytes",

@@ -1,5 +1,6 @@
 //! The statistics of a worker and of its tasks.
 
+use redrive_core::gauge::Gauges;
 use redrive_core::isolation::IsolationRequest;
 use redrive_core::policy::Policy;
 use redrive_core::position::{Lane, Partition};
@@ -26,8 +27,10 @@ impl Engine {
         });
         Stats {
             worker: self.worker_status(now),
-            concurrency_limit: self.dispatcher.concurrency_limit(&self.config.policy),
-            has_breaker: self.dispatcher.has_breaker(),
+            gauges: Gauges {
+                concurrency_limit: self.dispatcher.concurrency_limit(&self.config.policy),
+                breaker_configured: Some(usize::from(self.dispatcher.has_breaker())),
+            },
             memory: self.memory_use(),
             calls: self.dispatcher.take_call_counts(),
             tasks: self.task_statuses(now).collect(),

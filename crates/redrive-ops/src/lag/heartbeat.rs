@@ -7,11 +7,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use utoipa::ToSchema;
 
 use crate::lag::tenants::TenantSummary;
 use redrive_core::breaker::BreakerState;
+use redrive_core::gauge::{self, Gauges};
 use redrive_core::limits::Share;
 use redrive_core::status::Stats;
 use redrive_core::time::Timestamp;
@@ -35,8 +36,8 @@ pub struct Heartbeat {
     pub has_breaker: Option<bool>,
     pub since: Option<i64>,
     pub calls: Calls,
-    #[serde(skip_serializing_if = "is_default")]
-    pub concurrency_limit: Option<usize>,
+    #[serde(flatten)]
+    pub gauges: Gauges,
     /// Older workers do not report it.
     #[serde(skip_serializing_if = "is_default")]
     pub hung: Option<HungCalls>,
@@ -102,8 +103,10 @@ pub struct WorkerReport {
     /// Whether no circuit breaker is configured. `breaker` is then `closed`.
     pub breaker_off: bool,
     pub since: Option<i64>,
-    /// The current limit on concurrent calls; `None` if the handler has none.
-    pub concurrency_limit: Option<usize>,
+    /// The OpenAPI document takes these fields from the table of gauges.
+    #[serde(flatten, serialize_with = "serialize_reported")]
+    #[schema(ignore)]
+    pub gauges: Gauges,
     /// `None` unless the worker reports hung calls.
     pub hung: Option<HungCalls>,
     #[serde(flatten)]
@@ -124,7 +127,7 @@ impl WorkerReport {
             breaker_off: heartbeat.has_breaker == Some(false)
                 && heartbeat.breaker == BreakerState::Closed.as_str(),
             since: heartbeat.since,
-            concurrency_limit: heartbeat.concurrency_limit,
+            gauges: heartbeat.gauges,
             hung: heartbeat.hung,
             calls: heartbeat.calls.clone(),
             totals: heartbeat.totals.clone().map(|it| (heartbeat.at, it)),
@@ -173,14 +176,14 @@ impl From<&Stats> for Heartbeat {
         Self {
             breaker: status.breaker.as_str().to_owned(),
             open: status.breaker.is_open(),
-            has_breaker: Some(stats.has_breaker),
+            has_breaker: stats.gauges.breaker_configured.map(|value| value != 0),
             since: status.since.map(Timestamp::as_millis),
             calls: Calls {
                 rate: status.rate,
                 tokens: status.rate.and(Some(status.tokens)),
                 shares: Share::ALL.map(used).into(),
             },
-            concurrency_limit: stats.concurrency_limit,
+            gauges: stats.gauges,
             ..Self::default()
         }
     }
@@ -373,6 +376,11 @@ impl Heartbeat {
             }
         }
     }
+}
+
+/// Unlike a heartbeat, a report has `null` for a gauge without a value.
+fn serialize_reported<S: Serializer>(gauges: &Gauges, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_map(gauge::reported().map(|(gauge, _)| (gauge.name, (gauge.value)(gauges))))
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

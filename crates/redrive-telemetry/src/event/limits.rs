@@ -9,6 +9,7 @@ use crate::Telemetry;
 use crate::event::TelemetryEvent;
 use crate::event::memory::gauge;
 use redrive_core::breaker::BreakerState;
+use redrive_core::gauge::GAUGES;
 use redrive_core::limits::Share;
 use redrive_core::status::{Stats, WorkerStatus};
 use redrive_topology::diagnostic::{Diagnostic, Diagnostics};
@@ -26,12 +27,10 @@ impl TelemetryEvent for StatsSampled<'_> {
     fn tell(self, t: &Telemetry) {
         let (stats, families, worker) = (self.stats, t.metrics.families(), t.worker.to_string());
         let labels @ [pipeline, worker] = [t.pipeline.as_str(), &worker];
-        families
-            .breaker_configured
-            .with_label_values(&labels)
-            .set(i64::from(stats.has_breaker));
-        if let Some(limit) = stats.concurrency_limit.map(gauge) {
-            families.concurrency.with_label_values(&labels).set(limit);
+        for (definition, family) in GAUGES.iter().zip(&families.gauges) {
+            if let Some(value) = (definition.value)(&stats.gauges) {
+                family.with_label_values(&labels).set(gauge(value));
+            }
         }
         for (stage, bytes) in [
             ("prefetched", self.prefetched),

@@ -12,8 +12,9 @@ use crate::http::operations::stream::Progress;
 use crate::http::operations::tokens::Role;
 use crate::http::operations::{Failure, NamedTenants, Session};
 use crate::lag::history::History;
-use crate::lag::report::Lag;
+use crate::lag::report::{Lag, WorkerReport};
 use crate::warning::DescribedWarning;
+use redrive_core::gauge;
 
 /// The schemas of the document by name.
 type Schemas = BTreeMap<String, Value>;
@@ -78,6 +79,7 @@ pub(super) fn document() -> Value {
             json!({ route.method.as_str().to_lowercase(): of_route(&route, &path, &mut schemas) });
         paths.insert(path, item);
     }
+    add_gauges(&mut schemas);
     let mut errors = BTreeMap::<_, Vec<_>>::new();
     for code in ErrorCode::ALL {
         errors
@@ -108,6 +110,19 @@ pub(super) fn document() -> Value {
             "schemas": schemas,
         },
     })
+}
+
+/// Adds the fields that [`WorkerReport`] takes from the table of gauges to its own properties, which
+/// follow those of its flattened calls.
+fn add_gauges(schemas: &mut Schemas) {
+    let report = schemas.get_mut(&*WorkerReport::name());
+    if let Some(Value::Object(fields)) = report.and_then(|it| it.pointer_mut("/allOf/1/properties"))
+    {
+        for (gauge, field) in gauge::reported() {
+            let schema = json!({ "description": field.description, "minimum": 0, "type": ["integer", "null"] });
+            fields.insert(gauge.name.to_owned(), schema);
+        }
+    }
 }
 
 fn of_route(route: &Route, path: &str, schemas: &mut Schemas) -> Value {

@@ -1,6 +1,6 @@
 //! Reads the heartbeats and the lag history that the releases wrote. See `docs/compatibility.md`.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::Heartbeat;
 use crate::lag::history::Histories;
@@ -79,4 +79,21 @@ fn a_released_history_fills_that_of_a_new_process() {
         includes(&serde_json::from_str(&read).unwrap(), &stored),
         "{value}\nwas read as\n{read}"
     );
+}
+
+#[test]
+fn a_gauge_has_one_name_in_the_heartbeat_and_in_the_report() {
+    for (gauge, _) in redrive_core::gauge::reported() {
+        let reported = |heartbeat: &Heartbeat| {
+            let report = super::WorkerReport::new("0/0", Vec::new(), heartbeat);
+            json!(report).get(gauge.name).cloned()
+        };
+        let stored = json!({ gauge.name: 7, "tasks": { "0": {} }, "unknown": [1.5] });
+        let heartbeat = serde_json::from_str(&stored.to_string()).unwrap();
+        assert_eq!(reported(&heartbeat), Some(json!(7)));
+        assert_eq!(json!(heartbeat)[gauge.name], 7);
+
+        assert_eq!(reported(&Heartbeat::default()), Some(Value::Null));
+        assert_eq!(json!(Heartbeat::default()).get(gauge.name), None);
+    }
 }
