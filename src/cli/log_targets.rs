@@ -2,7 +2,10 @@
 
 /// Module paths without `redrive::`, and today's paths. A path comes before its parent.
 const MOVED: [(&str, &str); 18] = [
-    ("kafka::archivist", "redrive_kafka::restore::case_loader"),
+    (
+        "kafka::archivist",
+        "redrive_kafka::task_reader::case_loader",
+    ),
     ("kafka::context", "redrive_kafka::client::context"),
     ("kafka::desk", "redrive_kafka::ops::control_client"),
     ("kafka::gauge", "redrive_kafka::admin::offsets"),

@@ -11,6 +11,7 @@ pub mod fail_point;
 pub mod fixture;
 pub mod ops;
 pub mod restore;
+pub mod task_reader;
 pub mod transaction;
 
 pub use client::context::GroupChange;

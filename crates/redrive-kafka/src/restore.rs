@@ -1,11 +1,6 @@
-//! Background readers that restore offsets, state, cases and held records.
+//! Restores the offsets and state of newly assigned tasks, and watches their topics.
 
-pub mod case_loader;
-pub mod deferred_reader;
-pub mod expiry_scanner;
-pub mod held_reader;
 mod lazy_consumer;
-mod partition_reader;
 pub mod restorer;
 pub mod source_check;
 pub(crate) mod start;

@@ -9,7 +9,7 @@ use redrive_core::position::{Epoch, Lane, Offset, Partition};
 use redrive_engine::{Input, Output};
 use redrive_kafka::consumer::reader::LaneId;
 use redrive_kafka::fail_point;
-use redrive_kafka::restore::case_loader::LoadRequest;
+use redrive_kafka::task_reader::case_loader::LoadRequest;
 use redrive_telemetry::event::HeldMissing;
 
 impl WorkerLoop {

@@ -1,0 +1,7 @@
+//! Background readers for running tasks: cases, held and deferred records, and expired keys.
+
+pub mod case_loader;
+pub mod deferred_reader;
+pub mod expiry_scanner;
+pub mod held_reader;
+mod partition_reader;
