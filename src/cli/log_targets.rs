@@ -7,10 +7,10 @@ const MOVED: [(&str, &str); 18] = [
         "redrive_kafka::task_reader::case_loader",
     ),
     ("kafka::context", "redrive_kafka::client::context"),
-    ("kafka::desk", "redrive_kafka::ops::control_client"),
+    ("kafka::desk", "redrive_kafka::operator::control_client"),
     ("kafka::gauge", "redrive_kafka::admin::offsets"),
     ("kafka::lanes", "redrive_kafka::consumer::lanes"),
-    ("kafka::logs", "redrive_kafka::ops::range_reader"),
+    ("kafka::logs", "redrive_kafka::operator::range_reader"),
     (
         "kafka::lookup::noted",
         "redrive_kafka::restore::restorer::entries",
@@ -23,7 +23,7 @@ const MOVED: [(&str, &str); 18] = [
     ("kafka::producer", "redrive_kafka::transaction::producer"),
     ("kafka::reader", "redrive_kafka::consumer::reader"),
     ("kafka::side_thread", "redrive_kafka::client::background"),
-    ("kafka::state_log", "redrive_kafka::ops::state_log"),
+    ("kafka::state_log", "redrive_kafka::operator::state_log"),
     ("kafka::statistics", "redrive_kafka::client::statistics"),
     (
         "kafka::transaction::recipe",

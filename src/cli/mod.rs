@@ -15,7 +15,7 @@ use crate::cli::file_flag::FileFlag;
 use crate::runtime::{Ended, RunError};
 use redrive_core::control::LONGEST_NAME;
 use redrive_kafka::admin::AdminError;
-use redrive_kafka::ops::control_client::OpsError;
+use redrive_kafka::operator::control_client::OpsError;
 use redrive_ops::dlq::DlqError;
 use redrive_ops::repartition::RepartitionError;
 use redrive_telemetry::event::acl_hint;

@@ -7,7 +7,7 @@ use redrive_codec::CodecError;
 use redrive_handler::BuildHandlerError;
 use redrive_kafka::admin::{AdminError, VerifyError};
 use redrive_kafka::client::error::ClientError;
-use redrive_kafka::ops::control_client::OpsError;
+use redrive_kafka::operator::control_client::OpsError;
 use redrive_kafka::transaction::TransactorError;
 use redrive_ops::http::ListenError;
 use redrive_ops::http::operations::OpenError;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::runtime::RunError;
 use crate::runtime::clock::Clock;
 use crate::runtime::error::thread_error;
-use redrive_kafka::ops::heartbeat::HeartbeatProducer;
+use redrive_kafka::operator::heartbeat::HeartbeatProducer;
 use redrive_ops::http::health::Health;
 use redrive_ops::http::operations::Operations;
 use redrive_ops::http::{Listener, Sources, listen_with_admin_link};

@@ -9,7 +9,7 @@ pub mod consumer;
 pub mod fail_point;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fixture;
-pub mod ops;
+pub mod operator;
 pub mod restore;
 pub mod task_reader;
 pub mod transaction;

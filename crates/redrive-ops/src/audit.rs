@@ -11,10 +11,10 @@ use crate::dlq::dead_letter::record;
 use redrive_core::control::RequestStatus;
 use redrive_core::mask::MASKED;
 use redrive_core::position::Partition;
-use redrive_kafka::ops::producer::{OpsProducer, OutgoingRecord};
+use redrive_kafka::operator::producer::{OpsProducer, OutgoingRecord};
 use redrive_topology::model::{Pipeline, Topology};
 
-pub use redrive_kafka::ops::control_client::Actor;
+pub use redrive_kafka::operator::control_client::Actor;
 
 /// An operator action, performed or attempted.
 #[derive(Clone, Debug)]

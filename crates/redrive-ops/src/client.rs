@@ -12,10 +12,10 @@ use redrive_codec::Codec;
 use redrive_core::position::TopicName;
 use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_kafka::admin::offsets::Isolation;
-use redrive_kafka::ops::control_client::OpsError;
-use redrive_kafka::ops::range_reader::RangeReader;
-use redrive_kafka::ops::scan::Scan;
-use redrive_kafka::ops::silence::Silence;
+use redrive_kafka::operator::control_client::OpsError;
+use redrive_kafka::operator::range_reader::RangeReader;
+use redrive_kafka::operator::scan::Scan;
+use redrive_kafka::operator::silence::Silence;
 use redrive_topology::model::{Pipeline, Topology};
 
 /// Reads the wall clock and the monotonic clock.

@@ -11,7 +11,7 @@ use redrive_core::control::{Command, Decision, RequestId, RequestStatus};
 use redrive_core::position::Partition;
 use redrive_core::tenant::Tenant;
 use redrive_core::time::Timestamp;
-use redrive_kafka::ops::control_client::{
+use redrive_kafka::operator::control_client::{
     ControlClient, OpsError, RequestState, Responses, TaskCount,
 };
 use redrive_topology::config::PipelineConfig;

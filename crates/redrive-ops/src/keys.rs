@@ -9,8 +9,8 @@ use crate::dlq::DlqError;
 use redrive_core::guard::Version;
 use redrive_core::policy::Guard;
 use redrive_core::position::Partition;
-use redrive_kafka::ops::scan::Scan;
-use redrive_kafka::ops::state_log::StateLog;
+use redrive_kafka::operator::scan::Scan;
+use redrive_kafka::operator::state_log::StateLog;
 use redrive_topology::model::{Pipeline, Topology};
 
 pub mod collect;

@@ -23,9 +23,9 @@ use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::admin::plan::{PlanVerdict, TopicAction, TopicPlan};
 use redrive_kafka::admin::repartition::RepartitionWriter;
 use redrive_kafka::admin::{self, AdminError};
-use redrive_kafka::ops::control_client::OpsError;
-use redrive_kafka::ops::range_reader::RangeReader;
-use redrive_kafka::ops::state_log::StateLog;
+use redrive_kafka::operator::control_client::OpsError;
+use redrive_kafka::operator::range_reader::RangeReader;
+use redrive_kafka::operator::state_log::StateLog;
 use redrive_topology::model::{Kafka, Pipeline, Topology};
 
 /// Record and byte counts at which a transaction commits after the current key. They keep it well

@@ -13,7 +13,7 @@ use crate::control::ControlResult;
 use crate::dlq::DlqError;
 use redrive_core::control::{Command, RequestId};
 use redrive_core::position::Partition;
-use redrive_kafka::ops::control_client::{ControlClient, RequestState};
+use redrive_kafka::operator::control_client::{ControlClient, RequestState};
 use redrive_topology::model::{Pipeline, Topology};
 
 /// A control request that is ready to be sent.

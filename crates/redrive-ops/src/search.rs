@@ -30,7 +30,7 @@ use redrive_core::record::{HeaderName, Record};
 use redrive_core::state::{Blockers, StateEntry};
 use redrive_core::time::Timestamp;
 use redrive_core::unique_id;
-use redrive_kafka::ops::scan::{Scan, ScanProgress};
+use redrive_kafka::operator::scan::{Scan, ScanProgress};
 use redrive_topology::config::PipelineConfig;
 
 mod coverage;

@@ -12,7 +12,7 @@ use utoipa::ToSchema;
 use redrive_core::position::{OffsetRange, Partition, TopicName};
 use redrive_core::time::Timestamp;
 use redrive_kafka::admin::offsets::Isolation;
-use redrive_kafka::ops::range_reader::RangeReader;
+use redrive_kafka::operator::range_reader::RangeReader;
 use redrive_topology::model::{Pipeline, Topology};
 
 /// One such reason.

@@ -16,7 +16,7 @@ use super::interrupt::{Interrupt, POLL_INTERVAL};
 use super::process_group::ProcessGroup;
 use crate::runtime::RunError;
 use redrive_kafka::admin;
-use redrive_kafka::ops::control_client::random;
+use redrive_kafka::operator::control_client::random;
 use redrive_topology::model::Topology;
 
 const LAUNCHER: &str = include_str!("../../../scripts/kafka");

@@ -10,8 +10,8 @@ use crate::runtime::clock::Clock;
 use redrive_core::position::{Offset, Partition, TopicName};
 use redrive_core::record::Record;
 use redrive_core::repartition::Partitioner;
-use redrive_kafka::ops::control_client::OpsError;
-use redrive_kafka::ops::producer::{OpsProducer, WriteError};
+use redrive_kafka::operator::control_client::OpsError;
+use redrive_kafka::operator::producer::{OpsProducer, WriteError};
 use redrive_topology::model::{Kafka, Pipeline};
 
 #[derive(Debug)]

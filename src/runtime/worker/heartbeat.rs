@@ -11,7 +11,7 @@ use redrive_core::position::{Lane, Partition, WriterId};
 use redrive_core::state::Pause;
 use redrive_core::status::{Head, KeyStatus, Stats, TaskStatus};
 use redrive_core::time::{Monotonic, Now, Timestamp};
-use redrive_kafka::ops::heartbeat::HeartbeatProducer;
+use redrive_kafka::operator::heartbeat::HeartbeatProducer;
 use redrive_ops::lag::cache::HeartbeatCache;
 use redrive_ops::lag::heartbeat::{
     CaseSummary, HeadSummary, Heartbeat, KeySummary, PauseSummary, Progress, TaskHeartbeat, Totals,

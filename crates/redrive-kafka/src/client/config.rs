@@ -14,7 +14,7 @@ use crate::client::build;
 use crate::client::rebootstrap::{AnyClient, WatchedClient};
 use crate::client::security::{self, LoginError};
 use crate::client::token::ClientToken;
-use crate::ops::control_client::DELIVERY_TIMEOUT;
+use crate::operator::control_client::DELIVERY_TIMEOUT;
 use redrive_core::position::TopicName;
 use redrive_topology::environment::Process;
 use redrive_topology::model::{Kafka, Membership, Pipeline, Protocol, Shown};

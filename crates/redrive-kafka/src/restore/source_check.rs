@@ -17,7 +17,7 @@ use crate::client::error::ClientError;
 use crate::client::raw::group::{AssignedTopics, GroupDescriber};
 use crate::client::stopwatch::MonotonicTimer;
 use crate::client::{config, retried};
-use crate::ops::control_client::random;
+use crate::operator::control_client::random;
 use crate::restore::restorer::RestoreConsumer;
 use redrive_telemetry::event::SourcesUnchecked;
 use redrive_topology::model::{Kafka, Pipeline, Protocol};

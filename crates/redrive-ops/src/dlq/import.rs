@@ -30,8 +30,8 @@ use redrive_core::position::Partition;
 use redrive_core::repartition::Partitioner;
 use redrive_core::replay::{ReplayId, ReplayKind, ReplayResult};
 use redrive_kafka::admin::max_message_bytes;
-use redrive_kafka::ops::control_client::{OpsError, RESPONSE_TIMEOUT};
-use redrive_kafka::ops::producer::{OpsProducer, OutgoingRecord};
+use redrive_kafka::operator::control_client::{OpsError, RESPONSE_TIMEOUT};
+use redrive_kafka::operator::producer::{OpsProducer, OutgoingRecord};
 
 pub mod file;
 mod fit;

@@ -4,7 +4,7 @@
 //! It needs only Kafka. It reads any topic, but writes only control requests, copies on the replay
 //! lane, jobs and audit records. Only the owner of a task changes a case ([`redrive_core::case`]).
 
-use redrive_kafka::ops::control_client::OpsError;
+use redrive_kafka::operator::control_client::OpsError;
 
 pub mod change;
 pub(crate) mod dead_letter;

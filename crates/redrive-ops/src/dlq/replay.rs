@@ -18,7 +18,7 @@ use redrive_core::limits::Share;
 use redrive_core::record::Record;
 use redrive_core::replay::{ReplayId, ReplayResult};
 use redrive_core::time::Timestamp;
-use redrive_kafka::ops::control_client::random;
+use redrive_kafka::operator::control_client::random;
 use redrive_topology::model::{Pipeline, Topology};
 use redrive_topology::rate;
 

@@ -24,7 +24,7 @@ use redrive_core::replay::{ReplayKind, ReplayResult};
 use redrive_core::source_scan::is_scannable;
 use redrive_core::state::{Attempts, Floor, Keys};
 use redrive_core::time::Timestamp;
-use redrive_kafka::ops::control_client::random;
+use redrive_kafka::operator::control_client::random;
 use redrive_topology::model::Pipeline;
 
 /// The applied and attempted versions of all tasks. Empty without a guard.

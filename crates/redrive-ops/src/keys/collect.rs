@@ -10,7 +10,7 @@ use redrive_core::state::{
     Applied, BadStateEntry, Blockers, Held, StateEntry, StoredAttempts, TaskClock,
 };
 use redrive_core::time::Timestamp;
-use redrive_kafka::ops::state_log::StateRecord;
+use redrive_kafka::operator::state_log::StateRecord;
 
 /// Selects the state to collect.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use crate::dlq::DlqError;
 use redrive_codec::{Codec, DecodedKey};
 use redrive_core::policy::OrderKey;
 use redrive_core::state::StateEntry;
-use redrive_kafka::ops::state_log::StateLog;
+use redrive_kafka::operator::state_log::StateLog;
 use redrive_topology::model::{Format, Pipeline, Topology};
 
 /// Decodes order keys, if they are record keys with a format.

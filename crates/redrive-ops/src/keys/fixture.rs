@@ -17,7 +17,7 @@ use redrive_core::state::{
     TaskClock, applied_key, blockers_key, clock_key, held_key,
 };
 use redrive_core::time::Timestamp;
-use redrive_kafka::ops::state_log::StateRecord;
+use redrive_kafka::operator::state_log::StateRecord;
 
 /// 2023-11-14T22:13:20Z.
 pub const AT: i64 = 1_700_000_000_000;

@@ -5,8 +5,8 @@
 use std::fmt;
 
 use redrive_core::guard::KeyHasher;
-use redrive_kafka::ops::control_client::{OpsError, random};
-use redrive_kafka::ops::state_log::StateLog;
+use redrive_kafka::operator::control_client::{OpsError, random};
+use redrive_kafka::operator::state_log::StateLog;
 use redrive_topology::model::{Pipeline, Topology};
 
 mod verifier;

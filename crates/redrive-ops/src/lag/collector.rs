@@ -16,8 +16,8 @@ use crate::lag::workers::LiveWorkers;
 use redrive_core::time::{Now, Timestamp};
 use redrive_kafka::admin::AdminError;
 use redrive_kafka::admin::offsets::OffsetFetcher;
-use redrive_kafka::ops::heartbeat::HeartbeatConsumer;
-use redrive_kafka::ops::scan::Scan;
+use redrive_kafka::operator::heartbeat::HeartbeatConsumer;
+use redrive_kafka::operator::scan::Scan;
 use redrive_topology::model::{Kafka, Pipeline, Topology};
 
 /// The refresh interval spans at least two heartbeats and at most a typical scrape interval.

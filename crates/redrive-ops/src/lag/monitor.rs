@@ -18,7 +18,7 @@ use crate::lag::history::exchange::Exchange;
 use crate::lag::history::{Histories, History};
 use crate::lag::report::{Lag, PipelineLag, RecentFailure};
 use redrive_core::time::Monotonic;
-use redrive_kafka::ops::heartbeat::HeartbeatProducer;
+use redrive_kafka::operator::heartbeat::HeartbeatProducer;
 use redrive_topology::model::{Http, Topology};
 
 /// How long shutdown waits for a request to unreachable brokers.

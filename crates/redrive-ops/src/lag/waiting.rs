@@ -12,8 +12,8 @@ use redrive_core::position::{Lane, Offset, OffsetRange, Partition, TopicName};
 use redrive_core::time::Timestamp;
 use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::consumer::reader::LaneId;
-use redrive_kafka::ops::range_reader::RangeReader;
-use redrive_kafka::ops::scan::Scan;
+use redrive_kafka::operator::range_reader::RangeReader;
+use redrive_kafka::operator::scan::Scan;
 use redrive_topology::model::{Kafka, Pipeline};
 
 /// A pipeline with more waiting offsets is not counted. This bounds the reads of a refresh.

@@ -7,7 +7,7 @@ use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::pending::PendingRecords;
 use redrive_core::position::Lane;
-use redrive_kafka::ops::range_reader::Stop;
+use redrive_kafka::operator::range_reader::Stop;
 use redrive_topology::model::Start;
 
 impl PendingRecords<'_> {

@@ -6,7 +6,7 @@ use utoipa::ToSchema;
 use crate::client::PipelineClient;
 use crate::dlq::DlqError;
 use redrive_core::position::TopicName;
-use redrive_kafka::ops::control_client::OpsError;
+use redrive_kafka::operator::control_client::OpsError;
 use redrive_telemetry::event::acl_hint;
 
 /// The range that a search has covered. Times are epoch milliseconds.

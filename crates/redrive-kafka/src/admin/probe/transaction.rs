@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::admin::probe::{ClusterProbe, OffsetMetadata, REQUEST_TIMEOUT};
 use crate::client::config;
-use crate::ops::control_client::random;
+use crate::operator::control_client::random;
 use crate::transaction::TransactorError;
 use crate::transaction::producer::{
     InitError, Producer, RecordContent, SendError, TransactionCallError,

@@ -24,7 +24,7 @@ use redrive_core::position::{Offset, OffsetRange, Partition};
 use redrive_core::record::Record;
 use redrive_core::replay::{ReplayId, ReplayResult};
 use redrive_core::time::Timestamp;
-use redrive_kafka::ops::producer::{OpsProducer, OutgoingRecord};
+use redrive_kafka::operator::producer::{OpsProducer, OutgoingRecord};
 
 /// A process writes its job at least this often.
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);

@@ -13,7 +13,7 @@ use redrive_core::policy::{Equal, Guard, OrderKey, OrderPolicy};
 use redrive_core::position::{OffsetRange, Origin, Partition};
 use redrive_core::replay::ReplayResult;
 use redrive_core::source_scan::{LastRecord, SourceRank, undecoded_key};
-use redrive_kafka::ops::control_client::random;
+use redrive_kafka::operator::control_client::random;
 
 /// `has_unknown_keys` says whether the guard has no state for the key of some record.
 pub(super) fn warning(

@@ -26,7 +26,7 @@ use redrive_core::headers::name;
 use redrive_core::position::{Lane, Offset, OffsetRange, Partition, TopicName};
 use redrive_core::replay::{ReplayKind, ReplayResult};
 use redrive_core::time::Timestamp;
-use redrive_kafka::ops::progress::LaneProgress;
+use redrive_kafka::operator::progress::LaneProgress;
 
 /// The maximum number of skipped records to list.
 const MAX_LISTED: usize = 20;

@@ -12,7 +12,7 @@ use redrive_core::position::{Offset, Partition, TopicName};
 use redrive_core::record::Record;
 use redrive_core::replay::{ReplayId, ReplayResult};
 use redrive_kafka::admin::offsets::Isolation;
-use redrive_kafka::ops::range_reader::RangeReader;
+use redrive_kafka::operator::range_reader::RangeReader;
 
 /// The number of results over which the failure rate is computed.
 const RECENT: usize = 100;

@@ -23,9 +23,9 @@ use redrive_core::position::{Offset, Partition};
 use redrive_core::replay::{ReplayId, ReplayResult};
 use redrive_core::time::{Monotonic, Timestamp};
 use redrive_kafka::admin::offsets::Isolation;
-use redrive_kafka::ops::control_client::{OpsError, RESPONSE_TIMEOUT};
-use redrive_kafka::ops::producer::{OpsProducer, OutgoingRecord, WriteError};
-use redrive_kafka::ops::range_reader::RangeReader;
+use redrive_kafka::operator::control_client::{OpsError, RESPONSE_TIMEOUT};
+use redrive_kafka::operator::producer::{OpsProducer, OutgoingRecord, WriteError};
+use redrive_kafka::operator::range_reader::RangeReader;
 
 /// The interval for polling results and commands.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -19,7 +19,7 @@ use crate::http::operations::response::{ApiError, ErrorCode};
 use crate::http::operations::roles::Permission;
 use crate::http::operations::tokens::Role;
 use redrive_core::mask::Mask;
-use redrive_kafka::ops::scan::Scan;
+use redrive_kafka::operator::scan::Scan;
 
 pub(super) mod cases;
 pub(super) mod dead_letters;

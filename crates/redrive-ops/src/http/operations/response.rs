@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 use crate::dlq::DlqError;
 use crate::warning::{Warning, attach};
 use redrive_core::invisible;
-use redrive_kafka::ops::control_client::OpsError;
+use redrive_kafka::operator::control_client::OpsError;
 
 /// The result of an operation.
 pub(super) trait Reply: Serialize + ToSchema {

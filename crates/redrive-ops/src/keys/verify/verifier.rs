@@ -10,7 +10,7 @@ use redrive_core::guard::{KeyHash, KeyHasher, Version};
 use redrive_core::policy::{Contiguous, First, Guard, OrderKey, OrderPolicy};
 use redrive_core::position::{Offset, Partition};
 use redrive_core::state::{BadStateEntry, StateEntry};
-use redrive_kafka::ops::state_log::StateRecord;
+use redrive_kafka::operator::state_log::StateRecord;
 
 /// The position of a record in the state topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

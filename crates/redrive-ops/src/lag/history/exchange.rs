@@ -9,8 +9,8 @@ use super::Histories;
 use super::refill::refill;
 use crate::lag::collector::Clocks;
 use redrive_core::time::Monotonic;
-use redrive_kafka::ops::heartbeat::HeartbeatProducer;
-use redrive_kafka::ops::scan::Scan;
+use redrive_kafka::operator::heartbeat::HeartbeatProducer;
+use redrive_kafka::operator::scan::Scan;
 use redrive_topology::model::Topology;
 
 /// The time between the starts of two attempts to refill. It exceeds the longest attempt.

@@ -8,9 +8,9 @@ use super::{Histories, pipeline_of};
 use redrive_core::position::{Offset, OffsetRange};
 use redrive_core::time::Monotonic;
 use redrive_kafka::admin::offsets::Isolation;
-use redrive_kafka::ops::control_client::OpsError;
-use redrive_kafka::ops::range_reader::RangeReader;
-use redrive_kafka::ops::scan::Scan;
+use redrive_kafka::operator::control_client::OpsError;
+use redrive_kafka::operator::range_reader::RangeReader;
+use redrive_kafka::operator::scan::Scan;
 use redrive_topology::model::Topology;
 
 /// A new pipeline has no history, so the search for it would read all heartbeats.

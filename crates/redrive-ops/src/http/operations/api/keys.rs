@@ -18,7 +18,7 @@ use crate::keys::report::KeyReport;
 use redrive_core::guard::Version;
 use redrive_core::policy::OrderKey;
 use redrive_core::position::Partition;
-use redrive_kafka::ops::control_client::ControlClient;
+use redrive_kafka::operator::control_client::ControlClient;
 
 /// The maximum number of held records, and of waiting ones, that are listed for a key.
 const MAX_RECORDS: usize = 20;

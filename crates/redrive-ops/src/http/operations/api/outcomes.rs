@@ -11,7 +11,7 @@ use crate::control::ControlResult;
 use crate::http::operations::response::ErrorCode;
 use crate::request::{RequestOutcome, tally};
 use redrive_core::control::Decision;
-use redrive_kafka::ops::control_client::Responses;
+use redrive_kafka::operator::control_client::Responses;
 
 /// The responses of the task owners.
 #[derive(Debug, Serialize, ToSchema)]

@@ -11,7 +11,7 @@ use crate::dlq::digest::Digest;
 use crate::http::operations::response::ApiError;
 use crate::lag::report::{LossReport, PipelineLag};
 use crate::request::RequestOutcome;
-use redrive_kafka::ops::control_client::ControlClient;
+use redrive_kafka::operator::control_client::ControlClient;
 
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]

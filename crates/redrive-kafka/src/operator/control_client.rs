@@ -16,8 +16,8 @@ use crate::admin::{AdminError, ErrorContext, unreachable};
 use crate::client::config;
 use crate::client::rebootstrap::WatchedClient;
 use crate::client::stopwatch::MonotonicTimer;
-use crate::ops::request_window::RequestWindow;
-use crate::ops::silence::Silence;
+use crate::operator::request_window::RequestWindow;
+use crate::operator::silence::Silence;
 use crate::restore::start;
 use crate::transaction::producer::{Producer, RecordContent, SendError, TopicState};
 use redrive_core::control::{Answer, BadAnswer, Command, Request, RequestId};
@@ -82,10 +82,10 @@ pub enum OpsError {
         "transactional id `{id}` is fenced: another process uses it, or this one stalled for too long"
     )]
     Fenced { id: String },
-    /// The [`Scan`](crate::ops::scan::Scan) was cancelled.
+    /// The [`Scan`](crate::operator::scan::Scan) was cancelled.
     #[error("the scan was cancelled")]
     Cancelled,
-    /// The [`Scan`](crate::ops::scan::Scan) ran out of time.
+    /// The [`Scan`](crate::operator::scan::Scan) ran out of time.
     #[error(
         "the time limit was reached while reading `{topic}`\nhint: narrow the request, or use the command line, which has no time limit"
     )]

@@ -1,4 +1,4 @@
-//! The Kafka clients of the operator tools.
+//! The Kafka clients of the operator commands, and the heartbeats that those commands read.
 
 pub mod control_client;
 pub mod heartbeat;

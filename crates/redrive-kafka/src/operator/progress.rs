@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use crate::ops::control_client::OpsError;
-use crate::ops::range_reader::RangeReader;
+use crate::operator::control_client::OpsError;
+use crate::operator::range_reader::RangeReader;
 use redrive_core::deferred::{DeferredRecords, DeferredSummary, SourceId, StoredDeferrals};
 use redrive_core::finished::{BadFinishedOffsets, FinishedEntries, FinishedField, FinishedOffsets};
 use redrive_core::position::{Offset, Partition, TopicName};

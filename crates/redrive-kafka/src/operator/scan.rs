@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::client::stopwatch::MonotonicTimer;
-use crate::ops::control_client::OpsError;
+use crate::operator::control_client::OpsError;
 use redrive_core::position::TopicName;
 
 /// Controls the reads of one operation. Clones share the progress and the cancellation. The default

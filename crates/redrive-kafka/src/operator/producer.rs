@@ -7,7 +7,7 @@ use rdkafka::error::RDKafkaErrorCode;
 use crate::admin::AdminError;
 use crate::admin::group_info::{PAUSE, WITHIN};
 use crate::client::config;
-use crate::ops::control_client::{DELIVERY_TIMEOUT, OpsError, REPORT};
+use crate::operator::control_client::{DELIVERY_TIMEOUT, OpsError, REPORT};
 use crate::transaction::producer::{
     InitError, Producer, RecordContent, SendError, TransactionCallError, record_defect,
 };
