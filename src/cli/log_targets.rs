@@ -1,6 +1,7 @@
-//! Translates the `--log-level` targets of version 0.1.0, which was a single crate.
+//! Translates the `--log-level` targets of earlier releases.
 
-/// Module paths without `redrive::`, and today's paths. A path comes before its parent.
+/// Module paths of version 0.1.0, which was a single crate, without `redrive::`, and today's paths.
+/// A path comes before its parent.
 const MOVED: [(&str, &str); 18] = [
     (
         "kafka::archivist",
@@ -34,17 +35,26 @@ const MOVED: [(&str, &str); 18] = [
     ("telemetry", "redrive_telemetry"),
 ];
 
+/// Modules that have moved since version 0.3.0, and today's paths.
+const MOVED_IN_CRATE: [(&str, &str); 2] = [
+    ("redrive_kafka::ops", "redrive_kafka::operator"),
+    (
+        "redrive_kafka::restore::case_loader",
+        "redrive_kafka::task_reader::case_loader",
+    ),
+];
+
 /// Rewrites the released targets in a filter. `redrive` itself is a prefix of every crate's name.
 pub(super) fn translate(filter: &str) -> String {
     let directive = |text: &str| {
-        let moved = text
-            .trim_start()
-            .strip_prefix("redrive::")
-            .and_then(|path| {
-                MOVED
-                    .iter()
-                    .find_map(|(old, new)| Some(format!("{new}{}", path.strip_prefix(old)?)))
-            });
+        let target = text.trim_start();
+        let (table, path) = match target.strip_prefix("redrive::") {
+            Some(path) => (MOVED.as_slice(), path),
+            None => (MOVED_IN_CRATE.as_slice(), target),
+        };
+        let moved = table
+            .iter()
+            .find_map(|(old, new)| Some(format!("{new}{}", path.strip_prefix(old)?)));
         moved.unwrap_or_else(|| text.to_owned())
     };
     filter
@@ -71,8 +81,16 @@ mod tests {
     }
 
     #[test]
+    fn targets_that_moved_within_a_crate_are_translated() {
+        assert_eq!(
+            translate("redrive_kafka::ops::state_log=debug,redrive_kafka::operator"),
+            "redrive_kafka::operator::state_log=debug,redrive_kafka::operator"
+        );
+    }
+
+    #[test]
     fn every_new_target_is_a_module() {
-        for (_, target) in MOVED {
+        for (_, target) in MOVED.into_iter().chain(MOVED_IN_CRATE) {
             let (name, module) = target.split_once("::").unwrap_or((target, "lib"));
             let file = format!(
                 "crates/{}/src/{}.rs",
