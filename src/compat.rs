@@ -29,7 +29,7 @@ pub mod core {
         pub use redrive_core::released::control::{Answer, Command, Reply, Request, read};
     }
     pub mod custody {
-        pub use redrive_core::recovery::{CrashEvidence as Charge, RecoveryInfo as Custody};
+        pub use redrive_core::released::recovery::{Charge, Custody};
     }
     pub mod decoded {
         pub use redrive_core::decoded::{AsJson, Decoded, Decoding, Found, Undecodable};
@@ -52,17 +52,16 @@ pub mod core {
         pub use redrive_engine::released::{Action, Event};
     }
     pub mod floor {
-        pub use redrive_core::isolation::{
-            IsolationGrant as Floor, IsolationLock as Arbiter, IsolationRequest as Stance,
-        };
+        pub use redrive_core::isolation::{IsolationGrant as Floor, IsolationRequest as Stance};
+        pub use redrive_core::released::isolation::Arbiter;
     }
     pub mod forecast {
         pub use redrive_core::forecast::{Backlog, approximate, forecast, per_second};
     }
     pub mod growth {
         pub use redrive_core::repartition::{
-            Barrier as Gate, Layout, Move, PLACED, PLACED_KEY, Partitioner, Put, STAGE_KEY, Stage,
-            StateSnapshot as Census,
+            Barrier as Gate, KEYS_MOVED as PLACED, KEYS_MOVED_KEY as PLACED_KEY, Layout, Move,
+            Partitioner, Put, STAGE_KEY, Stage, StateSnapshot as Census,
         };
     }
     pub mod guard {
@@ -75,9 +74,11 @@ pub mod core {
     }
     pub mod headers {
         pub use redrive_core::headers::{
-            BadControlHeader, Copied, LONGEST_DETAIL, LONGEST_ID, NoOperationId, PREFIX, Packed,
-            Packer, Payload, Waiting, cut_detail, due_of, foreign, from_source, lenient, read_copy,
-            read_held, read_waiting, stripped, with_errand,
+            BadControlHeader, LONGEST_DETAIL, LONGEST_ID, NoOperationId, PREFIX, Packed, Packer,
+            Payload, ReplayRecord as Copied, TierRecord as Waiting, cut_detail, foreign,
+            from_source, read_held, read_replay_record as read_copy,
+            read_source_due_time as due_of, read_tier_record as read_waiting,
+            salvage_envelope as lenient, stripped, with_replay_kind as with_errand,
         };
         pub mod name {
             pub use redrive_core::headers::name::{
@@ -153,9 +154,9 @@ pub mod core {
         pub use redrive_core::released::state::StateEntry;
         pub use redrive_core::state::{
             Applied, BadStateEntry, Blocker, Blockers, DeadPredecessor, Held, HeldEntry, Keys,
-            LanePosition, PAUSE_KEY, Pause, Standing, TaskClock, Withdrawn, applied_key,
-            blockers_key, clock_key, held_key, is_held_key, position_key, withdrawn_key,
-            withdrawn_value,
+            LanePosition, PAUSE_KEY, Pause, PositionAccuracy as Standing, TaskClock, Withdrawn,
+            applied_key, blockers_key, clock_key, held_key, is_held_key, position_key,
+            withdrawn_key, withdrawn_value,
         };
     }
     pub mod status {

@@ -249,7 +249,7 @@ fn withdraw(
             .terms
             .cases
             .iter()
-            .filter(|name| requests.iter().all(|wish| wish.subject != **name))
+            .filter(|name| requests.iter().all(|request| request.subject != **name))
             .collect();
         requests.extend(gone.into_iter().filter_map(|name| intent.to_request(name)));
     }

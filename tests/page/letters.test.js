@@ -14,7 +14,7 @@ const letter = more => ({
   version: 7, schema_id: null, payload_ref: null, key: 'c-17', value: { hidden: '<412 bytes json>' },
   headers: [['trace', { b64: 'AP8B' }], ['blank', ''], ['gone', null], ['token', { masked: '***' }], ['redrive-attempt', '3']], ...more,
 });
-const dossier = (more, ofLetter) => ({
+const deadLetterDetails = (more, ofLetter) => ({
   case: ID, state: 'open', claim_version: 1, letter: letter(ofLetter), applied_version: 6, team: 'team-payments', runbook: 'https://wiki.example/payments',
   timeline: [{ at: NOW - 60_000, place: 'payments/3/17', what: 'written to the source' }, { at: NOW, place: 'case #1', what: 'dead → open' }], ...more,
 });
@@ -37,7 +37,7 @@ const usual = () => ({
   'POST groups': [200, {
     total: 1200, by: { 'class': group('permanent'), 'reason': group('http-422'), 'detail': group('http-422: no such customer (#)'), 'origin': group('payments/3'), 'schema-id': [], 'last-failure': [] },
   }],
-  'POST show': [200, dossier()],
+  'POST show': [200, deadLetterDetails()],
   'POST replay': [200, { preview: PREVIEW, digest: 'd-1', why: { claimed: 'another operator has claimed them' } }],
   'GET jobs': [200, { jobs: [job()] }],
   'GET jobs/replay-1': [200, job()],
@@ -188,7 +188,7 @@ describe('the section of dead letters', () => {
     const [raw, escaped] = ['a\u202eb\u2066\u200b\u061c\x1b\u{e0041}ü', String.raw`a\u{202e}b\u{2066}\u{200b}\u{61c}\u{1b}\u{e0041}ü`];
     const fields = { key: raw, detail: raw, headers: [[raw, raw]] };
     answers['POST list'][1].letters = [letter(fields)];
-    answers['POST show'] = [200, dossier({}, fields)];
+    answers['POST show'] = [200, deadLetterDetails({}, fields)];
     answers['POST groups'][1].by.detail = group(raw);
     for (const [view, told, times] of [['list', /Select this page/, 2], ['groups', /1,200 dead/, 1], ['case?id=x', /Timeline/, 4]]) {
       await open(view);
@@ -201,12 +201,12 @@ describe('the section of dead letters', () => {
     await open(`case?id=${encodeURIComponent(ID)}`);
     await shows('case', /Value <412 bytes json> .* trace base64:AP8B blank empty gone absent token \*\*\* Timeline .* written to the source .* dead → open/);
     assert.deepEqual(last('POST show'), { case: ID });
-    answers['POST show'] = [200, dossier({ claim_version: 4 }, { value: '{"sum":12}' })];
+    answers['POST show'] = [200, deadLetterDetails({ claim_version: 4 }, { value: '{"sum":12}' })];
     await click('Show values');
     await says(page, /Value {"sum":12}/);
 
     answers['POST close'] = [409, { error: 'case is claimed by `bob`' }];
-    answers['POST show'] = [200, dossier({ state: 'claimed by `bob` until noon', claim_version: 5 }, { state: 'claimed' })];
+    answers['POST show'] = [200, deadLetterDetails({ state: 'claimed by `bob` until noon', claim_version: 5 }, { state: 'claimed' })];
     await fill('Note', 'refunded by hand');
     await page.keyboard.press('Enter');
     await click('Close');

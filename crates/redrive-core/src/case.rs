@@ -174,7 +174,7 @@ pub struct Case {
     pub opened: Timestamp,
     /// When it was last changed.
     pub changed: Timestamp,
-    /// The timestamp of its source record.
+    /// The origin timestamp: that of its source record.
     pub born: Timestamp,
     /// Whether the dead letter only references the source record.
     pub by_reference: bool,
@@ -194,13 +194,13 @@ pub struct Holder {
 impl Case {
     /// Creates a newly opened case. This also represents a dead letter with no entry in the cases
     /// topic.
-    pub const fn open(opened: Timestamp, born: Timestamp) -> Self {
+    pub const fn open(opened: Timestamp, origin_timestamp: Timestamp) -> Self {
         Self {
             state: State::Open,
             version: 1,
             opened,
             changed: opened,
-            born,
+            born: origin_timestamp,
             by_reference: false,
             holder: None,
         }

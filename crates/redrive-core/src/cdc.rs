@@ -17,14 +17,14 @@ pub const HEADERS: [HeaderName; 6] = [OP, TABLE, SCHEMA, DATABASE, PARTIAL, UNAV
 /// The reason of a partial row that follows a failed record of its key.
 pub const PARTIAL_ROW: &str = "partial-row";
 
-/// The name under which ids and versions find an event's `source` block beside the columns.
+/// The field that exposes Debezium's `source` block to the pointers for ids and versions.
 pub const SOURCE_FIELD: &str = "__source";
 
 /// The default of the connector's `unavailable.value.placeholder`.
 const PLACEHOLDER: &str = "__debezium_unavailable_value";
 
 /// The placeholder as text, in base64, in hex, and as the name-based UUID that stands in a `uuid[]`.
-const TEXTS: [&str; 4] = [
+const PLACEHOLDER_ENCODINGS: [&str; 4] = [
     PLACEHOLDER,
     "X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==",
     "5f5f646562657a69756d5f756e617661696c61626c655f76616c7565",
@@ -33,23 +33,25 @@ const TEXTS: [&str; 4] = [
 
 /// The most bytes between two numbers of an array: `.0,` in JSON, and a block header and a union
 /// index in Avro.
-const LONGEST_GAP: usize = 8;
+const MAX_SEPARATOR_BYTES: usize = 8;
 
 /// Whether the JSON text of a column is the placeholder.
 ///
 /// Escapes are not resolved, so that [`has_unavailable_column`] finds everything that this accepts.
 pub fn is_unavailable(column: &str) -> bool {
-    let is_text = |json| within(json, '"', '"').is_some_and(|text| TEXTS.contains(&text));
+    let is_text = |json| {
+        strip_delimiters(json, '"', '"').is_some_and(|text| PLACEHOLDER_ENCODINGS.contains(&text))
+    };
     // An `hstore` is a map, or a string with the JSON of that map.
     let is_hstore = |json, quote: &str| {
         let is_placeholder = |part: &str| {
             let text = part.trim_ascii().strip_prefix(quote);
             text.and_then(|text| text.strip_suffix(quote)) == Some(PLACEHOLDER)
         };
-        let entry = within(json, '{', '}').and_then(|entry| entry.split_once(':'));
+        let entry = strip_delimiters(json, '{', '}').and_then(|entry| entry.split_once(':'));
         entry.is_some_and(|(key, value)| is_placeholder(key) && is_placeholder(value))
     };
-    if let Some(items) = within(column, '[', ']') {
+    if let Some(items) = strip_delimiters(column, '[', ']') {
         // An array of numbers has one item for each byte of the placeholder.
         let numbers = items.split(',').map(str::trim_ascii);
         let bytes = numbers.map(|it| it.strip_suffix(".0").unwrap_or(it).parse::<u8>().ok());
@@ -57,37 +59,37 @@ pub fn is_unavailable(column: &str) -> bool {
     }
     is_text(column)
         || is_hstore(column, "\"")
-        || within(column, '"', '"').is_some_and(|text| is_hstore(text, "\\\""))
+        || strip_delimiters(column, '"', '"').is_some_and(|text| is_hstore(text, "\\\""))
 }
 
 /// Whether the JSON or Avro bytes of a change event may have a column that [`is_unavailable`].
 /// Also true if the placeholder is only part of a text, or is in the old row.
 pub fn has_unavailable_column(raw_value: &[u8]) -> bool {
     let text = String::from_utf8_lossy(raw_value);
-    if TEXTS.iter().any(|form| text.contains(form)) {
+    if PLACEHOLDER_ENCODINGS.iter().any(|form| text.contains(form)) {
         return true;
     }
     let compact: String = text.split_ascii_whitespace().collect();
-    has_array(compact.as_bytes(), |byte| byte.to_string().into())
+    contains_placeholder_array(compact.as_bytes(), |byte| byte.to_string().into())
         // Avro's zigzag encoding of 64 to 127, the range of the placeholder's bytes.
-        || has_array(raw_value, |byte| vec![byte << 1, 1])
-        || has_array(raw_value, |byte| f32::from(byte).to_le_bytes().into())
-        || has_array(raw_value, |byte| f64::from(byte).to_le_bytes().into())
+        || contains_placeholder_array(raw_value, |byte| vec![byte << 1, 1])
+        || contains_placeholder_array(raw_value, |byte| f32::from(byte).to_le_bytes().into())
+        || contains_placeholder_array(raw_value, |byte| f64::from(byte).to_le_bytes().into())
 }
 
 /// Whether `raw` has the placeholder's bytes as consecutive numbers.
-fn has_array(raw: &[u8], encode: fn(u8) -> Vec<u8>) -> bool {
+fn contains_placeholder_array(raw: &[u8], encode: fn(u8) -> Vec<u8>) -> bool {
     let items: Vec<_> = PLACEHOLDER.bytes().map(encode).collect();
     let first = items.first().and_then(|item| item.first());
     let mut starts = (0..raw.len()).filter(|at| raw.get(*at) == first);
     starts.any(|at| {
         let rest = items.iter().try_fold(raw.split_at(at).1, |rest, item| {
-            (0..=LONGEST_GAP).find_map(|gap| rest.get(gap..)?.strip_prefix(item.as_slice()))
+            (0..=MAX_SEPARATOR_BYTES).find_map(|gap| rest.get(gap..)?.strip_prefix(item.as_slice()))
         });
         rest.is_some()
     })
 }
 
-fn within(json: &str, opens: char, closes: char) -> Option<&str> {
+fn strip_delimiters(json: &str, opens: char, closes: char) -> Option<&str> {
     json.trim_ascii().strip_prefix(opens)?.strip_suffix(closes)
 }

@@ -92,7 +92,7 @@ pub enum Reason {
     Deadline,
     /// The record is older than `expires-after`.
     Expired,
-    /// The record is a poison pill: handling it crashes the process.
+    /// Handling the record crashes the process. This is unrelated to the class `poison`.
     Lethal,
     /// Verification reports that the call is still undecided.
     Pending,
@@ -120,7 +120,7 @@ pub enum Reason {
     TooLarge,
     /// The broker rejected the record's copy or output as invalid.
     Refused,
-    /// An operator cancelled the pending retry.
+    /// An operator cancelled the waiting retry.
     Cancelled,
     /// Connecting to the handler failed.
     Connect,

@@ -66,14 +66,14 @@ fn by_rules(
         .enumerate()
         .find(|(_, rule)| rule.when.matches(stage, cause))
     {
-        Some((place, rule)) => {
+        Some((index, rule)) => {
             let reason = rule.reason.clone().map_or(built_in.reason, Reason::Named);
             Classified {
                 verdict: Verdict {
                     class: rule.class,
                     reason,
                 },
-                rule: Some(place),
+                rule: Some(index),
                 retry_after,
             }
         }

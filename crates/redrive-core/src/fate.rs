@@ -9,6 +9,7 @@ use crate::position::{Lane, Partition};
 /// How many records of each lane were committed with each fate.
 pub type FateCounts = BTreeMap<(Partition, Lane, Fate), u64>;
 
+/// A fate as it is counted. The engine's `Disposition` adds what the transaction must write.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fate {
     /// Handled successfully. Any output is written.
@@ -25,6 +26,6 @@ pub enum Fate {
     Defer,
     DeadLetter(Verdict),
     Drop(Dropped),
-    /// An operator's request that was applied or refused.
+    /// An operator's request that was applied or refused. The metric label is `obeyed`.
     Answered,
 }

@@ -61,7 +61,7 @@ pub enum RecordPart {
 /// The record that a condition is applied to.
 #[derive(Clone, Copy, Debug)]
 pub struct RecordView<'a> {
-    /// In its JSON form, if a field of it is read.
+    /// The raw key, or the key as JSON if the filter reads a key field.
     pub key: Option<&'a [u8]>,
     pub headers: &'a [Header],
     pub value: ValueView<'a>,
@@ -82,7 +82,7 @@ impl Filter {
         self.matches_known(record, &|_| true)
     }
 
-    /// Also returns `None` if the result depends on a field of the key.
+    /// Like [`Self::matches`], but also returns `None` if the result depends on a field of the key.
     pub fn matches_undecoded_key(&self, record: &RecordView<'_>) -> Option<bool> {
         self.matches_known(record, &|part| !matches!(part, RecordPart::KeyField(_)))
     }
@@ -97,7 +97,8 @@ impl Filter {
         }
     }
 
-    /// Also returns `None` if the result depends on a part that is not known.
+    /// Like [`Self::matches`], but also returns `None` if the result depends on a part that is not
+    /// known.
     pub fn matches_known(
         &self,
         record: &RecordView<'_>,
@@ -118,15 +119,15 @@ impl Filter {
             Self::Tombstone(wanted) => {
                 Some(matches!(record.value, ValueView::Tombstone) == *wanted)
             }
-            Self::All(filters) => first_with(false, filters.iter().map(evaluate)),
-            Self::Any(filters) => first_with(true, filters.iter().map(evaluate)),
+            Self::All(filters) => short_circuit(false, filters.iter().map(evaluate)),
+            Self::Any(filters) => short_circuit(true, filters.iter().map(evaluate)),
             Self::Not(filter) => evaluate(filter).map(|matches| !matches),
         }
     }
 }
 
 /// Returns `decisive` as soon as one filter has that result.
-fn first_with(decisive: bool, results: impl Iterator<Item = Option<bool>>) -> Option<bool> {
+fn short_circuit(decisive: bool, results: impl Iterator<Item = Option<bool>>) -> Option<bool> {
     let mut result = Some(!decisive);
     for next in results {
         match next {

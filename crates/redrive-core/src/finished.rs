@@ -18,7 +18,8 @@ pub use metadata::{FinishedField, TaskFinished};
 mod entry;
 mod metadata;
 
-/// The digits of the text form. The first half ends a number, and the second half continues it.
+/// The digits of a base-32 varint. Characters 0 to 31 are final digits. Characters 32 to 63 mean
+/// that another digit follows.
 const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 const BASE: u64 = 32;
 
@@ -93,7 +94,7 @@ impl FinishedOffsets {
             .map(move |range| range.start.max(offset)..range.end)
     }
 
-    /// The ranges that `other` does not contain whole.
+    /// Returns the ranges of `self` that `other` lacks in whole or in part. This is not a union.
     #[must_use]
     pub fn added_to(&self, other: &Self) -> Self {
         let is_new = |range: &&Range<Offset>| other.next_unfinished(range.start) < range.end;

@@ -17,9 +17,12 @@ mod copy;
 mod packed;
 mod read;
 mod write;
-pub use copy::{Copied, read_copy, with_errand};
+pub use copy::{ReplayRecord, read_replay_record, with_replay_kind};
 pub use packed::{Packed, Packer};
-pub use read::{BadControlHeader, Waiting, due_of, lenient, read_held, read_waiting};
+pub use read::{
+    BadControlHeader, TierRecord, read_held, read_source_due_time, read_tier_record,
+    salvage_envelope,
+};
 
 /// The prefix of all control header names.
 pub const PREFIX: &str = "redrive-";

@@ -37,7 +37,7 @@ pub struct Entry {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     entries: Vec<Entry>,
-    uncounted: u64,
+    omitted_count: u64,
 }
 
 impl History {
@@ -46,7 +46,7 @@ impl History {
         let known = self
             .entries
             .iter_mut()
-            .find(|entry| entry.lane == lane && alike(&entry.verdict, verdict));
+            .find(|entry| entry.lane == lane && has_same_label(&entry.verdict, verdict));
         if let Some(entry) = known {
             entry.count = entry.count.saturating_add(1);
             entry.last = at;
@@ -71,7 +71,7 @@ impl History {
             .sum();
         if at_most + digits > LONGEST && self.to_string().len().saturating_add(digits) > LONGEST {
             self.entries.pop();
-            self.uncounted = self.uncounted.saturating_add(1);
+            self.omitted_count = self.omitted_count.saturating_add(1);
         }
     }
 
@@ -82,7 +82,7 @@ impl History {
 
     /// Whether there was no failure.
     pub fn is_empty(&self) -> bool {
-        self.entries.is_empty() && self.uncounted == 0
+        self.entries.is_empty() && self.omitted_count == 0
     }
 }
 
@@ -103,8 +103,8 @@ impl fmt::Display for History {
             )?;
             separator = "; ";
         }
-        if self.uncounted > 0 {
-            write!(f, "{separator}+{}", self.uncounted)?;
+        if self.omitted_count > 0 {
+            write!(f, "{separator}+{}", self.omitted_count)?;
         }
         Ok(())
     }
@@ -112,7 +112,7 @@ impl fmt::Display for History {
 
 /// Compares failures by their text form. A custom reason may have the name of a built-in one, and
 /// parsing cannot tell them apart.
-fn alike(one: &Verdict, other: &Verdict) -> bool {
+fn has_same_label(one: &Verdict, other: &Verdict) -> bool {
     one == other || (one.class == other.class && one.reason.to_string() == other.reason.to_string())
 }
 
@@ -131,9 +131,12 @@ impl FromStr for History {
         let mut history = Self::default();
         for part in text.split("; ").filter(|part| !part.is_empty()) {
             let read = if let Some(count) = part.strip_prefix('+') {
-                count.parse().ok().map(|count| history.uncounted = count)
+                count
+                    .parse()
+                    .ok()
+                    .map(|count| history.omitted_count = count)
             } else {
-                entry(part).map(|entry| history.entries.push(entry))
+                parse_entry(part).map(|entry| history.entries.push(entry))
             };
             if read.is_none() {
                 let mut shown = String::new();
@@ -145,7 +148,7 @@ impl FromStr for History {
     }
 }
 
-fn entry(part: &str) -> Option<Entry> {
+fn parse_entry(part: &str) -> Option<Entry> {
     let mut words = part.split(' ');
     let lane = words.next()?.to_owned();
     let class: Class = words.next()?.parse().ok()?;

@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-/// An invariant of the engine.
+/// The id of an invariant of the engine, as logs and metrics print it.
 ///
-/// The simulation and property tests check all of them. R1 to R4, R6, R8 and R9 are also checked at
-/// run time, as far as that adds no per-record cost. A run-time violation is counted and reported.
+/// The simulation and property tests check all of them. R1 to R6, R8 and R9 are also checked at run
+/// time, as far as that adds no per-record cost. A run-time violation is counted and reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum InvariantId {
     /// A committed transaction holds one fate for each record between the old and the new committed
@@ -19,7 +19,8 @@ pub enum InvariantId {
     R4,
     /// The committed version of a key never goes down.
     R5,
-    /// After an abort: position = last committed, nothing staged, results kept.
+    /// After an abort, each lane is at its last committed offset, no state is staged, and handler
+    /// results are kept.
     R6,
     /// Retry, dead letter and replay keep key, value and foreign headers byte for byte, and lead to
     /// the origin.
@@ -28,7 +29,8 @@ pub enum InvariantId {
     R8,
     /// At most one record per key is being handled in a task; held records leave in order.
     R9,
-    /// In = emitted + dropped + obeyed + dead + waiting + held, at every read_committed cut.
+    /// For a `read_committed` consumer, every consumed record is emitted, dropped, processed as a
+    /// request, dead-lettered, waiting or held.
     R10,
     /// With `verify`, a task's owner never repeats a call that took effect.
     R11,
@@ -48,6 +50,28 @@ impl fmt::Display for InvariantId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self, f)
     }
+}
+
+/// The name that code uses for each [`InvariantId`].
+#[derive(Debug)]
+pub enum Invariant {}
+
+impl Invariant {
+    pub const ONE_FATE_PER_RECORD: InvariantId = InvariantId::R1;
+    pub const COMMIT_ONLY_IN_CURRENT_EPOCH: InvariantId = InvariantId::R2;
+    pub const NOT_HANDLED_BEFORE_DUE: InvariantId = InvariantId::R3;
+    pub const ATTEMPTS_WITHIN_LIMIT: InvariantId = InvariantId::R4;
+    pub const VERSION_NEVER_DECREASES: InvariantId = InvariantId::R5;
+    pub const ABORT_KEEPS_RESULTS: InvariantId = InvariantId::R6;
+    pub const COPIES_PRESERVE_RECORD: InvariantId = InvariantId::R7;
+    pub const ONE_OPEN_TRANSACTION: InvariantId = InvariantId::R8;
+    pub const ONE_CALL_PER_KEY: InvariantId = InvariantId::R9;
+    pub const EVERY_RECORD_ACCOUNTED_FOR: InvariantId = InvariantId::R10;
+    pub const NO_REPEAT_WITH_VERIFY: InvariantId = InvariantId::R11;
+    pub const WITHIN_RATE_LIMIT: InvariantId = InvariantId::R12;
+    pub const NO_CALL_WHILE_PAUSED: InvariantId = InvariantId::R13;
+    pub const LETHAL_ONLY_AFTER_TWO_CRASHES: InvariantId = InvariantId::R14;
+    pub const ONE_CASE_PER_DEAD_LETTER: InvariantId = InvariantId::R15;
 }
 
 /// An invariant violation.

@@ -39,7 +39,7 @@ impl IsolationLock {
     ///
     /// A worker must call this before its first handler call and regularly afterwards, and must
     /// apply the grant before it starts another call.
-    pub fn hear(&mut self, worker: WriterId, request: IsolationRequest) -> IsolationGrant {
+    pub fn update(&mut self, worker: WriterId, request: IsolationRequest) -> IsolationGrant {
         if self.holder.is_none_or(|holder| holder == worker) {
             self.holder = request.wants.then_some(worker);
         }
@@ -61,7 +61,7 @@ impl IsolationLock {
     }
 
     /// Removes a stopped worker and releases the lock if it held it.
-    pub fn leaves(&mut self, worker: WriterId) {
+    pub fn remove_worker(&mut self, worker: WriterId) {
         self.holder.take_if(|holder| *holder == worker);
         self.calling.remove(&worker.0);
     }

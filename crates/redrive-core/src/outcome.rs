@@ -170,10 +170,10 @@ pub enum Cause {
     /// default.
     Cut,
     /// There is no usable token: its file is unreadable, or the token server is unavailable. The
-    /// worker waits; the record is not charged with a failure.
+    /// worker waits. This does not count as a failure of the record.
     NoToken,
-    /// The call was not made because a schema is not available yet. The record waits and is not
-    /// charged with a failure.
+    /// The call was not made because a schema is not available yet. The record waits. This does
+    /// not count as its failure.
     NoSchema,
     /// The call was not made because the record cannot be converted to the configured body format,
     /// or cannot fill the URL of its route. Poison by default.

@@ -70,8 +70,8 @@ pub struct TierIndex(pub u16);
 
 impl TierIndex {
     /// Converts a list index. The topology limits the number of tiers to far below `u16::MAX`.
-    pub fn at(place: usize) -> Self {
-        Self(u16::try_from(place).unwrap_or(u16::MAX))
+    pub fn at(index: usize) -> Self {
+        Self(u16::try_from(index).unwrap_or(u16::MAX))
     }
 
     /// Returns the list index.
@@ -87,8 +87,8 @@ pub enum Lane {
     Source,
     /// Operator requests to the task's owner.
     Control,
-    /// Held records that were released. This lane has no topic. Its offsets count releases since
-    /// the task started and are meaningless elsewhere.
+    /// Held records that were released, and deferred records that were read again. This lane has no
+    /// topic. Its offsets count releases since the task started and are meaningless elsewhere.
     Held,
     /// Records that operators resubmit.
     Replay,

@@ -16,28 +16,28 @@ pub struct RecoveryInfo {
     pub starts: u32,
     /// How many unfinished records past each lane's committed offset may have been handled. Only
     /// set with verification.
-    pub doubt: usize,
+    pub in_doubt_count: usize,
     /// Held records before this offset may also have been handled.
-    pub doubt_held: Option<Offset>,
+    pub in_doubt_held_end: Option<Offset>,
     /// The record being handled in isolation, with no other call in the process.
     pub suspect: Option<Offset>,
     /// Evidence from an earlier owner that crashed with a suspect.
-    pub charge: Option<CrashEvidence>,
+    pub crash_evidence: Option<CrashEvidence>,
 }
 
 /// Evidence that a record crashes the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CrashEvidence {
     /// One process died while handling only this record. It may also have been killed externally.
-    Accused(Offset),
+    CrashedOnce(Offset),
     /// A second process died while handling only this record.
-    Lethal(Offset),
+    CrashedTwice(Offset),
 }
 
 impl CrashEvidence {
     /// Returns the record's source offset.
     pub const fn record(self) -> Offset {
-        let (Self::Accused(record) | Self::Lethal(record)) = self;
+        let (Self::CrashedOnce(record) | Self::CrashedTwice(record)) = self;
         record
     }
 }
@@ -45,12 +45,12 @@ impl CrashEvidence {
 impl RecoveryInfo {
     /// Returns the evidence, given that the owner who wrote this mark has died.
     pub fn evidence_after(&self) -> Option<CrashEvidence> {
-        match (self.suspect, self.charge) {
-            (None, charge) => charge,
-            (Some(suspect), Some(charge)) if charge.record() == suspect => {
-                Some(CrashEvidence::Lethal(suspect))
+        match (self.suspect, self.crash_evidence) {
+            (None, crash_evidence) => crash_evidence,
+            (Some(suspect), Some(crash_evidence)) if crash_evidence.record() == suspect => {
+                Some(CrashEvidence::CrashedTwice(suspect))
             }
-            (Some(suspect), _) => Some(CrashEvidence::Accused(suspect)),
+            (Some(suspect), _) => Some(CrashEvidence::CrashedOnce(suspect)),
         }
     }
 
@@ -60,11 +60,11 @@ impl RecoveryInfo {
         let offset = value.parse().ok().map(Offset);
         match name {
             "starts" => self.starts = value.parse().ok()?,
-            "doubt" => self.doubt = value.parse().ok()?,
-            "doubt-held" => self.doubt_held = offset,
+            "doubt" => self.in_doubt_count = value.parse().ok()?,
+            "doubt-held" => self.in_doubt_held_end = offset,
             "suspect" => self.suspect = offset,
-            "accused" => self.charge = offset.map(CrashEvidence::Accused),
-            "lethal" => self.charge = offset.map(CrashEvidence::Lethal),
+            "accused" => self.crash_evidence = offset.map(CrashEvidence::CrashedOnce),
+            "lethal" => self.crash_evidence = offset.map(CrashEvidence::CrashedTwice),
             _ => return None,
         }
         Some(())
@@ -76,18 +76,18 @@ impl fmt::Display for RecoveryInfo {
         if self.starts > 0 {
             write!(f, " starts={}", self.starts)?;
         }
-        if self.doubt > 0 {
-            write!(f, " doubt={}", self.doubt)?;
+        if self.in_doubt_count > 0 {
+            write!(f, " doubt={}", self.in_doubt_count)?;
         }
-        self.doubt_held
+        self.in_doubt_held_end
             .iter()
             .try_for_each(|offset| write!(f, " doubt-held={offset}"))?;
         self.suspect
             .iter()
             .try_for_each(|offset| write!(f, " suspect={offset}"))?;
-        match self.charge {
-            Some(CrashEvidence::Accused(offset)) => write!(f, " accused={offset}"),
-            Some(CrashEvidence::Lethal(offset)) => write!(f, " lethal={offset}"),
+        match self.crash_evidence {
+            Some(CrashEvidence::CrashedOnce(offset)) => write!(f, " accused={offset}"),
+            Some(CrashEvidence::CrashedTwice(offset)) => write!(f, " lethal={offset}"),
             None => Ok(()),
         }
     }
@@ -101,13 +101,14 @@ pub struct RecoveryState {
     pub committed: RecoveryInfo,
     /// How many records of a lane are in doubt for the next owner, whether or not the open
     /// transaction commits.
-    pub covered: usize,
-    pub claim: Claim,
+    pub in_doubt_for_next_owner: usize,
+    pub in_flight_marker: InFlightMarker,
     /// When this owner built the last transaction that the group accepted.
-    pub confirmed: Monotonic,
-    /// The previous owner crashed again on a lethal record, so verifying it crashes too.
-    pub asking_kills: bool,
-    pub standing: CrashSuspicion,
+    pub last_commit_began_at: Monotonic,
+    /// The previous owner crashed again on a record that had crashed twice, so verifying it crashes
+    /// too.
+    pub verify_crashes_process: bool,
+    pub crash_suspicion: CrashSuspicion,
     /// Whether an earlier owner has committed a mark.
     pub follows_owner: bool,
     /// When every lane had first made progress under this owner.
@@ -118,12 +119,12 @@ pub struct RecoveryState {
 
 /// Whether the commit mark records that this owner calls the handler.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Claim {
+pub enum InFlightMarker {
     /// No record has needed the marker yet. A task that is killed while idle is not suspected.
     #[default]
     None,
-    Wanted,
-    Made,
+    Needed,
+    Committed,
 }
 
 /// Whether one of the task's records may have crashed its previous owner.
@@ -133,7 +134,7 @@ pub enum CrashSuspicion {
     #[default]
     Clear,
     /// Not known yet.
-    Unproven,
+    Unknown,
     /// `crash-limit` is reached, so records are handled one at a time.
-    OnTrial,
+    Isolating,
 }

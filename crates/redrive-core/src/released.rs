@@ -69,8 +69,10 @@ pub mod envelope;
 pub mod event;
 pub mod expiry;
 pub mod finished;
+pub mod isolation;
 mod policy;
 pub mod position;
+pub mod recovery;
 pub mod state;
 pub mod status;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-pub use barrier::{Barrier, PLACED, PLACED_KEY, STAGE_KEY, Stage};
+pub use barrier::{Barrier, KEYS_MOVED, KEYS_MOVED_KEY, STAGE_KEY, Stage};
 pub use partitioner::Partitioner;
 
 mod barrier;
@@ -20,8 +20,9 @@ use crate::policy::{Guard, OrderKey, OrderPolicy, Policy};
 use crate::position::{Lane, Offset, Partition, TopicName};
 use crate::record::Header;
 use crate::state::{
-    Applied, BadStateEntry, Blockers, GuardKey, Held, LanePosition, PAUSE_KEY, Pause, Standing,
-    StateEntry, StoredAttempts, applied_key, blockers_key, held_key, late_value, position_key,
+    Applied, BadStateEntry, Blockers, GuardKey, Held, LanePosition, PAUSE_KEY, Pause,
+    PositionAccuracy, StateEntry, StoredAttempts, applied_key, blockers_key, held_key, late_value,
+    position_key,
 };
 
 /// How keys map to partitions.
@@ -55,7 +56,7 @@ impl Layout {
         counts.any(|count| {
             self.partitioner
                 .place(key, count)
-                .is_none_or(|place| place == on)
+                .is_none_or(|partition| partition == on)
         })
     }
 }
@@ -128,7 +129,7 @@ struct Stored {
 #[derive(Default)]
 struct KeyEntries<'a> {
     applied: Vec<(Partition, Applied<'a>)>,
-    /// Sorted by place.
+    /// Sorted by position.
     held: Vec<(Partition, i64, Held<'a>, &'a [Header])>,
     blockers: Vec<(Partition, &'a [u8])>,
     attempts: Vec<(Partition, StoredAttempts<'a>)>,
@@ -173,9 +174,11 @@ impl StateSnapshot {
         let deferrals = self.deferrals.entry(on).or_default();
         let (of, kind, headers) = match StateEntry::read(Some(key), value) {
             Ok(StateEntry::Applied { key, .. }) => (key, StateEntryKind::Applied, Vec::new()),
-            Ok(StateEntry::Held { key, place, .. }) => {
-                (key, StateEntryKind::Held(place), headers())
-            }
+            Ok(StateEntry::Held {
+                key,
+                place: position,
+                ..
+            }) => (key, StateEntryKind::Held(position), headers()),
             Ok(StateEntry::Blockers { key, .. }) => (key, StateEntryKind::Blockers, Vec::new()),
             Ok(StateEntry::Clock(clock)) => {
                 self.clocks
@@ -266,7 +269,7 @@ impl StateSnapshot {
         };
         let value = LanePosition {
             offset: Offset(0),
-            standing: Standing::Exact,
+            standing: PositionAccuracy::Exact,
             ..old.clone()
         }
         .to_bytes();
@@ -309,9 +312,9 @@ impl StateSnapshot {
                     StateEntryKind::Applied => of
                         .applied
                         .extend(Applied::read(value).map(|applied| (*on, applied))),
-                    StateEntryKind::Held(place) => of
+                    StateEntryKind::Held(position) => of
                         .held
-                        .extend(Held::read(value).map(|held| (*on, *place, held, &**headers))),
+                        .extend(Held::read(value).map(|held| (*on, *position, held, &**headers))),
                     StateEntryKind::Blockers => of.blockers.push((*on, value)),
                     StateEntryKind::Attempts => of
                         .attempts
@@ -382,14 +385,15 @@ impl StateSnapshot {
         let counts = matches!(order.guard, Guard::Contiguous(_));
         let mut neighbours = of.held.iter().zip(of.held.iter().skip(1));
         // Each task numbers its parked records independently.
-        let collides = neighbours
-            .any(|((on, place, ..), (other, next, ..))| on != other && (!counts || place == next));
+        let collides = neighbours.any(|((on, position, ..), (other, next, ..))| {
+            on != other && (!counts || position == next)
+        });
         // A held version before the start of the sequence would be dropped as stale without ever
         // being applied. One within the sequence is a duplicate.
         let is_passed = newest.is_some_and(|(at, applied)| {
             counts
-                && of.held.iter().any(|(on, place, ..)| {
-                    on != at && *place < applied.first.unwrap_or(applied.version).0
+                && of.held.iter().any(|(on, position, ..)| {
+                    on != at && *position < applied.first.unwrap_or(applied.version).0
                 })
         });
         let retrying = of.blockers.iter().find(|(on, value)| {
@@ -417,7 +421,7 @@ impl StateSnapshot {
         plan.puts
             .extend(left.map(|(on, key)| put(on, key.to_bytes(), None)));
         let clock = |of| self.clocks.get(&of).copied().unwrap_or_default();
-        for (on, place, held, headers) in of.held.iter().filter(|(on, ..)| *on != to) {
+        for (on, position, held, headers) in of.held.iter().filter(|(on, ..)| *on != to) {
             // A parked record is recognized by having no gap deadline, so zero must stay zero.
             let left = held
                 .due
@@ -431,9 +435,9 @@ impl StateSnapshot {
             let value = Some(Held { due, ..*held }.to_bytes());
             plan.puts.push(Put {
                 headers: headers.to_vec(),
-                ..put(to, held_key(key, *place), value)
+                ..put(to, held_key(key, *position), value)
             });
-            plan.puts.push(put(*on, held_key(key, *place), None));
+            plan.puts.push(put(*on, held_key(key, *position), None));
             plan.held = plan.held.saturating_add(1);
         }
         // The tiers that the key leaves are empty. Blockers there only matter to the records held

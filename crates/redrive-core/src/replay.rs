@@ -75,7 +75,7 @@ impl fmt::Display for ReplayKind {
             Self::Edit => f.write_str("edit"),
             Self::Import => f.write_str("import"),
             Self::Expedite => f.write_str("expedite"),
-            Self::Cancel(words) => write!(f, "cancel {words}"),
+            Self::Cancel(message) => write!(f, "cancel {message}"),
         }
     }
 }
@@ -89,7 +89,7 @@ impl FromStr for ReplayKind {
             ("edit", _) => Ok(Self::Edit),
             ("import", _) => Ok(Self::Import),
             ("expedite", _) => Ok(Self::Expedite),
-            (_, Some(words)) => Ok(Self::Cancel(words.to_owned())),
+            (_, Some(message)) => Ok(Self::Cancel(message.to_owned())),
             (_, None) => Err(UnknownWord {
                 kind: "replay kind",
                 word: format!("{text:.64}"),

@@ -32,7 +32,7 @@ use crate::deferred::{self, ChunkId};
 use crate::finished;
 use crate::guard::MICROSECONDS_KEY;
 use crate::position::{InitialPartitionCount, Offset, TopicId, TopicName};
-use crate::repartition::{PLACED_KEY, STAGE_KEY};
+use crate::repartition::{KEYS_MOVED_KEY, STAGE_KEY};
 use crate::time::Timestamp;
 use applied::APPLIED;
 use blockers::BLOCKERS;
@@ -115,7 +115,7 @@ pub struct LanePosition {
     /// The offset of the next record.
     pub offset: Offset,
     /// Whether the lane may have advanced since.
-    pub standing: Standing,
+    pub standing: PositionAccuracy,
     /// The time of writing.
     pub at: Timestamp,
     /// The source's partition count at first start.
@@ -128,7 +128,7 @@ pub struct LanePosition {
 
 /// How exact a recorded position is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum PositionAccuracy {
     /// The position is exact. Any transaction that advances the lane also updates the entry.
     Exact,
     /// The position is a lower bound. The lane may have advanced without updating the entry.
@@ -277,7 +277,7 @@ impl<'a> StateEntry<'a> {
                 PAUSE_KEY => Self::Pause(value.map(Pause::read)),
                 OFFSET_BASE_KEY => Self::OffsetBase,
                 STAGE_KEY => Self::Stage,
-                PLACED_KEY => Self::Placed,
+                KEYS_MOVED_KEY => Self::Placed,
                 _ => match GuardKey::read(whole) {
                     Some(GuardKey::Attempts(key)) => Self::Attempts(key),
                     Some(GuardKey::Late(key)) => Self::Late(key),
@@ -322,8 +322,8 @@ impl LanePosition {
         let mut value = BytesMut::new();
         value.put_u8(POSITION_FORMAT);
         value.put_u8(match self.standing {
-            Standing::Exact => 1,
-            Standing::AtLeast => 0,
+            PositionAccuracy::Exact => 1,
+            PositionAccuracy::AtLeast => 0,
         });
         value.put_i64(self.offset.0);
         value.put_i64(self.at.as_millis());
@@ -339,8 +339,8 @@ impl LanePosition {
             return None;
         };
         let standing = match rest.array()? {
-            [0] => Standing::AtLeast,
-            [1] => Standing::Exact,
+            [0] => PositionAccuracy::AtLeast,
+            [1] => PositionAccuracy::Exact,
             [_] => return None,
         };
         let offset = Offset(i64::from_be_bytes(rest.array()?));

@@ -76,7 +76,7 @@ impl Monotonic {
         Self(elapsed)
     }
 
-    /// This moment plus `wait`.
+    /// This instant plus `wait`.
     #[must_use]
     pub fn plus(self, wait: Duration) -> Self {
         Self(self.0.saturating_add(wait))

@@ -152,7 +152,9 @@ impl Assignment {
             uncommitted: 0,
         });
         committer.start_draining();
-        self.tasks.iter_mut().for_each(|task| task.draining = true);
+        self.tasks
+            .iter_mut()
+            .for_each(|task| task.is_worker_shutting_down = true);
         let partitions: Vec<Partition> = self.tasks.iter().map(|task| task.partition).collect();
         for partition in partitions {
             self.start_revoking(partition, drain / 2, drain, dispatcher, committer, cx);
@@ -184,7 +186,7 @@ impl Assignment {
             return;
         };
         let can_call = cx.now.mono < calls_until
-            && (task.commit_order == CommitOrder::Partition || task.draining)
+            && (task.commit_order == CommitOrder::Partition || task.is_worker_shutting_down)
             && task.can_call()
             && task.commit.backoff(Part::Records).is_none()
             && !dispatcher.is_breaker_open();
@@ -214,7 +216,10 @@ impl Assignment {
             .collect();
         for (partition, epoch) in releasable {
             if let Some(drain) = &mut self.drain {
-                let left = self.tasks.get(partition).map_or(0, Task::settled_count);
+                let left = self
+                    .tasks
+                    .get(partition)
+                    .map_or(0, Task::ready_count_ignoring_backoff);
                 drain.uncommitted = drain.uncommitted.saturating_add(left);
             }
             self.remove(partition, dispatcher, committer, cx);
@@ -275,7 +280,7 @@ impl Assignment {
             return;
         };
         task.lanes.iter_mut().for_each(LaneState::clear_buffer);
-        cx.queue.cancel_requests(partition);
+        cx.commit_queue.cancel_requests(partition);
         cx.outbox.mark_dirty(partition);
         cx.outbox
             .set_timer(until, Timer::Revoke(partition, task.epoch));
@@ -300,8 +305,8 @@ impl Assignment {
         committer.remove_task(partition);
         cx.outbox.remove_task(partition, task.epoch);
         release::wake_full_tasks(&self.tasks, cx);
-        cx.queue.remove_task(partition);
-        cx.queue.recount(&self.tasks);
+        cx.commit_queue.remove_task(partition);
+        cx.commit_queue.recount(&self.tasks);
     }
 }
 

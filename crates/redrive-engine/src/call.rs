@@ -7,45 +7,49 @@ use redrive_core::time::Monotonic;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct DestinationId(pub(crate) usize);
 
-/// A call as the breaker that has allowed it knows it.
+/// The circuit breaker that allowed a call, and its ticket.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct CallTicket {
+pub(crate) struct DestinationTicket {
     pub(crate) breaker: DestinationId,
     pub(crate) ticket: BreakerTicket,
 }
 
-/// Returned when a call starts, and passed back when it ends.
+/// A circuit breaker issues this when a call starts, and gets it back when the call ends.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct BreakerTicket {
-    pub(crate) period: Period,
+    pub(crate) generation: BreakerGeneration,
     /// Its number in the streak, under the automatic breaker rule.
-    pub(crate) number: Option<usize>,
+    pub(crate) streak_index: Option<usize>,
 }
 
 /// Counts the breaker's state changes. A call that started before a change says nothing about the
 /// time after it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Period(pub(crate) u32);
+pub(crate) struct BreakerGeneration(pub(crate) u32);
 
-/// Returned when a call starts, and passed back when it ends.
+/// The concurrency limiter issues this when a call starts, and gets it back when the call ends.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct CallPermit {
+pub(crate) struct ConcurrencyPermit {
     pub(crate) started: Monotonic,
-    pub(crate) number: u64,
+    /// Counts the calls in the order of their starts.
+    pub(crate) call_seq: u64,
     pub(crate) ticket: ThrottleTicket,
-    pub(crate) round: Option<u32>,
-    pub(crate) is_extra: bool,
+    /// The round of latency measurement that includes this call, if any.
+    pub(crate) latency_round: Option<u32>,
+    /// Whether the call started although the concurrency limit was reached.
+    pub(crate) is_over_limit: bool,
 }
 
-/// Returned when a call starts, and passed back when it ends.
+/// The throttle issues this when a call starts, and gets it back when the call ends.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ThrottleTicket {
-    pub(crate) number: Option<usize>,
-    pub(crate) attempt: Attempt,
+    /// Its number among the calls that overload detection counts. `None` if it is not counted.
+    pub(crate) overload_sample_seq: Option<usize>,
+    pub(crate) kind: CallKind,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Attempt {
+pub(crate) enum CallKind {
     #[default]
     First,
     /// A first attempt, but the previous call for its key has failed.
@@ -55,25 +59,26 @@ pub(crate) enum Attempt {
 
 /// How far a retry has been separated from others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Separation {
+pub(crate) enum RetryIsolation {
     #[default]
     None,
     /// It has waited for a random time.
     Spread,
-    /// Its call has started without another suspect, and not during a restart of the handler.
+    /// Its call has started while no other record that may crash the handler was in flight, and not
+    /// during a restart of the handler.
     Alone,
 }
 
 /// The slots that a record holds, and since when.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Turn {
+pub(crate) struct TenantSlots {
     pub(crate) slots: usize,
     pub(crate) since: Monotonic,
     /// Whether its call has failed as a whole, with records of other tenants.
     pub(crate) shares_failure: bool,
 }
 
-impl Turn {
+impl TenantSlots {
     /// Whether its record must be alone in its call.
     pub(crate) const fn is_whole_call(self) -> bool {
         self.slots > 1

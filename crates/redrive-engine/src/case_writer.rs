@@ -139,7 +139,7 @@ impl CaseWriter<'_> {
             } else {
                 State::Open
             },
-            by_reference: write::payload_of(verdict, settled) == Payload::AtOrigin,
+            by_reference: write::payload_location(verdict, settled) == Payload::AtOrigin,
             ..Case::open(self.now, *origin_timestamp)
         };
         let info = CaseChangeInfo {

@@ -133,7 +133,7 @@ impl Committer {
         calls_are_idle: bool,
         cx: &mut Context<'_>,
     ) {
-        cx.queue.refresh(tasks);
+        cx.commit_queue.refresh(tasks);
         if self.open.is_some() || cx.now.mono < self.not_before {
             return;
         }
@@ -141,7 +141,7 @@ impl Committer {
             self.begin(purpose, tasks, cx);
         }
         // No transaction has begun if all ready records are behind a suspect.
-        if self.open.is_none() && cx.queue.bisection().can_proceed(tasks) {
+        if self.open.is_none() && cx.commit_queue.bisection().can_proceed(tasks) {
             self.begin(Purpose::Bisect, tasks, cx);
         }
     }
@@ -159,7 +159,7 @@ impl Committer {
         }
         let at_once = (queue.has_requests() || queue.bisection().can_proceed(tasks))
             .then_some(self.not_before);
-        let ready = queue.due_at(policy).map(|at| {
+        let ready = queue.commit_deadline(policy).map(|at| {
             if calls_are_idle || revocation_awaits_commit(tasks) {
                 self.not_before
             } else {
@@ -191,7 +191,7 @@ impl Committer {
             if task.dispatch.in_flight() == 0 && checkpoint::is_needed(task) {
                 task.commit.request_checkpoint();
                 if !self.includes(task) {
-                    cx.queue.hint(task.partition);
+                    cx.commit_queue.request_if_changed(task.partition);
                 }
             }
         });
@@ -254,7 +254,7 @@ impl Committer {
         calls_are_idle: bool,
         cx: &Context<'_>,
     ) -> Option<Purpose> {
-        let (queue, now) = (&*cx.queue, cx.now.mono);
+        let (queue, now) = (&*cx.commit_queue, cx.now.mono);
         if let Some((partition, part, backoff)) = self
             .blocked
             .backoffs(tasks)
@@ -292,7 +292,7 @@ pub(crate) fn schedule_recommit(task: &Task, cx: &mut Context<'_>) {
 
 /// Commits the offsets of a task again, so that those of idle lanes do not expire.
 pub(crate) fn on_recommit_timer(task: &Task, cx: &mut Context<'_>) {
-    cx.queue.require(task.partition);
+    cx.commit_queue.require(task.partition);
     schedule_recommit(task, cx);
 }
 

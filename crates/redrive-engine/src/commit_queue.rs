@@ -35,11 +35,11 @@ pub(crate) struct CommitQueue {
     /// Tasks that must commit even if no offset has moved.
     required: BTreeSet<Partition>,
     /// Tasks that may have something to commit, and are left out if they do not.
-    hinted: BTreeSet<Partition>,
+    commit_if_changed: BTreeSet<Partition>,
     /// About how many bytes were settled since the last transaction began.
     settled_bytes: usize,
     /// Counts settled records, so that their writes keep that order.
-    last_order: u64,
+    last_settle_seq: u64,
     consecutive_aborts: u32,
     bisection: Bisection,
 }
@@ -58,13 +58,13 @@ impl CommitQueue {
     }
 
     /// Includes a task in the next transaction if it has anything to commit by then.
-    pub(crate) fn hint(&mut self, partition: Partition) {
-        self.hinted.insert(partition);
+    pub(crate) fn request_if_changed(&mut self, partition: Partition) {
+        self.commit_if_changed.insert(partition);
     }
 
     pub(crate) fn cancel_requests(&mut self, partition: Partition) {
         self.required.remove(&partition);
-        self.hinted.remove(&partition);
+        self.commit_if_changed.remove(&partition);
     }
 
     pub(crate) fn remove_task(&mut self, partition: Partition) {
@@ -79,8 +79,8 @@ impl CommitQueue {
 
     /// Gives a newly settled record its rank in the order of writes.
     pub(crate) fn register(&mut self, settled: &mut Settled) {
-        self.last_order = self.last_order.saturating_add(1);
-        settled.order = self.last_order;
+        self.last_settle_seq = self.last_settle_seq.saturating_add(1);
+        settled.settle_seq = self.last_settle_seq;
         // The record stays in memory until the commit, however little it writes.
         let bytes = write::estimated_bytes(settled).max(settled.envelope.weight());
         self.settled_bytes = self.settled_bytes.saturating_add(bytes);
@@ -92,13 +92,13 @@ impl CommitQueue {
             self.ready = self.ready.saturating_add(count);
             self.oldest.get_or_insert(now);
         } else {
-            // They may be behind a suspect, where only the bisection takes them, or depend on an
-            // unsettled record.
+            // They may be behind a bisected record, where only the bisection takes them, or depend
+            // on an unsettled record.
             self.invalidate();
         }
     }
 
-    /// Has the ready records recounted before the next transaction is considered.
+    /// Marks the count of ready records as out of date.
     pub(crate) const fn invalidate(&mut self) {
         self.needs_recount = true;
     }
@@ -129,7 +129,8 @@ impl CommitQueue {
         let is_healthy = self.consecutive_aborts == 0
             && self.bisection.is_empty()
             && !self.is_overdue(policy, now);
-        // With `verify` the limit is two windows: one is handled while the other is committed.
+        // With `verify`, read-ahead is denied, because a lane may have only two windows of
+        // uncommitted records: one is handled while the other is committed.
         if is_small && is_healthy && !policy.verifies() {
             ReadAhead::Allowed
         } else {
@@ -164,25 +165,26 @@ impl CommitQueue {
     }
 
     /// When the oldest ready record has waited for the commit interval.
-    pub(crate) fn due_at(&self, policy: &Policy) -> Option<Monotonic> {
+    pub(crate) fn commit_deadline(&self, policy: &Policy) -> Option<Monotonic> {
         Some(self.oldest?.plus(policy.flow.commit_interval))
     }
 
     pub(crate) fn is_overdue(&self, policy: &Policy, now: Monotonic) -> bool {
-        self.due_at(policy).is_some_and(|at| at <= now)
+        self.commit_deadline(policy).is_some_and(|at| at <= now)
     }
 
     pub(crate) fn has_requests(&self) -> bool {
-        !self.required.is_empty() || !self.hinted.is_empty()
+        !self.required.is_empty() || !self.commit_if_changed.is_empty()
     }
 
     pub(crate) fn is_requested(&self, partition: Partition) -> bool {
-        self.required.contains(&partition) || self.hinted.contains(&partition)
+        self.required.contains(&partition) || self.commit_if_changed.contains(&partition)
     }
 
-    /// Removes the hint of a task. Returns whether it had one and is not required.
-    pub(crate) fn take_hint(&mut self, partition: Partition) -> bool {
-        self.hinted.remove(&partition) && !self.required.contains(&partition)
+    /// Undoes [`Self::request_if_changed`]. Returns whether the task had such a request and is not
+    /// required.
+    pub(crate) fn take_optional_request(&mut self, partition: Partition) -> bool {
+        self.commit_if_changed.remove(&partition) && !self.required.contains(&partition)
     }
 
     /// A transaction has begun with these tasks.
@@ -201,8 +203,8 @@ impl CommitQueue {
         if self.has_ready() {
             self.recount(tasks);
         }
-        // The remaining records may be behind a suspect.
-        self.bisection.go_next();
+        // The remaining records may be behind a bisected record.
+        self.bisection.advance();
     }
 
     pub(crate) const fn consecutive_aborts(&self) -> u32 {
@@ -230,10 +232,12 @@ mod tests {
     #[test]
     fn a_required_task_is_not_optional_even_if_it_is_hinted() {
         let mut queue = CommitQueue::default();
-        queue.hint(Partition(0));
-        queue.hint(Partition(1));
+        queue.request_if_changed(Partition(0));
+        queue.request_if_changed(Partition(1));
         queue.require(Partition(1));
-        assert!(queue.take_hint(Partition(0)) && !queue.take_hint(Partition(1)));
+        assert!(
+            queue.take_optional_request(Partition(0)) && !queue.take_optional_request(Partition(1))
+        );
         assert!(!queue.is_requested(Partition(0)) && queue.is_requested(Partition(1)));
     }
 

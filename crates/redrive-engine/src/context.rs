@@ -46,27 +46,27 @@ pub(crate) struct Context<'a> {
     /// The size limit of a batch, or 1.
     pub(crate) records_per_call: usize,
     pub(crate) now: Now,
-    pub(crate) is_stalled: &'a mut bool,
+    pub(crate) is_blocked_by_breaker: &'a mut bool,
     pub(crate) outbox: &'a mut Outbox,
-    pub(crate) queue: &'a mut CommitQueue,
+    pub(crate) commit_queue: &'a mut CommitQueue,
     pub(crate) memory: &'a mut MemoryBudget,
 }
 
 /// The state of a worker that every component may use.
 #[derive(Debug)]
-pub(crate) struct Shared {
+pub(crate) struct WorkerState {
     pub(crate) writer: WriterId,
     pub(crate) lane_names: LaneNames,
-    /// Whether records wait behind an open breaker. A breaker with nothing to probe with stays
-    /// open, and delays nothing.
-    pub(crate) is_stalled: bool,
+    /// Whether records wait behind an open circuit breaker. False if it is open but no record is
+    /// queued.
+    pub(crate) is_blocked_by_breaker: bool,
     pub(crate) outbox: Outbox,
-    pub(crate) queue: CommitQueue,
+    pub(crate) commit_queue: CommitQueue,
     pub(crate) memory: MemoryBudget,
 }
 
 impl<'a> Context<'a> {
-    pub(crate) fn new(config: &'a EngineConfig, shared: &'a mut Shared, now: Now) -> Self {
+    pub(crate) fn new(config: &'a EngineConfig, shared: &'a mut WorkerState, now: Now) -> Self {
         Self {
             policy: &config.policy,
             writer: shared.writer,
@@ -74,9 +74,9 @@ impl<'a> Context<'a> {
             options: &config.options,
             records_per_call: config.options.batch.map_or(1, |batch| batch.max_records),
             now,
-            is_stalled: &mut shared.is_stalled,
+            is_blocked_by_breaker: &mut shared.is_blocked_by_breaker,
             outbox: &mut shared.outbox,
-            queue: &mut shared.queue,
+            commit_queue: &mut shared.commit_queue,
             memory: &mut shared.memory,
         }
     }

@@ -9,9 +9,9 @@ use crate::task::Task;
 
 pub(crate) mod cases;
 pub(crate) mod loss;
+pub(crate) mod lost_offsets;
 pub(crate) mod pause;
 pub(crate) mod request;
-pub(crate) mod stale;
 pub(crate) mod withdrawal;
 
 /// A transaction of the task has committed this mark and these case changes. Its lanes are already

@@ -31,7 +31,7 @@ const MAX_PAUSED: usize = 500;
 /// The most records of one tenant that are loaded at a time.
 pub(crate) const LOAD_SIZE: usize = 512;
 
-/// A backlog that two loads take whole.
+/// A backlog of at most two loads. New records do not queue behind it.
 const SHORT_BACKLOG: u64 = 1_024;
 
 /// The offsets that one tenant's part of a load may span. Other tenants wait for the whole load.
@@ -46,7 +46,7 @@ pub(crate) struct Deferral {
     picked: BTreeMap<Offset, Stage>,
     backlogs: BTreeMap<Tenant, Backlog>,
     /// The tenants that may have records to load or to admit.
-    awake: BTreeSet<Tenant>,
+    tenants_to_check: BTreeSet<Tenant>,
     is_loading: bool,
     paused: BTreeSet<Tenant>,
     unwritten: Unwritten,
@@ -59,21 +59,30 @@ enum Stage {
     /// It is in `Lane::Held`, or no longer in the source.
     Admitted,
     /// It was admitted and is deferred again, which is not committed.
-    Returned,
+    DeferredAgain,
 }
 
 /// The deferred records of one tenant.
 #[derive(Debug)]
 struct Backlog {
-    /// Its records below this offset are picked, are in `skipped`, or wait for their key.
+    /// Its records below this offset are picked, are in `to_revisit`, or wait for their key.
     cursor: Offset,
     last: Offset,
     /// Records below the cursor that may be ready to be picked.
-    skipped: BTreeSet<Offset>,
+    to_revisit: BTreeSet<Offset>,
     loaded: BTreeMap<Offset, Loaded>,
     loaded_bytes: usize,
     /// Includes all loaded records that are next for their keys.
-    heads: BTreeSet<Offset>,
+    next_per_key: BTreeSet<Offset>,
+}
+
+/// How much may be loaded at a time.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LoadBudget {
+    /// For one tenant.
+    pub(crate) records: usize,
+    /// For all tenants together. Loads may exceed it slightly.
+    pub(crate) bytes: usize,
 }
 
 /// A deferred record that was read and decoded again.
@@ -102,7 +111,7 @@ impl Deferral {
             unwritten: Unwritten::deleting(found.obsolete),
             ..Self::default()
         };
-        deferral.wake();
+        deferral.mark_all_for_check();
         deferral
     }
 
@@ -126,7 +135,7 @@ impl Deferral {
     pub(crate) fn resume(&mut self, tenant: &Tenant) {
         if self.paused.remove(tenant) {
             self.unwritten.change_pauses();
-            self.wake();
+            self.mark_all_for_check();
         }
     }
 
@@ -137,7 +146,7 @@ impl Deferral {
 
     /// Whether a new record should queue behind the tenant's backlog. A short one does not count, or
     /// a tenant with steady arrivals would never catch up.
-    pub(crate) fn has_backlog(&self, tenant: &Tenant) -> bool {
+    pub(crate) fn has_long_backlog(&self, tenant: &Tenant) -> bool {
         self.backlogs.get(tenant).is_some_and(|backlog| {
             let count = self.stored.counts().get(tenant).copied();
             let is_long = count.is_some_and(|count| count > SHORT_BACKLOG);
@@ -147,11 +156,11 @@ impl Deferral {
 
     /// Whether a record of this key is deferred, or was admitted from there and is not committed.
     pub(crate) fn has_key(&self, key: &[u8]) -> bool {
-        self.precedes(key, Offset(i64::MAX)).is_some()
+        self.last_deferred_before(key, Offset(i64::MAX)).is_some()
     }
 
     /// The last such record before `offset`.
-    pub(crate) fn precedes(&self, key: &[u8], offset: Offset) -> Option<Offset> {
+    pub(crate) fn last_deferred_before(&self, key: &[u8], offset: Offset) -> Option<Offset> {
         (!self.keys.is_empty()).then(|| self.keys.before(KeyDigest::of(key), offset))?
     }
 
@@ -163,7 +172,7 @@ impl Deferral {
     pub(crate) fn on_deferred(&mut self, envelope: &Envelope, order: &OrderPolicy) {
         let offset = envelope.origin.offset;
         if let Some(stage @ Stage::Admitted) = self.picked.get_mut(&offset) {
-            *stage = Stage::Returned;
+            *stage = Stage::DeferredAgain;
         } else if let Some(key) = digest(envelope, order)
             // After a rewind, the offset can be listed already.
             && self.stored.get(offset).is_none()
@@ -172,25 +181,25 @@ impl Deferral {
         }
     }
 
-    /// Has every tenant checked again for records to load or to admit.
-    pub(crate) fn wake(&mut self) {
-        if self.awake.len() < self.backlogs.len() {
-            self.awake = self.backlogs.keys().cloned().collect();
+    /// Marks every tenant for another check for records to load or to admit.
+    pub(crate) fn mark_all_for_check(&mut self) {
+        if self.tenants_to_check.len() < self.backlogs.len() {
+            self.tenants_to_check = self.backlogs.keys().cloned().collect();
         }
     }
 
-    /// Returns the tenants to check. [`Self::keep_awake`] adds one again.
-    pub(crate) fn take_awake(&mut self) -> BTreeSet<Tenant> {
-        std::mem::take(&mut self.awake)
+    /// Returns the tenants to check. [`Self::mark_for_check`] adds one again.
+    pub(crate) fn take_tenants_to_check(&mut self) -> BTreeSet<Tenant> {
+        std::mem::take(&mut self.tenants_to_check)
     }
 
-    pub(crate) fn keep_awake(&mut self, tenant: Tenant) {
-        self.awake.insert(tenant);
+    pub(crate) fn mark_for_check(&mut self, tenant: Tenant) {
+        self.tenants_to_check.insert(tenant);
     }
 
     /// Whether no record is about to be admitted.
     pub(crate) fn is_idle(&self) -> bool {
-        self.awake.is_empty() && !self.is_loading
+        self.tenants_to_check.is_empty() && !self.is_loading
     }
 
     pub(crate) const fn is_loading(&self) -> bool {
@@ -202,17 +211,18 @@ impl Deferral {
         self.backlogs.values().map(|it| it.loaded_bytes).sum()
     }
 
-    /// Picks records below `end` for the next load, so that `wanted` of a tenant are loaded. All
-    /// tenants together keep about `max_bytes`.
+    /// Picks records below `end` for the next load.
     pub(crate) fn pick(
         &mut self,
         tenant: &Tenant,
-        (wanted, max_bytes): (usize, usize),
+        budget: LoadBudget,
         end: Offset,
         offsets: &mut Vec<Offset>,
     ) {
-        let max_bytes = self.share_of(max_bytes);
-        let wanted = wanted.min(1 + max_bytes / DeferredLoad::RECORD_OVERHEAD);
+        let max_bytes = self.share_of(budget.bytes);
+        let wanted = budget
+            .records
+            .min(1 + max_bytes / DeferredLoad::RECORD_OVERHEAD);
         let has_room =
             |it: &&Backlog| it.loaded.len() <= wanted / 2 && it.loaded_bytes <= max_bytes;
         let Some(backlog) = self.backlogs.get(tenant).filter(has_room) else {
@@ -226,7 +236,7 @@ impl Deferral {
             if !self.picked.contains_key(&offset) && self.may_be_picked(offset) {
                 end = end.min(Offset(offset.0.saturating_add_unsigned(LOAD_SPAN)));
                 self.picked.insert(offset, Stage::Requested);
-                self.wake_successor(offset);
+                self.revisit_successor(offset);
                 offsets.push(offset);
             }
         }
@@ -246,7 +256,7 @@ impl Deferral {
             self.picked.insert(*offset, Stage::Admitted);
         }
         self.unwritten.remove(&load.compacted, &load.deleted);
-        self.wake();
+        self.mark_all_for_check();
     }
 
     /// Keeps a record unless its tenant has used up its share of `max_bytes`.
@@ -282,9 +292,13 @@ impl Deferral {
         tenant: &Tenant,
         is_ready: impl Fn(&Envelope) -> bool,
     ) -> Option<Offset> {
-        let Backlog { heads, loaded, .. } = self.backlogs.get(tenant)?;
+        let Backlog {
+            next_per_key,
+            loaded,
+            ..
+        } = self.backlogs.get(tenant)?;
         let is_ready = |offset| loaded.get(offset).is_some_and(|it| is_ready(&it.envelope));
-        heads
+        next_per_key
             .iter()
             .find(|offset| is_ready(offset) && self.is_next(**offset))
             .copied()
@@ -319,14 +333,14 @@ impl Deferral {
     fn note_if_next(&mut self, offset: Offset) -> Option<()> {
         let is_head = self.picked.get(&offset) == Some(&Stage::Loaded) && self.is_next(offset);
         let backlog = self.backlogs.get_mut(self.stored.get(offset)?.tenant)?;
-        backlog.heads.extend(is_head.then_some(offset));
+        backlog.next_per_key.extend(is_head.then_some(offset));
         Some(())
     }
 
     fn take_loaded(&mut self, offset: Offset) -> Option<Loaded> {
         let backlog = self.backlogs.get_mut(self.stored.get(offset)?.tenant)?;
         let record = backlog.loaded.remove(&offset)?;
-        backlog.heads.remove(&offset);
+        backlog.next_per_key.remove(&offset);
         backlog.loaded_bytes -= record.envelope.weight();
         Some(record)
     }
@@ -351,8 +365,8 @@ impl Deferral {
     /// Takes the lowest offset of a tenant below `end` that may not be picked yet.
     fn next_unpicked(&mut self, tenant: &Tenant, end: Offset) -> Option<Offset> {
         let backlog = self.backlogs.get_mut(tenant)?;
-        if let Some(first) = backlog.skipped.first() {
-            return (*first < end).then(|| backlog.skipped.pop_first())?;
+        if let Some(first) = backlog.to_revisit.first() {
+            return (*first < end).then(|| backlog.to_revisit.pop_first())?;
         }
         if backlog.cursor > backlog.last {
             return None;
@@ -371,7 +385,8 @@ impl Deferral {
         tenant(offset).is_some()
             && self.predecessor(offset).is_none_or(|before| {
                 let stage = self.picked.get(&before);
-                stage.is_some_and(|it| *it != Stage::Returned) && tenant(before) == tenant(offset)
+                stage.is_some_and(|it| *it != Stage::DeferredAgain)
+                    && tenant(before) == tenant(offset)
             })
     }
 
@@ -383,7 +398,7 @@ impl Deferral {
         self.keys.after(self.stored.get(offset)?.key?, offset)
     }
 
-    fn wake_successor(&mut self, offset: Offset) {
+    fn revisit_successor(&mut self, offset: Offset) {
         if let Some(next) = self.successor(offset) {
             self.revisit(next);
         }
@@ -401,7 +416,7 @@ impl Deferral {
         });
         backlog.last = backlog.last.max(offset);
         if offset < backlog.cursor {
-            backlog.skipped.insert(offset);
+            backlog.to_revisit.insert(offset);
         }
     }
 }
@@ -411,10 +426,10 @@ impl Backlog {
         Self {
             cursor: Offset(0),
             last,
-            skipped: BTreeSet::new(),
+            to_revisit: BTreeSet::new(),
             loaded: BTreeMap::new(),
             loaded_bytes: 0,
-            heads: BTreeSet::new(),
+            next_per_key: BTreeSet::new(),
         }
     }
 }

@@ -16,7 +16,9 @@ use redrive_core::state::DeadPredecessor;
 use redrive_core::tenant::Tenant;
 use redrive_core::time::{Monotonic, Timestamp};
 
-use crate::call::{CallPermit, CallTicket, DestinationId, Separation, Turn};
+use crate::call::{
+    ConcurrencyPermit, DestinationId, DestinationTicket, RetryIsolation, TenantSlots,
+};
 use crate::prefix::LaneOffset;
 
 /// The fate of a record, with everything that its transaction writes.
@@ -101,13 +103,13 @@ pub(crate) struct Effect {
 
 /// How far a delivery has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reach {
+pub(crate) enum EffectStatus {
     /// It has not passed the guard.
     NotAdmitted,
     /// It has passed the guard. It was not called, or the handler has rejected it permanently.
     NoEffect,
     /// The handler may have applied it, or will be called with it again.
-    Handler,
+    MayBeApplied,
 }
 
 /// Whether a source record was older than the newest version of its key.
@@ -122,8 +124,8 @@ pub(crate) enum Arrival {
 pub(crate) enum CopyForm {
     Whole,
     /// Without `redrive-detail` and `redrive-history`.
-    Bare,
-    /// Like [`Self::Bare`], and without the value, which stays at the origin.
+    WithoutFailureDetails,
+    /// Like [`Self::WithoutFailureDetails`], and without the value, which stays at the origin.
     Reference,
 }
 
@@ -149,11 +151,11 @@ impl ReadFrom {
 
 /// A record whose delivery has not ended.
 #[derive(Clone, Debug)]
-pub(crate) struct PendingDelivery {
+pub(crate) struct ActiveDelivery {
     pub(crate) envelope: Arc<Envelope>,
     pub(crate) tenant: Tenant,
     /// Its tenant's slots that it holds.
-    pub(crate) turn: Turn,
+    pub(crate) turn: TenantSlots,
     /// The hash of its key; `None` for a null key, which has no order.
     pub(crate) key: Option<KeyHash>,
     /// The record of its key that it must be committed with or after, unless that precedes it in
@@ -172,14 +174,14 @@ pub(crate) struct PendingDelivery {
     pub(crate) read_from: ReadFrom,
     /// A contiguous guard has passed it as the next version of its key.
     pub(crate) in_sequence: bool,
-    pub(crate) reach: Reach,
+    pub(crate) effect_status: EffectStatus,
     /// The server that its calls go to. Set when it is dispatched.
     pub(crate) destination: DestinationId,
-    pub(crate) separation: Separation,
+    pub(crate) retry_isolation: RetryIsolation,
     /// The breaker's ticket for its last call.
-    pub(crate) call: CallTicket,
+    pub(crate) call: DestinationTicket,
     /// The concurrency limiter's ticket for its last execution.
-    pub(crate) ticket: CallPermit,
+    pub(crate) permit: ConcurrencyPermit,
     /// Its last call failed to connect, which costs no attempt.
     pub(crate) awaits_connection: bool,
     /// The verifications since its last execution.
@@ -204,7 +206,7 @@ pub(crate) struct Verification {
     pub(crate) not_applied: bool,
 }
 
-impl PendingDelivery {
+impl ActiveDelivery {
     /// Whether its next call is a verification.
     pub(crate) fn verifies_first(&self, policy: &Policy) -> bool {
         policy.verifies()
@@ -225,7 +227,7 @@ impl PendingDelivery {
         Self {
             envelope,
             tenant: Tenant::default(),
-            turn: Turn::default(),
+            turn: TenantSlots::default(),
             key,
             follows: None,
             due: None,
@@ -235,11 +237,11 @@ impl PendingDelivery {
             life_before_guard: None,
             read_from: ReadFrom::Lane,
             in_sequence: false,
-            reach: Reach::NotAdmitted,
+            effect_status: EffectStatus::NotAdmitted,
             destination: DestinationId::default(),
-            separation: Separation::default(),
-            call: CallTicket::default(),
-            ticket: CallPermit::default(),
+            retry_isolation: RetryIsolation::default(),
+            call: DestinationTicket::default(),
+            permit: ConcurrencyPermit::default(),
             awaits_connection: false,
             verification: None,
             decided: None,
@@ -276,7 +278,7 @@ pub(crate) struct Settled {
     pub(crate) envelope: Arc<Envelope>,
     pub(crate) fate: Disposition,
     pub(crate) form: CopyForm,
-    /// This field and the next seven are copied from [`PendingDelivery`].
+    /// This field and the next seven are copied from [`ActiveDelivery`].
     pub(crate) tenant: Tenant,
     pub(crate) key: Option<KeyHash>,
     pub(crate) follows: Option<LaneOffset>,
@@ -290,9 +292,9 @@ pub(crate) struct Settled {
     /// Set if it changes how a later tombstone of its key is ordered.
     pub(crate) arrival: Option<Arrival>,
     /// Set if it is a dead letter that other records are or may be held behind.
-    pub(crate) dead: Option<Box<DeadPredecessor>>,
+    pub(crate) dead_predecessor: Option<Box<DeadPredecessor>>,
     /// Its rank among all records that this worker has settled. Writes keep this order.
-    pub(crate) order: u64,
+    pub(crate) settle_seq: u64,
     pub(crate) at: Monotonic,
 }
 
@@ -311,11 +313,11 @@ impl Settled {
 #[derive(Clone, Debug)]
 pub(crate) enum DeliveryStage {
     /// It waits for its key, and then in the call queue.
-    Queued(Box<PendingDelivery>),
+    Queued(Box<ActiveDelivery>),
     /// A handler call is in flight.
-    Running(Box<PendingDelivery>),
+    Running(Box<ActiveDelivery>),
     /// It waits for a further call.
-    Backoff(Box<PendingDelivery>),
+    Backoff(Box<ActiveDelivery>),
     /// It waits for a transaction, or is in one.
     Settled(Box<Settled>),
     /// A placeholder between two stages. It never outlives an event.
@@ -324,14 +326,14 @@ pub(crate) enum DeliveryStage {
 
 impl DeliveryStage {
     /// The record, if it waits for a call.
-    pub(crate) fn waiting(&self) -> Option<&PendingDelivery> {
+    pub(crate) fn waiting(&self) -> Option<&ActiveDelivery> {
         match self {
             Self::Queued(pending) | Self::Backoff(pending) => Some(pending),
             Self::Running(_) | Self::Settled(_) | Self::Moving => None,
         }
     }
 
-    pub(crate) fn waiting_mut(&mut self) -> Option<&mut PendingDelivery> {
+    pub(crate) fn waiting_mut(&mut self) -> Option<&mut ActiveDelivery> {
         match self {
             Self::Queued(pending) | Self::Backoff(pending) => Some(pending),
             Self::Running(_) | Self::Settled(_) | Self::Moving => None,
@@ -339,7 +341,7 @@ impl DeliveryStage {
     }
 
     /// Takes the record out, if it waits for a call.
-    pub(crate) fn take_waiting(&mut self) -> Option<Box<PendingDelivery>> {
+    pub(crate) fn take_waiting(&mut self) -> Option<Box<ActiveDelivery>> {
         match std::mem::replace(self, Self::Moving) {
             Self::Queued(pending) | Self::Backoff(pending) => Some(pending),
             other @ (Self::Running(_) | Self::Settled(_) | Self::Moving) => {

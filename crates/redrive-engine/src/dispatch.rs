@@ -24,17 +24,17 @@ use self::attempt::FailingKeys;
 use self::batch::Batches;
 use self::breaker_report::BreakerReport;
 use self::concurrency::NextCall;
-use self::cut::CutCalls;
 use self::destination::{Destinations, Router};
+use self::handler_crash::HandlerCrashTracker;
 use self::isolation::{CrashIsolation, IsolationStep};
 use self::limits::WorkerLimits;
-use self::lookahead::LookaheadControl;
+use self::lookahead::LookaheadSelector;
 use self::queue::{End, QueuePosition};
 use self::random::Random;
 use self::turns::Turns;
 use crate::call::DestinationId;
 use crate::context::Context;
-use crate::delivery::{DeliveryStage, Disposition, PendingDelivery};
+use crate::delivery::{ActiveDelivery, DeliveryStage, Disposition};
 use crate::task::Task;
 use crate::tasks::Tasks;
 
@@ -44,8 +44,8 @@ mod breaker;
 mod breaker_report;
 mod complete;
 pub(crate) mod concurrency;
-pub(crate) mod cut;
 pub(crate) mod destination;
+pub(crate) mod handler_crash;
 mod isolation;
 mod limits;
 mod lookahead;
@@ -74,10 +74,10 @@ pub(crate) struct Dispatcher {
     turns: Turns,
     /// `None` if each call carries one record.
     batches: Option<Batches>,
-    lookahead: LookaheadControl,
+    lookahead: LookaheadSelector,
     isolation: CrashIsolation,
     failing_keys: FailingKeys,
-    cut_calls: CutCalls,
+    handler_crashes: HandlerCrashTracker,
     /// Records whose calls are in flight, over all tasks.
     in_flight: usize,
     wakeup: Wakeup,
@@ -93,7 +93,7 @@ struct Wakeup(Option<Monotonic>);
 #[must_use]
 pub(crate) struct Completion {
     pub(crate) id: DeliveryId,
-    pub(crate) pending: Box<PendingDelivery>,
+    pub(crate) pending: Box<ActiveDelivery>,
     pub(crate) fate: Disposition,
 }
 
@@ -112,10 +112,10 @@ impl Dispatcher {
             last_served: DestinationId::default(),
             breaker_report: BreakerReport::default(),
             batches: options.batch.map(Batches::new),
-            lookahead: LookaheadControl::default(),
+            lookahead: LookaheadSelector::default(),
             isolation: CrashIsolation::default(),
             failing_keys: FailingKeys::default(),
-            cut_calls: CutCalls::default(),
+            handler_crashes: HandlerCrashTracker::default(),
             in_flight: 0,
             wakeup: Wakeup::default(),
             counts: CallCounts::default(),
@@ -132,7 +132,7 @@ impl Dispatcher {
         {
             // Crash isolation takes its suspects from the queues of the first destination.
             if !is_isolated {
-                to = self.destinations.route(&pending.envelope);
+                to = self.destinations.destination_of(&pending.envelope);
             }
             (pending.destination, pending.queued_at) = (to, now);
         }
@@ -221,7 +221,8 @@ impl Dispatcher {
         }
     }
 
-    /// Reports a change of the breaker's state. Returns whether [`Context::is_stalled`] has changed.
+    /// Reports a change of the breaker's state. Returns whether [`Context::is_blocked_by_breaker`]
+    /// has changed.
     pub(crate) fn refresh_breaker(&mut self, cx: &mut Context<'_>) -> bool {
         for destination in self.destinations.iter_mut() {
             destination.breaker.tick(cx.now.mono);
@@ -231,7 +232,7 @@ impl Dispatcher {
             self.destinations.breaker(to).state().is_open()
                 && !self.destinations.get(to).scheduler.is_empty()
         });
-        std::mem::replace(cx.is_stalled, stalled) != stalled
+        std::mem::replace(cx.is_blocked_by_breaker, stalled) != stalled
     }
 
     /// Takes over the recovery data that the previous owner of a task has committed.
@@ -248,10 +249,10 @@ impl Dispatcher {
         if let Some(batches) = &mut self.batches {
             batches.remove_task(task.partition);
         }
-        self.cut_calls.remove_task(task.partition);
+        self.handler_crashes.remove_task(task.partition);
         for to in self.destinations.ids() {
             let destination = self.destinations.get_mut(to);
-            if let lost @ 1.. = task.dispatch.in_flight_at(to) {
+            if let lost @ 1.. = task.dispatch.in_flight_to(to) {
                 destination.in_flight -= lost;
                 destination.breaker.record_lost_calls();
             }
@@ -433,7 +434,7 @@ impl Dispatcher {
             let next_token = NextCall::after(self.limits.bucket().empty_until(now));
             self.next_slot(to, cx).max(next_token)
         };
-        let idle = lookahead::idle_beside_busy(&self.destinations, next_call, now);
+        let idle = lookahead::next_call_to_idle_destination(&self.destinations, next_call, now);
         if let Some(NextCall::At(at)) = idle {
             self.wakeup.no_later_than(at);
         }

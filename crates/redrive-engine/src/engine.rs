@@ -16,8 +16,8 @@ use crate::assignment::Assignment;
 use crate::commit::resolve::Resolution;
 use crate::commit::{Committer, checkpoint};
 use crate::commit_queue::CommitQueue;
-use crate::context::{Context, LaneNames, Shared};
-use crate::control::{cases, stale, withdrawal};
+use crate::context::{Context, LaneNames, WorkerState};
+use crate::control::{cases, lost_offsets, withdrawal};
 use crate::dispatch::Dispatcher;
 use crate::lane::LaneTopicState;
 use crate::memory::MemoryBudget;
@@ -36,7 +36,7 @@ pub struct Engine {
     pub(crate) assignment: Assignment,
     pub(crate) dispatcher: Dispatcher,
     pub(crate) committer: Committer,
-    pub(crate) shared: Shared,
+    pub(crate) shared: WorkerState,
 }
 
 impl Engine {
@@ -56,12 +56,12 @@ impl Engine {
             assignment: Assignment::new(seed),
             dispatcher: Dispatcher::new(&config.policy, &config.options, routing, seed),
             committer: Committer::new(config.reports_records),
-            shared: Shared {
+            shared: WorkerState {
                 writer,
-                is_stalled: false,
+                is_blocked_by_breaker: false,
                 lane_names: LaneNames::new(&config.policy),
                 outbox: Outbox::default(),
-                queue: CommitQueue::default(),
+                commit_queue: CommitQueue::default(),
                 memory: MemoryBudget::new(config.options.memory_bytes),
             },
             config,
@@ -105,7 +105,7 @@ impl Engine {
             self.committer.next_deadline(
                 tasks,
                 self.dispatcher.is_idle(),
-                &self.shared.queue,
+                &self.shared.commit_queue,
                 policy,
             ),
             self.dispatcher.next_deadline(),
@@ -135,7 +135,7 @@ impl Engine {
                 | Input::PartitionCounts(_)
                 | Input::Shutdown(_)
         );
-        self.route_input(input, now);
+        self.handle_input(input, now);
         if self.shared.outbox.is_stopped() {
             return;
         }
@@ -144,13 +144,13 @@ impl Engine {
                 .rescale_limits(self.assignment.tasks(), now.mono);
         }
         while let Some(timer) = self.shared.outbox.pop_due_timer(now.mono) {
-            self.route_timer(timer, now);
+            self.handle_timer(timer, now);
         }
         self.advance(now);
     }
 
     /// Ends early with `None` if the input needs nothing more, such as one for a removed task.
-    fn route_input(&mut self, input: Input, now: Now) -> Option<()> {
+    fn handle_input(&mut self, input: Input, now: Now) -> Option<()> {
         let Self {
             assignment,
             dispatcher,
@@ -170,7 +170,7 @@ impl Engine {
                 partition,
                 epoch,
                 found,
-            }) => restore::start(tasks, (partition, epoch), *found, dispatcher, cx)?,
+            }) => restore::start(tasks, partition, epoch, *found, dispatcher, cx)?,
 
             Input::Fetched {
                 partition,
@@ -250,7 +250,7 @@ impl Engine {
             }
             Input::BatchEnded(result) => {
                 let outcomes = dispatcher.on_batch_ended(tasks, result, cx);
-                self.route_input(Input::Handled(outcomes), now);
+                self.handle_input(Input::Handled(outcomes), now);
             }
             Input::Verified { delivery, finding } => {
                 let task = tasks.current(delivery.partition, delivery.epoch)?;
@@ -272,12 +272,12 @@ impl Engine {
                 result,
             } => {
                 let resolution = committer.on_result(transaction, result, tasks, dispatcher, cx)?;
-                route_resolution(resolution, tasks, dispatcher, cx);
+                handle_resolution(resolution, tasks, dispatcher, cx);
             }
             Input::ReadBack { transaction, marks } => {
                 let resolution =
                     committer.on_read_back(transaction, &marks, tasks, dispatcher, cx)?;
-                route_resolution(resolution, tasks, dispatcher, cx);
+                handle_resolution(resolution, tasks, dispatcher, cx);
             }
 
             Input::Tick => {}
@@ -285,7 +285,7 @@ impl Engine {
         Some(())
     }
 
-    fn route_timer(&mut self, timer: Timer, now: Now) {
+    fn handle_timer(&mut self, timer: Timer, now: Now) {
         let Self {
             assignment,
             dispatcher,
@@ -362,7 +362,7 @@ impl Engine {
     }
 }
 
-fn route_resolution(
+fn handle_resolution(
     resolution: Resolution,
     tasks: &mut Tasks,
     dispatcher: &mut Dispatcher,
@@ -373,7 +373,7 @@ fn route_resolution(
     }
     for partition in resolution.accepted {
         if let Some(task) = tasks.get_mut(partition) {
-            stale::resume(task, cx);
+            lost_offsets::resume(task, cx);
         }
     }
     if !resolution.fates.counts.is_empty() {

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::Part;
-use redrive_core::invariant::InvariantId;
+use redrive_core::invariant::Invariant;
 use redrive_core::loss::Lost;
 use redrive_core::position::{Lane, Offset, TierIndex};
 use redrive_core::record::Record;
@@ -16,7 +16,7 @@ use crate::Output;
 use crate::case_writer::{self, StagedCases};
 use crate::context::Context;
 use crate::control::pause;
-use crate::delivery::{Disposition, PendingDelivery, ReadFrom};
+use crate::delivery::{ActiveDelivery, Disposition, ReadFrom};
 use crate::dispatch::{self, Completion, Dispatcher};
 use crate::lane::{Buffered, LaneState, LaneTopicState};
 use crate::ordering::{self, release};
@@ -70,7 +70,8 @@ pub(crate) fn admit(
             };
             let mut admission = decode::decode(task, id, record, staged, dispatcher, cx);
             if lane == Lane::Source {
-                admission = deferred::screen(task, &tenant, admission, dispatcher, cx);
+                admission =
+                    deferred::check_before_delivery(task, &tenant, admission, dispatcher, cx);
             }
             let is_filtered = !matches!(admission, Admission::Wait { .. })
                 && (task.lane_mut(lane)).is_some_and(|lane| lane.filtered.remove(&id.offset));
@@ -135,14 +136,14 @@ pub(crate) fn on_fetched(
     }
     // An offset that an earlier owner left unfinished may have been compacted since.
     if !state.finished.is_empty() && state.offset_after(0) > state.committed {
-        cx.queue.hint(partition);
+        cx.commit_queue.request_if_changed(partition);
     }
     cx.outbox.mark_dirty(partition);
     if let Some((offset, expected)) = repeated {
         let detail = format!(
             "{lane:?} of task {partition}: offset {offset} was read again below {expected}"
         );
-        cx.outbox.breach(InvariantId::R1, detail);
+        cx.outbox.breach(Invariant::ONE_FATE_PER_RECORD, detail);
     }
 }
 
@@ -156,8 +157,8 @@ pub(crate) fn on_passed(task: &mut Task, lane: Lane, next: Offset, cx: &mut Cont
         return;
     };
     state.pass(next);
-    if task.has_passed_offsets() {
-        cx.queue.hint(task.partition);
+    if task.has_uncommitted_empty_offsets() {
+        cx.commit_queue.request_if_changed(task.partition);
     }
 }
 
@@ -222,7 +223,7 @@ pub(crate) fn set_presence(
             cx.outbox.mark_dirty(task.partition);
         }
     }
-    cx.queue.recount(tasks);
+    cx.commit_queue.recount(tasks);
 }
 
 pub(crate) fn restart_all(tasks: &Tasks, outbox: &mut Outbox) {
@@ -237,7 +238,7 @@ fn drops_while_paused(task: &Task, lane: Lane) -> bool {
     task.control.pause().is_some()
         && task.is_running()
         && task.wind_down.is_none()
-        && !task.control.is_stale()
+        && !task.control.has_lost_offsets()
         && task.backoff(Part::Records).is_none()
         && task
             .control
@@ -271,7 +272,7 @@ fn fetch_more(task: &mut Task, lane: Lane, cx: &mut Context<'_>) {
         return;
     }
     let (partition, epoch, window) = (task.partition, task.epoch, cx.policy.flow.window);
-    let free_slots = task.free_slots(lane, cx);
+    let free_window_slots = task.free_window_slots(lane, cx);
     let most = (window / 2).max(1);
     let Some(state) = task.lane_mut(lane) else {
         return;
@@ -279,7 +280,7 @@ fn fetch_more(task: &mut Task, lane: Lane, cx: &mut Context<'_>) {
     if state.presence == LaneTopicState::Absent
         || state.fetching
         || state.delayed_until(cx.now.mono).is_some()
-        || free_slots == 0
+        || free_window_slots == 0
         || state.buffered().len() >= most
         || state.buffered_bytes() >= cx.memory.lane_buffer_limit()
     {
@@ -320,13 +321,13 @@ fn enter_window(
         }
         Admission::Deliver { envelope, due } => {
             let key = task.order.key_of(&envelope, order);
-            let pending = Box::new(PendingDelivery {
+            let pending = Box::new(ActiveDelivery {
                 read_from,
                 tenant,
                 due,
                 release,
                 is_filtered,
-                ..PendingDelivery::new(envelope, key)
+                ..ActiveDelivery::new(envelope, key)
             });
             ordering::admit(task, id, timestamp, pending, dispatcher, cx);
         }
@@ -344,11 +345,11 @@ fn enter_window(
             // the start.
             let may_block = !(is_filtered && matches!(id.lane, Lane::Source | Lane::Held));
             let tracked = key.filter(|_| may_block && task.order.holds_records());
-            let pending = Box::new(PendingDelivery {
+            let pending = Box::new(ActiveDelivery {
                 read_from,
                 tenant,
                 is_filtered,
-                ..PendingDelivery::new(envelope, tracked)
+                ..ActiveDelivery::new(envelope, tracked)
             });
             let completion = Completion { id, pending, fate };
             ordering::admit_decided(task, timestamp, key, completion, dispatcher, cx);
@@ -357,9 +358,9 @@ fn enter_window(
             // It does not wait for its key. A record of the key that is in flight is evaluated
             // again when it completes.
             let key = task.order.key_of(&envelope, order);
-            let pending = Box::new(PendingDelivery {
+            let pending = Box::new(ActiveDelivery {
                 in_sequence: true,
-                ..PendingDelivery::new(envelope, key)
+                ..ActiveDelivery::new(envelope, key)
             });
             let completion = Completion {
                 id,

@@ -2,22 +2,22 @@
 
 use redrive_core::class::Reason;
 use redrive_core::envelope::{DeliveryId, Envelope};
-use redrive_core::invariant::InvariantId;
+use redrive_core::invariant::Invariant;
 use redrive_core::time::Monotonic;
 
 use crate::context::Context;
 use crate::delivery::Disposition;
 
-/// R3: a record is not handled before it is due.
+/// Checks that a record is not handled before it is due.
 pub(crate) fn check_due(id: DeliveryId, release: Option<Monotonic>, cx: &mut Context<'_>) {
     if let Some(release) = release.filter(|release| *release > cx.now.mono) {
         let early = release.since(cx.now.mono);
         let detail = format!("{} is handled {early:?} before it is due", describe(id));
-        cx.outbox.breach(InvariantId::R3, detail);
+        cx.outbox.breach(Invariant::NOT_HANDLED_BEFORE_DUE, detail);
     }
 }
 
-/// R4: the last attempt is not retried.
+/// Checks that the last attempt is not retried.
 pub(crate) fn check_attempts(
     id: DeliveryId,
     envelope: &Envelope,
@@ -32,14 +32,14 @@ pub(crate) fn check_attempts(
             "{} is tried again after attempt {attempt} of {most}",
             describe(id)
         );
-        cx.outbox.breach(InvariantId::R4, detail);
+        cx.outbox.breach(Invariant::ATTEMPTS_WITHIN_LIMIT, detail);
     }
 }
 
-/// R9: a record owns its key until it is settled.
+/// Reports a record that did not own its key until it was settled.
 pub(crate) fn report_unowned_key(id: DeliveryId, cx: &mut Context<'_>) {
     let detail = format!("{} was handled while its key was free", describe(id));
-    cx.outbox.breach(InvariantId::R9, detail);
+    cx.outbox.breach(Invariant::ONE_CALL_PER_KEY, detail);
 }
 
 fn describe(id: DeliveryId) -> String {

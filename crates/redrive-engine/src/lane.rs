@@ -241,7 +241,7 @@ impl LaneState {
 
     /// Whether this owner has committed this many records, and has left none behind that may have
     /// crashed an earlier owner.
-    pub(crate) fn has_survived(&self, records: usize) -> bool {
+    pub(crate) fn has_committed_past_inherited(&self, records: usize) -> bool {
         self.committed_records >= records && self.committed >= self.suspects_end
     }
 

@@ -15,7 +15,7 @@ use redrive_core::time::Timestamp;
 
 use self::guard::Evaluation;
 use crate::context::Context;
-use crate::delivery::{CopyForm, DeliveryStage, Disposition, PendingDelivery, Settled};
+use crate::delivery::{ActiveDelivery, CopyForm, DeliveryStage, Disposition, Settled};
 use crate::dispatch::{Completion, Dispatcher};
 use crate::invariant;
 use crate::lane::LaneTopicState;
@@ -41,7 +41,7 @@ pub(crate) fn admit(
     task: &mut Task,
     id: DeliveryId,
     timestamp: Timestamp,
-    pending: Box<PendingDelivery>,
+    pending: Box<ActiveDelivery>,
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
 ) {
@@ -57,11 +57,11 @@ pub(crate) fn admit(
     let Some(key) = key else {
         return dispatcher.dispatch(task, id, cx);
     };
-    match task.order.owned.entry(key) {
+    match task.order.active_keys.entry(key) {
         KeyEntry::Occupied(_) => enqueue(task, key, id),
         KeyEntry::Vacant(free) => {
             free.insert(VecDeque::new());
-            run_owner(task, key, id, dispatcher, cx);
+            run_active_record(task, key, id, dispatcher, cx);
         }
     }
 }
@@ -85,13 +85,13 @@ pub(crate) fn admit_decided(
             .store
             .as_ref()
             .is_some_and(|store| store.source_order.is_some());
-    let must_wait = |key: &KeyHash| is_ordered && task.order.owned.contains_key(key);
+    let must_wait = |key: &KeyHash| is_ordered && task.order.active_keys.contains_key(key);
     let Some(key) = key.filter(must_wait) else {
         return admit_settled(task, timestamp, completion, dispatcher, cx);
     };
     let Completion { id, pending, fate } = completion;
     let bytes = pending.envelope.weight();
-    let stage = DeliveryStage::Queued(Box::new(PendingDelivery {
+    let stage = DeliveryStage::Queued(Box::new(ActiveDelivery {
         decided: Some(Box::new(fate)),
         ..*pending
     }));
@@ -127,7 +127,7 @@ pub(crate) fn complete(
     {
         // The record that let it pass the guard has had its fate changed since.
         if let Some(stage) = task.stage_mut(id) {
-            *stage = DeliveryStage::Queued(Box::new(PendingDelivery {
+            *stage = DeliveryStage::Queued(Box::new(ActiveDelivery {
                 started_at: None,
                 executions: 0,
                 verification: None,
@@ -135,10 +135,10 @@ pub(crate) fn complete(
                 ..*completion.pending
             }));
         }
-        return run_owner(task, key, id, dispatcher, cx);
+        return run_active_record(task, key, id, dispatcher, cx);
     }
     settle(task, completion, dispatcher, cx);
-    pass_key_on(task, key, id, dispatcher, cx);
+    start_next_for_key(task, key, id, dispatcher, cx);
 }
 
 /// The end offset of a lane, which a gap or an orphan check has requested.
@@ -177,7 +177,7 @@ fn push(
 /// goes before them unless state or commits depend on the order of admission.
 fn enqueue(task: &mut Task, key: KeyHash, id: DeliveryId) {
     let lane = task.lanes.get_mut(id.lane.index());
-    if let Some((queue, lane)) = task.order.owned.get_mut(&key).zip(lane) {
+    if let Some((queue, lane)) = task.order.active_keys.get_mut(&key).zip(lane) {
         let is_retry = |lane| matches!(lane, Lane::Tier(_));
         if is_retry(id.lane) && task.commit_order == CommitOrder::Key && task.order.store.is_none()
         {
@@ -199,7 +199,10 @@ fn dequeue(task: &mut Task, id: DeliveryId, order: &OrderPolicy) -> Option<Compl
     let waiting = stage.waiting()?;
     let key = order.key_of(&waiting.envelope);
     let follows = (key.filter(|_| waiting.is_source_record(id.lane)))
-        .and_then(|key| task.deferral.precedes(key, waiting.envelope.origin.offset))
+        .and_then(|key| {
+            task.deferral
+                .last_deferred_before(key, waiting.envelope.origin.offset)
+        })
         .is_some_and(|before| id.lane == Lane::Source || !task.deferral.is_admitted(before));
     if !follows {
         waiting.decided.as_ref()?;
@@ -211,7 +214,7 @@ fn dequeue(task: &mut Task, id: DeliveryId, order: &OrderPolicy) -> Option<Compl
 }
 
 /// Dispatches the record that has just got its key, unless the guard stops it.
-fn run_owner(
+fn run_active_record(
     task: &mut Task,
     key: KeyHash,
     id: DeliveryId,
@@ -220,12 +223,12 @@ fn run_owner(
 ) {
     match guard::evaluate(task, key, id, dispatcher, cx) {
         Evaluation::Dispatch => write_ahead::dispatch(task, key, id, dispatcher, cx),
-        Evaluation::PassKeyOn => pass_key_on(task, key, id, dispatcher, cx),
+        Evaluation::PassKeyOn => start_next_for_key(task, key, id, dispatcher, cx),
     }
 }
 
 /// Gives a key to the next record that queues for it, or frees it. `id` is the previous owner.
-fn pass_key_on(
+fn start_next_for_key(
     task: &mut Task,
     key: KeyHash,
     id: DeliveryId,
@@ -233,7 +236,7 @@ fn pass_key_on(
     cx: &mut Context<'_>,
 ) {
     loop {
-        let Some(queue) = task.order.owned.get_mut(&key) else {
+        let Some(queue) = task.order.active_keys.get_mut(&key) else {
             return invariant::report_unowned_key(id, cx);
         };
         let Some((lane, offset)) = queue.pop_front() else {
@@ -246,7 +249,7 @@ fn pass_key_on(
             return write_ahead::dispatch(task, key, next, dispatcher, cx);
         }
     }
-    task.order.owned.remove(&key);
+    task.order.active_keys.remove(&key);
     if let Some(store) = task.order.store.as_deref_mut()
         && store.mode.holds()
     {
@@ -257,7 +260,7 @@ fn pass_key_on(
 
 fn await_cases(task: &mut Task, cx: &mut Context<'_>) {
     if task.control.require_cases() {
-        cx.queue.invalidate();
+        cx.commit_queue.invalidate();
         gap::update_clock(task, cx);
     }
 }
@@ -290,7 +293,7 @@ fn settle(
     if fate.changes_case(&pending.envelope) {
         await_cases(task, cx);
     }
-    let PendingDelivery {
+    let ActiveDelivery {
         envelope,
         tenant,
         key,
@@ -300,7 +303,7 @@ fn settle(
         read_from,
         in_sequence,
         is_filtered,
-        reach,
+        effect_status,
         ..
     } = *pending;
     // A failure depends on no other record, unless the guard caused it.
@@ -320,15 +323,15 @@ fn settle(
         is_filtered,
         effect: None,
         arrival: None,
-        dead: None,
-        order: 0,
+        dead_predecessor: None,
+        settle_seq: 0,
         at: cx.now.mono,
     });
-    cx.queue.register(&mut settled);
+    cx.commit_queue.register(&mut settled);
     if let Some(store) = &mut task.order.store {
         store.stage(&mut settled, &cx.policy.order);
         settled.arrival = tombstone::on_settled(store, &settled, &cx.policy.order);
-        write_ahead::on_settled(task, &settled, reach, &cx.policy.order);
+        write_ahead::on_settled(task, &settled, effect_status, &cx.policy.order);
     }
 
     let Some(lane) = task.lane_mut(id.lane) else {
@@ -345,6 +348,6 @@ fn settle(
         && lane.presence == LaneTopicState::Present
         && task.backoff(id.lane.part()).is_none()
     {
-        cx.queue.add_ready(task, grown, cx.now.mono);
+        cx.commit_queue.add_ready(task, grown, cx.now.mono);
     }
 }

@@ -78,8 +78,8 @@ pub enum Output {
         partition: Partition,
         epoch: Epoch,
     },
-    /// The task's positions are invalid. Once no revocation is in progress, close its lanes and
-    /// report it as lost and assigned, if the worker still owns it.
+    /// The task's positions are invalid. Once no revocation is in progress, close its lanes. If the
+    /// worker still owns the task, send the engine a loss and a new assignment of it.
     Restart(Partition),
     Committed(Committed),
     /// Update logs, metrics and readiness.

@@ -102,7 +102,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::delivery::{CopyForm, DeliveryStage, Disposition, PendingDelivery, Settled};
+    use crate::delivery::{ActiveDelivery, CopyForm, DeliveryStage, Disposition, Settled};
     use crate::window::WindowEntry;
     use redrive_core::envelope::{DeliveryId, Envelope};
     use redrive_core::headers::from_source;
@@ -147,7 +147,7 @@ mod tests {
             };
             let stage = match record {
                 None => {
-                    DeliveryStage::Queued(PendingDelivery::new(Arc::new(envelope()), None).into())
+                    DeliveryStage::Queued(ActiveDelivery::new(Arc::new(envelope()), None).into())
                 }
                 Some(follows) => DeliveryStage::Settled(Box::new(Settled {
                     tenant: Default::default(),
@@ -164,8 +164,8 @@ mod tests {
                     is_filtered: false,
                     effect: None,
                     arrival: None,
-                    dead: None,
-                    order: 0,
+                    dead_predecessor: None,
+                    settle_seq: 0,
                     at: Monotonic::default(),
                 })),
             };

@@ -27,11 +27,11 @@ use redrive_core::status::{MemoryUse, WorkerStatus};
 use redrive_core::time::Now;
 
 use crate::context::Context;
-use crate::control::stale;
+use crate::control::lost_offsets;
 use crate::{Engine, EngineConfig, Input, Output, intake};
 
 pub use self::event::{Action, Event};
-pub use crate::control::stale::NotAccepted;
+pub use crate::control::lost_offsets::NotAccepted;
 
 mod event;
 
@@ -162,7 +162,7 @@ impl Processor {
     /// resumes once the acceptance is committed.
     ///
     /// # Errors
-    /// The task is not stale, or `ranges` are not those of its
+    /// The task has no lost offsets, or `ranges` are not those of its
     /// [`Report::Stale`]. Their order does not matter.
     pub fn accept_repeats(
         &mut self,
@@ -172,7 +172,7 @@ impl Processor {
     ) -> Result<(), NotAccepted> {
         let cx = &mut Context::new(&self.engine.config, &mut self.engine.shared, now);
         let task = self.engine.assignment.tasks_mut().get_mut(partition);
-        stale::accept_repeats(
+        lost_offsets::accept_repeats(
             task.ok_or(NotAccepted::NothingStale { partition })?,
             ranges,
             cx,
@@ -268,7 +268,7 @@ impl Processor {
     }
 
     /// Returns this worker's request to the
-    /// [`IsolationLock`](redrive_core::isolation::IsolationLock) of its process.
+    /// [`Arbiter`](redrive_core::released::isolation::Arbiter) of its process.
     pub fn stance(&self) -> IsolationRequest {
         self.engine.isolation_request()
     }

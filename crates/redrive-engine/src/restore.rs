@@ -2,7 +2,7 @@
 
 use redrive_core::deferred::RestoredDeferrals;
 use redrive_core::event::{LaneStart, Report, Restored};
-use redrive_core::invariant::InvariantId;
+use redrive_core::invariant::Invariant;
 use redrive_core::options::CommitOrder;
 use redrive_core::position::{Epoch, Lane, Offset, Partition};
 use redrive_core::read::CaseLoad;
@@ -12,7 +12,7 @@ use crate::Output;
 use crate::commit;
 use crate::commit::{checkpoint, finished};
 use crate::context::Context;
-use crate::control::{loss, pause, stale, withdrawal};
+use crate::control::{loss, lost_offsets, pause, withdrawal};
 use crate::deferral::Deferral;
 use crate::dispatch::Dispatcher;
 use crate::lane::LaneState;
@@ -23,7 +23,8 @@ use crate::tasks::Tasks;
 /// Passes the restored state to the components. Returns `None` if the task cannot start from it.
 pub(crate) fn start(
     tasks: &mut Tasks,
-    (partition, epoch): (Partition, Epoch),
+    partition: Partition,
+    epoch: Epoch,
     mut found: Restored,
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
@@ -34,7 +35,7 @@ pub(crate) fn start(
     }
     if cx.policy.order.keeps_state() && found.keys.is_none() {
         let detail = format!("task {partition} was restored without what is known of its keys");
-        cx.outbox.breach(InvariantId::R5, detail);
+        cx.outbox.breach(Invariant::VERSION_NEVER_DECREASES, detail);
         return None;
     }
     task.commit.restore(&mut found);
@@ -57,7 +58,7 @@ pub(crate) fn start(
     cx.outbox
         .push(Output::LoadCases(CaseLoad { partition, epoch }));
 
-    let ranges = stale::restore(task, &found.lanes, cx.policy);
+    let ranges = lost_offsets::restore(task, &found.lanes, cx.policy);
     let is_committed =
         |lane: &LaneStart| matches!(lane, LaneStart::Committed(_) | LaneStart::Absent);
     if !ranges.is_empty() {
@@ -70,7 +71,7 @@ pub(crate) fn start(
         // A lane has no committed offset. Its start offset is committed before anything is fetched.
         task.phase = TaskPhase::Starting;
         task.commit.request_checkpoint();
-        cx.queue.require(partition);
+        cx.commit_queue.require(partition);
     }
     Some(())
 }
@@ -86,7 +87,7 @@ pub(crate) fn open(
         return;
     };
     task.phase = TaskPhase::Running;
-    if !task.control.is_stale() {
+    if !task.control.has_lost_offsets() {
         task.commit.mark_started();
     }
     let topics = task.lanes().filter(|(lane, _)| *lane != Lane::Held);
@@ -115,7 +116,7 @@ fn restore_deferrals(task: &mut Task, found: RestoredDeferrals, cx: &mut Context
         task.deferral.resume(tenant);
     }
     if task.deferral.needs_commit() {
-        cx.queue.hint(task.partition);
+        cx.commit_queue.request_if_changed(task.partition);
     }
 }
 

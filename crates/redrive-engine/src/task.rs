@@ -1,7 +1,7 @@
 //! A task is partition *p* of all lanes of a pipeline.
 //!
-//! The phase and the lanes are shared by all components. Each other field belongs to one component,
-//! and the rest use it only through its methods.
+//! All components share the phase, the lanes and the deferral. `order`, `dispatch`, `commit` and
+//! `control` each belong to one component, and the rest use them only through their methods.
 
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::Part;
@@ -11,7 +11,7 @@ use redrive_core::time::Monotonic;
 
 use crate::context::Context;
 use crate::deferral::Deferral;
-use crate::delivery::{DeliveryStage, PendingDelivery, Settled};
+use crate::delivery::{ActiveDelivery, DeliveryStage, Settled};
 use crate::lane::{LaneState, LaneTopicState, ReadAhead};
 use crate::prefix::{self, LaneOffset};
 use crate::state::commit::CommitState;
@@ -29,7 +29,7 @@ pub(crate) struct Task {
     pub(crate) commit_order: CommitOrder,
     pub(crate) wind_down: Option<WindDown>,
     /// Whether the worker is draining, as opposed to losing this task in a rebalance.
-    pub(crate) draining: bool,
+    pub(crate) is_worker_shutting_down: bool,
     /// By [`Lane::index`]; empty while restoring.
     pub(crate) lanes: Vec<LaneState>,
     /// The tier that last admitted a record. Tiers take turns, because they share their slots.
@@ -75,7 +75,7 @@ impl Task {
             phase: TaskPhase::Restoring,
             commit_order,
             wind_down: None,
-            draining: false,
+            is_worker_shutting_down: false,
             lanes: Vec::new(),
             last_tier: None,
             deferral: Deferral::default(),
@@ -120,7 +120,7 @@ impl Task {
     }
 
     /// A record in the window that waits for a call.
-    pub(crate) fn waiting(&self, id: DeliveryId) -> Option<&PendingDelivery> {
+    pub(crate) fn waiting(&self, id: DeliveryId) -> Option<&ActiveDelivery> {
         let lane = self.lane(id.lane)?;
         lane.window.open_entry(id.offset)?.stage.waiting()
     }
@@ -150,8 +150,8 @@ impl Task {
         self.commit.backoff(part)
     }
 
-    /// A stale task keeps its old checkpoints, because they define the repeats that an operator must
-    /// accept.
+    /// A task with lost offsets keeps its old checkpoints, because they define the repeats that an
+    /// operator must accept.
     pub(crate) fn can_write_state(&self) -> bool {
         !self.commit.is_state_topic_blocked() && !self.control.awaits_acceptance()
     }
@@ -187,7 +187,7 @@ impl Task {
             && (lane != Lane::Source || !self.is_deferral_full(cx))
             && is_below_limit
             && (is_first || !self.dispatch.is_isolated())
-            && self.free_slots(lane, cx) > 0
+            && self.free_window_slots(lane, cx) > 0
             && (is_first || cx.memory.has_room(self.partition))
     }
 
@@ -208,19 +208,20 @@ impl Task {
     /// How many more records a lane may have in flight. The source and the tiers each leave a
     /// quarter of the window to the other, so that neither slow new records nor slow retries stop
     /// the rest.
-    pub(crate) fn free_slots(&self, lane: Lane, cx: &mut Context<'_>) -> usize {
+    pub(crate) fn free_window_slots(&self, lane: Lane, cx: &mut Context<'_>) -> usize {
         let window = cx.policy.flow.window;
         let ahead = if self.may_await_dependencies() {
             ReadAhead::Denied
         } else {
-            cx.queue.read_ahead(cx.policy, cx.now.mono)
+            cx.commit_queue.read_ahead(cx.policy, cx.now.mono)
         };
         let queued = match self.commit_order {
             CommitOrder::Key => cx.options.out_of_order.queued,
             CommitOrder::Partition => 0,
         };
         let per_call = cx.records_per_call;
-        // Without memory for it, a lane's queue counts against its own share, but not against others.
+        // If the memory budget for queues is used up, queued records count against this lane's
+        // slots only.
         let mut own_queue = self
             .lane(lane)
             .map_or(0, |state| state.queued(per_call).min(queued));
@@ -235,7 +236,7 @@ impl Task {
             .lanes
             .get(Lane::Tier(TierIndex(0)).index()..)
             .unwrap_or_default();
-        let share = if tiers.is_empty() {
+        let max_window_slots = if tiers.is_empty() {
             window
         } else {
             window.saturating_sub(window / 4)
@@ -264,13 +265,17 @@ impl Task {
         };
         window
             .saturating_sub(source.saturating_add(retries))
-            .min(share.saturating_sub(own).saturating_sub(own_queue))
+            .min(
+                max_window_slots
+                    .saturating_sub(own)
+                    .saturating_sub(own_queue),
+            )
             .min(most)
     }
 
     /// Whether the records of a lane that wait for a call keep later ones from being admitted or
     /// committed, or soon would.
-    pub(crate) fn is_held_up_by_queue(&self, lane: Lane, cx: &mut Context<'_>) -> bool {
+    pub(crate) fn is_blocked_by_call_queue(&self, lane: Lane, cx: &mut Context<'_>) -> bool {
         let most = self
             .dispatch
             .most_uncommitted(self.commit_order, cx.policy)
@@ -296,20 +301,20 @@ impl Task {
             && self.lanes.iter().any(|lane| lane.queued(cx.records_per_call) > 0)
             && windows().map(Window::ready).sum::<usize>() >= cx.policy.flow.window
             && (self.backoff(Part::Records).is_some()
-                || cx.queue.read_ahead(cx.policy, cx.now.mono) == ReadAhead::Denied)
+                || cx.commit_queue.read_ahead(cx.policy, cx.now.mono) == ReadAhead::Denied)
             // The commit may need the call of a record that is evaluated again.
             && !(self.order.has_cross_lane_dependencies() && prefix::awaits_open_record(&self.lanes))
     }
 
     /// Whether a lane has passed offsets that hold no record, and has not committed that yet.
-    pub(crate) fn has_passed_offsets(&self) -> bool {
+    pub(crate) fn has_uncommitted_empty_offsets(&self) -> bool {
         self.lanes.iter().any(|lane| {
             lane.presence == LaneTopicState::Present && lane.offset_after(0) > lane.committed
         })
     }
 
     /// How many records could be committed if all their targets were writable.
-    pub(crate) fn settled_count(&self) -> usize {
+    pub(crate) fn ready_count_ignoring_backoff(&self) -> usize {
         let mut counts: Vec<usize> = self
             .lanes
             .iter()

@@ -12,7 +12,7 @@ use redrive_core::position::Offset;
 use redrive_core::time::Timestamp;
 
 use self::open::OpenRecords;
-use crate::delivery::{DeliveryStage, PendingDelivery, Settled};
+use crate::delivery::{ActiveDelivery, DeliveryStage, Settled};
 
 mod open;
 
@@ -185,7 +185,7 @@ impl Window {
         all.sort_by_key(|entry| entry.offset);
         for mut entry in all {
             if let Some(settled) = entry.stage.settled().filter(|settled| is_chosen(settled)) {
-                entry.stage = DeliveryStage::Queued(PendingDelivery::from_settled(settled).into());
+                entry.stage = DeliveryStage::Queued(ActiveDelivery::from_settled(settled).into());
             }
             let (offset, is_settled) = (entry.offset, entry.stage.settled().is_some());
             self.open.push(entry);

@@ -18,7 +18,7 @@ pub(crate) fn in_settled_order(taken: Vec<&Settled>) -> Vec<&Settled> {
     // Copying the sort keys lets the sort compare them without touching the records.
     let mut numbered: Vec<_> = taken
         .into_iter()
-        .map(|settled| (settled.order, settled))
+        .map(|settled| (settled.settle_seq, settled))
         .collect();
     numbered.sort_by_key(|(order, _)| *order);
     numbered.into_iter().map(|(_, settled)| settled).collect()
@@ -49,7 +49,7 @@ pub(crate) fn write_fate(
             })
         })),
         Disposition::Retry { tier, due, .. } | Disposition::Hop { tier, due } => {
-            let due = lane_due(policy, *tier, now).max(*due);
+            let due = earliest_due_in_tier(policy, *tier, now).max(*due);
             writes.push(copy(
                 settled,
                 Target::Tier(*tier),
@@ -74,7 +74,7 @@ pub(crate) fn write_fate(
         }
         Disposition::DeadLetter(verdict) => {
             let headers =
-                packer.of_dead_letter(envelope, verdict, case, payload_of(verdict, settled));
+                packer.of_dead_letter(envelope, verdict, case, payload_location(verdict, settled));
             writes.push(copy(settled, Target::DeadLetter, now, headers));
         }
         Disposition::Drop(Dropped::Stale) if policy.order.stale_output().is_some() => {
@@ -198,10 +198,10 @@ pub(crate) fn estimated_bytes(settled: &Settled) -> usize {
 pub(crate) fn largest_payload(settled: &Settled, target: Target, policy: &Policy) -> usize {
     match &settled.fate {
         Disposition::Emit(outputs) => {
-            let there = outputs
+            let to_target = outputs
                 .iter()
                 .filter(|output| policy.outputs.target_of(&output.to) == Some(target));
-            there
+            to_target
                 .map(|output| size(output.key.as_ref()) + size(output.value.as_ref()))
                 .max()
                 .unwrap_or_default()
@@ -230,7 +230,9 @@ const HEADER_BYTES: usize = 512;
 fn copy(settled: &Settled, target: Target, now: Timestamp, mut headers: Packed) -> Write {
     match settled.form {
         CopyForm::Whole => {}
-        CopyForm::Bare | CopyForm::Reference => headers = headers::stripped(&headers),
+        CopyForm::WithoutFailureDetails | CopyForm::Reference => {
+            headers = headers::stripped(&headers)
+        }
     }
     let (key, value) = (settled.envelope.key.clone(), value_of(settled).cloned());
     Write {
@@ -246,16 +248,16 @@ fn copy(settled: &Settled, target: Target, now: Timestamp, mut headers: Packed) 
 /// The value that a copy or a dead letter carries.
 fn value_of(settled: &Settled) -> Option<&Bytes> {
     match settled.form {
-        CopyForm::Whole | CopyForm::Bare => settled.envelope.value.as_ref(),
+        CopyForm::Whole | CopyForm::WithoutFailureDetails => settled.envelope.value.as_ref(),
         CopyForm::Reference => None,
     }
 }
 
-fn lane_due(policy: &Policy, tier: TierIndex, now: Timestamp) -> Timestamp {
+fn earliest_due_in_tier(policy: &Policy, tier: TierIndex, now: Timestamp) -> Timestamp {
     now.plus(policy.ladder.delay(tier).unwrap_or_default())
 }
 
-pub(crate) fn payload_of(verdict: &Verdict, settled: &Settled) -> Payload {
+pub(crate) fn payload_location(verdict: &Verdict, settled: &Settled) -> Payload {
     if settled.form == CopyForm::Reference
         || settled.envelope.life.is_by_reference
         || verdict.reason == Reason::BadHeaderName

@@ -16,7 +16,7 @@ use serde::Serialize;
 use redrive_core::policy::OrderKey;
 use redrive_core::position::{Partition, TopicName};
 use redrive_core::repartition::{
-    Layout, PLACED, PLACED_KEY, Partitioner, Put, STAGE_KEY, Stage, StateSnapshot,
+    KEYS_MOVED, KEYS_MOVED_KEY, Layout, Partitioner, Put, STAGE_KEY, Stage, StateSnapshot,
 };
 use redrive_kafka::admin::group_info::{GroupInfo, retry_request};
 use redrive_kafka::admin::offsets::Isolation;
@@ -266,8 +266,8 @@ impl Repartitioning<'_> {
         puts.extend(
             mark(
                 layout.partitions,
-                PLACED_KEY,
-                Some(Bytes::from_static(PLACED)),
+                KEYS_MOVED_KEY,
+                Some(Bytes::from_static(KEYS_MOVED)),
             )
             .chain(stage(None)),
         );

@@ -10,7 +10,7 @@ use crate::event::{Rebalance, RecreateCause, TaskState};
 use crate::metrics::{CALL_SECONDS, Metrics};
 use redrive_core::class::Class;
 use redrive_core::event::Dropped;
-use redrive_core::invariant::InvariantId;
+use redrive_core::invariant::Invariant;
 use redrive_core::outcome::{Cause, Outcome};
 use redrive_core::replay::ReplayResult;
 
@@ -123,16 +123,16 @@ impl WorkerSeries {
                 .with_label_values(&[pipeline, kind.as_str()]);
         }
         for id in [
-            InvariantId::R1,
-            InvariantId::R2,
-            InvariantId::R3,
-            InvariantId::R4,
-            InvariantId::R5,
-            InvariantId::R6,
-            InvariantId::R7,
-            InvariantId::R8,
-            InvariantId::R9,
-            InvariantId::R10,
+            Invariant::ONE_FATE_PER_RECORD,
+            Invariant::COMMIT_ONLY_IN_CURRENT_EPOCH,
+            Invariant::NOT_HANDLED_BEFORE_DUE,
+            Invariant::ATTEMPTS_WITHIN_LIMIT,
+            Invariant::VERSION_NEVER_DECREASES,
+            Invariant::ABORT_KEEPS_RESULTS,
+            Invariant::COPIES_PRESERVE_RECORD,
+            Invariant::ONE_OPEN_TRANSACTION,
+            Invariant::ONE_CALL_PER_KEY,
+            Invariant::EVERY_RECORD_ACCOUNTED_FOR,
         ] {
             families
                 .breaches

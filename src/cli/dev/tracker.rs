@@ -160,7 +160,7 @@ impl<'a> Tracker<'a> {
         };
         let origin = match lane {
             Lane::Control | Lane::Held => return,
-            Lane::Replay | Lane::Tier(_) => headers::lenient(record, position).origin,
+            Lane::Replay | Lane::Tier(_) => headers::salvage_envelope(record, position).origin,
             Lane::Source => {
                 self.count_unread(record.value.as_deref(), -1);
                 position

@@ -39,14 +39,14 @@ impl IsolationHandle {
             return None;
         }
         self.next_poll = now.plus(POLL_INTERVAL);
-        let grant = isolation_lock().hear(self.worker, request);
+        let grant = isolation_lock().update(self.worker, request);
         (std::mem::replace(&mut self.grant, grant) != grant).then_some(grant)
     }
 }
 
 impl Drop for IsolationHandle {
     fn drop(&mut self) {
-        isolation_lock().leaves(self.worker);
+        isolation_lock().remove_worker(self.worker);
     }
 }
 

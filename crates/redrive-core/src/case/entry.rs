@@ -20,8 +20,8 @@ const RECEIPT: &[u8] = b"r";
 /// The format version of both entry kinds.
 const FORMAT: u8 = 1;
 
-/// The placeholder holder of a case whose last change is unreadable. It stops anyone from acting on
-/// a guess.
+/// A case whose last change is unreadable gets this holder, so that no operator or replay can
+/// change it.
 const UNREADABLE: &str = "of a newer redrive";
 
 /// One change of a case.
@@ -135,7 +135,7 @@ impl Step {
         rest.part().filter(|kind| *kind == STEP)?;
         let id = str::from_utf8(rest.part()?).ok()?.parse().ok()?;
         let (version, value) = (u32::from_be_bytes(rest.part()?.try_into().ok()?), value?);
-        let (case, story) = case_in(value, version).unwrap_or_else(|| {
+        let (case, story) = decode_case(value, version).unwrap_or_else(|| {
             let holder = Some(Holder {
                 name: UNREADABLE.into(),
                 lease: Duration::ZERO,
@@ -159,7 +159,7 @@ impl Step {
     }
 }
 
-fn case_in(value: &[u8], version: u32) -> Option<(Case, &[u8])> {
+fn decode_case(value: &[u8], version: u32) -> Option<(Case, &[u8])> {
     let mut rest = PartReader(value);
     let [FORMAT, state, by_reference] = rest.array()? else {
         return None;

@@ -12,7 +12,7 @@ use crate::time::Timestamp;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CaseIndex {
     slots: BTreeMap<Key, IndexedCase>,
-    places: Vec<(TopicName, Partition)>,
+    topic_partitions: Vec<(TopicName, Partition)>,
     holders: Vec<Holder>,
     /// The count and earliest opening time per kind, so that a tally need not scan all cases.
     kinds: BTreeMap<CaseGroup, (u64, Seconds)>,
@@ -40,7 +40,7 @@ pub struct Count {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
-    place: u32,
+    topic_partition_index: u32,
     offset: Offset,
     number: u32,
 }
@@ -52,7 +52,7 @@ struct IndexedCase {
     version: u32,
     opened: Seconds,
     changed: Seconds,
-    born: Seconds,
+    origin_timestamp: Seconds,
     /// Index into `holders`. Out of range if there is no holder.
     holder: u32,
 }
@@ -74,7 +74,7 @@ impl CaseIndex {
     /// Returns a case, with its timestamps truncated to seconds.
     pub fn case(&self, id: &CaseId) -> Option<Case> {
         let key = Key {
-            place: self.place(&id.origin)?,
+            topic_partition_index: self.topic_partition_index(&id.origin)?,
             offset: id.origin.offset,
             number: id.number,
         };
@@ -90,9 +90,11 @@ impl CaseIndex {
     }
 
     /// Returns whether this case, or a later one of the same origin, has the source timestamp
-    /// `born`.
-    pub fn has_record(&self, id: &CaseId, born: Timestamp) -> bool {
-        let is_it = |(_, slot): (&Key, &IndexedCase)| slot.born == Seconds::of(born);
+    /// `origin_timestamp`.
+    pub fn has_record(&self, id: &CaseId, origin_timestamp: Timestamp) -> bool {
+        let is_it = |(_, slot): (&Key, &IndexedCase)| {
+            slot.origin_timestamp == Seconds::of(origin_timestamp)
+        };
         self.keys_of(&id.origin, id.number)
             .is_some_and(|keys| self.slots.range(keys).any(is_it))
     }
@@ -100,7 +102,10 @@ impl CaseIndex {
     /// Iterates over all cases with their ids.
     pub fn cases(&self) -> impl Iterator<Item = (CaseId, Case)> + '_ {
         self.slots.iter().filter_map(|(key, slot)| {
-            let (topic, partition) = self.places.get(usize::try_from(key.place).ok()?)?.clone();
+            let (topic, partition) = self
+                .topic_partitions
+                .get(usize::try_from(key.topic_partition_index).ok()?)?
+                .clone();
             let origin = Origin {
                 topic,
                 partition,
@@ -118,8 +123,8 @@ impl CaseIndex {
 
     /// Inserts or updates a case.
     pub fn set(&mut self, id: &CaseId, case: &Case) {
-        let place = interned(
-            &mut self.places,
+        let topic_partition_index = interned(
+            &mut self.topic_partitions,
             &(id.origin.topic.clone(), id.origin.partition),
         );
         let slot = IndexedCase {
@@ -128,7 +133,7 @@ impl CaseIndex {
             version: case.version,
             opened: Seconds::of(case.opened),
             changed: Seconds::of(case.changed),
-            born: Seconds::of(case.born),
+            origin_timestamp: Seconds::of(case.born),
             holder: case
                 .holder
                 .as_ref()
@@ -136,7 +141,7 @@ impl CaseIndex {
         };
         if let Some(before) = self.slots.insert(
             Key {
-                place,
+                topic_partition_index,
                 offset: id.origin.offset,
                 number: id.number,
             },
@@ -180,24 +185,28 @@ impl CaseIndex {
                 cases: count.cases.saturating_add(*cases),
                 oldest: count.oldest.min(oldest),
             };
-            if let Some(born) = kind.reference.filter(|_| state != State::EvidenceLost) {
-                let referring = tally.references.entry((born.time(), state)).or_default();
+            if let Some(origin_timestamp) = kind.reference.filter(|_| state != State::EvidenceLost)
+            {
+                let referring = tally
+                    .references
+                    .entry((origin_timestamp.time(), state))
+                    .or_default();
                 *referring = referring.saturating_add(*cases);
             }
         }
         tally
     }
 
-    fn place(&self, origin: &Origin) -> Option<u32> {
+    fn topic_partition_index(&self, origin: &Origin) -> Option<u32> {
         let is_it = |(topic, partition): &(TopicName, Partition)| {
             *partition == origin.partition && *topic == origin.topic
         };
-        u32::try_from(self.places.iter().position(is_it)?).ok()
+        u32::try_from(self.topic_partitions.iter().position(is_it)?).ok()
     }
 
     fn keys_of(&self, origin: &Origin, from: u32) -> Option<RangeInclusive<Key>> {
         let first = Key {
-            place: self.place(origin)?,
+            topic_partition_index: self.topic_partition_index(origin)?,
             offset: origin.offset,
             number: from,
         };
@@ -215,11 +224,11 @@ impl CaseIndex {
             version: slot.version,
             opened: slot.opened.time(),
             changed: slot.changed.time(),
-            born: slot.born.time(),
+            born: slot.origin_timestamp.time(),
             by_reference: slot.by_reference,
             holder: usize::try_from(slot.holder)
                 .ok()
-                .and_then(|place| self.holders.get(place))
+                .and_then(|index| self.holders.get(index))
                 .cloned(),
         }
     }
@@ -230,7 +239,7 @@ impl CaseIndex {
             state: slot.state,
             opened: awaits.then(|| slot.opened.minute()),
             lease_end: self.unpack(slot).lease_end(),
-            reference: (awaits && slot.by_reference).then(|| slot.born.minute()),
+            reference: (awaits && slot.by_reference).then(|| slot.origin_timestamp.minute()),
         }
     }
 
@@ -260,12 +269,12 @@ impl Seconds {
 /// Returns the index of `value`, appending it if needed. Searches from the end, where most hits
 /// are.
 fn interned<T: Clone + PartialEq>(list: &mut Vec<T>, value: &T) -> u32 {
-    let place = list
+    let index = list
         .iter()
         .rposition(|known| known == value)
         .unwrap_or_else(|| {
             list.push(value.clone());
             list.len() - 1
         });
-    u32::try_from(place).unwrap_or(u32::MAX)
+    u32::try_from(index).unwrap_or(u32::MAX)
 }

@@ -17,7 +17,7 @@ use crate::time::Timestamp;
 /// The request version that is written, and the newest that can be read.
 const VERSION: u64 = 1;
 /// The maximum id length. It fits a few hexadecimal numbers.
-const LONGEST_ID: usize = 64;
+const MAX_REQUEST_ID_BYTES: usize = 64;
 /// The maximum value size. It fits a thousand offset ranges with long topic names.
 const LONGEST_VALUE: usize = 256 << 10;
 /// The maximum length of an operator name or ticket, in bytes. Longer ones are truncated.
@@ -71,7 +71,9 @@ impl fmt::Display for RequestId {
 
 /// The error for an invalid request id.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{text}` is not a request id (1 to {LONGEST_ID} lower-case letters, digits and hyphens)")]
+#[error(
+    "`{text}` is not a request id (1 to {MAX_REQUEST_ID_BYTES} lower-case letters, digits and hyphens)"
+)]
 pub struct BadRequestId {
     /// The rejected text, truncated.
     pub text: String,
@@ -82,11 +84,11 @@ impl FromStr for RequestId {
 
     fn from_str(text: &str) -> Result<Self, BadRequestId> {
         let plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-        if (1..=LONGEST_ID).contains(&text.len()) && text.bytes().all(plain) {
+        if (1..=MAX_REQUEST_ID_BYTES).contains(&text.len()) && text.bytes().all(plain) {
             Ok(Self(Arc::from(text)))
         } else {
             Err(BadRequestId {
-                text: sanitize(text, LONGEST_ID),
+                text: sanitize(text, MAX_REQUEST_ID_BYTES),
             })
         }
     }

@@ -11,8 +11,8 @@ use crate::state::Pause;
 /// A change that operators need to see.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Report {
-    /// A part of these tasks is blocked until `target` is writable again. Nothing is skipped, and
-    /// the other part continues.
+    /// The data lanes or the control lane of these tasks are blocked until `target` is writable
+    /// again. Nothing is skipped, and the other part continues.
     Blocked {
         /// The affected part.
         part: Part,
@@ -118,9 +118,9 @@ pub enum Report {
 /// Why a record was dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Dropped {
-    /// The same version is already applied with the same value.
+    /// The same version is already applied or held.
     Duplicate,
-    /// A newer version is already applied.
+    /// A newer version is already applied or attempted.
     Stale,
     /// An operator removed it from its tier, or it is a replay copy whose case is no longer being
     /// replayed.

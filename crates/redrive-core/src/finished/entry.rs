@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::{BadFinishedOffsets, FinishedField, FinishedOffsets};
 use crate::deferred::RestoredDeferrals;
 use crate::position::{Lane, Offset};
-use crate::state::{Standing, position_key, position_name};
+use crate::state::{PositionAccuracy, position_key, position_name};
 
 /// Precedes the lane's name in the key.
 const PREFIX: &str = "finished:";
@@ -112,11 +112,11 @@ impl FinishedEntries {
         &self,
         lane: &str,
         offset: Offset,
-        standing: Standing,
+        standing: PositionAccuracy,
     ) -> Result<FinishedOffsets, BadFinishedOffsets> {
         match standing {
-            Standing::Exact => self.at_checkpoint(lane, offset),
-            Standing::AtLeast => Ok(FinishedOffsets::default()),
+            PositionAccuracy::Exact => self.at_checkpoint(lane, offset),
+            PositionAccuracy::AtLeast => Ok(FinishedOffsets::default()),
         }
     }
 

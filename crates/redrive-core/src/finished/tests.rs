@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::event::TaskCommit;
 use crate::position::{CommitMark, Epoch, Lane, Partition, TierIndex};
-use crate::state::{Standing, StateEntry};
+use crate::state::{PositionAccuracy, StateEntry};
 
 const TIER: Lane = Lane::Tier(TierIndex(0));
 const MARK: &str = "1 seq=17 by=00000000000000ab of=6";
@@ -120,8 +120,8 @@ fn the_entry_does_not_apply_after_an_offset_reset() {
 fn the_entry_applies_only_to_an_exact_checkpoint() {
     let stored = entries(&set(&[(2, 4)]));
     let at = |standing| stored.at_position("source", Offset(0), standing);
-    assert_eq!(at(Standing::Exact), Ok(set(&[(2, 4)])));
-    assert_eq!(at(Standing::AtLeast), Ok(set(&[])));
+    assert_eq!(at(PositionAccuracy::Exact), Ok(set(&[(2, 4)])));
+    assert_eq!(at(PositionAccuracy::AtLeast), Ok(set(&[])));
 }
 
 #[test]

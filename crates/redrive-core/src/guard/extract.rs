@@ -42,7 +42,7 @@ fn find_version<'a>(
     envelope: &'a Envelope,
     decoded: Option<&'a Decoded>,
 ) -> Option<(&'a Source, RawVersion<'a>)> {
-    let mut present = sources.iter().enumerate().filter_map(|(place, source)| {
+    let mut present = sources.iter().enumerate().filter_map(|(index, source)| {
         let raw = match source {
             Source::Header(name) => envelope
                 .foreign
@@ -53,7 +53,7 @@ fn find_version<'a>(
             Source::Value(_) => {
                 let first = decoded
                     .and_then(|decoded| decoded.version.as_ref())
-                    .filter(|(first, _)| *first == place);
+                    .filter(|(first, _)| *first == index);
                 first.map(|(_, found)| RawVersion::InValue(found))
             }
         };
@@ -71,12 +71,12 @@ pub fn no_version(sources: &[Source], envelope: &Envelope, decoded: Option<&Deco
     let wanted = "a 64-bit integer or an RFC 3339 timestamp";
     match find_version(sources, envelope, decoded) {
         None => {
-            let places = sources
+            let source_names = sources
                 .iter()
                 .map(Source::to_string)
                 .collect::<Vec<_>>()
                 .join(" or ");
-            format!("the record has no {places}; `order.version` expects {wanted} there")
+            format!("the record has no {source_names}; `order.version` expects {wanted} there")
         }
         Some((source, RawVersion::InHeader(Header { value: None, .. }))) => {
             format!("{source} is null, not {wanted}")

@@ -126,7 +126,7 @@ mod tests {
     fn fingerprints_match_the_reference_implementation() {
         assert_eq!(fingerprint(None), 0);
         let bytes: Vec<u8> = (0..2_000u32)
-            .map(|place| u8::try_from(place * 31 % 251).unwrap())
+            .map(|index| u8::try_from(index * 31 % 251).unwrap())
             .collect();
         for (length, expected) in FINGERPRINTS {
             assert_eq!(fingerprint(Some(&bytes[..length])), expected, "{length}");

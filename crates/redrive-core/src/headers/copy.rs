@@ -1,7 +1,7 @@
 //! Control headers of the replay lane and of replayed records.
 
 use super::read::{
-    ControlHeaders, HeaderProblem, LONGEST_WAIT, decimal, id, last_failure, natural, origin,
+    ControlHeaders, HeaderProblem, LONGEST_WAIT, decimal, id, last_failure, non_negative, origin,
     parsed, read_held, read_retry_state, time, topic,
 };
 use super::{BadControlHeader, NoOperationId, from_source, name};
@@ -15,7 +15,7 @@ use crate::time::Timestamp;
 
 /// A record of the replay lane.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Copied {
+pub struct ReplayRecord {
     /// The original record, or its edited version.
     pub envelope: Envelope,
     /// The requested operation.
@@ -34,7 +34,10 @@ pub struct Copied {
 /// # Errors
 ///
 /// Returns the first invalid control header.
-pub fn read_copy(record: &Record, policy: &Policy) -> Result<Copied, BadControlHeader> {
+pub fn read_replay_record(
+    record: &Record,
+    policy: &Policy,
+) -> Result<ReplayRecord, BadControlHeader> {
     let control = ControlHeaders {
         headers: &record.headers,
     };
@@ -42,7 +45,7 @@ pub fn read_copy(record: &Record, policy: &Policy) -> Result<Copied, BadControlH
         .optional(&name::ERRAND, parsed)?
         .unwrap_or(ReplayKind::Replay);
     if matches!(errand, ReplayKind::Expedite | ReplayKind::Cancel(_)) {
-        return Ok(Copied {
+        return Ok(ReplayRecord {
             envelope: read_held(record)?,
             errand,
             due: None,
@@ -56,7 +59,7 @@ pub fn read_copy(record: &Record, policy: &Policy) -> Result<Copied, BadControlH
     })?;
     let count = |name| {
         Ok(control
-            .optional(name, natural)?
+            .optional(name, non_negative)?
             .filter(|_| errand == ReplayKind::Import)
             .unwrap_or(0))
     };
@@ -105,7 +108,7 @@ pub fn read_copy(record: &Record, policy: &Policy) -> Result<Copied, BadControlH
         operation_id: operation_id.or(found.identity.operation_id.clone()),
     };
     let version = control.optional(&name::VERSION, |value| decimal(value).map(Version))?;
-    let schema_id = control.optional(&name::SCHEMA_ID, natural)?;
+    let schema_id = control.optional(&name::SCHEMA_ID, non_negative)?;
     let mut envelope = Envelope {
         identity,
         version,
@@ -117,7 +120,7 @@ pub fn read_copy(record: &Record, policy: &Policy) -> Result<Copied, BadControlH
         envelope.life.last_failure = Some(last_failure(&control)?);
         envelope.life.is_by_reference = control.optional(&name::PAYLOAD_REF, id)?.is_some();
     }
-    Ok(Copied {
+    Ok(ReplayRecord {
         envelope,
         errand,
         due,
@@ -127,7 +130,7 @@ pub fn read_copy(record: &Record, policy: &Policy) -> Result<Copied, BadControlH
 }
 
 /// Sets `redrive-errand` in the headers of a waiting record, for its copy on the replay lane.
-pub fn with_errand(mut headers: Vec<Header>, errand: &ReplayKind) -> Vec<Header> {
+pub fn with_replay_kind(mut headers: Vec<Header>, errand: &ReplayKind) -> Vec<Header> {
     headers.retain(|header| header.name != name::ERRAND);
     headers.push(Header {
         name: name::ERRAND,
@@ -143,7 +146,7 @@ pub(super) fn replay(control: &ControlHeaders<'_>) -> Result<Option<Replay>, Bad
     };
     Ok(Some(Replay {
         id,
-        count: control.required(&name::REPLAYS, natural)?,
+        count: control.required(&name::REPLAYS, non_negative)?,
         case: control
             .optional(&name::CASE, parsed)?
             .map(|case: CaseId| case.number),

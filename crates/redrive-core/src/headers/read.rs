@@ -18,17 +18,17 @@ use crate::time::Timestamp;
 /// The highest valid attempt number.
 const MOST_ATTEMPTS: u32 = 1_000_000;
 /// The maximum id length in bytes. An origin with Kafka's longest topic name takes about 280.
-const LONGEST_ID: usize = 512;
+const MAX_STORED_ID_BYTES: usize = 512;
 /// How far a due time may exceed timestamp plus deadline. Allows for one hop through the longest
 /// tier.
 const DUE_SLACK: Duration = Duration::from_secs(24 * 60 * 60);
-/// The maximum delay of a record that was never attempted, from its origin timestamp or, if later,
-/// its copy's.
+/// The maximum delay of a record that was never attempted, from the later of its origin timestamp
+/// and its timestamp in the tier.
 pub(super) const LONGEST_WAIT: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
 /// A record read from a tier.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Waiting {
+pub struct TierRecord {
     /// The original record and its retry state.
     pub envelope: Envelope,
     /// `redrive-due`: the earliest time at which it may be handled.
@@ -64,18 +64,18 @@ pub enum HeaderProblem {
 
 /// Parses a record of a tier.
 ///
-/// `longest` limits how long after its timestamp the record may be due, plus some slack. Pass the
+/// `max_wait` limits how long after its timestamp the record may be due, plus some slack. Pass the
 /// topology's deadline, or the tier's delay if that is longer. Records that originate from `source`
 /// share its allocation.
 ///
 /// # Errors
 ///
 /// Returns the first invalid control header.
-pub fn read_waiting(
+pub fn read_tier_record(
     record: &Record,
     source: &TopicName,
-    longest: Duration,
-) -> Result<Waiting, BadControlHeader> {
+    max_wait: Duration,
+) -> Result<TierRecord, BadControlHeader> {
     let control = ControlHeaders {
         headers: &record.headers,
     };
@@ -87,30 +87,30 @@ pub fn read_waiting(
         }
     })?;
     let due = control.required(&name::DUE, time)?;
-    let latest = match envelope.life.executions {
+    let max_due = match envelope.life.executions {
         0 => envelope
             .origin_timestamp
             .max(record.timestamp)
             .plus(LONGEST_WAIT),
         _ => {
-            // The configured deadline may have been shortened since the record's was fixed.
-            let own = envelope
+            // The deadline stored in the record may be later than the configured one.
+            let stored_deadline_wait = envelope
                 .life
                 .deadline_at
                 .map(|at| at.since(record.timestamp).min(LONGEST_WAIT));
             record
                 .timestamp
-                .plus(longest.max(own.unwrap_or_default()))
+                .plus(max_wait.max(stored_deadline_wait.unwrap_or_default()))
                 .plus(DUE_SLACK)
         }
     };
-    if due > latest {
+    if due > max_due {
         return Err(BadControlHeader {
             name: name::DUE,
             problem: HeaderProblem::OutOfBounds,
         });
     }
-    Ok(Waiting { envelope, due })
+    Ok(TierRecord { envelope, due })
 }
 
 /// Returns when a source record is first due, from the last header called `name`. The value is Unix
@@ -119,7 +119,7 @@ pub fn read_waiting(
 /// # Errors
 ///
 /// Fails if the value is not a timestamp or is more than 366 days after `now`.
-pub fn due_of(
+pub fn read_source_due_time(
     headers: &[Header],
     name: &HeaderName,
     now: Timestamp,
@@ -164,11 +164,11 @@ fn read(
     };
     let origin = origin(&control, topic)?;
     let origin_timestamp = control.required(&name::ORIGIN_TIMESTAMP, time)?;
-    let attempt = control.required(&name::ATTEMPT, natural)?;
-    let executions = control.required(&name::EXECUTIONS, natural)?;
+    let attempt = control.required(&name::ATTEMPT, non_negative)?;
+    let executions = control.required(&name::EXECUTIONS, non_negative)?;
     let version = control.optional(&name::VERSION, |value| decimal(value).map(Version))?;
     let gap_due = control
-        .optional(&name::GAP_DUE, natural)?
+        .optional(&name::GAP_DUE, non_negative)?
         .map(Duration::from_millis);
     let life = read_retry_state(&control, attempt, executions)?;
 
@@ -193,7 +193,7 @@ fn read(
         version,
         gap_due,
         order_key: None,
-        schema_id: control.optional(&name::SCHEMA_ID, natural)?,
+        schema_id: control.optional(&name::SCHEMA_ID, non_negative)?,
         life,
     })
 }
@@ -267,14 +267,14 @@ pub(super) fn origin(
 ) -> Result<Origin, BadControlHeader> {
     Ok(Origin {
         topic: control.required(&name::ORIGIN_TOPIC, topic)?,
-        partition: Partition(control.required(&name::ORIGIN_PARTITION, natural)?),
-        offset: Offset(control.required(&name::ORIGIN_OFFSET, natural)?),
+        partition: Partition(control.required(&name::ORIGIN_PARTITION, non_negative)?),
+        offset: Offset(control.required(&name::ORIGIN_OFFSET, non_negative)?),
     })
 }
 
 /// Salvages a record with invalid control headers. Keeps its identity and origin if they can be
 /// parsed. Otherwise the origin is `here`, the record's current position.
-pub fn lenient(record: Record, here: Origin) -> Envelope {
+pub fn salvage_envelope(record: Record, here: Origin) -> Envelope {
     let control = ControlHeaders {
         headers: &record.headers,
     };
@@ -364,8 +364,9 @@ impl ControlHeaders<'_> {
 }
 
 pub(super) fn id(value: &Bytes) -> Option<Bytes> {
-    Some(value.clone())
-        .filter(|id| (1..=LONGEST_ID).contains(&id.len()) && std::str::from_utf8(id).is_ok())
+    Some(value.clone()).filter(|id| {
+        (1..=MAX_STORED_ID_BYTES).contains(&id.len()) && std::str::from_utf8(id).is_ok()
+    })
 }
 
 fn text(value: &Bytes) -> Option<String> {
@@ -392,7 +393,7 @@ pub(super) fn decimal<T: FromStr>(value: &Bytes) -> Option<T> {
     }
 }
 
-pub(super) fn natural<T: FromStr + PartialOrd + From<u8>>(value: &Bytes) -> Option<T> {
+pub(super) fn non_negative<T: FromStr + PartialOrd + From<u8>>(value: &Bytes) -> Option<T> {
     decimal(value).filter(|number| *number >= T::from(0))
 }
 

@@ -14,8 +14,8 @@ use crate::time::Timestamp;
 const CASES: &str = include_str!("../../../../tests/cases/records.json");
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-fn read_back(record: &Record, longest: Duration) -> Result<Waiting, BadControlHeader> {
-    read_waiting(record, &TopicName::new("orders"), longest)
+fn read_back(record: &Record, longest: Duration) -> Result<TierRecord, BadControlHeader> {
+    read_tier_record(record, &TopicName::new("orders"), longest)
 }
 
 fn in_header(name: &str) -> Source {

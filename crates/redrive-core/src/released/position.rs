@@ -8,7 +8,7 @@ use crate::position::{
     self as internal, BadCommitMark, InitialPartitionCount, ResumeState, Sequence, TierIndex,
     TopicId, WriterId,
 };
-use crate::recovery::RecoveryInfo;
+use crate::released::recovery::Custody;
 
 /// One of a task's inputs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -88,7 +88,7 @@ pub struct CommitMark {
     /// Whether the tiers may have records to skip. The state topic lists them.
     pub withdraws: bool,
     /// The calls that the owner may have made, for crash recovery.
-    pub custody: RecoveryInfo,
+    pub custody: Custody,
     /// Unacknowledged data loss.
     pub lost: Option<Lost>,
 }
@@ -96,7 +96,7 @@ pub struct CommitMark {
 twin! {
     struct CommitMark = internal::CommitMark {
         sequence, writer, founding as initial_partitions, topic, going as resume, paused,
-        withdraws as has_withdrawals, custody as recovery, lost,
+        withdraws as has_withdrawals, custody as recovery: Into::into, lost,
     } without { has_entries, deferred }
 }
 

@@ -8,9 +8,9 @@ use super::Partitioner;
 /// The key `g/stage`. Present while repartitioning is in progress.
 pub const STAGE_KEY: &[u8] = b"\0\0\0\x01g\0\0\0\x05stage";
 /// The key `g/placed`. Present once the partition has received its keys.
-pub const PLACED_KEY: &[u8] = b"\0\0\0\x01g\0\0\0\x06placed";
+pub const KEYS_MOVED_KEY: &[u8] = b"\0\0\0\x01g\0\0\0\x06placed";
 /// The value of `g/placed`: only a format byte.
-pub const PLACED: &[u8] = &[1];
+pub const KEYS_MOVED: &[u8] = &[1];
 
 /// The progress of repartitioning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -255,7 +255,7 @@ fn new_partitions_of_a_paused_pipeline_are_paused() {
     );
     let noted = LanePosition {
         offset: Offset(9),
-        standing: Standing::Exact,
+        standing: PositionAccuracy::Exact,
         at,
         founding,
         topic,

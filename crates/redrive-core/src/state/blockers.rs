@@ -11,9 +11,9 @@ use crate::position::{Offset, Origin, Partition, TopicName};
 /// The entry kind.
 pub(super) const BLOCKERS: &[u8] = b"b";
 /// The format without `aside`.
-const PLAIN: u8 = 1;
+const FORMAT_V1: u8 = 1;
 /// The format with the trailing version ranges of `aside`.
-const WITH_ASIDE: u8 = 2;
+const FORMAT_V2_OVERFLOW: u8 = 2;
 
 /// The records that block a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -76,14 +76,14 @@ impl Blockers {
     pub fn to_bytes(&self) -> Bytes {
         let mut to = BytesMut::new();
         to.put_u8(if self.aside.is_empty() {
-            PLAIN
+            FORMAT_V1
         } else {
-            WITH_ASIDE
+            FORMAT_V2_OVERFLOW
         });
         to.put_u32(u32::try_from(self.waiting.len()).unwrap_or(u32::MAX));
         for Blocker { origin, version } in &self.waiting {
             put_origin(&mut to, origin);
-            put_number(&mut to, version.map(|version| version.0));
+            put_optional_i64(&mut to, version.map(|version| version.0));
         }
         to.put_u8(u8::from(self.dead.is_some()));
         if let Some(DeadPredecessor {
@@ -93,8 +93,8 @@ impl Blockers {
         }) = &self.dead
         {
             put_origin(&mut to, origin);
-            put_number(&mut to, version.map(|version| version.0));
-            put_number(&mut to, *followed_to);
+            put_optional_i64(&mut to, version.map(|version| version.0));
+            put_optional_i64(&mut to, *followed_to);
         }
         if !self.aside.is_empty() {
             to.put_u32(u32::try_from(self.aside.len()).unwrap_or(u32::MAX));
@@ -108,25 +108,28 @@ impl Blockers {
 
     pub(crate) fn read(value: &[u8]) -> Option<Self> {
         let mut rest = PartReader(value);
-        let [format @ (PLAIN | WITH_ASIDE)] = rest.array()? else {
+        let [format @ (FORMAT_V1 | FORMAT_V2_OVERFLOW)] = rest.array()? else {
             return None;
         };
         let count = u32::from_be_bytes(rest.array()?);
         let mut waiting = Vec::new();
         for _ in 0..count {
-            let (origin, version) = (read_origin(&mut rest)?, number(&mut rest)?.map(Version));
+            let (origin, version) = (
+                read_origin(&mut rest)?,
+                read_optional_i64(&mut rest)?.map(Version),
+            );
             waiting.push(Blocker { origin, version });
         }
         let dead = match rest.array()? {
             [0] => None,
             [1] => Some(DeadPredecessor {
                 origin: read_origin(&mut rest)?,
-                version: number(&mut rest)?.map(Version),
-                followed_to: number(&mut rest)?,
+                version: read_optional_i64(&mut rest)?.map(Version),
+                followed_to: read_optional_i64(&mut rest)?,
             }),
             [_] => return None,
         };
-        let runs = if format == WITH_ASIDE {
+        let runs = if format == FORMAT_V2_OVERFLOW {
             u32::from_be_bytes(rest.array()?)
         } else {
             0
@@ -161,14 +164,14 @@ fn read_origin(rest: &mut PartReader<'_>) -> Option<Origin> {
     })
 }
 
-fn put_number(to: &mut BytesMut, number: Option<i64>) {
+fn put_optional_i64(to: &mut BytesMut, number: Option<i64>) {
     to.put_u8(u8::from(number.is_some()));
     if let Some(number) = number {
         to.put_i64(number);
     }
 }
 
-fn number(rest: &mut PartReader<'_>) -> Option<Option<i64>> {
+fn read_optional_i64(rest: &mut PartReader<'_>) -> Option<Option<i64>> {
     match rest.array()? {
         [0] => Some(None),
         [1] => Some(Some(i64::from_be_bytes(rest.array()?))),

@@ -44,11 +44,11 @@ pub struct TaskClock(pub Duration);
 
 /// Encodes the entry key of a held record from the order key and its position among the key's held
 /// records. Under `guard = "contiguous"` the position is the version.
-pub fn held_key(order_key: &[u8], place: i64) -> Bytes {
+pub fn held_key(order_key: &[u8], position: i64) -> Bytes {
     let mut key = BytesMut::with_capacity(order_key.len().saturating_add(21));
     put_part(&mut key, HELD);
     put_part(&mut key, order_key);
-    put_part(&mut key, &place.to_be_bytes());
+    put_part(&mut key, &position.to_be_bytes());
     key.freeze()
 }
 
@@ -110,7 +110,7 @@ impl<'a> Held<'a> {
     pub fn fits(
         &self,
         order: &OrderPolicy,
-        (key, place): (&[u8], i64),
+        (key, position): (&[u8], i64),
         envelope: &Envelope,
     ) -> bool {
         let of_key = matches!(order.key, OrderKey::Value(_)) || order.key_of(envelope) == Some(key);
@@ -120,7 +120,7 @@ impl<'a> Held<'a> {
                 envelope.version.is_some() || envelope.life.replay.is_some()
             }
             Guard::Latest(_) => envelope.version.is_some() || envelope.value.is_none(),
-            Guard::Contiguous(_) => envelope.version == Some(Version(place)),
+            Guard::Contiguous(_) => envelope.version == Some(Version(position)),
         };
         // Only a deferred version has a gap.
         let is_kind = order.parks().is_none() || self.due.is_zero();

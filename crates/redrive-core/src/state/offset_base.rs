@@ -150,7 +150,7 @@ impl Restored {
 mod tests {
     use super::*;
     use crate::position::{InitialPartitionCount, TopicId};
-    use crate::state::{Standing, StateEntry};
+    use crate::state::{PositionAccuracy, StateEntry};
     use crate::time::Timestamp;
 
     const STORED: OffsetBase = OffsetBase {
@@ -166,7 +166,7 @@ mod tests {
             stored: Some(STORED),
             checkpoint: Some(LanePosition {
                 offset: Offset(50),
-                standing: Standing::AtLeast,
+                standing: PositionAccuracy::AtLeast,
                 at: Timestamp::from_millis(0),
                 founding: InitialPartitionCount(1),
                 topic: topic.clone(),

@@ -47,7 +47,7 @@ fn latest() -> Applied<'static> {
 fn exact() -> LanePosition {
     LanePosition {
         offset: Offset(100),
-        standing: Standing::Exact,
+        standing: PositionAccuracy::Exact,
         at: Timestamp::from_millis(1_700_000_000_000),
         founding: InitialPartitionCount(6),
         topic: TopicName::new("orders"),
@@ -60,7 +60,7 @@ fn exact() -> LanePosition {
 fn at_least() -> LanePosition {
     LanePosition {
         offset: Offset(7),
-        standing: Standing::AtLeast,
+        standing: PositionAccuracy::AtLeast,
         founding: InitialPartitionCount(1),
         id: None,
         ..exact()

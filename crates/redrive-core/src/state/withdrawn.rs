@@ -33,12 +33,12 @@ pub struct Withdrawn(pub BTreeMap<(String, Offset), Origin>);
 impl Withdrawn {
     /// Applies the value of a [`StateEntry::Withdrawn`].
     pub fn set(&mut self, lane: &str, offset: Offset, value: Option<&[u8]>) {
-        let place = (lane.to_owned(), offset);
+        let lane_offset = (lane.to_owned(), offset);
         let origin = value
             .and_then(|value| Origin::read(str::from_utf8(value.strip_prefix(&[FORMAT])?).ok()?));
         match origin {
-            Some(origin) => self.0.insert(place, origin),
-            None => self.0.remove(&place),
+            Some(origin) => self.0.insert(lane_offset, origin),
+            None => self.0.remove(&lane_offset),
         };
     }
 }

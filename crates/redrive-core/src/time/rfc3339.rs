@@ -76,7 +76,7 @@ fn fraction(text: &[u8]) -> Option<(i64, &[u8])> {
     let mut six = [b'0'; 6];
     six.iter_mut()
         .zip(digits)
-        .for_each(|(place, digit)| *place = *digit);
+        .for_each(|(byte, digit)| *byte = *digit);
     Some((number(six)?, rest))
 }
 
@@ -265,13 +265,13 @@ mod tests {
         for end in 0..whole.len() {
             assert_eq!(millis(&whole[..end]), None, "{}", &whole[..end]);
         }
-        for (place, byte) in
-            (0..whole.len()).flat_map(|place| b"x:+ \0\xff".map(|byte| (place, byte)))
+        for (index, byte) in
+            (0..whole.len()).flat_map(|index| b"x:+ \0\xff".map(|byte| (index, byte)))
         {
             let mut changed = whole.as_bytes().to_vec();
-            changed[place] = byte;
-            let same_kind = (place == 10 && byte == b' ')
-                || (place == 21 && byte == b'+')
+            changed[index] = byte;
+            let same_kind = (index == 10 && byte == b' ')
+                || (index == 21 && byte == b'+')
                 || changed == whole.as_bytes();
             assert_eq!(
                 parse(&changed).is_some(),

@@ -50,7 +50,7 @@ impl Committer {
             .open_tasks()
             .map(|task| (task.partition, task.epoch))
             .collect();
-        let aborts = cx.queue.consecutive_aborts().saturating_add(1);
+        let aborts = cx.commit_queue.consecutive_aborts().saturating_add(1);
         self.resolve(|_| false, tasks, dispatcher, cx);
         // A refusal is not caused by the size of the transaction.
         if !matches!(cause, AbortCause::Refused { .. }) {
@@ -85,7 +85,7 @@ impl Committer {
                     detail,
                 };
                 let parts = match blame(&sources, suspects, refusal, tasks, dispatcher, cx) {
-                    Blame::Handled => return cx.queue.recount(tasks),
+                    Blame::Handled => return cx.commit_queue.recount(tasks),
                     Blame::Stuck(parts) => parts.into_iter().collect(),
                     Blame::NoRecord => {
                         let wrote = |part| sources.targets.contains(&(*target, *partition, part));
@@ -129,7 +129,7 @@ impl Committer {
                 });
             }
         }
-        cx.queue.recount(tasks);
+        cx.commit_queue.recount(tasks);
     }
 
     pub(super) fn halve_size_limit(&mut self) {
@@ -138,7 +138,7 @@ impl Committer {
 
     /// Delays the next transaction after this many consecutive aborts.
     pub(super) fn back_off(&mut self, aborts: u32, cx: &mut Context<'_>) {
-        cx.queue.set_consecutive_aborts(aborts);
+        cx.commit_queue.set_consecutive_aborts(aborts);
         self.not_before =
             cx.now
                 .mono
@@ -164,12 +164,12 @@ fn blame(
         return Blame::NoRecord;
     }
     if matches!(suspects, Suspects::OneOf(_)) && named.len() > 1 {
-        cx.queue
+        cx.commit_queue
             .bisection_mut()
             .on_batch_refused(&sources.tried, &named);
         return Blame::Handled;
     }
-    cx.queue.bisection_mut().on_found(&named, tasks);
+    cx.commit_queue.bisection_mut().on_found(&named, tasks);
 
     // Records with an effect go first. Those that depend on them are evaluated again, and may not
     // be written at all.
@@ -180,7 +180,7 @@ fn blame(
     for id in with_effect.into_iter().chain(others) {
         if let Some(task) = tasks.current(id.partition, id.epoch)
             && task.settled_mut(id).is_some()
-            && !refused::degrade(task, id, refusal, dispatcher, cx)
+            && !refused::apply_fallback(task, id, refusal, dispatcher, cx)
         {
             stuck.insert((id.partition, id.lane.part()));
         }

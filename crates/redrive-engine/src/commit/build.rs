@@ -15,7 +15,7 @@ use crate::Output;
 use crate::commit_queue::bisect::Bisection;
 use crate::commit_queue::{CommitQueue, MAX_RECORDS};
 use crate::context::Context;
-use crate::control::{loss, pause, stale, withdrawal};
+use crate::control::{loss, lost_offsets, pause, withdrawal};
 use crate::deferral::DeferralChanges;
 use crate::delivery::Settled;
 use crate::dispatch::recovery;
@@ -56,15 +56,15 @@ impl Committer {
             ..OpenTransaction::default()
         };
         let (partitions, probe) = match purpose {
-            Purpose::Regular => (self.choose_tasks(tasks, cx.queue), None),
+            Purpose::Regular => (self.choose_tasks(tasks, cx.commit_queue), None),
             Purpose::Probe(partition, part, target) => {
                 open.sources
                     .tried
-                    .extend(cx.queue.bisection().first_of(partition, part));
+                    .extend(cx.commit_queue.bisection().first_of(partition, part));
                 (vec![partition], Some(target))
             }
             Purpose::Bisect => {
-                open.sources.tried = cx.queue.bisection().next_batch(tasks);
+                open.sources.tried = cx.commit_queue.bisection().next_batch(tasks);
                 let mut partitions: Vec<_> =
                     open.sources.tried.iter().map(|id| id.partition).collect();
                 partitions.dedup();
@@ -85,7 +85,7 @@ impl Committer {
             if matches!(purpose, Purpose::Regular) {
                 expiry::choose_tombstones(task, cx);
             }
-            let (scope, bisection) = (Scope::of(task, purpose), cx.queue.bisection());
+            let (scope, bisection) = (Scope::of(task, purpose), cx.commit_queue.bisection());
             let tried = &mut open.sources.tried;
             let mut counts = choose_records(task, purpose, scope, tried, bisection, &mut budget);
             if task.order.has_cross_lane_dependencies() {
@@ -112,7 +112,7 @@ impl Committer {
             }
         }
         if open.tasks.is_empty() {
-            return cx.queue.on_nothing_to_commit(tasks);
+            return cx.commit_queue.on_nothing_to_commit(tasks);
         }
         // A task that found no room goes first in the next transaction.
         self.last_served = last_with_records.or(self.last_served);
@@ -128,15 +128,15 @@ impl Committer {
             cx.outbox.mark_dirty(plan.partition);
         }
         match purpose {
-            Purpose::Regular => cx.queue.bisection_mut().go_next(),
-            Purpose::Bisect => cx.queue.bisection_mut().yield_turn(),
+            Purpose::Regular => cx.commit_queue.bisection_mut().advance(),
+            Purpose::Bisect => cx.commit_queue.bisection_mut().yield_turn(),
             Purpose::Probe(partition, part, _) => {
                 if let Some(task) = tasks.get_mut(partition) {
                     task.commit.backoffs.postpone(part, cx.now.mono);
                 }
             }
         }
-        cx.queue
+        cx.commit_queue
             .on_begun(open.tasks.iter().map(|task| task.partition), tasks);
         self.next_id = TransactionId(open.id.0.saturating_add(1));
         self.open = Some(open);
@@ -295,7 +295,11 @@ fn choose_records(
     let mut counts = vec![0; task.lanes.len()];
     let mut lanes: Vec<_> = task.lanes().zip(&mut counts).collect();
     lanes.sort_by_key(|((_, state), _)| {
-        state.window.ready_records().next().map(|first| first.order)
+        state
+            .window
+            .ready_records()
+            .next()
+            .map(|first| first.settle_seq)
     });
     for ((lane, state), taken) in lanes {
         *taken = count(lane, state);
@@ -361,10 +365,10 @@ fn plan_task(
         || key_writes.are_needed()
         || task.order.has_tombstones()
         || !checkpoints.is_empty();
-    if cx.queue.take_hint(task.partition)
+    if cx.commit_queue.take_optional_request(task.partition)
         && !has_writes
         && probe.is_none()
-        && !task.has_passed_offsets()
+        && !task.has_uncommitted_empty_offsets()
         && !recovery::needs_commit(task, cx)
     {
         return None;
@@ -384,8 +388,8 @@ fn plan_task(
         scope,
         checkpoints,
         key_writes,
-        claims: task.dispatch.wants_claim(),
-        accepts_repeats: stale::commits_acceptance(task, &counts),
+        claims: task.dispatch.needs_in_flight_marker(),
+        accepts_repeats: lost_offsets::commits_acceptance(task, &counts),
         lost: false,
         counts,
     })
@@ -413,7 +417,7 @@ fn mark_after(
     deferrals: &DeferralChanges,
     cx: &Context<'_>,
 ) -> CommitMark {
-    let resume = if stale::is_stale_after(task, counts) {
+    let resume = if lost_offsets::has_lost_offsets_after(task, counts) {
         ResumeState::Stale
     } else if cx.policy.order.holds() {
         ResumeState::Holding(task.order.held_after(all_taken(task, counts)))

@@ -1,7 +1,7 @@
 //! Checkpoints the position of each lane in the state topic, in case the group's offsets expire.
 //!
-//! [`Standing::Exact`] is a promise: whatever moves the lane writes a new checkpoint in the same
-//! transaction. So an owner that finds an exact checkpoint and no offsets neither repeats nor
+//! [`PositionAccuracy::Exact`] is a promise: whatever moves the lane writes a new checkpoint in the
+//! same transaction. So an owner that finds an exact checkpoint and no offsets neither repeats nor
 //! misses a record. Without the promise:
 //!
 //! 1. a lane has an exact checkpoint at 100, and its owner continues to 200 without another;
@@ -10,12 +10,12 @@
 
 use redrive_core::event::{Part, Target, Write};
 use redrive_core::position::Lane;
-use redrive_core::state::Standing;
+use redrive_core::state::PositionAccuracy;
 use redrive_core::state::{LanePosition, position_key};
 use redrive_core::time::Monotonic;
 
 use crate::context::Context;
-use crate::control::stale;
+use crate::control::lost_offsets;
 use crate::lane::{CHECKPOINT_INTERVAL, Checkpointed, LaneTopicState};
 use crate::outbox::Timer;
 use crate::task::Task;
@@ -25,7 +25,7 @@ use crate::write;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Checkpoint {
     pub(super) lane: Lane,
-    standing: Standing,
+    standing: PositionAccuracy,
 }
 
 /// Whether a task has something to checkpoint, and can.
@@ -49,7 +49,7 @@ pub(crate) fn on_timer(task: &mut Task, cx: &mut Context<'_>) {
     task.commit.on_checkpoint_timer_fired();
     if is_needed(task) {
         task.commit.request_checkpoint();
-        cx.queue.hint(task.partition);
+        cx.commit_queue.request_if_changed(task.partition);
     }
     schedule(task, cx);
 }
@@ -62,7 +62,7 @@ pub(super) fn plan(
     now: Monotonic,
 ) -> Vec<Checkpoint> {
     let probes = probe == Some(Target::State);
-    if stale::is_stale_after(task, counts) || (!probes && !task.can_write_state()) {
+    if lost_offsets::has_lost_offsets_after(task, counts) || (!probes && !task.can_write_state()) {
         return Vec::new();
     }
     // Held records are in the state topic themselves.
@@ -90,15 +90,18 @@ pub(super) fn plan(
         .filter_map(|((lane, state), count)| {
             let is_exact = is_due && (is_last || state.is_idle_after(count, now));
             let standing = if is_exact {
-                Standing::Exact
+                PositionAccuracy::Exact
             } else {
-                Standing::AtLeast
+                PositionAccuracy::AtLeast
             };
-            let has_changed = match (state.checkpointed, standing) {
-                (Checkpointed::Unknown, _) => is_due || count > 0,
-                (Checkpointed::Exact, _) | (Checkpointed::AtLeast, Standing::AtLeast) => count > 0,
-                (Checkpointed::AtLeast, Standing::Exact) | (Checkpointed::Behind, _) => true,
-            };
+            let has_changed =
+                match (state.checkpointed, standing) {
+                    (Checkpointed::Unknown, _) => is_due || count > 0,
+                    (Checkpointed::Exact, _)
+                    | (Checkpointed::AtLeast, PositionAccuracy::AtLeast) => count > 0,
+                    (Checkpointed::AtLeast, PositionAccuracy::Exact)
+                    | (Checkpointed::Behind, _) => true,
+                };
             has_changed.then_some(Checkpoint { lane, standing })
         })
         .collect()
@@ -142,8 +145,8 @@ pub(super) fn on_committed(task: &mut Task, counts: &[usize], checkpoints: &[Che
             .iter()
             .find(|written| written.lane.index() == index);
         lane.checkpointed = match (written.map(|written| written.standing), lane.checkpointed) {
-            (Some(Standing::Exact), _) => Checkpointed::Exact,
-            (Some(Standing::AtLeast), _) => Checkpointed::AtLeast,
+            (Some(PositionAccuracy::Exact), _) => Checkpointed::Exact,
+            (Some(PositionAccuracy::AtLeast), _) => Checkpointed::AtLeast,
             (None, Checkpointed::AtLeast) if *count > 0 => Checkpointed::Behind,
             (None, known) => known,
         };

@@ -33,7 +33,7 @@ enum Fallback {
 }
 
 /// Gives a settled record a fate that may be writable. Returns `false` if none is left.
-pub(super) fn degrade(
+pub(super) fn apply_fallback(
     task: &mut Task,
     id: DeliveryId,
     refusal: WriteRefusal<'_>,
@@ -61,12 +61,13 @@ pub(super) fn degrade(
     let detail = failure::with_previous_detail(detail, &settled.envelope);
     let succeeded = settled.fate.is_success();
     if succeeded {
-        // The successful delivery counts, since the record has not ended with it.
+        // The successful call counts as an attempt, because the record now becomes a dead letter.
         let life = &mut Arc::make_mut(&mut settled.envelope).life;
         life.executions = life.executions.saturating_add(1);
         life.attempt = life.attempt.saturating_add(1);
     }
-    // The only effect of a failure is to start a version sequence, and that stays.
+    // The effect of a success is undone. That of a failure, which only starts a version sequence,
+    // is kept.
     let effect = settled.effect.take_if(|_| succeeded);
     let hold_position = settled.fate.hold_position();
     let verdict = Verdict { class, reason };
@@ -99,7 +100,7 @@ fn fallback(settled: &Settled, target: Target) -> Option<Fallback> {
         | Disposition::DeadLetter(_)
             if can_strip =>
         {
-            Fallback::Smaller(CopyForm::Bare)
+            Fallback::Smaller(CopyForm::WithoutFailureDetails)
         }
         // The handler's output, or the copy of a stale record, cannot be written.
         Disposition::Emit(_) | Disposition::Filtered | Disposition::Drop(_) => {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use redrive_core::event::{AbortCause, Report, StopReason, TransactionId, TransactionResult};
 use redrive_core::fate::Fate;
 use redrive_core::finished::FinishedOffsets;
-use redrive_core::invariant::{Breach, InvariantId};
+use redrive_core::invariant::{Breach, Invariant};
 use redrive_core::position::{CommitMark, Lane, Partition};
 
 use super::duplicate_instance::Fence;
@@ -26,7 +26,7 @@ use crate::{Committed, Output};
 pub(crate) struct Resolution {
     /// Tasks whose initial offsets are committed.
     pub(crate) started: Vec<Partition>,
-    /// Stale tasks whose acceptance of repeats is committed.
+    /// Tasks with lost offsets whose acceptance of repeats is committed.
     pub(crate) accepted: Vec<Partition>,
     pub(crate) fates: Committed,
 }
@@ -42,7 +42,7 @@ impl Committer {
     ) -> Option<Resolution> {
         if self.open.as_ref().is_none_or(|open| open.id != id) {
             let detail = format!("an answer for transaction {}, which is not open", id.0);
-            cx.outbox.breach(InvariantId::R8, detail);
+            cx.outbox.breach(Invariant::ONE_OPEN_TRANSACTION, detail);
             return None;
         }
         match result {
@@ -95,7 +95,7 @@ impl Committer {
     ) -> Option<Resolution> {
         if self.open.as_ref().is_none_or(|open| open.id != id) {
             let detail = format!("marks for transaction {}, which is not open", id.0);
-            cx.outbox.breach(InvariantId::R8, detail);
+            cx.outbox.breach(Invariant::ONE_OPEN_TRANSACTION, detail);
             return None;
         }
         let is_committed = |task: &&OpenTask| {
@@ -110,7 +110,7 @@ impl Committer {
             .filter(is_committed)
             .map(|task| task.partition)
             .collect();
-        let aborts = cx.queue.consecutive_aborts().saturating_add(1);
+        let aborts = cx.commit_queue.consecutive_aborts().saturating_add(1);
         let resolution = self.resolve(
             |partition| committed.contains(&partition),
             tasks,
@@ -152,7 +152,7 @@ impl Committer {
             breaches.extend(check_prefix(task, plan, ended));
             cx.outbox.mark_dirty(partition);
             if ended == CommitOutcome::Aborted {
-                roll_back(task, plan, cx.queue);
+                roll_back(task, plan, cx.commit_queue);
                 write_ahead::resume(task, dispatcher, cx);
                 continue;
             }
@@ -169,7 +169,7 @@ impl Committer {
             write_ahead::resume(task, dispatcher, cx);
         }
         if any_committed && !open.sources.tried.is_empty() {
-            cx.queue
+            cx.commit_queue
                 .bisection_mut()
                 .on_batch_committed(&open.sources.tried);
         }
@@ -182,8 +182,8 @@ impl Committer {
             task.commit.backoffs.retry_now(&writable, cx.now.mono);
         }
         self.not_before = cx.now.mono;
-        cx.queue.set_consecutive_aborts(0);
-        cx.queue.recount(tasks);
+        cx.commit_queue.set_consecutive_aborts(0);
+        cx.commit_queue.recount(tasks);
         Some(Resolution {
             started,
             accepted,
@@ -203,7 +203,7 @@ impl Committer {
         task.dispatch
             .on_committed(plan.mark.recovery, open.began_at);
         if plan.claims {
-            task.dispatch.confirm_claim();
+            task.dispatch.on_marker_committed();
         }
         checkpoint::on_committed(task, &plan.counts, &plan.checkpoints);
         plan.finished.on_committed(task);
@@ -225,7 +225,7 @@ impl Committer {
                 }
             }
             state.shrink();
-            cx.queue
+            cx.commit_queue
                 .bisection_mut()
                 .on_committed(partition, lane, state);
         }
@@ -263,8 +263,8 @@ impl Committer {
         }
 
         // A lane may have passed further offsets while the transaction was open.
-        if task.has_passed_offsets() {
-            cx.queue.hint(partition);
+        if task.has_uncommitted_empty_offsets() {
+            cx.commit_queue.request_if_changed(partition);
         }
         checkpoint::schedule(task, cx);
         breaches
@@ -282,9 +282,9 @@ fn roll_back(task: &mut Task, plan: &OpenTask, queue: &mut CommitQueue) {
     } else if task.commit.is_checkpoint_due()
         || plan.key_writes.saves_clock()
         || task.deferral.needs_commit()
-        || task.has_passed_offsets()
+        || task.has_uncommitted_empty_offsets()
     {
-        queue.hint(task.partition);
+        queue.request_if_changed(task.partition);
     }
 }
 
@@ -293,8 +293,8 @@ fn roll_back(task: &mut Task, plan: &OpenTask, queue: &mut CommitQueue) {
 fn check_prefix(task: &Task, plan: &OpenTask, ended: CommitOutcome) -> Option<Breach> {
     let partition = plan.partition;
     let id = match ended {
-        CommitOutcome::Committed => InvariantId::R1,
-        CommitOutcome::Aborted => InvariantId::R6,
+        CommitOutcome::Committed => Invariant::ONE_FATE_PER_RECORD,
+        CommitOutcome::Aborted => Invariant::ABORT_KEEPS_RESULTS,
     };
     let without_offset = plan.counts.iter().enumerate().find(|(index, count)| {
         **count > 0 && plan.offsets.iter().all(|(lane, _)| lane.index() != *index)
@@ -329,7 +329,7 @@ fn check_prefix(task: &Task, plan: &OpenTask, ended: CommitOutcome) -> Option<Br
 fn check_ownership(plan: &OpenTask) -> Option<Breach> {
     let partition = plan.partition;
     (!plan.lost).then(|| Breach {
-        id: InvariantId::R2,
+        id: Invariant::COMMIT_ONLY_IN_CURRENT_EPOCH,
         detail: format!("task {partition} was given back while its transaction was open"),
     })
 }

@@ -92,7 +92,7 @@ impl Bisection {
         self.goes_next
     }
 
-    pub(crate) const fn go_next(&mut self) {
+    pub(crate) const fn advance(&mut self) {
         self.goes_next = true;
     }
 

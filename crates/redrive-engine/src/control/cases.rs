@@ -9,7 +9,7 @@ use crate::task::Task;
 pub(crate) fn on_loaded(task: &mut Task, index: Box<CaseIndex>, cx: &mut Context<'_>) {
     cx.outbox.mark_dirty(task.partition);
     if task.control.on_cases_loaded(index) {
-        cx.queue.invalidate();
+        cx.commit_queue.invalidate();
         gap::update_clock(task, cx);
     }
 }

@@ -37,7 +37,7 @@ pub(crate) fn restore(task: &mut Task, found: &Restored, deferred: u64, cx: &mut
     }
     if held > 0 || deferred > 0 {
         // Otherwise the next owner would count the same loss again.
-        cx.queue.require(task.partition);
+        cx.commit_queue.require(task.partition);
     }
 }
 

@@ -12,7 +12,7 @@ use redrive_core::record::Record;
 use redrive_core::replay::ReplayKind;
 use redrive_core::state::Pause;
 
-use super::{loss, pause, stale, withdrawal};
+use super::{loss, lost_offsets, pause, withdrawal};
 use crate::case_writer::StagedCases;
 use crate::context::Context;
 use crate::delivery::Disposition;
@@ -182,7 +182,7 @@ fn apply(
             Trace::Acknowledged(*seen),
         ),
         Command::AcceptRepeats(ranges) => {
-            stale::accept_repeats(task, ranges, cx).map_err(|why| why.to_string())?;
+            lost_offsets::accept_repeats(task, ranges, cx).map_err(|why| why.to_string())?;
             (format!("task `{partition}` goes on"), Trace::Audit)
         }
         Command::SkipVersions { key, to } => (

@@ -119,7 +119,7 @@ pub(super) fn withdraw(
     // The check would miss the copy, which is written after the end offsets that it knows.
     orphan_check::cancel(task);
     let mut copy = Record {
-        headers: headers::with_errand(record.headers, kind),
+        headers: headers::with_replay_kind(record.headers, kind),
         ..record
     };
     // An earlier owner may have executed it, which only its offset in the tier shows.

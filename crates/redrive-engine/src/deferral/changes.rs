@@ -166,7 +166,7 @@ impl Deferral {
             if self
                 .picked
                 .get(offset)
-                .is_none_or(|it| *it == Stage::Returned)
+                .is_none_or(|it| *it == Stage::DeferredAgain)
             {
                 self.unpick(*offset);
             }
@@ -175,8 +175,9 @@ impl Deferral {
             let counts = self.stored.counts();
             self.backlogs
                 .retain(|tenant, _| counts.contains_key(tenant));
-            self.awake.retain(|tenant| counts.contains_key(tenant));
+            self.tenants_to_check
+                .retain(|tenant| counts.contains_key(tenant));
         }
-        self.wake();
+        self.mark_all_for_check();
     }
 }

@@ -4,7 +4,7 @@ use hashbrown::HashSet;
 use redrive_core::guard::KeyHash;
 use redrive_core::position::Lane;
 
-use crate::call::Attempt;
+use crate::call::CallKind;
 
 /// A key must recur quickly to distort the order of failures, so a few are enough.
 const MAX_KEYS: usize = 4_096;
@@ -15,11 +15,11 @@ const MAX_KEYS: usize = 4_096;
 pub(super) struct FailingKeys(HashSet<KeyHash>);
 
 impl FailingKeys {
-    pub(super) fn attempt(&self, lane: Lane, key: Option<KeyHash>) -> Attempt {
+    pub(super) fn attempt(&self, lane: Lane, key: Option<KeyHash>) -> CallKind {
         match lane {
-            Lane::Tier(_) | Lane::Replay => Attempt::Retry,
-            _ if key.is_some_and(|key| self.0.contains(&key)) => Attempt::FailingKey,
-            Lane::Source | Lane::Held | Lane::Control => Attempt::First,
+            Lane::Tier(_) | Lane::Replay => CallKind::Retry,
+            _ if key.is_some_and(|key| self.0.contains(&key)) => CallKind::FailingKey,
+            Lane::Source | Lane::Held | Lane::Control => CallKind::First,
         }
     }
 

@@ -29,9 +29,9 @@ use super::concurrency::{ConcurrencyLimiter, Load};
 use super::limits::WorkerLimits;
 use super::queue::{self, End};
 use super::scheduler::Scheduler;
-use crate::call::{CallPermit, DestinationId};
+use crate::call::{ConcurrencyPermit, DestinationId};
 use crate::context::Context;
-use crate::delivery::{DeliveryStage, PendingDelivery};
+use crate::delivery::{ActiveDelivery, DeliveryStage};
 use crate::outbox::Timer;
 use crate::task::Task;
 use crate::tasks::Tasks;
@@ -61,7 +61,7 @@ pub(super) struct Batches {
 struct BatchCall {
     /// The task of each record that this worker still owns.
     partitions: Vec<Partition>,
-    ticket: CallPermit,
+    permit: ConcurrencyPermit,
 }
 
 /// Whether the queued records should be sent.
@@ -72,7 +72,7 @@ pub(super) enum Readiness {
         records: usize,
     },
     /// A scheduled queue has no waiting record, which forming a batch corrects.
-    StaleQueue,
+    NoWaitingRecord,
 }
 
 /// What the records of a batch have so far.
@@ -162,7 +162,7 @@ impl Batches {
                 .get(partition)
                 .and_then(|task| Some((task, task.waiting(task.dispatch.first(share)?)?)));
             let Some((task, first)) = first else {
-                return Readiness::StaleQueue;
+                return Readiness::NoWaitingRecord;
             };
             queued += task.dispatch.queued.of(DESTINATION, share).len();
             // Records behind their keys can only join a batch once this one has ended.
@@ -224,14 +224,14 @@ impl Batches {
             .iter()
             .map(|delivery| failing_keys.attempt(delivery.id.lane, None));
         let attempt = attempts.min().unwrap_or_default();
-        let ticket = limiter.map_or_else(CallPermit::default, |limiter| {
+        let permit = limiter.map_or_else(ConcurrencyPermit::default, |limiter| {
             limiter.start(attempt, calls, now)
         });
         let partitions = deliveries.iter().map(|delivery| delivery.id.partition);
         let partitions = partitions.collect();
         self.last_id.0 += 1;
         let id = self.last_id;
-        self.in_flight.insert(id, BatchCall { partitions, ticket });
+        self.in_flight.insert(id, BatchCall { partitions, permit });
         self.unsent.push_back(Batch { id, deliveries });
     }
 
@@ -240,10 +240,10 @@ impl Batches {
     }
 
     /// Returns the permit of a batch, unless all its tasks were removed.
-    pub(super) fn end(&mut self, id: BatchId) -> Option<CallPermit> {
+    pub(super) fn end(&mut self, id: BatchId) -> Option<ConcurrencyPermit> {
         let call = self.in_flight.remove(&id)?;
         self.records -= call.partitions.len();
-        Some(call.ticket)
+        Some(call.permit)
     }
 }
 
@@ -251,7 +251,7 @@ impl Batches {
 pub(super) fn requeue(
     task: &mut Task,
     id: DeliveryId,
-    pending: Box<PendingDelivery>,
+    pending: Box<ActiveDelivery>,
     wait: Option<Duration>,
     cx: &mut Context<'_>,
 ) -> Option<()> {
@@ -268,7 +268,7 @@ pub(super) fn requeue(
 /// The most records of a batch that this one may be part of. After an unknown outcome it is sent
 /// alone: a batch that is too slow, or a record that crashes the handler, would otherwise use up
 /// the attempts of all its records.
-pub(super) fn largest_batch(pending: &PendingDelivery, policy: &Policy) -> usize {
+pub(super) fn largest_batch(pending: &ActiveDelivery, policy: &Policy) -> usize {
     let life = &pending.envelope.life;
     // A later failure, such as a failed connection, must not hide the unknown outcome.
     let earlier = life
@@ -312,7 +312,7 @@ pub(super) fn load_of_batch(outcomes: &[(DeliveryId, Outcome)]) -> Load {
 /// A status such as 503 is more likely an outage, so it counts as an attempt at first. Halving
 /// starts with the first retry if a breaker limits its cost, and otherwise in the last tier.
 pub(super) fn is_split(
-    pending: &PendingDelivery,
+    pending: &ActiveDelivery,
     failure: &Failure,
     limits: &WorkerLimits,
     cx: &Context<'_>,

@@ -11,7 +11,7 @@ use redrive_core::outcome::Cause;
 use redrive_core::time::Monotonic;
 
 use self::streak::Streak;
-use crate::call::{Attempt, BreakerTicket, Period};
+use crate::call::{BreakerGeneration, BreakerTicket, CallKind};
 
 mod streak;
 
@@ -109,7 +109,7 @@ pub(crate) struct Breaker {
     /// This worker's share of the limit.
     flood: Option<Rate>,
     phase: BreakerPhase,
-    period: Period,
+    generation: BreakerGeneration,
     opened: Monotonic,
     /// Whether it has opened during the steps after a successful probe.
     has_reopened: bool,
@@ -195,7 +195,7 @@ impl Breaker {
     }
 
     pub(crate) fn is_probe(&self, call: BreakerTicket) -> bool {
-        self.state().is_open() && call.period == self.period
+        self.state().is_open() && call.generation == self.generation
     }
 
     /// Whether it is open only for retries, because too few first attempts have failed. Records that
@@ -273,13 +273,13 @@ impl Breaker {
     }
 
     /// A call starts. If the breaker is open, that call is the probe.
-    pub(crate) fn record_start(&mut self, attempt: Attempt, now: Monotonic) -> BreakerTicket {
+    pub(crate) fn record_start(&mut self, attempt: CallKind, now: Monotonic) -> BreakerTicket {
         if self.blocked_until(now).is_none() || !self.passes_first_attempts(now) {
             self.use_probe(now);
         }
         BreakerTicket {
-            period: self.period,
-            number: self.automatic().map(|_| self.streak.start(attempt, now)),
+            generation: self.generation,
+            streak_index: self.automatic().map(|_| self.streak.start(attempt, now)),
         }
     }
 
@@ -296,7 +296,7 @@ impl Breaker {
     /// once.
     pub(crate) fn probe_again(&mut self, begun: BreakerTicket, now: Monotonic) {
         if let BreakerPhase::Open { probe_at, .. } = &mut self.phase
-            && begun.period == self.period
+            && begun.generation == self.generation
         {
             *probe_at = now;
         }
@@ -304,13 +304,13 @@ impl Breaker {
 
     /// A call has ended. [`Self::record_signal`] follows if it says anything about the dependency.
     pub(crate) fn record_end(&mut self, call: BreakerTicket) {
-        if let Some(number) = call.number {
+        if let Some(number) = call.streak_index {
             self.streak.end(number);
         }
     }
 
     pub(crate) fn record_signal(&mut self, call: BreakerTicket, signal: Signal, now: Monotonic) {
-        let Some((policy, number)) = self.automatic().zip(call.number) else {
+        let Some((policy, number)) = self.automatic().zip(call.streak_index) else {
             return self.apply_thresholds(call, signal, now);
         };
         if signal.is_failure() {
@@ -327,7 +327,7 @@ impl Breaker {
     }
 
     fn apply_thresholds(&mut self, mut begun: BreakerTicket, signal: Signal, now: Monotonic) {
-        if begun.period != self.period {
+        if begun.generation != self.generation {
             return;
         }
         self.consecutive_failures = if signal.is_failure() {
@@ -343,7 +343,7 @@ impl Breaker {
                 .is_some_and(|policy| self.consecutive_failures >= policy.min);
         if is_down && !self.state().is_open() {
             self.open(Trip::Failing, now);
-            begun.period = self.period;
+            begun.generation = self.generation;
         }
         if signal == Signal::Inconclusive {
             // If records are the cause, those behind them must not wait for the next probe.
@@ -464,7 +464,7 @@ impl Breaker {
 
     fn enter(&mut self, phase: BreakerPhase) {
         self.phase = phase;
-        self.period = Period(self.period.0.wrapping_add(1));
+        self.generation = BreakerGeneration(self.generation.0.wrapping_add(1));
         self.slices.clear();
         self.consecutive_failures = 0;
     }

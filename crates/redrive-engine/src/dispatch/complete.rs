@@ -8,17 +8,17 @@ use redrive_core::breaker::Trip;
 use redrive_core::class::Class;
 use redrive_core::classify::classify;
 use redrive_core::envelope::DeliveryId;
-use redrive_core::invariant::InvariantId;
+use redrive_core::invariant::Invariant;
 use redrive_core::outcome::{Cause, Failure, Outcome, VerifyResult};
 use redrive_core::time::Monotonic;
 
 use super::batch::{Batches, DESTINATION, is_split, load_of_batch, requeue};
 use super::concurrency::{Load, Responsiveness};
-use super::outcome::{AfterCall, OutcomeRules, undo_call};
+use super::outcome::{AfterCall, OutcomeHandler, undo_call};
 use super::{Completion, Dispatcher};
-use crate::call::{CallPermit, DestinationId};
+use crate::call::{ConcurrencyPermit, DestinationId};
 use crate::context::Context;
-use crate::delivery::{DeliveryStage, PendingDelivery, Reach};
+use crate::delivery::{ActiveDelivery, DeliveryStage, EffectStatus};
 use crate::outbox::Timer;
 use crate::task::Task;
 use crate::tasks::Tasks;
@@ -35,7 +35,7 @@ impl Dispatcher {
         let mut pending = self.end_call(task, id, cx)?;
         if self.batches.is_none() {
             let load = self.turns.load_for_all(load_of(&outcome), &pending.tenant);
-            self.adapt_concurrency(pending.destination, pending.ticket, load, cx.now.mono);
+            self.adapt_concurrency(pending.destination, pending.permit, load, cx.now.mono);
         }
         // Without a call the record stays a crash suspect: it has not shown that the process survives
         // it.
@@ -71,7 +71,7 @@ impl Dispatcher {
         task: &mut Task,
         id: DeliveryId,
         cx: &mut Context<'_>,
-    ) -> Option<Box<PendingDelivery>> {
+    ) -> Option<Box<ActiveDelivery>> {
         let stage = task.stage_mut(id)?;
         let mut pending = match std::mem::replace(stage, DeliveryStage::Moving) {
             DeliveryStage::Running(pending) => pending,
@@ -84,17 +84,17 @@ impl Dispatcher {
                     "a second answer for {:?} of task {} at {}",
                     id.lane, id.partition, id.offset
                 );
-                cx.outbox.breach(InvariantId::R1, detail);
+                cx.outbox.breach(Invariant::ONE_FATE_PER_RECORD, detail);
                 return None;
             }
         };
         pending.awaits_connection = false;
         self.turns.end_turn(&mut pending, cx.now.mono);
         task.dispatch.recovery.suspect = None;
-        *task.dispatch.in_flight_to(pending.destination)? -= 1;
+        *task.dispatch.in_flight_mut(pending.destination)? -= 1;
         self.destinations.get_mut(pending.destination).in_flight -= 1;
         self.destinations.record_end(pending.call);
-        self.cut_calls.end(id);
+        self.handler_crashes.end(id);
         self.in_flight = self.in_flight.saturating_sub(1);
         cx.outbox.mark_dirty(id.partition);
         Some(pending)
@@ -104,7 +104,7 @@ impl Dispatcher {
         &mut self,
         task: &mut Task,
         id: DeliveryId,
-        pending: Box<PendingDelivery>,
+        pending: Box<ActiveDelivery>,
         next: AfterCall,
         cx: &mut Context<'_>,
     ) -> Option<Completion> {
@@ -137,7 +137,7 @@ impl Dispatcher {
     fn adapt_concurrency(
         &mut self,
         to: DestinationId,
-        ticket: CallPermit,
+        permit: ConcurrencyPermit,
         load: Load,
         now: Monotonic,
     ) {
@@ -150,7 +150,7 @@ impl Dispatcher {
             .as_ref()
             .map_or(destination.in_flight, Batches::in_flight);
         // With one call per timeout, the breaker would never see its minimum number of calls.
-        if limiter.end(ticket, load, calls, now) == Responsiveness::Unresponsive
+        if limiter.end(permit, load, calls, now) == Responsiveness::Unresponsive
             && has_breaker
             && !destination.scheduler.is_empty()
             && !destination.breaker.state().is_open()
@@ -159,13 +159,13 @@ impl Dispatcher {
         }
     }
 
-    const fn outcome_rules(&mut self) -> OutcomeRules<'_> {
-        OutcomeRules::new(
+    const fn outcome_rules(&mut self) -> OutcomeHandler<'_> {
+        OutcomeHandler::new(
             &mut self.destinations,
             &mut self.turns,
             &mut self.limits,
             &mut self.failing_keys,
-            &mut self.cut_calls,
+            &mut self.handler_crashes,
             &mut self.counts,
             &mut self.jitter,
         )
@@ -181,14 +181,14 @@ impl Dispatcher {
     ) -> Vec<(DeliveryId, Outcome)> {
         let (scope, mut outcomes) = (result.scope, result.outcomes);
         if let Some(batches) = &mut self.batches
-            && let Some(ticket) = batches.end(result.id)
+            && let Some(permit) = batches.end(result.id)
             && scope != OutcomeScope::Cancelled
         {
             let mut load = load_of_batch(&outcomes);
             if let Some(tenant) = self.turns.only_tenant(tasks, &outcomes, scope) {
                 load = self.turns.load_for_all(load, &tenant);
             }
-            self.adapt_concurrency(DESTINATION, ticket, load, cx.now.mono);
+            self.adapt_concurrency(DESTINATION, permit, load, cx.now.mono);
         }
         let is_sent = |outcome: &Outcome| !matches!(outcome, Outcome::Failed(failure) if failure.cause.precedes_call());
         let size = outcomes
@@ -221,7 +221,7 @@ impl Dispatcher {
                 let is_unknown = !failure.had_no_effect()
                     || classify(rules, &failure).verdict.class == Class::Unknown;
                 if is_unknown {
-                    pending.reach = Reach::Handler;
+                    pending.effect_status = EffectStatus::MayBeApplied;
                     self.turns.suspect(&pending.tenant, cx.now.mono);
                     Arc::make_mut(&mut pending.envelope).life.in_doubt = cx.policy.verifies();
                 }

@@ -11,7 +11,7 @@ use redrive_core::time::Monotonic;
 use self::latency::LatencyLimit;
 use self::throttle::Throttle;
 use super::float;
-use crate::call::{Attempt, CallPermit};
+use crate::call::{CallKind, ConcurrencyPermit};
 
 pub(crate) use self::latency::Responsiveness;
 
@@ -75,7 +75,7 @@ pub(crate) struct ConcurrencyLimiter {
     latency: LatencyLimit,
     throttle: Throttle,
     /// A moving average of the latency of successes.
-    usual: Option<Duration>,
+    typical_latency: Option<Duration>,
     /// The number of the latest call.
     started: u64,
     /// When a call last started or ended.
@@ -100,7 +100,7 @@ impl ConcurrencyLimiter {
             timeout,
             latency: LatencyLimit::new(ceiling, timeout),
             throttle: Throttle::default(),
-            usual: None,
+            typical_latency: None,
             started: 0,
             active_at: Monotonic::default(),
             progressed_at: Monotonic::default(),
@@ -135,27 +135,27 @@ impl ConcurrencyLimiter {
     /// A call starts. `in_flight` excludes it.
     pub(crate) fn start(
         &mut self,
-        attempt: Attempt,
+        attempt: CallKind,
         in_flight: usize,
         now: Monotonic,
-    ) -> CallPermit {
-        let is_extra = self.is_full(in_flight);
-        self.extra_calls += usize::from(is_extra);
+    ) -> ConcurrencyPermit {
+        let is_over_limit = self.is_full(in_flight);
+        self.extra_calls += usize::from(is_over_limit);
         (self.active_at, self.progressed_at) = (now, now);
         self.started += 1;
-        CallPermit {
+        ConcurrencyPermit {
             started: now,
-            number: self.started,
+            call_seq: self.started,
             ticket: self.throttle.start(attempt, now),
-            round: self.latency.start(in_flight + 1, now),
-            is_extra,
+            latency_round: self.latency.start(in_flight + 1, now),
+            is_over_limit,
         }
     }
 
     /// A call has ended. `in_flight` excludes it.
     pub(crate) fn end(
         &mut self,
-        permit: CallPermit,
+        permit: ConcurrencyPermit,
         load: Load,
         in_flight: usize,
         now: Monotonic,
@@ -168,22 +168,30 @@ impl ConcurrencyLimiter {
         match load {
             Load::Success => {
                 // A single slow record must not count for much.
-                let usual = self.usual.map_or(latency, |usual| {
-                    (usual * 7 + latency.min(usual * 4 + QUICK_EXTRA_INTERVAL)) / 8
+                let typical_latency = self.typical_latency.map_or(latency, |typical_latency| {
+                    (typical_latency * 7 + latency.min(typical_latency * 4 + QUICK_EXTRA_INTERVAL))
+                        / 8
                 });
-                (self.usual, self.responsiveness) = (Some(usual), Responsiveness::Undecided);
-                self.throttle
-                    .succeed(permit.ticket, latency, usual, self.ceiling, now);
-                let has_overtaken = std::mem::take(&mut self.extra_calls) > 0 && permit.is_extra;
+                (self.typical_latency, self.responsiveness) =
+                    (Some(typical_latency), Responsiveness::Undecided);
+                self.throttle.record_success(
+                    permit.ticket,
+                    latency,
+                    typical_latency,
+                    self.ceiling,
+                    now,
+                );
+                let has_overtaken =
+                    std::mem::take(&mut self.extra_calls) > 0 && permit.is_over_limit;
                 if has_overtaken && self.is_full(in_flight) {
                     self.throttle.remove_limit();
                     self.latency.raise_to(in_flight * 2, latency);
                 }
             }
-            Load::Rejected => self.throttle.reject(
+            Load::Rejected => self.throttle.record_rejection(
                 permit.ticket,
                 in_flight,
-                self.usual.unwrap_or_default(),
+                self.typical_latency.unwrap_or_default(),
                 now,
             ),
             Load::Error | Load::TimedOut | Load::NoInformation => {}
@@ -216,7 +224,7 @@ impl ConcurrencyLimiter {
             match purpose {
                 Purpose::Work => return None,
                 Purpose::WaitingTenant => {
-                    let latency = self.usual.unwrap_or_default();
+                    let latency = self.typical_latency.unwrap_or_default();
                     return Some((self.timeout / TENANT_CALLS_PER_TIMEOUT).max(latency * 2));
                 }
                 Purpose::Probe => {}
@@ -224,7 +232,7 @@ impl ConcurrencyLimiter {
         }
         let ends_in_time =
             |latency: Duration| latency.mul_f64(float(in_flight + 1)) <= self.timeout / 2;
-        let Some(usual) = self.usual else {
+        let Some(typical_latency) = self.typical_latency else {
             // All that is known is that the latency exceeds the time so far.
             let intervals = match purpose {
                 Purpose::Work => self.extra_calls + 1,
@@ -235,9 +243,9 @@ impl ConcurrencyLimiter {
             return ends_in_time(waited).then_some(EXTRA_INTERVAL);
         };
         let interval = match self.throttle.is_full(in_flight) {
-            true => usual * 4,
-            false if ends_in_time(usual) => (usual * 2).min(EXTRA_INTERVAL),
-            false => usual * 2,
+            true => typical_latency * 4,
+            false if ends_in_time(typical_latency) => (typical_latency * 2).min(EXTRA_INTERVAL),
+            false => typical_latency * 2,
         };
         Some(interval.max(if self.extra_calls < QUICK_EXTRA_CALLS {
             QUICK_EXTRA_INTERVAL

@@ -13,7 +13,7 @@ use redrive_core::time::Monotonic;
 use super::breaker::{Breaker, Signal};
 use super::concurrency::{ConcurrencyLimiter, NextCall, Purpose};
 use super::scheduler::Scheduler;
-use crate::call::{Attempt, CallTicket, DestinationId};
+use crate::call::{CallKind, DestinationId, DestinationTicket};
 
 /// A breaker that was open for this long has seen an outage, and not just a few bad records.
 const OUTAGE: Duration = Duration::from_secs(2);
@@ -108,7 +108,7 @@ impl Destinations {
             .unwrap_or(&mut self.first)
     }
 
-    pub(super) fn route(&mut self, envelope: &Envelope) -> DestinationId {
+    pub(super) fn destination_of(&mut self, envelope: &Envelope) -> DestinationId {
         let router = self
             .router
             .as_mut()
@@ -179,20 +179,25 @@ impl Destinations {
     pub(super) fn record_start(
         &mut self,
         id: DestinationId,
-        attempt: Attempt,
+        attempt: CallKind,
         now: Monotonic,
-    ) -> CallTicket {
+    ) -> DestinationTicket {
         self.get_mut(id).called_at = now;
         let breaker = self.breaker_id(id);
         let ticket = self.get_mut(breaker).breaker.record_start(attempt, now);
-        CallTicket { breaker, ticket }
+        DestinationTicket { breaker, ticket }
     }
 
-    pub(super) fn record_end(&mut self, call: CallTicket) {
+    pub(super) fn record_end(&mut self, call: DestinationTicket) {
         self.get_mut(call.breaker).breaker.record_end(call.ticket);
     }
 
-    pub(super) fn record_signal(&mut self, call: CallTicket, signal: Signal, now: Monotonic) {
+    pub(super) fn record_signal(
+        &mut self,
+        call: DestinationTicket,
+        signal: Signal,
+        now: Monotonic,
+    ) {
         let destination = self.get_mut(call.breaker);
         match signal {
             Signal::Success | Signal::Refusal => destination.responded_at = now,
@@ -211,19 +216,19 @@ impl Destinations {
         }
     }
 
-    pub(super) fn probe_again(&mut self, call: CallTicket, now: Monotonic) {
+    pub(super) fn probe_again(&mut self, call: DestinationTicket, now: Monotonic) {
         self.get_mut(call.breaker)
             .breaker
             .probe_again(call.ticket, now);
     }
 
-    pub(super) fn is_probe(&self, call: CallTicket) -> bool {
+    pub(super) fn is_probe(&self, call: DestinationTicket) -> bool {
         self.get(call.breaker).breaker.is_probe(call.ticket)
     }
 
     /// Whether a flood has begun after this call did. Such a call must not add a dead letter, or all
     /// calls in flight would exceed the limit.
-    pub(super) fn is_flooded_since(&self, call: CallTicket) -> bool {
+    pub(super) fn hit_dead_letter_limit_since(&self, call: DestinationTicket) -> bool {
         self.first.breaker.is_flooded()
             && !(call.breaker == DestinationId::default() && self.is_probe(call))
     }

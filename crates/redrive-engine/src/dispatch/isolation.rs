@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use redrive_core::isolation::{IsolationGrant, IsolationRequest};
 use redrive_core::limits::Share;
 use redrive_core::position::{CommitMark, Epoch, Offset, Partition};
-use redrive_core::recovery::{Claim, CrashEvidence};
+use redrive_core::recovery::{CrashEvidence, InFlightMarker};
 use redrive_core::time::Monotonic;
 
 use crate::context::Context;
@@ -100,15 +100,17 @@ impl CrashIsolation {
         };
         // A mark that the previous owner left says the same however this owner ends.
         let marked = || {
-            isolated()
-                .filter(|task| task.dispatch.recovery.claim != Claim::None && names_suspect(task))
+            isolated().filter(|task| {
+                task.dispatch.recovery.in_flight_marker != InFlightMarker::None
+                    && names_suspect(task)
+            })
         };
 
         if let Some(task) = isolated().find(|task| task.dispatch.recovery.suspect.is_some()) {
             self.wants_lock = true;
             let state = &task.dispatch.recovery;
             let is_committed = state.committed.suspect == state.suspect
-                && state.claim == Claim::Made
+                && state.in_flight_marker == InFlightMarker::Committed
                 && open_mark(task.partition).is_none_or(|(epoch, _)| epoch != task.epoch)
                 && marked().all(|other| other.partition == task.partition);
             return match candidates(task).find(|(_, origin)| Some(*origin) == state.suspect) {
@@ -162,7 +164,7 @@ fn next_suspect(task: &Task) -> Option<Offset> {
         .dispatch
         .recovery
         .inherited
-        .charge
+        .crash_evidence
         .map(CrashEvidence::record);
     let rank = |(share, origin): &(Share, Offset)| {
         let lane = task

@@ -23,16 +23,16 @@ const RESPONSE_WAIT: Duration = Duration::from_millis(250);
 
 /// Decides the [`Lookahead`] of all tasks of a worker.
 #[derive(Debug, Default)]
-pub(super) struct LookaheadControl {
+pub(super) struct LookaheadSelector {
     current: Lookahead,
 }
 
-impl LookaheadControl {
+impl LookaheadSelector {
     pub(super) const fn current(&self) -> Lookahead {
         self.current
     }
 
-    /// `idle` is the result of [`idle_beside_busy`].
+    /// `idle` is the result of [`next_call_to_idle_destination`].
     pub(super) fn update(
         &mut self,
         idle: Option<NextCall>,
@@ -77,29 +77,29 @@ pub(super) fn postpone(
         wakeup.no_later_than(probe_due);
         return None;
     }
-    let passes = breaker.passes_first_attempts(now);
+    let allows_first_attempts = breaker.passes_first_attempts(now);
     // The longer the outage, the less often its records are written again.
     let tier = route::hop(&cx.policy.ladder, breaker.open_for(destination.failed_at)?)?;
     let (partition, share) = destinations
         .get(to)
         .scheduler
         .iter()
-        .filter(|(_, share)| !(passes && *share == Share::New))
+        .filter(|(_, share)| !(allows_first_attempts && *share == Share::New))
         .find(|(partition, share)| {
             tasks.get(*partition).is_some_and(|task| {
                 let first = task.dispatch.queued.of(to, *share).front();
-                first.is_some_and(|id| task.is_held_up_by_queue(id.lane, cx))
+                first.is_some_and(|id| task.is_blocked_by_call_queue(id.lane, cx))
             })
         })?;
     let task = tasks.get_mut(partition)?;
     let id = queue::remove(task, QueuePosition::front(to, partition, share))?;
     cx.outbox.mark_dirty(id.partition);
-    skip::postpone(task, id, tier, skip::Postponed::Route, cx)
+    skip::postpone(task, id, tier, skip::Postponed::BreakerOpen, cx)
 }
 
-/// When records wait for one destination while another could take a call. `next_call` says when the
-/// limits allow one.
-pub(super) fn idle_beside_busy(
+/// If records wait for one destination, returns when an idle one can take a call. `next_call` says
+/// when the limits allow one.
+pub(super) fn next_call_to_idle_destination(
     all: &Destinations,
     next_call: impl Fn(DestinationId) -> NextCall,
     now: Monotonic,

@@ -19,13 +19,13 @@ use redrive_core::time::{Monotonic, Timestamp};
 
 use super::attempt::FailingKeys;
 use super::breaker::{Breaker, Signal};
-use super::cut::{self, CutCalls};
 use super::destination::Destinations;
+use super::handler_crash::{self, HandlerCrashTracker};
 use super::limits::WorkerLimits;
 use super::random::Random;
 use super::turns::Turns;
 use crate::context::Context;
-use crate::delivery::{Disposition, PendingDelivery, Reach, Verification};
+use crate::delivery::{ActiveDelivery, Disposition, EffectStatus, Verification};
 use crate::failure;
 
 /// The wait before a call is tried again whose schema is missing.
@@ -46,25 +46,31 @@ pub(super) enum AfterCall {
     Execute,
 }
 
+/// What follows a delivery that has failed.
+struct AttemptEnd {
+    attempts_used: u32,
+    next: Step,
+}
+
 /// Decides what follows the result of one call, and passes the result to the parts that learn from
 /// it. It sees no task, queue or batch, so it cannot start a call.
-pub(super) struct OutcomeRules<'a> {
+pub(super) struct OutcomeHandler<'a> {
     destinations: &'a mut Destinations,
     turns: &'a mut Turns,
     limits: &'a mut WorkerLimits,
     failing_keys: &'a mut FailingKeys,
-    cut_calls: &'a mut CutCalls,
+    handler_crashes: &'a mut HandlerCrashTracker,
     counts: &'a mut CallCounts,
     jitter: &'a mut Random,
 }
 
-impl<'a> OutcomeRules<'a> {
+impl<'a> OutcomeHandler<'a> {
     pub(super) const fn new(
         destinations: &'a mut Destinations,
         turns: &'a mut Turns,
         limits: &'a mut WorkerLimits,
         failing_keys: &'a mut FailingKeys,
-        cut_calls: &'a mut CutCalls,
+        handler_crashes: &'a mut HandlerCrashTracker,
         counts: &'a mut CallCounts,
         jitter: &'a mut Random,
     ) -> Self {
@@ -73,7 +79,7 @@ impl<'a> OutcomeRules<'a> {
             turns,
             limits,
             failing_keys,
-            cut_calls,
+            handler_crashes,
             counts,
             jitter,
         }
@@ -82,7 +88,7 @@ impl<'a> OutcomeRules<'a> {
     pub(super) fn after_execution(
         &mut self,
         lane: Lane,
-        pending: &mut PendingDelivery,
+        pending: &mut ActiveDelivery,
         outcome: Outcome,
         cx: &Context<'_>,
     ) -> AfterCall {
@@ -105,7 +111,7 @@ impl<'a> OutcomeRules<'a> {
     pub(super) fn after_verification(
         &mut self,
         lane: Lane,
-        pending: &mut PendingDelivery,
+        pending: &mut ActiveDelivery,
         result: VerifyResult,
         cx: &Context<'_>,
     ) -> AfterCall {
@@ -121,7 +127,7 @@ impl<'a> OutcomeRules<'a> {
     /// too, unless it is a failure of that tenant alone.
     pub(super) fn record_signal(
         &mut self,
-        pending: &PendingDelivery,
+        pending: &ActiveDelivery,
         signal: Signal,
         now: Monotonic,
     ) {
@@ -133,13 +139,13 @@ impl<'a> OutcomeRules<'a> {
         self.turns.record_signal(pending, signal, self.limits, now);
     }
 
-    fn breaker(&self, pending: &PendingDelivery) -> &Breaker {
+    fn breaker(&self, pending: &ActiveDelivery) -> &Breaker {
         self.destinations.breaker(pending.destination)
     }
 
     /// Whether a retry that fails now costs no attempt. While new records wait, the probes include
     /// them, so the breaker is not open merely for a few bad retries.
-    fn preserves_attempts(&self, pending: &PendingDelivery, now: Monotonic) -> bool {
+    fn preserves_attempts(&self, pending: &ActiveDelivery, now: Monotonic) -> bool {
         let (breaker, destination) = (
             self.breaker(pending),
             self.destinations.get(pending.destination),
@@ -151,14 +157,14 @@ impl<'a> OutcomeRules<'a> {
 
     fn succeeded(&mut self, outputs: Vec<Output>) -> AfterCall {
         self.counts.succeeded += 1;
-        self.cut_calls.record_success();
+        self.handler_crashes.record_success();
         AfterCall::Settle(Disposition::Emit(outputs))
     }
 
     fn failed(
         &mut self,
         lane: Lane,
-        pending: &mut PendingDelivery,
+        pending: &mut ActiveDelivery,
         failure: Failure,
         cx: &Context<'_>,
     ) -> AfterCall {
@@ -170,7 +176,7 @@ impl<'a> OutcomeRules<'a> {
         let classified = classify(&policy.failure.rules, &failure);
         let class = classified.verdict.class;
         let may_be_applied = class == Class::Unknown || failure.cause.follows_success();
-        if self.destinations.is_flooded_since(pending.call)
+        if self.destinations.hit_dead_letter_limit_since(pending.call)
             && !may_be_applied
             && failure.had_no_effect()
             && failure.retry_after.is_none()
@@ -181,7 +187,7 @@ impl<'a> OutcomeRules<'a> {
             && !may_be_applied
             && failure.had_no_effect();
         if !is_rejected {
-            pending.reach = Reach::Handler;
+            pending.effect_status = EffectStatus::MayBeApplied;
         }
         let signal = self.breaker(pending).signal_of(class, &failure.cause);
         self.record_signal(pending, signal, now.mono);
@@ -201,7 +207,12 @@ impl<'a> OutcomeRules<'a> {
             .up_to(route::longest_wait(&policy.in_place, pending.executions));
         let in_place = self.fits_in_place(pending, wait, cx) && classified.retry_after.is_none();
         // A record that goes to a tier is verified when it is due. A dead letter is verified first.
-        if in_place || matches!(self.route(pending, &classified, cx).1, Step::DeadLetter(_)) {
+        if in_place
+            || matches!(
+                self.attempt_end(pending, &classified, cx).next,
+                Step::DeadLetter(_)
+            )
+        {
             pending.verification = Some(Box::new(Verification {
                 after: Some(classified),
                 ..Verification::default()
@@ -228,13 +239,13 @@ impl<'a> OutcomeRules<'a> {
     fn not_called(
         &mut self,
         lane: Lane,
-        pending: &mut PendingDelivery,
+        pending: &mut ActiveDelivery,
         failure: Failure,
         cx: &Context<'_>,
     ) -> AfterCall {
         let is_dead_letter =
             matches!(failure.cause, Cause::Undecodable(_)) && failure.cause != FILTERED_OUT;
-        // During a flood, a dead letter is a failed probe.
+        // While the circuit breaker is open for too many dead letters, another one is a failed probe.
         if !(is_dead_letter && self.destinations.worker_breaker().is_flooded()) {
             self.destinations.probe_again(pending.call, cx.now.mono);
         }
@@ -247,7 +258,7 @@ impl<'a> OutcomeRules<'a> {
         let Cause::Undecodable(reason) = failure.cause else {
             return AfterCall::CallAgain(SCHEMA_WAIT);
         };
-        if self.destinations.is_flooded_since(pending.call) {
+        if self.destinations.hit_dead_letter_limit_since(pending.call) {
             return AfterCall::CallAgain(Duration::ZERO);
         }
         let verdict = classify_undecodable(&cx.policy.failure.rules, reason).verdict;
@@ -259,12 +270,12 @@ impl<'a> OutcomeRules<'a> {
     fn applied(
         &mut self,
         lane: Lane,
-        pending: &mut PendingDelivery,
+        pending: &mut ActiveDelivery,
         outcome: Outcome,
         cx: &Context<'_>,
     ) -> AfterCall {
-        // An execution of this delivery has counted as a failure, and stays one: all executions may
-        // be timing out.
+        // A success after a failed execution is not reported to a closed circuit breaker, which
+        // must open if every execution times out.
         if pending.executions == 0 || self.breaker(pending).state().is_open() {
             self.record_signal(pending, Signal::Success, cx.now.mono);
         }
@@ -281,7 +292,7 @@ impl<'a> OutcomeRules<'a> {
     fn not_applied(
         &mut self,
         lane: Lane,
-        pending: &mut PendingDelivery,
+        pending: &mut ActiveDelivery,
         cx: &Context<'_>,
     ) -> AfterCall {
         let verification = pending.verification.get_or_insert_default();
@@ -317,7 +328,7 @@ impl<'a> OutcomeRules<'a> {
     fn undecided(
         &mut self,
         lane: Lane,
-        pending: &mut PendingDelivery,
+        pending: &mut ActiveDelivery,
         cx: &Context<'_>,
     ) -> AfterCall {
         self.destinations.probe_again(pending.call, cx.now.mono);
@@ -335,7 +346,7 @@ impl<'a> OutcomeRules<'a> {
     fn unverified(
         &mut self,
         lane: Lane,
-        pending: &mut PendingDelivery,
+        pending: &mut ActiveDelivery,
         failure: Failure,
         cx: &Context<'_>,
     ) -> AfterCall {
@@ -365,7 +376,7 @@ impl<'a> OutcomeRules<'a> {
     fn record_failed_call(
         &mut self,
         lane: Lane,
-        pending: &mut PendingDelivery,
+        pending: &mut ActiveDelivery,
         verdict: &Verdict,
         failure: Failure,
         cx: &Context<'_>,
@@ -375,7 +386,7 @@ impl<'a> OutcomeRules<'a> {
             self.turns.retry_after(pending, wait, cx.now.mono);
         }
         if failure.cause == Cause::Cut {
-            self.cut_calls.record_cut(cx.now.mono);
+            self.handler_crashes.record_cut(cx.now.mono);
         }
         pending.awaits_connection =
             failure.cause == Cause::NotSent && self.breaker(pending).counts_outages();
@@ -390,7 +401,7 @@ impl<'a> OutcomeRules<'a> {
 
     fn retry_or_end_attempt(
         &mut self,
-        pending: &mut PendingDelivery,
+        pending: &mut ActiveDelivery,
         failure: Classified,
         tries: u32,
         cx: &Context<'_>,
@@ -406,7 +417,7 @@ impl<'a> OutcomeRules<'a> {
     }
 
     /// Whether a delivery may make another call after this wait.
-    fn fits_in_place(&self, pending: &PendingDelivery, wait: Duration, cx: &Context<'_>) -> bool {
+    fn fits_in_place(&self, pending: &ActiveDelivery, wait: Duration, cx: &Context<'_>) -> bool {
         let spent = pending
             .started_at
             .map(|at| cx.now.mono.since(at))
@@ -418,40 +429,53 @@ impl<'a> OutcomeRules<'a> {
     }
 
     /// The attempt count of a record whose delivery ends with this failure, and where it goes.
-    fn route(
+    fn attempt_end(
         &self,
-        pending: &PendingDelivery,
+        pending: &ActiveDelivery,
         failure: &Classified,
         cx: &Context<'_>,
-    ) -> (u32, Step) {
+    ) -> AttemptEnd {
         let life = &pending.envelope.life;
         let after = |attempt| {
             route::after_attempt(cx.policy, failure, attempt, cx.now.wall, life.deadline_at)
         };
         // It stays in its tier, or the probes of an outage would use up its attempts.
-        let is_free = pending.awaits_connection
+        let uses_no_attempt = pending.awaits_connection
             || self.preserves_attempts(pending, cx.now.mono) && life.attempt > 0;
         let attempt = life.attempt.saturating_add(1);
-        let is_spared = || {
+        let gets_extra_attempt = || {
             self.breaker(pending).counts_outages()
-                && cut::may_be_innocent(pending, &failure.verdict, cx.policy)
+                && handler_crash::may_be_caused_by_another_record(
+                    pending,
+                    &failure.verdict,
+                    cx.policy,
+                )
                 && after(attempt) == Step::DeadLetter(Reason::Exhausted)
         };
-        if (is_free || is_spared())
+        if (uses_no_attempt || gets_extra_attempt())
             && let step @ Step::Tier { .. } = after(life.attempt.max(1))
         {
-            return (life.attempt, step);
+            return AttemptEnd {
+                attempts_used: life.attempt,
+                next: step,
+            };
         }
-        (attempt, after(attempt))
+        AttemptEnd {
+            attempts_used: attempt,
+            next: after(attempt),
+        }
     }
 
     fn end_attempt(
         &mut self,
-        pending: &mut PendingDelivery,
+        pending: &mut ActiveDelivery,
         failure: Classified,
         cx: &Context<'_>,
     ) -> AfterCall {
-        let (attempt, mut step) = self.route(pending, &failure, cx);
+        let AttemptEnd {
+            attempts_used: attempt,
+            next: mut step,
+        } = self.attempt_end(pending, &failure, cx);
         if pending.awaits_connection && step == Step::DeadLetter(Reason::Exhausted) {
             let deadline_at = pending.envelope.life.deadline_at;
             if deadline_at.is_none_or(|deadline| cx.now.wall.plus(CONNECTION_WAIT) <= deadline) {
@@ -463,7 +487,7 @@ impl<'a> OutcomeRules<'a> {
             && failure.verdict.reason == Reason::Cut
             && attempt > pending.envelope.life.attempt
         {
-            *wait = cut::spread(*wait, pending, self.jitter, cx);
+            *wait = handler_crash::spread(*wait, pending, self.jitter, cx);
         }
         Arc::make_mut(&mut pending.envelope).life.attempt = attempt;
         AfterCall::Settle(failure_fate(pending, step, failure.verdict, cx.now.wall))
@@ -471,13 +495,13 @@ impl<'a> OutcomeRules<'a> {
 }
 
 pub(super) fn failure_fate(
-    pending: &mut PendingDelivery,
+    pending: &mut ActiveDelivery,
     step: Step,
     verdict: Verdict,
     now: Timestamp,
 ) -> Disposition {
-    // The delivery may only have verified an execution that nobody counted. Readers reject a
-    // failure without an execution.
+    // A previous owner may have made the call without counting it. The header parser rejects
+    // `attempt > executions`, and reads the last failure only if `executions > 0`.
     let life = &mut Arc::make_mut(&mut pending.envelope).life;
     life.executions = life.executions.max(life.attempt).max(1);
     match step {
@@ -494,23 +518,23 @@ pub(super) fn failure_fate(
 }
 
 /// Queues a record again after an execution that did nothing and says nothing about the record.
-fn requeue_uncounted(pending: &mut PendingDelivery) -> AfterCall {
+fn requeue_uncounted(pending: &mut ActiveDelivery) -> AfterCall {
     undo_call(pending);
     AfterCall::CallAgain(Duration::ZERO)
 }
 
-pub(super) fn undo_call(pending: &mut PendingDelivery) {
+pub(super) fn undo_call(pending: &mut ActiveDelivery) {
     undo_execution(pending);
     undo_start(pending);
 }
 
-fn undo_execution(pending: &mut PendingDelivery) {
+fn undo_execution(pending: &mut ActiveDelivery) {
     pending.executions = pending.executions.saturating_sub(1);
     Arc::make_mut(&mut pending.envelope).life.in_doubt = false;
 }
 
 /// The in-place budget and the deadline do not start with a call that does not count.
-fn undo_start(pending: &mut PendingDelivery) {
+fn undo_start(pending: &mut ActiveDelivery) {
     if pending.executions == 0 {
         pending.started_at = None;
     }

@@ -1,7 +1,7 @@
 //! Keeps the recovery data in the commit mark ahead of the handler calls.
 //!
 //! The data tells the next owner how often the task was started without progress, and which records
-//! may have been executed. A [`Claim`] is the in-flight marker that says this owner calls the
+//! may have been executed. A [`InFlightMarker`] is the in-flight marker that says this owner calls the
 //! handler.
 
 use std::time::Duration;
@@ -10,7 +10,7 @@ use redrive_core::event::{LaneStart, Report, Restored};
 use redrive_core::options::CommitOrder;
 use redrive_core::policy::Policy;
 use redrive_core::position::Lane;
-use redrive_core::recovery::{Claim, CrashSuspicion, RecoveryInfo};
+use redrive_core::recovery::{CrashSuspicion, InFlightMarker, RecoveryInfo};
 use redrive_core::time::Monotonic;
 
 use crate::context::Context;
@@ -25,7 +25,8 @@ const RESET_AFTER: Duration = Duration::from_secs(10);
 
 /// Whether the commit mark must be committed even if nothing else is.
 pub(crate) fn needs_commit(task: &Task, cx: &Context<'_>) -> bool {
-    let claims = task.dispatch.wants_claim() && task.is_running() && must_claim(task, cx.policy);
+    let claims =
+        task.dispatch.needs_in_flight_marker() && task.is_running() && must_claim(task, cx.policy);
     task.commit.has_started()
         && (claims || info_after(task, &[], cx) != task.dispatch.recovery.committed)
 }
@@ -33,15 +34,17 @@ pub(crate) fn needs_commit(task: &Task, cx: &Context<'_>) -> bool {
 /// The recovery data for a transaction that takes `counts` records of the lanes.
 pub(crate) fn info_after(task: &Task, counts: &[usize], cx: &Context<'_>) -> RecoveryInfo {
     let state = &task.dispatch.recovery;
-    let has_claimed = state.claim != Claim::None;
+    let has_claimed = state.in_flight_marker != InFlightMarker::None;
     let ends_cleanly = task.is_revoking() && task.dispatch.in_flight() == 0;
     let mut info = RecoveryInfo {
         suspect: state.suspect,
         ..state.inherited
     };
     // A rebalance proves nothing: processes that crash in turn cause many of them.
-    if state.standing == CrashSuspicion::Clear || task.draining && ends_cleanly {
-        (info.starts, info.charge) = (0, None);
+    if state.crash_suspicion == CrashSuspicion::Clear
+        || task.is_worker_shutting_down && ends_cleanly
+    {
+        (info.starts, info.crash_evidence) = (0, None);
     } else if has_claimed && !ends_cleanly {
         // An owner that crashes after it has reset the count leaves no trace.
         let earlier = info.starts.max(state.follows_owner.into());
@@ -61,10 +64,10 @@ pub(crate) fn info_after(task: &Task, counts: &[usize], cx: &Context<'_>) -> Rec
     };
     let has_inherited_left = |(lane, count): (&LaneState, usize)| {
         let next = lane.offset_after(count);
-        next < lane.maybe_executed_end || lane.is_inherited(count, next, info.doubt)
+        next < lane.maybe_executed_end || lane.is_inherited(count, next, info.in_doubt_count)
     };
-    if info.doubt > 0 && !lanes().any(has_inherited_left) {
-        info.doubt = 0;
+    if info.in_doubt_count > 0 && !lanes().any(has_inherited_left) {
+        info.in_doubt_count = 0;
     }
     let was_called = |entry: &WindowEntry| {
         entry
@@ -84,7 +87,7 @@ pub(crate) fn info_after(task: &Task, counts: &[usize], cx: &Context<'_>) -> Rec
         };
         let reach = lanes().map(reach).max();
         let reach = reach.filter(|_| task.commit_order == CommitOrder::Key);
-        info.doubt = info.doubt.max(reach.unwrap_or(most));
+        info.in_doubt_count = info.in_doubt_count.max(reach.unwrap_or(most));
     }
     info
 }
@@ -94,42 +97,44 @@ pub(super) fn restore(task: &mut Task, found: &Restored, cx: &mut Context<'_>) {
     let previous = found.mark.map(|mark| mark.recovery).unwrap_or_default();
     let mut inherited = RecoveryInfo::default();
     if let Some(most) = cx.policy.most_in_doubt() {
-        let is_stale = found
+        let has_lost_offsets = found
             .lanes
             .iter()
             .any(|lane| matches!(lane, LaneStart::Stale { .. }));
-        inherited.doubt = match (is_stale, found.is_mark_missing) {
+        inherited.in_doubt_count = match (has_lost_offsets, found.is_mark_missing) {
             (true, _) => usize::MAX,
             // The last owner may have extended its range for hot keys.
             (false, true) => most + cx.policy.flow.window + cx.options.out_of_order.queued,
-            (false, false) => previous.doubt,
+            (false, false) => previous.in_doubt_count,
         };
         // Any record that is held or deferred now may have been released.
         let deferred = task.deferral.stored().iter().next_back();
         let finished = task.lanes.first().and_then(|source| source.finished.end());
-        let source_end = found.ends.first().filter(|_| is_stale).copied();
+        let source_end = found.ends.first().filter(|_| has_lost_offsets).copied();
         let all = source_end.or(found.lanes.first().map(|source| source.offset()));
-        let held = if inherited.doubt > 0 {
+        let held = if inherited.in_doubt_count > 0 {
             all.max(finished)
                 .max(deferred.map(|last| last.offset.next()))
         } else {
-            previous.doubt_held
+            previous.in_doubt_held_end
         };
-        inherited.doubt_held = held.filter(|_| cx.policy.order.holds() || deferred.is_some());
+        inherited.in_doubt_held_end =
+            held.filter(|_| cx.policy.order.holds() || deferred.is_some());
     }
     if let Some(limit) = cx.policy.failure.crash_limit {
         inherited.starts = previous.starts;
         // That owner may have shut down gracefully, and one crash must not reach a limit of 2.
         state.follows_owner = found.mark.is_some() && limit > CRASH_LOOP;
-        state.standing = CrashSuspicion::Unproven;
+        state.crash_suspicion = CrashSuspicion::Unknown;
         if previous.starts >= limit {
-            inherited.charge = previous.evidence_after();
-            state.standing = CrashSuspicion::OnTrial;
-            state.asking_kills = previous.suspect.is_some() && previous.charge == inherited.charge;
+            inherited.crash_evidence = previous.evidence_after();
+            state.crash_suspicion = CrashSuspicion::Isolating;
+            state.verify_crashes_process =
+                previous.suspect.is_some() && previous.crash_evidence == inherited.crash_evidence;
             cx.outbox.report(Report::CrashIsolationStarted {
                 partition: task.partition,
                 starts: inherited.starts,
-                evidence: inherited.charge,
+                evidence: inherited.crash_evidence,
             });
         }
     }
@@ -150,23 +155,27 @@ pub(super) fn update(task: &mut Task, cx: &mut Context<'_>) {
         return;
     }
     let (partition, now) = (task.partition, cx.now.mono);
-    if task.dispatch.recovery.standing == CrashSuspicion::Unproven && has_survived(task, 1, now) {
+    if task.dispatch.recovery.crash_suspicion == CrashSuspicion::Unknown
+        && has_committed_past_inherited(task, 1, now)
+    {
         task.dispatch.recovery.progressed_at.get_or_insert(now);
     }
     let state = &task.dispatch.recovery;
-    let is_cleared = match state.standing {
+    let is_cleared = match state.crash_suspicion {
         CrashSuspicion::Clear => false,
         // Below a limit of 1 there is no count to keep.
-        CrashSuspicion::Unproven => state.progressed_at.is_some_and(|at| {
+        CrashSuspicion::Unknown => state.progressed_at.is_some_and(|at| {
             cx.policy.failure.crash_limit == Some(1)
                 || now.since(at) >= RESET_AFTER
-                || has_survived(task, usize::MAX, now)
+                || has_committed_past_inherited(task, usize::MAX, now)
         }),
-        CrashSuspicion::OnTrial => {
-            state.suspect.is_none() && has_survived(task, cx.policy.flow.window, now)
+        CrashSuspicion::Isolating => {
+            state.suspect.is_none()
+                && has_committed_past_inherited(task, cx.policy.flow.window, now)
         }
     };
-    if is_cleared && std::mem::take(&mut task.dispatch.recovery.standing) == CrashSuspicion::OnTrial
+    if is_cleared
+        && std::mem::take(&mut task.dispatch.recovery.crash_suspicion) == CrashSuspicion::Isolating
     {
         cx.outbox.report(Report::CrashIsolationEnded { partition });
         cx.outbox.mark_dirty(partition);
@@ -177,10 +186,10 @@ pub(super) fn update(task: &mut Task, cx: &mut Context<'_>) {
     }
     let has_waiting = !task.dispatch.queued.is_empty() || !task.dispatch.suspended.is_empty();
     if has_waiting && task.can_call() && needs_claim(task, cx) {
-        task.dispatch.recovery.claim = Claim::Wanted;
+        task.dispatch.recovery.in_flight_marker = InFlightMarker::Needed;
     }
     if needs_commit(task, cx) {
-        cx.queue.hint(partition);
+        cx.commit_queue.request_if_changed(partition);
     }
 }
 
@@ -188,23 +197,24 @@ pub(super) fn update(task: &mut Task, cx: &mut Context<'_>) {
 /// frozen or has lost its brokers would execute what the next owner has applied meanwhile.
 fn needs_claim(task: &Task, cx: &Context<'_>) -> bool {
     let state = &task.dispatch.recovery;
-    match state.claim {
-        Claim::None | Claim::Wanted => must_claim(task, cx.policy),
-        Claim::Made => {
-            cx.policy.verifies() && cx.now.mono.since(state.confirmed) > cx.policy.flow.revoke
+    match state.in_flight_marker {
+        InFlightMarker::None | InFlightMarker::Needed => must_claim(task, cx.policy),
+        InFlightMarker::Committed => {
+            cx.policy.verifies()
+                && cx.now.mono.since(state.last_commit_began_at) > cx.policy.flow.revoke
         }
     }
 }
 
 /// Whether the next owner would have to know that this one has called the handler.
 fn must_claim(task: &Task, policy: &Policy) -> bool {
-    policy.verifies() || task.dispatch.recovery.standing != CrashSuspicion::Clear
+    policy.verifies() || task.dispatch.recovery.crash_suspicion != CrashSuspicion::Clear
 }
 
 /// Whether each lane has committed this many records under this owner, or all that could have
 /// crashed an earlier one. Progress in one lane alone would hide a poison pill at the head of
 /// another forever.
-fn has_survived(task: &Task, records: usize, now: Monotonic) -> bool {
+fn has_committed_past_inherited(task: &Task, records: usize, now: Monotonic) -> bool {
     let has_no_more = |lane: Lane, state: &LaneState| {
         let is_empty = state.window.is_empty();
         match lane {
@@ -220,6 +230,7 @@ fn has_survived(task: &Task, records: usize, now: Monotonic) -> bool {
             }
         }
     };
-    task.lanes()
-        .all(|(lane, state)| state.has_survived(records) || has_no_more(lane, state))
+    task.lanes().all(|(lane, state)| {
+        state.has_committed_past_inherited(records) || has_no_more(lane, state)
+    })
 }

@@ -13,14 +13,14 @@ use redrive_core::time::format_duration;
 use super::Completion;
 use super::outcome::failure_fate;
 use crate::context::Context;
-use crate::delivery::{Disposition, Reach};
+use crate::delivery::{Disposition, EffectStatus};
 use crate::failure;
 use crate::task::Task;
 
 /// Why a record goes to a tier without a call.
 #[derive(Clone, Copy)]
 pub(super) enum Postponed {
-    Route,
+    BreakerOpen,
     Tenant,
 }
 
@@ -35,10 +35,10 @@ pub(super) fn reason(task: &Task, id: DeliveryId, cx: &Context<'_>) -> Option<(R
     // Verify first: a record that was already applied is neither a poison pill nor expired.
     let verifies = pending.verifies_first(cx.policy);
     let recovery = &task.dispatch.recovery;
-    let lethal = CrashEvidence::Lethal(pending.envelope.origin.offset);
+    let lethal = CrashEvidence::CrashedTwice(pending.envelope.origin.offset);
     if recovery.suspect.is_some()
-        && (!verifies || recovery.asking_kills)
-        && recovery.inherited.charge == Some(lethal)
+        && (!verifies || recovery.verify_crashes_process)
+        && recovery.inherited.crash_evidence == Some(lethal)
     {
         let detail = "the process died twice while it handled this record and no other";
         return Some((Reason::Lethal, detail.to_owned()));
@@ -103,7 +103,7 @@ pub(super) fn postpone(
     life.first_attempt_at.get_or_insert(now);
     life.deadline_at.get_or_insert(now.plus(cx.policy.deadline));
     let (reason, detail) = match cause {
-        Postponed::Route => (
+        Postponed::BreakerOpen => (
             BREAKER_OPEN,
             "the circuit breaker of its route's server is open",
         ),
@@ -118,7 +118,7 @@ pub(super) fn postpone(
     };
     let detail = format!("not sent, because {detail}");
     failure::record(&mut pending.envelope, id.lane, &verdict, detail, cx);
-    pending.reach = Reach::Handler;
+    pending.effect_status = EffectStatus::MayBeApplied;
     let fate = failure_fate(&mut pending, Step::Tier { tier, wait }, verdict, now);
     Some(Completion { id, pending, fate })
 }

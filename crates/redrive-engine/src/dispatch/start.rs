@@ -10,7 +10,7 @@ use redrive_core::time::Monotonic;
 use super::batch::{Contents, DESTINATION, Readiness, largest_batch};
 use super::concurrency::NextCall;
 use super::queue::{self, QueuePosition, share_of};
-use super::{Completion, Dispatcher, Wakeup, cut, lookahead, recovery, skip, turns};
+use super::{Completion, Dispatcher, Wakeup, handler_crash, lookahead, recovery, skip, turns};
 use crate::Output;
 use crate::call::DestinationId;
 use crate::context::Context;
@@ -37,11 +37,11 @@ impl Dispatcher {
         let (now, breaker) = (cx.now.mono, self.destinations.breaker(to));
         let (state, is_failing) = (breaker.state(), breaker.is_failing());
         let (probe_at, follows_failures) = (breaker.blocked_until(now), breaker.follows_failures());
-        let passes = probe_at.is_some()
+        let allows_first_attempts = probe_at.is_some()
             && breaker.passes_first_attempts(now)
             && self.destinations.get(to).scheduler.has_new_records();
         let blocked_until = probe_at
-            .filter(|_| !passes)
+            .filter(|_| !allows_first_attempts)
             .max(self.limits.bucket().empty_until(now));
         match self.next_slot(to, cx).max(NextCall::after(blocked_until)) {
             NextCall::Now => self.last_served = to,
@@ -58,7 +58,7 @@ impl Dispatcher {
             return self.dispatch_batch(tasks, cx);
         }
         let scheduler = &mut self.destinations.get_mut(to).scheduler;
-        let at = if is_failing && !passes {
+        let at = if is_failing && !allows_first_attempts {
             if follows_failures {
                 scheduler.prefer_newest(to, tasks);
             }
@@ -122,7 +122,7 @@ impl Dispatcher {
     /// Whether a record neither ends without a call, nor waits for other cut calls or a resume.
     fn is_callable(&self, task: &Task, id: DeliveryId, cx: &Context<'_>) -> bool {
         skip::reason(task, id, cx).is_none()
-            && !self.cut_calls.must_wait(task, id, cx.policy)
+            && !self.handler_crashes.must_wait(task, id, cx.policy)
             && !turns::is_paused_at(task, id)
     }
 
@@ -143,10 +143,10 @@ impl Dispatcher {
             return None;
         }
         // Probes are apart anyway.
-        if self.cut_calls.must_wait(task, id, cx.policy)
+        if self.handler_crashes.must_wait(task, id, cx.policy)
             && !self.destinations.breaker(at.destination).state().is_open()
         {
-            cut::delay(task, id, &mut self.jitter, cx);
+            handler_crash::delay(task, id, &mut self.jitter, cx);
         } else {
             self.start_call(task, id, cx);
         }
@@ -189,13 +189,14 @@ impl Dispatcher {
         let to = pending.destination;
         let attempt = self.failing_keys.attempt(id.lane, pending.key);
         pending.call = self.destinations.record_start(to, attempt, now.mono);
-        self.cut_calls.start(id, &mut pending, policy, now.mono);
+        self.handler_crashes
+            .start(id, &mut pending, policy, now.mono);
         let destination = self.destinations.get_mut(to);
         if !verifies {
             pending.executions = pending.executions.saturating_add(1);
             pending.verification = None;
             if let (Some(limiter), None) = (&mut destination.limiter, &self.batches) {
-                pending.ticket = limiter.start(attempt, destination.in_flight, now.mono);
+                pending.permit = limiter.start(attempt, destination.in_flight, now.mono);
             }
         }
         let delivery = HandlerCall {
@@ -213,7 +214,7 @@ impl Dispatcher {
         let release = pending.release.filter(|_| is_first);
         *stage = DeliveryStage::Running(pending);
 
-        *task.dispatch.in_flight_to(to)? += 1;
+        *task.dispatch.in_flight_mut(to)? += 1;
         destination.in_flight += 1;
         self.in_flight = self.in_flight.saturating_add(1);
         self.limits.record_call(share_of(id.lane), now.mono);
@@ -245,7 +246,7 @@ impl Dispatcher {
                     return None;
                 }
             }
-            Readiness::StaleQueue => {}
+            Readiness::NoWaitingRecord => {}
         }
         let (mut deliveries, mut contents) = (Vec::new(), Contents::default());
         while deliveries.len() < limits.max_records

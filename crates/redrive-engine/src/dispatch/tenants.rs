@@ -21,7 +21,7 @@ use super::breaker::Signal;
 use super::concurrency::Purpose;
 use super::queue::share_of;
 use super::rate::TokenBucket;
-use crate::call::Turn;
+use crate::call::TenantSlots;
 use crate::deferral::LOAD_SIZE;
 
 mod activity;
@@ -158,7 +158,7 @@ impl Tenants {
         tenant: &Tenant,
         capacity: Capacity,
         now: Monotonic,
-    ) -> Option<Turn> {
+    ) -> Option<TenantSlots> {
         let free = capacity.slots.saturating_sub(self.slots);
         let next = self
             .turns
@@ -204,7 +204,12 @@ impl Tenants {
     }
 
     /// Starts the turn of a record that no longer waits here.
-    pub(super) fn start(&mut self, tenant: &Tenant, capacity: Capacity, now: Monotonic) -> Turn {
+    pub(super) fn start(
+        &mut self,
+        tenant: &Tenant,
+        capacity: Capacity,
+        now: Monotonic,
+    ) -> TenantSlots {
         let (slots, held) = self.update(tenant, now, |activity| {
             let slots = slots_of_next(activity, capacity);
             activity.slots += slots;
@@ -212,7 +217,7 @@ impl Tenants {
             (slots, activity.slots)
         });
         self.has_queued_newcomer |= slots == held;
-        Turn {
+        TenantSlots {
             slots,
             since: now,
             shares_failure: false,
@@ -239,7 +244,7 @@ impl Tenants {
     }
 
     /// Frees the slots of a record, if it holds any.
-    pub(super) fn end(&mut self, tenant: &Tenant, turn: &mut Turn, now: Monotonic) {
+    pub(super) fn end(&mut self, tenant: &Tenant, turn: &mut TenantSlots, now: Monotonic) {
         let slots = std::mem::take(&mut turn.slots);
         if slots > 0 {
             let time = now
@@ -265,7 +270,7 @@ impl Tenants {
     pub(super) fn record_signal(
         &mut self,
         tenant: &Tenant,
-        turn: Turn,
+        turn: TenantSlots,
         signal: Signal,
         probe_every: Duration,
         now: Monotonic,

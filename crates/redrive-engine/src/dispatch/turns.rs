@@ -23,7 +23,7 @@ use super::skip::{self, Postponed};
 use super::tenants::{Capacity, Demand, Tenants};
 use super::{Completion, recovery};
 use crate::context::Context;
-use crate::delivery::{DeliveryStage, Disposition, PendingDelivery};
+use crate::delivery::{ActiveDelivery, DeliveryStage, Disposition};
 use crate::state::dispatch::Lookahead;
 use crate::task::Task;
 use crate::tasks::Tasks;
@@ -76,7 +76,7 @@ impl Turns {
         };
         let is_behind = || {
             let is_congested = tenants.is_congested(tenant, self.capacity(cx), cx.now.mono);
-            is_congested.is_some_and(|it| it || task.deferral.has_backlog(tenant))
+            is_congested.is_some_and(|it| it || task.deferral.has_long_backlog(tenant))
         };
         (is_paused(task, tenant) || is_behind() || crowds()) && can_defer(task, tenant, cx)
     }
@@ -105,7 +105,7 @@ impl Turns {
     }
 
     /// Frees the slots that a record holds for its tenant.
-    pub(crate) fn end_turn(&mut self, pending: &mut PendingDelivery, now: Monotonic) {
+    pub(crate) fn end_turn(&mut self, pending: &mut ActiveDelivery, now: Monotonic) {
         if let Some(tenants) = &mut self.tenants {
             tenants.end(&pending.tenant, &mut pending.turn, now);
         }
@@ -247,7 +247,7 @@ impl Turns {
             };
             self.evicted.extend(tenants.sweep(capacity, now, can_evict));
             for task in tasks.iter_mut().filter(|task| has_backlog(task)) {
-                task.deferral.wake();
+                task.deferral.mark_all_for_check();
                 cx.outbox.mark_dirty(task.partition);
             }
         }
@@ -341,7 +341,7 @@ impl Turns {
     /// Passes what a call says about the handler to the breaker of its tenant.
     pub(super) fn record_signal(
         &mut self,
-        pending: &PendingDelivery,
+        pending: &ActiveDelivery,
         signal: Signal,
         limits: &WorkerLimits,
         now: Monotonic,
@@ -353,12 +353,7 @@ impl Turns {
     }
 
     /// Applies a `Retry-After` to the tenant of a record, unless other tenants share the failure.
-    pub(super) fn retry_after(
-        &mut self,
-        pending: &PendingDelivery,
-        wait: Duration,
-        now: Monotonic,
-    ) {
+    pub(super) fn retry_after(&mut self, pending: &ActiveDelivery, wait: Duration, now: Monotonic) {
         if let Some(tenants) = &mut self.tenants
             && !pending.turn.shares_failure
         {
@@ -418,7 +413,7 @@ pub(super) fn stays_suspended(task: &Task, id: DeliveryId, cx: &Context<'_>) -> 
     is_paused_at(task, id) && exit_of(task, id, cx).is_none()
 }
 
-fn running(tasks: &mut Tasks, id: DeliveryId) -> Option<&mut PendingDelivery> {
+fn running(tasks: &mut Tasks, id: DeliveryId) -> Option<&mut ActiveDelivery> {
     let DeliveryStage::Running(pending) = tasks.current(id.partition, id.epoch)?.stage_mut(id)?
     else {
         return None;

@@ -57,7 +57,7 @@ impl Engine {
     /// Whether enough records are settled to fill the next transaction. The runtime should stop
     /// fetching meanwhile: with many tasks, all their windows would fill up and wait.
     pub fn is_saturated(&self) -> bool {
-        self.shared.queue.is_saturated(&self.config.policy)
+        self.shared.commit_queue.is_saturated(&self.config.policy)
     }
 
     /// Returns the partitions of the tasks, in any phase.

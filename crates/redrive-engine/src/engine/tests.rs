@@ -7,7 +7,7 @@
 use bytes::Bytes;
 
 use super::*;
-use crate::control::stale::NotAccepted;
+use crate::control::lost_offsets::NotAccepted;
 use crate::task::Task;
 use redrive_core::batch::{Batch, BatchResult};
 use redrive_core::envelope::DeliveryId;
@@ -38,7 +38,7 @@ use redrive_core::position::{
 use redrive_core::position::{Epoch, Lane};
 use redrive_core::record::{Header, Record};
 use redrive_core::state::Pause;
-use redrive_core::state::{GuardKey, LanePosition, Standing, StateEntry};
+use redrive_core::state::{GuardKey, LanePosition, PositionAccuracy, StateEntry};
 use redrive_core::time::Monotonic;
 use redrive_core::time::Timestamp;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -101,7 +101,7 @@ struct Worker {
     deliveries: Vec<HandlerCall>,
     transactions: Vec<Transaction>,
     /// The checkpoints that transactions have written. They are removed from `transactions`.
-    checkpoints: Vec<(String, Offset, Standing)>,
+    checkpoints: Vec<(String, Offset, PositionAccuracy)>,
     /// Who ends a transaction that contains only checkpoints.
     checkpoint_only: EndedBy,
     /// The cases that are loaded automatically; `None` if the test sends them.
@@ -302,7 +302,7 @@ fn changes_key(write: &Write) -> bool {
         )
 }
 
-fn position_in(write: &Write) -> (String, Offset, Standing) {
+fn position_in(write: &Write) -> (String, Offset, PositionAccuracy) {
     match StateEntry::read(write.key.as_deref(), write.value.as_deref()) {
         Ok(StateEntry::Position {
             lane,

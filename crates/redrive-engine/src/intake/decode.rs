@@ -12,7 +12,7 @@ use redrive_core::decoded::{Decoding, Undecodable, schema_id_in};
 use redrive_core::envelope::{DeliveryId, Envelope, RetryState};
 use redrive_core::event::Dropped;
 use redrive_core::guard::extract::{no_key, no_version, version_of};
-use redrive_core::headers::{self, BadControlHeader, NoOperationId, Waiting};
+use redrive_core::headers::{self, BadControlHeader, NoOperationId, TierRecord};
 use redrive_core::outcome::Verdict;
 use redrive_core::policy::{Guard, TombstoneVersion};
 use redrive_core::position::{Lane, Origin};
@@ -245,11 +245,15 @@ pub(super) fn first_delivery(
         Arc::make_mut(&mut envelope).identity.event_id = Some(id);
     }
     match operation_id {
-        _ if found.is_filtered => screen(lane, envelope, found, None, cx),
-        Ok(()) => apply_due_header(lane, screen(lane, envelope, found, None, cx), cx),
+        _ if found.is_filtered => check_before_delivery(lane, envelope, found, None, cx),
+        Ok(()) => apply_due_header(
+            lane,
+            check_before_delivery(lane, envelope, found, None, cx),
+            cx,
+        ),
         // An undecodable value has no id either. The decoding error is the one to report.
         Err(_) if matches!(found.decoding.as_deref(), Some(Err(_))) => {
-            screen(lane, envelope, found, None, cx)
+            check_before_delivery(lane, envelope, found, None, cx)
         }
         Err(missing) => {
             let verdict = failure::permanent(Reason::NoOperationId);
@@ -267,7 +271,7 @@ fn apply_due_header(lane: Lane, admission: Admission, cx: &Context<'_>) -> Admis
         return admission;
     };
     let now = cx.now.wall;
-    match headers::due_of(&envelope.foreign, name, now) {
+    match headers::read_source_due_time(&envelope.foreign, name, now) {
         Ok(due) => {
             let hop = |due: Timestamp| {
                 let tier = route::hop(&cx.policy.ladder, due.since(now))?;
@@ -314,13 +318,14 @@ fn decode_retry(
     let delay = policy.delay_of(lane).unwrap_or_default();
     // The deadline may have been shortened below a delay since the record was written.
     let longest = policy.deadline.max(delay);
-    let Waiting { envelope, due } = match headers::read_waiting(&record, &policy.source, longest) {
-        Ok(waiting) => waiting,
-        Err(bad) => return bad_control_header(lane, record, here, &bad, cx),
-    };
-    let lane_due = record.timestamp.plus(delay);
+    let TierRecord { envelope, due } =
+        match headers::read_tier_record(&record, &policy.source, longest) {
+            Ok(waiting) => waiting,
+            Err(bad) => return bad_control_header(lane, record, here, &bad, cx),
+        };
+    let earliest_due_in_tier = record.timestamp.plus(delay);
     // Use the producer's clock if it gives a shorter wait, because this consumer's may be behind.
-    let remaining = due.since(now).min(due.since(lane_due));
+    let remaining = due.since(now).min(due.since(earliest_due_in_tier));
     match route::hop(&policy.ladder, remaining) {
         Some(tier) if !remaining.is_zero() => {
             // Switch to this consumer's clock, or a producer's that was hours ahead would be waited
@@ -338,9 +343,9 @@ fn decode_retry(
         // Without a suitable tier it waits here, and so do the records behind it.
         None if !remaining.is_zero() => Admission::Wait { record, remaining },
         Some(_) | None => {
-            let due = Some(due.max(lane_due));
+            let due = Some(due.max(earliest_due_in_tier));
             let found = Inspection::take(task, lane, &mut record);
-            screen(lane, Arc::new(envelope), found, due, cx)
+            check_before_delivery(lane, Arc::new(envelope), found, due, cx)
         }
     }
 }
@@ -384,7 +389,7 @@ fn empty_envelope(record: Record, here: Origin) -> Envelope {
         headers: Vec::new(),
         ..record
     };
-    headers::lenient(empty, here)
+    headers::salvage_envelope(empty, here)
 }
 
 /// Dead-letters a record of one of redrive's own topics whose control headers are invalid.
@@ -398,7 +403,7 @@ pub(super) fn bad_control_header(
     let order_key = order_key_in(&record.decoded);
     let mut envelope = Envelope {
         order_key,
-        ..headers::lenient(record, here)
+        ..headers::salvage_envelope(record, here)
     };
     // Its case was not checked, so the case stays as it is. The replay still gets a receipt.
     if lane == Lane::Replay
@@ -415,7 +420,7 @@ pub(super) fn bad_control_header(
 }
 
 /// Applies the filter. A record that it excludes need not have what the pipeline requires of others.
-pub(super) fn screen(
+pub(super) fn check_before_delivery(
     lane: Lane,
     envelope: Arc<Envelope>,
     found: Inspection,

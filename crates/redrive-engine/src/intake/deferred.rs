@@ -12,7 +12,7 @@ use super::Arrival;
 use super::decode::{self, Admission};
 use crate::Output;
 use crate::context::Context;
-use crate::deferral::Loaded;
+use crate::deferral::{LoadBudget, Loaded};
 use crate::delivery::{Disposition, ReadFrom};
 use crate::dispatch::Dispatcher;
 use crate::task::Task;
@@ -24,7 +24,7 @@ const LONG_QUEUE: usize = 8;
 const MAX_PARKED: usize = 1_000;
 
 /// Replaces the admission of a source record that must wait for its key or its tenant.
-pub(super) fn screen(
+pub(super) fn check_before_delivery(
     task: &Task,
     tenant: &Tenant,
     admission: Admission,
@@ -36,7 +36,7 @@ pub(super) fn screen(
         return admission;
     };
     let (deferral, offset) = (&task.deferral, envelope.origin.offset);
-    let follows = |key| deferral.precedes(key, offset).is_some();
+    let follows = |key| deferral.last_deferred_before(key, offset).is_some();
     let is_deferred = cx.policy.order.key_of(envelope).is_some_and(follows)
         || deferral.stored().get(offset).is_some()
         || matches!(admission, Admission::Deliver { .. })
@@ -88,16 +88,19 @@ pub(super) fn release(
         source.first_unadmitted().max(source.committed)
     });
     let (mut offsets, mut turns) = (Vec::new(), Vec::new());
-    for tenant in task.deferral.take_awake() {
+    for tenant in task.deferral.take_tenants_to_check() {
         let demand = dispatcher.turns().demand(task, &tenant, cx);
         if demand.to_load == 0 {
             task.deferral.unload(&tenant);
         } else if !task.deferral.is_loading() {
-            let wanted = (demand.to_load, max_bytes / 2);
-            task.deferral.pick(&tenant, wanted, read_to, &mut offsets);
+            let budget = LoadBudget {
+                records: demand.to_load,
+                bytes: max_bytes / 2,
+            };
+            task.deferral.pick(&tenant, budget, read_to, &mut offsets);
         }
         if demand.is_soon && task.deferral.has_loaded(&tenant) {
-            task.deferral.keep_awake(tenant.clone());
+            task.deferral.mark_for_check(tenant.clone());
             turns.push((tenant, demand.to_admit));
         }
     }
@@ -144,7 +147,7 @@ pub(crate) fn on_loaded(task: &mut Task, mut load: DeferredLoad, cx: &mut Contex
     }
     task.deferral.end_load(&load);
     if task.deferral.needs_commit() {
-        cx.queue.hint(task.partition);
+        cx.commit_queue.request_if_changed(task.partition);
     }
     cx.outbox.mark_dirty(task.partition);
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use redrive_core::class::{Class, Reason};
 use redrive_core::event::Dropped;
-use redrive_core::headers::{self, Copied};
+use redrive_core::headers::{self, ReplayRecord};
 use redrive_core::outcome::Verdict;
 use redrive_core::position::{Lane, Origin};
 use redrive_core::record::Record;
@@ -13,7 +13,9 @@ use redrive_core::replay::ReplayKind;
 use redrive_core::route;
 use redrive_core::source_scan::SourceRank;
 
-use super::decode::{Admission, Inspection, bad_control_header, dead_letter, order_key_in, screen};
+use super::decode::{
+    Admission, Inspection, bad_control_header, check_before_delivery, dead_letter, order_key_in,
+};
 use crate::case_writer::StagedCases;
 use crate::context::Context;
 use crate::delivery::Disposition;
@@ -26,19 +28,19 @@ use crate::task::Task;
 pub(super) fn decode(
     task: &mut Task,
     mut record: Record,
-    here: Origin,
+    replay_position: Origin,
     staged: Option<&StagedCases>,
     cx: &mut Context<'_>,
 ) -> Admission {
-    let Copied {
+    let ReplayRecord {
         mut envelope,
         errand: kind,
         due,
         operator,
-        named: operation_id,
-    } = match headers::read_copy(&record, cx.policy) {
+        named: operation_id_check,
+    } = match headers::read_replay_record(&record, cx.policy) {
         Ok(copied) => copied,
-        Err(bad) => return bad_control_header(Lane::Replay, record, here, &bad, cx),
+        Err(bad) => return bad_control_header(Lane::Replay, record, replay_position, &bad, cx),
     };
     let mut order = ReplayOrder::Guarded;
     if matches!(kind, ReplayKind::Replay | ReplayKind::Edit) {
@@ -54,13 +56,13 @@ pub(super) fn decode(
     let reservation = match kind {
         ReplayKind::Replay | ReplayKind::Edit | ReplayKind::Import => task.control.reserve_case(
             &envelope,
-            here.offset,
+            replay_position.offset,
             &kind,
             operator.as_deref(),
             staged,
             cx.now.wall,
         ),
-        // The request that wrote it was checked.
+        // The control request was validated before this copy was written.
         ReplayKind::Expedite | ReplayKind::Cancel(_) => Reservation::Granted,
     };
     match reservation {
@@ -69,7 +71,7 @@ pub(super) fn decode(
         Reservation::Denied => return Admission::withdrawn(envelope.into()),
     }
 
-    let found = Inspection::take(task, Lane::Replay, &mut record);
+    let inspection = Inspection::take(task, Lane::Replay, &mut record);
     match kind {
         ReplayKind::Import => {
             // Its version may come from the offsets of another topic.
@@ -90,7 +92,7 @@ pub(super) fn decode(
             }
         }
         ReplayKind::Cancel(detail) => {
-            envelope.order_key = order_key_in(&found.decoding);
+            envelope.order_key = order_key_in(&inspection.decoding);
             let last = envelope.life.last_failure.as_ref();
             let verdict = Verdict {
                 class: last.map_or(Class::Permanent, |last| last.class),
@@ -98,18 +100,20 @@ pub(super) fn decode(
             };
             dead_letter(Lane::Replay, envelope.into(), verdict, detail, cx)
         }
-        ReplayKind::Expedite => screen(Lane::Replay, envelope.into(), found, None, cx),
+        ReplayKind::Expedite => {
+            check_before_delivery(Lane::Replay, envelope.into(), inspection, None, cx)
+        }
         ReplayKind::Replay | ReplayKind::Edit => {
             let admission = super::decode::first_delivery(
                 Lane::Replay,
                 envelope.into(),
-                operation_id,
-                found,
+                operation_id_check,
+                inspection,
                 cx,
             );
             let wait = due.map(|due| due.since(record.timestamp));
             let admission = apply_order(task, admission, order, cx);
-            schedule(task, admission, wait, cx)
+            drop_or_delay(task, admission, wait, cx)
         }
     }
 }
@@ -153,7 +157,7 @@ fn apply_order(
 }
 
 /// Drops a replay whose original is still being retried, and delays it by `wait` if that is set.
-fn schedule(
+fn drop_or_delay(
     task: &Task,
     admission: Admission,
     wait: Option<Duration>,

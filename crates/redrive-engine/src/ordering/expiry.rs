@@ -98,7 +98,7 @@ pub(crate) fn choose_tombstones(task: &mut Task, cx: &mut Context<'_>) {
         let stays = ![applied, attempted].contains(&Some(version))
             || store.attempts.has_changed(key)
             || pass.may_be_renewed(key)
-            || task.order.owned.contains_key(&key)
+            || task.order.active_keys.contains_key(&key)
             || store.staged.contains_key(&key)
             || store.held.get(key).is_some();
         if !stays {
@@ -147,7 +147,7 @@ fn advance(task: &mut Task, cx: &mut Context<'_>) {
         return;
     };
     if !result.old.is_empty() {
-        return cx.queue.hint(task.partition);
+        return cx.commit_queue.request_if_changed(task.partition);
     }
     let more = result.more;
     store.expiry = None;

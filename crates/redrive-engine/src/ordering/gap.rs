@@ -15,21 +15,21 @@ use crate::tasks::Tasks;
 
 /// Starts or stops the gap clock. It runs only while the task can process records.
 pub(crate) fn update_clock(task: &mut Task, cx: &mut Context<'_>) {
-    let runs = task.is_active(Lane::Held) && !*cx.is_stalled;
+    let runs = task.is_active(Lane::Held) && !*cx.is_blocked_by_breaker;
     let can_save = task.can_write_state();
     if let Some(store) = task.order.store.as_deref_mut()
         && store.clock.set_running(runs, cx.now.mono)
     {
         store.gap_timer_at = None;
-        store.clock_save_due = !runs && can_save && store.held.gaps.first_due().is_some();
-        if store.clock_save_due {
-            cx.queue.hint(task.partition);
+        store.needs_clock_save = !runs && can_save && store.held.gaps.first_due().is_some();
+        if store.needs_clock_save {
+            cx.commit_queue.request_if_changed(task.partition);
         }
         set_timers(task, cx);
     }
 }
 
-/// The dispatcher has stalled or resumed, which affects every task.
+/// Starts or stops every task's gap clock after the circuit breaker blocks or unblocks calls.
 pub(crate) fn update_all_clocks(tasks: &mut Tasks, cx: &mut Context<'_>) {
     for task in tasks.iter_mut() {
         update_clock(task, cx);
@@ -44,15 +44,15 @@ pub(crate) fn on_timer(task: &mut Task, cx: &mut Context<'_>) {
     cx.outbox.mark_dirty(task.partition);
 }
 
-/// Makes the next transaction save the clock, as long as a gap depends on it.
+/// Requests a commit of the gap clock if a version gap is open.
 pub(crate) fn on_save_timer(task: &mut Task, cx: &mut Context<'_>) {
     let Some(store) = task.order.store.as_deref_mut() else {
         return;
     };
     store.clock_timer_set = false;
     if store.clock.is_running() && store.held.gaps.first_due().is_some() {
-        store.clock_save_due = true;
-        cx.queue.hint(task.partition);
+        store.needs_clock_save = true;
+        cx.commit_queue.request_if_changed(task.partition);
     }
     set_timers(task, cx);
 }
@@ -79,8 +79,8 @@ pub(super) fn expire(task: &mut Task, cx: &mut Context<'_>) {
     for (key, position) in store.held.gaps.expire_up_to(read_to) {
         let (state, newest) = (store.held.get(key), store.newest_version(key));
         if state.is_some_and(|state| state.gap_may_close(newest, Version(position))) {
-            let due = elapsed.saturating_add(rules.gap_timeout);
-            store.held.gaps.open((key, position), due);
+            let timeout_at = elapsed.saturating_add(rules.gap_timeout);
+            store.held.gaps.open((key, position), timeout_at);
         } else {
             store.held.wake(key);
         }
@@ -110,7 +110,7 @@ fn set_timers(task: &mut Task, cx: &mut Context<'_>) {
         .held
         .gaps
         .first_due()
-        .and_then(|due| store.clock.instant_of(due))
+        .and_then(|timeout_at| store.clock.instant_of(timeout_at))
     else {
         return;
     };

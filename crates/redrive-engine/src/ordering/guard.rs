@@ -3,7 +3,8 @@
 //! The guard compares with the newest version that is committed, or is settled and will be
 //! committed first. Nothing counts as applied before its commit. So a record that failed, was
 //! aborted or was lost with its task is never taken for its own duplicate. Under
-//! `guard = "latest"`, a version below the [floor](crate::state::ordering::attempts) of its key is stale too.
+//! `guard = "latest"`, a version below the [attempted version](crate::state::ordering::attempts) of
+//! its key is stale too.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use redrive_core::state::Attempts;
 use super::tombstone::{self, InferredVersion};
 use super::write_ahead;
 use crate::context::Context;
-use crate::delivery::{DeliveryStage, Disposition, PendingDelivery, Reach};
+use crate::delivery::{ActiveDelivery, DeliveryStage, Disposition, EffectStatus};
 use crate::dispatch::{Completion, Dispatcher};
 use crate::failure;
 use crate::state::ordering::held::gaps::HeldAt;
@@ -59,7 +60,7 @@ pub(super) fn evaluate(
     if !cx.policy.order.keeps_state() || !task.is_running() {
         return Evaluation::Dispatch;
     }
-    let repeats_end = write_ahead::repeats_end(task, id.lane, cx);
+    let possible_duplicates_end = write_ahead::possible_duplicates_end(task, id.lane, cx);
     let lane = task.lanes.get_mut(id.lane.index());
     let entry = lane.and_then(|lane| lane.window.entry(id.offset));
     let (Some(store), Some(entry)) = (task.order.store.as_deref_mut(), entry) else {
@@ -101,11 +102,12 @@ pub(super) fn evaluate(
                 Arc::make_mut(&mut pending.envelope).version = version;
             }
             pending.in_sequence = is_contiguous;
-            pending.reach = if Some(pending.envelope.origin.offset) < repeats_end {
-                Reach::Handler
-            } else {
-                Reach::NoEffect
-            };
+            pending.effect_status =
+                if Some(pending.envelope.origin.offset) < possible_duplicates_end {
+                    EffectStatus::MayBeApplied
+                } else {
+                    EffectStatus::NoEffect
+                };
             write_ahead::on_admitted(store, key, id.lane, &pending.envelope, &cx.policy.order);
         }
         Decision::Force => pending.in_sequence = false,
@@ -144,7 +146,7 @@ pub(super) fn is_out_of_sequence(
     task: &Task,
     key: KeyHash,
     id: DeliveryId,
-    pending: &PendingDelivery,
+    pending: &ActiveDelivery,
     policy: &Policy,
 ) -> bool {
     let (Guard::Contiguous(rules), Some(store), Some(version)) = (
@@ -227,7 +229,7 @@ fn hold_again(
             store.held.gaps.open((key, position), due);
         }
     }
-    cx.queue.remove_record(id);
+    cx.commit_queue.remove_record(id);
     // Its state entry does not say that it may have been executed since, so the commit mark does.
     if cx.policy.verifies() && envelope.life.in_doubt {
         task.dispatch.mark_held_in_doubt(envelope.origin.offset);
@@ -235,7 +237,7 @@ fn hold_again(
     let lane = task.lane_mut(id.lane);
     if let Some(entry) = lane.and_then(|lane| lane.window.remove(id.offset)) {
         cx.memory.release(entry.bytes);
-        cx.queue.invalidate();
+        cx.commit_queue.invalidate();
     }
     cx.outbox.mark_dirty(id.partition);
 }
@@ -244,7 +246,7 @@ fn decide(
     store: &KeyStore,
     key: KeyHash,
     lane: Lane,
-    pending: &PendingDelivery,
+    pending: &ActiveDelivery,
     newest: Option<Entry>,
     cx: &Context<'_>,
 ) -> Decision {
@@ -273,7 +275,7 @@ fn decide_parking(
     store: &KeyStore,
     key: KeyHash,
     lane: Lane,
-    pending: &PendingDelivery,
+    pending: &ActiveDelivery,
     cx: &Context<'_>,
 ) -> Option<Decision> {
     let state = store.held.get(key)?;
@@ -331,7 +333,7 @@ fn reject_partial_row(
     store: &KeyStore,
     key: KeyHash,
     newest: Option<Entry>,
-    pending: &PendingDelivery,
+    pending: &ActiveDelivery,
     cx: &Context<'_>,
 ) -> Option<Decision> {
     let (envelope, newest) = (&pending.envelope, newest.map(|entry| entry.version));
@@ -366,7 +368,7 @@ fn decide_latest(
     key: KeyHash,
     lane: Lane,
     newest: Option<Entry>,
-    pending: &PendingDelivery,
+    pending: &ActiveDelivery,
 ) -> Decision {
     let envelope = &pending.envelope;
     // Any other record without a version was rejected when it was decoded.
@@ -412,7 +414,7 @@ fn decide_contiguous(
     store: &KeyStore,
     key: KeyHash,
     newest: Option<Entry>,
-    pending: &PendingDelivery,
+    pending: &ActiveDelivery,
     cx: &Context<'_>,
 ) -> Decision {
     // A missing version was rejected when the record was decoded.
@@ -442,7 +444,7 @@ fn decide_gap(
     key: KeyHash,
     newest: Option<Version>,
     version: Version,
-    pending: &PendingDelivery,
+    pending: &ActiveDelivery,
     cx: &Context<'_>,
 ) -> Decision {
     let state = store.held.get(key);
@@ -500,7 +502,7 @@ const fn reject(reason: Reason, detail: String) -> Decision {
 }
 
 /// When the gap before a record times out at the earliest, on the gap clock.
-fn gap_due(store: &KeyStore, pending: &PendingDelivery, cx: &Context<'_>) -> Duration {
+fn gap_due(store: &KeyStore, pending: &ActiveDelivery, cx: &Context<'_>) -> Duration {
     let timeout = cx.policy.order.gap_timeout().unwrap_or_default();
     let latest = store.clock.elapsed(cx.now.mono).saturating_add(timeout);
     pending

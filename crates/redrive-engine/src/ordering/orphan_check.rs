@@ -83,7 +83,7 @@ pub(super) fn advance(task: &mut Task, cx: &mut Context<'_>) {
         }
     }
     if store.held.outdated().len() > 0 {
-        cx.queue.hint(partition);
+        cx.commit_queue.request_if_changed(partition);
     }
     if !store.orphan_timer_set && store.held.has_keys() {
         store.orphan_timer_set = true;

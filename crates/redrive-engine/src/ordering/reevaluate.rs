@@ -38,13 +38,13 @@ pub(crate) fn on_dead_lettered(
     let Some(settled) = settled_mut(&mut task.lanes, id) else {
         return;
     };
-    let (Some(key), order) = (settled.key, settled.order) else {
+    let (Some(key), settle_seq) = (settled.key, settled.settle_seq) else {
         return;
     };
     if let Some(position) = hold_position {
         store.held.cancel_hold(key, position);
     }
-    settled.dead = store.dead_predecessor(settled, policy);
+    settled.dead_predecessor = store.dead_predecessor(settled, policy);
     let envelope = Arc::clone(&settled.envelope);
     write_ahead::on_refused(store, &task.lanes, key, id.lane, &envelope, effect, policy);
     if effect.is_none() && !policy.holds() {
@@ -53,7 +53,7 @@ pub(crate) fn on_dead_lettered(
 
     // A record without an effect played no part in any decision of the guard.
     let mut unsettled = match effect {
-        Some(_) => unsettle_dependents(&mut task.lanes, store, key, order),
+        Some(_) => unsettle_dependents(&mut task.lanes, store, key, settle_seq),
         None => VecDeque::new(),
     };
     if store.mode.holds() {
@@ -63,7 +63,7 @@ pub(crate) fn on_dead_lettered(
             start_sequence(&mut task.lanes, id, key, rules.first);
         }
         let mut left: Vec<&Settled> = settled_of(&task.lanes, key).collect();
-        left.sort_unstable_by_key(|settled| settled.order);
+        left.sort_unstable_by_key(|settled| settled.settle_seq);
         store.held.rebuild_blockers(key, left.into_iter());
     }
     match last_settled(&task.lanes, key, store.mode) {
@@ -72,28 +72,30 @@ pub(crate) fn on_dead_lettered(
     };
     cx.outbox.mark_dirty(id.partition);
 
-    let is_undone = effect.is_some() && store.mode == OrderMode::Contiguous;
-    let waiting = is_undone.then(|| store.waiting.take(key)).flatten();
+    let version_was_reverted = effect.is_some() && store.mode == OrderMode::Contiguous;
+    let waiting = version_was_reverted
+        .then(|| store.waiting.take(key))
+        .flatten();
     if unsettled.is_empty() && waiting.is_none() {
         return;
     }
-    if let Some(queue) = task.order.owned.get_mut(&key) {
+    if let Some(queue) = task.order.active_keys.get_mut(&key) {
         // Another record owns the key. These go before the rest of its queue.
         unsettled.append(queue);
         *queue = unsettled;
     } else {
-        task.order.owned.insert(key, unsettled);
-        super::pass_key_on(task, key, id, dispatcher, cx);
+        task.order.active_keys.insert(key, unsettled);
+        super::start_next_for_key(task, key, id, dispatcher, cx);
     }
-    if let Some(owner) = waiting {
-        recheck_owner(task, key, owner, dispatcher, cx);
+    if let Some(active_record) = waiting {
+        recheck_active_record(task, key, active_record, dispatcher, cx);
     }
     write_ahead::resume(task, dispatcher, cx);
 }
 
-/// The owner of a key has passed a contiguous guard and waits for a commit. It must not be called
-/// if the version before it is no longer applied, because that version may be handled again.
-fn recheck_owner(
+/// The active record of a key has passed a contiguous guard and waits for a commit. It must not be
+/// called if the version before it is no longer applied, because that version may be handled again.
+fn recheck_active_record(
     task: &mut Task,
     key: KeyHash,
     id: DeliveryId,
@@ -106,19 +108,19 @@ fn recheck_owner(
     match task.stage_mut(id).and_then(DeliveryStage::waiting_mut) {
         Some(pending) if is_out_of_sequence => {
             pending.in_sequence = false;
-            super::run_owner(task, key, id, dispatcher, cx);
+            super::run_active_record(task, key, id, dispatcher, cx);
         }
         Some(_) | None => write_ahead::dispatch(task, key, id, dispatcher, cx),
     }
 }
 
-/// Queues again the records of a key that the guard decided on after `order`. Returns them in the
+/// Queues again the records of a key that the guard decided on after `settle_seq`. Returns them in the
 /// order in which they were settled.
 fn unsettle_dependents(
     lanes: &mut [LaneState],
     store: &mut KeyStore,
     key: KeyHash,
-    order: u64,
+    settle_seq: u64,
 ) -> VecDeque<LaneOffset> {
     let mut unsettled: Vec<(u64, LaneOffset)> = Vec::new();
     for lane in &mut *lanes {
@@ -126,13 +128,13 @@ fn unsettle_dependents(
             // With a contiguous guard, the records that passed depend on it too.
             let depends = settled.life_before_guard.is_some()
                 || store.mode == OrderMode::Contiguous && settled.effect.is_some();
-            // An operator's request stands, whatever happens to other records.
+            // An operator's request is never evaluated again.
             let depends = depends && !matches!(settled.fate, Disposition::Answered(_));
-            if settled.key != Some(key) || !depends || settled.order <= order {
+            if settled.key != Some(key) || !depends || settled.settle_seq <= settle_seq {
                 return false;
             }
             let at = (settled.id.lane, settled.id.offset);
-            unsettled.push((settled.order, at));
+            unsettled.push((settled.settle_seq, at));
             store.waiting.on_unsettled(key, at);
             store.drop_dependency(settled);
             if let Some(position) = settled.fate.hold_position() {
@@ -182,9 +184,9 @@ fn settled_of(lanes: &[LaneState], key: KeyHash) -> impl Iterator<Item = &Settle
 
 fn last_settled(lanes: &[LaneState], key: KeyHash, mode: OrderMode) -> Option<Staged> {
     let with_effect = settled_of(lanes, key).filter(|settled| settled.effect.is_some());
-    let newest = with_effect.max_by_key(|settled| settled.order);
+    let newest = with_effect.max_by_key(|settled| settled.settle_seq);
     let last = if mode.holds() {
-        settled_of(lanes, key).max_by_key(|settled| settled.order)?
+        settled_of(lanes, key).max_by_key(|settled| settled.settle_seq)?
     } else {
         newest?
     };

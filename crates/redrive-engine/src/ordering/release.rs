@@ -20,7 +20,7 @@ use redrive_core::time::Monotonic;
 use super::{gap, orphan_check};
 use crate::Output;
 use crate::context::Context;
-use crate::delivery::{Disposition, PendingDelivery, ReadFrom};
+use crate::delivery::{ActiveDelivery, Disposition, ReadFrom};
 use crate::dispatch::{Completion, Dispatcher};
 use crate::failure;
 use crate::outbox::Timer;
@@ -81,7 +81,7 @@ pub(crate) fn enforce_limits(tasks: &mut Tasks, cx: &mut Context<'_>) {
         let Some(store) = task.order.store.as_deref_mut() else {
             continue;
         };
-        store.held.bodies.trim(bytes);
+        store.held.cache.trim(bytes);
         if std::mem::replace(&mut store.worker_is_full, is_full) != is_full {
             cx.outbox.mark_dirty(partition);
         }
@@ -150,7 +150,7 @@ pub(crate) fn on_reloaded(task: &mut Task, entries: Vec<Record>, cx: &mut Contex
 }
 
 fn release_next(task: &mut Task, key: KeyHash, dispatcher: &mut Dispatcher, cx: &mut Context<'_>) {
-    if task.order.owned.contains_key(&key) {
+    if task.order.active_keys.contains_key(&key) {
         // The key is woken again when its owner is settled.
         return;
     }
@@ -186,10 +186,10 @@ fn release_next(task: &mut Task, key: KeyHash, dispatcher: &mut Dispatcher, cx: 
     let Some(id) = task.next_held_id() else {
         return;
     };
-    let mut pending = Box::new(PendingDelivery {
+    let mut pending = Box::new(ActiveDelivery {
         read_from: ReadFrom::Held(position),
         tenant,
-        ..PendingDelivery::new(envelope, Some(key))
+        ..ActiveDelivery::new(envelope, Some(key))
     });
     match next {
         NextRelease::Deliver(_) => super::admit(task, id, cx.now.wall, pending, dispatcher, cx),

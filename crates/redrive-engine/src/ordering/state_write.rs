@@ -8,7 +8,7 @@ use hashbrown::HashMap;
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::{Part, Write};
 use redrive_core::guard::{KeyHash, fingerprint};
-use redrive_core::invariant::{Breach, InvariantId};
+use redrive_core::invariant::{Breach, Invariant};
 use redrive_core::policy::{Guard, OrderKey, OrderPolicy};
 use redrive_core::position::{Lane, Offset, Partition};
 use redrive_core::state::{
@@ -55,7 +55,7 @@ impl KeyWrites {
             saves_base: task.order.has_new_base() && (saves_attempts || task.can_write_state()),
             is_awaited: saves_attempts && !store.waiting.is_empty() && store.attempts.has_changes(),
             // While a gap depends on the clock, every commit of records saves it.
-            saves_clock: store.clock_save_due
+            saves_clock: store.needs_clock_save
                 || takes_records && store.held.gaps.first_due().is_some(),
             corrections: if is_blocked {
                 0
@@ -87,7 +87,10 @@ impl NewestEffects {
         }
         let effects = || {
             taken.iter().filter_map(|settled| {
-                Some(((settled.id.partition, settled.effect?.key), settled.order))
+                Some((
+                    (settled.id.partition, settled.effect?.key),
+                    settled.settle_seq,
+                ))
             })
         };
         let mut newest = Self::default();
@@ -112,7 +115,7 @@ impl NewestEffects {
         let partition = settled.id.partition;
         let name = || order.key_of(&settled.envelope).unwrap_or_default();
         if let Some(effect) = &settled.effect
-            && self.0.get(&(partition, effect.key)) == Some(&settled.order)
+            && self.0.get(&(partition, effect.key)) == Some(&settled.settle_seq)
         {
             let value = applied_value(settled, effect, order, now);
             writes.push(write::state_entry(
@@ -242,7 +245,7 @@ pub(crate) fn on_committed(
     let Some(store) = task.order.store.as_deref_mut() else {
         return breaches;
     };
-    store.clock_save_due &= !plan.saves_clock;
+    store.needs_clock_save &= !plan.saves_clock;
     if let Some(offsets) = &mut store.offsets {
         offsets.is_saved |= plan.saves_base;
     }
@@ -266,7 +269,7 @@ pub(crate) fn on_committed(
                  {after}"
             );
             breaches.push(Breach {
-                id: InvariantId::R5,
+                id: Invariant::VERSION_NEVER_DECREASES,
                 detail,
             });
         }

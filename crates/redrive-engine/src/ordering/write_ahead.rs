@@ -1,9 +1,11 @@
-//! Delays a call until the commit that prevents an older record from following it.
+//! Delays a handler call until its ordering state is committed, so that a crash cannot let an older
+//! version run after it.
 //!
 //! Uncommitted successes from the source repeat in order, so a healthy key never waits. Otherwise
 //! the call waits for the commit of:
 //!
-//! - its version as the [floor](crate::state::ordering::attempts), under `guard = "latest"`;
+//! - its version as the [attempted version](crate::state::ordering::attempts), under `guard =
+//! "latest"`;
 //! - the retry, replay or dead letter before it, where records are held.
 
 use redrive_core::decoded::Decoded;
@@ -15,7 +17,7 @@ use redrive_core::position::{Lane, Offset};
 
 use crate::commit_queue::MAX_RECORDS;
 use crate::context::Context;
-use crate::delivery::{DeliveryStage, Disposition, Effect, Reach, Settled};
+use crate::delivery::{DeliveryStage, Disposition, Effect, EffectStatus, Settled};
 use crate::dispatch::Dispatcher;
 use crate::lane::LaneState;
 use crate::prefix::LaneOffset;
@@ -40,7 +42,7 @@ pub(super) fn on_admitted(
     };
     if store.offsets.is_some() {
         let is_first = is_first_delivery(lane, envelope);
-        return store.attempts.announce_offset(record, is_first);
+        return store.attempts.stage_offset(record, is_first);
     }
     // A tombstone that was assigned its version also supersedes higher ones.
     let supersedes = match (&envelope.value, &store.source_order) {
@@ -50,14 +52,19 @@ pub(super) fn on_admitted(
     if is_redelivery(lane) {
         // The next owner may read the lanes in another order. A retry usually has its entry already.
         store.attempts.add_outstanding(record);
-        store.attempts.announce(record);
+        store.attempts.stage_version(record);
     } else if store.attempts.has_outstanding_below(key, supersedes) {
-        store.attempts.announce(record);
+        store.attempts.stage_version(record);
     }
 }
 
 /// Notes what the fate of a record means for later calls of its key.
-pub(super) fn on_settled(task: &mut Task, settled: &Settled, reach: Reach, order: &OrderPolicy) {
+pub(super) fn on_settled(
+    task: &mut Task,
+    settled: &Settled,
+    effect_status: EffectStatus,
+    order: &OrderPolicy,
+) {
     let Some(store) = task.order.store.as_deref_mut() else {
         return;
     };
@@ -72,24 +79,29 @@ pub(super) fn on_settled(task: &mut Task, settled: &Settled, reach: Reach, order
     if let Some(key) = settled.key.filter(|_| is_predecessor && store.mode.holds()) {
         store.waiting.set_predecessor(key, (lane, offset));
     }
-    let name = || order.key_of(&settled.envelope).filter(|_| is_outstanding);
-    let Some(key) = settled.key.or_else(|| Some(store.applied.hash(name()?))) else {
+    let order_key = || order.key_of(&settled.envelope).filter(|_| is_outstanding);
+    let Some(key) = settled
+        .key
+        .or_else(|| Some(store.applied.hash(order_key()?)))
+    else {
         return;
     };
-    if settled.effect.is_some() && reach != Reach::NotAdmitted {
-        return store.attempts.confirm(key);
+    if settled.effect.is_some() && effect_status != EffectStatus::NotAdmitted {
+        return store.attempts.keep_staged_version(key);
     }
     let Some(record) = unapplied(store, key, lane, &settled.envelope, order) else {
         return;
     };
-    match reach {
-        Reach::NotAdmitted if settled.effect.is_some() => store.attempts.lower(record),
-        Reach::NotAdmitted => {}
-        Reach::Handler if !settled.is_filtered => {
-            store.attempts.confirm(key);
+    match effect_status {
+        EffectStatus::NotAdmitted if settled.effect.is_some() => store.attempts.lower(record),
+        EffectStatus::NotAdmitted => {}
+        EffectStatus::MayBeApplied if !settled.is_filtered => {
+            store.attempts.keep_staged_version(key);
             store.attempts.raise(record);
         }
-        Reach::NoEffect | Reach::Handler => store.attempts.retract(record),
+        EffectStatus::NoEffect | EffectStatus::MayBeApplied => {
+            store.attempts.revert_version(record)
+        }
     }
     if !is_outstanding {
         return;
@@ -104,14 +116,16 @@ pub(super) fn on_settled(task: &mut Task, settled: &Settled, reach: Reach, order
     }
     // An import or a delayed resend was unknown when earlier calls of its key started. A
     // cancelled retry was known, so a bulk request does not search the window for each record.
-    let is_unexpected = reach == Reach::NotAdmitted
+    let is_unexpected = effect_status == EffectStatus::NotAdmitted
         && lane == Lane::Replay
         && !store
             .attempts
             .get(key)
-            .is_some_and(|of| of.covers(record.version));
+            .is_some_and(|attempts| attempts.covers(record.version));
     store.attempts.add_outstanding(record);
-    if is_unexpected && (task.order.owned.contains_key(&key) || store.staged.contains_key(&key)) {
+    if is_unexpected
+        && (task.order.active_keys.contains_key(&key) || store.staged.contains_key(&key))
+    {
         raise_to_admitted(store, &task.lanes, key, order);
     }
 }
@@ -145,18 +159,24 @@ pub(super) fn on_refused(
     }
 }
 
-/// Raises the floor of a key to its uncommitted successes and its call in progress.
+/// Raises the attempted version of a key to its uncommitted successes and its call in progress.
 fn raise_to_admitted(store: &mut KeyStore, lanes: &[LaneState], key: KeyHash, order: &OrderPolicy) {
     let lanes = (0..).map(Lane::at).zip(lanes);
-    for (lane, entry) in lanes.flat_map(|(lane, of)| of.window.iter().map(move |it| (lane, it))) {
-        let (of, envelope, is_admitted) = match &entry.stage {
+    for (lane, entry) in
+        lanes.flat_map(|(lane, state)| state.window.iter().map(move |it| (lane, it)))
+    {
+        let (entry_key, envelope, is_admitted) = match &entry.stage {
             DeliveryStage::Queued(it) | DeliveryStage::Running(it) | DeliveryStage::Backoff(it) => {
-                (it.key, &it.envelope, it.reach != Reach::NotAdmitted)
+                (
+                    it.key,
+                    &it.envelope,
+                    it.effect_status != EffectStatus::NotAdmitted,
+                )
             }
             DeliveryStage::Settled(it) => (it.key, &it.envelope, it.effect.is_some()),
             DeliveryStage::Moving => continue,
         };
-        if of == Some(key)
+        if entry_key == Some(key)
             && is_admitted
             && let Some(record) = unapplied(store, key, lane, envelope, order)
         {
@@ -165,7 +185,7 @@ fn raise_to_admitted(store: &mut KeyStore, lanes: &[LaneState], key: KeyHash, or
     }
 }
 
-/// Dispatches the owner of a key, unless it must wait for a commit.
+/// Dispatches the active record of a key, unless it must wait for a commit.
 pub(super) fn dispatch(
     task: &mut Task,
     key: KeyHash,
@@ -189,7 +209,7 @@ pub(super) fn dispatch(
     match task.order.store.as_deref_mut() {
         Some(store) if must_wait => {
             store.waiting.push(key, id);
-            cx.queue.hint(task.partition);
+            cx.commit_queue.request_if_changed(task.partition);
         }
         Some(_) | None => dispatcher.dispatch(task, id, cx),
     }
@@ -206,8 +226,8 @@ pub(crate) fn resume(task: &mut Task, dispatcher: &mut Dispatcher, cx: &mut Cont
 }
 
 /// Whether a replay must wait until the source records that the previous owner may have called are
-/// read again. That owner committed no floor for a record it did not know to be outstanding, such
-/// as an imported, edited or resent one.
+/// read again. That owner committed no attempted version for a record it did not know to be
+/// outstanding, such as an imported, edited or resent one.
 pub(crate) fn replay_must_wait(
     task: &Task,
     envelope: &Envelope,
@@ -220,8 +240,9 @@ pub(crate) fn replay_must_wait(
     else {
         return false;
     };
-    let inherited = |key| task.deferral.precedes(key, source.initial_end);
-    let is_read = (repeats_end(task, Lane::Source, cx).is_none() || source.has_caught_up(0))
+    let inherited = |key| task.deferral.last_deferred_before(key, source.initial_end);
+    let is_read = (possible_duplicates_end(task, Lane::Source, cx).is_none()
+        || source.has_caught_up(0))
         && order.key_of(envelope).and_then(inherited).is_none();
     // A paused source may wait for an expedited retry that is behind this replay.
     if is_read || store.offsets.is_some() || store.pauses_source() || is_forced(envelope) {
@@ -234,7 +255,10 @@ pub(crate) fn replay_must_wait(
     let is_known = |(key, version): (KeyHash, Version)| {
         let version = precision.align(version, store.newest_version(key));
         store.newest_version(key) >= Some(version)
-            || store.attempts.get(key).is_some_and(|of| of.covers(version))
+            || store
+                .attempts
+                .get(key)
+                .is_some_and(|attempts| attempts.covers(version))
     };
     let record = task.order.key_of(envelope, order).zip(version);
     !record.is_some_and(is_known)
@@ -242,12 +266,12 @@ pub(crate) fn replay_must_wait(
 
 /// The source offset below which an earlier owner may have called the records of a lane without
 /// storing their versions.
-pub(super) fn repeats_end(task: &Task, lane: Lane, cx: &Context<'_>) -> Option<Offset> {
+pub(super) fn possible_duplicates_end(task: &Task, lane: Lane, cx: &Context<'_>) -> Option<Offset> {
     let (source, flow) = (task.lane(Lane::Source)?, &cx.policy.flow);
     let most_uncommitted =
         MAX_RECORDS + flow.batch + 2 * flow.window + cx.options.out_of_order.queued;
     let may_repeat = match lane {
-        Lane::Source => !source.has_survived(most_uncommitted),
+        Lane::Source => !source.has_committed_past_inherited(most_uncommitted),
         Lane::Held | Lane::Tier(_) => true,
         Lane::Control | Lane::Replay => false,
     };

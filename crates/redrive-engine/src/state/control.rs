@@ -23,7 +23,7 @@ pub(crate) struct Control {
     pause_is_committed: bool,
     /// Requests from before the assignment are still to be read, and one may be a pause.
     catching_up: bool,
-    pub(crate) stale: Option<Staleness>,
+    pub(crate) lost_offsets: Option<LostOffsets>,
     /// What the task has lost, until an acknowledgement is committed.
     lost: Option<Lost>,
     cases: CaseState,
@@ -41,19 +41,19 @@ impl Control {
 
     /// Whether lanes other than the control lane may be read.
     pub(crate) const fn allows_records(&self) -> bool {
-        self.stale.is_none() && self.pause.is_none() && !self.catching_up
+        self.lost_offsets.is_none() && self.pause.is_none() && !self.catching_up
     }
 
     pub(crate) const fn lost(&self) -> Option<Lost> {
         self.lost
     }
 
-    pub(crate) const fn is_stale(&self) -> bool {
-        self.stale.is_some()
+    pub(crate) const fn has_lost_offsets(&self) -> bool {
+        self.lost_offsets.is_some()
     }
 
     pub(crate) const fn awaits_acceptance(&self) -> bool {
-        matches!(self.stale, Some(Staleness::Unaccepted(_)))
+        matches!(self.lost_offsets, Some(LostOffsets::Unaccepted(_)))
     }
 
     /// Returns whether the pause has changed.
@@ -107,7 +107,7 @@ impl Control {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Staleness {
+pub(crate) enum LostOffsets {
     /// These records may be repeated, and no operator has accepted that yet.
     Unaccepted(Vec<OffsetRange>),
     /// The acceptance is not committed yet.

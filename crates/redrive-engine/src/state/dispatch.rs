@@ -7,7 +7,9 @@ use redrive_core::limits::{ByShare, Share};
 use redrive_core::options::CommitOrder;
 use redrive_core::policy::Policy;
 use redrive_core::position::{Lane, Offset};
-use redrive_core::recovery::{Claim, CrashEvidence, CrashSuspicion, RecoveryInfo, RecoveryState};
+use redrive_core::recovery::{
+    CrashEvidence, CrashSuspicion, InFlightMarker, RecoveryInfo, RecoveryState,
+};
 use redrive_core::time::Monotonic;
 
 use crate::call::DestinationId;
@@ -42,7 +44,7 @@ impl DispatchState {
         }
     }
 
-    pub(crate) fn in_flight_to(&mut self, to: DestinationId) -> Option<&mut usize> {
+    pub(crate) fn in_flight_mut(&mut self, to: DestinationId) -> Option<&mut usize> {
         if self.in_flight.len() <= to.0 {
             self.in_flight.resize(to.0 + 1, 0);
         }
@@ -59,72 +61,76 @@ impl DispatchState {
 
     /// Whether the task handles one record at a time, to find the one that crashes the process.
     pub(crate) fn is_isolated(&self) -> bool {
-        self.recovery.standing == CrashSuspicion::OnTrial
+        self.recovery.crash_suspicion == CrashSuspicion::Isolating
     }
 
     /// How many of the first unfinished records of each lane an earlier owner may have executed.
     pub(crate) const fn maybe_executed_count(&self) -> usize {
-        self.recovery.inherited.doubt
+        self.recovery.inherited.in_doubt_count
     }
 
     /// Whether the held or deferred record with this source offset may have been executed.
     pub(crate) fn is_held_in_doubt(&self, origin: Offset) -> bool {
         self.recovery
             .inherited
-            .doubt_held
+            .in_doubt_held_end
             .is_some_and(|end| origin < end)
     }
 
     pub(crate) fn mark_held_in_doubt(&mut self, origin: Offset) {
-        let end = &mut self.recovery.inherited.doubt_held;
+        let end = &mut self.recovery.inherited.in_doubt_held_end;
         *end = (*end).max(Some(origin.next()));
     }
 
     /// Whether the next commit makes the in-flight marker effective.
-    pub(crate) fn wants_claim(&self) -> bool {
-        self.recovery.claim == Claim::Wanted
+    pub(crate) fn needs_in_flight_marker(&self) -> bool {
+        self.recovery.in_flight_marker == InFlightMarker::Needed
     }
 
     /// A transaction with this recovery data has begun.
     pub(crate) fn on_commit_begun(&mut self, info: RecoveryInfo) {
-        self.recovery.covered = self.recovery.covered.min(info.doubt);
+        self.recovery.in_doubt_for_next_owner = self
+            .recovery
+            .in_doubt_for_next_owner
+            .min(info.in_doubt_count);
     }
 
     /// A transaction that began at `began_at` has committed this recovery data.
     pub(crate) const fn on_committed(&mut self, info: RecoveryInfo, began_at: Monotonic) {
         self.recovery.committed = info;
-        self.recovery.covered = info.doubt;
-        self.recovery.confirmed = began_at;
+        self.recovery.in_doubt_for_next_owner = info.in_doubt_count;
+        self.recovery.last_commit_began_at = began_at;
     }
 
-    pub(crate) const fn confirm_claim(&mut self) {
-        self.recovery.claim = Claim::Made;
+    pub(crate) const fn on_marker_committed(&mut self) {
+        self.recovery.in_flight_marker = InFlightMarker::Committed;
     }
 
     /// The process has survived a call for this record.
     pub(crate) fn clear_evidence(&mut self, origin: Offset) {
         self.recovery
             .inherited
-            .charge
-            .take_if(|evidence| *evidence == CrashEvidence::Accused(origin));
+            .crash_evidence
+            .take_if(|evidence| *evidence == CrashEvidence::CrashedOnce(origin));
     }
 
     /// The most uncommitted records that a lane may have. With `verify`, the next owner must take all
     /// of them to be in doubt. In a crash loop, its isolation must cover all of them.
     pub(crate) fn most_uncommitted(&self, order: CommitOrder, policy: &Policy) -> Option<usize> {
         let state = &self.recovery;
-        if state.standing == CrashSuspicion::Unproven && state.inherited.starts >= CRASH_LOOP {
+        if state.crash_suspicion == CrashSuspicion::Unknown && state.inherited.starts >= CRASH_LOOP
+        {
             return Some(policy.flow.window);
         }
-        let covered = match order {
+        let in_doubt_for_next_owner = match order {
             CommitOrder::Partition => 0,
-            CommitOrder::Key => state.covered,
+            CommitOrder::Key => state.in_doubt_for_next_owner,
         };
-        Some(policy.most_in_doubt()?.max(covered))
+        Some(policy.most_in_doubt()?.max(in_doubt_for_next_owner))
     }
 
     /// Records whose calls to one destination are in flight.
-    pub(crate) fn in_flight_at(&self, to: DestinationId) -> usize {
+    pub(crate) fn in_flight_to(&self, to: DestinationId) -> usize {
         self.in_flight.get(to.0).copied().unwrap_or(0)
     }
 

@@ -30,7 +30,7 @@ pub(crate) mod waiting;
 #[derive(Debug)]
 pub(crate) struct KeyOrder {
     /// The keys that have an owner, each with the records that queue behind it.
-    pub(crate) owned: HashMap<KeyHash, VecDeque<LaneOffset>, FixedState>,
+    pub(crate) active_keys: HashMap<KeyHash, VecDeque<LaneOffset>, FixedState>,
     hasher: KeyHasher,
     seed: u64,
     /// `None` if the pipeline keeps no state for its keys.
@@ -40,7 +40,7 @@ pub(crate) struct KeyOrder {
 impl KeyOrder {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
-            owned: HashMap::with_hasher(FixedState::with_seed(seed)),
+            active_keys: HashMap::with_hasher(FixedState::with_seed(seed)),
             hasher: KeyHasher::new(seed),
             seed,
             store: None,
@@ -82,14 +82,14 @@ impl KeyOrder {
     /// Whether a record in the window owns the key of this one.
     pub(crate) fn is_owned(&self, envelope: &Envelope, order: &OrderPolicy) -> bool {
         let key = self.key_of(envelope, order);
-        key.is_some_and(|key| self.owned.contains_key(&key))
+        key.is_some_and(|key| self.active_keys.contains_key(&key))
     }
 
-    /// The number of records that queue behind the owner of this one's key.
+    /// The number of records that queue behind the active record of this one's key.
     pub(crate) fn queue_length(&self, envelope: &Envelope, order: &OrderPolicy) -> usize {
         let queue = self
             .key_of(envelope, order)
-            .and_then(|key| self.owned.get(&key));
+            .and_then(|key| self.active_keys.get(&key));
         queue.map_or(0, VecDeque::len)
     }
 
@@ -146,7 +146,7 @@ impl KeyOrder {
     /// The bytes of the held records that are in memory.
     pub(crate) fn held_bytes(&self) -> usize {
         let store = self.store.as_deref();
-        store.map_or(0, |store| store.held.bodies.bytes())
+        store.map_or(0, |store| store.held.cache.bytes())
     }
 
     pub(crate) fn status(&self) -> Option<KeyStatus> {
@@ -179,7 +179,7 @@ impl KeyOrder {
     pub(crate) fn is_clock_save_due(&self) -> bool {
         self.store
             .as_ref()
-            .is_some_and(|store| store.clock_save_due)
+            .is_some_and(|store| store.needs_clock_save)
     }
 
     /// How many held records the state topic has once these records are committed.

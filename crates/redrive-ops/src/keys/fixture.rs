@@ -198,6 +198,6 @@ fn envelope(key: &str, version: i64) -> Envelope {
     };
     Envelope {
         version: Some(Version(version)),
-        ..headers::lenient(record, origin(version))
+        ..headers::salvage_envelope(record, origin(version))
     }
 }

@@ -290,11 +290,11 @@ fn log_crash_isolation(
             None,
             "processing its records one at a time to find the one that crashes the process",
         ),
-        Some(CrashEvidence::Accused(offset)) => (
+        Some(CrashEvidence::CrashedOnce(offset)) => (
             Some(offset.0),
             "the process crashed while processing only this source record; trying it once more",
         ),
-        Some(CrashEvidence::Lethal(offset)) => (
+        Some(CrashEvidence::CrashedTwice(offset)) => (
             Some(offset.0),
             "the process crashed twice while processing only this source record; dead-lettering \
              it with reason `lethal`",

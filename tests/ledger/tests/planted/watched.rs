@@ -18,7 +18,7 @@ const STEPS: [(Role, i32, i64, i64); 10] = [
     (Role::Tier(1), 0, 0, 15_300),
 ];
 /// When something happens in it.
-const MOMENTS: [i64; 7] = [40, 60, 100, 5_100, 5_200, 10_200, 15_300];
+const SNAPSHOT_TIMES: [i64; 7] = [40, 60, 100, 5_100, 5_200, 10_200, 15_300];
 
 /// The good run as it is seen by somebody who watches it.
 struct Film {
@@ -128,7 +128,7 @@ impl Film {
 #[test]
 fn a_good_run_has_no_findings_at_any_moment_and_none_at_the_end() {
     let mut film = Film::good();
-    for at in MOMENTS {
+    for at in SNAPSHOT_TIMES {
         film.cut(at);
         assert_eq!(film.found(), [], "at {at}");
     }
@@ -142,7 +142,7 @@ fn a_good_run_has_no_findings_at_any_moment_and_none_at_the_end() {
 
 #[test]
 fn a_watch_that_begins_in_the_middle_or_at_the_end_finds_as_little() {
-    for first in MOMENTS {
+    for first in SNAPSHOT_TIMES {
         let mut film = Film::good();
         film.cut(first);
         assert_eq!(film.found(), []);
@@ -154,8 +154,8 @@ fn a_watch_that_begins_in_the_middle_or_at_the_end_finds_as_little() {
 #[test]
 fn a_fate_may_be_readable_before_its_offset_for_as_long_as_a_transaction_takes() {
     let mut film = Film::good();
-    for (index, at) in MOMENTS.into_iter().enumerate() {
-        film.cut_with(at, MOMENTS[index.saturating_sub(1)]);
+    for (index, at) in SNAPSHOT_TIMES.into_iter().enumerate() {
+        film.cut_with(at, SNAPSHOT_TIMES[index.saturating_sub(1)]);
         assert_eq!(film.found(), [], "at {at}");
     }
     assert!(film.finish(&Run::good()).is_clean());
@@ -188,7 +188,7 @@ fn records_may_be_read_before_what_they_come_from() {
     film.records.reverse();
     film.records
         .sort_by_key(|seen| (std::cmp::Reverse(seen.role), seen.partition, seen.offset));
-    for at in &MOMENTS[1..] {
+    for at in &SNAPSHOT_TIMES[1..] {
         film.cut(*at);
         assert_eq!(film.found(), [], "at {at}");
     }
@@ -258,7 +258,7 @@ fn a_second_fate_is_found_long_after_the_first() {
     run.repeat(Role::Output, "first try");
     run.history.records.last_mut().unwrap().timestamp = 10_200;
     let mut film = Film::of(run);
-    for at in MOMENTS {
+    for at in SNAPSHOT_TIMES {
         film.cut(at);
     }
     assert_eq!(film.found(), [Kind::Doubled]);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use redrive_core::batch::{Batch, BatchLimits, BatchResult, OutcomeScope};
-use redrive_core::invariant::InvariantId;
+use redrive_core::invariant::Invariant;
 use redrive_core::outcome::{Cause, Failure, Outcome};
 use redrive_core::policy::Guard;
 use redrive_engine::Input;
@@ -88,7 +88,7 @@ impl World {
         let max_records = limits(self.plan.seed).unwrap().max_records;
         if ids.len() != deliveries.len() || ids.len() > max_records {
             let detail = format!("a batch of {} records has {ids:?}", deliveries.len());
-            self.check(broken(InvariantId::R9, detail));
+            self.check(broken(Invariant::ONE_CALL_PER_KEY, detail));
         }
         let mut survives = true;
         for (delivery, outcome) in deliveries.iter().zip(&outcomes) {

@@ -319,7 +319,7 @@ impl World {
         let machine = self.slots[slot].machine.as_ref().expect("it is running");
         let doubt = found
             .mark
-            .map(|mark| mark.recovery.doubt)
+            .map(|mark| mark.recovery.in_doubt_count)
             .filter(|doubt| *doubt > 0);
         let situations = [
             (true, "restored"),

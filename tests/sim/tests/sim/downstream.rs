@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use redrive_core::control::{self, Command};
 use redrive_core::event::{HandlerCall, Restored};
-use redrive_core::invariant::{Breach, InvariantId};
+use redrive_core::invariant::{Breach, Invariant};
 use redrive_core::outcome::{Cause, Failure, Outcome, VerifyResult};
 use redrive_core::position::{Epoch, Lane};
 use redrive_core::recovery::CrashEvidence;
@@ -65,14 +65,14 @@ impl World {
                 .left_as_suspect(RecordOrigin::source(partition, suspect.0), mark);
         }
         match self.bug {
-            Some(Bug::DoubtForgotten) => mark.recovery.doubt = 0,
+            Some(Bug::DoubtForgotten) => mark.recovery.in_doubt_count = 0,
             Some(Bug::DoubtOfOneWindow) => {
                 let most = self.plan.policy.most_in_doubt().unwrap_or(0);
-                mark.recovery.doubt = mark.recovery.doubt.min(most);
+                mark.recovery.in_doubt_count = mark.recovery.in_doubt_count.min(most);
             }
             Some(Bug::PauseForgotten) => mark.paused = false,
             Some(Bug::CondemnedAtOnce) => {
-                mark.recovery.charge = mark.recovery.suspect.map(CrashEvidence::Accused)
+                mark.recovery.crash_evidence = mark.recovery.suspect.map(CrashEvidence::CrashedOnce)
             }
             _ => {}
         }
@@ -100,7 +100,7 @@ impl World {
             && !self.dependency.zombie_calls.contains(&root)
         {
             let detail = format!("{root:?} is executed without verification after {earlier:?}");
-            self.check(broken(InvariantId::R11, detail));
+            self.check(broken(Invariant::NO_REPEAT_WITH_VERIFY, detail));
         }
         if source::is_lethal(&self.plan, root) {
             return false;
@@ -112,7 +112,7 @@ impl World {
         } = &self.dependency;
         if self.plan.policy.verifies() && applied.contains(&root) && !zombie_calls.contains(&root) {
             self.check(broken(
-                InvariantId::R11,
+                Invariant::NO_REPEAT_WITH_VERIFY,
                 format!("{root:?} is executed again, and was applied"),
             ));
         }
@@ -192,7 +192,7 @@ impl World {
             + 2.0 * self.plan.workers as f64;
         if calls.len() as f64 > most {
             return broken(
-                InvariantId::R12,
+                Invariant::WITHIN_RATE_LIMIT,
                 format!("{} calls in {RATE_WINDOW:?} at {rate}", calls.len()),
             );
         }
@@ -218,7 +218,7 @@ impl World {
                 Ok(Command::Resume) => break,
                 Ok(Command::Pause) if request.offset.0 < known_to => {
                     return broken(
-                        InvariantId::R13,
+                        Invariant::NO_CALL_WHILE_PAUSED,
                         format!(
                             "task {partition} calls the handler after the pause at {}",
                             request.offset
@@ -249,7 +249,7 @@ impl World {
                 .map(|offset| RecordOrigin::source(*partition, offset.0));
             if suspect.is_some_and(|suspect| suspect != root_of(delivery)) {
                 return broken(
-                    InvariantId::R14,
+                    Invariant::LETHAL_ONLY_AFTER_TWO_CRASHES,
                     format!(
                         "{:?} is handled while {suspect:?} is a suspect",
                         delivery.id

@@ -3,7 +3,7 @@
 use redrive_core::event::{Target, Transaction, Write};
 use redrive_core::finished::{FinishedEntries, RestoredFinished, is_finished_key};
 use redrive_core::position::Offset;
-use redrive_core::state::{Standing, StateEntry};
+use redrive_core::state::{PositionAccuracy, StateEntry};
 
 use super::cluster::log::Isolation;
 use super::cluster::{Topic, TopicPartition};
@@ -82,5 +82,5 @@ impl World {
 
 fn is_exact(write: &Write) -> bool {
     let read = StateEntry::read(write.key.as_deref(), write.value.as_deref());
-    matches!(read, Ok(StateEntry::Position { position: Some(at), .. }) if at.standing == Standing::Exact)
+    matches!(read, Ok(StateEntry::Position { position: Some(at), .. }) if at.standing == PositionAccuracy::Exact)
 }

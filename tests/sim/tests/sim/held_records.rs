@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use redrive_core::guard::Version;
-use redrive_core::invariant::{Breach, InvariantId};
+use redrive_core::invariant::{Breach, Invariant};
 use redrive_core::policy::{
     Contiguous, First, Guard, HeldBounds, OnExhausted, OrderPolicy, Source, WhileRetrying,
 };
@@ -220,7 +220,7 @@ impl World {
     pub(crate) fn fail_on_reported_loss(&mut self, said: &dyn std::fmt::Debug) {
         if self.bug.is_none() {
             self.check(Err(Breach {
-                id: InvariantId::R10,
+                id: Invariant::EVERY_RECORD_ACCOUNTED_FOR,
                 detail: format!("the engine reports a loss, but nothing is lost: {said:?}"),
             }));
         }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::invariant::InvariantId;
+use redrive_core::invariant::Invariant;
 use redrive_core::options::{CommitOrder, OutOfOrderLimits};
 use redrive_core::policy::{HeldBounds, OrderKey, Policy, UnknownOutcome};
 
@@ -84,7 +84,10 @@ fn calls_beyond_a_hot_key_are_verified_after_a_crash() {
         panic!("{failure}");
     }
     let failure = drive_plan(plan, Some(Bug::DoubtOfOneWindow), None).unwrap_err();
-    assert_eq!(failure.kind, FailureKind::Broken(InvariantId::R11));
+    assert_eq!(
+        failure.kind,
+        FailureKind::Broken(Invariant::NO_REPEAT_WITH_VERIFY)
+    );
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use redrive_core::event::Target;
-use redrive_core::invariant::{Breach, InvariantId};
+use redrive_core::invariant::{Breach, Invariant};
 use redrive_core::options::{CommitOrder, Options, OutOfOrderLimits};
 use redrive_core::position::{Lane, WriterId};
 
@@ -201,9 +201,10 @@ impl World {
     pub(crate) fn check_memory_released(&self, slot: usize) -> Result<(), Breach> {
         let machine = self.slots[slot].machine.as_ref();
         match machine.map(|machine| machine.memory_use()) {
-            Some(used) if used != Default::default() => {
-                broken(InvariantId::R10, format!("w{slot} is idle with {used:?}"))
-            }
+            Some(used) if used != Default::default() => broken(
+                Invariant::EVERY_RECORD_ACCOUNTED_FOR,
+                format!("w{slot} is idle with {used:?}"),
+            ),
             Some(_) | None => Ok(()),
         }
     }

@@ -8,7 +8,7 @@ use redrive_core::finished::FinishedEntries;
 use redrive_core::policy::Policy;
 use redrive_core::position::{Lane, Offset, ResumeState};
 use redrive_core::record::Record;
-use redrive_core::state::{Standing, StateEntry};
+use redrive_core::state::{PositionAccuracy, StateEntry};
 
 /// What the brokers have of one lane.
 pub(crate) struct StoredLane<'a> {
@@ -58,7 +58,11 @@ pub(crate) fn restore<'a>(
                 let done = entries.at_position(&name, at.offset, at.standing);
                 (at.offset, Some(at.standing), done)
             }
-            (None, None) => (Offset(0), Some(Standing::Exact), Ok(Default::default())),
+            (None, None) => (
+                Offset(0),
+                Some(PositionAccuracy::Exact),
+                Ok(Default::default()),
+            ),
         };
         let (done, from) = (done.expect("readable finished offsets"), offset.max(start));
         if offset < start {
@@ -67,8 +71,8 @@ pub(crate) fn restore<'a>(
         }
         found.lanes.push(match standing {
             None if offset == from => LaneStart::Committed(from),
-            None | Some(Standing::Exact) => LaneStart::Fresh(from),
-            Some(Standing::AtLeast) => LaneStart::Stale { from, to: end },
+            None | Some(PositionAccuracy::Exact) => LaneStart::Fresh(from),
+            Some(PositionAccuracy::AtLeast) => LaneStart::Stale { from, to: end },
         });
         found.ends.push(end);
         found.finished.lanes.insert(lane, done);

@@ -13,7 +13,7 @@ use redrive_core::classify::Classified;
 use redrive_core::control::{self, Answer, Applied, Reply, Trace};
 use redrive_core::envelope::{Envelope, FirstFailure, LastFailure, RetryState};
 use redrive_core::headers::{
-    self, LONGEST_DETAIL, PREFIX, Packer, cut_detail, from_source, read_waiting,
+    self, LONGEST_DETAIL, PREFIX, Packer, cut_detail, from_source, read_tier_record,
 };
 use redrive_core::history::{self, History};
 use redrive_core::outcome::Verdict;
@@ -27,7 +27,7 @@ use redrive_core::position::{
 };
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::route::{Step, after_attempt, hop};
-use redrive_core::state::{LanePosition, Standing, StateEntry, position_key};
+use redrive_core::state::{LanePosition, PositionAccuracy, StateEntry, position_key};
 use redrive_core::time::Timestamp;
 
 /// A time in 2023, larger than any delay.
@@ -202,7 +202,7 @@ prop_compose! {
     ) -> LanePosition {
         LanePosition {
             offset: Offset(offset),
-            standing: if exact { Standing::Exact } else { Standing::AtLeast },
+            standing: if exact { PositionAccuracy::Exact } else { PositionAccuracy::AtLeast },
             at: Timestamp::from_millis(at),
             founding: InitialPartitionCount(founding),
             topic: TopicName::new(&topic),
@@ -296,7 +296,7 @@ proptest! {
         prop_assert!(own.windows(2).all(|pair| pair[0] != pair[1]), "each header must occur once: {:?}", own);
         let (key, value) = (envelope.key.clone(), envelope.value.clone());
         let copy = Record { offset: Offset(0), timestamp: written, key, value, headers, unnamed_headers: 0, decoded: None };
-        let read = read_waiting(&copy, &TopicName::new("orders"), DAY).unwrap();
+        let read = read_tier_record(&copy, &TopicName::new("orders"), DAY).unwrap();
         prop_assert_eq!(read.due, due);
         prop_assert_eq!(read.envelope.event_id(), envelope.event_id());
         prop_assert_eq!(read.envelope.operation_id(), envelope.operation_id());
@@ -327,13 +327,13 @@ proptest! {
         let copy = Record {
             offset: Offset(0), timestamp: written, key: None, value: None, headers, unnamed_headers: 0, decoded: None,
         };
-        match read_waiting(&copy, &TopicName::new("orders"), DAY) {
+        match read_tier_record(&copy, &TopicName::new("orders"), DAY) {
             Ok(read) => {
                 prop_assert!(read.due <= written.plus(DAY).plus(DAY));
                 prop_assert!(read.envelope.life.attempt <= 1_000_000);
             }
             Err(_) => {
-                let saved = headers::lenient(copy, origin());
+                let saved = headers::salvage_envelope(copy, origin());
                 prop_assert_eq!(saved.life, RetryState::default());
             }
         }

@@ -34,8 +34,8 @@ impl Shard {
     /// Returns the previous entry.
     pub(super) fn set(&mut self, key: KeyHash, entry: Entry) -> Option<Entry> {
         let slot = ShardSlot { key, entry };
-        if let Some(place) = self.find(key).ok().and_then(|at| self.slots.get_mut(at)) {
-            return place.replace(slot).map(|was| was.entry);
+        if let Some(bucket) = self.find(key).ok().and_then(|at| self.slots.get_mut(at)) {
+            return bucket.replace(slot).map(|was| was.entry);
         }
         let len = self.len.saturating_add(1);
         if len > max_len(self.homes) {
@@ -50,8 +50,8 @@ impl Shard {
 
     pub(super) fn remove(&mut self, key: KeyHash) -> Option<Entry> {
         let at = self.find(key).ok()?;
-        let (place, behind) = self.slots.get_mut(at..)?.split_first_mut()?;
-        let removed = place.take()?;
+        let (bucket, behind) = self.slots.get_mut(at..)?.split_first_mut()?;
+        let removed = bucket.take()?;
         // Shift the displaced entries that follow back by one slot.
         let homes = self.homes;
         let moves = |(slot, at): (&Option<ShardSlot>, usize)| {
@@ -96,8 +96,8 @@ impl Shard {
             return false;
         };
         run.rotate_right(1);
-        if let Some(place) = run.first_mut() {
-            *place = Some(slot);
+        if let Some(bucket) = run.first_mut() {
+            *bucket = Some(slot);
         }
         true
     }

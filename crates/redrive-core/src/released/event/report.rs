@@ -5,9 +5,9 @@ use crate::breaker::BreakerState;
 use crate::event::{self as internal, Dropped, Part};
 use crate::fate::{self, FateCounts};
 use crate::position::{OffsetRange, Origin, Partition};
-use crate::recovery::CrashEvidence;
 use crate::released::control::Reply;
 use crate::released::position::Lane;
+use crate::released::recovery::Charge;
 use crate::replay::ReplayResult;
 use crate::state::Pause;
 
@@ -97,7 +97,7 @@ pub enum Report {
         /// The number of starts without progress.
         starts: u32,
         /// The evidence against a record, if any.
-        charge: Option<CrashEvidence>,
+        charge: Option<Charge>,
     },
     /// Crash isolation ended, and records are handled concurrently again.
     TrialOver {
@@ -218,7 +218,7 @@ impl From<internal::Report> for Report {
             } => Self::Trial {
                 partition,
                 starts,
-                charge: evidence,
+                charge: evidence.map(Into::into),
             },
             internal::Report::CrashIsolationEnded { partition } => Self::TrialOver { partition },
             internal::Report::Answered { partition, reply } => Self::Answered {
@@ -276,7 +276,7 @@ impl TryFrom<Report> for internal::Report {
             } => Self::CrashIsolationStarted {
                 partition,
                 starts,
-                evidence: charge,
+                evidence: charge.map(Into::into),
             },
             Report::TrialOver { partition } => Self::CrashIsolationEnded { partition },
             Report::Answered { partition, reply } => Self::Answered {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use redrive_core::limits::BreakerPolicy;
 use redrive_core::time::Monotonic;
 
-use crate::call::Attempt;
+use crate::call::CallKind;
 use crate::dispatch::float;
 
 /// If records fail independently, fewer than 1 in 100,000 runs are this much longer than the mean.
@@ -35,7 +35,7 @@ enum CallState {
 /// The calls that have started after the latest one that succeeded.
 #[derive(Debug, Default)]
 pub(super) struct Streak {
-    calls: VecDeque<(Attempt, CallState)>,
+    calls: VecDeque<(CallKind, CallState)>,
     /// The number of the first of `calls`.
     first: usize,
     /// How many of `calls` are first attempts that have failed or still may.
@@ -53,8 +53,8 @@ pub(super) struct Streak {
 
 impl Streak {
     /// Returns the number of the call.
-    pub(super) fn start(&mut self, attempt: Attempt, now: Monotonic) -> usize {
-        if attempt != Attempt::Retry {
+    pub(super) fn start(&mut self, attempt: CallKind, now: Monotonic) -> usize {
+        if attempt != CallKind::Retry {
             self.started_at = now;
         }
         if self.calls.len() == MAX_CALLS {
@@ -62,7 +62,7 @@ impl Streak {
         }
         let number = self.first.wrapping_add(self.calls.len());
         self.calls.push_back((attempt, CallState::InFlight));
-        self.first_attempts += usize::from(attempt != Attempt::Retry);
+        self.first_attempts += usize::from(attempt != CallKind::Retry);
         number
     }
 
@@ -72,7 +72,7 @@ impl Streak {
             && *state == CallState::InFlight
         {
             *state = CallState::Ignored;
-            self.first_attempts -= usize::from(*attempt != Attempt::Retry);
+            self.first_attempts -= usize::from(*attempt != CallKind::Retry);
         }
     }
 
@@ -83,10 +83,10 @@ impl Streak {
             return false;
         };
         *state = CallState::Failed;
-        self.first_attempts += usize::from(*attempt != Attempt::Retry);
+        self.first_attempts += usize::from(*attempt != CallKind::Retry);
         // Failing keys get all calls while the others wait for their responses.
-        if *attempt == Attempt::FailingKey
-            && self.calls.contains(&(Attempt::First, CallState::InFlight))
+        if *attempt == CallKind::FailingKey
+            && self.calls.contains(&(CallKind::First, CallState::InFlight))
         {
             return false;
         }
@@ -98,7 +98,7 @@ impl Streak {
         if float(self.calls.len()) < threshold {
             return false;
         }
-        let has_ended = |(_, state): &&(Attempt, CallState)| *state != CallState::InFlight;
+        let has_ended = |(_, state): &&(CallKind, CallState)| *state != CallState::InFlight;
         let start = index
             - self
                 .calls
@@ -124,7 +124,7 @@ impl Streak {
         };
         let (failed, in_flight) = self.forget(index + 1);
         self.current_run += float(failed) / float(in_flight + 1);
-        if attempt == Attempt::Retry {
+        if attempt == CallKind::Retry {
             self.longest_run = 0.0;
         } else {
             self.longest_run = (self.longest_run * 0.999).max(float(failed));
@@ -178,8 +178,8 @@ impl Streak {
     fn forget(&mut self, count: usize) -> (usize, usize) {
         let (mut failed, mut in_flight) = (0, 0);
         for (attempt, state) in self.calls.drain(..count) {
-            failed += usize::from(attempt != Attempt::Retry && state == CallState::Failed);
-            in_flight += usize::from(attempt != Attempt::Retry && state == CallState::InFlight);
+            failed += usize::from(attempt != CallKind::Retry && state == CallState::Failed);
+            in_flight += usize::from(attempt != CallKind::Retry && state == CallState::InFlight);
         }
         self.first = self.first.wrapping_add(count);
         self.first_attempts -= failed + in_flight;

@@ -18,7 +18,7 @@ use std::time::Duration;
 use redrive_core::time::Monotonic;
 
 use super::Load;
-use crate::call::CallPermit;
+use crate::call::ConcurrencyPermit;
 use crate::dispatch::float;
 
 /// Even a handler with a single worker finishes two calls within any workable timeout.
@@ -164,8 +164,13 @@ impl LatencyLimit {
     }
 
     /// A call has ended.
-    pub(super) fn end(&mut self, ticket: CallPermit, load: Load, now: Monotonic) -> Responsiveness {
-        let latency = now.since(ticket.started);
+    pub(super) fn end(
+        &mut self,
+        permit: ConcurrencyPermit,
+        load: Load,
+        now: Monotonic,
+    ) -> Responsiveness {
+        let latency = now.since(permit.started);
         if self.target.is_none() && load == Load::Success {
             self.set_target_above(latency);
         }
@@ -175,7 +180,7 @@ impl LatencyLimit {
             Load::Success => {
                 self.fastest_error = Duration::MAX;
                 if latency < self.timeout / 4 {
-                    self.last_fast = self.last_fast.max(ticket.number);
+                    self.last_fast = self.last_fast.max(permit.call_seq);
                 }
                 true
             }
@@ -187,14 +192,14 @@ impl LatencyLimit {
         };
         if needs_more
             && !is_late
-            && self.full_at >= Some(ticket.started)
-            && ticket.started >= self.grows_from
+            && self.full_at >= Some(permit.started)
+            && permit.started >= self.grows_from
         {
             self.increase(latency, now);
         } else if is_late && self.is_cautious() {
             self.credit = 0.0;
         }
-        if ticket.round != Some(self.round.id) {
+        if permit.latency_round != Some(self.round.id) {
             return Responsiveness::Undecided;
         }
         let round = &mut self.round;
@@ -204,7 +209,7 @@ impl LatencyLimit {
                 round.on_time += 1;
                 round.fast += usize::from(load == Load::Success && latency < self.timeout / 4);
             }
-            _ if ticket.number < self.last_fast => {}
+            _ if permit.call_seq < self.last_fast => {}
             Load::Success | Load::Error | Load::TimedOut => {
                 round.late += 1;
                 round.late_latency += latency;

@@ -37,8 +37,8 @@ impl Run {
                     } else {
                         load
                     };
-                    let ticket = limiter.start(Attempt::First, *running - 1, at(now));
-                    in_flight.insert((end.min(now + TIMEOUT_MS), number), (client, ticket, load));
+                    let permit = limiter.start(CallKind::First, *running - 1, at(now));
+                    in_flight.insert((end.min(now + TIMEOUT_MS), number), (client, permit, load));
                 }
             }
             let next = clients
@@ -51,10 +51,10 @@ impl Run {
                 now += u64::try_from(next.since(at(now)).as_nanos().div_ceil(1_000_000)).unwrap();
                 continue;
             }
-            let ((end, _), (client, ticket, load)) = in_flight.pop_first().unwrap();
+            let ((end, _), (client, permit, load)) = in_flight.pop_first().unwrap();
             let (limiter, running) = &mut clients[client];
             (now, *running) = (end, *running - 1);
-            limiter.end(ticket, load, *running, at(now));
+            limiter.end(permit, load, *running, at(now));
             assert!((1..=CEILING).contains(&limiter.limit()));
             ended.push((now, load));
         }
@@ -239,8 +239,8 @@ fn cheap_errors_do_not_raise_the_limit_for_the_work_behind_them() {
 fn a_limit_that_is_not_used_does_not_grow() {
     let mut limiter = ConcurrencyLimiter::new(CEILING, Duration::from_secs(2));
     for second in 0..100 {
-        let ticket = limiter.start(Attempt::First, 0, at(second * 1_000));
-        limiter.end(ticket, Load::Success, 0, at(second * 1_000 + 10));
+        let permit = limiter.start(CallKind::First, 0, at(second * 1_000));
+        limiter.end(permit, Load::Success, 0, at(second * 1_000 + 10));
     }
     assert_eq!(limiter.limit(), 2);
 }

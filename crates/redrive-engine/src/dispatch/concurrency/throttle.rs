@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use redrive_core::time::Monotonic;
 
-use super::overload::{MOST_CALLS, Overload, OverloadDetector};
-use crate::call::{Attempt, ThrottleTicket};
+use super::overload::{MAX_FUTILE_REJECTION_RATIO, Overload, OverloadDetector};
+use crate::call::{CallKind, ThrottleTicket};
 use crate::dispatch::float;
 
-/// The share of rejected calls at which the limit is stable.
-const TARGET_SHARE: f64 = 0.02;
+/// The rejection ratio at which the limit is stable.
+const TARGET_REJECTION_RATIO: f64 = 0.02;
 
 /// One rejection lowers the limit by this fraction.
 const STEP: f64 = 0.02;
@@ -25,18 +25,20 @@ const STEP: f64 = 0.02;
 /// Further rejections without a success between them are an outage or a run of bad records.
 const MAX_STEPS: usize = 16;
 
-/// Growth accelerates after this many successes without a rejection. The second number applies until
-/// rejections have stopped and returned once, because a burst of bad records may just have ended.
+/// Growth accelerates after this many successes without a rejection.
 const CLEAN_RUN: usize = 120;
+/// Replaces [`CLEAN_RUN`] until rejections have stopped and returned once, because a burst of bad
+/// records may just have ended.
 const FIRST_CLEAN_RUN: usize = 4;
 
-/// The limit stays above this fraction of the accepted load. It is removed when the rejections would
-/// have taken it below the second one.
-const FLOOR: f64 = 0.8;
-const FUTILE: f64 = 0.4;
+/// The limit stays above this fraction of the accepted load.
+const MIN_LOAD_FRACTION: f64 = 0.8;
+/// The limit is removed when the rejections would have taken it below this fraction of the accepted
+/// load.
+const REMOVE_BELOW_FRACTION: f64 = 0.4;
 
-/// A limit that has reduced the rejections starts again from its floor this often instead. The handler
-/// may have lost capacity, or another worker has taken it.
+/// How many times a limit that has reduced the rejections is measured again before it is removed.
+/// The handler may have lost capacity, or another worker has taken it.
 const RESTARTS: u32 = 3;
 
 /// The accepted load is measured over at least this many successes, this time and four round trips.
@@ -44,8 +46,9 @@ const SAMPLE_SUCCESSES: usize = 8;
 const SAMPLE_TIME: Duration = Duration::from_secs(1);
 
 /// Under a limit, a long run of rejected calls is spaced this far apart, so that a burst of 300 bad
-/// records takes 6 s. Where retries succeed, a slot may stay idle for the second time.
+/// records takes 6 s.
 const REJECTION_INTERVAL: Duration = Duration::from_millis(20);
+/// The longest idle time of a slot after a rejection, while retries succeed.
 const OVERLOAD_IDLE: Duration = Duration::from_millis(500);
 
 /// The longest time for which a slot stays idle.
@@ -56,13 +59,13 @@ pub(super) struct Throttle {
     limit: Option<LoadLimit>,
     detector: OverloadDetector,
     /// Until when slots stay idle.
-    idle_slots: Vec<Monotonic>,
+    idle_call_slots: Vec<Monotonic>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct LoadLimit {
-    /// The limit without the floor.
-    wanted: f64,
+    /// The limit before [`MIN_LOAD_FRACTION`] is applied.
+    unclamped_load: f64,
     /// The highest accepted load of all samples.
     accepted: f64,
     sample: Sample,
@@ -70,7 +73,8 @@ struct LoadLimit {
     /// How many more times the accepted load is measured anew before the limit counts as futile.
     restarts: u32,
     /// [`Self::calls`] and [`Self::rejected`] when it was last checked whether the limit helps.
-    checked: (usize, usize),
+    calls_at_last_check: usize,
+    rejected_at_last_check: usize,
     /// Whether rejections have returned after a run of successes.
     is_confirmed: bool,
     /// Calls up to this one started before the limit was set.
@@ -100,74 +104,86 @@ impl Throttle {
 
     /// When a slot is available, if all those without a call are idle.
     pub(super) fn idle_until(&self, in_flight: usize, now: Monotonic) -> Option<Monotonic> {
-        let idle = || self.idle_slots.iter().copied().filter(|until| *until > now);
+        let idle = || {
+            self.idle_call_slots
+                .iter()
+                .copied()
+                .filter(|until| *until > now)
+        };
         idle()
             .min()
             .filter(|_| self.is_full(in_flight + idle().count()))
     }
 
-    pub(super) fn start(&mut self, attempt: Attempt, now: Monotonic) -> ThrottleTicket {
-        self.idle_slots.retain(|until| *until > now);
-        if self.detector.ends_assumption(attempt) {
+    pub(super) fn start(&mut self, kind: CallKind, now: Monotonic) -> ThrottleTicket {
+        self.idle_call_slots.retain(|until| *until > now);
+        if self.detector.take_unconfirmed_limit(kind) {
             self.remove_limit();
         }
         ThrottleTicket {
-            number: self.detector.start(attempt, now),
-            attempt,
+            overload_sample_seq: self.detector.start(kind, now),
+            kind,
         }
     }
 
-    /// `usual` is the usual latency of a success. `in_flight` excludes this call.
-    pub(super) fn reject(
+    /// `typical_latency` is that of a success. `in_flight` excludes this call.
+    pub(super) fn record_rejection(
         &mut self,
         call: ThrottleTicket,
         in_flight: usize,
-        usual: Duration,
+        typical_latency: Duration,
         now: Monotonic,
     ) {
         let detector = &mut self.detector;
-        detector.record_rejection(call.attempt, now);
+        detector.record_rejection(call.kind, now);
         if detector.do_only_retries_succeed() {
             return self.remove_limit();
         }
-        let Some(number) = call.number else { return };
+        let Some(number) = call.overload_sample_seq else {
+            return;
+        };
         let Some(limit) = &mut self.limit else {
-            self.limit = detector
-                .detect(number, usual, now)
-                .map(|overload| match overload {
-                    Overload::Mild(accepted) => LoadLimit {
-                        accepted,
-                        ..LoadLimit::new(
-                            accepted.max(float(in_flight.max(1))),
-                            0,
+            self.limit =
+                detector
+                    .detect(number, typical_latency, now)
+                    .map(|overload| match overload {
+                        Overload::Mild(accepted) => LoadLimit {
+                            accepted,
+                            ..LoadLimit::new(
+                                accepted.max(float(in_flight.max(1))),
+                                0,
+                                detector.started(),
+                                now,
+                            )
+                        },
+                        Overload::Severe => LoadLimit::new(
+                            float(in_flight.max(1)),
+                            RESTARTS,
                             detector.started(),
                             now,
-                        )
-                    },
-                    Overload::Severe => {
-                        LoadLimit::new(float(in_flight.max(1)), RESTARTS, detector.started(), now)
-                    }
-                });
+                        ),
+                    });
             return;
         };
         if number <= limit.set_after {
             return;
         }
-        limit.reject(in_flight + self.idle_slots.len());
+        limit.record_rejection(in_flight + self.idle_call_slots.len());
         // Rejections are quick, so one slot too many would otherwise produce hundreds.
         let slots = limit.load().ceil();
-        let idle = usual.mul_f64(slots / limit.load() * float(limit.rejections_in_a_row - 1) / 4.0);
+        let idle = typical_latency
+            .mul_f64(slots / limit.load() * float(limit.rejections_in_a_row - 1) / 4.0);
         let longest = if detector.do_retries_succeed(now) {
             OVERLOAD_IDLE
         } else {
             REJECTION_INTERVAL.mul_f64(slots)
         };
-        self.idle_slots.push(now.plus(idle.min(longest)));
-        if !limit.is_measured || limit.wanted >= limit.accepted * FUTILE {
+        self.idle_call_slots.push(now.plus(idle.min(longest)));
+        if !limit.is_measured || limit.unclamped_load >= limit.accepted * REMOVE_BELOW_FRACTION {
             return;
         }
-        let share = float(limit.rejected) / float(limit.calls + 1);
-        let restarts = if share > MOST_CALLS {
+        let ratio = float(limit.rejected) / float(limit.calls + 1);
+        let restarts = if ratio > MAX_FUTILE_REJECTION_RATIO {
             detector.do_retries_succeed(now).then_some(RESTARTS)
         } else {
             limit.restarts.checked_sub(1)
@@ -175,43 +191,43 @@ impl Throttle {
         if let Some(restarts) = restarts {
             *limit = LoadLimit::new(limit.load(), restarts, detector.started(), now);
         } else {
-            detector.record_futile_limit(share, now);
+            detector.record_futile_limit(ratio, now);
             self.remove_limit();
         }
     }
 
-    pub(super) fn succeed(
+    pub(super) fn record_success(
         &mut self,
         call: ThrottleTicket,
         latency: Duration,
-        usual: Duration,
+        typical_latency: Duration,
         ceiling: usize,
         now: Monotonic,
     ) {
-        self.detector.record_success(call.attempt, latency, now);
+        self.detector.record_success(call.kind, latency, now);
         let Some(limit) = &mut self.limit else { return };
-        limit.succeed(self.detector.tolerated(TARGET_SHARE, now));
-        limit.wanted = limit
-            .wanted
-            .max(usual.div_duration_f64(usual + MAX_IDLE) * FUTILE);
-        limit.measure(latency, usual, now);
-        let idle = usual.mul_f64(limit.load().ceil() / limit.load() - 1.0);
-        self.idle_slots.push(now.plus(idle.min(MAX_IDLE)));
-        if limit.wanted > float(ceiling) * 2.0 {
+        limit.record_success(self.detector.tolerated(TARGET_REJECTION_RATIO, now));
+        limit.unclamped_load = limit.unclamped_load.max(
+            typical_latency.div_duration_f64(typical_latency + MAX_IDLE) * REMOVE_BELOW_FRACTION,
+        );
+        limit.measure(latency, typical_latency, now);
+        let idle = typical_latency.mul_f64(limit.load().ceil() / limit.load() - 1.0);
+        self.idle_call_slots.push(now.plus(idle.min(MAX_IDLE)));
+        if limit.unclamped_load > float(ceiling) * 2.0 {
             self.remove_limit();
         }
     }
 
     pub(super) fn remove_limit(&mut self) {
         self.limit = None;
-        self.idle_slots.clear();
+        self.idle_call_slots.clear();
     }
 }
 
 impl LoadLimit {
-    fn new(wanted: f64, restarts: u32, set_after: usize, now: Monotonic) -> Self {
+    fn new(unclamped_load: f64, restarts: u32, set_after: usize, now: Monotonic) -> Self {
         Self {
-            wanted,
+            unclamped_load,
             restarts,
             set_after,
             sample: Sample {
@@ -224,22 +240,24 @@ impl LoadLimit {
 
     fn load(&self) -> f64 {
         // The lower bound keeps idle times finite.
-        self.wanted.max(self.accepted * FLOOR).max(1e-4)
+        self.unclamped_load
+            .max(self.accepted * MIN_LOAD_FRACTION)
+            .max(1e-4)
     }
 
-    fn reject(&mut self, used_slots: usize) {
+    fn record_rejection(&mut self, used_slots: usize) {
         self.is_confirmed |= self.is_measured && self.successes_in_a_row > FIRST_CLEAN_RUN * 2;
         (self.calls, self.rejected) = (self.calls + 1, self.rejected + 1);
         (self.rejections_in_a_row, self.successes_in_a_row) = (self.rejections_in_a_row + 1, 0);
-        if self.rejections_in_a_row <= MAX_STEPS || self.wanted > self.accepted.max(1.0) {
-            self.wanted = self
-                .wanted
+        if self.rejections_in_a_row <= MAX_STEPS || self.unclamped_load > self.accepted.max(1.0) {
+            self.unclamped_load = self
+                .unclamped_load
                 .min(float(used_slots * 3 / 2 + 1).max(self.accepted))
                 * (1.0 - STEP);
         }
     }
 
-    fn succeed(&mut self, target_share: f64) {
+    fn record_success(&mut self, target_ratio: f64) {
         self.calls += 1;
         (self.rejections_in_a_row, self.successes_in_a_row) = (0, self.successes_in_a_row + 1);
         let clean_run = if self.is_confirmed {
@@ -250,27 +268,29 @@ impl LoadLimit {
         let acceleration = (float(self.successes_in_a_row) / float(clean_run))
             .max(1.0)
             .powi(4);
-        let growth = STEP * target_share / (1.0 - target_share) * acceleration;
+        let growth = STEP * target_ratio / (1.0 - target_ratio) * acceleration;
         // At most as fast as slow start.
-        self.wanted += (self.wanted * growth.min(0.25)).min(1.0);
+        self.unclamped_load += (self.unclamped_load * growth.min(0.25)).min(1.0);
     }
 
-    fn measure(&mut self, latency: Duration, usual: Duration, now: Monotonic) {
+    fn measure(&mut self, latency: Duration, typical_latency: Duration, now: Monotonic) {
         let sample = &mut self.sample;
         (sample.succeeded, sample.busy) = (sample.succeeded + 1, sample.busy + latency);
         let elapsed = now.since(sample.since);
-        if sample.succeeded < SAMPLE_SUCCESSES || elapsed < SAMPLE_TIME.max(usual * 4) {
+        if sample.succeeded < SAMPLE_SUCCESSES || elapsed < SAMPLE_TIME.max(typical_latency * 4) {
             return;
         }
         self.accepted = self.accepted.max(sample.busy.div_duration_f64(elapsed));
         if !std::mem::replace(&mut self.is_measured, true) {
             (self.calls, self.rejected) = (0, 0);
-            self.wanted = self.wanted.max(self.accepted);
+            self.unclamped_load = self.unclamped_load.max(self.accepted);
         }
-        let (calls, rejected) = (self.calls - self.checked.0, self.rejected - self.checked.1);
+        let calls = self.calls - self.calls_at_last_check;
+        let rejected = self.rejected - self.rejected_at_last_check;
         if calls >= CLEAN_RUN {
-            self.checked = (self.calls, self.rejected);
-            if float(rejected) < float(calls) * TARGET_SHARE * 3.0 {
+            self.calls_at_last_check = self.calls;
+            self.rejected_at_last_check = self.rejected;
+            if float(rejected) < float(calls) * TARGET_REJECTION_RATIO * 3.0 {
                 self.restarts = RESTARTS;
             }
         }

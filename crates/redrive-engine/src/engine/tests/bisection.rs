@@ -96,7 +96,7 @@ fn one_refused_output_among_many_is_dead_lettered_and_the_others_are_committed()
     assert_eq!(out.len(), 63);
     assert!(aborts <= 7, "{aborts} aborts for 64 records");
     assert!(worker.deliveries.is_empty(), "no handler is called again");
-    assert!(!worker.engine.shared.queue.is_bisecting() && worker.breaches().is_empty());
+    assert!(!worker.engine.shared.commit_queue.is_bisecting() && worker.breaches().is_empty());
 }
 
 #[test]

@@ -2,16 +2,20 @@
 
 use super::*;
 
-fn source(offset: i64, standing: Standing) -> (String, Offset, Standing) {
+fn source(offset: i64, standing: PositionAccuracy) -> (String, Offset, PositionAccuracy) {
     ("source".to_owned(), Offset(offset), standing)
 }
 
-fn control(offset: i64) -> (String, Offset, Standing) {
-    ("control".to_owned(), Offset(offset), Standing::Exact)
+fn control(offset: i64) -> (String, Offset, PositionAccuracy) {
+    (
+        "control".to_owned(),
+        Offset(offset),
+        PositionAccuracy::Exact,
+    )
 }
 
-fn replay(offset: i64) -> (String, Offset, Standing) {
-    ("replay".to_owned(), Offset(offset), Standing::Exact)
+fn replay(offset: i64) -> (String, Offset, PositionAccuracy) {
+    ("replay".to_owned(), Offset(offset), PositionAccuracy::Exact)
 }
 
 /// One record is read, handled and committed.
@@ -21,7 +25,7 @@ fn commit_one_record(worker: &mut Worker, offset: i64) -> Transaction {
     worker.end(TransactionResult::Committed)
 }
 
-fn noted(worker: &mut Worker) -> Vec<(String, Offset, Standing)> {
+fn noted(worker: &mut Worker) -> Vec<(String, Offset, PositionAccuracy)> {
     std::mem::take(&mut worker.checkpoints)
 }
 
@@ -39,7 +43,7 @@ fn pass(worker: &mut Worker, lane: Lane, next: i64) {
 fn the_first_transaction_that_moves_a_lane_writes_an_inexact_checkpoint() {
     let mut worker = Worker::running(policy(&[]));
     commit_one_record(&mut worker, 0);
-    assert_eq!(noted(&mut worker), [source(1, Standing::AtLeast)]);
+    assert_eq!(noted(&mut worker), [source(1, PositionAccuracy::AtLeast)]);
     commit_one_record(&mut worker, 1);
     assert_eq!(noted(&mut worker), [], "it may be a minute old");
 }
@@ -54,12 +58,12 @@ fn an_idle_lane_gets_an_exact_checkpoint_after_a_minute_and_its_next_record_revo
     worker.wait(60_000);
     assert_eq!(
         noted(&mut worker),
-        [source(2, Standing::Exact), control(0), replay(0)]
+        [source(2, PositionAccuracy::Exact), control(0), replay(0)]
     );
     worker.wait(600_000);
     assert_eq!(noted(&mut worker), [], "nothing has changed");
     commit_one_record(&mut worker, 2);
-    assert_eq!(noted(&mut worker), [source(3, Standing::AtLeast)]);
+    assert_eq!(noted(&mut worker), [source(3, PositionAccuracy::AtLeast)]);
 }
 
 #[test]
@@ -73,7 +77,7 @@ fn a_lane_with_records_in_flight_gets_an_inexact_checkpoint() {
     worker.wait(60_000);
     assert_eq!(
         noted(&mut worker),
-        [source(2, Standing::AtLeast), control(0), replay(0)]
+        [source(2, PositionAccuracy::AtLeast), control(0), replay(0)]
     );
 }
 
@@ -85,7 +89,7 @@ fn a_revoked_task_writes_an_exact_checkpoint_with_its_last_commit() {
     worker.answer(done());
     assert_eq!(
         noted(&mut worker),
-        [source(1, Standing::Exact), control(0), replay(0)]
+        [source(1, PositionAccuracy::Exact), control(0), replay(0)]
     );
     worker.end(TransactionResult::Committed);
     assert_eq!(
@@ -106,7 +110,7 @@ fn a_revoked_task_with_nothing_to_commit_still_writes_a_checkpoint() {
     };
     assert_eq!(
         noted(&mut worker),
-        [source(0, Standing::Exact), control(0), replay(0)]
+        [source(0, PositionAccuracy::Exact), control(0), replay(0)]
     );
     worker.end(passing());
     assert!(!given(&worker), "it is tried again");
@@ -148,7 +152,7 @@ fn a_task_with_an_unwritable_output_checkpoints_its_committed_position() {
     worker.handle(Input::Shutdown(Vec::new()));
     assert_eq!(
         noted(&mut worker),
-        [source(1, Standing::Exact), control(0), replay(0)]
+        [source(1, PositionAccuracy::Exact), control(0), replay(0)]
     );
     assert!(matches!(worker.others.last(), Some(Output::Stop(_))));
 }
@@ -168,7 +172,7 @@ fn an_unwritable_state_topic_blocks_its_tasks_and_a_probe_writes_the_checkpoint(
     assert_eq!(worker.transactions[0].probe, Some(Target::State));
     assert_eq!(
         noted(&mut worker),
-        [source(1, Standing::Exact), control(0), replay(0)]
+        [source(1, PositionAccuracy::Exact), control(0), replay(0)]
     );
     worker.end(TransactionResult::Committed);
     let partitions = vec![P];

@@ -308,26 +308,23 @@ fn isolation_waits_for_the_lock_and_releases_it_when_paused() {
 
 #[test]
 fn the_lock_is_granted_once_every_other_worker_is_idle_or_has_stopped() {
-    let (mut arbiter, [one, two, three]) = (IsolationLock::default(), [1, 2, 3].map(WriterId));
+    let (mut lock, [one, two, three]) = (IsolationLock::default(), [1, 2, 3].map(WriterId));
     let stance = |wants, rests| IsolationRequest { wants, rests };
     assert_eq!(
-        [two, three].map(|worker| arbiter.hear(worker, stance(false, false))),
+        [two, three].map(|worker| lock.update(worker, stance(false, false))),
         [IsolationGrant::Shared; 2]
     );
+    assert_eq!(lock.update(one, stance(true, false)), IsolationGrant::Taken);
+    assert_eq!(lock.update(two, stance(true, true)), IsolationGrant::Taken);
+    assert_eq!(lock.update(one, stance(true, true)), IsolationGrant::Taken);
+    lock.remove_worker(three);
+    assert_eq!(lock.update(one, stance(true, true)), IsolationGrant::Ours);
     assert_eq!(
-        arbiter.hear(one, stance(true, false)),
-        IsolationGrant::Taken
-    );
-    assert_eq!(arbiter.hear(two, stance(true, true)), IsolationGrant::Taken);
-    assert_eq!(arbiter.hear(one, stance(true, true)), IsolationGrant::Taken);
-    arbiter.leaves(three);
-    assert_eq!(arbiter.hear(one, stance(true, true)), IsolationGrant::Ours);
-    assert_eq!(
-        arbiter.hear(one, stance(false, false)),
+        lock.update(one, stance(false, false)),
         IsolationGrant::Shared
     );
     assert_eq!(
-        arbiter.hear(two, stance(true, true)),
+        lock.update(two, stance(true, true)),
         IsolationGrant::Taken,
         "the first may call again"
     );

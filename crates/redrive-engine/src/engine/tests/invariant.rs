@@ -1,5 +1,6 @@
 //! Each run-time invariant is reported when it is violated, and only then.
 
+use redrive_core::invariant::Invariant;
 use redrive_core::outcome::Verdict;
 
 use super::*;
@@ -43,7 +44,7 @@ fn r1_a_commit_past_a_missing_record_is_reported() {
     let mut worker = Worker::in_transaction();
     worker.forget_a_result();
     worker.end(TransactionResult::Committed);
-    assert_eq!(worker.broken(), [InvariantId::R1]);
+    assert_eq!(worker.broken(), [Invariant::ONE_FATE_PER_RECORD]);
 }
 
 #[test]
@@ -63,7 +64,7 @@ fn r2_a_task_released_during_its_transaction_is_reported() {
             worker.handle(Input::Assigned(vec![P]));
         }
         worker.end(result);
-        assert_eq!(worker.broken(), [InvariantId::R2]);
+        assert_eq!(worker.broken(), [Invariant::COMMIT_ONLY_IN_CURRENT_EPOCH]);
     }
 }
 
@@ -101,7 +102,7 @@ fn r3_a_record_handled_before_it_is_due_is_reported() {
     second.release = Some(later);
     worker.answer(done());
     assert_eq!(worker.deliveries.len(), 1);
-    assert_eq!(worker.broken(), [InvariantId::R3]);
+    assert_eq!(worker.broken(), [Invariant::NOT_HANDLED_BEFORE_DUE]);
 }
 
 #[test]
@@ -135,7 +136,7 @@ fn r4_a_retry_after_the_last_attempt_is_reported() {
     let completion = Completion { id, pending, fate };
     ordering::complete(task, completion, &mut engine.dispatcher, cx);
     worker.wait(50);
-    assert_eq!(worker.broken(), [InvariantId::R4]);
+    assert_eq!(worker.broken(), [Invariant::ATTEMPTS_WITHIN_LIMIT]);
 }
 
 #[test]
@@ -143,7 +144,7 @@ fn r6_a_result_missing_after_an_abort_is_reported() {
     let mut worker = Worker::in_transaction();
     worker.forget_a_result();
     worker.end(passing());
-    assert_eq!(worker.broken(), [InvariantId::R6]);
+    assert_eq!(worker.broken(), [Invariant::ABORT_KEEPS_RESULTS]);
 }
 
 #[test]
@@ -152,7 +153,7 @@ fn r6_a_position_moved_by_an_abort_is_reported() {
     worker.wait(3_600_000);
     worker.task().lanes[0].committed = Offset(1);
     worker.end(passing());
-    assert_eq!(worker.broken(), [InvariantId::R6]);
+    assert_eq!(worker.broken(), [Invariant::ABORT_KEEPS_RESULTS]);
 }
 
 #[test]
@@ -161,5 +162,5 @@ fn r9_a_record_handled_without_owning_its_key_is_reported() {
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.task().order = KeyOrder::new(1);
     worker.answer(done());
-    assert_eq!(worker.broken(), [InvariantId::R9]);
+    assert_eq!(worker.broken(), [Invariant::ONE_CALL_PER_KEY]);
 }

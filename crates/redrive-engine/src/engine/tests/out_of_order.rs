@@ -142,7 +142,7 @@ fn a_new_owner_does_not_write_a_long_list_again_for_a_commit_without_records() {
     let mut options = by_key();
     options.out_of_order.metadata_bytes = 2;
     let mut worker = Worker::resuming(options, offsets(&[(1, 2), (3, 4)]));
-    worker.engine.shared.queue.require(P);
+    worker.engine.shared.commit_queue.require(P);
     let (_, field, has_entry) = worker.commit_next();
     assert_eq!((field.count, has_entry), (2, false));
 }
@@ -152,11 +152,11 @@ fn the_entry_is_deleted_if_the_last_gap_closes_after_an_exact_checkpoint() {
     let mut worker = Worker::resuming(by_key(), offsets(&[(1, 3)]));
     worker.wait(60_000);
     worker.commit_next();
-    assert!(
-        worker
-            .checkpoints
-            .contains(&("source".to_owned(), Offset(0), Standing::Exact))
-    );
+    assert!(worker.checkpoints.contains(&(
+        "source".to_owned(),
+        Offset(0),
+        PositionAccuracy::Exact
+    )));
     worker.fetch(Lane::Source, vec![record(1, "a")]);
     assert_eq!(worker.commit_next(), (3, FinishedField::default(), false));
 

@@ -60,7 +60,8 @@ fn a_refused_dead_letter_loses_its_details_then_its_value_and_then_blocks_its_ta
     assert_eq!(next(&worker).headers, reference.headers);
     worker.end(TransactionResult::Committed);
     assert!(
-        worker.engine.committer.blocked().is_empty() && !worker.engine.shared.queue.is_bisecting()
+        worker.engine.committer.blocked().is_empty()
+            && !worker.engine.shared.commit_queue.is_bisecting()
     );
 }
 

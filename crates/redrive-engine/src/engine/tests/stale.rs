@@ -54,7 +54,7 @@ fn accept(worker: &mut Worker, ranges: &[OffsetRange]) -> Result<(), NotAccepted
     let (now, engine) = (worker.now(), &mut worker.engine);
     let cx = &mut Context::new(&engine.config, &mut engine.shared, now);
     let task = engine.assignment.tasks_mut().get_mut(P).unwrap();
-    let accepted = crate::control::stale::accept_repeats(task, ranges, cx);
+    let accepted = crate::control::lost_offsets::accept_repeats(task, ranges, cx);
     worker.handle(Input::Tick);
     accepted
 }
@@ -131,7 +131,7 @@ fn an_accepted_task_commits_its_start_and_then_reads_all_lanes() {
     let transaction = worker.end(TransactionResult::Committed);
     assert_eq!(transaction.tasks[0].mark.resume, ResumeState::On);
     assert_eq!(transaction.tasks[0].offsets, aborted.tasks[0].offsets);
-    let standing = |lane: &str, offset| (lane.to_owned(), Offset(offset), Standing::Exact);
+    let standing = |lane: &str, offset| (lane.to_owned(), Offset(offset), PositionAccuracy::Exact);
     assert!(
         worker.checkpoints.contains(&standing("source", 100)),
         "{:?}",

@@ -1,9 +1,9 @@
 //! Tracks the versions that may have reached the handler without a committed success, under
 //! `guard = "latest"`.
 //!
-//! The newest of them is the key's *floor*, and older versions are stale. A failed call raises the
-//! floor too, because its response may have been lost, or an earlier owner may have made the same
-//! call. The next owner must know the floor before it retries anything:
+//! The newest of them is the key's attempted version, or *floor*, and older versions are stale. A
+//! failed call raises the floor too, because its response may have been lost, or an earlier owner
+//! may have made the same call. The next owner must know the floor before it retries anything:
 //!
 //! 1. version 1 fails;
 //! 2. version 2 takes effect, and the process dies before the commit;
@@ -48,7 +48,7 @@ pub(crate) struct AttemptedVersions {
 struct Tracked {
     attempts: Attempts,
     /// The record that owns the key. It is stored as the floor until its delivery has ended.
-    announced: Option<Floor>,
+    staged: Option<Floor>,
     /// The next owner would restore at least this floor.
     committed: Option<Version>,
     /// With offsets: a first delivery has superseded all retries and replays.
@@ -77,7 +77,7 @@ impl AttemptedVersions {
     ) -> Self {
         let tracked = |attempts: Attempts| Tracked {
             committed: attempts.floor_version(),
-            announced: None,
+            staged: None,
             is_overtaken: false,
             attempts,
         };
@@ -101,48 +101,48 @@ impl AttemptedVersions {
         tracked.is_some_and(|of| of.attempts.has_outstanding(of.committed, version))
     }
 
-    /// Whether the owner of a key has a floor that is not committed yet.
+    /// Whether the active record of a key has a floor that is not committed yet.
     pub(crate) fn awaits_commit(&self, key: KeyHash) -> bool {
         let tracked = self.keys.get(&key);
-        tracked.is_some_and(|of| of.committed < of.announced.map(|floor| floor.version))
+        tracked.is_some_and(|of| of.committed < of.staged.map(|floor| floor.version))
     }
 
     /// Stores the version of a record as the floor, ahead of its call.
-    pub(crate) fn announce(&mut self, record: Unapplied<'_>) {
+    pub(crate) fn stage_version(&mut self, record: Unapplied<'_>) {
         self.update(record, |tracked| {
-            tracked.announced = Some(record.floor());
+            tracked.staged = Some(record.floor());
             tracked.attempts.floor_version() < Some(record.version)
         });
     }
 
     /// With offsets, announces a record of a tracked key. After a first delivery, the next ones need
     /// no commit, because they would be repeated in order.
-    pub(crate) fn announce_offset(&mut self, record: Unapplied<'_>, is_first_delivery: bool) {
+    pub(crate) fn stage_offset(&mut self, record: Unapplied<'_>, is_first_delivery: bool) {
         if let Some(tracked) = self.keys.get_mut(&record.key)
             && !(is_first_delivery && tracked.is_overtaken)
         {
             tracked.is_overtaken =
                 is_first_delivery && tracked.attempts.highest() <= Some(record.version);
-            self.announce(record);
+            self.stage_version(record);
         }
     }
 
     /// The delivery of a record has ended, and it may have taken effect. The entry is up to date.
-    pub(crate) fn confirm(&mut self, key: KeyHash) {
+    pub(crate) fn keep_staged_version(&mut self, key: KeyHash) {
         if let Some(tracked) = self.keys.get_mut(&key)
-            && let Some(floor) = tracked.announced.take()
+            && let Some(floor) = tracked.staged.take()
         {
             tracked.attempts.raise(floor);
         }
     }
 
     /// The delivery of a record has ended, and is known to have had no effect.
-    pub(crate) fn retract(&mut self, record: Unapplied<'_>) {
+    pub(crate) fn revert_version(&mut self, record: Unapplied<'_>) {
         if self.keys.contains_key(&record.key) {
             self.update(record, |tracked| {
                 tracked.committed = tracked.committed.min(tracked.attempts.floor_version());
                 tracked.is_overtaken = false;
-                tracked.announced.take().is_some()
+                tracked.staged.take().is_some()
             });
         }
     }
@@ -217,8 +217,8 @@ impl AttemptedVersions {
             return;
         };
         tracked.attempts.remove_through(version);
-        tracked.announced.take_if(|floor| floor.version <= version);
-        if tracked.attempts.highest().is_none() && tracked.announced.is_none() {
+        tracked.staged.take_if(|floor| floor.version <= version);
+        if tracked.attempts.highest().is_none() && tracked.staged.is_none() {
             self.forget(key);
             self.redundant.insert(key, Bytes::copy_from_slice(name));
         }
@@ -267,7 +267,7 @@ impl AttemptedVersions {
                     Some(success) => tracked.after(*success)?,
                     None => tracked.attempts.clone(),
                 };
-                if let Some(floor) = tracked.announced {
+                if let Some(floor) = tracked.staged {
                     attempts.raise(floor);
                 }
                 let record_key = names.record_key.as_deref();
@@ -327,8 +327,8 @@ impl Tracked {
     }
 
     fn stored_floor(&self) -> Option<Version> {
-        let announced = self.announced.map(|floor| floor.version);
-        self.attempts.floor_version().max(announced)
+        let staged = self.staged.map(|floor| floor.version);
+        self.attempts.floor_version().max(staged)
     }
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use redrive_core::expiry::ExpiryScanResult;
 use redrive_core::guard::KeyHash;
 
-/// A few MiB of hashes. A pass during which more keys are renewed deletes no further key.
+/// Limits the renewed keys to a few MiB. Beyond the limit, the pass deletes no more keys.
 const MAX_RENEWED: usize = 100_000;
 
 /// One pass of a [scan](redrive_core::expiry), from the request to the last tombstone.
@@ -20,8 +20,8 @@ pub(crate) struct ExpiryPass {
 }
 
 impl ExpiryPass {
-    /// A key was written again with the same version, so the version table does not show that it is
-    /// younger.
+    /// Protects a key that was rewritten with the same version from this pass. The version table
+    /// does not show such a write.
     pub(crate) fn renew(&mut self, key: KeyHash) {
         if self.renewed.len() < MAX_RENEWED {
             self.renewed.insert(key);

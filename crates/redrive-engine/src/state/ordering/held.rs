@@ -21,7 +21,7 @@ use hashbrown::HashMap;
 use crate::delivery::{Disposition, Settled};
 use ages::Ages;
 use blocking::update_blockers;
-use bodies::Bodies;
+use cache::HeldRecordCache;
 use gaps::{Gaps, HeldAt};
 use orphans::OrphanCheck;
 use redrive_core::envelope::Envelope;
@@ -34,7 +34,7 @@ use reload::ReloadQueue;
 
 mod ages;
 mod blocking;
-mod bodies;
+mod cache;
 pub(crate) mod gaps;
 pub(crate) mod orphans;
 mod reload;
@@ -54,7 +54,7 @@ pub(crate) struct HeldRecords {
     /// How many of them are in the state topic.
     stored: usize,
     pub(crate) ages: Ages,
-    pub(crate) bodies: Bodies,
+    pub(crate) cache: HeldRecordCache,
     /// The offset of the last held record in the state topic.
     last_stored: Option<Offset>,
     reload: ReloadQueue,
@@ -92,7 +92,7 @@ pub(crate) struct HeldRecord {
 enum HeldBytes {
     /// In memory only, because the offset of its entry is unknown.
     Here(Arc<Envelope>),
-    /// At this offset of the state topic, and possibly cached in [`Bodies`].
+    /// At this offset of the state topic, and possibly cached in [`HeldRecordCache`].
     At { offset: Offset, weight: usize },
 }
 
@@ -160,7 +160,7 @@ impl HeldRecords {
             count: 0,
             stored: 0,
             ages: Ages::default(),
-            bodies: Bodies::default(),
+            cache: HeldRecordCache::default(),
             last_stored: None,
             reload: ReloadQueue::default(),
             orphan_check: None,
@@ -250,7 +250,7 @@ impl HeldRecords {
             settled.fate,
             Disposition::Retry { .. } | Disposition::Hop { .. }
         );
-        waits || settled.dead.is_some() || self.keys.contains_key(&key)
+        waits || settled.dead_predecessor.is_some() || self.keys.contains_key(&key)
     }
 
     /// The blockers of a key once these records are committed; `None` if the state topic needs no
@@ -312,7 +312,7 @@ impl HeldRecords {
                     offset,
                     weight: settled.envelope.weight(),
                 };
-                self.bodies.keep(offset, Arc::clone(&settled.envelope));
+                self.cache.keep(offset, Arc::clone(&settled.envelope));
             }
         }
         self.ready.insert(key);
@@ -453,7 +453,7 @@ impl HeldRecords {
         let envelope = match &record.body {
             HeldBytes::Here(envelope) => Arc::clone(envelope),
             HeldBytes::At { offset, .. } => {
-                let Some(envelope) = self.bodies.take(*offset) else {
+                let Some(envelope) = self.cache.take(*offset) else {
                     self.reload.wanted.insert(*offset, (key, position));
                     return None;
                 };

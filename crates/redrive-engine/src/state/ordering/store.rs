@@ -44,7 +44,7 @@ pub(crate) struct KeyStore {
     pub(crate) reported_full: bool,
     pub(crate) clock: GapClock,
     /// The next transaction saves the clock.
-    pub(crate) clock_save_due: bool,
+    pub(crate) needs_clock_save: bool,
     pub(crate) clock_timer_set: bool,
     pub(crate) gap_timer_at: Option<Monotonic>,
     pub(crate) orphan_timer_set: bool,
@@ -133,7 +133,7 @@ impl KeyStore {
             worker_is_full: false,
             reported_full: false,
             clock: GapClock::stopped_at(clock),
-            clock_save_due: false,
+            needs_clock_save: false,
             clock_timer_set: false,
             gap_timer_at: None,
             orphan_timer_set: false,
@@ -182,7 +182,7 @@ impl KeyStore {
     pub(crate) fn stage(&mut self, settled: &mut Settled, order: &OrderPolicy) {
         let at = (settled.id.lane, settled.id.offset);
         settled.effect = self.effect_of(settled, order);
-        settled.dead = self.dead_predecessor(settled, order);
+        settled.dead_predecessor = self.dead_predecessor(settled, order);
         if let Some(key) = settled.key.filter(|_| self.mode.holds()) {
             // The records of a key are committed one after another, whatever their fates.
             settled.follows = self.newest(key, at).1;

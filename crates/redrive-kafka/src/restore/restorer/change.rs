@@ -13,7 +13,7 @@ use crate::restore::restorer::restore::Committed;
 use crate::restore::start::LogRange;
 use redrive_core::position::{Lane, Partition, TopicName};
 use redrive_core::state::Setting;
-use redrive_core::state::{Blockers, LanePosition, Standing};
+use redrive_core::state::{Blockers, LanePosition, PositionAccuracy};
 use redrive_telemetry::event::ResumeWarning;
 
 impl RestoreLoop {
@@ -151,8 +151,9 @@ impl RestoreLoop {
             return Ok(());
         };
         let calls = committed.mark.map(|mark| mark.recovery).unwrap_or_default();
-        let was_interrupted =
-            position.standing == Standing::AtLeast || calls.starts > 0 || calls.doubt > 0;
+        let was_interrupted = position.standing == PositionAccuracy::AtLeast
+            || calls.starts > 0
+            || calls.in_doubt_count > 0;
         if was_interrupted
             && (state.deferrals.has_records() || self.unread(partition, position)? > 0)
         {

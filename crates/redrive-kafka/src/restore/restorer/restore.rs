@@ -24,7 +24,7 @@ use redrive_core::position::{
     TopicId,
 };
 use redrive_core::read::RestoredTask;
-use redrive_core::state::{LanePosition, Standing};
+use redrive_core::state::{LanePosition, PositionAccuracy};
 use redrive_telemetry::event::ResumeWarning;
 
 /// The last known position of a lane.
@@ -40,7 +40,7 @@ enum PositionOrigin {
     /// The group's committed offset, with its metadata.
     Committed(String),
     /// The state topic.
-    Noted(Standing),
+    Noted(PositionAccuracy),
 }
 
 impl RestoreLoop {
@@ -258,8 +258,10 @@ impl RestoreLoop {
                 PositionOrigin::Committed(_) if is_current => LaneStart::Committed(from),
                 // Commit immediately, or the next owner would find the same loss or change again.
                 PositionOrigin::Committed(_) => LaneStart::Fresh(from),
-                PositionOrigin::Noted(Standing::Exact) => LaneStart::Fresh(from),
-                PositionOrigin::Noted(Standing::AtLeast) => LaneStart::Stale { from, to: log.end },
+                PositionOrigin::Noted(PositionAccuracy::Exact) => LaneStart::Fresh(from),
+                PositionOrigin::Noted(PositionAccuracy::AtLeast) => {
+                    LaneStart::Stale { from, to: log.end }
+                }
             });
             losses.extend(lost);
             task.finished.lanes.insert(lane, done);

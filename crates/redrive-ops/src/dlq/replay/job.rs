@@ -26,6 +26,9 @@ use redrive_core::replay::{ReplayId, ReplayResult};
 use redrive_core::time::Timestamp;
 use redrive_kafka::operator::producer::{OpsProducer, OutgoingRecord};
 
+/// The stored first part of the key of a pause, resume or cancel command.
+const COMMAND_KEY: &str = "wish";
+
 /// A process writes its job at least this often.
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -248,9 +251,9 @@ impl<'a> JobStore<'a> {
         actor: &Actor,
     ) -> Result<Job, DlqError> {
         let (kind, what) = match job_command {
-            JobCommand::Pause => ("wish", "pause"),
-            JobCommand::Resume => ("wish", "resume"),
-            JobCommand::Cancel => ("wish", "cancel"),
+            JobCommand::Pause => (COMMAND_KEY, "pause"),
+            JobCommand::Resume => (COMMAND_KEY, "resume"),
+            JobCommand::Cancel => (COMMAND_KEY, "cancel"),
             JobCommand::Rate(rate) => per_second(rate).map(|_| ("rate", rate.as_str()))?,
         };
         let word = if kind == "rate" {
@@ -402,7 +405,7 @@ impl JobTable {
             .command("rate", &job.id)
             .and_then(|command| per_second(&command.what).ok())
             .or(job.rate);
-        (job.state, job.why) = match self.command("wish", &job.id) {
+        (job.state, job.why) = match self.command(COMMAND_KEY, &job.id) {
             Some(StoredCommand { what, by }) if what == "cancel" => (
                 JobState::Cancelled,
                 Some(format!("`{by}` has cancelled it")),

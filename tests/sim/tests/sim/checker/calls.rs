@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::HandlerCall;
-use redrive_core::invariant::{Breach, InvariantId};
+use redrive_core::invariant::{Breach, Invariant};
 use redrive_core::outcome::{Cause, Outcome, VerifyResult};
 use redrive_core::position::{Epoch, Lane};
 
@@ -92,7 +92,7 @@ impl Checker {
         };
         let Some(stored) = found else {
             return broken(
-                InvariantId::R1,
+                Invariant::ONE_FATE_PER_RECORD,
                 format!("handled a record that does not exist: {id:?}"),
             );
         };
@@ -109,7 +109,7 @@ impl Checker {
                 "{id:?} is attempt {} after {before}, of {most}",
                 delivery.attempt
             );
-            return broken(InvariantId::R4, detail);
+            return broken(Invariant::ATTEMPTS_WITHIN_LIMIT, detail);
         }
         let envelope = &delivery.envelope;
         same_bytes(stored, &envelope.key, &envelope.value, &envelope.foreign)?;
@@ -133,7 +133,7 @@ impl Checker {
         let offset = stored.record.offset.0;
         let Some((seen_at, skew)) = self.seen.get(&(holding, lane, offset)).copied() else {
             return broken(
-                InvariantId::R1,
+                Invariant::ONE_FATE_PER_RECORD,
                 format!("handled a record that was never fetched: {place:?} {offset}"),
             );
         };
@@ -148,7 +148,7 @@ impl Checker {
                 "{place:?} {offset} is handled {} ms before its lane due",
                 lane_due - is_at
             );
-            return broken(InvariantId::R3, detail);
+            return broken(Invariant::NOT_HANDLED_BEFORE_DUE, detail);
         }
         let writer_skew = self.due_skews.get(&(place, offset)).copied().unwrap_or(0);
         let most = slot.largest_skew(seen_at).max(writer_skew);
@@ -159,7 +159,7 @@ impl Checker {
                 "{place:?} {offset} is handled {} ms before it is due",
                 due - is_at
             );
-            return broken(InvariantId::R3, detail);
+            return broken(Invariant::NOT_HANDLED_BEFORE_DUE, detail);
         }
         Ok(())
     }
@@ -183,7 +183,7 @@ impl Checker {
             self.formed.insert((holding, id.lane), id.offset.0);
         } else if id.offset.0 < formed {
             let detail = format!("{id:?} is handled again after its transaction was built");
-            return broken(InvariantId::R6, detail);
+            return broken(Invariant::ABORT_KEEPS_RESULTS, detail);
         }
         let call = self.calls.entry(key_of(process, id)).or_default();
         call.key = self
@@ -214,15 +214,18 @@ impl Checker {
             (call.executions, call.answer) = (0, None);
         }
         if call.is_running {
-            return broken(InvariantId::R9, format!("{id:?}: two executions at a time"));
+            return broken(
+                Invariant::ONE_CALL_PER_KEY,
+                format!("{id:?}: two executions at a time"),
+            );
         }
         if delivery.execution != call.executions + 1 || call.answer == Some(HandlerResponse::Done) {
             let detail = format!("{id:?}: execution {} follows {call:?}", delivery.execution);
-            return broken(InvariantId::R6, detail);
+            return broken(Invariant::ABORT_KEEPS_RESULTS, detail);
         }
         if delivery.execution > self.policy.in_place.executions {
             return broken(
-                InvariantId::R4,
+                Invariant::ATTEMPTS_WITHIN_LIMIT,
                 format!("{id:?}: execution {}", delivery.execution),
             );
         }
@@ -240,7 +243,7 @@ impl Checker {
         let id = delivery.id;
         if !self.running_keys.insert((holding, key.to_vec())) {
             return broken(
-                InvariantId::R9,
+                Invariant::ONE_CALL_PER_KEY,
                 format!("{id:?}: a record with its key is being handled"),
             );
         }
@@ -255,7 +258,7 @@ impl Checker {
                 last >= id.offset.0 && (version.is_none() || newer < version)
             }) {
                 return broken(
-                    InvariantId::R9,
+                    Invariant::ONE_CALL_PER_KEY,
                     format!("{id:?} is handled after {last:?} of its key"),
                 );
             }

@@ -6,7 +6,7 @@ use std::fmt::Debug;
 
 use redrive_core::case::{self, Case, CaseId, Change, Receipt, Step};
 use redrive_core::control::{self, Answer, Command, RequestStatus};
-use redrive_core::invariant::{Breach, InvariantId};
+use redrive_core::invariant::{Breach, Invariant};
 use redrive_core::position::Lane;
 use redrive_core::replay::{ReplayId, ReplayResult};
 
@@ -75,7 +75,7 @@ impl Checker {
             || history.ends.dead != id.number as usize
         {
             return broken(
-                InvariantId::R15,
+                Invariant::ONE_CASE_PER_DEAD_LETTER,
                 format!("`{replay}` takes `{id}`, whose record is {history:?}"),
             );
         }
@@ -95,7 +95,7 @@ impl Checker {
     ) -> Result<(), Breach> {
         if is_cancelled(stored) {
             return broken(
-                InvariantId::R15,
+                Invariant::ONE_CASE_PER_DEAD_LETTER,
                 format!("{:?} is cancelled and handled", stored.origin),
             );
         }
@@ -108,7 +108,7 @@ impl Checker {
             .insert((holding, id.clone()), replay.clone())
         {
             Some(other) if other != replay && !self.cases.reopened.contains(&id) => broken(
-                InvariantId::R15,
+                Invariant::ONE_CASE_PER_DEAD_LETTER,
                 format!("`{id}` is run by `{other}` and by `{replay}`"),
             ),
             Some(_) | None => Ok(()),
@@ -212,7 +212,7 @@ impl Checker {
             });
             if is_free(&self.cases.known[&id]) && !was_taken && !is_reserved {
                 return broken(
-                    InvariantId::R15,
+                    Invariant::ONE_CASE_PER_DEAD_LETTER,
                     format!("`{id}` is open, and its copy of `{replay}` is dropped"),
                 );
             }
@@ -246,7 +246,7 @@ impl Checker {
             let id = format!("{root}#{}", self.histories[&root].ends.dead);
             if text("redrive-case") != Some(&id) {
                 return broken(
-                    InvariantId::R15,
+                    Invariant::ONE_CASE_PER_DEAD_LETTER,
                     format!("`{id}` says that it is {:?}", text("redrive-case")),
                 );
             }
@@ -337,7 +337,7 @@ impl Checker {
         });
         if !follows {
             return broken(
-                InvariantId::R15,
+                Invariant::ONE_CASE_PER_DEAD_LETTER,
                 format!("`{what}` takes `{id}` from {before:?} to {case:?}"),
             );
         }
@@ -383,7 +383,7 @@ fn same<T: Ord + Debug>(what: &str, mut found: Vec<T>, mut expected: Vec<T>) -> 
         return Ok(());
     }
     broken(
-        InvariantId::R15,
+        Invariant::ONE_CASE_PER_DEAD_LETTER,
         format!("the {what} are {found:?}, not {expected:?}"),
     )
 }

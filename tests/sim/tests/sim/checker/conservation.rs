@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use redrive_core::invariant::{Breach, InvariantId};
+use redrive_core::invariant::{Breach, Invariant};
 use redrive_core::position::Lane;
 
 use super::super::cluster::{Cluster, Topic, TopicPartition};
@@ -82,7 +82,7 @@ impl Checker {
                 };
             if !holds {
                 let detail = format!("{source:?} is consumed: {is_in}, and found as {found:?}");
-                return broken(InvariantId::R10, detail);
+                return broken(Invariant::EVERY_RECORD_ACCOUNTED_FOR, detail);
             }
         }
         self.check_request_totals(cluster)

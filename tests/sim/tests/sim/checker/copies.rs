@@ -3,7 +3,7 @@
 
 use crate::failure_policy::options;
 use bytes::Bytes;
-use redrive_core::invariant::{Breach, InvariantId};
+use redrive_core::invariant::{Breach, Invariant};
 use redrive_core::options::BreakerCounts;
 use redrive_core::position::TierIndex;
 use redrive_core::record::Header;
@@ -32,7 +32,7 @@ pub(super) fn same_bytes(
         return Ok(());
     };
     broken(
-        InvariantId::R7,
+        Invariant::COPIES_PRESERVE_RECORD,
         format!(
             "the {what} of {:?} changed in {key:?} {value:?} {headers:?}",
             record
@@ -59,7 +59,7 @@ impl Checker {
     ) -> Result<(), Breach> {
         let Some(original) = cluster.log(source.place).at(source.offset) else {
             return broken(
-                InvariantId::R7,
+                Invariant::COPIES_PRESERVE_RECORD,
                 format!("{source:?} is not a source record"),
             );
         };
@@ -73,7 +73,7 @@ impl Checker {
             && lineage::text(headers, "redrive-event-id").is_some();
         if !leads {
             return broken(
-                InvariantId::R7,
+                Invariant::COPIES_PRESERVE_RECORD,
                 format!("{headers:?} does not lead to {source:?}"),
             );
         }
@@ -82,7 +82,7 @@ impl Checker {
         names.sort_unstable();
         if names.contains(&"redrive-x") || names.windows(2).any(|pair| pair[0] == pair[1]) {
             return broken(
-                InvariantId::R7,
+                Invariant::COPIES_PRESERVE_RECORD,
                 format!("a user-supplied control header of {source:?} was kept: {names:?}"),
             );
         }
@@ -94,7 +94,7 @@ impl Checker {
             let now = lineage::number(headers, name);
             if known.is_some() && now != known {
                 return broken(
-                    InvariantId::R7,
+                    Invariant::COPIES_PRESERVE_RECORD,
                     format!("{name} of {source:?} went from {known:?} to {now:?}"),
                 );
             }
@@ -138,7 +138,7 @@ impl Checker {
             let detail = format!(
                 "{source:?} counts {attempt} attempts after {before} and {answer:?}, most {most}"
             );
-            return broken(InvariantId::R4, detail);
+            return broken(Invariant::ATTEMPTS_WITHIN_LIMIT, detail);
         }
         Ok((attempt, answer))
     }
@@ -170,7 +170,7 @@ impl Checker {
             && lineage::number(headers, "redrive-due") < scheduled
         {
             return broken(
-                InvariantId::R3,
+                Invariant::NOT_HANDLED_BEFORE_DUE,
                 format!("{source:?} is due before {scheduled:?}"),
             );
         }
@@ -193,7 +193,7 @@ impl Checker {
             lineage::number(headers, "redrive-deadline-at"),
         ) else {
             return broken(
-                InvariantId::R7,
+                Invariant::COPIES_PRESERVE_RECORD,
                 format!("a retry copy of {source:?} lacks headers: {headers:?}"),
             );
         };
@@ -213,11 +213,11 @@ impl Checker {
                     "{source:?} waits in tier {} after attempt {attempt}",
                     tier.0
                 );
-                return broken(InvariantId::R4, detail);
+                return broken(Invariant::ATTEMPTS_WITHIN_LIMIT, detail);
             }
             (Some(HandlerResponse::Done), _) => {
                 return broken(
-                    InvariantId::R1,
+                    Invariant::ONE_FATE_PER_RECORD,
                     format!("{source:?} was handled and is retried"),
                 );
             }
@@ -249,13 +249,13 @@ impl Checker {
                         "a hop of {source:?} moved its due time from {} to {due}",
                         known.due
                     );
-                    return broken(InvariantId::R3, detail);
+                    return broken(Invariant::NOT_HANDLED_BEFORE_DUE, detail);
                 }
                 skew.max(written_by)
             }
             (None, _) => {
                 return broken(
-                    InvariantId::R1,
+                    Invariant::ONE_FATE_PER_RECORD,
                     format!("{source:?} is retried and was never handled"),
                 );
             }
@@ -300,7 +300,7 @@ impl Checker {
                 .is_none_or(|marks| marks.len() < 2)
         {
             return broken(
-                InvariantId::R14,
+                Invariant::LETHAL_ONLY_AFTER_TWO_CRASHES,
                 format!(
                     "{source:?} is lethal after {:?}",
                     self.suspects.get(&source)
@@ -313,11 +313,11 @@ impl Checker {
             && !(by.policy.verifies() && answer.is_none() && is_spent)
         {
             let detail = format!("{source:?} is exhausted after {attempt} attempts of {most}");
-            return broken(InvariantId::R4, detail);
+            return broken(Invariant::ATTEMPTS_WITHIN_LIMIT, detail);
         }
         if reason.is_none() || lineage::text(headers, "redrive-class").is_none() {
             return broken(
-                InvariantId::R7,
+                Invariant::COPIES_PRESERVE_RECORD,
                 format!("the dead letter of {source:?} has no reason"),
             );
         }

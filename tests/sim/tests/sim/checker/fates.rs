@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use redrive_core::invariant::{Breach, InvariantId};
+use redrive_core::invariant::{Breach, Invariant};
 use redrive_core::position::Lane;
 
 use super::super::cluster::log::Stored;
@@ -51,7 +51,7 @@ impl Checker {
         if let Some((source, fate)) = written.first_key_value() {
             let detail =
                 format!("{serial:?} writes {fate:?} for {source:?}, which it does not consume");
-            return broken(InvariantId::R1, detail);
+            return broken(Invariant::ONE_FATE_PER_RECORD, detail);
         }
         self.withdrawals(cluster, serial)?;
         self.check_key_order(cluster, &consumed)?;
@@ -86,7 +86,7 @@ impl Checker {
                 | Topic::Cases
                 | Topic::Audit => {
                     return broken(
-                        InvariantId::R1,
+                        Invariant::ONE_FATE_PER_RECORD,
                         format!("offsets are committed for {place:?}"),
                     );
                 }
@@ -99,7 +99,7 @@ impl Checker {
                         let detail = format!(
                             "{place:?} is committed past {offset}, whose transaction is open"
                         );
-                        return broken(InvariantId::R1, detail);
+                        return broken(Invariant::ONE_FATE_PER_RECORD, detail);
                     }
                 }
                 // Operators write outside transactions.
@@ -119,7 +119,7 @@ impl Checker {
                 };
                 let Some(root) = root.filter(|root| self.histories.contains_key(root)) else {
                     return broken(
-                        InvariantId::R7,
+                        Invariant::COPIES_PRESERVE_RECORD,
                         format!("{place:?} {offset} leads to no source record"),
                     );
                 };
@@ -132,7 +132,7 @@ impl Checker {
                     let state = self.histories[&root].state;
                     let detail =
                         format!("{root:?} is consumed at {place:?} {offset}, but it is {state:?}");
-                    return broken(InvariantId::R1, detail);
+                    return broken(Invariant::ONE_FATE_PER_RECORD, detail);
                 }
                 if let Some(arrived) = self.histories[&root].arrived
                     && lane == Lane::Source
@@ -145,7 +145,7 @@ impl Checker {
                 if self.histories[&root].is_filtered {
                     if answer.is_some() {
                         return broken(
-                            InvariantId::R1,
+                            Invariant::ONE_FATE_PER_RECORD,
                             format!("{root:?} is filtered but was handled"),
                         );
                     }
@@ -199,7 +199,7 @@ impl Checker {
             let others = fate.outputs + fate.tiers.len() + fate.dead.len() + fate.stale.len();
             if others > 0 {
                 return broken(
-                    InvariantId::R1,
+                    Invariant::ONE_FATE_PER_RECORD,
                     format!("{source:?} is held and has another fate: {fate:?}"),
                 );
             }
@@ -237,7 +237,7 @@ impl Checker {
                 if answer != Some(HandlerResponse::Done) {
                     let detail =
                         format!("{source:?} is released although its handler returned {answer:?}");
-                    return broken(InvariantId::R1, detail);
+                    return broken(Invariant::ONE_FATE_PER_RECORD, detail);
                 }
                 self.finish(source, State::Emitted);
                 Ok(())
@@ -246,7 +246,7 @@ impl Checker {
                 let detail = format!(
                     "{source:?} must have one fate but has {fate:?}, {expected} outputs expected"
                 );
-                broken(InvariantId::R1, detail)
+                broken(Invariant::ONE_FATE_PER_RECORD, detail)
             }
         }
     }
@@ -270,7 +270,7 @@ fn writes(cluster: &Cluster, serial: TxnNumber) -> Result<BTreeMap<RecordOrigin,
         let origin = stored.and_then(|stored| stored.origin);
         let Some(source) = origin else {
             return broken(
-                InvariantId::R7,
+                Invariant::COPIES_PRESERVE_RECORD,
                 format!("{place:?} {offset} leads to no source record"),
             );
         };
@@ -283,7 +283,7 @@ fn writes(cluster: &Cluster, serial: TxnNumber) -> Result<BTreeMap<RecordOrigin,
             Topic::State => fate.held.push((*place, *offset)),
             Topic::Source | Topic::Control | Topic::Replay | Topic::Cases | Topic::Audit => {
                 return broken(
-                    InvariantId::R1,
+                    Invariant::ONE_FATE_PER_RECORD,
                     format!("{place:?} was written as the fate of a record"),
                 );
             }

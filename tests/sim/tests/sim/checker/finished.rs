@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::invariant::{Breach, InvariantId};
+use redrive_core::invariant::{Breach, Invariant};
 
 use super::super::cluster::log::Stored;
 use super::super::cluster::transactions::TxnNumber;
@@ -93,7 +93,7 @@ impl Checker {
                 let detail = format!(
                     "{place:?} is committed at {new} with {after:?} after {old} with {before:?}, its end is {end}"
                 );
-                return broken(InvariantId::R1, detail);
+                return broken(Invariant::ONE_FATE_PER_RECORD, detail);
             }
             let covered = (old..new).chain(after.iter().copied());
             newly.push((place, covered.filter(|at| !before.contains(at)).collect()));
@@ -135,7 +135,7 @@ impl Checker {
                 && !self.may_be_reevaluated(cluster, place, key_of(stored))
             {
                 let detail = format!("{place:?} {offset} is committed before {earlier} of its key");
-                return broken(InvariantId::R9, detail);
+                return broken(Invariant::ONE_CALL_PER_KEY, detail);
             }
         }
         Ok(())
@@ -169,7 +169,7 @@ impl Checker {
     ) -> Result<(), Breach> {
         match self.finished.since.get(&(place, offset)) {
             Some(since) if *since < self.restored[&holding] => broken(
-                InvariantId::R1,
+                Invariant::ONE_FATE_PER_RECORD,
                 format!("{place:?} {offset} is handled, and was finished at {since:?}"),
             ),
             Some(_) | None => Ok(()),
@@ -184,7 +184,7 @@ impl Checker {
             Some(partition) => {
                 let (mark, entries) = (self.finished.mark(partition), &self.finished.entries);
                 let detail = format!("task {partition} is at rest with `{mark}` and {entries:?}");
-                broken(InvariantId::R1, detail)
+                broken(Invariant::ONE_FATE_PER_RECORD, detail)
             }
         }
     }
@@ -205,7 +205,10 @@ impl Checker {
             };
             let mut lanes = self.policy.topic_lanes();
             let Some(lane) = lanes.find(|lane| self.policy.name_of(*lane) == name) else {
-                return broken(InvariantId::R1, format!("`{name}` is not a lane"));
+                return broken(
+                    Invariant::ONE_FATE_PER_RECORD,
+                    format!("`{name}` is not a lane"),
+                );
             };
             let place = TopicPartition::lane(lane, state.partition);
             let entries = &mut self.finished.entries;
@@ -222,7 +225,7 @@ impl Checker {
         let (offset, metadata) = (self.committed[&place], &self.finished.metadata[&place]);
         let entry = self.finished.entries.get(&place);
         stored_offsets::at_commit(offset, metadata, entry).ok_or_else(|| Breach {
-            id: InvariantId::R1,
+            id: Invariant::ONE_FATE_PER_RECORD,
             detail: format!("{place:?} at {offset}: `{metadata}` does not match {entry:?}"),
         })
     }
@@ -237,7 +240,7 @@ impl Checker {
             let (known, found) = (&self.finished.offsets[&place], self.read_finished(place)?);
             if *known != found {
                 let detail = format!("the entry of {place:?} turns {known:?} into {found:?}");
-                return broken(InvariantId::R1, detail);
+                return broken(Invariant::ONE_FATE_PER_RECORD, detail);
             }
             has_finished |= !known.is_empty();
         }
@@ -249,7 +252,7 @@ impl Checker {
             let detail = format!(
                 "version 0.1.0 would not stop at task {partition} with `{mark}` and {entries:?}"
             );
-            return broken(InvariantId::R1, detail);
+            return broken(Invariant::ONE_FATE_PER_RECORD, detail);
         }
         Ok(())
     }

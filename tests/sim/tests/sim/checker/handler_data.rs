@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use redrive_core::event::HandlerCall;
-use redrive_core::invariant::{Breach, InvariantId};
+use redrive_core::invariant::{Breach, Invariant};
 use redrive_core::outcome::Outcome;
 use redrive_core::position::Lane;
 
@@ -87,7 +87,7 @@ impl Checker {
                 row.first_successes.contains(&version) && (follows || count(order).is_some());
             if !is_first_delivery && !repeats_in_order {
                 let detail = format!("{root:?} retries version {version} after {newest}");
-                return broken(InvariantId::R5, detail);
+                return broken(Invariant::VERSION_NEVER_DECREASES, detail);
             }
             if takes_effect
                 && !row.applied.contains_key(&version)
@@ -96,7 +96,7 @@ impl Checker {
                 let detail = format!(
                     "{root:?} takes a deduplicating handler from version {newest} to {version}"
                 );
-                return broken(InvariantId::R5, detail);
+                return broken(Invariant::VERSION_NEVER_DECREASES, detail);
             }
         }
         if takes_effect {
@@ -123,7 +123,7 @@ impl Checker {
                     "an overwriting handler ends with version {} of {key:?}, not {newer:?}",
                     row.overwritten
                 );
-                return broken(InvariantId::R5, detail);
+                return broken(Invariant::VERSION_NEVER_DECREASES, detail);
             }
         }
         Ok(())

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use redrive_core::invariant::{Breach, InvariantId};
+use redrive_core::invariant::{Breach, Invariant};
 use redrive_core::policy::{Contiguous, First};
 use redrive_core::position::Epoch;
 
@@ -190,7 +190,7 @@ impl Checker {
                     "{serial:?} deletes what is not held: {:?}",
                     stored.record.key
                 );
-                return broken(InvariantId::R1, detail);
+                return broken(Invariant::ONE_FATE_PER_RECORD, detail);
             };
             let answer = self.answer_of(by, place, offset, root);
             consumed.push(Consumed {
@@ -220,7 +220,7 @@ impl Checker {
         let attempt = lineage::number(&copy.record.headers, "redrive-attempt");
         if attempt != Some(before) {
             let detail = format!("{source:?} is held with {attempt:?} attempts after {before}");
-            return broken(InvariantId::R4, detail);
+            return broken(Invariant::ATTEMPTS_WITHIN_LIMIT, detail);
         }
         let stored = cluster.log(place).at(offset).expect("it was written");
         let Some((key, at, _)) = held_in(&stored.record) else {
@@ -228,7 +228,7 @@ impl Checker {
         };
         if order_key(&self.policy.order, &copy.record).as_ref() != Some(&key) {
             return broken(
-                InvariantId::R9,
+                Invariant::ONE_CALL_PER_KEY,
                 format!("{source:?} is held behind another key: {key:?}"),
             );
         }
@@ -243,7 +243,7 @@ impl Checker {
             .is_some()
         {
             return broken(
-                InvariantId::R1,
+                Invariant::ONE_FATE_PER_RECORD,
                 format!("{source:?} takes the place of another held record"),
             );
         }
@@ -294,7 +294,7 @@ impl Checker {
         for follower in std::mem::take(&mut self.holds.followers) {
             if !self.check_follows_dead_letter(cluster, follower) {
                 return broken(
-                    InvariantId::R1,
+                    Invariant::ONE_FATE_PER_RECORD,
                     format!("{follower:?} follows no dead letter"),
                 );
             }
@@ -315,7 +315,7 @@ impl Checker {
             let last = self.holds.emitted.insert((root.place.partition, key), root);
             if let Some(last) = last.filter(|last| last.offset > root.offset) {
                 return broken(
-                    InvariantId::R9,
+                    Invariant::ONE_CALL_PER_KEY,
                     format!("the output of {root:?} follows that of {last:?}"),
                 );
             }
@@ -390,7 +390,7 @@ impl Checker {
                 let detail = format!(
                     "{source:?}, version {version}, has no effect, or one twice: {applied:?}"
                 );
-                return broken(InvariantId::R1, detail);
+                return broken(Invariant::ONE_FATE_PER_RECORD, detail);
             }
         }
         for (key, versions) in &emitted {
@@ -406,7 +406,7 @@ impl Checker {
                 let detail = format!(
                     "{key:?}: {versions:?} are applied where {next} is next, and {newest:?} is noted"
                 );
-                return broken(InvariantId::R5, detail);
+                return broken(Invariant::VERSION_NEVER_DECREASES, detail);
             }
         }
         Ok(())
@@ -424,7 +424,7 @@ impl Checker {
                 applied.and_then(|known| Some((known.version.0, known.first?.0)))
             else {
                 return broken(
-                    InvariantId::R5,
+                    Invariant::VERSION_NEVER_DECREASES,
                     format!("the count of {key:?} is forgotten"),
                 );
             };
@@ -433,7 +433,7 @@ impl Checker {
                 || !written.insert(key.clone())
             {
                 let detail = format!("{key:?} goes from {was:?} to {applied} from {first} on");
-                return broken(InvariantId::R5, detail);
+                return broken(Invariant::VERSION_NEVER_DECREASES, detail);
             }
         }
         Ok(())

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use redrive_core::invariant::{Breach, InvariantId};
+use redrive_core::invariant::{Breach, Invariant};
 use redrive_core::position::{CommitMark, Lane};
 
 use super::super::cluster::{Cluster, Topic, TopicPartition};
@@ -62,7 +62,7 @@ impl Checker {
             // A worker cannot know which of the deleted offsets were transaction markers.
             if !(records..=lost.len()).contains(&counted) {
                 let detail = format!("{place:?} counts {counted} lost offsets, of {lost:?}");
-                return broken(InvariantId::R10, detail);
+                return broken(Invariant::EVERY_RECORD_ACCOUNTED_FOR, detail);
             }
         }
         Ok(())

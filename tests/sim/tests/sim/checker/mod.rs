@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use redrive_core::event::{Target, Transaction};
 use redrive_core::guard::Version;
-use redrive_core::invariant::{Breach, InvariantId};
+use redrive_core::invariant::{Breach, Invariant, InvariantId};
 use redrive_core::policy::Policy;
 use redrive_core::position::{CommitMark, Epoch, Lane, Offset, Partition, ResumeState};
 use redrive_core::recovery::RecoveryInfo;
@@ -275,7 +275,7 @@ impl Checker {
     ) -> Result<(), Breach> {
         if has_another {
             return broken(
-                InvariantId::R8,
+                Invariant::ONE_OPEN_TRANSACTION,
                 format!("{process:?} builds a transaction while one is open"),
             );
         }
@@ -287,7 +287,7 @@ impl Checker {
             let holding = (process, task.partition.0, task.epoch);
             if task.offsets.iter().all(|(lane, _)| *lane != Lane::Source) {
                 return broken(
-                    InvariantId::R1,
+                    Invariant::ONE_FATE_PER_RECORD,
                     format!("task {} without a source offset", task.partition),
                 );
             }
@@ -304,7 +304,7 @@ impl Checker {
                 && cluster
                     .has_pending_offsets(TopicPartition::lane(Lane::Source, task.partition.0));
             // With `verify`, it also commits before a call that comes long after the last commit.
-            changes |= task.mark.recovery.doubt > 0;
+            changes |= task.mark.recovery.in_doubt_count > 0;
             // An aborted acceptance of repeats asks for one more commit, even if requests are blocked.
             changes |= task.mark.resume == ResumeState::Stale;
             self.named.extend(
@@ -353,7 +353,7 @@ impl Checker {
                     "a transaction of task {} changes nothing, and none is due",
                     task.partition
                 );
-                return broken(InvariantId::R8, detail);
+                return broken(Invariant::ONE_OPEN_TRANSACTION, detail);
             }
             self.recommitted.insert(task.partition.0, now);
         }
@@ -394,7 +394,7 @@ impl Checker {
     pub(crate) fn transaction_begun(&self, slot: usize, open: usize) -> Result<(), Breach> {
         if open > 1 {
             return broken(
-                InvariantId::R8,
+                Invariant::ONE_OPEN_TRANSACTION,
                 format!("w{slot} has {open} open transactions"),
             );
         }
@@ -413,11 +413,11 @@ impl Checker {
             let detail = format!(
                 "offsets of task {partition} accepted from {process:?}, its owner is {owner:?}"
             );
-            return broken(InvariantId::R2, detail);
+            return broken(Invariant::COMMIT_ONLY_IN_CURRENT_EPOCH, detail);
         }
         if stale {
             return broken(
-                InvariantId::R2,
+                Invariant::COMMIT_ONLY_IN_CURRENT_EPOCH,
                 format!("offsets of task {partition} accepted for an old epoch"),
             );
         }
@@ -437,7 +437,7 @@ impl Checker {
             let detail = format!(
                 "task {partition} is released while a transaction that includes it is open"
             );
-            return broken(InvariantId::R2, detail);
+            return broken(Invariant::COMMIT_ONLY_IN_CURRENT_EPOCH, detail);
         }
         Ok(())
     }

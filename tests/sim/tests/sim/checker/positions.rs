@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use redrive_core::invariant::{Breach, InvariantId};
-use redrive_core::state::{GuardKey, LanePosition, OFFSET_BASE_KEY, Standing, StateEntry};
+use redrive_core::invariant::{Breach, Invariant};
+use redrive_core::state::{GuardKey, LanePosition, OFFSET_BASE_KEY, PositionAccuracy, StateEntry};
 
 use super::super::cluster::transactions::TxnNumber;
 use super::super::cluster::{Cluster, Topic, TopicPartition};
@@ -44,7 +44,10 @@ impl Checker {
                 position: Some(position),
             }) = read
             else {
-                return broken(InvariantId::R1, format!("{place:?} {offset} is {read:?}"));
+                return broken(
+                    Invariant::ONE_FATE_PER_RECORD,
+                    format!("{place:?} {offset} is {read:?}"),
+                );
             };
             let lane = self
                 .policy
@@ -52,12 +55,12 @@ impl Checker {
                 .find(|known| self.policy.name_of(*known) == lane);
             let Some(lane) = lane else {
                 return broken(
-                    InvariantId::R1,
+                    Invariant::ONE_FATE_PER_RECORD,
                     format!("{place:?} {offset} belongs to no lane"),
                 );
             };
             let place = TopicPartition::lane(lane, place.partition);
-            if position.standing == Standing::Exact && self.finished.end(place).is_some() {
+            if position.standing == PositionAccuracy::Exact && self.finished.end(place).is_some() {
                 self.reached
                     .insert(Situation::OutOfOrder("exact checkpoint"));
             }
@@ -102,7 +105,7 @@ impl Checker {
         // A task responds to requests without a checkpoint while it is stale or cannot write one.
         let may_lag = place.topic == Topic::Control
             && (self.blocks_state_topic || self.finished.mark(place.partition).contains(" stale"));
-        let is_exact = position.standing == Standing::Exact && !may_lag;
+        let is_exact = position.standing == PositionAccuracy::Exact && !may_lag;
         let skipped = self.first_skipped(place);
         let repeated = is_exact.then(|| self.first_repeated(cluster, place));
         if position.offset.0 > committed || skipped.or(repeated.flatten()).is_some() {
@@ -110,7 +113,7 @@ impl Checker {
             let detail = format!(
                 "{place:?} has the stored position {position:?} with {entry:?}, its offset is {committed}; it would skip {skipped:?} and repeat {repeated:?}"
             );
-            return broken(InvariantId::R1, detail);
+            return broken(Invariant::ONE_FATE_PER_RECORD, detail);
         }
         Ok(())
     }
@@ -140,7 +143,7 @@ impl Checker {
 
     /// The entry of a lane counts only with an exact position.
     fn exact_entry(&self, place: TopicPartition) -> Option<&Offsets> {
-        let is_exact = self.noted.get(&place)?.standing == Standing::Exact;
+        let is_exact = self.noted.get(&place)?.standing == PositionAccuracy::Exact;
         self.finished.entries.get(&place).filter(|_| is_exact)
     }
 

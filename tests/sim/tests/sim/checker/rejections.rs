@@ -1,7 +1,7 @@
 //! Checks R1 and R7 for records that the broker rejected: what a copy or dead letter may omit, and
 //! when a record may end regardless of the handler's response.
 
-use redrive_core::invariant::{Breach, InvariantId};
+use redrive_core::invariant::{Breach, Invariant};
 use redrive_core::record::{Header, Record};
 
 use super::super::cluster::log::Stored;
@@ -64,7 +64,7 @@ impl Checker {
         let reference = lineage::text(headers, "redrive-payload-ref");
         if reference != Some(&source.to_string()) {
             return broken(
-                InvariantId::R7,
+                Invariant::COPIES_PRESERVE_RECORD,
                 format!("{reference:?} is not the position of {source:?}"),
             );
         }
@@ -76,7 +76,7 @@ impl Checker {
         };
         if place.topic != Topic::DeadLetter || value.is_some() || !self.was_refused(source, dead) {
             let detail = format!("the value of {source:?} was omitted but never rejected");
-            return broken(InvariantId::R7, detail);
+            return broken(Invariant::COPIES_PRESERVE_RECORD, detail);
         }
         same_bytes(original, key, &original.record.value, headers)
     }
@@ -96,18 +96,18 @@ impl Checker {
         );
         if blames && !self.was_refused(source, |refused| refused.topic != Topic::DeadLetter) {
             return broken(
-                InvariantId::R7,
+                Invariant::COPIES_PRESERVE_RECORD,
                 format!("{source:?} is marked as rejected but never was"),
             );
         }
         let is_less = self.was_refused(source, |refused| refused.told);
         match answer {
             Some(HandlerResponse::Done) if !blames => broken(
-                InvariantId::R1,
+                Invariant::ONE_FATE_PER_RECORD,
                 format!("{source:?} was handled and is written to {place:?}"),
             ),
             Some(_) if !has_failure_details(headers) && !is_less => broken(
-                InvariantId::R7,
+                Invariant::COPIES_PRESERVE_RECORD,
                 format!("{source:?} lost its history but was never rejected"),
             ),
             Some(_) | None => Ok(()),

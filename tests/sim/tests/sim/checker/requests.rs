@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use redrive_core::control::{Answer, RequestId};
-use redrive_core::invariant::{Breach, InvariantId};
+use redrive_core::invariant::{Breach, Invariant};
 
 use super::super::cluster::transactions::TxnNumber;
 use super::super::cluster::{Cluster, Topic, TopicPartition};
@@ -87,7 +87,7 @@ impl Checker {
                 let detail = format!(
                     "{consumed:?} are audited as {audited:?} and answered as {answered:?}, not {expected:?}"
                 );
-                return broken(InvariantId::R1, detail);
+                return broken(Invariant::ONE_FATE_PER_RECORD, detail);
             }
             unexplained -= audited.len() + answered.len();
             self.cases.requests.extend(&consumed);
@@ -101,7 +101,7 @@ impl Checker {
             let detail = format!(
                 "{serial:?} answers or audits `{unexplained}` times what it does not consume"
             );
-            return broken(InvariantId::R1, detail);
+            return broken(Invariant::ONE_FATE_PER_RECORD, detail);
         }
         Ok(())
     }
@@ -125,7 +125,10 @@ impl Checker {
                             *answers.entry((partition, key.clone())).or_default() += 1
                         }
                         (_, _, None) => {
-                            return broken(InvariantId::R10, format!("{stored:?} answers nothing"));
+                            return broken(
+                                Invariant::EVERY_RECORD_ACCOUNTED_FOR,
+                                format!("{stored:?} answers nothing"),
+                            );
                         }
                     }
                 }
@@ -142,7 +145,7 @@ impl Checker {
                 let detail = format!(
                     "{root:?} is consumed {times} times, audited {audited} and answered {answered:?} times"
                 );
-                return broken(InvariantId::R10, detail);
+                return broken(Invariant::EVERY_RECORD_ACCOUNTED_FOR, detail);
             }
         }
         Ok(())

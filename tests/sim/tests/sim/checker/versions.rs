@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use redrive_core::guard::{Version, fingerprint};
-use redrive_core::invariant::{Breach, InvariantId};
+use redrive_core::invariant::{Breach, Invariant};
 use redrive_core::policy::{Equal, OnExhausted, TombstoneVersion};
 use redrive_core::record::Record;
 use redrive_core::state::{GuardKey, StoredAttempts};
@@ -120,7 +120,7 @@ impl Checker {
                         let detail = format!(
                             "{source:?}, version {version}, is applied after {was:?}: {now:?}"
                         );
-                        return broken(InvariantId::R5, detail);
+                        return broken(Invariant::VERSION_NEVER_DECREASES, detail);
                     }
                 }
                 (State::Dropped, Some(version)) => {
@@ -143,7 +143,7 @@ impl Checker {
                     if !justified {
                         let detail =
                             format!("{source:?}, version {version}, is dropped for {now:?}");
-                        return broken(InvariantId::R1, detail);
+                        return broken(Invariant::ONE_FATE_PER_RECORD, detail);
                     }
                 }
                 (State::Emitted, None)
@@ -151,7 +151,7 @@ impl Checker {
                 (State::Dropped, None) if self.is_unplaceable_tombstone(cluster, record) => {}
                 (State::Emitted | State::Dropped, None) => {
                     return broken(
-                        InvariantId::R5,
+                        Invariant::VERSION_NEVER_DECREASES,
                         format!("{source:?} has no version and is {state:?}"),
                     );
                 }
@@ -168,7 +168,7 @@ impl Checker {
                         let detail = format!(
                             "{source:?} is not a conflict: version {version} is {applied:?}"
                         );
-                        return broken(InvariantId::R1, detail);
+                        return broken(Invariant::ONE_FATE_PER_RECORD, detail);
                     }
                 }
                 (State::Unread | State::Waiting(..) | State::Dead, _) => {}
@@ -185,7 +185,7 @@ impl Checker {
                 && !self.loss.affects(key.0)
             {
                 let detail = format!("version {version} of {key:?} is dropped, and none follows");
-                return broken(InvariantId::R1, detail);
+                return broken(Invariant::ONE_FATE_PER_RECORD, detail);
             }
         }
         Ok(())
@@ -281,7 +281,7 @@ impl Checker {
             };
             let Some(applied) = applied else {
                 return broken(
-                    InvariantId::R5,
+                    Invariant::VERSION_NEVER_DECREASES,
                     format!("the applied version of {key:?} is forgotten"),
                 );
             };
@@ -290,7 +290,7 @@ impl Checker {
                 RecordOrigin::new(applied.topic, applied.partition.0.into(), applied.offset.0)
             else {
                 return broken(
-                    InvariantId::R5,
+                    Invariant::VERSION_NEVER_DECREASES,
                     format!("the applied version of {key:?} has no origin"),
                 );
             };
@@ -303,13 +303,13 @@ impl Checker {
             let was = self.versions.newest.insert(key.clone(), newest);
             if was.is_some_and(|was| was.version > version) {
                 return broken(
-                    InvariantId::R5,
+                    Invariant::VERSION_NEVER_DECREASES,
                     format!("{key:?} goes from {was:?} to {newest:?}"),
                 );
             }
             if before.insert(key.clone(), was).is_some() {
                 return broken(
-                    InvariantId::R5,
+                    Invariant::VERSION_NEVER_DECREASES,
                     format!("{key:?} is written twice by {serial:?}"),
                 );
             }
@@ -365,7 +365,7 @@ impl Checker {
             };
             if !consumed.iter().any(|record| is_backed(&record)) {
                 return broken(
-                    InvariantId::R5,
+                    Invariant::VERSION_NEVER_DECREASES,
                     format!("{entry:?} of {key:?} is not what was emitted"),
                 );
             }
@@ -454,7 +454,7 @@ impl Checker {
             });
             if falls {
                 let detail = format!("the output of {root:?}, version {version}, follows {last:?}");
-                return broken(InvariantId::R5, detail);
+                return broken(Invariant::VERSION_NEVER_DECREASES, detail);
             }
         }
         Ok(())
@@ -481,7 +481,7 @@ impl Checker {
         let (Some(original), Some(copy)) = (cluster.log(source.place).at(source.offset), copy)
         else {
             return broken(
-                InvariantId::R7,
+                Invariant::COPIES_PRESERVE_RECORD,
                 format!("{source:?} is not a source record"),
             );
         };
@@ -492,7 +492,7 @@ impl Checker {
                 "{source:?}, version {:?}, is diverted as stale with {told:?}",
                 known.version
             );
-            return broken(InvariantId::R7, detail);
+            return broken(Invariant::COPIES_PRESERVE_RECORD, detail);
         }
         same_bytes(
             original,
@@ -553,7 +553,7 @@ impl Checker {
         }
         let of = lineage::text(&stored.record.headers, "redrive-event-id");
         broken(
-            InvariantId::R1,
+            Invariant::ONE_FATE_PER_RECORD,
             format!(
                 "{:?} {of:?} is not a valid dead letter for `{reason}`",
                 record.source

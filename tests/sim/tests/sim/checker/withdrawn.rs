@@ -2,7 +2,7 @@
 //! once, and as requested (R1, R7).
 
 use redrive_core::control::Command;
-use redrive_core::invariant::{Breach, InvariantId};
+use redrive_core::invariant::{Breach, Invariant};
 use redrive_core::position::{Lane, Offset};
 use redrive_core::record::Record;
 use redrive_core::state::withdrawn_key;
@@ -51,7 +51,7 @@ impl Checker {
                 .position(|asked| *asked == (state, is_cancelled(copy)));
             let (Some(request), State::Waiting(tier, at)) = (request, state) else {
                 return broken(
-                    InvariantId::R1,
+                    Invariant::ONE_FATE_PER_RECORD,
                     format!("{root:?} is withdrawn and {state:?}, asked: {asked:?}"),
                 );
             };
@@ -63,7 +63,7 @@ impl Checker {
         }
         if !asked.is_empty() {
             return broken(
-                InvariantId::R1,
+                Invariant::ONE_FATE_PER_RECORD,
                 format!("{asked:?} are reported as withdrawn but have no copies"),
             );
         }
@@ -73,7 +73,7 @@ impl Checker {
             };
             if note.record.value.is_none() && !self.is_committed(tier, at) {
                 return broken(
-                    InvariantId::R1,
+                    Invariant::ONE_FATE_PER_RECORD,
                     format!("the note of {tier:?} {at} ends before it is passed"),
                 );
             }

@@ -24,7 +24,7 @@ use redrive_core::policy::Policy;
 use redrive_core::position::{Epoch, Lane, Offset, Partition, Sequence, WriterId};
 use redrive_core::read::TaskRestore;
 use redrive_core::record::Record;
-use redrive_core::state::{Standing, StateEntry};
+use redrive_core::state::{PositionAccuracy, StateEntry};
 use redrive_core::status::MemoryUse;
 use redrive_core::time::{Now, Timestamp};
 use redrive_engine::{Input, Output};
@@ -419,7 +419,7 @@ fn corrupt_position(bug: Bug, write: &mut Write) -> bool {
         position.offset = position.offset.next();
         write.value = Some(position.to_bytes());
     }
-    bug != Bug::NoteKept || position.standing == Standing::Exact
+    bug != Bug::NoteKept || position.standing == PositionAccuracy::Exact
 }
 
 /// A transaction for the same tasks, without writes.

@@ -25,7 +25,7 @@ use redrive_core::read::{
     CaseLoad, EndLookup, FoundEnd, HeldLoad, LoadedCases, LoadedHeld, RestoredTask, TaskRestore,
 };
 use redrive_core::record::{Header, HeaderName, Record};
-use redrive_core::state::{Keys, LanePosition, Standing, StateEntry, position_key};
+use redrive_core::state::{Keys, LanePosition, PositionAccuracy, StateEntry, position_key};
 use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_engine::released::Processor;
 use redrive_engine::{Input, Output};
@@ -272,7 +272,7 @@ impl Cluster {
             let checkpoint = self
                 .checkpoint(lane)
                 .expect("a checkpoint with the first commit");
-            let is_exact = checkpoint.standing == Standing::Exact;
+            let is_exact = checkpoint.standing == PositionAccuracy::Exact;
             let entry = self.entry(lane).filter(|_| is_exact).into_iter().flatten();
             let after: Offsets = (0..checkpoint.offset.0).chain(entry).collect();
             assert!(after.is_subset(&before), "{lane:?} skips records");

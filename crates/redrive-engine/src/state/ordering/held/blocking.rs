@@ -4,21 +4,24 @@ use crate::delivery::{Disposition, Settled};
 use redrive_core::guard::Version;
 use redrive_core::state::{Blocker, Blockers, DeadPredecessor};
 
-/// The most ranges of set-aside versions. That is 4 KiB of an entry that is rewritten whenever one
+/// The most ranges of overflow versions. That is 4 KiB of an entry that is rewritten whenever one
 /// of them moves.
-const MAX_RUNS: usize = 256;
+const MAX_OVERFLOW_RANGES: usize = 256;
 
 /// Applies the next settled record of the key.
 pub(super) fn update_blockers(blockers: &mut Blockers, settled: &Settled) {
     update_retries(blockers, settled);
-    blockers.dead = match &settled.dead {
+    blockers.dead = match &settled.dead_predecessor {
         Some(dead) => Some((**dead).clone()),
-        None => blockers.dead.take().and_then(|dead| after(dead, settled)),
+        None => blockers
+            .dead
+            .take()
+            .and_then(|dead| update_dead_predecessor(dead, settled)),
     };
 }
 
 /// The version of a record that is or was set aside in a tier, for lack of room to hold it.
-pub(super) fn aside(settled: &Settled) -> Option<Version> {
+pub(super) fn overflow_version(settled: &Settled) -> Option<Version> {
     settled.envelope.gap_due.and(settled.envelope.version)
 }
 
@@ -43,26 +46,29 @@ fn update_retries(blockers: &mut Blockers, settled: &Settled) {
         | Disposition::Drop(_)
         | Disposition::Hold { .. } => blockers.waiting.retain(|blocker| blocker.origin != *origin),
     }
-    let Some(Version(version)) = aside(settled) else {
+    let Some(Version(version)) = overflow_version(settled) else {
         return;
     };
-    let aside = &mut blockers.aside;
+    let overflow = &mut blockers.aside;
     if matches!(settled.fate, Disposition::Hop { .. }) {
-        aside.insert(version..=version);
+        overflow.insert(version..=version);
     } else {
-        aside.remove(version..=version);
+        overflow.remove(version..=version);
     }
     // Listing too many versions only prolongs a gap until the next orphan check. Listing too few
     // might end it too soon.
-    if aside.len() > MAX_RUNS
-        && let (Some(first), Some(last)) = (aside.iter().nth(MAX_RUNS - 1), aside.last())
+    if overflow.len() > MAX_OVERFLOW_RANGES
+        && let (Some(first), Some(last)) = (
+            overflow.iter().nth(MAX_OVERFLOW_RANGES - 1),
+            overflow.last(),
+        )
     {
-        aside.insert(*first.start()..=*last.end());
+        overflow.insert(*first.start()..=*last.end());
     }
 }
 
 /// The dead predecessor after a record, if it still matters.
-fn after(dead: DeadPredecessor, settled: &Settled) -> Option<DeadPredecessor> {
+fn update_dead_predecessor(dead: DeadPredecessor, settled: &Settled) -> Option<DeadPredecessor> {
     let Some(last) = dead.followed_to else {
         let applied_or_skipped = matches!(
             settled.fate,
@@ -72,8 +78,8 @@ fn after(dead: DeadPredecessor, settled: &Settled) -> Option<DeadPredecessor> {
     };
     match settled.fate.hold_position() {
         Some(0) => None,
-        // A record that is parked after the predecessor failed does not follow it, even at a
-        // position that was meant for a follower.
+        // A record that is parked after the predecessor failed is not dead-lettered with it, even
+        // if it reuses an earlier position.
         Some(position) => Some(DeadPredecessor {
             followed_to: Some(last.min(position.saturating_sub(1))),
             ..dead

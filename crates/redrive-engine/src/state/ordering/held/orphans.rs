@@ -12,7 +12,7 @@ use bytes::Bytes;
 use rangemap::RangeInclusiveSet;
 
 use super::HeldRecords;
-use super::blocking::aside;
+use super::blocking::overflow_version;
 use crate::delivery::Settled;
 use redrive_core::guard::{KeyHash, Version};
 use redrive_core::position::{Lane, Offset, Origin};
@@ -32,7 +32,7 @@ pub(crate) struct OrphanCheck {
 impl OrphanCheck {
     pub(crate) fn mark_seen(&mut self, settled: &Settled) {
         self.waiting.remove(&settled.envelope.origin);
-        if let Some((key, Version(version))) = settled.key.zip(aside(settled))
+        if let Some((key, Version(version))) = settled.key.zip(overflow_version(settled))
             && let Some(versions) = self.aside.get_mut(&key)
         {
             versions.remove(version..=version);

@@ -32,7 +32,7 @@ impl HeldRecords {
     pub(crate) fn start_reload(&mut self, bytes: usize) -> Vec<Offset> {
         let Self {
             keys,
-            bodies,
+            cache,
             reload: ReloadQueue { wanted, requested },
             ..
         } = self;
@@ -60,7 +60,7 @@ impl HeldRecords {
                 body: HeldBytes::At { offset, weight },
                 ..
             } = *record
-                && !bodies.has(offset)
+                && !cache.has(offset)
             {
                 requested.insert(offset, (key, *position));
                 left = left.saturating_sub(weight);
@@ -94,7 +94,7 @@ impl HeldRecords {
             self.reload.wanted.remove(&offset);
             self.wake(key);
         }
-        self.bodies.reloaded(reloaded);
+        self.cache.insert_reloaded(reloaded);
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
-//! Keeps apart the retries of calls that the handler has cut.
+//! Spreads the retries of *cut* calls, whose connection closed before the response.
 //!
 //! A record that crashes the handler cuts all calls in flight. Their records get the same due time,
-//! so each retry would meet that record again.
+//! so each retry would meet that record again. A *candidate* is a record that may be the cause.
 
 use std::time::Duration;
 
@@ -13,40 +13,41 @@ use redrive_core::position::{Lane, Partition};
 use redrive_core::time::Monotonic;
 
 use super::random::Random;
-use crate::call::Separation;
+use crate::call::RetryIsolation;
 use crate::context::Context;
-use crate::delivery::{DeliveryStage, PendingDelivery};
+use crate::delivery::{ActiveDelivery, DeliveryStage};
 use crate::outbox::Timer;
 use crate::task::Task;
 
 /// The retries of cut calls are spread over this time, or over the delay of a shorter tier.
 const SPREAD: Duration = Duration::from_secs(1);
 
-/// A suspect waits up to this much longer, or up to twice the delay of a longer tier.
-const SUSPECT_SPREAD: Duration = Duration::from_secs(8);
+/// A candidate waits up to this much longer, or up to twice the delay of a longer tier.
+const CANDIDATE_SPREAD: Duration = Duration::from_secs(8);
 
-/// One crash cuts at most the default `concurrency`. More suspects come from an outage, so one more
-/// may be in flight after each time that this many have passed.
-const ONE_CRASH: usize = 64;
+/// One crash cuts at most the default `concurrency`. More candidates than that come from an outage,
+/// so one more may be in flight for every 64 that have finished since the last cut.
+const MAX_CALLS_PER_CRASH: usize = 64;
 
 /// A proxy cuts calls while the handler restarts. This is the time allowed for that.
 const RESTART: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
-pub(super) struct CutCalls {
-    /// The suspects whose calls are in flight.
-    suspects: Vec<DeliveryId>,
-    /// The calls of suspects that have ended since the last cut.
+pub(super) struct HandlerCrashTracker {
+    /// The candidates whose calls are in flight.
+    candidates: Vec<DeliveryId>,
+    /// The calls of candidates that have ended since the last cut.
     cleared: usize,
     /// When the first call since the last success was cut.
     cut_at: Option<Monotonic>,
 }
 
-impl CutCalls {
+impl HandlerCrashTracker {
     pub(super) fn must_wait(&self, task: &Task, id: DeliveryId, policy: &Policy) -> bool {
-        let must_wait = |pending: &PendingDelivery| {
-            pending.separation == Separation::None && cuts(pending) > 0
-                || self.suspects.len() > self.cleared / ONE_CRASH && is_suspect(pending, policy)
+        let must_wait = |pending: &ActiveDelivery| {
+            pending.retry_isolation == RetryIsolation::None && cut_count(pending) > 0
+                || self.candidates.len() > self.cleared / MAX_CALLS_PER_CRASH
+                    && may_crash_handler(pending, policy)
         };
         matches!(id.lane, Lane::Tier(_))
             && !task.dispatch.is_isolated()
@@ -56,27 +57,28 @@ impl CutCalls {
     pub(super) fn start(
         &mut self,
         id: DeliveryId,
-        pending: &mut PendingDelivery,
+        pending: &mut ActiveDelivery,
         policy: &Policy,
         now: Monotonic,
     ) {
-        if matches!(id.lane, Lane::Tier(_)) && is_suspect(pending, policy) {
-            self.suspects.push(id);
+        if matches!(id.lane, Lane::Tier(_)) && may_crash_handler(pending, policy) {
+            self.candidates.push(id);
             self.cut_at.take_if(|at| now.since(*at) >= RESTART);
-            let is_alone =
-                self.cut_at.is_none() && self.suspects.len() == 1 && self.cleared < ONE_CRASH;
-            pending.separation = if is_alone {
-                Separation::Alone
+            let is_alone = self.cut_at.is_none()
+                && self.candidates.len() == 1
+                && self.cleared < MAX_CALLS_PER_CRASH;
+            pending.retry_isolation = if is_alone {
+                RetryIsolation::Alone
             } else {
-                Separation::Spread
+                RetryIsolation::Spread
             };
         }
     }
 
     pub(super) fn end(&mut self, id: DeliveryId) {
         self.cleared += self
-            .suspects
-            .extract_if(.., |suspect| *suspect == id)
+            .candidates
+            .extract_if(.., |candidate| *candidate == id)
             .count();
     }
 
@@ -93,8 +95,8 @@ impl CutCalls {
     }
 
     pub(super) fn remove_task(&mut self, partition: Partition) {
-        self.suspects
-            .retain(|suspect| suspect.partition != partition);
+        self.candidates
+            .retain(|candidate| candidate.partition != partition);
     }
 }
 
@@ -107,8 +109,8 @@ pub(super) fn delay(
 ) -> Option<()> {
     let wait = random.up_to(cx.policy.delay_of(id.lane)?.min(SPREAD));
     let stage = task.stage_mut(id)?;
-    *stage = DeliveryStage::Backoff(Box::new(PendingDelivery {
-        separation: Separation::Spread,
+    *stage = DeliveryStage::Backoff(Box::new(ActiveDelivery {
+        retry_isolation: RetryIsolation::Spread,
         ..*stage.take_waiting()?
     }));
     cx.outbox
@@ -117,10 +119,10 @@ pub(super) fn delay(
 }
 
 /// Lengthens the wait of a record that was cut again by a random multiple of the shortest tier. That
-/// separates it from the suspects of other workers.
+/// separates it from the candidates of other workers.
 pub(super) fn spread(
     wait: Duration,
-    pending: &PendingDelivery,
+    pending: &ActiveDelivery,
     random: &mut Random,
     cx: &Context<'_>,
 ) -> Duration {
@@ -129,7 +131,7 @@ pub(super) fn spread(
         .ladder
         .tiers()
         .next()
-        .filter(|_| cuts(pending) > 1);
+        .filter(|_| cut_count(pending) > 1);
     let Some((_, shortest)) = shortest else {
         return wait;
     };
@@ -139,38 +141,41 @@ pub(super) fn spread(
         .deadline_at
         .map_or(Duration::MAX, |deadline| deadline.since(cx.now.wall));
     let most = wait
-        .max(SUSPECT_SPREAD)
+        .max(CANDIDATE_SPREAD)
         .min(left.saturating_sub(wait + cx.policy.handler_timeout));
     wait + shortest.mul_f64(random.up_to(most).div_duration_f64(shortest).floor())
 }
 
 /// Whether another record may have caused this failure.
-pub(super) fn may_be_innocent(
-    pending: &PendingDelivery,
+pub(super) fn may_be_caused_by_another_record(
+    pending: &ActiveDelivery,
     verdict: &Verdict,
     policy: &Policy,
 ) -> bool {
     verdict.reason == Reason::Cut
-        && is_suspect(pending, policy)
-        && pending.separation != Separation::Alone
+        && may_crash_handler(pending, policy)
+        && pending.retry_isolation != RetryIsolation::Alone
 }
 
 /// Whether a record was cut twice, or once and this is its last attempt.
-fn is_suspect(pending: &PendingDelivery, policy: &Policy) -> bool {
+fn may_crash_handler(pending: &ActiveDelivery, policy: &Policy) -> bool {
     let is_last =
         || pending.envelope.life.attempt.saturating_add(1) >= policy.ladder.most_attempts();
-    // Cut probes of an outage use no attempt, and make no record a suspect.
-    match cuts(pending).min(pending.envelope.life.attempt.into()) {
+    // Cut probes of an outage use no attempt, and make no record a candidate.
+    match cut_count(pending).min(pending.envelope.life.attempt.into()) {
         0 => false,
         1 => is_last(),
         _ => true,
     }
 }
 
-/// A later failure, such as a failed connection, must not hide a cut.
-fn cuts(pending: &PendingDelivery) -> u64 {
+/// Counts the cuts in the whole history, so that a later failure, such as a failed connection, does
+/// not hide one.
+fn cut_count(pending: &ActiveDelivery) -> u64 {
     let life = &pending.envelope.life;
     let failures = life.history.entries().iter();
-    let cuts = failures.filter(|entry| entry.verdict.reason == Reason::Cut);
-    cuts.map(|entry| entry.count).fold(0, u64::saturating_add)
+    let cut_count = failures.filter(|entry| entry.verdict.reason == Reason::Cut);
+    cut_count
+        .map(|entry| entry.count)
+        .fold(0, u64::saturating_add)
 }

@@ -1,7 +1,7 @@
 //! The in-memory cache of held records.
 //!
 //! The most recently held records are evicted first, because they are released last. Records that
-//! were read ahead are evicted after those.
+//! were prefetched are evicted after those.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,29 +11,29 @@ use redrive_core::position::Offset;
 
 /// Held records by their offset in the state topic.
 #[derive(Debug, Default)]
-pub(crate) struct Bodies {
-    kept: BTreeMap<Offset, Arc<Envelope>>,
+pub(crate) struct HeldRecordCache {
+    recently_held: BTreeMap<Offset, Arc<Envelope>>,
     /// What is left of earlier reloads.
-    ahead: BTreeMap<Offset, Arc<Envelope>>,
+    prefetched: BTreeMap<Offset, Arc<Envelope>>,
     /// The last reload. It stays until the next one, so that a reload is never wasted, however
     /// small the budget is.
     reloaded: BTreeMap<Offset, Arc<Envelope>>,
     bytes: usize,
 }
 
-impl Bodies {
+impl HeldRecordCache {
     /// Caches a record whose hold is committed.
     pub(super) fn keep(&mut self, offset: Offset, envelope: Arc<Envelope>) {
         self.bytes = self.bytes.saturating_add(envelope.weight());
-        self.kept.insert(offset, envelope);
+        self.recently_held.insert(offset, envelope);
     }
 
-    pub(super) fn reloaded(&mut self, reloaded: BTreeMap<Offset, Arc<Envelope>>) {
+    pub(super) fn insert_reloaded(&mut self, reloaded: BTreeMap<Offset, Arc<Envelope>>) {
         self.bytes = reloaded
             .values()
             .map(|envelope| envelope.weight())
             .fold(self.bytes, usize::saturating_add);
-        self.ahead
+        self.prefetched
             .extend(std::mem::replace(&mut self.reloaded, reloaded));
     }
 
@@ -42,22 +42,31 @@ impl Bodies {
     }
 
     pub(super) fn has(&self, offset: Offset) -> bool {
-        [&self.kept, &self.ahead, &self.reloaded]
+        [&self.recently_held, &self.prefetched, &self.reloaded]
             .into_iter()
-            .any(|bodies| bodies.contains_key(&offset))
+            .any(|records| records.contains_key(&offset))
     }
 
     pub(super) fn take(&mut self, offset: Offset) -> Option<Arc<Envelope>> {
-        let all = [&mut self.kept, &mut self.ahead, &mut self.reloaded];
-        let envelope = all.into_iter().find_map(|bodies| bodies.remove(&offset))?;
+        let all = [
+            &mut self.recently_held,
+            &mut self.prefetched,
+            &mut self.reloaded,
+        ];
+        let envelope = all
+            .into_iter()
+            .find_map(|records| records.remove(&offset))?;
         self.bytes = self.bytes.saturating_sub(envelope.weight());
         Some(envelope)
     }
 
-    /// Evicts records until the cache takes at most `most` bytes.
-    pub(crate) fn trim(&mut self, most: usize) {
-        while self.bytes > most
-            && let Some((_, envelope)) = self.kept.pop_last().or_else(|| self.ahead.pop_last())
+    /// Evicts records down to `max_bytes`. The last reload is never evicted, even above that limit.
+    pub(crate) fn trim(&mut self, max_bytes: usize) {
+        while self.bytes > max_bytes
+            && let Some((_, envelope)) = self
+                .recently_held
+                .pop_last()
+                .or_else(|| self.prefetched.pop_last())
         {
             self.bytes = self.bytes.saturating_sub(envelope.weight());
         }

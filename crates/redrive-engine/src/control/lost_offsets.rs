@@ -6,7 +6,7 @@ use redrive_core::position::{Lane, OffsetRange, Partition};
 
 use crate::context::Context;
 use crate::ordering::gap;
-use crate::state::control::Staleness;
+use crate::state::control::LostOffsets;
 use crate::task::Task;
 
 /// Why repeats were not accepted.
@@ -35,7 +35,8 @@ pub enum NotAccepted {
     },
 }
 
-/// Returns the ranges that the task may repeat. Unless they are empty, the task is stale.
+/// Returns the ranges that the task may repeat. Unless they are empty, the task's offsets count as
+/// lost.
 pub(crate) fn restore(task: &mut Task, lanes: &[LaneStart], policy: &Policy) -> Vec<OffsetRange> {
     let range = |(lane, start): (Lane, &LaneStart)| match *start {
         LaneStart::Committed(_) | LaneStart::Fresh(_) | LaneStart::Absent => None,
@@ -48,7 +49,7 @@ pub(crate) fn restore(task: &mut Task, lanes: &[LaneStart], policy: &Policy) -> 
     };
     let ranges: Vec<OffsetRange> = policy.topic_lanes().zip(lanes).filter_map(range).collect();
     if !ranges.is_empty() {
-        task.control.stale = Some(Staleness::Unaccepted(ranges.clone()));
+        task.control.lost_offsets = Some(LostOffsets::Unaccepted(ranges.clone()));
     }
     ranges
 }
@@ -59,7 +60,7 @@ pub(crate) fn accept_repeats(
     cx: &mut Context<'_>,
 ) -> Result<(), NotAccepted> {
     let partition = task.partition;
-    let Some(Staleness::Unaccepted(expected)) = &task.control.stale else {
+    let Some(LostOffsets::Unaccepted(expected)) = &task.control.lost_offsets else {
         return Err(NotAccepted::NothingStale { partition });
     };
     if sorted(ranges) != sorted(expected) {
@@ -71,9 +72,9 @@ pub(crate) fn accept_repeats(
             found: format_ranges(ranges),
         });
     }
-    task.control.stale = Some(Staleness::Accepted);
+    task.control.lost_offsets = Some(LostOffsets::Accepted);
     task.commit.request_checkpoint();
-    cx.queue.require(partition);
+    cx.commit_queue.require(partition);
     cx.outbox.mark_dirty(partition);
     Ok(())
 }
@@ -82,20 +83,21 @@ pub(crate) fn accept_repeats(
 /// so only together with the response to the operator.
 pub(crate) fn commits_acceptance(task: &Task, counts: &[usize]) -> bool {
     let taken = counts.get(Lane::Control.index()).copied().unwrap_or(0);
-    task.control.stale == Some(Staleness::Accepted)
+    task.control.lost_offsets == Some(LostOffsets::Accepted)
         && task
             .lane(Lane::Control)
             .is_none_or(|lane| lane.window.ready() == taken)
 }
 
-/// Whether the task is still stale after a transaction that takes `counts` records of the lanes.
-pub(crate) fn is_stale_after(task: &Task, counts: &[usize]) -> bool {
-    task.control.is_stale() && !commits_acceptance(task, counts)
+/// Whether the task's offsets still count as lost after a transaction that takes `counts` records
+/// of the lanes.
+pub(crate) fn has_lost_offsets_after(task: &Task, counts: &[usize]) -> bool {
+    task.control.has_lost_offsets() && !commits_acceptance(task, counts)
 }
 
 /// The acceptance is committed.
 pub(crate) fn resume(task: &mut Task, cx: &mut Context<'_>) {
-    task.control.stale = None;
+    task.control.lost_offsets = None;
     task.commit.mark_started();
     cx.outbox.mark_dirty(task.partition);
     gap::update_clock(task, cx);
