@@ -87,6 +87,20 @@ struct AvroField {
 }
 
 impl Schema {
+    /// The CRC-64-AVRO of the schema's Parsing Canonical Form, with references inlined.
+    pub fn fingerprint(&self) -> u64 {
+        canonical::fingerprint(self)
+    }
+
+    /// Converts an encoded value to JSON.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Self::check`], and if the JSON would exceed 16 MiB.
+    pub fn to_json(&self, bytes: &[u8]) -> Result<Vec<u8>, NotAvro> {
+        render::to_json(self, bytes)
+    }
+
     fn type_of(&self, id: TypeId) -> &Type {
         // IDs are created with their types, so the lookup cannot fail.
         self.types.get(id.0).unwrap_or(&Type::Null)

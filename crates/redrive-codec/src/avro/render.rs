@@ -9,22 +9,15 @@ use super::{Schema, TypeId};
 /// The size limit of the JSON, which repeats field names and so can be far larger than the input.
 pub(crate) const LARGEST_JSON: usize = 16 << 20;
 
-impl Schema {
-    /// Converts an encoded value to JSON.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Self::check`], and if the JSON would exceed 16 MiB.
-    pub fn to_json(&self, bytes: &[u8]) -> Result<Vec<u8>, NotAvro> {
-        let json = Vec::with_capacity(bytes.len().saturating_mul(3).min(LARGEST_JSON));
-        let mut render = Render {
-            cursor: DatumCursor::new(self, bytes),
-            json,
-        };
-        render.value(self.root, 0)?;
-        render.cursor.end()?;
-        Ok(render.json)
-    }
+pub(super) fn to_json(schema: &Schema, bytes: &[u8]) -> Result<Vec<u8>, NotAvro> {
+    let json = Vec::with_capacity(bytes.len().saturating_mul(3).min(LARGEST_JSON));
+    let mut render = Render {
+        cursor: DatumCursor::new(schema, bytes),
+        json,
+    };
+    render.value(schema.root, 0)?;
+    render.cursor.end()?;
+    Ok(render.json)
 }
 
 struct Render<'a> {
