@@ -75,6 +75,10 @@ impl Command {
     }
 
     /// Refuses the commands that have no released form, as a worker that does not know them would.
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the released commands are final, so every new one is refused"
+    )]
     fn of(command: internal::Command) -> Result<Self, Refusal> {
         use internal::Command as Internal;
         Ok(match command {
@@ -96,7 +100,7 @@ impl Command {
             },
             Internal::Expedite { lane, offset } => Self::Expedite { lane, offset },
             Internal::Cancel { lane, offset } => Self::Cancel { lane, offset },
-            Internal::PauseTenant(_) | Internal::ResumeTenant(_) => {
+            _ => {
                 let command = command.word().to_owned();
                 return Err(Refusal::UnknownCommand { command });
             }
