@@ -8,7 +8,7 @@ use clap::Subcommand;
 
 use crate::cli::context::DlqCommonArgs;
 use crate::cli::file_flag::FileFlag;
-use redrive_core::case::Change;
+use redrive_ops::dlq::change::CaseChange;
 use redrive_topology::model::Topology;
 
 pub(super) mod change;
@@ -96,9 +96,9 @@ pub(crate) fn run(
         DlqCommand::Import(args) => import::from_file(args, context, out),
         DlqCommand::ImportFrom(args) => import::from_topic(args, context, out),
         DlqCommand::Claim(args) => change::claim(args, context, out),
-        DlqCommand::Release(args) => change::plain(&Change::Release, args, context, out),
+        DlqCommand::Release(args) => change::run(&CaseChange::RELEASE, args, context, out),
         DlqCommand::Close(args) => change::close(args, context, out),
-        DlqCommand::Reopen(args) => change::plain(&Change::Reopen, args, context, out),
+        DlqCommand::Reopen(args) => change::run(&CaseChange::REOPEN, args, context, out),
         DlqCommand::Edit(args) => replay::edit(args, context, out),
         DlqCommand::Replay(args) => replay::replay(args, context, out),
         DlqCommand::Jobs(command) => jobs::run(command, context, out),

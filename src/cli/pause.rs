@@ -12,7 +12,9 @@ use crate::cli::file_flag::{FileFlag, quoted};
 use crate::cli::pipeline_of;
 use crate::runtime::clock::Clock;
 use redrive_core::control::Decision;
-use redrive_ops::control::{self, ControlResult, PauseChange, RequestResult, TOO_FEW_PARTITIONS};
+use redrive_ops::control::{
+    ControlResult, PauseChange, PauseOperation, RequestResult, TOO_FEW_PARTITIONS, TaskResults,
+};
 use redrive_ops::lag::task_list::{grouped, named};
 use redrive_topology::model::Topology;
 
@@ -62,13 +64,12 @@ pub(super) fn send_to_all_tasks(
 ) -> Result<ExitCode> {
     let pipeline = pipeline_of(topology, args.pipeline.as_deref())?;
     let (name, requester) = (&pipeline.name, args.request_args.requester()?);
-    let tenant = control::tenant_of(topology, pipeline, tenant_name.as_deref())?;
-    let flag = tenant
-        .as_ref()
+    let operation = PauseOperation::prepare(topology, pipeline, change, tenant_name.as_deref())?;
+    let flag = operation
+        .tenant()
         .map(|it| format!(" --tenant={}", quoted(it.as_str())));
     let flag = flag.unwrap_or_default();
-    // The subcommand has the same name with and without a tenant.
-    let subcommand = change.command(None).word();
+    let subcommand = change.word();
     if !args.request_args.yes() {
         match args.output {
             OutputFormat::Text => {
@@ -96,22 +97,18 @@ pub(super) fn send_to_all_tasks(
         return Ok(ExitCode::SUCCESS);
     }
     let now = Clock::start().now().wall;
-    let (tasks, responses) = control::send_to_all_tasks(
-        topology,
-        pipeline,
-        &change.command(tenant),
-        &requester.0,
-        now,
-    )?;
-    let lines: Vec<RequestResult> = responses.into_iter().map(RequestResult::of).collect();
-    let not_asked: Vec<i32> = tasks.unreachable().map(|task| task.0).collect();
+    let TaskResults {
+        results: lines,
+        unreachable,
+        tasks,
+    } = operation.send(&requester.0, now)?;
+    let not_asked: Vec<i32> = unreachable.iter().map(|task| task.0).collect();
     let applied = lines.iter().filter(|line| line.is_applied()).count();
     match args.output {
         OutputFormat::Text => {
             writeln!(
                 out,
-                "{subcommand}{flag} `{name}`: applied by {applied} of {} tasks",
-                tasks.all
+                "{subcommand}{flag} `{name}`: applied by {applied} of {tasks} tasks"
             )?;
             print_unapplied(&lines, out)?;
             let not_paused = ControlResult::Answered(Decision::TenantNotPaused);
@@ -138,7 +135,7 @@ pub(super) fn send_to_all_tasks(
             json!({ "pipeline": name, "answers": lines, "not_asked": not_asked })
         )?,
     }
-    Ok(ExitCode::from(u8::from(applied < tasks.all)))
+    Ok(ExitCode::from(u8::from(applied < tasks)))
 }
 
 /// Prints the tasks that did not apply the request, grouped by reason.

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::cli::args::RequestArgs;
 use crate::cli::context::{DlqCommonArgs, DlqContext, json_line, pipeline_name, without_pipeline};
-use crate::cli::dlq::change::{ask, needs_filter};
+use crate::cli::dlq::change::{ask, not_prepared};
 use crate::cli::dlq::list::{RedactionArgs, record_cells, record_head};
 use crate::cli::dlq::show::{print_fields, record_fields};
 use crate::cli::file_flag::FileFlag;
@@ -239,7 +239,7 @@ fn withdraw(
         &args.selection.without_pipeline(),
         &args.request_args.requester()?.0,
     );
-    needs_filter(selection.words().is_empty() && !args.all)?;
+    selection.check_for_change(args.all).map_err(not_prepared)?;
     let (mut requests, _) =
         PendingRecords::new(&context.client).prepare_withdrawals(selection, intent, usize::MAX)?;
     if args.request_args.yes() && selection.words() == selection.terms.cases {

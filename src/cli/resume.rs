@@ -1,6 +1,6 @@
 //! `redrive resume`: resumes tasks that are waiting for an operator.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::process::ExitCode;
 
@@ -12,8 +12,8 @@ use crate::cli::file_flag::FileFlag;
 use crate::cli::pause::{PauseArgs, send_to_all_tasks};
 use crate::cli::{BadInput, pipeline_of};
 use redrive_core::control::Command;
-use redrive_core::position::{OffsetRange, Partition};
-use redrive_ops::control::PauseChange;
+use redrive_core::position::Partition;
+use redrive_ops::control::{self, InvalidRange, PauseChange};
 use redrive_topology::model::{Pipeline, Topology};
 
 /// Arguments of `redrive resume`.
@@ -38,7 +38,8 @@ pub(crate) fn run(
         return send_to_all_tasks(PauseChange::Resume, &args.target, topology, file, out);
     }
     let pipeline = pipeline_of(topology, args.target.request.pipeline.as_deref())?;
-    let commands = commands(pipeline, &args.accept_repeats)?;
+    let commands = control::accept_repeats(pipeline, &args.accept_repeats)
+        .map_err(|InvalidRange { text, why }| BadInput::Range { text, why })?;
     let requester = args.target.request.request_args.requester()?;
     if !args.target.request.request_args.yes() {
         print_dry_run(args, pipeline, &requester, file, &commands, out)?;
@@ -52,48 +53,6 @@ pub(crate) fn run(
         args.target.request.output,
         out,
     )
-}
-
-/// Builds one command for each task that the ranges refer to.
-fn commands(
-    pipeline: &Pipeline,
-    ranges: &[String],
-) -> Result<BTreeMap<Partition, Command>, BadInput> {
-    let bad = |text: &str, why: String| BadInput::Range {
-        text: text.to_owned(),
-        why,
-    };
-    let lanes: Vec<&str> = pipeline
-        .policy
-        .topic_lanes()
-        .map(|lane| pipeline.policy.topic_of(lane).as_str())
-        .collect();
-    let mut tasks: BTreeMap<Partition, BTreeSet<OffsetRange>> = BTreeMap::new();
-    for text in ranges {
-        let range: OffsetRange = text.parse().map_err(|_| {
-            bad(
-                text,
-                "expected `topic/partition/from-to` with `from` below `to`".to_owned(),
-            )
-        })?;
-        let name = range.topic.as_str();
-        let drained = pipeline
-            .retired
-            .iter()
-            .any(|tier| tier.topic.name == range.topic)
-            || pipeline.delay_of_tier_topic(name).is_some();
-        if !lanes.contains(&name) && !drained {
-            let known = lanes.join("`, `");
-            return Err(bad(text, format!("`{}` reads `{known}`", pipeline.name)));
-        }
-        tasks.entry(range.partition).or_default().insert(range);
-    }
-    let command =
-        |ranges: BTreeSet<OffsetRange>| Command::AcceptRepeats(ranges.into_iter().collect());
-    Ok(tasks
-        .into_iter()
-        .map(|(partition, ranges)| (partition, command(ranges)))
-        .collect())
 }
 
 fn print_dry_run(

@@ -1,19 +1,19 @@
 //! Operations on a whole pipeline: pause and resume, also of one tenant, and acknowledging lost records.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Serialize, Serializer};
+use utoipa::ToSchema;
 
 use crate::audit::Actor;
 use crate::dlq::DlqError;
 use crate::lag::report::{LossReport, PipelineLag};
 use redrive_core::control::{Command, Decision, RequestId, RequestStatus};
-use redrive_core::position::Partition;
+use redrive_core::position::{OffsetRange, Partition};
 use redrive_core::tenant::Tenant;
 use redrive_core::time::Timestamp;
-use redrive_kafka::operator::control_client::{
-    ControlClient, OpsError, RequestState, Responses, TaskCount,
-};
+use redrive_kafka::operator::control_client::{ControlClient, OpsError, RequestState};
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::{Pipeline, Topology};
 
@@ -126,42 +126,113 @@ pub enum PauseChange {
     Resume,
 }
 
+/// A valid pause or resume.
+#[derive(Debug)]
+pub struct PauseOperation<'a> {
+    topology: &'a Topology,
+    pipeline: &'a Pipeline,
+    command: Command,
+}
+
+/// The state of the tasks in the latest lag report.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct PausePreview {
+    tasks: usize,
+    paused: usize,
+    /// The number of workers whose circuit breaker a resume would close.
+    open_breakers: usize,
+    /// Without a worker, the request is queued.
+    workers: usize,
+}
+
+/// The results of a request to every task.
+#[derive(Debug)]
+pub struct TaskResults {
+    /// In task order.
+    pub results: Vec<RequestResult>,
+    /// The tasks that were not asked, because of [`TOO_FEW_PARTITIONS`].
+    pub unreachable: Vec<Partition>,
+    /// The number of all tasks.
+    pub tasks: usize,
+}
+
 impl PauseChange {
-    pub fn command(self, tenant: Option<Tenant>) -> Command {
+    /// The name of the command, with or without a tenant.
+    pub const fn word(self) -> &'static str {
         match self {
-            Self::Pause => tenant.map_or(Command::Pause, Command::PauseTenant),
-            Self::Resume => tenant.map_or(Command::Resume, Command::ResumeTenant),
+            Self::Pause => "pause",
+            Self::Resume => "resume",
         }
     }
 }
 
-/// Checks that a pipeline has tenants, if a request names one.
-pub fn tenant_of(
-    topology: &Topology,
-    pipeline: &Pipeline,
-    name: Option<&str>,
-) -> Result<Option<Tenant>, DlqError> {
-    if name.is_some() && PipelineConfig::of(topology, pipeline).tenants.is_none() {
-        return Err(DlqError::Input(format!(
-            "pipeline `{0}` has no tenants\nhint: set `key` under [pipeline.{0}.tenants], or name no tenant",
-            pipeline.name
-        )));
+impl<'a> PauseOperation<'a> {
+    /// Fails if a tenant is named, and the pipeline has none.
+    pub fn prepare(
+        topology: &'a Topology,
+        pipeline: &'a Pipeline,
+        change: PauseChange,
+        tenant: Option<&str>,
+    ) -> Result<Self, DlqError> {
+        if tenant.is_some() && PipelineConfig::of(topology, pipeline).tenants.is_none() {
+            return Err(DlqError::Input(format!(
+                "pipeline `{0}` has no tenants\nhint: set `key` under [pipeline.{0}.tenants], or name no tenant",
+                pipeline.name
+            )));
+        }
+        let tenant = tenant.map(Tenant::from);
+        let command = match change {
+            PauseChange::Pause => tenant.map_or(Command::Pause, Command::PauseTenant),
+            PauseChange::Resume => tenant.map_or(Command::Resume, Command::ResumeTenant),
+        };
+        Ok(Self {
+            topology,
+            pipeline,
+            command,
+        })
     }
-    Ok(name.map(Tenant::from))
+
+    pub const fn tenant(&self) -> Option<&Tenant> {
+        if let Command::PauseTenant(tenant) | Command::ResumeTenant(tenant) = &self.command {
+            Some(tenant)
+        } else {
+            None
+        }
+    }
+
+    pub fn send(&self, actor: &Actor, now: Timestamp) -> Result<TaskResults, OpsError> {
+        send_to_all_tasks(self.topology, self.pipeline, &self.command, actor, now)
+    }
 }
 
-/// Sends a request to every task that can receive one. The responses are in task order.
+impl PausePreview {
+    pub(crate) fn of(lag: &PipelineLag) -> Self {
+        Self {
+            tasks: lag.tasks,
+            paused: lag.paused_tasks(),
+            open_breakers: lag.workers.iter().filter(|worker| worker.open).count(),
+            workers: lag.workers.len(),
+        }
+    }
+}
+
+/// Sends a request to every task that can receive one.
 pub fn send_to_all_tasks(
     topology: &Topology,
     pipeline: &Pipeline,
     command: &Command,
     actor: &Actor,
     now: Timestamp,
-) -> Result<(TaskCount, Responses), OpsError> {
+) -> Result<TaskResults, OpsError> {
     let client = ControlClient::open(topology, pipeline)?;
     let tasks = client.tasks()?;
     let commands = tasks.reachable().map(|task| (task, command.clone()));
-    Ok((tasks, client.ask(actor, now, commands, |_| ())?))
+    let responses = client.ask(actor, now, commands, |_| ())?;
+    Ok(TaskResults {
+        results: responses.into_iter().map(RequestResult::of).collect(),
+        unreachable: tasks.unreachable().collect(),
+        tasks: tasks.all,
+    })
 }
 
 /// Sends each command to its task, and waits for the responses.
@@ -205,4 +276,53 @@ pub const fn acknowledgement(loss: &LossReport) -> (Partition, Command) {
         Partition(loss.partition),
         Command::AcknowledgeLoss(Timestamp::from_millis(loss.at)),
     )
+}
+
+/// A range that a pipeline cannot accept repeats of.
+#[derive(Debug)]
+pub struct InvalidRange {
+    pub text: String,
+    pub why: String,
+}
+
+/// Builds one `accept-repeats` command for each task that the ranges refer to.
+pub fn accept_repeats(
+    pipeline: &Pipeline,
+    ranges: &[String],
+) -> Result<BTreeMap<Partition, Command>, InvalidRange> {
+    let bad = |text: &str, why: String| InvalidRange {
+        text: text.to_owned(),
+        why,
+    };
+    let lanes: Vec<&str> = pipeline
+        .policy
+        .topic_lanes()
+        .map(|lane| pipeline.policy.topic_of(lane).as_str())
+        .collect();
+    let mut tasks: BTreeMap<Partition, BTreeSet<OffsetRange>> = BTreeMap::new();
+    for text in ranges {
+        let range: OffsetRange = text.parse().map_err(|_| {
+            bad(
+                text,
+                "expected `topic/partition/from-to` with `from` below `to`".to_owned(),
+            )
+        })?;
+        let name = range.topic.as_str();
+        let drained = pipeline
+            .retired
+            .iter()
+            .any(|tier| tier.topic.name == range.topic)
+            || pipeline.delay_of_tier_topic(name).is_some();
+        if !lanes.contains(&name) && !drained {
+            let known = lanes.join("`, `");
+            return Err(bad(text, format!("`{}` reads `{known}`", pipeline.name)));
+        }
+        tasks.entry(range.partition).or_default().insert(range);
+    }
+    let command =
+        |ranges: BTreeSet<OffsetRange>| Command::AcceptRepeats(ranges.into_iter().collect());
+    Ok(tasks
+        .into_iter()
+        .map(|(partition, ranges)| (partition, command(ranges)))
+        .collect())
 }

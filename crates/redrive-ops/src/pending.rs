@@ -9,7 +9,7 @@ use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::FilterArgs;
 use crate::dlq::record_reader::RecordReader;
-use crate::request::PreparedRequest;
+use crate::request::{PrepareError, PreparedRequest};
 use redrive_core::control::Command;
 use redrive_core::headers::name;
 use redrive_core::policy::Guard;
@@ -45,6 +45,14 @@ pub struct PendingSelection {
 }
 
 impl PendingSelection {
+    /// Checks that the selection may be expedited or cancelled. `all` allows an empty one.
+    pub fn check_for_change(&self, all: bool) -> Result<(), PrepareError> {
+        if self.terms.is_empty() && self.lane.is_none() && !all {
+            return Err(PrepareError::NoFilter);
+        }
+        Ok(())
+    }
+
     /// The selection as unquoted command-line arguments.
     pub fn words(&self) -> Vec<String> {
         let lane = self.lane.iter().map(|lane| format!("--lane={lane}"));

@@ -9,11 +9,11 @@ use utoipa::ToSchema;
 
 use crate::audit::{Actor, AuditAction, AuditLog};
 use crate::client::{Clocks, PipelineClient};
-use crate::control::ControlResult;
+use crate::control::{ControlResult, RequestResult};
 use crate::dlq::DlqError;
-use redrive_core::control::{Command, RequestId};
+use redrive_core::control::Command;
 use redrive_core::position::Partition;
-use redrive_kafka::operator::control_client::{ControlClient, RequestState};
+use redrive_kafka::operator::control_client::ControlClient;
 use redrive_topology::model::{Pipeline, Topology};
 
 /// A control request that is ready to be sent.
@@ -27,6 +27,38 @@ pub struct PreparedRequest {
     pub(crate) command: Command,
     /// A follow-up that is sent once `command` is applied.
     pub(crate) then: Option<Command>,
+}
+
+/// Why no requests were prepared. The CLI and the API word it with their flags and fields.
+#[derive(Debug)]
+pub enum PrepareError {
+    /// Selecting everything must be explicit, to prevent an accidental bulk change.
+    NoFilter,
+    Failed(DlqError),
+}
+
+impl From<DlqError> for PrepareError {
+    fn from(error: DlqError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+/// What sending some requests would do.
+#[derive(Debug)]
+pub struct RequestPreview<'a> {
+    /// Those with an obstacle come first.
+    pub requests: Vec<&'a PreparedRequest>,
+    /// The number of requests with an obstacle.
+    pub refused: usize,
+}
+
+impl<'a> RequestPreview<'a> {
+    pub fn of(requests: &'a [PreparedRequest]) -> Self {
+        let mut requests = Vec::from_iter(requests);
+        requests.sort_by_key(|it| it.obstacle.is_none());
+        let refused = requests.partition_point(|it| it.obstacle.is_some());
+        Self { requests, refused }
+    }
 }
 
 /// The outcome of one control request.
@@ -136,8 +168,9 @@ impl<'a> RequestSender<'a> {
             .iter()
             .map(|prepared| (prepared.task, prepared.command.clone()));
         let responses = control_client.ask(actor, (self.clocks)().wall, commands, progress)?;
-        let outcomes = (requests.iter().zip(responses))
-            .map(|(prepared, response)| RequestOutcome::of(prepared.subject.clone(), response));
+        let outcomes = (requests.iter().zip(responses)).map(|(prepared, response)| {
+            RequestOutcome::of(prepared.subject.clone(), RequestResult::of(response))
+        });
         Ok(outcomes.collect())
     }
 }
@@ -167,8 +200,13 @@ impl PreparedRequest {
 }
 
 impl RequestOutcome {
-    pub(crate) fn of(subject: String, (id, state): (RequestId, RequestState)) -> Self {
-        let (result, words) = ControlResult::of(state);
+    pub(crate) fn of(subject: String, response: RequestResult) -> Self {
+        let RequestResult {
+            result,
+            words,
+            request,
+            ..
+        } = response;
         Self {
             subject,
             result,
@@ -176,7 +214,7 @@ impl RequestOutcome {
             request: if result == ControlResult::NotSent {
                 String::new()
             } else {
-                id.to_string()
+                request
             },
         }
     }

@@ -2,7 +2,6 @@
 
 use std::io::Write;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use anyhow::Result;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -11,13 +10,16 @@ use serde_json::json;
 use crate::cli::args::RequestArgs;
 use crate::cli::context::{DlqContext, counts, json_line};
 use crate::cli::{print_stderr, table};
-use redrive_core::case::{Change, State};
 use redrive_ops::audit::AuditAction;
 use redrive_ops::dlq::DlqError;
-use redrive_ops::dlq::change::{LaterVersions, prepare_changes};
+use redrive_ops::dlq::change::{
+    CaseChange, CaseSelection, ClosedState, DEFAULT_LEASE, InvalidChange, prepare_changes,
+};
 use redrive_ops::dlq::filter::FilterArgs;
 use redrive_ops::dlq::select::DlqSource;
-use redrive_ops::request::{PreparedRequest, RequestOutcome, RequestSender, tally};
+use redrive_ops::request::{
+    PrepareError, PreparedRequest, RequestOutcome, RequestPreview, RequestSender, tally,
+};
 use redrive_topology::duration;
 
 /// Maximum number of records listed in text output.
@@ -41,8 +43,8 @@ pub(super) struct ChangeArgs {
 #[derive(Debug, clap::Args)]
 pub(super) struct ClaimArgs {
     /// Duration of the claim. The cases reopen when it expires
-    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = lease)]
-    lease: Duration,
+    #[arg(long, value_name = "TIME", default_value = DEFAULT_LEASE, value_parser = claim_for)]
+    lease: CaseChange,
     #[command(flatten)]
     pub(super) change: ChangeArgs,
 }
@@ -51,7 +53,7 @@ pub(super) struct ClaimArgs {
 pub(super) struct CloseArgs {
     /// Final state: failed, compensated, duplicate, stale, wont-fix or cancelled
     #[arg(long = "as", value_name = "STATE", value_parser = closed)]
-    end: State,
+    end: ClosedState,
     /// Reason for closing, stored with the case
     #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
     note: String,
@@ -66,19 +68,23 @@ pub(super) struct CloseArgs {
     pub(super) change: ChangeArgs,
 }
 
-fn lease(text: &str) -> Result<Duration, &'static str> {
-    Some(duration::read(text).map_err(duration::DurationError::cause)?)
-        .filter(|lease| lease.as_secs() > 0)
-        .ok_or("expected a duration of at least 1s, like 30m or 2d")
+fn claim_for(lease: &str) -> Result<CaseChange, &'static str> {
+    CaseChange::claim(duration::read(lease).map_err(duration::DurationError::cause)?)
+        .map_err(describe)
 }
 
-fn closed(word: &str) -> Result<State, &'static str> {
-    let state = word
-        .to_ascii_lowercase()
-        .parse()
-        .ok()
-        .filter(|state: &State| state.is_closed());
-    state.ok_or("a case is closed as failed, compensated, duplicate, stale, wont-fix or cancelled")
+fn closed(word: &str) -> Result<ClosedState, &'static str> {
+    ClosedState::parse(word).map_err(describe)
+}
+
+const fn describe(error: InvalidChange) -> &'static str {
+    match error {
+        InvalidChange::LeaseUnderOneSecond => "expected a duration of at least 1s, like 30m or 2d",
+        InvalidChange::NotAClosedState => {
+            "a case is closed as failed, compensated, duplicate, stale, wont-fix or cancelled"
+        }
+        InvalidChange::SkipAndKeepBlocked => "--skip-version cannot be used with --keep-blocked",
+    }
 }
 
 pub(super) fn claim(
@@ -86,7 +92,7 @@ pub(super) fn claim(
     context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    plain(&Change::Claim(args.lease), &args.change, context, out)
+    run(&args.lease, &args.change, context, out)
 }
 
 pub(super) fn close(
@@ -94,33 +100,18 @@ pub(super) fn close(
     context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let later_versions = match (args.skip_version, args.keep_blocked) {
-        (true, _) => LaterVersions::Released,
-        (false, true) => LaterVersions::Blocked,
-        (false, false) => LaterVersions::Unspecified,
-    };
-    change(
-        &Change::Close(args.end, args.note.clone()),
-        later_versions,
-        &args.change,
-        context,
-        out,
+    let change = CaseChange::close(
+        args.end,
+        args.note.clone(),
+        args.skip_version,
+        args.keep_blocked,
     )
+    .map_err(|error| DlqError::Input(describe(error).to_owned()))?;
+    run(&change, &args.change, context, out)
 }
 
-/// Runs a change that does not close a case.
-pub(super) fn plain(
-    what: &Change,
-    args: &ChangeArgs,
-    context: &DlqContext,
-    out: &mut dyn Write,
-) -> Result<ExitCode> {
-    change(what, LaterVersions::Unspecified, args, context, out)
-}
-
-fn change(
-    what: &Change,
-    later_versions: LaterVersions,
+pub(super) fn run(
+    what: &CaseChange,
     args: &ChangeArgs,
     context: &DlqContext,
     out: &mut dyn Write,
@@ -129,15 +120,13 @@ fn change(
         &context.terms(&DlqSource::Own, &args.terms)?,
         &args.request_args.requester()?.0,
     );
-    needs_filter(terms.is_empty() && !args.all)?;
-    let requests = prepare_changes(
-        &context.client,
+    let selection = CaseSelection {
         terms,
-        what,
-        args.claim_version,
-        later_versions,
-        actor,
-    )?;
+        all: args.all,
+        claim_version: args.claim_version,
+    };
+    let requests =
+        prepare_changes(&context.client, what, &selection, actor).map_err(not_prepared)?;
     let action = AuditAction {
         actor,
         what: what.word().to_owned(),
@@ -153,14 +142,12 @@ fn change(
     )
 }
 
-/// Requires a filter or `--all`, to prevent an accidental bulk change.
-pub(in crate::cli) fn needs_filter(is_missing: bool) -> Result<(), DlqError> {
-    if is_missing {
-        Err(DlqError::Input(
-            "no filter given\nhint: pass a filter, or --all".to_owned(),
-        ))
-    } else {
-        Ok(())
+pub(in crate::cli) fn not_prepared(error: PrepareError) -> DlqError {
+    match error {
+        PrepareError::NoFilter => {
+            DlqError::Input("no filter given\nhint: pass a filter, or --all".to_owned())
+        }
+        PrepareError::Failed(error) => error,
     }
 }
 
@@ -243,9 +230,7 @@ fn print_dry_run(
             .try_for_each(|request| json_line(out, &line(request)))?;
         return Ok(ExitCode::SUCCESS);
     }
-    let (free, blocked): (Vec<&PreparedRequest>, Vec<_>) = requests
-        .iter()
-        .partition(|request| request.obstacle.is_none());
+    let preview = RequestPreview::of(requests);
     let to_row = |request: &&PreparedRequest| {
         let why = request
             .obstacle
@@ -256,16 +241,13 @@ fn print_dry_run(
             .then(|| "and its version would count as applied".to_owned());
         vec![request.subject.clone(), why.or(skips).unwrap_or_default()]
     };
-    table::print(
-        out,
-        blocked.iter().chain(&free).take(MAX_LISTED).map(to_row),
-    )?;
+    table::print(out, preview.requests.iter().take(MAX_LISTED).map(to_row))?;
     let (what, by) = (&action.what, &action.actor.by);
     writeln!(
         out,
         "{what}: {} would be applied, {} refused  (by {by})",
-        free.len(),
-        blocked.len()
+        requests.len() - preview.refused,
+        preview.refused
     )?;
     context.finish_dry_run(out, "--yes")
 }

@@ -1,7 +1,8 @@
-//! Prepares the control requests that claim, release, close and reopen cases.
+//! Validates claiming, releasing, closing and reopening cases, and prepares the control requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
+use std::time::Duration;
 
 use crate::audit::Actor;
 use crate::client::PipelineClient;
@@ -10,17 +11,105 @@ use crate::dlq::digest::Digest;
 use crate::dlq::filter::FilterArgs;
 use crate::dlq::select::{CaseReader, DlqSource};
 use crate::dlq::versions::Versions;
-use crate::request::PreparedRequest;
+use crate::request::{PrepareError, PreparedRequest};
 use redrive_core::case::{Case, CaseId, Change, State};
 use redrive_core::control::Command;
 use redrive_core::policy::{First, Guard};
 
+/// Long enough to investigate a case, and expired by the next shift.
+pub const DEFAULT_LEASE: &str = "1h";
+
+/// Why a change is invalid for any case. The CLI and the API word it with their flags and fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InvalidChange {
+    /// Requests store a lease in whole seconds.
+    LeaseUnderOneSecond,
+    NotAClosedState,
+    /// Later versions cannot be both released and kept blocked.
+    SkipAndKeepBlocked,
+}
+
+/// A valid change to cases.
+#[derive(Clone, Debug)]
+pub struct CaseChange {
+    change: Change,
+    later_versions: LaterVersions,
+}
+
+/// The cases to change.
+#[derive(Debug)]
+pub struct CaseSelection<'a> {
+    /// With complete case ids.
+    pub terms: &'a FilterArgs,
+    /// Allows an empty filter.
+    pub all: bool,
+    /// The claim version that the operator last saw. `None` for each case's current one.
+    pub claim_version: Option<u32>,
+}
+
+/// A state in which a case can be closed.
+#[derive(Clone, Copy, Debug)]
+pub struct ClosedState(State);
+
+impl ClosedState {
+    /// Accepts any letter case.
+    pub fn parse(word: &str) -> Result<Self, InvalidChange> {
+        let state = Self::all().find(|state| word.eq_ignore_ascii_case(state.as_str()));
+        state.map(Self).ok_or(InvalidChange::NotAClosedState)
+    }
+
+    pub(crate) fn all() -> impl Iterator<Item = State> {
+        State::ALL.into_iter().filter(|state| state.is_closed())
+    }
+}
+
+impl CaseChange {
+    pub const RELEASE: Self = Self::of(Change::Release);
+    pub const REOPEN: Self = Self::of(Change::Reopen);
+
+    pub const fn claim(lease: Duration) -> Result<Self, InvalidChange> {
+        if lease.as_secs() == 0 {
+            return Err(InvalidChange::LeaseUnderOneSecond);
+        }
+        Ok(Self::of(Change::Claim(lease)))
+    }
+
+    pub fn close(
+        ClosedState(state): ClosedState,
+        note: String,
+        skip_version: bool,
+        keep_blocked: bool,
+    ) -> Result<Self, InvalidChange> {
+        let later_versions = match (skip_version, keep_blocked) {
+            (true, true) => return Err(InvalidChange::SkipAndKeepBlocked),
+            (true, false) => LaterVersions::Released,
+            (false, true) => LaterVersions::Blocked,
+            (false, false) => LaterVersions::Unspecified,
+        };
+        Ok(Self {
+            change: Change::Close(state, note),
+            later_versions,
+        })
+    }
+
+    /// The name in audit records and output.
+    pub const fn word(&self) -> &'static str {
+        self.change.word()
+    }
+
+    const fn of(change: Change) -> Self {
+        Self {
+            change,
+            later_versions: LaterVersions::Unspecified,
+        }
+    }
+}
+
 /// What closing a case does under the contiguous guard, where later versions of the key wait for
 /// it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum LaterVersions {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LaterVersions {
     /// The operator made no choice.
-    #[default]
     Unspecified,
     /// The version of the case counts as applied.
     Released,
@@ -50,14 +139,30 @@ pub(crate) fn digest(requests: &[PreparedRequest]) -> Digest {
     Digest::of(&cases)
 }
 
-/// Prepares a request for each matching case. It carries the claim version `seen`, or else the
-/// current one.
+/// Prepares a request for each selected case. It sends nothing.
 pub fn prepare_changes(
     client: &PipelineClient,
-    terms: &FilterArgs,
-    change: &Change,
-    seen: Option<u32>,
-    later_versions: LaterVersions,
+    change: &CaseChange,
+    selection: &CaseSelection<'_>,
+    actor: &Actor,
+) -> Result<Vec<PreparedRequest>, PrepareError> {
+    if selection.terms.is_empty() && !selection.all {
+        return Err(PrepareError::NoFilter);
+    }
+    Ok(prepare(client, change, selection, actor)?)
+}
+
+fn prepare(
+    client: &PipelineClient,
+    CaseChange {
+        change,
+        later_versions,
+    }: &CaseChange,
+    CaseSelection {
+        terms,
+        claim_version,
+        ..
+    }: &CaseSelection<'_>,
     actor: &Actor,
 ) -> Result<Vec<PreparedRequest>, DlqError> {
     let default_states: &[State] = match change {
@@ -74,7 +179,7 @@ pub fn prepare_changes(
         task,
         command: Command::Case {
             id: id.clone(),
-            seen: seen.unwrap_or(case.version),
+            seen: claim_version.unwrap_or(case.version),
             opened: case.opened,
             change: change.clone(),
         },
@@ -177,4 +282,30 @@ fn check_no_gaps(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_invalid_change_says_which_rule_it_breaks() {
+        let claim = |millis| CaseChange::claim(Duration::from_millis(millis)).err();
+        assert_eq!(claim(999), Some(InvalidChange::LeaseUnderOneSecond));
+        assert_eq!(claim(1000), None);
+        let close = |state, skip, keep| {
+            ClosedState::parse(state)
+                .and_then(|state| CaseChange::close(state, "n".to_owned(), skip, keep))
+                .err()
+        };
+        assert_eq!(close("Wont-Fix", true, false), None);
+        assert_eq!(
+            close("open", false, false),
+            Some(InvalidChange::NotAClosedState)
+        );
+        assert_eq!(
+            close("failed", true, true),
+            Some(InvalidChange::SkipAndKeepBlocked)
+        );
+    }
 }

@@ -18,6 +18,7 @@ use crate::http::operations::executor::Executor;
 use crate::http::operations::response::{ApiError, ErrorCode};
 use crate::http::operations::roles::Permission;
 use crate::http::operations::tokens::Role;
+use crate::request::PrepareError;
 use redrive_core::mask::Mask;
 use redrive_kafka::operator::scan::Scan;
 
@@ -99,6 +100,14 @@ impl Context<'_> {
             ),
             Redaction::Hidden | Redaction::Masked => Ok(()),
         }
+    }
+}
+
+/// `hint` says how the request selects everything.
+fn not_prepared(error: PrepareError, hint: &str) -> ApiError {
+    match error {
+        PrepareError::NoFilter => ApiError::input(format!("there is no `filter`\nhint: {hint}")),
+        PrepareError::Failed(error) => error.into(),
     }
 }
 

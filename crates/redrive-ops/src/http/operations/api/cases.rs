@@ -1,25 +1,24 @@
 //! Claims, releases, closes and reopens cases.
 
-use std::time::Duration;
-
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::outcomes::{Outcomes, preview_or_outcomes};
-use super::{Context, MAX_LISTED, Request};
+use super::{Context, MAX_LISTED, Request, not_prepared};
 use crate::audit::AuditLog;
-use crate::dlq::change::{LaterVersions, digest, prepare_changes};
+use crate::dlq::change::{
+    CaseChange, CaseSelection, ClosedState, DEFAULT_LEASE, InvalidChange, digest, prepare_changes,
+};
 use crate::dlq::digest::Digest;
 use crate::dlq::filter::FilterArgs;
 use crate::http::operations::response::ApiError;
 use crate::http::operations::roles::Permission;
 use crate::http::operations::tokens::Role;
-use crate::request::RequestSender;
-use redrive_core::case::{Change, State};
+use crate::request::{RequestPreview, RequestSender};
+use redrive_core::case::State;
 use redrive_topology::duration;
 
-/// Long enough to investigate a case, and expired by the next shift.
-const LEASE: Duration = Duration::from_secs(3600);
+const LEASE_HINT: &str = "hint: like `30m` or `2h`";
 
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
@@ -87,101 +86,97 @@ pub(in crate::http::operations) fn claim(
     request: ClaimRequest,
     context: &Context<'_>,
 ) -> Result<ChangeReply, ApiError> {
-    let lease = match request.lease.as_deref().map_or(Ok(LEASE), duration::parse) {
-        Ok(lease) if lease.as_secs() > 0 => Ok(lease),
-        Ok(_) => Err("`lease` must be at least one second".to_owned()),
-        Err(bad) => Err(format!("`lease`: {bad}")),
-    };
-    let lease = lease.map_err(|why| ApiError::input(format!("{why}\nhint: like `30m` or `2h`")))?;
+    let lease = duration::parse(request.lease.as_deref().unwrap_or(DEFAULT_LEASE))
+        .map_err(|bad| ApiError::input(format!("`lease`: {bad}\n{LEASE_HINT}")))?;
+    let change = CaseChange::claim(lease)?;
     let request = ChangeRequest {
         filter: request.filter,
         claim_version: request.claim_version,
         digest: request.digest,
         yes: request.yes,
     };
-    request.run(&Change::Claim(lease), LaterVersions::Unspecified, context)
+    request.run(&change, context)
 }
 
 pub(in crate::http::operations) fn release(
     request: ChangeRequest,
     context: &Context<'_>,
 ) -> Result<ChangeReply, ApiError> {
-    request.run(&Change::Release, LaterVersions::Unspecified, context)
+    request.run(&CaseChange::RELEASE, context)
 }
 
 pub(in crate::http::operations) fn reopen(
     request: ChangeRequest,
     context: &Context<'_>,
 ) -> Result<ChangeReply, ApiError> {
-    request.run(&Change::Reopen, LaterVersions::Unspecified, context)
+    request.run(&CaseChange::REOPEN, context)
 }
 
 pub(in crate::http::operations) fn close(
     request: CloseRequest,
     context: &Context<'_>,
 ) -> Result<ChangeReply, ApiError> {
-    let closed = || State::ALL.into_iter().filter(|state| state.is_closed());
-    let state = closed().find(|state| request.state.eq_ignore_ascii_case(state.as_str()));
-    let state = state.ok_or_else(|| {
-        let all = Vec::from_iter(closed().map(State::as_str)).join(", ");
-        ApiError::input(format!("`as` is not a closed state\nhint: {all}"))
-    })?;
+    let state = ClosedState::parse(&request.state)?;
+    // The command line accepts a note of spaces.
     if request.note.trim().is_empty() {
         return Err(ApiError::input("`close` needs `note`"));
     }
-    let later = match (request.skip_version, request.keep_blocked) {
-        (true, true) => {
-            let why = "`skip-version` and `keep-blocked` are mutually exclusive";
-            return Err(ApiError::input(why));
-        }
-        (true, false) => LaterVersions::Released,
-        (false, true) => LaterVersions::Blocked,
-        (false, false) => LaterVersions::Unspecified,
-    };
-    let change = Change::Close(state, request.note);
+    let change = CaseChange::close(
+        state,
+        request.note,
+        request.skip_version,
+        request.keep_blocked,
+    )?;
     let request = ChangeRequest {
         filter: request.filter,
         claim_version: request.claim_version,
         digest: request.digest,
         yes: request.yes,
     };
-    request.run(&change, later, context)
+    request.run(&change, context)
+}
+
+impl From<InvalidChange> for ApiError {
+    fn from(error: InvalidChange) -> Self {
+        Self::input(match error {
+            InvalidChange::LeaseUnderOneSecond => {
+                format!("`lease` must be at least one second\n{LEASE_HINT}")
+            }
+            InvalidChange::NotAClosedState => {
+                let all = Vec::from_iter(ClosedState::all().map(State::as_str)).join(", ");
+                format!("`as` is not a closed state\nhint: {all}")
+            }
+            InvalidChange::SkipAndKeepBlocked => {
+                "`skip-version` and `keep-blocked` are mutually exclusive".to_owned()
+            }
+        })
+    }
 }
 
 impl ChangeRequest {
-    fn run(
-        self,
-        change: &Change,
-        later: LaterVersions,
-        context: &Context<'_>,
-    ) -> Result<ChangeReply, ApiError> {
-        if self.filter.is_empty() {
-            return Err(ApiError::input(
-                "there is no `filter`\nhint: set `cases`, or `state` to select all cases in a state",
-            ));
-        }
-        let (client, action, terms) = (
-            context.client,
-            &context.action,
-            context.terms(&self.filter)?,
-        );
-        let mut requests = prepare_changes(
-            client,
-            &terms,
-            change,
-            self.claim_version,
-            later,
-            action.actor,
-        )?;
+    fn run(self, change: &CaseChange, context: &Context<'_>) -> Result<ChangeReply, ApiError> {
+        let (client, action) = (context.client, &context.action);
+        let selection = CaseSelection {
+            terms: &context.terms(&self.filter)?,
+            all: false,
+            claim_version: self.claim_version,
+        };
+        let hint = "set `cases`, or `state` to select all cases in a state";
+        let mut requests = prepare_changes(client, change, &selection, action.actor)
+            .map_err(|error| not_prepared(error, hint))?;
         if !self.yes {
-            requests.sort_by_key(|it| it.obstacle.is_none());
-            let cases = requests.iter().take(MAX_LISTED).map(|it| PreviewedCase {
-                subject: it.subject.clone(),
-                obstacle: it.obstacle.clone(),
-            });
+            let preview = RequestPreview::of(&requests);
+            let cases = preview
+                .requests
+                .iter()
+                .take(MAX_LISTED)
+                .map(|it| PreviewedCase {
+                    subject: it.subject.clone(),
+                    obstacle: it.obstacle.clone(),
+                });
             return Ok(ChangeReply::Preview(ChangePreview {
                 matched: requests.len(),
-                refused: requests.partition_point(|it| it.obstacle.is_some()),
+                refused: preview.refused,
                 cases: cases.collect(),
                 digest: digest(&requests),
             }));

@@ -7,6 +7,7 @@ use utoipa::ToSchema;
 
 use super::outcomes::{Outcomes, by_task, preview_or_outcomes};
 use super::{Context, Request, rows};
+use crate::control::RequestResult;
 use crate::dlq::filter::{FilterArgs, parse_key};
 use crate::dlq::view::Redaction;
 use crate::http::operations::response::{ApiError, Reply};
@@ -182,7 +183,8 @@ pub(in crate::http::operations) fn skip(
     }
     let commands = [(skip.partition, skip.command())];
     let responses = control.ask(context.action.actor, client.now(), commands, |_| ())?;
-    Ok(SkipReply::Sent(Outcomes::of(by_task(responses).collect())))
+    let results = responses.into_iter().map(RequestResult::of);
+    Ok(SkipReply::Sent(Outcomes::of(by_task(results).collect())))
 }
 
 fn open<'a>(context: &Context<'a>) -> Result<KeyReader<'a>, ApiError> {

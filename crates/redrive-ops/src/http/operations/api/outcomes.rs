@@ -7,11 +7,10 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::MAX_LISTED;
-use crate::control::ControlResult;
+use crate::control::{ControlResult, RequestResult};
 use crate::http::operations::response::ErrorCode;
 use crate::request::{RequestOutcome, tally};
 use redrive_core::control::Decision;
-use redrive_kafka::operator::control_client::Responses;
 
 /// The responses of the task owners.
 #[derive(Debug, Serialize, ToSchema)]
@@ -68,10 +67,12 @@ impl Outcomes {
 }
 
 /// The outcomes of requests whose subjects are their tasks.
-pub(super) fn by_task(responses: Responses) -> impl Iterator<Item = RequestOutcome> {
-    responses.into_iter().map(|(id, state)| {
-        let subject = id.asked().map(|(task, _)| format!("task {task}"));
-        RequestOutcome::of(subject.unwrap_or_default(), (id, state))
+pub(super) fn by_task(
+    results: impl IntoIterator<Item = RequestResult>,
+) -> impl Iterator<Item = RequestOutcome> {
+    results.into_iter().map(|it| {
+        let subject = it.partition.map(|task| format!("task {task}"));
+        RequestOutcome::of(subject.unwrap_or_default(), it)
     })
 }
 

@@ -6,12 +6,13 @@ use utoipa::ToSchema;
 use super::outcomes::{Outcomes, by_task, preview_or_outcomes};
 use super::{Context, Request};
 use crate::audit::AuditLog;
-use crate::control::{self, ControlResult, PauseChange, TOO_FEW_PARTITIONS};
+use crate::control::{
+    self, ControlResult, PauseChange, PauseOperation, PausePreview, TOO_FEW_PARTITIONS,
+};
 use crate::dlq::digest::Digest;
 use crate::http::operations::response::ApiError;
 use crate::lag::report::{LossReport, PipelineLag};
 use crate::request::RequestOutcome;
-use redrive_kafka::operator::control_client::ControlClient;
 
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -29,17 +30,6 @@ pub(in crate::http::operations) struct AcknowledgeRequest {
     digest: Option<Digest>,
     /// Applies the change. The default is a preview.
     yes: bool,
-}
-
-/// The state of the tasks in the latest lag report.
-#[derive(Debug, Serialize, ToSchema)]
-pub(in crate::http::operations) struct PausePreview {
-    tasks: usize,
-    paused: usize,
-    /// The number of workers whose circuit breaker a resume would close.
-    open_breakers: usize,
-    /// Without a worker, the request is queued.
-    workers: usize,
 }
 
 #[derive(Debug, Serialize, ToSchema)]
@@ -92,10 +82,15 @@ pub(in crate::http::operations) fn acknowledge(
             .into());
     }
     let commands = losses.iter().map(control::acknowledgement);
-    let control = ControlClient::open(client.topology(), client.pipeline())?;
-    let responses = control.ask(action.actor, client.now(), commands, |_| ())?;
+    let results = control::send(
+        client.topology(),
+        client.pipeline(),
+        commands,
+        action.actor,
+        || client.now(),
+    )?;
     Ok(AcknowledgeReply::Sent(Outcomes::of(
-        by_task(responses).collect(),
+        by_task(results).collect(),
     )))
 }
 
@@ -103,31 +98,22 @@ impl PauseRequest {
     fn run(self, change: PauseChange, context: &Context<'_>) -> Result<PauseReply, ApiError> {
         let (client, actor) = (context.client, context.action.actor);
         let (topology, pipeline) = (client.topology(), client.pipeline());
-        let tenant = control::tenant_of(topology, pipeline, self.tenant.as_deref())?;
+        let operation =
+            PauseOperation::prepare(topology, pipeline, change, self.tenant.as_deref())?;
         if !self.yes {
-            let lag = latest_report(context)?;
-            return Ok(PauseReply::Preview(PausePreview {
-                tasks: lag.tasks,
-                paused: lag.paused_tasks(),
-                open_breakers: lag.workers.iter().filter(|worker| worker.open).count(),
-                workers: lag.workers.len(),
-            }));
+            return Ok(PauseReply::Preview(PausePreview::of(&latest_report(
+                context,
+            )?)));
         }
-        let (tasks, responses) = control::send_to_all_tasks(
-            topology,
-            pipeline,
-            &change.command(tenant),
-            actor,
-            client.now(),
-        )?;
-        let unsent = tasks.unreachable().map(|task| RequestOutcome {
+        let sent = operation.send(actor, client.now())?;
+        let unsent = sent.unreachable.iter().map(|task| RequestOutcome {
             subject: format!("task {task}"),
             result: ControlResult::NotSent,
             words: TOO_FEW_PARTITIONS.to_owned(),
             request: String::new(),
         });
         Ok(PauseReply::Sent(Outcomes::of(
-            by_task(responses).chain(unsent).collect(),
+            by_task(sent.results).chain(unsent).collect(),
         )))
     }
 }

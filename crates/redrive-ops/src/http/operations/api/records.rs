@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::outcomes::{Outcomes, preview_or_outcomes};
-use super::{Context, Request, rows};
+use super::{Context, Request, not_prepared, rows};
 use crate::audit::AuditAction;
 use crate::dlq::filter::{FilterArgs, time_of};
 use crate::dlq::record_reader::RecordReader;
@@ -205,16 +205,13 @@ pub(in crate::http::operations) fn cancel(
 
 impl WithdrawRequest {
     fn run(self, action: PendingAction, context: &Context<'_>) -> Result<WithdrawReply, ApiError> {
-        if self.filter.is_empty() && self.lane.is_none() && !self.all {
-            return Err(ApiError::input(
-                "there is no `filter`\nhint: set one, or `all`",
-            ));
-        }
         let client = context.client;
         let mut selection = PendingSelection {
             terms: self.filter,
             lane: self.lane,
         };
+        (selection.check_for_change(self.all))
+            .map_err(|error| not_prepared(error, "set one, or `all`"))?;
         if self.yes {
             let (requests, remaining) = PendingRecords::new(client).prepare_withdrawals(
                 &selection,
