@@ -96,15 +96,12 @@ fn section(command: &Command, root: &Command, heading: &str, printed: &mut Print
         wrapped(&escaped(&about.unwrap_or_default().to_string())),
         usage.join("\n"),
     );
-    if command.has_subcommands() {
-        text += &subcommand_table(command);
-    } else {
-        let is_inherited = |arg: &Arg| {
-            arg.is_global_set() && root.get_arguments().any(|top| top.get_id() == arg.get_id())
-        };
-        let rows = argument_rows(command.get_arguments().filter(|arg| !is_inherited(arg)));
-        text += &printed.arguments(command.get_bin_name().unwrap(), rows);
-    }
+    let is_inherited = |arg: &Arg| {
+        arg.is_global_set() && root.get_arguments().any(|top| top.get_id() == arg.get_id())
+    };
+    let rows = argument_rows(command.get_arguments().filter(|arg| !is_inherited(arg)));
+    text += &printed.arguments(command.get_bin_name().unwrap(), rows);
+    text += &subcommand_table(command);
     if let Some(notes) = command.get_after_long_help().or(command.get_after_help()) {
         text += &format!("\n```text\n{}\n```\n", notes.to_string().trim_end());
     }
@@ -244,4 +241,15 @@ fn the_reference_names_an_environment_variable_without_its_value() {
         r"| `--path <path>` | Search \<here>. Default: `a\|b`. Environment variable: `PATH` |";
     assert!(page.contains(row), "{page}");
     assert!(!page.contains(std::env::var_os("PATH").unwrap().to_str().unwrap()));
+}
+
+#[test]
+fn a_command_with_subcommands_lists_its_own_arguments() {
+    let flag = Arg::new("watch").long("watch").help("Refresh");
+    let command = Command::new("lag")
+        .arg(flag)
+        .subcommand(Command::new("ack"));
+    let page = reference(Command::new("redrive").subcommand(command));
+    assert!(page.contains("| `--watch <watch>` | Refresh |"), "{page}");
+    assert!(page.contains("| [`ack`](#redrive-lag-ack) |"), "{page}");
 }
