@@ -4,12 +4,11 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use crate::cli::check::OutputFormat;
+use redrive_ops::doctor::check_cluster;
 use redrive_topology::model::Topology;
 
-mod cluster;
 mod report;
 mod services;
-mod topics;
 
 use report::Report;
 
@@ -32,7 +31,7 @@ pub(crate) fn run(
     out: &mut dyn Write,
 ) -> anyhow::Result<ExitCode> {
     let mut report = Report::new(args.output, out);
-    cluster::check(topology, &mut report)?;
+    check_cluster(topology, |findings| report.add(findings))?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;

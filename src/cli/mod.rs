@@ -9,15 +9,15 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 
+#[cfg(feature = "fail-points")]
+use crate::cli::fail_points::arm_fail_points;
 use crate::cli::file_flag::FileFlag;
 use crate::runtime::{Ended, RunError};
 use redrive_core::control::LONGEST_NAME;
-use redrive_kafka::admin::AdminError;
-use redrive_kafka::operator::control_client::OpsError;
-use redrive_ops::dlq::DlqError;
-use redrive_ops::repartition::RepartitionError;
+use redrive_ops::failure::FailureKind;
 use redrive_telemetry::event::acl_hint;
 use redrive_topology::environment::Process;
 use redrive_topology::model::{Pipeline, Topology};
@@ -34,6 +34,8 @@ mod dev;
 mod dlq;
 mod doctor;
 mod escaped;
+#[cfg(feature = "fail-points")]
+mod fail_points;
 mod file_flag;
 #[cfg(feature = "broker-tests")]
 #[doc(hidden)]
@@ -115,9 +117,13 @@ enum CliCommand {
 enum BadInput {
     #[error("no topology file given\nhint: pass -f FILE, or set REDRIVE_TOPOLOGY")]
     NoFile,
+    #[error(
+        "`init` does not take -f; nothing was written\nhint: pass a directory as DIR, and `init` writes DIR/topology.toml"
+    )]
+    InitWithFile,
     #[cfg(feature = "fail-points")]
     #[error(transparent)]
-    FailPoint(#[from] redrive_kafka::fail_point::FailPointRuleError),
+    FailPoint(Box<dyn std::error::Error + Send + Sync>),
     #[error("there is no pipeline `{name}`\nhint: available pipelines: `{known}`")]
     NoPipeline { name: String, known: String },
     #[error("cannot tell which pipeline is meant\nhint: name exactly one of `{known}`")]
@@ -158,6 +164,12 @@ pub fn main() -> ExitCode {
         Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     note_assumed_zones(&matches);
     crate::runtime::open_files::raise_limit();
+    // Only the flag is refused: a shell may export REDRIVE_TOPOLOGY for the other commands.
+    if matches!(command, CliCommand::Init(_))
+        && matches.value_source("file") == Some(ValueSource::CommandLine)
+    {
+        return report_error(&BadInput::InitWithFile.into());
+    }
     match dispatch(file.as_deref(), &command) {
         Ok(code) => code,
         Err(error) => report_error(&error),
@@ -292,12 +304,6 @@ fn print_stderr(words: fmt::Arguments<'_>) {
     let _ = writeln!(io::stderr(), "{words}");
 }
 
-/// Enables the fail points that the environment names.
-#[cfg(feature = "fail-points")]
-fn arm_fail_points() -> Result<(), BadInput> {
-    Ok(redrive_kafka::fail_point::arm()?)
-}
-
 /// Prints the error and returns its exit code.
 fn report_error(error: &anyhow::Error) -> ExitCode {
     if error
@@ -316,22 +322,8 @@ fn code(error: &anyhow::Error) -> u8 {
     if let Some(error) = error.downcast_ref::<RunError>() {
         return error.ended.code();
     }
-    let kafka_error = match error.downcast_ref::<DlqError>() {
-        Some(DlqError::Input(_) | DlqError::LaterVersions(_)) => return 2,
-        Some(DlqError::Refused(_) | DlqError::SelectionChanged(_) | DlqError::NotFound(_)) => {
-            return 1;
-        }
-        Some(DlqError::Kafka(error)) => Some(error),
-        None => match error.downcast_ref::<RepartitionError>() {
-            Some(error) => error.kafka_error(),
-            None => error.downcast_ref::<OpsError>(),
-        },
-    };
-    match kafka_error
-        .map(Ended::from)
-        .or_else(|| error.downcast_ref::<AdminError>().map(Ended::from))
-    {
-        Some(ended) => ended.code(),
+    match error.chain().find_map(FailureKind::of) {
+        Some(kind) => Ended::of(kind).code(),
         None if error.is::<BadInput>() => 2,
         None => 1,
     }

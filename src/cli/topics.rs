@@ -5,17 +5,10 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::{Args, Subcommand, ValueEnum};
-use serde::Serialize;
 
 use crate::cli::print_stderr;
 use crate::runtime::{RunError, preflight};
-use redrive_kafka::admin;
-use redrive_kafka::admin::footprint::Footprint;
-use redrive_kafka::admin::plan::{
-    HOLD_HINT, MAX_MESSAGE_BYTES, PlanVerdict, PlannedChange, Raise, SettingWarning, TopicAction,
-    TopicPlan, format_drained, format_held,
-};
-use redrive_kafka::admin::{AdminError, VerifyError};
+use redrive_ops::topics::{self, Plan, PlanVerdict, Readiness, Step, Totals};
 use redrive_topology::model::Topology;
 
 mod export;
@@ -106,7 +99,7 @@ pub(crate) fn run(
             view,
             ..
         } => {
-            let plan = admin::plan(topology)?;
+            let plan = Plan::read(topology)?;
             print(&plan, view.output, out)?;
             Ok(exit_code(plan.verdict()))
         }
@@ -115,7 +108,7 @@ pub(crate) fn run(
             view,
             ..
         } => {
-            let plan = admin::plan(topology)?;
+            let plan = Plan::read(topology)?;
             print(&plan, view.output, out)?;
             match plan.verdict() {
                 PlanVerdict::Nothing => Ok(ExitCode::SUCCESS),
@@ -128,7 +121,7 @@ pub(crate) fn run(
                     Ok(exit_code(PlanVerdict::Refused))
                 }
                 PlanVerdict::Changes => {
-                    admin::apply(topology, &plan).context(
+                    plan.apply().context(
                         "some changes were not applied; `redrive topics plan` lists them",
                     )?;
                     print_outcome(view.output, "done", out)?;
@@ -146,18 +139,12 @@ fn before_run(
     output: PlanFormat,
     out: &mut dyn Write,
 ) -> anyhow::Result<ExitCode> {
-    let plan = admin::plan(topology);
+    let plan = Plan::read(topology);
     plan.iter().try_for_each(|plan| print(plan, output, out))?;
-    match plan
-        .map_err(VerifyError::Admin)
-        .and_then(|plan| admin::check_runnable(topology, &plan))
-    {
-        Err(VerifyError::Admin(error @ AdminError::Unreachable { .. })) => {
-            print_stderr(format_args!(
-                "warning: `redrive run` will wait for the brokers, and check the topics then: {error}"
-            ));
-        }
-        verified => verified.map_err(RunError::from)?,
+    if let Readiness::Unreachable(why) = topics::readiness(plan).map_err(RunError::from)? {
+        print_stderr(format_args!(
+            "warning: `redrive run` will wait for the brokers, and check the topics then: {why}"
+        ));
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -178,87 +165,38 @@ fn exit_code(verdict: PlanVerdict) -> ExitCode {
     }
 }
 
-fn print(plan: &TopicPlan, output: PlanFormat, out: &mut dyn Write) -> io::Result<()> {
+fn print(plan: &Plan<'_>, output: PlanFormat, out: &mut dyn Write) -> io::Result<()> {
     match output {
         PlanFormat::Text => text(plan, out),
         PlanFormat::Json => {
-            serde_json::to_writer_pretty(&mut *out, &PlanJson::from(plan))?;
+            serde_json::to_writer_pretty(&mut *out, plan)?;
             writeln!(out)
         }
     }
 }
 
-#[derive(Serialize)]
-struct PlanJson<'a> {
-    verdict: PlanVerdict,
-    topics: &'a [PlannedChange],
-    raises: &'a [Raise],
-    warnings: &'a [SettingWarning],
-    footprint: Option<Footprint>,
-}
-
-impl<'a> From<&'a TopicPlan> for PlanJson<'a> {
-    fn from(plan: &'a TopicPlan) -> Self {
-        Self {
-            verdict: plan.verdict(),
-            topics: plan.steps(),
-            raises: plan.raises(),
-            warnings: plan.warnings(),
-            footprint: plan.footprint(),
-        }
-    }
-}
-
-fn text(plan: &TopicPlan, out: &mut dyn Write) -> io::Result<()> {
-    let width = plan
-        .steps()
+fn text(plan: &Plan<'_>, out: &mut dyn Write) -> io::Result<()> {
+    let topics = plan.topics();
+    let width = topics
         .iter()
-        .map(|step| step.topic.len())
+        .map(|topic| topic.name.len())
         .max()
         .unwrap_or(0);
     let mut pipeline = None;
-    for step in plan.steps() {
-        if pipeline != Some(&step.pipeline) {
-            writeln!(out, "{}", step.pipeline)?;
-            pipeline = Some(&step.pipeline);
+    for topic in &topics {
+        if pipeline != Some(topic.pipeline) {
+            writeln!(out, "{}", topic.pipeline)?;
+            pipeline = Some(topic.pipeline);
         }
-        let topic = format!("{:width$}", step.topic);
-        let raise = plan.raises().iter().find(|raise| raise.topic == step.topic);
-        if let Some(Raise { from, to, .. }) = raise {
-            writeln!(out, "  raise   {topic}  {MAX_MESSAGE_BYTES} {from} -> {to}")?;
-        }
-        match &step.change {
-            TopicAction::Keep { .. } if raise.is_some() => {}
-            TopicAction::Keep { partitions } => {
-                writeln!(out, "  keep    {topic}  {partitions} partitions")?
-            }
-            TopicAction::Drain {
-                partitions,
-                waiting,
-            } => {
-                writeln!(
-                    out,
-                    "  drain   {topic}  {}",
-                    format_drained(*partitions, *waiting)
-                )?;
-            }
-            TopicAction::Create(new) => {
-                writeln!(out, "  create  {topic}  {}", new.format_summary())?
-            }
-            TopicAction::Grow { from, to } => {
-                writeln!(out, "  grow    {topic}  {from} -> {to} partitions")?
-            }
-            TopicAction::Hold { from, to } => {
-                writeln!(out, "  refuse  {topic}  {}", format_held(*from, *to))?;
-                writeln!(out, "          {:width$}  hint: {HOLD_HINT}", "")?;
-            }
-            TopicAction::Refuse(problems) => {
-                for problem in problems {
-                    writeln!(out, "  refuse  {topic}  {}", problem.text)?;
-                    if let Some(hint) = &problem.hint {
-                        writeln!(out, "          {:width$}  hint: {hint}", "")?;
-                    }
-                }
+        for Step {
+            action,
+            detail,
+            hint,
+        } in &topic.steps
+        {
+            writeln!(out, "  {action:6}  {:width$}  {detail}", topic.name)?;
+            if let Some(hint) = hint {
+                writeln!(out, "          {:width$}  hint: {hint}", "")?;
             }
         }
     }
@@ -268,32 +206,21 @@ fn text(plan: &TopicPlan, out: &mut dyn Write) -> io::Result<()> {
     if let Some(footprint) = plan.footprint() {
         writeln!(out, "{footprint}")?;
     }
-    let count = |wanted: fn(&TopicAction) -> bool| {
-        plan.steps()
-            .iter()
-            .filter(|step| wanted(&step.change))
-            .count()
-    };
-    let is_raised =
-        |step: &PlannedChange| plan.raises().iter().any(|raise| raise.topic == step.topic);
-    let is_kept = |step: &&PlannedChange| {
-        matches!(
-            step.change,
-            TopicAction::Keep { .. } | TopicAction::Drain { .. }
-        ) && !is_raised(step)
-    };
-    let raises = if plan.raises().is_empty() {
+    let Totals {
+        create,
+        grow,
+        raise,
+        refused,
+        unchanged,
+    } = plan.totals();
+    let raises = if raise == 0 {
         String::new()
     } else {
-        format!("{} to raise, ", plan.raises().len())
+        format!("{raise} to raise, ")
     };
     writeln!(
         out,
-        "{} to create, {} to grow, {raises}{} refused, {} unchanged",
-        count(|change| matches!(change, TopicAction::Create(_))),
-        count(|change| matches!(change, TopicAction::Grow { .. })),
-        count(|change| matches!(change, TopicAction::Refuse(_) | TopicAction::Hold { .. })),
-        plan.steps().iter().filter(is_kept).count(),
+        "{create} to create, {grow} to grow, {raises}{refused} refused, {unchanged} unchanged"
     )
 }
 

@@ -3,17 +3,7 @@
 use std::io::Write;
 use std::process::ExitCode;
 
-use redrive_kafka::client::build;
-
-/// Reported features: display name, librdkafka's name, and build requirement.
-const FEATURES: [(&str, &str, &str); 6] = [
-    ("tls", "ssl", "feature `tls`"),
-    ("sasl-plain", "sasl_plain", "feature `tls`"),
-    ("sasl-scram", "sasl_scram", "feature `tls`"),
-    ("oauthbearer-oidc", "oidc", "feature `oidc`"),
-    ("aws-msk-iam", "aws", "feature `aws`"),
-    ("zstd", "zstd", "libzstd"),
-];
+use redrive_ops::kafka_client::KafkaClient;
 
 /// Print the version
 #[derive(Clone, Copy, Debug, clap::Args)]
@@ -26,16 +16,14 @@ pub(crate) struct VersionArgs {
 pub(crate) fn run(args: VersionArgs, out: &mut dyn Write) -> anyhow::Result<ExitCode> {
     writeln!(out, "redrive {}", env!("CARGO_PKG_VERSION"))?;
     if args.features {
-        let client = build::client()?;
+        let client = KafkaClient::linked()?;
         writeln!(out, "client {}", client.version)?;
         writeln!(out, "client-features {}", client.features.join(","))?;
-        for (name, feature, needs) in FEATURES {
-            let has = client.features.iter().any(|found| found == feature);
-            let support = if has {
-                "yes".to_owned()
-            } else {
-                format!("no (built without {needs})")
-            };
+        for (name, missing) in client.support() {
+            let support = missing.map_or_else(
+                || "yes".to_owned(),
+                |needs| format!("no (built without {needs})"),
+            );
             writeln!(out, "{name} {support}")?;
         }
     }

@@ -9,6 +9,7 @@ use redrive_kafka::admin::{AdminError, VerifyError};
 use redrive_kafka::client::error::ClientError;
 use redrive_kafka::operator::control_client::OpsError;
 use redrive_kafka::transaction::TransactorError;
+use redrive_ops::failure::FailureKind;
 use redrive_ops::http::ListenError;
 use redrive_ops::http::operations::OpenError;
 use redrive_topology::config::LostSetting;
@@ -27,6 +28,14 @@ pub enum Ended {
 }
 
 impl Ended {
+    pub(crate) const fn of(kind: FailureKind) -> Self {
+        match kind {
+            FailureKind::NeedsOperator => Self::NeedsPerson,
+            FailureKind::InvalidInput => Self::BadConfiguration,
+            FailureKind::Fatal => Self::Fatal,
+        }
+    }
+
     /// The exit code.
     pub const fn code(self) -> u8 {
         match self {
@@ -139,27 +148,13 @@ impl From<OpenError> for RunError {
 
 impl From<&AdminError> for Ended {
     fn from(error: &AdminError) -> Self {
-        match error {
-            AdminError::Settings(_) | AdminError::Authentication { .. } => Self::BadConfiguration,
-            AdminError::Unreachable { .. }
-            | AdminError::Refused { .. }
-            | AdminError::NotSeen { .. } => Self::NeedsPerson,
-        }
+        Self::of(error.into())
     }
 }
 
 impl From<&OpsError> for Ended {
     fn from(error: &OpsError) -> Self {
-        match error {
-            OpsError::Admin(error) => error.into(),
-            OpsError::Fatal { .. } => Self::Fatal,
-            OpsError::Topic { .. }
-            | OpsError::NotWritten { .. }
-            | OpsError::Transaction { .. }
-            | OpsError::Cancelled
-            | OpsError::TimeLimit { .. }
-            | OpsError::Fenced { .. } => Self::NeedsPerson,
-        }
+        Self::of(error.into())
     }
 }
 

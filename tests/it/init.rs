@@ -133,6 +133,30 @@ fn assert_refused(dir: &Path, target: &str, cause: &str) {
     assert_eq!(files(dir), before);
 }
 
+#[test]
+fn the_file_flag_is_refused_but_its_variable_is_not() {
+    let dir = tempdir().unwrap();
+    for arguments in [
+        ["init", "--lang", "go", "-f", "shop.toml"],
+        ["--file", "shop.toml", "init", "--lang", "go"],
+    ] {
+        let (code, _, stderr) = redrive(dir.path(), &arguments);
+        assert_eq!(code, 2);
+        assert!(
+            stderr.contains("does not take -f") && stderr.contains("\nhint: "),
+            "{stderr}"
+        );
+        assert!(files(dir.path()).is_empty());
+    }
+    let output = Command::new(env!("CARGO_BIN_EXE_redrive"))
+        .args(["init", "--lang", "go"])
+        .current_dir(dir.path())
+        .env("REDRIVE_TOPOLOGY", "shop.toml")
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
 /// Runs redrive in `dir`, and returns the exit code, stdout and stderr.
 fn redrive(dir: &Path, arguments: &[&str]) -> (i32, String, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_redrive"))

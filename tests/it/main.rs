@@ -31,6 +31,7 @@ mod project;
 #[cfg(feature = "runtime")]
 mod schema;
 mod shipped;
+mod structure;
 mod topologies;
 #[cfg(feature = "runtime")]
 mod try_record;

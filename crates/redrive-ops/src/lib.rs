@@ -1,15 +1,21 @@
 //! The operations on a running pipeline, which the command line prints and the admin API serves,
-//! and the HTTP listeners with the web console.
+//! and the HTTP listeners with the web UI.
 
+pub mod acls;
 pub mod audit;
 pub mod client;
 pub mod control;
 pub mod dlq;
+pub mod doctor;
+pub mod failure;
 pub mod http;
+pub mod kafka_client;
 pub mod keys;
 pub mod lag;
 pub mod pending;
 pub mod repartition;
 pub mod request;
 pub mod search;
+pub mod source;
+pub mod topics;
 pub mod warning;

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use crate::cli::manifest::{self, SCRIPT_CALL, name, quote};
 use crate::cli::{BadInput, table};
-use redrive_kafka::admin::acl::{Acl, PatternType, Resource, ResourceType};
+use redrive_ops::acls::{Acl, PatternType, Resource, ResourceType, by_resource};
 use redrive_topology::model::{Kafka, Topology};
 
 /// The `KafkaUser` from which Strimzi derives a principal.
@@ -164,13 +164,4 @@ const fn kafka_names(resource: &Resource) -> (&'static str, &'static str) {
         PatternType::Literal => (resource_type, "literal"),
         PatternType::Prefixed => (resource_type, "prefixed"),
     }
-}
-
-/// Groups the operations of a list that is sorted by resource.
-fn by_resource(acls: &[Acl]) -> impl Iterator<Item = (&Resource, Vec<&'static str>)> {
-    let groups = acls.chunk_by(|a, b| a.resource == b.resource);
-    groups.filter_map(|group| {
-        let operations = group.iter().map(|acl| acl.operation.as_str());
-        Some((&group.first()?.resource, operations.collect()))
-    })
 }

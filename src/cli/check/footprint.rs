@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::cli::BadInput;
 use crate::cli::per_pipeline::{Numbers, PerPipeline};
-use redrive_kafka::admin::offline::{OwnTopics, SourceSize};
+use redrive_ops::topics::{OwnTopics, own_topics};
 use redrive_topology::model::{Pipeline, Topology};
 
 pub(super) struct TopicSummary {
@@ -16,21 +16,17 @@ pub(super) struct TopicSummary {
 
 impl TopicSummary {
     pub(super) fn of(topology: &Topology, partitions: &[PerPipeline]) -> Result<Self, BadInput> {
-        let with = |count: &dyn Fn(&Pipeline) -> usize| {
-            OwnTopics::of(topology, |pipeline| SourceSize {
-                partitions: count(pipeline),
-                max_message_bytes: None,
-            })
-        };
+        let with =
+            |count: &dyn Fn(&Pipeline) -> Option<usize>| own_topics(topology, count, |_| None);
         if partitions.is_empty() {
             return Ok(Self {
-                own: with(&|_| 1),
-                doubled: Some(with(&|_| 2)),
+                own: with(&|_| Some(1)),
+                doubled: Some(with(&|_| Some(2))),
             });
         }
         let given = Numbers::partitions(partitions, topology)?;
         Ok(Self {
-            own: with(&|pipeline| given.of(pipeline).unwrap_or(1)),
+            own: with(&|pipeline| given.of(pipeline)),
             doubled: None,
         })
     }

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use url::Url;
 
-use crate::cli::doctor::report::{Check, Finding};
-use crate::runtime::Ended;
 use redrive_auth::AccessTokens;
 use redrive_codec::Registry;
 use redrive_handler::http::needs_tunnel;
 use redrive_handler::http::probe::{Accepted, ProbeError, probe};
 use redrive_handler::{Handlers, build_with};
+use redrive_ops::doctor::{Check, Finding};
+use redrive_ops::failure::FailureKind;
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::{HandlerSpec, Pipeline, Topology};
 
@@ -50,7 +50,7 @@ pub(super) async fn handler(topology: &Topology, pipeline: &Pipeline) -> Vec<Fin
     let table = format!("[pipeline.{name}.handler.http]");
     let invalid = |why: String| {
         let finding = Check::Handler.failed_as(
-            Ended::BadConfiguration,
+            FailureKind::InvalidInput,
             format_args!("pipeline `{name}`: {why}"),
         );
         vec![finding.hint(format_args!("correct it under {table}"))]

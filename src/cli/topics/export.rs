@@ -8,7 +8,7 @@ use clap::Args;
 use crate::cli::manifest::{self, FormatArgs, SCRIPT_CALL, Target, name, quote};
 use crate::cli::per_pipeline::{Numbers, PerPipeline};
 use crate::cli::{print_stderr, table};
-use redrive_kafka::admin::offline::{NewTopic, OwnTopics, SourceSize};
+use redrive_ops::topics::{NewTopic, own_topics};
 use redrive_topology::model::Topology;
 
 #[derive(Debug, Args)]
@@ -31,10 +31,7 @@ pub(super) fn run(
     let partitions = Numbers::partitions(&args.partitions, topology)?;
     let limits = Numbers::new(&args.max_message_bytes, topology)?;
     let target = args.format.target()?;
-    let own = OwnTopics::of(topology, |pipeline| SourceSize {
-        partitions: partitions.of(pipeline).unwrap_or(1),
-        max_message_bytes: limits.of(pipeline),
-    });
+    let own = own_topics(topology, |it| partitions.of(it), |it| limits.of(it));
     for warning in &own.warnings {
         print_stderr(format_args!("warning: {}: {}", warning.topic, warning.text));
     }

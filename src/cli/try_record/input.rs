@@ -11,12 +11,10 @@ use crate::runtime::clock::Clock;
 use redrive_core::case::CaseId;
 use redrive_core::position::{Lane, Offset, Origin, Partition, TopicName};
 use redrive_core::record::{Header, HeaderName, Record};
-use redrive_kafka::admin::offsets::Isolation;
-use redrive_kafka::operator::control_client::random;
-use redrive_kafka::operator::range_reader::RangeReader;
 use redrive_ops::client::PipelineClient;
 use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::replay::plan::Replayer;
+use redrive_ops::source;
 use redrive_topology::model::{Pipeline, Topology};
 
 /// The default of the broker's `socket.request.max.bytes`, which no record can exceed.
@@ -111,9 +109,7 @@ impl InputArgs {
                 unnamed_headers: 0,
                 decoded: None,
             },
-            // Kafka allows no `~` in a topic name, so no real record has this origin. Otherwise an
-            // idempotent handler would skip the next try, or the real record.
-            source: TopicName::new(&format!("try~{:016x}", random())),
+            source: source::unique_name(),
             partition: Partition(0),
             lane: Lane::Source,
         })
@@ -127,31 +123,7 @@ fn read_source(
     offset: Offset,
 ) -> Result<Input, DlqError> {
     let topic = &pipeline.source;
-    let reader = RangeReader::open(&topology.kafka, pipeline, Isolation::Committed)?;
-    let ranges = reader.bounds(topic)?;
-    let Some(range) = ranges.iter().find(|range| range.partition == partition) else {
-        return Err(DlqError::Input(format!(
-            "topic `{topic}` has no partition {partition}\nhint: its last partition is {}",
-            ranges.len().saturating_sub(1)
-        )));
-    };
-    let record = reader.record(topic, partition, offset)?;
-    let record = record
-        .filter(|record| record.offset == offset)
-        .ok_or_else(|| {
-            let hint = if (range.from..range.to).contains(&offset) {
-                "the offset is a transaction marker, or its record was aborted or compacted"
-                    .to_owned()
-            } else {
-                format!(
-                    "the log start offset is {}, and the last stable offset is {}",
-                    range.from, range.to
-                )
-            };
-            DlqError::Input(format!(
-                "topic `{topic}` has no committed record at {partition}:{offset}\nhint: {hint}"
-            ))
-        })?;
+    let record = source::read_record(topology, pipeline, partition, offset)?;
     Ok(Input {
         provenance: Provenance::Source(Origin {
             topic: topic.clone(),

@@ -1,9 +1,6 @@
 //! The checks of the Kafka cluster.
 
-use std::io;
-
-use crate::cli::doctor::report::{Check, Finding, Report};
-use crate::cli::doctor::topics;
+use super::{Check, Finding, topics};
 use redrive_kafka::admin::probe::{
     AclReport, ClusterProbe, MissingAcl, OffsetMetadata, Release, TransactionProbeError,
 };
@@ -23,29 +20,36 @@ const CHECKS: [Check; 7] = [
     Check::Transaction,
 ];
 
-pub(super) fn check(topology: &Topology, report: &mut Report<'_>) -> io::Result<()> {
+/// Runs the checks, and passes the findings of each to `report` as soon as it ends.
+pub fn check_cluster<E>(
+    topology: &Topology,
+    mut report: impl FnMut(Vec<Finding>) -> Result<(), E>,
+) -> Result<(), E> {
     let kafka = &topology.kafka;
     let probe = match connect(topology) {
         Ok((probe, connection)) => {
-            report.add([connection, tls(kafka), login(kafka)])?;
+            report(vec![connection, tls(kafka), login(kafka)])?;
             probe
         }
         Err((failed, finding)) => {
             let others = CHECKS.into_iter().filter(|check| *check != failed);
-            report.add([finding])?;
-            return report
-                .add(others.map(|check| check.skipped("no usable connection to the brokers")));
+            report(vec![finding])?;
+            return report(
+                others
+                    .map(|check| check.skipped("no usable connection to the brokers"))
+                    .collect(),
+            );
         }
     };
     let release = probe
         .release()
         .map(|release| vec![version(release, kafka.protocol)]);
-    report.add(or_failure(Check::Version, release))?;
-    report.add(or_failure(Check::Acls, probe.acls().map(acls)))?;
+    report(or_failure(Check::Version, release))?;
+    report(or_failure(Check::Acls, probe.acls().map(acls)))?;
     let plan = admin::plan(topology).map(|plan| topics::findings(topology, &plan));
-    report.add(or_failure(Check::Topics, plan))?;
+    report(or_failure(Check::Topics, plan))?;
     for pipeline in &topology.pipelines {
-        report.add(transaction(&probe, pipeline))?;
+        report(transaction(&probe, pipeline))?;
     }
     Ok(())
 }

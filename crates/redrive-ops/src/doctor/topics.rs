@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::cli::doctor::report::{Check, Finding};
+use super::{Check, Finding};
 use redrive_kafka::admin::plan::{
     HOLD_HINT, MAX_MESSAGE_BYTES, Raise, TopicAction, TopicPlan, format_held,
 };

@@ -1,0 +1,194 @@
+//! Plans and applies the changes to a topology's topics, and lists redrive's own topics.
+
+use serde::{Serialize, Serializer};
+
+use redrive_kafka::admin::footprint::Footprint;
+use redrive_kafka::admin::offline::SourceSize;
+use redrive_kafka::admin::plan::{
+    HOLD_HINT, MAX_MESSAGE_BYTES, PlannedChange, Raise, SettingWarning, TopicAction, TopicPlan,
+    format_drained, format_held,
+};
+use redrive_kafka::admin::{self, AdminError, VerifyError};
+use redrive_topology::model::{Pipeline, Topology};
+
+pub use redrive_kafka::admin::offline::{NewTopic, OwnTopics};
+pub use redrive_kafka::admin::plan::PlanVerdict;
+
+/// The differences between a topology and the brokers' topics.
+#[derive(Debug)]
+pub struct Plan<'a> {
+    topology: &'a Topology,
+    changes: TopicPlan,
+}
+
+/// What a plan does with one topic.
+#[derive(Debug)]
+pub struct PlannedTopic<'a> {
+    pub pipeline: &'a str,
+    pub name: &'a str,
+    pub steps: Vec<Step<'a>>,
+}
+
+#[derive(Debug)]
+pub struct Step<'a> {
+    /// `keep`, `drain`, `create`, `grow`, `raise` or `refuse`.
+    pub action: &'static str,
+    pub detail: String,
+    pub hint: Option<&'a str>,
+}
+
+/// The number of topics by action. A topic may both grow and have its size limit raised.
+#[derive(Debug, Default)]
+pub struct Totals {
+    pub create: usize,
+    pub grow: usize,
+    pub raise: usize,
+    pub refused: usize,
+    pub unchanged: usize,
+}
+
+/// Why the topics do not stop workers from starting.
+#[derive(Debug)]
+pub enum Readiness {
+    Ready,
+    /// Workers wait for the brokers, and check the topics then.
+    Unreachable(String),
+}
+
+impl<'a> Plan<'a> {
+    /// Compares the topology with the brokers' topics.
+    pub fn read(topology: &'a Topology) -> Result<Self, AdminError> {
+        let changes = admin::plan(topology)?;
+        Ok(Self { topology, changes })
+    }
+
+    /// Applies the changes, unless a topic is refused. Returns once the metadata shows them.
+    pub fn apply(&self) -> Result<(), AdminError> {
+        admin::apply(self.topology, &self.changes)
+    }
+
+    pub fn verdict(&self) -> PlanVerdict {
+        self.changes.verdict()
+    }
+
+    pub fn warnings(&self) -> &[SettingWarning] {
+        self.changes.warnings()
+    }
+
+    pub const fn footprint(&self) -> Option<Footprint> {
+        self.changes.footprint()
+    }
+
+    /// The topics, with those of one pipeline next to each other.
+    pub fn topics(&self) -> Vec<PlannedTopic<'_>> {
+        let topics = self.changes.steps().iter().map(|planned| PlannedTopic {
+            pipeline: &planned.pipeline,
+            name: &planned.topic,
+            steps: steps(&planned.change, self.raise_of(planned)),
+        });
+        topics.collect()
+    }
+
+    pub fn totals(&self) -> Totals {
+        let mut totals = Totals {
+            raise: self.changes.raises().len(),
+            ..Totals::default()
+        };
+        for planned in self.changes.steps() {
+            match planned.change {
+                TopicAction::Create(_) => totals.create += 1,
+                TopicAction::Grow { .. } => totals.grow += 1,
+                TopicAction::Refuse(_) | TopicAction::Hold { .. } => totals.refused += 1,
+                TopicAction::Keep { .. } | TopicAction::Drain { .. } => {
+                    totals.unchanged += usize::from(self.raise_of(planned).is_none());
+                }
+            }
+        }
+        totals
+    }
+
+    fn raise_of(&self, planned: &PlannedChange) -> Option<&Raise> {
+        self.changes
+            .raises()
+            .iter()
+            .find(|raise| raise.topic == planned.topic)
+    }
+}
+
+impl Serialize for Plan<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        #[derive(Serialize)]
+        struct Fields<'a> {
+            verdict: PlanVerdict,
+            topics: &'a [PlannedChange],
+            raises: &'a [Raise],
+            warnings: &'a [SettingWarning],
+            footprint: Option<Footprint>,
+        }
+        let fields = Fields {
+            verdict: self.verdict(),
+            topics: self.changes.steps(),
+            raises: self.changes.raises(),
+            warnings: self.warnings(),
+            footprint: self.footprint(),
+        };
+        fields.serialize(serializer)
+    }
+}
+
+fn steps<'a>(change: &'a TopicAction, raise: Option<&Raise>) -> Vec<Step<'a>> {
+    let mut steps = Vec::new();
+    let mut add = |action, detail, hint| {
+        steps.push(Step {
+            action,
+            detail,
+            hint,
+        })
+    };
+    if let Some(Raise { from, to, .. }) = raise {
+        add("raise", format!("{MAX_MESSAGE_BYTES} {from} -> {to}"), None);
+    }
+    match change {
+        TopicAction::Keep { .. } if raise.is_some() => {}
+        TopicAction::Keep { partitions } => add("keep", format!("{partitions} partitions"), None),
+        TopicAction::Drain {
+            partitions,
+            waiting,
+        } => add("drain", format_drained(*partitions, *waiting), None),
+        TopicAction::Create(new) => add("create", new.format_summary(), None),
+        TopicAction::Grow { from, to } => add("grow", format!("{from} -> {to} partitions"), None),
+        TopicAction::Hold { from, to } => add("refuse", format_held(*from, *to), Some(HOLD_HINT)),
+        TopicAction::Refuse(problems) => {
+            for problem in problems {
+                add("refuse", problem.text.clone(), problem.hint.as_deref());
+            }
+        }
+    }
+    steps
+}
+
+/// Fails if workers would refuse to start, given the result of [`Plan::read`].
+pub fn readiness(plan: Result<Plan<'_>, AdminError>) -> Result<Readiness, VerifyError> {
+    let plan = plan.map_err(VerifyError::Admin);
+    match plan.and_then(|plan| admin::check_runnable(plan.topology, &plan.changes)) {
+        Err(VerifyError::Admin(error @ AdminError::Unreachable { .. })) => {
+            Ok(Readiness::Unreachable(error.to_string()))
+        }
+        verified => verified.map(|()| Readiness::Ready),
+    }
+}
+
+/// The topics that a plan would create on an empty cluster. Does not connect to Kafka.
+///
+/// The functions describe each pipeline's source. `None` assumes one partition, and Kafka's default
+/// size limit.
+pub fn own_topics(
+    topology: &Topology,
+    partitions: impl Fn(&Pipeline) -> Option<usize>,
+    max_message_bytes: impl Fn(&Pipeline) -> Option<usize>,
+) -> OwnTopics {
+    OwnTopics::of(topology, |pipeline| SourceSize {
+        partitions: partitions(pipeline).unwrap_or(1),
+        max_message_bytes: max_message_bytes(pipeline),
+    })
+}
