@@ -174,11 +174,9 @@ impl StateSnapshot {
         let deferrals = self.deferrals.entry(on).or_default();
         let (of, kind, headers) = match StateEntry::read(Some(key), value) {
             Ok(StateEntry::Applied { key, .. }) => (key, StateEntryKind::Applied, Vec::new()),
-            Ok(StateEntry::Held {
-                key,
-                place: position,
-                ..
-            }) => (key, StateEntryKind::Held(position), headers()),
+            Ok(StateEntry::Held { key, position, .. }) => {
+                (key, StateEntryKind::Held(position), headers())
+            }
             Ok(StateEntry::Blockers { key, .. }) => (key, StateEntryKind::Blockers, Vec::new()),
             Ok(StateEntry::Clock(clock)) => {
                 self.clocks

@@ -68,7 +68,7 @@ pub enum StateEntry<'a> {
         /// The order key.
         key: &'a [u8],
         /// The record's position among the key's held records.
-        place: i64,
+        position: i64,
         /// The record, or `None` if the entry was deleted.
         held: Option<Held<'a>>,
     },
@@ -239,21 +239,25 @@ impl<'a> StateEntry<'a> {
                     return Ok(entry);
                 }
                 let key = rest.part().ok_or(BadStateEntry::Key)?;
-                let place = rest
+                let position = rest
                     .part()
-                    .and_then(|place| place.try_into().ok())
+                    .and_then(|position| position.try_into().ok())
                     .filter(|_| rest.0.is_empty());
-                let place = place.map(i64::from_be_bytes).ok_or(BadStateEntry::Key)?;
+                let position = position.map(i64::from_be_bytes).ok_or(BadStateEntry::Key)?;
                 let bad = |format, length| {
                     let problem = format!("format `{format}`, `{length}` bytes");
                     BadStateEntry::Held {
                         key: key.to_vec(),
-                        place,
+                        place: position,
                         problem,
                     }
                 };
                 let held = read_value(value, Held::read, bad)?;
-                Ok(Self::Held { key, place, held })
+                Ok(Self::Held {
+                    key,
+                    position,
+                    held,
+                })
             }
             BLOCKERS => {
                 let key = rest

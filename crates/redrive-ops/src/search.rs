@@ -332,7 +332,7 @@ impl Search<'_> {
             ) {
                 Ok(StateEntry::Held {
                     key,
-                    place,
+                    position: place,
                     held: entry,
                 }) => {
                     let slot = ((partition, key.to_vec()), place);

@@ -15,7 +15,7 @@ use redrive_core::time::Monotonic;
 use redrive_kafka::consumer::reader::LaneId;
 use redrive_kafka::consumer::source::NameTaken;
 use redrive_kafka::restore::restorer::{Loss, RestoreProgress};
-use redrive_ops::http::health::WorkerHealth;
+use redrive_ops::http::health::{WorkerHealth, set_required_action};
 use redrive_ops::lag::calls::CallHistory;
 use redrive_ops::lag::heartbeat::Heartbeat;
 use redrive_ops::lag::{heartbeat, stale};
@@ -363,7 +363,7 @@ impl Reporter {
                 BlockedBy::Partitions,
                 &[partition],
             );
-            self.health.asks(partition, APPLY.to_owned());
+            set_required_action(&self.health, partition, APPLY.to_owned());
         }
     }
 
@@ -397,7 +397,7 @@ impl Reporter {
             });
             self.blocked
                 .block(BlockedScope::State, BlockedBy::StateUnusable, &[partition]);
-            self.health.asks(partition, detail);
+            set_required_action(&self.health, partition, detail);
         }
     }
 
@@ -435,7 +435,7 @@ impl Reporter {
         }
         waiting
             .into_iter()
-            .for_each(|(task, detail)| self.health.asks(task, detail));
+            .for_each(|(task, detail)| set_required_action(&self.health, task, detail));
     }
 
     /// Replaces the set of lanes that are stopped at a corrupt batch.
@@ -459,7 +459,7 @@ impl Reporter {
             if let Some(detail) = detail {
                 self.blocked
                     .block(BlockedScope::Corrupt(lane), by, &[partition]);
-                self.health.asks(partition, detail.to_owned());
+                set_required_action(&self.health, partition, detail.to_owned());
             } else {
                 self.blocked
                     .unblock(BlockedScope::Corrupt(lane), &[partition]);
@@ -483,7 +483,7 @@ impl Reporter {
                 "in topic `{topic}`, partition {partition}, the group's offset {next} is past the log \
                  end offset {end}; stop all workers and reset the offset"
             );
-            self.health.asks(partition, detail);
+            set_required_action(&self.health, partition, detail);
         }
     }
 
@@ -549,8 +549,11 @@ impl Reporter {
                     BlockedBy::PositionsStale,
                     &[*partition],
                 );
-                self.health
-                    .asks(*partition, self.telemetry.resume_command(ranges));
+                set_required_action(
+                    &self.health,
+                    *partition,
+                    self.telemetry.resume_command(ranges),
+                );
             }
             Report::RepeatsAccepted { partition } => {
                 self.blocked.unblock(BlockedScope::Positions, &[*partition])

@@ -62,7 +62,11 @@ impl<'a> StateEntry<'a> {
         match entry {
             Internal::Position { lane, position } => Self::Position { lane, position },
             Internal::Applied { key, applied } => Self::Applied { key, applied },
-            Internal::Held { key, place, held } => Self::Held { key, place, held },
+            Internal::Held {
+                key,
+                position: place,
+                held,
+            } => Self::Held { key, place, held },
             Internal::Blockers { key, blockers } => Self::Blockers { key, blockers },
             Internal::Clock(clock) => Self::Clock(clock),
             Internal::Pause(pause) => Self::Pause(pause),

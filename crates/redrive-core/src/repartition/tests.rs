@@ -45,7 +45,7 @@ fn version(on: i32, version: Option<i64>) -> Put {
     )
 }
 
-fn held(on: i32, place: i64, due: u64) -> Put {
+fn held(on: i32, position: i64, due: u64) -> Put {
     let held = Held {
         due: Duration::from_secs(due),
         record_key: Some(KEY),
@@ -57,7 +57,7 @@ fn held(on: i32, place: i64, due: u64) -> Put {
     }];
     Put {
         headers,
-        ..put(on, held_key(KEY, place), Some(held.to_bytes()))
+        ..put(on, held_key(KEY, position), Some(held.to_bytes()))
     }
 }
 

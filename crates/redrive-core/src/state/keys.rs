@@ -18,7 +18,7 @@ use crate::time::Timestamp;
 pub struct Keys {
     /// The newest applied version of each key.
     pub versions: VersionTable,
-    /// The records that are held, by order key and place.
+    /// The records that are held, by order key and position.
     pub held: BTreeMap<(Vec<u8>, i64), HeldEntry>,
     /// The blockers of each key.
     pub blockers: BTreeMap<Vec<u8>, Blockers>,
@@ -127,7 +127,7 @@ impl Keys {
             StateEntry::Applied { key, applied } => self.apply(key, applied),
             StateEntry::Held {
                 key: of,
-                place,
+                position,
                 held: Some(held),
             } => match held.envelope(headers()) {
                 Ok(envelope) => {
@@ -138,17 +138,17 @@ impl Keys {
                         offset,
                         weight: envelope.weight(),
                         tag: fingerprint(held.value),
-                        fits: held.fits(&self.order, (of, place), &envelope),
+                        fits: held.fits(&self.order, (of, position), &envelope),
                         due: held.due,
                         stamp: envelope.origin_timestamp,
                     };
-                    self.held.insert((of.to_vec(), place), entry);
+                    self.held.insert((of.to_vec(), position), entry);
                 }
                 Err(problem) => {
                     let problem = problem.to_string();
                     let bad = BadStateEntry::Held {
                         key: of.to_vec(),
-                        place,
+                        place: position,
                         problem,
                     };
                     self.bad.insert(key.unwrap_or_default().to_vec(), bad);
@@ -156,9 +156,9 @@ impl Keys {
             },
             StateEntry::Held {
                 key,
-                place,
+                position,
                 held: None,
-            } => drop(self.held.remove(&(key.to_vec(), place))),
+            } => drop(self.held.remove(&(key.to_vec(), position))),
             StateEntry::Blockers {
                 key,
                 blockers: Some(blockers),

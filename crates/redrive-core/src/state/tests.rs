@@ -115,9 +115,9 @@ fn a_malformed_applied_version_is_reported_with_its_key() {
     for whole in [COUNTED, LATEST] {
         let longer = [whole, b"\0"].concat();
         let cut = (0..whole.len()).filter_map(|length| whole.get(..length));
-        let with = |place: usize, byte| {
+        let with = |index: usize, byte| {
             let mut changed = whole.to_vec();
-            changed[place] = byte;
+            changed[index] = byte;
             changed
         };
         let topic = whole.windows(6).position(|part| part == b"orders").unwrap();

@@ -119,7 +119,12 @@ pub(crate) fn on_reloaded(task: &mut Task, entries: Vec<Record>, cx: &mut Contex
     let key_is_in_value = matches!(cx.policy.order.key, OrderKey::Value(_));
     let read = |mut record: Record| {
         let entry = StateEntry::read(record.key.as_deref(), record.value.as_deref()).ok()?;
-        let StateEntry::Held { key, place, held } = entry else {
+        let StateEntry::Held {
+            key,
+            position,
+            held,
+        } = entry
+        else {
             return None;
         };
         // Header values share their buffer with the whole entry, which would stay in memory.
@@ -135,7 +140,7 @@ pub(crate) fn on_reloaded(task: &mut Task, entries: Vec<Record>, cx: &mut Contex
         envelope.order_key = key_is_in_value.then(|| Bytes::copy_from_slice(key));
         Some((
             record.offset,
-            ((store.applied.hash(key), place), tenant, envelope),
+            ((store.applied.hash(key), position), tenant, envelope),
         ))
     };
     let found = entries.into_iter().filter_map(read).collect();

@@ -40,7 +40,7 @@ struct WorkerState {
     /// Locked only to copy, once per transaction.
     transacting: Mutex<Option<ActiveTransaction>>,
     /// The commands that tasks need an operator to run. Rarely written, and locked only to copy.
-    asks: Mutex<BTreeMap<Partition, String>>,
+    required_actions: Mutex<BTreeMap<Partition, String>>,
     /// The progress of slow state restores. Written every few seconds.
     restores: Mutex<BTreeMap<Partition, (Offset, Offset)>>,
     /// Why the worker cannot join its group, or has left it. Rarely written.
@@ -69,7 +69,7 @@ impl Health {
             blocked: AtomicU32::new(0),
             name_until: AtomicU64::new(0),
             transacting: Mutex::new(None),
-            asks: Mutex::new(BTreeMap::new()),
+            required_actions: Mutex::new(BTreeMap::new()),
             restores: Mutex::new(BTreeMap::new()),
             outside_reason: Mutex::new(None),
         };
@@ -207,14 +207,14 @@ impl WorkerHealth {
         });
     }
 
-    /// Records that a task waits for an operator to run this command.
+    /// The released name of `set_required_action`.
     pub fn asks(&self, task: Partition, command: String) {
-        self.note(|state| drop(state.asks().insert(task, command)));
+        set_required_action(self, task, command);
     }
 
-    /// Clears the command of a task that resumed or was revoked.
+    /// The released name of `clear_required_action`.
     pub fn asks_nothing(&self, task: Partition) {
-        self.note(|state| drop(state.asks().remove(&task)));
+        clear_required_action(self, task);
     }
 
     /// Records the restore progress of a task: the next offset and the end offset.
@@ -236,7 +236,7 @@ impl WorkerHealth {
         self.shared
             .workers
             .get(self.index)
-            .map(|state| (state.blocked(), state.asks().clone()))
+            .map(|state| (state.blocked(), state.required_actions().clone()))
             .unwrap_or_default()
     }
 
@@ -245,6 +245,16 @@ impl WorkerHealth {
             write(state);
         }
     }
+}
+
+/// Records that a task waits for an operator to run this command.
+pub fn set_required_action(health: &WorkerHealth, task: Partition, command: String) {
+    health.note(|state| drop(state.required_actions().insert(task, command)));
+}
+
+/// Clears the command of a task that resumed or was revoked.
+pub fn clear_required_action(health: &WorkerHealth, task: Partition) {
+    health.note(|state| drop(state.required_actions().remove(&task)));
 }
 
 impl WorkerState {
@@ -256,8 +266,10 @@ impl WorkerState {
             .collect()
     }
 
-    fn asks(&self) -> MutexGuard<'_, BTreeMap<Partition, String>> {
-        self.asks.lock().unwrap_or_else(PoisonError::into_inner)
+    fn required_actions(&self) -> MutexGuard<'_, BTreeMap<Partition, String>> {
+        self.required_actions
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn restores(&self) -> MutexGuard<'_, BTreeMap<Partition, (Offset, Offset)>> {
@@ -296,7 +308,7 @@ impl WorkerState {
                 .transacting
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner),
-            asks: self.asks().values().cloned().collect(),
+            asks: self.required_actions().values().cloned().collect(),
             restores: self
                 .restores()
                 .iter()

@@ -169,7 +169,7 @@ impl StateCollector {
                 of_key.applied = applied.as_ref().map(applied_version)
             }
             Ok(StateEntry::Held {
-                place,
+                position: place,
                 held: Some(held),
                 ..
             }) => match held_at(&held, logged, whole) {
@@ -180,7 +180,9 @@ impl StateCollector {
                 }
             },
             Ok(StateEntry::Held {
-                place, held: None, ..
+                position: place,
+                held: None,
+                ..
             }) => drop(of_key.held.remove(&place)),
             Ok(StateEntry::Blockers { blockers, .. }) => {
                 of_key.blocked_since = blockers.is_some().then_some(logged.at);

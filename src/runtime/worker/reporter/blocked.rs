@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use redrive_core::event::Part;
 use redrive_core::position::{Lane, Partition};
-use redrive_ops::http::health::WorkerHealth;
+use redrive_ops::http::health::{WorkerHealth, clear_required_action};
 use redrive_telemetry::blocked::BlockedBy;
 
 /// The blocked tasks. Keeps the worker's health up to date with them.
@@ -63,7 +63,7 @@ impl BlockedTasks {
         ) {
             partitions
                 .iter()
-                .for_each(|partition| self.health.asks_nothing(*partition));
+                .for_each(|partition| clear_required_action(&self.health, *partition));
         }
         for ((_, blocked_scope), blocked) in &mut self.tasks {
             if *blocked_scope == scope {

@@ -130,7 +130,11 @@ impl Counters {
 /// contains it.
 pub(crate) fn held_in(record: &Record) -> Option<(Vec<u8>, i64, Option<Held<'_>>)> {
     match StateEntry::read(record.key.as_deref(), record.value.as_deref()) {
-        Ok(StateEntry::Held { key, place, held }) => Some((key.to_vec(), place, held)),
+        Ok(StateEntry::Held {
+            key,
+            position: place,
+            held,
+        }) => Some((key.to_vec(), place, held)),
         Ok(_) => None,
         Err(error) => panic!("{record:?}: {error}"),
     }

@@ -98,7 +98,7 @@ fn entries_of_keys_are_read_in_every_format_and_written_in_the_newest() {
             read,
             Ok(StateEntry::Held {
                 key,
-                place: 12,
+                position: 12,
                 held: Some(held)
             })
         );
@@ -138,7 +138,7 @@ fn entries_of_keys_are_read_in_every_format_and_written_in_the_newest() {
     let expected = [
         Ok(StateEntry::Held {
             key,
-            place: 12,
+            position: 12,
             held: None,
         }),
         Ok(StateEntry::Blockers {

@@ -39,7 +39,7 @@ fn refusal(transaction: &Transaction, is_bad: fn(&Write) -> bool) -> Option<Abor
         target: bad.target,
         partition: bad.partition,
         defect: RecordDefect::TooLarge,
-        suspects: Suspects::OneOf(mates.map(|(place, _)| place).collect()),
+        suspects: Suspects::OneOf(mates.map(|(index, _)| index).collect()),
         detail: "too large".to_owned(),
     })
 }

@@ -10,8 +10,8 @@ use redrive_core::read::RestoredTask;
 use redrive_core::record::HeaderName;
 use redrive_core::state::Keys;
 
-fn at(place: &str) -> Source {
-    Source::Value(place.parse().unwrap())
+fn at(pointer: &str) -> Source {
+    Source::Value(pointer.parse().unwrap())
 }
 
 fn in_header(name: &str) -> Source {

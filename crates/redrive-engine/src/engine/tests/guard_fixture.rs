@@ -211,7 +211,7 @@ impl GuardFixture {
         self.keys()
             .held
             .into_keys()
-            .map(|(_, place)| place)
+            .map(|(_, index)| index)
             .collect()
     }
 
@@ -314,12 +314,12 @@ impl GuardFixture {
     /// Returns the requested entries of the state topic.
     pub(super) fn answer_reloads(&mut self) {
         let asked = |action: &Output| matches!(action, Output::LoadHeld(_));
-        while let Some(place) = self.worker.others.iter().position(asked)
+        while let Some(index) = self.worker.others.iter().position(asked)
             && let Output::LoadHeld(HeldLoad {
                 partition,
                 epoch,
                 offsets,
-            }) = self.worker.others.remove(place)
+            }) = self.worker.others.remove(index)
         {
             self.reloads.push(offsets.len());
             let there = (0..)
@@ -339,8 +339,8 @@ impl GuardFixture {
     /// Commits the open transaction.
     pub(super) fn commit(&mut self) -> Transaction {
         let Transaction { id, writes, .. } = &self.worker.transactions[0];
-        let places = (0..writes.len()).filter(|place| writes[*place].target == Target::State);
-        let offsets = places
+        let indexes = (0..writes.len()).filter(|index| writes[*index].target == Target::State);
+        let offsets = indexes
             .zip((0..).map(Offset).skip(self.state.len()))
             .collect();
         self.worker.handle(Input::Stored {
@@ -380,7 +380,7 @@ impl GuardFixture {
 
     /// The broker refuses the first write to a target in the open transaction.
     pub(super) fn refuse(&mut self, target: Target) {
-        let place = self.worker.transactions[0]
+        let index = self.worker.transactions[0]
             .writes
             .iter()
             .position(|write| write.target == target);
@@ -389,7 +389,7 @@ impl GuardFixture {
                 target,
                 partition: P,
                 defect: RecordDefect::TooLarge,
-                suspects: Suspects::Each(vec![place.unwrap()]),
+                suspects: Suspects::Each(vec![index.unwrap()]),
                 detail: "too large".to_owned(),
             }));
     }
@@ -535,13 +535,13 @@ pub(super) fn play(case: &serde_json::Value, lives: Owners) {
             }
             let before = fixture.fates.len();
             fixture.run(echo);
-            let place = fixture
+            let index = fixture
                 .lanes
                 .iter()
                 .skip(before)
                 .position(|of| *of == lane)
                 .unwrap();
-            verdicts.push(match &fixture.fates[before + place] {
+            verdicts.push(match &fixture.fates[before + index] {
                 // A duplicate of a held record.
                 Fate::Drop(Dropped::Duplicate) if fixture.held().contains(&version) => "DEFERRED",
                 fate => word(fate),

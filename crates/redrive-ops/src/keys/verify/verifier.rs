@@ -215,7 +215,11 @@ impl StateVerifier {
             Ok(StateEntry::Blockers { key, blockers }) => {
                 self.known(key, logged, blockers.is_some()).blocked = blockers.is_some();
             }
-            Ok(StateEntry::Held { key, place, held }) => {
+            Ok(StateEntry::Held {
+                key,
+                position: place,
+                held,
+            }) => {
                 let hash = self.hasher.hash(key);
                 let at = (hash, partition, place);
                 let (before, now) = match held {
