@@ -76,10 +76,11 @@ pub mod core {
         pub use redrive_core::headers::{
             BadControlHeader, LONGEST_DETAIL, LONGEST_ID, NoOperationId, PREFIX, Packed, Packer,
             Payload, ReplayRecord as Copied, TierRecord as Waiting, cut_detail, foreign,
-            from_source, read_held, read_replay_record as read_copy,
-            read_source_due_time as due_of, read_tier_record as read_waiting,
-            salvage_envelope as lenient, stripped, with_replay_kind as with_errand,
+            from_source, read_held, read_source_due_time as due_of,
+            read_tier_record as read_waiting, salvage_envelope as lenient, stripped,
+            with_replay_kind as with_errand,
         };
+        pub use redrive_core::released::policy::read_copy;
         pub mod name {
             pub use redrive_core::headers::name::{
                 ALL, ATTEMPT, CASE, CLASS, DEADLINE_AT, DETAIL, DUE, ERRAND, EVENT_ID, EXECUTIONS,
@@ -120,9 +121,10 @@ pub mod core {
         pub use redrive_core::policy::{
             Contiguous, DeadLetterPolicy, DuplicateInstances as Twins, Equal, FailurePolicy, First,
             Flow, Guard, HeldBounds, IdentityPolicy, InPlace, Latest, OnExhausted, OrderKey,
-            OrderPolicy, Outputs, Policy, RetrySchedule as Ladder, Source, TombstoneVersion,
-            UnknownOutcome, WhileRetrying,
+            OrderPolicy, RetrySchedule as Ladder, Source, TombstoneVersion, UnknownOutcome,
+            WhileRetrying,
         };
+        pub use redrive_core::released::policy::{Outputs, Policy};
     }
     pub mod position {
         pub use redrive_core::position::{
@@ -142,10 +144,10 @@ pub mod core {
         pub use redrive_core::replay::{Replay, ReplayId, ReplayKind as Errand, ReplayResult};
     }
     pub mod route {
-        pub use redrive_core::route::{
-            Next, Step, after_attempt, after_execution, after_pending, fits_in_place, hop,
-            longest_wait, most_attempts,
+        pub use redrive_core::released::policy::{
+            after_attempt, after_execution, after_pending, most_attempts,
         };
+        pub use redrive_core::route::{Next, Step, fits_in_place, hop, longest_wait};
     }
     pub mod rule {
         pub use redrive_core::rule::{Condition, Rule, Stage};
@@ -194,10 +196,10 @@ pub mod topology {
         pub use redrive_topology::model::{
             AdminListen, Auth, Body, Cleanup, FRAMING_HEADERS, FailRule, Format, HandlerSpec, Http,
             HttpHandler, HttpProtocol, IDENTITY_HEADERS, Kafka, LogLevel, Membership, OutputSchema,
-            OwnTopic, Passthrough, Payload, Pipeline, Protocol, SchemaRegistry, Shown, Start, Text,
-            Tier, Token, TopicSettings, Topology, Tracing, Verify, VerifyMethod,
-            VerifyStatus as Said, Workers,
+            OwnTopic, Passthrough, Payload, Protocol, SchemaRegistry, Shown, Start, Text, Tier,
+            Token, TopicSettings, Tracing, Verify, VerifyMethod, VerifyStatus as Said, Workers,
         };
+        pub use redrive_topology::released::{Pipeline, Topology};
     }
 }
 
@@ -228,7 +230,8 @@ pub mod codec {
 
 #[cfg(feature = "runtime")]
 pub mod handler {
-    pub use redrive_handler::{AnyHandler, BuildHandlerError, Handler, Handlers, build};
+    pub use redrive_handler::released::build;
+    pub use redrive_handler::{AnyHandler, BuildHandlerError, Handler, Handlers};
 }
 
 #[cfg(feature = "runtime")]
@@ -251,7 +254,7 @@ pub mod telemetry {
             InstanceIdAcquired as MemberNameGiven, InstanceIdInUse as MemberNameTaken,
             PartitionsAdded as PartitionsFollowed, ProducerRecreated as ProducerRemade,
             ReadinessProbed as Probed, Rebalance, RebalanceSeen, RecreateCause as RemakeCause,
-            Reloaded, RoundTrips, SchemasAwaited, SchemasResolved as SchemasSettled, StateUnusable,
+            RoundTrips, SchemasAwaited, SchemasResolved as SchemasSettled, StateUnusable,
             StateUsable, TaskLeft, TaskRestoreProgress as TaskRestores,
             TaskRestoreStalled as TaskWaits, TaskRestored, TaskState, TasksCounted,
             TelemetryEvent as Happening, TimePassed, TooFewPartitions, TransactionLate,
@@ -261,7 +264,7 @@ pub mod telemetry {
             EngineReported as Reported, ExecutionEnded, ExecutionStarted,
             LanePastLogEnd as LaneBehindEnd, LaneTopicAvailable as LaneBack,
             LaneTopicDeleted as LaneVanished, LaneTopicRecreated as LaneRemade, RecordsFetched,
-            RecordsLost, TransactionEnded, WorkerStopped,
+            RecordsLost, Reloaded, TransactionEnded, WorkerStopped,
         };
     }
     pub mod metrics {

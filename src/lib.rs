@@ -89,7 +89,7 @@ pub use redrive_handler::{Handler, Handlers};
 pub use redrive_topology::{
     diagnostic::{Diagnostic, Diagnostics},
     environment::{Environment, Process, Unreadable},
-    model::Topology,
+    released::Topology,
 };
 #[cfg(feature = "runtime")]
 #[doc(inline)]

@@ -247,7 +247,7 @@ fn describe_pipeline(config: &PipelineConfig) -> String {
         "group",
         format!("{}, starts at {}", pipeline.group, start(&pipeline.start)),
     );
-    let adaptive = if config.engine.adaptive_concurrency {
+    let adaptive = if config.pipeline.policy.adaptive_concurrency {
         " at most (adaptive)"
     } else {
         ""
@@ -277,7 +277,7 @@ fn describe_pipeline(config: &PipelineConfig) -> String {
     if let Some(order) = order::describe(&pipeline.policy.order) {
         line("order", order);
     }
-    if config.engine.version_precision == Precision::Microseconds {
+    if config.pipeline.policy.version_precision == Precision::Microseconds {
         line(
             "versions",
             "timestamps are compared in microseconds".to_owned(),
@@ -467,7 +467,7 @@ fn pipeline_to_json(config: &PipelineConfig) -> Value {
         "order": order::to_json(&pipeline.policy.order),
         "due": pipeline.policy.due.as_ref().map(|name| json!({ "header": name.as_str() })),
         "failure": failure::to_json(config),
-        "limits": failure::limits_to_json(&pipeline.policy.limits, config.engine.breaker_rule),
+        "limits": failure::limits_to_json(&pipeline.policy.limits, config.pipeline.policy.breaker_rule),
         "ladder": {
             "waits": timeline.waits.iter().copied().map(format_duration).collect::<Vec<_>>(),
             "attempts": timeline.attempts,
@@ -484,7 +484,7 @@ fn pipeline_to_json(config: &PipelineConfig) -> Value {
         if let Some(pointer) = &config.http.body_part {
             fields.insert("body_part".to_owned(), pointer.as_str().into());
         }
-        if config.engine.version_precision == Precision::Microseconds {
+        if config.pipeline.policy.version_precision == Precision::Microseconds {
             fields.insert("version_precision".to_owned(), "microseconds".into());
         }
         fields.extend(handler::to_json(config).map(|(name, value)| (name.to_owned(), value)));

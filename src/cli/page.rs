@@ -42,7 +42,7 @@ pub(crate) fn run(args: &PageArgs, topology: &Topology) -> Result<ExitCode> {
     topology.http.admin_listen = args
         .admin_listen
         .map_or(topology.http.admin_listen, AdminListen::At);
-    let front = HttpServers::open(&topology, Health::new([], clock.mono()), Metrics::of(&topology), None, clock)
+    let front = HttpServers::open(&topology, Health::new([], clock.mono()), Metrics::for_topology(&topology), None, clock)
         .context("cannot serve the web UI\nhint: if a worker runs on this host, use different addresses: --listen 127.0.0.1:9410 --admin-listen 127.0.0.1:9411")?;
     print_stderr(format_args!(
         "the web UI of `{}` is at http://{}/",

@@ -34,7 +34,7 @@ pub(crate) fn run(args: &RunArgs, file: &Path) -> anyhow::Result<ExitCode> {
 fn work(args: &RunArgs, topology: &Topology, reload: Reload) -> anyhow::Result<ExitCode> {
     #[cfg(feature = "fail-points")]
     super::arm_fail_points()?;
-    let reload = reload.inspect(args.log.start(topology)?);
+    let reload = reload.on_load(args.log.start(topology)?);
     let instance = args
         .instance
         .unwrap_or_else(|| trailing_number(&host_name()));
@@ -44,12 +44,13 @@ fn work(args: &RunArgs, topology: &Topology, reload: Reload) -> anyhow::Result<E
         topology.clone().for_unnamed_instance()
     };
     let shutdown = Shutdown::on_signals().context("cannot install signal handlers")?;
-    runtime::run_reloading(
+    runtime::run_with(
         topology,
         &Handlers::new(),
         &instance.to_string(),
         &shutdown,
-        reload,
+        Some(reload),
+        None,
     )?;
     Ok(ExitCode::SUCCESS)
 }

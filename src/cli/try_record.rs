@@ -112,7 +112,7 @@ fn check_supported(args: &TryArgs, pipeline: &Pipeline) -> Result<(), DlqError> 
             pipeline.name
         )));
     }
-    let most = pipeline.policy.ladder.most_attempts();
+    let most = pipeline.policy.schedule.most_attempts();
     if args.attempt > most {
         return Err(DlqError::Input(format!(
             "pipeline `{}` has no attempt {}\nhint: its retry schedule ends with --attempt {most}",

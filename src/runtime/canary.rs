@@ -11,7 +11,7 @@ use crossbeam_channel::{Sender, unbounded};
 
 use crate::runtime::clock::Clock;
 use crate::runtime::error::thread_error;
-use crate::runtime::{Ended, RunError, Shutdown, run};
+use crate::runtime::{Ended, RunError, Shutdown, run_with};
 use redrive_core::position::{Offset, Partition, TopicName};
 use redrive_core::record::Record;
 use redrive_handler::Handlers;
@@ -218,8 +218,16 @@ workers.transaction-timeout = "5s"
             progress.clone(),
             shutdown.clone(),
         );
-        let work =
-            move || drop(ends.send(run(&own, &Handlers::new(), &instance, &thread_shutdown)));
+        let work = move || {
+            drop(ends.send(run_with(
+                &own,
+                &Handlers::new(),
+                &instance,
+                &thread_shutdown,
+                None,
+                None,
+            )))
+        };
         thread::Builder::new()
             .name("canary-worker".to_owned())
             .spawn(work)

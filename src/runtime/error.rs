@@ -12,7 +12,6 @@ use redrive_kafka::transaction::TransactorError;
 use redrive_ops::failure::FailureKind;
 use redrive_ops::http::ListenError;
 use redrive_ops::http::operations::OpenError;
-use redrive_topology::config::LostSetting;
 
 /// Why the process stopped. Determines its exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -114,12 +113,6 @@ impl From<ClientError> for RunError {
 
 impl From<BuildHandlerError> for RunError {
     fn from(error: BuildHandlerError) -> Self {
-        Self::new(Ended::BadConfiguration, error)
-    }
-}
-
-impl From<LostSetting> for RunError {
-    fn from(error: LostSetting) -> Self {
         Self::new(Ended::BadConfiguration, error)
     }
 }

@@ -36,8 +36,8 @@ impl LimitDistributor {
         let entry = |config: &PipelineConfig| {
             let limits = PipelineLimits {
                 limits: config.pipeline.policy.limits.clone(),
-                breaker_rule: config.engine.breaker_rule,
-                tenants: config.engine.tenants.clone(),
+                breaker_rule: config.pipeline.policy.breaker_rule,
+                tenants: config.pipeline.policy.tenants.clone(),
                 ..PipelineLimits::default()
             };
             (config.pipeline.name.clone(), limits)
@@ -69,14 +69,14 @@ impl LimitDistributor {
         let (mut all, mut changed) = (self.lock(), Vec::new());
         for config in configs {
             let pipeline = &config.pipeline;
-            let (limits, rule) = (&pipeline.policy.limits, config.engine.breaker_rule);
+            let (limits, rule) = (&pipeline.policy.limits, config.pipeline.policy.breaker_rule);
             let Some(entry) = all.get_mut(&pipeline.name) else {
                 continue;
             };
             // Adding or removing the table needs a restart.
             let tenants = entry.tenants.as_ref();
             let tenants = tenants
-                .map(|old| config.engine.tenants.as_ref().unwrap_or(old))
+                .map(|old| config.pipeline.policy.tenants.as_ref().unwrap_or(old))
                 .cloned();
             if entry.limits != *limits || entry.breaker_rule != rule || entry.tenants != tenants {
                 (entry.limits, entry.breaker_rule, entry.tenants) = (limits.clone(), rule, tenants);
@@ -206,7 +206,7 @@ mod tests {
         let distributor = distributor();
         let worker = worker(&distributor, "c");
         let mut config = pipeline("c", None);
-        config.engine.breaker_rule = BreakerRule::Automatic;
+        config.pipeline.policy.breaker_rule = BreakerRule::Automatic;
         distributor.limit(&[config]);
         assert!(matches!(
             worker.try_iter().last(),

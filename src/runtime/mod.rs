@@ -38,8 +38,8 @@ pub(crate) mod open_files;
 mod otlp;
 mod panic;
 pub(crate) mod preflight;
+mod released;
 mod reload;
-mod run_async;
 mod shutdown;
 mod startup;
 mod worker;
@@ -56,67 +56,12 @@ use worker::{WorkerError, WorkerLoop, WorkerSetup};
 
 pub use error::{Ended, RunError};
 use error::{thread_error, worst};
+pub use released::{run, run_async, run_reloading};
 pub use reload::Reload;
-pub use run_async::run_async;
 pub use shutdown::Shutdown;
 
 /// The batch size limit if the topics' limit is unknown: about the broker's default.
 const BATCH_BYTES: usize = 1_000_000;
-
-/// Runs all pipelines of a topology and serves health probes. Blocks until `shutdown` is triggered
-/// or a worker fails, in which case the other workers shut down gracefully.
-///
-/// `instance` names this process and must be unique among running processes. Keep it stable across
-/// restarts, so that transactions left open by the previous process are ended immediately.
-///
-/// ```no_run
-/// use redrive::{Handlers, Process, Shutdown, Topology};
-///
-/// let topology = Topology::load("topology.toml".as_ref(), &Process)?;
-/// if let Err(error) = redrive::run(&topology, &Handlers::new(), "0", &Shutdown::on_signals()?) {
-///     eprintln!("{error}");
-///     std::process::exit(error.ended.code().into());
-/// }
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
-///
-/// # Errors
-///
-/// Returns a [`RunError`] with the first failure and the highest exit code of all workers.
-pub fn run(
-    topology: &Topology,
-    handlers: &Handlers,
-    instance: &str,
-    shutdown: &Shutdown,
-) -> Result<(), RunError> {
-    run_with(topology, handlers, instance, shutdown, None, None)
-}
-
-/// Like [`run`], but reloads `limits` from the topology file on SIGHUP. Other changes are logged as
-/// needing a restart. An invalid file changes nothing.
-///
-/// ```no_run
-/// use redrive::{Handlers, Process, Reload, Shutdown, Topology};
-///
-/// let file = std::path::Path::new("topology.toml");
-/// let reload = Reload::on_sighup(file, Process)?;
-/// let topology = Topology::load(file, &Process)?;
-/// redrive::run_reloading(&topology, &Handlers::new(), "0", &Shutdown::on_signals()?, reload)?;
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
-///
-/// # Errors
-///
-/// See [`run`].
-pub fn run_reloading(
-    topology: &Topology,
-    handlers: &Handlers,
-    instance: &str,
-    shutdown: &Shutdown,
-    reload: Reload,
-) -> Result<(), RunError> {
-    run_with(topology, handlers, instance, shutdown, Some(reload), None)
-}
 
 /// Like [`run`], for `redrive dev`. Sends each worker's activity to `observations`, with the index
 /// of its pipeline.
@@ -129,7 +74,8 @@ pub(crate) fn run_observed(
     run_with(topology, &handlers, "0", shutdown, None, Some(observations))
 }
 
-fn run_with(
+/// Like [`run`], for a topology whose pipelines have their final settings.
+pub(crate) fn run_with(
     topology: &Topology,
     handlers: &Handlers,
     instance: &str,
@@ -137,11 +83,8 @@ fn run_with(
     reload: Option<Reload>,
     observations: Option<&Sender<(usize, Observation)>>,
 ) -> Result<(), RunError> {
-    let mut configs = PipelineConfig::all(topology)?;
-    // The admin API and the lag monitor must see the same policies as the workers.
-    let mut topology = topology.clone();
-    topology.pipelines = configs.iter().map(|it| it.pipeline.clone()).collect();
-    let (topology, distributor) = (&topology, LimitDistributor::new(&configs));
+    let mut configs = PipelineConfig::all(topology);
+    let distributor = LimitDistributor::new(&configs);
     let reload = reload.map(|reload| reload.serve(topology.clone(), distributor.clone()));
     let _reloading = reload.transpose().map_err(thread_error)?;
     open_files::reserve(topology)?;
@@ -158,7 +101,7 @@ fn run_with(
     }
     let codecs = redrive_codec::build_all(&configs)?;
     let clock = Clock::start();
-    let metrics = Metrics::of(topology);
+    let metrics = Metrics::for_topology(topology);
     let budget = MemoryBudget::of(topology);
     budget.event().tell(&metrics);
     let memory = budget.per_worker();
@@ -194,7 +137,7 @@ fn run_with(
         .for_each(|(name, found)| distributor.count(name, found.partitions));
     for config in &mut configs {
         adjust_to_cluster(config, &verified);
-        config.engine.memory_bytes = Some(memory.engine());
+        config.pipeline.policy.memory_bytes = Some(memory.engine());
     }
     let mut reporters = reporters(&configs, &metrics, &health, clock).into_iter();
 
@@ -214,7 +157,7 @@ fn run_with(
                 audit: topology.audit.name.clone(),
                 transactional_id: format!("{}.{}.{instance}.{thread}", topology.app, pipeline.name),
                 batch_bytes,
-                topology: StoredTopology::of(&pipeline, &config.engine, config.unwrap),
+                topology: StoredTopology::of(&pipeline, config.unwrap),
             };
             let setup = WorkerSetup {
                 transactor,
@@ -283,7 +226,7 @@ fn reporters(
     workers
         .enumerate()
         .filter_map(|(index, (pipeline, thread))| {
-            let telemetry = Arc::new(Telemetry::new(metrics, pipeline, thread));
+            let telemetry = Arc::new(Telemetry::for_worker(metrics, pipeline, thread));
             // There is one health entry per worker, in the same order.
             health
                 .worker(index)

@@ -15,7 +15,7 @@ pub(crate) fn check(topology: &Topology) -> Result<(), RunError> {
         .build()
         .map_err(thread_error)?;
     let _entered = runtime.enter();
-    let configs = PipelineConfig::all(topology)?;
+    let configs = PipelineConfig::all(topology);
     for config in &configs {
         // Another binary registers the Rust handlers and runs their workers.
         if !matches!(config.pipeline.handler, HandlerSpec::Rust { .. }) {
@@ -23,7 +23,7 @@ pub(crate) fn check(topology: &Topology) -> Result<(), RunError> {
         }
     }
     redrive_codec::build_all(&configs)?;
-    otlp::export(topology, "0", &Metrics::of(topology))?;
+    otlp::export(topology, "0", &Metrics::for_topology(topology))?;
     Ok(Operations::check_tokens(topology)?)
 }
 

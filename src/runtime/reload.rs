@@ -44,10 +44,8 @@ impl Reload {
         })
     }
 
-    /// Passes each reloaded topology to `also` first. The application owns logging, and can use
-    /// this to update the log level.
-    #[must_use]
-    pub fn inspect(self, also: impl Fn(&Topology) + Send + 'static) -> Self {
+    /// Passes each reloaded topology to `also` first.
+    pub(crate) fn on_load(self, also: impl Fn(&Topology) + Send + 'static) -> Self {
         let Self { signals, load } = self;
         Self {
             signals,
@@ -118,7 +116,7 @@ mod tests {
         signal_hook::low_level::raise(SIGHUP).unwrap();
 
         let (distributor, Channel { messages, inbox }) = (
-            LimitDistributor::new(&PipelineConfig::all(&running).unwrap()),
+            LimitDistributor::new(&PipelineConfig::all(&running)),
             Channel::new(),
         );
         distributor.join(&running.pipelines[0].name, messages);

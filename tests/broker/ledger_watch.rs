@@ -58,7 +58,7 @@ fn lost_records_an_offset_regression_and_an_open_transaction_are_detected() {
     let topology = TopologyBuilder::new(kafka, 1).create(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let topics = readback::topics(pipeline).unwrap();
-    let mut rules = readback::rules(&topology, pipeline);
+    let mut rules = readback::rules(pipeline);
     rules.longest_open = 500;
     let group = client(kafka.bootstrap())
         .set("group.id", &pipeline.group)

@@ -31,7 +31,7 @@ fn run_async_handles_a_record_and_drains_on_a_current_thread_runtime() {
     let result = runtime.block_on(async {
         let (handlers, shutdown) = (Handlers::new().with("receipt", Receipt), Shutdown::new());
         let running = tokio::spawn(redrive::run_async(
-            topology,
+            topology.into(),
             handlers,
             "a",
             shutdown.clone(),

@@ -136,7 +136,7 @@ fn the_demo_pipeline_runs_without_segment_settings_and_short_retention() {
     assert_eq!(process.end().code(), Some(0));
     let starts = Some(handler.starts());
     let history = readback::history(kafka.bootstrap(), &pipeline.group, &topics, starts);
-    let rules = readback::rules(&topology, pipeline);
+    let rules = readback::rules(pipeline);
     let report = audit(&rules, &history.unwrap());
     assert!(report.is_clean(), "{report}");
 }

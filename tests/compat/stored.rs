@@ -28,7 +28,7 @@ fn topic(name: &str) -> Vec<Stored> {
 fn config(pipeline: &str) -> PipelineConfig {
     let topology = decode::compile(&Release::V0_3.baseline().join("topology/recorded.toml"));
     let pipeline = topology.pipelines.iter().find(|it| it.name == pipeline);
-    PipelineConfig::of(&topology, pipeline.unwrap())
+    redrive_topology::released::config_of(&topology, pipeline.unwrap())
 }
 
 /// The offset metadata of partition 0 of `customers`.
@@ -144,7 +144,7 @@ fn released_topology_settings_and_hashes_match_the_same_topology() {
     // The type has no public reader, so this looks for the values in its `Debug` output.
     let current = |pipeline| {
         let config = config(pipeline);
-        let stored = StoredTopology::of(&config.pipeline, &config.engine, config.unwrap);
+        let stored = StoredTopology::of(&config.pipeline, config.unwrap);
         format!("{stored:?}")
     };
     for pipeline in ["accounts", "customers"] {

@@ -235,7 +235,7 @@ pub(crate) fn audit(scenario: &Scenario, name: &str, replayed: &[String]) -> (us
         "each replayed dead letter has one output"
     );
 
-    let mut rules = readback::rules(&scenario.topology, pipeline);
+    let mut rules = readback::rules(pipeline);
     if scenario.topology.edition == Edition::Two {
         // Outputs also get the response's content type, which the ledger would report as a changed header.
         for output in history

@@ -137,13 +137,13 @@ fn value(text: &str, series: &str) -> Option<f64> {
 
 fn telemetry(metrics: &Metrics) -> Telemetry {
     let mut pipeline = pipeline(HandlerSpec::Passthrough(Passthrough::default()));
-    pipeline.policy.ladder.delays = vec![Duration::from_secs(5)];
+    pipeline.policy.schedule.delays = vec![Duration::from_secs(5)];
     pipeline.tiers = vec![redrive_topology::model::Tier {
         label: "retry.5s".into(),
         delay: Duration::from_secs(5),
         topic: pipeline.dead_letter.clone(),
     }];
-    Telemetry::new(metrics, &pipeline, 0)
+    Telemetry::for_worker(metrics, &pipeline, 0)
 }
 
 fn verdict(class: Class, reason: &str) -> Verdict {

@@ -108,9 +108,11 @@ fn only_its_component_accesses_the_fields_of_a_task_state() {
 }
 
 /// The files that may name a released type, besides the `released` module of each crate.
-const BOUNDARIES: [&str; 3] = [
+const BOUNDARIES: [&str; 4] = [
     "src/lib.rs",
     "src/compat.rs",
+    // It exports the functions that take a released `Topology`.
+    "src/runtime/mod.rs",
     // It exports the `Delivery` that a handler gets.
     "crates/redrive-handler/src/lib.rs",
 ];
@@ -137,7 +139,15 @@ fn names_a_released_type(code: &str) -> bool {
     let mut lines = code
         .lines()
         .filter(|line| !line.trim_start().starts_with("//"));
-    let paths = ["released::", "::released;", "compat::", "crate::core::"];
+    let paths = [
+        "released::",
+        "::released;",
+        "compat::",
+        "crate::core::",
+        // The root of the `redrive` crate exports the released `Topology`, which contains `Policy`.
+        "crate::Topology",
+        "crate::topology::",
+    ];
     lines.any(|line| paths.iter().any(|path| line.contains(path)))
 }
 

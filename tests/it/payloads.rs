@@ -53,8 +53,9 @@ impl Lab {
             .schema_registry
             .as_ref()
             .map(|settings| Registry::open_with(settings, &topology.registry_options).unwrap());
-        let codec = Codec::new(&topology.pipelines[0], registry.as_ref()).unwrap();
-        let codec = codec.with_settings(&topology.settings(&topology.pipelines[0]));
+        let codec = Codec::for_pipeline(&topology.pipelines[0], registry.as_ref()).unwrap();
+        let released = redrive::Topology::from(topology.clone());
+        let codec = codec.with_settings(&released.settings(&released.pipelines[0]));
         Self {
             codec,
             records: Vec::new(),

@@ -57,7 +57,7 @@ order = { guard = "latest", version = { json = "/version" }, key = { json = "/cu
              handler.passthrough = {{}}\nretry.tiers = []\n{keys}"
         );
         let topology = Topology::compile(&text, "t.toml", &Process).unwrap();
-        let mut codec = Codec::new(&topology.pipelines[0], None).unwrap();
+        let mut codec = Codec::for_pipeline(&topology.pipelines[0], None).unwrap();
         let record = |offset| Record {
             offset: Offset(offset),
             timestamp: Timestamp::from_millis(0),

@@ -42,12 +42,7 @@ fn a_record_allocates_only_its_envelope_its_two_stages_and_its_result() {
             .remove(0)
             .policy,
     );
-    let mut core = Engine::new(
-        EngineConfig::new(Arc::clone(&policy), Default::default()),
-        None,
-        WriterId(1),
-        1,
-    );
+    let mut core = Engine::new(EngineConfig::new(Arc::clone(&policy)), None, WriterId(1), 1);
     let now = Now {
         wall: Timestamp::from_millis(0),
         mono: Monotonic::default(),

@@ -15,15 +15,15 @@ use output::OutputEncoding;
 use plan::FieldPlan;
 use redrive_core::decoded::Decoded;
 use redrive_core::filter::{Filter, RecordPart};
+use redrive_core::guard::Precision;
 use redrive_core::mask::Mask;
 use redrive_core::policy::Guard;
 use redrive_core::position::{Lane, Offset};
 use redrive_core::record::Record;
 use redrive_core::tenant::Tenant;
 use redrive_topology::config::PipelineConfig;
-use redrive_topology::model::{
-    Body, Format, OutputSchema, Pipeline, PipelineSettings, Route, Topology,
-};
+use redrive_topology::model::Unwrap;
+use redrive_topology::model::{Body, Format, OutputSchema, Pipeline, Route, Topology};
 use unwrap::Unwrapped;
 
 pub mod avro;
@@ -106,10 +106,20 @@ pub enum CodecError {
 pub fn build_all(configs: &[PipelineConfig]) -> Result<Vec<Codec>, CodecError> {
     let registry = configs.iter().find_map(open_registry).transpose()?;
     let build = |config: &PipelineConfig| {
-        let codec = Codec::new(&config.pipeline, registry.as_ref())?;
+        let codec = Codec::for_pipeline(&config.pipeline, registry.as_ref())?;
         Ok(codec.with_config(config.clone()))
     };
     configs.iter().map(build).collect()
+}
+
+/// The settings outside the [`Pipeline`] that decide how its records are decoded.
+#[derive(Clone, Copy)]
+struct DecodeSettings<'a> {
+    unwrap: Option<Unwrap>,
+    skips_schema_validation: bool,
+    filter: Option<&'a Filter>,
+    routes: &'a [Route],
+    version_precision: Precision,
 }
 
 fn open_registry(config: &PipelineConfig) -> Option<Result<Registry, CodecError>> {
@@ -123,7 +133,10 @@ impl Codec {
     /// # Errors
     ///
     /// Fails if a schema in the topology is invalid.
-    pub fn new(pipeline: &Pipeline, registry: Option<&Registry>) -> Result<Self, CodecError> {
+    pub fn for_pipeline(
+        pipeline: &Pipeline,
+        registry: Option<&Registry>,
+    ) -> Result<Self, CodecError> {
         let reading = Self::reading(pipeline, registry)?;
         let encoding = registry
             .zip(pipeline.payload.encode.as_ref())
@@ -140,16 +153,14 @@ impl Codec {
         })
     }
 
-    /// Applies the pipeline's [`Topology::settings`].
-    #[must_use]
-    pub fn with_settings(mut self, settings: &PipelineSettings) -> Self {
+    fn with_decoding(mut self, settings: DecodeSettings<'_>) -> Self {
         // A program may have turned decoding off after compiling the topology.
         self.resolver.unwrap = settings.unwrap.filter(|_| self.source.is_some());
         self.resolver.validates_json = !settings.skips_schema_validation;
-        self.filter = settings.filter.clone().map(Arc::new);
-        self.routes_read_key = settings.http.routes.iter().any(Route::reads_key_field);
+        self.filter = settings.filter.cloned().map(Arc::new);
+        self.routes_read_key = settings.routes.iter().any(Route::reads_key_field);
         for plan in self.source.iter_mut().chain(&mut self.tiers) {
-            plan.precision = settings.engine.version_precision;
+            plan.precision = settings.version_precision;
         }
         if self.filter.is_some() && self.source.is_some() {
             self.tiers.get_or_insert_with(FieldPlan::nothing);
@@ -158,16 +169,27 @@ impl Codec {
     }
 
     /// A codec for commands that call no handler. It has its own registry client, and registers nothing.
-    pub fn for_operators(topology: &Topology, pipeline: &Pipeline) -> Result<Self, CodecError> {
-        let config = PipelineConfig::of(topology, pipeline);
-        let codec = Self::reading(pipeline, open_registry(&config).transpose()?.as_ref())?;
+    pub fn for_commands(topology: &Topology, pipeline: &Pipeline) -> Result<Self, CodecError> {
+        Self::for_reading(PipelineConfig::of(topology, pipeline))
+    }
+
+    fn for_reading(config: PipelineConfig) -> Result<Self, CodecError> {
+        let codec = Self::reading(
+            &config.pipeline,
+            open_registry(&config).transpose()?.as_ref(),
+        )?;
         Ok(codec.with_config(config))
     }
 
     fn with_config(self, mut config: PipelineConfig) -> Self {
         let key = config.tenants.take().map(|tenants| tenants.key);
-        self.with_tenants(key)
-            .with_settings(&config.into_settings())
+        self.with_tenants(key).with_decoding(DecodeSettings {
+            unwrap: config.unwrap,
+            skips_schema_validation: config.skips_schema_validation,
+            filter: config.filter.as_ref(),
+            routes: &config.http.routes,
+            version_precision: config.pipeline.policy.version_precision,
+        })
     }
 
     /// Makes [`Self::decode_lane`] add the tenant to each record's headers.

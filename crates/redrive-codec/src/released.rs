@@ -1,12 +1,39 @@
-//! The released methods of a codec that have a lane or a delivery. Add nothing here.
+//! The released methods of a codec that take released types. Add nothing here.
 
-use crate::{Awaited, Codec, OutputEncoder};
+use crate::{Awaited, Codec, CodecError, DecodeSettings, OutputEncoder, Registry};
 use redrive_core::outcome::Failure;
 use redrive_core::record::Record;
 use redrive_core::released::event::Delivery;
 use redrive_core::released::position::Lane;
+use redrive_topology::released::{Pipeline, PipelineSettings, Topology, config_of};
 
 impl Codec {
+    /// Creates a pipeline's codec and starts fetching its output schema.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a schema in the topology is invalid.
+    pub fn new(pipeline: &Pipeline, registry: Option<&Registry>) -> Result<Self, CodecError> {
+        Self::for_pipeline(&pipeline.into(), registry)
+    }
+
+    /// A codec for commands that call no handler. It has its own registry client, and registers nothing.
+    pub fn for_operators(topology: &Topology, pipeline: &Pipeline) -> Result<Self, CodecError> {
+        Self::for_reading(config_of(topology, pipeline))
+    }
+
+    /// Applies the pipeline's [`Topology::settings`].
+    #[must_use]
+    pub fn with_settings(self, settings: &PipelineSettings) -> Self {
+        self.with_decoding(DecodeSettings {
+            unwrap: settings.unwrap,
+            skips_schema_validation: settings.skips_schema_validation,
+            filter: settings.filter.as_ref(),
+            routes: &settings.http.routes,
+            version_precision: settings.engine.version_precision,
+        })
+    }
+
     /// See [`Self::decode_lane`].
     pub fn decode(&mut self, lane: Lane, records: &mut [Record], awaited: &mut Awaited) -> usize {
         self.decode_lane(lane.into(), records, awaited)

@@ -17,7 +17,7 @@ fn codec(keys: &str) -> Codec {
     );
     let topology =
         Topology::compile(&text, "test.toml", &Process).unwrap_or_else(|told| panic!("{told}"));
-    Codec::new(&topology.pipelines[0], None).unwrap()
+    Codec::for_pipeline(&topology.pipelines[0], None).unwrap()
 }
 
 const EVERYTHING: &str = r#"

@@ -1,17 +1,21 @@
 //! A pipeline's validated configuration, as the engine uses it.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
+use crate::batch::BatchLimits;
 use crate::envelope::Envelope;
 use crate::event::Target;
-use crate::guard::Version;
+use crate::guard::{Precision, Version};
 use crate::headers::name::ORIGIN_OFFSET;
 use crate::limits::Limits;
+use crate::options::{BreakerCounts, BreakerRule, CommitOrder, DefaultId, OutOfOrderLimits};
 use crate::outcome::OutputName;
 use crate::pointer::Pointer;
 use crate::position::{Lane, TierIndex, TopicName};
 use crate::record::HeaderName;
+use crate::tenant::TenantLimits;
 use crate::time::format_duration;
 
 pub use dead_letter::DeadLetterPolicy;
@@ -45,7 +49,7 @@ pub struct Policy {
     /// The retries within one delivery.
     pub in_place: InPlace,
     /// The retry schedule.
-    pub ladder: RetrySchedule,
+    pub schedule: RetrySchedule,
     /// The time limit from the first attempt. No retry is scheduled that could end later.
     pub deadline: Duration,
     /// How unknown outcomes are treated.
@@ -64,6 +68,29 @@ pub struct Policy {
     pub due: Option<HeaderName>,
     /// The limits on in-flight work.
     pub flow: Flow,
+    /// Whether the concurrency limit adapts to the handler, with `concurrency` as its
+    /// ceiling.
+    pub adaptive_concurrency: bool,
+    /// Which failures open the circuit breaker.
+    pub breaker_counts: BreakerCounts,
+    /// When those failures open it.
+    pub breaker_rule: BreakerRule,
+    /// The event id of a record that has no configured one.
+    pub default_id: DefaultId,
+    /// Which earlier records a finished record waits for before it is committed.
+    pub commit_order: CommitOrder,
+    /// The precision of versions that are timestamps.
+    pub version_precision: Precision,
+    /// The bounds of [`CommitOrder::Key`].
+    pub out_of_order: OutOfOrderLimits,
+    /// The bytes that the worker's admitted records, results and held records may take.
+    pub memory_bytes: Option<usize>,
+    /// If set, executions are emitted as batches instead of one by one.
+    pub batch: Option<BatchLimits>,
+    /// Whether a value can be a change event that lacks unchanged columns.
+    pub partial_rows: bool,
+    /// If set, tenants are isolated from each other.
+    pub tenants: Option<Arc<TenantLimits>>,
 }
 
 impl Policy {
@@ -95,7 +122,11 @@ impl Policy {
 
     /// All lanes of a task, in the order of [`Lane::index`].
     pub fn task_lanes(&self) -> impl Iterator<Item = Lane> + use<> {
-        let tiers = self.ladder.delays.len().saturating_add(self.draining.len());
+        let tiers = self
+            .schedule
+            .delays
+            .len()
+            .saturating_add(self.draining.len());
         let first = Lane::Tier(TierIndex(0)).index();
         (0..first.saturating_add(tiers)).map(Lane::at)
     }
@@ -104,8 +135,8 @@ impl Policy {
     pub fn delay_of(&self, lane: Lane) -> Option<Duration> {
         match lane {
             Lane::Source | Lane::Control | Lane::Held | Lane::Replay => None,
-            Lane::Tier(tier) => self.ladder.delay(tier).or_else(|| {
-                let place = tier.index().checked_sub(self.ladder.delays.len())?;
+            Lane::Tier(tier) => self.schedule.delay(tier).or_else(|| {
+                let place = tier.index().checked_sub(self.schedule.delays.len())?;
                 self.draining.get(place).copied()
             }),
         }
@@ -119,7 +150,7 @@ impl Policy {
         match lane {
             Lane::Source => true,
             Lane::Control | Lane::Held | Lane::Replay => false,
-            Lane::Tier(tier) => self.ladder.delay(tier).is_some(),
+            Lane::Tier(tier) => self.schedule.delay(tier).is_some(),
         }
     }
 

@@ -70,7 +70,7 @@ pub mod event;
 pub mod expiry;
 pub mod finished;
 pub mod isolation;
-mod policy;
+pub mod policy;
 pub mod position;
 pub mod recovery;
 pub mod state;

@@ -257,7 +257,7 @@ impl StateSnapshot {
     ///
     /// These partitions are then read from the beginning, even if the group's offsets are lost and
     /// `start` would apply. If the pipeline is paused, they are paused too.
-    pub fn beginnings(&self, policy: &Policy, layout: Layout) -> Vec<Put> {
+    pub fn start_positions(&self, policy: &Policy, layout: Layout) -> Vec<Put> {
         let Some(old) = self
             .positions
             .values()

@@ -102,13 +102,13 @@ pub fn after_attempt(
 
 /// Routes a record whose verification is pending to the first tier, until the deadline.
 pub fn after_pending(policy: &Policy, now: Timestamp, deadline_at: Option<Timestamp>) -> Step {
-    schedule(policy, policy.ladder.tiers().next(), now, deadline_at)
+    schedule(policy, policy.schedule.tiers().next(), now, deadline_at)
 }
 
 /// Returns the maximum number of attempts for a record that keeps failing this way.
 pub fn most_attempts(policy: &Policy, failure: &Classified) -> u32 {
     policy
-        .ladder
+        .schedule
         .attempts_with(tiers_for(policy, failure).count())
 }
 
@@ -121,7 +121,7 @@ fn tiers_for<'a>(
         .rule
         .and_then(|rule| policy.failure.rules.get(rule)?.tiers.as_ref());
     policy
-        .ladder
+        .schedule
         .tiers()
         .filter(move |(tier, _)| own.is_none_or(|own| own.contains(tier)))
 }

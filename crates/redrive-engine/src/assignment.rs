@@ -82,7 +82,7 @@ impl Assignment {
                 partition,
                 epoch,
                 self.seed,
-                cx.options.commit_order,
+                cx.policy.commit_order,
             ));
             cx.outbox
                 .push(Output::Restore(TaskRestore { partition, epoch }));

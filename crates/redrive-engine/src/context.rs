@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use redrive_core::options::{DefaultId, Options};
+use redrive_core::options::DefaultId;
 use redrive_core::policy::Policy;
 use redrive_core::position::{Lane, WriterId};
 use redrive_core::time::Now;
@@ -16,24 +16,21 @@ use crate::outbox::Outbox;
 #[derive(Clone, Debug)]
 pub struct EngineConfig {
     pub policy: Arc<Policy>,
-    pub options: Options,
     /// Whether a commit is reported with each of its records, and not only with counts.
     pub reports_records: bool,
 }
 
 impl EngineConfig {
-    pub const fn new(policy: Arc<Policy>, options: Options) -> Self {
+    pub const fn new(policy: Arc<Policy>) -> Self {
         Self {
             policy,
-            options,
-
             reports_records: false,
         }
     }
 
     /// Whether idempotency keys are made of topic, partition and offset alone.
     pub fn ids_are_offsets(&self) -> bool {
-        self.options.default_id == DefaultId::Origin && self.policy.identity == Default::default()
+        self.policy.default_id == DefaultId::Origin && self.policy.identity == Default::default()
     }
 }
 
@@ -42,7 +39,6 @@ pub(crate) struct Context<'a> {
     pub(crate) policy: &'a Policy,
     pub(crate) writer: WriterId,
     pub(crate) lane_names: &'a LaneNames,
-    pub(crate) options: &'a Options,
     /// The size limit of a batch, or 1.
     pub(crate) records_per_call: usize,
     pub(crate) now: Now,
@@ -71,8 +67,7 @@ impl<'a> Context<'a> {
             policy: &config.policy,
             writer: shared.writer,
             lane_names: &shared.lane_names,
-            options: &config.options,
-            records_per_call: config.options.batch.map_or(1, |batch| batch.max_records),
+            records_per_call: config.policy.batch.map_or(1, |batch| batch.max_records),
             now,
             is_blocked_by_breaker: &mut shared.is_blocked_by_breaker,
             outbox: &mut shared.outbox,

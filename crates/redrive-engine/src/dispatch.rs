@@ -14,7 +14,7 @@ use redrive_core::envelope::{DeliveryId, Envelope};
 use redrive_core::event::Restored;
 use redrive_core::isolation::{IsolationGrant, IsolationRequest};
 use redrive_core::limits::{Limits, PartitionCounts, Share};
-use redrive_core::options::{BreakerRule, Options};
+use redrive_core::options::BreakerRule;
 use redrive_core::policy::Policy;
 use redrive_core::position::{CommitMark, Epoch, Partition};
 use redrive_core::status::WorkerStatus;
@@ -98,20 +98,15 @@ pub(crate) struct Completion {
 }
 
 impl Dispatcher {
-    pub(crate) fn new(
-        policy: &Policy,
-        options: &Options,
-        routing: Option<(usize, Router)>,
-        seed: u64,
-    ) -> Self {
-        let destinations = Destinations::new(policy, options, routing);
+    pub(crate) fn new(policy: &Policy, routing: Option<(usize, Router)>, seed: u64) -> Self {
+        let destinations = Destinations::new(policy, routing);
         Self {
             limits: WorkerLimits::new(policy.limits.clone()),
-            turns: Turns::new(options.tenants.clone(), destinations.ceiling(), seed),
+            turns: Turns::new(policy.tenants.clone(), destinations.ceiling(), seed),
             destinations,
             last_served: DestinationId::default(),
             breaker_report: BreakerReport::default(),
-            batches: options.batch.map(Batches::new),
+            batches: policy.batch.map(Batches::new),
             lookahead: LookaheadSelector::default(),
             isolation: CrashIsolation::default(),
             failing_keys: FailingKeys::default(),

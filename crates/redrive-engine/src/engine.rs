@@ -51,10 +51,10 @@ impl Engine {
         writer: WriterId,
         seed: u64,
     ) -> Self {
-        let routing = routing.filter(|_| config.options.batch.is_none());
+        let routing = routing.filter(|_| config.policy.batch.is_none());
         Self {
             assignment: Assignment::new(seed),
-            dispatcher: Dispatcher::new(&config.policy, &config.options, routing, seed),
+            dispatcher: Dispatcher::new(&config.policy, routing, seed),
             committer: Committer::new(config.reports_records),
             shared: WorkerState {
                 writer,
@@ -62,7 +62,7 @@ impl Engine {
                 lane_names: LaneNames::new(&config.policy),
                 outbox: Outbox::default(),
                 commit_queue: CommitQueue::default(),
-                memory: MemoryBudget::new(config.options.memory_bytes),
+                memory: MemoryBudget::new(config.policy.memory_bytes),
             },
             config,
         }

@@ -64,7 +64,7 @@ pub(crate) fn admit(
         }
         while let Some(Buffered { record, release }) = pop_due(task, lane, cx) {
             let (id, timestamp) = (task.delivery_id(lane, record.offset), record.timestamp);
-            let tenant = match cx.options.tenants {
+            let tenant = match cx.policy.tenants {
                 Some(_) => Tenant::in_headers(&record.headers),
                 None => Tenant::default(),
             };

@@ -7,9 +7,7 @@ use std::time::Duration;
 use redrive_core::event::Restored;
 use redrive_core::fate::{Fate, FateCounts};
 use redrive_core::isolation::IsolationRequest;
-use redrive_core::options::Options;
 use redrive_core::outcome::Outcome;
-use redrive_core::policy::Policy;
 use redrive_core::position::{Epoch, Offset, OffsetRange, Partition, WriterId};
 use redrive_core::read::{
     CaseLoad, EndLookup, ExpiredKeys, FoundEnd, FoundRecord, HeldLoad, LoadedCases, LoadedHeld,
@@ -21,6 +19,7 @@ use redrive_core::released::envelope::DeliveryId;
 use redrive_core::released::event::{Fate as FateCount, FateKind, Report};
 use redrive_core::released::finished::{OffsetMetadata, RestoredFinished, metadata_of};
 use redrive_core::released::keys;
+use redrive_core::released::policy::{Options, Policy, join};
 use redrive_core::released::position::Lane;
 use redrive_core::released::status::TaskStatus;
 use redrive_core::status::{MemoryUse, WorkerStatus};
@@ -68,8 +67,9 @@ impl Processor {
     ) -> Self {
         // The released actions cannot read deferred records.
         options.tenants = None;
+        let policy = Arc::new(join(Arc::unwrap_or_clone(policy), options));
         Self {
-            engine: Engine::new(EngineConfig::new(policy, options), None, writer, seed),
+            engine: Engine::new(EngineConfig::new(policy), None, writer, seed),
             finished: BTreeMap::new(),
             metadata: OffsetMetadata::default(),
             actions: VecDeque::new(),
@@ -317,7 +317,7 @@ impl Processor {
             Event::Handled { delivery, outcome } => {
                 Input::Handled(vec![(delivery.into(), outcome)])
             }
-            Event::Limits(limits) => Input::Limits(limits, self.engine.config.options.breaker_rule),
+            Event::Limits(limits) => Input::Limits(limits, self.engine.config.policy.breaker_rule),
             Event::Drain => Input::Shutdown(Vec::new()),
             Event::Assigned(value) => Input::Assigned(value),
             Event::Revoked(value) => Input::Revoked(value),

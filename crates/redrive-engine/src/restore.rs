@@ -49,7 +49,7 @@ pub(crate) fn start(
         // With the old checkpoint, the next owner would raise the base again.
         task.commit.request_checkpoint();
     }
-    task.lanes = lanes_of(&found, cx.options.commit_order, cx.now.mono);
+    task.lanes = lanes_of(&found, cx.policy.commit_order, cx.now.mono);
     finished::restore(task, std::mem::take(&mut found.finished), cx);
     commit::schedule_recommit(task, cx);
     pause::restore(task, &mut found, cx);
@@ -110,7 +110,7 @@ pub(crate) fn open(
 fn restore_deferrals(task: &mut Task, found: RestoredDeferrals, cx: &mut Context<'_>) {
     cx.memory.resize_deferred(0, found.records.bytes());
     // Without `tenants`, the deferred records are handled and nothing stays paused.
-    let resumed = cx.options.tenants.is_none().then(|| found.paused.clone());
+    let resumed = cx.policy.tenants.is_none().then(|| found.paused.clone());
     task.deferral = Deferral::restore(found);
     for tenant in resumed.iter().flatten() {
         task.deferral.resume(tenant);

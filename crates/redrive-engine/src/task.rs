@@ -182,7 +182,7 @@ impl Task {
         // commit mark names only one.
         let is_first = lane == Lane::Control || state.window.is_empty();
         // The next record may be of a tenant whose turn it is.
-        let looks_ahead = self.dispatch.looks_ahead(lane) || cx.options.tenants.is_some();
+        let looks_ahead = self.dispatch.looks_ahead(lane) || cx.policy.tenants.is_some();
         (state.queued_calls < cx.records_per_call || looks_ahead)
             && (lane != Lane::Source || !self.is_deferral_full(cx))
             && is_below_limit
@@ -216,7 +216,7 @@ impl Task {
             cx.commit_queue.read_ahead(cx.policy, cx.now.mono)
         };
         let queued = match self.commit_order {
-            CommitOrder::Key => cx.options.out_of_order.queued,
+            CommitOrder::Key => cx.policy.out_of_order.queued,
             CommitOrder::Partition => 0,
         };
         let per_call = cx.records_per_call;
@@ -279,7 +279,7 @@ impl Task {
         let most = self
             .dispatch
             .most_uncommitted(self.commit_order, cx.policy)
-            .unwrap_or(cx.options.out_of_order.queued);
+            .unwrap_or(cx.policy.out_of_order.queued);
         self.commit_order == CommitOrder::Partition
             || self
                 .lane(lane)

@@ -254,7 +254,7 @@ fn value_of(settled: &Settled) -> Option<&Bytes> {
 }
 
 fn earliest_due_in_tier(policy: &Policy, tier: TierIndex, now: Timestamp) -> Timestamp {
-    now.plus(policy.ladder.delay(tier).unwrap_or_default())
+    now.plus(policy.schedule.delay(tier).unwrap_or_default())
 }
 
 pub(crate) fn payload_location(verdict: &Verdict, settled: &Settled) -> Payload {

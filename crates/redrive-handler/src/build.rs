@@ -7,7 +7,7 @@ use crate::http::recording::Recording;
 use crate::passthrough::{OutputMode, PassthroughHandler};
 use crate::{AnyHandler, Handlers};
 use redrive_topology::config::PipelineConfig;
-use redrive_topology::model::{HandlerSpec, Pipeline};
+use redrive_topology::model::HandlerSpec;
 
 /// A handler cannot be built. Raised at startup, before any record is read: fix the topology or a
 /// file that it names.
@@ -64,26 +64,7 @@ pub enum BuildHandlerError {
 }
 
 /// Builds the handler of a pipeline. Call it once per worker: each HTTP handler has its own
-/// connections. A Rust handler is shared by all workers.
-///
-/// An HTTP handler gets only the settings in `pipeline`, which has no routes or OAuth 2.0 login.
-///
-/// # Errors
-///
-/// Returns [`BuildHandlerError`] if the handler's configuration is invalid.
-pub fn build(
-    app: &str,
-    pipeline: &Pipeline,
-    handlers: &Handlers,
-) -> Result<AnyHandler, BuildHandlerError> {
-    build_with(
-        &PipelineConfig::with_defaults(app, pipeline),
-        handlers,
-        None,
-    )
-}
-
-/// Like [`build`], with all settings. An HTTP handler adds its requests and responses to `recording`.
+/// connections. An HTTP handler adds its requests and responses to `recording`.
 pub fn build_with(
     config: &PipelineConfig,
     handlers: &Handlers,

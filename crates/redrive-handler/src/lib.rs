@@ -17,8 +17,9 @@ mod build;
 pub mod http;
 mod passthrough;
 mod registry;
+pub mod released;
 
-pub use build::{BuildHandlerError, build, build_with};
+pub use build::{BuildHandlerError, build_with};
 pub use redrive_core::released::event::Delivery;
 pub use registry::Handlers;
 

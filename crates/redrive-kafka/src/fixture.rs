@@ -108,7 +108,7 @@ pub fn pipeline(name: &str) -> Pipeline {
                 cap: Duration::from_secs(2),
                 budget: Duration::from_secs(10),
             },
-            ladder: RetrySchedule {
+            schedule: RetrySchedule {
                 delays: delays.map(|(_, delay)| delay).to_vec(),
                 last_tier_repeats: 1,
             },
@@ -129,6 +129,17 @@ pub fn pipeline(name: &str) -> Pipeline {
             failure: Default::default(),
             limits: Default::default(),
             due: None,
+            adaptive_concurrency: false,
+            breaker_counts: Default::default(),
+            breaker_rule: Default::default(),
+            default_id: Default::default(),
+            commit_order: Default::default(),
+            version_precision: Default::default(),
+            out_of_order: Default::default(),
+            memory_bytes: None,
+            batch: None,
+            partial_rows: false,
+            tenants: None,
         },
         tiers: delays
             .iter()

@@ -262,7 +262,7 @@ impl Repartitioning<'_> {
                 bytes = 0;
             }
         }
-        puts.extend(snapshot.beginnings(&pipeline.policy, layout));
+        puts.extend(snapshot.start_positions(&pipeline.policy, layout));
         puts.extend(
             mark(
                 layout.partitions,

@@ -164,7 +164,7 @@ pub fn trace(client: &PipelineClient, request: &TraceRequest) -> Result<Trace, D
         since: request.since,
         key: request.subject.key()?,
         origin: request.subject.event_id().and_then(Origin::read),
-        default_id: config.engine.default_id,
+        default_id: config.pipeline.policy.default_id,
         versions: Versions::empty(client),
         found: BTreeMap::new(),
         has_older: false,

@@ -66,7 +66,7 @@ pub struct Totals {
 
 impl Telemetry {
     /// Creates the handle for worker number `worker` of `pipeline`.
-    pub fn new(metrics: &Metrics, pipeline: &Pipeline, worker: usize) -> Self {
+    pub fn for_worker(metrics: &Metrics, pipeline: &Pipeline, worker: usize) -> Self {
         let lanes = pipeline
             .policy
             .task_lanes()

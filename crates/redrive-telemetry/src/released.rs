@@ -1,20 +1,72 @@
-//! The released events and functions that have a lane, a target or a delivery. Add nothing here.
+//! The released events and functions that have released types. Add nothing here.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::Telemetry;
 use crate::blocked::{self, BlockedBy};
 use crate::event::{self, FatesCommitted, TelemetryEvent};
+use crate::metrics::Metrics;
 use redrive_core::calls;
 use redrive_core::outcome::Outcome;
-use redrive_core::policy::Policy;
 use redrive_core::position::{Offset, Partition};
 use redrive_core::released::calls::CallCounts;
 use redrive_core::released::event::{Delivery, Report, StopReason, Target, TransactionResult};
+use redrive_core::released::policy::{Options, Policy, join};
 use redrive_core::released::position::Lane;
 use redrive_core::time::Monotonic;
+use redrive_topology::diagnostic::Diagnostics;
+use redrive_topology::model;
+use redrive_topology::released::{Pipeline, Topology};
+
+/// The result of reloading the topology file. This is a process-level event.
+#[derive(Clone, Debug)]
+pub enum Reloaded<'a> {
+    /// The file is valid.
+    Read {
+        /// The pipelines whose limits changed.
+        limited: Vec<&'a Pipeline>,
+        /// The changed keys that need a restart and were not applied.
+        needs_restart: BTreeSet<&'a str>,
+    },
+    /// The file is invalid.
+    Refused(&'a Diagnostics),
+}
+
+impl Reloaded<'_> {
+    /// Logs the result.
+    pub fn tell(self) {
+        match self {
+            Self::Read {
+                limited,
+                needs_restart,
+            } => {
+                let limited: Vec<_> = limited.into_iter().map(model::Pipeline::from).collect();
+                let limited = limited.iter().collect();
+                event::Reloaded::Read {
+                    limited,
+                    needs_restart,
+                }
+                .tell();
+            }
+            Self::Refused(diagnostics) => event::Reloaded::Refused(diagnostics).tell(),
+        }
+    }
+}
+
+impl Metrics {
+    /// Creates the metrics for a process started with `topology`.
+    pub fn of(topology: &Topology) -> Self {
+        Self::with_topology_info(&topology.app, &topology.sha256)
+    }
+}
 
 impl Telemetry {
+    /// Creates the handle for worker number `worker` of `pipeline`.
+    pub fn new(metrics: &Metrics, pipeline: &Pipeline, worker: usize) -> Self {
+        Self::for_worker(metrics, &pipeline.into(), worker)
+    }
+
     /// Returns the label of a lane in logs and metrics.
     pub fn lane_label(&self, lane: Lane) -> &str {
         self.label_of(lane.into())
@@ -23,7 +75,7 @@ impl Telemetry {
 
 /// Returns what blocks tasks while the topic of `lane` is missing.
 pub fn unread(policy: &Policy, lane: Lane) -> Option<BlockedBy> {
-    blocked::unread(policy, lane.into())
+    blocked::unread(&join(policy.clone(), Options::default()), lane.into())
 }
 
 impl From<Target> for BlockedBy {

@@ -36,7 +36,7 @@ mod pipeline;
 mod precision;
 pub mod rate;
 mod registry;
-mod released;
+pub mod released;
 mod restart_only;
 mod retry;
 pub mod schema;

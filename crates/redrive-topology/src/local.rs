@@ -212,10 +212,15 @@ mod tests {
 
             let local = Topology::compile(&text, "local", &Process).unwrap();
             let pipeline = &local.pipelines[0];
-            let default_id = local.settings(pipeline).engine.default_id;
+            let default_id = pipeline.policy.default_id.clone();
             assert!(matches!(default_id, DefaultId::Unique { .. }));
             assert_eq!(pipeline.topics.min_isr, None);
-            assert!(local.settings(pipeline).topic_config.of("dlq").is_empty());
+            assert!(
+                crate::config::PipelineConfig::of(&local, pipeline)
+                    .topic_config
+                    .of("dlq")
+                    .is_empty()
+            );
             assert_eq!(local.http.tokens_file, None);
             assert!(!local.schema_registry.unwrap().auto_register);
         }

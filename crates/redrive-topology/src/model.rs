@@ -17,7 +17,7 @@ use redrive_core::time::Timestamp;
 pub use login::{ClientAuth, ClientCertificate, ClientLogin, OAuth2, Proxy, RegistryOptions};
 pub use payload::{Auth, Body, Format, OutputSchema, Payload, SchemaRegistry, Unwrap};
 pub use route::{Placeholder, Route};
-pub use settings::{CloudEvents, Edition, HttpOptions, OutputHeaders, PipelineSettings};
+pub use settings::{CloudEvents, Edition, HttpOptions, OutputHeaders};
 pub use telemetry::{LogLevel, Tracing};
 pub use topic_config::{Override, TopicConfig, TopicOverrides};
 pub use verify::{Verify, VerifyMethod, VerifyStatus};
@@ -31,19 +31,7 @@ mod topic_config;
 mod verify;
 
 /// One deployment: the Kafka connection and the pipelines.
-///
-/// ```no_run
-/// # mod redrive { pub use redrive_topology::{environment::*, model::*}; }
-/// use redrive::{Process, Topology};
-///
-/// let topology = Topology::load("topology.toml".as_ref(), &Process)?;
-/// for pipeline in &topology.pipelines {
-///     println!("{} reads {}", pipeline.name, pipeline.source);
-/// }
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Topology {
     /// The prefix of every internal topic, consumer group and transactional id.
     pub app: String,
@@ -73,7 +61,7 @@ pub struct Topology {
     pub edition: Edition,
     /// The memory budget of one process, in bytes. If `None`, it follows the cgroup's limit.
     pub memory_budget: Option<u64>,
-    /// The pipelines as they were compiled, by name. Read them with [`PipelineConfig::of`].
+    /// The settings of the pipelines, by name. Read them with [`PipelineConfig::of`].
     pub(crate) settings: BTreeMap<String, PipelineConfig>,
     /// The values that need a restart to change.
     pub(crate) fixed: RestartOnlyValues,
@@ -182,7 +170,7 @@ pub struct Pipeline {
     /// The line of the file on which each failure rule of the policy begins; 0 for the rule of
     /// `retry.transient-statuses`.
     pub rule_lines: Vec<usize>,
-    /// The retry tiers, one for each delay of `policy.ladder` and in the same order.
+    /// The retry tiers, one for each delay of `policy.schedule` and in the same order.
     pub tiers: Vec<Tier>,
     /// Tiers with a custom topic name that are not in the retry schedule. They are drained if they
     /// exist.
@@ -399,6 +387,19 @@ pub enum Membership {
     Static,
 }
 
+pub(crate) fn lane_label<'a>(
+    lane: Lane,
+    find: impl FnOnce(TierIndex) -> Option<&'a Tier>,
+) -> &'a str {
+    match lane {
+        Lane::Source => "source",
+        Lane::Control => "control",
+        Lane::Held => "held",
+        Lane::Replay => "replay",
+        Lane::Tier(tier) => find(tier).map_or("retry", |tier| &tier.label),
+    }
+}
+
 impl Pipeline {
     /// Returns whether the pipeline decodes keys or values.
     pub fn decodes(&self) -> bool {
@@ -414,13 +415,7 @@ impl Pipeline {
 
     /// Returns the label of a lane, such as `source`, `control` or `retry.5s`.
     pub fn label_of(&self, lane: Lane) -> &str {
-        match lane {
-            Lane::Source => "source",
-            Lane::Control => "control",
-            Lane::Held => "held",
-            Lane::Replay => "replay",
-            Lane::Tier(tier) => self.tier(tier).map_or("retry", |tier| &tier.label),
-        }
+        lane_label(lane, |tier| self.tier(tier))
     }
 
     /// The topic of a lane of this pipeline.

@@ -32,7 +32,7 @@ use crate::topics::{self, CENTURY, TopicRef};
 use crate::unwrap;
 use crate::value::{ResolvedString, or};
 use crate::workers::{self, StaticMembership};
-use redrive_core::options::{DefaultId, Options};
+use redrive_core::options::{DefaultId, OutOfOrderLimits};
 use redrive_core::policy::{FailurePolicy, IdentityPolicy, Outputs, Policy};
 use redrive_core::position::TopicName;
 use redrive_core::record::HeaderName;
@@ -133,7 +133,7 @@ pub(crate) fn read(
     let batch = handler.as_ref().ok();
     let batch = batch.and_then(|handler| handler::batch(parser, &section, handler));
     let concurrency = handler.as_ref().ok().and_then(handler::concurrency);
-    let (workers, flow, static_membership, commit_order) =
+    let (workers, flow, static_membership, mut commit_order) =
         workers::read(parser, &section, protocol, batch, concurrency);
     let readable = Readable {
         keys: match payload.as_ref().map(|payload| payload.decode_key) {
@@ -162,22 +162,15 @@ pub(crate) fn read(
         }
         Ok(HandlerSpec::Passthrough(_) | HandlerSpec::Rust { .. }) | Err(_) => Default::default(),
     };
-    let mut engine = Options::default()
-        .with_adaptive_concurrency(adaptive_concurrency)
-        .with_breaker_counts(breaker_counts)
-        .with_breaker_rule(breaker_rule)
-        .with_commit_order(commit_order)
-        .with_version_precision(precision::read(parser, &section, &order.policy))
-        .with_default_id(default_id)
-        .with_batch(batch);
-    engine.partial_rows = unwrap == Some(Unwrap::Debezium);
+    let version_precision = precision::read(parser, &section, &order.policy);
     let filter = section
         .field("filter")
         .and_then(|field| filter::read(parser, &field, readable).ok());
     let skips_schema_validation = payload::skips_validation(parser, &section, decode, &payload);
     let dead_letters = dead_letter::read(parser, &section);
     let others = (readable, &order.policy, &dead_letters.mask);
-    let tenants = crate::tenants::read(parser, &section, others, &mut engine);
+    let (tenants, tenant_limits) =
+        crate::tenants::read(parser, &section, others, &mut commit_order).unzip();
     let mut own = Vec::new();
     let topics = topics::read(
         parser,
@@ -220,7 +213,7 @@ pub(crate) fn read(
             identity,
             order: order.policy,
             in_place: retry.in_place,
-            ladder: ladder?,
+            schedule: ladder?,
             deadline: retry.deadline?,
             unknown: retry.unknown,
             handler_timeout,
@@ -229,6 +222,17 @@ pub(crate) fn read(
             limits,
             due,
             flow,
+            adaptive_concurrency,
+            breaker_counts,
+            breaker_rule,
+            default_id,
+            commit_order,
+            version_precision,
+            out_of_order: OutOfOrderLimits::default(),
+            memory_bytes: None,
+            batch,
+            partial_rows: unwrap == Some(Unwrap::Debezium),
+            tenants: tenant_limits,
         };
         let mut pipeline = Pipeline {
             name: name.clone(),
@@ -265,7 +269,6 @@ pub(crate) fn read(
         Ok(PipelineConfig {
             app: app?.to_owned(),
             pipeline,
-            engine,
             filter,
             tenants,
             http,

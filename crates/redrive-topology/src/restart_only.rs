@@ -20,16 +20,20 @@ impl Topology {
     /// Returns the keys that differ in `newer` and need a restart, such as
     /// `pipeline.orders.retry.tiers`.
     pub fn needs_restart_for<'a>(&'a self, newer: &'a Self) -> BTreeSet<&'a str> {
-        let (RestartOnlyValues(old), RestartOnlyValues(new)) = (&self.fixed, &newer.fixed);
+        self.fixed.changed_in(&newer.fixed)
+    }
+}
+
+impl RestartOnlyValues {
+    pub(crate) fn changed_in<'a>(&'a self, newer: &'a Self) -> BTreeSet<&'a str> {
+        let (Self(old), Self(new)) = (self, newer);
         old.keys()
             .chain(new.keys())
             .filter(|key| old.get(*key) != new.get(*key))
             .map(String::as_str)
             .collect()
     }
-}
 
-impl RestartOnlyValues {
     /// Collects the values of a valid topology file.
     pub(super) fn of(text: &str, environment: &dyn Environment) -> Self {
         let mut fixed = Self::default();

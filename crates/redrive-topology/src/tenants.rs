@@ -16,11 +16,11 @@ use crate::value::or;
 use crate::workers::COMMIT_ORDER;
 use redrive_core::filter::RecordPart;
 use redrive_core::mask::Mask;
-use redrive_core::options::{CommitOrder, Options};
+use redrive_core::options::CommitOrder;
 use redrive_core::policy::{OrderKey, OrderPolicy};
 use redrive_core::tenant::{Tenant, TenantLimit, TenantLimits};
 
-/// The settings of a pipeline's tenants that need a restart. The engine's options have the limits.
+/// The settings of a pipeline's tenants that need a restart. The policy has the limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TenantSettings {
     /// The part of a record that names its tenant.
@@ -29,13 +29,13 @@ pub struct TenantSettings {
     pub exposes_names: bool,
 }
 
-/// Also sets the limits and the commit order in `engine`.
+/// Also returns the limits, and sets `commit_order`.
 pub(crate) fn read(
     parser: &Parser<'_>,
     pipeline: &Section<'_>,
     (readable, order, mask): (Readable, &OrderPolicy, &Mask),
-    engine: &mut Options,
-) -> Option<TenantSettings> {
+    commit_order: &mut CommitOrder,
+) -> Option<(TenantSettings, Arc<TenantLimits>)> {
     let section = pipeline.field("tenants")?.section(parser, TENANTS).ok()?;
 
     let default = limit(
@@ -63,7 +63,7 @@ pub(crate) fn read(
             "order by the record key, or by a field",
         ))
     } else {
-        (written.is_some() && engine.commit_order == CommitOrder::Partition).then_some((
+        (written.is_some() && *commit_order == CommitOrder::Partition).then_some((
             "`workers.commit-order = \"partition\"`",
             "set it to `\"key\"`, or remove it",
         ))
@@ -75,18 +75,18 @@ pub(crate) fn read(
         );
         parser.report_with_hint(Code::TenantsNeedKeys, &section.key_at, message, hint);
     }
-    engine.commit_order = CommitOrder::Key;
+    *commit_order = CommitOrder::Key;
 
     let exposes_names = EXPOSE_NAMES.read(parser, &section);
     let key = section.required(parser, "key", "key = { json = \"/customer\" }");
     let key = key.and_then(|field| part(parser, &field, readable)).ok()?;
-    engine.tenants = Some(Arc::new(TenantLimits {
+    let limits = Arc::new(TenantLimits {
         default,
         overrides,
         is_partitioned,
         are_names_masked: mask.hides_part(&key),
-    }));
-    Some(TenantSettings { key, exposes_names })
+    });
+    Some((TenantSettings { key, exposes_names }, limits))
 }
 
 fn part(parser: &Parser<'_>, field: &Field<'_>, readable: Readable) -> ParseResult<RecordPart> {

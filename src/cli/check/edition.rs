@@ -120,11 +120,11 @@ fn values(topology: &Topology, pipeline: &Pipeline) -> Vec<(&'static str, String
                 .map(|_| ("handler.http.output-headers", quoted(output_headers))),
         );
     }
-    let default_id = match config.engine.default_id {
+    let default_id = match config.pipeline.policy.default_id {
         DefaultId::Origin => "origin",
         DefaultId::Unique { .. } => "unique",
     };
-    let breaker = match (policy.limits.breaker, config.engine.breaker_counts) {
+    let breaker = match (policy.limits.breaker, config.pipeline.policy.breaker_counts) {
         (None, _) => "\"off\"",
         (Some(_), BreakerCounts::Failures) => "{ counts = \"failures\" }",
         (Some(_), BreakerCounts::Outages) => "{ counts = \"outages\" }",
@@ -134,7 +134,7 @@ fn values(topology: &Topology, pipeline: &Pipeline) -> Vec<(&'static str, String
         Membership::Static if config.static_needs_name => "\"if-named\"",
         Membership::Static => "true",
     };
-    let commit_order = match config.engine.commit_order {
+    let commit_order = match config.pipeline.policy.commit_order {
         CommitOrder::Partition => "partition",
         CommitOrder::Key => "key",
     };

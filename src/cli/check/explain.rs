@@ -73,7 +73,7 @@ fn notes(config: &PipelineConfig, question: &ExplainQuery) -> Vec<(&'static str,
     } else {
         None
     };
-    let batch = config.engine.batch.and_then(|_| {
+    let batch = config.pipeline.policy.batch.and_then(|_| {
         if batch::is_split_after(rules, failure) {
             Some("a whole batch with this result is halved, at no cost in attempts, until a record fails alone")
         } else if classify(rules, failure).verdict.class == Class::Unknown {

@@ -55,9 +55,9 @@ pub(super) fn lines(config: &PipelineConfig) -> Vec<(String, String)> {
         let (failing, over, every) =
             (percent(breaker.failing), format_duration(breaker.over), format_duration(breaker.probe_every));
         let min = breaker.min;
-        match config.engine.breaker_counts {
+        match config.pipeline.policy.breaker_counts {
             BreakerCounts::Failures => format!("opens when {failing} of at least {min} calls in {over} fail, probes every {every}"),
-            BreakerCounts::Outages if config.engine.breaker_rule == BreakerRule::Automatic => format!(
+            BreakerCounts::Outages if config.pipeline.policy.breaker_rule == BreakerRule::Automatic => format!(
                 "opens when at least {min} calls in a row show an outage, and closes at any success; probes at least every {every}"
             ),
             BreakerCounts::Outages => format!(
@@ -353,7 +353,7 @@ fn tiers(policy: &Policy, rule: &Rule) -> Option<Vec<String>> {
         rule.tiers
             .as_ref()?
             .iter()
-            .filter_map(|tier| policy.ladder.delay(*tier))
+            .filter_map(|tier| policy.schedule.delay(*tier))
             .map(format_duration)
             .collect(),
     )

@@ -27,7 +27,8 @@ pub(super) fn describe(config: &PipelineConfig) -> Vec<(&'static str, String)> {
     let part = config.http.body_part.iter();
     let part = part.map(|pointer| ("sends", format!("only `{pointer}` of the value")));
     let batch = config
-        .engine
+        .pipeline
+        .policy
         .batch
         .map(|batch| ("batch", describe_batch(batch)));
     let logins = logins(&config.http)
@@ -57,7 +58,7 @@ pub(super) fn to_json(config: &PipelineConfig) -> [(&'static str, Value); 5] {
             "success_statuses": route.success_statuses,
         })
     });
-    let batch = config.engine.batch.map(|batch| {
+    let batch = config.pipeline.policy.batch.map(|batch| {
         json!({
             "max_records": batch.max_records,
             "max_bytes": batch.max_bytes,

@@ -17,7 +17,7 @@ pub(super) fn checked(file: &Path, topology: Topology) -> Result<Topology, Diagn
     let errors = topology
         .pipelines
         .iter()
-        .filter_map(|pipeline| Codec::new(pipeline, None).err());
+        .filter_map(|pipeline| Codec::for_pipeline(pipeline, None).err());
     let bad: Vec<_> = errors
         .map(|error| Diagnostic::of_file(Code::BadSchema, &name, error.to_string()))
         .collect();

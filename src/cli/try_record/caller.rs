@@ -51,7 +51,8 @@ pub(super) enum CallResult {
 
 impl Caller {
     pub(super) fn new(mut config: PipelineConfig) -> Result<Self> {
-        let (recording, takes_batches) = (Recording::default(), config.engine.batch.is_some());
+        let (recording, takes_batches) =
+            (Recording::default(), config.pipeline.policy.batch.is_some());
         let handler = build_with(&config, &Handlers::new(), Some(recording.clone()));
         let handler = handler.map_err(RunError::from)?;
         if let Some((registry, _)) = &mut config.registry {

@@ -15,7 +15,6 @@ use redrive_core::event::{
     HandlerCall, LaneStart, Report, Restored, Target, TransactionResult, Write,
 };
 use redrive_core::guard::KeyHasher;
-use redrive_core::options::Options;
 use redrive_core::outcome::{Cause, Failure, Outcome, VerifyResult};
 use redrive_core::policy::{First, Guard, Policy};
 use redrive_core::position::{Lane, Offset, Partition, WriterId};
@@ -95,7 +94,7 @@ pub(super) fn run(
             &mut earlier_failure()
         };
         // A new engine for each attempt keeps simulated failures from opening the circuit breaker.
-        let worker = Worker::new(&policy, &config.engine, (lane, record, filtered), start);
+        let worker = Worker::new(&policy, (lane, record, filtered), start);
         let mut fate = worker.run(input.partition, responder)?;
         fate.attempt = number;
         match (&fate.kind, fate.retry_copy()) {
@@ -151,7 +150,6 @@ pub(in crate::cli) struct Worker {
 impl Worker {
     pub(in crate::cli) fn new(
         policy: &Arc<Policy>,
-        options: &Options,
         unread: (Lane, Record, Vec<Offset>),
         start: Timestamp,
     ) -> Self {
@@ -161,7 +159,8 @@ impl Worker {
             Arc::make_mut(&mut policy).order.guard = Guard::None;
         }
         // The responder sends the record as a batch of one.
-        let mut config = EngineConfig::new(Arc::clone(&policy), options.clone().with_batch(None));
+        Arc::make_mut(&mut policy).batch = None;
+        let mut config = EngineConfig::new(Arc::clone(&policy));
         config.reports_records = true;
         Self {
             engine: Engine::new(config, None, WriterId(0), SEED),

@@ -99,7 +99,7 @@ mod tests {
         let pipeline = &topology.pipelines[0];
         routing(
             &PipelineConfig::of(&topology, pipeline),
-            Codec::new(pipeline, None).unwrap(),
+            Codec::for_pipeline(pipeline, None).unwrap(),
         )
     }
 

@@ -147,7 +147,7 @@ impl WorkerLoop {
             engine: Engine::new(
                 EngineConfig {
                     reports_records: setup.observer.is_some(),
-                    ..EngineConfig::new(policy, setup.config.engine.clone())
+                    ..EngineConfig::new(policy)
                 },
                 super::destinations::routing(&setup.config, codec.clone()),
                 setup.writer,

@@ -316,7 +316,7 @@ impl TestPipeline {
     fn rules(&self) -> Rules {
         Rules {
             may_keep_attempt: self.may_keep_attempt,
-            ..readback::rules(&self.topology, &self.pipeline)
+            ..readback::rules(&self.pipeline)
         }
     }
 }

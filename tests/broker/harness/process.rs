@@ -31,7 +31,7 @@ impl Process {
             .try_init();
         let shutdown = Shutdown::new();
         let (topology, instance, told) = (topology.clone(), instance.to_owned(), shutdown.clone());
-        let thread = thread::spawn(move || run(&topology, &handlers, &instance, &told));
+        let thread = thread::spawn(move || run(&topology.into(), &handlers, &instance, &told));
         Self { shutdown, thread }
     }
 

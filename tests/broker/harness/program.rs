@@ -54,6 +54,6 @@ pub(crate) fn work_if_child(handler: impl Handler) {
         Handlers::new().with(HANDLER, handler),
         Shutdown::on_signals().unwrap(),
     );
-    run(&topology, &handlers, "a", &shutdown).unwrap_or_else(|error| panic!("{error}"));
+    run(&topology.into(), &handlers, "a", &shutdown).unwrap_or_else(|error| panic!("{error}"));
     std::process::exit(0);
 }

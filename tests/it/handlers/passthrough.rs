@@ -5,9 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use redrive::Delivery;
+use redrive::handler::build;
 use redrive_core::class::Class;
 use redrive_core::outcome::{Cause, Outcome, Output, OutputName};
-use redrive_handler::build;
 use redrive_handler::{Handler, Handlers};
 use redrive_topology::model::{FailRule, HandlerSpec, Passthrough, Pipeline};
 
@@ -129,7 +129,7 @@ fn a_handler_written_in_rust_is_found_by_its_name() {
     let rust = |name: &str| pipeline(HandlerSpec::Rust { name: name.into() });
     let handlers = Handlers::new().with("reverse", Reverse);
 
-    let handler = build("shop", &rust("reverse"), &handlers).unwrap();
+    let handler = build("shop", &rust("reverse").into(), &handlers).unwrap();
     let outcome = handler
         .handle(delivery(envelope(Some(b"abc"))))
         .now_or_never()
@@ -139,14 +139,14 @@ fn a_handler_written_in_rust_is_found_by_its_name() {
     };
     assert_eq!(outputs[0].value.as_deref(), Some(&b"cba"[..]));
 
-    let text = build("shop", &rust("revers"), &handlers)
+    let text = build("shop", &rust("revers").into(), &handlers)
         .unwrap_err()
         .to_string();
     assert_eq!(
         text,
         "no handler is registered as `revers`\nhint: registered: `reverse`"
     );
-    let text = build("shop", &rust("revers"), &Handlers::new())
+    let text = build("shop", &rust("revers").into(), &Handlers::new())
         .unwrap_err()
         .to_string();
     assert!(

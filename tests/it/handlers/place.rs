@@ -8,6 +8,7 @@ use bytes::Bytes;
 use redrive::Delivery;
 use redrive::core::envelope::DeliveryId;
 use redrive::core::position::Lane;
+use redrive::handler::build;
 use redrive_core::class::Class;
 use redrive_core::envelope::{Envelope, Identity, RetryState};
 use redrive_core::outcome::{Cause, Failure, Outcome};
@@ -18,7 +19,6 @@ use redrive_core::policy::{
 use redrive_core::position::{Epoch, Offset, Origin, Partition, TopicName};
 use redrive_core::record::{Header, HeaderName};
 use redrive_core::time::Timestamp;
-use redrive_handler::build;
 use redrive_handler::{AnyHandler, Handlers, build_with};
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::environment::Process;
@@ -70,6 +70,17 @@ pub(crate) fn pipeline(handler: HandlerSpec) -> Pipeline {
 fn policy() -> Policy {
     Policy {
         name: "payments".to_owned(),
+        adaptive_concurrency: false,
+        breaker_counts: Default::default(),
+        breaker_rule: Default::default(),
+        default_id: Default::default(),
+        commit_order: Default::default(),
+        version_precision: Default::default(),
+        out_of_order: Default::default(),
+        memory_bytes: None,
+        batch: None,
+        partial_rows: false,
+        tenants: None,
         source: TopicName::new("payments.in"),
         control: TopicName::new("shop.payments.control"),
         replay: TopicName::new("shop.payments.replay"),
@@ -85,7 +96,7 @@ fn policy() -> Policy {
             cap: LONG,
             budget: LONG,
         },
-        ladder: RetrySchedule {
+        schedule: RetrySchedule {
             delays: Vec::new(),
             last_tier_repeats: 1,
         },
@@ -160,14 +171,14 @@ pub(crate) fn in_edition(edition: u8, url: &str, keys: &str) -> AnyHandler {
 }
 
 pub(crate) fn built(pipeline: &Pipeline) -> AnyHandler {
-    build("shop", pipeline, &Handlers::new()).unwrap()
+    build("shop", &pipeline.clone().into(), &Handlers::new()).unwrap()
 }
 
 /// The error from building the handler.
 pub(crate) fn refused(spec: HttpHandler) -> String {
     build(
         "shop",
-        &pipeline(HandlerSpec::Http(Box::new(spec))),
+        &pipeline(HandlerSpec::Http(Box::new(spec))).into(),
         &Handlers::new(),
     )
     .unwrap_err()

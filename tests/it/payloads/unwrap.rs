@@ -591,7 +591,7 @@ fn pipelines_inherit_and_override_the_start_and_the_formats() {
             it.start.clone(),
             it.decode,
             it.payload.decode_key,
-            topology.settings(it).unwrap,
+            redrive_topology::config::PipelineConfig::of(&topology, it).unwrap,
         )
     });
     assert_eq!(

@@ -52,7 +52,7 @@ fn omitted_keys_have_the_documented_defaults() {
     );
     let delays = vec![Duration::from_secs(5), Duration::from_secs(60)];
     assert_eq!(
-        policy.ladder,
+        policy.schedule,
         RetrySchedule {
             delays,
             last_tier_repeats: 1
@@ -254,7 +254,7 @@ fn strings_come_from_the_environment_its_default_or_a_file() {
         "without the end of its line"
     );
     assert_eq!(pipeline.start, Start::Earliest);
-    assert_eq!(pipeline.policy.ladder.delays, [Duration::from_secs(5)]);
+    assert_eq!(pipeline.policy.schedule.delays, [Duration::from_secs(5)]);
     assert_eq!(pipeline.outputs["refunds"].as_str(), "orders.refunds");
 }
 
@@ -539,7 +539,8 @@ fn topic_overrides_of_a_role_come_first_and_then_those_of_the_pipeline() {
          retry.tiers = ['5s']
          topics.config = { a = { env = 'A' }, c = false }",
     );
-    let config = topology.settings(&topology.pipelines[0]).topic_config;
+    let config = redrive_topology::config::PipelineConfig::of(&topology, &topology.pipelines[0])
+        .topic_config;
     let values = |role| config.of(role).into_values().collect::<Vec<_>>();
     let value = |text: &str| Override::Value(text.to_owned());
     assert_eq!(values("dlq"), [value("a"), value("0.5"), value("false")]);

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use redrive::{Ended, Handlers, Process, Shutdown, TopicName, Topology};
+use redrive_core::released::policy::split;
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::HandlerSpec;
+use redrive_topology::released::reconcile;
 
 const FILTER: &str = "filter.tombstone = false";
 
@@ -24,6 +26,10 @@ fn start_error(topology: &Topology) -> String {
     let error = redrive::run(topology, &Handlers::new(), "0", &Shutdown::new()).unwrap_err();
     assert_eq!(error.ended, Ended::BadConfiguration);
     error.to_string()
+}
+
+fn configs(topology: &Topology) -> Vec<PipelineConfig> {
+    PipelineConfig::all(&reconcile(topology).unwrap())
 }
 
 fn with_both_names_changed(mut topology: Topology) -> Topology {
@@ -75,9 +81,12 @@ fn a_copy_of_a_pipeline_has_its_settings_and_different_ids() {
     let mut topology = topology(FILTER);
     topology.pipelines[0] = topology.pipelines[1].clone();
     topology.pipelines[0].name = "copy".into();
-    let configs = PipelineConfig::all(&topology).unwrap();
+    let configs = configs(&topology);
     assert_eq!(configs[0].filter, configs[1].filter);
-    assert_ne!(configs[0].engine.default_id, configs[1].engine.default_id);
+    assert_ne!(
+        configs[0].pipeline.policy.default_id,
+        configs[1].pipeline.policy.default_id
+    );
 }
 
 #[test]
@@ -94,9 +103,12 @@ fn the_policy_follows_edited_fields_unless_it_is_edited_itself() {
     let mut expected = pipeline.policy.clone();
     (expected.handler_timeout, expected.ladder.delays) = (time, vec![time]);
     (expected.source, expected.outputs.main) = (pipeline.source.clone(), pipeline.output.clone());
-    let configs = PipelineConfig::all(&topology).unwrap();
-    assert_eq!(configs[1].pipeline.policy, expected);
-    assert_eq!(configs[0].pipeline.policy, topology.pipelines[0].policy);
+    let configs = configs(&topology);
+    assert_eq!(split(configs[1].pipeline.policy.clone()).0, expected);
+    assert_eq!(
+        split(configs[0].pipeline.policy.clone()).0,
+        topology.pipelines[0].policy
+    );
 }
 
 #[test]
@@ -110,8 +122,11 @@ fn a_pipeline_with_the_policy_of_another_keeps_its_own_filter() {
 fn a_rust_handler_keeps_the_limits_of_the_http_handler_that_it_replaces() {
     let mut topology = topology("handler.http.concurrency = 4");
     topology.pipelines[1].handler = topology.pipelines[0].handler.clone();
-    let configs = PipelineConfig::all(&topology).unwrap();
-    assert_eq!(configs[1].pipeline.policy, topology.pipelines[1].policy);
+    let configs = configs(&topology);
+    assert_eq!(
+        split(configs[1].pipeline.policy.clone()).0,
+        topology.pipelines[1].policy
+    );
 }
 
 #[test]
@@ -126,7 +141,7 @@ fn routes_follow_the_url_and_a_copy_does_not_take_the_login_to_another_server() 
     http.url = "https://other:8443/in".into();
     topology.pipelines[0] = topology.pipelines[1].clone();
     topology.pipelines[0].name = "copy".into();
-    let configs = PipelineConfig::all(&topology).unwrap();
+    let configs = configs(&topology);
     for routes in configs.iter().map(|config| &config.http.routes) {
         assert_eq!(routes[0].literals, ["https://localhost:7/b"]);
         assert_eq!(routes[1].literals, ["https://other:8443/a/", ""]);

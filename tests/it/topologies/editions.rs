@@ -20,7 +20,7 @@ fn effective(topology: &Topology) -> String {
     format!(
         "{:#?} {:#?}",
         topology.pipelines[0],
-        topology.settings(&topology.pipelines[0])
+        redrive_topology::config::PipelineConfig::of(topology, &topology.pipelines[0])
     )
 }
 

@@ -52,7 +52,7 @@ fn meaning(text: &str) -> String {
             &it.http,
             &it.log_level,
             &it.pipelines,
-            it.settings(&it.pipelines[0])
+            redrive_topology::config::PipelineConfig::of(&it, &it.pipelines[0])
         )
     )
 }

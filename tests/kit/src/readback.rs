@@ -9,7 +9,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::RDKafkaErrorCode;
 use redrive_core::options;
 use redrive_core::policy::Source;
-use redrive_topology::model::{Pipeline, Topology};
+use redrive_topology::model::Pipeline;
 
 use crate::ends::OffsetFetcher;
 use crate::found::{FetchedRecord, Isolation, TopicReader, client};
@@ -40,7 +40,7 @@ pub fn topics(pipeline: &Pipeline) -> Option<Vec<(Role, String)>> {
 }
 
 /// The ledger rules for a fully drained pipeline whose handler echoes its input.
-pub fn rules(topology: &Topology, pipeline: &Pipeline) -> Rules {
+pub fn rules(pipeline: &Pipeline) -> Rules {
     let policy = &pipeline.policy;
     let in_header = |source: &Source| match source {
         Source::Header(name) => name.as_str().to_owned(),
@@ -49,11 +49,11 @@ pub fn rules(topology: &Topology, pipeline: &Pipeline) -> Rules {
     let millis = |delay: &Duration| i64::try_from(delay.as_millis()).unwrap_or(i64::MAX);
     Rules {
         source: pipeline.source.to_string(),
-        delays: policy.ladder.delays.iter().map(millis).collect(),
-        most_attempts: policy.ladder.most_attempts(),
+        delays: policy.schedule.delays.iter().map(millis).collect(),
+        most_attempts: policy.schedule.most_attempts(),
         may_keep_attempt: false,
         event_id: policy.identity.event_id.as_ref().map(in_header),
-        default_id: match topology.settings(pipeline).engine.default_id {
+        default_id: match policy.default_id {
             options::DefaultId::Origin => DefaultId::Origin,
             options::DefaultId::Unique { .. } => DefaultId::Unique,
         },

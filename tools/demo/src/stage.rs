@@ -62,7 +62,7 @@ impl DemoPipeline {
             .first()
             .context("the topology has no pipeline")?;
         let topics = readback::topics(pipeline).context("the pipeline has no output")?;
-        let rules = readback::rules(&topology, pipeline);
+        let rules = readback::rules(pipeline);
         Ok(Self {
             rules,
             group: pipeline.group.clone(),

@@ -31,7 +31,7 @@ pub fn policy(tiers: &[u64]) -> Policy {
             cap: Duration::from_secs(2),
             budget: Duration::from_secs(10),
         },
-        ladder: RetrySchedule {
+        schedule: RetrySchedule {
             delays,
             last_tier_repeats: 1,
         },
@@ -42,6 +42,17 @@ pub fn policy(tiers: &[u64]) -> Policy {
         failure: Default::default(),
         limits: Default::default(),
         due: None,
+        adaptive_concurrency: false,
+        breaker_counts: Default::default(),
+        breaker_rule: Default::default(),
+        default_id: Default::default(),
+        commit_order: Default::default(),
+        version_precision: Default::default(),
+        out_of_order: Default::default(),
+        memory_bytes: None,
+        batch: None,
+        partial_rows: false,
+        tenants: None,
         flow: Flow {
             window: 16,
             batch: 0,

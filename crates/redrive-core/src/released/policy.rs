@@ -1,32 +1,365 @@
-//! The released methods of a policy that have a lane or a target.
+//! The released configuration of the engine, and the released functions that take it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::event::Target;
 use super::position::Lane;
+use crate::batch::BatchLimits;
+use crate::class::Class;
+use crate::classify::Classified;
+use crate::guard::Precision;
+use crate::headers::{self, BadControlHeader, ReplayRecord};
+use crate::limits::Limits;
+use crate::options::{BreakerCounts, BreakerRule, CommitOrder, DefaultId, OutOfOrderLimits};
 use crate::outcome::OutputName;
-use crate::policy::{Outputs, Policy};
+use crate::policy::{
+    self as internal, DeadLetterPolicy, FailurePolicy, Flow, IdentityPolicy, InPlace, OrderPolicy,
+    RetrySchedule, UnknownOutcome,
+};
 use crate::position::TopicName;
+use crate::record::{HeaderName, Record};
+use crate::repartition::{Layout, Put, StateSnapshot};
+use crate::route::{self, Next, Step};
+use crate::tenant::TenantLimits;
+use crate::time::Timestamp;
+
+/// The engine's configuration for one pipeline.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Policy {
+    /// The pipeline name, for audit records.
+    pub name: String,
+    /// The source topic: the first part of every origin.
+    pub source: TopicName,
+    /// The control topic, which carries operator requests.
+    pub control: TopicName,
+    /// The replay topic.
+    pub replay: TopicName,
+    /// The topic of each tier in schedule order, followed by those of the draining tiers.
+    pub tiers: Vec<TopicName>,
+    /// The delays of tiers that were removed from the schedule but still hold records. They are
+    /// read but never written.
+    pub draining: Vec<Duration>,
+    /// The output topics.
+    pub outputs: Outputs,
+    /// Where a source record's ids come from.
+    pub identity: IdentityPolicy,
+    /// The ordering settings.
+    pub order: OrderPolicy,
+    /// The retries within one delivery.
+    pub in_place: InPlace,
+    /// The retry schedule.
+    pub ladder: RetrySchedule,
+    /// The time limit from the first attempt. No retry is scheduled that could end later.
+    pub deadline: Duration,
+    /// How unknown outcomes are treated.
+    pub unknown: UnknownOutcome,
+    /// The timeout of one handler call, or zero for none.
+    pub handler_timeout: Duration,
+    /// The maximum concurrent handler calls per worker. With `None`, only the windows limit them.
+    pub concurrency: Option<usize>,
+    /// The failure classification settings.
+    pub failure: FailurePolicy,
+    /// The dead letter settings.
+    pub dead_letters: DeadLetterPolicy,
+    /// The limits that a worker starts with.
+    pub limits: Limits,
+    /// The source header that delays a record's first attempt.
+    pub due: Option<HeaderName>,
+    /// The limits on in-flight work.
+    pub flow: Flow,
+}
+
+/// Further settings of a processor. The default turns all of them off.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Options {
+    /// Whether the concurrency limit adapts to the handler, with `Policy::concurrency` as its
+    /// ceiling.
+    pub adaptive_concurrency: bool,
+    /// Which failures open the circuit breaker.
+    pub breaker_counts: BreakerCounts,
+    /// When those failures open it.
+    pub breaker_rule: BreakerRule,
+    /// The event id of a record that has no configured one.
+    pub default_id: DefaultId,
+    /// Which earlier records a finished record waits for before it is committed.
+    pub commit_order: CommitOrder,
+    /// The precision of versions that are timestamps.
+    pub version_precision: Precision,
+    /// The bounds of [`CommitOrder::Key`].
+    pub out_of_order: OutOfOrderLimits,
+    /// The bytes that the worker's admitted records, results and held records may take.
+    pub memory_bytes: Option<usize>,
+    /// If set, executions are emitted as batches instead of one by one.
+    pub batch: Option<BatchLimits>,
+    /// Whether a value can be a change event that lacks unchanged columns.
+    pub partial_rows: bool,
+    /// If set, tenants are isolated from each other.
+    #[doc(hidden)]
+    pub tenants: Option<Arc<TenantLimits>>,
+}
+
+impl Options {
+    /// Sets [`Self::adaptive_concurrency`].
+    #[must_use]
+    pub fn with_adaptive_concurrency(self, adaptive_concurrency: bool) -> Self {
+        Self {
+            adaptive_concurrency,
+            ..self
+        }
+    }
+
+    /// Sets [`Self::breaker_counts`].
+    #[must_use]
+    pub fn with_breaker_counts(self, breaker_counts: BreakerCounts) -> Self {
+        Self {
+            breaker_counts,
+            ..self
+        }
+    }
+
+    /// Sets [`Self::breaker_rule`].
+    #[must_use]
+    pub fn with_breaker_rule(self, breaker_rule: BreakerRule) -> Self {
+        Self {
+            breaker_rule,
+            ..self
+        }
+    }
+
+    /// Sets [`Self::default_id`].
+    #[must_use]
+    pub fn with_default_id(self, default_id: DefaultId) -> Self {
+        Self { default_id, ..self }
+    }
+
+    /// Sets [`Self::version_precision`].
+    #[must_use]
+    pub fn with_version_precision(self, version_precision: Precision) -> Self {
+        Self {
+            version_precision,
+            ..self
+        }
+    }
+
+    /// Sets [`Self::commit_order`].
+    #[must_use]
+    pub fn with_commit_order(self, commit_order: CommitOrder) -> Self {
+        Self {
+            commit_order,
+            ..self
+        }
+    }
+
+    /// Sets [`Self::batch`].
+    #[must_use]
+    pub fn with_batch(self, batch: Option<BatchLimits>) -> Self {
+        Self { batch, ..self }
+    }
+
+    /// Sets [`Self::memory_bytes`].
+    #[must_use]
+    pub fn with_memory_bytes(self, bytes: usize) -> Self {
+        Self {
+            memory_bytes: Some(bytes),
+            ..self
+        }
+    }
+}
+
+/// The outputs of a pipeline.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Outputs {
+    /// The main output topic.
+    pub main: Option<TopicName>,
+    /// Further outputs, by name.
+    pub named: Vec<(String, TopicName)>,
+}
+
+twin! { struct Outputs = internal::Outputs { main, named } }
+
+/// Builds the internal policy from its two released parts.
+pub fn join(policy: Policy, options: Options) -> internal::Policy {
+    let Policy {
+        name,
+        source,
+        control,
+        replay,
+        tiers,
+        draining,
+        outputs,
+        identity,
+        order,
+        in_place,
+        ladder,
+        deadline,
+        unknown,
+        handler_timeout,
+        concurrency,
+        failure,
+        dead_letters,
+        limits,
+        due,
+        flow,
+    } = policy;
+    let Options {
+        adaptive_concurrency,
+        breaker_counts,
+        breaker_rule,
+        default_id,
+        commit_order,
+        version_precision,
+        out_of_order,
+        memory_bytes,
+        batch,
+        partial_rows,
+        tenants,
+    } = options;
+    internal::Policy {
+        name,
+        source,
+        control,
+        replay,
+        tiers,
+        draining,
+        outputs: outputs.into(),
+        identity,
+        order,
+        in_place,
+        schedule: ladder,
+        deadline,
+        unknown,
+        handler_timeout,
+        concurrency,
+        failure,
+        dead_letters,
+        limits,
+        due,
+        flow,
+        adaptive_concurrency,
+        breaker_counts,
+        breaker_rule,
+        default_id,
+        commit_order,
+        version_precision,
+        out_of_order,
+        memory_bytes,
+        batch,
+        partial_rows,
+        tenants,
+    }
+}
+
+/// The inverse of [`join`].
+pub fn split(policy: internal::Policy) -> (Policy, Options) {
+    let internal::Policy {
+        name,
+        source,
+        control,
+        replay,
+        tiers,
+        draining,
+        outputs,
+        identity,
+        order,
+        in_place,
+        schedule: ladder,
+        deadline,
+        unknown,
+        handler_timeout,
+        concurrency,
+        failure,
+        dead_letters,
+        limits,
+        due,
+        flow,
+        adaptive_concurrency,
+        breaker_counts,
+        breaker_rule,
+        default_id,
+        commit_order,
+        version_precision,
+        out_of_order,
+        memory_bytes,
+        batch,
+        partial_rows,
+        tenants,
+    } = policy;
+    (
+        Policy {
+            name,
+            source,
+            control,
+            replay,
+            tiers,
+            draining,
+            outputs: outputs.into(),
+            identity,
+            order,
+            in_place,
+            ladder,
+            deadline,
+            unknown,
+            handler_timeout,
+            concurrency,
+            failure,
+            dead_letters,
+            limits,
+            due,
+            flow,
+        },
+        Options {
+            adaptive_concurrency,
+            breaker_counts,
+            breaker_rule,
+            default_id,
+            commit_order,
+            version_precision,
+            out_of_order,
+            memory_bytes,
+            batch,
+            partial_rows,
+            tenants,
+        },
+    )
+}
 
 impl Policy {
+    /// Returns whether unknown outcomes are verified.
+    pub fn verifies(&self) -> bool {
+        self.internal().verifies()
+    }
+
+    /// With verification, returns the maximum number of handled but uncommitted records per lane.
+    /// One window is in flight while the previous one is being committed.
+    pub fn most_in_doubt(&self) -> Option<usize> {
+        self.internal().most_in_doubt()
+    }
+
     /// Returns a lane's topic. The held lane maps to the source topic.
     pub fn topic(&self, lane: Lane) -> &TopicName {
-        self.topic_of(lane.into())
+        match lane {
+            Lane::Source | Lane::Held => &self.source,
+            Lane::Control => &self.control,
+            Lane::Replay => &self.replay,
+            Lane::Tier(tier) => self.tiers.get(tier.index()).unwrap_or(&self.source),
+        }
     }
 
     /// The lanes of a task that are read from a topic, in the order of [`Lane::index`].
     pub fn lanes(&self) -> impl Iterator<Item = Lane> + use<> {
-        self.topic_lanes().map(Lane::from)
+        self.internal().topic_lanes().map(Lane::from)
     }
 
     /// All lanes of a task, in the order of [`Lane::index`].
     pub fn all_lanes(&self) -> impl Iterator<Item = Lane> + use<> {
-        self.task_lanes().map(Lane::from)
+        self.internal().task_lanes().map(Lane::from)
     }
 
     /// Returns a tier's delay, or `None` for other lanes.
     pub fn lane_delay(&self, lane: Lane) -> Option<Duration> {
-        self.delay_of(lane.into())
+        self.internal().delay_of(lane.into())
     }
 
     /// Returns whether tasks must wait if the lane's topic is missing.
@@ -34,24 +367,70 @@ impl Policy {
     /// They do not wait for the control or replay topic, since nobody can write to a missing one,
     /// or for a draining tier, which may be deleted.
     pub fn needs(&self, lane: Lane) -> bool {
-        self.requires(lane.into())
+        self.internal().requires(lane.into())
     }
 
     /// Returns the lane name used in headers, logs and metrics: `source`, `control`, `held`,
     /// `replay` or `retry.5s`.
     pub fn word(&self, lane: Lane) -> String {
-        self.name_of(lane.into())
+        self.internal().name_of(lane.into())
+    }
+
+    fn internal(&self) -> internal::Policy {
+        join(self.clone(), Options::default())
     }
 }
 
 impl Outputs {
     /// Resolves an output name. Returns `None` if the topology has no such output.
     pub fn target(&self, name: &OutputName) -> Option<Target> {
-        self.target_of(name).map(Target::from)
+        let outputs = internal::Outputs::from(self.clone());
+        outputs.target_of(name).map(Target::from)
     }
 
     /// Returns the topic of a target, or `None` if the target is not an output.
     pub fn topic(&self, target: Target) -> Option<&TopicName> {
-        self.topic_of(target.into())
+        let outputs = internal::Outputs::from(self.clone());
+        let topic = outputs.topic_of(target.into())?;
+        let named = self.named.iter().map(|(_, topic)| topic);
+        self.main.iter().chain(named).find(|own| *own == topic)
     }
+}
+
+impl StateSnapshot {
+    /// Returns start positions for the partitions added since the pipeline first started.
+    pub fn beginnings(&self, policy: &Policy, layout: Layout) -> Vec<Put> {
+        self.start_positions(&policy.internal(), layout)
+    }
+}
+
+/// See [`headers::read_replay_record`].
+pub fn read_copy(record: &Record, policy: &Policy) -> Result<ReplayRecord, BadControlHeader> {
+    headers::read_replay_record(record, &policy.internal())
+}
+
+/// See [`route::after_execution`].
+pub fn after_execution(policy: &Policy, class: Class, executions: u32) -> Next {
+    route::after_execution(&policy.internal(), class, executions)
+}
+
+/// See [`route::after_attempt`].
+pub fn after_attempt(
+    policy: &Policy,
+    failure: &Classified,
+    attempt: u32,
+    now: Timestamp,
+    deadline_at: Option<Timestamp>,
+) -> Step {
+    route::after_attempt(&policy.internal(), failure, attempt, now, deadline_at)
+}
+
+/// See [`route::after_pending`].
+pub fn after_pending(policy: &Policy, now: Timestamp, deadline_at: Option<Timestamp>) -> Step {
+    route::after_pending(&policy.internal(), now, deadline_at)
+}
+
+/// See [`route::most_attempts`].
+pub fn most_attempts(policy: &Policy, failure: &Classified) -> u32 {
+    route::most_attempts(&policy.internal(), failure)
 }

@@ -270,11 +270,11 @@ fn new_partitions_of_a_paused_pipeline_are_paused() {
     );
     snapshot.take(Partition(0), PAUSE_KEY, Some(&pause), Vec::new);
     assert_eq!(
-        snapshot.beginnings(&policy, LAYOUT)[0],
+        snapshot.start_positions(&policy, LAYOUT)[0],
         put(2, PAUSE_KEY.into(), Some(pause))
     );
     snapshot.take(Partition(0), PAUSE_KEY, None, Vec::new);
-    assert_eq!(snapshot.beginnings(&policy, LAYOUT).len(), 1);
+    assert_eq!(snapshot.start_positions(&policy, LAYOUT).len(), 1);
 }
 
 #[test]

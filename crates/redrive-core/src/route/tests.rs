@@ -30,7 +30,7 @@ fn tier(index: u16, wait: Duration) -> Step {
 #[test]
 fn the_documented_retry_schedule_has_six_attempts() {
     let mut policy = policy(&[5, 60, 600]);
-    policy.ladder.last_tier_repeats = 3;
+    policy.schedule.last_tier_repeats = 3;
     let step = |attempt| {
         after_attempt(
             &policy,
@@ -46,16 +46,16 @@ fn the_documented_retry_schedule_has_six_attempts() {
         assert_eq!(step(attempt), tier(2, secs(600)), "after attempt {attempt}");
     }
     assert_eq!(step(6), Step::DeadLetter(Reason::Exhausted));
-    assert_eq!(policy.ladder.most_attempts(), 6);
+    assert_eq!(policy.schedule.most_attempts(), 6);
 }
 
 #[test]
 fn without_tiers_the_first_failed_attempt_is_the_last() {
     let mut policy = policy(&[]);
-    policy.ladder.last_tier_repeats = 3;
+    policy.schedule.last_tier_repeats = 3;
     let step = after_attempt(&policy, &failure(Class::Transient, None), 1, NOW, None);
     assert_eq!(step, Step::DeadLetter(Reason::Exhausted));
-    assert_eq!(policy.ladder.most_attempts(), 1);
+    assert_eq!(policy.schedule.most_attempts(), 1);
 }
 
 #[test]
@@ -157,10 +157,10 @@ fn a_wait_in_place_ends_within_the_budget_and_before_the_deadline() {
 
 #[test]
 fn a_hop_takes_the_longest_tier_that_fits_else_the_shortest() {
-    let ladder = policy(&[5, 60, 600]).ladder;
+    let ladder = policy(&[5, 60, 600]).schedule;
     assert_eq!(hop(&ladder, secs(3)), Some(TierIndex(0)));
     assert_eq!(hop(&ladder, secs(59)), Some(TierIndex(0)));
     assert_eq!(hop(&ladder, secs(60)), Some(TierIndex(1)));
     assert_eq!(hop(&ladder, secs(9_000)), Some(TierIndex(2)));
-    assert_eq!(hop(&policy(&[]).ladder, secs(1)), None);
+    assert_eq!(hop(&policy(&[]).schedule, secs(1)), None);
 }

@@ -45,7 +45,7 @@ impl FinishedPlan {
             let (finished, stored) = (state.finished_after(count), entries.lanes.get(&lane));
             // Held records are finished by the tombstones of their own entries.
             if lane != Lane::Held && state.presence == LaneTopicState::Present {
-                let listed = listed(&finished, stored, cx.options.out_of_order.metadata_bytes);
+                let listed = listed(&finished, stored, cx.policy.out_of_order.metadata_bytes);
                 let is_checkpointed = checkpoints.iter().any(|written| written.lane == lane);
                 let changes_entry = match stored {
                     None => !finished.is_empty() && (count > 0 || task.can_write_state()),

@@ -112,7 +112,7 @@ pub(super) fn resume_tenant(
 }
 
 fn check_has_tenants(cx: &Context<'_>) -> Result<(), String> {
-    if cx.options.tenants.is_some() {
+    if cx.policy.tenants.is_some() {
         return Ok(());
     }
     let pipeline = &cx.policy.name;

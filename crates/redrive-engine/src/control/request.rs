@@ -46,7 +46,7 @@ pub(crate) fn handle(
     let (mut trace, mut skip) = (Trace::Audit, None);
     let result = command.and_then(|command| {
         let is_masked = cx
-            .options
+            .policy
             .tenants
             .as_ref()
             .is_none_or(|it| it.are_names_masked);

@@ -287,7 +287,7 @@ pub(super) fn largest_batch(pending: &ActiveDelivery, policy: &Policy) -> usize 
         .zip(life.history.entries().last())
         .is_some_and(|(due, failure)| due.since(failure.last) > MAX_SPLIT_WAIT);
     let is_last =
-        usize::try_from(life.attempt).is_ok_and(|attempt| attempt >= policy.ladder.delays.len());
+        usize::try_from(life.attempt).is_ok_and(|attempt| attempt >= policy.schedule.delays.len());
     if pending.turn.is_whole_call()
         || is_rejected && has_waited && is_last
         || classes.any(|class| class == Class::Unknown)
@@ -344,7 +344,7 @@ pub(super) fn is_split(
     let counted = if limits.has_breaker() {
         1
     } else {
-        policy.ladder.tiers().count()
+        policy.schedule.tiers().count()
     };
     is_repeatable
         && (matches!(next, Step::DeadLetter(_))

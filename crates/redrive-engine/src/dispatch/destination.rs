@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use redrive_core::breaker::{BreakerState, Trip};
 use redrive_core::envelope::Envelope;
-use redrive_core::options::Options;
 use redrive_core::policy::Policy;
 use redrive_core::time::Monotonic;
 
@@ -45,11 +44,7 @@ pub(super) struct Destination {
 }
 
 impl Destinations {
-    pub(super) fn new(
-        policy: &Policy,
-        options: &Options,
-        routing: Option<(usize, Router)>,
-    ) -> Self {
+    pub(super) fn new(policy: &Policy, routing: Option<(usize, Router)>) -> Self {
         let (count, router) = routing.filter(|(count, _)| *count > 1).unzip();
         // A destination whose calls hang leaves a quarter of the slots to the others.
         let reserved = |most: usize| count.map_or(0, |_| most.div_ceil(4));
@@ -57,9 +52,9 @@ impl Destinations {
             .concurrency
             .map(|most| (most - reserved(most)).max(1));
         // The limiter measures latency against the timeout.
-        let adapts = options.adaptive_concurrency && !policy.handler_timeout.is_zero();
+        let adapts = policy.adaptive_concurrency && !policy.handler_timeout.is_zero();
         let destination = |_| Destination {
-            breaker: Breaker::new(options.breaker_counts, options.breaker_rule),
+            breaker: Breaker::new(policy.breaker_counts, policy.breaker_rule),
             limiter: ceiling
                 .filter(|_| adapts)
                 .map(|ceiling| ConcurrencyLimiter::new(ceiling, policy.handler_timeout)),

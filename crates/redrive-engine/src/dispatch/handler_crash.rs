@@ -128,7 +128,7 @@ pub(super) fn spread(
 ) -> Duration {
     let shortest = cx
         .policy
-        .ladder
+        .schedule
         .tiers()
         .next()
         .filter(|_| cut_count(pending) > 1);
@@ -160,7 +160,7 @@ pub(super) fn may_be_caused_by_another_record(
 /// Whether a record was cut twice, or once and this is its last attempt.
 fn may_crash_handler(pending: &ActiveDelivery, policy: &Policy) -> bool {
     let is_last =
-        || pending.envelope.life.attempt.saturating_add(1) >= policy.ladder.most_attempts();
+        || pending.envelope.life.attempt.saturating_add(1) >= policy.schedule.most_attempts();
     // Cut probes of an outage use no attempt, and make no record a candidate.
     match cut_count(pending).min(pending.envelope.life.attempt.into()) {
         0 => false,

@@ -79,7 +79,10 @@ pub(super) fn postpone(
     }
     let allows_first_attempts = breaker.passes_first_attempts(now);
     // The longer the outage, the less often its records are written again.
-    let tier = route::hop(&cx.policy.ladder, breaker.open_for(destination.failed_at)?)?;
+    let tier = route::hop(
+        &cx.policy.schedule,
+        breaker.open_for(destination.failed_at)?,
+    )?;
     let (partition, share) = destinations
         .get(to)
         .scheduler

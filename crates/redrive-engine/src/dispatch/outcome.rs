@@ -311,7 +311,7 @@ impl<'a> OutcomeHandler<'a> {
             .as_ref()
             .is_some_and(|last| last.reason == Reason::Pending);
         if was_pending
-            && life.executions >= cx.policy.ladder.most_attempts().saturating_mul(most)
+            && life.executions >= cx.policy.schedule.most_attempts().saturating_mul(most)
             && !self.preserves_attempts(pending, cx.now.mono)
         {
             let verdict = Verdict {

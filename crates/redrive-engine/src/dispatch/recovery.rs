@@ -104,7 +104,7 @@ pub(super) fn restore(task: &mut Task, found: &Restored, cx: &mut Context<'_>) {
         inherited.in_doubt_count = match (has_lost_offsets, found.is_mark_missing) {
             (true, _) => usize::MAX,
             // The last owner may have extended its range for hot keys.
-            (false, true) => most + cx.policy.flow.window + cx.options.out_of_order.queued,
+            (false, true) => most + cx.policy.flow.window + cx.policy.out_of_order.queued,
             (false, false) => previous.in_doubt_count,
         };
         // Any record that is held or deferred now may have been released.

@@ -99,7 +99,7 @@ pub(super) fn postpone(
     // The retry schedule may have been shortened.
     life.attempt = life
         .attempt
-        .min(cx.policy.ladder.most_attempts().saturating_sub(1));
+        .min(cx.policy.schedule.most_attempts().saturating_sub(1));
     life.first_attempt_at.get_or_insert(now);
     life.deadline_at.get_or_insert(now.plus(cx.policy.deadline));
     let (reason, detail) = match cause {

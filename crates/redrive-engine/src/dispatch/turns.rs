@@ -439,5 +439,5 @@ fn exit_of(task: &Task, id: DeliveryId, cx: &Context<'_>) -> Option<Exit> {
     }
     let since = pending.envelope.life.first_attempt_at;
     let waited = since.map_or(Duration::ZERO, |since| cx.now.wall.since(since));
-    route::hop(&cx.policy.ladder, waited.min(LONGEST_POSTPONEMENT)).map(Exit::Tier)
+    route::hop(&cx.policy.schedule, waited.min(LONGEST_POSTPONEMENT)).map(Exit::Tier)
 }

@@ -15,7 +15,6 @@ use redrive_core::event::{LaneStart, Report, Restored, StopReason};
 use redrive_core::fate::Fate;
 use redrive_core::finished::RestoredFinished;
 use redrive_core::invariant::InvariantId;
-use redrive_core::options::Options;
 use redrive_core::policy::Policy;
 use redrive_core::read::{CaseLoad, LoadedCases, RestoredTask};
 use std::sync::Arc;
@@ -111,16 +110,7 @@ struct Worker {
 
 impl Worker {
     fn new(policy: Policy) -> Self {
-        Self::with_options(policy, Options::default())
-    }
-
-    fn with_options(policy: Policy, options: Options) -> Self {
-        let engine = Engine::new(
-            EngineConfig::new(Arc::new(policy), options),
-            None,
-            WriterId(7),
-            1,
-        );
+        let engine = Engine::new(EngineConfig::new(Arc::new(policy)), None, WriterId(7), 1);
         Self {
             engine,
             millis: 0,

@@ -241,7 +241,7 @@ pub(super) fn first_delivery(
     if let Some(id) = schema_id_in(&found.decoding) {
         Arc::make_mut(&mut envelope).schema_id = Some(id);
     }
-    if let Some(id) = cx.options.default_id.of(&envelope) {
+    if let Some(id) = cx.policy.default_id.of(&envelope) {
         Arc::make_mut(&mut envelope).identity.event_id = Some(id);
     }
     match operation_id {
@@ -274,7 +274,7 @@ fn apply_due_header(lane: Lane, admission: Admission, cx: &Context<'_>) -> Admis
     match headers::read_source_due_time(&envelope.foreign, name, now) {
         Ok(due) => {
             let hop = |due: Timestamp| {
-                let tier = route::hop(&cx.policy.ladder, due.since(now))?;
+                let tier = route::hop(&cx.policy.schedule, due.since(now))?;
                 Some(Disposition::Hop { tier, due })
             };
             match due.filter(|due| *due > now).and_then(hop) {
@@ -326,7 +326,7 @@ fn decode_retry(
     let earliest_due_in_tier = record.timestamp.plus(delay);
     // Use the producer's clock if it gives a shorter wait, because this consumer's may be behind.
     let remaining = due.since(now).min(due.since(earliest_due_in_tier));
-    match route::hop(&policy.ladder, remaining) {
+    match route::hop(&policy.schedule, remaining) {
         Some(tier) if !remaining.is_zero() => {
             // Switch to this consumer's clock, or a producer's that was hours ahead would be waited
             // for in full.
@@ -487,7 +487,7 @@ fn read_order(
         Guard::Contiguous(rules) => (&rules.version, false),
     };
     // A retry keeps the version that it was given before.
-    let precision = cx.options.version_precision;
+    let precision = cx.policy.version_precision;
     Arc::make_mut(&mut envelope).version = precision.reread(envelope.version, || {
         version_of(precision, sources, &envelope, decoded)
     });

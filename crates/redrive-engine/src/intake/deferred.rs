@@ -61,7 +61,7 @@ fn crowds_out_others(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool
         .lane(Lane::Source)
         .map_or(0, |it| it.window.behind_key());
     let is_crowded = queued >= LONG_QUEUE
-        && (queued >= cx.options.out_of_order.queued / 2 || cx.memory.are_queues_half_full());
+        && (queued >= cx.policy.out_of_order.queued / 2 || cx.memory.are_queues_half_full());
     is_crowded && task.order.queue_length(envelope, &cx.policy.order) >= LONG_QUEUE
         || would_fill_held_records(task, envelope, cx)
 }

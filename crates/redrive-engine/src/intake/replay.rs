@@ -76,7 +76,7 @@ pub(super) fn decode(
         ReplayKind::Import => {
             // Its version may come from the offsets of another topic.
             envelope.version.take_if(|_| cx.policy.order.uses_offsets());
-            if let Some(id) = cx.options.default_id.of(&envelope) {
+            if let Some(id) = cx.policy.default_id.of(&envelope) {
                 envelope.identity.event_id = Some(id);
             }
             let verdict = match &envelope.life.last_failure {
@@ -173,7 +173,7 @@ fn drop_or_delay(
     }
     let hop = wait.and_then(|wait| {
         Some(Disposition::Hop {
-            tier: route::hop(&cx.policy.ladder, wait)?,
+            tier: route::hop(&cx.policy.schedule, wait)?,
             due: cx.now.wall.plus(wait),
         })
     });

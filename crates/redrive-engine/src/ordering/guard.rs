@@ -79,7 +79,7 @@ pub(super) fn evaluate(
     let (newest, follows) = store.newest(key, (id.lane, id.offset));
     pending.follows = follows;
     if let Some(version) = pending.envelope.version
-        && cx.options.version_precision == Precision::Microseconds
+        && cx.policy.version_precision == Precision::Microseconds
     {
         let floor = store.attempts.get(key).and_then(Attempts::floor_version);
         let highest = floor.max(newest.map(|entry| entry.version));
@@ -262,7 +262,7 @@ fn decide(
                 Some(_) => decide_offset(store, key, lane, newest, &pending.envelope),
                 None => decide_latest(rules, store, key, lane, newest, pending),
             };
-            let is_checked = cx.options.partial_rows && matches!(decision, Decision::Admit(_));
+            let is_checked = cx.policy.partial_rows && matches!(decision, Decision::Admit(_));
             let rejection = is_checked.then(|| reject_partial_row(store, key, newest, pending, cx));
             rejection.flatten().unwrap_or(decision)
         }
@@ -489,7 +489,7 @@ fn decide_gap(
 /// Sends a record that cannot be held to the first tier. `None` if there are no tiers.
 fn overflow(cx: &Context<'_>) -> Option<Disposition> {
     let tier = TierIndex(0);
-    let due = cx.now.wall.plus(cx.policy.ladder.delay(tier)?);
+    let due = cx.now.wall.plus(cx.policy.schedule.delay(tier)?);
     Some(Disposition::Hop { tier, due })
 }
 

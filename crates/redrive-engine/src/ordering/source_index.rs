@@ -45,7 +45,7 @@ pub(super) fn rank(
                 .as_ref()
                 .is_some_and(|it| it.case.is_some());
             let rank = SourceRank::of(envelope.into(), index.last.get(&key).copied(), has_case);
-            Some(if has_case && cx.options.partial_rows {
+            Some(if has_case && cx.policy.partial_rows {
                 let value = envelope.value.as_deref();
                 rank.among_partial_rows(value.is_some_and(has_unavailable_column))
             } else {

@@ -248,7 +248,7 @@ pub(crate) fn replay_must_wait(
     if is_read || store.offsets.is_some() || store.pauses_source() || is_forced(envelope) {
         return false;
     }
-    let precision = cx.options.version_precision;
+    let precision = cx.policy.version_precision;
     let version = precision.reread(envelope.version, || {
         version_of(precision, &rules.version, envelope, decoded)
     });
@@ -269,7 +269,7 @@ pub(crate) fn replay_must_wait(
 pub(super) fn possible_duplicates_end(task: &Task, lane: Lane, cx: &Context<'_>) -> Option<Offset> {
     let (source, flow) = (task.lane(Lane::Source)?, &cx.policy.flow);
     let most_uncommitted =
-        MAX_RECORDS + flow.batch + 2 * flow.window + cx.options.out_of_order.queued;
+        MAX_RECORDS + flow.batch + 2 * flow.window + cx.policy.out_of_order.queued;
     let may_repeat = match lane {
         Lane::Source => !source.has_committed_past_inherited(most_uncommitted),
         Lane::Held | Lane::Tier(_) => true,

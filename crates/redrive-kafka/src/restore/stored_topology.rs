@@ -13,7 +13,7 @@ use bytes::Bytes;
 use redrive_core::event::{Target, Transaction, Write};
 use redrive_core::guard::{MICROSECONDS_KEY, Precision, fingerprint};
 use redrive_core::headers::name::ORIGIN_OFFSET;
-use redrive_core::options::{DefaultId, Options};
+use redrive_core::options::DefaultId;
 use redrive_core::pointer::Pointer;
 use redrive_core::policy::{OrderKey, Source};
 use redrive_core::state::{Setting, StateEntry};
@@ -49,7 +49,7 @@ pub(crate) struct Hashes {
 pub(crate) struct Settings(BTreeMap<Setting, String>);
 
 impl StoredTopology {
-    pub fn of(pipeline: &Pipeline, options: &Options, unwrap: Option<Unwrap>) -> Self {
+    pub fn of(pipeline: &Pipeline, unwrap: Option<Unwrap>) -> Self {
         let location = |source| location(source, unwrap);
         let (policy, order) = (&pipeline.policy, &pipeline.policy.order);
         let stores = [&pipeline.state, &pipeline.cases, &pipeline.dead_letter];
@@ -58,14 +58,14 @@ impl StoredTopology {
             .map(|it| policy.topic_of(it).as_str())
             .collect();
         let event_id = policy.identity.event_id.as_ref().map(location);
-        let ids = match (&policy.identity.operation_id, &options.default_id) {
+        let ids = match (&policy.identity.operation_id, &policy.default_id) {
             (Some(id), _) => location(id),
             (None, DefaultId::Origin) => event_id.unwrap_or_default(),
             (None, DefaultId::Unique { .. }) => event_id.unwrap_or_default() + " or unique",
         };
         // An unused setting keeps its stored value, because the state that it describes stays too.
         let mut settings = BTreeMap::from([(Setting::Group, format!("`{}`", pipeline.group))]);
-        if order.keeps_state() || options.tenants.is_some() {
+        if order.keeps_state() || policy.tenants.is_some() {
             let key = match &order.key {
                 OrderKey::Record => "the record key".to_owned(),
                 OrderKey::Partition => "the partition".to_owned(),
@@ -74,7 +74,7 @@ impl StoredTopology {
             settings.insert(Setting::Key, key);
         }
         if order.is_guarded() {
-            let unit = match options.version_precision {
+            let unit = match policy.version_precision {
                 Precision::Milliseconds => "",
                 Precision::Microseconds => IN_MICROSECONDS,
             };
@@ -89,7 +89,7 @@ impl StoredTopology {
                 ids: hash([ids.as_str()]),
             },
             settings: Settings(settings),
-            precision: options.version_precision,
+            precision: policy.version_precision,
         }
     }
 
@@ -207,10 +207,9 @@ mod tests {
     #[test]
     fn the_stored_forms_do_not_change() {
         let scope = "t.p".to_owned();
-        let (pipeline, id) = (fixture::pipeline("p"), DefaultId::Unique { scope });
-        let mut options = Options::default();
-        options.default_id = id;
-        let stored = StoredTopology::of(&pipeline, &options, None);
+        let (mut pipeline, id) = (fixture::pipeline("p"), DefaultId::Unique { scope });
+        pipeline.policy.default_id = id;
+        let stored = StoredTopology::of(&pipeline, None);
         let metadata = stored.add_hashes("");
         assert_eq!(metadata, "1 topology=b68ff8e9.f559f8cb.84926548");
         assert_eq!(Hashes::read(&metadata), Some(stored.hashes));

@@ -131,7 +131,7 @@ impl Rig {
             transactional_id: "t.mock.0.0".to_owned(),
             batch_bytes: 1_000_000,
         };
-        let telemetry = Arc::new(Telemetry::new(&self.metrics, &self.pipeline, 0));
+        let telemetry = Arc::new(Telemetry::for_worker(&self.metrics, &self.pipeline, 0));
         let (sender, answers) = channel();
         let transactor = Transactor::start(
             settings,

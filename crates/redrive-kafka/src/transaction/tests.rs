@@ -179,7 +179,7 @@ fn start(
 }
 
 fn telemetry(metrics: &Metrics, pipeline: &Pipeline) -> Arc<Telemetry> {
-    Arc::new(Telemetry::new(metrics, pipeline, 0))
+    Arc::new(Telemetry::for_worker(metrics, pipeline, 0))
 }
 
 fn settings_of(kafka: &Kafka, pipeline: &Arc<Pipeline>) -> TransactorSettings {

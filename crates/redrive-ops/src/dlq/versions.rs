@@ -76,7 +76,7 @@ impl<'a> Versions<'a> {
         Self {
             pipeline,
             codec: client.codec().clone(),
-            precision: client.topology.settings(pipeline).engine.version_precision,
+            precision: pipeline.policy.version_precision,
             registry_error: None,
             tasks: BTreeMap::new(),
             hasher: KeyHasher::new(random()),

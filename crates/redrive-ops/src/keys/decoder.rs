@@ -23,7 +23,7 @@ impl KeyDecoder {
             && matches!(pipeline.policy.order.key, OrderKey::Record);
         Ok(Self(
             has_format
-                .then(|| Codec::for_operators(topology, pipeline))
+                .then(|| Codec::for_commands(topology, pipeline))
                 .transpose()
                 .map_err(|error| DlqError::Input(error.to_string()))?,
         ))

@@ -27,7 +27,7 @@ impl NameVisibility {
         let (tenants, limits) = config
             .tenants
             .as_ref()
-            .zip(config.engine.tenants.as_ref())?;
+            .zip(config.pipeline.policy.tenants.as_ref())?;
         Some(match (limits.are_names_masked, tenants.exposes_names) {
             (true, _) => Self::Masked,
             (false, false) => Self::Private,

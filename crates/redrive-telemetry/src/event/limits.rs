@@ -165,7 +165,7 @@ mod tests {
         )
         .unwrap();
         let metrics = Metrics::new("shop");
-        let telemetry = Telemetry::new(&metrics, &topology.pipelines[0], 0);
+        let telemetry = Telemetry::for_worker(&metrics, &topology.pipelines[0], 0);
         let after = |status: &WorkerStatus| {
             telemetry.emit(WorkerSampled(status));
             let text = metrics.text();

@@ -98,7 +98,7 @@ impl Rules {
             .tiers
             .iter()
             .flatten()
-            .find_map(|tier| policy.ladder.delay(*tier))
+            .find_map(|tier| policy.schedule.delay(*tier))
         else {
             return;
         };

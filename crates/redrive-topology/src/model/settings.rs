@@ -1,15 +1,11 @@
-//! The edition, the options of an HTTP handler, and the public view of a [`PipelineConfig`].
+//! The edition, and the options of an HTTP handler.
 
-use std::fmt;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::config::PipelineConfig;
-use crate::model::{ClientLogin, Pipeline, Route, Token, TopicConfig, Topology, Unwrap};
-use redrive_core::filter::Filter;
-use redrive_core::options::Options;
+use crate::model::{ClientLogin, Route, Token};
 use redrive_core::pointer::Pointer;
 
 /// The set of defaults that a topology file chooses with `edition`.
@@ -31,26 +27,6 @@ impl Edition {
             Self::Two => 2,
         }
     }
-}
-
-/// The result of [`Topology::settings`].
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct PipelineSettings {
-    /// For the engine.
-    pub engine: Options,
-    /// Only records that match it reach the handler.
-    pub filter: Option<Filter>,
-    /// For an HTTP handler.
-    pub http: HttpOptions,
-    /// Whether static membership applies only if the process's instance is named explicitly.
-    pub static_needs_name: bool,
-    /// Whether `json-schema` keys and values are read without validation.
-    pub skips_schema_validation: bool,
-    /// The envelope that is removed from keys and values.
-    pub unwrap: Option<Unwrap>,
-    /// The overrides for the settings of internal topics.
-    pub topic_config: TopicConfig,
 }
 
 /// Additional settings of an HTTP handler.
@@ -139,35 +115,6 @@ pub enum OutputHeaders {
     /// Those of the source record, except that headers which describe the value come from the
     /// response.
     DescribeResponse,
-}
-
-impl Topology {
-    /// Returns the additional settings of `pipeline`.
-    pub fn settings(&self, pipeline: &Pipeline) -> PipelineSettings {
-        PipelineConfig::of(self, pipeline).into_settings()
-    }
-}
-
-impl PipelineConfig {
-    /// The part that library users can read.
-    pub fn into_settings(self) -> PipelineSettings {
-        PipelineSettings {
-            engine: self.engine,
-            filter: self.filter,
-            http: self.http,
-            static_needs_name: self.static_needs_name,
-            skips_schema_validation: self.skips_schema_validation,
-            unwrap: self.unwrap,
-            topic_config: self.topic_config,
-        }
-    }
-}
-
-/// Part of the `Debug` output of [`Topology`], which prints the other fields itself.
-impl fmt::Debug for PipelineConfig {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.clone().into_settings().fmt(f)
-    }
 }
 
 impl super::Kafka {

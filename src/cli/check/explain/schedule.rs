@@ -13,7 +13,6 @@ use redrive_core::classify::Classified;
 use redrive_core::decoded::Undecodable;
 use redrive_core::envelope::{FirstFailure, LastFailure, RetryState};
 use redrive_core::headers::Packer;
-use redrive_core::options::Options;
 use redrive_core::outcome::{Outcome, VerifyResult};
 use redrive_core::policy::Policy;
 use redrive_core::position::{Lane, Offset, Partition};
@@ -58,7 +57,6 @@ impl FailurePath {
                 config.pipeline.policy.clone(),
                 Some(&failure.verdict.reason),
             )),
-            options: &config.engine,
             call: &query.call,
             results,
         };
@@ -128,7 +126,6 @@ impl FailurePath {
     ) -> Result<Option<Self>> {
         let mut scenario = Scenario {
             policy: Arc::new(isolated(config.pipeline.policy.clone(), None)),
-            options: &config.engine,
             call: &query.call,
             results: FixedResults(Outcome::Done(Vec::new()), VerifyResult::NotApplied),
         };
@@ -191,7 +188,6 @@ fn isolated(mut policy: Policy, reason: Option<&Reason>) -> Policy {
 
 struct Scenario<'a> {
     policy: Arc<Policy>,
-    options: &'a Options,
     call: &'a ExplainedCall,
     results: FixedResults,
 }
@@ -218,7 +214,7 @@ impl Scenario<'_> {
     fn fate(&mut self, attempt: u32, now: Timestamp) -> Result<Fate> {
         let lane = self.policy.topic_lanes().last().unwrap_or(Lane::Source);
         let unread = (lane, self.record(attempt, now), Vec::new());
-        let worker = Worker::new(&self.policy, self.options, unread, now);
+        let worker = Worker::new(&self.policy, unread, now);
         worker.run(Partition(0), &mut self.results)
     }
 

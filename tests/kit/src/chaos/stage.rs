@@ -56,7 +56,7 @@ impl RoundPipeline {
             .context("writing the topology")?;
         let stage = Self {
             pipeline: pipeline.clone(),
-            rules: readback::rules(&topology, pipeline),
+            rules: readback::rules(pipeline),
             bootstrap: bootstrap.to_owned(),
             mode,
             stale: stale_topic(name, mode),

@@ -76,7 +76,7 @@ impl World {
         let pipeline = &topology.pipelines[0];
         let policy = Arc::new(pipeline.policy.clone());
         let worker = |number: usize| {
-            let (options, number) = (topology.settings(pipeline).engine, number as u64);
+            let number = number as u64;
             let seed = scenario.seed << 8 | number;
             let router: Router = Box::new(move |record| {
                 usize::from(scenario.is_routed(number_in(record.value.as_ref())))
@@ -84,7 +84,7 @@ impl World {
             let routing =
                 matches!(scenario.who, Who::Route | Who::RouteFor(_)).then_some((2, router));
             Engine::new(
-                EngineConfig::new(Arc::clone(&policy), options),
+                EngineConfig::new(Arc::clone(&policy)),
                 routing,
                 WriterId(number),
                 seed,

@@ -134,8 +134,8 @@ impl World {
     pub(crate) fn block_all_tasks(&mut self) {
         self.log_line(format_args!("siege"));
         let until = self.now + FOREVER;
-        let tiers =
-            (0..self.plan.policy.ladder.delays.len()).map(|tier| Target::Tier(TierIndex::at(tier)));
+        let tiers = (0..self.plan.policy.schedule.delays.len())
+            .map(|tier| Target::Tier(TierIndex::at(tier)));
         for target in tiers.chain([Target::Output, Target::DeadLetter]) {
             self.unwritable.insert(target, until);
         }

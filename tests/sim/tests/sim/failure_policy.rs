@@ -7,10 +7,11 @@ use std::time::Duration;
 use redrive_core::class::Class;
 use redrive_core::control::Command;
 use redrive_core::limits::{BreakerPolicy, Fraction, Limits, Rate};
-use redrive_core::options::{BreakerCounts, BreakerRule, Options};
+use redrive_core::options::{BreakerCounts, BreakerRule};
 use redrive_core::policy::{FailurePolicy, Policy, UnknownOutcome};
 use redrive_core::position::TierIndex;
 use redrive_core::record::HeaderName;
+use redrive_core::released::policy::Options;
 use redrive_core::rule::{Condition, Rule};
 use redrive_engine::Router;
 

@@ -199,7 +199,7 @@ impl World {
             },
         );
         letter.timestamp = Slot::new(0).wall(self.now);
-        let due = letter.timestamp.plus(self.plan.policy.ladder.delays[0]);
+        let due = letter.timestamp.plus(self.plan.policy.schedule.delays[0]);
         let id = format!("r{:x}", self.random.next());
         self.log_line(format_args!(
             "{:?} is sent as {id}",

@@ -13,7 +13,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use redrive_core::guard::Version;
-use redrive_core::options::{CommitOrder, Options, OutOfOrderLimits};
+use redrive_core::options::{CommitOrder, OutOfOrderLimits};
 use redrive_core::policy::{
     Contiguous, DuplicateInstances, Equal, First, Flow, Guard, HeldBounds, IdentityPolicy, InPlace,
     Latest, OnExhausted, OrderPolicy, Outputs, Policy, RetrySchedule, Source, TombstoneVersion,
@@ -21,6 +21,7 @@ use redrive_core::policy::{
 };
 use redrive_core::position::TopicName;
 use redrive_core::record::HeaderName;
+use redrive_core::released::policy::Options;
 
 mod cluster;
 
@@ -131,7 +132,7 @@ fn policy(order: OrderPolicy, window: usize) -> Policy {
             cap: DAY,
             budget: DAY,
         },
-        ladder: RetrySchedule {
+        schedule: RetrySchedule {
             delays,
             last_tier_repeats: 1,
         },
@@ -152,6 +153,17 @@ fn policy(order: OrderPolicy, window: usize) -> Policy {
         failure: Default::default(),
         limits: Default::default(),
         due: None,
+        adaptive_concurrency: false,
+        breaker_counts: Default::default(),
+        breaker_rule: Default::default(),
+        default_id: Default::default(),
+        commit_order: Default::default(),
+        version_precision: Default::default(),
+        out_of_order: Default::default(),
+        memory_bytes: None,
+        batch: None,
+        partial_rows: false,
+        tenants: None,
     }
 }
 

@@ -5,8 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use redrive_core::event::Target;
 use redrive_core::invariant::{Breach, Invariant};
-use redrive_core::options::{CommitOrder, Options, OutOfOrderLimits};
+use redrive_core::options::{CommitOrder, OutOfOrderLimits};
 use redrive_core::position::{Lane, WriterId};
+use redrive_core::released::policy::Options;
 
 use super::checker::broken;
 use super::cluster::group::Phase;

@@ -177,7 +177,7 @@ impl Update {
     fn draw(seed: u64, policy: &Policy, end: Duration) -> Option<Self> {
         let mut random = Random::new(seed ^ 0x0add_7e15);
         let (whole, mut short) = (policy.clone(), policy.clone());
-        let last = short.ladder.delays.pop()?;
+        let last = short.schedule.delays.pop()?;
         let (before, after) = match random.below(6) {
             0 => {
                 short.draining.push(last);
@@ -359,7 +359,7 @@ impl Plan {
 
     /// The time after the last fault within which every record must have its fate.
     pub(crate) fn settle_timeout(&self) -> Duration {
-        let ladder = &self.policy.ladder;
+        let ladder = &self.policy.schedule;
         let longest = ladder.delays.last().copied().unwrap_or_default();
         let one = (longest * ladder.most_attempts()).max(self.policy.deadline)
             + Duration::from_secs(1200);
@@ -381,6 +381,17 @@ fn policy(random: &mut Random, tiers: usize) -> Policy {
         control: TopicName::new(&topic_name(Topic::Control)),
         replay: TopicName::new(&topic_name(Topic::Replay)),
         dead_letters: Default::default(),
+        adaptive_concurrency: false,
+        breaker_counts: Default::default(),
+        breaker_rule: Default::default(),
+        default_id: Default::default(),
+        commit_order: Default::default(),
+        version_precision: Default::default(),
+        out_of_order: Default::default(),
+        memory_bytes: None,
+        batch: None,
+        partial_rows: false,
+        tenants: None,
         draining: Vec::new(),
         tiers: (0..tiers)
             .map(|tier| TopicName::new(&topic_name(Topic::Tier(TierIndex::at(tier)))))
@@ -400,7 +411,7 @@ fn policy(random: &mut Random, tiers: usize) -> Policy {
             cap: Duration::from_secs(2),
             budget: random.millis(500, 10_000),
         },
-        ladder: RetrySchedule {
+        schedule: RetrySchedule {
             delays,
             last_tier_repeats: random.between(1, 3) as u32,
         },

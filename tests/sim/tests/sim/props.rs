@@ -170,7 +170,18 @@ fn policy(ladder: RetrySchedule) -> Policy {
             cap: DAY,
             budget: DAY,
         },
-        ladder,
+        schedule: ladder,
+        adaptive_concurrency: false,
+        breaker_counts: Default::default(),
+        breaker_rule: Default::default(),
+        default_id: Default::default(),
+        commit_order: Default::default(),
+        version_precision: Default::default(),
+        out_of_order: Default::default(),
+        memory_bytes: None,
+        batch: None,
+        partial_rows: false,
+        tenants: None,
         deadline: DAY,
         unknown: UnknownOutcome::Retry,
         handler_timeout: Duration::ZERO,
@@ -366,7 +377,7 @@ proptest! {
             match after_attempt(&policy, &Classified { verdict: verdict.clone(), rule: None, retry_after: asked }, attempt, Timestamp::from_millis(NOW), None) {
                 Step::Tier { tier, wait } => {
                     prop_assert!(attempt < most);
-                    prop_assert!(wait >= policy.ladder.delay(tier).unwrap(), "due before its lane is");
+                    prop_assert!(wait >= policy.schedule.delay(tier).unwrap(), "due before its lane is");
                     prop_assert!(asked.is_none_or(|asked| wait >= asked), "earlier than requested");
                 }
                 Step::DeadLetter(reason) => {

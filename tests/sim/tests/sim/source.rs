@@ -171,7 +171,7 @@ pub(crate) fn answer(
     let transient = Cause::status(500);
     let longest = plan
         .policy
-        .ladder
+        .schedule
         .delays
         .last()
         .copied()

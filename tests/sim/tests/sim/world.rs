@@ -147,7 +147,7 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(plan: Plan, bug: Option<Bug>, lines: Option<usize>) -> Self {
-        let tiers = plan.policy.ladder.delays.len();
+        let tiers = plan.policy.schedule.delays.len();
         let mut world = Self {
             now: Duration::ZERO,
             order: 0,
@@ -228,7 +228,7 @@ impl World {
         }
         for _ in 0..self.plan.external_records {
             let lane = Lane::Tier(TierIndex::at(
-                self.random.index(self.plan.policy.ladder.delays.len()),
+                self.random.index(self.plan.policy.schedule.delays.len()),
             ));
             let place = TopicPartition::lane(
                 lane,

@@ -13,7 +13,7 @@ pub struct Restored {
     pub mark: Option<CommitMark>,
     /// The source's partition count at first start. Every commit carries it forward.
     pub founding: InitialPartitionCount,
-    /// The start of each lane, in the order of [`crate::policy::Policy::lanes`].
+    /// The start of each lane, in the order of [`crate::released::policy::Policy::lanes`].
     pub lanes: Vec<LaneStart>,
     /// The topic id of each lane, in the same order, if the broker reported one.
     pub topics: Vec<Option<TopicId>>,

@@ -15,9 +15,9 @@ const LIMITS: BatchLimits = BatchLimits {
 
 const OTHER: Partition = Partition(1);
 
-fn batching(policy: Policy, limits: BatchLimits) -> Worker {
-    let options = Options::default().with_batch(Some(limits));
-    let mut worker = Worker::with_options(policy.clone(), options);
+fn batching(mut policy: Policy, limits: BatchLimits) -> Worker {
+    policy.batch = Some(limits);
+    let mut worker = Worker::new(policy.clone());
     add_task(&mut worker, &policy, P);
     worker
 }

@@ -59,8 +59,8 @@ fn with_defaults(order: CommitOrder) -> Deployment {
     policy.failure.crash_limit = Some(5);
     (policy.flow.window, policy.flow.batch) = (256, 5_000);
     policy.concurrency = Some(64);
-    let options = Options::default().with_commit_order(order);
-    let mut deployment = Deployment::with_options(policy, options, 3);
+    policy.commit_order = order;
+    let mut deployment = Deployment::new(policy, 3);
     deployment.commit_takes = 10;
     deployment
 }

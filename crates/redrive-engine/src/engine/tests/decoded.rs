@@ -513,7 +513,7 @@ fn a_retry_keeps_its_version_and_has_its_order_key_decoded_again() {
 #[test]
 fn a_record_that_keeps_waiting_in_its_lane_keeps_its_decoded_fields() {
     let mut policy = keyed(vec![at("/v")]);
-    policy.draining = std::mem::take(&mut policy.ladder.delays);
+    policy.draining = std::mem::take(&mut policy.schedule.delays);
     let mut worker = worker(policy);
     let mut copy = waiting(Decoded {
         order_key: text("c"),

@@ -41,7 +41,7 @@ fn a_record_keeps_its_key_during_an_in_place_backoff() {
 #[test]
 fn a_record_that_always_fails_gets_exactly_the_scheduled_attempts_and_executions() {
     let mut policy = policy(&[5, 60]);
-    policy.ladder.last_tier_repeats = 2;
+    policy.schedule.last_tier_repeats = 2;
     let mut worker = Worker::running(policy);
     worker.checkpoint_only = EndedBy::Fixture;
     let mut offsets = [0, 0];
@@ -99,7 +99,7 @@ fn a_record_that_always_fails_gets_exactly_the_scheduled_attempts_and_executions
             }],
         );
         assert!(worker.deliveries.is_empty(), "never early");
-        let delay = worker.engine.config.policy.ladder.delay(tier).unwrap();
+        let delay = worker.engine.config.policy.schedule.delay(tier).unwrap();
         worker.wait(u64::try_from(delay.as_millis()).unwrap());
     }
     assert_eq!(executions, 12);

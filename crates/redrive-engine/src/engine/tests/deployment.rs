@@ -24,7 +24,6 @@ type Handler = Box<dyn FnMut(&HandlerCall) -> Option<Outcome>>;
 
 pub(super) struct Deployment {
     pub(super) policy: Policy,
-    options: Options,
     pub(super) worker: Worker,
     pub(super) handler: Handler,
     /// The results of the next verifications. After those, the result is "not applied".
@@ -50,12 +49,7 @@ pub(super) struct Deployment {
 
 impl Deployment {
     pub(super) fn new(policy: Policy, tasks: i32) -> Self {
-        Self::with_options(policy, Options::default(), tasks)
-    }
-
-    pub(super) fn with_options(policy: Policy, options: Options, tasks: i32) -> Self {
         let mut deployment = Self {
-            options,
             worker: Worker::new(policy.clone()),
             policy,
             handler: Box::new(|_| Some(done())),
@@ -88,7 +82,7 @@ impl Deployment {
     pub(super) fn restart(&mut self) {
         self.worker = Worker {
             millis: self.worker.millis,
-            ..Worker::with_options(self.policy.clone(), self.options.clone())
+            ..Worker::new(self.policy.clone())
         };
         self.answers.clear();
         self.commit_at = None;

@@ -77,7 +77,6 @@ pub(super) fn versioned(offset: i64, version: impl ToString, value: Option<&str>
 /// A worker with task 0, and its state topic.
 pub(super) struct GuardFixture {
     pub(super) policy: Policy,
-    pub(super) options: Options,
     /// Whether the next owner finds offsets that a tool has set.
     pub(super) is_reset: bool,
     pub(super) worker: Worker,
@@ -106,7 +105,6 @@ impl GuardFixture {
         let worker = Worker::new(policy.clone());
         let mut fixture = Self {
             policy,
-            options: Options::default(),
             is_reset: false,
             worker,
             state: Vec::new(),
@@ -127,7 +125,7 @@ impl GuardFixture {
     /// Replaces the worker with a new one that restores from Kafka.
     pub(super) fn reassign(&mut self) {
         let millis = self.worker.millis;
-        self.worker = Worker::with_options(self.policy.clone(), self.options.clone());
+        self.worker = Worker::new(self.policy.clone());
         self.worker.millis = millis;
         self.worker.checkpoint_only = EndedBy::Fixture;
         self.worker.handle(Input::Assigned(vec![P]));

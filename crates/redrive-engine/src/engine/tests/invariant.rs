@@ -109,7 +109,7 @@ fn r3_a_record_handled_before_it_is_due_is_reported() {
 fn r4_a_retry_after_the_last_attempt_is_reported() {
     let mut worker = Worker::running(once(policy(&[5])));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
-    let most = worker.engine.config.policy.ladder.most_attempts();
+    let most = worker.engine.config.policy.schedule.most_attempts();
     let DeliveryStage::Running(pending) = &worker.task().lanes[0]
         .window
         .entry(Offset(0))

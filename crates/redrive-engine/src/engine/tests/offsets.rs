@@ -29,7 +29,7 @@ impl Scene {
             policy.order.retrying = WhileRetrying::Park(OnExhausted::Continue);
         }
         let mut task = GuardFixture::new(policy);
-        task.options.partial_rows = true;
+        task.policy.partial_rows = true;
         task.reassign();
         Self {
             task,

@@ -1,4 +1,4 @@
-//! What [`Options`] enable: the breaker for outages, the adaptive limit, and unique ids. Also the
+//! Optional features: the breaker for outages, the adaptive limit, and unique ids. Also the
 //! call counts.
 
 use super::deployment::*;
@@ -33,11 +33,12 @@ fn counting_outages(tiers: &[u64]) -> Deployment {
         reason: None,
         tiers: None,
     });
-    Deployment::with_options(
-        policy,
-        Options::default()
-            .with_breaker_counts(BreakerCounts::Outages)
-            .with_commit_order(CommitOrder::Key),
+    Deployment::new(
+        Policy {
+            breaker_counts: BreakerCounts::Outages,
+            commit_order: CommitOrder::Key,
+            ..policy
+        },
         1,
     )
 }
@@ -110,9 +111,11 @@ fn a_handler_that_hangs_opens_the_breaker_although_the_limit_allows_few_calls() 
         handler_timeout: Duration::from_secs(5),
         ..counting_outages(&[60]).policy
     };
-    let mut deployment = Deployment::with_options(
-        policy,
-        Options::default().with_adaptive_concurrency(true),
+    let mut deployment = Deployment::new(
+        Policy {
+            adaptive_concurrency: true,
+            ..policy
+        },
         1,
     );
     deployment.takes = 5_000;
@@ -186,9 +189,11 @@ fn the_limit_starts_low_reaches_the_ceiling_and_falls_on_503() {
         ..once(policy(&[60]))
     };
     policy.flow.window = 256;
-    let mut deployment = Deployment::with_options(
-        policy,
-        Options::default().with_adaptive_concurrency(true),
+    let mut deployment = Deployment::new(
+        Policy {
+            adaptive_concurrency: true,
+            ..policy
+        },
         1,
     );
     deployment.takes = 100;
@@ -212,9 +217,11 @@ fn unique_ids(scope: &str) -> Deployment {
     let default_id = DefaultId::Unique {
         scope: scope.to_owned(),
     };
-    Deployment::with_options(
-        once(policy(&[1])),
-        Options::default().with_default_id(default_id),
+    Deployment::new(
+        Policy {
+            default_id,
+            ..once(policy(&[1]))
+        },
         1,
     )
 }

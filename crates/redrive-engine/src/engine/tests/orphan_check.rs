@@ -75,7 +75,7 @@ fn the_entry_of_an_unblocked_key_is_corrected_despite_an_abort() {
 #[test]
 fn a_retry_written_after_the_end_offset_during_a_check_still_blocks_its_key() {
     let mut policy = parking(OnExhausted::Continue);
-    policy.ladder.last_tier_repeats = 2;
+    policy.schedule.last_tier_repeats = 2;
     let mut fixture = GuardFixture::new(policy);
     arrive(&mut fixture, 2, |_| fails(Class::Transient));
     run_orphan_check(&mut fixture);

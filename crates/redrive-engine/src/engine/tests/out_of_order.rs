@@ -6,8 +6,11 @@ use redrive_core::read::RestoredTask;
 
 use super::*;
 
-fn by_key() -> Options {
-    Options::default().with_commit_order(CommitOrder::Key)
+fn by_key() -> Policy {
+    Policy {
+        commit_order: CommitOrder::Key,
+        ..policy(&[])
+    }
 }
 
 fn offsets(ranges: &[(i64, i64)]) -> FinishedOffsets {
@@ -26,8 +29,7 @@ fn records(keys: &str) -> Vec<Record> {
 
 impl Worker {
     /// A worker whose source is committed at 0, with these offsets finished.
-    fn resuming(options: Options, finished: FinishedOffsets) -> Self {
-        let policy = policy(&[]);
+    fn resuming(policy: Policy, finished: FinishedOffsets) -> Self {
         let lanes = policy
             .topic_lanes()
             .map(|_| LaneStart::Committed(Offset(0)));
@@ -35,7 +37,7 @@ impl Worker {
             lanes: lanes.collect(),
             ..Restored::default()
         });
-        let mut worker = Self::with_options(policy, options);
+        let mut worker = Self::new(policy);
         worker.handle(Input::Assigned(vec![P]));
         let (partition, epoch) = (P, worker.epoch());
         found.finished = RestoredFinished {
@@ -108,8 +110,8 @@ fn results_are_committed_past_a_slow_call_and_the_offset_follows_when_it_ends() 
 
 #[test]
 fn the_next_owner_skips_finished_records_with_either_commit_order() {
-    for options in [Options::default(), by_key()] {
-        let mut worker = Worker::resuming(options, offsets(&[(1, 3), (4, 5)]));
+    for policy in [policy(&[]), by_key()] {
+        let mut worker = Worker::resuming(policy, offsets(&[(1, 3), (4, 5)]));
         worker.fetch(Lane::Source, records("abcdef"));
         assert_eq!(worker.called(), [0, 3, 5]);
         worker.complete(0);
@@ -139,9 +141,9 @@ fn finished_records_are_skipped_when_the_committed_offset_has_passed_them_before
 
 #[test]
 fn a_new_owner_does_not_write_a_long_list_again_for_a_commit_without_records() {
-    let mut options = by_key();
-    options.out_of_order.metadata_bytes = 2;
-    let mut worker = Worker::resuming(options, offsets(&[(1, 2), (3, 4)]));
+    let mut policy = by_key();
+    policy.out_of_order.metadata_bytes = 2;
+    let mut worker = Worker::resuming(policy, offsets(&[(1, 2), (3, 4)]));
     worker.engine.shared.commit_queue.require(P);
     let (_, field, has_entry) = worker.commit_next();
     assert_eq!((field.count, has_entry), (2, false));
@@ -187,9 +189,9 @@ fn a_loss_is_committed_only_when_the_next_owner_cannot_count_it_again() {
 
 #[test]
 fn a_list_that_does_not_fit_is_stored_once_and_then_only_added_to() {
-    let mut options = by_key();
-    options.out_of_order.metadata_bytes = 4;
-    let mut worker = Worker::resuming(options, offsets(&[]));
+    let mut policy = by_key();
+    policy.out_of_order.metadata_bytes = 4;
+    let mut worker = Worker::resuming(policy, offsets(&[]));
     worker.fetch(Lane::Source, records("abacadae"));
     [1, 3, 5].into_iter().for_each(|at| worker.complete(at));
     let (_, field, has_entry) = worker.commit_next();
@@ -209,9 +211,9 @@ fn a_list_that_does_not_fit_is_stored_once_and_then_only_added_to() {
 #[test]
 fn records_behind_a_hot_key_take_no_slots_up_to_a_limit() {
     for (queued, called) in [(100, vec![0, 100]), (50, vec![0])] {
-        let mut options = by_key();
-        options.out_of_order.queued = queued;
-        let mut worker = Worker::resuming(options, offsets(&[]));
+        let mut policy = by_key();
+        policy.out_of_order.queued = queued;
+        let mut worker = Worker::resuming(policy, offsets(&[]));
         worker.fetch(Lane::Source, records(&format!("{}b", "a".repeat(100))));
         assert_eq!(worker.called(), called);
     }
@@ -237,7 +239,13 @@ fn a_hot_key_stops_after_a_window_of_results_that_are_not_committed() {
 
 #[test]
 fn a_lane_is_not_fetched_while_large_records_wait_in_its_buffer() {
-    let mut worker = Worker::resuming(by_key().with_memory_bytes(1), offsets(&[]));
+    let mut worker = Worker::resuming(
+        Policy {
+            memory_bytes: Some(1),
+            ..by_key()
+        },
+        offsets(&[]),
+    );
     let mut large = records("ab");
     large[1].value = Some(vec![0; 100_000].into());
     let fetches = |worker: &Worker| {
@@ -264,7 +272,13 @@ fn a_lane_is_not_fetched_while_large_records_wait_in_its_buffer() {
 #[test]
 fn admission_stops_at_the_memory_budget_and_one_record_of_any_size_gets_through() {
     for (budget, called) in [(1, vec![0]), (40_000, vec![0, 1, 2])] {
-        let mut worker = Worker::resuming(by_key().with_memory_bytes(budget), offsets(&[]));
+        let mut worker = Worker::resuming(
+            Policy {
+                memory_bytes: Some(budget),
+                ..by_key()
+            },
+            offsets(&[]),
+        );
         let mut large = records("abcde");
         for record in &mut large {
             record.value = Some(vec![0; 10_000].into());

@@ -9,7 +9,7 @@ const NOON: i64 = 1_709_208_000_000_000;
 
 impl GuardFixture {
     fn restart_in(&mut self, precision: Precision) {
-        self.options.version_precision = precision;
+        self.policy.version_precision = precision;
         self.reassign();
         self.fates.clear();
     }

@@ -174,7 +174,7 @@ fn a_rule_matches_if_all_its_conditions_hold() {
 #[test]
 fn the_first_matching_rule_sets_class_reason_and_retry_schedule() {
     let mut policy = once(policy(&[5, 60, 600]));
-    policy.ladder.last_tier_repeats = 2;
+    policy.schedule.last_tier_repeats = 2;
     policy.failure.rules = vec![
         Rule {
             class: Class::Permanent,

@@ -40,7 +40,7 @@ impl ClusterProbe<'_> {
         pipeline: &Pipeline,
     ) -> OffsetMetadata {
         let config = PipelineConfig::of(self.topology, pipeline);
-        let bytes = match config.engine.commit_order {
+        let bytes = match config.pipeline.policy.commit_order {
             CommitOrder::Partition => MARK_BYTES,
             CommitOrder::Key => MARK_BYTES + OutOfOrderLimits::default().metadata_bytes,
         };

@@ -66,11 +66,11 @@ pub(super) enum Prediction {
 impl Unranked {
     pub(super) fn new(client: &PipelineClient, mode: ReplayMode) -> Self {
         let are_dead_letters = mode != ReplayMode::Resend;
-        let options = &client.topology.settings(&client.pipeline).engine;
+        let policy = &client.pipeline.policy;
         Self {
             hasher: KeyHasher::new(random()),
             are_dead_letters,
-            has_partial_rows: are_dead_letters && options.partial_rows,
+            has_partial_rows: are_dead_letters && policy.partial_rows,
             records: Vec::new(),
         }
     }

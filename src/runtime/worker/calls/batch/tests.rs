@@ -36,7 +36,7 @@ impl Fixture {
     fn new() -> Self {
         let text = include_str!("../../../../../topology/minimal.toml");
         let topology = Topology::compile(text, "minimal.toml", &Process).unwrap();
-        let telemetry = Telemetry::new(&Metrics::new("shop"), &topology.pipelines[0], 0);
+        let telemetry = Telemetry::for_worker(&Metrics::new("shop"), &topology.pipelines[0], 0);
         let (sender, messages) = channel();
         let runtime = Runtime::new().unwrap();
         let permits = Arc::new(Semaphore::new(0));

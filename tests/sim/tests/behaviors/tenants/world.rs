@@ -245,7 +245,11 @@ impl<'a> World<'a> {
             }
             Incident::Reload(keys) => {
                 self.table = Some(keys);
-                let limits = config(self.plan, self.table).options.tenants.unwrap();
+                let limits = config(self.plan, self.table)
+                    .policy
+                    .tenants
+                    .clone()
+                    .unwrap();
                 for worker in 0..self.workers.len() {
                     let input = Input::TenantLimits(Arc::clone(&limits));
                     self.send(self.workers[worker].writer, input);
@@ -485,7 +489,7 @@ impl<'a> World<'a> {
             },
         );
         for task in &transaction.tasks {
-            for (tier, _) in self.policy.ladder.tiers().collect::<Vec<_>>() {
+            for (tier, _) in self.policy.schedule.tiers().collect::<Vec<_>>() {
                 self.schedule(self.now + MS, Step::Fetch(task.partition, Lane::Tier(tier)));
             }
         }
@@ -616,13 +620,11 @@ fn config(plan: &Plan, table: Option<&str>) -> EngineConfig {
     let topology = Topology::compile(&plan.topology(table), "topology.toml", &Process);
     let topology = topology.unwrap_or_else(|problems| panic!("{problems}"));
     let pipeline = &topology.pipelines[0];
-    let options = topology
-        .settings(pipeline)
-        .engine
-        .with_memory_bytes(plan.memory);
+    let mut policy = pipeline.policy.clone();
+    policy.memory_bytes = Some(plan.memory);
     EngineConfig {
         reports_records: true,
-        ..EngineConfig::new(Arc::new(pipeline.policy.clone()), options)
+        ..EngineConfig::new(Arc::new(policy))
     }
 }
 

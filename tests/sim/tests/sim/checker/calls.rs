@@ -103,7 +103,7 @@ impl Checker {
                 lineage::number(&stored.record.headers, "redrive-attempt").unwrap_or(0)
             }
         };
-        let most = self.policy.ladder.most_attempts();
+        let most = self.policy.schedule.most_attempts();
         if i64::from(delivery.attempt) != before + 1 || delivery.attempt > most {
             let detail = format!(
                 "{id:?} is attempt {} after {before}, of {most}",

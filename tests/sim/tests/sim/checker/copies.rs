@@ -133,7 +133,7 @@ impl Checker {
                 lineage::text(headers, "redrive-reason"),
                 Some("expired" | "lethal" | "breaker-open")
             );
-        let most = i64::from(self.policy.ladder.most_attempts());
+        let most = i64::from(self.policy.schedule.most_attempts());
         if attempt != expected && !(is_spared && attempt == before) || attempt > most {
             let detail = format!(
                 "{source:?} counts {attempt} attempts after {before} and {answer:?}, most {most}"
@@ -197,7 +197,7 @@ impl Checker {
                 format!("a retry copy of {source:?} lacks headers: {headers:?}"),
             );
         };
-        let ladder = &by.policy.ladder;
+        let ladder = &by.policy.schedule;
         let delays = ladder.delays.len() as i64;
         let known = self.histories[&source].clone();
         let is_postponed = lineage::text(headers, "redrive-reason") == Some("breaker-open");
@@ -287,9 +287,9 @@ impl Checker {
         let (attempt, answer) = self.attempt_of(consumed, copy)?;
         let headers = &copy.record.headers;
         let reason = lineage::text(headers, "redrive-reason");
-        let mut most = i64::from(by.policy.ladder.most_attempts());
+        let mut most = i64::from(by.policy.schedule.most_attempts());
         if answer == Some(HandlerResponse::FailedUntil) && !by.policy.failure.rules.is_empty() {
-            most = 1 + i64::from(by.policy.ladder.last_tier_repeats);
+            most = 1 + i64::from(by.policy.schedule.last_tier_repeats);
         }
         let is_spent = lineage::number(headers, "redrive-executions")
             >= Some(most * i64::from(by.policy.in_place.executions));

@@ -6,7 +6,6 @@ use std::time::Duration;
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::Transaction;
 use redrive_core::isolation::IsolationRequest;
-use redrive_core::options::Options;
 use redrive_core::policy::Policy;
 use redrive_core::position::WriterId;
 use redrive_core::read::{
@@ -15,6 +14,7 @@ use redrive_core::read::{
 };
 use redrive_core::released::finished::apply_metadata;
 use redrive_core::released::keys;
+use redrive_core::released::policy::{Options, join, split};
 use redrive_core::status::MemoryUse;
 use redrive_core::time::Now;
 use redrive_engine::released::{Action, Event, Processor};
@@ -27,13 +27,14 @@ pub(super) enum Interface {
 
 impl Interface {
     pub(super) fn new(seed: u64, policy: Arc<Policy>, options: Options, writer: WriterId) -> Self {
+        let (policy, _) = split(Arc::unwrap_or_clone(policy));
         match crate::failure_policy::routing(seed) {
-            None if seed % 7 == 3 => {
-                Self::Released(Processor::with_options(policy, options, writer, writer.0).into())
-            }
+            None if seed % 7 == 3 => Self::Released(
+                Processor::with_options(Arc::new(policy), options, writer, writer.0).into(),
+            ),
             routing => Self::Internal(
                 Engine::new(
-                    EngineConfig::new(policy, options),
+                    EngineConfig::new(Arc::new(join(policy, options))),
                     routing,
                     writer,
                     writer.0,

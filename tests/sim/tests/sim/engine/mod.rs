@@ -18,12 +18,12 @@ use redrive_core::event::{
     HandlerCall, Target, TaskCommit, Transaction, TransactionId, TransactionResult, Write,
 };
 use redrive_core::isolation::IsolationGrant;
-use redrive_core::options::Options;
 use redrive_core::outcome::Outcome;
 use redrive_core::policy::Policy;
 use redrive_core::position::{Epoch, Lane, Offset, Partition, Sequence, WriterId};
 use redrive_core::read::TaskRestore;
 use redrive_core::record::Record;
+use redrive_core::released::policy::Options;
 use redrive_core::state::{PositionAccuracy, StateEntry};
 use redrive_core::status::MemoryUse;
 use redrive_core::time::{Now, Timestamp};
@@ -247,7 +247,7 @@ impl SimEngine {
         let Lane::Tier(_) = lane else { return };
         let delay = self.policy.delay_of(lane).unwrap_or_default();
         let less = delay
-            .saturating_sub(self.policy.ladder.delays[0])
+            .saturating_sub(self.policy.schedule.delays[0])
             .as_millis() as i64;
         for record in records {
             let due = lineage::number(&record.headers, "redrive-due");

@@ -15,7 +15,6 @@ use redrive_core::event::{
 };
 use redrive_core::guard::KeyHasher;
 use redrive_core::headers::name;
-use redrive_core::options::Options;
 use redrive_core::outcome::Outcome;
 use redrive_core::policy::Policy;
 use redrive_core::position::{
@@ -25,6 +24,7 @@ use redrive_core::read::{
     CaseLoad, EndLookup, FoundEnd, HeldLoad, LoadedCases, LoadedHeld, RestoredTask, TaskRestore,
 };
 use redrive_core::record::{Header, HeaderName, Record};
+use redrive_core::released::policy::{Options, split};
 use redrive_core::state::{Keys, LanePosition, PositionAccuracy, StateEntry, position_key};
 use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_engine::released::Processor;
@@ -117,7 +117,7 @@ impl Cluster {
         let policy = Arc::new(policy);
         let mut cluster = Self {
             processor: Processor::with_options(
-                Arc::clone(&policy),
+                Arc::new(split(Policy::clone(&policy)).0),
                 options[0].clone(),
                 WriterId(1),
                 1,
@@ -253,7 +253,7 @@ impl Cluster {
         let options = self.options[self.lives as usize % self.options.len()].clone();
         self.lives += 1;
         self.processor = Processor::with_options(
-            Arc::clone(&self.policy),
+            Arc::new(split(Policy::clone(&self.policy)).0),
             options,
             WriterId(self.lives),
             self.lives,

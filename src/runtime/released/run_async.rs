@@ -3,11 +3,12 @@
 use std::thread;
 
 use redrive_handler::Handlers;
-use redrive_topology::model::Topology;
+use redrive_topology::released::Topology;
 use tokio::sync::oneshot;
 
-use super::error::thread_error;
-use super::{RunError, Shutdown, run};
+use super::run;
+use crate::runtime::error::thread_error;
+use crate::runtime::{RunError, Shutdown};
 
 /// Like [`run`], for a service that already has a tokio runtime.
 ///
@@ -47,7 +48,7 @@ pub async fn run_async(
     thread::Builder::new()
         .name("redrive".to_owned())
         .spawn(move || {
-            let _abort = super::panic::AbortOnPanic;
+            let _abort = crate::runtime::panic::AbortOnPanic;
             // Nobody receives the result if the future was dropped.
             let _ = sender.send(run(&topology, &handlers, &instance, &shutdown));
         })

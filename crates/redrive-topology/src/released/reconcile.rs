@@ -1,0 +1,187 @@
+//! Converts a released topology, whose public fields a library user may have edited.
+
+use super::{Pipeline, Topology};
+use crate::config::PipelineConfig;
+use crate::handler::{self, routes::origin};
+use crate::model::{self, ClientLogin, HandlerSpec};
+use redrive_core::options::DefaultId;
+use redrive_core::policy::Policy;
+use redrive_core::released::policy::{Options, split};
+
+/// An edit of the topology has separated a pipeline from settings that it must not run without.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "pipeline `{name}` is not in the topology file, and would run without the {setting} of `{replaced}`, which it replaces\n\
+     hint: rename or replace `{replaced}` in the file, or leave its `policy.name` unchanged"
+)]
+pub struct LostSetting {
+    name: String,
+    replaced: String,
+    setting: &'static str,
+}
+
+/// Builds the topology that runs, in which each pipeline has its settings from the file.
+pub fn reconcile(topology: &Topology) -> Result<model::Topology, LostSetting> {
+    let (mut removed, mut added) = (topology.settings.clone(), Vec::new());
+    for pipeline in &topology.pipelines {
+        match compiled(topology, pipeline) {
+            Some(compiled) => drop(removed.remove(&compiled.pipeline.name)),
+            None => added.push(pipeline),
+        }
+    }
+    for pipeline in added {
+        removed
+            .values()
+            .filter(|old| {
+                old.pipeline.source == pipeline.source || old.pipeline.group == pipeline.group
+            })
+            .try_for_each(|old| check_replacement(old, pipeline))?;
+    }
+    let configs = topology.pipelines.iter().map(|it| config_of(topology, it));
+    let (pipelines, settings) = configs
+        .map(|it| (it.pipeline.clone(), (it.pipeline.name.clone(), it)))
+        .unzip();
+    let Topology {
+        app,
+        kafka,
+        http,
+        audit,
+        bulletins,
+        jobs,
+        pipelines: _,
+        log_level,
+        tracing,
+        schema_registry,
+        registry_options,
+        sha256,
+        edition,
+        memory_budget,
+        settings: _,
+        fixed,
+    } = topology.clone();
+    Ok(model::Topology {
+        app,
+        kafka,
+        http,
+        audit,
+        bulletins,
+        jobs,
+        pipelines,
+        log_level,
+        tracing,
+        schema_registry,
+        registry_options,
+        sha256,
+        edition,
+        memory_budget,
+        settings,
+        fixed,
+    })
+}
+
+/// Combines the settings from the file with the current values of the public fields.
+pub fn config_of(topology: &Topology, pipeline: &Pipeline) -> PipelineConfig {
+    let compiled = compiled(topology, pipeline);
+    let options = compiled.map_or_else(Options::default, |it| split(it.pipeline.policy.clone()).1);
+    let mut config = PipelineConfig::with_defaults(&topology.app, &pipeline.internal(options));
+    if let Some(compiled) = compiled {
+        update_policy(&mut config.pipeline, &compiled.pipeline.policy);
+        config = PipelineConfig {
+            app: config.app,
+            pipeline: config.pipeline,
+            ..compiled.clone()
+        };
+        follow_url(&mut config, &compiled.pipeline, topology);
+        // Copies of one pipeline must not share idempotency keys.
+        if let DefaultId::Unique { scope } = &mut config.pipeline.policy.default_id
+            && pipeline.name != compiled.pipeline.name
+        {
+            *scope = format!("{}.{}", config.app, pipeline.name);
+        }
+    }
+    if let Some(registry) = &topology.schema_registry
+        && pipeline.uses_schemas()
+    {
+        config.registry = Some((registry.clone(), topology.registry_options.clone()));
+    }
+    config
+}
+
+/// Finds the compiler's result. The policy of a renamed pipeline still has the original name.
+fn compiled<'a>(topology: &'a Topology, pipeline: &Pipeline) -> Option<&'a PipelineConfig> {
+    let names = [&pipeline.name, &pipeline.policy.name].into_iter();
+    let found = names.filter_map(|name| topology.settings.get(name));
+    // Either the name or the policy may have been taken from another pipeline.
+    found.min_by_key(|it| it.pipeline.group != pipeline.group)
+}
+
+/// Moves the routes on the handler's server along with an edited `url`.
+fn follow_url(config: &mut PipelineConfig, compiled: &model::Pipeline, topology: &Topology) {
+    let (HandlerSpec::Http(old), HandlerSpec::Http(new)) =
+        (&compiled.handler, &config.pipeline.handler)
+    else {
+        return;
+    };
+    let (old, new) = (origin(&old.url), origin(&new.url));
+    for route in config
+        .http
+        .routes
+        .iter_mut()
+        .filter(|it| origin(&it.url) == old)
+    {
+        for text in route.literals.iter_mut().take(1).chain([&mut route.url]) {
+            *text = text.replacen(old, new, 1);
+        }
+    }
+    // A copy must not send the original's credentials to another server.
+    let has_original = topology.pipelines.iter().any(|it| it.name == compiled.name);
+    if old != new && has_original && config.pipeline.name != compiled.name {
+        (config.http.login, config.http.signing_secrets) = Default::default();
+    }
+}
+
+fn check_replacement(config: &PipelineConfig, new: &Pipeline) -> Result<(), LostSetting> {
+    let http = &config.http;
+    let has_login = http.login != ClientLogin::default() || !http.signing_secrets.is_empty();
+    let setting = match matches!(new.handler, HandlerSpec::Http(_)) {
+        _ if config.filter.is_some() => "filter",
+        _ if config.tenants.is_some() => "tenants",
+        _ if config.unwrap.is_some() => "`unwrap` setting",
+        true if !http.routes.is_empty() => "routes",
+        true if http.body_part.is_some() => "body",
+        true if has_login => "login settings",
+        _ => return Ok(()),
+    };
+    Err(LostSetting {
+        name: new.name.clone(),
+        replaced: config.pipeline.name.clone(),
+        setting,
+    })
+}
+
+/// The policy has copies of some fields of its pipeline. Updates those that were not edited
+/// themselves.
+fn update_policy(pipeline: &mut model::Pipeline, compiled: &Policy) {
+    macro_rules! update {
+        ($($field:ident).+, $value:expr) => {
+            if pipeline.policy.$($field).+ == compiled.$($field).+ {
+                pipeline.policy.$($field).+ = $value;
+            }
+        };
+    }
+    let tiers = pipeline.tiers.iter();
+    let topics = tiers.clone().chain(&pipeline.drained);
+    let outputs = pipeline.outputs.clone();
+    update!(source, pipeline.source.clone());
+    update!(control, pipeline.control.name.clone());
+    update!(replay, pipeline.replay.name.clone());
+    update!(tiers, topics.map(|tier| tier.topic.name.clone()).collect());
+    update!(schedule.delays, tiers.map(|tier| tier.delay).collect());
+    update!(outputs.main, pipeline.output.clone());
+    update!(outputs.named, outputs.into_iter().collect());
+    // A Rust handler has no limits of its own, and keeps those in the policy.
+    if matches!(pipeline.handler, HandlerSpec::Http(_)) {
+        update!(handler_timeout, handler::timeout(&pipeline.handler));
+        update!(concurrency, handler::concurrency(&pipeline.handler));
+    }
+}
