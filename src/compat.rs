@@ -5,24 +5,24 @@
 
 pub mod core {
     pub mod breaker {
-        pub use redrive_core::breaker::{BreakerState, Trip};
+        pub use redrive_core::worker::breaker::{BreakerState, Trip};
     }
     pub mod case {
-        pub use redrive_core::case::{
+        pub use redrive_core::operator::case::{
             Case, CaseChangeInfo as Story, CaseId, CaseIndex as Docket, Change, Count, Holder,
             Receipt, State, Step, Tally,
         };
     }
     pub mod class {
-        pub use redrive_core::class::{Class, Reason, ReasonName, UnknownWord};
+        pub use redrive_core::failure::class::{Class, Reason, ReasonName, UnknownWord};
     }
     pub mod classify {
-        pub use redrive_core::classify::{
+        pub use redrive_core::failure::classify::{
             Classified, classify, classify_undecodable, classify_unverified,
         };
     }
     pub mod control {
-        pub use redrive_core::control::{
+        pub use redrive_core::operator::control::{
             BadAnswer, BadRequestId, Head, LONGEST_NAME, Refusal, RequestId,
             RequestStatus as Compliance, Trace, Withdrawal, is_name,
         };
@@ -32,48 +32,50 @@ pub mod core {
         pub use redrive_core::released::recovery::{Charge, Custody};
     }
     pub mod decoded {
-        pub use redrive_core::decoded::{AsJson, Decoded, Decoding, Found, Undecodable};
+        pub use redrive_core::record::decoded::{AsJson, Decoded, Decoding, Found, Undecodable};
     }
     pub mod envelope {
-        pub use redrive_core::envelope::{
+        pub use redrive_core::record::envelope::{
             Envelope, FirstFailure, Identity, LastFailure, RetryState as Life,
         };
         pub use redrive_core::released::envelope::DeliveryId;
     }
     pub mod event {
-        pub use redrive_core::event::{
-            Dropped, Generation, LaneStart, Part, RecordDefect as Flaw, Slot, Suspects,
-            TransactionId,
-        };
         pub use redrive_core::released::event::{
             AbortCause, Delivery, Fate, FateKind, Report, Restored, StopReason, Target, TaskCommit,
             Transaction, TransactionResult, Write,
         };
+        pub use redrive_core::worker::event::{
+            Dropped, Generation, LaneStart, Part, RecordDefect as Flaw, Slot, Suspects,
+            TransactionId,
+        };
         pub use redrive_engine::released::{Action, Event};
     }
     pub mod floor {
-        pub use redrive_core::isolation::{IsolationGrant as Floor, IsolationRequest as Stance};
         pub use redrive_core::released::isolation::Arbiter;
+        pub use redrive_core::worker::isolation::{
+            IsolationGrant as Floor, IsolationRequest as Stance,
+        };
     }
     pub mod forecast {
-        pub use redrive_core::forecast::{Backlog, approximate, forecast, per_second};
+        pub use redrive_core::worker::forecast::{Backlog, approximate, forecast, per_second};
     }
     pub mod growth {
-        pub use redrive_core::repartition::{
+        pub use redrive_core::state::repartition::{
             Barrier as Gate, KEYS_MOVED as PLACED, KEYS_MOVED_KEY as PLACED_KEY, Layout, Move,
             Partitioner, Put, STAGE_KEY, Stage, StateSnapshot as Census,
         };
     }
     pub mod guard {
-        pub use redrive_core::guard::{
+        pub use redrive_core::state::guard::{
             Entry, KeyHash, KeyHasher, Version, VersionTable, fingerprint,
         };
         pub mod judge {
-            pub use redrive_core::guard::judge::{Counted, Judgement, contiguous, latest};
+            pub use redrive_core::state::guard::judge::{Counted, Judgement, contiguous, latest};
         }
     }
     pub mod headers {
-        pub use redrive_core::headers::{
+        pub use redrive_core::record::headers::{
             BadControlHeader, LONGEST_DETAIL, LONGEST_ID, NoOperationId, PREFIX, Packed, Packer,
             Payload, ReplayRecord as Copied, TierRecord as Waiting, cut_detail, foreign,
             from_source, read_held, read_source_due_time as due_of,
@@ -82,7 +84,7 @@ pub mod core {
         };
         pub use redrive_core::released::policy::read_copy;
         pub mod name {
-            pub use redrive_core::headers::name::{
+            pub use redrive_core::record::headers::name::{
                 ALL, ATTEMPT, CASE, CLASS, DEADLINE_AT, DETAIL, DUE, ERRAND, EVENT_ID, EXECUTIONS,
                 FIRST_ATTEMPT_AT, FIRST_CLASS, FIRST_FAILED_AT, FIRST_LANE, FIRST_REASON, FORCED,
                 GAP_DUE, HISTORY, IN_DOUBT, OPERATION_ID, OPERATOR, ORIGIN_OFFSET,
@@ -92,33 +94,33 @@ pub mod core {
         }
     }
     pub mod history {
-        pub use redrive_core::history::{BadHistory, Entry, History, LONGEST};
+        pub use redrive_core::failure::history::{BadHistory, Entry, History, LONGEST};
     }
     pub mod invariant {
-        pub use redrive_core::invariant::{Breach, InvariantId};
+        pub use redrive_core::worker::invariant::{Breach, InvariantId};
     }
     pub mod limits {
-        pub use redrive_core::limits::{
+        pub use redrive_core::config::limits::{
             BreakerPolicy, ByShare, Fraction, Limits, PartitionCounts as Spread, Rate, Share,
             Shares,
         };
     }
     pub mod loss {
-        pub use redrive_core::loss::Lost;
+        pub use redrive_core::state::loss::Lost;
     }
     pub mod mask {
-        pub use redrive_core::mask::{MASKED, Mask, Secrets};
+        pub use redrive_core::record::mask::{MASKED, Mask, Secrets};
     }
     pub mod outcome {
-        pub use redrive_core::outcome::{
+        pub use redrive_core::failure::outcome::{
             Cause, Failure, Outcome, Output, OutputName, Verdict, VerifyResult as Finding,
         };
     }
     pub mod pointer {
-        pub use redrive_core::pointer::{BadPointer, Notation, Pointer, Step};
+        pub use redrive_core::record::pointer::{BadPointer, Notation, Pointer, Step};
     }
     pub mod policy {
-        pub use redrive_core::policy::{
+        pub use redrive_core::config::policy::{
             Contiguous, DeadLetterPolicy, DuplicateInstances as Twins, Equal, FailurePolicy, First,
             Flow, Guard, HeldBounds, IdentityPolicy, InPlace, Latest, OnExhausted, OrderKey,
             OrderPolicy, RetrySchedule as Ladder, Source, TombstoneVersion, UnknownOutcome,
@@ -127,7 +129,7 @@ pub mod core {
         pub use redrive_core::released::policy::{Outputs, Policy};
     }
     pub mod position {
-        pub use redrive_core::position::{
+        pub use redrive_core::record::position::{
             BadCommitMark, BadOffsetRange, Epoch, InitialPartitionCount as Founding, LaneMark,
             Offset, OffsetRange, Origin, Partition, ResumeState as Going, Sequence, TierIndex,
             TopicId, TopicName, WriterId,
@@ -141,16 +143,18 @@ pub mod core {
         pub use redrive_core::record::{Header, HeaderName, Record};
     }
     pub mod replay {
-        pub use redrive_core::replay::{Replay, ReplayId, ReplayKind as Errand, ReplayResult};
+        pub use redrive_core::operator::replay::{
+            Replay, ReplayId, ReplayKind as Errand, ReplayResult,
+        };
     }
     pub mod route {
+        pub use redrive_core::failure::retry::{Next, Step, fits_in_place, hop, longest_wait};
         pub use redrive_core::released::policy::{
             after_attempt, after_execution, after_pending, most_attempts,
         };
-        pub use redrive_core::route::{Next, Step, fits_in_place, hop, longest_wait};
     }
     pub mod rule {
-        pub use redrive_core::rule::{Condition, Rule, Stage};
+        pub use redrive_core::failure::rule::{Condition, Rule, Stage};
     }
     pub mod state {
         pub use redrive_core::released::state::StateEntry;
@@ -163,11 +167,11 @@ pub mod core {
     }
     pub mod status {
         pub use redrive_core::released::status::TaskStatus;
-        pub use redrive_core::status::{Head, KeyStatus, WorkerStatus};
+        pub use redrive_core::worker::status::{Head, KeyStatus, WorkerStatus};
     }
     pub mod sweep {
-        pub use redrive_core::expiry::{ExpiryFilter as Sieve, ExpiryScanResult as Swept};
         pub use redrive_core::released::expiry::ExpiryScan as Sweep;
+        pub use redrive_core::state::expiry::{ExpiryFilter as Sieve, ExpiryScanResult as Swept};
     }
     pub mod time {
         pub use redrive_core::time::{
@@ -175,7 +179,7 @@ pub mod core {
         };
     }
     pub mod trace {
-        pub use redrive_core::trace::{TRACEPARENT, TRACESTATE, TraceContext, pass_on};
+        pub use redrive_core::record::trace::{TRACEPARENT, TRACESTATE, TraceContext, pass_on};
     }
 }
 

@@ -70,17 +70,17 @@
 pub use bytes::Bytes;
 #[doc(inline)]
 pub use redrive_core::{
-    class::{Class, Reason, ReasonName},
-    decoded::AsJson,
-    envelope::{Envelope, RetryState},
-    guard::Version,
-    outcome::{Cause, Failure, Outcome, Output, OutputName, VerifyResult},
-    position::{Offset, Origin, Partition, TopicName},
+    failure::class::{Class, Reason, ReasonName},
+    failure::outcome::{Cause, Failure, Outcome, Output, OutputName, VerifyResult},
+    operator::replay::ReplayId,
+    record::decoded::AsJson,
+    record::envelope::{Envelope, RetryState},
+    record::position::{Offset, Origin, Partition, TopicName},
+    record::trace::TraceContext,
     record::{Header, HeaderName},
     released::event::{Delivery, DeliveryBuilder},
-    replay::ReplayId,
+    state::guard::Version,
     time::Timestamp,
-    trace::TraceContext,
 };
 #[cfg(feature = "runtime")]
 #[doc(inline)]

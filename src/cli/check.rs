@@ -11,12 +11,12 @@ use crate::cli::check::edition::Upgrade;
 use crate::cli::check::footprint::TopicSummary;
 use crate::cli::per_pipeline::PerPipeline;
 use crate::cli::pipeline_of;
-use redrive_core::class::{Class, Reason};
-use redrive_core::classify::Classified;
-use redrive_core::guard::Precision;
-use redrive_core::outcome::Verdict;
-use redrive_core::position::TopicName;
-use redrive_core::route::{self, Step};
+use redrive_core::failure::class::{Class, Reason};
+use redrive_core::failure::classify::Classified;
+use redrive_core::failure::outcome::Verdict;
+use redrive_core::failure::retry::{self, Step};
+use redrive_core::record::position::TopicName;
+use redrive_core::state::guard::Precision;
 use redrive_core::time::{Timestamp, format_duration};
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::diagnostic::Diagnostics;
@@ -183,7 +183,7 @@ impl RetryTimeline {
         let deadline = Some(at(policy.deadline));
         let (mut waits, mut longest_wait, mut attempts) = (Vec::new(), Duration::ZERO, 1);
         let ended_by = loop {
-            match route::after_attempt(policy, &failure, attempts, at(longest_wait), deadline) {
+            match retry::after_attempt(policy, &failure, attempts, at(longest_wait), deadline) {
                 Step::Tier { wait, .. } => {
                     waits.push(wait);
                     (longest_wait, attempts) = (longest_wait + wait, attempts + 1);

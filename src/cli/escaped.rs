@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use redrive_core::invisible;
+use redrive_core::text::invisible;
 
 /// Escapes [invisible characters](invisible). Each write must end on a character boundary, as those
 /// of `write!` and serde do.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context;
-use redrive_core::invisible;
+use redrive_core::text::invisible;
 
 use self::template::{INPUT, Language, ProjectFile, TRY, Template};
 use super::file_flag::quoted;

@@ -16,7 +16,7 @@ use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use crate::cli::fail_points::arm_fail_points;
 use crate::cli::file_flag::FileFlag;
 use crate::runtime::{Ended, RunError};
-use redrive_core::control::LONGEST_NAME;
+use redrive_core::operator::control::LONGEST_NAME;
 use redrive_ops::failure::FailureKind;
 use redrive_telemetry::event::acl_hint;
 use redrive_topology::environment::Process;

@@ -11,7 +11,7 @@ use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::{FileFlag, quoted};
 use crate::cli::pipeline_of;
 use crate::runtime::clock::Clock;
-use redrive_core::control::Decision;
+use redrive_core::operator::control::Decision;
 use redrive_ops::control::{
     ControlResult, PauseChange, PauseOperation, RequestResult, TOO_FEW_PARTITIONS, TaskResults,
 };

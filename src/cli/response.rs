@@ -10,7 +10,7 @@ use crate::cli::context::print_warnings;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::{BadInput, pipeline_of};
 use crate::runtime::clock::Clock;
-use redrive_core::control::RequestId;
+use redrive_core::operator::control::RequestId;
 use redrive_ops::control::{self, RequestResult};
 use redrive_ops::warning::open_transactions;
 use redrive_topology::model::{Pipeline, Topology};

@@ -11,8 +11,8 @@ use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::pause::{PauseArgs, send_to_all_tasks};
 use crate::cli::{BadInput, pipeline_of};
-use redrive_core::control::Command;
-use redrive_core::position::Partition;
+use redrive_core::operator::control::Command;
+use redrive_core::record::position::Partition;
 use redrive_ops::control::{self, InvalidRange, PauseChange};
 use redrive_topology::model::{Pipeline, Topology};
 

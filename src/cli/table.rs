@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use redrive_core::invisible::is_invisible;
+use redrive_core::text::invisible::is_invisible;
 use unicode_width::UnicodeWidthStr;
 
 /// Prints rows with their columns aligned.

@@ -12,7 +12,7 @@ use crate::cli::check::OutputFormat;
 use crate::cli::context::json_line;
 use crate::cli::{pipeline_of, print_stderr};
 use crate::runtime::clock::Clock;
-use redrive_core::outcome::{Cause, Outcome};
+use redrive_core::failure::outcome::{Cause, Outcome};
 use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::view::{Redaction, Redactor};
 use redrive_topology::config::PipelineConfig;

@@ -8,9 +8,9 @@ use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::runtime::worker::mailbox::WorkerMessage;
-use redrive_core::limits::{Limits, PartitionCounts};
-use redrive_core::options::BreakerRule;
-use redrive_core::tenant::TenantLimits;
+use redrive_core::config::limits::{Limits, PartitionCounts};
+use redrive_core::config::options::BreakerRule;
+use redrive_core::config::tenant::TenantLimits;
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::Pipeline;
 

@@ -10,8 +10,8 @@ use std::{io, thread};
 
 use crossbeam_channel::Sender;
 
-use redrive_core::event::StopReason;
-use redrive_core::position::WriterId;
+use redrive_core::record::position::WriterId;
+use redrive_core::worker::event::StopReason;
 use redrive_handler::{Handlers, build_with};
 use redrive_kafka::admin::{AdminError, Verified};
 use redrive_kafka::operator::control_client::random;

@@ -3,8 +3,10 @@
 use std::io::Write as _;
 use std::process::{Command, Output};
 
-use redrive_core::control::{Answer, Command as ControlCommand, Request, RequestId, RequestStatus};
-use redrive_core::position::{Offset, OffsetRange, Partition};
+use redrive_core::operator::control::{
+    Answer, Command as ControlCommand, Request, RequestId, RequestStatus,
+};
+use redrive_core::record::position::{Offset, OffsetRange, Partition};
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Pipeline, Topology};
 use serde_json::Value;

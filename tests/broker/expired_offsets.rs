@@ -7,7 +7,7 @@ use rdkafka::error::KafkaResult;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::topic_partition_list::TopicPartitionListElem;
 use rdkafka::{Offset, TopicPartitionList};
-use redrive_core::position::Lane;
+use redrive_core::record::position::Lane;
 use redrive_topology::model::Pipeline;
 
 use crate::binary::Binary;

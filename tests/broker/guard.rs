@@ -9,7 +9,7 @@ use axum::body::Bytes;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use rdkafka::message::{Header, OwnedHeaders};
-use redrive_core::position::{CommitMark, Lane, TierIndex};
+use redrive_core::record::position::{CommitMark, Lane, TierIndex};
 use redrive_core::state::applied_key;
 use redrive_topology::model::{Pipeline, Topology};
 use serde_json::Value;

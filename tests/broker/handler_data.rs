@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashSet};
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::message::OwnedHeaders;
 use rdkafka::{Offset, TopicPartitionList};
-use redrive_core::position::{Lane, TierIndex};
+use redrive_core::record::position::{Lane, TierIndex};
 use redrive_topology::model::Pipeline;
 
 use crate::binary::Binary;

@@ -3,7 +3,7 @@
 use axum::body::Bytes;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
-use redrive_core::position::{Lane, TierIndex};
+use redrive_core::record::position::{Lane, TierIndex};
 use redrive_core::state::applied_key;
 use tokio::runtime::Runtime;
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use redrive_core::position::Lane;
+use redrive_core::record::position::Lane;
 use redrive_topology::model::Pipeline;
 use tokio::runtime::Runtime;
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use rdkafka::consumer::{CommitMode, Consumer};
 use rdkafka::{Offset, TopicPartitionList};
-use redrive_core::finished::FinishedOffsets;
-use redrive_core::position::Offset as Position;
+use redrive_core::record::position::Offset as Position;
+use redrive_core::state::finished::FinishedOffsets;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 

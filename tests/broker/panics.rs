@@ -1,7 +1,7 @@
 //! A panic in a handler is a bug, so the process exits with an error.
 
 use redrive::Delivery;
-use redrive_core::outcome::Outcome;
+use redrive_core::failure::outcome::Outcome;
 use redrive_handler::{Handler, Handlers};
 
 use crate::process::{Process, eventually};

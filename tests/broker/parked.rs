@@ -1,7 +1,7 @@
 //! Edge cases of parked records: more than fit in memory, a deleted retry copy, and a changed
 //! `order` setting.
 
-use redrive_core::position::Lane;
+use redrive_core::record::position::Lane;
 
 use crate::binary::Binary;
 use crate::control::redrive;

@@ -5,7 +5,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::time::Duration;
 
 use redrive::Delivery;
-use redrive_core::outcome::Outcome;
+use redrive_core::failure::outcome::Outcome;
 use redrive_handler::Handler;
 use signal_hook::consts::SIGABRT;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use redrive::Delivery;
-use redrive_core::outcome::{Outcome, Output, OutputName};
+use redrive_core::failure::outcome::{Outcome, Output, OutputName};
 use redrive_handler::{Handler, Handlers};
 use redrive_topology::model::Topology;
 

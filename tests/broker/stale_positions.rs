@@ -1,7 +1,7 @@
 //! A task whose positions may be stale blocks until an operator accepts the ranges that may be
 //! repeated. Exactly those ranges are then repeated.
 
-use redrive_core::position::OffsetRange;
+use redrive_core::record::position::OffsetRange;
 use redrive_topology::model::Pipeline;
 
 use crate::binary::Binary;
@@ -154,7 +154,7 @@ fn stale_tasks_resume_by_the_command_they_print_and_repeat_only_the_accepted_ran
         .collect();
     let first = ranges(&commands[0]);
     let shorter = OffsetRange {
-        to: redrive_core::position::Offset(first[0].to.0 - 1),
+        to: redrive_core::record::position::Offset(first[0].to.0 - 1),
         ..first[0].clone()
     };
     let wrong = commands[0].replace(&first[0].to_string(), &shorter.to_string());

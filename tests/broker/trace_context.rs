@@ -8,7 +8,7 @@ use opentelemetry_proto::tonic::common::v1::{KeyValue, any_value};
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, Span};
 use prost::Message;
 use redrive::Delivery;
-use redrive_core::outcome::{Outcome, Output, OutputName};
+use redrive_core::failure::outcome::{Outcome, Output, OutputName};
 use redrive_handler::{Handler, Handlers};
 use serde_json::Value;
 use tokio::runtime::Runtime;

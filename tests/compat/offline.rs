@@ -17,8 +17,8 @@ mod stored;
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
 
-use redrive_core::finished::{FinishedEntries, FinishedField};
-use redrive_core::position::{CommitMark, Offset};
+use redrive_core::record::position::{CommitMark, Offset};
+use redrive_core::state::finished::{FinishedEntries, FinishedField};
 use redrive_testkit::compat::facts::{self, Facts, assert_kept};
 use redrive_testkit::compat::release::Release;
 

@@ -3,12 +3,12 @@
 //! The expected values follow from `take_over::leave_state`, which the released binary ran. They are plain values, so
 //! the types may change.
 
-use redrive_core::control::{self, Command};
-use redrive_core::deferred::{DeferredSummary, KeyDigest, SourceId, StoredDeferrals};
-use redrive_core::guard::{KeyHasher, MICROSECONDS_KEY, Version};
-use redrive_core::position::Offset;
+use redrive_core::config::tenant::Tenant;
+use redrive_core::operator::control::{self, Command};
+use redrive_core::record::position::Offset;
 use redrive_core::state::Keys;
-use redrive_core::tenant::Tenant;
+use redrive_core::state::deferred::{DeferredSummary, KeyDigest, SourceId, StoredDeferrals};
+use redrive_core::state::guard::{KeyHasher, MICROSECONDS_KEY, Version};
 use redrive_kafka::restore::stored_topology::StoredTopology;
 use redrive_testkit::compat::release::Release;
 use redrive_topology::config::PipelineConfig;

@@ -13,11 +13,11 @@ use redrive::core::position::Lane;
 use redrive::telemetry::event::{
     ExecutionEnded, ExecutionStarted, RecordsFetched, RecordsLost, Reported, TransactionEnded,
 };
-use redrive_core::class::{Class, Reason};
-use redrive_core::invariant::{Breach, InvariantId};
-use redrive_core::outcome::{Outcome, Verdict};
-use redrive_core::position::{Offset, Partition, TierIndex};
+use redrive_core::failure::class::{Class, Reason};
+use redrive_core::failure::outcome::{Outcome, Verdict};
+use redrive_core::record::position::{Offset, Partition, TierIndex};
 use redrive_core::time::Monotonic;
+use redrive_core::worker::invariant::{Breach, InvariantId};
 use redrive_ops::http::health::Health;
 use redrive_ops::http::{Listener, Sources, listen};
 use redrive_telemetry::Telemetry;

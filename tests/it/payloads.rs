@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use redrive_codec::{Awaited, Codec, Registry};
-use redrive_core::decoded::{Decoded, Found, Undecodable};
-use redrive_core::position::{Lane, Offset};
 use redrive_core::record::Record;
+use redrive_core::record::decoded::{Decoded, Found, Undecodable};
+use redrive_core::record::position::{Lane, Offset};
 use redrive_core::time::Timestamp;
 use redrive_testkit::registry;
 use redrive_topology::environment::Process;

@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use redrive_core::event::{LaneStart, Restored, TransactionResult};
-use redrive_core::outcome::Outcome;
-use redrive_core::position::{Lane, Offset, Partition, WriterId};
-use redrive_core::read::{CaseLoad, LoadedCases, RestoredTask, TaskRestore};
+use redrive_core::failure::outcome::Outcome;
 use redrive_core::record::Record;
+use redrive_core::record::position::{Lane, Offset, Partition, WriterId};
 use redrive_core::time::{Monotonic, Now, Timestamp};
+use redrive_core::worker::event::{LaneStart, Restored, TransactionResult};
+use redrive_core::worker::read::{CaseLoad, LoadedCases, RestoredTask, TaskRestore};
 use redrive_engine::{Engine, EngineConfig, Input, Output};
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;

@@ -4,7 +4,7 @@
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use redrive_core::guard::{Entry, KeyHasher, Version, VersionTable};
+use redrive_core::state::guard::{Entry, KeyHasher, Version, VersionTable};
 
 use redrive_testkit::allocator::count;
 use redrive_testkit::size;

@@ -7,7 +7,7 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use redrive_codec::json::Finder;
-use redrive_core::pointer::Pointer;
+use redrive_core::record::pointer::Pointer;
 use serde::Deserialize;
 use serde_json::json;
 

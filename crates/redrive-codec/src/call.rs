@@ -10,17 +10,17 @@ use crate::output::Writer;
 use crate::registry::Awaited;
 use crate::unwrap::Unwrapped;
 use crate::{Codec, filter};
-use redrive_core::class::Class;
-use redrive_core::decoded::AsJson;
-use redrive_core::envelope::Envelope;
-use redrive_core::event::HandlerCall;
-use redrive_core::filter::{DECODED_KEY, FILTERED_OUT};
-use redrive_core::mask::{Mask, Secrets};
-use redrive_core::outcome::{
+use redrive_core::failure::class::Class;
+use redrive_core::failure::outcome::{
     Cause, ENCODE_FAILED, Failure, Outcome, Output, OutputName, VerifyResult,
 };
-use redrive_core::position::Lane;
 use redrive_core::record::Header;
+use redrive_core::record::decoded::AsJson;
+use redrive_core::record::envelope::Envelope;
+use redrive_core::record::filter::{DECODED_KEY, FILTERED_OUT};
+use redrive_core::record::mask::{Mask, Secrets};
+use redrive_core::record::position::Lane;
+use redrive_core::worker::event::HandlerCall;
 use redrive_topology::model::Body;
 
 /// Post-processes the result of a call: encodes outputs and masks error details.

@@ -12,9 +12,9 @@ use crate::frame::{Frame, RecordParts, SchemaName, Side};
 use crate::plan::FieldPlan;
 use crate::registry::{Awaited, Registry, SchemaStatus, Subject};
 use crate::schema::{CompiledSchema, SchemaKind};
-use redrive_core::class::Reason;
-use redrive_core::decoded::{Decoded, Undecodable};
-use redrive_core::position::TopicName;
+use redrive_core::failure::class::Reason;
+use redrive_core::record::decoded::{Decoded, Undecodable};
+use redrive_core::record::position::TopicName;
 use redrive_topology::model::{Format, Pipeline, Unwrap};
 
 /// Resolves the schemas of a pipeline's keys and values. Recently used schemas need no lock.

@@ -3,7 +3,7 @@
 use crate::document::{DecodeError, SchemaResolver};
 use crate::frame::{RecordParts, Side};
 use crate::registry::Awaited;
-use redrive_core::filter::{Filter, RecordView, ValueView};
+use redrive_core::record::filter::{Filter, RecordView, ValueView};
 
 /// Whether the key and the headers alone exclude a record.
 pub(super) fn excludes_undecoded(filter: &Filter, parts: RecordParts<'_>) -> bool {

@@ -7,8 +7,8 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use redrive_core::envelope::Envelope;
-use redrive_core::filter::{RecordView, ValueView};
+use redrive_core::record::envelope::Envelope;
+use redrive_core::record::filter::{RecordView, ValueView};
 use redrive_core::record::{Header, Record};
 use redrive_topology::model::Format;
 

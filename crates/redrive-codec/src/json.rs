@@ -8,7 +8,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use redrive_core::pointer::{Pointer, Step};
+use redrive_core::record::pointer::{Pointer, Step};
 use scanner::{Expected, Scanner};
 
 mod scanner;

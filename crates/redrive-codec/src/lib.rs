@@ -1,7 +1,7 @@
 //! Decodes record keys and values, and includes the schema registry client.
 //!
 //! Decoding never changes a record: retry copies and dead letters carry the original bytes.
-//! Extracted fields go to the engine with the record ([`redrive_core::decoded`]). Tombstones and
+//! Extracted fields go to the engine with the record ([`redrive_core::record::decoded`]). Tombstones and
 //! their keys are not decoded, except with `unwrap`.
 //!
 //! A record is undecodable only if its bytes are invalid or the registry keeps reporting that its
@@ -13,14 +13,14 @@ use document::{DecodeError, SchemaResolver};
 use frame::Side;
 use output::OutputEncoding;
 use plan::FieldPlan;
-use redrive_core::decoded::Decoded;
-use redrive_core::filter::{Filter, RecordPart};
-use redrive_core::guard::Precision;
-use redrive_core::mask::Mask;
-use redrive_core::policy::Guard;
-use redrive_core::position::{Lane, Offset};
+use redrive_core::config::policy::Guard;
+use redrive_core::config::tenant::Tenant;
 use redrive_core::record::Record;
-use redrive_core::tenant::Tenant;
+use redrive_core::record::decoded::Decoded;
+use redrive_core::record::filter::{Filter, RecordPart};
+use redrive_core::record::mask::Mask;
+use redrive_core::record::position::{Lane, Offset};
+use redrive_core::state::guard::Precision;
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::Unwrap;
 use redrive_topology::model::{Body, Format, OutputSchema, Pipeline, Route, Topology};

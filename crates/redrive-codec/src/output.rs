@@ -8,7 +8,7 @@ use crate::avro::Unfit;
 use crate::frame::MAGIC;
 use crate::registry::{Awaited, LookupHandle, Registry};
 use crate::schema::{CompiledSchema, SchemaKind};
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
 use redrive_topology::model::OutputSchema;
 
 /// A worker's latest view of the output schema.

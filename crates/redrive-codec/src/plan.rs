@@ -5,11 +5,11 @@ use std::borrow::Cow;
 use bytes::Bytes;
 
 use crate::json::{Finder, NotJson, Scalar};
-use redrive_core::decoded::{Decoded, Found};
-use redrive_core::guard::extract::is_null;
-use redrive_core::guard::{Precision, Version};
-use redrive_core::pointer::Pointer;
-use redrive_core::policy::{OrderKey, Policy, Source};
+use redrive_core::config::policy::{OrderKey, Policy, Source};
+use redrive_core::record::decoded::{Decoded, Found};
+use redrive_core::record::pointer::Pointer;
+use redrive_core::state::guard::extract::is_null;
+use redrive_core::state::guard::{Precision, Version};
 
 /// The pointers to extract, each with its purpose.
 #[derive(Clone, Debug)]

@@ -15,7 +15,7 @@ use serde_json::ser::Formatter;
 use crate::avro::{LARGEST_JSON, zigzag};
 use crate::frame::Frame;
 use crate::plan::TypedField;
-use redrive_core::pointer::{Pointer, Step};
+use redrive_core::record::pointer::{Pointer, Step};
 
 mod compile;
 mod known;

@@ -1,7 +1,7 @@
 //! The released methods of a codec that take released types. Add nothing here.
 
 use crate::{Awaited, Codec, CodecError, DecodeSettings, OutputEncoder, Registry};
-use redrive_core::outcome::Failure;
+use redrive_core::failure::outcome::Failure;
 use redrive_core::record::Record;
 use redrive_core::released::event::Delivery;
 use redrive_core::released::position::Lane;

@@ -1,9 +1,9 @@
 //! Finds the tenant of a record, and passes it to the engine in a header.
 
 use bytes::Bytes;
-use redrive_core::filter::{RecordPart, RecordView};
+use redrive_core::config::tenant::TENANT_HEADER;
+use redrive_core::record::filter::{RecordPart, RecordView};
 use redrive_core::record::{Header, Record};
-use redrive_core::tenant::TENANT_HEADER;
 
 use crate::document::{DecodeError, SchemaResolver};
 use crate::frame::RecordParts;

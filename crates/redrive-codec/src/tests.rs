@@ -1,8 +1,8 @@
 use bytes::Bytes;
 
 use super::*;
-use redrive_core::decoded::{Found, Undecodable};
-use redrive_core::position::{Offset, TierIndex};
+use redrive_core::record::decoded::{Found, Undecodable};
+use redrive_core::record::position::{Offset, TierIndex};
 use redrive_core::time::Timestamp;
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;

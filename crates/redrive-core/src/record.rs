@@ -1,4 +1,4 @@
-//! An owned Kafka record and its headers.
+//! An owned Kafka record and its headers. The submodules locate, read and mask its parts.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -6,9 +6,20 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::decoded::Decoding;
-use crate::position::Offset;
+use crate::record::decoded::Decoding;
+use crate::record::position::Offset;
 use crate::time::Timestamp;
+
+pub mod cdc;
+pub mod decoded;
+pub mod envelope;
+pub mod filter;
+pub mod headers;
+pub mod mask;
+pub mod pointer;
+pub mod position;
+pub mod trace;
+pub mod unique_id;
 
 /// A header name. Always UTF-8, because the Kafka client supports nothing else. Comparison is
 /// case-sensitive.

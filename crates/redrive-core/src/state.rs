@@ -1,4 +1,4 @@
-//! Encodes and decodes the entries of the state topic.
+//! What a task keeps across its owners. This module encodes and decodes the state topic's entries.
 //!
 //! A key is a list of length-prefixed binary parts, starting with the entry kind. A value starts
 //! with a format byte. Unknown kinds are skipped. Every released format must stay readable, which
@@ -17,6 +17,15 @@ pub use pause::{PAUSE_KEY, Pause};
 pub use setting::Setting;
 pub use withdrawn::{Withdrawn, withdrawn_key, withdrawn_value};
 
+pub mod deferred;
+pub mod expiry;
+pub mod finished;
+pub mod guard;
+pub mod loss;
+pub mod recovery;
+pub mod repartition;
+pub mod source_scan;
+
 mod applied;
 mod attempts;
 mod blockers;
@@ -28,11 +37,10 @@ mod pause;
 mod setting;
 mod withdrawn;
 
-use crate::deferred::{self, ChunkId};
-use crate::finished;
-use crate::guard::MICROSECONDS_KEY;
-use crate::position::{InitialPartitionCount, Offset, TopicId, TopicName};
-use crate::repartition::{KEYS_MOVED_KEY, STAGE_KEY};
+use crate::record::position::{InitialPartitionCount, Offset, TopicId, TopicName};
+use crate::state::deferred::ChunkId;
+use crate::state::guard::MICROSECONDS_KEY;
+use crate::state::repartition::{KEYS_MOVED_KEY, STAGE_KEY};
 use crate::time::Timestamp;
 use applied::APPLIED;
 use blockers::BLOCKERS;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use redrive_core::event::{Part, StopReason};
-use redrive_core::options::CommitOrder;
-use redrive_core::policy::Flow;
-use redrive_core::position::{Epoch, Partition};
-use redrive_core::read::TaskRestore;
+use redrive_core::config::options::CommitOrder;
+use redrive_core::config::policy::Flow;
+use redrive_core::record::position::{Epoch, Partition};
 use redrive_core::time::Monotonic;
+use redrive_core::worker::event::{Part, StopReason};
+use redrive_core::worker::read::TaskRestore;
 
 use crate::Output;
 use crate::commit::{Committer, checkpoint};

@@ -7,17 +7,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::case::{Case, CaseChangeInfo, CaseId, CaseIndex, Holder, Receipt, State, Step};
-use redrive_core::class::Reason;
-use redrive_core::control::Trace;
-use redrive_core::envelope::Envelope;
-use redrive_core::event::{Dropped, Report, Target, Write};
-use redrive_core::filter::FILTERED_NOTE;
-use redrive_core::headers::Payload;
-use redrive_core::outcome::Verdict;
-use redrive_core::position::{Lane, Origin, Partition};
-use redrive_core::replay::{Replay, ReplayKind, ReplayResult};
+use redrive_core::failure::class::Reason;
+use redrive_core::failure::outcome::Verdict;
+use redrive_core::operator::case::{
+    Case, CaseChangeInfo, CaseId, CaseIndex, Holder, Receipt, State, Step,
+};
+use redrive_core::operator::control::Trace;
+use redrive_core::operator::replay::{Replay, ReplayKind, ReplayResult};
+use redrive_core::record::envelope::Envelope;
+use redrive_core::record::filter::FILTERED_NOTE;
+use redrive_core::record::headers::Payload;
+use redrive_core::record::position::{Lane, Origin, Partition};
 use redrive_core::time::Timestamp;
+use redrive_core::worker::event::{Dropped, Report, Target, Write};
 
 use crate::context::Context;
 use crate::delivery::{Disposition, Settled};

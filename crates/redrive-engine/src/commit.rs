@@ -5,12 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use redrive_core::envelope::DeliveryId;
-use redrive_core::event::{Part, Target, TransactionId};
-use redrive_core::headers::Packer;
-use redrive_core::policy::Policy;
-use redrive_core::position::{CommitMark, Epoch, Lane, Offset, Partition};
+use redrive_core::config::policy::Policy;
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::headers::Packer;
+use redrive_core::record::position::{CommitMark, Epoch, Lane, Offset, Partition};
 use redrive_core::time::Monotonic;
+use redrive_core::worker::event::{Part, Target, TransactionId};
 
 use self::checkpoint::Checkpoint;
 use self::duplicate_instance::DuplicateDetector;

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use redrive_core::envelope::DeliveryId;
-use redrive_core::policy::Policy;
-use redrive_core::position::Partition;
+use redrive_core::config::policy::Policy;
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::position::Partition;
 use redrive_core::time::Monotonic;
 
 use self::bisect::Bisection;
@@ -227,7 +227,7 @@ impl CommitQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use redrive_core::position::Epoch;
+    use redrive_core::record::position::Epoch;
 
     #[test]
     fn a_required_task_is_not_optional_even_if_it_is_hinted() {
@@ -243,7 +243,7 @@ mod tests {
 
     #[test]
     fn an_abort_or_an_overdue_commit_denies_read_ahead() {
-        let mut policy = redrive_core::policy::fixture::policy(&[]);
+        let mut policy = redrive_core::config::policy::fixture::policy(&[]);
         policy.flow.batch = 100;
         let (mut queue, start) = (CommitQueue::default(), Monotonic::default());
         queue.add_ready(

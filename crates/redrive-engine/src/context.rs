@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use redrive_core::options::DefaultId;
-use redrive_core::policy::Policy;
-use redrive_core::position::{Lane, WriterId};
+use redrive_core::config::options::DefaultId;
+use redrive_core::config::policy::Policy;
+use redrive_core::record::position::{Lane, WriterId};
 use redrive_core::time::Now;
 
 use crate::commit_queue::CommitQueue;

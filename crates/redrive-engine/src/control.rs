@@ -1,7 +1,7 @@
 //! What operators control in a task: its pause, its cases, withdrawn retries, and what they must
 //! acknowledge.
 
-use redrive_core::position::CommitMark;
+use redrive_core::record::position::CommitMark;
 
 use crate::case_writer::StagedCases;
 use crate::context::Context;

@@ -9,11 +9,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use redrive_core::deferred::{DeferredLoad, DeferredRecords, KeyDigest, RestoredDeferrals};
-use redrive_core::envelope::Envelope;
-use redrive_core::policy::OrderPolicy;
-use redrive_core::position::Offset;
-use redrive_core::tenant::Tenant;
+use redrive_core::config::policy::OrderPolicy;
+use redrive_core::config::tenant::Tenant;
+use redrive_core::record::envelope::Envelope;
+use redrive_core::record::position::Offset;
+use redrive_core::state::deferred::{DeferredLoad, DeferredRecords, KeyDigest, RestoredDeferrals};
 
 use self::changes::Unwritten;
 use self::key_index::KeyIndex;

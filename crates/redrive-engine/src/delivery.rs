@@ -3,18 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::classify::Classified;
-use redrive_core::control::{Reply, Trace};
-use redrive_core::envelope::{DeliveryId, Envelope, RetryState};
-use redrive_core::event::Dropped;
-use redrive_core::fate::Fate;
-use redrive_core::guard::{Entry as Newest, KeyHash};
-use redrive_core::outcome::{Output, Verdict};
-use redrive_core::policy::Policy;
-use redrive_core::position::{Lane, TierIndex};
+use redrive_core::config::policy::Policy;
+use redrive_core::config::tenant::Tenant;
+use redrive_core::failure::classify::Classified;
+use redrive_core::failure::outcome::{Output, Verdict};
+use redrive_core::operator::control::{Reply, Trace};
+use redrive_core::record::envelope::{DeliveryId, Envelope, RetryState};
+use redrive_core::record::position::{Lane, TierIndex};
 use redrive_core::state::DeadPredecessor;
-use redrive_core::tenant::Tenant;
+use redrive_core::state::guard::{Entry as Newest, KeyHash};
 use redrive_core::time::{Monotonic, Timestamp};
+use redrive_core::worker::event::Dropped;
+use redrive_core::worker::fate::Fate;
 
 use crate::call::{
     ConcurrencyPermit, DestinationId, DestinationTicket, RetryIsolation, TenantSlots,

@@ -7,18 +7,18 @@
 
 use std::time::Duration;
 
-use redrive_core::batch::Batch;
-use redrive_core::calls::CallCounts;
-use redrive_core::class::Reason;
-use redrive_core::envelope::{DeliveryId, Envelope};
-use redrive_core::event::Restored;
-use redrive_core::isolation::{IsolationGrant, IsolationRequest};
-use redrive_core::limits::{Limits, PartitionCounts, Share};
-use redrive_core::options::BreakerRule;
-use redrive_core::policy::Policy;
-use redrive_core::position::{CommitMark, Epoch, Partition};
-use redrive_core::status::WorkerStatus;
+use redrive_core::config::batch::Batch;
+use redrive_core::config::limits::{Limits, PartitionCounts, Share};
+use redrive_core::config::options::BreakerRule;
+use redrive_core::config::policy::Policy;
+use redrive_core::failure::class::Reason;
+use redrive_core::record::envelope::{DeliveryId, Envelope};
+use redrive_core::record::position::{CommitMark, Epoch, Partition};
 use redrive_core::time::Monotonic;
+use redrive_core::worker::calls::CallCounts;
+use redrive_core::worker::event::Restored;
+use redrive_core::worker::isolation::{IsolationGrant, IsolationRequest};
+use redrive_core::worker::status::WorkerStatus;
 
 use self::attempt::FailingKeys;
 use self::batch::Batches;

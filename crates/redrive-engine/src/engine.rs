@@ -6,11 +6,11 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use redrive_core::position::{Lane, Offset, Partition, WriterId};
-use redrive_core::read::{
+use redrive_core::record::position::{Lane, Offset, Partition, WriterId};
+use redrive_core::time::Now;
+use redrive_core::worker::read::{
     ExpiredKeys, FoundEnd, FoundRecord, LoadedCases, LoadedHeld, RestoredTask,
 };
-use redrive_core::time::Now;
 
 use crate::assignment::Assignment;
 use crate::commit::resolve::Resolution;

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use redrive_core::class::{Class, Reason};
-use redrive_core::envelope::{Envelope, FirstFailure, LastFailure};
-use redrive_core::headers;
-use redrive_core::outcome::Verdict;
-use redrive_core::position::Lane;
+use redrive_core::failure::class::{Class, Reason};
+use redrive_core::failure::outcome::Verdict;
+use redrive_core::record::envelope::{Envelope, FirstFailure, LastFailure};
+use redrive_core::record::headers;
+use redrive_core::record::position::Lane;
 
 use crate::context::Context;
 

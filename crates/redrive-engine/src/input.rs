@@ -2,21 +2,21 @@
 
 use std::sync::Arc;
 
-use redrive_core::batch::BatchResult;
-use redrive_core::deferred::DeferredLoad;
-use redrive_core::envelope::DeliveryId;
-use redrive_core::event::{TransactionId, TransactionResult};
-use redrive_core::isolation::IsolationGrant;
-use redrive_core::limits::{Limits, PartitionCounts};
-use redrive_core::options::BreakerRule;
-use redrive_core::outcome::{Outcome, VerifyResult};
-use redrive_core::position::{CommitMark, Epoch, Lane, Offset, Partition};
-use redrive_core::read::{
+use redrive_core::config::batch::BatchResult;
+use redrive_core::config::limits::{Limits, PartitionCounts};
+use redrive_core::config::options::BreakerRule;
+use redrive_core::config::tenant::TenantLimits;
+use redrive_core::failure::outcome::{Outcome, VerifyResult};
+use redrive_core::record::Record;
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::position::{CommitMark, Epoch, Lane, Offset, Partition};
+use redrive_core::state::deferred::DeferredLoad;
+use redrive_core::state::source_scan::SourceScan;
+use redrive_core::worker::event::{TransactionId, TransactionResult};
+use redrive_core::worker::isolation::IsolationGrant;
+use redrive_core::worker::read::{
     ExpiredKeys, FoundEnd, FoundRecord, LoadedCases, LoadedHeld, RestoredTask,
 };
-use redrive_core::record::Record;
-use redrive_core::source_scan::SourceScan;
-use redrive_core::tenant::TenantLimits;
 
 #[cfg(doc)]
 use crate::Output;

@@ -2,14 +2,14 @@
 
 use std::ops::Range;
 
-use redrive_core::envelope::DeliveryId;
-use redrive_core::event::Part;
-use redrive_core::invariant::Invariant;
-use redrive_core::loss::Lost;
-use redrive_core::position::{Lane, Offset, TierIndex};
+use redrive_core::config::tenant::Tenant;
 use redrive_core::record::Record;
-use redrive_core::tenant::Tenant;
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::position::{Lane, Offset, TierIndex};
+use redrive_core::state::loss::Lost;
 use redrive_core::time::{Monotonic, Timestamp};
+use redrive_core::worker::event::Part;
+use redrive_core::worker::invariant::Invariant;
 
 use self::decode::Admission;
 use crate::Output;

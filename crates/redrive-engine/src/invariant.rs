@@ -1,9 +1,9 @@
 //! Checks, at run time, the invariants that cost nothing per record.
 
-use redrive_core::class::Reason;
-use redrive_core::envelope::{DeliveryId, Envelope};
-use redrive_core::invariant::Invariant;
+use redrive_core::failure::class::Reason;
+use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::time::Monotonic;
+use redrive_core::worker::invariant::Invariant;
 
 use crate::context::Context;
 use crate::delivery::Disposition;

@@ -5,12 +5,12 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::finished::FinishedOffsets;
-use redrive_core::loss::Lost;
-use redrive_core::options::CommitOrder;
-use redrive_core::policy::Policy;
-use redrive_core::position::Offset;
+use redrive_core::config::options::CommitOrder;
+use redrive_core::config::policy::Policy;
 use redrive_core::record::Record;
+use redrive_core::record::position::Offset;
+use redrive_core::state::finished::FinishedOffsets;
+use redrive_core::state::loss::Lost;
 use redrive_core::time::Monotonic;
 
 use crate::window::{Window, WindowEntry};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use redrive_core::position::Partition;
+use redrive_core::record::position::Partition;
 
 use crate::outbox::Outbox;
 

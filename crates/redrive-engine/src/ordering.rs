@@ -6,11 +6,11 @@
 use std::collections::VecDeque;
 
 use hashbrown::hash_map::Entry as KeyEntry;
-use redrive_core::envelope::DeliveryId;
-use redrive_core::guard::KeyHash;
-use redrive_core::options::CommitOrder;
-use redrive_core::policy::OrderPolicy;
-use redrive_core::position::{Lane, Offset};
+use redrive_core::config::options::CommitOrder;
+use redrive_core::config::policy::OrderPolicy;
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::position::{Lane, Offset};
+use redrive_core::state::guard::KeyHash;
 use redrive_core::time::Timestamp;
 
 use self::guard::Evaluation;

@@ -3,12 +3,12 @@
 use crate::Output;
 use std::collections::{BTreeSet, VecDeque};
 
-use redrive_core::envelope::DeliveryId;
-use redrive_core::event::{Report, StopReason};
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::worker::event::{Report, StopReason};
 
-use redrive_core::invariant::{Breach, InvariantId};
-use redrive_core::position::{Epoch, Lane, Partition};
+use redrive_core::record::position::{Epoch, Lane, Partition};
 use redrive_core::time::Monotonic;
+use redrive_core::worker::invariant::{Breach, InvariantId};
 
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {

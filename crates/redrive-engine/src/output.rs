@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use redrive_core::batch::Batch;
-use redrive_core::deferred::DeferredLoad;
-use redrive_core::envelope::{DeliveryId, Envelope};
-use redrive_core::event::{HandlerCall, Report, StopReason, Transaction, TransactionId};
-use redrive_core::expiry::ExpiryScan;
-use redrive_core::fate::FateCounts;
-use redrive_core::position::{Epoch, Lane, Offset, Partition};
-use redrive_core::read::{CaseLoad, EndLookup, HeldLoad, TaskRestore};
-use redrive_core::source_scan::SourceScan;
+use redrive_core::config::batch::Batch;
+use redrive_core::record::envelope::{DeliveryId, Envelope};
+use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
+use redrive_core::state::deferred::DeferredLoad;
+use redrive_core::state::expiry::ExpiryScan;
+use redrive_core::state::source_scan::SourceScan;
+use redrive_core::worker::event::{HandlerCall, Report, StopReason, Transaction, TransactionId};
+use redrive_core::worker::fate::FateCounts;
+use redrive_core::worker::read::{CaseLoad, EndLookup, HeldLoad, TaskRestore};
 
 use crate::delivery::Disposition;
 

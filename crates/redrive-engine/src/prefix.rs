@@ -12,7 +12,7 @@
 //! re-evaluation, that may be a later record of the same lane.
 
 use crate::lane::{LaneState, LaneTopicState};
-use redrive_core::position::{Lane, Offset};
+use redrive_core::record::position::{Lane, Offset};
 
 /// Identifies a record within its task.
 pub(crate) type LaneOffset = (Lane, Offset);
@@ -104,11 +104,11 @@ mod tests {
     use super::*;
     use crate::delivery::{ActiveDelivery, CopyForm, DeliveryStage, Disposition, Settled};
     use crate::window::WindowEntry;
-    use redrive_core::envelope::{DeliveryId, Envelope};
-    use redrive_core::headers::from_source;
-    use redrive_core::policy::IdentityPolicy;
-    use redrive_core::position::{Epoch, Origin, Partition, TierIndex, TopicName};
+    use redrive_core::config::policy::IdentityPolicy;
     use redrive_core::record::Record;
+    use redrive_core::record::envelope::{DeliveryId, Envelope};
+    use redrive_core::record::headers::from_source;
+    use redrive_core::record::position::{Epoch, Origin, Partition, TierIndex, TopicName};
     use redrive_core::time::{Monotonic, Timestamp};
 
     const SOURCE: Lane = Lane::Source;

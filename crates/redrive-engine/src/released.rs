@@ -4,15 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::event::Restored;
-use redrive_core::fate::{Fate, FateCounts};
-use redrive_core::isolation::IsolationRequest;
-use redrive_core::outcome::Outcome;
-use redrive_core::position::{Epoch, Offset, OffsetRange, Partition, WriterId};
-use redrive_core::read::{
-    CaseLoad, EndLookup, ExpiredKeys, FoundEnd, FoundRecord, HeldLoad, LoadedCases, LoadedHeld,
-    RestoredTask, TaskRestore,
-};
+use redrive_core::failure::outcome::Outcome;
+use redrive_core::record::position::{Epoch, Offset, OffsetRange, Partition, WriterId};
 use redrive_core::released::batch::{Batch, BatchResult};
 use redrive_core::released::calls::CallCounts;
 use redrive_core::released::envelope::DeliveryId;
@@ -22,8 +15,15 @@ use redrive_core::released::keys;
 use redrive_core::released::policy::{Options, Policy, join};
 use redrive_core::released::position::Lane;
 use redrive_core::released::status::TaskStatus;
-use redrive_core::status::{MemoryUse, WorkerStatus};
 use redrive_core::time::Now;
+use redrive_core::worker::event::Restored;
+use redrive_core::worker::fate::{Fate, FateCounts};
+use redrive_core::worker::isolation::IsolationRequest;
+use redrive_core::worker::read::{
+    CaseLoad, EndLookup, ExpiredKeys, FoundEnd, FoundRecord, HeldLoad, LoadedCases, LoadedHeld,
+    RestoredTask, TaskRestore,
+};
+use redrive_core::worker::status::{MemoryUse, WorkerStatus};
 
 use crate::context::Context;
 use crate::control::lost_offsets;

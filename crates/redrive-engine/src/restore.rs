@@ -1,12 +1,12 @@
 //! Starts a task from the offsets and the state that were read from Kafka.
 
-use redrive_core::deferred::RestoredDeferrals;
-use redrive_core::event::{LaneStart, Report, Restored};
-use redrive_core::invariant::Invariant;
-use redrive_core::options::CommitOrder;
-use redrive_core::position::{Epoch, Lane, Offset, Partition};
-use redrive_core::read::CaseLoad;
+use redrive_core::config::options::CommitOrder;
+use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
+use redrive_core::state::deferred::RestoredDeferrals;
 use redrive_core::time::Monotonic;
+use redrive_core::worker::event::{LaneStart, Report, Restored};
+use redrive_core::worker::invariant::Invariant;
+use redrive_core::worker::read::CaseLoad;
 
 use crate::Output;
 use crate::commit;

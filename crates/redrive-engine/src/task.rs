@@ -3,11 +3,11 @@
 //! All components share the phase, the lanes and the deferral. `order`, `dispatch`, `commit` and
 //! `control` each belong to one component, and the rest use them only through their methods.
 
-use redrive_core::envelope::DeliveryId;
-use redrive_core::event::Part;
-use redrive_core::options::CommitOrder;
-use redrive_core::position::{Epoch, Lane, Offset, Partition, TierIndex};
+use redrive_core::config::options::CommitOrder;
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::position::{Epoch, Lane, Offset, Partition, TierIndex};
 use redrive_core::time::Monotonic;
+use redrive_core::worker::event::Part;
 
 use crate::context::Context;
 use crate::deferral::Deferral;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use redrive_core::position::{Epoch, Partition};
+use redrive_core::record::position::{Epoch, Partition};
 use redrive_core::time::Monotonic;
 
 use crate::task::{Task, TaskPhase};

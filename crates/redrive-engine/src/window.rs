@@ -7,8 +7,8 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use redrive_core::options::CommitOrder;
-use redrive_core::position::Offset;
+use redrive_core::config::options::CommitOrder;
+use redrive_core::record::position::Offset;
 use redrive_core::time::Timestamp;
 
 use self::open::OpenRecords;

@@ -3,15 +3,15 @@
 use bytes::Bytes;
 
 use crate::delivery::{CopyForm, Disposition, Settled};
-use redrive_core::class::Reason;
-use redrive_core::control::{Answer, Reply, Trace, Withdrawal};
-use redrive_core::event::{Dropped, Target, Write};
-use redrive_core::headers::{self, Packed, Packer, Payload};
-use redrive_core::outcome::Verdict;
-use redrive_core::policy::Policy;
-use redrive_core::position::{Partition, TierIndex};
+use redrive_core::config::policy::Policy;
+use redrive_core::failure::class::Reason;
+use redrive_core::failure::outcome::Verdict;
+use redrive_core::operator::control::{Answer, Reply, Trace, Withdrawal};
+use redrive_core::record::headers::{self, Packed, Packer, Payload};
+use redrive_core::record::position::{Partition, TierIndex};
 use redrive_core::state::{Held, PAUSE_KEY, Pause, held_key, withdrawn_value};
 use redrive_core::time::Timestamp;
+use redrive_core::worker::event::{Dropped, Target, Write};
 
 /// Writes keep the order in which their records were settled, across lanes and tasks.
 pub(crate) fn in_settled_order(taken: Vec<&Settled>) -> Vec<&Settled> {

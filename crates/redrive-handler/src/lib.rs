@@ -10,8 +10,8 @@ use std::task::{Context, Poll, Waker};
 
 use futures_util::future::{BoxFuture, join_all};
 
-use redrive_core::class::Class;
-use redrive_core::outcome::{Cause, Failure, NO_RESULT, Outcome, VerifyResult};
+use redrive_core::failure::class::Class;
+use redrive_core::failure::outcome::{Cause, Failure, NO_RESULT, Outcome, VerifyResult};
 
 mod build;
 pub mod http;
@@ -31,14 +31,14 @@ pub use registry::Handlers;
 /// envelope's operation ID, which is the same on every attempt.
 ///
 /// For the parent of the handler's own spans, call
-/// [`TraceContext::of`](redrive_core::trace::TraceContext::of) on the envelope's user headers.
+/// [`TraceContext::of`](redrive_core::record::trace::TraceContext::of) on the envelope's user headers.
 ///
 /// A handler only reports the outcome. The topology determines what follows: retries in place,
 /// retry tiers or a dead letter.
 ///
 /// ```
-/// # use redrive_core::class::{Class, ReasonName};
-/// # use redrive_core::outcome::Outcome;
+/// # use redrive_core::failure::class::{Class, ReasonName};
+/// # use redrive_core::failure::outcome::Outcome;
 /// # use redrive_handler::{Delivery, Handler, Handlers};
 /// # /*
 /// use redrive::{Class, Delivery, Handler, Handlers, Outcome, ReasonName};

@@ -4,7 +4,7 @@
 //! It does no I/O, so benchmarks with it measure redrive itself.
 
 use crate::{Delivery, Handler};
-use redrive_core::outcome::{Cause, Failure, Outcome};
+use redrive_core::failure::outcome::{Cause, Failure, Outcome};
 use redrive_topology::model::{FailRule, Passthrough as Spec};
 
 /// How a response body is used.

@@ -7,7 +7,7 @@ use crate::{AnyHandler, Handler};
 /// Rust handlers by name. A topology selects one with `handler.rust = { name = "…" }`.
 ///
 /// ```
-/// # mod redrive { pub use {redrive_core::outcome::Outcome, redrive_handler::*}; }
+/// # mod redrive { pub use {redrive_core::failure::outcome::Outcome, redrive_handler::*}; }
 /// use redrive::Handlers;
 ///
 /// # struct Charge;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::client::cause::{explain_authentication, explain_unreachable};
 use crate::client::config::SettingsError;
 use crate::client::stopwatch::MonotonicTimer;
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
 use redrive_core::time::format_duration;
 use redrive_topology::model::{Pipeline, Protocol, TopicSettings, Topology};
 

@@ -6,11 +6,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::consumer::prefetch::PrefetchLimit;
-use redrive_core::policy::{
+use redrive_core::config::policy::{
     DuplicateInstances, Flow, IdentityPolicy, InPlace, OrderPolicy, Outputs, Policy, RetrySchedule,
     UnknownOutcome,
 };
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
 use redrive_topology::environment::Process;
 use redrive_topology::model::{
     AdminListen, Cleanup, Format, HandlerSpec, Http, Kafka, Membership, OwnTopic, Passthrough,

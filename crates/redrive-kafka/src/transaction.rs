@@ -18,8 +18,8 @@ use crate::client::config::SettingsError;
 use crate::consumer::epochs::Epochs;
 use crate::consumer::group::GroupMetadata;
 use crate::restore::stored_topology::StoredTopology;
-use redrive_core::event::{Target, Transaction, TransactionId, TransactionResult};
-use redrive_core::position::{CommitMark, Offset, Partition, TopicName};
+use redrive_core::record::position::{CommitMark, Offset, Partition, TopicName};
+use redrive_core::worker::event::{Target, Transaction, TransactionId, TransactionResult};
 use redrive_telemetry::Telemetry;
 use redrive_topology::model::{Kafka, Pipeline};
 

@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 use crate::client::{Clocks, PipelineClient};
 use crate::dlq::DlqError;
 use crate::dlq::dead_letter::record;
-use redrive_core::control::RequestStatus;
-use redrive_core::mask::MASKED;
-use redrive_core::position::Partition;
+use redrive_core::operator::control::RequestStatus;
+use redrive_core::record::mask::MASKED;
+use redrive_core::record::position::Partition;
 use redrive_kafka::operator::producer::{OpsProducer, OutgoingRecord};
 use redrive_topology::model::{Pipeline, Topology};
 

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use crate::dlq::DlqError;
 use crate::warning::{ReadWarnings, Warning};
 use redrive_codec::Codec;
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
 use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::operator::control_client::OpsError;

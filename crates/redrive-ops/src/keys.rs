@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::dlq::DlqError;
-use redrive_core::guard::Version;
-use redrive_core::policy::Guard;
-use redrive_core::position::Partition;
+use redrive_core::config::policy::Guard;
+use redrive_core::record::position::Partition;
+use redrive_core::state::guard::Version;
 use redrive_kafka::operator::scan::Scan;
 use redrive_kafka::operator::state_log::StateLog;
 use redrive_topology::model::{Pipeline, Topology};

@@ -10,10 +10,10 @@ use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::FilterArgs;
 use crate::dlq::record_reader::RecordReader;
 use crate::request::{PrepareError, PreparedRequest};
-use redrive_core::control::Command;
-use redrive_core::headers::name;
-use redrive_core::policy::Guard;
-use redrive_core::position::{Offset, Origin, Partition};
+use redrive_core::config::policy::Guard;
+use redrive_core::operator::control::Command;
+use redrive_core::record::headers::name;
+use redrive_core::record::position::{Offset, Origin, Partition};
 use redrive_core::state::Withdrawn;
 use redrive_core::time::Timestamp;
 

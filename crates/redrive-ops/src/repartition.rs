@@ -13,9 +13,9 @@ use std::num::{NonZeroU32, TryFromIntError};
 use bytes::Bytes;
 use serde::Serialize;
 
-use redrive_core::policy::OrderKey;
-use redrive_core::position::{Partition, TopicName};
-use redrive_core::repartition::{
+use redrive_core::config::policy::OrderKey;
+use redrive_core::record::position::{Partition, TopicName};
+use redrive_core::state::repartition::{
     KEYS_MOVED, KEYS_MOVED_KEY, Layout, Partitioner, Put, STAGE_KEY, Stage, StateSnapshot,
 };
 use redrive_kafka::admin::group_info::{GroupInfo, retry_request};

@@ -11,8 +11,8 @@ use crate::audit::{Actor, AuditAction, AuditLog};
 use crate::client::{Clocks, PipelineClient};
 use crate::control::{ControlResult, RequestResult};
 use crate::dlq::DlqError;
-use redrive_core::control::Command;
-use redrive_core::position::Partition;
+use redrive_core::operator::control::Command;
+use redrive_core::record::position::Partition;
 use redrive_kafka::operator::control_client::ControlClient;
 use redrive_topology::model::{Pipeline, Topology};
 

@@ -1,8 +1,8 @@
 //! The source of a record that `redrive try` handles.
 
 use crate::dlq::DlqError;
-use redrive_core::position::{Offset, Partition, TopicName};
 use redrive_core::record::Record;
+use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::operator::control_client::random;
 use redrive_kafka::operator::range_reader::RangeReader;

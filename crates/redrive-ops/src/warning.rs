@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 
-use redrive_core::position::{OffsetRange, Partition, TopicName};
+use redrive_core::record::position::{OffsetRange, Partition, TopicName};
 use redrive_core::time::Timestamp;
 use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::operator::range_reader::RangeReader;

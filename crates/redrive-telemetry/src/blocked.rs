@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use redrive_core::event::{Part, Target};
-use redrive_core::policy::Policy;
-use redrive_core::position::{Lane, Partition};
+use redrive_core::config::policy::Policy;
+use redrive_core::record::position::{Lane, Partition};
 use redrive_core::time::Monotonic;
+use redrive_core::worker::event::{Part, Target};
 
 /// The reason why a task is blocked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

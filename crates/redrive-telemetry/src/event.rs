@@ -10,7 +10,7 @@
 use std::fmt;
 
 use crate::Telemetry;
-use redrive_core::position::Partition;
+use redrive_core::record::position::Partition;
 
 mod acl;
 mod calls;

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use redrive_core::calls::{CallCounts, FailureKind, Failures};
 use redrive_core::time::Monotonic;
+use redrive_core::worker::calls::{CallCounts, FailureKind, Failures};
 
 /// The shortest time between two summaries.
 pub(crate) const SUMMARY_INTERVAL: Duration = Duration::from_secs(30);
@@ -158,7 +158,7 @@ impl FailureEpisode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use redrive_core::class::{Class, Reason};
+    use redrive_core::failure::class::{Class, Reason};
 
     fn counts(succeeded: u64, failed: &[(u16, u64)]) -> CallCounts {
         let entry = |&(status, count): &(u16, u64)| {

@@ -4,10 +4,10 @@
 use prometheus::IntCounter;
 
 use crate::metrics::Metrics;
-use redrive_core::class::Reason;
-use redrive_core::event::Dropped;
-use redrive_core::fate::Fate;
-use redrive_core::policy::Guard;
+use redrive_core::config::policy::Guard;
+use redrive_core::failure::class::Reason;
+use redrive_core::worker::event::Dropped;
+use redrive_core::worker::fate::Fate;
 use redrive_topology::model::Pipeline;
 
 /// The series of a pipeline with a guard.

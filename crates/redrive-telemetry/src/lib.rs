@@ -12,10 +12,10 @@ use crate::change_log::ChangeLog;
 use crate::guard::GuardSeries;
 use crate::metrics::Metrics;
 use crate::series::{LaneSeries, WorkerSeries};
-use redrive_core::event::Dropped;
-use redrive_core::mask::Mask;
-use redrive_core::position::{Lane, OffsetRange, Partition};
+use redrive_core::record::mask::Mask;
+use redrive_core::record::position::{Lane, OffsetRange, Partition};
 use redrive_core::time::Monotonic;
+use redrive_core::worker::event::Dropped;
 use redrive_topology::model::{HandlerSpec, Pipeline};
 
 pub mod blocked;

@@ -13,8 +13,8 @@ use prometheus::{
 };
 
 use crate::client::ClientFamilies;
-use redrive_core::class::Reason;
-use redrive_core::gauge::GAUGES;
+use redrive_core::failure::class::Reason;
+use redrive_core::worker::gauge::GAUGES;
 use redrive_topology::model::Topology;
 
 /// The maximum number of handler-defined reasons with their own series. The rest are counted as

@@ -7,14 +7,14 @@ use crate::Telemetry;
 use crate::blocked::{self, BlockedBy};
 use crate::event::{self, FatesCommitted, TelemetryEvent};
 use crate::metrics::Metrics;
-use redrive_core::calls;
-use redrive_core::outcome::Outcome;
-use redrive_core::position::{Offset, Partition};
+use redrive_core::failure::outcome::Outcome;
+use redrive_core::record::position::{Offset, Partition};
 use redrive_core::released::calls::CallCounts;
 use redrive_core::released::event::{Delivery, Report, StopReason, Target, TransactionResult};
 use redrive_core::released::policy::{Options, Policy, join};
 use redrive_core::released::position::Lane;
 use redrive_core::time::Monotonic;
+use redrive_core::worker::calls;
 use redrive_topology::diagnostic::Diagnostics;
 use redrive_topology::model;
 use redrive_topology::released::{Pipeline, Topology};
@@ -80,7 +80,7 @@ pub fn unread(policy: &Policy, lane: Lane) -> Option<BlockedBy> {
 
 impl From<Target> for BlockedBy {
     fn from(target: Target) -> Self {
-        redrive_core::event::Target::from(target).into()
+        redrive_core::worker::event::Target::from(target).into()
     }
 }
 

@@ -8,11 +8,11 @@ use prometheus::{Counter, Histogram, IntCounter, IntCounterVec, IntGauge};
 use crate::blocked::BlockedBy;
 use crate::event::{Rebalance, RecreateCause, TaskState};
 use crate::metrics::{CALL_SECONDS, Metrics};
-use redrive_core::class::Class;
-use redrive_core::event::Dropped;
-use redrive_core::invariant::Invariant;
-use redrive_core::outcome::{Cause, Outcome};
-use redrive_core::replay::ReplayResult;
+use redrive_core::failure::class::Class;
+use redrive_core::failure::outcome::{Cause, Outcome};
+use redrive_core::operator::replay::ReplayResult;
+use redrive_core::worker::event::Dropped;
+use redrive_core::worker::invariant::Invariant;
 
 /// The series of one lane.
 #[derive(Debug)]

@@ -14,13 +14,13 @@ use opentelemetry_sdk::trace::{
 };
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed, xxh3_128_with_seed};
 
-use redrive_core::classify::{classify, classify_unverified};
-use redrive_core::envelope::Envelope;
-use redrive_core::event::HandlerCall;
-use redrive_core::limits::Fraction;
-use redrive_core::outcome::{Outcome, Verdict, VerifyResult};
+use redrive_core::config::limits::Fraction;
+use redrive_core::failure::classify::{classify, classify_unverified};
+use redrive_core::failure::outcome::{Outcome, Verdict, VerifyResult};
+use redrive_core::record::envelope::Envelope;
+use redrive_core::record::trace::TraceContext;
 use redrive_core::time::Timestamp;
-use redrive_core::trace::TraceContext;
+use redrive_core::worker::event::HandlerCall;
 use redrive_topology::model::{Pipeline, Tracing};
 
 mod export;

@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::failure_log::SUMMARY_INTERVAL;
-use redrive_core::event::Dropped;
-use redrive_core::fate::{Fate, FateCounts};
-use redrive_core::position::{Lane, Partition};
+use redrive_core::record::position::{Lane, Partition};
 use redrive_core::time::Monotonic;
+use redrive_core::worker::event::Dropped;
+use redrive_core::worker::fate::{Fate, FateCounts};
 use redrive_topology::model::Pipeline;
 
 /// Where a stale record came from.

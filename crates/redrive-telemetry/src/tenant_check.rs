@@ -1,7 +1,7 @@
 //! Warns if `tenants.key` finds no tenant in the first source records of a worker.
 
+use redrive_core::config::tenant::{TENANT_HEADER, Tenant};
 use redrive_core::record::Record;
-use redrive_core::tenant::{TENANT_HEADER, Tenant};
 use tracing::warn;
 
 use crate::Telemetry;

@@ -5,7 +5,7 @@ use crate::model::{
     HttpOptions, Pipeline, RegistryOptions, SchemaRegistry, TopicConfig, Topology, Unwrap,
 };
 use crate::tenants::TenantSettings;
-use redrive_core::filter::Filter;
+use redrive_core::record::filter::Filter;
 
 /// Everything that the engine, the codec and the handler of a pipeline are built from.
 #[derive(Clone)]

@@ -7,7 +7,7 @@ use crate::limits;
 use crate::parser::Parser;
 use crate::pipeline::PipelineDraft;
 use crate::topics::{AppTopics, TopicRef};
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
 
 /// Reports conflicts between pipelines, and between the topics of one pipeline.
 pub(crate) fn check(parser: &Parser<'_>, drafts: &[PipelineDraft], shared: Option<&AppTopics>) {

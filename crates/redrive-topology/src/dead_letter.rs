@@ -11,9 +11,9 @@ use crate::setting::{DurationKey, NumberKey, SwitchKey, days, duration, number, 
 use crate::shape::{Shape, TableKeys, key};
 use crate::topics::CENTURY;
 use crate::value::or;
-use redrive_core::mask::Mask;
-use redrive_core::policy::DeadLetterPolicy;
+use redrive_core::config::policy::DeadLetterPolicy;
 use redrive_core::record::HeaderName;
+use redrive_core::record::mask::Mask;
 
 pub(crate) fn read(parser: &Parser<'_>, pipeline: &Section<'_>) -> DeadLetterPolicy {
     let section = pipeline.section(parser, "dead-letter", DEAD_LETTER);

@@ -12,9 +12,9 @@ use crate::section::{Field, Section};
 use crate::setting::{Numbers, Setting, number};
 use crate::shape::{Shape, TableKeys, key, required};
 use crate::value::or;
-use redrive_core::class::Class;
-use redrive_core::position::TierIndex;
-use redrive_core::rule::{Condition, Rule, Stage};
+use redrive_core::failure::class::Class;
+use redrive_core::failure::rule::{Condition, Rule, Stage};
+use redrive_core::record::position::TierIndex;
 use redrive_core::time::format_duration;
 
 mod reach;

@@ -7,8 +7,8 @@ use crate::parser::{ParseResult, Parser};
 use crate::section::Field;
 use crate::shape::{Key, Shape, TableKeys, key};
 use crate::value::ResolvedString;
-use redrive_core::pointer::{BadPointer, Pointer};
-use redrive_core::policy::Source;
+use redrive_core::config::policy::Source;
+use redrive_core::record::pointer::{BadPointer, Pointer};
 
 /// Parses `{ header = "…" }`, `{ json = "/…" }` or `{ avro = "…" }`. A `redrive-*` header is only
 /// accepted if it is `trusted`.

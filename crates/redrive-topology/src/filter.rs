@@ -8,7 +8,7 @@ use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::section::Field;
 use crate::shape::{Shape, TableKeys, key};
 use crate::value::{ResolvedString, StringOrigin, scalar};
-use redrive_core::filter::{Comparison, Filter, RecordPart};
+use redrive_core::record::filter::{Comparison, Filter, RecordPart};
 
 /// What a condition or a placeholder can read from a pipeline's records.
 #[derive(Clone, Copy, Debug)]

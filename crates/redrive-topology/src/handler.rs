@@ -13,9 +13,9 @@ use crate::section::{Field, Section};
 use crate::setting::{DurationKey, Numbers, Setting, WordKey, duration, number, word};
 use crate::shape::{Shape, TableKeys, key, required};
 use crate::value::or;
-use redrive_core::batch::BatchLimits;
-use redrive_core::class::{Class, Reason, ReasonName};
-use redrive_core::outcome::AFTER_SUCCESS;
+use redrive_core::config::batch::BatchLimits;
+use redrive_core::failure::class::{Class, Reason, ReasonName};
+use redrive_core::failure::outcome::AFTER_SUCCESS;
 
 mod batch;
 pub(super) mod http;

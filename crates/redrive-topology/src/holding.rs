@@ -10,8 +10,8 @@ use crate::setting::{
     Durations, NumberKey, Setting, SizeKey, WordKey, days, duration, number, size, word,
 };
 use crate::value::or;
-use redrive_core::guard::Version;
-use redrive_core::policy::{First, Guard, HeldBounds, OnExhausted, WhileRetrying};
+use redrive_core::config::policy::{First, Guard, HeldBounds, OnExhausted, WhileRetrying};
+use redrive_core::state::guard::Version;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 

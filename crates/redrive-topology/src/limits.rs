@@ -16,8 +16,8 @@ use crate::setting::{
 };
 use crate::shape::{OFF, Shape, TableKeys, key};
 use crate::value::or;
-use redrive_core::limits::{BreakerPolicy, ByShare, Fraction, Limits, Rate, Shares};
-use redrive_core::options::{BreakerCounts, BreakerRule};
+use redrive_core::config::limits::{BreakerPolicy, ByShare, Fraction, Limits, Rate, Shares};
+use redrive_core::config::options::{BreakerCounts, BreakerRule};
 
 /// Limiter state is kept in memory, so a period longer than a day could not be enforced across
 /// restarts.

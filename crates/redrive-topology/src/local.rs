@@ -124,7 +124,7 @@ fn remove_cluster_settings(pipeline: &mut Table) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use redrive_core::options::DefaultId;
+    use redrive_core::config::options::DefaultId;
 
     use crate::environment::Process;
     use crate::model::{AdminListen, Protocol, Start};

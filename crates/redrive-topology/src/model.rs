@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use crate::config::PipelineConfig;
 use crate::restart_only::RestartOnlyValues;
-use redrive_core::pointer::Pointer;
-use redrive_core::policy::Policy;
-use redrive_core::position::{Lane, TierIndex, TopicName};
+use redrive_core::config::policy::Policy;
 use redrive_core::record::HeaderName;
+use redrive_core::record::pointer::Pointer;
+use redrive_core::record::position::{Lane, TierIndex, TopicName};
 use redrive_core::time::Timestamp;
 
 pub use login::{ClientAuth, ClientCertificate, ClientLogin, OAuth2, Proxy, RegistryOptions};
@@ -358,9 +358,9 @@ pub struct FailRule {
     /// The last attempt that fails, or `None` to fail every attempt.
     pub attempts: Option<u32>,
     /// The class of the failure.
-    pub class: redrive_core::class::Class,
+    pub class: redrive_core::failure::class::Class,
     /// The reason of the failure.
-    pub reason: redrive_core::class::ReasonName,
+    pub reason: redrive_core::failure::class::ReasonName,
     /// The delay before the failure.
     pub after: Duration,
 }

@@ -3,8 +3,8 @@
 use crate::code::Code;
 use crate::parser::{ByteRange, ParseResult, Parser};
 use crate::value::ResolvedString;
-use redrive_core::position::TopicName;
 use redrive_core::record::HeaderName;
+use redrive_core::record::position::TopicName;
 
 /// The longest topic name that Kafka takes (`org.apache.kafka.common.internals.Topic`).
 const MAX_TOPIC_LEN: usize = 249;

@@ -17,11 +17,11 @@ use crate::setting::{SwitchKey, WordKey, switch, word};
 use crate::shape::{Shape, TableKeys, key};
 use crate::topics::TopicRef;
 use crate::value::or;
-use redrive_core::headers::name::ORIGIN_OFFSET;
-use redrive_core::policy::{
+use redrive_core::config::policy::{
     Contiguous, Equal, Guard, HeldBounds, Latest, OrderKey, OrderPolicy, Source, TombstoneVersion,
     WhileRetrying,
 };
+use redrive_core::record::headers::name::ORIGIN_OFFSET;
 
 /// The keys that require a guard.
 const GUARD_KEYS: [&str; 5] = [

@@ -12,7 +12,7 @@ use crate::section::{Field, Section};
 use crate::setting::{SwitchKey, WordKey, switch, word};
 use crate::shape::{Shape, TableKeys, required};
 use crate::value::{ResolvedString, or};
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
 
 /// Whether the topology has a `[schema-registry]` table, even an invalid one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -32,10 +32,10 @@ use crate::topics::{self, CENTURY, TopicRef};
 use crate::unwrap;
 use crate::value::{ResolvedString, or};
 use crate::workers::{self, StaticMembership};
-use redrive_core::options::{DefaultId, OutOfOrderLimits};
-use redrive_core::policy::{FailurePolicy, IdentityPolicy, Outputs, Policy};
-use redrive_core::position::TopicName;
+use redrive_core::config::options::{DefaultId, OutOfOrderLimits};
+use redrive_core::config::policy::{FailurePolicy, IdentityPolicy, Outputs, Policy};
 use redrive_core::record::HeaderName;
+use redrive_core::record::position::TopicName;
 
 /// A possibly incomplete pipeline, with the file positions of its topics.
 pub(crate) struct PipelineDraft {

@@ -4,8 +4,8 @@ use crate::code::Code;
 use crate::parser::Parser;
 use crate::section::Section;
 use crate::setting::{WordKey, word};
-use redrive_core::guard::Precision;
-use redrive_core::policy::{Guard, OrderPolicy};
+use redrive_core::config::policy::{Guard, OrderPolicy};
+use redrive_core::state::guard::Precision;
 
 /// An inherited setting applies only to the pipelines that can have timestamps as versions.
 pub(crate) fn read(parser: &Parser<'_>, pipeline: &Section<'_>, policy: &OrderPolicy) -> Precision {

@@ -1,7 +1,7 @@
 //! Parses rates such as `900/s`, `100/min`, `100/5m` and `2.5/s`.
 
 use crate::duration::{self, COMMA, DurationError, has_comma_between_digits, is_decimal};
-use redrive_core::limits::Rate;
+use redrive_core::config::limits::Rate;
 
 const COUNT: &str = "the count must be above 0 and at most 4294967295";
 

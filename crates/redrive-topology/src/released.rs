@@ -14,9 +14,9 @@ use crate::model::{
     Unwrap, Workers,
 };
 use crate::restart_only::RestartOnlyValues;
-use redrive_core::filter::Filter;
-use redrive_core::policy::DuplicateInstances;
-use redrive_core::position::{TierIndex, TopicName};
+use redrive_core::config::policy::DuplicateInstances;
+use redrive_core::record::filter::Filter;
+use redrive_core::record::position::{TierIndex, TopicName};
 use redrive_core::released::policy::{Options, Policy, join, split};
 use redrive_core::released::position::Lane;
 

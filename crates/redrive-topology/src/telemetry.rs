@@ -10,7 +10,7 @@ use crate::section::Section;
 use crate::setting::{Keywords, Setting, SwitchKey, switch, word};
 use crate::shape::{OFF, Shape, TableKeys, key, required};
 use crate::value::or;
-use redrive_core::limits::Fraction;
+use redrive_core::config::limits::Fraction;
 
 const LEVELS: [(&str, LogLevel); 5] = [
     ("error", LogLevel::Error),

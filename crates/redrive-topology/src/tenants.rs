@@ -14,11 +14,11 @@ use crate::setting::{NumberKey, SwitchKey, number, switch};
 use crate::shape::{OFF, Shape, TableKeys, key, required};
 use crate::value::or;
 use crate::workers::COMMIT_ORDER;
-use redrive_core::filter::RecordPart;
-use redrive_core::mask::Mask;
-use redrive_core::options::CommitOrder;
-use redrive_core::policy::{OrderKey, OrderPolicy};
-use redrive_core::tenant::{Tenant, TenantLimit, TenantLimits};
+use redrive_core::config::options::CommitOrder;
+use redrive_core::config::policy::{OrderKey, OrderPolicy};
+use redrive_core::config::tenant::{Tenant, TenantLimit, TenantLimits};
+use redrive_core::record::filter::RecordPart;
+use redrive_core::record::mask::Mask;
 
 /// The settings of a pipeline's tenants that need a restart. The policy has the limits.
 #[derive(Clone, Debug, PartialEq, Eq)]

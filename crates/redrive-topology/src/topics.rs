@@ -14,8 +14,8 @@ use crate::suggest::nearest;
 use crate::topic_config::ConfigDraft;
 use crate::topic_config::{TOPIC_CONFIG, TOPIC_SETTING};
 use crate::value::or;
-use redrive_core::policy::DeadLetterPolicy;
-use redrive_core::position::TopicName;
+use redrive_core::config::policy::DeadLetterPolicy;
+use redrive_core::record::position::TopicName;
 use redrive_core::time::format_duration;
 
 /// The retention of the control and replay topics.

@@ -5,9 +5,9 @@ use crate::model::{Body, Format, HandlerSpec, Payload, Pipeline, Unwrap};
 use crate::parser::{ParseResult, Parser};
 use crate::payload::DECODE_KEY;
 use crate::section::Section;
-use redrive_core::cdc;
-use redrive_core::mask::Mask;
 use redrive_core::record::HeaderName;
+use redrive_core::record::cdc;
+use redrive_core::record::mask::Mask;
 
 /// Parses `unwrap`. It gives the handler JSON, and keys the format of values by default.
 pub(crate) fn read(

@@ -9,9 +9,9 @@ use crate::parser::Parser;
 use crate::section::Section;
 use crate::setting::{CustomKey, DurationKey, NumberKey, WordKey, custom, duration, number, word};
 use crate::shape::{Shape, TableKeys};
-use redrive_core::batch::BatchLimits;
-use redrive_core::options::CommitOrder;
-use redrive_core::policy::{DuplicateInstances, Flow};
+use redrive_core::config::batch::BatchLimits;
+use redrive_core::config::options::CommitOrder;
+use redrive_core::config::policy::{DuplicateInstances, Flow};
 use redrive_core::time::format_duration;
 
 /// Offsets expire after the broker's `offsets.retention.minutes`, seven days by default.

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde::Serialize;
 
 use crate::cli::check::failure::{transient_statuses, unknown};
-use redrive_core::options::{BreakerCounts, CommitOrder, DefaultId};
+use redrive_core::config::options::{BreakerCounts, CommitOrder, DefaultId};
 use redrive_core::time::format_duration;
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::environment::Environment;

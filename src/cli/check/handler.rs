@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::redact_query;
-use redrive_core::batch::BatchLimits;
-use redrive_core::filter::Filter;
-use redrive_core::policy::Policy;
+use redrive_core::config::batch::BatchLimits;
+use redrive_core::config::policy::Policy;
+use redrive_core::record::filter::Filter;
 use redrive_core::time::format_duration;
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::{HttpOptions, Route};

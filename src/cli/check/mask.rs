@@ -1,6 +1,6 @@
 //! Describes the entries of `dead-letter.mask`.
 
-use redrive_core::mask::Mask;
+use redrive_core::record::mask::Mask;
 
 /// One line for each entry, with its label.
 pub(super) fn describe(mask: &Mask) -> impl Iterator<Item = (&'static str, String)> {

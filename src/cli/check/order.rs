@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use redrive_core::policy::{
+use redrive_core::config::policy::{
     Contiguous, Equal, First, Guard, Latest, OnExhausted, OrderKey, OrderPolicy, Source,
     TombstoneVersion,
 };

@@ -1,9 +1,9 @@
 //! The warnings of `redrive check` about `unwrap`. Most of these mistakes cause no error at run time.
 
-use redrive_core::cdc::{self, SOURCE_FIELD};
-use redrive_core::filter::{Filter, RecordPart, RecordView, ValueView};
-use redrive_core::pointer::Pointer;
-use redrive_core::policy::{Guard, Source};
+use redrive_core::config::policy::{Guard, Source};
+use redrive_core::record::cdc::{self, SOURCE_FIELD};
+use redrive_core::record::filter::{Filter, RecordPart, RecordView, ValueView};
+use redrive_core::record::pointer::Pointer;
 use redrive_core::record::{Header, HeaderName};
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::{Format, Placeholder, Route, Unwrap};

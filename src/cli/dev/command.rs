@@ -8,7 +8,7 @@ use clap::CommandFactory;
 
 use super::InvalidInput;
 use crate::cli::{Cli, ignoring_case};
-use redrive_core::control::is_name;
+use redrive_core::operator::control::is_name;
 use redrive_topology::environment::{Environment, Process};
 
 pub(super) const HELP: &str = "\

@@ -60,7 +60,7 @@ fn lines(mut reader: impl BufRead, separator: Option<&str>) -> impl Iterator<Ite
                 !matches!(text, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]),
                 InvalidInput("stdin is UTF-16\nhint: save the file as UTF-8".to_owned())
             );
-            text = redrive_core::invisible::without_bom(text);
+            text = redrive_core::text::invisible::without_bom(text);
         }
         text = text.strip_suffix(b"\n").unwrap_or(text);
         text = text.strip_suffix(b"\r").unwrap_or(text);

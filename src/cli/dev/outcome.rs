@@ -6,11 +6,11 @@ use bytes::Bytes;
 
 use crate::cli::table::{cut, escape_control};
 use crate::cli::write_header::header;
-use redrive_core::envelope::Envelope;
-use redrive_core::event::{Dropped, Target, Write};
-use redrive_core::headers::name;
-use redrive_core::position::{Lane, Offset, Origin, Partition, TopicName};
 use redrive_core::record::HeaderName;
+use redrive_core::record::envelope::Envelope;
+use redrive_core::record::headers::name;
+use redrive_core::record::position::{Lane, Offset, Origin, Partition, TopicName};
+use redrive_core::worker::event::{Dropped, Target, Write};
 use redrive_engine::Disposition;
 use redrive_topology::model::Pipeline;
 

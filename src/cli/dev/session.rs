@@ -21,7 +21,7 @@ use super::workers::Workers;
 use crate::cli::print_stderr;
 use crate::runtime::clock::Clock;
 use crate::runtime::observer::Observation;
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
 use redrive_core::time::Monotonic;
 use redrive_topology::model::Topology;
 

@@ -7,9 +7,9 @@ use bytes::Bytes;
 
 use super::InvalidInput;
 use crate::runtime::clock::Clock;
-use redrive_core::position::{Offset, Partition, TopicName};
 use redrive_core::record::Record;
-use redrive_core::repartition::Partitioner;
+use redrive_core::record::position::{Offset, Partition, TopicName};
+use redrive_core::state::repartition::Partitioner;
 use redrive_kafka::operator::control_client::OpsError;
 use redrive_kafka::operator::producer::{OpsProducer, WriteError};
 use redrive_topology::model::{Kafka, Pipeline};

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::outcome::{Outcome, OutcomeKind, WrittenCopy};
 use crate::runtime::observer::Observation;
-use redrive_core::event::{HandlerCall, Report, Transaction};
-use redrive_core::headers;
-use redrive_core::position::{Lane, Offset, Origin, Partition};
 use redrive_core::record::Record;
+use redrive_core::record::headers;
+use redrive_core::record::position::{Lane, Offset, Origin, Partition};
+use redrive_core::worker::event::{HandlerCall, Report, Transaction};
 use redrive_engine::{Committed, Output};
 use redrive_kafka::consumer::reader::LaneId;
 use redrive_topology::model::Pipeline;

@@ -12,7 +12,7 @@ use crate::cli::args::RequestArgs;
 use crate::cli::context::{DlqContext, counts, json_line};
 use crate::cli::dlq::show::print_fields;
 use crate::cli::print_stderr;
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
 use redrive_ops::audit::AuditAction;
 use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::filter::{AWAITING, FilterArgs};

@@ -19,7 +19,7 @@ use crate::cli::dlq::jobs;
 use crate::cli::dlq::show::print_fields;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::print_stderr;
-use redrive_core::replay::ReplayId;
+use redrive_core::operator::replay::ReplayId;
 use redrive_core::time::lasting;
 use redrive_ops::audit::{Actor, AuditAction, AuditLog};
 use redrive_ops::dlq::DlqError;

@@ -2,7 +2,7 @@
 
 use crate::cli::context::counts;
 use crate::cli::lag::report::labelled;
-use redrive_core::forecast::approximate;
+use redrive_core::worker::forecast::approximate;
 use redrive_ops::lag::report::{Forecast, LagNumbers, PipelineLag};
 use redrive_ops::lag::state::span;
 use redrive_ops::lag::task_list::named;

@@ -9,7 +9,7 @@ use clap::{Args, ValueEnum};
 
 use super::{OutputArgs, PlanFormat, print_outcome};
 use crate::cli::{BadInput, pipeline_of};
-use redrive_core::repartition::Partitioner;
+use redrive_core::state::repartition::Partitioner;
 use redrive_ops::repartition::{self, RepartitionOutcome, RepartitionReport, RepartitionRequest};
 use redrive_topology::model::Topology;
 

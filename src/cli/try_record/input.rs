@@ -8,8 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::runtime::clock::Clock;
-use redrive_core::case::CaseId;
-use redrive_core::position::{Lane, Offset, Origin, Partition, TopicName};
+use redrive_core::operator::case::CaseId;
+use redrive_core::record::position::{Lane, Offset, Origin, Partition, TopicName};
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_ops::client::PipelineClient;
 use redrive_ops::dlq::DlqError;

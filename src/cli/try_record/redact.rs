@@ -9,8 +9,8 @@ use hyper::Uri;
 use hyper::header::HeaderValue;
 
 use super::caller::Call;
-use redrive_core::headers::PREFIX;
-use redrive_core::mask::{MASKED, Mask, Secrets};
+use redrive_core::record::headers::PREFIX;
+use redrive_core::record::mask::{MASKED, Mask, Secrets};
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_handler::http::recording::{BodyFormat, percent_decoded};
 use redrive_ops::dlq::view::{BytesView, Redactor};

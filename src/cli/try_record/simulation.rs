@@ -9,19 +9,19 @@ use anyhow::{Result, bail};
 
 use super::caller::Caller;
 use super::input;
-use redrive_core::class::{Class, ReasonName};
-use redrive_core::envelope::RetryState;
-use redrive_core::event::{
+use redrive_core::config::policy::{First, Guard, Policy};
+use redrive_core::failure::class::{Class, ReasonName};
+use redrive_core::failure::outcome::{Cause, Failure, Outcome, VerifyResult};
+use redrive_core::record::Record;
+use redrive_core::record::envelope::RetryState;
+use redrive_core::record::position::{Lane, Offset, Partition, WriterId};
+use redrive_core::state::Keys;
+use redrive_core::state::guard::KeyHasher;
+use redrive_core::time::{Monotonic, Now, Timestamp};
+use redrive_core::worker::event::{
     HandlerCall, LaneStart, Report, Restored, Target, TransactionResult, Write,
 };
-use redrive_core::guard::KeyHasher;
-use redrive_core::outcome::{Cause, Failure, Outcome, VerifyResult};
-use redrive_core::policy::{First, Guard, Policy};
-use redrive_core::position::{Lane, Offset, Partition, WriterId};
-use redrive_core::read::{CaseLoad, LoadedCases, RestoredTask, TaskRestore};
-use redrive_core::record::Record;
-use redrive_core::state::Keys;
-use redrive_core::time::{Monotonic, Now, Timestamp};
+use redrive_core::worker::read::{CaseLoad, LoadedCases, RestoredTask, TaskRestore};
 use redrive_engine::{Disposition, Engine, EngineConfig, Input, Output};
 use redrive_ops::dlq::DlqError;
 use redrive_topology::config::PipelineConfig;

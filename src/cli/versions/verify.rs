@@ -9,8 +9,8 @@ use serde_json::json;
 
 use super::VersionsCommonArgs;
 use crate::cli::check::OutputFormat;
-use redrive_core::guard::KeyHash;
-use redrive_core::position::{Offset, Partition};
+use redrive_core::record::position::{Offset, Partition};
+use redrive_core::state::guard::KeyHash;
 use redrive_ops::keys::key_format;
 use redrive_ops::keys::verify::{EntryPosition, KeyNames, StateCheck, StateProblem, StateReport};
 use redrive_topology::model::{Pipeline, Topology};

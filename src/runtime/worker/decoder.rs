@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 
 use redrive_codec::{Awaited, Codec, OutputEncoder};
-use redrive_core::deferred::DeferredLoad;
-use redrive_core::event::HandlerCall;
-use redrive_core::outcome::Failure;
-use redrive_core::position::{Lane, Offset, Partition};
+use redrive_core::failure::outcome::Failure;
 use redrive_core::record::Record;
+use redrive_core::record::position::{Lane, Offset, Partition};
+use redrive_core::state::deferred::DeferredLoad;
+use redrive_core::worker::event::HandlerCall;
 use redrive_kafka::consumer::reader::LaneId;
 
 #[derive(Debug)]

@@ -1,8 +1,8 @@
 //! Tells the engine which server gets a record, before the handler chooses its route.
 
 use redrive_codec::Codec;
-use redrive_core::envelope::Envelope;
-use redrive_core::filter::{Filter, RecordView, ValueView};
+use redrive_core::record::envelope::Envelope;
+use redrive_core::record::filter::{Filter, RecordView, ValueView};
 use redrive_engine::Router;
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::HandlerSpec;

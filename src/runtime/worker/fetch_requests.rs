@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use redrive_core::position::{Epoch, Lane, Partition};
+use redrive_core::record::position::{Epoch, Lane, Partition};
 use redrive_kafka::consumer::reader::LaneId;
 
 /// A request for up to `most` records of a lane.
@@ -153,7 +153,7 @@ impl LaneQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use redrive_core::position::TierIndex;
+    use redrive_core::record::position::TierIndex;
 
     const fn lane(partition: i32) -> LaneId {
         LaneId {

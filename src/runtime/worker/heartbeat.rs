@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::runtime::worker::reporter::Reporter;
-use redrive_core::case::Tally;
-use redrive_core::forecast::approximate;
-use redrive_core::position::{Lane, Partition, WriterId};
+use redrive_core::operator::case::Tally;
+use redrive_core::record::position::{Lane, Partition, WriterId};
 use redrive_core::state::Pause;
-use redrive_core::status::{Head, KeyStatus, Stats, TaskStatus};
 use redrive_core::time::{Monotonic, Now, Timestamp};
+use redrive_core::worker::forecast::approximate;
+use redrive_core::worker::status::{Head, KeyStatus, Stats, TaskStatus};
 use redrive_kafka::operator::heartbeat::HeartbeatProducer;
 use redrive_ops::lag::cache::HeartbeatCache;
 use redrive_ops::lag::heartbeat::{

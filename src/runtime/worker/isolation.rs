@@ -3,9 +3,9 @@
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use redrive_core::isolation::{IsolationGrant, IsolationLock, IsolationRequest};
-use redrive_core::position::WriterId;
+use redrive_core::record::position::WriterId;
 use redrive_core::time::Monotonic;
+use redrive_core::worker::isolation::{IsolationGrant, IsolationLock, IsolationRequest};
 
 /// Shared by all topologies in the process, because a crash ends them all.
 static ISOLATION_LOCK: LazyLock<Mutex<IsolationLock>> = LazyLock::new(Mutex::default);

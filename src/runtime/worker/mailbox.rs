@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use redrive_core::batch::BatchResult;
-use redrive_core::envelope::DeliveryId;
-use redrive_core::limits::{Limits, PartitionCounts};
-use redrive_core::options::BreakerRule;
-use redrive_core::outcome::{Outcome, VerifyResult};
-use redrive_core::tenant::TenantLimits;
+use redrive_core::config::batch::BatchResult;
+use redrive_core::config::limits::{Limits, PartitionCounts};
+use redrive_core::config::options::BreakerRule;
+use redrive_core::config::tenant::TenantLimits;
+use redrive_core::failure::outcome::{Outcome, VerifyResult};
+use redrive_core::record::envelope::DeliveryId;
 use redrive_kafka::consumer::reader::{LaneId, Wake};
 use redrive_kafka::restore::restorer::BackgroundResult;
 use redrive_kafka::transaction::TransactorEvent;
@@ -118,7 +118,7 @@ impl Channel {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use redrive_core::position::{Lane, Partition};
+    use redrive_core::record::position::{Lane, Partition};
 
     const LANE: LaneId = LaneId {
         partition: Partition(1),

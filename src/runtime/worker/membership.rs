@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::runtime::worker::suspension::{BrokerReachability, MembershipChange, Suspension};
-use redrive_core::position::Partition;
+use redrive_core::record::position::Partition;
 use redrive_core::time::Monotonic;
 use redrive_kafka::client::error::ClientError;
 use redrive_kafka::consumer::source::SourceConsumer;

@@ -1,11 +1,11 @@
 //! Executes the outputs that the engine emits.
 
 use crate::runtime::worker::{LoopControl, WorkerError, WorkerLoop};
-use redrive_core::batch::Batch;
-use redrive_core::envelope::DeliveryId;
-use redrive_core::event::HandlerCall;
-use redrive_core::outcome::{Outcome, VerifyResult};
-use redrive_core::position::{Epoch, Lane, Offset, Partition};
+use redrive_core::config::batch::Batch;
+use redrive_core::failure::outcome::{Outcome, VerifyResult};
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
+use redrive_core::worker::event::HandlerCall;
 use redrive_engine::{Input, Output};
 use redrive_kafka::consumer::reader::LaneId;
 use redrive_kafka::fail_point;

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::runtime::clock::Clock;
-use redrive_core::calls::CallCounts;
-use redrive_core::deferred::DeferredLoad;
-use redrive_core::event::{LaneStart, Part, Report, Restored, StopReason};
-use redrive_core::fate::FateCounts;
-use redrive_core::position::{Lane, Offset, Partition, TopicName};
 use redrive_core::record::Record;
+use redrive_core::record::position::{Lane, Offset, Partition, TopicName};
+use redrive_core::state::deferred::DeferredLoad;
 use redrive_core::time::Monotonic;
+use redrive_core::worker::calls::CallCounts;
+use redrive_core::worker::event::{LaneStart, Part, Report, Restored, StopReason};
+use redrive_core::worker::fate::FateCounts;
 use redrive_kafka::consumer::reader::LaneId;
 use redrive_kafka::consumer::source::NameTaken;
 use redrive_kafka::restore::restorer::{Loss, RestoreProgress};

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use crate::runtime::clock::Clock;
 use crate::runtime::worker::reporter::Reporter;
-use redrive_core::event::{AbortCause, Transaction, TransactionId, TransactionResult};
-use redrive_core::position::Partition;
+use redrive_core::record::position::Partition;
 use redrive_core::time::Monotonic;
+use redrive_core::worker::event::{AbortCause, Transaction, TransactionId, TransactionResult};
 use redrive_engine::Input;
 use redrive_kafka::consumer::source::SourceConsumer;
 use redrive_kafka::fail_point;

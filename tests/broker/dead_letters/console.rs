@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use redrive_core::class::Class;
+use redrive_core::failure::class::Class;
 
 use super::incident::{Incident, NONE_FAILS};
 use crate::admin_api::{AdminPort, token};

@@ -1,6 +1,6 @@
 //! Replays and resends with `version = "offset"`, also after offsets have stopped being comparable.
 
-use redrive_core::class::Class;
+use redrive_core::failure::class::Class;
 use serde_json::{Value, json};
 
 use super::incident::{Incident, NONE_FAILS, assert_contains, ends, spawn};

@@ -1,8 +1,8 @@
 //! Selecting dead letters on the command line.
 
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
-use redrive_core::case::{Case, CaseChangeInfo, State, Step};
-use redrive_core::class::Class;
+use redrive_core::failure::class::Class;
+use redrive_core::operator::case::{Case, CaseChangeInfo, State, Step};
 use redrive_core::time::Timestamp;
 use serde_json::{Value, json};
 

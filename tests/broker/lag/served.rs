@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 
-use redrive_core::case::State;
+use redrive_core::operator::case::State;
 use serde_json::{Value, json};
 
 use super::observed::{Sample, list};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use axum::http::StatusCode;
-use redrive_core::position::Lane;
+use redrive_core::record::position::Lane;
 use serde_json::json;
 
 use super::at_rest::WEEK;

@@ -5,7 +5,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use crate::control::redrive;
-use redrive_core::position::Lane;
+use redrive_core::record::position::Lane;
 
 use super::at_least;
 use crate::binary::Binary;

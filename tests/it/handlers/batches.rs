@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use redrive::Delivery;
-use redrive_core::class::Class;
-use redrive_core::classify::classify;
-use redrive_core::envelope::Envelope;
-use redrive_core::guard::Version;
-use redrive_core::outcome::{Cause, Failure, Outcome};
+use redrive_core::failure::class::Class;
+use redrive_core::failure::classify::classify;
+use redrive_core::failure::outcome::{Cause, Failure, Outcome};
+use redrive_core::record::envelope::Envelope;
+use redrive_core::state::guard::Version;
 use redrive_handler::{AnyHandler, Handler};
 use serde_json::{Value, json};
 

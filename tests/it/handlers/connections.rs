@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use redrive_core::outcome::{Cause, Outcome};
+use redrive_core::failure::outcome::{Cause, Outcome};
 use redrive_topology::model::HttpHandler;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use redrive_core::outcome::{Cause, Outcome};
+use redrive_core::failure::outcome::{Cause, Outcome};
 use redrive_topology::model::HttpHandler;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpSocket};

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use h2::server::SendResponse;
 use h2::{Reason, RecvStream};
-use redrive_core::outcome::{Cause, Outcome};
+use redrive_core::failure::outcome::{Cause, Outcome};
 use redrive_handler::AnyHandler;
 use redrive_topology::model::{HttpHandler, HttpProtocol};
 use tokio::net::{TcpListener, TcpStream};

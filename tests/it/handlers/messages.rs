@@ -4,7 +4,7 @@ use std::io::Write;
 
 use flate2::Compression;
 use flate2::write::{GzEncoder, ZlibEncoder};
-use redrive_core::outcome::{Outcome, Output};
+use redrive_core::failure::outcome::{Outcome, Output};
 
 use super::place::{declared, deliver, delivery, envelope, failure, header, in_edition};
 use super::server::{RecordedRequest, Server, bytes};

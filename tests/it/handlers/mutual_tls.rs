@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use redrive_core::outcome::{Cause, Outcome};
+use redrive_core::failure::outcome::{Cause, Outcome};
 use redrive_handler::http::probe::probe;
 use redrive_handler::{Handlers, build_with};
 use redrive_topology::config::PipelineConfig;

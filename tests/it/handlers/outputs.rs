@@ -1,6 +1,6 @@
 //! Several outputs and tombstones from one HTTP call.
 
-use redrive_core::outcome::{Outcome, Output, OutputName};
+use redrive_core::failure::outcome::{Outcome, Output, OutputName};
 
 use super::batches::describe;
 use super::place::{delivery, envelope, header, in_edition};

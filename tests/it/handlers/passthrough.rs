@@ -6,8 +6,8 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use redrive::Delivery;
 use redrive::handler::build;
-use redrive_core::class::Class;
-use redrive_core::outcome::{Cause, Outcome, Output, OutputName};
+use redrive_core::failure::class::Class;
+use redrive_core::failure::outcome::{Cause, Outcome, Output, OutputName};
 use redrive_handler::{Handler, Handlers};
 use redrive_topology::model::{FailRule, HandlerSpec, Passthrough, Pipeline};
 
@@ -32,7 +32,7 @@ fn failing(rules: &[FailRule]) -> Pipeline {
 
 /// The reason of the failure; `None`: done. Every answer must be there at the first poll.
 fn reason(pipeline: &Pipeline, key: Option<&'static [u8]>, attempt: u32) -> Option<String> {
-    let mut delivery = delivery(redrive_core::envelope::Envelope {
+    let mut delivery = delivery(redrive_core::record::envelope::Envelope {
         key: key.map(Bytes::from_static),
         ..envelope(None)
     });

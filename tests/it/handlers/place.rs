@@ -9,14 +9,14 @@ use redrive::Delivery;
 use redrive::core::envelope::DeliveryId;
 use redrive::core::position::Lane;
 use redrive::handler::build;
-use redrive_core::class::Class;
-use redrive_core::envelope::{Envelope, Identity, RetryState};
-use redrive_core::outcome::{Cause, Failure, Outcome};
-use redrive_core::policy::{
+use redrive_core::config::policy::{
     DuplicateInstances, Flow, IdentityPolicy, InPlace, OrderPolicy, Outputs, Policy, RetrySchedule,
     UnknownOutcome,
 };
-use redrive_core::position::{Epoch, Offset, Origin, Partition, TopicName};
+use redrive_core::failure::class::Class;
+use redrive_core::failure::outcome::{Cause, Failure, Outcome};
+use redrive_core::record::envelope::{Envelope, Identity, RetryState};
+use redrive_core::record::position::{Epoch, Offset, Origin, Partition, TopicName};
 use redrive_core::record::{Header, HeaderName};
 use redrive_core::time::Timestamp;
 use redrive_handler::{AnyHandler, Handlers, build_with};

@@ -1,7 +1,7 @@
 //! Methods and URLs that depend on the record.
 
-use redrive_core::envelope::Envelope;
-use redrive_core::outcome::Outcome;
+use redrive_core::failure::outcome::Outcome;
+use redrive_core::record::envelope::Envelope;
 
 use super::batches::describe;
 use super::place::{declared, delivery, envelope, header};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use redrive_core::outcome::{Cause, Outcome};
+use redrive_core::failure::outcome::{Cause, Outcome};
 use redrive_handler::AnyHandler;
 
 use super::place::{cause, declared, deliver, failure};

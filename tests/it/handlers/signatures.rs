@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use redrive_core::outcome::Outcome;
+use redrive_core::failure::outcome::Outcome;
 use redrive_handler::AnyHandler;
 use tempfile::NamedTempFile;
 

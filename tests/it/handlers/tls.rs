@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use redrive_core::outcome::{Cause, Outcome, VerifyResult};
+use redrive_core::failure::outcome::{Cause, Outcome, VerifyResult};
 use redrive_topology::model::{HttpHandler, HttpProtocol};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use redrive_core::outcome::{Cause, Outcome};
+use redrive_core::failure::outcome::{Cause, Outcome};
 use redrive_topology::model::{HttpHandler, Shown, Text, Token};
 use tokio::sync::Barrier;
 

@@ -1,7 +1,7 @@
 //! Verification calls: the request, and the meaning of each response.
 
 use bytes::Bytes;
-use redrive_core::outcome::{Cause, Outcome, VerifyResult};
+use redrive_core::failure::outcome::{Cause, Outcome, VerifyResult};
 use redrive_handler::AnyHandler;
 
 use super::place::{at_timeout, declared, delivery, envelope, status};

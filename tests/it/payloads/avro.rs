@@ -2,8 +2,8 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use redrive_codec::avro::Schema;
-use redrive_core::decoded::{Decoded, Found};
-use redrive_core::guard::Version;
+use redrive_core::record::decoded::{Decoded, Found};
+use redrive_core::state::guard::Version;
 use serde_json::{Value, json};
 
 use super::registry::{Stub, counted, framed, long};

@@ -1,6 +1,6 @@
 //! Filters on decoded fields.
 
-use redrive_core::position::Offset;
+use redrive_core::record::position::Offset;
 use redrive_core::record::{Header, HeaderName, Record};
 
 use super::registry::{Stub, counted, framed};

@@ -3,10 +3,10 @@
 use std::num::NonZeroU32;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use redrive_core::decoded::Found;
-use redrive_core::guard::Version;
+use redrive_core::record::decoded::Found;
 use redrive_core::record::{Header, HeaderName, Record};
-use redrive_core::repartition::Partitioner;
+use redrive_core::state::guard::Version;
+use redrive_core::state::repartition::Partitioner;
 use serde_json::{Value, json};
 
 use super::registry::{Stub, counted, framed, long};

@@ -1,6 +1,6 @@
 //! Protobuf schemas in the forms that Confluent's clients, Kafka Connect and Debezium register.
 
-use redrive_core::decoded::{Decoded, Found, Undecodable};
+use redrive_core::record::decoded::{Decoded, Found, Undecodable};
 use serde_json::json;
 
 use super::registry::{Stub, framed};

@@ -1,9 +1,9 @@
 //! The tenant of a record, from each part that can name it.
 
 use redrive_codec::{Awaited, build_all};
-use redrive_core::position::Lane;
+use redrive_core::config::tenant::Tenant;
+use redrive_core::record::position::Lane;
 use redrive_core::record::{Header, HeaderName, Record};
-use redrive_core::tenant::Tenant;
 use redrive_telemetry::tenant_check::TenantCheck;
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::environment::Process;

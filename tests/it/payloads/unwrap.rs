@@ -3,12 +3,12 @@
 use base64::prelude::{BASE64_STANDARD, Engine};
 use redrive::Delivery;
 use redrive_codec::{Awaited, OutputEncoder};
-use redrive_core::cdc::has_unavailable_column;
-use redrive_core::class::{Class, ReasonName};
-use redrive_core::decoded::Found;
-use redrive_core::filter::FILTERED_OUT;
-use redrive_core::outcome::Outcome;
-use redrive_core::position::Lane;
+use redrive_core::failure::class::{Class, ReasonName};
+use redrive_core::failure::outcome::Outcome;
+use redrive_core::record::cdc::has_unavailable_column;
+use redrive_core::record::decoded::Found;
+use redrive_core::record::filter::FILTERED_OUT;
+use redrive_core::record::position::Lane;
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_ops::dlq::view::{Redaction, Redactor};
 use redrive_topology::environment::Process;

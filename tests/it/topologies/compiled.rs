@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use redrive_core::class::Class;
-use redrive_core::policy::{
+use redrive_core::config::policy::{
     DuplicateInstances, Equal, Flow, Guard, InPlace, Latest, OrderKey, OrderPolicy, Policy,
     RetrySchedule, Source, TombstoneVersion, UnknownOutcome,
 };
-use redrive_core::position::{Lane, TierIndex, TopicName};
+use redrive_core::failure::class::Class;
 use redrive_core::record::HeaderName;
+use redrive_core::record::position::{Lane, TierIndex, TopicName};
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{
     Cleanup, Format, HandlerSpec, HttpHandler, Membership, Override, Pipeline, Protocol, Shown,

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use redrive_core::limits::{BreakerPolicy, ByShare, Fraction, Limits, Rate, Shares};
-use redrive_core::policy::{FailurePolicy, Policy, UnknownOutcome};
-use redrive_core::position::TierIndex;
+use redrive_core::config::limits::{BreakerPolicy, ByShare, Fraction, Limits, Rate, Shares};
+use redrive_core::config::policy::{FailurePolicy, Policy, UnknownOutcome};
 use redrive_core::record::HeaderName;
+use redrive_core::record::position::TierIndex;
 
 use super::compiled::pipeline;
 

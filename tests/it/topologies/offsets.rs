@@ -1,6 +1,6 @@
 //! `order.version = "offset"`.
 
-use redrive_core::policy::OrderPolicy;
+use redrive_core::config::policy::OrderPolicy;
 use redrive_core::time::format_duration;
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;

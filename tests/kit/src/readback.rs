@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::RDKafkaErrorCode;
-use redrive_core::options;
-use redrive_core::policy::Source;
+use redrive_core::config::options;
+use redrive_core::config::policy::Source;
 use redrive_topology::model::Pipeline;
 
 use crate::ends::OffsetFetcher;

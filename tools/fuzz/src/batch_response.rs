@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use redrive_core::outcome::{Cause, Outcome};
+use redrive_core::failure::outcome::{Cause, Outcome};
 use redrive_handler::http::read_batch_response;
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;

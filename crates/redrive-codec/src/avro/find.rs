@@ -8,7 +8,7 @@ use super::cursor::{Block, DatumCursor, FieldOffsets, Item};
 use super::{LogicalType, Schema, TypeId};
 use crate::frame::Uuid;
 use crate::plan::TypedField;
-use redrive_core::pointer::{Pointer, Step};
+use redrive_core::record::pointer::{Pointer, Step};
 
 /// Writers may use different scales for one amount, so its digits cannot be compared for equality
 /// or order.

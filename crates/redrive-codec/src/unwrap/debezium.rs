@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::{Change, Event};
 use crate::connect::{Object, Payload};
 use crate::schema::short;
-use redrive_core::cdc;
+use redrive_core::record::cdc;
 use redrive_core::record::{Header, HeaderName};
 
 /// The key field in which Debezium's topic router keeps the name of the original topic.

@@ -3,8 +3,8 @@
 use super::envelope::DeliveryId;
 use super::event::Delivery;
 use super::{each, keys};
-use crate::batch::{self as internal, BatchId, OutcomeScope};
-use crate::outcome::Outcome;
+use crate::config::batch::{self as internal, BatchId, OutcomeScope};
+use crate::failure::outcome::Outcome;
 
 /// The records of one handler call. They may belong to different tasks.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::position::Lane;
-use crate::calls::{self as internal, FailureKind, Failures};
-use crate::position::Origin;
+use crate::record::position::Origin;
+use crate::worker::calls::{self as internal, FailureKind, Failures};
 
 /// How calls ended during one period. Records that become dead letters without a call count as
 /// failures too.

@@ -4,14 +4,14 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::case::{CaseId, Change};
-use crate::control::{
+use crate::operator::case::{CaseId, Change};
+use crate::operator::control::{
     self as internal, Applied, BadAnswer, Decision, Head, Refusal, RequestId, RequestStatus, Trace,
     name,
 };
-use crate::guard::Version;
-use crate::position::{Offset, OffsetRange, Origin, WriterId};
 use crate::record::Record;
+use crate::record::position::{Offset, OffsetRange, Origin, WriterId};
+use crate::state::guard::Version;
 use crate::time::Timestamp;
 
 /// A command from an operator to a task's owner.

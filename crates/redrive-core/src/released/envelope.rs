@@ -1,8 +1,8 @@
 //! The released id of a delivery.
 
 use super::position::Lane;
-use crate::envelope as internal;
-use crate::position::{Epoch, Offset, Partition};
+use crate::record::envelope as internal;
+use crate::record::position::{Epoch, Offset, Partition};
 
 /// Identifies a delivery by where its record was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -8,12 +8,12 @@ use bytes::Bytes;
 use super::envelope::DeliveryId;
 use super::position::{CommitMark, Lane};
 use super::{each, keys, optional};
-use crate::decoded::AsJson;
-use crate::envelope::Envelope;
-use crate::event::{self as internal, Part, TransactionId};
-use crate::headers::Packed;
-use crate::position::{Epoch, Offset, Partition, TopicId};
+use crate::record::decoded::AsJson;
+use crate::record::envelope::Envelope;
+use crate::record::headers::Packed;
+use crate::record::position::{Epoch, Offset, Partition, TopicId};
 use crate::time::Timestamp;
+use crate::worker::event::{self as internal, Part, TransactionId};
 
 pub use builder::DeliveryBuilder;
 pub use report::{Fate, FateKind, Report, StopReason};

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::keys;
 use super::position::Lane;
-use crate::expiry::{self as internal, ExpiryFilter};
-use crate::position::{Epoch, Offset, Partition};
+use crate::record::position::{Epoch, Offset, Partition};
+use crate::state::expiry::{self as internal, ExpiryFilter};
 use crate::time::Timestamp;
 
 /// A request to scan a task's state partition. The scan must see everything committed before the

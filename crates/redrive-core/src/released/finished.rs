@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use super::event::TaskCommit;
 use super::keys;
 use super::position::Lane;
-use crate::deferred::{DeferredSummary, RestoredDeferrals};
-use crate::event;
-use crate::finished::{self as internal, FinishedField, FinishedOffsets};
-use crate::position::Partition;
+use crate::record::position::Partition;
+use crate::state::deferred::{DeferredSummary, RestoredDeferrals};
+use crate::state::finished::{self as internal, FinishedField, FinishedOffsets};
+use crate::worker::event;
 
 /// The finished offsets of an assigned task.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

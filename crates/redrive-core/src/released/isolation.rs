@@ -1,7 +1,7 @@
 //! The released isolation lock.
 
-use crate::isolation::{IsolationGrant, IsolationLock, IsolationRequest};
-use crate::position::WriterId;
+use crate::record::position::WriterId;
+use crate::worker::isolation::{IsolationGrant, IsolationLock, IsolationRequest};
 
 #[derive(Debug, Default)]
 pub struct Arbiter(IsolationLock);

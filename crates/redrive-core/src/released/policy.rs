@@ -5,23 +5,25 @@ use std::time::Duration;
 
 use super::event::Target;
 use super::position::Lane;
-use crate::batch::BatchLimits;
-use crate::class::Class;
-use crate::classify::Classified;
-use crate::guard::Precision;
-use crate::headers::{self, BadControlHeader, ReplayRecord};
-use crate::limits::Limits;
-use crate::options::{BreakerCounts, BreakerRule, CommitOrder, DefaultId, OutOfOrderLimits};
-use crate::outcome::OutputName;
-use crate::policy::{
+use crate::config::batch::BatchLimits;
+use crate::config::limits::Limits;
+use crate::config::options::{
+    BreakerCounts, BreakerRule, CommitOrder, DefaultId, OutOfOrderLimits,
+};
+use crate::config::policy::{
     self as internal, DeadLetterPolicy, FailurePolicy, Flow, IdentityPolicy, InPlace, OrderPolicy,
     RetrySchedule, UnknownOutcome,
 };
-use crate::position::TopicName;
+use crate::config::tenant::TenantLimits;
+use crate::failure::class::Class;
+use crate::failure::classify::Classified;
+use crate::failure::outcome::OutputName;
+use crate::failure::retry::{self, Next, Step};
+use crate::record::headers::{self, BadControlHeader, ReplayRecord};
+use crate::record::position::TopicName;
 use crate::record::{HeaderName, Record};
-use crate::repartition::{Layout, Put, StateSnapshot};
-use crate::route::{self, Next, Step};
-use crate::tenant::TenantLimits;
+use crate::state::guard::Precision;
+use crate::state::repartition::{Layout, Put, StateSnapshot};
 use crate::time::Timestamp;
 
 /// The engine's configuration for one pipeline.
@@ -409,12 +411,12 @@ pub fn read_copy(record: &Record, policy: &Policy) -> Result<ReplayRecord, BadCo
     headers::read_replay_record(record, &policy.internal())
 }
 
-/// See [`route::after_execution`].
+/// See [`retry::after_execution`].
 pub fn after_execution(policy: &Policy, class: Class, executions: u32) -> Next {
-    route::after_execution(&policy.internal(), class, executions)
+    retry::after_execution(&policy.internal(), class, executions)
 }
 
-/// See [`route::after_attempt`].
+/// See [`retry::after_attempt`].
 pub fn after_attempt(
     policy: &Policy,
     failure: &Classified,
@@ -422,15 +424,15 @@ pub fn after_attempt(
     now: Timestamp,
     deadline_at: Option<Timestamp>,
 ) -> Step {
-    route::after_attempt(&policy.internal(), failure, attempt, now, deadline_at)
+    retry::after_attempt(&policy.internal(), failure, attempt, now, deadline_at)
 }
 
-/// See [`route::after_pending`].
+/// See [`retry::after_pending`].
 pub fn after_pending(policy: &Policy, now: Timestamp, deadline_at: Option<Timestamp>) -> Step {
-    route::after_pending(&policy.internal(), now, deadline_at)
+    retry::after_pending(&policy.internal(), now, deadline_at)
 }
 
-/// See [`route::most_attempts`].
+/// See [`retry::most_attempts`].
 pub fn most_attempts(policy: &Policy, failure: &Classified) -> u32 {
-    route::most_attempts(&policy.internal(), failure)
+    retry::most_attempts(&policy.internal(), failure)
 }

@@ -3,12 +3,12 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::loss::Lost;
-use crate::position::{
+use crate::record::position::{
     self as internal, BadCommitMark, InitialPartitionCount, ResumeState, Sequence, TierIndex,
     TopicId, WriterId,
 };
 use crate::released::recovery::Custody;
+use crate::state::loss::Lost;
 
 /// One of a task's inputs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

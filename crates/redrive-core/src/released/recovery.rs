@@ -3,8 +3,8 @@
 use std::fmt;
 
 use super::optional;
-use crate::position::Offset;
-use crate::recovery::{self as internal, RecoveryInfo};
+use crate::record::position::Offset;
+use crate::state::recovery::{self as internal, RecoveryInfo};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Custody {

@@ -1,14 +1,14 @@
 //! The released state entry, and the released methods of stored state.
 
 use super::event::Restored;
-use crate::event;
-use crate::position::{Offset, TopicName};
 use crate::record::Header;
-use crate::repartition::Barrier;
+use crate::record::position::{Offset, TopicName};
+use crate::state::repartition::Barrier;
 use crate::state::{
     self as internal, Applied, BadStateEntry, Blockers, Held, Keys, LanePosition, OffsetBase,
     OffsetState, Pause, TaskClock, Withdrawn,
 };
+use crate::worker::event;
 
 /// A decoded record of the state topic.
 #[derive(Clone, Debug, PartialEq, Eq)]

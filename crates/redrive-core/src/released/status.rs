@@ -1,10 +1,10 @@
 //! The released status of a task.
 
 use super::position::Lane;
-use crate::case::Tally;
-use crate::position::Offset;
+use crate::operator::case::Tally;
+use crate::record::position::Offset;
 use crate::state::Pause;
-use crate::status::{self as internal, Head, KeyStatus};
+use crate::worker::status::{self as internal, Head, KeyStatus};
 
 /// The status of a task.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

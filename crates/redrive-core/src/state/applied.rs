@@ -3,8 +3,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{PartReader, put_part};
-use crate::guard::Version;
-use crate::position::{Offset, Origin, Partition, TopicName};
+use crate::record::position::{Offset, Origin, Partition, TopicName};
+use crate::state::guard::Version;
 use crate::time::Timestamp;
 
 /// The entry kind.
@@ -23,7 +23,7 @@ pub struct Applied<'a> {
     pub version: Version,
     /// The first version of the sequence. `None` unless the guard is `contiguous`.
     pub first: Option<Version>,
-    /// The [fingerprint](crate::guard::fingerprint) of the applied value.
+    /// The [fingerprint](crate::state::guard::fingerprint) of the applied value.
     pub fingerprint: u64,
     /// When it was applied.
     pub at: Timestamp,

@@ -6,8 +6,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{PartReader, key_of, put_part};
-use crate::guard::{SourcePosition, Version};
-use crate::position::Offset;
+use crate::record::position::Offset;
+use crate::state::guard::{SourcePosition, Version};
 use crate::time::Timestamp;
 
 const ATTEMPTS: &[u8] = b"a";

@@ -5,8 +5,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use rangemap::RangeInclusiveSet;
 
 use super::{PartReader, put_part};
-use crate::guard::Version;
-use crate::position::{Offset, Origin, Partition, TopicName};
+use crate::record::position::{Offset, Origin, Partition, TopicName};
+use crate::state::guard::Version;
 
 /// The entry kind.
 pub(super) const BLOCKERS: &[u8] = b"b";

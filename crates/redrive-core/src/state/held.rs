@@ -9,12 +9,12 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{PartReader, put_part};
-use crate::envelope::Envelope;
-use crate::guard::Version;
-use crate::headers::{self, BadControlHeader};
-use crate::policy::{Guard, OrderKey, OrderPolicy};
-use crate::position::Offset;
+use crate::config::policy::{Guard, OrderKey, OrderPolicy};
+use crate::record::envelope::Envelope;
+use crate::record::headers::{self, BadControlHeader};
+use crate::record::position::Offset;
 use crate::record::{Header, Record};
+use crate::state::guard::Version;
 use crate::time::Timestamp;
 
 /// The kind of a held record.

@@ -7,10 +7,10 @@ use super::{
     Applied, BadStateEntry, Blockers, GuardKey, LatestState, OFFSET_BASE_KEY, OffsetBase,
     OffsetState, StateEntry, StoredAttempts, TaskClock, is_held_key, read_value,
 };
-use crate::guard::{Entry, KeyHasher, VersionTable, fingerprint};
-use crate::policy::{Guard, OrderPolicy};
-use crate::position::{Offset, ResumeState};
+use crate::config::policy::{Guard, OrderPolicy};
 use crate::record::Header;
+use crate::record::position::{Offset, ResumeState};
+use crate::state::guard::{Entry, KeyHasher, VersionTable, fingerprint};
 use crate::time::Timestamp;
 
 /// A task's per-key state.

@@ -6,9 +6,11 @@ use bytes::Bytes;
 
 use super::attempts::read_late;
 use super::{Applied, Attempts, BadStateEntry, GuardKey, StoredAttempts, read_value};
-use crate::guard::{KeyHash, KeyHasher, PositionTable, SourcePosition, VersionTable, fingerprint};
-use crate::policy::{Latest, TombstoneVersion};
-use crate::position::Offset;
+use crate::config::policy::{Latest, TombstoneVersion};
+use crate::record::position::Offset;
+use crate::state::guard::{
+    KeyHash, KeyHasher, PositionTable, SourcePosition, VersionTable, fingerprint,
+};
 
 /// The restored state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

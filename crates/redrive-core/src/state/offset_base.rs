@@ -8,12 +8,12 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{Attempts, LanePosition, PartReader};
-use crate::envelope::Envelope;
-use crate::event::{LaneStart, Restored};
-use crate::guard::Version;
-use crate::policy::{OrderKey, OrderPolicy};
-use crate::position::{Offset, TopicName};
-use crate::replay::ReplayKind;
+use crate::config::policy::{OrderKey, OrderPolicy};
+use crate::operator::replay::ReplayKind;
+use crate::record::envelope::Envelope;
+use crate::record::position::{Offset, TopicName};
+use crate::state::guard::Version;
+use crate::worker::event::{LaneStart, Restored};
 
 /// The key of the state entry.
 pub const OFFSET_BASE_KEY: &[u8] = b"\0\0\0\x01o";
@@ -149,7 +149,7 @@ impl Restored {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::position::{InitialPartitionCount, TopicId};
+    use crate::record::position::{InitialPartitionCount, TopicId};
     use crate::state::{PositionAccuracy, StateEntry};
     use crate::time::Timestamp;
 

@@ -1,8 +1,8 @@
 //! Tests of the released formats and of malformed entries.
 
 use super::*;
-use crate::guard::{Version, fingerprint};
-use crate::position::Partition;
+use crate::record::position::Partition;
+use crate::state::guard::{Version, fingerprint};
 
 mod held;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{PartReader, StateEntry, key_of};
-use crate::position::{Offset, Origin};
+use crate::record::position::{Offset, Origin};
 
 const WITHDRAWN: &[u8] = b"x";
 

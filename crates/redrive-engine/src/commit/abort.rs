@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use redrive_core::envelope::DeliveryId;
-use redrive_core::event::{AbortCause, Part, Report, Suspects};
-use redrive_core::position::{Epoch, Partition};
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::position::{Epoch, Partition};
+use redrive_core::worker::event::{AbortCause, Part, Report, Suspects};
 
 use super::refused::{self, WriteRefusal};
 use super::{Committer, WriteSources};

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use redrive_core::deferred::SourceId;
-use redrive_core::envelope::DeliveryId;
-use redrive_core::event::{Part, Target, TaskCommit, Transaction, TransactionId};
-use redrive_core::loss::Lost;
-use redrive_core::position::{CommitMark, Lane, Offset, Partition, ResumeState};
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::position::{CommitMark, Lane, Offset, Partition, ResumeState};
+use redrive_core::state::deferred::SourceId;
+use redrive_core::state::loss::Lost;
+use redrive_core::worker::event::{Part, Target, TaskCommit, Transaction, TransactionId};
 
 use super::finished::FinishedPlan;
 use super::write_backoff::Scope;

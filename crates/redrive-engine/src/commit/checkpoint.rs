@@ -8,11 +8,11 @@
 //! 2. the owner is killed, and the group's offsets expire;
 //! 3. the next owner silently starts at 100 again.
 
-use redrive_core::event::{Part, Target, Write};
-use redrive_core::position::Lane;
+use redrive_core::record::position::Lane;
 use redrive_core::state::PositionAccuracy;
 use redrive_core::state::{LanePosition, position_key};
 use redrive_core::time::Monotonic;
+use redrive_core::worker::event::{Part, Target, Write};
 
 use crate::context::Context;
 use crate::control::lost_offsets;

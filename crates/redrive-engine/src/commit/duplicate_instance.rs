@@ -26,9 +26,9 @@
 
 use std::time::Duration;
 
-use redrive_core::event::{Generation, Slot};
-use redrive_core::policy::DuplicateInstances;
+use redrive_core::config::policy::DuplicateInstances;
 use redrive_core::time::Monotonic;
+use redrive_core::worker::event::{Generation, Slot};
 
 /// This many fences in one generation, with hardly a commit in between, stop an established worker.
 const MAX_FENCES: usize = 5;

@@ -1,15 +1,15 @@
-//! Stores the [finished offsets](redrive_core::finished) of a task's lanes with each commit.
+//! Stores the [finished offsets](redrive_core::state::finished) of a task's lanes with each commit.
 //!
 //! They go into the offset metadata. If they do not fit, the metadata lists only what the lane's
 //! state entry lacks, so a long list is not written again in every transaction.
 
 use std::collections::BTreeMap;
 
-use redrive_core::event::Write;
-use redrive_core::finished::{
+use redrive_core::record::position::Lane;
+use redrive_core::state::finished::{
     FinishedField, FinishedOffsets, RestoredFinished, TaskFinished, finished_entry,
 };
-use redrive_core::position::Lane;
+use redrive_core::worker::event::Write;
 
 use super::checkpoint::Checkpoint;
 use crate::context::Context;

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use redrive_core::class::{Class, Reason};
-use redrive_core::envelope::DeliveryId;
-use redrive_core::event::{RecordDefect, Target};
-use redrive_core::outcome::Verdict;
-use redrive_core::policy::Policy;
-use redrive_core::position::Lane;
+use redrive_core::config::policy::Policy;
+use redrive_core::failure::class::{Class, Reason};
+use redrive_core::failure::outcome::Verdict;
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::position::Lane;
+use redrive_core::worker::event::{RecordDefect, Target};
 
 use crate::context::Context;
 use crate::delivery::{CopyForm, Disposition, Settled};

@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use redrive_core::event::{AbortCause, Report, StopReason, TransactionId, TransactionResult};
-use redrive_core::fate::Fate;
-use redrive_core::finished::FinishedOffsets;
-use redrive_core::invariant::{Breach, Invariant};
-use redrive_core::position::{CommitMark, Lane, Partition};
+use redrive_core::record::position::{CommitMark, Lane, Partition};
+use redrive_core::state::finished::FinishedOffsets;
+use redrive_core::worker::event::{
+    AbortCause, Report, StopReason, TransactionId, TransactionResult,
+};
+use redrive_core::worker::fate::Fate;
+use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::duplicate_instance::Fence;
 use super::{Committer, OpenTask, OpenTransaction, build, checkpoint};

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use redrive_core::event::{Part, Report, Target};
-use redrive_core::position::Partition;
+use redrive_core::record::position::Partition;
 use redrive_core::time::Monotonic;
+use redrive_core::worker::event::{Part, Report, Target};
 
 use super::Purpose;
 use crate::outbox::Outbox;
@@ -108,7 +108,7 @@ impl UnwritableTasks {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use redrive_core::position::Epoch;
+    use redrive_core::record::position::Epoch;
 
     fn blocked_on(target: Target) -> (UnwritableTasks, Task) {
         let (mut blocked, mut task) = (

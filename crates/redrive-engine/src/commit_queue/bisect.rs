@@ -7,9 +7,9 @@
 
 use std::collections::BTreeSet;
 
-use redrive_core::envelope::DeliveryId;
-use redrive_core::event::Part;
-use redrive_core::position::{Lane, Offset, Partition};
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::position::{Lane, Offset, Partition};
+use redrive_core::worker::event::Part;
 
 use crate::lane::LaneState;
 use crate::task::Task;
@@ -184,7 +184,7 @@ fn is_blocked(task: &Task, id: &DeliveryId) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use redrive_core::position::Epoch;
+    use redrive_core::record::position::Epoch;
 
     fn id(offset: i64) -> DeliveryId {
         DeliveryId {

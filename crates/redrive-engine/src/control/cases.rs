@@ -1,6 +1,6 @@
 //! Resumes a task whose cases have been loaded.
 
-use redrive_core::case::CaseIndex;
+use redrive_core::operator::case::CaseIndex;
 
 use crate::context::Context;
 use crate::ordering::gap;

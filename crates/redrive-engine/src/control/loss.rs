@@ -1,10 +1,10 @@
 //! Tracks the records that a task has lost. An acknowledgement takes effect with the commit of its
 //! audit record.
 
-use redrive_core::control::Trace;
-use redrive_core::event::{Report, Restored};
-use redrive_core::loss::Lost;
+use redrive_core::operator::control::Trace;
+use redrive_core::state::loss::Lost;
 use redrive_core::time::Timestamp;
+use redrive_core::worker::event::{Report, Restored};
 
 use super::request;
 use crate::context::Context;

@@ -1,8 +1,8 @@
 //! Stops a task whose restored positions may be out of date, until an operator accepts the repeats.
 
-use redrive_core::event::{LaneStart, Report};
-use redrive_core::policy::Policy;
-use redrive_core::position::{Lane, OffsetRange, Partition};
+use redrive_core::config::policy::Policy;
+use redrive_core::record::position::{Lane, OffsetRange, Partition};
+use redrive_core::worker::event::{LaneStart, Report};
 
 use crate::context::Context;
 use crate::ordering::gap;

@@ -3,11 +3,11 @@
 //! A pause takes effect when it is read. If it is never committed, the next owner reads it again
 //! before any record.
 
-use redrive_core::control::{Applied, Trace};
-use redrive_core::event::{Report, Restored};
-use redrive_core::position::Lane;
+use redrive_core::config::tenant::Tenant;
+use redrive_core::operator::control::{Applied, Trace};
+use redrive_core::record::position::Lane;
 use redrive_core::state::Pause;
-use redrive_core::tenant::Tenant;
+use redrive_core::worker::event::{Report, Restored};
 
 use super::request;
 use crate::context::Context;

@@ -5,12 +5,12 @@
 //! the control lane.
 
 use bytes::Bytes;
-use redrive_core::control::{Answer, Applied, Command, Head, Refusal, Reply, Trace};
-use redrive_core::guard::Version;
-use redrive_core::position::{Lane, Offset, Origin};
+use redrive_core::operator::control::{Answer, Applied, Command, Head, Refusal, Reply, Trace};
+use redrive_core::operator::replay::ReplayKind;
 use redrive_core::record::Record;
-use redrive_core::replay::ReplayKind;
+use redrive_core::record::position::{Lane, Offset, Origin};
 use redrive_core::state::Pause;
+use redrive_core::state::guard::Version;
 
 use super::{loss, lost_offsets, pause, withdrawal};
 use crate::case_writer::StagedCases;
@@ -36,7 +36,7 @@ pub(crate) fn handle(
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
 ) -> Option<ControlResponse> {
-    let (mut head, command) = redrive_core::control::read(record);
+    let (mut head, command) = redrive_core::operator::control::read(record);
     if command
         .as_ref()
         .is_ok_and(|command| must_wait(task, command, staged, cx))

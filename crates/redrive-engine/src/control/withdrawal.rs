@@ -7,14 +7,14 @@
 //! The runtime may answer a lookup with the following records too, by sending them before the
 //! requested one. A bulk request names records in offset order, so few of them need a lookup.
 
-use redrive_core::control::Withdrawal;
-use redrive_core::envelope::DeliveryId;
-use redrive_core::event::Write;
-use redrive_core::headers::{self, name};
-use redrive_core::position::{Lane, Offset};
+use redrive_core::operator::control::Withdrawal;
+use redrive_core::operator::replay::ReplayKind;
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::headers::{self, name};
+use redrive_core::record::position::{Lane, Offset};
 use redrive_core::record::{Header, Record};
-use redrive_core::replay::ReplayKind;
 use redrive_core::state::{Withdrawn, withdrawn_key};
+use redrive_core::worker::event::Write;
 
 use crate::Output;
 use crate::context::Context;

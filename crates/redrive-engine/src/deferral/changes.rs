@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use redrive_core::deferred::{
+use redrive_core::config::policy::OrderPolicy;
+use redrive_core::record::position::{Lane, Offset};
+use redrive_core::state::deferred::{
     Chunk, ChunkId, Deferred, DeferredSummary, SourceId, chunk_entry, paused_entry,
 };
-use redrive_core::policy::OrderPolicy;
-use redrive_core::position::{Lane, Offset};
 
 use super::{Deferral, Stage, digest};
 use crate::delivery::{Disposition, ReadFrom, Settled};

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use redrive_core::deferred::{Deferred, KeyDigest};
-use redrive_core::position::Offset;
+use redrive_core::record::position::Offset;
+use redrive_core::state::deferred::{Deferred, KeyDigest};
 
 /// An offset is cut to 48 bits, which one partition reaches after 9 years at a million records/s.
 type Entry = (KeyDigest, [u8; 6]);

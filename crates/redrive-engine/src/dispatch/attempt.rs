@@ -1,8 +1,8 @@
 //! Tells the calls that are likely to fail because of their record from the others.
 
 use hashbrown::HashSet;
-use redrive_core::guard::KeyHash;
-use redrive_core::position::Lane;
+use redrive_core::record::position::Lane;
+use redrive_core::state::guard::KeyHash;
 
 use crate::call::CallKind;
 

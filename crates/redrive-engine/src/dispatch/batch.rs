@@ -10,18 +10,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hashbrown::HashSet;
-use redrive_core::batch::{self, Batch, BatchId, BatchLimits};
-use redrive_core::breaker::BreakerState;
-use redrive_core::class::{Class, Reason};
-use redrive_core::classify::classify;
-use redrive_core::envelope::{DeliveryId, Envelope};
-use redrive_core::event::HandlerCall;
-use redrive_core::limits::{Share, Shares};
-use redrive_core::outcome::{Cause, Failure, Outcome};
-use redrive_core::policy::{OrderKey, OrderPolicy, Policy};
-use redrive_core::position::Partition;
-use redrive_core::route::{self, Step};
+use redrive_core::config::batch::{self, Batch, BatchId, BatchLimits};
+use redrive_core::config::limits::{Share, Shares};
+use redrive_core::config::policy::{OrderKey, OrderPolicy, Policy};
+use redrive_core::failure::class::{Class, Reason};
+use redrive_core::failure::classify::classify;
+use redrive_core::failure::outcome::{Cause, Failure, Outcome};
+use redrive_core::failure::retry::{self, Step};
+use redrive_core::record::envelope::{DeliveryId, Envelope};
+use redrive_core::record::position::Partition;
 use redrive_core::time::Monotonic;
+use redrive_core::worker::breaker::BreakerState;
+use redrive_core::worker::event::HandlerCall;
 
 use super::attempt::FailingKeys;
 use super::complete::load_of;
@@ -330,7 +330,7 @@ pub(super) fn is_split(
             || life
                 .deadline_at
                 .is_none_or(|deadline| now.plus(wait) <= deadline));
-    let next = route::after_attempt(
+    let next = retry::after_attempt(
         policy,
         &classified,
         life.attempt.saturating_add(1),

@@ -3,12 +3,12 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use redrive_core::breaker::{BreakerState, Trip, is_outage_status};
-use redrive_core::class::Class;
-use redrive_core::limits::{BreakerPolicy, Rate};
-use redrive_core::options::{BreakerCounts, BreakerRule};
-use redrive_core::outcome::Cause;
+use redrive_core::config::limits::{BreakerPolicy, Rate};
+use redrive_core::config::options::{BreakerCounts, BreakerRule};
+use redrive_core::failure::class::Class;
+use redrive_core::failure::outcome::Cause;
 use redrive_core::time::Monotonic;
+use redrive_core::worker::breaker::{BreakerState, Trip, is_outage_status};
 
 use self::streak::Streak;
 use crate::call::{BreakerGeneration, BreakerTicket, CallKind};

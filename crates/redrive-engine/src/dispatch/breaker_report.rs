@@ -1,8 +1,8 @@
 //! Reports the changes of the state of a worker's circuit breakers.
 
-use redrive_core::breaker::BreakerState;
-use redrive_core::event::Report;
 use redrive_core::time::{Monotonic, Timestamp};
+use redrive_core::worker::breaker::BreakerState;
+use redrive_core::worker::event::Report;
 
 use super::destination::Destinations;
 use crate::context::Context;

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::batch::{BatchResult, OutcomeScope, is_split_after};
-use redrive_core::breaker::Trip;
-use redrive_core::class::Class;
-use redrive_core::classify::classify;
-use redrive_core::envelope::DeliveryId;
-use redrive_core::invariant::Invariant;
-use redrive_core::outcome::{Cause, Failure, Outcome, VerifyResult};
+use redrive_core::config::batch::{BatchResult, OutcomeScope, is_split_after};
+use redrive_core::failure::class::Class;
+use redrive_core::failure::classify::classify;
+use redrive_core::failure::outcome::{Cause, Failure, Outcome, VerifyResult};
+use redrive_core::record::envelope::DeliveryId;
 use redrive_core::time::Monotonic;
+use redrive_core::worker::breaker::Trip;
+use redrive_core::worker::invariant::Invariant;
 
 use super::batch::{Batches, DESTINATION, is_split, load_of_batch, requeue};
 use super::concurrency::{Load, Responsiveness};

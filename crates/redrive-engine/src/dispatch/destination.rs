@@ -4,10 +4,10 @@ use std::fmt;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use redrive_core::breaker::{BreakerState, Trip};
-use redrive_core::envelope::Envelope;
-use redrive_core::policy::Policy;
+use redrive_core::config::policy::Policy;
+use redrive_core::record::envelope::Envelope;
 use redrive_core::time::Monotonic;
+use redrive_core::worker::breaker::{BreakerState, Trip};
 
 use super::breaker::{Breaker, Signal};
 use super::concurrency::{ConcurrencyLimiter, NextCall, Purpose};

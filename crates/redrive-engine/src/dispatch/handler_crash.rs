@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
-use redrive_core::class::Reason;
-use redrive_core::envelope::DeliveryId;
-use redrive_core::outcome::Verdict;
-use redrive_core::policy::Policy;
-use redrive_core::position::{Lane, Partition};
+use redrive_core::config::policy::Policy;
+use redrive_core::failure::class::Reason;
+use redrive_core::failure::outcome::Verdict;
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::position::{Lane, Partition};
 use redrive_core::time::Monotonic;
 
 use super::random::Random;

@@ -8,11 +8,11 @@
 
 use std::collections::BTreeSet;
 
-use redrive_core::isolation::{IsolationGrant, IsolationRequest};
-use redrive_core::limits::Share;
-use redrive_core::position::{CommitMark, Epoch, Offset, Partition};
-use redrive_core::recovery::{CrashEvidence, InFlightMarker};
+use redrive_core::config::limits::Share;
+use redrive_core::record::position::{CommitMark, Epoch, Offset, Partition};
+use redrive_core::state::recovery::{CrashEvidence, InFlightMarker};
 use redrive_core::time::Monotonic;
+use redrive_core::worker::isolation::{IsolationGrant, IsolationRequest};
 
 use crate::context::Context;
 use crate::task::Task;

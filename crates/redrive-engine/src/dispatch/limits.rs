@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use redrive_core::limits::{Limits, PartitionCounts, Rate, Share, Shares};
+use redrive_core::config::limits::{Limits, PartitionCounts, Rate, Share, Shares};
 use redrive_core::time::Monotonic;
 
 use super::destination::Destinations;

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use redrive_core::breaker::{BreakerState, Trip};
-use redrive_core::limits::Share;
-use redrive_core::route;
+use redrive_core::config::limits::Share;
+use redrive_core::failure::retry;
 use redrive_core::time::Monotonic;
+use redrive_core::worker::breaker::{BreakerState, Trip};
 
 use super::concurrency::NextCall;
 use super::destination::Destinations;
@@ -79,7 +79,7 @@ pub(super) fn postpone(
     }
     let allows_first_attempts = breaker.passes_first_attempts(now);
     // The longer the outage, the less often its records are written again.
-    let tier = route::hop(
+    let tier = retry::hop(
         &cx.policy.schedule,
         breaker.open_for(destination.failed_at)?,
     )?;

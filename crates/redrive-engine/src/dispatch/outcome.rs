@@ -3,19 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::breaker::Trip;
-use redrive_core::calls::{CallCounts, FailureKind};
-use redrive_core::class::{Class, Reason, ReasonName};
-use redrive_core::classify::{Classified, classify, classify_undecodable, classify_unverified};
-use redrive_core::envelope::Envelope;
-use redrive_core::filter::FILTERED_OUT;
-use redrive_core::outcome::{
+use redrive_core::config::policy::Policy;
+use redrive_core::failure::class::{Class, Reason, ReasonName};
+use redrive_core::failure::classify::{
+    Classified, classify, classify_undecodable, classify_unverified,
+};
+use redrive_core::failure::outcome::{
     Cause, Failure, NO_OUTPUT, Outcome, Output, OutputName, Verdict, VerifyResult,
 };
-use redrive_core::policy::Policy;
-use redrive_core::position::Lane;
-use redrive_core::route::{self, Step};
+use redrive_core::failure::retry::{self, Step};
+use redrive_core::record::envelope::Envelope;
+use redrive_core::record::filter::FILTERED_OUT;
+use redrive_core::record::position::Lane;
 use redrive_core::time::{Monotonic, Timestamp};
+use redrive_core::worker::breaker::Trip;
+use redrive_core::worker::calls::{CallCounts, FailureKind};
 
 use super::attempt::FailingKeys;
 use super::breaker::{Breaker, Signal};
@@ -204,7 +206,7 @@ impl<'a> OutcomeHandler<'a> {
 
         let wait = self
             .jitter
-            .up_to(route::longest_wait(&policy.in_place, pending.executions));
+            .up_to(retry::longest_wait(&policy.in_place, pending.executions));
         let in_place = self.fits_in_place(pending, wait, cx) && classified.retry_after.is_none();
         // A record that goes to a tier is verified when it is due. A dead letter is verified first.
         if in_place
@@ -338,7 +340,7 @@ impl<'a> OutcomeHandler<'a> {
         };
         let detail = "`verify` says that it is not decided yet".to_owned();
         failure::record_masked(&mut pending.envelope, lane, &verdict, detail, cx);
-        let step = route::after_pending(cx.policy, cx.now.wall, pending.envelope.life.deadline_at);
+        let step = retry::after_pending(cx.policy, cx.now.wall, pending.envelope.life.deadline_at);
         AfterCall::Settle(failure_fate(pending, step, verdict, cx.now.wall))
     }
 
@@ -406,8 +408,8 @@ impl<'a> OutcomeHandler<'a> {
         tries: u32,
         cx: &Context<'_>,
     ) -> AfterCall {
-        let next = route::after_execution(cx.policy, failure.verdict.class, tries);
-        if let route::Next::InPlace { at_most } = next {
+        let next = retry::after_execution(cx.policy, failure.verdict.class, tries);
+        if let retry::Next::InPlace { at_most } = next {
             let wait = self.jitter.up_to(at_most);
             if failure.retry_after.is_none() && self.fits_in_place(pending, wait, cx) {
                 return AfterCall::CallAgain(wait);
@@ -425,7 +427,7 @@ impl<'a> OutcomeHandler<'a> {
         let deadline_at = pending.envelope.life.deadline_at;
         !self.breaker(pending).state().is_open()
             && !self.turns.is_stopped(&pending.tenant, cx.now.mono)
-            && route::fits_in_place(&cx.policy.in_place, spent, wait, cx.now.wall, deadline_at)
+            && retry::fits_in_place(&cx.policy.in_place, spent, wait, cx.now.wall, deadline_at)
     }
 
     /// The attempt count of a record whose delivery ends with this failure, and where it goes.
@@ -437,7 +439,7 @@ impl<'a> OutcomeHandler<'a> {
     ) -> AttemptEnd {
         let life = &pending.envelope.life;
         let after = |attempt| {
-            route::after_attempt(cx.policy, failure, attempt, cx.now.wall, life.deadline_at)
+            retry::after_attempt(cx.policy, failure, attempt, cx.now.wall, life.deadline_at)
         };
         // It stays in its tier, or the probes of an outage would use up its attempts.
         let uses_no_attempt = pending.awaits_connection

@@ -1,8 +1,8 @@
 //! The records of a task that own their key and wait for a call.
 
-use redrive_core::envelope::DeliveryId;
-use redrive_core::limits::Share;
-use redrive_core::position::{Lane, Partition};
+use redrive_core::config::limits::Share;
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::position::{Lane, Partition};
 
 use crate::call::DestinationId;
 use crate::task::Task;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use redrive_core::limits::{ByShare, Share, Shares};
+use redrive_core::config::limits::{ByShare, Share, Shares};
 use redrive_core::time::Monotonic;
 
 /// The bucket holds this many seconds of tokens. A worker that wakes late loses nothing, and any 10

@@ -6,12 +6,12 @@
 
 use std::time::Duration;
 
-use redrive_core::event::{LaneStart, Report, Restored};
-use redrive_core::options::CommitOrder;
-use redrive_core::policy::Policy;
-use redrive_core::position::Lane;
-use redrive_core::recovery::{CrashSuspicion, InFlightMarker, RecoveryInfo};
+use redrive_core::config::options::CommitOrder;
+use redrive_core::config::policy::Policy;
+use redrive_core::record::position::Lane;
+use redrive_core::state::recovery::{CrashSuspicion, InFlightMarker, RecoveryInfo};
 use redrive_core::time::Monotonic;
+use redrive_core::worker::event::{LaneStart, Report, Restored};
 
 use crate::context::Context;
 use crate::lane::LaneState;

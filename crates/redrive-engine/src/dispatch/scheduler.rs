@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use redrive_core::breaker::BreakerState;
-use redrive_core::limits::{ByShare, Share, Shares};
-use redrive_core::position::{Offset, Partition};
+use redrive_core::config::limits::{ByShare, Share, Shares};
+use redrive_core::record::position::{Offset, Partition};
 use redrive_core::time::Timestamp;
+use redrive_core::worker::breaker::BreakerState;
 
 use super::queue::QueuePosition;
 use super::random::Random;

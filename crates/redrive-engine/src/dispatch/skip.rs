@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use redrive_core::class::{Class, Reason};
-use redrive_core::envelope::DeliveryId;
-use redrive_core::outcome::Verdict;
-use redrive_core::position::{Lane, TierIndex};
-use redrive_core::recovery::CrashEvidence;
-use redrive_core::route::{BREAKER_OPEN, Step, TENANT_LIMIT};
+use redrive_core::failure::class::{Class, Reason};
+use redrive_core::failure::outcome::Verdict;
+use redrive_core::failure::retry::{BREAKER_OPEN, Step, TENANT_LIMIT};
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::position::{Lane, TierIndex};
+use redrive_core::state::recovery::CrashEvidence;
 use redrive_core::time::format_duration;
 
 use super::Completion;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use redrive_core::breaker::BreakerState;
-use redrive_core::envelope::DeliveryId;
-use redrive_core::event::HandlerCall;
+use redrive_core::record::envelope::DeliveryId;
 use redrive_core::time::Monotonic;
+use redrive_core::worker::breaker::BreakerState;
+use redrive_core::worker::event::HandlerCall;
 
 use super::batch::{Contents, DESTINATION, Readiness, largest_batch};
 use super::concurrency::NextCall;

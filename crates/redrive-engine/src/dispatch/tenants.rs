@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use redrive_core::envelope::DeliveryId;
-use redrive_core::limits::{Share, Shares};
-use redrive_core::position::{Lane, Partition};
-use redrive_core::tenant::{Tenant, TenantLimits, TenantStatus};
+use redrive_core::config::limits::{Share, Shares};
+use redrive_core::config::tenant::{Tenant, TenantLimits, TenantStatus};
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::position::{Lane, Partition};
 use redrive_core::time::Monotonic;
 
 use self::activity::Activity;

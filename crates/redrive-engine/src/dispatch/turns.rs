@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::batch::OutcomeScope;
-use redrive_core::envelope::DeliveryId;
-use redrive_core::limits::{Share, Shares};
-use redrive_core::outcome::Outcome;
-use redrive_core::position::{Lane, TierIndex};
-use redrive_core::route;
-use redrive_core::tenant::{Tenant, TenantLimits, TenantState, TenantStatus, top_tenants};
+use redrive_core::config::batch::OutcomeScope;
+use redrive_core::config::limits::{Share, Shares};
+use redrive_core::config::tenant::{Tenant, TenantLimits, TenantState, TenantStatus, top_tenants};
+use redrive_core::failure::outcome::Outcome;
+use redrive_core::failure::retry;
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::position::{Lane, TierIndex};
 use redrive_core::time::Monotonic;
 
 use super::breaker::Signal;
@@ -439,5 +439,5 @@ fn exit_of(task: &Task, id: DeliveryId, cx: &Context<'_>) -> Option<Exit> {
     }
     let since = pending.envelope.life.first_attempt_at;
     let waited = since.map_or(Duration::ZERO, |since| cx.now.wall.since(since));
-    route::hop(&cx.policy.schedule, waited.min(LONGEST_POSTPONEMENT)).map(Exit::Tier)
+    retry::hop(&cx.policy.schedule, waited.min(LONGEST_POSTPONEMENT)).map(Exit::Tier)
 }

@@ -1,11 +1,11 @@
 //! The statistics of a worker and of its tasks.
 
-use redrive_core::gauge::Gauges;
-use redrive_core::isolation::IsolationRequest;
-use redrive_core::policy::Policy;
-use redrive_core::position::{Lane, Partition};
-use redrive_core::status::{Head, MemoryUse, Stats, TaskStatus, WorkerStatus};
+use redrive_core::config::policy::Policy;
+use redrive_core::record::position::{Lane, Partition};
 use redrive_core::time::Now;
+use redrive_core::worker::gauge::Gauges;
+use redrive_core::worker::isolation::IsolationRequest;
+use redrive_core::worker::status::{Head, MemoryUse, Stats, TaskStatus, WorkerStatus};
 
 use super::Engine;
 use crate::delivery::DeliveryStage;
@@ -80,7 +80,7 @@ impl Engine {
     }
 
     /// Returns this worker's request to the
-    /// [`IsolationLock`](redrive_core::isolation::IsolationLock) of its process.
+    /// [`IsolationLock`](redrive_core::worker::isolation::IsolationLock) of its process.
     pub fn isolation_request(&self) -> IsolationRequest {
         self.dispatcher.isolation_request()
     }

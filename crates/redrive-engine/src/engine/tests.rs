@@ -9,37 +9,37 @@ use bytes::Bytes;
 use super::*;
 use crate::control::lost_offsets::NotAccepted;
 use crate::task::Task;
-use redrive_core::batch::{Batch, BatchResult};
-use redrive_core::envelope::DeliveryId;
-use redrive_core::event::{LaneStart, Report, Restored, StopReason};
-use redrive_core::fate::Fate;
-use redrive_core::finished::RestoredFinished;
-use redrive_core::invariant::InvariantId;
-use redrive_core::policy::Policy;
-use redrive_core::read::{CaseLoad, LoadedCases, RestoredTask};
+use redrive_core::config::batch::{Batch, BatchResult};
+use redrive_core::config::policy::Policy;
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::state::finished::RestoredFinished;
+use redrive_core::worker::event::{LaneStart, Report, Restored, StopReason};
+use redrive_core::worker::fate::Fate;
+use redrive_core::worker::invariant::InvariantId;
+use redrive_core::worker::read::{CaseLoad, LoadedCases, RestoredTask};
 use std::sync::Arc;
 
-use redrive_core::calls::CallCounts;
-use redrive_core::case::CaseIndex;
-use redrive_core::class::{Class, Reason};
-use redrive_core::event::{
-    AbortCause, Generation, HandlerCall, Part, RecordDefect, Slot, Suspects, Target, Transaction,
-    TransactionResult, Write,
-};
-use redrive_core::headers::Packed;
-use redrive_core::options::DefaultId;
-use redrive_core::outcome::{Cause, Failure, Outcome, Output as OutputRecord, OutputName};
-use redrive_core::policy::fixture::policy;
-use redrive_core::policy::{DuplicateInstances, Flow};
-use redrive_core::position::{
+use redrive_core::config::options::DefaultId;
+use redrive_core::config::policy::fixture::policy;
+use redrive_core::config::policy::{DuplicateInstances, Flow};
+use redrive_core::failure::class::{Class, Reason};
+use redrive_core::failure::outcome::{Cause, Failure, Outcome, Output as OutputRecord, OutputName};
+use redrive_core::operator::case::CaseIndex;
+use redrive_core::record::headers::Packed;
+use redrive_core::record::position::{
     CommitMark, InitialPartitionCount, Offset, ResumeState, Sequence, TierIndex,
 };
-use redrive_core::position::{Epoch, Lane};
+use redrive_core::record::position::{Epoch, Lane};
 use redrive_core::record::{Header, Record};
 use redrive_core::state::Pause;
 use redrive_core::state::{GuardKey, LanePosition, PositionAccuracy, StateEntry};
 use redrive_core::time::Monotonic;
 use redrive_core::time::Timestamp;
+use redrive_core::worker::calls::CallCounts;
+use redrive_core::worker::event::{
+    AbortCause, Generation, HandlerCall, Part, RecordDefect, Slot, Suspects, Target, Transaction,
+    TransactionResult, Write,
+};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 mod absent;

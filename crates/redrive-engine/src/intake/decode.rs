@@ -5,21 +5,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::class::{Class, Reason};
-use redrive_core::classify::classify_undecodable;
-use redrive_core::control::Reply;
-use redrive_core::decoded::{Decoding, Undecodable, schema_id_in};
-use redrive_core::envelope::{DeliveryId, Envelope, RetryState};
-use redrive_core::event::Dropped;
-use redrive_core::guard::extract::{no_key, no_version, version_of};
-use redrive_core::headers::{self, BadControlHeader, NoOperationId, TierRecord};
-use redrive_core::outcome::Verdict;
-use redrive_core::policy::{Guard, TombstoneVersion};
-use redrive_core::position::{Lane, Origin};
+use redrive_core::config::policy::{Guard, TombstoneVersion};
+use redrive_core::failure::class::{Class, Reason};
+use redrive_core::failure::classify::classify_undecodable;
+use redrive_core::failure::outcome::Verdict;
+use redrive_core::failure::retry;
+use redrive_core::operator::control::Reply;
+use redrive_core::operator::replay::{Replay, ReplayKind};
 use redrive_core::record::Record;
-use redrive_core::replay::{Replay, ReplayKind};
-use redrive_core::route;
+use redrive_core::record::decoded::{Decoding, Undecodable, schema_id_in};
+use redrive_core::record::envelope::{DeliveryId, Envelope, RetryState};
+use redrive_core::record::headers::{self, BadControlHeader, NoOperationId, TierRecord};
+use redrive_core::record::position::{Lane, Origin};
+use redrive_core::state::guard::extract::{no_key, no_version, version_of};
 use redrive_core::time::Timestamp;
+use redrive_core::worker::event::Dropped;
 
 use super::replay;
 use crate::case_writer::StagedCases;
@@ -274,7 +274,7 @@ fn apply_due_header(lane: Lane, admission: Admission, cx: &Context<'_>) -> Admis
     match headers::read_source_due_time(&envelope.foreign, name, now) {
         Ok(due) => {
             let hop = |due: Timestamp| {
-                let tier = route::hop(&cx.policy.schedule, due.since(now))?;
+                let tier = retry::hop(&cx.policy.schedule, due.since(now))?;
                 Some(Disposition::Hop { tier, due })
             };
             match due.filter(|due| *due > now).and_then(hop) {
@@ -326,7 +326,7 @@ fn decode_retry(
     let earliest_due_in_tier = record.timestamp.plus(delay);
     // Use the producer's clock if it gives a shorter wait, because this consumer's may be behind.
     let remaining = due.since(now).min(due.since(earliest_due_in_tier));
-    match route::hop(&policy.schedule, remaining) {
+    match retry::hop(&policy.schedule, remaining) {
         Some(tier) if !remaining.is_zero() => {
             // Switch to this consumer's clock, or a producer's that was hours ahead would be waited
             // for in full.

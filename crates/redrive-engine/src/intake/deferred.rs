@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use redrive_core::deferred::DeferredLoad;
-use redrive_core::envelope::Envelope;
-use redrive_core::position::{Lane, Offset};
-use redrive_core::tenant::Tenant;
+use redrive_core::config::tenant::Tenant;
+use redrive_core::record::envelope::Envelope;
+use redrive_core::record::position::{Lane, Offset};
+use redrive_core::state::deferred::DeferredLoad;
 
 use super::Arrival;
 use super::decode::{self, Admission};

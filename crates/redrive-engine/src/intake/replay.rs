@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::class::{Class, Reason};
-use redrive_core::event::Dropped;
-use redrive_core::headers::{self, ReplayRecord};
-use redrive_core::outcome::Verdict;
-use redrive_core::position::{Lane, Origin};
+use redrive_core::failure::class::{Class, Reason};
+use redrive_core::failure::outcome::Verdict;
+use redrive_core::failure::retry;
+use redrive_core::operator::replay::ReplayKind;
 use redrive_core::record::Record;
-use redrive_core::replay::ReplayKind;
-use redrive_core::route;
-use redrive_core::source_scan::SourceRank;
+use redrive_core::record::headers::{self, ReplayRecord};
+use redrive_core::record::position::{Lane, Origin};
+use redrive_core::state::source_scan::SourceRank;
+use redrive_core::worker::event::Dropped;
 
 use super::decode::{
     Admission, Inspection, bad_control_header, check_before_delivery, dead_letter, order_key_in,
@@ -173,7 +173,7 @@ fn drop_or_delay(
     }
     let hop = wait.and_then(|wait| {
         Some(Disposition::Hop {
-            tier: route::hop(&cx.policy.schedule, wait)?,
+            tier: retry::hop(&cx.policy.schedule, wait)?,
             due: cx.now.wall.plus(wait),
         })
     });

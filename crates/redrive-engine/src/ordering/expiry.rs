@@ -8,10 +8,10 @@
 
 use std::time::Duration;
 
-use redrive_core::event::Report;
-use redrive_core::expiry::{ExpiryScan, ExpiryScanResult};
-use redrive_core::position::{Lane, Offset};
+use redrive_core::record::position::{Lane, Offset};
 use redrive_core::state::Attempts;
+use redrive_core::state::expiry::{ExpiryScan, ExpiryScanResult};
+use redrive_core::worker::event::Report;
 
 use crate::Output;
 use crate::commit_queue::CommitOutcome;

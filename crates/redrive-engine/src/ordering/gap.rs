@@ -1,9 +1,9 @@
 //! Times out the version gaps before held records, and runs the clock that measures them.
 
-use redrive_core::guard::Version;
-use redrive_core::policy::Guard;
-use redrive_core::position::{Lane, Offset};
-use redrive_core::read::EndLookup;
+use redrive_core::config::policy::Guard;
+use redrive_core::record::position::{Lane, Offset};
+use redrive_core::state::guard::Version;
+use redrive_core::worker::read::EndLookup;
 
 use crate::Output;
 use crate::context::Context;

@@ -9,15 +9,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::cdc::{PARTIAL_ROW, has_unavailable_column};
-use redrive_core::class::{Reason, ReasonName};
-use redrive_core::envelope::{DeliveryId, Envelope};
-use redrive_core::event::{Dropped, Part};
-use redrive_core::guard::judge::{self, Counted, Judgement};
-use redrive_core::guard::{Entry, KeyHash, Precision, Version, fingerprint};
-use redrive_core::policy::{Contiguous, Guard, Latest, Policy};
-use redrive_core::position::{Lane, Offset, TierIndex};
+use redrive_core::config::policy::{Contiguous, Guard, Latest, Policy};
+use redrive_core::failure::class::{Reason, ReasonName};
+use redrive_core::record::cdc::{PARTIAL_ROW, has_unavailable_column};
+use redrive_core::record::envelope::{DeliveryId, Envelope};
+use redrive_core::record::position::{Lane, Offset, TierIndex};
 use redrive_core::state::Attempts;
+use redrive_core::state::guard::judge::{self, Counted, Judgement};
+use redrive_core::state::guard::{Entry, KeyHash, Precision, Version, fingerprint};
+use redrive_core::worker::event::{Dropped, Part};
 
 use super::tombstone::{self, InferredVersion};
 use super::write_ahead;

@@ -7,11 +7,11 @@
 
 use std::sync::Arc;
 
-use redrive_core::envelope::Envelope;
-use redrive_core::guard::{KeyHash, Version};
-use redrive_core::position::Lane;
-use redrive_core::replay::ReplayKind;
-use redrive_core::source_scan::{SourceRank, is_scannable};
+use redrive_core::operator::replay::ReplayKind;
+use redrive_core::record::envelope::Envelope;
+use redrive_core::record::position::Lane;
+use redrive_core::state::guard::{KeyHash, Version};
+use redrive_core::state::source_scan::{SourceRank, is_scannable};
 use redrive_core::state::{Attempts, OffsetBase};
 
 use super::source_index;

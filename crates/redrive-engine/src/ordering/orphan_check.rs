@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use redrive_core::event::Report;
-use redrive_core::position::Lane;
-use redrive_core::read::EndLookup;
+use redrive_core::record::position::Lane;
+use redrive_core::worker::event::Report;
+use redrive_core::worker::read::EndLookup;
 
 use crate::Output;
 use crate::context::Context;

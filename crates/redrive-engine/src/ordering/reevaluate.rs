@@ -4,9 +4,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use redrive_core::envelope::DeliveryId;
-use redrive_core::guard::{Entry, KeyHash};
-use redrive_core::policy::{First, Guard};
+use redrive_core::config::policy::{First, Guard};
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::state::guard::{Entry, KeyHash};
 
 use super::{guard, write_ahead};
 use crate::context::Context;

@@ -6,16 +6,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use redrive_core::class::Reason;
-use redrive_core::event::Report;
-use redrive_core::guard::KeyHash;
-use redrive_core::policy::{First, Guard, OrderKey};
-use redrive_core::position::Lane;
-use redrive_core::read::HeldLoad;
+use redrive_core::config::policy::{First, Guard, OrderKey};
+use redrive_core::config::tenant::Tenant;
+use redrive_core::failure::class::Reason;
 use redrive_core::record::Record;
+use redrive_core::record::position::Lane;
 use redrive_core::state::StateEntry;
-use redrive_core::tenant::Tenant;
+use redrive_core::state::guard::KeyHash;
 use redrive_core::time::Monotonic;
+use redrive_core::worker::event::Report;
+use redrive_core::worker::read::HeldLoad;
 
 use super::{gap, orphan_check};
 use crate::Output;

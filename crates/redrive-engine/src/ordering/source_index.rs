@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use redrive_core::cdc::has_unavailable_column;
-use redrive_core::envelope::Envelope;
-use redrive_core::position::{Lane, Offset};
-use redrive_core::source_scan::{SourceRank, SourceScan};
+use redrive_core::record::cdc::has_unavailable_column;
+use redrive_core::record::envelope::Envelope;
+use redrive_core::record::position::{Lane, Offset};
+use redrive_core::state::source_scan::{SourceRank, SourceScan};
 use redrive_core::time::Monotonic;
 
 use crate::Output;

@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use redrive_core::envelope::DeliveryId;
-use redrive_core::event::{Part, Write};
-use redrive_core::guard::{KeyHash, fingerprint};
-use redrive_core::invariant::{Breach, Invariant};
-use redrive_core::policy::{Guard, OrderKey, OrderPolicy};
-use redrive_core::position::{Lane, Offset, Partition};
+use redrive_core::config::policy::{Guard, OrderKey, OrderPolicy};
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::position::{Lane, Offset, Partition};
+use redrive_core::state::guard::{KeyHash, fingerprint};
 use redrive_core::state::{
     Applied, GuardKey, OFFSET_BASE_KEY, TaskClock, applied_key, blockers_key, clock_key, held_key,
     late_value,
 };
 use redrive_core::time::{Now, Timestamp};
+use redrive_core::worker::event::{Part, Write};
+use redrive_core::worker::invariant::{Breach, Invariant};
 
 use crate::context::Context;
 use crate::delivery::{Arrival, Effect, Settled};

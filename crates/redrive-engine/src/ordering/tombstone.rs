@@ -3,12 +3,12 @@
 //! Such a tombstone deletes the record that precedes it in the source. It takes the next version
 //! only if that record is the newest of its key.
 
-use redrive_core::envelope::Envelope;
-use redrive_core::event::Dropped;
-use redrive_core::guard::{Entry, KeyHash, SourcePosition, Version};
-use redrive_core::policy::OrderPolicy;
-use redrive_core::position::Lane;
+use redrive_core::config::policy::OrderPolicy;
+use redrive_core::record::envelope::Envelope;
+use redrive_core::record::position::Lane;
+use redrive_core::state::guard::{Entry, KeyHash, SourcePosition, Version};
 use redrive_core::state::{Attempts, Floor, SourceOrder};
+use redrive_core::worker::event::Dropped;
 
 use super::write_ahead::is_redelivery;
 use crate::delivery::{Arrival, Disposition, Settled};

@@ -8,12 +8,12 @@
 //! "latest"`;
 //! - the retry, replay or dead letter before it, where records are held.
 
-use redrive_core::decoded::Decoded;
-use redrive_core::envelope::{DeliveryId, Envelope};
-use redrive_core::guard::extract::version_of;
-use redrive_core::guard::{KeyHash, Version};
-use redrive_core::policy::{Guard, OrderPolicy};
-use redrive_core::position::{Lane, Offset};
+use redrive_core::config::policy::{Guard, OrderPolicy};
+use redrive_core::record::decoded::Decoded;
+use redrive_core::record::envelope::{DeliveryId, Envelope};
+use redrive_core::record::position::{Lane, Offset};
+use redrive_core::state::guard::extract::version_of;
+use redrive_core::state::guard::{KeyHash, Version};
 
 use crate::commit_queue::MAX_RECORDS;
 use crate::context::Context;

@@ -1,19 +1,19 @@
 //! The released forms of [`Input`](crate::Input) and [`Output`](crate::Output).
 
-use redrive_core::case::CaseIndex;
-use redrive_core::event::TransactionId;
-use redrive_core::expiry::ExpiryScanResult;
-use redrive_core::isolation::IsolationGrant;
-use redrive_core::limits::{Limits, PartitionCounts};
-use redrive_core::outcome::{Outcome, VerifyResult};
-use redrive_core::position::{Epoch, Offset, Partition};
+use redrive_core::config::limits::{Limits, PartitionCounts};
+use redrive_core::failure::outcome::{Outcome, VerifyResult};
+use redrive_core::operator::case::CaseIndex;
 use redrive_core::record::Record;
+use redrive_core::record::position::{Epoch, Offset, Partition};
 use redrive_core::released::envelope::DeliveryId;
 use redrive_core::released::event::{
     Delivery, Report, Restored, StopReason, Transaction, TransactionResult,
 };
 use redrive_core::released::expiry::ExpiryScan;
 use redrive_core::released::position::{CommitMark, Lane};
+use redrive_core::state::expiry::ExpiryScanResult;
+use redrive_core::worker::event::TransactionId;
+use redrive_core::worker::isolation::IsolationGrant;
 
 /// An input to the engine. A worker's events are handled one at a time.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use redrive_core::event::{Part, Restored};
-use redrive_core::finished::FinishedOffsets;
-use redrive_core::position::{InitialPartitionCount, Lane, Sequence, TopicId};
+use redrive_core::record::position::{InitialPartitionCount, Lane, Sequence, TopicId};
+use redrive_core::state::finished::FinishedOffsets;
+use redrive_core::worker::event::{Part, Restored};
 
 use self::backoff::{Backoffs, WriteBackoff};
 use crate::delivery::Disposition;

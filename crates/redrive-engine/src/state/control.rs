@@ -1,8 +1,8 @@
 //! What operators have requested of a task: its pause, its cases and its withdrawn retries.
 
-use redrive_core::loss::Lost;
-use redrive_core::position::{CommitMark, OffsetRange};
+use redrive_core::record::position::{CommitMark, OffsetRange};
 use redrive_core::state::Pause;
+use redrive_core::state::loss::Lost;
 
 use self::cases::CaseState;
 use self::withdrawal::Withdrawals;

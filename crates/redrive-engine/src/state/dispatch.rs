@@ -2,12 +2,12 @@
 
 use std::collections::VecDeque;
 
-use redrive_core::envelope::DeliveryId;
-use redrive_core::limits::{ByShare, Share};
-use redrive_core::options::CommitOrder;
-use redrive_core::policy::Policy;
-use redrive_core::position::{Lane, Offset};
-use redrive_core::recovery::{
+use redrive_core::config::limits::{ByShare, Share};
+use redrive_core::config::options::CommitOrder;
+use redrive_core::config::policy::Policy;
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::position::{Lane, Offset};
+use redrive_core::state::recovery::{
     CrashEvidence, CrashSuspicion, InFlightMarker, RecoveryInfo, RecoveryState,
 };
 use redrive_core::time::Monotonic;

@@ -5,12 +5,12 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use redrive_core::envelope::Envelope;
-use redrive_core::event::Restored;
-use redrive_core::guard::{KeyHash, KeyHasher};
-use redrive_core::policy::{OrderPolicy, Policy};
+use redrive_core::config::policy::{OrderPolicy, Policy};
+use redrive_core::record::envelope::Envelope;
 use redrive_core::state::Keys;
-use redrive_core::status::KeyStatus;
+use redrive_core::state::guard::{KeyHash, KeyHasher};
+use redrive_core::worker::event::Restored;
+use redrive_core::worker::status::KeyStatus;
 
 use self::offsets::OffsetVersions;
 use self::store::{KeyStore, OrderMode};

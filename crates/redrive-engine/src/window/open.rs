@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use redrive_core::position::Offset;
+use redrive_core::record::position::Offset;
 
 use super::WindowEntry;
 

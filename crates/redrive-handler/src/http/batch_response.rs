@@ -18,10 +18,10 @@ use crate::http::outcome::{REDRIVE_REASON, ResponseReader};
 use crate::http::outputs::{self, Members};
 use crate::http::response_body::{FullResponse, ResponseBody};
 use crate::passthrough::OutputMode;
-use redrive_core::class::Class;
-use redrive_core::envelope::Envelope;
-use redrive_core::invisible::without_bom;
-use redrive_core::outcome::{ENCODE_FAILED, Failure, NO_RESULT, Outcome};
+use redrive_core::failure::class::Class;
+use redrive_core::failure::outcome::{ENCODE_FAILED, Failure, NO_RESULT, Outcome};
+use redrive_core::record::envelope::Envelope;
+use redrive_core::text::invisible::without_bom;
 use redrive_topology::model::{HandlerSpec, OutputHeaders, Pipeline};
 
 #[derive(Deserialize)]

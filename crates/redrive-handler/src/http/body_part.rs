@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use crate::Delivery;
-use redrive_core::decoded::AsJson;
-use redrive_core::filter::json_at;
-use redrive_core::outcome::{Failure, Outcome, UNROUTABLE};
-use redrive_core::pointer::Pointer;
+use redrive_core::failure::outcome::{Failure, Outcome, UNROUTABLE};
+use redrive_core::record::decoded::AsJson;
+use redrive_core::record::filter::json_at;
+use redrive_core::record::pointer::Pointer;
 
 /// Replaces the delivery's body. The error is the record's outcome. A tombstone stays one.
 pub(super) fn select(pointer: Option<&Pointer>, delivery: &mut Delivery) -> Result<(), Outcome> {

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::http::payload_headers::{is_json, media_type};
 use crate::http::response_body::FullResponse;
-use redrive_core::invisible::without_bom;
+use redrive_core::text::invisible::without_bom;
 
 /// How much of a message is kept, in characters.
 const MAX_LENGTH: usize = 200;

@@ -20,7 +20,7 @@ use crate::http::client::{HttpRequest, Pool, pool};
 use crate::http::connection::{Connector, Evidence, expiry};
 use crate::http::response_body::FullResponse;
 use crate::http::{CallLimits, chain, not_sent, transport_failure};
-use redrive_core::outcome::{Cause, Failure};
+use redrive_core::failure::outcome::{Cause, Failure};
 
 /// The most attempts for a request that is refused unprocessed. The second one uses a new
 /// connection.

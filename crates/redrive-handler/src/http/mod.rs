@@ -31,8 +31,8 @@ use crate::http::verify::Verifier;
 use crate::passthrough::OutputMode;
 use crate::{BuildHandlerError, Delivery, Handler};
 use redrive_auth::CallId;
-use redrive_core::outcome::{Cause, Failure, Outcome, VerifyResult};
-use redrive_core::pointer::Pointer;
+use redrive_core::failure::outcome::{Cause, Failure, Outcome, VerifyResult};
+use redrive_core::record::pointer::Pointer;
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::{HttpHandler, HttpOptions};
 

@@ -12,15 +12,15 @@ use crate::http::request::TOMBSTONE;
 use crate::http::response_body::{FullResponse, ResponseBody};
 use crate::passthrough::OutputMode;
 use redrive_auth::retry_after;
-use redrive_core::class::Class;
-use redrive_core::classify::classify;
-use redrive_core::envelope::Envelope;
-use redrive_core::invisible::without_bom;
-use redrive_core::outcome::{
+use redrive_core::failure::class::Class;
+use redrive_core::failure::classify::classify;
+use redrive_core::failure::outcome::{
     Cause, ENCODE_FAILED, Failure, Outcome, OutputName, RESPONSE_TOO_LARGE,
 };
-use redrive_core::pointer::Pointer;
-use redrive_core::rule::{Rule, Stage};
+use redrive_core::failure::rule::{Rule, Stage};
+use redrive_core::record::envelope::Envelope;
+use redrive_core::record::pointer::Pointer;
+use redrive_core::text::invisible::without_bom;
 use redrive_topology::model::{OutputHeaders, Pipeline};
 
 pub(super) const REDRIVE_REASON: HeaderName = HeaderName::from_static("redrive-reason");

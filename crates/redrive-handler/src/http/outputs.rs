@@ -11,11 +11,11 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 use crate::http::{error_message, payload_headers};
-use redrive_core::class::Class;
-use redrive_core::envelope::Envelope;
-use redrive_core::invisible::without_bom;
-use redrive_core::outcome::{ENCODE_FAILED, Outcome, Output, OutputName};
+use redrive_core::failure::class::Class;
+use redrive_core::failure::outcome::{ENCODE_FAILED, Outcome, Output, OutputName};
+use redrive_core::record::envelope::Envelope;
 use redrive_core::record::{Header, HeaderName};
+use redrive_core::text::invisible::without_bom;
 use redrive_topology::model::OutputHeaders;
 
 /// The media type of a response that is a list of outputs.

@@ -10,8 +10,8 @@ use url::Url;
 
 use crate::Delivery;
 use crate::http::value;
-use redrive_core::invisible::without_bom;
 use redrive_core::record::{self, Header};
+use redrive_core::text::invisible::without_bom;
 use redrive_core::time::Timestamp;
 
 /// Headers of a Kafka record that describe its value, in lower case: those of HTTP, Spring and Confluent.

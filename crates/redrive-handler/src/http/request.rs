@@ -17,7 +17,7 @@ use crate::http::client::HttpRequest;
 use crate::http::{payload_headers, value};
 use crate::{BuildHandlerError, Delivery};
 use redrive_core::record::Header;
-use redrive_core::trace::{self, TraceContext};
+use redrive_core::record::trace::{self, TraceContext};
 use redrive_topology::model::{
     CloudEvents, FRAMING_HEADERS, HttpHandler, IDENTITY_HEADERS, Pipeline, Shown, VerifyMethod,
 };

@@ -13,7 +13,7 @@ use tower::BoxError;
 
 use crate::http::payload_headers::media_type;
 use crate::http::{CallLimits, outputs, transport_failure};
-use redrive_core::outcome::{Cause, Failure};
+use redrive_core::failure::outcome::{Cause, Failure};
 
 /// A complete response.
 pub(super) struct FullResponse {

@@ -9,8 +9,8 @@ use url::{Origin, Url};
 use crate::http::client::EndpointClient;
 use crate::http::url_template::UrlTemplate;
 use crate::{BuildHandlerError, Delivery};
-use redrive_core::filter::{DECODED_KEY, RecordView, ValueView};
-use redrive_core::outcome::{Failure, Outcome, UNROUTABLE};
+use redrive_core::failure::outcome::{Failure, Outcome, UNROUTABLE};
+use redrive_core::record::filter::{DECODED_KEY, RecordView, ValueView};
 use redrive_topology::model::{Placeholder, Route};
 
 #[derive(Debug)]

@@ -41,7 +41,7 @@ impl UrlTemplate {
     pub(super) fn encode(&self, index: usize, value: &[u8]) -> Option<String> {
         let mut parts = value.split(|byte| matches!(byte, b'/' | b'\\'));
         let has_dots = index < self.in_path && parts.any(|part| matches!(part, b"." | b".."));
-        (!value.is_empty() && !has_dots).then(|| redrive_core::url::encode(value))
+        (!value.is_empty() && !has_dots).then(|| redrive_core::text::url::encode(value))
     }
 
     /// Inserts values from [`Self::encode`]. `None` if the URL is too long, or would be normalized

@@ -6,7 +6,7 @@
 use serde::Serialize;
 
 use crate::admin::topic_spec::outputs;
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
 use redrive_topology::model::{Pipeline, Protocol, Start, Topology};
 
 use Operation::{Alter, AlterConfigs, Create, Describe, DescribeConfigs, Read, Write};

@@ -18,7 +18,7 @@ pub(super) use crate::client::raw::create::ValidateOnly;
 use crate::client::raw::create::{self, CreateRequest, Refusal};
 use crate::client::rebootstrap::WatchedClient;
 use crate::client::stopwatch::MonotonicTimer;
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
 use redrive_telemetry::event::acl_hint;
 use redrive_topology::model::{Kafka, Pipeline, Topology};
 

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
 use redrive_core::time::format_duration;
 use redrive_topology::model::{Cleanup, OwnTopic, Pipeline, Tier, Topology};
 

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::admin::plan::TopicDescription;
 use crate::admin::topic_spec::{TopicKind, TopicSpec};
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
 use redrive_topology::model::Cleanup;
 
 /// Sources, outputs and replicas are not counted.

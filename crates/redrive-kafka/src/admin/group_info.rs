@@ -12,7 +12,7 @@ use crate::admin::{AdminError, ErrorContext, unreachable};
 use crate::client::config;
 use crate::client::rebootstrap::WatchedClient;
 use crate::client::stopwatch::MonotonicTimer;
-use redrive_core::position::{Offset, Partition, TopicName};
+use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_topology::model::{Kafka, Pipeline};
 
 /// Exceeds the default time that a killed worker's transaction stays open.

@@ -20,9 +20,9 @@ use crate::client::rebootstrap::WatchedClient;
 use crate::client::session::SessionClient;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::reader::LaneId;
-use redrive_core::deferred::DeferredSummary;
-use redrive_core::finished::FinishedField;
-use redrive_core::position::{CommitMark, Lane, Offset, Partition};
+use redrive_core::record::position::{CommitMark, Lane, Offset, Partition};
+use redrive_core::state::deferred::DeferredSummary;
+use redrive_core::state::finished::FinishedField;
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Kafka, Pipeline, Topology};
 

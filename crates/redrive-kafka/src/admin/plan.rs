@@ -11,7 +11,7 @@ use crate::admin::footprint::Footprint;
 use crate::admin::own_topic::{OwnSpec, RETENTION_MS};
 use crate::admin::topic_spec;
 use crate::admin::topic_spec::{ROOM_FOR_HEADERS, TopicKind, TopicSpec};
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
 use redrive_topology::model::Topology;
 
 mod existing;

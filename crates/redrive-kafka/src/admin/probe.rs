@@ -14,7 +14,7 @@ use crate::admin::{AdminError, ErrorContext, any_source, unreachable};
 use crate::client::raw::configs::{self, ConfigRequest, Resource};
 use crate::client::rebootstrap::WatchedClient;
 use crate::client::{config, round_trip};
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
 use redrive_topology::model::Topology;
 
 mod acls;

@@ -10,7 +10,7 @@ use crate::fail_point;
 use crate::transaction::producer::{
     InitError, Producer, RecordContent, SendError, TransactionCallError,
 };
-use redrive_core::repartition::Put;
+use redrive_core::state::repartition::Put;
 use redrive_topology::model::{Kafka, Pipeline};
 
 /// Transaction timeout. A key moves atomically with all of its held records. This is a third of the

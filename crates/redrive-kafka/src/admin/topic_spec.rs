@@ -2,7 +2,7 @@
 
 use crate::admin::drained::Drained;
 use crate::admin::own_topic::OwnSpec;
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::{OwnTopic, Pipeline, Topology};
 

@@ -15,7 +15,7 @@ use crate::client::rebootstrap::{AnyClient, WatchedClient};
 use crate::client::security::{self, LoginError};
 use crate::client::token::ClientToken;
 use crate::operator::control_client::DELIVERY_TIMEOUT;
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
 use redrive_topology::environment::Process;
 use redrive_topology::model::{Kafka, Membership, Pipeline, Protocol, Shown};
 

@@ -11,7 +11,7 @@ use rdkafka::types::RDKafkaRespErr;
 use rdkafka::{ClientContext, TopicPartitionList};
 
 use crate::client::{log, rebootstrap, statistics};
-use redrive_core::position::Partition;
+use redrive_core::record::position::Partition;
 use redrive_telemetry::event::ClientSampled;
 
 /// A rebalance event.

@@ -4,9 +4,9 @@ use bytes::{Bytes, BytesMut};
 use rdkafka::message::{BorrowedMessage, Message};
 
 use crate::client::raw;
-use redrive_core::headers;
-use redrive_core::policy::Policy;
-use redrive_core::position::Offset;
+use redrive_core::config::policy::Policy;
+use redrive_core::record::headers;
+use redrive_core::record::position::Offset;
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::time::Timestamp;
 

@@ -23,8 +23,8 @@ use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::message::BorrowedMessage;
 use rdkafka::types::RDKafkaRespErr;
 
-use redrive_core::event::Generation;
-use redrive_core::position::{Partition, TopicId, TopicName};
+use redrive_core::record::position::{Partition, TopicId, TopicName};
+use redrive_core::worker::event::Generation;
 
 pub(crate) mod authorization;
 mod code;

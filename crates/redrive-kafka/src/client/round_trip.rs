@@ -9,7 +9,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 
 use crate::client::stopwatch::MonotonicTimer;
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
 
 /// A request may need two new connections: to a bootstrap server, and to a leader or coordinator.
 /// Each takes up to eight round trips, for TCP, TLS, `ApiVersions`, SCRAM and the request itself.

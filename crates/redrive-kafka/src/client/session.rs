@@ -17,7 +17,7 @@ use crate::admin::offsets::serve;
 use crate::client::config::{self, SettingsError};
 use crate::client::connection::ErrorContext;
 use crate::client::rebootstrap::WatchedClient;
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
 use redrive_topology::model::{Kafka, Pipeline};
 
 /// With the default session timeout, this leaves time to find another coordinator and retry.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use redrive_core::position::{Epoch, Partition};
+use redrive_core::record::position::{Epoch, Partition};
 
 /// The valid epoch of each owned task. A transaction commits only if the epochs of all its tasks
 /// are valid when its offsets are sent. This covers the following race:

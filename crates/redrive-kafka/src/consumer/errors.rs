@@ -4,7 +4,7 @@ use std::mem;
 
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
 
 /// The errors since they were last taken.
 #[derive(Debug, Default)]

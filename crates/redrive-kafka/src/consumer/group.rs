@@ -6,7 +6,7 @@ use std::fmt;
 use rdkafka::consumer::ConsumerGroupMetadata;
 
 use crate::consumer::lease::Lease;
-use redrive_core::event::Generation;
+use redrive_core::worker::event::Generation;
 
 /// The member id and generation of a source consumer when a transaction was built.
 ///

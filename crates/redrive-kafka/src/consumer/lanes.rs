@@ -20,7 +20,7 @@ use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::errors::ConsumerErrors;
 use crate::consumer::prefetch::PrefetchLimit;
 use crate::consumer::reader::{Begin, Corrupt, Fetch, LaneId, Reader, Wake};
-use redrive_core::position::{Offset, TopicName};
+use redrive_core::record::position::{Offset, TopicName};
 use redrive_telemetry::event::ClientSampled;
 use redrive_topology::model::{Kafka, Pipeline};
 

@@ -15,7 +15,7 @@ use crate::client::config;
 use crate::client::context::CallbackContext;
 use crate::client::raw::fetch::{self as raw, FetchProperty};
 use crate::consumer::reader::LaneId;
-use redrive_core::position::{Lane, Offset, TopicName};
+use redrive_core::record::position::{Lane, Offset, TopicName};
 use redrive_topology::model::Kafka;
 
 mod fetch_size;

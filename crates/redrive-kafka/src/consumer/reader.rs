@@ -24,9 +24,9 @@ use crate::client::rebootstrap::WatchedClient;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::errors::ConsumerErrors;
 use crate::consumer::prefetch::{Prefetch, PrefetchLimit};
-use redrive_core::policy::Policy;
-use redrive_core::position::{Lane, Offset, Partition, TopicName};
+use redrive_core::config::policy::Policy;
 use redrive_core::record::Record;
+use redrive_core::record::position::{Lane, Offset, Partition, TopicName};
 use redrive_telemetry::event::ClientSampled;
 use redrive_topology::model::Kafka;
 

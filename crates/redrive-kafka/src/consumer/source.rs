@@ -29,7 +29,7 @@ use crate::consumer::lease::MembershipEnd;
 use crate::consumer::prefetch::PrefetchLimit;
 use crate::consumer::reader::{Begin, Corrupt, Fetch, LaneId, Reader, Wake};
 use crate::fail_point;
-use redrive_core::position::{Lane, Offset, Partition, TopicName};
+use redrive_core::record::position::{Lane, Offset, Partition, TopicName};
 use redrive_telemetry::event::ClientSampled;
 use redrive_topology::model::{self, Kafka, Pipeline, Protocol};
 

@@ -20,9 +20,9 @@ use crate::operator::request_window::RequestWindow;
 use crate::operator::silence::Silence;
 use crate::restore::start;
 use crate::transaction::producer::{Producer, RecordContent, SendError, TopicState};
-use redrive_core::control::{Answer, BadAnswer, Command, Request, RequestId};
-use redrive_core::headers::Packed;
-use redrive_core::position::{Offset, Partition, TopicName};
+use redrive_core::operator::control::{Answer, BadAnswer, Command, Request, RequestId};
+use redrive_core::record::headers::Packed;
+use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Pipeline, Topology};
 
@@ -483,7 +483,7 @@ fn draw(partition: Partition, at: Timestamp) -> RequestId {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use redrive_core::control::Applied;
+    use redrive_core::operator::control::Applied;
 
     #[test]
     fn a_silent_task_gets_no_more_requests_and_does_not_delay_another() {
@@ -497,7 +497,7 @@ mod tests {
         let answer = Answer::new(
             Ok(Applied::Done(String::new())),
             at,
-            redrive_core::position::WriterId(1),
+            redrive_core::record::position::WriterId(1),
         );
         for _ in 0..3 {
             let sent = requests.take(&actor, at, |window| window.room(now));

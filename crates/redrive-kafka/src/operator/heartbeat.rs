@@ -17,7 +17,7 @@ use crate::admin::offsets::{WITHIN, polls};
 use crate::client::config;
 use crate::client::config::SettingsError;
 use crate::client::rebootstrap::WatchedClient;
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
 use redrive_core::time::Timestamp;
 use redrive_topology::model::Topology;
 

@@ -11,8 +11,8 @@ use crate::operator::control_client::{DELIVERY_TIMEOUT, OpsError, REPORT};
 use crate::transaction::producer::{
     InitError, Producer, RecordContent, SendError, TransactionCallError, record_defect,
 };
-use redrive_core::position::{Partition, TopicName};
 use redrive_core::record::Record;
+use redrive_core::record::position::{Partition, TopicName};
 use redrive_topology::model::{Kafka, Pipeline};
 
 /// Every replay topic accepts batches of this size, which is its allowance for headers.
@@ -223,7 +223,7 @@ mod tests {
 
     use rdkafka::mocking::MockCluster;
     use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
-    use redrive_core::position::Offset;
+    use redrive_core::record::position::Offset;
     use redrive_core::time::Timestamp;
     use redrive_topology::model::{Shown, Text};
 

@@ -6,9 +6,11 @@ use std::ops::ControlFlow;
 
 use crate::operator::control_client::OpsError;
 use crate::operator::range_reader::RangeReader;
-use redrive_core::deferred::{DeferredRecords, DeferredSummary, SourceId, StoredDeferrals};
-use redrive_core::finished::{BadFinishedOffsets, FinishedEntries, FinishedField, FinishedOffsets};
-use redrive_core::position::{Offset, Partition, TopicName};
+use redrive_core::record::position::{Offset, Partition, TopicName};
+use redrive_core::state::deferred::{DeferredRecords, DeferredSummary, SourceId, StoredDeferrals};
+use redrive_core::state::finished::{
+    BadFinishedOffsets, FinishedEntries, FinishedField, FinishedOffsets,
+};
 
 /// The committed records of one partition of a lane.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -130,7 +132,7 @@ fn read(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use redrive_core::finished::finished_entry;
+    use redrive_core::state::finished::finished_entry;
 
     const TASK: Partition = Partition(0);
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::client::stopwatch::MonotonicTimer;
 use crate::operator::control_client::OpsError;
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
 
 /// Controls the reads of one operation. Clones share the progress and the cancellation. The default
 /// has no time limit.

@@ -21,8 +21,8 @@ use crate::operator::control_client::OpsError;
 use crate::operator::range_reader::REPORT_EVERY;
 use crate::operator::scan::Scan;
 use crate::restore::restorer::ends_reading;
-use redrive_core::position::{Offset, Partition, TopicName};
 use redrive_core::record::Header;
+use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Kafka, Pipeline};
 

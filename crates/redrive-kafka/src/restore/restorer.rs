@@ -26,9 +26,9 @@ use crate::restore::source_check::{SourceCheck, Sources};
 use crate::restore::start;
 use crate::restore::start::{LogRange, StartResolver};
 use crate::restore::stored_topology::StoredTopology;
-use redrive_core::guard::KeyHasher;
-use redrive_core::position::{Epoch, InitialPartitionCount, Offset, Partition, TopicName};
-use redrive_core::read::{EndLookup, FoundEnd, TaskRestore};
+use redrive_core::record::position::{Epoch, InitialPartitionCount, Offset, Partition, TopicName};
+use redrive_core::state::guard::KeyHasher;
+use redrive_core::worker::read::{EndLookup, FoundEnd, TaskRestore};
 use redrive_topology::model::{Kafka, Pipeline};
 
 mod change;

@@ -10,8 +10,10 @@ use crate::client::config;
 use crate::client::context::CallbackContext;
 use crate::client::error::ClientError;
 use crate::restore::lazy_consumer::LazyConsumer;
-use redrive_core::deferred::DeferredSummary;
-use redrive_core::position::{CommitMark, InitialPartitionCount, Offset, Partition, TopicName};
+use redrive_core::record::position::{
+    CommitMark, InitialPartitionCount, Offset, Partition, TopicName,
+};
+use redrive_core::state::deferred::DeferredSummary;
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Kafka, Pipeline, Start};
 

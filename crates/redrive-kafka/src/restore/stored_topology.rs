@@ -10,13 +10,13 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use redrive_core::event::{Target, Transaction, Write};
-use redrive_core::guard::{MICROSECONDS_KEY, Precision, fingerprint};
-use redrive_core::headers::name::ORIGIN_OFFSET;
-use redrive_core::options::DefaultId;
-use redrive_core::pointer::Pointer;
-use redrive_core::policy::{OrderKey, Source};
+use redrive_core::config::options::DefaultId;
+use redrive_core::config::policy::{OrderKey, Source};
+use redrive_core::record::headers::name::ORIGIN_OFFSET;
+use redrive_core::record::pointer::Pointer;
+use redrive_core::state::guard::{MICROSECONDS_KEY, Precision, fingerprint};
 use redrive_core::state::{Setting, StateEntry};
+use redrive_core::worker::event::{Target, Transaction, Write};
 use redrive_topology::model::{Pipeline, Unwrap};
 
 /// The format byte of an entry. The setting follows as text, with one line per list item.

@@ -19,12 +19,12 @@ use crate::consumer::epochs::Epochs;
 use crate::operator::control_client::OpsError;
 use crate::operator::range_reader::RangeReader;
 use crate::restore::restorer::{BackgroundResult, LONG, TRY};
-use redrive_core::case::{CaseIndex, Step};
-use redrive_core::envelope::DeliveryId;
-use redrive_core::position::{Epoch, Offset, Partition};
-use redrive_core::read::{CaseLoad, FoundRecord, LoadedCases};
+use redrive_core::operator::case::{CaseIndex, Step};
 use redrive_core::record::Record;
-use redrive_core::source_scan::SourceScan;
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::position::{Epoch, Offset, Partition};
+use redrive_core::state::source_scan::SourceScan;
+use redrive_core::worker::read::{CaseLoad, FoundRecord, LoadedCases};
 use redrive_topology::model::{Kafka, Pipeline};
 
 /// An idle thread exits after this time. Assignments and requests come in bursts.

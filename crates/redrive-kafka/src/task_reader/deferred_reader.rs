@@ -19,8 +19,8 @@ use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
 use crate::restore::restorer::{BackgroundResult, LONG, RestoreConsumer, TRY};
 use crate::task_reader::partition_reader::{Found, PartitionReader};
-use redrive_core::deferred::DeferredLoad;
-use redrive_core::position::Offset;
+use redrive_core::record::position::Offset;
+use redrive_core::state::deferred::DeferredLoad;
 use redrive_topology::model::{Kafka, Pipeline};
 
 /// An idle thread ends after this time.

@@ -20,10 +20,10 @@ use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
 use crate::restore::restorer::{BackgroundResult, LONG, RestoreConsumer, TRY};
 use crate::task_reader::partition_reader::PartitionReader;
-use redrive_core::expiry::{ExpiryScan, ExpiryScanResult};
-use redrive_core::position::{Offset, Partition, TopicName};
-use redrive_core::read::ExpiredKeys;
+use redrive_core::record::position::{Offset, Partition, TopicName};
+use redrive_core::state::expiry::{ExpiryScan, ExpiryScanResult};
 use redrive_core::time::Timestamp;
+use redrive_core::worker::read::ExpiredKeys;
 use redrive_topology::model::{Kafka, Pipeline};
 
 /// Memory limit for the expired keys of one pass: about 150,000 UUID-sized keys.

@@ -22,8 +22,8 @@ use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
 use crate::restore::restorer::{BackgroundResult, LONG, RestoreConsumer, TRY};
 use crate::task_reader::partition_reader::{Found, PartitionReader};
-use redrive_core::position::Offset;
-use redrive_core::read::{HeldLoad, LoadedHeld};
+use redrive_core::record::position::Offset;
+use redrive_core::worker::read::{HeldLoad, LoadedHeld};
 use redrive_topology::model::{Kafka, Pipeline};
 
 /// An idle consumer is closed after this time.
@@ -220,7 +220,7 @@ impl HeldReaderLoop {
 mod tests {
     use super::*;
     use crate::fixture;
-    use redrive_core::position::{Epoch, Partition};
+    use redrive_core::record::position::{Epoch, Partition};
     use redrive_testkit::kafka as broker;
 
     #[test]

@@ -17,7 +17,7 @@ use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 use crate::client::error::is_corrupt;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::restore::restorer::{RestoreConsumer, TRY, ends_reading};
-use redrive_core::position::{Offset, Partition, TopicName};
+use redrive_core::record::position::{Offset, Partition, TopicName};
 
 /// One read of a partition.
 pub(super) struct PartitionReader<'a> {

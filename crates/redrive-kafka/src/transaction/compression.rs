@@ -10,8 +10,8 @@ use zlib_rs::DeflateConfig;
 use crate::admin::topic_spec;
 use crate::client::config::TopicProperty;
 use crate::client::stopwatch::MonotonicTimer;
-use redrive_core::event::Write;
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
+use redrive_core::worker::event::Write;
 use redrive_topology::model::{Kafka, Pipeline};
 
 const SAMPLE_BYTES: usize = 128 << 10;

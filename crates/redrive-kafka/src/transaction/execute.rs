@@ -19,11 +19,11 @@ use crate::transaction::producer::{Producer, SendError, TransactionCallError};
 use crate::transaction::producer_pair::ReinitError;
 use crate::transaction::send_order::first_of_each_group_first;
 use crate::transaction::{Fatal, TransactorEvent, TransactorLoop};
-use redrive_core::event::{
+use redrive_core::record::position::{Partition, TopicName};
+use redrive_core::worker::event::{
     AbortCause, Generation, RecordDefect, Slot, Suspects, Target, Transaction, TransactionResult,
     Write,
 };
-use redrive_core::position::{Partition, TopicName};
 use redrive_telemetry::event::RecreateCause;
 
 /// Timeout of one coordinator call. The call is retried while the transaction has time left.

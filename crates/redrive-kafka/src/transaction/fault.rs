@@ -3,7 +3,7 @@
 use rdkafka::error::RDKafkaErrorCode;
 
 use crate::transaction::producer::{TransactionCallError, record_defect};
-use redrive_core::event::{AbortCause, RecordDefect};
+use redrive_core::worker::event::{AbortCause, RecordDefect};
 
 /// A failure before the commit was sent.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -23,10 +23,10 @@ use super::*;
 use crate::client::config;
 use crate::client::rebootstrap::WatchedClient;
 use crate::fixture;
-use redrive_core::event::{AbortCause, Target, TaskCommit, Write};
-use redrive_core::position::{
+use redrive_core::record::position::{
     Epoch, InitialPartitionCount, Lane, Offset, ResumeState, Sequence, TierIndex, WriterId,
 };
+use redrive_core::worker::event::{AbortCause, Target, TaskCommit, Write};
 use redrive_telemetry::metrics::Metrics;
 
 mod calls;
@@ -127,7 +127,7 @@ impl Rig {
             topology: Default::default(),
             kafka: self.kafka(),
             pipeline: Arc::clone(&self.pipeline),
-            audit: redrive_core::position::TopicName::new("t.audit"),
+            audit: redrive_core::record::position::TopicName::new("t.audit"),
             transactional_id: "t.mock.0.0".to_owned(),
             batch_bytes: 1_000_000,
         };

@@ -12,7 +12,7 @@ use crate::client::config::SettingsError;
 use crate::client::rebootstrap::WatchedClient;
 use crate::fail_point;
 use crate::transaction::TransactorSettings;
-use redrive_core::position::{CommitMark, Partition, TopicName};
+use redrive_core::record::position::{CommitMark, Partition, TopicName};
 
 /// Timeout of the fetch, which waits for pending transactions.
 const FETCH_WITHIN: Duration = Duration::from_secs(10);

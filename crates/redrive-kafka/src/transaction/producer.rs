@@ -16,10 +16,10 @@ use crate::client::raw;
 use crate::client::rebootstrap::WatchedClient;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::group::GroupMetadata;
-use redrive_core::event::Write;
-use redrive_core::headers::Packed;
-use redrive_core::position::{Offset, Partition, TopicName};
+use redrive_core::record::headers::Packed;
+use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_core::time::Timestamp;
+use redrive_core::worker::event::Write;
 use redrive_telemetry::Telemetry;
 use redrive_topology::model::Kafka;
 

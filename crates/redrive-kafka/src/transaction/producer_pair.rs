@@ -13,8 +13,8 @@ use crate::transaction::coordinator::CoordinatorStatus;
 use crate::transaction::load::Load;
 use crate::transaction::producer::{InitError, Producer};
 use crate::transaction::{TransactorError, TransactorSettings};
-use redrive_core::event::{Slot, Write};
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
+use redrive_core::worker::event::{Slot, Write};
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::event::{ClientSampled, ProducerRecreated, RecreateCause};
 

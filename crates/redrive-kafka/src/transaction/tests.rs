@@ -12,14 +12,14 @@ use crate::client::config;
 use crate::consumer::epochs::Epochs;
 use crate::consumer::group::GroupMetadata;
 use crate::fixture;
-use redrive_core::event::{
-    Target, TaskCommit, Transaction, TransactionId, TransactionResult, Write,
-};
-use redrive_core::position::{
+use redrive_core::record::position::{
     CommitMark, Epoch, InitialPartitionCount, Lane, Offset, Partition, ResumeState, Sequence,
     TierIndex, TopicName, WriterId,
 };
 use redrive_core::record::{Header, HeaderName};
+use redrive_core::worker::event::{
+    Target, TaskCommit, Transaction, TransactionId, TransactionResult, Write,
+};
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::metrics::Metrics;
 use redrive_testkit::kafka::{self as broker, BROKER_TIMEOUT};

@@ -12,9 +12,9 @@ use crate::dlq::filter::FilterArgs;
 use crate::dlq::select::{CaseReader, DlqSource};
 use crate::dlq::versions::Versions;
 use crate::request::{PrepareError, PreparedRequest};
-use redrive_core::case::{Case, CaseId, Change, State};
-use redrive_core::control::Command;
-use redrive_core::policy::{First, Guard};
+use redrive_core::config::policy::{First, Guard};
+use redrive_core::operator::case::{Case, CaseId, Change, State};
+use redrive_core::operator::control::Command;
 
 /// Long enough to investigate a case, and expired by the next shift.
 pub const DEFAULT_LEASE: &str = "1h";

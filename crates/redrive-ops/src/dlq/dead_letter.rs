@@ -5,12 +5,12 @@ use std::str::FromStr;
 use bytes::Bytes;
 
 use crate::dlq::foreign::ForeignSystem;
-use redrive_core::case::{Case, CaseId, State};
-use redrive_core::class::Reason;
-use redrive_core::headers::{self, name};
-use redrive_core::history::History;
-use redrive_core::mask::Mask;
-use redrive_core::position::{Offset, Origin, Partition, TopicName};
+use redrive_core::failure::class::Reason;
+use redrive_core::failure::history::History;
+use redrive_core::operator::case::{Case, CaseId, State};
+use redrive_core::record::headers::{self, name};
+use redrive_core::record::mask::Mask;
+use redrive_core::record::position::{Offset, Origin, Partition, TopicName};
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::time::Timestamp;
 

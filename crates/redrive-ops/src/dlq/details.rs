@@ -14,10 +14,10 @@ use crate::dlq::replay::job::JobStore;
 use crate::dlq::select::{CaseReader, DlqSource};
 use crate::dlq::versions::Versions;
 use crate::dlq::view::{DeadLetterView, Redaction};
-use redrive_core::case::{Case, CaseChangeInfo, CaseId, State, Step};
-use redrive_core::class::Reason;
-use redrive_core::headers::name;
-use redrive_core::history::{Entry, History};
+use redrive_core::failure::class::Reason;
+use redrive_core::failure::history::{Entry, History};
+use redrive_core::operator::case::{Case, CaseChangeInfo, CaseId, State, Step};
+use redrive_core::record::headers::name;
 
 #[derive(Debug, Serialize, ToSchema)]
 pub struct CaseDetails {

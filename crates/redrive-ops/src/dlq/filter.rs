@@ -13,15 +13,15 @@ use utoipa::ToSchema;
 use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::group::{GroupId, GroupKind};
-use redrive_core::case::{Case, CaseId, State};
-use redrive_core::class::{Class, UnknownWord};
-use redrive_core::headers::name;
-use redrive_core::mask::Mask;
-use redrive_core::position::{Offset, OffsetRange, Origin, Partition};
+use redrive_core::config::tenant::Tenant;
+use redrive_core::failure::class::{Class, UnknownWord};
+use redrive_core::operator::case::{Case, CaseId, State};
 use redrive_core::record::HeaderName;
-use redrive_core::tenant::Tenant;
+use redrive_core::record::headers::name;
+use redrive_core::record::mask::Mask;
+use redrive_core::record::position::{Offset, OffsetRange, Origin, Partition};
+use redrive_core::record::unique_id;
 use redrive_core::time::Timestamp;
-use redrive_core::unique_id;
 use redrive_topology::timestamp;
 
 /// An unparsed filter. All given conditions must match.

@@ -12,8 +12,8 @@ mod wolverine;
 
 use std::str::FromStr;
 
-use redrive_core::class::{Class, Reason, ReasonName, UnknownWord};
-use redrive_core::position::Origin;
+use redrive_core::failure::class::{Class, Reason, ReasonName, UnknownWord};
+use redrive_core::record::position::Origin;
 use redrive_core::record::{Header, Record};
 use redrive_core::time::Timestamp;
 

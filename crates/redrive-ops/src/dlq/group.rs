@@ -17,8 +17,8 @@ use crate::dlq::DlqError;
 use crate::dlq::dead_letter::{DeadLetter, http_status};
 use crate::dlq::filter::Filter;
 use crate::dlq::select::{CaseReader, DlqSource};
-use redrive_core::case::{CaseId, State};
-use redrive_core::mask::Mask;
+use redrive_core::operator::case::{CaseId, State};
+use redrive_core::record::mask::Mask;
 use redrive_core::time::Timestamp;
 
 /// Further groups of a kind are counted as [`OTHERS`], because all details may differ.

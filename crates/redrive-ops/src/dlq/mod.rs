@@ -2,7 +2,7 @@
 //! HTTP API and the web UI share this module.
 //!
 //! It needs only Kafka. It reads any topic, but writes only control requests, copies on the replay
-//! lane, jobs and audit records. Only the owner of a task changes a case ([`redrive_core::case`]).
+//! lane, jobs and audit records. Only the owner of a task changes a case ([`redrive_core::operator::case`]).
 
 use redrive_kafka::operator::control_client::OpsError;
 

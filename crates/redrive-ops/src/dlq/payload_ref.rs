@@ -6,9 +6,9 @@ use crate::client::PipelineClient;
 use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::record_reader::RecordReader;
-use redrive_core::headers::{PREFIX, foreign, name};
-use redrive_core::position::{Offset, Origin, Partition, TopicName};
 use redrive_core::record::Record;
+use redrive_core::record::headers::{PREFIX, foreign, name};
+use redrive_core::record::position::{Offset, Origin, Partition, TopicName};
 
 /// Caches the log start offsets of source topics. Each is fetched once and lazily, because the
 /// caller may lack the ACLs.

@@ -4,9 +4,9 @@
 use crate::client::PipelineClient;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::filter::Filter;
-use redrive_core::headers::name;
+use redrive_core::config::tenant::Tenant;
 use redrive_core::record::Record;
-use redrive_core::tenant::Tenant;
+use redrive_core::record::headers::name;
 
 /// Decodes, matches and renders a record with the pipeline's schemas and mask, and fetches a
 /// payload that it only refers to.

@@ -10,8 +10,8 @@ use crate::dlq::filter::{Filter, FilterArgs};
 use crate::dlq::foreign::ForeignSystem;
 use crate::dlq::payload_ref::PayloadRefChecker;
 use crate::dlq::record_reader::RecordReader;
-use redrive_core::case::{Case, CaseId, CaseIndex, State, Step};
-use redrive_core::position::{Offset, OffsetRange, Origin, Partition, TopicName};
+use redrive_core::operator::case::{Case, CaseId, CaseIndex, State, Step};
+use redrive_core::record::position::{Offset, OffsetRange, Origin, Partition, TopicName};
 use redrive_core::time::Timestamp;
 
 mod page;

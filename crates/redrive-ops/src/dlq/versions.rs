@@ -9,19 +9,19 @@ use crate::client::PipelineClient;
 use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use redrive_codec::{Awaited, Codec};
-use redrive_core::decoded::Decoded;
-use redrive_core::envelope::Envelope;
-use redrive_core::guard::extract::version_of;
-use redrive_core::guard::judge::{self, Counted, Judgement};
-use redrive_core::guard::{
+use redrive_core::config::options::DefaultId;
+use redrive_core::config::policy::{Guard, Latest, OrderKey, Source};
+use redrive_core::operator::replay::{ReplayKind, ReplayResult};
+use redrive_core::record::decoded::Decoded;
+use redrive_core::record::envelope::Envelope;
+use redrive_core::record::headers::{self, name};
+use redrive_core::record::position::{Lane, Offset, Partition};
+use redrive_core::state::guard::extract::version_of;
+use redrive_core::state::guard::judge::{self, Counted, Judgement};
+use redrive_core::state::guard::{
     Entry, KeyHash, KeyHasher, Precision, SourcePosition, Version, fingerprint,
 };
-use redrive_core::headers::{self, name};
-use redrive_core::options::DefaultId;
-use redrive_core::policy::{Guard, Latest, OrderKey, Source};
-use redrive_core::position::{Lane, Offset, Partition};
-use redrive_core::replay::{ReplayKind, ReplayResult};
-use redrive_core::source_scan::is_scannable;
+use redrive_core::state::source_scan::is_scannable;
 use redrive_core::state::{Attempts, Floor, Keys};
 use redrive_core::time::Timestamp;
 use redrive_kafka::operator::control_client::random;

@@ -9,9 +9,9 @@ use utoipa::ToSchema;
 use crate::dlq::dead_letter::{DeadLetter, record};
 use crate::dlq::record_reader::RecordReader;
 use redrive_codec::Rendered;
-use redrive_core::headers::name;
-use redrive_core::mask::{Mask, Secrets};
-use redrive_core::position::Origin;
+use redrive_core::record::headers::name;
+use redrive_core::record::mask::{Mask, Secrets};
+use redrive_core::record::position::Origin;
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::time::Timestamp;
 

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, AtomicUsize,
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use redrive_core::position::{Offset, Partition};
+use redrive_core::record::position::{Offset, Partition};
 use redrive_core::time::Monotonic;
 use redrive_telemetry::blocked::BlockedBy;
 

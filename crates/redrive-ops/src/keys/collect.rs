@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::key_format;
-use redrive_core::guard::Version;
-use redrive_core::position::{Origin, Partition};
+use redrive_core::record::position::{Origin, Partition};
+use redrive_core::state::guard::Version;
 use redrive_core::state::{
     Applied, BadStateEntry, Blockers, Held, StateEntry, StoredAttempts, TaskClock,
 };

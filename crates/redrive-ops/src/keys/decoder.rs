@@ -9,7 +9,7 @@ use super::collect::{StateCollector, key_of};
 use super::key_format::{self, KeyEncoding};
 use crate::dlq::DlqError;
 use redrive_codec::{Codec, DecodedKey};
-use redrive_core::policy::OrderKey;
+use redrive_core::config::policy::OrderKey;
 use redrive_core::state::StateEntry;
 use redrive_kafka::operator::state_log::StateLog;
 use redrive_topology::model::{Format, Pipeline, Topology};

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use redrive_core::envelope::Envelope;
-use redrive_core::guard::{SourcePosition, Version};
-use redrive_core::headers::{self, Packer};
-use redrive_core::policy::{
+use redrive_core::config::policy::{
     Contiguous, Equal, First, Guard, Latest, OrderPolicy, TombstoneVersion,
 };
-use redrive_core::position::{Offset, Origin, Partition, TopicName};
+use redrive_core::record::envelope::Envelope;
+use redrive_core::record::headers::{self, Packer};
+use redrive_core::record::position::{Offset, Origin, Partition, TopicName};
 use redrive_core::record::{Header, Record};
+use redrive_core::state::guard::{SourcePosition, Version};
 use redrive_core::state::{
     Applied, Attempts, Blocker, Blockers, DeadPredecessor, Floor, GuardKey, Held, StoredAttempts,
     TaskClock, applied_key, blockers_key, clock_key, held_key,

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::keys::collect::{CollectedKey, HeldRecordInfo};
-use redrive_core::guard::Version;
-use redrive_core::policy::{Contiguous, First, Guard, OrderPolicy};
+use redrive_core::config::policy::{Contiguous, First, Guard, OrderPolicy};
+use redrive_core::state::guard::Version;
 use redrive_core::state::{Blocker, DeadPredecessor};
 
 /// Maximum number of missing version ranges to list.
@@ -174,8 +174,8 @@ mod tests {
     use super::*;
     use crate::keys::collect::AppliedVersion;
     use crate::keys::fixture::counting;
-    use redrive_core::policy::{OnExhausted, WhileRetrying};
-    use redrive_core::position::{Offset, Origin, Partition, TopicName};
+    use redrive_core::config::policy::{OnExhausted, WhileRetrying};
+    use redrive_core::record::position::{Offset, Origin, Partition, TopicName};
     use redrive_core::time::Timestamp;
 
     fn origin(offset: i64) -> Origin {

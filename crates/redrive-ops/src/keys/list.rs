@@ -5,8 +5,8 @@ use serde::Serialize;
 use super::collect::{CollectedKey, StateCollector};
 use super::key_format;
 use super::report::{clock_of, millis};
-use redrive_core::policy::{Guard, OrderPolicy};
-use redrive_core::position::Partition;
+use redrive_core::config::policy::{Guard, OrderPolicy};
+use redrive_core::record::position::Partition;
 use redrive_core::time::Timestamp;
 
 #[derive(Debug, Serialize)]

@@ -7,9 +7,9 @@ use serde::Serialize;
 
 use super::collect::{AppliedVersion, CollectedKey, HeldRecordInfo, StateCollector};
 use super::{hold_reason, key_format};
-use redrive_core::guard::Version;
-use redrive_core::policy::{Guard, OrderPolicy};
-use redrive_core::position::Partition;
+use redrive_core::config::policy::{Guard, OrderPolicy};
+use redrive_core::record::position::Partition;
+use redrive_core::state::guard::Version;
 use redrive_core::state::{Blocker, DeadPredecessor};
 use redrive_core::time::format_duration;
 
@@ -131,11 +131,12 @@ impl KeyReport {
         max_held: usize,
     ) -> Self {
         let clock = clock_of(&gathered.clocks, partition);
-        let origin =
-            |origin: &redrive_core::position::Origin, version: Option<Version>| OriginReport {
+        let origin = |origin: &redrive_core::record::position::Origin, version: Option<Version>| {
+            OriginReport {
                 origin: origin.to_string(),
                 version: version.map(|version| version.0),
-            };
+            }
+        };
         let applied = of_key.applied.as_ref().map(|applied| applied.version);
         let attempted = of_key
             .attempted

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use super::collect::StateCollector;
 use super::key_format;
 use crate::dlq::DlqError;
-use redrive_core::control::Command;
-use redrive_core::guard::Version;
-use redrive_core::position::Partition;
+use redrive_core::operator::control::Command;
+use redrive_core::record::position::Partition;
+use redrive_core::state::guard::Version;
 
 /// A version skip, and what it would do.
 #[derive(Debug)]

@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use redrive_core::guard::KeyHasher;
+use redrive_core::state::guard::KeyHasher;
 use redrive_kafka::operator::control_client::{OpsError, random};
 use redrive_kafka::operator::state_log::StateLog;
 use redrive_topology::model::{Pipeline, Topology};

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::lag::heartbeat::Heartbeat;
-use redrive_core::position::Partition;
+use redrive_core::record::position::Partition;
 use redrive_core::time::Monotonic;
 
 /// A worker that is silent for this long counts as dead. By then its `/live` fails too.

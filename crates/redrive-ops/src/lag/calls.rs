@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use crate::lag::heartbeat::{CallSummary, FailureSummary};
 use crate::lag::report::{RecentCalls, RecentFailure};
-use redrive_core::calls::{CallCounts, FailureKind, Failures};
 use redrive_core::time::Monotonic;
+use redrive_core::worker::calls::{CallCounts, FailureKind, Failures};
 use redrive_telemetry::cause;
 
 /// Calls within this time are recent.

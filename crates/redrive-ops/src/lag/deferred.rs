@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::lag::report::LagNumbers;
-use redrive_core::position::{Lane, Offset, Partition};
+use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::time::Timestamp;
 use redrive_kafka::admin::offsets::{Isolation, OffsetSnapshot, Peek, Peeked};
 use redrive_kafka::consumer::reader::LaneId;

@@ -12,7 +12,7 @@ use crate::lag::incident::IncidentKind;
 use crate::lag::report::{Cases, KeyStateReport, Lag, LagNumbers, PipelineLag};
 use crate::lag::state::PipelineState;
 use crate::lag::tenants::TenantReport;
-use redrive_core::forecast::approximate;
+use redrive_core::worker::forecast::approximate;
 
 /// A gauge: its name, help text and value function.
 type Family<T> = (&'static str, &'static str, fn(&T) -> Option<f64>);

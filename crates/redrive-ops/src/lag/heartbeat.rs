@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize, Serializer};
 use utoipa::ToSchema;
 
 use crate::lag::tenants::TenantSummary;
-use redrive_core::breaker::BreakerState;
-use redrive_core::gauge::{self, Gauges};
-use redrive_core::limits::Share;
-use redrive_core::status::Stats;
+use redrive_core::config::limits::Share;
 use redrive_core::time::Timestamp;
+use redrive_core::worker::breaker::BreakerState;
+use redrive_core::worker::gauge::{self, Gauges};
+use redrive_core::worker::status::Stats;
 
 /// The heartbeat interval.
 pub const EVERY: Duration = Duration::from_secs(1);
@@ -237,7 +237,7 @@ pub(crate) struct DropSummary {
     pub(crate) age: u64,
 }
 
-/// The status of one task; see [`redrive_core::status::TaskStatus`].
+/// The status of one task; see [`redrive_core::worker::status::TaskStatus`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TaskHeartbeat {
@@ -283,7 +283,7 @@ pub struct PauseSummary {
     pub ticket: Option<String>,
 }
 
-/// See [`redrive_core::status::Head`].
+/// See [`redrive_core::worker::status::Head`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HeadSummary {
@@ -299,7 +299,7 @@ pub struct HeadSummary {
     pub withdrawn: u64,
 }
 
-/// See [`redrive_core::case::Tally`].
+/// See [`redrive_core::operator::case::Tally`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CaseSummary {
@@ -316,7 +316,7 @@ impl CaseSummary {
     pub const MOST_REFERENCES: usize = 16;
 }
 
-/// See [`redrive_core::status::KeyStatus`].
+/// See [`redrive_core::worker::status::KeyStatus`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct KeySummary {

@@ -8,8 +8,8 @@ use utoipa::ToSchema;
 
 use crate::lag::report::{Incident, PipelineLag, RecentCalls};
 use crate::lag::state::{PipelineState, span};
-use redrive_core::case;
-use redrive_core::class::Class;
+use redrive_core::failure::class::Class;
+use redrive_core::operator::case;
 
 /// This many failures in a row mean that nothing succeeds, however many calls succeeded before. The
 /// alert `RedriveNothingSucceeds` has the same threshold.

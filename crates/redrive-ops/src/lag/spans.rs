@@ -1,8 +1,8 @@
 //! Computes the lag counts of a partition from its offsets, and sums partitions.
 
 use crate::lag::report::LagNumbers;
-use redrive_core::finished::FinishedField;
-use redrive_core::position::Offset;
+use redrive_core::record::position::Offset;
+use redrive_core::state::finished::FinishedField;
 use redrive_kafka::admin::offsets::Offsets;
 
 /// The offsets of a partition, clamped to ascending order. They come from separate requests, so the

@@ -10,9 +10,9 @@ use crate::lag::report::{Finding, LagNumbers, PipelineLag};
 use crate::lag::task_list::named;
 use crate::lag::workers::NO_WORKER;
 use crate::lag::{incident, warning};
-use redrive_core::breaker::{BreakerState, Trip};
-use redrive_core::forecast::approximate;
 use redrive_core::time::lasting;
+use redrive_core::worker::breaker::{BreakerState, Trip};
+use redrive_core::worker::forecast::approximate;
 use redrive_telemetry::blocked::BlockedBy;
 
 /// A due lag above this many seconds is `BEHIND`.

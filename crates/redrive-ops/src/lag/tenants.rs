@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use redrive_core::status::Stats;
-use redrive_core::tenant::{Tenant, TenantState, TenantStatus, top_tenants};
+use redrive_core::config::tenant::{Tenant, TenantState, TenantStatus, top_tenants};
+use redrive_core::worker::status::Stats;
 use redrive_topology::config::PipelineConfig;
 
 /// Who may see the names of tenants. An earlier variant takes precedence.

@@ -9,7 +9,7 @@ use super::exposition::Exposition;
 use super::heartbeat::{Heartbeat, TaskHeartbeat};
 use super::report::{Forecast, Lag, LagNumbers};
 use super::state::{PipelineState, StateInputs, judge};
-use redrive_core::position::Partition;
+use redrive_core::record::position::Partition;
 use redrive_core::time::Monotonic;
 
 mod cases;

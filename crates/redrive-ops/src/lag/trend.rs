@@ -7,9 +7,9 @@ use std::time::Duration;
 use crate::lag::heartbeat::Progress;
 use crate::lag::report::Forecast;
 use crate::lag::workers::LiveWorkers;
-use redrive_core::forecast::{self, Backlog, approximate, per_second};
-use redrive_core::position::{Offset, Partition};
+use redrive_core::record::position::{Offset, Partition};
 use redrive_core::time::{Monotonic, Timestamp};
+use redrive_core::worker::forecast::{self, Backlog, approximate, per_second};
 
 /// The window for rates. It spans many commits, yet shows a changed limit while the operator is
 /// still watching.

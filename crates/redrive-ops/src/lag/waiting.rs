@@ -8,7 +8,7 @@ use std::ops::{ControlFlow, Range};
 use std::time::Duration;
 
 use crate::lag::report::PipelineLag;
-use redrive_core::position::{Lane, Offset, OffsetRange, Partition, TopicName};
+use redrive_core::record::position::{Lane, Offset, OffsetRange, Partition, TopicName};
 use redrive_core::time::Timestamp;
 use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::consumer::reader::LaneId;

@@ -10,7 +10,7 @@ use crate::lag::report::{Blocked, Calls, KeyStateReport, Paused, PipelineLag, Wo
 use crate::lag::task_list::grouped;
 use crate::lag::tenants::Tenants;
 use crate::lag::{calls, cases, stale};
-use redrive_core::position::{Lane, Partition, ResumeState};
+use redrive_core::record::position::{Lane, Partition, ResumeState};
 use redrive_core::time::Timestamp;
 use redrive_kafka::admin::offsets::OffsetSnapshot;
 use redrive_kafka::consumer::reader::LaneId;

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::pending::PendingRecords;
-use redrive_core::position::Lane;
+use redrive_core::record::position::Lane;
 use redrive_kafka::operator::range_reader::Stop;
 use redrive_topology::model::Start;
 

@@ -5,7 +5,7 @@ use utoipa::ToSchema;
 
 use crate::client::PipelineClient;
 use crate::dlq::DlqError;
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
 use redrive_kafka::operator::control_client::OpsError;
 use redrive_telemetry::event::acl_hint;
 

@@ -8,11 +8,11 @@ use bytes::Bytes;
 use super::{TracedRecord, Verdict};
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::details::TimelineEntry;
-use redrive_core::case::{Case, CaseId, State, Step};
-use redrive_core::filter::FILTERED_NOTE;
-use redrive_core::headers::name;
-use redrive_core::position::Origin;
-use redrive_core::replay::ReplayKind;
+use redrive_core::operator::case::{Case, CaseId, State, Step};
+use redrive_core::operator::replay::ReplayKind;
+use redrive_core::record::filter::FILTERED_NOTE;
+use redrive_core::record::headers::name;
+use redrive_core::record::position::Origin;
 use redrive_core::time::Timestamp;
 
 /// A source record. The timestamp tells it from a record at the same offset of a recreated topic.

@@ -8,8 +8,8 @@ use crate::Telemetry;
 use crate::cause;
 use crate::event::TelemetryEvent;
 use crate::failure_log::FailureLogEntry;
-use redrive_core::calls::CallCounts;
 use redrive_core::time::lasting;
+use redrive_core::worker::calls::CallCounts;
 
 // A `detail` is the handler's text. As a string field, its control characters are escaped in both
 // log formats.

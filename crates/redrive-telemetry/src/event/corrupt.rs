@@ -6,7 +6,7 @@ use tracing::info;
 use crate::Telemetry;
 use crate::blocked::BlockedBy;
 use crate::event::TelemetryEvent;
-use redrive_core::position::{Lane, Partition};
+use redrive_core::record::position::{Lane, Partition};
 use redrive_core::time::Monotonic;
 
 /// A lane has stopped at a corrupt batch, or has passed it.

@@ -6,9 +6,9 @@ use tracing::debug;
 
 use crate::Telemetry;
 use crate::event::TelemetryEvent;
-use redrive_core::event::HandlerCall;
-use redrive_core::outcome::Outcome;
-use redrive_core::trace::TraceContext;
+use redrive_core::failure::outcome::Outcome;
+use redrive_core::record::trace::TraceContext;
+use redrive_core::worker::event::HandlerCall;
 
 /// A handler call started.
 #[derive(Clone, Copy, Debug)]

@@ -6,9 +6,9 @@ use tracing::{info, warn};
 use crate::Telemetry;
 use crate::blocked::BlockedBy;
 use crate::event::TelemetryEvent;
-use redrive_core::event::Part;
-use redrive_core::position::{Lane, Offset, Partition};
+use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::time::Monotonic;
+use redrive_core::worker::event::Part;
 
 /// The topic of a lane was deleted.
 #[derive(Clone, Copy, Debug)]

@@ -8,10 +8,10 @@ use tracing::{info, warn};
 use crate::Telemetry;
 use crate::event::TelemetryEvent;
 use crate::event::memory::gauge;
-use redrive_core::breaker::BreakerState;
-use redrive_core::gauge::GAUGES;
-use redrive_core::limits::Share;
-use redrive_core::status::{Stats, WorkerStatus};
+use redrive_core::config::limits::Share;
+use redrive_core::worker::breaker::BreakerState;
+use redrive_core::worker::gauge::GAUGES;
+use redrive_core::worker::status::{Stats, WorkerStatus};
 use redrive_topology::diagnostic::{Diagnostic, Diagnostics};
 use redrive_topology::model::Pipeline;
 
@@ -152,7 +152,7 @@ impl Reloaded<'_> {
 mod tests {
     use super::*;
     use crate::metrics::Metrics;
-    use redrive_core::breaker::Trip;
+    use redrive_core::worker::breaker::Trip;
     use redrive_topology::environment::Process;
     use redrive_topology::model::Topology;
 

@@ -6,9 +6,9 @@ use tracing::info;
 use crate::Telemetry;
 use crate::blocked::BlockedBy;
 use crate::event::TelemetryEvent;
-use redrive_core::event::Part;
-use redrive_core::position::Partition;
+use redrive_core::record::position::Partition;
 use redrive_core::time::Monotonic;
+use redrive_core::worker::event::Part;
 
 /// The command that adds the missing partitions to the internal topics.
 pub const APPLY: &str = "redrive topics apply";

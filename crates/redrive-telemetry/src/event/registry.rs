@@ -5,9 +5,9 @@ use tracing::{info, warn};
 use crate::Telemetry;
 use crate::blocked::BlockedBy;
 use crate::event::TelemetryEvent;
-use redrive_core::event::Part;
-use redrive_core::position::Partition;
+use redrive_core::record::position::Partition;
 use redrive_core::time::Monotonic;
+use redrive_core::worker::event::Part;
 
 /// Tasks are blocked until the registry returns a schema.
 #[derive(Clone, Copy, Debug)]

@@ -8,16 +8,16 @@ use tracing::{debug, info, warn};
 use crate::Telemetry;
 use crate::blocked::{BlockedBy, RecurringWarning};
 use crate::event::{Partitions, TelemetryEvent};
-use redrive_core::breaker::{BreakerState, Trip};
-use redrive_core::class::Reason;
-use redrive_core::control::{Reply, RequestId, Trace};
-use redrive_core::event::{Part, Report, Target};
-use redrive_core::fate::{Fate, FateCounts};
-use redrive_core::outcome::Verdict;
-use redrive_core::position::{Lane, Partition};
-use redrive_core::recovery::CrashEvidence;
-use redrive_core::route::{BREAKER_OPEN, TENANT_LIMIT};
+use redrive_core::failure::class::Reason;
+use redrive_core::failure::outcome::Verdict;
+use redrive_core::failure::retry::{BREAKER_OPEN, TENANT_LIMIT};
+use redrive_core::operator::control::{Reply, RequestId, Trace};
+use redrive_core::record::position::{Lane, Partition};
+use redrive_core::state::recovery::CrashEvidence;
 use redrive_core::time::Monotonic;
+use redrive_core::worker::breaker::{BreakerState, Trip};
+use redrive_core::worker::event::{Part, Report, Target};
+use redrive_core::worker::fate::{Fate, FateCounts};
 
 /// The maximum number of records listed in one log line.
 const MAX_LISTED_RECORDS: usize = 20;

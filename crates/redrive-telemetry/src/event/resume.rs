@@ -2,7 +2,7 @@
 
 use tracing::warn;
 
-use redrive_core::position::{Offset, Partition, TopicName};
+use redrive_core::record::position::{Offset, Partition, TopicName};
 
 /// A task resumes at a position that an operator may not expect.
 #[derive(Clone, Debug)]

@@ -6,9 +6,9 @@ use tracing::warn;
 use crate::Telemetry;
 use crate::blocked::BlockedBy;
 use crate::event::TelemetryEvent;
-use redrive_core::event::Part;
-use redrive_core::position::{Offset, Partition};
+use redrive_core::record::position::{Offset, Partition};
 use redrive_core::time::Monotonic;
+use redrive_core::worker::event::Part;
 
 /// A scan for expired keys failed.
 #[derive(Clone, Copy, Debug)]

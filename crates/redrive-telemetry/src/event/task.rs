@@ -7,7 +7,7 @@ use tracing::{info, warn};
 
 use crate::Telemetry;
 use crate::event::{Partitions, TelemetryEvent};
-use redrive_core::position::{Lane, Offset, Partition};
+use redrive_core::record::position::{Lane, Offset, Partition};
 
 /// The kind of a rebalance event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use tracing::{debug, warn};
 
 use crate::Telemetry;
 use crate::event::TelemetryEvent;
-use redrive_core::event::TransactionResult;
+use redrive_core::worker::event::TransactionResult;
 
 /// A transaction finished.
 #[derive(Clone, Copy, Debug)]

@@ -8,8 +8,8 @@ use tracing::{info, warn};
 use crate::Telemetry;
 use crate::blocked::BlockedBy;
 use crate::event::TelemetryEvent;
-use redrive_core::event::StopReason;
 use redrive_core::time::{Monotonic, format_duration};
+use redrive_core::worker::event::StopReason;
 
 /// A worker started.
 #[derive(Clone, Copy, Debug)]

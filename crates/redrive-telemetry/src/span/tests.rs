@@ -7,8 +7,8 @@ use opentelemetry_sdk::trace::SpanExporter;
 
 use super::*;
 use crate::metrics::Metrics;
-use redrive_core::envelope::{DeliveryId, Identity, RetryState};
-use redrive_core::position::{Epoch, Lane, Offset, Origin, Partition, TopicName};
+use redrive_core::record::envelope::{DeliveryId, Identity, RetryState};
+use redrive_core::record::position::{Epoch, Lane, Offset, Origin, Partition, TopicName};
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 

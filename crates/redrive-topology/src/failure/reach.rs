@@ -10,12 +10,12 @@ use crate::code::Code;
 use crate::failure::{PlacedRule, Rules};
 use crate::model::{HandlerSpec, Pipeline};
 use crate::parser::Parser;
-use redrive_core::class::{Class, Reason};
-use redrive_core::classify::Classified;
-use redrive_core::outcome::{Cause, Verdict};
-use redrive_core::policy::Policy;
-use redrive_core::route::{self, Step};
-use redrive_core::rule::{Condition, Rule, Stage};
+use redrive_core::config::policy::Policy;
+use redrive_core::failure::class::{Class, Reason};
+use redrive_core::failure::classify::Classified;
+use redrive_core::failure::outcome::{Cause, Verdict};
+use redrive_core::failure::retry::{self, Step};
+use redrive_core::failure::rule::{Condition, Rule, Stage};
 use redrive_core::time::{Timestamp, format_duration};
 
 /// A failure as rules see it.
@@ -112,7 +112,7 @@ impl Rules {
             retry_after: None,
         };
         let now = Timestamp::from_millis(0);
-        match route::after_attempt(policy, &failure, 1, now, Some(now.plus(policy.deadline))) {
+        match retry::after_attempt(policy, &failure, 1, now, Some(now.plus(policy.deadline))) {
             Step::Tier { .. } => {}
             Step::DeadLetter(Reason::Deadline) => {
                 let [deadline, first, timeout] =

@@ -6,7 +6,7 @@ use crate::parser::Parser;
 use crate::section::Section;
 use crate::setting::{DurationKey, NumberKey, SizeKey, duration, number, size};
 use crate::shape::{Key, OFF, Shape, TableKeys, key};
-use redrive_core::batch::BatchLimits;
+use redrive_core::config::batch::BatchLimits;
 
 /// Returns `None` if the handler takes one record per call.
 pub(crate) fn read(parser: &Parser<'_>, handler: &Section<'_>) -> Option<BatchLimits> {

@@ -186,7 +186,7 @@ fn every_placeholder_of_a_description_is_filled() {
 
 #[test]
 fn the_defaults_of_the_core_types_are_those_of_edition_1() {
-    use redrive_core::policy::{DeadLetterPolicy, HeldBounds};
+    use redrive_core::config::policy::{DeadLetterPolicy, HeldBounds};
 
     use crate::dead_letter::{ALLOW_EDIT, MAX_REPLAYS, RETENTION};
     use crate::holding::{HELD_BYTES, HELD_PER_KEY};
@@ -198,6 +198,6 @@ fn the_defaults_of_the_core_types_are_those_of_edition_1() {
     assert_eq!(MAX_REPLAYS.default_in(one), policy.max_replays);
     assert_eq!(HELD_PER_KEY.default_in(one), held.per_key);
     assert_eq!(Ok(HELD_BYTES.default_in(one)), u64::try_from(held.bytes));
-    let weight = redrive_core::tenant::TenantLimit::default().weight;
+    let weight = redrive_core::config::tenant::TenantLimit::default().weight;
     assert_eq!(crate::tenants::WEIGHT.default_in(one), weight);
 }

@@ -1,6 +1,6 @@
 //! The routes of an HTTP handler.
 
-use redrive_core::filter::{Filter, RecordPart};
+use redrive_core::record::filter::{Filter, RecordPart};
 
 /// Where the records that match a condition are sent.
 #[derive(Clone, Debug, PartialEq, Eq)]

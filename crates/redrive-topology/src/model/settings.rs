@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::model::{ClientLogin, Route, Token};
-use redrive_core::pointer::Pointer;
+use redrive_core::record::pointer::Pointer;
 
 /// The set of defaults that a topology file chooses with `edition`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use crate::model::Text;
-use redrive_core::limits::Fraction;
+use redrive_core::config::limits::Fraction;
 
 /// The minimum level that is logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use redrive_core::outcome::Cause;
-use redrive_core::rule::{Condition, Rule, Stage};
+use redrive_core::failure::outcome::Cause;
+use redrive_core::failure::rule::{Condition, Rule, Stage};
 
 /// The `handler.http.verify` table. Its status lists are disjoint.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,8 +4,8 @@ use super::{Pipeline, Topology};
 use crate::config::PipelineConfig;
 use crate::handler::{self, routes::origin};
 use crate::model::{self, ClientLogin, HandlerSpec};
-use redrive_core::options::DefaultId;
-use redrive_core::policy::Policy;
+use redrive_core::config::options::DefaultId;
+use redrive_core::config::policy::Policy;
 use redrive_core::released::policy::{Options, split};
 
 /// An edit of the topology has separated a pipeline from settings that it must not run without.

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::time::Duration;
 
-use redrive_core::outcome::{Cause, Failure};
-use redrive_core::rule::Stage;
+use redrive_core::failure::outcome::{Cause, Failure};
+use redrive_core::failure::rule::Stage;
 use redrive_topology::duration;
 
 const PARTS: &str = "like 'status=429 retry-after=90'; the parts are status=, code=, header.NAME=, retry-after=, stage=, \

@@ -8,16 +8,16 @@ use anyhow::Result;
 use super::question::{ExplainQuery, ExplainedCall};
 use crate::Delivery;
 use crate::cli::try_record::simulation::{Fate, FixedResults, Worker};
-use redrive_core::class::{Class, Reason};
-use redrive_core::classify::Classified;
-use redrive_core::decoded::Undecodable;
-use redrive_core::envelope::{FirstFailure, LastFailure, RetryState};
-use redrive_core::headers::Packer;
-use redrive_core::outcome::{Outcome, VerifyResult};
-use redrive_core::policy::Policy;
-use redrive_core::position::{Lane, Offset, Partition};
+use redrive_core::config::policy::Policy;
+use redrive_core::failure::class::{Class, Reason};
+use redrive_core::failure::classify::Classified;
+use redrive_core::failure::outcome::{Outcome, VerifyResult};
+use redrive_core::failure::retry::{self, Step};
 use redrive_core::record::Record;
-use redrive_core::route::{self, Step};
+use redrive_core::record::decoded::Undecodable;
+use redrive_core::record::envelope::{FirstFailure, LastFailure, RetryState};
+use redrive_core::record::headers::Packer;
+use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::time::Timestamp;
 use redrive_engine::Disposition;
 use redrive_topology::config::PipelineConfig;
@@ -66,7 +66,7 @@ impl FailurePath {
         let calls = in_place
             .executions
             .min(first.executions.max(first.verifications));
-        let waits = (1..calls).map(|call| route::longest_wait(in_place, call));
+        let waits = (1..calls).map(|call| retry::longest_wait(in_place, call));
         let mut path = Self {
             failure,
             verifies: first.verifications > 0 || first.state.in_doubt,

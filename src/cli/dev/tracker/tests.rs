@@ -1,10 +1,10 @@
 use super::*;
-use redrive_core::class::{Class, Reason};
-use redrive_core::event::{Dropped, Target, TaskCommit, TransactionId, Write};
-use redrive_core::headers::{Packer, Payload};
-use redrive_core::outcome::{self, OutputName, Verdict};
-use redrive_core::position::Epoch;
+use redrive_core::failure::class::{Class, Reason};
+use redrive_core::failure::outcome::{self, OutputName, Verdict};
+use redrive_core::record::headers::{Packer, Payload};
+use redrive_core::record::position::Epoch;
 use redrive_core::time::Timestamp;
+use redrive_core::worker::event::{Dropped, Target, TaskCommit, TransactionId, Write};
 use redrive_engine::Disposition;
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;

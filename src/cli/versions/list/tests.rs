@@ -1,7 +1,7 @@
 //! Tests of `versions ls --held`.
 
 use super::*;
-use redrive_core::policy::First;
+use redrive_core::config::policy::First;
 use redrive_ops::keys::collect::{KeySelection, StateCollector};
 use redrive_ops::keys::fixture::{AT, Log, counting};
 

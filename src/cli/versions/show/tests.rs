@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use redrive_core::policy::OrderPolicy;
-use redrive_core::policy::{First, OnExhausted, WhileRetrying};
+use redrive_core::config::policy::OrderPolicy;
+use redrive_core::config::policy::{First, OnExhausted, WhileRetrying};
 use redrive_ops::keys::collect::{KeySelection, StateCollector};
 use redrive_ops::keys::fixture::{AT, Log, counting, latest};
 

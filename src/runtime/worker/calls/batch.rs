@@ -9,12 +9,12 @@ use super::{HandlerCalls, traced};
 use crate::runtime::panic::AbortOnPanic;
 use crate::runtime::worker::mailbox::WorkerMessage;
 use redrive_codec::OutputEncoder;
-use redrive_core::batch::{BatchId, BatchResult, OutcomeScope};
-use redrive_core::event::HandlerCall;
-use redrive_core::mask::{Mask, Secrets};
-use redrive_core::outcome::{Cause, Failure, Outcome};
-use redrive_core::position::Partition;
+use redrive_core::config::batch::{BatchId, BatchResult, OutcomeScope};
+use redrive_core::failure::outcome::{Cause, Failure, Outcome};
+use redrive_core::record::mask::{Mask, Secrets};
+use redrive_core::record::position::Partition;
 use redrive_core::time::Monotonic;
+use redrive_core::worker::event::HandlerCall;
 use redrive_telemetry::event::{BatchSent, ExecutionEnded, ExecutionStarted};
 use redrive_telemetry::span::{CallKind, Span};
 

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use redrive_core::event::Part;
-use redrive_core::position::{Lane, Partition};
+use redrive_core::record::position::{Lane, Partition};
+use redrive_core::worker::event::Part;
 use redrive_ops::http::health::{WorkerHealth, clear_required_action};
 use redrive_telemetry::blocked::BlockedBy;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
-use redrive_core::deferred::is_deferral_key;
+use redrive_core::state::deferred::is_deferral_key;
 
 use super::load;
 use super::mode::Mode;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use redrive_core::batch::OutcomeScope;
-use redrive_core::outcome::{Cause, Failure, Outcome};
+use redrive_core::config::batch::OutcomeScope;
+use redrive_core::failure::outcome::{Cause, Failure, Outcome};
 
 use crate::random::Random;
 use crate::scenario::{Calls, How, SECOND, Scenario, Who};

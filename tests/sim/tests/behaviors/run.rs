@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::batch::{BatchId, BatchResult};
-use redrive_core::event::{
-    HandlerCall, LaneStart, Report, Restored, Target, Transaction, TransactionResult,
-};
-use redrive_core::outcome::Outcome;
-use redrive_core::policy::Policy;
-use redrive_core::position::{Epoch, Lane, Offset, Partition, WriterId};
-use redrive_core::read::{CaseLoad, LoadedCases, RestoredTask, TaskRestore};
+use redrive_core::config::batch::{BatchId, BatchResult};
+use redrive_core::config::policy::Policy;
+use redrive_core::failure::outcome::Outcome;
+use redrive_core::record::position::{Epoch, Lane, Offset, Partition, WriterId};
 use redrive_core::record::{Header, Record};
 use redrive_core::time::{Monotonic, Now, Timestamp};
+use redrive_core::worker::event::{
+    HandlerCall, LaneStart, Report, Restored, Target, Transaction, TransactionResult,
+};
+use redrive_core::worker::read::{CaseLoad, LoadedCases, RestoredTask, TaskRestore};
 use redrive_engine::{Engine, EngineConfig, Input, Output, Router};
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;

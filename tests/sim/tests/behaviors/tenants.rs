@@ -6,7 +6,7 @@ mod isolation;
 mod kafka;
 mod world;
 
-use redrive_core::outcome::{Cause, Failure, Outcome};
+use redrive_core::failure::outcome::{Cause, Failure, Outcome};
 
 use crate::scenario::{MS, SECOND};
 

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use redrive_core::batch::{Batch, BatchLimits, BatchResult, OutcomeScope};
-use redrive_core::invariant::Invariant;
-use redrive_core::outcome::{Cause, Failure, Outcome};
-use redrive_core::policy::Guard;
+use redrive_core::config::batch::{Batch, BatchLimits, BatchResult, OutcomeScope};
+use redrive_core::config::policy::Guard;
+use redrive_core::failure::outcome::{Cause, Failure, Outcome};
+use redrive_core::worker::invariant::Invariant;
 use redrive_engine::Input;
 
 use super::checker::broken;

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::control::{Command, Request};
-use redrive_core::event::Target;
-use redrive_core::position::{Lane, Offset, OffsetRange, Partition, TierIndex, TopicName};
+use redrive_core::operator::control::{Command, Request};
 use redrive_core::record::Record;
+use redrive_core::record::position::{Lane, Offset, OffsetRange, Partition, TierIndex, TopicName};
 use redrive_core::time::Timestamp;
+use redrive_core::worker::event::Target;
 
 use super::cluster::TopicPartition;
 use super::plan::Fault;

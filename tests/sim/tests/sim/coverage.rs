@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use redrive_core::class::Reason;
-use redrive_core::control::{Reply, RequestStatus};
-use redrive_core::event::{
+use redrive_core::config::options::CommitOrder;
+use redrive_core::failure::class::Reason;
+use redrive_core::operator::control::{Reply, RequestStatus};
+use redrive_core::operator::replay::ReplayResult;
+use redrive_core::state::finished::{FinishedOffsets, RestoredFinished};
+use redrive_core::worker::event::{
     AbortCause, Dropped, LaneStart, Part, Report, Restored, Suspects, TransactionResult,
 };
-use redrive_core::fate::Fate;
-use redrive_core::finished::{FinishedOffsets, RestoredFinished};
-use redrive_core::invariant::Breach;
-use redrive_core::options::CommitOrder;
-use redrive_core::replay::ReplayResult;
+use redrive_core::worker::fate::Fate;
+use redrive_core::worker::invariant::Breach;
 
 use super::plan::{LostResponse, MicroStep, WorkerFault};
 use super::world::World;

@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use redrive_core::control::{self, Command};
-use redrive_core::event::{HandlerCall, Restored};
-use redrive_core::invariant::{Breach, Invariant};
-use redrive_core::outcome::{Cause, Failure, Outcome, VerifyResult};
-use redrive_core::position::{Epoch, Lane};
-use redrive_core::recovery::CrashEvidence;
+use redrive_core::failure::outcome::{Cause, Failure, Outcome, VerifyResult};
+use redrive_core::operator::control::{self, Command};
+use redrive_core::record::position::{Epoch, Lane};
+use redrive_core::state::recovery::CrashEvidence;
+use redrive_core::worker::event::{HandlerCall, Restored};
+use redrive_core::worker::invariant::{Breach, Invariant};
 use redrive_engine::Input;
 
 use super::checker::{Ownership, broken};

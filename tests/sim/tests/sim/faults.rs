@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use redrive_core::event::AbortCause;
-use redrive_core::limits::PartitionCounts;
-use redrive_core::position::WriterId;
+use redrive_core::config::limits::PartitionCounts;
+use redrive_core::record::position::WriterId;
+use redrive_core::worker::event::AbortCause;
 use redrive_engine::Input;
 
 use super::cluster::group::AssignmentStrategy;

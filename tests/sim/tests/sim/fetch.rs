@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use redrive_core::case::{CaseIndex, Step};
-use redrive_core::envelope::DeliveryId;
-use redrive_core::event::{LaneStart, Restored};
-use redrive_core::position::{Epoch, InitialPartitionCount, Lane, Offset, Partition, ResumeState};
-use redrive_core::read::{FoundEnd, FoundRecord, LoadedCases, RestoredTask};
+use redrive_core::operator::case::{CaseIndex, Step};
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::position::{
+    Epoch, InitialPartitionCount, Lane, Offset, Partition, ResumeState,
+};
+use redrive_core::worker::event::{LaneStart, Restored};
+use redrive_core::worker::read::{FoundEnd, FoundRecord, LoadedCases, RestoredTask};
 use redrive_engine::Input;
 
 use super::cluster::log::Isolation;

@@ -1,9 +1,9 @@
 //! Planted bugs in how finished offsets are stored and restored.
 
-use redrive_core::event::{Target, Transaction, Write};
-use redrive_core::finished::{FinishedEntries, RestoredFinished, is_finished_key};
-use redrive_core::position::Offset;
+use redrive_core::record::position::Offset;
+use redrive_core::state::finished::{FinishedEntries, RestoredFinished, is_finished_key};
 use redrive_core::state::{PositionAccuracy, StateEntry};
+use redrive_core::worker::event::{Target, Transaction, Write};
 
 use super::cluster::log::Isolation;
 use super::cluster::{Topic, TopicPartition};

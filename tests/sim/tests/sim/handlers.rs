@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use redrive_core::envelope::DeliveryId;
-use redrive_core::event::HandlerCall;
-use redrive_core::outcome::Outcome;
+use redrive_core::failure::outcome::Outcome;
 use redrive_core::record::Record;
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::worker::event::HandlerCall;
 use redrive_engine::Input;
 
 use super::cluster::transactions::TxnEnd;

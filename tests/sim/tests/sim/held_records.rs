@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::guard::Version;
-use redrive_core::invariant::{Breach, Invariant};
-use redrive_core::policy::{
+use redrive_core::config::policy::{
     Contiguous, First, Guard, HeldBounds, OnExhausted, OrderPolicy, Source, WhileRetrying,
 };
-use redrive_core::position::{Epoch, Offset, Partition, TopicName};
-use redrive_core::read::LoadedHeld;
+use redrive_core::record::position::{Epoch, Offset, Partition, TopicName};
 use redrive_core::record::{Header, HeaderName, Record};
+use redrive_core::state::guard::Version;
 use redrive_core::state::{Held, Keys, StateEntry};
+use redrive_core::worker::invariant::{Breach, Invariant};
+use redrive_core::worker::read::LoadedHeld;
 use redrive_engine::Input;
 
 use super::cluster::log::Stored;

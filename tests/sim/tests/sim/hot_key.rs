@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::invariant::Invariant;
-use redrive_core::options::{CommitOrder, OutOfOrderLimits};
-use redrive_core::policy::{HeldBounds, OrderKey, Policy, UnknownOutcome};
+use redrive_core::config::options::{CommitOrder, OutOfOrderLimits};
+use redrive_core::config::policy::{HeldBounds, OrderKey, Policy, UnknownOutcome};
+use redrive_core::worker::invariant::Invariant;
 
 use super::coverage::Situation;
 use super::failure_policy;

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use redrive_core::position::{Lane, TierIndex};
+use redrive_core::record::position::{Lane, TierIndex};
 use redrive_core::record::{Header, Record};
 
 use super::cluster::{Topic, TopicPartition};

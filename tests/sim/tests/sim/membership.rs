@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use redrive_core::position::{Epoch, Partition};
+use redrive_core::record::position::{Epoch, Partition};
 use redrive_engine::Input;
 
 use super::cluster::group::{AssignmentStrategy, MemberId, Membership, Phase};

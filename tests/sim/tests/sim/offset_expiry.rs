@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use redrive_core::control::Command;
-use redrive_core::position::{Lane, OffsetRange, Partition};
+use redrive_core::operator::control::Command;
+use redrive_core::record::position::{Lane, OffsetRange, Partition};
 
 use super::cluster::TopicPartition;
 use super::control_requests::asked;

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::case::{CaseId, Change, State};
-use redrive_core::control::Command;
-use redrive_core::event::Target;
-use redrive_core::position::{Lane, Offset, TierIndex};
+use redrive_core::operator::case::{CaseId, Change, State};
+use redrive_core::operator::control::Command;
+use redrive_core::record::position::{Lane, Offset, TierIndex};
 use redrive_core::record::{Header, HeaderName, Record};
+use redrive_core::worker::event::Target;
 
 use super::cluster::log::Isolation;
 use super::cluster::transactions::TxnNumber;

@@ -12,16 +12,16 @@ use std::time::Duration;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use redrive_core::guard::Version;
-use redrive_core::options::{CommitOrder, OutOfOrderLimits};
-use redrive_core::policy::{
+use redrive_core::config::options::{CommitOrder, OutOfOrderLimits};
+use redrive_core::config::policy::{
     Contiguous, DuplicateInstances, Equal, First, Flow, Guard, HeldBounds, IdentityPolicy, InPlace,
     Latest, OnExhausted, OrderPolicy, Outputs, Policy, RetrySchedule, Source, TombstoneVersion,
     UnknownOutcome, WhileRetrying,
 };
-use redrive_core::position::TopicName;
 use redrive_core::record::HeaderName;
+use redrive_core::record::position::TopicName;
 use redrive_core::released::policy::Options;
+use redrive_core::state::guard::Version;
 
 mod cluster;
 

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::event::Target;
-use redrive_core::invariant::{Breach, Invariant};
-use redrive_core::options::{CommitOrder, OutOfOrderLimits};
-use redrive_core::position::{Lane, WriterId};
+use redrive_core::config::options::{CommitOrder, OutOfOrderLimits};
+use redrive_core::record::position::{Lane, WriterId};
 use redrive_core::released::policy::Options;
+use redrive_core::worker::event::Target;
+use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::checker::broken;
 use super::cluster::group::Phase;

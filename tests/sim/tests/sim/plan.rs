@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::event::Target;
-use redrive_core::policy::{
+use redrive_core::config::policy::{
     DuplicateInstances, Flow, IdentityPolicy, InPlace, OrderPolicy, Outputs, Policy, RetrySchedule,
     Source, UnknownOutcome,
 };
-use redrive_core::position::{TierIndex, TopicName};
+use redrive_core::record::position::{TierIndex, TopicName};
 use redrive_core::record::{HeaderName, Record};
+use redrive_core::worker::event::Target;
 
 use super::cluster::Topic;
 use super::lineage::topic_name;

@@ -1,8 +1,8 @@
 //! Bugs that can be planted in a run, to test that the checks detect them.
 
-use redrive_core::control::Answer;
-use redrive_core::event::{Target, Write};
-use redrive_core::invariant::InvariantId::{
+use redrive_core::operator::control::Answer;
+use redrive_core::worker::event::{Target, Write};
+use redrive_core::worker::invariant::InvariantId::{
     self, R1, R2, R3, R4, R5, R6, R7, R8, R9, R10, R11, R12, R13, R14, R15,
 };
 

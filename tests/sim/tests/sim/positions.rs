@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use redrive_core::event::{LaneStart, Restored};
-use redrive_core::finished::FinishedEntries;
-use redrive_core::policy::Policy;
-use redrive_core::position::{Lane, Offset, ResumeState};
+use redrive_core::config::policy::Policy;
 use redrive_core::record::Record;
+use redrive_core::record::position::{Lane, Offset, ResumeState};
+use redrive_core::state::finished::FinishedEntries;
 use redrive_core::state::{PositionAccuracy, StateEntry};
+use redrive_core::worker::event::{LaneStart, Restored};
 
 /// What the brokers have of one lane.
 pub(crate) struct StoredLane<'a> {

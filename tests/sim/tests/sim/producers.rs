@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use redrive_core::event::{Generation, Slot, TransactionResult};
+use redrive_core::worker::event::{Generation, Slot, TransactionResult};
 
 use super::cluster::transactions::TxnEnd;
 use super::plan::MicroStep;

@@ -8,25 +8,25 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 
-use redrive_core::class::{Class, Reason};
-use redrive_core::classify::Classified;
-use redrive_core::control::{self, Answer, Applied, Reply, Trace};
-use redrive_core::envelope::{Envelope, FirstFailure, LastFailure, RetryState};
-use redrive_core::headers::{
-    self, LONGEST_DETAIL, PREFIX, Packer, cut_detail, from_source, read_tier_record,
-};
-use redrive_core::history::{self, History};
-use redrive_core::outcome::Verdict;
-use redrive_core::policy::{
+use redrive_core::config::policy::{
     DuplicateInstances, Flow, IdentityPolicy, InPlace, OrderPolicy, Outputs, Policy, RetrySchedule,
     UnknownOutcome,
 };
-use redrive_core::position::{
+use redrive_core::failure::class::{Class, Reason};
+use redrive_core::failure::classify::Classified;
+use redrive_core::failure::history::{self, History};
+use redrive_core::failure::outcome::Verdict;
+use redrive_core::failure::retry::{Step, after_attempt, hop};
+use redrive_core::operator::control::{self, Answer, Applied, Reply, Trace};
+use redrive_core::record::envelope::{Envelope, FirstFailure, LastFailure, RetryState};
+use redrive_core::record::headers::{
+    self, LONGEST_DETAIL, PREFIX, Packer, cut_detail, from_source, read_tier_record,
+};
+use redrive_core::record::position::{
     CommitMark, InitialPartitionCount, LaneMark, Offset, OffsetRange, Origin, Partition,
     ResumeState, Sequence, TopicId, TopicName, WriterId,
 };
 use redrive_core::record::{Header, HeaderName, Record};
-use redrive_core::route::{Step, after_attempt, hop};
 use redrive_core::state::{LanePosition, PositionAccuracy, StateEntry, position_key};
 use redrive_core::time::Timestamp;
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use redrive_core::position::{CommitMark, Lane, Partition, Sequence};
+use redrive_core::record::position::{CommitMark, Lane, Partition, Sequence};
 use redrive_engine::Input;
 
 use super::cluster::TopicPartition;

@@ -1,7 +1,7 @@
 //! Records that the simulated brokers reject as invalid, and which writes the client blames.
 
-use redrive_core::event::{AbortCause, RecordDefect, Suspects, Target, Write};
 use redrive_core::record::{Header, Record};
+use redrive_core::worker::event::{AbortCause, RecordDefect, Suspects, Target, Write};
 
 use super::cluster::TopicPartition;
 use super::lineage::{self, RecordOrigin};

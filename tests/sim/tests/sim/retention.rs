@@ -1,6 +1,6 @@
 //! Retention that deletes source records, whether or not they are committed.
 
-use redrive_core::position::{Epoch, Lane, Offset, Partition};
+use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
 use redrive_engine::Input;
 
 use super::cluster::TopicPartition;

@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use redrive_core::invariant::{Breach, InvariantId};
+use redrive_core::worker::invariant::{Breach, InvariantId};
 
 use super::coverage::{Reached, Situation};
 use super::plan::Plan;

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::expiry::ExpiryScan;
-use redrive_core::position::{Lane, Offset, Partition, TierIndex};
-use redrive_core::read::ExpiredKeys;
 use redrive_core::record::Record;
+use redrive_core::record::position::{Lane, Offset, Partition, TierIndex};
+use redrive_core::state::expiry::ExpiryScan;
+use redrive_core::worker::read::ExpiredKeys;
 use redrive_engine::Input;
 
 use super::cluster::log::Isolation;

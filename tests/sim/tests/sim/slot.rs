@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use redrive_core::event::{Transaction, TransactionId};
-use redrive_core::position::{CommitMark, Epoch, Lane};
+use redrive_core::record::position::{CommitMark, Epoch, Lane};
 use redrive_core::state::Keys;
 use redrive_core::time::{Monotonic, Now, Timestamp};
+use redrive_core::worker::event::{Transaction, TransactionId};
 use redrive_engine::Input;
 
 use super::cluster::group::{Membership, Process};
@@ -43,7 +43,7 @@ pub(crate) struct Job {
     /// An epoch was stale at the runtime's epoch check.
     pub(crate) stale: bool,
     /// The write indexes and offsets of the held records that it wrote.
-    pub(crate) stored: Vec<(usize, redrive_core::position::Offset)>,
+    pub(crate) stored: Vec<(usize, redrive_core::record::position::Offset)>,
     /// The broker accepted its offsets.
     pub(crate) offsets_taken: bool,
 }

@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::class::Class;
-use redrive_core::event::HandlerCall;
-use redrive_core::outcome::{Cause, Failure, Outcome, Output, OutputName};
-use redrive_core::position::Offset;
+use redrive_core::failure::class::Class;
+use redrive_core::failure::outcome::{Cause, Failure, Outcome, Output, OutputName};
+use redrive_core::record::position::Offset;
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::time::Timestamp;
+use redrive_core::worker::event::HandlerCall;
 
 use super::lineage::RecordOrigin;
 use super::out_of_order::HOT_KEY;

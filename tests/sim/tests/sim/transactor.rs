@@ -4,10 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::event::{AbortCause, Target, TaskCommit, Transaction, TransactionResult, Write};
-use redrive_core::policy::Policy;
-use redrive_core::position::{Epoch, Lane, Offset};
+use redrive_core::config::policy::Policy;
+use redrive_core::record::position::{Epoch, Lane, Offset};
 use redrive_core::record::{Header, Record};
+use redrive_core::worker::event::{
+    AbortCause, Target, TaskCommit, Transaction, TransactionResult, Write,
+};
 use redrive_engine::Input;
 
 use super::checker::CommitAuthor;
@@ -381,7 +383,7 @@ impl World {
         process: Process,
         tasks: &[i32],
         stale: bool,
-    ) -> Result<(), redrive_core::invariant::Breach> {
+    ) -> Result<(), redrive_core::worker::invariant::Breach> {
         for partition in tasks {
             let owner = self.cluster.group.owner(*partition);
             self.checker

@@ -4,14 +4,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::event::Target;
-use redrive_core::guard::{Entry, KeyHasher, Version, VersionTable, fingerprint};
-use redrive_core::headers::name::ORIGIN_OFFSET;
-use redrive_core::policy::{Equal, Guard, Latest, OrderKey, OrderPolicy, Source, TombstoneVersion};
-use redrive_core::position::{Lane, TopicName};
+use redrive_core::config::policy::{
+    Equal, Guard, Latest, OrderKey, OrderPolicy, Source, TombstoneVersion,
+};
+use redrive_core::record::headers::name::ORIGIN_OFFSET;
+use redrive_core::record::position::{Lane, TopicName};
 use redrive_core::record::{Header, HeaderName, Record};
+use redrive_core::state::guard::{Entry, KeyHasher, Version, VersionTable, fingerprint};
 use redrive_core::state::{Applied, Keys, StateEntry};
 use redrive_core::time::Timestamp;
+use redrive_core::worker::event::Target;
 
 use super::cluster::log::Isolation;
 use super::cluster::{Topic, TopicPartition};

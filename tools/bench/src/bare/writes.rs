@@ -5,9 +5,9 @@ use std::io::Write;
 
 use anyhow::Result;
 use rdkafka::message::{BorrowedMessage, Header, Headers, Message, OwnedHeaders};
-use redrive_core::guard::{Version, fingerprint};
-use redrive_core::position::{Offset, Partition};
+use redrive_core::record::position::{Offset, Partition};
 use redrive_core::state::Applied;
+use redrive_core::state::guard::{Version, fingerprint};
 use redrive_core::time::Timestamp;
 
 use crate::load::VERSION;

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Delivery;
-use crate::decoded::AsJson;
-use crate::envelope::{Envelope, Identity, RetryState};
-use crate::guard::Version;
-use crate::position::{Epoch, Offset, Origin, Partition, TopicName};
+use crate::record::decoded::AsJson;
+use crate::record::envelope::{Envelope, Identity, RetryState};
+use crate::record::position::{Epoch, Offset, Origin, Partition, TopicName};
 use crate::record::{Header, HeaderName};
 use crate::released::envelope::DeliveryId;
 use crate::released::position::Lane;
+use crate::state::guard::Version;
 use crate::time::Timestamp;
 
 /// Builds a [`Delivery`] for the unit tests of a handler. [`Delivery::builder`] creates one.

@@ -1,15 +1,15 @@
 //! The released reports of the engine.
 
 use super::Target;
-use crate::breaker::BreakerState;
-use crate::event::{self as internal, Dropped, Part};
-use crate::fate::{self, FateCounts};
-use crate::position::{OffsetRange, Origin, Partition};
+use crate::operator::replay::ReplayResult;
+use crate::record::position::{OffsetRange, Origin, Partition};
 use crate::released::control::Reply;
 use crate::released::position::Lane;
 use crate::released::recovery::Charge;
-use crate::replay::ReplayResult;
 use crate::state::Pause;
+use crate::worker::breaker::BreakerState;
+use crate::worker::event::{self as internal, Dropped, Part};
+use crate::worker::fate::{self, FateCounts};
 
 /// A change that operators need to see.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -116,7 +116,7 @@ pub enum Report {
     /// The fates of records were committed.
     Settled(Vec<Fate>),
     /// An invariant was violated. This is a bug in redrive.
-    Broken(crate::invariant::Breach),
+    Broken(crate::worker::invariant::Breach),
 }
 
 /// A count of committed records with the same lane, fate and reason.
@@ -138,13 +138,13 @@ pub enum FateKind {
     /// Handled successfully. Any output is written.
     Emit,
     /// Sent to a tier after a failed attempt.
-    Retry(crate::outcome::Verdict),
+    Retry(crate::failure::outcome::Verdict),
     /// Copied to another tier without an attempt.
     Hop,
     /// Held behind its key.
     Hold,
     /// Dead-lettered.
-    DeadLetter(crate::outcome::Verdict),
+    DeadLetter(crate::failure::outcome::Verdict),
     /// Dropped without effect.
     Drop(Dropped),
     /// A control request that was applied or rejected.

@@ -1,10 +1,10 @@
 //! The released state of an assigned task.
 
-use crate::event::{self as internal, LaneStart};
-use crate::position::{InitialPartitionCount, Offset, TopicId};
+use crate::record::position::{InitialPartitionCount, Offset, TopicId};
 use crate::released::optional;
 use crate::released::position::CommitMark;
 use crate::state::{Keys, Pause, Withdrawn};
+use crate::worker::event::{self as internal, LaneStart};
 
 /// A task's offsets and state, as read from Kafka on assignment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::event::{self as internal, Generation, RecordDefect, Slot, Suspects};
-use crate::position::{Partition, TierIndex};
+use crate::record::position::{Partition, TierIndex};
+use crate::worker::event::{self as internal, Generation, RecordDefect, Slot, Suspects};
 
 /// How a transaction ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,7 +88,7 @@ twin! {
 pub enum Target {
     /// The pipeline's output.
     Output,
-    /// A named output, as an index into [`crate::policy::Outputs::named`].
+    /// A named output, as an index into [`crate::config::policy::Outputs::named`].
     Named(u16),
     /// The topic for records that the guard dropped as stale.
     StaleOutput,

@@ -5,9 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::super::*;
-use crate::guard::{KeyHasher, Version};
-use crate::policy::{OnExhausted, OrderPolicy, WhileRetrying};
-use crate::position::{Offset, Origin, Partition, TopicName};
+use crate::config::policy::{OnExhausted, OrderPolicy, WhileRetrying};
+use crate::record::position::{Offset, Origin, Partition, TopicName};
+use crate::state::guard::{KeyHasher, Version};
 
 /// Format 1. Released: never change these bytes.
 const HELD: &[u8] = b"\x01\0\0\0\0\0\x01\x5f\x90\x01\0\0\0\x02a\0\x01\0\0\0\x04paid";

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use redrive_core::limits::BreakerPolicy;
+use redrive_core::config::limits::BreakerPolicy;
 use redrive_core::time::Monotonic;
 
 use crate::call::CallKind;

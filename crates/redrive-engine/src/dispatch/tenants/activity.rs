@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use redrive_core::envelope::DeliveryId;
-use redrive_core::limits::{ByShare, Share};
-use redrive_core::tenant::{TenantState, TenantStatus};
+use redrive_core::config::limits::{ByShare, Share};
+use redrive_core::config::tenant::{TenantState, TenantStatus};
+use redrive_core::record::envelope::DeliveryId;
 use redrive_core::time::Monotonic;
 
 use super::Listing;

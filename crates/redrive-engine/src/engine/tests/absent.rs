@@ -1,7 +1,7 @@
 //! Lanes whose topics are deleted.
 
 use super::*;
-use redrive_core::read::RestoredTask;
+use redrive_core::worker::read::RestoredTask;
 
 const TIER: Lane = Lane::Tier(TierIndex(0));
 

@@ -5,7 +5,7 @@ use super::guard_fixture::{
 };
 use super::replay::copy_of;
 use super::*;
-use redrive_core::policy::{OnExhausted, UnknownOutcome};
+use redrive_core::config::policy::{OnExhausted, UnknownOutcome};
 use redrive_core::state::GuardKey;
 
 impl GuardFixture {

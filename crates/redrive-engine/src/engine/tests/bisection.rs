@@ -1,7 +1,7 @@
 //! How bisection finds a refused record in its batch.
 
 use super::*;
-use redrive_core::read::RestoredTask;
+use redrive_core::worker::read::RestoredTask;
 
 /// Acts as a broker that refuses a whole batch (one per target) if it has a write that `is_bad`.
 /// Returns the committed writes except cases, and how many transactions were aborted.

@@ -2,9 +2,9 @@
 
 use super::deployment::Deployment;
 use super::*;
-use redrive_core::case::{Case, Change, State, Step};
-use redrive_core::control::{Answer, Command, Request, RequestStatus};
-use redrive_core::read::LoadedCases;
+use redrive_core::operator::case::{Case, Change, State, Step};
+use redrive_core::operator::control::{Answer, Command, Request, RequestStatus};
+use redrive_core::worker::read::LoadedCases;
 
 pub(super) const CLAIM: Change = Change::Claim(Duration::from_secs(60));
 

@@ -1,7 +1,7 @@
 //! When transactions begin, and how their results are applied.
 
 use super::*;
-use redrive_core::read::RestoredTask;
+use redrive_core::worker::read::RestoredTask;
 
 #[test]
 fn only_a_prefix_of_settled_records_is_committed() {

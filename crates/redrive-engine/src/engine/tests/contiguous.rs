@@ -4,12 +4,12 @@ use super::guard_fixture::{
     GuardFixture, Owners, cases, contiguous, echo, parking, play, versioned, word,
 };
 use super::*;
-use redrive_core::event::Dropped;
-use redrive_core::fate::Fate;
-use redrive_core::guard::Version;
-use redrive_core::policy::{First, Guard, OnExhausted};
-use redrive_core::position::TopicName;
-use redrive_core::read::{EndLookup, FoundEnd};
+use redrive_core::config::policy::{First, Guard, OnExhausted};
+use redrive_core::record::position::TopicName;
+use redrive_core::state::guard::Version;
+use redrive_core::worker::event::Dropped;
+use redrive_core::worker::fate::Fate;
+use redrive_core::worker::read::{EndLookup, FoundEnd};
 
 const GAP: u64 = 60;
 

@@ -2,9 +2,9 @@
 
 use super::deployment::*;
 use super::*;
-use redrive_core::control::Command;
-use redrive_core::isolation::{IsolationGrant, IsolationLock, IsolationRequest};
-use redrive_core::options::CommitOrder;
+use redrive_core::config::options::CommitOrder;
+use redrive_core::operator::control::Command;
+use redrive_core::worker::isolation::{IsolationGrant, IsolationLock, IsolationRequest};
 
 fn crashing(tasks: i32, kills: fn(&HandlerCall) -> bool) -> Deployment {
     let mut policy = once(policy(&[5]));

@@ -2,13 +2,13 @@
 //! values.
 
 use super::*;
-use redrive_core::decoded::{Decoded, Found, Undecodable};
-use redrive_core::guard::{KeyHasher, Version};
-use redrive_core::headers::LONGEST_ID;
-use redrive_core::policy::{Equal, Guard, Latest, OrderKey, Source, TombstoneVersion};
-use redrive_core::read::RestoredTask;
+use redrive_core::config::policy::{Equal, Guard, Latest, OrderKey, Source, TombstoneVersion};
 use redrive_core::record::HeaderName;
+use redrive_core::record::decoded::{Decoded, Found, Undecodable};
+use redrive_core::record::headers::LONGEST_ID;
 use redrive_core::state::Keys;
+use redrive_core::state::guard::{KeyHasher, Version};
+use redrive_core::worker::read::RestoredTask;
 
 fn at(pointer: &str) -> Source {
     Source::Value(pointer.parse().unwrap())

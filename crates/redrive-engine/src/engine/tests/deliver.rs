@@ -261,7 +261,7 @@ fn hanging_retries_leave_room_for_new_records_and_vice_versa() {
 #[test]
 fn an_operation_id_that_is_configured_and_missing_is_permanent() {
     let mut policy = policy(&[5]);
-    policy.identity.operation_id = Some(redrive_core::policy::Source::Header(
+    policy.identity.operation_id = Some(redrive_core::config::policy::Source::Header(
         redrive_core::record::HeaderName::new("op"),
     ));
     let mut worker = Worker::running(policy);
@@ -279,7 +279,7 @@ fn an_output_goes_to_its_named_topic_and_an_unknown_name_causes_a_dead_letter() 
     let mut policy = policy(&[]);
     policy.outputs.named = vec![(
         "audit".to_owned(),
-        redrive_core::position::TopicName::new("orders.audit"),
+        redrive_core::record::position::TopicName::new("orders.audit"),
     )];
     let mut worker = Worker::running(policy);
     worker.fetch(Lane::Source, vec![record(0, "a"), record(1, "b")]);
@@ -334,7 +334,7 @@ fn a_wait_longer_than_a_since_shortened_deadline_is_accepted() {
 #[test]
 fn a_record_of_a_drained_tier_waits_in_its_lane_if_no_tier_is_left() {
     let mut policy = policy(&[]);
-    policy.tiers = vec![redrive_core::position::TopicName::new(
+    policy.tiers = vec![redrive_core::record::position::TopicName::new(
         "shop.orders.retry.5s",
     )];
     policy.draining = vec![Duration::from_secs(5)];

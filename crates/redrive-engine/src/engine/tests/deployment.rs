@@ -1,15 +1,15 @@
 //! A worker that runs in virtual time, with simulated lanes and commits and a scripted handler.
 
 use super::*;
-use redrive_core::breaker::BreakerState;
-use redrive_core::control::{Command, Request};
-use redrive_core::finished::{FinishedField, FinishedOffsets};
-use redrive_core::isolation::IsolationGrant;
-use redrive_core::limits::PartitionCounts;
-use redrive_core::outcome::VerifyResult;
-use redrive_core::read::{FoundRecord, RestoredTask};
+use redrive_core::config::limits::PartitionCounts;
+use redrive_core::failure::outcome::VerifyResult;
+use redrive_core::operator::control::{Command, Request};
 use redrive_core::state::Withdrawn;
-use redrive_core::status::TaskStatus;
+use redrive_core::state::finished::{FinishedField, FinishedOffsets};
+use redrive_core::worker::breaker::BreakerState;
+use redrive_core::worker::isolation::IsolationGrant;
+use redrive_core::worker::read::{FoundRecord, RestoredTask};
+use redrive_core::worker::status::TaskStatus;
 
 /// One call of the handler.
 #[derive(Clone, Debug)]

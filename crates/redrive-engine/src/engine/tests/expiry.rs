@@ -3,9 +3,9 @@
 
 use super::guard_fixture::{GuardFixture, contiguous, echo, guarded, latest, versioned, word};
 use super::*;
-use redrive_core::expiry::ExpiryScan;
-use redrive_core::policy::{Equal, Latest};
-use redrive_core::read::{ExpiredKeys, RestoredTask};
+use redrive_core::config::policy::{Equal, Latest};
+use redrive_core::state::expiry::ExpiryScan;
+use redrive_core::worker::read::{ExpiredKeys, RestoredTask};
 
 const AGE: u64 = 100_000;
 

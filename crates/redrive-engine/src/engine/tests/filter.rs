@@ -2,11 +2,11 @@
 
 use super::guard_fixture::{GuardFixture, contiguous, echo, guarded, latest, parking, versioned};
 use super::*;
-use redrive_core::decoded::Undecodable;
-use redrive_core::fate::Fate;
-use redrive_core::filter::FILTERED_OUT;
-use redrive_core::limits::Rate;
-use redrive_core::policy::OnExhausted;
+use redrive_core::config::limits::Rate;
+use redrive_core::config::policy::OnExhausted;
+use redrive_core::record::decoded::Undecodable;
+use redrive_core::record::filter::FILTERED_OUT;
+use redrive_core::worker::fate::Fate;
 
 impl Worker {
     fn exclude(&mut self, offsets: impl IntoIterator<Item = i64>) {

@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use redrive_core::event::Dropped;
-use redrive_core::fate::Fate;
-use redrive_core::guard::{KeyHasher, VersionTable};
-use redrive_core::policy::{
+use redrive_core::config::policy::{
     Contiguous, Equal, First, Guard, Latest, OnExhausted, Source, TombstoneVersion, WhileRetrying,
 };
-use redrive_core::read::{EndLookup, FoundEnd, HeldLoad, LoadedHeld, RestoredTask};
 use redrive_core::record::HeaderName;
 use redrive_core::state::Keys;
+use redrive_core::state::guard::{KeyHasher, VersionTable};
+use redrive_core::worker::event::Dropped;
+use redrive_core::worker::fate::Fate;
+use redrive_core::worker::read::{EndLookup, FoundEnd, HeldLoad, LoadedHeld, RestoredTask};
 
 const CASES: &str = include_str!("../../../../../tests/cases/guard.json");
 pub(super) const KEY: &str = "k";

@@ -1,7 +1,7 @@
 //! Each run-time invariant is reported when it is violated, and only then.
 
-use redrive_core::invariant::Invariant;
-use redrive_core::outcome::Verdict;
+use redrive_core::failure::outcome::Verdict;
+use redrive_core::worker::invariant::Invariant;
 
 use super::*;
 use crate::delivery::{DeliveryStage, Disposition};

@@ -5,13 +5,13 @@ use super::guard_fixture::{
     GuardFixture, KEY, Owners, cases, copy_in, guarded, latest, play, versioned, word,
 };
 use super::*;
-use redrive_core::event::Dropped;
-use redrive_core::fate::Fate;
-use redrive_core::guard::{Entry, Version, fingerprint};
-use redrive_core::policy::{Equal, Latest, TombstoneVersion};
-use redrive_core::position::TopicName;
-use redrive_core::read::RestoredTask;
+use redrive_core::config::policy::{Equal, Latest, TombstoneVersion};
 use redrive_core::record::HeaderName;
+use redrive_core::record::position::TopicName;
+use redrive_core::state::guard::{Entry, Version, fingerprint};
+use redrive_core::worker::event::Dropped;
+use redrive_core::worker::fate::Fate;
+use redrive_core::worker::read::RestoredTask;
 
 #[test]
 fn the_latest_guard_matches_every_test_vector_and_state_regresses_without_it() {
@@ -416,9 +416,10 @@ fn the_fingerprint_of_a_value_is_kept_with_its_version() {
 fn a_null_header_falls_through_to_the_next_location_and_an_invalid_one_does_not() {
     for (value, applied) in [(None, Some(7)), (Some("soon".into()), None)] {
         let (name, mut rules) = (HeaderName::from_static("first"), latest());
-        rules
-            .version
-            .insert(0, redrive_core::policy::Source::Header(name.clone()));
+        rules.version.insert(
+            0,
+            redrive_core::config::policy::Source::Header(name.clone()),
+        );
         let (mut fixture, mut record) = (
             GuardFixture::new(guarded(rules)),
             versioned(0, 7, Some("v")),

@@ -2,7 +2,7 @@
 
 use super::deployment::Deployment;
 use super::*;
-use redrive_core::control::{Command, Request};
+use redrive_core::operator::control::{Command, Request};
 
 fn loses(worker: &mut Worker, from: i64, to: i64) -> Timestamp {
     worker.handle(Input::Deleted {

@@ -3,10 +3,10 @@
 
 use super::deployment::*;
 use super::*;
-use redrive_core::calls::FailureKind;
-use redrive_core::limits::{BreakerPolicy, Fraction};
-use redrive_core::options::{BreakerCounts, CommitOrder};
-use redrive_core::policy::UnknownOutcome;
+use redrive_core::config::limits::{BreakerPolicy, Fraction};
+use redrive_core::config::options::{BreakerCounts, CommitOrder};
+use redrive_core::config::policy::UnknownOutcome;
+use redrive_core::worker::calls::FailureKind;
 
 /// As in edition 2, with explicit thresholds for the breaker and every status retried.
 fn counting_outages(tiers: &[u64]) -> Deployment {
@@ -24,15 +24,18 @@ fn counting_outages(tiers: &[u64]) -> Deployment {
     });
     policy.flow.window = 256;
     policy.deadline = Duration::from_secs(3_600);
-    policy.failure.rules.push(redrive_core::rule::Rule {
-        when: redrive_core::rule::Condition {
-            status: vec![401..=415],
-            ..Default::default()
-        },
-        class: Class::Transient,
-        reason: None,
-        tiers: None,
-    });
+    policy
+        .failure
+        .rules
+        .push(redrive_core::failure::rule::Rule {
+            when: redrive_core::failure::rule::Condition {
+                status: vec![401..=415],
+                ..Default::default()
+            },
+            class: Class::Transient,
+            reason: None,
+            tiers: None,
+        });
     Deployment::new(
         Policy {
             breaker_counts: BreakerCounts::Outages,

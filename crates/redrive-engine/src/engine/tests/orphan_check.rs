@@ -4,8 +4,8 @@ use super::contiguous as contiguous_tests;
 use super::guard_fixture::{GuardFixture, echo, parking};
 use super::park::{arrive, echo_offset, parked};
 use super::*;
-use redrive_core::policy::OnExhausted;
-use redrive_core::read::{EndLookup, FoundEnd, RestoredTask};
+use redrive_core::config::policy::OnExhausted;
+use redrive_core::worker::read::{EndLookup, FoundEnd, RestoredTask};
 
 const TIER: Lane = Lane::Tier(TierIndex(0));
 

@@ -1,8 +1,8 @@
 //! Commits with [`CommitOrder::Key`], hot keys, and the memory budget.
 
-use redrive_core::finished::{FinishedField, FinishedOffsets, is_finished_key};
-use redrive_core::options::CommitOrder;
-use redrive_core::read::RestoredTask;
+use redrive_core::config::options::CommitOrder;
+use redrive_core::state::finished::{FinishedField, FinishedOffsets, is_finished_key};
+use redrive_core::worker::read::RestoredTask;
 
 use super::*;
 

@@ -4,8 +4,8 @@ use super::guard_fixture::{
     GuardFixture, contiguous, copy_in, guarded, latest, parking, versioned,
 };
 use super::*;
-use redrive_core::policy::{OnExhausted, OrderKey, WhileRetrying};
-use redrive_core::read::RestoredTask;
+use redrive_core::config::policy::{OnExhausted, OrderKey, WhileRetrying};
+use redrive_core::worker::read::RestoredTask;
 
 /// A handler that outputs the source offset of its record.
 pub(super) fn echo_offset(delivery: &HandlerCall) -> Outcome {

@@ -2,7 +2,7 @@
 
 use super::deployment::*;
 use super::*;
-use redrive_core::control::Command;
+use redrive_core::operator::control::Command;
 
 #[test]
 fn a_pause_and_a_resume_survive_restarts() {

@@ -2,8 +2,8 @@
 
 use super::guard_fixture::{GuardFixture, guarded, latest, versioned, word};
 use super::*;
-use redrive_core::guard::Precision;
-use redrive_core::policy::{OnExhausted, WhileRetrying};
+use redrive_core::config::policy::{OnExhausted, WhileRetrying};
+use redrive_core::state::guard::Precision;
 
 const NOON: i64 = 1_709_208_000_000_000;
 

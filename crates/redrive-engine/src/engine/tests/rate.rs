@@ -2,7 +2,7 @@
 
 use super::deployment::*;
 use super::*;
-use redrive_core::limits::{Fraction, Limits, PartitionCounts, Rate};
+use redrive_core::config::limits::{Fraction, Limits, PartitionCounts, Rate};
 
 fn per_second(count: u32) -> Limits {
     Limits {

@@ -1,8 +1,8 @@
 //! Read-ahead: transactions that grow beyond the window under load.
 
 use super::*;
-use redrive_core::policy::UnknownOutcome;
-use redrive_core::read::RestoredTask;
+use redrive_core::config::policy::UnknownOutcome;
+use redrive_core::worker::read::RestoredTask;
 
 const BATCH: usize = 100;
 /// The source's share of a window of 16.

@@ -3,7 +3,7 @@
 use super::guard_fixture::{GuardFixture, parking};
 use super::park::{arrive, echo_offset, parked};
 use super::*;
-use redrive_core::policy::OnExhausted;
+use redrive_core::config::policy::OnExhausted;
 
 /// The size of a record in these tests.
 const WEIGHT: usize = 514;

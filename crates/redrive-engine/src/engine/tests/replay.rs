@@ -7,7 +7,7 @@ use super::cases::{
 use super::deployment::{Deployment, TIER};
 use super::guard_fixture::{GuardFixture, as_record, contiguous, echo, guarded, latest};
 use super::*;
-use redrive_core::case::{Change, Receipt, State};
+use redrive_core::operator::case::{Change, Receipt, State};
 use redrive_core::record::HeaderName;
 
 /// The replay record for a dead letter, with further control headers.

@@ -1,8 +1,10 @@
 //! Operator requests are answered once, before any record, and even if other topics are unwritable.
 
 use super::*;
-use redrive_core::control::{Answer, Command, Head, Reply, Request, RequestId, RequestStatus};
-use redrive_core::position::{OffsetRange, TopicName};
+use redrive_core::operator::control::{
+    Answer, Command, Head, Reply, Request, RequestId, RequestStatus,
+};
+use redrive_core::record::position::{OffsetRange, TopicName};
 
 fn asked(offset: i64, id: &str) -> Record {
     let topic = TopicName::new("orders");

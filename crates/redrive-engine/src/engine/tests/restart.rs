@@ -19,8 +19,9 @@ fn a_deleted_topic_restarts_tasks_only_if_they_keep_state() {
     assert_eq!(restarts(&mut worker), []);
 
     let mut parking = policy(&[5]);
-    parking.order.retrying =
-        redrive_core::policy::WhileRetrying::Park(redrive_core::policy::OnExhausted::Continue);
+    parking.order.retrying = redrive_core::config::policy::WhileRetrying::Park(
+        redrive_core::config::policy::OnExhausted::Continue,
+    );
     let mut worker = Worker::new(parking);
     worker.handle(Input::Assigned(vec![P]));
     worker.handle(Input::TopicDeleted { lane: TIER });

@@ -2,9 +2,9 @@
 
 use super::deployment::*;
 use super::*;
-use redrive_core::classify::{classify, classify_undecodable, classify_unverified};
+use redrive_core::failure::classify::{classify, classify_undecodable, classify_unverified};
+use redrive_core::failure::rule::{Condition, Rule, Stage};
 use redrive_core::record::HeaderName;
-use redrive_core::rule::{Condition, Rule, Stage};
 
 fn rule(when: Condition) -> Rule {
     Rule {

@@ -2,9 +2,9 @@
 
 use super::guard_fixture::{GuardFixture, KEY, contiguous, echo, guarded, latest, word};
 use super::*;
-use redrive_core::control::{Command, Request, RequestStatus};
-use redrive_core::guard::Version;
+use redrive_core::operator::control::{Command, Request, RequestStatus};
 use redrive_core::state::Blockers;
+use redrive_core::state::guard::Version;
 
 fn request(fixture: &GuardFixture, key: &str, to: i64) -> Record {
     let offset = fixture.offsets[&Lane::Control];

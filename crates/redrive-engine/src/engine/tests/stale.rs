@@ -1,8 +1,8 @@
 //! Tasks whose restored positions may be out of date.
 
 use super::*;
-use redrive_core::position::{OffsetRange, TopicName};
-use redrive_core::read::RestoredTask;
+use redrive_core::record::position::{OffsetRange, TopicName};
+use redrive_core::worker::read::RestoredTask;
 
 fn ranges() -> Vec<OffsetRange> {
     let range = |topic: &str, from, to| OffsetRange {

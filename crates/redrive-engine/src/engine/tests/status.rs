@@ -2,7 +2,7 @@
 
 use super::park::{echo_offset, parked};
 use super::*;
-use redrive_core::policy::OnExhausted;
+use redrive_core::config::policy::OnExhausted;
 
 /// Lane, offset, and due time from the start of the test.
 fn heads(worker: &Worker) -> Vec<(Lane, i64, i64)> {

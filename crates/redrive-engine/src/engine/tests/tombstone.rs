@@ -3,7 +3,7 @@
 use super::attempts::NONE;
 use super::guard_fixture::{GuardFixture, KEY, guarded, latest};
 use super::*;
-use redrive_core::policy::{Latest, TombstoneVersion};
+use redrive_core::config::policy::{Latest, TombstoneVersion};
 
 fn fixture() -> GuardFixture {
     GuardFixture::new(guarded(Latest {

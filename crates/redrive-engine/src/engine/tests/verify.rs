@@ -2,8 +2,8 @@
 
 use super::deployment::*;
 use super::*;
-use redrive_core::outcome::VerifyResult::{self, NotApplied, Pending};
-use redrive_core::policy::UnknownOutcome;
+use redrive_core::config::policy::UnknownOutcome;
+use redrive_core::failure::outcome::VerifyResult::{self, NotApplied, Pending};
 
 fn verifying(executions: u32) -> Deployment {
     let mut policy = Policy {

@@ -4,10 +4,10 @@ use super::cases::{refusal, request, step_summaries, with_dead_letter};
 use super::deployment::Deployment;
 use super::replay::{results, send};
 use super::*;
-use redrive_core::control::Command;
-use redrive_core::outcome::VerifyResult;
-use redrive_core::policy::UnknownOutcome;
-use redrive_core::read::FoundRecord;
+use redrive_core::config::policy::UnknownOutcome;
+use redrive_core::failure::outcome::VerifyResult;
+use redrive_core::operator::control::Command;
+use redrive_core::worker::read::FoundRecord;
 
 fn expedite(offset: i64) -> Command {
     Command::Expedite {

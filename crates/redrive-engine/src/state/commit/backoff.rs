@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use redrive_core::event::{Part, Target};
 use redrive_core::time::Monotonic;
+use redrive_core::worker::event::{Part, Target};
 
 /// The wait before the first probe. Each failed probe doubles it.
 const FIRST_PROBE: Duration = Duration::from_secs(1);

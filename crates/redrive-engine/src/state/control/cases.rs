@@ -10,12 +10,12 @@
 
 use std::collections::BTreeMap;
 
-use redrive_core::case::{Case, CaseChangeInfo, CaseId, CaseIndex, Change, Step};
-use redrive_core::control::Head;
-use redrive_core::envelope::Envelope;
-use redrive_core::policy::Policy;
-use redrive_core::position::{Lane, Offset};
-use redrive_core::replay::ReplayKind;
+use redrive_core::config::policy::Policy;
+use redrive_core::operator::case::{Case, CaseChangeInfo, CaseId, CaseIndex, Change, Step};
+use redrive_core::operator::control::Head;
+use redrive_core::operator::replay::ReplayKind;
+use redrive_core::record::envelope::Envelope;
+use redrive_core::record::position::{Lane, Offset};
 use redrive_core::time::Timestamp;
 
 use super::Control;

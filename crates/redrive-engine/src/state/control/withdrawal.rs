@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use redrive_core::headers;
-use redrive_core::position::{Lane, Offset, Origin};
 use redrive_core::record::Record;
+use redrive_core::record::headers;
+use redrive_core::record::position::{Lane, Offset, Origin};
 
 use super::Control;
 use crate::lane::LaneState;

@@ -19,9 +19,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use redrive_core::envelope::Envelope;
-use redrive_core::guard::{KeyHash, SourcePosition, Version};
-use redrive_core::policy::{OrderKey, OrderPolicy};
+use redrive_core::config::policy::{OrderKey, OrderPolicy};
+use redrive_core::record::envelope::Envelope;
+use redrive_core::state::guard::{KeyHash, SourcePosition, Version};
 use redrive_core::state::{Attempts, Floor, GuardKey, StoredAttempts};
 use redrive_core::time::Timestamp;
 

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use redrive_core::expiry::ExpiryScanResult;
-use redrive_core::guard::KeyHash;
+use redrive_core::state::expiry::ExpiryScanResult;
+use redrive_core::state::guard::KeyHash;
 
 /// Limits the renewed keys to a few MiB. Beyond the limit, the pass deletes no more keys.
 const MAX_RENEWED: usize = 100_000;
 
-/// One pass of a [scan](redrive_core::expiry), from the request to the last tombstone.
+/// One pass of a [scan](redrive_core::state::expiry), from the request to the last tombstone.
 #[derive(Debug, Default)]
 pub(crate) struct ExpiryPass {
     /// The candidates that are left, once the result has arrived.

@@ -24,11 +24,11 @@ use blocking::update_blockers;
 use cache::HeldRecordCache;
 use gaps::{Gaps, HeldAt};
 use orphans::OrphanCheck;
-use redrive_core::envelope::Envelope;
-use redrive_core::guard::{KeyHash, Version, fingerprint};
-use redrive_core::position::Offset;
+use redrive_core::config::tenant::Tenant;
+use redrive_core::record::envelope::Envelope;
+use redrive_core::record::position::Offset;
+use redrive_core::state::guard::{KeyHash, Version, fingerprint};
 use redrive_core::state::{Blockers, HeldEntry};
-use redrive_core::tenant::Tenant;
 use redrive_core::time::Timestamp;
 use reload::ReloadQueue;
 

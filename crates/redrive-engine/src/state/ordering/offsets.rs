@@ -1,8 +1,8 @@
 //! The state of a task whose versions are source offsets.
 
-use redrive_core::envelope::Envelope;
-use redrive_core::guard::KeyHash;
-use redrive_core::position::Lane;
+use redrive_core::record::envelope::Envelope;
+use redrive_core::record::position::Lane;
+use redrive_core::state::guard::KeyHash;
 use redrive_core::state::{Attempts, OffsetBase};
 
 use super::source_index::SourceIndex;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use redrive_core::envelope::Envelope;
-use redrive_core::guard::{KeyHash, KeyHasher};
-use redrive_core::policy::OrderPolicy;
-use redrive_core::position::Offset;
-use redrive_core::source_scan::LastRecord;
+use redrive_core::config::policy::OrderPolicy;
+use redrive_core::record::envelope::Envelope;
+use redrive_core::record::position::Offset;
+use redrive_core::state::guard::{KeyHash, KeyHasher};
+use redrive_core::state::source_scan::LastRecord;
 use redrive_core::time::Monotonic;
 
 #[derive(Debug)]

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry as MapEntry;
-use redrive_core::class::Reason;
-use redrive_core::envelope::Envelope;
-use redrive_core::guard::{Entry, KeyHash, Version, VersionTable, fingerprint};
-use redrive_core::policy::{Guard, OnExhausted, OrderPolicy};
+use redrive_core::config::policy::{Guard, OnExhausted, OrderPolicy};
+use redrive_core::failure::class::Reason;
+use redrive_core::record::envelope::Envelope;
+use redrive_core::state::guard::{Entry, KeyHash, Version, VersionTable, fingerprint};
 use redrive_core::state::{DeadPredecessor, GuardKey, Keys, SourceOrder, applied_key};
 use redrive_core::time::Monotonic;
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use redrive_core::envelope::DeliveryId;
-use redrive_core::guard::KeyHash;
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::state::guard::KeyHash;
 
 use crate::prefix::LaneOffset;
 

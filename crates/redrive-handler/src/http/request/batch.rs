@@ -18,8 +18,8 @@ use super::{RequestTemplate, add_defaults, set_body};
 use crate::Delivery;
 use crate::http::client::HttpRequest;
 use crate::http::{BATCH_MEDIA_TYPE, payload_headers, value};
-use redrive_core::invisible::without_bom;
-use redrive_core::trace::TraceContext;
+use redrive_core::record::trace::TraceContext;
+use redrive_core::text::invisible::without_bom;
 use redrive_topology::model::CloudEvents;
 
 /// The attributes of the specification, and those that redrive sets besides `redrive*`.

@@ -15,7 +15,7 @@ use crate::client::config;
 use crate::client::round_trip::MEASURE_TIMEOUT;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::reader::LaneId;
-use redrive_core::position::Offset;
+use redrive_core::record::position::Offset;
 use redrive_core::time::Timestamp;
 
 /// Overall timeout; the rest is retried at the next refresh. Each lane gets half of the remaining

@@ -7,7 +7,7 @@ use rdkafka::consumer::Consumer;
 
 use super::{OffsetConsumer, WITHIN, run_concurrently};
 use crate::client::raw::configs::{self, ConfigRequest, Resource};
-use redrive_core::position::Lane;
+use redrive_core::record::position::Lane;
 use redrive_topology::model::Pipeline;
 
 /// When retention deletes a record.

@@ -9,7 +9,7 @@ use crate::admin::plan::{
     MAX_MESSAGE_BYTES, Problem, Raise, TopicAction, TopicDescription, grant, hidden,
 };
 use crate::admin::topic_spec::{DEFAULT_MAX_MESSAGE_BYTES, Shape};
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
 use redrive_topology::model::{Cleanup, Override};
 
 /// The source that a topic follows, if it has one.

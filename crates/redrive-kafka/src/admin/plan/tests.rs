@@ -1,6 +1,6 @@
 use super::*;
 use crate::fixture;
-use redrive_core::policy::{Equal, Guard, Latest, Source, TombstoneVersion};
+use redrive_core::config::policy::{Equal, Guard, Latest, Source, TombstoneVersion};
 use redrive_core::record::HeaderName;
 
 fn config(settings: &[(&str, &str)]) -> BTreeMap<String, String> {

@@ -10,7 +10,7 @@ use crate::admin::probe::{ClusterProbe, REQUEST_TIMEOUT};
 use crate::client::config;
 use crate::client::rebootstrap::WatchedClient;
 use crate::transaction::producer::{Producer, TransactionCallError};
-use redrive_core::options::{CommitOrder, OutOfOrderLimits};
+use redrive_core::config::options::{CommitOrder, OutOfOrderLimits};
 use redrive_topology::config::PipelineConfig;
 use redrive_topology::model::Pipeline;
 

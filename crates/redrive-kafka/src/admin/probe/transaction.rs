@@ -9,8 +9,8 @@ use crate::transaction::TransactorError;
 use crate::transaction::producer::{
     InitError, Producer, RecordContent, SendError, TransactionCallError,
 };
-use redrive_core::headers::Packed;
-use redrive_core::position::Partition;
+use redrive_core::record::headers::Packed;
+use redrive_core::record::position::Partition;
 use redrive_topology::model::Pipeline;
 
 /// The producer connects to up to three brokers, and a new cluster creates its transaction log first.

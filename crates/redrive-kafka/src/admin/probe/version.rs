@@ -16,7 +16,7 @@ use crate::admin::{AdminError, any_source};
 use crate::client::config;
 use crate::client::raw::main_queue::MainQueue;
 use crate::client::rebootstrap::WatchedClient;
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
 
 /// The highest version of each API key.
 type ApiVersions = BTreeMap<i16, i16>;

@@ -46,7 +46,7 @@ mod tests {
 
     use super::*;
     use crate::client::raw;
-    use redrive_core::position::TopicName;
+    use redrive_core::record::position::TopicName;
 
     unsafe extern "C" {
         fn rd_kafka_mock_topic_set_error(

@@ -9,7 +9,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::types::RDKafkaRespErr;
 use rdkafka::util::get_rdkafka_version;
 
-use redrive_core::position::{Offset, Partition};
+use redrive_core::record::position::{Offset, Partition};
 
 /// The number of records, markers and errors in a partition's prefetch queue.
 pub(crate) fn queue_length<C: ConsumerContext>(

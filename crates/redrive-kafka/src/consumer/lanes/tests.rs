@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::fixture;
-use redrive_core::position::{Lane, Partition, TierIndex};
+use redrive_core::record::position::{Lane, Partition, TierIndex};
 use redrive_testkit::kafka::{self as broker, BROKER_TIMEOUT};
 
 const TIER: LaneId = LaneId {

@@ -69,7 +69,7 @@ impl Traffic {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use redrive_core::position::{Lane, Partition, TierIndex};
+    use redrive_core::record::position::{Lane, Partition, TierIndex};
 
     const fn lane(partition: i32) -> LaneId {
         LaneId {

@@ -202,7 +202,7 @@ fn safe_size(target: usize, record_bytes: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use redrive_core::position::{Lane, Partition};
+    use redrive_core::record::position::{Lane, Partition};
 
     const LIMIT: usize = 64 << 20;
     const TARGET: usize = LIMIT / 4 * 3 / FEWEST_LANES;

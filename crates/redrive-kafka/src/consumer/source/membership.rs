@@ -15,8 +15,8 @@ use std::ffi::CString;
 
 use crate::client::raw::GroupMembership;
 use crate::consumer::lease::{Lease, MembershipEnd};
-use redrive_core::event::Generation;
-use redrive_core::position::Partition;
+use redrive_core::record::position::Partition;
+use redrive_core::worker::event::Generation;
 
 #[derive(Debug)]
 pub(super) struct Membership {

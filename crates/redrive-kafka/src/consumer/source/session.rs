@@ -19,7 +19,7 @@ use crate::client::session::{REQUEST_TIMEOUT, SessionClient};
 use crate::client::stopwatch::MonotonicTimer;
 use crate::client::{config, retried};
 use crate::consumer::lease::Lease;
-use redrive_core::position::TopicName;
+use redrive_core::record::position::TopicName;
 use redrive_topology::model::{Kafka, Pipeline, Protocol};
 
 const CLIENT: &str = "session";

@@ -11,7 +11,7 @@ use crate::restore::restorer::RestoreLoop;
 use crate::restore::restorer::entries::{NotRead, RestoredState};
 use crate::restore::restorer::restore::Committed;
 use crate::restore::start::LogRange;
-use redrive_core::position::{Lane, Partition, TopicName};
+use redrive_core::record::position::{Lane, Partition, TopicName};
 use redrive_core::state::Setting;
 use redrive_core::state::{Blockers, LanePosition, PositionAccuracy};
 use redrive_telemetry::event::ResumeWarning;

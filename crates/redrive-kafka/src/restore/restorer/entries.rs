@@ -9,12 +9,12 @@ use crate::admin::plan::HOLD_HINT;
 use crate::client::convert::Converter;
 use crate::client::error::ClientError;
 use crate::restore::stored_topology::Settings;
-use redrive_core::deferred::StoredDeferrals;
-use redrive_core::finished::FinishedEntries;
-use redrive_core::guard::KeyHasher;
-use redrive_core::policy::OrderPolicy;
-use redrive_core::position::Offset;
-use redrive_core::repartition::Barrier;
+use redrive_core::config::policy::OrderPolicy;
+use redrive_core::record::position::Offset;
+use redrive_core::state::deferred::StoredDeferrals;
+use redrive_core::state::finished::FinishedEntries;
+use redrive_core::state::guard::KeyHasher;
+use redrive_core::state::repartition::Barrier;
 use redrive_core::state::{BadStateEntry, Keys, LanePosition, Pause, StateEntry, Withdrawn};
 
 /// The latest position of each lane, keyed by the lane's stored name.

@@ -4,12 +4,12 @@ use crate::client::error::ClientError;
 use crate::consumer::reader::LaneId;
 use crate::restore::restorer::RestoreProgress;
 use crate::restore::source_check::Sources;
-use redrive_core::deferred::DeferredLoad;
-use redrive_core::position::{Epoch, Lane, Offset, Partition};
-use redrive_core::read::{
+use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
+use redrive_core::state::deferred::DeferredLoad;
+use redrive_core::state::source_scan::SourceScan;
+use redrive_core::worker::read::{
     ExpiredKeys, FoundEnd, FoundRecord, LoadedCases, LoadedHeld, RestoredTask,
 };
-use redrive_core::source_scan::SourceScan;
 
 /// A result or report from a background thread.
 #[derive(Debug)]

@@ -16,15 +16,15 @@ use crate::restore::restorer::entries::{NotRead, RestoredState};
 use crate::restore::restorer::{AttemptOutcome, BackgroundResult, Loss, RestoreLoop, not_yet};
 use crate::restore::start::LogRange;
 use crate::restore::stored_topology::Hashes;
-use redrive_core::deferred::SourceId;
-use redrive_core::event::{LaneStart, Restored};
-use redrive_core::finished::{FinishedEntries, FinishedOffsets, RestoredFinished};
-use redrive_core::position::{
+use redrive_core::record::position::{
     CommitMark, Epoch, InitialPartitionCount, Lane, LaneMark, Offset, Partition, ResumeState,
     TopicId,
 };
-use redrive_core::read::RestoredTask;
+use redrive_core::state::deferred::SourceId;
+use redrive_core::state::finished::{FinishedEntries, FinishedOffsets, RestoredFinished};
 use redrive_core::state::{LanePosition, PositionAccuracy};
+use redrive_core::worker::event::{LaneStart, Restored};
+use redrive_core::worker::read::RestoredTask;
 use redrive_telemetry::event::ResumeWarning;
 
 /// The last known position of a lane.

@@ -23,9 +23,9 @@ use crate::client::retried;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::restore::restorer::TRY;
 use crate::restore::restorer::entries::{Entries, NotRead, RestoredState};
-use redrive_core::guard::KeyHasher;
-use redrive_core::policy::OrderPolicy;
-use redrive_core::position::{Epoch, Offset, Partition};
+use redrive_core::config::policy::OrderPolicy;
+use redrive_core::record::position::{Epoch, Offset, Partition};
+use redrive_core::state::guard::KeyHasher;
 use redrive_topology::model::{Kafka, Pipeline};
 
 /// Exceeds the time that a pending transaction stays open.

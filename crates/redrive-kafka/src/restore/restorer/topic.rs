@@ -20,7 +20,7 @@ use crate::client::round_trip::{self, MEASURE_TIMEOUT};
 use crate::client::stopwatch::MonotonicTimer;
 use crate::restore::restorer::entries::Positions;
 use crate::restore::restorer::{BackgroundResult, RestoreLoop, TRY};
-use redrive_core::position::{Lane, Partition, TopicName};
+use redrive_core::record::position::{Lane, Partition, TopicName};
 
 /// The check interval. A recreated topic passes the old position within it only under a high write
 /// rate.
@@ -283,7 +283,7 @@ impl RestoreLoop {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use redrive_core::position::TopicId;
+    use redrive_core::record::position::TopicId;
 
     fn look(watched: &mut TopicWatcher, topic: DescribedTopic) -> Vec<&'static str> {
         let changes = watched.changes(BTreeMap::from([(Lane::Source, topic)]));

@@ -10,9 +10,9 @@ use rdkafka::producer::{DeliveryResult, ProducerContext};
 
 use crate::client::cause::{is_cancelled_login, is_login_error};
 use crate::client::{log, rebootstrap, statistics};
-use redrive_core::event::RecordDefect;
-use redrive_core::position::Offset;
+use redrive_core::record::position::Offset;
 use redrive_core::state::is_held_key;
+use redrive_core::worker::event::RecordDefect;
 use redrive_telemetry::Telemetry;
 
 /// A record that was not delivered.

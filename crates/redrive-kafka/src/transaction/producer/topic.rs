@@ -6,7 +6,7 @@ use rdkafka::ClientContext;
 use rdkafka::client::Client;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 
-use redrive_core::position::Partition;
+use redrive_core::record::position::Partition;
 
 /// A topic as the brokers' metadata show it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 use super::*;
-use redrive_core::event::AbortCause;
 use redrive_core::time::Timestamp;
+use redrive_core::worker::event::AbortCause;
 
 #[test]
 fn committed_records_are_visible_with_their_bytes() {

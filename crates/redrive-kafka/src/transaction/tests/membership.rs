@@ -1,5 +1,5 @@
 use super::*;
-use redrive_core::event::AbortCause;
+use redrive_core::worker::event::AbortCause;
 use redrive_topology::model::Membership;
 
 fn passed(result: &TransactionResult, word: &str) -> bool {

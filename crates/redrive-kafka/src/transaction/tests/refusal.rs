@@ -1,7 +1,7 @@
 use std::hash::{BuildHasher, RandomState};
 
 use super::*;
-use redrive_core::event::{AbortCause, RecordDefect, Suspects};
+use redrive_core::worker::event::{AbortCause, RecordDefect, Suspects};
 
 fn incompressible(length: usize) -> Vec<u8> {
     let hasher = RandomState::new();
@@ -180,7 +180,7 @@ fn small_records_go_through_a_topic_that_takes_small_batches_only() {
     rig.broker
         .create(&topic, 3, &[("max.message.bytes", "10000")]);
     let mut pipeline = Pipeline::clone(&rig.pipeline);
-    pipeline.dead_letter.name = redrive_core::position::TopicName::new(&topic);
+    pipeline.dead_letter.name = redrive_core::record::position::TopicName::new(&topic);
     let pipeline = Arc::new(pipeline);
     let (sender, answers) = channel();
     let settings = TransactorSettings {

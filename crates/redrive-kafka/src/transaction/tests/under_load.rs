@@ -6,7 +6,7 @@ use redrive_testkit::random::Random;
 use super::*;
 use crate::client::stopwatch::MonotonicTimer;
 use crate::transaction::load::QUIET;
-use redrive_core::event::AbortCause;
+use redrive_core::worker::event::AbortCause;
 
 #[derive(Clone, Copy, Debug)]
 struct Batch {

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::*;
-use redrive_core::case::Change;
-use redrive_core::position::TopicName;
+use redrive_core::operator::case::Change;
+use redrive_core::record::position::TopicName;
 
 use crate::dlq::dead_letter::{header, record};
 

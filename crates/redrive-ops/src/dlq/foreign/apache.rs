@@ -5,7 +5,7 @@
 
 use crate::dlq::foreign::exception::ExceptionChain;
 use crate::dlq::foreign::{ForeignMetadata, ForeignSystem, field};
-use redrive_core::class::{Class, Reason, ReasonName};
+use redrive_core::failure::class::{Class, Reason, ReasonName};
 use redrive_core::record::Record;
 
 /// The prefix of `DeadLetterQueueReporter` (KIP-298).

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::str::FromStr;
 
-use redrive_core::position::{Offset, Origin, Partition, TopicName};
+use redrive_core::record::position::{Offset, Origin, Partition, TopicName};
 use redrive_core::record::{Header, Record};
 use redrive_core::time::Timestamp;
 use redrive_topology::name::topic_name_error;

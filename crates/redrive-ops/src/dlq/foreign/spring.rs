@@ -8,8 +8,8 @@
 
 use crate::dlq::foreign::exception::ExceptionChain;
 use crate::dlq::foreign::{ForeignMetadata, ForeignSystem, class_after, field};
-use redrive_core::class::Class;
-use redrive_core::position::{Offset, Origin, Partition};
+use redrive_core::failure::class::Class;
+use redrive_core::record::position::{Offset, Origin, Partition};
 use redrive_core::record::{Header, Record};
 use redrive_core::time::Timestamp;
 

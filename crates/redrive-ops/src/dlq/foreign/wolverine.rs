@@ -7,7 +7,7 @@
 
 use crate::dlq::foreign::exception::ExceptionChain;
 use crate::dlq::foreign::{ForeignMetadata, ForeignSystem, class_after, field};
-use redrive_core::position::{Offset, Origin, Partition};
+use redrive_core::record::position::{Offset, Origin, Partition};
 use redrive_core::record::{Header, Record};
 use redrive_core::time::Timestamp;
 

@@ -4,9 +4,9 @@ use proptest::sample::select;
 use super::*;
 use crate::dlq::dead_letter::{header, record};
 use crate::dlq::filter::{AWAITING, FilterArgs};
-use redrive_core::headers::name;
-use redrive_core::position::{Partition, TopicName};
 use redrive_core::record::HeaderName;
+use redrive_core::record::headers::name;
+use redrive_core::record::position::{Partition, TopicName};
 
 const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 

@@ -10,12 +10,12 @@ use crate::dlq::replay::job::Job;
 use crate::dlq::replay::plan::Replayer;
 use crate::dlq::replay::{ParsedOptions, ReplayMode};
 use crate::dlq::select::{CaseReader, DlqSource};
-use redrive_core::case::CaseId;
-use redrive_core::class::{Class, Reason};
-use redrive_core::headers::{self, name};
-use redrive_core::policy::OrderPolicy;
+use redrive_core::config::policy::OrderPolicy;
+use redrive_core::failure::class::{Class, Reason};
+use redrive_core::operator::case::CaseId;
+use redrive_core::operator::replay::ReplayKind;
+use redrive_core::record::headers::{self, name};
 use redrive_core::record::{Header, HeaderName, Record};
-use redrive_core::replay::ReplayKind;
 use redrive_core::time::Timestamp;
 
 /// The headers that a replay keeps, besides the origin and the operation id.

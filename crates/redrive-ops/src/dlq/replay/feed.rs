@@ -12,10 +12,10 @@ use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::replay::plan::ReplayPlan;
 use crate::dlq::replay::{BATCH_BYTES, ReplayMode, weight};
-use redrive_core::headers::name;
-use redrive_core::policy::OrderKey;
-use redrive_core::position::{Offset, OffsetRange, Partition, TopicName};
+use redrive_core::config::policy::OrderKey;
 use redrive_core::record::Record;
+use redrive_core::record::headers::name;
+use redrive_core::record::position::{Offset, OffsetRange, Partition, TopicName};
 
 /// The number of records to read ahead, over all partitions.
 const READ_AHEAD: usize = 8_000;

@@ -19,10 +19,10 @@ use crate::dlq::DlqError;
 use crate::dlq::dead_letter::record;
 use crate::dlq::replay::results::ReplayResults;
 use crate::dlq::replay::{ReplaySpec, per_second};
-use redrive_core::control::RequestStatus;
-use redrive_core::position::{Offset, OffsetRange, Partition};
+use redrive_core::operator::control::RequestStatus;
+use redrive_core::operator::replay::{ReplayId, ReplayResult};
 use redrive_core::record::Record;
-use redrive_core::replay::{ReplayId, ReplayResult};
+use redrive_core::record::position::{Offset, OffsetRange, Partition};
 use redrive_core::time::Timestamp;
 use redrive_kafka::operator::producer::{OpsProducer, OutgoingRecord};
 

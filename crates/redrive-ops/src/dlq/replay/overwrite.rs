@@ -7,12 +7,12 @@ use crate::client::PipelineClient;
 use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
 use crate::dlq::replay::ReplayMode;
-use redrive_core::cdc::has_unavailable_column;
-use redrive_core::guard::{KeyHash, KeyHasher};
-use redrive_core::policy::{Equal, Guard, OrderKey, OrderPolicy};
-use redrive_core::position::{OffsetRange, Origin, Partition};
-use redrive_core::replay::ReplayResult;
-use redrive_core::source_scan::{LastRecord, SourceRank, undecoded_key};
+use redrive_core::config::policy::{Equal, Guard, OrderKey, OrderPolicy};
+use redrive_core::operator::replay::ReplayResult;
+use redrive_core::record::cdc::has_unavailable_column;
+use redrive_core::record::position::{OffsetRange, Origin, Partition};
+use redrive_core::state::guard::{KeyHash, KeyHasher};
+use redrive_core::state::source_scan::{LastRecord, SourceRank, undecoded_key};
 use redrive_kafka::operator::control_client::random;
 
 /// `has_unknown_keys` says whether the guard has no state for the key of some record.

@@ -19,13 +19,13 @@ use crate::dlq::replay::overwrite::{self, Prediction, Unranked};
 use crate::dlq::replay::{ParsedOptions, ReplayMode, ReplaySpec};
 use crate::dlq::select::{CaseReader, DlqSource};
 use crate::dlq::versions::{OffsetOrder, Versions};
-use redrive_core::case::{Case, State};
-use redrive_core::class::{Class, Reason};
-use redrive_core::forecast::approximate;
-use redrive_core::headers::name;
-use redrive_core::position::{Lane, Offset, OffsetRange, Partition, TopicName};
-use redrive_core::replay::{ReplayKind, ReplayResult};
+use redrive_core::failure::class::{Class, Reason};
+use redrive_core::operator::case::{Case, State};
+use redrive_core::operator::replay::{ReplayKind, ReplayResult};
+use redrive_core::record::headers::name;
+use redrive_core::record::position::{Lane, Offset, OffsetRange, Partition, TopicName};
 use redrive_core::time::Timestamp;
+use redrive_core::worker::forecast::approximate;
 use redrive_kafka::operator::progress::LaneProgress;
 
 /// The maximum number of skipped records to list.

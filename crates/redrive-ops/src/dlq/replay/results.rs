@@ -7,10 +7,10 @@ use std::time::Duration;
 use crate::client::PipelineClient;
 use crate::dlq::DlqError;
 use crate::dlq::select::{CaseReader, DlqSource};
-use redrive_core::case::Receipt;
-use redrive_core::position::{Offset, Partition, TopicName};
+use redrive_core::operator::case::Receipt;
+use redrive_core::operator::replay::{ReplayId, ReplayResult};
 use redrive_core::record::Record;
-use redrive_core::replay::{ReplayId, ReplayResult};
+use redrive_core::record::position::{Offset, Partition, TopicName};
 use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::operator::range_reader::RangeReader;
 

@@ -18,9 +18,9 @@ use crate::dlq::replay::{
     ParsedOptions, ReplayMode, ReplayOptions, ReplaySpec, copy, transactional_id,
 };
 use crate::dlq::select::CaseReader;
-use redrive_core::control::RequestStatus;
-use redrive_core::position::{Offset, Partition};
-use redrive_core::replay::{ReplayId, ReplayResult};
+use redrive_core::operator::control::RequestStatus;
+use redrive_core::operator::replay::{ReplayId, ReplayResult};
+use redrive_core::record::position::{Offset, Partition};
 use redrive_core::time::{Monotonic, Timestamp};
 use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::operator::control_client::{OpsError, RESPONSE_TIMEOUT};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::dlq::replay::job::{Job, JobState};
-use redrive_core::forecast::approximate;
 use redrive_core::time::Monotonic;
+use redrive_core::worker::forecast::approximate;
 
 /// A delayed job catches up for at most this long. Its own transactions and reads take less.
 const MAX_CATCH_UP: Duration = Duration::from_millis(500);

@@ -17,7 +17,7 @@ use crate::dlq::filter::Filter;
 use crate::dlq::payload_ref::PayloadRefChecker;
 use crate::dlq::record_reader::RecordReader;
 use crate::dlq::select::CaseReader;
-use redrive_core::position::{Offset, OffsetRange, Partition};
+use redrive_core::record::position::{Offset, OffsetRange, Partition};
 use redrive_core::time::Timestamp;
 
 /// The maximum number of offsets in each of the first windows, and of those read only to be counted.
@@ -307,7 +307,7 @@ fn split_tail(range: &mut OffsetRange, most: u64) -> OffsetRange {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use redrive_core::position::TopicName;
+    use redrive_core::record::position::TopicName;
 
     #[test]
     fn a_search_starts_with_a_small_window_and_covers_a_million_offsets_with_few() {

@@ -4,9 +4,9 @@ use serde::de::IgnoredAny;
 
 use crate::dlq::view::{BytesView, Redaction};
 use redrive_codec::Rendered;
-use redrive_core::headers::{PREFIX, name};
-use redrive_core::mask::{MASKED, Mask, Secrets};
-use redrive_core::position::Origin;
+use redrive_core::record::headers::{PREFIX, name};
+use redrive_core::record::mask::{MASKED, Mask, Secrets};
+use redrive_core::record::position::Origin;
 use redrive_core::record::{HeaderName, Record};
 
 /// The control headers that may contain record data.

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::dlq::dead_letter::header;
-use redrive_core::position::{Partition, TopicName};
+use redrive_core::record::position::{Partition, TopicName};
 
 const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 

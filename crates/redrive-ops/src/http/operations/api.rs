@@ -19,7 +19,7 @@ use crate::http::operations::response::{ApiError, ErrorCode};
 use crate::http::operations::roles::Permission;
 use crate::http::operations::tokens::Role;
 use crate::request::PrepareError;
-use redrive_core::mask::Mask;
+use redrive_core::record::mask::Mask;
 use redrive_kafka::operator::scan::Scan;
 
 pub(super) mod cases;

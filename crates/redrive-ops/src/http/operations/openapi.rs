@@ -14,7 +14,7 @@ use crate::http::operations::{Failure, NamedTenants, Session};
 use crate::lag::history::History;
 use crate::lag::report::{Lag, WorkerReport};
 use crate::warning::DescribedWarning;
-use redrive_core::gauge;
+use redrive_core::worker::gauge;
 
 /// The schemas of the document by name.
 type Schemas = BTreeMap<String, Value>;

@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 
 use crate::dlq::DlqError;
 use crate::warning::{Warning, attach};
-use redrive_core::invisible;
+use redrive_core::text::invisible;
 use redrive_kafka::operator::control_client::OpsError;
 
 /// The result of an operation.

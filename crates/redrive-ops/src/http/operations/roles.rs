@@ -3,7 +3,7 @@
 use crate::dlq::filter::FilterArgs;
 use crate::dlq::view::Redaction;
 use crate::http::operations::tokens::Role;
-use redrive_core::mask::{MASKED, Mask};
+use redrive_core::record::mask::{MASKED, Mask};
 
 /// The lowest role that may perform an action.
 #[derive(Clone, Debug)]

@@ -11,8 +11,8 @@ use crate::http::operations::openapi::{self, Describe};
 use crate::http::operations::response::{ApiError, ApiResponse, Reply};
 use crate::http::operations::roles::{self, Permission};
 use crate::http::operations::tokens::Role::{Admin, Operator, Viewer};
-use redrive_core::control::{LONGEST_NAME, is_name};
-use redrive_core::mask::Mask;
+use redrive_core::operator::control::{LONGEST_NAME, is_name};
+use redrive_core::record::mask::Mask;
 
 /// The start of the path of every operation.
 pub(in crate::http) const PREFIX: &str = "/api/v1/pipelines/{pipeline}/";

@@ -13,7 +13,7 @@ use subtle::ConstantTimeEq;
 use toml::de::{DeTable, DeValue};
 use utoipa::ToSchema;
 
-use redrive_core::control::{LONGEST_NAME, is_name};
+use redrive_core::operator::control::{LONGEST_NAME, is_name};
 use redrive_topology::diagnostic::{MAX_SHOWN, pasted_character, shortened};
 use redrive_topology::text_file::{self, TextError};
 use redrive_topology::toml_size;

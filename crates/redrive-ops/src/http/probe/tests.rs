@@ -1,6 +1,6 @@
 use super::*;
 use crate::http::health::{Health, WorkerHealth, clear_required_action, set_required_action};
-use redrive_core::position::{Offset, Partition};
+use redrive_core::record::position::{Offset, Partition};
 
 fn at(seconds: u64) -> Monotonic {
     Monotonic::from_start(Duration::from_secs(seconds))

@@ -4,10 +4,10 @@ use bytes::Bytes;
 
 use super::*;
 use crate::keys::fixture::{Log, counting, latest};
-use redrive_core::guard::{KeyHash, Version};
-use redrive_core::policy::{First, OrderKey, OrderPolicy};
-use redrive_core::position::{Offset, Partition};
-use redrive_core::repartition::{STAGE_KEY, Stage};
+use redrive_core::config::policy::{First, OrderKey, OrderPolicy};
+use redrive_core::record::position::{Offset, Partition};
+use redrive_core::state::guard::{KeyHash, Version};
+use redrive_core::state::repartition::{STAGE_KEY, Stage};
 use redrive_core::state::{GuardKey, applied_key, clock_key, position_key};
 
 fn scan(log: &Log, order: &OrderPolicy) -> StateVerifier {

@@ -6,9 +6,9 @@ use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 
 use crate::keys::collect::{attempted_version, key_of};
-use redrive_core::guard::{KeyHash, KeyHasher, Version};
-use redrive_core::policy::{Contiguous, First, Guard, OrderKey, OrderPolicy};
-use redrive_core::position::{Offset, Partition};
+use redrive_core::config::policy::{Contiguous, First, Guard, OrderKey, OrderPolicy};
+use redrive_core::record::position::{Offset, Partition};
+use redrive_core::state::guard::{KeyHash, KeyHasher, Version};
 use redrive_core::state::{BadStateEntry, StateEntry};
 use redrive_kafka::operator::state_log::StateRecord;
 

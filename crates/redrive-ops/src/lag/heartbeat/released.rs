@@ -83,7 +83,7 @@ fn a_released_history_fills_that_of_a_new_process() {
 
 #[test]
 fn a_gauge_has_one_name_in_the_heartbeat_and_in_the_report() {
-    for (gauge, _) in redrive_core::gauge::reported() {
+    for (gauge, _) in redrive_core::worker::gauge::reported() {
         let reported = |heartbeat: &Heartbeat| {
             let report = super::WorkerReport::new("0/0", Vec::new(), heartbeat);
             json!(report).get(gauge.name).cloned()

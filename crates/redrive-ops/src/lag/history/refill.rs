@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use super::{Histories, pipeline_of};
-use redrive_core::position::{Offset, OffsetRange};
+use redrive_core::record::position::{Offset, OffsetRange};
 use redrive_core::time::Monotonic;
 use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::operator::control_client::OpsError;

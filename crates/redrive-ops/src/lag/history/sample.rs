@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use crate::lag::heartbeat::Totals;
 use crate::lag::report::PipelineLag;
-use redrive_core::case::State;
-use redrive_core::forecast::approximate;
-use redrive_core::limits::Share;
+use redrive_core::config::limits::Share;
+use redrive_core::operator::case::State;
+use redrive_core::worker::forecast::approximate;
 use redrive_telemetry::metrics::CALL_SECONDS;
 
 /// Two reports that are further apart, in milliseconds, have a gap between them. It is twice the

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::sample::{Durations, GAUGES, RATES, Sample};
-use redrive_core::forecast::approximate;
+use redrive_core::worker::forecast::approximate;
 use redrive_telemetry::metrics::CALL_SECONDS;
 
 const COLUMNS: usize = 13;

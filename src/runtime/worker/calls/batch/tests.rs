@@ -6,7 +6,7 @@ use tokio::sync::Semaphore;
 
 use super::*;
 use crate::runtime::clock::Clock;
-use redrive_core::class::{Class, ReasonName};
+use redrive_core::failure::class::{Class, ReasonName};
 use redrive_core::record::HeaderName;
 use redrive_handler::{AnyHandler, Delivery, Handler};
 use redrive_telemetry::Telemetry;

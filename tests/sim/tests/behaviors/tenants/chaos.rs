@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use redrive_core::position::Partition;
+use redrive_core::record::position::Partition;
 
 use super::world::World;
 use super::{Bug, Incident, Plan, Produced, Response};

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use redrive_core::policy::{Guard, Policy};
-use redrive_core::position::Lane;
+use redrive_core::config::policy::{Guard, Policy};
+use redrive_core::record::position::Lane;
 use redrive_engine::Disposition;
 
 use super::Produced;

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use redrive_core::deferred::{
+use redrive_core::config::policy::Policy;
+use redrive_core::record::Record;
+use redrive_core::record::position::{CommitMark, Lane, Offset, Partition};
+use redrive_core::state::Keys;
+use redrive_core::state::deferred::{
     Chunk, ChunkId, Deferred, DeferredLoad, DeferredRecords, DeferredSummary, SourceId,
     StoredDeferrals, is_deferral_key,
 };
-use redrive_core::event::{LaneStart, Restored, Target, Transaction};
-use redrive_core::finished::{FinishedEntries, RestoredFinished};
-use redrive_core::guard::KeyHasher;
-use redrive_core::policy::Policy;
-use redrive_core::position::{CommitMark, Lane, Offset, Partition};
-use redrive_core::record::Record;
-use redrive_core::state::Keys;
+use redrive_core::state::finished::{FinishedEntries, RestoredFinished};
+use redrive_core::state::guard::KeyHasher;
 use redrive_core::time::Timestamp;
+use redrive_core::worker::event::{LaneStart, Restored, Target, Transaction};
 
 use super::Bug;
 

@@ -5,20 +5,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::batch::{BatchId, BatchResult, OutcomeScope};
-use redrive_core::control::{Command, Request, RequestId};
-use redrive_core::event::{AbortCause, HandlerCall, Report, Transaction, TransactionResult};
-use redrive_core::isolation::IsolationGrant;
-use redrive_core::limits::PartitionCounts;
-use redrive_core::outcome::{Outcome, VerifyResult};
-use redrive_core::policy::Policy;
-use redrive_core::position::{Epoch, Lane, Offset, Partition, WriterId};
-use redrive_core::read::{
+use redrive_core::config::batch::{BatchId, BatchResult, OutcomeScope};
+use redrive_core::config::limits::PartitionCounts;
+use redrive_core::config::policy::Policy;
+use redrive_core::config::tenant::TENANT_HEADER;
+use redrive_core::failure::outcome::{Outcome, VerifyResult};
+use redrive_core::operator::control::{Command, Request, RequestId};
+use redrive_core::record::position::{Epoch, Lane, Offset, Partition, WriterId};
+use redrive_core::record::{Header, HeaderName, Record};
+use redrive_core::time::{Monotonic, Now, Timestamp};
+use redrive_core::worker::event::{
+    AbortCause, HandlerCall, Report, Transaction, TransactionResult,
+};
+use redrive_core::worker::isolation::IsolationGrant;
+use redrive_core::worker::read::{
     CaseLoad, EndLookup, FoundEnd, HeldLoad, LoadedCases, LoadedHeld, RestoredTask, TaskRestore,
 };
-use redrive_core::record::{Header, HeaderName, Record};
-use redrive_core::tenant::TENANT_HEADER;
-use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_engine::{Committed, Engine, EngineConfig, Input, Output};
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;

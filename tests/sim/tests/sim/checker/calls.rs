@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::envelope::DeliveryId;
-use redrive_core::event::HandlerCall;
-use redrive_core::invariant::{Breach, Invariant};
-use redrive_core::outcome::{Cause, Outcome, VerifyResult};
-use redrive_core::position::{Epoch, Lane};
+use redrive_core::failure::outcome::{Cause, Outcome, VerifyResult};
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::position::{Epoch, Lane};
+use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::group::Process;
 use super::super::cluster::log::Stored;

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
-use redrive_core::case::{self, Case, CaseId, Change, Receipt, Step};
-use redrive_core::control::{self, Answer, Command, RequestStatus};
-use redrive_core::invariant::{Breach, Invariant};
-use redrive_core::position::Lane;
-use redrive_core::replay::{ReplayId, ReplayResult};
+use redrive_core::operator::case::{self, Case, CaseId, Change, Receipt, Step};
+use redrive_core::operator::control::{self, Answer, Command, RequestStatus};
+use redrive_core::operator::replay::{ReplayId, ReplayResult};
+use redrive_core::record::position::Lane;
+use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::log::Stored;
 use super::super::cluster::transactions::TxnNumber;

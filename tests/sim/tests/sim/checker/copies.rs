@@ -3,10 +3,10 @@
 
 use crate::failure_policy::options;
 use bytes::Bytes;
-use redrive_core::invariant::{Breach, Invariant};
-use redrive_core::options::BreakerCounts;
-use redrive_core::position::TierIndex;
+use redrive_core::config::options::BreakerCounts;
 use redrive_core::record::Header;
+use redrive_core::record::position::TierIndex;
+use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::log::Stored;
 use super::super::cluster::{Cluster, Topic, TopicPartition};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use redrive_core::invariant::{Breach, Invariant};
-use redrive_core::position::Lane;
+use redrive_core::record::position::Lane;
+use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::log::Stored;
 use super::super::cluster::transactions::{TxnEnd, TxnNumber};

@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use redrive_core::event::HandlerCall;
-use redrive_core::invariant::{Breach, Invariant};
-use redrive_core::outcome::Outcome;
-use redrive_core::position::Lane;
+use redrive_core::failure::outcome::Outcome;
+use redrive_core::record::position::Lane;
+use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::{Cluster, Topic};
 use super::super::held_records::count;

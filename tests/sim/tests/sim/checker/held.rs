@@ -5,9 +5,9 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use redrive_core::invariant::{Breach, Invariant};
-use redrive_core::policy::{Contiguous, First};
-use redrive_core::position::Epoch;
+use redrive_core::config::policy::{Contiguous, First};
+use redrive_core::record::position::Epoch;
+use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::group::Process;
 use super::super::cluster::log::Stored;

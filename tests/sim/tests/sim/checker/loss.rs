@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use redrive_core::invariant::{Breach, Invariant};
-use redrive_core::position::{CommitMark, Lane};
+use redrive_core::record::position::{CommitMark, Lane};
+use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::{Cluster, Topic, TopicPartition};
 use super::super::coverage::Situation;

@@ -22,13 +22,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::event::{Target, Transaction};
-use redrive_core::guard::Version;
-use redrive_core::invariant::{Breach, Invariant, InvariantId};
-use redrive_core::policy::Policy;
-use redrive_core::position::{CommitMark, Epoch, Lane, Offset, Partition, ResumeState};
-use redrive_core::recovery::RecoveryInfo;
+use redrive_core::config::policy::Policy;
+use redrive_core::record::position::{CommitMark, Epoch, Lane, Offset, Partition, ResumeState};
 use redrive_core::state::LanePosition;
+use redrive_core::state::guard::Version;
+use redrive_core::state::recovery::RecoveryInfo;
+use redrive_core::worker::event::{Target, Transaction};
+use redrive_core::worker::invariant::{Breach, Invariant, InvariantId};
 
 use self::calls::{Call, CallKey};
 use self::cases::Cases;

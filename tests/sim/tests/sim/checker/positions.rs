@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use redrive_core::invariant::{Breach, Invariant};
 use redrive_core::state::{GuardKey, LanePosition, OFFSET_BASE_KEY, PositionAccuracy, StateEntry};
+use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::transactions::TxnNumber;
 use super::super::cluster::{Cluster, Topic, TopicPartition};

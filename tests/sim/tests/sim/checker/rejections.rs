@@ -1,8 +1,8 @@
 //! Checks R1 and R7 for records that the broker rejected: what a copy or dead letter may omit, and
 //! when a record may end regardless of the handler's response.
 
-use redrive_core::invariant::{Breach, Invariant};
 use redrive_core::record::{Header, Record};
+use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::log::Stored;
 use super::super::cluster::{Topic, TopicPartition};

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use redrive_core::control::{Answer, RequestId};
-use redrive_core::invariant::{Breach, Invariant};
+use redrive_core::operator::control::{Answer, RequestId};
+use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::transactions::TxnNumber;
 use super::super::cluster::{Cluster, Topic, TopicPartition};

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use redrive_core::guard::{Version, fingerprint};
-use redrive_core::invariant::{Breach, Invariant};
-use redrive_core::policy::{Equal, OnExhausted, TombstoneVersion};
+use redrive_core::config::policy::{Equal, OnExhausted, TombstoneVersion};
 use redrive_core::record::Record;
+use redrive_core::state::guard::{Version, fingerprint};
 use redrive_core::state::{GuardKey, StoredAttempts};
+use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::transactions::TxnNumber;
 use super::super::cluster::{Cluster, Topic, TopicPartition};

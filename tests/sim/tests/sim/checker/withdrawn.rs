@@ -1,11 +1,11 @@
 //! Checks records that operators withdraw from their tiers: each moves to the replay lane intact,
 //! once, and as requested (R1, R7).
 
-use redrive_core::control::Command;
-use redrive_core::invariant::{Breach, Invariant};
-use redrive_core::position::{Lane, Offset};
+use redrive_core::operator::control::Command;
 use redrive_core::record::Record;
+use redrive_core::record::position::{Lane, Offset};
 use redrive_core::state::withdrawn_key;
+use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::log::Stored;
 use super::super::cluster::transactions::TxnNumber;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use redrive_core::position::Offset;
 use redrive_core::record::Record;
+use redrive_core::record::position::Offset;
 
 use super::transactions::{TxnEnd, TxnNumber};
 use crate::lineage::{self, RecordOrigin};

@@ -9,9 +9,9 @@ pub(crate) mod transactions;
 
 use std::collections::BTreeMap;
 
-use redrive_core::event::Target;
-use redrive_core::position::{Lane, TierIndex};
 use redrive_core::record::Record;
+use redrive_core::record::position::{Lane, TierIndex};
+use redrive_core::worker::event::Target;
 
 use self::group::Group;
 use self::log::{Isolation, Log, Stored};

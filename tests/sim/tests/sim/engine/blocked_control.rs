@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use redrive_core::event::{Part, Report};
-use redrive_core::position::{Lane, Partition};
-use redrive_core::read::TaskRestore;
+use redrive_core::record::position::{Lane, Partition};
+use redrive_core::worker::event::{Part, Report};
+use redrive_core::worker::read::TaskRestore;
 use redrive_engine::{Input, Output};
 
 /// The blocked tasks and the events withheld from them.

@@ -2,11 +2,11 @@
 
 use std::fmt::{self, Display, Formatter, Write as _};
 
-use redrive_core::envelope::DeliveryId;
-use redrive_core::event::Transaction;
-use redrive_core::outcome::Outcome;
-use redrive_core::position::Lane;
-use redrive_core::read::{FoundRecord, LoadedCases, LoadedHeld, RestoredTask};
+use redrive_core::failure::outcome::Outcome;
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::position::Lane;
+use redrive_core::worker::event::Transaction;
+use redrive_core::worker::read::{FoundRecord, LoadedCases, LoadedHeld, RestoredTask};
 use redrive_engine::{Input, Output};
 
 pub(crate) fn event(event: &Input) -> impl Display + '_ {

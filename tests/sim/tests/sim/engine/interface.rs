@@ -3,20 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::envelope::DeliveryId;
-use redrive_core::event::Transaction;
-use redrive_core::isolation::IsolationRequest;
-use redrive_core::policy::Policy;
-use redrive_core::position::WriterId;
-use redrive_core::read::{
-    CaseLoad, EndLookup, ExpiredKeys, FoundEnd, FoundRecord, HeldLoad, LoadedCases, LoadedHeld,
-    RestoredTask, TaskRestore,
-};
+use redrive_core::config::policy::Policy;
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::position::WriterId;
 use redrive_core::released::finished::apply_metadata;
 use redrive_core::released::keys;
 use redrive_core::released::policy::{Options, join, split};
-use redrive_core::status::MemoryUse;
 use redrive_core::time::Now;
+use redrive_core::worker::event::Transaction;
+use redrive_core::worker::isolation::IsolationRequest;
+use redrive_core::worker::read::{
+    CaseLoad, EndLookup, ExpiredKeys, FoundEnd, FoundRecord, HeldLoad, LoadedCases, LoadedHeld,
+    RestoredTask, TaskRestore,
+};
+use redrive_core::worker::status::MemoryUse;
 use redrive_engine::released::{Action, Event, Processor};
 use redrive_engine::{Committed, Engine, EngineConfig, Input, Output};
 

@@ -12,21 +12,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::batch::BatchResult;
-use redrive_core::envelope::DeliveryId;
-use redrive_core::event::{
-    HandlerCall, Target, TaskCommit, Transaction, TransactionId, TransactionResult, Write,
-};
-use redrive_core::isolation::IsolationGrant;
-use redrive_core::outcome::Outcome;
-use redrive_core::policy::Policy;
-use redrive_core::position::{Epoch, Lane, Offset, Partition, Sequence, WriterId};
-use redrive_core::read::TaskRestore;
+use redrive_core::config::batch::BatchResult;
+use redrive_core::config::policy::Policy;
+use redrive_core::failure::outcome::Outcome;
 use redrive_core::record::Record;
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::position::{Epoch, Lane, Offset, Partition, Sequence, WriterId};
 use redrive_core::released::policy::Options;
 use redrive_core::state::{PositionAccuracy, StateEntry};
-use redrive_core::status::MemoryUse;
 use redrive_core::time::{Now, Timestamp};
+use redrive_core::worker::event::{
+    HandlerCall, Target, TaskCommit, Transaction, TransactionId, TransactionResult, Write,
+};
+use redrive_core::worker::isolation::IsolationGrant;
+use redrive_core::worker::read::TaskRestore;
+use redrive_core::worker::status::MemoryUse;
 use redrive_engine::{Input, Output};
 
 use self::blocked_control::WithheldControl;

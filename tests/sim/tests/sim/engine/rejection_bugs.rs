@@ -1,10 +1,10 @@
 //! Planted bugs in the handling of rejected records.
 
 use bytes::Bytes;
-use redrive_core::event::{
+use redrive_core::record::{Header, HeaderName};
+use redrive_core::worker::event::{
     AbortCause, RecordDefect, Suspects, Transaction, TransactionResult, Write,
 };
-use redrive_core::record::{Header, HeaderName};
 
 use super::super::lineage;
 use super::super::planted_bugs::Bug;

@@ -6,11 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use redrive_core::event::{
+use redrive_core::record::position::{CommitMark, Epoch, Lane, Offset, Partition};
+use redrive_core::state::StateEntry;
+use redrive_core::worker::event::{
     AbortCause, HandlerCall, Suspects, Target, TaskCommit, Transaction, TransactionResult, Write,
 };
-use redrive_core::position::{CommitMark, Epoch, Lane, Offset, Partition};
-use redrive_core::state::StateEntry;
 use redrive_engine::Input;
 
 use super::super::lineage::{self, RecordOrigin};

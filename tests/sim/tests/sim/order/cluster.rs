@@ -9,24 +9,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::class::Class;
-use redrive_core::event::{
-    AbortCause, HandlerCall, Report, Restored, Target, Transaction, TransactionResult, Write,
-};
-use redrive_core::guard::KeyHasher;
-use redrive_core::headers::name;
-use redrive_core::outcome::Outcome;
-use redrive_core::policy::Policy;
-use redrive_core::position::{
+use redrive_core::config::policy::Policy;
+use redrive_core::failure::class::Class;
+use redrive_core::failure::outcome::Outcome;
+use redrive_core::record::headers::name;
+use redrive_core::record::position::{
     CommitMark, Epoch, InitialPartitionCount, Lane, Offset, Partition, WriterId,
-};
-use redrive_core::read::{
-    CaseLoad, EndLookup, FoundEnd, HeldLoad, LoadedCases, LoadedHeld, RestoredTask, TaskRestore,
 };
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::released::policy::{Options, split};
+use redrive_core::state::guard::KeyHasher;
 use redrive_core::state::{Keys, LanePosition, PositionAccuracy, StateEntry, position_key};
 use redrive_core::time::{Monotonic, Now, Timestamp};
+use redrive_core::worker::event::{
+    AbortCause, HandlerCall, Report, Restored, Target, Transaction, TransactionResult, Write,
+};
+use redrive_core::worker::read::{
+    CaseLoad, EndLookup, FoundEnd, HeldLoad, LoadedCases, LoadedHeld, RestoredTask, TaskRestore,
+};
 use redrive_engine::released::Processor;
 use redrive_engine::{Input, Output};
 

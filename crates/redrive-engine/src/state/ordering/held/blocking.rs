@@ -1,7 +1,7 @@
 //! How the fate of a record changes the blockers of its key.
 
 use crate::delivery::{Disposition, Settled};
-use redrive_core::guard::Version;
+use redrive_core::state::guard::Version;
 use redrive_core::state::{Blocker, Blockers, DeadPredecessor};
 
 /// The most ranges of overflow versions. That is 4 KiB of an entry that is rewritten whenever one

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use redrive_core::envelope::Envelope;
-use redrive_core::position::Offset;
+use redrive_core::record::envelope::Envelope;
+use redrive_core::record::position::Offset;
 
 /// Held records by their offset in the state topic.
 #[derive(Debug, Default)]

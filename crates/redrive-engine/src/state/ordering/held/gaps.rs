@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use redrive_core::guard::KeyHash;
-use redrive_core::position::Offset;
+use redrive_core::record::position::Offset;
+use redrive_core::state::guard::KeyHash;
 
 /// The key and the position of a held record.
 pub(crate) type HeldAt = (KeyHash, i64);

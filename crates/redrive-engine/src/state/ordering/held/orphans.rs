@@ -14,8 +14,8 @@ use rangemap::RangeInclusiveSet;
 use super::HeldRecords;
 use super::blocking::overflow_version;
 use crate::delivery::Settled;
-use redrive_core::guard::{KeyHash, Version};
-use redrive_core::position::{Lane, Offset, Origin};
+use redrive_core::record::position::{Lane, Offset, Origin};
+use redrive_core::state::guard::{KeyHash, Version};
 
 /// The most entries that one transaction corrects, in addition to its records.
 const MAX_CORRECTIONS: usize = 1_000;

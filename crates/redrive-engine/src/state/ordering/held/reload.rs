@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use super::gaps::HeldAt;
 use super::{HeldBytes, HeldRecord, HeldRecords, HeldStage};
-use redrive_core::envelope::Envelope;
-use redrive_core::position::Offset;
-use redrive_core::tenant::Tenant;
+use redrive_core::config::tenant::Tenant;
+use redrive_core::record::envelope::Envelope;
+use redrive_core::record::position::Offset;
 
 /// The most records of one key in a reload, so that one request fetches a window of them.
 const AHEAD: usize = 256;

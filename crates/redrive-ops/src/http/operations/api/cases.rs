@@ -15,7 +15,7 @@ use crate::http::operations::response::ApiError;
 use crate::http::operations::roles::Permission;
 use crate::http::operations::tokens::Role;
 use crate::request::{RequestPreview, RequestSender};
-use redrive_core::case::State;
+use redrive_core::operator::case::State;
 use redrive_topology::duration;
 
 const LEASE_HINT: &str = "hint: like `30m` or `2h`";

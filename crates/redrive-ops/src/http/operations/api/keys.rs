@@ -16,9 +16,9 @@ use crate::http::operations::tokens::Role;
 use crate::keys::KeyReader;
 use crate::keys::key_format::{self, KeyEncoding};
 use crate::keys::report::KeyReport;
-use redrive_core::guard::Version;
-use redrive_core::policy::OrderKey;
-use redrive_core::position::Partition;
+use redrive_core::config::policy::OrderKey;
+use redrive_core::record::position::Partition;
+use redrive_core::state::guard::Version;
 use redrive_kafka::operator::control_client::ControlClient;
 
 /// The maximum number of held records, and of waiting ones, that are listed for a key.

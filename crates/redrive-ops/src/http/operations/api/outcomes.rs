@@ -10,7 +10,7 @@ use super::MAX_LISTED;
 use crate::control::{ControlResult, RequestResult};
 use crate::http::operations::response::ErrorCode;
 use crate::request::{RequestOutcome, tally};
-use redrive_core::control::Decision;
+use redrive_core::operator::control::Decision;
 
 /// The responses of the task owners.
 #[derive(Debug, Serialize, ToSchema)]

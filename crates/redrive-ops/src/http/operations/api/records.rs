@@ -15,8 +15,8 @@ use crate::http::operations::response::{ApiError, Reply};
 use crate::pending::{PendingAction, PendingRecords, PendingRetry, PendingSelection};
 use crate::request::RequestSender;
 use crate::search::{self, Trace, TraceRequest, TraceSubject};
-use redrive_core::case::CaseId;
-use redrive_core::position::Origin;
+use redrive_core::operator::case::CaseId;
+use redrive_core::record::position::Origin;
 
 /// The most records that one request expedites or cancels. Each takes memory in a worker process.
 const MAX_WITHDRAWN: usize = 50_000;

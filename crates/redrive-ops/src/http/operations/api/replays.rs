@@ -18,7 +18,7 @@ use crate::dlq::view::BytesView;
 use crate::http::operations::response::{ApiError, Reply};
 use crate::http::operations::roles::{Permission, filter_for_role};
 use crate::http::operations::tokens::Role;
-use redrive_core::replay::ReplayId;
+use redrive_core::operator::replay::ReplayId;
 
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]

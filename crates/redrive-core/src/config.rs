@@ -1,0 +1,7 @@
+//! The validated settings of a pipeline.
+
+pub mod batch;
+pub mod limits;
+pub mod options;
+pub mod policy;
+pub mod tenant;

@@ -1,0 +1,66 @@
+//! The values of some settings of a [`Policy`](crate::config::policy::Policy).
+
+/// Which earlier records of its lane a finished record waits for before it is committed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum CommitOrder {
+    /// All of them.
+    #[default]
+    Partition,
+    /// Only those of its own key.
+    Key,
+}
+
+/// The bounds of [`CommitOrder::Key`]. The simulation lowers them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OutOfOrderLimits {
+    /// The longest list of finished offsets in the offset metadata.
+    pub metadata_bytes: usize,
+    /// The most records of a lane that queue behind their keys without taking a slot of the window.
+    pub queued: usize,
+}
+
+impl Default for OutOfOrderLimits {
+    fn default() -> Self {
+        Self {
+            // A quarter of the broker's default `offset.metadata.max.bytes`.
+            metadata_bytes: 1_024,
+            // Every commit visits these records, and their state entry stays below 200 kB.
+            queued: 20_000,
+        }
+    }
+}
+
+/// Which failures open the circuit breaker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum BreakerCounts {
+    /// Every transient, throttled or unknown failure.
+    #[default]
+    Failures,
+    /// Only failed connections, timeouts, 401, 408, 429 and 502 to 504. A failed connection costs a
+    /// record no attempt.
+    Outages,
+}
+
+/// When a circuit breaker that counts [outages](BreakerCounts::Outages) opens.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum BreakerRule {
+    /// At the thresholds `failing`, `over` and `min`. The topology sets at least one of them.
+    #[default]
+    Thresholds,
+    /// Only after an unusually long run of failures. Any success closes it.
+    Automatic,
+}
+
+/// The event id of a record that has no configured one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum DefaultId {
+    /// `topic/partition/offset`. It repeats when the topic is recreated, and in every pipeline that
+    /// reads the topic.
+    #[default]
+    Origin,
+    /// `topic/partition/offset-hash`, with a hash of the record's timestamp, key and value.
+    Unique {
+        /// Also hashed, so that pipelines on one source get different ids: `<app>.<pipeline>`.
+        scope: String,
+    },
+}

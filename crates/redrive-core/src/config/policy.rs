@@ -1,0 +1,501 @@
+//! A pipeline's validated configuration, as the engine uses it.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::config::batch::BatchLimits;
+use crate::config::limits::Limits;
+use crate::config::options::{
+    BreakerCounts, BreakerRule, CommitOrder, DefaultId, OutOfOrderLimits,
+};
+use crate::config::tenant::TenantLimits;
+use crate::failure::outcome::OutputName;
+use crate::record::HeaderName;
+use crate::record::envelope::Envelope;
+use crate::record::headers::name::ORIGIN_OFFSET;
+use crate::record::pointer::Pointer;
+use crate::record::position::{Lane, TierIndex, TopicName};
+use crate::state::guard::{Precision, Version};
+use crate::time::format_duration;
+use crate::worker::event::Target;
+
+pub use dead_letter::DeadLetterPolicy;
+pub use failure::{FailurePolicy, InPlace, RetrySchedule, UnknownOutcome};
+
+mod dead_letter;
+mod failure;
+
+/// The engine's configuration for one pipeline.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Policy {
+    /// The pipeline name, for audit records.
+    pub name: String,
+    /// The source topic: the first part of every origin.
+    pub source: TopicName,
+    /// The control topic, which carries operator requests.
+    pub control: TopicName,
+    /// The replay topic.
+    pub replay: TopicName,
+    /// The topic of each tier in schedule order, followed by those of the draining tiers.
+    pub tiers: Vec<TopicName>,
+    /// The delays of tiers that were removed from the schedule but still hold records. They are
+    /// read but never written.
+    pub draining: Vec<Duration>,
+    /// The output topics.
+    pub outputs: Outputs,
+    /// Where a source record's ids come from.
+    pub identity: IdentityPolicy,
+    /// The ordering settings.
+    pub order: OrderPolicy,
+    /// The retries within one delivery.
+    pub in_place: InPlace,
+    /// The retry schedule.
+    pub schedule: RetrySchedule,
+    /// The time limit from the first attempt. No retry is scheduled that could end later.
+    pub deadline: Duration,
+    /// How unknown outcomes are treated.
+    pub unknown: UnknownOutcome,
+    /// The timeout of one handler call, or zero for none.
+    pub handler_timeout: Duration,
+    /// The maximum concurrent handler calls per worker. With `None`, only the windows limit them.
+    pub concurrency: Option<usize>,
+    /// The failure classification settings.
+    pub failure: FailurePolicy,
+    /// The dead letter settings.
+    pub dead_letters: DeadLetterPolicy,
+    /// The limits that a worker starts with.
+    pub limits: Limits,
+    /// The source header that delays a record's first attempt.
+    pub due: Option<HeaderName>,
+    /// The limits on in-flight work.
+    pub flow: Flow,
+    /// Whether the concurrency limit adapts to the handler, with `concurrency` as its
+    /// ceiling.
+    pub adaptive_concurrency: bool,
+    /// Which failures open the circuit breaker.
+    pub breaker_counts: BreakerCounts,
+    /// When those failures open it.
+    pub breaker_rule: BreakerRule,
+    /// The event id of a record that has no configured one.
+    pub default_id: DefaultId,
+    /// Which earlier records a finished record waits for before it is committed.
+    pub commit_order: CommitOrder,
+    /// The precision of versions that are timestamps.
+    pub version_precision: Precision,
+    /// The bounds of [`CommitOrder::Key`].
+    pub out_of_order: OutOfOrderLimits,
+    /// The bytes that the worker's admitted records, results and held records may take.
+    pub memory_bytes: Option<usize>,
+    /// If set, executions are emitted as batches instead of one by one.
+    pub batch: Option<BatchLimits>,
+    /// Whether a value can be a change event that lacks unchanged columns.
+    pub partial_rows: bool,
+    /// If set, tenants are isolated from each other.
+    pub tenants: Option<Arc<TenantLimits>>,
+}
+
+impl Policy {
+    /// Returns whether unknown outcomes are verified.
+    pub fn verifies(&self) -> bool {
+        self.unknown == UnknownOutcome::Verify
+    }
+
+    /// With verification, returns the maximum number of handled but uncommitted records per lane.
+    /// One window is in flight while the previous one is being committed.
+    pub fn most_in_doubt(&self) -> Option<usize> {
+        self.verifies().then(|| self.flow.window.saturating_mul(2))
+    }
+
+    /// Returns a lane's topic. The held lane maps to the source topic.
+    pub fn topic_of(&self, lane: Lane) -> &TopicName {
+        match lane {
+            Lane::Source | Lane::Held => &self.source,
+            Lane::Control => &self.control,
+            Lane::Replay => &self.replay,
+            Lane::Tier(tier) => self.tiers.get(tier.index()).unwrap_or(&self.source),
+        }
+    }
+
+    /// The lanes of a task that are read from a topic, in the order of [`Lane::index`].
+    pub fn topic_lanes(&self) -> impl Iterator<Item = Lane> + use<> {
+        self.task_lanes().filter(|lane| *lane != Lane::Held)
+    }
+
+    /// All lanes of a task, in the order of [`Lane::index`].
+    pub fn task_lanes(&self) -> impl Iterator<Item = Lane> + use<> {
+        let tiers = self
+            .schedule
+            .delays
+            .len()
+            .saturating_add(self.draining.len());
+        let first = Lane::Tier(TierIndex(0)).index();
+        (0..first.saturating_add(tiers)).map(Lane::at)
+    }
+
+    /// Returns a tier's delay, or `None` for other lanes.
+    pub fn delay_of(&self, lane: Lane) -> Option<Duration> {
+        match lane {
+            Lane::Source | Lane::Control | Lane::Held | Lane::Replay => None,
+            Lane::Tier(tier) => self.schedule.delay(tier).or_else(|| {
+                let place = tier.index().checked_sub(self.schedule.delays.len())?;
+                self.draining.get(place).copied()
+            }),
+        }
+    }
+
+    /// Returns whether tasks must wait if the lane's topic is missing.
+    ///
+    /// They do not wait for the control or replay topic, since nobody can write to a missing one,
+    /// or for a draining tier, which may be deleted.
+    pub fn requires(&self, lane: Lane) -> bool {
+        match lane {
+            Lane::Source => true,
+            Lane::Control | Lane::Held | Lane::Replay => false,
+            Lane::Tier(tier) => self.schedule.delay(tier).is_some(),
+        }
+    }
+
+    /// Returns the lane name used in headers, logs and metrics: `source`, `control`, `held`,
+    /// `replay` or `retry.5s`.
+    pub fn name_of(&self, lane: Lane) -> String {
+        match lane {
+            Lane::Source => "source".to_owned(),
+            Lane::Control => "control".to_owned(),
+            Lane::Held => "held".to_owned(),
+            Lane::Replay => "replay".to_owned(),
+            Lane::Tier(_) => format!(
+                "retry.{}",
+                format_duration(self.delay_of(lane).unwrap_or_default())
+            ),
+        }
+    }
+}
+
+/// The outputs of a pipeline.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Outputs {
+    /// The main output topic.
+    pub main: Option<TopicName>,
+    /// Further outputs, by name.
+    pub named: Vec<(String, TopicName)>,
+}
+
+impl Outputs {
+    /// Resolves an output name. Returns `None` if the topology has no such output.
+    pub fn target_of(&self, name: &OutputName) -> Option<Target> {
+        match name {
+            OutputName::Main => self.main.as_ref().map(|_| Target::Output),
+            OutputName::Named(name) => {
+                let place = self.named.iter().position(|(named, _)| named == name)?;
+                u16::try_from(place).ok().map(Target::Named)
+            }
+        }
+    }
+
+    /// Returns the topic of a target, or `None` if the target is not an output.
+    pub fn topic_of(&self, target: Target) -> Option<&TopicName> {
+        if let Target::Named(place) = target {
+            return self.named.get(usize::from(place)).map(|(_, topic)| topic);
+        }
+        self.main.as_ref().filter(|_| target == Target::Output)
+    }
+}
+
+/// Where event id and operation id are read from.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct IdentityPolicy {
+    /// The location of the event id. If it is not configured or not on the record, the origin is
+    /// used.
+    pub event_id: Option<Source>,
+    /// The location of the operation id. If it is not configured, the event id is used. A record
+    /// without the configured id fails with `no-operation-id`.
+    pub operation_id: Option<Source>,
+}
+
+/// The location of a field in a record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Source {
+    /// In a header.
+    Header(HeaderName),
+    /// At this path in the value.
+    Value(Pointer),
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Header(name) => write!(f, "header `{}`", name.as_str()),
+            Self::Value(pointer) => write!(f, "`{pointer}` in the value"),
+        }
+    }
+}
+
+/// A pipeline's ordering settings.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OrderPolicy {
+    /// The key within which records are ordered.
+    pub key: OrderKey,
+    /// The version check that stops an older version from following a newer one.
+    pub guard: Guard,
+    /// What happens to later records of a key while one of its records waits in a tier.
+    pub retrying: WhileRetrying,
+    /// The limits on held records.
+    pub held: HeldBounds,
+    /// How long after its last effect a key's state expires. `None` means never.
+    pub forget_after: Option<Duration>,
+}
+
+impl OrderPolicy {
+    /// Returns whether the pipeline has a guard.
+    pub const fn is_guarded(&self) -> bool {
+        match self.guard {
+            Guard::None => false,
+            Guard::Latest(_) | Guard::Contiguous(_) => true,
+        }
+    }
+
+    /// Returns whether the version is the source offset. Its location is then the header
+    /// `redrive-origin-offset`, which a topology cannot name.
+    pub fn uses_offsets(&self) -> bool {
+        matches!(self.versions(), [Source::Header(name)] if *name == ORIGIN_OFFSET)
+    }
+
+    /// Whether records are held behind their key, by version or by arrival.
+    pub const fn holds(&self) -> bool {
+        self.parks().is_some() || matches!(self.guard, Guard::Contiguous(_))
+    }
+
+    /// If records are parked behind a retry, returns what happens to them when it is dead-lettered.
+    pub const fn parks(&self) -> Option<OnExhausted> {
+        match self.retrying {
+            WhileRetrying::Overtake => None,
+            WhileRetrying::Park(on_exhausted) => Some(on_exhausted),
+        }
+    }
+
+    /// Returns how long a version waits for its predecessors under `guard = "contiguous"`.
+    pub const fn gap_timeout(&self) -> Option<Duration> {
+        match &self.guard {
+            Guard::Contiguous(rules) => Some(rules.gap_timeout),
+            Guard::None | Guard::Latest(_) => None,
+        }
+    }
+
+    /// Returns whether per-key state is stored, and must be restored before records are handled.
+    pub const fn keeps_state(&self) -> bool {
+        self.is_guarded() || self.holds()
+    }
+
+    /// Returns the topic that receives stale records, if any.
+    pub const fn stale_output(&self) -> Option<&TopicName> {
+        match &self.guard {
+            Guard::Latest(Latest { stale_output, .. })
+            | Guard::Contiguous(Contiguous { stale_output, .. }) => stale_output.as_ref(),
+            Guard::None => None,
+        }
+    }
+
+    /// Returns a record's order key, if it has one.
+    pub fn key_of<'a>(&self, envelope: &'a Envelope) -> Option<&'a [u8]> {
+        match &self.key {
+            OrderKey::Record => envelope.key.as_deref(),
+            OrderKey::Partition => Some(&[]),
+            OrderKey::Value(_) => envelope.order_key.as_deref(),
+        }
+    }
+
+    /// Returns the locations of the version. Empty without a guard.
+    pub fn versions(&self) -> &[Source] {
+        match &self.guard {
+            Guard::None => &[],
+            Guard::Latest(Latest { version, .. })
+            | Guard::Contiguous(Contiguous { version, .. }) => version,
+        }
+    }
+}
+
+/// The key within which records are ordered.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum OrderKey {
+    /// The key of the record.
+    #[default]
+    Record,
+    /// The partition: all its records are ordered.
+    Partition,
+    /// A field of the JSON value.
+    Value(Pointer),
+}
+
+/// The version check that stops an older version from following a newer one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Guard {
+    /// Versions are ignored.
+    #[default]
+    None,
+    /// Only a version newer than the newest applied one is handled.
+    Latest(Latest),
+    /// Only the version after the applied one is handled. Later ones are held until their turn.
+    Contiguous(Contiguous),
+}
+
+/// The settings of `guard = "contiguous"`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Contiguous {
+    /// The locations of the version. The first one present is used. Never empty.
+    pub version: Vec<Source>,
+    /// How long a version may wait for its predecessor, measured on the task clock.
+    pub gap_timeout: Duration,
+    /// The version at which a key's sequence starts.
+    pub first: First,
+    /// The topic that receives stale records, if any.
+    pub stale_output: Option<TopicName>,
+}
+
+/// The version at which a key's sequence starts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum First {
+    /// The first version that is admitted.
+    #[default]
+    Any,
+    /// This version.
+    At(Version),
+}
+
+impl First {
+    /// Returns the configured first version, or else `version`.
+    pub const fn or(self, version: Version) -> Version {
+        match self {
+            Self::Any => version,
+            Self::At(first) => first,
+        }
+    }
+}
+
+/// What happens to later records of a key while one of its records waits in a tier.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum WhileRetrying {
+    /// They are handled.
+    #[default]
+    Overtake,
+    /// They are held in arrival order.
+    Park(OnExhausted),
+}
+
+/// What happens to held records when the record ahead of them is dead-lettered.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum OnExhausted {
+    /// They are handled.
+    #[default]
+    Continue,
+    /// They are dead-lettered too, with the reason `predecessor-dead`.
+    Follow,
+}
+
+/// The limits on held records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HeldBounds {
+    /// The maximum number of held records per key, at least 1.
+    pub per_key: usize,
+    /// The maximum bytes of held records in a worker's memory. The rest are re-read on release.
+    pub bytes: usize,
+    /// The maximum number of held records per worker. Each takes memory in the index.
+    pub per_worker: usize,
+}
+
+impl HeldBounds {
+    /// Creates limits in which `per_worker` scales with `bytes` but is never below its default.
+    pub fn new(per_key: usize, bytes: usize) -> Self {
+        /// The approximate index size per record, including its gap.
+        const INDEXED: usize = 256;
+        Self {
+            per_key,
+            bytes,
+            per_worker: bytes.max(HELD_BYTES) / INDEXED,
+        }
+    }
+}
+
+/// `held-bytes` by default.
+const HELD_BYTES: usize = 64 << 20;
+
+impl Default for HeldBounds {
+    fn default() -> Self {
+        Self::new(10_000, HELD_BYTES)
+    }
+}
+
+/// The settings of `guard = "latest"`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Latest {
+    /// The locations of the version, a decimal integer or an RFC 3339 timestamp (as milliseconds).
+    /// The first one present is used. Never empty.
+    pub version: Vec<Source>,
+    /// What happens to a record with the applied version but a different value.
+    pub equal: Equal,
+    /// How a tombstone without a version is treated.
+    pub tombstone: TombstoneVersion,
+    /// The topic that receives stale records, if any.
+    pub stale_output: Option<TopicName>,
+}
+
+/// What happens to a record with the applied version but a different value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Equal {
+    /// It is dead-lettered with the reason `version-conflict`.
+    #[default]
+    Conflict,
+    /// It is handled.
+    Apply,
+    /// It is dropped as a duplicate.
+    Drop,
+}
+
+/// How a tombstone without a version is treated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum TombstoneVersion {
+    /// It is dead-lettered with the reason `no-version`.
+    #[default]
+    DeadLetter,
+    /// It gets the version after the applied one.
+    Next,
+}
+
+/// How two live workers with the same name are detected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DuplicateInstances {
+    /// The workers detect it by fencing each other.
+    Fences,
+    /// The group knows its members by name and immediately fences the older one. A worker that is
+    /// still being fenced after this session timeout has a duplicate unknown to the group, and
+    /// falls back to [`Self::Fences`].
+    GroupWithin(Duration),
+    /// The group rejects the newer worker while the older one is alive.
+    Group,
+}
+
+/// Limits and timeouts for in-flight work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Flow {
+    /// The maximum records per task that are being handled or waiting for a transaction. See also
+    /// `batch`.
+    pub window: usize,
+    /// The number of finished records per worker that triggers a transaction. Below it, finished
+    /// records may free their window slots. With 0 they never do.
+    pub batch: usize,
+    /// The longest that a finished record waits for others to share its transaction.
+    pub commit_interval: Duration,
+    /// How long running calls may take to finish on shutdown or revocation.
+    pub drain: Duration,
+    /// A third of the session timeout. A revocation waits at least this long for running calls.
+    pub revoke: Duration,
+    /// The broker aborts a transaction that is older than this.
+    pub transaction_timeout: Duration,
+    /// Offsets of idle lanes are committed again this often, so that the broker never expires them.
+    pub recommit: Duration,
+    /// How two live workers with the same name are detected.
+    pub twins: DuplicateInstances,
+}
+
+#[cfg(any(test, feature = "test-util"))]
+pub mod fixture;

@@ -1,0 +1,46 @@
+//! The settings of `[pipeline.X.dead-letter]`.
+
+use std::time::Duration;
+
+use crate::record::mask::Mask;
+
+/// Cases are retained this many times as long as dead letters.
+const CASES_RETENTION_FACTOR: u32 = 3;
+
+/// The retention, ownership and replay settings of dead letters.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeadLetterPolicy {
+    /// How long dead letters are kept.
+    pub retention: Duration,
+    /// Who is responsible for them.
+    pub owner: Option<String>,
+    /// The runbook for handling them.
+    pub runbook: Option<String>,
+    /// The fields to redact.
+    pub mask: Mask,
+    /// Whether a dead letter may be replayed with an edited value.
+    pub allow_edit: bool,
+    /// The maximum number of replays per record.
+    pub max_replays: u32,
+}
+
+impl DeadLetterPolicy {
+    /// How long a case is kept after its last change.
+    pub const fn cases_retention(&self) -> Duration {
+        self.retention.saturating_mul(CASES_RETENTION_FACTOR)
+    }
+}
+
+impl Default for DeadLetterPolicy {
+    fn default() -> Self {
+        let retention = Duration::from_secs(14 * 86_400);
+        Self {
+            retention,
+            owner: None,
+            runbook: None,
+            mask: Mask::default(),
+            allow_edit: false,
+            max_replays: 3,
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! Tenants: the customers that share a pipeline, their limits and their status.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Write as _};
+use std::sync::Arc;
+
+use crate::config::limits::Rate;
+use crate::record::headers::Packed;
+use crate::record::{Header, HeaderName};
+use crate::state::guard::fingerprint;
+
+/// The header in which the codec passes a record's tenant to the engine. Held records keep it.
+pub const TENANT_HEADER: HeaderName = HeaderName::from_static("redrive-tenant");
+
+/// The longest name, in bytes. It bounds the size of a state entry of deferred records.
+pub const LONGEST_TENANT: usize = 100;
+
+/// The most tenants that a status or the metrics name.
+pub const TOP_TENANTS: usize = 10;
+
+/// The name of a tenant. Records without one share the default, whose name is empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Tenant(Option<Arc<str>>);
+
+impl Tenant {
+    /// Bytes that are not UTF-8 become hexadecimal. A long name keeps its start and gets a hash.
+    pub fn new(bytes: &[u8]) -> Self {
+        let hexadecimal;
+        let text = match str::from_utf8(bytes) {
+            Ok(text) => text,
+            Err(_) => {
+                hexadecimal = bytes.iter().fold("0x".to_owned(), |mut text, byte| {
+                    let _ = write!(text, "{byte:02x}");
+                    text
+                });
+                &hexadecimal
+            }
+        };
+        if text.len() <= LONGEST_TENANT {
+            return Self((!text.is_empty()).then(|| text.into()));
+        }
+        let start = (0..=LONGEST_TENANT - 17)
+            .rev()
+            .find_map(|end| text.get(..end));
+        let hash = fingerprint(Some(text.as_bytes()));
+        Self(Some(
+            format!("{}~{hash:016x}", start.unwrap_or_default()).into(),
+        ))
+    }
+
+    /// Reads the last [`TENANT_HEADER`], which overrides any that a producer has set.
+    pub fn in_headers(headers: &[Header]) -> Self {
+        let header = headers.iter().rfind(|it| it.name == TENANT_HEADER);
+        let name = header.and_then(|header| header.value.as_deref());
+        name.map(Self::new).unwrap_or_default()
+    }
+
+    /// Adds the [`TENANT_HEADER`], unless this is the default tenant.
+    pub fn added_to(&self, headers: Packed) -> Packed {
+        match &self.0 {
+            Some(name) => headers.with(&TENANT_HEADER, name.as_bytes()),
+            None => headers,
+        }
+    }
+
+    pub fn as_str(&self) -> &str {
+        self.0.as_deref().unwrap_or_default()
+    }
+}
+
+impl From<&str> for Tenant {
+    fn from(name: &str) -> Self {
+        Self::new(name.as_bytes())
+    }
+}
+
+impl fmt::Display for Tenant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+/// The limits of a pipeline's tenants. They can change at run time.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TenantLimits {
+    /// The limit of each tenant that has no override.
+    pub default: TenantLimit,
+    pub overrides: BTreeMap<Tenant, TenantLimit>,
+    /// Whether all records of a tenant are in one partition, whose owner gets the whole rate.
+    pub is_partitioned: bool,
+    /// Whether a mask covers the part of a record that names its tenant.
+    pub are_names_masked: bool,
+}
+
+impl TenantLimits {
+    pub fn of(&self, tenant: &Tenant) -> TenantLimit {
+        self.overrides.get(tenant).copied().unwrap_or(self.default)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TenantLimit {
+    /// Its calls over the whole deployment.
+    pub rate: Option<Rate>,
+    /// Its share of the handler's slots under contention. At least 1.
+    pub weight: u32,
+}
+
+impl Default for TenantLimit {
+    fn default() -> Self {
+        Self {
+            rate: None,
+            weight: 1,
+        }
+    }
+}
+
+/// What keeps the records of a tenant from the handler. A later variant takes precedence.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    serde::Serialize,
+    serde::Deserialize,
+)]
+#[serde(rename_all = "kebab-case")]
+pub enum TenantState {
+    /// It waits at most for its turn or its rate.
+    #[default]
+    Running,
+    RetryAfter,
+    BreakerOpen,
+    Paused,
+}
+
+impl TenantState {
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Running => "running",
+            Self::RetryAfter => "retry-after",
+            Self::BreakerOpen => "breaker-open",
+            Self::Paused => "paused",
+        }
+    }
+}
+
+/// One tenant in a worker, or the sum over several.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TenantStatus {
+    pub state: TenantState,
+    pub deferred: u64,
+    /// Its failed calls since it last had a minute without any.
+    pub failures: u64,
+}
+
+impl TenantStatus {
+    pub fn add(&mut self, other: Self) {
+        self.state = self.state.max(other.state);
+        self.deferred = self.deferred.saturating_add(other.deferred);
+        self.failures = self.failures.saturating_add(other.failures);
+    }
+}
+
+/// Chooses at most [`TOP_TENANTS`]: half of them by their failures, and the rest by their backlog.
+/// Leaves out healthy tenants, and sorts by backlog.
+pub fn top_tenants(all: BTreeMap<Tenant, TenantStatus>) -> Vec<(Tenant, TenantStatus)> {
+    use std::cmp::Reverse;
+    let mut rest: Vec<_> = all.into_iter().collect();
+    rest.retain(|(_, status)| *status != TenantStatus::default());
+    rest.sort_by_key(|(_, status)| Reverse(status.failures));
+    let failing = rest.partition_point(|(_, status)| status.failures > 0);
+    let mut top: Vec<_> = rest.drain(..failing.min(TOP_TENANTS / 2)).collect();
+    let backlog = |(_, status): &(Tenant, TenantStatus)| Reverse((status.deferred, status.state));
+    rest.sort_by_key(backlog);
+    top.extend(rest.into_iter().take(TOP_TENANTS - top.len()));
+    top.sort_by_key(backlog);
+    top
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_and_binary_names_stay_distinct_and_survive_being_typed_again() {
+        let long = "é".repeat(200);
+        let names = [b"\xff\x01".to_vec(), b"\xff\x02".to_vec()];
+        let names = names
+            .into_iter()
+            .chain(["a", "b"].map(|end| (long.clone() + end).into()));
+        let tenants: Vec<_> = names.map(|name| Tenant::new(&name)).collect();
+        assert_eq!(tenants[0].as_str(), "0xff01");
+        assert!(tenants.is_sorted_by(|a, b| a != b));
+        for tenant in tenants {
+            assert!(tenant.as_str().len() <= LONGEST_TENANT);
+            assert_eq!(Tenant::from(tenant.as_str()), tenant);
+        }
+        assert_eq!(Tenant::from(""), Tenant::default());
+    }
+
+    #[test]
+    fn a_failing_tenant_is_among_the_top_however_many_have_a_backlog() {
+        let status = |deferred, failures| TenantStatus {
+            deferred,
+            failures,
+            ..TenantStatus::default()
+        };
+        let behind = (1..=30).map(|n| (Tenant::from(n.to_string().as_str()), status(n, 0)));
+        let others = [
+            ("failing".into(), status(0, 1)),
+            ("fine".into(), status(0, 0)),
+        ];
+        let top = top_tenants(behind.chain(others).collect());
+        let names: Vec<_> = top.iter().map(|(tenant, _)| tenant.as_str()).collect();
+        assert_eq!(names.join(" "), "30 29 28 27 26 25 24 23 22 failing");
+    }
+}

@@ -1,0 +1,8 @@
+//! From a handler's result to a retry or a dead letter.
+
+pub mod class;
+pub mod classify;
+pub mod history;
+pub mod outcome;
+pub mod retry;
+pub mod rule;

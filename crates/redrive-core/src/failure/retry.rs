@@ -1,0 +1,175 @@
+//! Retry routing: in-place retries, tier selection, the deadline and hops.
+
+use std::time::Duration;
+
+use crate::config::policy::{InPlace, Policy, RetrySchedule, UnknownOutcome};
+use crate::failure::class::{Class, Reason, ReasonName};
+use crate::failure::classify::Classified;
+use crate::record::position::TierIndex;
+use crate::time::Timestamp;
+
+/// What follows a failed handler call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use]
+pub enum Next {
+    /// Retry within the same delivery after a back-off uniform in `[0, at_most]`. The caller picks
+    /// the back-off and checks [`fits_in_place`] before waiting.
+    InPlace {
+        /// The longest wait.
+        at_most: Duration,
+    },
+    /// The delivery is over.
+    Over,
+}
+
+/// Decides whether a failed call is retried within the same delivery.
+pub fn after_execution(policy: &Policy, class: Class, executions: u32) -> Next {
+    let is_retryable = match class {
+        Class::Transient => true,
+        Class::Unknown => policy.unknown != UnknownOutcome::DeadLetter,
+        Class::Permanent | Class::Throttled | Class::Poison => false,
+    };
+    if is_retryable && executions < policy.in_place.executions {
+        Next::InPlace {
+            at_most: longest_wait(&policy.in_place, executions),
+        }
+    } else {
+        Next::Over
+    }
+}
+
+/// The longest wait after execution `executions` (from 1): `min(cap, base·2^executions)`.
+pub fn longest_wait(in_place: &InPlace, executions: u32) -> Duration {
+    let factor = 1u32.checked_shl(executions).unwrap_or(u32::MAX);
+    in_place
+        .base
+        .checked_mul(factor)
+        .unwrap_or(Duration::MAX)
+        .min(in_place.cap)
+}
+
+/// Whether a wait inside a delivery ends within its budget and before the deadline.
+pub fn fits_in_place(
+    in_place: &InPlace,
+    spent: Duration,
+    wait: Duration,
+    now: Timestamp,
+    deadline_at: Option<Timestamp>,
+) -> bool {
+    let within_budget = spent.saturating_add(wait) <= in_place.budget;
+    within_budget && deadline_at.is_none_or(|deadline| now.plus(wait) <= deadline)
+}
+
+/// Where a record goes after a failed delivery.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use]
+pub enum Step {
+    /// To a tier, due after `wait`. `wait` may exceed the tier's delay.
+    Tier {
+        /// Which tier.
+        tier: TierIndex,
+        /// The total wait.
+        wait: Duration,
+    },
+    /// Into the dead letter topic, with the class of the failure and this reason.
+    DeadLetter(Reason),
+}
+
+/// Where a record goes after failed attempt number `attempt` (from 1).
+pub fn after_attempt(
+    policy: &Policy,
+    failure: &Classified,
+    attempt: u32,
+    now: Timestamp,
+    deadline_at: Option<Timestamp>,
+) -> Step {
+    let verdict = &failure.verdict;
+    let worth_repeating = match verdict.class {
+        Class::Transient | Class::Throttled => true,
+        Class::Unknown => policy.unknown != UnknownOutcome::DeadLetter,
+        Class::Permanent | Class::Poison => false,
+    };
+    if !worth_repeating {
+        return Step::DeadLetter(verdict.reason.clone());
+    }
+    schedule(
+        policy,
+        next_tier(policy, failure, attempt),
+        now,
+        deadline_at,
+    )
+}
+
+/// Routes a record whose verification is pending to the first tier, until the deadline.
+pub fn after_pending(policy: &Policy, now: Timestamp, deadline_at: Option<Timestamp>) -> Step {
+    schedule(policy, policy.schedule.tiers().next(), now, deadline_at)
+}
+
+/// Returns the maximum number of attempts for a record that keeps failing this way.
+pub fn most_attempts(policy: &Policy, failure: &Classified) -> u32 {
+    policy
+        .schedule
+        .attempts_with(tiers_for(policy, failure).count())
+}
+
+/// The tiers that the matching rule allows.
+fn tiers_for<'a>(
+    policy: &'a Policy,
+    failure: &Classified,
+) -> impl Iterator<Item = (TierIndex, Duration)> + 'a {
+    let own = failure
+        .rule
+        .and_then(|rule| policy.failure.rules.get(rule)?.tiers.as_ref());
+    policy
+        .schedule
+        .tiers()
+        .filter(move |(tier, _)| own.is_none_or(|own| own.contains(tier)))
+}
+
+fn schedule(
+    policy: &Policy,
+    next_tier: Option<(TierIndex, Duration)>,
+    now: Timestamp,
+    deadline_at: Option<Timestamp>,
+) -> Step {
+    let Some((tier, wait)) = next_tier else {
+        return Step::DeadLetter(Reason::Exhausted);
+    };
+    let latest_end = now.plus(wait).plus(policy.handler_timeout);
+    if deadline_at.is_some_and(|deadline| latest_end > deadline) {
+        return Step::DeadLetter(Reason::Deadline);
+    }
+    Step::Tier { tier, wait }
+}
+
+/// Returns the tier and total wait after failed attempt `attempt`, or `None` if retries are
+/// exhausted.
+fn next_tier(policy: &Policy, failure: &Classified, attempt: u32) -> Option<(TierIndex, Duration)> {
+    if attempt >= most_attempts(policy, failure) {
+        return None;
+    }
+    let tiers = || tiers_for(policy, failure);
+    if let Some(asked) = failure.retry_after {
+        let fitting = tiers().find(|(_, delay)| *delay >= asked);
+        return fitting.or_else(|| tiers().last().map(|(tier, _)| (tier, asked)));
+    }
+    tiers()
+        .take(usize::try_from(attempt.max(1)).unwrap_or(usize::MAX))
+        .last()
+}
+
+/// The reasons of a record that goes to a tier without a call: for its route, or for its tenant.
+pub const BREAKER_OPEN: ReasonName = ReasonName::from_static("breaker-open");
+pub const TENANT_LIMIT: ReasonName = ReasonName::from_static("tenant-limit");
+
+/// Selects the tier for a record that must still wait for `remaining`: the longest whose delay
+/// fits, or else the shortest. Returns `None` if there are no tiers.
+pub fn hop(ladder: &RetrySchedule, remaining: Duration) -> Option<TierIndex> {
+    let fitting = ladder.tiers().rev().find(|(_, delay)| *delay <= remaining);
+    fitting
+        .or_else(|| ladder.tiers().next())
+        .map(|(tier, _)| tier)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,280 @@
+//! In-memory index of a task's cases. Second precision and interned names keep each case at 40
+//! bytes.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use super::{Case, CaseId, Holder, State};
+use crate::record::position::{Offset, Origin, Partition, TopicName};
+use crate::time::Timestamp;
+
+/// The latest state of every case in one partition of the cases topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CaseIndex {
+    slots: BTreeMap<Key, IndexedCase>,
+    topic_partitions: Vec<(TopicName, Partition)>,
+    holders: Vec<Holder>,
+    /// The count and earliest opening time per kind, so that a tally need not scan all cases.
+    kinds: BTreeMap<CaseGroup, (u64, Seconds)>,
+}
+
+/// Case counts and ages.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Tally {
+    /// The count for each state that has cases.
+    pub states: BTreeMap<State, Count>,
+    /// The number of unfinished by-reference cases, by source timestamp (rounded down to the
+    /// minute) and state.
+    pub references: BTreeMap<(Timestamp, State), u64>,
+}
+
+/// The cases of one state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Count {
+    /// The number of cases.
+    pub cases: u64,
+    /// When the oldest case was opened, up to a minute early. Not kept up to date for finished
+    /// cases.
+    pub oldest: Timestamp,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    topic_partition_index: u32,
+    offset: Offset,
+    number: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct IndexedCase {
+    state: State,
+    by_reference: bool,
+    version: u32,
+    opened: Seconds,
+    changed: Seconds,
+    origin_timestamp: Seconds,
+    /// Index into `holders`. Out of range if there is no holder.
+    holder: u32,
+}
+
+/// Seconds since the Unix epoch. Sufficient until 2106.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Seconds(u32);
+
+/// The key by which cases are grouped for counting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct CaseGroup {
+    state: State,
+    opened: Option<Seconds>,
+    lease_end: Option<Timestamp>,
+    reference: Option<Seconds>,
+}
+
+impl CaseIndex {
+    /// Returns a case, with its timestamps truncated to seconds.
+    pub fn case(&self, id: &CaseId) -> Option<Case> {
+        let key = Key {
+            topic_partition_index: self.topic_partition_index(&id.origin)?,
+            offset: id.origin.offset,
+            number: id.number,
+        };
+        self.slots.get(&key).map(|slot| self.unpack(slot))
+    }
+
+    /// Returns the highest case number of an origin, or 0 if it has no case.
+    pub fn highest(&self, origin: &Origin) -> u32 {
+        let last = self
+            .keys_of(origin, 0)
+            .and_then(|keys| self.slots.range(keys).next_back());
+        last.map_or(0, |(key, _)| key.number)
+    }
+
+    /// Returns whether this case, or a later one of the same origin, has the source timestamp
+    /// `origin_timestamp`.
+    pub fn has_record(&self, id: &CaseId, origin_timestamp: Timestamp) -> bool {
+        let is_it = |(_, slot): (&Key, &IndexedCase)| {
+            slot.origin_timestamp == Seconds::of(origin_timestamp)
+        };
+        self.keys_of(&id.origin, id.number)
+            .is_some_and(|keys| self.slots.range(keys).any(is_it))
+    }
+
+    /// Iterates over all cases with their ids.
+    pub fn cases(&self) -> impl Iterator<Item = (CaseId, Case)> + '_ {
+        self.slots.iter().filter_map(|(key, slot)| {
+            let (topic, partition) = self
+                .topic_partitions
+                .get(usize::try_from(key.topic_partition_index).ok()?)?
+                .clone();
+            let origin = Origin {
+                topic,
+                partition,
+                offset: key.offset,
+            };
+            Some((
+                CaseId {
+                    origin,
+                    number: key.number,
+                },
+                self.unpack(slot),
+            ))
+        })
+    }
+
+    /// Inserts or updates a case.
+    pub fn set(&mut self, id: &CaseId, case: &Case) {
+        let topic_partition_index = interned(
+            &mut self.topic_partitions,
+            &(id.origin.topic.clone(), id.origin.partition),
+        );
+        let slot = IndexedCase {
+            state: case.state,
+            by_reference: case.by_reference,
+            version: case.version,
+            opened: Seconds::of(case.opened),
+            changed: Seconds::of(case.changed),
+            origin_timestamp: Seconds::of(case.born),
+            holder: case
+                .holder
+                .as_ref()
+                .map_or(u32::MAX, |holder| interned(&mut self.holders, holder)),
+        };
+        if let Some(before) = self.slots.insert(
+            Key {
+                topic_partition_index,
+                offset: id.origin.offset,
+                number: id.number,
+            },
+            slot,
+        ) {
+            self.uncount(&before);
+        }
+        let (count, first) = self
+            .kinds
+            .entry(self.kind(&slot))
+            .or_insert((0, slot.opened));
+        (*count, *first) = (count.saturating_add(1), slot.opened.min(*first));
+    }
+
+    /// Removes the cases last changed before `before`, mirroring the topic's retention.
+    pub fn forget(&mut self, before: Timestamp) {
+        let gone: Vec<_> = self
+            .slots
+            .extract_if(.., |_, slot| slot.changed < Seconds::of(before))
+            .collect();
+        gone.iter().for_each(|(_, slot)| self.uncount(slot));
+    }
+
+    /// Counts the cases as of `now`. Dead letters older than `kept_since` are assumed deleted.
+    pub fn tally(&self, kept_since: Timestamp, now: Timestamp) -> Tally {
+        let mut tally = Tally::default();
+        for (kind, (cases, first)) in &self.kinds {
+            let oldest = first.time();
+            let state = if kind.lease_end.is_some_and(|end| end <= now) {
+                State::Open
+            } else {
+                kind.state
+            };
+            let is_lost = state.awaits_person() && oldest < kept_since;
+            let state = if is_lost { State::EvidenceLost } else { state };
+            let count = tally
+                .states
+                .entry(state)
+                .or_insert(Count { cases: 0, oldest });
+            *count = Count {
+                cases: count.cases.saturating_add(*cases),
+                oldest: count.oldest.min(oldest),
+            };
+            if let Some(origin_timestamp) = kind.reference.filter(|_| state != State::EvidenceLost)
+            {
+                let referring = tally
+                    .references
+                    .entry((origin_timestamp.time(), state))
+                    .or_default();
+                *referring = referring.saturating_add(*cases);
+            }
+        }
+        tally
+    }
+
+    fn topic_partition_index(&self, origin: &Origin) -> Option<u32> {
+        let is_it = |(topic, partition): &(TopicName, Partition)| {
+            *partition == origin.partition && *topic == origin.topic
+        };
+        u32::try_from(self.topic_partitions.iter().position(is_it)?).ok()
+    }
+
+    fn keys_of(&self, origin: &Origin, from: u32) -> Option<RangeInclusive<Key>> {
+        let first = Key {
+            topic_partition_index: self.topic_partition_index(origin)?,
+            offset: origin.offset,
+            number: from,
+        };
+        Some(
+            first..=Key {
+                number: u32::MAX,
+                ..first
+            },
+        )
+    }
+
+    fn unpack(&self, slot: &IndexedCase) -> Case {
+        Case {
+            state: slot.state,
+            version: slot.version,
+            opened: slot.opened.time(),
+            changed: slot.changed.time(),
+            born: slot.origin_timestamp.time(),
+            by_reference: slot.by_reference,
+            holder: usize::try_from(slot.holder)
+                .ok()
+                .and_then(|index| self.holders.get(index))
+                .cloned(),
+        }
+    }
+
+    fn kind(&self, slot: &IndexedCase) -> CaseGroup {
+        let awaits = !slot.state.is_finished();
+        CaseGroup {
+            state: slot.state,
+            opened: awaits.then(|| slot.opened.minute()),
+            lease_end: self.unpack(slot).lease_end(),
+            reference: (awaits && slot.by_reference).then(|| slot.origin_timestamp.minute()),
+        }
+    }
+
+    fn uncount(&mut self, slot: &IndexedCase) {
+        let kind = self.kind(slot);
+        match self.kinds.get_mut(&kind) {
+            Some((count @ 2.., _)) => *count -= 1,
+            Some(_) | None => drop(self.kinds.remove(&kind)),
+        }
+    }
+}
+
+impl Seconds {
+    fn of(time: Timestamp) -> Self {
+        Self(u32::try_from(time.as_millis().max(0) / 1000).unwrap_or(u32::MAX))
+    }
+
+    fn time(self) -> Timestamp {
+        Timestamp::from_millis(i64::from(self.0) * 1000)
+    }
+
+    const fn minute(self) -> Self {
+        Self(self.0 / 60 * 60)
+    }
+}
+
+/// Returns the index of `value`, appending it if needed. Searches from the end, where most hits
+/// are.
+fn interned<T: Clone + PartialEq>(list: &mut Vec<T>, value: &T) -> u32 {
+    let index = list
+        .iter()
+        .rposition(|known| known == value)
+        .unwrap_or_else(|| {
+            list.push(value.clone());
+            list.len() - 1
+        });
+    u32::try_from(index).unwrap_or(u32::MAX)
+}

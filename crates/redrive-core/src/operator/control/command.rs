@@ -1,0 +1,280 @@
+//! Control commands and their JSON arguments.
+
+use std::fmt;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+use super::{LONGEST_NAME, Refusal, sanitize};
+use crate::config::tenant::Tenant;
+use crate::failure::class::UnknownWord;
+use crate::operator::case::{CaseId, Change, State};
+use crate::record::mask::MASKED;
+use crate::record::position::{Offset, OffsetRange};
+use crate::state::guard::Version;
+use crate::time::{Timestamp, format_duration};
+
+/// Notes are truncated to this many bytes.
+const LONGEST_NOTE: usize = 512;
+
+/// The stored names of the commands. [`Change::word`] has those for cases.
+pub(crate) mod name {
+    pub(crate) const PAUSE: &str = "pause";
+    pub(crate) const RESUME: &str = "resume";
+    pub(crate) const PAUSE_TENANT: &str = "pause-tenant";
+    pub(crate) const RESUME_TENANT: &str = "resume-tenant";
+    pub(crate) const ACKNOWLEDGE_LOSS: &str = "acknowledge-loss";
+    pub(crate) const ACCEPT_REPEATS: &str = "accept-repeats";
+    pub(crate) const SKIP_VERSIONS: &str = "skip-versions";
+    pub(crate) const EXPEDITE: &str = "expedite";
+    pub(crate) const CANCEL: &str = "cancel";
+}
+
+/// A command from an operator to a task's owner.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Command {
+    /// Stop calling the handler until the task is resumed.
+    Pause,
+    /// Resume the task and close its worker's circuit breaker.
+    Resume,
+    /// Stop calling the handler for one tenant. It has its own name, so that an older worker
+    /// refuses it instead of pausing the task.
+    PauseTenant(Tenant),
+    /// Resume one tenant and close its circuit breaker.
+    ResumeTenant(Tenant),
+    /// Stop reporting the data loss that occurred up to this time.
+    AcknowledgeLoss(Timestamp),
+    /// Resume even though these records may be handled again.
+    AcceptRepeats(Vec<OffsetRange>),
+    /// Treat a key's versions up to `to` as applied.
+    SkipVersions {
+        /// The order key.
+        key: Bytes,
+        /// The last version that is skipped.
+        to: Version,
+    },
+    /// Change a case.
+    Case {
+        /// The case id.
+        id: CaseId,
+        /// The claim version that the operator last saw.
+        seen: u32,
+        /// When the dead letter was written. Used if the case has no stored entry.
+        opened: Timestamp,
+        /// The change to make.
+        change: Change,
+    },
+    /// Handle a waiting record now.
+    Expedite {
+        /// The name of the record's tier.
+        lane: String,
+        /// The record's offset in that tier.
+        offset: Offset,
+    },
+    /// Dead-letter a waiting record and close its case.
+    Cancel {
+        /// The name of the record's tier.
+        lane: String,
+        /// The record's offset in that tier.
+        offset: Offset,
+    },
+}
+
+impl Command {
+    /// Returns the name used in requests, responses and audit records.
+    pub const fn word(&self) -> &'static str {
+        match self {
+            Self::Pause => name::PAUSE,
+            Self::Resume => name::RESUME,
+            Self::PauseTenant(_) => name::PAUSE_TENANT,
+            Self::ResumeTenant(_) => name::RESUME_TENANT,
+            Self::AcknowledgeLoss(_) => name::ACKNOWLEDGE_LOSS,
+            Self::AcceptRepeats(_) => name::ACCEPT_REPEATS,
+            Self::SkipVersions { .. } => name::SKIP_VERSIONS,
+            Self::Case { change, .. } => change.word(),
+            Self::Expedite { .. } => name::EXPEDITE,
+            Self::Cancel { .. } => name::CANCEL,
+        }
+    }
+
+    /// The text of a command for one tenant in its audit record. `None` for other commands.
+    pub fn with_tenant_name(&self, is_masked: bool) -> Option<String> {
+        let (Self::PauseTenant(tenant) | Self::ResumeTenant(tenant)) = self else {
+            return None;
+        };
+        let name = if is_masked { MASKED } else { tenant.as_str() };
+        Some(format!("{self} `{}`", name.escape_debug()))
+    }
+
+    pub(super) fn arguments(&self) -> Value {
+        match self {
+            Self::Pause | Self::Resume => json!({}),
+            Self::PauseTenant(tenant) | Self::ResumeTenant(tenant) => {
+                json!({ "tenant": tenant.as_str() })
+            }
+            Self::AcknowledgeLoss(until) => json!({ "until": until.as_millis() }),
+            Self::AcceptRepeats(ranges) => {
+                json!({ "ranges": ranges.iter().map(OffsetRange::to_string).collect::<Vec<_>>() })
+            }
+            Self::SkipVersions { key, to } => json!({ "key": STANDARD.encode(key), "to": to.0 }),
+            Self::Case {
+                id,
+                seen,
+                opened,
+                change,
+            } => {
+                let (lease, closed, note) = match change {
+                    Change::Claim(lease) => (Some(lease.as_secs()), None, None),
+                    Change::Close(state, note) => (None, Some(state.as_str()), Some(note)),
+                    Change::Release | Change::Reopen => (None, None, None),
+                };
+                json!({
+                    "case": id.to_string(), "claim-version": seen, "opened": opened.as_millis(),
+                    "lease-seconds": lease, "as": closed, "note": note,
+                })
+            }
+            Self::Expedite { lane, offset } | Self::Cancel { lane, offset } => {
+                json!({ "lane": lane, "offset": offset.0 })
+            }
+        }
+    }
+
+    pub(super) fn read(word: &str, arguments: &Value) -> Result<Self, Refusal> {
+        let bad = |why: String| Refusal::BadArguments {
+            command: word.to_owned(),
+            why,
+        };
+        let text = |name: &str| {
+            arguments
+                .get(name)
+                .and_then(Value::as_str)
+                .ok_or_else(|| bad(format!("missing string `{name}`")))
+        };
+        let number = |name: &str| {
+            let number = arguments
+                .get(name)
+                .and_then(Value::as_i64)
+                .filter(|number| *number >= 0);
+            number.ok_or_else(|| bad(format!("missing non-negative integer `{name}`")))
+        };
+        let unknown = || Refusal::UnknownCommand {
+            command: sanitize(word, LONGEST_NAME),
+        };
+        let tenant = || text("tenant").map(Tenant::from).map_err(|_| unknown());
+        let of_case = |change| {
+            let id = text("case")?
+                .parse()
+                .map_err(|error: UnknownWord| bad(error.to_string()))?;
+            let seen = u32::try_from(number("claim-version")?).unwrap_or(u32::MAX);
+            Ok(Self::Case {
+                id,
+                seen,
+                opened: Timestamp::from_millis(number("opened")?),
+                change,
+            })
+        };
+        match word {
+            "claim" => of_case(Change::Claim(Duration::from_secs(
+                number("lease-seconds")?.unsigned_abs(),
+            ))),
+            "release" => of_case(Change::Release),
+            "close" => {
+                let closed = text("as")?
+                    .parse()
+                    .ok()
+                    .filter(|state: &State| state.is_closed());
+                let closed = closed.ok_or_else(|| bad("`as` is not a closed state".to_owned()))?;
+                of_case(Change::Close(closed, sanitize(text("note")?, LONGEST_NOTE)))
+            }
+            "reopen" => of_case(Change::Reopen),
+            name::EXPEDITE => Ok(Self::Expedite {
+                lane: sanitize(text("lane")?, LONGEST_NAME),
+                offset: Offset(number("offset")?),
+            }),
+            name::CANCEL => Ok(Self::Cancel {
+                lane: sanitize(text("lane")?, LONGEST_NAME),
+                offset: Offset(number("offset")?),
+            }),
+            name::PAUSE => Ok(Self::Pause),
+            name::RESUME => Ok(Self::Resume),
+            name::PAUSE_TENANT => tenant().map(Self::PauseTenant),
+            name::RESUME_TENANT => tenant().map(Self::ResumeTenant),
+            name::ACKNOWLEDGE_LOSS => {
+                let until = arguments
+                    .get("until")
+                    .and_then(Value::as_i64)
+                    .map(Timestamp::from_millis);
+                until
+                    .map(Self::AcknowledgeLoss)
+                    .ok_or_else(|| bad("missing timestamp `until`".to_owned()))
+            }
+            name::ACCEPT_REPEATS => {
+                let ranges = arguments.get("ranges").and_then(Value::as_array);
+                let ranges = ranges.filter(|ranges| !ranges.is_empty());
+                let ranges = ranges.ok_or_else(|| bad("missing or empty `ranges`".to_owned()))?;
+                let range = |range: &Value| {
+                    let text = range
+                        .as_str()
+                        .ok_or_else(|| bad("a range is not a string".to_owned()))?;
+                    text.parse::<OffsetRange>()
+                        .map_err(|error| bad(sanitize(&error.to_string(), LONGEST_NAME)))
+                };
+                Ok(Self::AcceptRepeats(
+                    ranges.iter().map(range).collect::<Result<_, _>>()?,
+                ))
+            }
+            name::SKIP_VERSIONS => {
+                let key = arguments.get("key").and_then(Value::as_str);
+                let key = key.and_then(|key| STANDARD.decode(key).ok());
+                let key = key.ok_or_else(|| bad("missing base64 `key`".to_owned()))?;
+                let to = arguments.get("to").and_then(Value::as_i64);
+                let to = to.ok_or_else(|| bad("missing version `to`".to_owned()))?;
+                Ok(Self::SkipVersions {
+                    key: Bytes::from(key),
+                    to: Version(to),
+                })
+            }
+            _ => Err(unknown()),
+        }
+    }
+}
+
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.word())?;
+        match self {
+            // A tenant's name is record data, which may be masked.
+            Self::Pause | Self::Resume | Self::PauseTenant(_) | Self::ResumeTenant(_) => Ok(()),
+            Self::AcknowledgeLoss(until) => write!(f, " until {}", until.to_rfc3339()),
+            Self::AcceptRepeats(ranges) => {
+                ranges.iter().try_for_each(|range| write!(f, " {range}"))
+            }
+            Self::SkipVersions { key, to } => write!(f, " `{}` to {to}", key.escape_ascii()),
+            Self::Case {
+                id,
+                change: Change::Claim(lease),
+                ..
+            } => {
+                write!(f, " {id} for {}", format_duration(*lease))
+            }
+            Self::Case {
+                id,
+                change: Change::Close(state, note),
+                ..
+            } => {
+                write!(f, " {id} as {}: {note}", state.as_str())
+            }
+            Self::Case {
+                id,
+                change: Change::Release | Change::Reopen,
+                ..
+            } => write!(f, " {id}"),
+            Self::Expedite { lane, offset } | Self::Cancel { lane, offset } => {
+                write!(f, " {lane} at {offset}")
+            }
+        }
+    }
+}

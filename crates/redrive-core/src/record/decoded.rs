@@ -1,0 +1,201 @@
+//! The fields that a codec extracts from a record value.
+//!
+//! The codec only extracts the configured fields. This module decides whether they are valid ids or
+//! versions. Nothing is extracted from a tombstone.
+
+use std::fmt;
+
+use bytes::Bytes;
+
+use crate::failure::class::Reason;
+use crate::failure::outcome::{Cause, Failure};
+use crate::state::guard::Version;
+
+/// The result of decoding a value. `None` for a tombstone, or if the pipeline uses no field of the
+/// value. Boxed, so that an undecoded record only pays for one pointer.
+pub type Decoding = Option<Box<Result<Decoded, Undecodable>>>;
+
+/// The configured fields of a value. A missing field is `None`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Decoded {
+    /// The event id field.
+    pub event_id: Option<Found>,
+    /// The operation id field.
+    pub operation_id: Option<Found>,
+    /// The first `order.version` field that is present, with its index in that list.
+    pub version: Option<(usize, Found)>,
+    /// The order key field.
+    pub order_key: Option<Found>,
+    /// The schema registry id of the value.
+    pub schema_id: Option<u32>,
+}
+
+/// The error for a value or key that is not in the configured format.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Undecodable {
+    /// What is wrong and where. Never contains the value itself.
+    pub detail: String,
+    /// [`Reason::DecodeFailed`] or [`Reason::UnknownSchema`].
+    pub reason: Reason,
+    /// The schema registry id of the value.
+    pub schema_id: Option<u32>,
+}
+
+/// The content of a field.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Found {
+    /// A UTF-8 string.
+    Text(Bytes),
+    /// An integer of any size, as canonical decimal digits with a leading `-` if negative.
+    Whole(Bytes),
+    /// Any other value, as display text.
+    Other(Bytes),
+    /// A number or timestamp from a typed format, in a version field.
+    Version(Version),
+    /// A description of a type that cannot be an id or a version.
+    Unfit(&'static str),
+}
+
+/// A record's key and value as JSON, for a handler with `body = "json"`. See `docs/payloads.md` for
+/// the mapping.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AsJson {
+    /// The key as JSON. `None` for a null key, or if `decode-key` is not set.
+    pub key: Option<Bytes>,
+    /// The value as one UTF-8 JSON document.
+    pub value: Bytes,
+}
+
+/// Returns the value's schema id, even if decoding failed.
+pub fn schema_id_in(decoding: &Decoding) -> Option<u32> {
+    decoding
+        .as_deref()?
+        .as_ref()
+        .map_or_else(|not| not.schema_id, |decoded| decoded.schema_id)
+}
+
+/// Fields are truncated to this many characters for display.
+const LONGEST_SHOWN: usize = 40;
+
+impl Found {
+    /// Returns the field as an id, if it is a string or an integer. `"7"` and `7` yield the same
+    /// id, so that one entity never has two.
+    pub const fn name(&self) -> Option<&Bytes> {
+        match self {
+            Self::Text(name) | Self::Whole(name) => Some(name),
+            Self::Other(_) | Self::Version(_) | Self::Unfit(_) => None,
+        }
+    }
+
+    /// Returns the field as a version. As for a header, it must be a 64-bit integer or a timestamp.
+    pub fn version(&self) -> Option<Version> {
+        if let Self::Version(version) = self {
+            Some(*version)
+        } else {
+            Version::from_header(self.name()?)
+        }
+    }
+}
+
+/// Formats the field for error messages, truncated.
+impl fmt::Display for Found {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (kind, found) = match self {
+            Self::Version(version) => return write!(f, "`{version}`"),
+            Self::Unfit(words) => return f.write_str(words),
+            Self::Other(found) if found.starts_with(b"{") => return f.write_str("an object"),
+            Self::Other(found) if found.starts_with(b"[") => return f.write_str("a list"),
+            Self::Text(found) => ("the text ", found),
+            Self::Whole(found) | Self::Other(found) => ("", found),
+        };
+        let shown: String = String::from_utf8_lossy(found)
+            .chars()
+            .take(LONGEST_SHOWN)
+            .collect();
+        write!(f, "{kind}`{}`", shown.escape_debug())
+    }
+}
+
+impl From<Undecodable> for Failure {
+    fn from(Undecodable { detail, reason, .. }: Undecodable) -> Self {
+        Self {
+            cause: Cause::Undecodable(reason),
+            detail,
+            retry_after: None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn text(text: &str) -> Found {
+        Found::Text(Bytes::copy_from_slice(text.as_bytes()))
+    }
+
+    fn whole(digits: &'static str) -> Found {
+        Found::Whole(Bytes::from_static(digits.as_bytes()))
+    }
+
+    fn other(written: &'static str) -> Found {
+        Found::Other(Bytes::from_static(written.as_bytes()))
+    }
+
+    #[test]
+    fn integers_and_valid_header_strings_are_versions() {
+        for (found, version) in [
+            (whole("0"), 0),
+            (whole("-7"), -7),
+            (whole("9223372036854775807"), i64::MAX),
+            (whole("-9223372036854775808"), i64::MIN),
+            (text("42"), 42),
+            (text("2024-02-29T12:00:00.5+01:30"), 1_709_202_600_500),
+        ] {
+            assert_eq!(found.version(), Some(Version(version)), "{found}");
+        }
+        for found in [
+            whole("9223372036854775808"),
+            whole("-9223372036854775809"),
+            text(""),
+            text("ten"),
+            text(" 7"),
+            text("2024-02-29"),
+            other("1.0"),
+            other("1e3"),
+            other("null"),
+            other("true"),
+            other("[1]"),
+        ] {
+            assert_eq!(found.version(), None, "{found}");
+        }
+    }
+
+    #[test]
+    fn an_integer_and_its_string_yield_the_same_id() {
+        assert_eq!(text("7").name(), whole("7").name());
+        assert_ne!(text("07").name(), whole("7").name());
+        assert_eq!(text("").name(), Some(&Bytes::new()));
+        for found in ["7.0", "true", "null", "{}", "[]"].map(other) {
+            assert_eq!(found.name(), None, "{found}");
+        }
+    }
+
+    #[test]
+    fn a_field_is_displayed_truncated_on_one_line() {
+        assert_eq!(other("{\"secret\":1}").to_string(), "an object");
+        assert_eq!(other("[1]").to_string(), "a list");
+        assert_eq!(other("null").to_string(), "`null`");
+        assert_eq!(whole("7").to_string(), "`7`");
+        assert_eq!(text("a\nb").to_string(), "the text `a\\nb`");
+        assert_eq!(
+            text(&"é".repeat(500)).to_string(),
+            format!("the text `{}`", "é".repeat(40))
+        );
+    }
+
+    #[test]
+    fn decoding_is_the_size_of_one_pointer() {
+        assert_eq!(size_of::<Decoding>(), size_of::<usize>());
+    }
+}

@@ -1,0 +1,463 @@
+//! Record positions (topic, partition, offset, lane) and the metadata of committed offsets.
+
+use std::fmt;
+use std::num::ParseIntError;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use crate::state::deferred::DeferredSummary;
+use crate::state::loss::Lost;
+use crate::state::recovery::RecoveryInfo;
+
+/// A partition number. It also identifies the task that owns this partition in every lane.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Partition(pub i32);
+
+impl fmt::Display for Partition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// The offset of a record, or of the next record to read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Offset(pub i64);
+
+impl Offset {
+    /// Returns the number of offsets since `earlier`, saturating at zero.
+    pub fn since(self, earlier: Self) -> u64 {
+        u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0)
+    }
+
+    /// Returns the following offset.
+    #[must_use]
+    pub const fn next(self) -> Self {
+        Self(self.0.saturating_add(1))
+    }
+}
+
+impl fmt::Display for Offset {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// A Kafka topic name. Cheap to clone.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct TopicName(Arc<str>);
+
+impl TopicName {
+    /// Creates a name without validating it. The topology compiler validates user input.
+    pub fn new(name: &str) -> Self {
+        Self(Arc::from(name))
+    }
+
+    /// Returns the name as a string.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Display for TopicName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// The index of a tier in the retry schedule, from 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct TierIndex(pub u16);
+
+impl TierIndex {
+    /// Converts a list index. The topology limits the number of tiers to far below `u16::MAX`.
+    pub fn at(index: usize) -> Self {
+        Self(u16::try_from(index).unwrap_or(u16::MAX))
+    }
+
+    /// Returns the list index.
+    pub fn index(self) -> usize {
+        usize::from(self.0)
+    }
+}
+
+/// One of a task's inputs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Lane {
+    /// The source topic.
+    Source,
+    /// Operator requests to the task's owner.
+    Control,
+    /// Held records that were released, and deferred records that were read again. This lane has no
+    /// topic. Its offsets count releases since the task started and are meaningless elsewhere.
+    Held,
+    /// Records that operators resubmit.
+    Replay,
+    /// One retry topic with one delay.
+    Tier(TierIndex),
+}
+
+impl Lane {
+    /// How many lanes come before the tiers.
+    const BEFORE_TIERS: usize = 4;
+
+    /// Returns the lane's index in a task: source, control, held, replay, then the tiers in
+    /// schedule order.
+    pub fn index(self) -> usize {
+        match self {
+            Self::Source => 0,
+            Self::Control => 1,
+            Self::Held => 2,
+            Self::Replay => 3,
+            Self::Tier(tier) => tier.index().saturating_add(Self::BEFORE_TIERS),
+        }
+    }
+
+    /// The inverse of [`Lane::index`].
+    pub fn at(index: usize) -> Self {
+        match index.checked_sub(Self::BEFORE_TIERS) {
+            None if index == 0 => Self::Source,
+            None if index == 1 => Self::Control,
+            None if index == 2 => Self::Held,
+            None => Self::Replay,
+            Some(tier) => Self::Tier(TierIndex::at(tier)),
+        }
+    }
+}
+
+/// The position of a record in the source topic. Retries, dead letters and replays all keep it.
+/// Text form: `topic/partition/offset`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Origin {
+    /// The source topic.
+    pub topic: TopicName,
+    /// Its partition.
+    pub partition: Partition,
+    /// The record's offset there.
+    pub offset: Offset,
+}
+
+impl Origin {
+    /// Parses `topic/partition/offset`. Returns `None` if `text` is malformed.
+    pub fn read(text: &str) -> Option<Self> {
+        let (rest, offset) = text.rsplit_once('/')?;
+        let (topic, partition) = rest
+            .rsplit_once('/')
+            .filter(|(topic, _)| !topic.is_empty())?;
+        let (partition, offset) = (partition.parse().ok()?, offset.parse().ok()?);
+        let origin = || Self {
+            topic: TopicName::new(topic),
+            partition: Partition(partition),
+            offset: Offset(offset),
+        };
+        (partition >= 0 && offset >= 0).then(origin)
+    }
+
+    /// Passes the parts of the text form to `take`, without allocating.
+    pub(crate) fn with_text_parts<T>(&self, take: impl FnOnce([&str; 5]) -> T) -> T {
+        let (mut partition, mut offset) = (itoa::Buffer::new(), itoa::Buffer::new());
+        take([
+            self.topic.as_str(),
+            "/",
+            partition.format(self.partition.0),
+            "/",
+            offset.format(self.offset.0),
+        ])
+    }
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.with_text_parts(|parts| parts.into_iter().try_for_each(|part| f.write_str(part)))
+    }
+}
+
+/// Numbers the assignments of a task. Never reused within a worker, and unrelated to Kafka's group
+/// generation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Epoch(pub u64);
+
+impl Epoch {
+    /// The epoch of the next assignment.
+    #[must_use]
+    pub const fn next(self) -> Self {
+        Self(self.0.saturating_add(1))
+    }
+}
+
+/// Numbers a task's transactions. It is stored in the source offset's metadata and shows whether a
+/// commit with an unknown result succeeded.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Sequence(pub u64);
+
+impl Sequence {
+    /// The number of the task's next transaction.
+    #[must_use]
+    pub const fn next(self) -> Self {
+        Self(self.0.saturating_add(1))
+    }
+}
+
+/// Identifies the worker that wrote a commit. Chosen at random when the worker starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct WriterId(pub u64);
+
+/// The source's partition count when the pipeline first started.
+///
+/// Every commit mark carries it forward. If a partition has no committed offset, `start` applies
+/// only if it is one of the initial ones. A partition added later is read from the beginning.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct InitialPartitionCount(pub u32);
+
+impl InitialPartitionCount {
+    /// Whether a partition was there when the pipeline first started.
+    pub fn includes(self, partition: Partition) -> bool {
+        u32::try_from(partition.0).is_ok_and(|number| number < self.0)
+    }
+}
+
+/// The broker's topic id, which changes when the topic is recreated. Text form: hexadecimal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct TopicId(pub [u8; 16]);
+
+impl fmt::Display for TopicId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:032x}", u128::from_be_bytes(self.0))
+    }
+}
+
+impl FromStr for TopicId {
+    type Err = ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, ParseIntError> {
+        u128::from_str_radix(text, 16).map(|id| Self(id.to_be_bytes()))
+    }
+}
+
+/// The metadata of a task's committed source offset. Text form:
+/// `1 seq=17 by=00000000000000ab of=6`, where the first word is the format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CommitMark {
+    /// The number of the transaction that wrote it.
+    pub sequence: Sequence,
+    /// The worker that wrote it.
+    pub writer: WriterId,
+    /// The source's partition count at first start.
+    pub initial_partitions: InitialPartitionCount,
+    /// The source's topic id, if the broker reported one.
+    pub topic: Option<TopicId>,
+    /// Whether the task may resume from this offset.
+    pub resume: ResumeState,
+    /// Whether the task is paused. The details are in the state topic.
+    pub paused: bool,
+    /// Whether the tiers may have records to skip. The state topic lists them.
+    pub has_withdrawals: bool,
+    /// The calls that the owner may have made, for crash recovery.
+    pub recovery: RecoveryInfo,
+    /// Unacknowledged data loss.
+    pub lost: Option<Lost>,
+    /// Whether the state topic has finished offsets, deferred records or paused tenants. The mark
+    /// then has format 2.
+    pub has_entries: bool,
+    /// The deferred records, if there are any. Only in format 2.
+    pub deferred: Option<DeferredSummary>,
+}
+
+/// Whether a task may resume from its committed offset.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ResumeState {
+    /// It may resume.
+    #[default]
+    On,
+    /// The task holds records, currently this many. It must restore its state first, even if the
+    /// ordering settings have changed.
+    Holding(usize),
+    /// The offsets may be out of date. An operator must first accept that records may be repeated.
+    Stale,
+}
+
+impl fmt::Display for CommitMark {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let format = if self.has_entries { 2 } else { 1 };
+        write!(
+            f,
+            "{format} seq={} by={:016x} of={}",
+            self.sequence.0, self.writer.0, self.initial_partitions.0
+        )?;
+        if let Some(id) = self.topic {
+            write!(f, " id={id}")?;
+        }
+        write!(
+            f,
+            "{}{}",
+            self.recovery,
+            if self.paused { " paused" } else { "" }
+        )?;
+        f.write_str(if self.has_withdrawals {
+            " withdraws"
+        } else {
+            ""
+        })?;
+        if let Some(lost) = self.lost {
+            write!(f, " lost={lost}")?;
+        }
+        match self.resume {
+            ResumeState::On => {}
+            ResumeState::Holding(count) => write!(f, " held={count}")?,
+            ResumeState::Stale => f.write_str(" stale")?,
+        }
+        self.deferred
+            .map_or(Ok(()), |deferred| write!(f, " {deferred}"))
+    }
+}
+
+/// The offset metadata of a lane other than the source: its topic id. Text form: `1 id=…`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LaneMark(pub TopicId);
+
+impl fmt::Display for LaneMark {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "1 id={}", self.0)
+    }
+}
+
+impl FromStr for LaneMark {
+    type Err = BadCommitMark;
+
+    /// Parses the text form, ignoring unknown fields.
+    fn from_str(text: &str) -> Result<Self, BadCommitMark> {
+        let mut words = text.split(' ');
+        let known = words.next() == Some("1");
+        let id = words
+            .find_map(|word| word.strip_prefix("id=")?.parse().ok())
+            .filter(|_| known);
+        id.map(Self).ok_or_else(|| BadCommitMark {
+            text: text.to_owned(),
+        })
+    }
+}
+
+/// A half-open range of offsets in one partition. Text form: `topic/partition/from-to`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct OffsetRange {
+    /// The topic.
+    pub topic: TopicName,
+    /// The partition.
+    pub partition: Partition,
+    /// The first offset.
+    pub from: Offset,
+    /// The end offset, exclusive.
+    pub to: Offset,
+}
+
+impl fmt::Display for OffsetRange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            topic,
+            partition,
+            from,
+            to,
+        } = self;
+        write!(f, "{topic}/{partition}/{from}-{to}")
+    }
+}
+
+/// The error for a malformed offset range.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("`{text}` is not an offset range of the form `topic/partition/from-to`")]
+pub struct BadOffsetRange {
+    /// The rejected text.
+    pub text: String,
+}
+
+impl FromStr for OffsetRange {
+    type Err = BadOffsetRange;
+
+    fn from_str(text: &str) -> Result<Self, BadOffsetRange> {
+        let parse = || {
+            let (rest, range) = text.rsplit_once('/')?;
+            let (topic, partition) = rest.rsplit_once('/')?;
+            let (from, to) = range.split_once('-')?;
+            let number = |digits: &str| {
+                let plain = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
+                plain.then(|| digits.parse().ok()).flatten()
+            };
+            let range = Self {
+                topic: TopicName::new(topic),
+                partition: Partition(i32::try_from(number(partition)?).ok()?),
+                from: Offset(number(from)?),
+                to: Offset(number(to)?),
+            };
+            (!topic.is_empty() && range.from < range.to).then_some(range)
+        };
+        parse().ok_or_else(|| BadOffsetRange {
+            text: text.to_owned(),
+        })
+    }
+}
+
+/// Commit metadata that is not redrive's, or of a format that this version does not know.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("commit metadata `{text}` is not in redrive's format")]
+pub struct BadCommitMark {
+    /// The rejected metadata.
+    pub text: String,
+}
+
+impl FromStr for CommitMark {
+    type Err = BadCommitMark;
+
+    /// Parses the text form, ignoring unknown fields that later versions may add.
+    fn from_str(text: &str) -> Result<Self, BadCommitMark> {
+        let bad = || BadCommitMark {
+            text: text.to_owned(),
+        };
+        let mut words = text.split(' ');
+        let has_entries = match words.next() {
+            Some("1") => false,
+            Some("2") => true,
+            _ => return Err(bad()),
+        };
+        let (mut sequence, mut writer, mut initial_partitions) = (None, None, None);
+        let (mut topic, mut resume, mut has_withdrawals) = (None, ResumeState::On, false);
+        let (mut paused, mut recovery, mut lost) = (false, RecoveryInfo::default(), None);
+        for word in words {
+            if let Some(number) = word.strip_prefix("seq=") {
+                sequence = number.parse().ok().map(Sequence);
+            } else if let Some(id) = word.strip_prefix("by=") {
+                writer = u64::from_str_radix(id, 16).ok().map(WriterId);
+            } else if let Some(partitions) = word.strip_prefix("of=") {
+                initial_partitions = partitions.parse().ok().map(InitialPartitionCount);
+            } else if let Some(id) = word.strip_prefix("id=") {
+                topic = id.parse().ok();
+            } else if let Some(count) = word.strip_prefix("held=") {
+                resume = ResumeState::Holding(count.parse().map_err(|_| bad())?);
+            } else if let Some(text) = word.strip_prefix("lost=") {
+                lost = Lost::read(text);
+            } else if word == "stale" {
+                resume = ResumeState::Stale;
+            } else if word == "paused" {
+                paused = true;
+            } else if word == "withdraws" {
+                has_withdrawals = true;
+            } else {
+                recovery.read(word);
+            }
+        }
+        match (sequence, writer, initial_partitions) {
+            (Some(sequence), Some(writer), Some(initial_partitions)) => Ok(Self {
+                sequence,
+                writer,
+                initial_partitions,
+                topic,
+                resume,
+                paused,
+                has_withdrawals,
+                recovery,
+                lost,
+                has_entries,
+                deferred: DeferredSummary::read(text),
+            }),
+            (None, ..) | (_, None, _) | (.., None) => Err(bad()),
+        }
+    }
+}

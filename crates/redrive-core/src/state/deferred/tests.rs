@@ -1,0 +1,106 @@
+use bytes::Bytes;
+
+use super::*;
+use crate::config::tenant::LONGEST_TENANT;
+use crate::record::position::{TopicId, TopicName};
+use crate::state::{StateEntry, is_held_key};
+
+fn source(id: u8) -> SourceId {
+    SourceId::new(&TopicName::new("orders"), Some(TopicId([id; 16])))
+}
+
+fn entry(records: &[(i64, &str, Option<&str>)]) -> (Bytes, Option<Bytes>) {
+    let mut chunk = Chunk::default();
+    for (offset, tenant, key) in records {
+        chunk.insert(Deferred {
+            offset: Offset(*offset),
+            tenant: &Tenant::from(*tenant),
+            key: key.map(|key| KeyDigest::of(key.as_bytes())),
+        });
+    }
+    chunk_entry(ChunkId::of(Offset(records[0].0)), &chunk, source(1))
+}
+
+fn stored(entries: &[(Bytes, Option<Bytes>)]) -> StoredDeferrals {
+    let mut stored = StoredDeferrals::default();
+    for (key, value) in entries {
+        stored.take(Some(key), value.as_deref());
+    }
+    stored
+}
+
+#[test]
+fn the_stored_format_does_not_change() {
+    let (key, value) = entry(&[(515, "acme", Some("")), (513, "", None)]);
+    assert_eq!(
+        key,
+        b"\0\0\0\x01h\0\0\0\x1a\0redrive: deferred records\0\0\0\x08\0\0\0\0\0\0\0\x01"[..]
+    );
+    let name = fingerprint(Some(b"orders")).to_be_bytes();
+    let chunk = b"\0\x02\0\0\0\x04acme\0\0\0\0\
+        \0\x01\0\x01\0\0\0\0\0\0\
+        \0\x03\0\0\x2d\x06\x80\x05\x38\xd3";
+    let expected = [&[2][..], &name, &[0, 0, 0, 16], &[1; 16], chunk].concat();
+    assert_eq!(value.unwrap(), expected);
+    assert!(is_held_key(&key));
+    assert!(matches!(
+        StateEntry::read(Some(&key), Some(&expected)),
+        Ok(StateEntry::Deferred(_))
+    ));
+}
+
+#[test]
+fn the_last_entry_of_each_chunk_counts() {
+    let (first, second) = (entry(&[(1, "a", None)]), entry(&[(600, "a", None)]));
+    let later = entry(&[(601, "b", None), (700, "a", None)]);
+    let paused = paused_entry(&["a".into(), "".into()].into());
+    let found = stored(&[first.clone(), second, later, (first.0, None), paused]);
+    let found = found.restore(source(1), None);
+    assert_eq!(
+        *found.records.counts(),
+        [("a".into(), 1), ("b".into(), 1)].into()
+    );
+    assert_eq!(
+        found.records.next_of(&"a".into(), Offset(0)),
+        Some(Offset(700))
+    );
+    assert_eq!((found.paused.len(), found.lost), (2, 0));
+    let summary = found.records.summary_after(&BTreeMap::new()).unwrap();
+    assert_eq!(summary.to_string(), "deferred=2@601");
+    assert_eq!(
+        DeferredSummary::read(&format!("2 seq=1 {summary}")),
+        Some(summary)
+    );
+}
+
+#[test]
+fn records_of_a_recreated_source_or_of_missing_entries_are_lost() {
+    let found = stored(&[entry(&[(1, "a", None), (2, "a", None)])]);
+    let recreated = found.clone().restore(source(2), None);
+    assert_eq!((recreated.lost, recreated.obsolete.len()), (2, 1));
+    assert!(recreated.records.is_empty());
+    let counted = DeferredSummary::read("2 deferred=7@1");
+    assert_eq!(found.restore(source(1), counted).lost, 5);
+}
+
+#[test]
+fn a_cut_or_newer_entry_is_unreadable_until_it_is_replaced() {
+    let (key, value) = entry(&[(1, "a", Some("k"))]);
+    let value = value.unwrap();
+    let newer = [&[3], &value[1..]].concat().into();
+    for bad in [value.slice(..value.len() - 1), value.slice(..3), newer] {
+        let bad = (key.clone(), Some(bad));
+        assert!(!stored(std::slice::from_ref(&bad)).is_readable());
+        assert!(stored(&[bad, (key.clone(), None)]).is_readable());
+    }
+}
+
+#[test]
+fn the_largest_entry_fits_into_every_state_topic() {
+    let names: Vec<_> = (0..512).map(|n| format!("{n:0LONGEST_TENANT$}")).collect();
+    let records: Vec<_> = (0..)
+        .zip(&names)
+        .map(|(at, name)| (at, &**name, None))
+        .collect();
+    assert!(entry(&records).1.unwrap().len() < 60_000);
+}

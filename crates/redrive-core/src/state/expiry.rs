@@ -1,0 +1,132 @@
+//! Scans the state topic for keys whose latest entry has expired.
+//!
+//! Memory holds neither the keys nor their ages, so both come from the log. A scan reads to the end
+//! and keeps as many expired keys as fit. The next scan starts at the first one that did not fit.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::record::position::{Epoch, Lane, Offset, Partition};
+use crate::state::guard::Version;
+use crate::state::{StateEntry, StoredAttempts};
+use crate::time::Timestamp;
+
+/// The approximate map overhead per key, in bytes.
+const PER_KEY: usize = 80;
+
+/// A request to scan a task's state partition. The scan must see everything committed before the
+/// request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExpiryScan {
+    /// The task's partition.
+    pub partition: Partition,
+    /// The task's epoch.
+    pub epoch: Epoch,
+    /// The start offset.
+    pub from: Offset,
+    /// When the scan was requested.
+    pub at: Timestamp,
+    /// The age at which an entry expires.
+    pub age: Duration,
+    /// The first offset without a fate in the source and in each tier.
+    pub lanes: Vec<(Lane, Offset)>,
+}
+
+/// The result of a scan. Empty if the scan failed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ExpiryScanResult {
+    /// The expired order keys and their versions.
+    pub old: BTreeMap<Bytes, Version>,
+    /// The offset of the first expired entry that did not fit.
+    pub more: Option<Offset>,
+}
+
+/// Collects the expired keys during a scan.
+#[derive(Debug)]
+pub struct ExpiryFilter {
+    at: Timestamp,
+    age: Duration,
+    room: usize,
+    used: usize,
+    found: ExpiryScanResult,
+}
+
+impl ExpiryScan {
+    /// Creates a filter that keeps about `room` bytes of keys.
+    ///
+    /// `backlog` has the timestamp of the first record of each of [`Self::lanes`]. Ages are
+    /// measured at the earliest of them, so that records delayed by downtime see the versions that
+    /// they would have seen without it.
+    pub fn filter(&self, backlog: &[Timestamp], room: usize) -> ExpiryFilter {
+        let at = backlog.iter().copied().fold(self.at, Timestamp::min);
+        ExpiryFilter {
+            at,
+            age: self.age,
+            room,
+            used: 0,
+            found: ExpiryScanResult::default(),
+        }
+    }
+}
+
+impl ExpiryFilter {
+    /// Processes the next committed record of the partition.
+    pub fn take(&mut self, offset: Offset, key: Option<&[u8]>, value: Option<&[u8]>) {
+        match StateEntry::read(key, value) {
+            Ok(StateEntry::Applied { key, applied }) => {
+                self.note(offset, key, applied.map(|it| (it.version, it.at)));
+            }
+            Ok(StateEntry::Attempts(key)) => {
+                if let Some(stored) = value.and_then(StoredAttempts::read) {
+                    // The same transaction may have applied a higher version.
+                    let applied = self.found.old.get(key).copied();
+                    let version = applied.max(stored.attempts.highest());
+                    self.note(offset, key, version.zip(Some(stored.at)));
+                }
+            }
+            Ok(
+                StateEntry::Position { .. }
+                | StateEntry::Held { .. }
+                | StateEntry::Blockers { .. }
+                | StateEntry::Clock(_)
+                | StateEntry::Pause(_)
+                | StateEntry::Late(_)
+                | StateEntry::OffsetBase
+                | StateEntry::Finished(_)
+                | StateEntry::VersionPrecision
+                | StateEntry::Withdrawn(..)
+                | StateEntry::Deferred(_)
+                | StateEntry::PausedTenants
+                | StateEntry::Stage
+                | StateEntry::Placed
+                | StateEntry::Setting(_)
+                | StateEntry::Unknown,
+            )
+            | Err(_) => {}
+        }
+    }
+
+    /// A key was written with this version at this time, or was deleted.
+    fn note(&mut self, offset: Offset, key: &[u8], written: Option<(Version, Timestamp)>) {
+        let weight = key.len().saturating_add(PER_KEY);
+        if self.found.old.remove(key).is_some() {
+            self.used = self.used.saturating_sub(weight);
+        }
+        let Some((version, _)) = written.filter(|(_, at)| self.at.since(*at) >= self.age) else {
+            return;
+        };
+        if self.used < self.room {
+            self.used = self.used.saturating_add(weight);
+            self.found.old.insert(Bytes::copy_from_slice(key), version);
+        } else {
+            self.found.more.get_or_insert(offset);
+        }
+    }
+
+    /// Returns the result. Call this at the end of the partition.
+    pub fn end(self) -> ExpiryScanResult {
+        self.found
+    }
+}

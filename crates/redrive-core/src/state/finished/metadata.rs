@@ -1,0 +1,74 @@
+//! Finished offsets in the metadata of a lane's committed offset.
+//!
+//! Version 0.1.0 ignores unknown words in the metadata, and would handle finished records again. It
+//! stops only if it can read neither the commit mark nor a position in the state topic. So the mark
+//! of a task with finished offsets has format 2, and its lane has a state entry.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use super::{BadFinishedOffsets, FinishedOffsets};
+use crate::record::position::{Lane, LaneMark};
+use crate::worker::event::TaskCommit;
+
+const FIELD: &str = "finished=";
+
+/// The word `finished=<count>:<offsets>` of a lane's offset metadata.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FinishedField {
+    /// The number of finished offsets above the committed one.
+    pub count: u64,
+    /// All of them if they fit. Otherwise, those that the lane's state entry lacks.
+    pub listed: FinishedOffsets,
+}
+
+/// The lanes of a task that have finished offsets.
+pub type TaskFinished = BTreeMap<Lane, FinishedField>;
+
+impl FinishedField {
+    /// Reads the field from offset metadata. Metadata without it, or that another program wrote,
+    /// has no finished offsets.
+    pub fn read(metadata: &str) -> Result<Self, BadFinishedOffsets> {
+        let mut words = metadata.split(' ');
+        let is_ours = matches!(words.next(), Some("1" | "2"));
+        let field = words.find_map(|word| word.strip_prefix(FIELD));
+        let Some(field) = field.filter(|_| is_ours) else {
+            return Ok(Self::default());
+        };
+        let (count, listed) = field
+            .split_once(':')
+            .ok_or(BadFinishedOffsets::Unreadable)?;
+        Ok(Self {
+            count: count.parse().map_err(|_| BadFinishedOffsets::Unreadable)?,
+            listed: listed.parse()?,
+        })
+    }
+
+    /// Whether the lane's state entry is not needed.
+    pub fn is_complete(&self) -> bool {
+        self.listed.count() == self.count
+    }
+}
+
+impl fmt::Display for FinishedField {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{FIELD}{}:{}", self.count, self.listed)
+    }
+}
+
+impl TaskCommit {
+    /// The metadata to commit with the offset of a lane.
+    pub fn metadata(&self, lane: Lane) -> String {
+        let text = if lane == Lane::Source {
+            self.mark.to_string()
+        } else {
+            let id = self.topics.get(lane.index()).copied().flatten();
+            id.map(|id| LaneMark(id).to_string()).unwrap_or_default()
+        };
+        match self.finished.get(&lane) {
+            None => text,
+            Some(field) if text.is_empty() => format!("1 {field}"),
+            Some(field) => format!("{text} {field}"),
+        }
+    }
+}

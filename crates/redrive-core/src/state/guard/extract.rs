@@ -1,0 +1,118 @@
+//! Extracts a record's version, and explains a missing version or key.
+
+use crate::config::policy::{OrderKey, Source};
+use crate::record::Header;
+use crate::record::decoded::{Decoded, Found};
+use crate::record::envelope::Envelope;
+use crate::state::guard::{Precision, Version};
+
+/// An invalid version is truncated to this many characters for display.
+const LONGEST_SHOWN: usize = 40;
+
+/// A version field before it is parsed.
+enum RawVersion<'a> {
+    InHeader(&'a Header),
+    InValue(&'a Found),
+}
+
+/// Returns a record's version. The first source that is present and not null decides, even if it is
+/// invalid.
+pub fn version_of(
+    precision: Precision,
+    sources: &[Source],
+    envelope: &Envelope,
+    decoded: Option<&Decoded>,
+) -> Option<Version> {
+    match find_version(sources, envelope, decoded)? {
+        (_, RawVersion::InHeader(header)) => precision.parse(header.value.as_ref()?),
+        (_, RawVersion::InValue(Found::Text(text))) => precision.parse(text),
+        (_, RawVersion::InValue(found)) => found.version(),
+    }
+}
+
+/// Whether a field is JSON's `null`. Other formats report a null as a missing field.
+pub fn is_null(found: &Found) -> bool {
+    matches!(found, Found::Other(text) if text == "null")
+}
+
+/// Finds the first source that has a value, or else a null one. If a header is repeated, the last
+/// one wins, as in Kafka's own clients.
+fn find_version<'a>(
+    sources: &'a [Source],
+    envelope: &'a Envelope,
+    decoded: Option<&'a Decoded>,
+) -> Option<(&'a Source, RawVersion<'a>)> {
+    let mut present = sources.iter().enumerate().filter_map(|(index, source)| {
+        let raw = match source {
+            Source::Header(name) => envelope
+                .foreign
+                .iter()
+                .rev()
+                .find(|header| header.name == *name)
+                .map(RawVersion::InHeader),
+            Source::Value(_) => {
+                let first = decoded
+                    .and_then(|decoded| decoded.version.as_ref())
+                    .filter(|(first, _)| *first == index);
+                first.map(|(_, found)| RawVersion::InValue(found))
+            }
+        };
+        raw.map(|raw| (source, raw))
+    });
+    let with_value = present.clone().find(|(_, raw)| match raw {
+        RawVersion::InHeader(header) => header.value.is_some(),
+        RawVersion::InValue(found) => !is_null(found),
+    });
+    with_value.or_else(|| present.next())
+}
+
+/// Explains why a record has no version.
+pub fn no_version(sources: &[Source], envelope: &Envelope, decoded: Option<&Decoded>) -> String {
+    let wanted = "a 64-bit integer or an RFC 3339 timestamp";
+    match find_version(sources, envelope, decoded) {
+        None => {
+            let source_names = sources
+                .iter()
+                .map(Source::to_string)
+                .collect::<Vec<_>>()
+                .join(" or ");
+            format!("the record has no {source_names}; `order.version` expects {wanted} there")
+        }
+        Some((source, RawVersion::InHeader(Header { value: None, .. }))) => {
+            format!("{source} is null, not {wanted}")
+        }
+        Some((
+            source,
+            RawVersion::InHeader(Header {
+                value: Some(value), ..
+            }),
+        )) => {
+            let shown: String = String::from_utf8_lossy(value)
+                .chars()
+                .take(LONGEST_SHOWN)
+                .collect();
+            format!("{source} is `{}`, not {wanted}", shown.escape_debug())
+        }
+        Some((source, RawVersion::InValue(found))) => format!("{source} is {found}, not {wanted}"),
+    }
+}
+
+/// Explains why a record has no order key.
+pub fn no_key(key: &OrderKey, envelope: &Envelope, decoded: Option<&Decoded>) -> String {
+    match key {
+        OrderKey::Record | OrderKey::Partition => {
+            "ordering needs a record key, but the key is null".to_owned()
+        }
+        OrderKey::Value(pointer) if envelope.value.is_none() => {
+            format!("the ordering key is `{pointer}` in the value, but the record is a tombstone")
+        }
+        OrderKey::Value(pointer) => match decoded.and_then(|decoded| decoded.order_key.as_ref()) {
+            None => format!("the ordering key `{pointer}` is missing from the value"),
+            Some(found) => {
+                format!(
+                    "the ordering key `{pointer}` in the value is {found}, not a string or an integer"
+                )
+            }
+        },
+    }
+}

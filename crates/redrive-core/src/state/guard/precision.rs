@@ -1,0 +1,89 @@
+//! The precision of versions that are timestamps.
+//!
+//! Stored versions have no unit. Under [`Precision::Microseconds`] their magnitude tells it, so the
+//! state and the records from before that setting need no migration.
+
+use std::cmp::Ordering;
+
+use crate::state::guard::Version;
+use crate::time::rfc3339;
+
+/// The key of a state entry that stops versions 0.1.0 and 0.2.0, which take it for an unreadable
+/// lane position. They would otherwise drop every new record of a known key as stale.
+pub const MICROSECONDS_KEY: &[u8] = b"\0\0\0\x01p\0\0\0\x11version-precision";
+
+/// The start of 1980 in microseconds. In milliseconds, it is after the last year of RFC 3339.
+const FIRST_IN_MICROS: i64 = 315_532_800_000_000;
+
+/// The value of `order.version-precision`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Precision {
+    /// Timestamps become Unix milliseconds.
+    #[default]
+    Milliseconds,
+    /// Timestamps from 1980 on become Unix microseconds.
+    Microseconds,
+}
+
+impl Precision {
+    /// Parses a decimal integer or an RFC 3339 timestamp.
+    pub(crate) fn parse(self, text: &[u8]) -> Option<Version> {
+        let number = str::from_utf8(text).ok()?.parse().ok().map(Version);
+        number.or_else(|| self.version_at(rfc3339::parse_micros(text)?.into()))
+    }
+
+    /// Returns the version of a time in Unix microseconds, or `None` on overflow.
+    pub fn version_at(self, micros: i128) -> Option<Version> {
+        let number = match self {
+            Self::Microseconds if micros >= FIRST_IN_MICROS.into() => micros,
+            Self::Microseconds | Self::Milliseconds => micros.div_euclid(1_000),
+        };
+        number.try_into().ok().map(Version)
+    }
+
+    /// Returns the version of a retry or a replay. It keeps the `stored` one, unless that is the
+    /// version in the record at another precision.
+    pub fn reread(
+        self,
+        stored: Option<Version>,
+        read: impl FnOnce() -> Option<Version>,
+    ) -> Option<Version> {
+        match stored {
+            None => read(),
+            Some(version) if Self::of(version) == self => stored,
+            Some(version) => read()
+                .filter(|read| Self::of(*read) == self && millis(*read) == millis(version))
+                .or(stored),
+        }
+    }
+
+    /// Converts a version so that it can be compared with the `newest` one of its key as a number.
+    /// If either is in milliseconds, two within one millisecond are equal.
+    pub fn align(self, version: Version, newest: Option<Version>) -> Version {
+        let differs = |newest: &Version| Self::of(*newest) != Self::of(version);
+        let Some(newest) = newest.filter(|it| self == Self::Microseconds && differs(it)) else {
+            return version;
+        };
+        match (millis(version).cmp(&millis(newest)), Self::of(version)) {
+            (Ordering::Less, _) => Version(millis(version)),
+            (Ordering::Equal, _) => newest,
+            (Ordering::Greater, Self::Microseconds) => version,
+            (Ordering::Greater, Self::Milliseconds) => Version(version.0.saturating_mul(1_000)),
+        }
+    }
+
+    const fn of(version: Version) -> Self {
+        if version.0 < FIRST_IN_MICROS {
+            Self::Milliseconds
+        } else {
+            Self::Microseconds
+        }
+    }
+}
+
+const fn millis(version: Version) -> i64 {
+    match Precision::of(version) {
+        Precision::Milliseconds => version.0,
+        Precision::Microseconds => version.0 / 1_000,
+    }
+}

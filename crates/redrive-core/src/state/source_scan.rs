@@ -1,0 +1,119 @@
+//! Finds the last record of each key in a range of the source, for `version = "offset"`.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use crate::config::policy::{OrderKey, Policy};
+use crate::record::Record;
+use crate::record::envelope::Envelope;
+use crate::record::position::{Epoch, Offset, Origin, Partition};
+use crate::state::guard::{KeyHash, KeyHasher};
+use crate::time::Timestamp;
+
+/// A request to read the committed records in a range of a task's source partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SourceScan {
+    /// The task's partition.
+    pub partition: Partition,
+    /// The task's epoch.
+    pub epoch: Epoch,
+    /// The offsets to read.
+    pub offsets: Range<Offset>,
+    /// The hasher for the keys of the result.
+    pub hasher: KeyHasher,
+    /// The result, which the reader fills with [`Self::take`].
+    pub last: BTreeMap<KeyHash, LastRecord>,
+    /// Set by the reader if retention has deleted the start of the range.
+    pub is_truncated: bool,
+}
+
+/// The last known source record of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LastRecord {
+    /// Its offset.
+    pub offset: Offset,
+    /// Its timestamp.
+    pub timestamp: Timestamp,
+}
+
+/// Where a replayed record stands among the source records of its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SourceRank {
+    /// It is the last one.
+    Last,
+    /// A later record follows it.
+    Superseded,
+    /// The source does not show it.
+    Unknown,
+}
+
+impl SourceScan {
+    /// Processes the next record of the range.
+    pub fn take(&mut self, key: &OrderKey, record: &Record) {
+        if let Some(key) = undecoded_key(key, record) {
+            self.last.insert(self.hasher.hash(key), record.into());
+        }
+    }
+}
+
+impl From<&Record> for LastRecord {
+    fn from(
+        &Record {
+            offset, timestamp, ..
+        }: &Record,
+    ) -> Self {
+        Self { offset, timestamp }
+    }
+}
+
+impl From<&Envelope> for LastRecord {
+    fn from(envelope: &Envelope) -> Self {
+        Self {
+            offset: envelope.origin.offset,
+            timestamp: envelope.origin_timestamp,
+        }
+    }
+}
+
+impl SourceRank {
+    /// Compares a record with the last one of its key. A dead letter may come from another topic of
+    /// the same name, so its timestamp must agree with its offset.
+    pub fn of(own: LastRecord, last: Option<LastRecord>, is_dead_letter: bool) -> Self {
+        // A case has its timestamp in seconds.
+        let time = |of: LastRecord| is_dead_letter.then(|| of.timestamp.as_millis() / 1_000);
+        match last {
+            Some(last) if last.offset == own.offset && time(last) == time(own) => Self::Last,
+            Some(last) if last.offset > own.offset && time(last) >= time(own) => Self::Superseded,
+            Some(_) | None => Self::Unknown,
+        }
+    }
+
+    /// Adjusts the rank of a dead letter in a pipeline with partial rows. A later row may lack its
+    /// columns, and its own row may lack those of an earlier dead letter.
+    #[must_use]
+    pub const fn among_partial_rows(self, is_partial: bool) -> Self {
+        match self {
+            Self::Last if !is_partial => self,
+            Self::Last | Self::Superseded | Self::Unknown => Self::Unknown,
+        }
+    }
+}
+
+/// Returns the order key of a record, unless it is in the value.
+pub fn undecoded_key<'a>(key: &OrderKey, record: &'a Record) -> Option<&'a [u8]> {
+    match key {
+        OrderKey::Record => record.key.as_deref(),
+        OrderKey::Partition => Some(&[]),
+        OrderKey::Value(_) => None,
+    }
+}
+
+/// Returns whether a scan of a task's source partition finds all later records of a record's key.
+pub fn is_scannable(origin: &Origin, policy: &Policy, task: Partition, grown_at: Offset) -> bool {
+    let is_whole = match policy.order.key {
+        OrderKey::Record => origin.offset >= grown_at,
+        OrderKey::Partition => true,
+        OrderKey::Value(_) => false,
+    };
+    is_whole && origin.partition == task && origin.topic == policy.source
+}

@@ -1,0 +1,4 @@
+//! Record data in URLs, terminals and pages.
+
+pub mod invisible;
+pub mod url;

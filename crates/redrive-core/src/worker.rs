@@ -1,0 +1,12 @@
+//! What the engine and the runtime of a worker exchange and report.
+
+pub mod breaker;
+pub mod calls;
+pub mod event;
+pub mod fate;
+pub mod forecast;
+pub mod gauge;
+pub mod invariant;
+pub mod isolation;
+pub mod read;
+pub mod status;

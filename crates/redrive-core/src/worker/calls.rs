@@ -1,0 +1,71 @@
+//! Counts of successful and failed handler calls, for logs and status.
+
+use std::collections::BTreeMap;
+
+use crate::failure::class::{Class, Reason, ReasonName};
+use crate::record::position::Origin;
+
+/// Handlers choose reasons freely, so the number of kinds needs a bound.
+const MAX_KINDS: usize = 64;
+
+/// The reason under which kinds beyond [`MAX_KINDS`] are counted.
+const OTHER: ReasonName = ReasonName::from_static("other");
+
+/// What failures are grouped by. Holds no free text of a handler.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FailureKind {
+    pub class: Class,
+    pub reason: Reason,
+    /// The HTTP status, if there was a response.
+    pub status: Option<u16>,
+}
+
+/// The failures of one kind.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failures {
+    pub count: u64,
+    /// The detail of the first one, masked.
+    pub detail: String,
+    /// The record of the first one. `None` if the failure is not a record's, such as a missing token.
+    pub origin: Option<Origin>,
+}
+
+/// How calls ended during one period. Records that become dead letters without a call count as
+/// failures too.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CallCounts {
+    pub succeeded: u64,
+    pub failed: BTreeMap<FailureKind, Failures>,
+    /// Batches that failed as a whole, and were sent again in halves.
+    pub splits: u64,
+}
+
+impl CallCounts {
+    /// Counts a failure that no record has caused.
+    pub fn add_failure(&mut self, kind: FailureKind, detail: &str) {
+        self.add(kind, detail, None);
+    }
+
+    /// Counts a failure of the record at `origin`.
+    pub fn add_record_failure(&mut self, kind: FailureKind, detail: &str, origin: &Origin) {
+        self.add(kind, detail, Some(origin));
+    }
+
+    fn add(&mut self, mut kind: FailureKind, detail: &str, origin: Option<&Origin>) {
+        if self.failed.len() >= MAX_KINDS && !self.failed.contains_key(&kind) {
+            kind = FailureKind {
+                class: kind.class,
+                reason: Reason::Named(OTHER),
+                status: None,
+            };
+        }
+        self.failed
+            .entry(kind)
+            .or_insert_with(|| Failures {
+                count: 0,
+                detail: detail.to_owned(),
+                origin: origin.cloned(),
+            })
+            .count += 1;
+    }
+}

@@ -1,0 +1,122 @@
+//! The deliveries, transactions and reports that the engine exchanges with the runtime.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::record::decoded::AsJson;
+use crate::record::envelope::{DeliveryId, Envelope};
+use crate::record::headers::Packed;
+use crate::record::position::{CommitMark, Epoch, Lane, Offset, Partition, TopicId};
+use crate::state::finished::TaskFinished;
+use crate::time::Timestamp;
+
+pub use report::{Dropped, Report, StopReason};
+pub use restored::{LaneStart, Restored};
+pub use result::{
+    AbortCause, Generation, RecordDefect, Slot, Suspects, Target, TransactionId, TransactionResult,
+};
+
+mod report;
+mod restored;
+mod result;
+
+/// One call of the handler: a record and its retry counters. The runtime converts it to the
+/// handler's [`Delivery`](crate::released::event::Delivery).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HandlerCall {
+    /// The lane and offset that the record was read from. Matches the outcome to this call.
+    pub id: DeliveryId,
+    /// The record, with its identity, origin and earlier failures.
+    pub envelope: Arc<Envelope>,
+    /// The attempt number, from 1. It grows with each retry through a tier and restarts after a
+    /// replay.
+    pub attempt: u32,
+    /// The number of this call within the attempt, from 1. It grows with each in-place retry.
+    pub execution: u32,
+    /// When the retry was due. `None` on the source lane.
+    pub due: Option<Timestamp>,
+    /// How long after `due` the call starts. `None` on the source lane and for in-place retries.
+    pub lateness: Option<Duration>,
+    /// The key and value as JSON, if the handler has `body = "json"`. `None` for a tombstone. The
+    /// envelope keeps the original bytes.
+    pub json: Option<Arc<AsJson>>,
+}
+
+/// The writes and offset commits of one Kafka transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Transaction {
+    /// The transaction's id.
+    pub id: TransactionId,
+    /// The tasks whose offsets are committed. All their epochs must still be valid when the offsets
+    /// are sent.
+    pub tasks: Vec<TaskCommit>,
+    /// The records to write, in order.
+    pub writes: Vec<Write>,
+    /// The number of consumed records whose fate is committed.
+    pub records: usize,
+    /// The target that failed last time. The runtime checks it first and fails fast if it is still
+    /// unwritable.
+    pub probe: Option<Target>,
+}
+
+/// What a transaction commits for one task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TaskCommit {
+    /// The task's partition.
+    pub partition: Partition,
+    /// The epoch in which the commit was built.
+    pub epoch: Epoch,
+    /// The next offset of each lane. Always includes the source lane.
+    pub offsets: Vec<(Lane, Offset)>,
+    /// The mark for the source lane's metadata.
+    pub mark: CommitMark,
+    /// The topic id of each lane, in [`Lane::index`] order, for the offset metadata of the other
+    /// lanes.
+    pub topics: Vec<Option<TopicId>>,
+    /// The finished offsets that the metadata of each lane lists.
+    pub finished: TaskFinished,
+}
+
+/// One record to write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Write {
+    /// The destination topic.
+    pub target: Target,
+    /// The writing task. Retry copies and dead letters go to this partition.
+    pub partition: Partition,
+    /// The record timestamp. With `None`, the producer uses the current time.
+    pub timestamp: Option<Timestamp>,
+    /// The key.
+    pub key: Option<Bytes>,
+    /// The value.
+    pub value: Option<Bytes>,
+    /// All headers, in order.
+    pub headers: Packed,
+}
+
+/// The two parts of a task. When a topic is unwritable, one part can continue while the other is
+/// blocked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Part {
+    /// Data records from the source and the tiers.
+    Records,
+    /// Control requests from operators.
+    Requests,
+}
+
+impl Part {
+    /// Both parts.
+    pub const ALL: [Self; 2] = [Self::Records, Self::Requests];
+}
+
+impl Lane {
+    /// Returns the part that the lane belongs to.
+    pub const fn part(self) -> Part {
+        match self {
+            Self::Control => Part::Requests,
+            Self::Source | Self::Held | Self::Replay | Self::Tier(_) => Part::Records,
+        }
+    }
+}

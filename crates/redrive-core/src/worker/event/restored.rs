@@ -1,0 +1,70 @@
+//! The offsets and state that a worker restores for an assigned task.
+
+use crate::record::position::{CommitMark, InitialPartitionCount, Offset, TopicId};
+use crate::state::finished::RestoredFinished;
+use crate::state::{Keys, Pause, Withdrawn};
+
+/// A task's offsets and state, as read from Kafka on assignment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Restored {
+    /// The mark at the source partition's committed offset.
+    pub mark: Option<CommitMark>,
+    /// The source's partition count at first start. Every commit carries it forward.
+    pub initial_partitions: InitialPartitionCount,
+    /// The start of each lane, in the order of [`crate::config::policy::Policy::topic_lanes`].
+    pub lanes: Vec<LaneStart>,
+    /// The topic id of each lane, in the same order, if the broker reported one.
+    pub topics: Vec<Option<TopicId>>,
+    /// The per-key state, if the pipeline has a guard or parks records.
+    pub keys: Option<Box<Keys>>,
+    /// The `read_committed` end offset of each lane, in the same order.
+    pub ends: Vec<Offset>,
+    /// The pause recorded in the state topic.
+    pub pause: Option<Pause>,
+    /// The tier records to skip, as recorded in the state topic.
+    pub withdrawn: Withdrawn,
+    /// Whether the task has run before but the group no longer has its commit mark.
+    pub is_mark_missing: bool,
+    /// The number of offsets deleted unread before the lanes' start offsets. `Some(0)` means that
+    /// the number is unknown.
+    pub deleted: Option<u64>,
+    /// The offsets that earlier owners have finished out of order, or deferred.
+    pub finished: RestoredFinished,
+}
+
+/// Where a lane resumes after an assignment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LaneStart {
+    /// At the group's committed offset.
+    Committed(Offset),
+    /// At an offset that the runtime resolved, which is committed before anything is read.
+    ///
+    /// Without a committed offset, it comes from `start` (source), the log start (tiers) or an
+    /// exact position in the state topic. If the committed offset is before the log start, it is
+    /// the log start.
+    Fresh(Offset),
+    /// The group has no offset, and the state topic only has a lower bound. Records between `from`
+    /// and `to` may already have been handled. Only the control lane is read until an operator
+    /// accepts that.
+    Stale {
+        /// The last recorded position.
+        from: Offset,
+        /// The current end offset.
+        to: Offset,
+    },
+    /// The lane's topic was deleted, and the task continues without it. The runtime restores the
+    /// task again when the topic reappears.
+    Absent,
+}
+
+impl LaneStart {
+    /// The offset of the next record to read.
+    pub const fn offset(self) -> Offset {
+        match self {
+            Self::Committed(offset) | Self::Fresh(offset) | Self::Stale { from: offset, .. } => {
+                offset
+            }
+            Self::Absent => Offset(0),
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! What happens to a consumed record.
+
+use std::collections::BTreeMap;
+
+use crate::failure::outcome::Verdict;
+use crate::record::position::{Lane, Partition};
+use crate::worker::event::Dropped;
+
+/// How many records of each lane were committed with each fate.
+pub type FateCounts = BTreeMap<(Partition, Lane, Fate), u64>;
+
+/// A fate as it is counted. The engine's `Disposition` adds what the transaction must write.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fate {
+    /// Handled successfully. Any output is written.
+    Emit,
+    /// Excluded by the filter, without a call.
+    Filtered,
+    /// Sent to a tier after a failed attempt.
+    Retry(Verdict),
+    /// Copied to another tier without an attempt.
+    Hop,
+    /// Held behind its key.
+    Hold,
+    /// Left in the source until its tenant can take calls.
+    Defer,
+    DeadLetter(Verdict),
+    Drop(Dropped),
+    /// An operator's request that was applied or refused. The metric label is `obeyed`.
+    Answered,
+}
