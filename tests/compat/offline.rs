@@ -32,9 +32,8 @@ fn baselines_up_to(release: Release) -> Vec<PathBuf> {
 
 /// Replaces the names of renamed types in `Debug` output with their released names.
 fn with_released_names(release: Release, text: &str) -> String {
-    if release > Release::V0_1 {
-        return text.to_owned();
-    }
+    /// The types that were renamed after 0.3.0. All others were renamed after 0.1.0.
+    const RENAMED_LATER: [&str; 3] = ["PositionAccuracy", "ReplayRecord", "TierRecord"];
     let words: Vec<_> = include_str!("../../src/compat.rs")
         .split(|c: char| !c.is_alphanumeric())
         .collect();
@@ -48,7 +47,9 @@ fn with_released_names(release: Release, text: &str) -> String {
     parts
         .map(|part| {
             let name = part.trim_end_matches(|c: char| !c.is_alphanumeric());
-            let alias = released(name).filter(|_| name.starts_with(char::is_uppercase));
+            let had_alias = release == Release::V0_1 || RENAMED_LATER.contains(&name);
+            let alias =
+                released(name).filter(|_| had_alias && name.starts_with(char::is_uppercase));
             part.replacen(name, alias.unwrap_or(name), 1)
         })
         .collect()

@@ -37,7 +37,8 @@ pub struct Entry {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     entries: Vec<Entry>,
-    omitted_count: u64,
+    /// The failures whose entries were left out.
+    uncounted: u64,
 }
 
 impl History {
@@ -71,7 +72,7 @@ impl History {
             .sum();
         if at_most + digits > LONGEST && self.to_string().len().saturating_add(digits) > LONGEST {
             self.entries.pop();
-            self.omitted_count = self.omitted_count.saturating_add(1);
+            self.uncounted = self.uncounted.saturating_add(1);
         }
     }
 
@@ -82,7 +83,7 @@ impl History {
 
     /// Whether there was no failure.
     pub fn is_empty(&self) -> bool {
-        self.entries.is_empty() && self.omitted_count == 0
+        self.entries.is_empty() && self.uncounted == 0
     }
 }
 
@@ -103,8 +104,8 @@ impl fmt::Display for History {
             )?;
             separator = "; ";
         }
-        if self.omitted_count > 0 {
-            write!(f, "{separator}+{}", self.omitted_count)?;
+        if self.uncounted > 0 {
+            write!(f, "{separator}+{}", self.uncounted)?;
         }
         Ok(())
     }
@@ -131,10 +132,7 @@ impl FromStr for History {
         let mut history = Self::default();
         for part in text.split("; ").filter(|part| !part.is_empty()) {
             let read = if let Some(count) = part.strip_prefix('+') {
-                count
-                    .parse()
-                    .ok()
-                    .map(|count| history.omitted_count = count)
+                count.parse().ok().map(|count| history.uncounted = count)
             } else {
                 parse_entry(part).map(|entry| history.entries.push(entry))
             };

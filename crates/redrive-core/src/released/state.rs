@@ -135,3 +135,18 @@ impl OffsetState {
         event::Restored::from(found.clone()).offset_base(self, source)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::StateEntry;
+    use crate::state::GuardKey;
+
+    #[test]
+    fn the_entries_of_attempted_versions_are_unknown() {
+        for key in [GuardKey::Attempts(b"k"), GuardKey::Late(b"k")] {
+            let key = key.to_bytes();
+            let entry = StateEntry::read(Some(&key), Some(b"any value"));
+            assert_eq!(entry, Ok(StateEntry::Unknown));
+        }
+    }
+}

@@ -245,10 +245,9 @@ impl<'a> StoredAttempts<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::StateEntry;
 
     #[test]
-    fn the_stored_format_is_fixed_and_unknown_to_released_readers() {
+    fn the_stored_format_is_fixed() {
         let number = |number: i64| number.to_be_bytes();
         let parts: [&[u8]; 9] = [
             &[1],
@@ -284,10 +283,6 @@ mod tests {
             assert_eq!(
                 (GuardKey::read(bytes), &*key.to_bytes()),
                 (Some(key), &bytes[..])
-            );
-            assert_eq!(
-                StateEntry::read(Some(bytes), Some(&value)),
-                Ok(StateEntry::Unknown)
             );
         }
     }
