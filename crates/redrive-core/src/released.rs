@@ -1,8 +1,8 @@
 //! The released forms of types that redrive's own code must be free to change. Add nothing here.
 //!
-//! Each module has the frozen copies for the module of the same name in this crate, and their
-//! conversions. Functions delegate to the internal ones. A conversion from an internal type names
-//! every field and variant, so a new one must be decided here, and nowhere else.
+//! Each module has the frozen copies for the internal module of the same name, and their
+//! conversions. Functions delegate to the internal ones. A new internal variant must be decided
+//! here and nowhere else, except for a control command, which the released reader refuses.
 
 /// Converts in both directions between a released type and its internal twin.
 ///

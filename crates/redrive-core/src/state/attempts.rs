@@ -1,7 +1,6 @@
 //! The state entries of `guard = "latest"` for keys with failed or stale records.
 //!
-//! Versions 0.1.0 and 0.2.0 skip both kinds. [`StateEntry`](super::StateEntry) is released and
-//! cannot gain variants, so it reports them as unknown.
+//! Versions 0.1.0 and 0.2.0 skip both kinds.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
