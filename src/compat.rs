@@ -71,7 +71,8 @@ pub mod core {
             Entry, KeyHash, KeyHasher, Version, VersionTable, fingerprint,
         };
         pub mod judge {
-            pub use redrive_core::state::guard::judge::{Counted, Judgement, contiguous, latest};
+            pub use redrive_core::released::order::latest;
+            pub use redrive_core::state::guard::judge::{Counted, Judgement, contiguous};
         }
     }
     pub mod headers {
@@ -122,10 +123,10 @@ pub mod core {
     pub mod policy {
         pub use redrive_core::config::policy::{
             Contiguous, DeadLetterPolicy, DuplicateInstances as Twins, Equal, FailurePolicy, First,
-            Flow, Guard, HeldBounds, IdentityPolicy, InPlace, Latest, OnExhausted, OrderKey,
-            OrderPolicy, RetrySchedule as Ladder, Source, TombstoneVersion, UnknownOutcome,
-            WhileRetrying,
+            Flow, HeldBounds, IdentityPolicy, InPlace, OnExhausted, OrderKey,
+            RetrySchedule as Ladder, Source, TombstoneVersion, UnknownOutcome, WhileRetrying,
         };
+        pub use redrive_core::released::order::{Guard, Latest, OrderPolicy};
         pub use redrive_core::released::policy::{Outputs, Policy};
     }
     pub mod position {

@@ -53,7 +53,7 @@ fn deferrals(partition: i32) -> StoredDeferrals {
 fn tasks(pipeline: &str) -> [Keys; 2] {
     let pipeline = config(pipeline).pipeline;
     [0, 1].map(|partition| {
-        let mut keys = Keys::new(KeyHasher::new(0), &pipeline.policy.order);
+        let mut keys = Keys::for_order(KeyHasher::new(0), &pipeline.policy.order);
         for entry in topic(pipeline.state.name.as_str()) {
             if entry.partition == partition {
                 let (key, value) = (entry.key.as_deref(), entry.value.as_deref());

@@ -17,7 +17,7 @@ use redrive_core::failure::outcome::{
 use redrive_core::record::Header;
 use redrive_core::record::decoded::AsJson;
 use redrive_core::record::envelope::Envelope;
-use redrive_core::record::filter::{DECODED_KEY, FILTERED_OUT};
+use redrive_core::record::filter::DECODED_KEY;
 use redrive_core::record::mask::{Mask, Secrets};
 use redrive_core::record::position::Lane;
 use redrive_core::worker::event::HandlerCall;
@@ -33,6 +33,25 @@ pub struct OutputEncoder {
     masked: Option<(Arc<Mask>, Vec<Document>)>,
     /// The unwrapped key and the original, which an output keeps so that it stays in its partition.
     keys: Option<(Bytes, Bytes)>,
+}
+
+/// Why the handler is not called for a record.
+#[derive(Debug)]
+pub enum NoCall {
+    /// The filter excludes it. Only a held record gets that far, because it is read from the state
+    /// topic without being decoded.
+    Excluded,
+    Failed(Failure),
+}
+
+impl From<DecodeError> for NoCall {
+    fn from(error: DecodeError) -> Self {
+        failed(error)
+    }
+}
+
+fn failed(error: impl Into<Failure>) -> NoCall {
+    NoCall::Failed(error.into())
 }
 
 impl Codec {
@@ -52,13 +71,13 @@ impl Codec {
     /// Adds JSON to a delivery, and checks that the output schema is available before the handler
     /// runs.
     ///
-    /// Fails with [`Cause::NoSchema`] if a schema is pending, with [`Cause::Undecodable`] if the
-    /// record can no longer be decoded, and with [`FILTERED_OUT`] if the filter excludes it.
+    /// Fails with [`Cause::NoSchema`] if a schema is pending, and with [`Cause::Undecodable`] if
+    /// the record can no longer be decoded.
     pub fn prepare_call(
         &mut self,
         delivery: &mut HandlerCall,
         awaited: &mut Awaited,
-    ) -> Result<Option<Box<OutputEncoder>>, Failure> {
+    ) -> Result<Option<Box<OutputEncoder>>, NoCall> {
         let parts = (&*delivery.envelope).into();
         let unwrapped = self
             .resolver
@@ -75,11 +94,7 @@ impl Codec {
             (None, None) => false,
         };
         if is_excluded {
-            return Err(Failure {
-                cause: FILTERED_OUT,
-                detail: String::new(),
-                retry_after: None,
-            });
+            return Err(NoCall::Excluded);
         }
         let route_key = self.route_key(parts, awaited)?;
         // The engine masks a value whose bytes are its JSON.
@@ -105,13 +120,13 @@ impl Codec {
             let key = self.resolver.key_json(parts, awaited)?;
             delivery.json = Some(Arc::new(AsJson {
                 key,
-                value: value.to_json()?,
+                value: value.to_json().map_err(failed)?,
             }));
         }
         let (mut documents, mut keys) = (Vec::from_iter(value.filter(|_| mask.is_some())), None);
         if let Some(unwrapped) = unwrapped {
             let original = delivery.envelope.key.clone();
-            documents = unwrapped.deliver(delivery)?;
+            documents = unwrapped.deliver(delivery).map_err(failed)?;
             keys = delivery.envelope.key.clone().zip(original);
         }
         if route_key.is_some() {

@@ -45,7 +45,7 @@ mod schema;
 mod tenant;
 mod unwrap;
 
-pub use call::OutputEncoder;
+pub use call::{NoCall, OutputEncoder};
 pub use document::Rendered;
 pub use key::DecodedKey;
 pub use registry::{Awaited, Registry};

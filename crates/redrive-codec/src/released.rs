@@ -1,9 +1,10 @@
 //! The released methods of a codec that take released types. Add nothing here.
 
-use crate::{Awaited, Codec, CodecError, DecodeSettings, OutputEncoder, Registry};
+use crate::{Awaited, Codec, CodecError, DecodeSettings, NoCall, OutputEncoder, Registry};
 use redrive_core::failure::outcome::Failure;
 use redrive_core::record::Record;
 use redrive_core::released::event::Delivery;
+use redrive_core::released::filter::exclusion;
 use redrive_core::released::position::Lane;
 use redrive_topology::released::{Pipeline, PipelineSettings, Topology, config_of};
 
@@ -48,6 +49,9 @@ impl Codec {
         let mut call = delivery.clone().into();
         let prepared = self.prepare_call(&mut call, awaited);
         *delivery = call.into();
-        prepared
+        prepared.map_err(|no_call| match no_call {
+            NoCall::Excluded => exclusion(),
+            NoCall::Failed(failure) => failure,
+        })
     }
 }

@@ -3,6 +3,7 @@
 //! Each module has the frozen copies for the internal module of the same name, and their
 //! conversions. Functions delegate to the internal ones. A new internal variant must be decided
 //! here and nowhere else, except for a control command, which the released reader refuses.
+//! `Policy` is an exception: its new settings have no released form.
 
 /// Converts in both directions between a released type and its internal twin.
 ///
@@ -68,8 +69,10 @@ pub mod control;
 pub mod envelope;
 pub mod event;
 pub mod expiry;
+pub mod filter;
 pub mod finished;
 pub mod isolation;
+pub mod order;
 pub mod policy;
 pub mod position;
 pub mod recovery;

@@ -248,8 +248,11 @@ impl Engine {
                     }
                 }
             }
-            Input::BatchEnded(result) => {
-                let outcomes = dispatcher.on_batch_ended(tasks, result, cx);
+            Input::BatchEnded(mut result) => {
+                let outcomes = dispatcher.on_batch_ended(tasks, &mut result, cx);
+                for id in result.excluded {
+                    self.handle_input(Input::ExecutionExcluded(id), now);
+                }
                 self.handle_input(Input::Handled(outcomes), now);
             }
             Input::Verified { delivery, finding } => {
@@ -257,6 +260,16 @@ impl Engine {
                 if let Some(completion) = dispatcher.on_verified(task, delivery, finding, cx) {
                     ordering::complete(task, completion, dispatcher, cx);
                 }
+            }
+            Input::ExecutionExcluded(id) => {
+                let task = tasks.current(id.partition, id.epoch)?;
+                let completion = dispatcher.on_execution_excluded(task, id, cx)?;
+                ordering::complete(task, completion, dispatcher, cx);
+            }
+            Input::VerificationExcluded(id) => {
+                let task = tasks.current(id.partition, id.epoch)?;
+                let completion = dispatcher.on_verification_excluded(task, id, cx)?;
+                ordering::complete(task, completion, dispatcher, cx);
             }
             Input::Limits(limits, rule) => dispatcher.set_limits(*limits, rule),
             Input::TenantLimits(limits) => dispatcher.turns_mut().set_limits(limits),

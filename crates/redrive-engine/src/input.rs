@@ -96,6 +96,10 @@ pub enum Input {
         delivery: DeliveryId,
         finding: VerifyResult,
     },
+    /// Response to [`Output::Handle`] for a record that the filter turns out to exclude.
+    ExecutionExcluded(DeliveryId),
+    /// Response to [`Output::Verify`] for such a record.
+    VerificationExcluded(DeliveryId),
     /// The limits changed.
     Limits(Box<Limits>, BreakerRule),
     /// The limits of the tenants changed.

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::failure::outcome::Outcome;
+use redrive_core::failure::outcome::{Outcome, VerifyResult};
 use redrive_core::record::position::{Epoch, Offset, OffsetRange, Partition, WriterId};
 use redrive_core::released::batch::{Batch, BatchResult};
 use redrive_core::released::calls::CallCounts;
 use redrive_core::released::envelope::DeliveryId;
 use redrive_core::released::event::{Fate as FateCount, FateKind, Report};
+use redrive_core::released::filter::{FILTERED_OUT, is_exclusion};
 use redrive_core::released::finished::{OffsetMetadata, RestoredFinished, metadata_of};
 use redrive_core::released::keys;
 use redrive_core::released::policy::{Options, Policy, join};
@@ -92,7 +93,11 @@ impl Processor {
         outcomes: impl IntoIterator<Item = (DeliveryId, Outcome)>,
         now: Now,
     ) {
-        self.forward(Input::Handled(keys(outcomes)), now);
+        let mut outcomes: Vec<_> = keys(outcomes);
+        for (id, _) in outcomes.extract_if(.., |(_, outcome)| is_exclusion(outcome)) {
+            self.forward(Input::ExecutionExcluded(id), now);
+        }
+        self.forward(Input::Handled(outcomes), now);
     }
 
     /// Handles the end of a batch from [`Processor::poll_batch`].
@@ -314,6 +319,13 @@ impl Processor {
                 records,
                 filtered: Vec::new(),
             },
+            Event::Handled { delivery, outcome } if is_exclusion(&outcome) => {
+                Input::ExecutionExcluded(delivery.into())
+            }
+            Event::Verified {
+                delivery,
+                finding: VerifyResult::NoAnswer(failure),
+            } if failure.cause == FILTERED_OUT => Input::VerificationExcluded(delivery.into()),
             Event::Handled { delivery, outcome } => {
                 Input::Handled(vec![(delivery.into(), outcome)])
             }

@@ -6,10 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::consumer::prefetch::PrefetchLimit;
-use redrive_core::config::policy::{
-    DuplicateInstances, Flow, IdentityPolicy, InPlace, OrderPolicy, Outputs, Policy, RetrySchedule,
-    UnknownOutcome,
-};
+use redrive_core::config::policy::{IdentityPolicy, OrderPolicy, Outputs, Policy, RetrySchedule};
 use redrive_core::record::position::TopicName;
 use redrive_topology::environment::Process;
 use redrive_topology::model::{
@@ -102,44 +99,16 @@ pub fn pipeline(name: &str) -> Pipeline {
             },
             identity: IdentityPolicy::default(),
             order: OrderPolicy::default(),
-            in_place: InPlace {
-                executions: 1,
-                base: Duration::from_millis(100),
-                cap: Duration::from_secs(2),
-                budget: Duration::from_secs(10),
-            },
             schedule: RetrySchedule {
                 delays: delays.map(|(_, delay)| delay).to_vec(),
                 last_tier_repeats: 1,
             },
             deadline: Duration::from_secs(3600),
-            unknown: UnknownOutcome::DeadLetter,
-            handler_timeout: Duration::ZERO,
-            flow: Flow {
-                window: 256,
-                batch: 5_000,
-                commit_interval: Duration::from_millis(50),
-                drain: Duration::from_secs(20),
-                revoke: Duration::from_secs(5),
-                transaction_timeout: Duration::from_secs(10),
-                recommit: Duration::from_secs(3600),
-                twins: DuplicateInstances::Fences,
-            },
             concurrency: None,
             failure: Default::default(),
             limits: Default::default(),
             due: None,
-            adaptive_concurrency: false,
-            breaker_counts: Default::default(),
-            breaker_rule: Default::default(),
-            default_id: Default::default(),
-            commit_order: Default::default(),
-            version_precision: Default::default(),
-            out_of_order: Default::default(),
-            memory_bytes: None,
-            batch: None,
-            partial_rows: false,
-            tenants: None,
+            ..Policy::default()
         },
         tiers: delays
             .iter()

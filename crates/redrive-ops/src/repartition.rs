@@ -249,7 +249,7 @@ impl Repartitioning<'_> {
         let mut puts: Vec<Put> =
             stage(Some(Stage::Moving(layout.partitioner, layout.partitions))).collect();
         let mut bytes = 0;
-        for of_key in snapshot.moves(&pipeline.policy.order, layout) {
+        for of_key in snapshot.plan_moves(&pipeline.policy.order, layout) {
             bytes += of_key
                 .puts
                 .iter()
@@ -294,7 +294,7 @@ impl Repartitioning<'_> {
             ..RepartitionReport::default()
         };
         let (mut conflicts, mut unexplained) = (Vec::new(), 0);
-        for of_key in snapshot.moves(&self.pipeline.policy.order, self.layout) {
+        for of_key in snapshot.plan_moves(&self.pipeline.policy.order, self.layout) {
             report.keys += 1;
             report.moved += usize::from(!of_key.puts.is_empty());
             report.held += of_key.held;

@@ -18,6 +18,7 @@ use crate::shape::{OFF, Shape, TableKeys, key};
 use crate::value::or;
 use redrive_core::config::limits::{BreakerPolicy, ByShare, Fraction, Limits, Rate, Shares};
 use redrive_core::config::options::{BreakerCounts, BreakerRule};
+use redrive_core::config::policy::Policy;
 
 /// Limiter state is kept in memory, so a period longer than a day could not be enforced across
 /// restarts.
@@ -35,7 +36,8 @@ pub(crate) struct RateGroupMember {
 pub(crate) fn read(
     parser: &Parser<'_>,
     pipeline: &Section<'_>,
-) -> (Limits, BreakerCounts, BreakerRule, Option<RateGroupMember>) {
+    policy: &mut Policy,
+) -> Option<RateGroupMember> {
     let section = pipeline.section(parser, "limits", LIMITS);
     let [rate, flood] = ["rate", "flood"].map(|name| {
         or(section.unless_off(name), None, |field| {
@@ -93,10 +95,13 @@ pub(crate) fn read(
     let has_thresholds = [FAILING.name(), OVER.name(), MIN.name()]
         .into_iter()
         .any(is_set);
-    let counts = table.map_or(COUNTS.default_in(parser.edition), |table| {
+    policy.breaker_counts = table.map_or(COUNTS.default_in(parser.edition), |table| {
         COUNTS.read(parser, &table)
     });
-    let rule = if has_thresholds || breaker.is_none() || counts == BreakerCounts::Failures {
+    policy.breaker_rule = if has_thresholds
+        || breaker.is_none()
+        || policy.breaker_counts == BreakerCounts::Failures
+    {
         BreakerRule::Thresholds
     } else {
         BreakerRule::Automatic
@@ -112,19 +117,15 @@ pub(crate) fn read(
             site_share,
             at: section.key_at.clone(),
         });
-    (
-        Limits {
-            rate,
-            group,
-            site_share: site_share.unwrap_or_default(),
-            shares,
-            breaker,
-            flood,
-        },
-        counts,
-        rule,
-        member,
-    )
+    policy.limits = Limits {
+        rate,
+        group,
+        site_share: site_share.unwrap_or_default(),
+        shares,
+        breaker,
+        flood,
+    };
+    member
 }
 
 /// Reports each pipeline whose settings differ from those of the first pipeline in its group.

@@ -18,10 +18,9 @@ use crate::shape::{Shape, TableKeys, key};
 use crate::topics::TopicRef;
 use crate::value::or;
 use redrive_core::config::policy::{
-    Contiguous, Equal, Guard, HeldBounds, Latest, OrderKey, OrderPolicy, Source, TombstoneVersion,
-    WhileRetrying,
+    Contiguous, Equal, Guard, HeldBounds, Latest, OrderKey, OrderPolicy, TombstoneVersion,
+    VersionSource, WhileRetrying,
 };
-use redrive_core::record::headers::name::ORIGIN_OFFSET;
 
 /// The keys that require a guard.
 const GUARD_KEYS: [&str; 5] = [
@@ -80,9 +79,11 @@ impl OrderSection {
         if version.is_none() && matches!(mode, Ok(Mode::Latest | Mode::Contiguous)) {
             report_missing_version(parser, &section);
         }
-        let version = version.and_then(ParseResult::ok).unwrap_or_default();
+        let version = version
+            .and_then(ParseResult::ok)
+            .unwrap_or(VersionSource::Fields(Vec::new()));
         let stale = stale_output.as_ref().map(|topic| topic.name.clone());
-        let uses_offsets = version == [Source::Header(ORIGIN_OFFSET)];
+        let uses_offsets = version == VersionSource::Offset;
         if uses_offsets && let Ok(mode) = mode {
             check_offset_keys(parser, &section, mode);
         }
@@ -102,7 +103,7 @@ impl OrderSection {
                 let ContiguousSettings { gap_timeout, first } =
                     ContiguousSettings::read(parser, &section);
                 Guard::Contiguous(Contiguous {
-                    version,
+                    version: version.fields().to_vec(),
                     gap_timeout,
                     first,
                     stale_output: stale,
@@ -145,9 +146,9 @@ fn versions(
     parser: &Parser<'_>,
     field: &Field<'_>,
     values: ParseResult<Format>,
-) -> ParseResult<Vec<Source>> {
+) -> ParseResult<VersionSource> {
     if field.is_word("offset") {
-        return Ok(vec![Source::Header(ORIGIN_OFFSET)]);
+        return Ok(VersionSource::Offset);
     }
     if field.value.is_str() || field.is_reference() {
         let resolved = field.resolved(parser)?;
@@ -157,7 +158,7 @@ fn versions(
     }
     let version = |field: &Field<'_>| source(parser, field, VERSION_SOURCE, values, None);
     let DeValue::Array(_) = field.value else {
-        return version(field).map(|source| vec![source]);
+        return version(field).map(|source| VersionSource::Fields(vec![source]));
     };
     let items = field.items(parser)?;
     if items.is_empty() {
@@ -174,7 +175,8 @@ fn versions(
         return Err(parser.report(Code::OutOfRange, &field.at, message));
     }
     let read: Vec<_> = items.iter().map(version).collect();
-    read.into_iter().collect()
+    let sources: ParseResult<_> = read.into_iter().collect();
+    sources.map(VersionSource::Fields)
 }
 
 /// Parses the ordering key. redrive cannot check that a key taken from the value stays on one

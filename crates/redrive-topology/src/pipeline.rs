@@ -32,7 +32,7 @@ use crate::topics::{self, CENTURY, TopicRef};
 use crate::unwrap;
 use crate::value::{ResolvedString, or};
 use crate::workers::{self, StaticMembership};
-use redrive_core::config::options::{DefaultId, OutOfOrderLimits};
+use redrive_core::config::options::DefaultId;
 use redrive_core::config::policy::{FailurePolicy, IdentityPolicy, Outputs, Policy};
 use redrive_core::record::HeaderName;
 use redrive_core::record::position::TopicName;
@@ -129,12 +129,14 @@ pub(crate) fn read(
     let due = or(section.unless_off("due"), None, |field| {
         due(parser, &field, &retry).map(Some)
     });
-    let (limits, breaker_counts, breaker_rule, member) = limits::read(parser, &section);
+    // The parsers of `limits` and `workers` set their own part of it.
+    let mut policy = Policy::default();
+    let member = limits::read(parser, &section, &mut policy);
     let batch = handler.as_ref().ok();
     let batch = batch.and_then(|handler| handler::batch(parser, &section, handler));
     let concurrency = handler.as_ref().ok().and_then(handler::concurrency);
-    let (workers, flow, static_membership, mut commit_order) =
-        workers::read(parser, &section, protocol, batch, concurrency);
+    let (workers, static_membership) =
+        workers::read(parser, &section, protocol, batch, concurrency, &mut policy);
     let readable = Readable {
         keys: match payload.as_ref().map(|payload| payload.decode_key) {
             Ok(format) if format.has_schema() && unwrap.is_some() => Format::Json,
@@ -170,7 +172,7 @@ pub(crate) fn read(
     let dead_letters = dead_letter::read(parser, &section);
     let others = (readable, &order.policy, &dead_letters.mask);
     let (tenants, tenant_limits) =
-        crate::tenants::read(parser, &section, others, &mut commit_order).unzip();
+        crate::tenants::read(parser, &section, others, &mut policy.commit_order).unzip();
     let mut own = Vec::new();
     let topics = topics::read(
         parser,
@@ -200,7 +202,6 @@ pub(crate) fn read(
             control: topics.control.name.clone(),
             replay: topics.replay.name.clone(),
             dead_letters,
-            draining: Vec::new(),
             tiers: topics
                 .tiers
                 .iter()
@@ -219,20 +220,14 @@ pub(crate) fn read(
             handler_timeout,
             concurrency,
             failure,
-            limits,
             due,
-            flow,
             adaptive_concurrency,
-            breaker_counts,
-            breaker_rule,
             default_id,
-            commit_order,
             version_precision,
-            out_of_order: OutOfOrderLimits::default(),
-            memory_bytes: None,
             batch,
             partial_rows: unwrap == Some(Unwrap::Debezium),
             tenants: tenant_limits,
+            ..policy
         };
         let mut pipeline = Pipeline {
             name: name.clone(),

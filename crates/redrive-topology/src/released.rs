@@ -14,10 +14,10 @@ use crate::model::{
     Unwrap, Workers,
 };
 use crate::restart_only::RestartOnlyValues;
-use redrive_core::config::policy::DuplicateInstances;
+use redrive_core::config::policy::{self, DuplicateInstances};
 use redrive_core::record::filter::Filter;
 use redrive_core::record::position::{TierIndex, TopicName};
-use redrive_core::released::policy::{Options, Policy, join, split};
+use redrive_core::released::policy::{Options, Policy, overlay, split};
 use redrive_core::released::position::Lane;
 
 pub use reconcile::{LostSetting, config_of, reconcile};
@@ -240,7 +240,7 @@ impl From<model::Pipeline> for Pipeline {
 /// Takes the fields as they are, and none of the settings that only the topology has.
 impl From<&Pipeline> for model::Pipeline {
     fn from(pipeline: &Pipeline) -> Self {
-        pipeline.internal(Options::default())
+        pipeline.internal(policy::Policy::default())
     }
 }
 
@@ -352,7 +352,8 @@ impl Pipeline {
         self.tiers.iter().chain(&self.drained).nth(tier.index())
     }
 
-    fn internal(&self, options: Options) -> model::Pipeline {
+    /// `base` supplies the settings that the released policy does not have.
+    fn internal(&self, base: policy::Policy) -> model::Pipeline {
         let Self {
             name,
             group,
@@ -376,7 +377,7 @@ impl Pipeline {
             topics,
             workers,
         } = self.clone();
-        let policy = join(policy, options);
+        let policy = overlay(policy, base);
         model::Pipeline {
             name,
             group,

@@ -11,7 +11,7 @@ use crate::setting::{CustomKey, DurationKey, NumberKey, WordKey, custom, duratio
 use crate::shape::{Shape, TableKeys};
 use redrive_core::config::batch::BatchLimits;
 use redrive_core::config::options::CommitOrder;
-use redrive_core::config::policy::{DuplicateInstances, Flow};
+use redrive_core::config::policy::{DuplicateInstances, Flow, Policy};
 use redrive_core::time::format_duration;
 
 /// Offsets expire after the broker's `offsets.retention.minutes`, seven days by default.
@@ -55,14 +55,15 @@ impl crate::model::Topology {
     }
 }
 
-/// Parses the table for a consumer group that uses `protocol`.
+/// Parses the table for a consumer group that uses `protocol`, and sets its part of `policy`.
 pub(crate) fn read(
     parser: &Parser<'_>,
     pipeline: &Section<'_>,
     protocol: Option<Protocol>,
     batch: Option<BatchLimits>,
     concurrency: Option<usize>,
-) -> (Workers, Flow, StaticMembership, CommitOrder) {
+    policy: &mut Policy,
+) -> (Workers, StaticMembership) {
     let section = pipeline.section(parser, "workers", WORKERS);
     let session_timeout = match (protocol, section.field(SESSION_TIMEOUT.name())) {
         (Some(Protocol::Consumer), None) => BROKER_SESSION_TIMEOUT,
@@ -119,7 +120,7 @@ pub(crate) fn read(
     let window = for_batches
         .max(for_tenants)
         .max(WINDOW.default_in(parser.edition));
-    let flow = Flow {
+    policy.flow = Flow {
         window: WINDOW.read_or(parser, &section, window),
         batch: BATCH.read(parser, &section),
         commit_interval: COMMIT_INTERVAL.read(parser, &section),
@@ -135,8 +136,8 @@ pub(crate) fn read(
             (Membership::Static, Some(Protocol::Consumer)) => DuplicateInstances::Group,
         },
     };
-    let commit_order = COMMIT_ORDER.read(parser, &section);
-    (workers, flow, static_membership, commit_order)
+    policy.commit_order = COMMIT_ORDER.read(parser, &section);
+    (workers, static_membership)
 }
 
 const THREADS: NumberKey<usize> = number(

@@ -50,7 +50,7 @@ pub(super) fn describe(order: &OrderPolicy) -> Option<String> {
             tombstone,
             stale_output: _,
         }) => {
-            let version: Vec<_> = version.iter().map(describe_source).collect();
+            let version: Vec<_> = version.fields().iter().map(describe_source).collect();
             let equal = match equal {
                 Equal::Conflict => "conflicting values are dead-lettered",
                 Equal::Apply => "conflicting values are handled",
@@ -208,7 +208,7 @@ fn guard_to_json(guard: &Guard, key: Value) -> Value {
         }) => json!({
             "key": key,
             "guard": "latest",
-            "version": version.iter().map(source_to_json).collect::<Vec<_>>(),
+            "version": version.fields().iter().map(source_to_json).collect::<Vec<_>>(),
             "equal": match equal {
                 Equal::Conflict => "conflict",
                 Equal::Apply => "apply",

@@ -11,8 +11,8 @@ use super::simulation::Responder;
 use crate::cli::print_stderr;
 use crate::runtime::RunError;
 use crate::runtime::clock::Clock;
-use redrive_codec::{Awaited, Codec, OutputEncoder, Rendered};
-use redrive_core::failure::outcome::{Failure, Outcome, VerifyResult};
+use redrive_codec::{Awaited, Codec, NoCall, OutputEncoder, Rendered};
+use redrive_core::failure::outcome::{Outcome, VerifyResult};
 use redrive_core::record::Record;
 use redrive_core::record::position::{Lane, Offset};
 use redrive_core::record::trace;
@@ -101,7 +101,7 @@ impl Caller {
     fn prepare(
         &mut self,
         delivery: &mut HandlerCall,
-    ) -> Result<Option<Box<OutputEncoder>>, Failure> {
+    ) -> Result<Option<Box<OutputEncoder>>, NoCall> {
         self.codec.prepare_call(delivery, &mut Awaited::one_try())
     }
 
@@ -115,15 +115,18 @@ impl Caller {
 }
 
 impl Responder for Caller {
-    fn handle(&mut self, mut delivery: HandlerCall) -> (Outcome, Duration) {
+    fn handle(&mut self, mut delivery: HandlerCall) -> Option<(Outcome, Duration)> {
         for call in &self.calls {
             if let CallResult::Handled(outcome) = &call.result {
-                return (outcome.clone(), call.took);
+                return Some((outcome.clone(), call.took));
             }
         }
         let encoder = match self.prepare(&mut delivery) {
             Ok(encoder) => encoder,
-            Err(failure) => return (Outcome::Failed(failure), Duration::ZERO),
+            Err(NoCall::Excluded) => return None,
+            Err(NoCall::Failed(failure)) => {
+                return Some((Outcome::Failed(failure), Duration::ZERO));
+            }
         };
         print_stderr(format_args!(
             "note: calling the handler; its side effects are real, but nothing is written to Kafka"
@@ -145,22 +148,25 @@ impl Responder for Caller {
         trace::pass_on(&delivery.envelope.foreign, &mut outcome);
         let took = clock.mono().since(began);
         self.record(CallResult::Handled(outcome.clone()), took);
-        (outcome, took)
+        Some((outcome, took))
     }
 
     /// A result from before the handler call is not reused after it.
-    fn verify(&mut self, mut delivery: HandlerCall) -> (VerifyResult, Duration) {
+    fn verify(&mut self, mut delivery: HandlerCall) -> Option<(VerifyResult, Duration)> {
         if let Some(Call {
             result: CallResult::Verified(result),
             took,
             ..
         }) = self.calls.last()
         {
-            return (result.clone(), *took);
+            return Some((result.clone(), *took));
         }
         let encoder = match self.prepare(&mut delivery) {
             Ok(encoder) => encoder,
-            Err(failure) => return (VerifyResult::NoAnswer(failure), Duration::ZERO),
+            Err(NoCall::Excluded) => return None,
+            Err(NoCall::Failed(failure)) => {
+                return Some((VerifyResult::NoAnswer(failure), Duration::ZERO));
+            }
         };
         print_stderr(format_args!(
             "note: calling the handler's `verify` endpoint"
@@ -178,6 +184,6 @@ impl Responder for Caller {
         }
         let took = clock.mono().since(began);
         self.record(CallResult::Verified(result.clone()), took);
-        (result, took)
+        Some((result, took))
     }
 }

@@ -33,22 +33,22 @@ const SEED: u64 = 1;
 /// timer, and an attempt needs a few for each in-place retry.
 const MAX_STEPS: u32 = 10_000;
 
-/// Supplies the result and the duration of each call.
+/// Supplies the result and the duration of each call, or `None` if the filter excludes its record.
 pub(in crate::cli) trait Responder {
-    fn handle(&mut self, delivery: HandlerCall) -> (Outcome, Duration);
-    fn verify(&mut self, delivery: HandlerCall) -> (VerifyResult, Duration);
+    fn handle(&mut self, delivery: HandlerCall) -> Option<(Outcome, Duration)>;
+    fn verify(&mut self, delivery: HandlerCall) -> Option<(VerifyResult, Duration)>;
 }
 
 /// Gives every call the same result, immediately.
 pub(in crate::cli) struct FixedResults(pub Outcome, pub VerifyResult);
 
 impl Responder for FixedResults {
-    fn handle(&mut self, _: HandlerCall) -> (Outcome, Duration) {
-        (self.0.clone(), Duration::ZERO)
+    fn handle(&mut self, _: HandlerCall) -> Option<(Outcome, Duration)> {
+        Some((self.0.clone(), Duration::ZERO))
     }
 
-    fn verify(&mut self, _: HandlerCall) -> (VerifyResult, Duration) {
-        (self.1.clone(), Duration::ZERO)
+    fn verify(&mut self, _: HandlerCall) -> Option<(VerifyResult, Duration)> {
+        Some((self.1.clone(), Duration::ZERO))
     }
 }
 
@@ -228,14 +228,20 @@ impl Worker {
                 }
             }
             Output::Handle(call) => {
-                let (delivery, (outcome, took)) = (call.id, responder.handle(call));
+                let delivery = call.id;
                 self.fate.executions += 1;
+                let Some((outcome, took)) = responder.handle(call) else {
+                    return Some(Input::ExecutionExcluded(delivery));
+                };
                 self.fate.took += took;
                 Input::Handled(vec![(delivery, outcome)])
             }
             Output::Verify(call) => {
-                let (delivery, (finding, took)) = (call.id, responder.verify(call));
+                let delivery = call.id;
                 self.fate.verifications += 1;
+                let Some((finding, took)) = responder.verify(call) else {
+                    return Some(Input::VerificationExcluded(delivery));
+                };
                 self.fate.took += took;
                 Input::Verified { delivery, finding }
             }
@@ -280,7 +286,7 @@ impl Worker {
             lanes: self.policy.topic_lanes().map(start).collect(),
             keys: order
                 .keeps_state()
-                .then(|| Box::new(Keys::new(KeyHasher::new(SEED), order))),
+                .then(|| Box::new(Keys::for_order(KeyHasher::new(SEED), order))),
             ..Restored::default()
         }
     }

@@ -6,8 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use redrive_codec::{Awaited, Codec, OutputEncoder};
-use redrive_core::failure::outcome::Failure;
+use redrive_codec::{Awaited, Codec, NoCall, OutputEncoder};
 use redrive_core::record::Record;
 use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::state::deferred::DeferredLoad;
@@ -86,7 +85,7 @@ impl Decoder {
     pub(crate) fn prepare(
         &mut self,
         delivery: &mut HandlerCall,
-    ) -> Result<Option<Box<OutputEncoder>>, Failure> {
+    ) -> Result<Option<Box<OutputEncoder>>, NoCall> {
         let mut awaited = Awaited::default();
         let prepared = self.codec.prepare_call(delivery, &mut awaited);
         if !awaited.is_empty() {

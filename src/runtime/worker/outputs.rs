@@ -1,6 +1,7 @@
 //! Executes the outputs that the engine emits.
 
 use crate::runtime::worker::{LoopControl, WorkerError, WorkerLoop};
+use redrive_codec::NoCall;
 use redrive_core::config::batch::Batch;
 use redrive_core::failure::outcome::{Outcome, VerifyResult};
 use redrive_core::record::envelope::DeliveryId;
@@ -123,7 +124,10 @@ impl WorkerLoop {
                         .extend(self.calls.begin(delivery, encoder, now));
                 }
             }
-            Err(failure) => self.outcomes.push((delivery.id, Outcome::Failed(failure))),
+            Err(NoCall::Excluded) => self.inputs.push_back(Input::ExecutionExcluded(delivery.id)),
+            Err(NoCall::Failed(failure)) => {
+                self.outcomes.push((delivery.id, Outcome::Failed(failure)))
+            }
         }
     }
 
@@ -151,7 +155,10 @@ impl WorkerLoop {
                     self.calls.verify(delivery, encoder);
                 }
             }
-            Err(failure) => {
+            Err(NoCall::Excluded) => self
+                .inputs
+                .push_back(Input::VerificationExcluded(delivery.id)),
+            Err(NoCall::Failed(failure)) => {
                 self.inputs.push_back(Input::Verified {
                     delivery: delivery.id,
                     finding: VerifyResult::NoAnswer(failure),

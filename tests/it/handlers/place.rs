@@ -70,17 +70,6 @@ pub(crate) fn pipeline(handler: HandlerSpec) -> Pipeline {
 fn policy() -> Policy {
     Policy {
         name: "payments".to_owned(),
-        adaptive_concurrency: false,
-        breaker_counts: Default::default(),
-        breaker_rule: Default::default(),
-        default_id: Default::default(),
-        commit_order: Default::default(),
-        version_precision: Default::default(),
-        out_of_order: Default::default(),
-        memory_bytes: None,
-        batch: None,
-        partial_rows: false,
-        tenants: None,
         source: TopicName::new("payments.in"),
         control: TopicName::new("shop.payments.control"),
         replay: TopicName::new("shop.payments.replay"),
@@ -117,6 +106,7 @@ fn policy() -> Policy {
         failure: Default::default(),
         limits: Default::default(),
         due: None,
+        ..Policy::default()
     }
 }
 

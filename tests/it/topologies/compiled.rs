@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use redrive_core::config::policy::{
     DuplicateInstances, Equal, Flow, Guard, InPlace, Latest, OrderKey, OrderPolicy, Policy,
-    RetrySchedule, Source, TombstoneVersion, UnknownOutcome,
+    RetrySchedule, Source, TombstoneVersion, UnknownOutcome, VersionSource,
 };
 use redrive_core::failure::class::Class;
 use redrive_core::record::HeaderName;
@@ -391,7 +391,7 @@ fn header(name: &str) -> Source {
 fn a_guard_with_only_a_version_source_has_the_documented_defaults() {
     let pipeline = guarded("version = { header = \"rev\" }");
     let latest = Latest {
-        version: vec![header("rev")],
+        version: VersionSource::Fields(vec![header("rev")]),
         equal: Equal::Conflict,
         tombstone: TombstoneVersion::DeadLetter,
         stale_output: None,
@@ -414,7 +414,7 @@ fn all_guard_settings_are_read() {
     );
     let stale = Some(TopicName::new("orders.stale"));
     let latest = Latest {
-        version: vec![header("rev"), header("updated-at")],
+        version: VersionSource::Fields(vec![header("rev"), header("updated-at")]),
         equal: Equal::Drop,
         tombstone: TombstoneVersion::Next,
         stale_output: stale.clone(),

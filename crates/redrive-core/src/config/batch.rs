@@ -38,6 +38,8 @@ pub struct BatchResult {
     pub id: BatchId,
     pub outcomes: Vec<(DeliveryId, Outcome)>,
     pub scope: OutcomeScope,
+    /// The records that were not sent because the filter excludes them. They have no outcome.
+    pub excluded: Vec<DeliveryId>,
 }
 
 /// What the outcomes of a batch refer to.

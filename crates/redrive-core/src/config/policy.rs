@@ -13,7 +13,6 @@ use crate::config::tenant::TenantLimits;
 use crate::failure::outcome::OutputName;
 use crate::record::HeaderName;
 use crate::record::envelope::Envelope;
-use crate::record::headers::name::ORIGIN_OFFSET;
 use crate::record::pointer::Pointer;
 use crate::record::position::{Lane, TierIndex, TopicName};
 use crate::state::guard::{Precision, Version};
@@ -93,6 +92,65 @@ pub struct Policy {
     pub partial_rows: bool,
     /// If set, tenants are isolated from each other.
     pub tenants: Option<Arc<TenantLimits>>,
+}
+
+/// The base of every policy, so that a new setting needs a value only here and where it is parsed.
+/// It has no topics and no retries, and every optional feature is off. The defaults of topology keys
+/// are in their parsers.
+impl Default for Policy {
+    fn default() -> Self {
+        let unnamed = TopicName::new("");
+        Self {
+            name: String::new(),
+            source: unnamed.clone(),
+            control: unnamed.clone(),
+            replay: unnamed,
+            tiers: Vec::new(),
+            draining: Vec::new(),
+            outputs: Outputs::default(),
+            identity: IdentityPolicy::default(),
+            order: OrderPolicy::default(),
+            in_place: InPlace {
+                executions: 1,
+                base: Duration::from_millis(100),
+                cap: Duration::from_secs(2),
+                budget: Duration::from_secs(10),
+            },
+            schedule: RetrySchedule {
+                delays: Vec::new(),
+                last_tier_repeats: 1,
+            },
+            deadline: Duration::from_hours(24),
+            unknown: UnknownOutcome::DeadLetter,
+            handler_timeout: Duration::ZERO,
+            concurrency: None,
+            failure: FailurePolicy::default(),
+            dead_letters: DeadLetterPolicy::default(),
+            limits: Limits::default(),
+            due: None,
+            flow: Flow {
+                window: 256,
+                batch: 5_000,
+                commit_interval: Duration::from_millis(50),
+                drain: Duration::from_secs(20),
+                revoke: Duration::from_secs(5),
+                transaction_timeout: Duration::from_secs(10),
+                recommit: Duration::from_hours(1),
+                twins: DuplicateInstances::Fences,
+            },
+            adaptive_concurrency: false,
+            breaker_counts: BreakerCounts::default(),
+            breaker_rule: BreakerRule::default(),
+            default_id: DefaultId::default(),
+            commit_order: CommitOrder::default(),
+            version_precision: Precision::default(),
+            out_of_order: OutOfOrderLimits::default(),
+            memory_bytes: None,
+            batch: None,
+            partial_rows: false,
+            tenants: None,
+        }
+    }
 }
 
 impl Policy {
@@ -255,10 +313,15 @@ impl OrderPolicy {
         }
     }
 
-    /// Returns whether the version is the source offset. Its location is then the header
-    /// `redrive-origin-offset`, which a topology cannot name.
-    pub fn uses_offsets(&self) -> bool {
-        matches!(self.versions(), [Source::Header(name)] if *name == ORIGIN_OFFSET)
+    /// Returns whether the version is the source offset.
+    pub const fn uses_offsets(&self) -> bool {
+        matches!(
+            self.guard,
+            Guard::Latest(Latest {
+                version: VersionSource::Offset,
+                ..
+            })
+        )
     }
 
     /// Whether records are held behind their key, by version or by arrival.
@@ -305,12 +368,12 @@ impl OrderPolicy {
         }
     }
 
-    /// Returns the locations of the version. Empty without a guard.
+    /// Returns the locations of the version. Empty without a guard, and for offsets.
     pub fn versions(&self) -> &[Source] {
         match &self.guard {
             Guard::None => &[],
-            Guard::Latest(Latest { version, .. })
-            | Guard::Contiguous(Contiguous { version, .. }) => version,
+            Guard::Latest(rules) => rules.version.fields(),
+            Guard::Contiguous(rules) => &rules.version,
         }
     }
 }
@@ -428,15 +491,34 @@ impl Default for HeldBounds {
 /// The settings of `guard = "latest"`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Latest {
-    /// The locations of the version, a decimal integer or an RFC 3339 timestamp (as milliseconds).
-    /// The first one present is used. Never empty.
-    pub version: Vec<Source>,
+    /// Where a record's version comes from.
+    pub version: VersionSource,
     /// What happens to a record with the applied version but a different value.
     pub equal: Equal,
     /// How a tombstone without a version is treated.
     pub tombstone: TombstoneVersion,
     /// The topic that receives stale records, if any.
     pub stale_output: Option<TopicName>,
+}
+
+/// Where a record's version comes from under `guard = "latest"`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum VersionSource {
+    /// The record's offset in the source topic.
+    Offset,
+    /// The locations of a decimal integer or an RFC 3339 timestamp. The first one present is used.
+    /// Never empty.
+    Fields(Vec<Source>),
+}
+
+impl VersionSource {
+    /// Returns the locations of the version. Empty for offsets.
+    pub fn fields(&self) -> &[Source] {
+        match self {
+            Self::Offset => &[],
+            Self::Fields(fields) => fields,
+        }
+    }
 }
 
 /// What happens to a record with the applied version but a different value.

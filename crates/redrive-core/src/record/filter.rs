@@ -10,15 +10,8 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, Visitor};
 use serde_json::value::RawValue;
 
-use crate::failure::class::{Reason, ReasonName};
-use crate::failure::outcome::Cause;
 use crate::record::pointer::Pointer;
 use crate::record::{Header, HeaderName};
-
-/// Prevents the call of a record that turns out not to match the filter. Only a held record gets
-/// that far, because it is read from the state topic without being decoded.
-pub const FILTERED_OUT: Cause =
-    Cause::Undecodable(Reason::Named(ReasonName::from_static("filtered")));
 
 /// The note of a case that a replay has recovered without a call. It is stored, and `trace` reads it.
 pub const FILTERED_NOTE: &str = "the filter excludes it; the handler was not called";

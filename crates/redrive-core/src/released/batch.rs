@@ -2,6 +2,7 @@
 
 use super::envelope::DeliveryId;
 use super::event::Delivery;
+use super::filter::{exclusion, is_exclusion};
 use super::{each, keys};
 use crate::config::batch::{self as internal, BatchId, OutcomeScope};
 use crate::failure::outcome::Outcome;
@@ -23,4 +24,40 @@ pub struct BatchResult {
     pub scope: OutcomeScope,
 }
 
-twin! { struct BatchResult = internal::BatchResult { id, outcomes: keys, scope } }
+impl From<internal::BatchResult> for BatchResult {
+    fn from(result: internal::BatchResult) -> Self {
+        let internal::BatchResult {
+            id,
+            outcomes,
+            scope,
+            excluded,
+        } = result;
+        let excluded = excluded
+            .into_iter()
+            .map(|id| (id, Outcome::Failed(exclusion())));
+        Self {
+            id,
+            outcomes: keys(excluded.chain(outcomes)),
+            scope,
+        }
+    }
+}
+
+impl From<BatchResult> for internal::BatchResult {
+    fn from(
+        BatchResult {
+            id,
+            mut outcomes,
+            scope,
+        }: BatchResult,
+    ) -> Self {
+        let excluded = outcomes.extract_if(.., |(_, outcome)| is_exclusion(outcome));
+        let excluded = excluded.map(|(id, _)| id.into()).collect();
+        Self {
+            id,
+            outcomes: keys(outcomes),
+            scope,
+            excluded,
+        }
+    }
+}

@@ -107,7 +107,7 @@ impl<'a> Held<'a> {
 
     /// Returns whether `order` can release this record. It may have been held under different
     /// ordering settings.
-    pub fn fits(
+    pub fn is_releasable(
         &self,
         order: &OrderPolicy,
         (key, position): (&[u8], i64),

@@ -59,7 +59,7 @@ pub struct HeldEntry {
 
 impl Keys {
     /// Creates an empty state.
-    pub fn new(hasher: KeyHasher, order: &OrderPolicy) -> Self {
+    pub fn for_order(hasher: KeyHasher, order: &OrderPolicy) -> Self {
         Self {
             versions: VersionTable::new(hasher),
             held: BTreeMap::new(),
@@ -138,7 +138,7 @@ impl Keys {
                         offset,
                         weight: envelope.weight(),
                         tag: fingerprint(held.value),
-                        fits: held.fits(&self.order, (of, position), &envelope),
+                        fits: held.is_releasable(&self.order, (of, position), &envelope),
                         due: held.due,
                         stamp: envelope.origin_timestamp,
                     };

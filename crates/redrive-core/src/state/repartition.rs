@@ -294,11 +294,12 @@ impl StateSnapshot {
     }
 
     /// Plans the move of each key.
-    pub fn moves<'a>(
+    pub fn plan_moves<'a>(
         &'a self,
-        order: &'a OrderPolicy,
+        order: &OrderPolicy,
         layout: Layout,
-    ) -> impl Iterator<Item = Move<'a>> {
+    ) -> impl Iterator<Item = Move<'a>> + use<'a> {
+        let order = order.clone();
         let mut entries = self.entries.iter().peekable();
         std::iter::from_fn(move || {
             let ((key, ..), _) = *entries.peek()?;
@@ -320,7 +321,7 @@ impl StateSnapshot {
                     StateEntryKind::Late => of.late.push(*on),
                 }
             }
-            Some(self.decide(key, &of, order, layout))
+            Some(self.decide(key, &of, &order, layout))
         })
     }
 

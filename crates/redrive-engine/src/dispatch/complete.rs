@@ -14,7 +14,7 @@ use redrive_core::worker::invariant::Invariant;
 
 use super::batch::{Batches, DESTINATION, is_split, load_of_batch, requeue};
 use super::concurrency::{Load, Responsiveness};
-use super::outcome::{AfterCall, OutcomeHandler, undo_call};
+use super::outcome::{AfterCall, OutcomeHandler, undo_call, undo_execution};
 use super::{Completion, Dispatcher};
 use crate::call::{ConcurrencyPermit, DestinationId};
 use crate::context::Context;
@@ -33,10 +33,7 @@ impl Dispatcher {
         cx: &mut Context<'_>,
     ) -> Option<Completion> {
         let mut pending = self.end_call(task, id, cx)?;
-        if self.batches.is_none() {
-            let load = self.turns.load_for_all(load_of(&outcome), &pending.tenant);
-            self.adapt_concurrency(pending.destination, pending.permit, load, cx.now.mono);
-        }
+        self.adapt_to_execution(&pending, load_of(&outcome), cx.now.mono);
         // Without a call the record stays a crash suspect: it has not shown that the process survives
         // it.
         let is_called =
@@ -63,6 +60,40 @@ impl Dispatcher {
             .outcome_rules()
             .after_verification(id.lane, &mut pending, result, cx);
         self.proceed(task, id, pending, next, cx)
+    }
+
+    /// Ends an execution that the filter has prevented.
+    pub(crate) fn on_execution_excluded(
+        &mut self,
+        task: &mut Task,
+        id: DeliveryId,
+        cx: &mut Context<'_>,
+    ) -> Option<Completion> {
+        let mut pending = self.end_call(task, id, cx)?;
+        self.adapt_to_execution(&pending, Load::NoInformation, cx.now.mono);
+        undo_execution(&mut pending);
+        let next = self.outcome_rules().after_exclusion(&mut pending, cx);
+        self.proceed(task, id, pending, next, cx)
+    }
+
+    /// Ends a verification that the filter has prevented.
+    pub(crate) fn on_verification_excluded(
+        &mut self,
+        task: &mut Task,
+        id: DeliveryId,
+        cx: &mut Context<'_>,
+    ) -> Option<Completion> {
+        let mut pending = self.end_call(task, id, cx)?;
+        let next = self.outcome_rules().after_exclusion(&mut pending, cx);
+        self.proceed(task, id, pending, next, cx)
+    }
+
+    /// With batches, the concurrency limit adapts to each batch instead.
+    fn adapt_to_execution(&mut self, pending: &ActiveDelivery, load: Load, now: Monotonic) {
+        if self.batches.is_none() {
+            let load = self.turns.load_for_all(load, &pending.tenant);
+            self.adapt_concurrency(pending.destination, pending.permit, load, now);
+        }
     }
 
     /// Takes a record whose call has ended out of its stage.
@@ -176,16 +207,20 @@ impl Dispatcher {
     pub(crate) fn on_batch_ended(
         &mut self,
         tasks: &mut Tasks,
-        result: BatchResult,
+        result: &mut BatchResult,
         cx: &mut Context<'_>,
     ) -> Vec<(DeliveryId, Outcome)> {
-        let (scope, mut outcomes) = (result.scope, result.outcomes);
+        let (scope, mut outcomes) = (result.scope, std::mem::take(&mut result.outcomes));
         if let Some(batches) = &mut self.batches
             && let Some(permit) = batches.end(result.id)
             && scope != OutcomeScope::Cancelled
         {
             let mut load = load_of_batch(&outcomes);
-            if let Some(tenant) = self.turns.only_tenant(tasks, &outcomes, scope) {
+            let ids = result
+                .excluded
+                .iter()
+                .chain(outcomes.iter().map(|(id, _)| id));
+            if let Some(tenant) = self.turns.only_tenant(tasks, ids.copied(), scope) {
                 load = self.turns.load_for_all(load, &tenant);
             }
             self.adapt_concurrency(DESTINATION, permit, load, cx.now.mono);

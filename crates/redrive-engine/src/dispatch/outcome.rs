@@ -13,7 +13,6 @@ use redrive_core::failure::outcome::{
 };
 use redrive_core::failure::retry::{self, Step};
 use redrive_core::record::envelope::Envelope;
-use redrive_core::record::filter::FILTERED_OUT;
 use redrive_core::record::position::Lane;
 use redrive_core::time::{Monotonic, Timestamp};
 use redrive_core::worker::breaker::Trip;
@@ -123,6 +122,19 @@ impl<'a> OutcomeHandler<'a> {
             VerifyResult::Pending => self.undecided(lane, pending, cx),
             VerifyResult::NoAnswer(failure) => self.unverified(lane, pending, failure, cx),
         }
+    }
+
+    /// The filter has prevented the call.
+    pub(super) fn after_exclusion(
+        &mut self,
+        pending: &mut ActiveDelivery,
+        cx: &Context<'_>,
+    ) -> AfterCall {
+        self.destinations.probe_again(pending.call, cx.now.mono);
+        undo_start(pending);
+        self.limits.refund();
+        pending.is_filtered = true;
+        AfterCall::Settle(Disposition::Filtered)
     }
 
     /// Passes what a call says about the handler to its tenant's breaker. It goes to the pipeline's
@@ -245,18 +257,12 @@ impl<'a> OutcomeHandler<'a> {
         failure: Failure,
         cx: &Context<'_>,
     ) -> AfterCall {
-        let is_dead_letter =
-            matches!(failure.cause, Cause::Undecodable(_)) && failure.cause != FILTERED_OUT;
+        let is_dead_letter = matches!(failure.cause, Cause::Undecodable(_));
         // While the circuit breaker is open for too many dead letters, another one is a failed probe.
         if !(is_dead_letter && self.destinations.worker_breaker().is_flooded()) {
             self.destinations.probe_again(pending.call, cx.now.mono);
         }
         undo_start(pending);
-        if failure.cause == FILTERED_OUT {
-            self.limits.refund();
-            pending.is_filtered = true;
-            return AfterCall::Settle(Disposition::Filtered);
-        }
         let Cause::Undecodable(reason) = failure.cause else {
             return AfterCall::CallAgain(SCHEMA_WAIT);
         };
@@ -530,7 +536,7 @@ pub(super) fn undo_call(pending: &mut ActiveDelivery) {
     undo_start(pending);
 }
 
-fn undo_execution(pending: &mut ActiveDelivery) {
+pub(super) fn undo_execution(pending: &mut ActiveDelivery) {
     pending.executions = pending.executions.saturating_sub(1);
     Arc::make_mut(&mut pending.envelope).life.in_doubt = false;
 }

@@ -8,7 +8,6 @@ use std::time::Duration;
 use redrive_core::config::batch::OutcomeScope;
 use redrive_core::config::limits::{Share, Shares};
 use redrive_core::config::tenant::{Tenant, TenantLimits, TenantState, TenantStatus, top_tenants};
-use redrive_core::failure::outcome::Outcome;
 use redrive_core::failure::retry;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::{Lane, TierIndex};
@@ -281,18 +280,19 @@ impl Turns {
     pub(super) fn only_tenant(
         &self,
         tasks: &mut Tasks,
-        outcomes: &[(DeliveryId, Outcome)],
+        ids: impl Iterator<Item = DeliveryId> + Clone,
         scope: OutcomeScope,
     ) -> Option<Tenant> {
         self.tenants.as_ref()?;
-        let mut tenants =
-            (outcomes.iter()).filter_map(|(id, _)| Some(running(tasks, *id)?.tenant.clone()));
+        let mut tenants = ids
+            .clone()
+            .filter_map(|id| Some(running(tasks, id)?.tenant.clone()));
         let first = tenants.next()?;
         if tenants.all(|other| other == first) {
             return Some(first);
         }
-        for (id, _) in outcomes.iter().filter(|_| scope == OutcomeScope::Call) {
-            if let Some(pending) = running(tasks, *id) {
+        for id in ids.filter(|_| scope == OutcomeScope::Call) {
+            if let Some(pending) = running(tasks, id) {
                 pending.turn.shares_failure = true;
             }
         }

@@ -483,8 +483,11 @@ fn read_order(
     let (sources, tombstone_is_next) = match &order.guard {
         Guard::None => return Admission::Deliver { envelope, due },
         Guard::Latest(_) if order.uses_offsets() => return Admission::Deliver { envelope, due },
-        Guard::Latest(rules) => (&rules.version, rules.tombstone == TombstoneVersion::Next),
-        Guard::Contiguous(rules) => (&rules.version, false),
+        Guard::Latest(rules) => (
+            rules.version.fields(),
+            rules.tombstone == TombstoneVersion::Next,
+        ),
+        Guard::Contiguous(rules) => (rules.version.as_slice(), false),
     };
     // A retry keeps the version that it was given before.
     let precision = cx.policy.version_precision;

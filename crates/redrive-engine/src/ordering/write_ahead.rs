@@ -250,7 +250,7 @@ pub(crate) fn replay_must_wait(
     }
     let precision = cx.policy.version_precision;
     let version = precision.reread(envelope.version, || {
-        version_of(precision, &rules.version, envelope, decoded)
+        version_of(precision, rules.version.fields(), envelope, decoded)
     });
     let is_known = |(key, version): (KeyHash, Version)| {
         let version = precision.align(version, store.newest_version(key));

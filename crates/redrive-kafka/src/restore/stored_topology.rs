@@ -12,7 +12,6 @@ use bytes::Bytes;
 
 use redrive_core::config::options::DefaultId;
 use redrive_core::config::policy::{OrderKey, Source};
-use redrive_core::record::headers::name::ORIGIN_OFFSET;
 use redrive_core::record::pointer::Pointer;
 use redrive_core::state::guard::{MICROSECONDS_KEY, Precision, fingerprint};
 use redrive_core::state::{Setting, StateEntry};
@@ -78,8 +77,9 @@ impl StoredTopology {
                 Precision::Milliseconds => "",
                 Precision::Microseconds => IN_MICROSECONDS,
             };
-            let locations = order.versions().iter().map(|it| location(it) + unit);
-            let locations = Vec::from_iter(locations);
+            let offset = order.uses_offsets().then(|| OFFSET_VERSION.to_owned());
+            let locations = order.versions().iter().map(location).chain(offset);
+            let locations = Vec::from_iter(locations.map(|it| it + unit));
             settings.insert(Setting::Version, locations.join("\n"));
         }
         Self {
@@ -160,7 +160,9 @@ impl Settings {
     }
 
     pub(crate) fn uses_offsets(&self) -> bool {
-        self.0.get(&Setting::Version) == Some(&location(&Source::Header(ORIGIN_OFFSET), None))
+        self.0
+            .get(&Setting::Version)
+            .is_some_and(|it| it == OFFSET_VERSION)
     }
 
     /// Describes the change of a setting, if both sides have it. Lists that share an item count as
@@ -175,6 +177,9 @@ impl Settings {
         (!overlaps).then(|| format!("from {old} to {new}").replace('\n', " or "))
     }
 }
+
+/// The location of `version = "offset"`. This text is stored, so it must not change.
+const OFFSET_VERSION: &str = "header `redrive-origin-offset`";
 
 /// This text is stored, so it must not change.
 fn location(source: &Source, unwrap: Option<Unwrap>) -> String {

@@ -295,7 +295,7 @@ impl Versions<'_> {
     fn of_task(&mut self, task: Partition) -> &mut Keys {
         self.tasks
             .entry(task)
-            .or_insert_with(|| Keys::new(self.hasher, &self.pipeline.policy.order))
+            .or_insert_with(|| Keys::for_order(self.hasher, &self.pipeline.policy.order))
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use redrive_core::config::policy::{
-    Contiguous, Equal, First, Guard, Latest, OrderPolicy, TombstoneVersion,
+    Contiguous, Equal, First, Guard, Latest, OrderPolicy, TombstoneVersion, VersionSource,
 };
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers::{self, Packer};
@@ -38,7 +38,7 @@ pub fn counting(first: First) -> OrderPolicy {
 
 pub fn latest() -> OrderPolicy {
     let guard = Guard::Latest(Latest {
-        version: Vec::new(),
+        version: VersionSource::Fields(Vec::new()),
         equal: Equal::Conflict,
         tombstone: TombstoneVersion::DeadLetter,
         stale_output: None,

@@ -6,7 +6,6 @@ use crate::handler::{self, routes::origin};
 use crate::model::{self, ClientLogin, HandlerSpec};
 use redrive_core::config::options::DefaultId;
 use redrive_core::config::policy::Policy;
-use redrive_core::released::policy::{Options, split};
 
 /// An edit of the topology has separated a pipeline from settings that it must not run without.
 #[derive(Debug, thiserror::Error)]
@@ -82,8 +81,8 @@ pub fn reconcile(topology: &Topology) -> Result<model::Topology, LostSetting> {
 /// Combines the settings from the file with the current values of the public fields.
 pub fn config_of(topology: &Topology, pipeline: &Pipeline) -> PipelineConfig {
     let compiled = compiled(topology, pipeline);
-    let options = compiled.map_or_else(Options::default, |it| split(it.pipeline.policy.clone()).1);
-    let mut config = PipelineConfig::with_defaults(&topology.app, &pipeline.internal(options));
+    let base = compiled.map_or_else(Policy::default, |it| it.pipeline.policy.clone());
+    let mut config = PipelineConfig::with_defaults(&topology.app, &pipeline.internal(base));
     if let Some(compiled) = compiled {
         update_policy(&mut config.pipeline, &compiled.pipeline.policy);
         config = PipelineConfig {
@@ -183,5 +182,32 @@ fn update_policy(pipeline: &mut model::Pipeline, compiled: &Policy) {
     if matches!(pipeline.handler, HandlerSpec::Http(_)) {
         update!(handler_timeout, handler::timeout(&pipeline.handler));
         update!(concurrency, handler::concurrency(&pipeline.handler));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use redrive_core::released::policy::{Options, join};
+
+    use super::*;
+    use crate::environment::Process;
+
+    #[test]
+    fn settings_that_the_released_policy_lacks_survive_an_edit_of_it() {
+        let text = "edition = 2\napp = 'shop'\nkafka.bootstrap = 'localhost:9092'\n\
+            [pipeline.orders]\nsource = 'orders'\nstart = 'latest'\nhandler.rust.name = 'orders'\n\
+            retry.tiers = ['5s']\norder = { guard = 'latest', version = 'offset' }\n\
+            workers.commit-order = 'key'\n";
+        let compiled = model::Topology::compile(text, "shop.toml", &Process).unwrap();
+        let mut expected = compiled.pipelines[0].policy.clone();
+        let mut released = Topology::from(compiled);
+        let policy = &mut released.pipelines[0].policy;
+        assert_ne!(join(policy.clone(), Options::default()), expected);
+
+        policy.deadline = Duration::from_secs(77);
+        expected.deadline = policy.deadline;
+        assert_eq!(reconcile(&released).unwrap().pipelines[0].policy, expected);
     }
 }

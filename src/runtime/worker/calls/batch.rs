@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use super::{HandlerCalls, traced};
 use crate::runtime::panic::AbortOnPanic;
 use crate::runtime::worker::mailbox::WorkerMessage;
-use redrive_codec::OutputEncoder;
+use redrive_codec::{NoCall, OutputEncoder};
 use redrive_core::config::batch::{BatchId, BatchResult, OutcomeScope};
 use redrive_core::failure::outcome::{Cause, Failure, Outcome};
 use redrive_core::record::mask::{Mask, Secrets};
@@ -19,7 +19,7 @@ use redrive_telemetry::event::{BatchSent, ExecutionEnded, ExecutionStarted};
 use redrive_telemetry::span::{CallKind, Span};
 
 /// A record of a batch, and the result of [`redrive_codec::Codec::prepare_call`] for it.
-pub(crate) type Prepared = (HandlerCall, Result<Option<Box<OutputEncoder>>, Failure>);
+pub(crate) type Prepared = (HandlerCall, Result<Option<Box<OutputEncoder>>, NoCall>);
 
 /// A batch in flight. Dropping this cancels the call.
 #[derive(Debug)]
@@ -54,6 +54,7 @@ impl HandlerCalls {
             .map(|(delivery, _)| delivery.id.partition)
             .collect();
         let (mut members, mut outcomes) = (Vec::new(), Vec::with_capacity(records.len()));
+        let mut excluded = Vec::new();
         for (mut delivery, prepared) in records {
             match prepared {
                 Ok(encoder) => {
@@ -67,7 +68,10 @@ impl HandlerCalls {
                         span,
                     });
                 }
-                Err(failure) => outcomes.push((delivery.id, Outcome::Failed(failure))),
+                Err(NoCall::Excluded) => excluded.push(delivery.id),
+                Err(NoCall::Failed(failure)) => {
+                    outcomes.push((delivery.id, Outcome::Failed(failure)))
+                }
             }
         }
         let (handler, messages, clock) = (self.handler.clone(), self.messages.clone(), self.clock);
@@ -128,6 +132,7 @@ impl HandlerCalls {
                 id,
                 outcomes,
                 scope,
+                excluded,
             }));
         });
         let batch = RunningBatch {

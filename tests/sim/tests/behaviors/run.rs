@@ -199,6 +199,7 @@ impl World {
                 let input = match batch {
                     Some(id) => Input::BatchEnded(BatchResult {
                         id,
+                        excluded: Vec::new(),
                         outcomes,
                         scope,
                     }),

@@ -101,6 +101,7 @@ impl World {
         let outcomes = deliveries.iter().map(|it| it.id).zip(outcomes).collect();
         let mut result = BatchResult {
             id,
+            excluded: Vec::new(),
             outcomes,
             scope,
         };

@@ -16,7 +16,7 @@ use redrive_core::config::options::{CommitOrder, OutOfOrderLimits};
 use redrive_core::config::policy::{
     Contiguous, DuplicateInstances, Equal, First, Flow, Guard, HeldBounds, IdentityPolicy, InPlace,
     Latest, OnExhausted, OrderPolicy, Outputs, Policy, RetrySchedule, Source, TombstoneVersion,
-    UnknownOutcome, WhileRetrying,
+    UnknownOutcome, VersionSource, WhileRetrying,
 };
 use redrive_core::record::HeaderName;
 use redrive_core::record::position::TopicName;
@@ -153,23 +153,13 @@ fn policy(order: OrderPolicy, window: usize) -> Policy {
         failure: Default::default(),
         limits: Default::default(),
         due: None,
-        adaptive_concurrency: false,
-        breaker_counts: Default::default(),
-        breaker_rule: Default::default(),
-        default_id: Default::default(),
-        commit_order: Default::default(),
-        version_precision: Default::default(),
-        out_of_order: Default::default(),
-        memory_bytes: None,
-        batch: None,
-        partial_rows: false,
-        tenants: None,
+        ..Policy::default()
     }
 }
 
 fn latest(equal: Equal, aside: bool) -> OrderPolicy {
     let rules = Latest {
-        version: vec![Source::Header(HeaderName::from_static(VERSION))],
+        version: VersionSource::Fields(vec![Source::Header(HeaderName::from_static(VERSION))]),
         equal,
         tombstone: TombstoneVersion::DeadLetter,
         stale_output: aside.then(|| TopicName::new("stale")),

@@ -381,17 +381,6 @@ fn policy(random: &mut Random, tiers: usize) -> Policy {
         control: TopicName::new(&topic_name(Topic::Control)),
         replay: TopicName::new(&topic_name(Topic::Replay)),
         dead_letters: Default::default(),
-        adaptive_concurrency: false,
-        breaker_counts: Default::default(),
-        breaker_rule: Default::default(),
-        default_id: Default::default(),
-        commit_order: Default::default(),
-        version_precision: Default::default(),
-        out_of_order: Default::default(),
-        memory_bytes: None,
-        batch: None,
-        partial_rows: false,
-        tenants: None,
         draining: Vec::new(),
         tiers: (0..tiers)
             .map(|tier| TopicName::new(&topic_name(Topic::Tier(TierIndex::at(tier)))))
@@ -440,6 +429,7 @@ fn policy(random: &mut Random, tiers: usize) -> Policy {
             recommit: *random.pick(&[Duration::from_secs(3600), Duration::from_secs(45)]),
             twins: DuplicateInstances::Fences,
         },
+        ..Policy::default()
     }
 }
 

@@ -171,17 +171,6 @@ fn policy(ladder: RetrySchedule) -> Policy {
             budget: DAY,
         },
         schedule: ladder,
-        adaptive_concurrency: false,
-        breaker_counts: Default::default(),
-        breaker_rule: Default::default(),
-        default_id: Default::default(),
-        commit_order: Default::default(),
-        version_precision: Default::default(),
-        out_of_order: Default::default(),
-        memory_bytes: None,
-        batch: None,
-        partial_rows: false,
-        tenants: None,
         deadline: DAY,
         unknown: UnknownOutcome::Retry,
         handler_timeout: Duration::ZERO,
@@ -199,6 +188,7 @@ fn policy(ladder: RetrySchedule) -> Policy {
         failure: Default::default(),
         limits: Default::default(),
         due: None,
+        ..Policy::default()
     }
 }
 

@@ -33,6 +33,9 @@ macro_rules! input_names {
                 Input::DeferredLoaded(_) => "DeferredLoaded",
                 // There, `tenants::isolation::a_reloaded_rate_applies_to_a_backlog` sends this one.
                 Input::TenantLimits(_) => "TenantLimits",
+                // No seed filters a held record. The engine's `engine::tests::filter` does.
+                Input::ExecutionExcluded(_) => "ExecutionExcluded",
+                Input::VerificationExcluded(_) => "VerificationExcluded",
             }
         }
     };

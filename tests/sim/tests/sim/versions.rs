@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use redrive_core::config::policy::{
-    Equal, Guard, Latest, OrderKey, OrderPolicy, Source, TombstoneVersion,
+    Equal, Guard, Latest, OrderKey, OrderPolicy, Source, TombstoneVersion, VersionSource,
 };
-use redrive_core::record::headers::name::ORIGIN_OFFSET;
 use redrive_core::record::position::{Lane, TopicName};
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::state::guard::{Entry, KeyHasher, Version, VersionTable, fingerprint};
@@ -39,7 +38,7 @@ pub(crate) fn order(seed: u64) -> OrderPolicy {
         return holding(OrderPolicy::default(), seed);
     }
     let mut rules = Latest {
-        version: vec![Source::Header(HeaderName::from_static(VERSION))],
+        version: VersionSource::Fields(vec![Source::Header(HeaderName::from_static(VERSION))]),
         equal: *random.pick(&[Equal::Conflict, Equal::Conflict, Equal::Apply, Equal::Drop]),
         tombstone: *random.pick(&[TombstoneVersion::DeadLetter, TombstoneVersion::Next]),
         stale_output: random
@@ -47,7 +46,7 @@ pub(crate) fn order(seed: u64) -> OrderPolicy {
             .then(|| TopicName::new(&lineage::topic_name(Topic::StaleOutput))),
     };
     if uses_offsets {
-        rules.version = vec![Source::Header(ORIGIN_OFFSET)];
+        rules.version = VersionSource::Offset;
         (rules.equal, rules.tombstone) = Default::default();
     }
     let guard = Guard::Latest(rules);
@@ -217,7 +216,7 @@ impl World {
             Some(Bug::UncommittedVersions) => Isolation::Uncommitted,
             Some(_) | None => Isolation::Committed,
         };
-        let mut keys = Keys::new(KeyHasher::new(self.plan.seed), order);
+        let mut keys = Keys::for_order(KeyHasher::new(self.plan.seed), order);
         for record in self.cluster.read(
             TopicPartition {
                 topic: Topic::State,

@@ -42,27 +42,12 @@ pub fn policy(tiers: &[u64]) -> Policy {
         failure: Default::default(),
         limits: Default::default(),
         due: None,
-        adaptive_concurrency: false,
-        breaker_counts: Default::default(),
-        breaker_rule: Default::default(),
-        default_id: Default::default(),
-        commit_order: Default::default(),
-        version_precision: Default::default(),
-        out_of_order: Default::default(),
-        memory_bytes: None,
-        batch: None,
-        partial_rows: false,
-        tenants: None,
         flow: Flow {
             window: 16,
             batch: 0,
-            commit_interval: Duration::from_millis(50),
-            drain: Duration::from_secs(20),
-            revoke: Duration::from_secs(5),
-            transaction_timeout: Duration::from_secs(10),
-            recommit: Duration::from_secs(3600),
-            twins: DuplicateInstances::Fences,
+            ..Policy::default().flow
         },
+        ..Policy::default()
     }
 }
 

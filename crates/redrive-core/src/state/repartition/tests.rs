@@ -1,5 +1,5 @@
 use super::*;
-use crate::config::policy::{Contiguous, First, Latest, Source};
+use crate::config::policy::{Contiguous, First, Latest};
 use crate::record::HeaderName;
 use crate::state::guard::Version;
 use crate::state::{Blocker, TaskClock, clock_key};
@@ -87,7 +87,7 @@ fn moved_under(order: &OrderPolicy, entries: &[Put]) -> Option<Vec<Put>> {
             put.headers.clone()
         });
     }
-    let plan = snapshot.moves(order, LAYOUT).next().unwrap();
+    let plan = snapshot.plan_moves(order, LAYOUT).next().unwrap();
     (!plan.is_in_conflict).then_some(plan.puts)
 }
 
@@ -312,7 +312,7 @@ fn attempted_versions_are_merged_and_move_without_an_applied_version() {
 fn with_offsets_a_merge_keeps_every_pending_version() {
     let order = OrderPolicy {
         guard: Guard::Latest(Latest {
-            version: vec![Source::Header(crate::record::headers::name::ORIGIN_OFFSET)],
+            version: crate::config::policy::VersionSource::Offset,
             equal: Default::default(),
             tombstone: Default::default(),
             stale_output: None,

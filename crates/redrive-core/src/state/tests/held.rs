@@ -203,7 +203,7 @@ fn an_unreadable_entry_is_reported_until_it_is_replaced() {
         retrying: WhileRetrying::Park(OnExhausted::Continue),
         ..OrderPolicy::default()
     };
-    let mut keys = Keys::new(KeyHasher::new(1), &order);
+    let mut keys = Keys::for_order(KeyHasher::new(1), &order);
     let newer = Bytes::from_static(b"\x02");
     for (key, good) in [(BLOCKERS_KEY, WAITING), (CLOCK_KEY, CLOCK)] {
         assert_eq!(

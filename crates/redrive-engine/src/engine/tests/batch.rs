@@ -100,6 +100,7 @@ impl Worker {
             .map(|it| (it.id, outcome(it.id.offset.0)));
         let result = BatchResult {
             id: batch.id,
+            excluded: Vec::new(),
             outcomes: outcomes.collect(),
             scope,
         };

@@ -2,7 +2,9 @@
 //! values.
 
 use super::*;
-use redrive_core::config::policy::{Equal, Guard, Latest, OrderKey, Source, TombstoneVersion};
+use redrive_core::config::policy::{
+    Equal, Guard, Latest, OrderKey, Source, TombstoneVersion, VersionSource,
+};
 use redrive_core::record::HeaderName;
 use redrive_core::record::decoded::{Decoded, Found, Undecodable};
 use redrive_core::record::headers::LONGEST_ID;
@@ -49,7 +51,7 @@ fn guarded(version: Vec<Source>) -> Policy {
     let mut policy = once(policy(&[5]));
     let (equal, tombstone) = (Equal::Conflict, TombstoneVersion::DeadLetter);
     policy.order.guard = Guard::Latest(Latest {
-        version,
+        version: VersionSource::Fields(version),
         equal,
         tombstone,
         stale_output: None,
@@ -72,7 +74,7 @@ fn worker(policy: Policy) -> Worker {
     let keys = policy
         .order
         .keeps_state()
-        .then(|| Box::new(Keys::new(KeyHasher::new(1), &policy.order)));
+        .then(|| Box::new(Keys::for_order(KeyHasher::new(1), &policy.order)));
     let mut worker = Worker::new(policy);
     worker.checkpoint_only = EndedBy::Fixture;
     worker.handle(Input::Assigned(vec![P]));

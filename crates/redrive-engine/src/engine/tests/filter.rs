@@ -5,7 +5,6 @@ use super::*;
 use redrive_core::config::limits::Rate;
 use redrive_core::config::policy::OnExhausted;
 use redrive_core::record::decoded::Undecodable;
-use redrive_core::record::filter::FILTERED_OUT;
 use redrive_core::worker::fate::Fate;
 
 impl Worker {
@@ -150,13 +149,8 @@ fn a_filtered_version_behind_a_gap_is_held_and_passed_in_its_turn() {
     fixture.reassign();
     fixture.arrives(11, Some("eleven"));
     // The codec stops the call, as it does for a released record.
-    fixture.run(|delivery| match delivery.envelope.value.as_deref() {
-        Some(b"filtered") => Outcome::Failed(Failure {
-            cause: FILTERED_OUT,
-            detail: String::new(),
-            retry_after: None,
-        }),
-        _ => echo(delivery),
+    fixture.run_filtering(|delivery| {
+        (delivery.envelope.value.as_deref() != Some(b"filtered")).then(|| echo(delivery))
     });
     assert_eq!((fixture.effects(), fixture.dead()), (vec![11, 13], vec![]));
     assert_eq!(

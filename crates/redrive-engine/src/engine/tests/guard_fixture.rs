@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use super::*;
 use redrive_core::config::policy::{
-    Contiguous, Equal, First, Guard, Latest, OnExhausted, Source, TombstoneVersion, WhileRetrying,
+    Contiguous, Equal, First, Guard, Latest, OnExhausted, Source, TombstoneVersion, VersionSource,
+    WhileRetrying,
 };
 use redrive_core::record::HeaderName;
 use redrive_core::state::Keys;
@@ -29,7 +30,7 @@ fn header_rev() -> Vec<Source> {
 
 pub(super) fn latest() -> Latest {
     Latest {
-        version: header_rev(),
+        version: VersionSource::Fields(header_rev()),
         equal: Equal::Conflict,
         tombstone: TombstoneVersion::DeadLetter,
         stale_output: None,
@@ -163,7 +164,7 @@ impl GuardFixture {
 
     /// The key state that a new owner reads.
     pub(super) fn keys(&self) -> Keys {
-        let mut keys = Keys::new(KeyHasher::new(1), &self.policy.order);
+        let mut keys = Keys::for_order(KeyHasher::new(1), &self.policy.order);
         for (
             offset,
             Write {
@@ -265,12 +266,24 @@ impl GuardFixture {
 
     /// Completes and commits deliveries until nothing is left to do.
     pub(super) fn run(&mut self, mut answer: impl FnMut(&HandlerCall) -> Outcome) {
+        self.run_filtering(|delivery| Some(answer(delivery)));
+    }
+
+    /// Like [`Self::run`]. The filter excludes a record for which `answer` returns `None`.
+    pub(super) fn run_filtering(
+        &mut self,
+        mut answer: impl FnMut(&HandlerCall) -> Option<Outcome>,
+    ) {
         loop {
             self.answer_ends();
             self.answer_reloads();
             if let Some(delivery) = self.worker.deliveries.first() {
-                let outcome = answer(delivery);
-                self.worker.answer(outcome);
+                if let Some(outcome) = answer(delivery) {
+                    self.worker.answer(outcome);
+                } else {
+                    let id = self.worker.deliveries.remove(0).id;
+                    self.worker.handle(Input::ExecutionExcluded(id));
+                }
             } else if !self.worker.transactions.is_empty() {
                 self.commit();
             } else {

@@ -5,7 +5,7 @@ use super::guard_fixture::{
     GuardFixture, KEY, Owners, cases, copy_in, guarded, latest, play, versioned, word,
 };
 use super::*;
-use redrive_core::config::policy::{Equal, Latest, TombstoneVersion};
+use redrive_core::config::policy::{Equal, Latest, TombstoneVersion, VersionSource};
 use redrive_core::record::HeaderName;
 use redrive_core::record::position::TopicName;
 use redrive_core::state::guard::{Entry, Version, fingerprint};
@@ -416,10 +416,8 @@ fn the_fingerprint_of_a_value_is_kept_with_its_version() {
 fn a_null_header_falls_through_to_the_next_location_and_an_invalid_one_does_not() {
     for (value, applied) in [(None, Some(7)), (Some("soon".into()), None)] {
         let (name, mut rules) = (HeaderName::from_static("first"), latest());
-        rules.version.insert(
-            0,
-            redrive_core::config::policy::Source::Header(name.clone()),
-        );
+        let first = [redrive_core::config::policy::Source::Header(name.clone())];
+        rules.version = VersionSource::Fields([&first, rules.version.fields()].concat());
         let (mut fixture, mut record) = (
             GuardFixture::new(guarded(rules)),
             versioned(0, 7, Some("v")),

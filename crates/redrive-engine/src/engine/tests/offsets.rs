@@ -4,10 +4,9 @@ use super::attempts::NONE;
 use super::guard_fixture::{GuardFixture, guarded, latest, word};
 use super::replay::copy_of;
 use super::*;
-use redrive_core::config::policy::{Latest, OnExhausted, OrderKey, Source, WhileRetrying};
+use redrive_core::config::policy::{Latest, OnExhausted, OrderKey, VersionSource, WhileRetrying};
 use redrive_core::record::HeaderName;
 use redrive_core::record::decoded::{Decoded, Found};
-use redrive_core::record::headers::name::ORIGIN_OFFSET;
 
 const PARTIAL: &str = r#"{"after":{"note":"__debezium_unavailable_value"}}"#;
 const REBASED: i64 = 1_000_000_000_000;
@@ -20,9 +19,8 @@ struct Scene {
 
 impl Scene {
     fn new(parks: bool) -> Self {
-        let version = vec![Source::Header(ORIGIN_OFFSET)];
         let mut policy = guarded(Latest {
-            version,
+            version: VersionSource::Offset,
             ..latest()
         });
         if parks {

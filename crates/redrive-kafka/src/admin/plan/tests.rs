@@ -1,6 +1,6 @@
 use super::*;
 use crate::fixture;
-use redrive_core::config::policy::{Equal, Guard, Latest, Source, TombstoneVersion};
+use redrive_core::config::policy::{Equal, Guard, Latest, Source, TombstoneVersion, VersionSource};
 use redrive_core::record::HeaderName;
 
 fn config(settings: &[(&str, &str)]) -> BTreeMap<String, String> {
@@ -133,7 +133,7 @@ fn a_missing_source_or_output_is_refused_and_nothing_is_made_for_a_missing_sourc
 fn a_missing_stale_output_is_refused_and_one_that_is_there_is_kept() {
     let mut pipeline = fixture::pipeline("p");
     pipeline.policy.order.guard = Guard::Latest(Latest {
-        version: vec![Source::Header(HeaderName::from_static("rev"))],
+        version: VersionSource::Fields(vec![Source::Header(HeaderName::from_static("rev"))]),
         equal: Equal::Conflict,
         tombstone: TombstoneVersion::DeadLetter,
         stale_output: Some(TopicName::new("p.stale")),

@@ -73,7 +73,7 @@ impl Entries {
     pub(super) fn new((hasher, order): &(KeyHasher, OrderPolicy)) -> Self {
         Self {
             positions: BTreeMap::new(),
-            keys: Box::new(Keys::new(*hasher, order)),
+            keys: Box::new(Keys::for_order(*hasher, order)),
             gate: Barrier::default(),
             pause: None,
             withdrawn: Withdrawn::default(),

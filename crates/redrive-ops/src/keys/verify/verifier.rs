@@ -232,7 +232,9 @@ impl StateVerifier {
                     .saturating_add(now)
                     .saturating_sub(u32::from(before.is_some()));
                 found = held.and_then(|held| match held.envelope((logged.headers)()) {
-                    Ok(envelope) if held.fits(&self.order, (key, place), &envelope) => None,
+                    Ok(envelope) if held.is_releasable(&self.order, (key, place), &envelope) => {
+                        None
+                    }
                     Ok(_) => Some(StateProblem::Misfit {
                         key: hash,
                         place: here,

@@ -107,7 +107,7 @@ impl Kafka {
     }
 
     pub(super) fn restore(&self, partition: Partition, policy: &Policy) -> Restored {
-        let mut keys = Box::new(Keys::new(KeyHasher::new(7), &policy.order));
+        let mut keys = Box::new(Keys::for_order(KeyHasher::new(7), &policy.order));
         let (mut entries, mut deferrals) = (FinishedEntries::default(), StoredDeferrals::default());
         let is_read = !self.committed(partition, Lane::Source).1.starts_with("1 ");
         for record in self.log(partition, Lane::Held) {

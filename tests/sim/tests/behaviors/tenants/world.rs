@@ -449,6 +449,7 @@ impl<'a> World<'a> {
         let input = match batch {
             Some(id) => Input::BatchEnded(BatchResult {
                 id,
+                excluded: Vec::new(),
                 outcomes,
                 scope,
             }),

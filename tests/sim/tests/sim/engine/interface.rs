@@ -150,6 +150,9 @@ pub(crate) fn event_of(input: Input, processor: &mut Processor) -> Event {
         Input::Limits(limits, _) => Event::Limits(limits),
         Input::Shutdown(_) => Event::Drain,
         Input::BatchEnded(_) | Input::TopicRecreated => unreachable!("it has its own method"),
+        Input::ExecutionExcluded(_) | Input::VerificationExcluded(_) => {
+            unreachable!("the simulation has no codec")
+        }
         Input::Assigned(value) => Event::Assigned(value),
         Input::Revoked(value) => Event::Revoked(value),
         Input::Lost(value) => Event::Lost(value),

@@ -547,7 +547,7 @@ impl Cluster {
 
     /// The state of a task as restored from Kafka.
     fn restored(&self, partition: Partition) -> Restored {
-        let mut keys = Keys::new(KeyHasher::new(self.lives), &self.policy.order);
+        let mut keys = Keys::for_order(KeyHasher::new(self.lives), &self.policy.order);
         for Record {
             offset,
             key,
