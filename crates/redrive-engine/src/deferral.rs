@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use redrive_core::config::options::DeferralLimits;
 use redrive_core::config::policy::OrderPolicy;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::envelope::Envelope;
@@ -24,18 +25,8 @@ pub(crate) use changes::DeferralChanges;
 mod changes;
 mod key_index;
 
-/// The most tenants of a task that defer records for their own limits, and the most paused ones.
-const MAX_TENANTS: usize = 1_000;
+/// The most paused tenants of a task.
 const MAX_PAUSED: usize = 500;
-
-/// The most records of one tenant that are loaded at a time.
-pub(crate) const LOAD_SIZE: usize = 512;
-
-/// A backlog of at most two loads. New records do not queue behind it.
-const SHORT_BACKLOG: u64 = 1_024;
-
-/// The offsets that one tenant's part of a load may span. Other tenants wait for the whole load.
-const LOAD_SPAN: u64 = 20_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Deferral {
@@ -81,6 +72,8 @@ struct Backlog {
 pub(crate) struct LoadBudget {
     /// For one tenant.
     pub(crate) records: usize,
+    /// The offsets that those records may span.
+    pub(crate) span: u64,
     /// For all tenants together. Loads may exceed it slightly.
     pub(crate) bytes: usize,
 }
@@ -140,16 +133,16 @@ impl Deferral {
     }
 
     /// Whether records of this tenant may be deferred for its limits.
-    pub(crate) fn has_room_for(&self, tenant: &Tenant) -> bool {
-        self.backlogs.len() < MAX_TENANTS || self.backlogs.contains_key(tenant)
+    pub(crate) fn has_room_for(&self, tenant: &Tenant, limits: &DeferralLimits) -> bool {
+        self.backlogs.len() < limits.tenants || self.backlogs.contains_key(tenant)
     }
 
     /// Whether a new record should queue behind the tenant's backlog. A short one does not count, or
     /// a tenant with steady arrivals would never catch up.
-    pub(crate) fn has_long_backlog(&self, tenant: &Tenant) -> bool {
+    pub(crate) fn has_long_backlog(&self, tenant: &Tenant, limits: &DeferralLimits) -> bool {
         self.backlogs.get(tenant).is_some_and(|backlog| {
             let count = self.stored.counts().get(tenant).copied();
-            let is_long = count.is_some_and(|count| count > SHORT_BACKLOG);
+            let is_long = count.is_some_and(|count| count > limits.short_backlog);
             is_long && backlog.cursor <= backlog.last
         })
     }
@@ -234,7 +227,7 @@ impl Deferral {
             && let Some(offset) = self.next_unpicked(tenant, end)
         {
             if !self.picked.contains_key(&offset) && self.may_be_picked(offset) {
-                end = end.min(Offset(offset.0.saturating_add_unsigned(LOAD_SPAN)));
+                end = end.min(Offset(offset.0.saturating_add_unsigned(budget.span)));
                 self.picked.insert(offset, Stage::Requested);
                 self.revisit_successor(offset);
                 offsets.push(offset);

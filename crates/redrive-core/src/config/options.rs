@@ -30,6 +30,37 @@ impl Default for OutOfOrderLimits {
     }
 }
 
+/// The thresholds of deferral. The simulation lowers them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DeferralLimits {
+    /// The most tenants of a task that defer records for their own limits.
+    pub tenants: usize,
+    /// The most records of one tenant that are loaded at a time.
+    pub load_size: usize,
+    /// The offsets that one tenant's part of a load may span. Other tenants wait for the whole load.
+    pub load_span: u64,
+    /// New records do not queue behind a backlog of at most this size.
+    pub short_backlog: u64,
+    /// A key with fewer queued records is not what fills the queues.
+    pub long_queue: usize,
+    /// Once a task has parked this many records, further ones are deferred instead.
+    pub parked: usize,
+}
+
+impl Default for DeferralLimits {
+    fn default() -> Self {
+        Self {
+            tenants: 1_000,
+            load_size: 512,
+            load_span: 20_000,
+            // Two loads.
+            short_backlog: 1_024,
+            long_queue: 8,
+            parked: 1_000,
+        }
+    }
+}
+
 /// Which failures open the circuit breaker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BreakerCounts {

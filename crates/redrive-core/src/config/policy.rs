@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::config::batch::BatchLimits;
 use crate::config::limits::Limits;
 use crate::config::options::{
-    BreakerCounts, BreakerRule, CommitOrder, DefaultId, OutOfOrderLimits,
+    BreakerCounts, BreakerRule, CommitOrder, DefaultId, DeferralLimits, OutOfOrderLimits,
 };
 use crate::config::tenant::TenantLimits;
 use crate::failure::outcome::OutputName;
@@ -84,6 +84,8 @@ pub struct Policy {
     pub version_precision: Precision,
     /// The bounds of [`CommitOrder::Key`].
     pub out_of_order: OutOfOrderLimits,
+    /// The thresholds of deferral.
+    pub deferral: DeferralLimits,
     /// The bytes that the worker's admitted records, results and held records may take.
     pub memory_bytes: Option<usize>,
     /// If set, executions are emitted as batches instead of one by one.
@@ -145,6 +147,7 @@ impl Default for Policy {
             commit_order: CommitOrder::default(),
             version_precision: Precision::default(),
             out_of_order: OutOfOrderLimits::default(),
+            deferral: DeferralLimits::default(),
             memory_bytes: None,
             batch: None,
             partial_rows: false,

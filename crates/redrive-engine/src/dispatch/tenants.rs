@@ -22,7 +22,6 @@ use super::concurrency::Purpose;
 use super::queue::share_of;
 use super::rate::TokenBucket;
 use crate::call::TenantSlots;
-use crate::deferral::LOAD_SIZE;
 
 mod activity;
 
@@ -89,6 +88,8 @@ pub(super) struct Capacity {
     pub(super) per_call: usize,
     /// The size of a task's window.
     pub(super) window: usize,
+    /// The most deferred records of a tenant that are loaded at a time.
+    pub(super) load_size: usize,
 }
 
 /// How many of its deferred records in one task a tenant can use.
@@ -102,9 +103,8 @@ pub(crate) struct Demand {
 
 impl Demand {
     pub(super) const NONE: Self = Self::up_to(0);
-    pub(super) const UNLIMITED: Self = Self::up_to(LOAD_SIZE);
 
-    const fn up_to(records: usize) -> Self {
+    pub(super) const fn up_to(records: usize) -> Self {
         Self {
             to_load: records,
             to_admit: records,
@@ -347,7 +347,7 @@ impl Tenants {
         Demand {
             to_load: activity
                 .calls_until(now, now.plus(Duration::from_secs(2)))
-                .min(LOAD_SIZE),
+                .min(capacity.load_size),
             to_admit: calls.min(capacity.per_call).saturating_sub(waiting.count()),
             is_soon: calls > 0,
         }

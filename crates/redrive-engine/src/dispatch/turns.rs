@@ -75,14 +75,15 @@ impl Turns {
         };
         let is_behind = || {
             let is_congested = tenants.is_congested(tenant, self.capacity(cx), cx.now.mono);
-            is_congested.is_some_and(|it| it || task.deferral.has_long_backlog(tenant))
+            is_congested
+                .is_some_and(|it| it || task.deferral.has_long_backlog(tenant, &cx.policy.deferral))
         };
         (is_paused(task, tenant) || is_behind() || crowds()) && can_defer(task, tenant, cx)
     }
 
     pub(crate) fn demand(&self, task: &Task, tenant: &Tenant, cx: &Context<'_>) -> Demand {
         match &self.tenants {
-            None => Demand::UNLIMITED,
+            None => Demand::up_to(cx.policy.deferral.load_size),
             Some(_) if is_paused(task, tenant) => Demand::NONE,
             Some(tenants) => tenants.demand(tenant, task.partition, self.capacity(cx), cx.now.mono),
         }
@@ -387,6 +388,7 @@ impl Turns {
         // Without a concurrency limit, the windows limit the calls.
         let slots = self.ceiling.map(|calls| calls * per_call);
         Capacity {
+            load_size: cx.policy.deferral.load_size,
             slots: slots.unwrap_or(window - window / 4),
             per_call,
             window,
@@ -426,7 +428,7 @@ fn is_paused(task: &Task, tenant: &Tenant) -> bool {
 }
 
 fn can_defer(task: &Task, tenant: &Tenant, cx: &Context<'_>) -> bool {
-    cx.memory.has_room_for_deferred() && task.deferral.has_room_for(tenant)
+    cx.memory.has_room_for_deferred() && task.deferral.has_room_for(tenant, &cx.policy.deferral)
 }
 
 /// `None` if the record must stay. A deferred record is read again as it was produced, so one that

@@ -17,12 +17,6 @@ use crate::delivery::{Disposition, ReadFrom};
 use crate::dispatch::Dispatcher;
 use crate::task::Task;
 
-/// A key with fewer queued records is not what fills the queues.
-const LONG_QUEUE: usize = 8;
-
-/// Once a task has parked this many records, further ones are deferred instead.
-const MAX_PARKED: usize = 1_000;
-
 /// Replaces the admission of a source record that must wait for its key or its tenant.
 pub(super) fn check_before_delivery(
     task: &Task,
@@ -60,16 +54,17 @@ fn crowds_out_others(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool
     let queued = task
         .lane(Lane::Source)
         .map_or(0, |it| it.window.behind_key());
-    let is_crowded = queued >= LONG_QUEUE
+    let long_queue = cx.policy.deferral.long_queue;
+    let is_crowded = queued >= long_queue
         && (queued >= cx.policy.out_of_order.queued / 2 || cx.memory.are_queues_half_full());
-    is_crowded && task.order.queue_length(envelope, &cx.policy.order) >= LONG_QUEUE
+    is_crowded && task.order.queue_length(envelope, &cx.policy.order) >= long_queue
         || would_fill_held_records(task, envelope, cx)
 }
 
 fn would_fill_held_records(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool {
     let order = &cx.policy.order;
-    task.order
-        .would_park(envelope, order, MAX_PARKED.min(order.held.per_key / 2))
+    let most = cx.policy.deferral.parked.min(order.held.per_key / 2);
+    task.order.would_park(envelope, order, most)
 }
 
 /// Admits loaded records as far as their tenants and the window have room, and loads more.
@@ -95,6 +90,7 @@ pub(super) fn release(
         } else if !task.deferral.is_loading() {
             let budget = LoadBudget {
                 records: demand.to_load,
+                span: cx.policy.deferral.load_span,
                 bytes: max_bytes / 2,
             };
             task.deferral.pick(&tenant, budget, read_to, &mut offsets);
