@@ -104,6 +104,11 @@ impl FieldPlan {
         self.places.is_empty()
     }
 
+    /// Sets [`Self::tenant`] from a JSON document, and ignores the other fields.
+    pub(super) fn find_tenant(&mut self, document: &Bytes) {
+        drop(self.in_json(document));
+    }
+
     /// Validates a JSON document and extracts the fields.
     pub(super) fn in_json(&mut self, document: &Bytes) -> Result<Decoded, NotJson> {
         let mut decoded = Decoded::default();

@@ -44,6 +44,8 @@ struct Event {
     headers: Vec<Header>,
     /// The JSON of Debezium's `source` block.
     source: Option<Bytes>,
+    /// The row that a delete has removed, as far as the database has logged it.
+    old_row: Option<Bytes>,
     /// The columns whose values the database did not log.
     unavailable: Vec<String>,
 }
@@ -67,6 +69,7 @@ impl From<Change> for Event {
             change,
             headers: Vec::new(),
             source: None,
+            old_row: None,
             unavailable: Vec::new(),
         }
     }
@@ -168,11 +171,14 @@ impl Unwrapped {
 
     /// Extracts the ids, the version and the order key from the row and from `__source`.
     ///
-    /// The old row of a delete is not read. It has the ids and the version of the change before, so
-    /// the delete would be dropped as a duplicate. Its order key comes from the record key.
+    /// The old row of a delete only names its tenant. It has the ids and the version of the change
+    /// before, so the delete would be dropped as a duplicate. Its order key comes from the record key.
     pub(super) fn decoded(&self, plan: Option<&mut FieldPlan>) -> Result<Decoded, Undecodable> {
         let row = self.row()?;
         let mut plan = plan.filter(|plan| !plan.is_empty());
+        if let Some((plan, old_row)) = plan.as_mut().zip(self.event.old_row.as_ref()) {
+            plan.find_tenant(old_row);
+        }
         let in_key = (plan.as_mut().filter(|_| row.is_none()))
             .and_then(|plan| plan.in_json(self.key_json.as_ref()?).ok()?.order_key);
         let found = plan.and_then(|plan| {

@@ -78,6 +78,7 @@ pub mod position;
 pub mod recovery;
 pub mod state;
 pub mod status;
+pub mod tenant;
 
 /// Converts the first item of each pair.
 pub fn keys<A, B: From<A>, V, C: FromIterator<(B, V)>>(

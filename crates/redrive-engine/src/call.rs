@@ -74,6 +74,8 @@ pub(crate) enum RetryIsolation {
 pub(crate) struct TenantSlots {
     pub(crate) slots: usize,
     pub(crate) since: Monotonic,
+    /// When its call started, after a time in the call queues.
+    pub(crate) called_at: Monotonic,
     /// Whether its call has failed as a whole, with records of other tenants.
     pub(crate) shares_failure: bool,
 }

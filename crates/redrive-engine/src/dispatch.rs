@@ -102,7 +102,7 @@ impl Dispatcher {
         let destinations = Destinations::new(policy, routing);
         Self {
             limits: WorkerLimits::new(policy.limits.clone()),
-            turns: Turns::new(policy.tenants.clone(), destinations.ceiling(), seed),
+            turns: Turns::new(policy, destinations.ceiling(), seed),
             destinations,
             last_served: DestinationId::default(),
             breaker_report: BreakerReport::default(),

@@ -53,7 +53,7 @@ impl RestartOnlyValues {
                     "pipeline",
                     _,
                     "tenants",
-                    "rate" | "overrides" | "partitioned",
+                    "rate" | "concurrency" | "overrides" | "partitioned",
                 ],
                 _,
             ) => {}

@@ -10,7 +10,7 @@ use crate::filter::Readable;
 use crate::limits;
 use crate::parser::{ParseResult, Parser};
 use crate::section::{Field, Section};
-use crate::setting::{NumberKey, SwitchKey, number, switch};
+use crate::setting::{NumberKey, Numbers, Setting, SwitchKey, number, switch};
 use crate::shape::{OFF, Shape, TableKeys, key, required};
 use crate::value::or;
 use crate::workers::COMMIT_ORDER;
@@ -43,6 +43,7 @@ pub(crate) fn read(
         &section,
         TenantLimit {
             rate: None,
+            concurrency: None,
             weight: WEIGHT.default_in(parser.edition),
         },
     );
@@ -104,13 +105,24 @@ fn limit(parser: &Parser<'_>, section: &Section<'_>, default: TenantLimit) -> Te
             let rate = (!field.is_off()).then(|| limits::rate(parser, &field));
             rate.transpose()
         }),
+        concurrency: or(CONCURRENCY.field(section), default.concurrency, |field| {
+            let calls = (!field.is_off()).then(|| CONCURRENCY.parse(parser, &field));
+            calls.transpose()
+        }),
         weight: WEIGHT.read_or(parser, section, default.weight),
     }
 }
 
+const CONCURRENCY: Setting<Numbers> = number(
+    "concurrency",
+    1..=10_000,
+    r#"The maximum number of concurrent calls of each tenant, across all processes: {min} to {max}. Each record of a batch counts. It is divided among the workers like `rate` and rounded down, but each worker gets at least 1. Default: `"off"`."#,
+)
+.with_shape(Shape::AnyOf(&[Shape::Integer, OFF]));
+
 const PARTITIONED: SwitchKey = switch(
     "partitioned",
-    "Confirms that all records of a tenant are in one source partition. Its owner then gets the tenant's whole rate. Default: {default}.",
+    "Confirms that all records of a tenant are in one source partition. Its owner then gets the tenant's whole `rate` and `concurrency`. Default: {default}.",
 )
 .with_default(false);
 
@@ -133,6 +145,7 @@ pub(crate) const TENANTS: TableKeys = TableKeys {
             Shape::AnyOf(&[Shape::Rate, OFF]),
             r#"The rate limit of each tenant, across all processes. It is divided among the workers like `limits.rate`. Default: `"off"`."#,
         ),
+        CONCURRENCY.key(),
         PARTITIONED.key(),
         key(
             "overrides",
@@ -171,6 +184,11 @@ const TENANT_OVERRIDE: TableKeys = TableKeys {
             "rate",
             Shape::AnyOf(&[Shape::Rate, OFF]),
             "The tenant's rate limit. Default: `tenants.rate`.",
+        ),
+        key(
+            CONCURRENCY.name(),
+            Shape::AnyOf(&[Shape::Integer, OFF]),
+            "The tenant's maximum number of concurrent calls. Default: `tenants.concurrency`.",
         ),
         WEIGHT.key(),
     ],

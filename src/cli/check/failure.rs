@@ -8,6 +8,7 @@ use crate::cli::check::{handler, redact_query, unwrap};
 use redrive_core::config::limits::{ByShare, Fraction, Limits};
 use redrive_core::config::options::{BreakerCounts, BreakerRule};
 use redrive_core::config::policy::{Guard, Policy, UnknownOutcome};
+use redrive_core::config::tenant::TenantLimits;
 use redrive_core::failure::class::{Class, ReasonName};
 use redrive_core::failure::classify::classify;
 use redrive_core::failure::outcome::{Cause, Failure};
@@ -95,6 +96,7 @@ pub(super) fn lines(config: &PipelineConfig) -> Vec<(String, String)> {
             Some(crashes.unwrap_or_else(|| "off".to_owned())),
         ),
         ("rate", rate),
+        ("tenants", policy.tenants.as_deref().map(tenant_limits)),
         (
             "shares",
             divides.then(|| format!("new {new}, retry {retry}, replay {replay}")),
@@ -215,6 +217,20 @@ pub(super) fn to_json(config: &PipelineConfig) -> Value {
         "crash_limit": policy.failure.crash_limit,
         "warnings": warnings(config),
     })
+}
+
+/// Omits the names of the overrides, which a mask may cover.
+fn tenant_limits(limits: &TenantLimits) -> String {
+    let or_off = |limit: Option<String>| limit.unwrap_or_else(|| "off".to_owned());
+    let rate = or_off(limits.default.rate.map(|rate| rate.to_string()));
+    let calls = or_off(limits.default.concurrency.map(|calls| calls.to_string()));
+    let scope = if limits.is_partitioned {
+        "in the worker that has its partition"
+    } else {
+        "divided among the workers"
+    };
+    let overrides = limits.overrides.len();
+    format!("each has rate {rate} and concurrency {calls}, {scope}; overrides: {overrides}")
 }
 
 pub(super) fn limits_to_json(limits: &Limits, rule: BreakerRule) -> Value {

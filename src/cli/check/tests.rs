@@ -66,6 +66,16 @@ fn checked(text: &'static str, output: OutputFormat) -> (CheckResult, String, St
 }
 
 #[test]
+fn the_limits_of_tenants_are_summarized() {
+    let text = "app = 'shop'\nkafka.bootstrap = 'a:9092'\n[pipeline.sync]\nsource = 'changes'\n\
+                start = 'latest'\nhandler.passthrough = {}\nretry.tiers = []\n\
+                tenants = { key = 'record-key', concurrency = 3, overrides.acme.concurrency = 9 }";
+    let (_, stdout, stderr) = checked(text, OutputFormat::Text);
+    let limits = "each has rate off and concurrency 3, divided among the workers; overrides: 1";
+    assert!(stdout.contains(limits), "{stdout}{stderr}");
+}
+
+#[test]
 fn a_valid_topology_is_summarized_as_text() {
     let (verdict, stdout, stderr) = checked(SHOP, OutputFormat::Text);
     assert_eq!((verdict, stderr.as_str()), (CheckResult::Valid, ""));

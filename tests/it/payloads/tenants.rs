@@ -88,6 +88,31 @@ fn a_string_or_a_whole_number_in_the_value_names_the_tenant() {
 }
 
 #[test]
+fn a_debezium_delete_has_the_tenant_of_its_row() {
+    let keys = "decode = 'json'\ntenants.key.json = '/shop'\nunwrap = 'debezium'";
+    for (op, before, after, expected) in [
+        ("d", r#"{"id":1,"shop":"acme"}"#, "null", "acme"),
+        ("d", r#"{"id":1,"shop":null}"#, "null", ""),
+        (
+            "d",
+            r#"{"shop":"__debezium_unavailable_value"}"#,
+            "null",
+            "",
+        ),
+        ("d", "null", "null", ""),
+        ("u", r#"{"shop":"old"}"#, r#"{"shop":"new"}"#, "new"),
+        ("u", r#"{"shop":"old"}"#, r#"{"id":1}"#, ""),
+    ] {
+        let event = format!(r#"{{"op":"{op}","before":{before},"after":{after},"source":{{}}}}"#);
+        let record = Record {
+            key: Some(r#"{"id":1}"#.into()),
+            ..record(event.clone().into())
+        };
+        assert_eq!(tenant(keys, record), expected, "{event}");
+    }
+}
+
+#[test]
 fn the_hundredth_value_without_a_tenant_causes_the_only_warning() {
     let excluded = record(b"{}".into());
     let unnamed = Record {

@@ -49,6 +49,20 @@ fn a_renamed_pipeline_keeps_its_filter() {
 }
 
 #[test]
+fn the_concurrency_of_tenants_reaches_the_engine_and_needs_no_restart() {
+    let key = "tenants.key = 'record-key'";
+    let limits = "tenants.concurrency = 3\ntenants.overrides.acme.concurrency = 'off'";
+    let limited = topology(&format!(
+        "{key}\n{limits}\ntenants.overrides.beta.weight = 2"
+    ));
+    let tenants = configs(&limited).remove(1).pipeline.policy.tenants.unwrap();
+    let found = ["acme", "beta", "other"].map(|name| tenants.of(&name.into()).concurrency);
+    assert_eq!(found, [None, Some(3), Some(3)]);
+    let [old, new] = [topology(key), limited].map(|it| reconcile(&it).unwrap());
+    assert!(old.needs_restart_for(&new).is_empty());
+}
+
+#[test]
 fn a_pipeline_that_would_lose_a_filter_route_or_login_does_not_start() {
     for (keys, lost) in [
         (FILTER, "filter"),

@@ -75,7 +75,14 @@ pub(super) fn event(payload: &Payload) -> Result<Event, String> {
     ] {
         headers.extend(origin.text(field).map(|text| header(name, &text)));
     }
+    let old_row = || {
+        let mut columns = envelope.get("before").and_then(Object::parse)?.members;
+        columns.retain(|it| !cdc::is_unavailable(it.json));
+        let of = payload.types.member(payload.types.root, "before");
+        payload.readable_struct(&columns, of).ok()
+    };
     Ok(Event {
+        old_row: matches!(change, Change::Delete).then(old_row).flatten(),
         change,
         headers,
         source: source.map(|json| payload.json.slice_ref(json.as_bytes())),

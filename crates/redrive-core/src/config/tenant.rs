@@ -86,7 +86,7 @@ pub struct TenantLimits {
     /// The limit of each tenant that has no override.
     pub default: TenantLimit,
     pub overrides: BTreeMap<Tenant, TenantLimit>,
-    /// Whether all records of a tenant are in one partition, whose owner gets the whole rate.
+    /// Whether all records of a tenant are in one partition, whose owner gets the whole limit.
     pub is_partitioned: bool,
     /// Whether a mask covers the part of a record that names its tenant.
     pub are_names_masked: bool,
@@ -102,6 +102,8 @@ impl TenantLimits {
 pub struct TenantLimit {
     /// Its calls over the whole deployment.
     pub rate: Option<Rate>,
+    /// Its calls in flight over the whole deployment.
+    pub concurrency: Option<u32>,
     /// Its share of the handler's slots under contention. At least 1.
     pub weight: u32,
 }
@@ -110,6 +112,7 @@ impl Default for TenantLimit {
     fn default() -> Self {
         Self {
             rate: None,
+            concurrency: None,
             weight: 1,
         }
     }

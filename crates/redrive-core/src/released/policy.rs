@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::event::Target;
 use super::order::OrderPolicy;
 use super::position::Lane;
+use super::tenant::TenantLimits;
 use crate::config::batch::BatchLimits;
 use crate::config::limits::Limits;
 use crate::config::options::{
@@ -15,7 +16,6 @@ use crate::config::policy::{
     self as internal, DeadLetterPolicy, FailurePolicy, Flow, IdentityPolicy, InPlace,
     RetrySchedule, UnknownOutcome,
 };
-use crate::config::tenant::TenantLimits;
 use crate::failure::class::Class;
 use crate::failure::classify::Classified;
 use crate::failure::outcome::OutputName;
@@ -195,7 +195,9 @@ pub fn join(policy: Policy, options: Options) -> internal::Policy {
         memory_bytes: options.memory_bytes,
         batch: options.batch,
         partial_rows: options.partial_rows,
-        tenants: options.tenants,
+        tenants: options
+            .tenants
+            .map(|it| Arc::new(Arc::unwrap_or_clone(it).into())),
         ..overlay(policy, internal::Policy::default())
     }
 }
@@ -263,7 +265,9 @@ pub fn split(policy: internal::Policy) -> (Policy, Options) {
             memory_bytes: policy.memory_bytes,
             batch: policy.batch,
             partial_rows: policy.partial_rows,
-            tenants: policy.tenants,
+            tenants: policy
+                .tenants
+                .map(|it| Arc::new(Arc::unwrap_or_clone(it).into())),
         },
     )
 }

@@ -91,7 +91,7 @@ impl Dispatcher {
     /// With batches, the concurrency limit adapts to each batch instead.
     fn adapt_to_execution(&mut self, pending: &ActiveDelivery, load: Load, now: Monotonic) {
         if self.batches.is_none() {
-            let load = self.turns.load_for_all(load, &pending.tenant);
+            let load = self.turns.load_for_all(load, &pending.tenant, now);
             self.adapt_concurrency(pending.destination, pending.permit, load, now);
         }
     }
@@ -221,7 +221,7 @@ impl Dispatcher {
                 .iter()
                 .chain(outcomes.iter().map(|(id, _)| id));
             if let Some(tenant) = self.turns.only_tenant(tasks, ids.copied(), scope) {
-                load = self.turns.load_for_all(load, &tenant);
+                load = self.turns.load_for_all(load, &tenant, cx.now.mono);
             }
             self.adapt_concurrency(DESTINATION, permit, load, cx.now.mono);
         }

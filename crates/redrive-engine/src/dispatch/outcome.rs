@@ -145,7 +145,7 @@ impl<'a> OutcomeHandler<'a> {
         signal: Signal,
         now: Monotonic,
     ) {
-        if signal.is_failure() && self.turns.fails_alone(&pending.tenant) {
+        if signal.is_failure() && self.turns.fails_alone(&pending.tenant, now) {
             self.destinations.probe_again(pending.call, now);
         } else {
             self.destinations.record_signal(pending.call, signal, now);

@@ -5,7 +5,7 @@ use std::ops::Bound;
 
 use redrive_core::config::limits::{ByShare, Share, Shares};
 use redrive_core::record::position::{Offset, Partition};
-use redrive_core::time::Timestamp;
+use redrive_core::time::{Monotonic, Timestamp};
 use redrive_core::worker::breaker::BreakerState;
 
 use super::queue::QueuePosition;
@@ -13,6 +13,10 @@ use super::random::Random;
 use super::rate::RoundRobin;
 use crate::call::DestinationId;
 use crate::tasks::Tasks;
+
+/// This many healthy tenants are probed without a wait, as many as it takes failures to open the
+/// breaker. If they all fail, it is an outage.
+const IMMEDIATE_PROBES: usize = 20;
 
 /// A greater value is newer.
 type Age = (Option<Timestamp>, Option<Offset>);
@@ -27,6 +31,9 @@ pub(super) struct Scheduler {
     probes: usize,
     newest_probe: Age,
     has_probed_retry: bool,
+    /// The probes with records of healthy tenants, which `probes` does not count.
+    healthy_probes: usize,
+    was_last_probe_healthy: bool,
     /// How many more new records are taken from the end of their queue.
     newest_first: usize,
 }
@@ -54,7 +61,18 @@ impl Scheduler {
     }
 
     pub(super) const fn end_probing(&mut self) {
-        (self.probes, self.has_probed_retry) = (0, false);
+        (self.probes, self.has_probed_retry, self.healthy_probes) = (0, false, 0);
+    }
+
+    /// Whether a healthy tenant may probe now: at once at first, and later in every second probe.
+    /// `probe_at` is the time of the next probe, unless that is due.
+    pub(super) const fn wants_healthy_probe(&self, probe_at: Option<Monotonic>) -> bool {
+        self.healthy_probes < IMMEDIATE_PROBES || probe_at.is_none() && !self.was_last_probe_healthy
+    }
+
+    pub(super) const fn record_healthy_probe(&mut self) {
+        self.healthy_probes = self.healthy_probes.saturating_add(1);
+        self.was_last_probe_healthy = true;
     }
 
     pub(super) fn has_new_records(&self) -> bool {
@@ -87,7 +105,7 @@ impl Scheduler {
         tasks: &Tasks,
         random: &mut Random,
     ) -> Option<QueuePosition> {
-        self.probes = self.probes.wrapping_add(1);
+        (self.probes, self.was_last_probe_healthy) = (self.probes.wrapping_add(1), false);
         let is_first_retry =
             self.probes > 1 && !self.has_probed_retry && !self.waiting.retry.is_empty();
         self.has_probed_retry |= is_first_retry;

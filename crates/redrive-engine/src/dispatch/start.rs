@@ -40,8 +40,12 @@ impl Dispatcher {
         let allows_first_attempts = probe_at.is_some()
             && breaker.passes_first_attempts(now)
             && self.destinations.get(to).scheduler.has_new_records();
+        let scheduler = &self.destinations.get(to).scheduler;
+        let healthy_probe = (is_failing && scheduler.wants_healthy_probe(probe_at))
+            .then(|| self.turns.healthy_probe(to, scheduler, tasks))
+            .flatten();
         let blocked_until = probe_at
-            .filter(|_| !allows_first_attempts)
+            .filter(|_| !allows_first_attempts && healthy_probe.is_none())
             .max(self.limits.bucket().empty_until(now));
         match self.next_slot(to, cx).max(NextCall::after(blocked_until)) {
             NextCall::Now => self.last_served = to,
@@ -58,7 +62,11 @@ impl Dispatcher {
             return self.dispatch_batch(tasks, cx);
         }
         let scheduler = &mut self.destinations.get_mut(to).scheduler;
-        let at = if is_failing && !allows_first_attempts {
+        let at = if let Some((at, tenant)) = healthy_probe {
+            scheduler.record_healthy_probe();
+            self.turns.use_as_probe(&tenant, now);
+            at
+        } else if is_failing && !allows_first_attempts {
             if follows_failures {
                 scheduler.prefer_newest(to, tasks);
             }
@@ -186,6 +194,7 @@ impl Dispatcher {
             life.in_doubt = policy.verifies();
         }
         pending.started_at.get_or_insert(now.mono);
+        pending.turn.called_at = now.mono;
         let to = pending.destination;
         let attempt = self.failing_keys.attempt(id.lane, pending.key);
         pending.call = self.destinations.record_start(to, attempt, now.mono);

@@ -3,6 +3,7 @@
 //! A record that owns its key waits here for its tenant's *turn*, and then enters the call queues.
 //! The next turn goes to the tenant that holds the fewest slots for its weight, and among equals to
 //! the one that has used the least slot time. So a tenant with slow calls gets fewer of them.
+//! A healthy tenant that holds no slot passes the others, which may be many and all fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,26 +11,36 @@ use std::time::Duration;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use redrive_core::config::limits::{Share, Shares};
+use redrive_core::config::limits::{Rate, Share, Shares};
 use redrive_core::config::tenant::{Tenant, TenantLimits, TenantStatus};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::{Lane, Partition};
 use redrive_core::time::Monotonic;
 
-use self::activity::Activity;
+use self::activity::{Activity, FailedCall};
+use self::evidence::Evidence;
+use self::hanging::HangingSlots;
 use super::breaker::Signal;
-use super::concurrency::Purpose;
+use super::concurrency::{Load, Purpose};
 use super::queue::share_of;
 use super::rate::TokenBucket;
 use crate::call::TenantSlots;
 
 mod activity;
+mod evidence;
+mod hanging;
 
 /// A tenant may hold this many slots for each one that it leaves free. Alone, it gets 7 of 8.
 const SLOTS_PER_FREE_SLOT: usize = 7;
 
 /// One slot in this many is left to tenants that hold none, in case several others hang.
 const SLOTS_PER_RESERVED_SLOT: usize = 16;
+
+/// Healthy tenants pass the others at most this many times in a row, so that those still get turns.
+const MAX_PASSES: usize = 3;
+
+/// An idle tenant is known to be healthy for this long, as long as its failures are counted.
+const HEALTH_LASTS: Duration = Duration::from_secs(60);
 
 /// How often waiting records, backlogs and idle tenants are checked.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
@@ -44,7 +55,7 @@ const MAX_RETRY_WAIT: Duration = Duration::from_secs(1);
 /// past its burst about as soon as deferring would.
 const BURST_WAIT: Duration = Duration::from_millis(10);
 
-/// Beyond this many tenants, the idle ones lose their count of failures.
+/// Beyond this many tenants, the idle ones lose their health and their count of failures.
 const MAX_REMEMBERED: usize = 10_000;
 
 /// Beyond this many, they also lose their rate and breaker. They take about 30 MB.
@@ -53,11 +64,13 @@ const MAX_LIMITED: usize = 50_000;
 #[derive(Debug)]
 pub(super) struct Tenants {
     limits: Arc<TenantLimits>,
-    /// The worker's fraction of each rate.
-    rate_share: f64,
+    /// The worker's fraction of each rate and concurrency.
+    share: f64,
     active: HashMap<Tenant, Activity, FixedState>,
-    /// The tenants that have waiting records, except those with a probe in flight.
-    turns: BTreeMap<Rank, Tenant>,
+    /// The tenants that have waiting records, except those that wait for the end of a call.
+    turns: BTreeMap<(Group, Rank), Tenant>,
+    /// The turns of healthy tenants since another tenant had one.
+    passes: usize,
     blocked: BTreeSet<(Monotonic, Tenant)>,
     last_number: u64,
     /// The slot time of the tenant that had the last turn. An idle tenant earns no credit.
@@ -66,18 +79,37 @@ pub(super) struct Tenants {
     waiting: usize,
     /// Whether a tenant that held no slot has had a turn since the call queues were last empty.
     has_queued_newcomer: bool,
-    /// The two tenants whose calls ended last, the latest first, and whether the handler responded.
-    last_results: [Option<(Tenant, bool)>; 2],
+    evidence: Evidence,
+    hanging: HangingSlots,
     sweep_at: Option<Monotonic>,
 }
 
 /// Slots by weight, slot time by weight, and the order of arrival.
 type Rank = (usize, Duration, u64);
 
+/// The tenants that are ranked together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Group {
+    /// Their latest calls got responses.
+    Healthy,
+    Other,
+    /// They share the [`HangingSlots`].
+    Hanging,
+}
+
+/// A worker's part of the limits of one tenant.
+#[derive(Clone, Copy, Debug)]
+struct WorkerLimit {
+    weight: u32,
+    /// Per second.
+    rate: Option<f64>,
+    concurrency: Option<usize>,
+}
+
 /// Where a tenant with waiting records is listed.
 #[derive(Clone, Copy, Debug)]
 enum Listing {
-    Turns(Rank),
+    Turns((Group, Rank)),
     Blocked(Monotonic),
 }
 
@@ -114,19 +146,21 @@ impl Demand {
 }
 
 impl Tenants {
-    pub(super) fn new(limits: Arc<TenantLimits>, seed: u64) -> Self {
+    pub(super) fn new(limits: Arc<TenantLimits>, timeout: Duration, seed: u64) -> Self {
         Self {
             limits,
-            rate_share: 1.0,
+            share: 1.0,
             active: HashMap::with_hasher(FixedState::with_seed(seed)),
             turns: BTreeMap::new(),
+            passes: 0,
             blocked: BTreeSet::new(),
             last_number: 0,
             used: Duration::ZERO,
             slots: 0,
             waiting: 0,
             has_queued_newcomer: false,
-            last_results: [None, None],
+            evidence: Evidence::default(),
+            hanging: HangingSlots::new(timeout),
             sweep_at: None,
         }
     }
@@ -137,17 +171,17 @@ impl Tenants {
 
     /// Applies the limits. The worker has these fractions of its site, and of the partitions.
     pub(super) fn rescale(&mut self, site: f64, partitions: f64, now: Monotonic) {
-        self.rate_share = site
+        self.share = site
             * if self.limits.is_partitioned {
                 1.0
             } else {
                 partitions
             };
         for tenant in self.active.keys().cloned().collect::<Vec<_>>() {
-            let (weight, rate) = self.limit_of(&tenant);
+            let limit = self.limit_of(&tenant);
             self.update(&tenant, now, |activity| {
-                activity.weight = weight;
-                activity.bucket.set_rate(rate, now);
+                (activity.weight, activity.concurrency) = (limit.weight, limit.concurrency);
+                activity.bucket.set_rate(limit.rate, now);
             });
         }
     }
@@ -159,18 +193,12 @@ impl Tenants {
         capacity: Capacity,
         now: Monotonic,
     ) -> Option<TenantSlots> {
-        let free = capacity.slots.saturating_sub(self.slots);
-        let next = self
-            .turns
-            .values()
-            .next()
-            .and_then(|next| self.active.get(next));
         let is_free = |activity: &Activity| {
             activity.waiting() == 0
                 && activity.calls_until(now, now) > 0
-                && has_slot(activity, free, capacity)
+                && self.has_slot(activity, capacity, now)
         };
-        let is_first = !next.is_some_and(|next| has_slot(next, free, capacity));
+        let is_first = self.pick(capacity, now).is_none();
         (is_first && self.active.get(tenant).is_none_or(is_free))
             .then(|| self.start(tenant, capacity, now))
     }
@@ -191,11 +219,10 @@ impl Tenants {
         capacity: Capacity,
         now: Monotonic,
     ) -> Option<(Tenant, DeliveryId)> {
-        self.unblock(now);
-        let tenant = self.turns.values().next()?.clone();
-        let free = capacity.slots.saturating_sub(self.slots);
-        let next = self.active.get(&tenant);
-        self.used = next.filter(|it| has_slot(it, free, capacity))?.used;
+        self.unblock(capacity, now);
+        let (tenant, next) = self.pick(capacity, now)?;
+        let tenant = tenant.clone();
+        self.used = next.used;
         let next = self.update(&tenant, now, |Activity { queues, shares, .. }| {
             let share = shares.next(weights, |share| !queues.of(share).is_empty())?;
             queues.of_mut(share).pop_front()
@@ -210,23 +237,49 @@ impl Tenants {
         capacity: Capacity,
         now: Monotonic,
     ) -> TenantSlots {
-        let (slots, held) = self.update(tenant, now, |activity| {
+        let (slots, held, is_healthy) = self.update(tenant, now, |activity| {
             let slots = slots_of_next(activity, capacity);
             activity.slots += slots;
+            activity.calls += 1;
+            activity.scheduled_at = None;
             activity.bucket.take(now);
-            (slots, activity.slots)
+            (slots, activity.slots, activity.is_healthy)
         });
+        self.passes = if is_healthy {
+            self.passes.saturating_add(1)
+        } else {
+            0
+        };
         self.has_queued_newcomer |= slots == held;
         TenantSlots {
             slots,
             since: now,
+            called_at: now,
             shares_failure: false,
         }
     }
 
     /// Whether the next turn goes to a tenant that holds no slot.
     pub(super) fn next_holds_no_slot(&self) -> bool {
-        matches!(self.turns.keys().next(), Some((0, ..)))
+        self.firsts().any(|((_, (slots, ..)), _)| *slots == 0)
+    }
+
+    /// Gives the next turn to a healthy tenant that holds no slot. Returns `false` if none waits.
+    pub(super) fn prefer_healthy(&mut self) -> bool {
+        let is_waiting = matches!(self.turns.keys().next(), Some((Group::Healthy, (0, ..))));
+        if is_waiting {
+            self.passes = 0;
+        }
+        is_waiting
+    }
+
+    pub(super) fn is_healthy(&self, tenant: &Tenant) -> bool {
+        self.active.get(tenant).is_some_and(|it| it.is_healthy)
+    }
+
+    /// A call of this tenant probes the pipeline's breaker. Another would add no information.
+    pub(super) fn use_as_probe(&mut self, tenant: &Tenant, now: Monotonic) {
+        self.update(tenant, now, |activity| activity.is_healthy = false);
     }
 
     /// Every record that has had its turn has left the call queues.
@@ -252,19 +305,29 @@ impl Tenants {
                 .saturating_mul(slots.try_into().unwrap_or(1));
             self.update(tenant, now, |activity| {
                 activity.slots -= slots;
+                activity.calls -= 1;
                 activity.used += time / activity.weight;
                 activity.ended_at = now;
             });
         }
     }
 
-    /// Whether a failure is the tenant's own, and says nothing about the handler: the latest call
-    /// of another tenant got a response.
-    pub(super) fn fails_alone(&self, tenant: &Tenant) -> bool {
-        let mut others = self.last_results.iter().flatten();
-        others
-            .find(|(of, _)| of != tenant)
-            .is_some_and(|(_, is_up)| *is_up)
+    /// Whether a failure is the tenant's own, and says nothing about the handler.
+    pub(super) fn fails_alone(&self, tenant: &Tenant, now: Monotonic) -> bool {
+        self.evidence.fails_alone(tenant, now)
+    }
+
+    /// What a call says about the load of the handler, apart from the tenant's own failures.
+    pub(super) fn load_for_all(&self, load: Load, tenant: &Tenant, now: Monotonic) -> Load {
+        let is_own = self.fails_alone(tenant, now);
+        match load {
+            // It has taken a slot like any other response, so the limit may have to grow.
+            Load::Rejected if is_own || self.evidence.rejects_by_tenant(now) => Load::Error,
+            Load::TimedOut if is_own => Load::NoInformation,
+            Load::Success | Load::Error | Load::Rejected | Load::TimedOut | Load::NoInformation => {
+                load
+            }
+        }
     }
 
     pub(super) fn record_signal(
@@ -275,18 +338,37 @@ impl Tenants {
         probe_every: Duration,
         now: Monotonic,
     ) {
-        let [latest, before] = &mut self.last_results;
-        let replaced = latest.replace((tenant.clone(), !signal.is_failure()));
-        if replaced.as_ref().is_some_and(|(of, _)| of != tenant) {
-            *before = replaced;
-        }
-        self.update(tenant, now, |activity| {
-            activity.record_signal(signal, turn.since, now, probe_every);
+        let started = turn.called_at;
+        let call = FailedCall {
+            started,
+            has_hung: !turn.shares_failure && self.hanging.is_hang(now.since(started)),
+            responded_from: self.evidence.responded_from(),
+        };
+        let health = self.update(tenant, now, |activity| {
+            let before = activity.health();
+            activity.record_call(signal, started, now);
+            // Records without a tenant have nothing in common, so one says nothing about the next.
+            match (is_named(tenant), signal.is_failure()) {
+                (true, true) => activity.record_failure(call, now, probe_every),
+                (true, false) => activity.record_response(started),
+                (false, _) => {}
+            }
+            match activity.group() {
+                Group::Hanging => activity.health(),
+                Group::Healthy | Group::Other => before,
+            }
         });
+        if signal.is_failure() {
+            self.evidence.record_failure(tenant, health, now);
+        } else {
+            self.evidence.record_response(tenant, health, started, now);
+        }
     }
 
     pub(super) fn retry_after(&mut self, tenant: &Tenant, wait: Duration, now: Monotonic) {
-        self.update(tenant, now, |activity| activity.retry_after(wait, now));
+        if is_named(tenant) {
+            self.update(tenant, now, |activity| activity.retry_after(wait, now));
+        }
     }
 
     /// A batch with a record of this tenant has an unknown outcome.
@@ -379,6 +461,7 @@ impl Tenants {
                 || count <= MAX_LIMITED && activity.is_limited(now)
                 || count <= MAX_REMEMBERED
                     && (activity.status(now).failures > 0
+                        || activity.is_healthy && now.since(activity.ended_at) < HEALTH_LASTS
                         || now.since(activity.ended_at) < MAX_RETRY_WAIT)
         });
         let is_behind = |activity: &Activity| {
@@ -438,10 +521,18 @@ impl Tenants {
         taken
     }
 
-    /// Gives the tenants whose wait has ended their rank among the turns.
-    pub(super) fn unblock(&mut self, now: Monotonic) {
+    /// Gives the tenants whose wait has ended their rank among the turns, and the hanging ones that
+    /// find no room a time for their next call.
+    pub(super) fn unblock(&mut self, capacity: Capacity, now: Monotonic) {
         while let Some((_, tenant)) = self.blocked.first().filter(|(at, _)| *at <= now).cloned() {
             self.update(&tenant, now, |_| ());
+        }
+        while let Some(((_, (0, ..)), tenant)) = self.first(Group::Hanging)
+            && (self.active.get(tenant)).is_some_and(|it| !self.has_slot(it, capacity, now))
+        {
+            let tenant = tenant.clone();
+            let at = self.hanging.schedule(capacity, now);
+            self.update(&tenant, now, |activity| activity.scheduled_at = Some(at));
         }
     }
 
@@ -470,21 +561,60 @@ impl Tenants {
         let is_burst =
             waited >= BURST_WAIT && waiting * 8 >= capacity.window && waiting * 4 >= self.waiting;
         let hangs = waited.min(now.since(activity.ended_at)) >= MAX_WAIT
-            && !has_slot(
-                activity,
-                capacity.slots.saturating_sub(self.slots),
-                capacity,
-            );
+            && !self.has_slot(activity, capacity, now);
         is_limited || is_burst || hangs
     }
 
-    /// The weight of a tenant, and this worker's share of its rate per second.
-    fn limit_of(&self, tenant: &Tenant) -> (u32, Option<f64>) {
+    /// The first tenant of a group.
+    fn first(&self, group: Group) -> Option<(&(Group, Rank), &Tenant)> {
+        let first = self.turns.range((group, Rank::default())..).next();
+        first.filter(|((of, _), _)| *of == group)
+    }
+
+    fn firsts(&self) -> impl Iterator<Item = (&(Group, Rank), &Tenant)> {
+        let groups = [Group::Healthy, Group::Other, Group::Hanging];
+        groups.into_iter().filter_map(|group| self.first(group))
+    }
+
+    /// The tenant whose turn is next, if one may have another slot.
+    fn pick(&self, capacity: Capacity, now: Monotonic) -> Option<(&Tenant, &Activity)> {
+        let candidates = self.firsts().filter_map(|(&(group, rank), tenant)| {
+            let activity = self.active.get(tenant)?;
+            let passes = group == Group::Healthy && activity.slots == 0 && self.passes < MAX_PASSES;
+            self.has_slot(activity, capacity, now)
+                .then_some(((!passes, rank), (tenant, activity)))
+        });
+        Some(candidates.min_by_key(|(order, _)| *order)?.1)
+    }
+
+    /// Whether a tenant may hold another slot. Unless it hangs, it may always hold one.
+    fn has_slot(&self, activity: &Activity, capacity: Capacity, now: Monotonic) -> bool {
+        let (more, weight) = (slots_of_next(activity, capacity), activity.weight);
+        let left = capacity.slots.saturating_sub(self.slots + more);
+        let most = left
+            .saturating_mul(weight.try_into().unwrap_or(1))
+            .saturating_mul(SLOTS_PER_FREE_SLOT);
+        let is_fair = activity.slots == 0
+            || activity.slots + more <= most && left >= capacity.slots / SLOTS_PER_RESERVED_SLOT;
+        is_fair
+            && activity
+                .concurrency
+                .is_none_or(|most| activity.calls < most)
+            && (activity.group() != Group::Hanging
+                || self.hanging.has_room(activity.scheduled_at, capacity, now))
+    }
+
+    #[expect(clippy::as_conversions, reason = "rounds down, and saturates")]
+    fn limit_of(&self, tenant: &Tenant) -> WorkerLimit {
         let limit = self.limits.of(tenant);
-        let rate = limit
-            .rate
-            .map(|it| f64::from(it.count) / it.per.as_secs_f64());
-        (limit.weight.max(1), rate.map(|rate| rate * self.rate_share))
+        let per_second = |rate: Rate| f64::from(rate.count) / rate.per.as_secs_f64();
+        // A share such as 1/49 is not exact, and must not round a whole result down.
+        let part = |calls: u32| (f64::from(calls) * self.share + 1e-9) as usize;
+        WorkerLimit {
+            weight: limit.weight.max(1),
+            rate: limit.rate.map(|rate| per_second(rate) * self.share),
+            concurrency: limit.concurrency.map(|calls| part(calls).max(1)),
+        }
     }
 
     /// Changes a tenant, and keeps the totals and its listing up to date.
@@ -495,8 +625,9 @@ impl Tenants {
         change: impl FnOnce(&mut Activity) -> T,
     ) -> T {
         let Some(activity) = self.active.get_mut(tenant) else {
-            let (weight, rate) = self.limit_of(tenant);
-            let activity = Activity::new(weight, TokenBucket::full(rate, now));
+            let limit = self.limit_of(tenant);
+            let bucket = TokenBucket::full(limit.rate, now);
+            let activity = Activity::new(limit.weight, limit.concurrency, bucket);
             self.active.insert(tenant.clone(), activity);
             return self.update(tenant, now, change);
         };
@@ -507,23 +638,26 @@ impl Tenants {
             self.slots - activity.slots,
             self.waiting - activity.waiting(),
         );
+        self.hanging.taken -= activity.hanging_slots();
         let result = change(activity);
+        self.hanging.taken += activity.hanging_slots();
         let waiting = activity.waiting();
         (self.slots, self.waiting) = (self.slots + activity.slots, self.waiting + waiting);
-        let listing = if waiting == 0 || activity.is_open() && activity.slots > 0 {
+        let listing = if waiting == 0 || activity.is_full() {
             None
         } else if let Some(at) = activity.blocked_until(now) {
             Some(Listing::Blocked(at))
         } else {
             let share = activity.slots * 10_000 / activity.weight.try_into().unwrap_or(1);
             // Most changes leave the rank as it is.
-            if let Some(Listing::Turns((listed_share, listed_time, _))) = activity.listing
-                && (listed_share, listed_time) == (share, activity.used)
+            if let Some(Listing::Turns((group, (listed_share, listed_time, _)))) = activity.listing
+                && (group, listed_share, listed_time) == (activity.group(), share, activity.used)
             {
                 return result;
             }
             self.last_number += 1;
-            Some(Listing::Turns((share, activity.used, self.last_number)))
+            let rank = (share, activity.used, self.last_number);
+            Some(Listing::Turns((activity.group(), rank)))
         };
         match std::mem::replace(&mut activity.listing, listing) {
             Some(Listing::Turns(rank)) => drop(self.turns.remove(&rank)),
@@ -548,13 +682,6 @@ const fn slots_of_next(activity: &Activity, capacity: Capacity) -> usize {
     }
 }
 
-/// Whether a tenant may hold another slot while this many are free. It may always hold one.
-fn has_slot(activity: &Activity, free: usize, capacity: Capacity) -> bool {
-    let (more, weight) = (slots_of_next(activity, capacity), activity.weight);
-    let left = free.saturating_sub(more);
-    let most = left
-        .saturating_mul(weight.try_into().unwrap_or(1))
-        .saturating_mul(SLOTS_PER_FREE_SLOT);
-    activity.slots == 0
-        || activity.slots + more <= most && left >= capacity.slots / SLOTS_PER_RESERVED_SLOT
+fn is_named(tenant: &Tenant) -> bool {
+    !tenant.as_str().is_empty()
 }

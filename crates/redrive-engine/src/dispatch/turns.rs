@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use redrive_core::config::batch::OutcomeScope;
 use redrive_core::config::limits::{Share, Shares};
+use redrive_core::config::policy::Policy;
 use redrive_core::config::tenant::{Tenant, TenantLimits, TenantState, TenantStatus, top_tenants};
 use redrive_core::failure::retry;
 use redrive_core::record::envelope::DeliveryId;
@@ -17,10 +18,12 @@ use super::breaker::Signal;
 use super::concurrency::{Load, Purpose};
 use super::destination::Destinations;
 use super::limits::WorkerLimits;
-use super::queue::{self, End};
+use super::queue::{self, End, QueuePosition};
+use super::scheduler::Scheduler;
 use super::skip::{self, Postponed};
 use super::tenants::{Capacity, Demand, Tenants};
 use super::{Completion, recovery};
+use crate::call::DestinationId;
 use crate::context::Context;
 use crate::delivery::{ActiveDelivery, DeliveryStage, Disposition};
 use crate::state::dispatch::Lookahead;
@@ -44,13 +47,10 @@ pub(crate) struct Turns {
 }
 
 impl Turns {
-    pub(super) fn new(
-        limits: Option<Arc<TenantLimits>>,
-        ceiling: Option<usize>,
-        seed: u64,
-    ) -> Self {
+    pub(super) fn new(policy: &Policy, ceiling: Option<usize>, seed: u64) -> Self {
+        let tenants = |limits| Tenants::new(limits, policy.handler_timeout, seed);
         Self {
-            tenants: limits.map(|limits| Tenants::new(limits, seed)),
+            tenants: policy.tenants.clone().map(tenants),
             evicted: VecDeque::new(),
             ceiling,
         }
@@ -197,7 +197,7 @@ impl Turns {
     ) -> Option<()> {
         let (capacity, now) = (self.capacity(cx), cx.now.mono);
         let tenants = self.tenants.as_mut()?;
-        tenants.unblock(now);
+        tenants.unblock(capacity, now);
         let mut queued: usize = (destinations.ids())
             .flat_map(|to| {
                 let queues = destinations.get(to).scheduler.iter();
@@ -209,7 +209,9 @@ impl Turns {
             tenants.on_queues_empty();
         }
         let mut has_new = (destinations.iter()).any(|it| it.scheduler.has_new_records());
-        let wanted = |tenants: &Tenants, has_new: bool| match lookahead {
+        let wanted = |tenants: &mut Tenants, has_new: bool| match lookahead {
+            // The best probes are those of healthy tenants, however many others are queued.
+            Lookahead::Source if tenants.prefer_healthy() => usize::MAX,
             // The probes need a first attempt, and a record of each tenant. Any more would go before
             // other tenants once the breaker closes.
             Lookahead::Source if !has_new || tenants.next_holds_no_slot() => capacity.window,
@@ -272,9 +274,38 @@ impl Turns {
     }
 
     /// What a call says about the load of the handler. One tenant's own failures say nothing.
-    pub(super) fn load_for_all(&self, load: Load, tenant: &Tenant) -> Load {
-        let is_own = matches!(load, Load::Rejected | Load::TimedOut) && self.fails_alone(tenant);
-        if is_own { Load::NoInformation } else { load }
+    pub(super) fn load_for_all(&self, load: Load, tenant: &Tenant, now: Monotonic) -> Load {
+        (self.tenants.as_ref()).map_or(load, |it| it.load_for_all(load, tenant, now))
+    }
+
+    /// The newest record that is queued for a failing destination, and whose tenant is healthy.
+    pub(super) fn healthy_probe(
+        &self,
+        destination: DestinationId,
+        scheduler: &Scheduler,
+        tasks: &Tasks,
+    ) -> Option<(QueuePosition, Tenant)> {
+        let tenants = self.tenants.as_ref()?;
+        let queues = scheduler.iter().filter_map(|(partition, share)| {
+            let task = tasks.get(partition)?;
+            let front = QueuePosition::front(destination, partition, share);
+            let queue = task.dispatch.queued.of(destination, share);
+            Some(queue.iter().enumerate().filter_map(move |(index, id)| {
+                Some((QueuePosition { index, ..front }, task.waiting(*id)?))
+            }))
+        });
+        let healthy = queues
+            .flatten()
+            .filter(|(_, it)| tenants.is_healthy(&it.tenant));
+        let (at, pending) = healthy.max_by_key(|(_, it)| it.envelope.origin_timestamp)?;
+        Some((at, pending.tenant.clone()))
+    }
+
+    /// The result of [`Self::healthy_probe`] is called.
+    pub(super) fn use_as_probe(&mut self, tenant: &Tenant, now: Monotonic) {
+        if let Some(tenants) = &mut self.tenants {
+            tenants.use_as_probe(tenant, now);
+        }
     }
 
     /// The tenant of a batch that has only one. Otherwise notes which records share a failure.
@@ -377,10 +408,10 @@ impl Turns {
         (self.tenants.as_ref()).is_some_and(|it| it.is_stopped(tenant, now))
     }
 
-    pub(super) fn fails_alone(&self, tenant: &Tenant) -> bool {
+    pub(super) fn fails_alone(&self, tenant: &Tenant, now: Monotonic) -> bool {
         self.tenants
             .as_ref()
-            .is_some_and(|it| it.fails_alone(tenant))
+            .is_some_and(|it| it.fails_alone(tenant, now))
     }
 
     fn capacity(&self, cx: &Context<'_>) -> Capacity {

@@ -1,9 +1,11 @@
 //! Tenants, with the real engine, topology compiler and stored formats in virtual time.
 
 mod chaos;
+mod concurrency;
 mod history;
 mod isolation;
 mod kafka;
+mod outage;
 mod world;
 
 use redrive_core::failure::outcome::{Cause, Failure, Outcome};
@@ -28,6 +30,8 @@ enum Response {
     Success(u64),
     Hang,
     Status(u16),
+    /// 503 after this many microseconds.
+    Unavailable(u64),
     /// 429 with this many seconds.
     RetryAfter(u64),
     /// The same, for the whole batch.
@@ -50,6 +54,7 @@ impl Response {
             Self::Success(latency) => (latency, Outcome::Done(Vec::new())),
             Self::Hang => (timeout, failure(Cause::TimedOut, None)),
             Self::Status(status) => (MS, failure(Cause::status(status), None)),
+            Self::Unavailable(latency) => (latency, failure(Cause::status(503), None)),
             Self::RetryAfter(seconds) | Self::BatchRetryAfter(seconds) => {
                 (MS, failure(Cause::status(429), Some(seconds)))
             }

@@ -1,4 +1,4 @@
-//! What one tenant occupies in a worker, and when its rate and its circuit breaker allow a call.
+//! What one tenant occupies in a worker, and when its limits and its circuit breaker allow a call.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -8,7 +8,8 @@ use redrive_core::config::tenant::{TenantState, TenantStatus};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::time::Monotonic;
 
-use super::Listing;
+use super::evidence::Health;
+use super::{Group, Listing};
 use crate::dispatch::breaker::{FIRST_PROBE, GRACE_PERIOD, Signal};
 use crate::dispatch::rate::{RoundRobin, TokenBucket};
 
@@ -21,9 +22,18 @@ const FAILURES_LAST: Duration = Duration::from_secs(60);
 /// A tenant honours a longer `Retry-After` only for this long. Its record honours all of it.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3_600);
 
+/// Assumed for calls that take no measurable time.
+const MIN_LATENCY: Duration = Duration::from_millis(1);
+
 #[derive(Debug, Default)]
 pub(super) struct Activity {
     pub(super) weight: u32,
+    /// The most records that may hold slots.
+    pub(super) concurrency: Option<usize>,
+    /// Its records that hold slots.
+    pub(super) calls: usize,
+    /// How long its latest call took.
+    latency: Duration,
     pub(super) bucket: TokenBucket,
     /// The slots that its records hold, from their turn to the end of their call.
     pub(super) slots: usize,
@@ -40,7 +50,17 @@ pub(super) struct Activity {
     retry_at: Monotonic,
     /// When its latest call that the handler responded to had started.
     responded_from: Monotonic,
+    /// Whether that call is its latest, and no probe of the pipeline's breaker has used this fact.
+    pub(super) is_healthy: bool,
     consecutive_failures: u32,
+    /// When the first of those calls started.
+    failing_from: Monotonic,
+    /// Whether the handler has responded to a call that started since.
+    is_alone: bool,
+    /// Whether its latest call hung, while the handler responded to others.
+    hangs: bool,
+    /// The time of its next call, if it waits for the slots of the hanging tenants.
+    pub(super) scheduled_at: Option<Monotonic>,
     breaker: Option<OpenBreaker>,
     failures: u64,
     failed_at: Monotonic,
@@ -54,13 +74,53 @@ struct OpenBreaker {
     prefers_new: bool,
 }
 
+/// A call that has failed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FailedCall {
+    pub(super) started: Monotonic,
+    pub(super) has_hung: bool,
+    /// When the latest call of any tenant that the handler responded to had started.
+    pub(super) responded_from: Monotonic,
+}
+
 impl Activity {
-    pub(super) fn new(weight: u32, bucket: TokenBucket) -> Self {
+    pub(super) fn new(weight: u32, concurrency: Option<usize>, bucket: TokenBucket) -> Self {
         Self {
             weight,
+            concurrency,
             bucket,
             ..Self::default()
         }
+    }
+
+    pub(super) const fn group(&self) -> Group {
+        match (self.is_healthy, self.hangs) {
+            (true, _) => Group::Healthy,
+            (false, true) => Group::Hanging,
+            (false, false) => Group::Other,
+        }
+    }
+
+    pub(super) const fn health(&self) -> Health {
+        if self.is_healthy {
+            Health::Healthy
+        } else if self.consecutive_failures == 0 {
+            Health::Unknown
+        } else if self.hangs || self.is_alone && self.is_open() {
+            Health::FailingAlone
+        } else {
+            Health::Failing
+        }
+    }
+
+    /// Its slots that count against those of the hanging tenants.
+    pub(super) const fn hanging_slots(&self) -> usize {
+        if self.hangs { self.slots } else { 0 }
+    }
+
+    /// Whether it gets no call until one of its calls ends.
+    pub(super) fn is_full(&self) -> bool {
+        self.is_open() && self.slots > 0 || self.concurrency.is_some_and(|most| self.calls >= most)
     }
 
     pub(super) fn waiting(&self) -> usize {
@@ -83,9 +143,9 @@ impl Activity {
         self.breaker.is_some()
     }
 
-    /// Whether its breaker is open, or it honours a `Retry-After`.
+    /// Whether its breaker is open, or it waits for a `Retry-After` or behind other hanging tenants.
     pub(super) fn is_stopped(&self, now: Monotonic) -> bool {
-        self.is_open() || self.retry_at > now
+        self.is_open() || self.resumes_at() > now
     }
 
     /// Whether the next probe is left to a new record until this time.
@@ -97,18 +157,27 @@ impl Activity {
     /// Until when its limits allow no call; `None` if they allow one now.
     pub(super) fn blocked_until(&self, now: Monotonic) -> Option<Monotonic> {
         let probe_at = self.breaker.map(|open| open.probe_at);
-        let until = probe_at.max(Some(self.retry_at)).filter(|at| *at > now);
+        let until = probe_at.max(Some(self.resumes_at())).filter(|at| *at > now);
         until.max(self.bucket.empty_until(now))
     }
 
     /// How many more calls its limits allow from `now` until `by`.
     pub(super) fn calls_until(&self, now: Monotonic, by: Monotonic) -> usize {
         let most = match self.breaker {
-            _ if self.retry_at > by => 0,
+            _ if self.resumes_at() > by => 0,
             Some(open) => usize::from(self.slots == 0 && open.probe_at <= by),
             None => usize::MAX,
         };
-        most.min(self.bucket.available(now, by.since(now)))
+        let within = by.since(now);
+        let fitting = self.concurrency.map_or(usize::MAX, |most| {
+            let time = within.saturating_mul(most.try_into().unwrap_or(u32::MAX));
+            let ending = time
+                .as_nanos()
+                .div_ceil(self.latency.max(MIN_LATENCY).as_nanos());
+            (most.saturating_sub(self.calls))
+                .saturating_add(ending.try_into().unwrap_or(usize::MAX))
+        });
+        most.min(fitting).min(self.bucket.available(now, within))
     }
 
     /// Whether a retry that fails now costs no attempt.
@@ -118,31 +187,43 @@ impl Activity {
     }
 
     /// A call that started at `started` has ended with this signal.
-    pub(super) fn record_signal(
-        &mut self,
-        signal: Signal,
-        started: Monotonic,
-        now: Monotonic,
-        probe_every: Duration,
-    ) {
+    pub(super) fn record_call(&mut self, signal: Signal, started: Monotonic, now: Monotonic) {
         if signal != Signal::Success {
             let earlier = self.status(now).failures;
             (self.failures, self.failed_at) = (earlier + 1, now);
         }
-        self.is_suspect = signal.is_failure();
-        if !signal.is_failure() {
-            self.responded_from = self.responded_from.max(started);
-            (self.consecutive_failures, self.breaker) = (0, None);
-        } else if started >= self.responded_from {
-            self.consecutive_failures = self.consecutive_failures.saturating_add(1);
-            if self.consecutive_failures >= FAILURES_TO_OPEN {
-                let since = self.breaker.map_or(now, |open| open.since);
-                self.breaker = Some(OpenBreaker {
-                    since,
-                    probe_at: now.plus(now.since(since).max(FIRST_PROBE).min(probe_every)),
-                    prefers_new: self.consecutive_failures % 2 == 1,
-                });
-            }
+        (self.is_suspect, self.latency) = (signal.is_failure(), now.since(started));
+    }
+
+    pub(super) fn record_response(&mut self, started: Monotonic) {
+        self.responded_from = self.responded_from.max(started);
+        self.is_healthy = true;
+        self.close();
+    }
+
+    pub(super) fn record_failure(
+        &mut self,
+        call: FailedCall,
+        now: Monotonic,
+        probe_every: Duration,
+    ) {
+        if call.started < self.responded_from {
+            return;
+        }
+        if self.consecutive_failures == 0 {
+            self.failing_from = call.started;
+        }
+        self.consecutive_failures = self.consecutive_failures.saturating_add(1);
+        (self.is_healthy, self.is_alone) = (false, call.responded_from > self.failing_from);
+        self.hangs = call.has_hung && self.is_alone;
+        self.scheduled_at.take_if(|_| !self.hangs);
+        if self.consecutive_failures >= FAILURES_TO_OPEN {
+            let since = self.breaker.map_or(now, |open| open.since);
+            self.breaker = Some(OpenBreaker {
+                since,
+                probe_at: now.plus(now.since(since).max(FIRST_PROBE).min(probe_every)),
+                prefers_new: self.consecutive_failures % 2 == 1,
+            });
         }
     }
 
@@ -152,7 +233,7 @@ impl Activity {
 
     /// An operator reports that the cause is fixed.
     pub(super) fn reset(&mut self) {
-        (self.consecutive_failures, self.breaker) = (0, None);
+        self.close();
         self.retry_at = Monotonic::default();
     }
 
@@ -162,12 +243,17 @@ impl Activity {
 
     /// Whether forgetting it would allow a call that its limits do not.
     pub(super) fn is_limited(&self, now: Monotonic) -> bool {
-        let probe_at = self.breaker.map(|open| open.probe_at.plus(FAILURES_LAST));
-        probe_at.max(Some(self.retry_at)) > Some(now) || !self.bucket.is_full(now)
+        let probe_at = self.breaker.map(|open| open.probe_at);
+        let hung_at = self.hangs.then_some(self.failed_at);
+        let failing_at = probe_at.max(hung_at).max(self.scheduled_at);
+        failing_at.is_some_and(|at| at.plus(FAILURES_LAST) > now)
+            || self.retry_at > now
+            || !self.bucket.is_full(now)
     }
 
     pub(super) fn status(&self, now: Monotonic) -> TenantStatus {
-        let state = match (self.is_open(), self.retry_at > now) {
+        let is_open = self.is_open() || self.scheduled_at > Some(now);
+        let state = match (is_open, self.retry_at > now) {
             (true, _) => TenantState::BreakerOpen,
             (false, true) => TenantState::RetryAfter,
             (false, false) => TenantState::Running,
@@ -178,5 +264,14 @@ impl Activity {
             deferred: 0,
             failures: if is_recent { self.failures } else { 0 },
         }
+    }
+
+    fn resumes_at(&self) -> Monotonic {
+        self.retry_at.max(self.scheduled_at.unwrap_or_default())
+    }
+
+    const fn close(&mut self) {
+        (self.consecutive_failures, self.breaker) = (0, None);
+        (self.hangs, self.scheduled_at) = (false, None);
     }
 }

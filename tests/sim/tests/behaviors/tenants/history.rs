@@ -13,6 +13,8 @@ pub(super) type Checked = Result<(), String>;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Seen {
     pub(super) calls: u32,
+    /// The attempt number of its latest call.
+    pub(super) last_attempt: u32,
     /// When its first successful call ended.
     pub(super) succeeded_at: Option<u64>,
     /// It has a committed fate other than a deferral.

@@ -8,7 +8,7 @@ use super::{Incident, Plan, Produced, Response};
 use crate::scenario::{MS, SECOND};
 
 /// Records with their own keys in three partitions, each with its time and tenant.
-fn records(all: impl IntoIterator<Item = (u64, u32)>) -> Vec<Produced> {
+pub(super) fn records(all: impl IntoIterator<Item = (u64, u32)>) -> Vec<Produced> {
     let mut all: Vec<_> = all.into_iter().collect();
     all.sort_by_key(|(at, _)| *at);
     let produced = |((at, tenant), key): ((u64, u32), u32)| Produced {
@@ -31,7 +31,7 @@ fn traffic() -> impl Iterator<Item = (u64, u32)> {
     })
 }
 
-fn backlog(tenant: u32, count: usize) -> impl Iterator<Item = (u64, u32)> {
+pub(super) fn backlog(tenant: u32, count: usize) -> impl Iterator<Item = (u64, u32)> {
     std::iter::repeat_n((0, tenant), count)
 }
 
@@ -45,7 +45,7 @@ fn first_tenant(how: Response) -> impl Fn(&Produced, u64) -> Response {
     }
 }
 
-fn run(plan: &Plan) -> History {
+pub(super) fn run(plan: &Plan) -> History {
     let mut world = World::new(plan);
     world.run().unwrap();
     world.history
@@ -82,7 +82,7 @@ fn longest_wait_beside_hangs(all: impl Iterator<Item = (u64, u32)>, settings: &s
 }
 
 /// The calls per second of a tenant.
-fn rate(history: &History, tenant: u32, seconds: Range<u64>) -> f64 {
+pub(super) fn rate(history: &History, tenant: u32, seconds: Range<u64>) -> f64 {
     let calls = history.calls.iter();
     let calls = calls.filter(|(at, of)| *of == Some(tenant) && seconds.contains(&(at / SECOND)));
     calls.count() as f64 / (seconds.end - seconds.start) as f64

@@ -439,6 +439,7 @@ impl<'a> World<'a> {
             let from = (worker, delivery.id.lane, &*self.policy);
             self.history
                 .call((number, &plan.records[number]), from, (now, succeeds_at))?;
+            self.history.records[number].last_attempt = delivery.attempt;
             outcomes.push((delivery.id, response.of(timeout).1));
         }
         let scope = if of_call.is_some() {
