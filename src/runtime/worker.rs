@@ -424,7 +424,6 @@ impl WorkerLoop {
             BackgroundResult::Expiry(keys) => self.inputs.push_back(Input::ExpiryScanned(keys)),
             BackgroundResult::Deferred(load) => {
                 if self.epochs.is_current(load.partition, load.epoch) {
-                    self.reporter.deferred_loaded(&load);
                     let decoder = self.fetcher.decoder();
                     decoder.add_load(load);
                     self.inputs

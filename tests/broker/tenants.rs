@@ -17,21 +17,21 @@ use crate::support::Kafka;
 use crate::topology::TopologyBuilder;
 
 /// A name that must stay text in every output.
-const ACME: &str = "acme \"<b>\\";
+pub(crate) const ACME: &str = "acme \"<b>\\";
 
-fn draft() -> TopologyBuilder {
+pub(crate) fn draft() -> TopologyBuilder {
     TopologyBuilder::new(Kafka::shared(), 1)
         .tiers(&["1s"])
         .key("decode", "'json'")
 }
 
-fn with_tenants(draft: &TopologyBuilder, keys: &str) -> TopologyBuilder {
+pub(crate) fn with_tenants(draft: &TopologyBuilder, keys: &str) -> TopologyBuilder {
     let table = format!("{{ key.json = '/customer'{keys} }}");
     draft.clone().key("tenants", &table)
 }
 
 /// Sends records, each with its key and its tenant, and numbers them.
-fn send(payments: &TestPipeline, records: &[(&str, &str)]) {
+pub(crate) fn send(payments: &TestPipeline, records: &[(&str, &str)]) {
     payments.produce(
         (payments.sent()..)
             .zip(records)
@@ -45,7 +45,7 @@ fn send(payments: &TestPipeline, records: &[(&str, &str)]) {
 }
 
 /// The numbers of the outputs, in order.
-fn outputs(pipeline: &Pipeline) -> Vec<u64> {
+pub(crate) fn outputs(pipeline: &Pipeline) -> Vec<u64> {
     let found = Kafka::shared().read(pipeline.output.as_ref().unwrap().as_str());
     let number = |value: Vec<u8>| serde_json::from_slice::<Value>(&value).unwrap()["n"].as_u64();
     found
@@ -55,20 +55,24 @@ fn outputs(pipeline: &Pipeline) -> Vec<u64> {
 }
 
 /// Returns the stdout of a command that must succeed.
-fn run(payments: &TestPipeline, arguments: &[&str]) -> String {
+pub(crate) fn run(payments: &TestPipeline, arguments: &[&str]) -> String {
     let (code, stdout, stderr) = redrive(&payments.text, arguments);
     assert_eq!(code, Some(0), "{arguments:?}: {stdout}{stderr}");
     stdout
 }
 
 /// Sends a pause or a resume. It is queued if the worker has not started yet.
-fn request(payments: &TestPipeline, command: &str) -> String {
+pub(crate) fn request(payments: &TestPipeline, command: &str) -> String {
     let (_, stdout, stderr) = redrive(&payments.text, &[command, "--tenant", ACME, "--yes"]);
     assert!(stdout.contains("applied by"), "{stdout}{stderr}");
     stdout
 }
 
-fn await_report(payments: &TestPipeline, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
+pub(crate) fn await_report(
+    payments: &TestPipeline,
+    what: &str,
+    holds: impl Fn(&Value) -> bool,
+) -> Value {
     let mut lag = Value::Null;
     eventually(what, || {
         let (_, stdout, stderr) = redrive(&payments.text, &["lag", "--output", "json"]);
@@ -78,7 +82,7 @@ fn await_report(payments: &TestPipeline, what: &str, holds: impl Fn(&Value) -> b
     lag
 }
 
-fn await_deferred(payments: &TestPipeline, count: u64) -> Value {
+pub(crate) fn await_deferred(payments: &TestPipeline, count: u64) -> Value {
     await_report(payments, "the records are deferred", |lag| {
         lag["total"]["deferred"] == count && lag["total"]["due"] == count
     })

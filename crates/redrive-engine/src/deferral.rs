@@ -15,6 +15,7 @@ use redrive_core::config::tenant::Tenant;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::position::Offset;
 use redrive_core::state::deferred::{DeferredLoad, DeferredRecords, KeyDigest, RestoredDeferrals};
+use redrive_core::time::Monotonic;
 
 use self::changes::Unwritten;
 use self::key_index::KeyIndex;
@@ -24,6 +25,7 @@ pub(crate) use changes::DeferralChanges;
 
 mod changes;
 mod key_index;
+mod retention;
 
 /// The most paused tenants of a task.
 const MAX_PAUSED: usize = 500;
@@ -39,6 +41,8 @@ pub(crate) struct Deferral {
     /// The tenants that may have records to load or to admit.
     tenants_to_check: BTreeSet<Tenant>,
     is_loading: bool,
+    /// When the source's log start offset is next compared with the list.
+    retention_check_at: Monotonic,
     paused: BTreeSet<Tenant>,
     unwritten: Unwritten,
 }
@@ -51,6 +55,8 @@ enum Stage {
     Admitted,
     /// It was admitted and is deferred again, which is not committed.
     DeferredAgain,
+    /// Retention has deleted it, which is not committed.
+    Lost,
 }
 
 /// The deferred records of one tenant.
@@ -245,10 +251,10 @@ impl Deferral {
         for offset in &load.offsets {
             self.unpick(*offset);
         }
-        for offset in load.compacted.iter().chain(&load.deleted) {
+        for offset in &load.compacted {
             self.picked.insert(*offset, Stage::Admitted);
         }
-        self.unwritten.remove(&load.compacted, &load.deleted);
+        self.unwritten.remove(&load.compacted, &[]);
         self.mark_all_for_check();
     }
 
@@ -378,7 +384,7 @@ impl Deferral {
         tenant(offset).is_some()
             && self.predecessor(offset).is_none_or(|before| {
                 let stage = self.picked.get(&before);
-                stage.is_some_and(|it| *it != Stage::DeferredAgain)
+                stage.is_some_and(|it| !matches!(it, Stage::DeferredAgain | Stage::Lost))
                     && tenant(before) == tenant(offset)
             })
     }

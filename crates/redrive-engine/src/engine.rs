@@ -198,7 +198,8 @@ impl Engine {
                 offsets,
             } => intake::on_deleted(tasks.current(partition, epoch)?, lane, offsets, cx),
             Input::DeferredLoaded(load) => {
-                intake::deferred::on_loaded(tasks.current(load.partition, load.epoch)?, *load, cx);
+                let task = tasks.current(load.partition, load.epoch)?;
+                intake::deferred::on_loaded(task, *load, dispatcher, cx);
             }
             Input::TopicRecreated => intake::restart_all(tasks, cx.outbox),
             Input::TopicDeleted { lane } => {

@@ -1,5 +1,6 @@
 //! What the engine asks the runtime to do.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use redrive_core::config::batch::Batch;
@@ -41,6 +42,12 @@ pub enum Output {
     LoadHeld(HeldLoad),
     /// Read deferred records from the source. At most one load is pending per task.
     LoadDeferred(Box<DeferredLoad>),
+    /// Report that retention has deleted `count` deferred records among these source offsets.
+    DeferredLost {
+        partition: Partition,
+        offsets: Range<Offset>,
+        count: u64,
+    },
     /// Load, in the background, all cases that earlier owners of the task wrote.
     LoadCases(CaseLoad),
     /// Read a single record of a tier by offset. At most one is pending per task.

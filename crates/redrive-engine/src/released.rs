@@ -493,7 +493,7 @@ impl Processor {
                     offsets,
                 },
                 // A processor has no tenants, and is restored without deferred records.
-                Output::LoadDeferred(_) => continue,
+                Output::LoadDeferred(_) | Output::DeferredLost { .. } => continue,
                 Output::LoadCases(CaseLoad { partition, epoch }) => {
                     Action::ReadCases { partition, epoch }
                 }

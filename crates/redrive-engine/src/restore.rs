@@ -41,6 +41,10 @@ pub(crate) fn start(
     task.commit.restore(&mut found);
     let deferrals = std::mem::take(&mut *found.finished.deferrals);
     loss::restore(task, &found, deferrals.lost, cx);
+    if !deferrals.records.is_empty() && found.mark.is_none() {
+        // Another client has overwritten the offset metadata, where readers look for their count.
+        cx.commit_queue.require(partition);
+    }
     restore_deferrals(task, deferrals, cx);
     if let Some(keys) = found.keys.take() {
         task.order.restore(*keys, &found, cx.policy);

@@ -263,6 +263,7 @@ impl Worker {
             | Output::FindEnd(_)
             | Output::LoadHeld(_)
             | Output::LoadDeferred(_)
+            | Output::DeferredLost { .. }
             | Output::ReadRecord(_)
             | Output::HeldMissing { .. }
             | Output::ScanExpiry(_)

@@ -10,6 +10,7 @@ use redrive_core::worker::event::HandlerCall;
 use redrive_engine::{Input, Output};
 use redrive_kafka::consumer::reader::LaneId;
 use redrive_kafka::fail_point;
+use redrive_kafka::restore::restorer::Loss;
 use redrive_kafka::task_reader::case_loader::LoadRequest;
 use redrive_telemetry::event::HeldMissing;
 
@@ -57,6 +58,15 @@ impl WorkerLoop {
                 }
             }
             Output::LoadDeferred(load) => self.deferred_reader.load(*load)?,
+            Output::DeferredLost {
+                partition,
+                offsets,
+                count,
+            } => {
+                let (lane, from, to) = (Lane::Source, offsets.start, offsets.end);
+                let id = LaneId { partition, lane };
+                self.reporter.records_lost(Loss { id, from, to }, count);
+            }
             Output::LoadCases(load) => self.case_loader.read(LoadRequest::Cases(load))?,
             Output::ReadRecord(at) => self.case_loader.read(LoadRequest::Record(at))?,
             Output::ScanSource(scan) => self.case_loader.read(LoadRequest::SourceScan(scan))?,

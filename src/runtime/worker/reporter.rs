@@ -7,7 +7,6 @@ use std::time::Duration;
 use crate::runtime::clock::Clock;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Lane, Offset, Partition, TopicName};
-use redrive_core::state::deferred::DeferredLoad;
 use redrive_core::time::Monotonic;
 use redrive_core::worker::calls::CallCounts;
 use redrive_core::worker::event::{LaneStart, Part, Report, Restored, StopReason};
@@ -309,19 +308,6 @@ impl Reporter {
                 from,
                 to,
                 count,
-            });
-        }
-    }
-
-    /// Reports the deferred records that retention has deleted.
-    pub(crate) fn deferred_loaded(&self, load: &DeferredLoad) {
-        if let Some((from, last)) = load.deleted.first().zip(load.deleted.last()) {
-            self.emit(RecordsLost {
-                partition: load.partition,
-                lane: Lane::Source,
-                from: *from,
-                to: last.next(),
-                count: load.deleted.len().try_into().unwrap_or(u64::MAX),
             });
         }
     }

@@ -177,7 +177,7 @@ pub struct RestoredDeferrals {
 pub struct DeferredLoad {
     pub partition: Partition,
     pub epoch: Epoch,
-    /// Ascending, and never empty at first. Afterwards, those that were not reached.
+    /// Ascending. Afterwards, those that were not reached. Without any, it only finds `log_start`.
     pub offsets: Vec<Offset>,
     /// The read ends once its records have this size.
     pub max_bytes: usize,
@@ -186,8 +186,8 @@ pub struct DeferredLoad {
     pub filtered: Vec<Offset>,
     /// Offsets that compaction has removed.
     pub compacted: Vec<Offset>,
-    /// Offsets outside the log. Their records are lost.
-    pub deleted: Vec<Offset>,
+    /// The source's log start offset, if the read has found it. All earlier records are lost.
+    pub log_start: Option<Offset>,
 }
 
 impl DeferredLoad {
@@ -207,7 +207,7 @@ impl DeferredLoad {
             records: Vec::new(),
             filtered: Vec::new(),
             compacted: Vec::new(),
-            deleted: Vec::new(),
+            log_start: None,
         }
     }
 

@@ -404,7 +404,7 @@ impl Turns {
         (self.tenants.as_ref()).is_some_and(|it| it.preserves_attempts(tenant, now))
     }
 
-    pub(super) fn is_stopped(&self, tenant: &Tenant, now: Monotonic) -> bool {
+    pub(crate) fn is_stopped(&self, tenant: &Tenant, now: Monotonic) -> bool {
         (self.tenants.as_ref()).is_some_and(|it| it.is_stopped(tenant, now))
     }
 

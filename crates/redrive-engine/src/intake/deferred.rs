@@ -75,6 +75,10 @@ pub(super) fn release(
     dispatcher: &mut Dispatcher,
     cx: &mut Context<'_>,
 ) {
+    if task.is_running() && task.deferral.start_retention_check(cx.now.mono) {
+        let check = DeferredLoad::new(task.partition, task.epoch, Vec::new(), 0);
+        cx.outbox.push(Output::LoadDeferred(Box::new(check)));
+    }
     // They are source records, and could be parked too.
     if task.deferral.is_idle() || !task.is_active(Lane::Held) || task.order.pauses_source() {
         return;
@@ -122,7 +126,12 @@ pub(super) fn release(
 }
 
 /// Deferred records have been read from the source.
-pub(crate) fn on_loaded(task: &mut Task, mut load: DeferredLoad, cx: &mut Context<'_>) {
+pub(crate) fn on_loaded(
+    task: &mut Task,
+    mut load: DeferredLoad,
+    dispatcher: &Dispatcher,
+    cx: &mut Context<'_>,
+) {
     for record in std::mem::take(&mut load.records) {
         let offset = record.offset;
         let is_filtered = load.filtered.binary_search(&offset).is_ok();
@@ -142,6 +151,18 @@ pub(crate) fn on_loaded(task: &mut Task, mut load: DeferredLoad, cx: &mut Contex
         task.deferral.add_loaded(offset, loaded, load.max_bytes);
     }
     task.deferral.end_load(&load);
+    let is_stopped = |tenant: &Tenant| dispatcher.turns().is_stopped(tenant, cx.now.mono);
+    let lost = load
+        .log_start
+        .map(|start| task.deferral.lose_before(start, is_stopped))
+        .unwrap_or_default();
+    if let Some((first, last)) = lost.first().zip(lost.last()) {
+        cx.outbox.push(Output::DeferredLost {
+            partition: task.partition,
+            offsets: *first..last.next(),
+            count: lost.len().try_into().unwrap_or(u64::MAX),
+        });
+    }
     if task.deferral.needs_commit() {
         cx.commit_queue.request_if_changed(task.partition);
     }

@@ -27,10 +27,12 @@ use redrive_core::time::Timestamp;
 use redrive_topology::model::{Kafka, Pipeline, Topology};
 
 mod batches;
+mod deferred;
 mod log_clients;
 mod peek;
 mod retention;
 
+use deferred::UncountedDeferrals;
 use log_clients::LogClients;
 use peek::PeekClients;
 pub use peek::{Isolation, Peek, Peeked};
@@ -96,6 +98,7 @@ pub struct OffsetFetcher {
     session: SessionClient,
     logs: Arc<LogClients>,
     peek_clients: PeekClients,
+    uncounted: UncountedDeferrals,
     /// The leaders at the last snapshot.
     leaders: BTreeMap<Lane, raw::Leaders>,
     retention: BTreeMap<Lane, Retention>,
@@ -130,6 +133,7 @@ impl OffsetFetcher {
             session: SessionClient::of(kafka, pipeline)?,
             logs,
             peek_clients: PeekClients::default(),
+            uncounted: UncountedDeferrals::default(),
             kafka: kafka.clone(),
             pipeline: pipeline.clone(),
             leaders: BTreeMap::new(),
@@ -166,7 +170,11 @@ impl OffsetFetcher {
             let read = self.attempt(&mut now);
             self.is_failing = read.is_err();
             match read {
-                Ok(reading) => return Ok(reading),
+                Ok(mut reading) => {
+                    self.uncounted
+                        .add_to(&mut reading, &self.kafka, &self.pipeline)?;
+                    return Ok(reading);
+                }
                 // A leader or the coordinator may be moving.
                 Err(_) if clock.remaining_of(WITHIN).is_some() => {
                     thread::sleep(clock.elapsed().clamp(PAUSE, WITHIN / 5))

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 
 use crate::operator::control_client::OpsError;
 use crate::operator::range_reader::RangeReader;
-use redrive_core::record::position::{Offset, Partition, TopicName};
+use redrive_core::record::position::{CommitMark, Offset, Partition, TopicName};
 use redrive_core::state::deferred::{DeferredRecords, DeferredSummary, SourceId, StoredDeferrals};
 use redrive_core::state::finished::{
     BadFinishedOffsets, FinishedEntries, FinishedField, FinishedOffsets,
@@ -53,7 +53,7 @@ impl RangeReader {
     /// the lane that reads `topic`.
     ///
     /// It reads the state topic only if the offset metadata does not list all finished offsets, or
-    /// counts deferred records.
+    /// counts deferred records, or if another client has written that of the source.
     pub fn progress(
         &self,
         lane: &str,
@@ -62,25 +62,51 @@ impl RangeReader {
     ) -> Result<BTreeMap<Partition, LaneProgress>, OpsError> {
         let offsets =
             |partitions: &[Partition]| self.group_offsets(topic, partitions.iter().copied());
-        let entries = |partitions: &[Partition]| {
-            let mut ranges = self.ranges(self.state_topic())?;
-            ranges.retain(|range| partitions.contains(&range.partition));
-            let mut entries = Entries::new();
-            self.read(&ranges, |partition, record| {
-                let (finished, deferrals) = entries.entry(partition).or_default();
-                let (key, value) = (record.key.as_deref(), record.value.as_deref());
-                finished.take(key, value);
-                deferrals.take(key, value);
-                ControlFlow::Continue(())
-            })?;
-            Ok(entries)
-        };
-        read((lane, topic), partitions, offsets, entries)
+        let entries = |partitions: &[Partition]| self.entries(self.state_topic(), partitions);
+        let is_source = topic == self.source_topic();
+        read((lane, topic, is_source), partitions, offsets, entries)
+    }
+
+    /// Reads from a state topic which records of the source are deferred. The offset metadata counts
+    /// them too, unless another client has overwritten it.
+    pub(crate) fn deferred(
+        &self,
+        state: &TopicName,
+        partitions: &[Partition],
+    ) -> Result<BTreeMap<Partition, DeferredRecords>, OpsError> {
+        let entries = self.entries(state, partitions)?.into_iter();
+        let source = self.source_topic();
+        Ok(entries
+            .map(|(task, (_, stored))| (task, records_in(stored, source)))
+            .collect())
+    }
+
+    fn entries(&self, state: &TopicName, partitions: &[Partition]) -> Result<Entries, OpsError> {
+        let mut entries = Entries::new();
+        // A tool can set the group's offsets before the pipeline's topics exist.
+        if self.partitions(state)?.is_none() {
+            return Ok(entries);
+        }
+        let mut ranges = self.ranges(state)?;
+        ranges.retain(|range| partitions.contains(&range.partition));
+        self.read(&ranges, |partition, record| {
+            let (finished, deferrals) = entries.entry(partition).or_default();
+            let (key, value) = (record.key.as_deref(), record.value.as_deref());
+            finished.take(key, value);
+            deferrals.take(key, value);
+            ControlFlow::Continue(())
+        })?;
+        Ok(entries)
     }
 }
 
+/// The deferred records that name this topic as their source.
+fn records_in(stored: StoredDeferrals, topic: &TopicName) -> DeferredRecords {
+    stored.restore(SourceId::new(topic, None), None).records
+}
+
 fn read(
-    (lane, topic): (&str, &TopicName),
+    (lane, topic, is_source): (&str, &TopicName, bool),
     partitions: &[Partition],
     mut offsets: impl FnMut(&[Partition]) -> Result<GroupOffsets, OpsError>,
     entries: impl FnOnce(&[Partition]) -> Result<Entries, OpsError>,
@@ -89,14 +115,17 @@ fn read(
         topic: topic.clone(),
         detail: format!("partition `{partition}`: {bad}; a newer redrive may have written it"),
     };
-    let (mut all, mut incomplete) = (BTreeMap::new(), Vec::new());
+    let (mut all, mut incomplete, mut foreign) = (BTreeMap::new(), Vec::new(), Vec::new());
     if partitions.is_empty() {
         return Ok(all);
     }
     for (partition, (next, metadata)) in offsets(partitions)? {
         let field = FinishedField::read(&metadata).map_err(|bad| unreadable(partition, bad))?;
         let has_deferred = DeferredSummary::read(&metadata).is_some();
-        incomplete.extend((has_deferred || !field.is_complete()).then_some(partition));
+        let is_foreign = is_source && metadata.parse::<CommitMark>().is_err();
+        foreign.extend(is_foreign.then_some(partition));
+        incomplete
+            .extend((is_foreign || has_deferred || !field.is_complete()).then_some(partition));
         let (finished, deferred) = (field.listed, DeferredRecords::default());
         all.insert(
             partition,
@@ -112,10 +141,12 @@ fn read(
     }
     for (partition, (finished, deferrals)) in entries(&incomplete)? {
         if let Some(progress) = all.get_mut(&partition) {
-            let stored = finished.at_checkpoint(lane, progress.next);
-            progress.add(&stored.map_err(|bad| unreadable(partition, bad))?);
-            // Only those that name this topic as their source remain.
-            progress.deferred = deferrals.restore(SourceId::new(topic, None), None).records;
+            // After another client's commit, a worker handles the finished records again.
+            if !foreign.contains(&partition) {
+                let stored = finished.at_checkpoint(lane, progress.next);
+                progress.add(&stored.map_err(|bad| unreadable(partition, bad))?);
+            }
+            progress.deferred = records_in(deferrals, topic);
         }
     }
     // A worker may have replaced an entry since the offsets were fetched. The new entry omits the
@@ -166,7 +197,7 @@ mod tests {
             )]))
         };
         let all = read(
-            ("retry.5s", &TopicName::new("tier")),
+            ("retry.5s", &TopicName::new("tier"), false),
             &[TASK],
             offsets,
             entries,

@@ -223,6 +223,10 @@ impl RangeReader {
             .collect())
     }
 
+    pub(super) const fn source_topic(&self) -> &TopicName {
+        &self.pipeline.source
+    }
+
     pub(super) const fn state_topic(&self) -> &TopicName {
         &self.pipeline.state.name
     }

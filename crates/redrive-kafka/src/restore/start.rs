@@ -3,17 +3,19 @@
 use std::time::Duration;
 
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
-use rdkafka::error::KafkaResult;
+use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
+use crate::admin::offsets::Isolation;
 use crate::client::config;
 use crate::client::context::CallbackContext;
 use crate::client::error::ClientError;
+use crate::operator::control_client::OpsError;
+use crate::operator::range_reader::RangeReader;
 use crate::restore::lazy_consumer::LazyConsumer;
 use redrive_core::record::position::{
     CommitMark, InitialPartitionCount, Offset, Partition, TopicName,
 };
-use redrive_core::state::deferred::DeferredSummary;
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Kafka, Pipeline, Start};
 
@@ -91,17 +93,24 @@ impl StartResolver<'_> {
         let offsets = other.0.committed_offsets(list, self.timeout);
         let found = offsets.and_then(|offsets| {
             let elements = offsets.elements();
-            let deferred = elements
+            let mark = elements
                 .first()
-                .and_then(|it| DeferredSummary::read(it.metadata()));
-            Ok((first(&offsets)?, deferred))
+                .and_then(|it| it.metadata().parse::<CommitMark>().ok());
+            Ok((first(&offsets)?, mark))
         });
-        let (offset, deferred) =
+        let (offset, mark) =
             found.map_err(|source| refused("fetch another group's offset", source))?;
         match offset {
             // That group has not handled its deferred records, so the later ones are repeated.
             ClientOffset::Offset(offset) => {
-                Ok(Offset(deferred.map_or(offset, |it| it.first.0.min(offset))))
+                let deferred = match mark {
+                    Some(mark) => mark.deferred.map(|it| it.first),
+                    None => self.first_deferred(group, partition).map_err(|error| {
+                        let source = KafkaError::ClientCreation(error.to_string());
+                        refused("read another group's deferred records", source)
+                    })?,
+                };
+                Ok(Offset(deferred.map_or(offset, |it| it.0.min(offset))))
             }
             // That group has no offset for this partition, so all its records are new.
             ClientOffset::Beginning
@@ -110,6 +119,33 @@ impl StartResolver<'_> {
             | ClientOffset::Invalid
             | ClientOffset::OffsetTail(_) => Ok(log.start),
         }
+    }
+
+    /// For an offset without a commit mark. The group may still be a pipeline's, whose mark another
+    /// client has overwritten. It is taken for one if its state topic is visible under the default name.
+    fn first_deferred(
+        &self,
+        group: &str,
+        partition: Partition,
+    ) -> Result<Option<Offset>, OpsError> {
+        let is_part = |it: &str| {
+            it.chars()
+                .all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
+        };
+        let parts = group.split_once('.');
+        if !parts.is_some_and(|(app, pipeline)| is_part(app) && is_part(pipeline)) {
+            return Ok(None);
+        }
+        let state = TopicName::new(&format!("{group}.state"));
+        let reader = RangeReader::open(self.kafka, self.pipeline, Isolation::Committed)?;
+        // The group of another application needs no ACL for such a topic.
+        if let Err(OpsError::Topic { .. }) = reader.partitions(&state) {
+            return Ok(None);
+        }
+        let deferred = reader.deferred(&state, &[partition])?;
+        Ok(deferred
+            .get(&partition)
+            .and_then(|it| Some(it.iter().next()?.offset)))
     }
 }
 
@@ -226,7 +262,7 @@ fn first(list: &TopicPartitionList) -> KafkaResult<ClientOffset> {
     Ok(element.offset())
 }
 
-fn refused(call: &'static str, source: rdkafka::error::KafkaError) -> ClientError {
+fn refused(call: &'static str, source: KafkaError) -> ClientError {
     ClientError::Call {
         client: "lookup",
         call,

@@ -1,4 +1,4 @@
-//! Reads deferred records from the source again, by their offsets.
+//! Reads deferred records from the source again, by their offsets, and finds its log start offset.
 //!
 //! Its thread and its consumer exist only while there is work.
 
@@ -138,10 +138,16 @@ impl Reader<'_> {
 
     /// Reads a job's next run of nearby records.
     fn read(&mut self, client: &RestoreConsumer, job: &mut Job) -> Result<(), KafkaError> {
+        let (topic, partition) = (&self.pipeline.source, job.load.partition);
         let Some(from) = job.next() else {
+            // After a failure, the engine asks again.
+            let (start, _) =
+                client
+                    .0
+                    .fetch_watermarks(topic.as_str(), partition.0, RECORD_TIMEOUT)?;
+            job.load.log_start = Some(Offset(start));
             return Ok(());
         };
-        let (topic, partition) = (&self.pipeline.source, job.load.partition);
         let reader = PartitionReader::assign(client, topic, partition, from, RECORD_TIMEOUT)?;
         let mut converter = Converter::default();
         let may_wait = || self.receive(Duration::ZERO);
@@ -160,9 +166,8 @@ impl Reader<'_> {
                 }
                 Found::NoRecord { log, position } => {
                     let position = position.unwrap_or(Offset(0));
-                    job.load
-                        .deleted
-                        .extend(take_before(&mut job.left, log.start));
+                    job.left.retain(|offset| *offset >= log.start);
+                    job.load.log_start = Some(log.start);
                     job.load
                         .compacted
                         .extend(take_before(&mut job.left, position));

@@ -63,7 +63,7 @@ impl DeferredAges {
             .get(&id.partition)
             .filter(|(_, stamp)| stamp.as_millis() > 0);
         let age = stamp.map(|(_, stamp)| now.since(*stamp).as_secs_f64());
-        // Its worker counts the deleted ones only when their tenant can take calls again.
+        // Only its worker can count the deleted ones, which a running one does within seconds.
         let is_deleted = deferred.first < log.start;
         let expires_in = retention.zip(age).map(|(kept, age)| kept - age);
         *numbers = numbers.and(LagNumbers {

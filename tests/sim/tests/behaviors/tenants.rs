@@ -5,6 +5,7 @@ mod concurrency;
 mod history;
 mod isolation;
 mod kafka;
+mod loss;
 mod outage;
 mod world;
 
@@ -76,6 +77,8 @@ enum Incident {
     Reload(&'static str),
     /// Retention deletes the source up to its committed offsets.
     Retention,
+    /// Another client commits the same source offsets, without their metadata.
+    ForeignCommit,
 }
 
 /// A defect between the engine and Kafka, which the checks must find.

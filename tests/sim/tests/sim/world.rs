@@ -475,7 +475,9 @@ impl World {
             Output::LoadCases(CaseLoad { partition, epoch }) => {
                 self.ask_cases(slot, partition, epoch)
             }
-            Output::LoadDeferred(load) => panic!("the plan has no tenants: {load:?}"),
+            Output::LoadDeferred(_) | Output::DeferredLost { .. } => {
+                panic!("the plan has no tenants: {action:?}")
+            }
             Output::ScanSource(scan) => panic!("the state does not cover a replay: {scan:?}"),
             Output::ReadRecord(at) => self.seek(slot, at),
             Output::HeldMissing { .. } => self.fail_on_reported_loss(&action),

@@ -32,6 +32,8 @@ pub(super) struct History {
     pub(super) most_in_flight: usize,
     pub(super) breaker_opened: bool,
     pub(super) lost: u64,
+    /// The count in each report of lost deferred records.
+    pub(super) loss_reports: Vec<u64>,
     pub(super) most_held_bytes: usize,
     /// By partition and tenant, from the commit of the pause until the resume is sent.
     pub(super) paused: BTreeSet<(i32, u32)>,

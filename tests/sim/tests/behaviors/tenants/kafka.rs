@@ -57,6 +57,11 @@ impl Kafka {
         DeferredSummary::read(self.committed(partition, Lane::Source).1)
     }
 
+    pub(super) fn clear_metadata(&mut self, partition: Partition) {
+        let (_, metadata) = self.offsets.get_mut(&(partition, Lane::Source)).unwrap();
+        metadata.clear();
+    }
+
     pub(super) fn apply_retention(&mut self, partition: Partition) {
         self.source_starts
             .insert(partition, self.committed(partition, Lane::Source).0);
@@ -160,12 +165,15 @@ impl Kafka {
     pub(super) fn load(&self, load: &mut DeferredLoad, most: usize) {
         let start = self.source_starts.get(&load.partition).copied();
         let log = self.log(load.partition, Lane::Source);
+        if load.offsets.is_empty() && self.bug != Some(Bug::LossNotReported) {
+            load.log_start = start;
+        }
         let most = most.min(1 + load.max_bytes / DeferredLoad::weight(&log[0]));
         let rest = load.offsets.split_off(most.min(load.offsets.len()));
         for offset in std::mem::replace(&mut load.offsets, rest) {
             match (Some(offset) < start, self.bug) {
                 (true, Some(Bug::LossNotReported)) => load.compacted.push(offset),
-                (true, _) => load.deleted.push(offset),
+                (true, _) => load.log_start = start,
                 (false, Some(Bug::RecordSkipped)) if offset.0 % 7 == 0 => {
                     load.compacted.push(offset)
                 }

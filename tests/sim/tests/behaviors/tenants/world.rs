@@ -257,6 +257,7 @@ impl<'a> World<'a> {
                     self.send(self.workers[worker].writer, input);
                 }
             }
+            Incident::ForeignCommit => partitions().for_each(|it| self.kafka.clear_metadata(it)),
             Incident::Retention => {
                 self.history.has_retention = true;
                 partitions().for_each(|partition| self.kafka.apply_retention(partition));
@@ -396,6 +397,7 @@ impl<'a> World<'a> {
                     finding,
                 }));
             }
+            Output::DeferredLost { count, .. } => self.history.loss_reports.push(count),
             Output::Committed(committed) => self.committed(committed)?,
             Output::Report(Report::Breaker(state)) => {
                 self.history.breaker_opened |= state.is_open()

@@ -1,0 +1,73 @@
+//! Counts the deferred records of the tasks whose offset metadata another client has overwritten.
+
+use std::collections::BTreeMap;
+
+use super::{Isolation, OffsetSnapshot};
+use crate::admin::AdminError;
+use crate::operator::control_client::OpsError;
+use crate::operator::range_reader::RangeReader;
+use redrive_core::record::position::{Lane, Offset, Partition};
+use redrive_core::state::deferred::{DeferredRecords, DeferredSummary};
+use redrive_topology::model::{Kafka, Pipeline};
+
+/// What the state topic had for each such task and offset. A worker changes the list only together
+/// with the metadata, so it is read once.
+#[derive(Debug, Default)]
+pub(super) struct UncountedDeferrals(BTreeMap<(Partition, Offset), Option<DeferredSummary>>);
+
+impl UncountedDeferrals {
+    pub(super) fn add_to(
+        &mut self,
+        reading: &mut OffsetSnapshot,
+        kafka: &Kafka,
+        pipeline: &Pipeline,
+    ) -> Result<(), AdminError> {
+        // Other pipelines need no access to the state topic for their lag.
+        if pipeline.policy.tenants.is_none() {
+            return Ok(());
+        }
+        let mut foreign: Vec<_> = (reading.offsets.iter())
+            .filter(|(id, _)| id.lane == Lane::Source && !reading.marks.contains_key(&id.partition))
+            .filter_map(|(id, offsets)| Some((id.partition, offsets.committed?)))
+            .collect();
+        self.0.retain(|task, _| foreign.contains(task));
+        foreign.retain(|task| !self.0.contains_key(task));
+        if !foreign.is_empty() {
+            let state = &pipeline.state.name;
+            let partitions: Vec<_> = foreign.iter().map(|(partition, _)| *partition).collect();
+            let stored = RangeReader::open(kafka, pipeline, Isolation::Committed)
+                .and_then(|reader| reader.deferred(state, &partitions))
+                .map_err(|error| admin_error(error, pipeline))?;
+            for (partition, committed) in foreign {
+                let summary = stored.get(&partition).and_then(|it| below(it, committed));
+                self.0.insert((partition, committed), summary);
+            }
+        }
+        for (&(partition, _), summary) in &self.0 {
+            reading.deferred.extend(summary.map(|it| (partition, it)));
+            reading.format_2.extend(summary.map(|_| partition));
+        }
+        Ok(())
+    }
+}
+
+/// After a rewind, the records from the committed offset on are counted as unread.
+fn below(records: &DeferredRecords, committed: Offset) -> Option<DeferredSummary> {
+    let mut offsets = records
+        .iter()
+        .map(|it| it.offset)
+        .take_while(|it| *it < committed);
+    let first = offsets.next()?;
+    let count = offsets.fold(1, |count, _| count + 1);
+    Some(DeferredSummary { count, first })
+}
+
+fn admin_error(error: OpsError, pipeline: &Pipeline) -> AdminError {
+    if let OpsError::Admin(error) = error {
+        return error;
+    }
+    AdminError::Refused {
+        topic: pipeline.state.name.to_string(),
+        detail: format!("the deferred records cannot be counted: {error}"),
+    }
+}
