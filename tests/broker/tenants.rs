@@ -193,6 +193,83 @@ fn a_paused_tenant_waits_in_kafka_across_a_kill_and_keeps_the_order_of_its_keys(
 }
 
 #[test]
+fn the_retries_and_replays_of_a_paused_tenant_are_stored_and_survive_a_kill() {
+    let fails_once = |attempt, value: Bytes| match attempt {
+        1 if String::from_utf8_lossy(&value).contains("fails") => {
+            text_response(StatusCode::INTERNAL_SERVER_ERROR, "try later")
+        }
+        _ => text_response(StatusCode::OK, value),
+    };
+    let runtime = Runtime::new().unwrap();
+    let handler = runtime.block_on(HttpHandler::start("/", fails_once));
+    let handler = handler.unwrap();
+    let draft = draft().tiers(&["1h"]).http(&handler.url);
+    let payments = TestPipeline::of(&with_tenants(&draft, ""));
+    let origin = |offset: u32| format!("{}/0/{offset}", payments.source());
+    send(
+        &payments,
+        &[("fails-a", ACME), ("b", ACME), ("fails-c", ACME)],
+    );
+    let worker = payments.run(0);
+    eventually(
+        "two records wait in the tier, and one has succeeded",
+        || payments.copies(0).len() == 2 && outputs(&payments.pipeline) == [1],
+    );
+    let await_stored = |count: u64| {
+        await_report(&payments, "the records are stored", |lag| {
+            lag["total"]["deferred"] == count && lag["total"]["due"].as_u64() >= Some(count)
+        })
+    };
+    request(&payments, "pause");
+    // A request also applies after its command has stopped waiting, so the exit codes are ignored.
+    redrive(&payments.text, &["pending", "expedite", "--all", "--yes"]);
+    await_stored(2);
+    let (topology, range) = (payments.text.clone(), format!("{}-2", origin(1)));
+    // The command waits for the fate of its record.
+    let resend = std::thread::spawn(move || {
+        let arguments = ["resend", "--origin", &range, "--ticket", "T-1", "--yes"];
+        redrive(&topology, &arguments)
+    });
+    await_stored(3);
+
+    worker.kill();
+    let worker = payments.run(0);
+    send(&payments, &[("d", "beta")]);
+    eventually("the new worker has restored the task", || {
+        outputs(&payments.pipeline) == [1, 3]
+    });
+    let listed = run(
+        &payments,
+        &["pending", "ls", "--tenant", ACME, "--output", "json"],
+    );
+    let records = serde_json::Deserializer::from_str(&listed).into_iter();
+    let records: Vec<Value> = records.map(Result::unwrap).collect();
+    let name_of = |offset| {
+        let record = records.iter().find(|it| it["origin"] == origin(offset));
+        let name = record.and_then(|it| it["record"].as_str());
+        name.filter(|it| it.starts_with("deferred/0/"))
+            .expect(&listed)
+    };
+    let [_, _, cancelled] = [0, 1, 2].map(name_of);
+    let traced = run(&payments, &["trace", &origin(0)]);
+    assert!(traced.contains("not yet handled: deferred"), "{traced}");
+    redrive(&payments.text, &["pending", "cancel", cancelled, "--yes"]);
+    await_stored(2);
+
+    request(&payments, "resume");
+    await_stored(0);
+    eventually("every record has its fate", || {
+        let mut handled = outputs(&payments.pipeline);
+        handled.sort_unstable();
+        handled == [0, 1, 1, 3] && payments.dead_letters().len() == 1
+    });
+    assert_eq!(payments.copies(0).len(), 2);
+    let (code, stdout, stderr) = resend.join().unwrap();
+    assert_eq!(code, Some(0), "{stdout}{stderr}");
+    assert_eq!(worker.end().code(), Some(0));
+}
+
+#[test]
 fn deferred_records_prevent_unsafe_changes_and_survive_a_reload_and_the_removal_of_the_table() {
     let (plain, open) = (draft(), Probes::on_free_port());
     let plain = plain.listen(open.address());

@@ -42,7 +42,7 @@ fn deferrals(partition: i32) -> StoredDeferrals {
     let mut deferrals = StoredDeferrals::default();
     for entry in topic("shop.customers.state") {
         if entry.partition == partition {
-            deferrals.take(entry.key.as_deref(), entry.value.as_deref());
+            deferrals.take(Offset(0), entry.key.as_deref(), entry.value.as_deref());
         }
     }
     assert!(deferrals.is_readable());

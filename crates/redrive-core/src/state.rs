@@ -38,7 +38,7 @@ mod setting;
 mod withdrawn;
 
 use crate::record::position::{InitialPartitionCount, Offset, TopicId, TopicName};
-use crate::state::deferred::ChunkId;
+use crate::state::deferred::DeferredEntry;
 use crate::state::guard::MICROSECONDS_KEY;
 use crate::state::repartition::{KEYS_MOVED_KEY, STAGE_KEY};
 use crate::time::Timestamp;
@@ -103,8 +103,8 @@ pub enum StateEntry<'a> {
     VersionPrecision,
     /// The record at this offset of the named tier was withdrawn.
     Withdrawn(&'a str, Offset),
-    /// A chunk of deferred records.
-    Deferred(ChunkId),
+    /// A part of the list of deferred records.
+    Deferred(DeferredEntry),
     /// The list of paused tenants.
     PausedTenants,
     /// The stage of repartitioning.
@@ -294,6 +294,7 @@ impl<'a> StateEntry<'a> {
                     Some(GuardKey::Attempts(key)) => Self::Attempts(key),
                     Some(GuardKey::Late(key)) => Self::Late(key),
                     None => withdrawn::entry_of(whole)
+                        .or_else(|| deferred::entry_of(whole))
                         .or_else(|| Setting::read(whole).map(Self::Setting))
                         .unwrap_or(Self::Unknown),
                 },

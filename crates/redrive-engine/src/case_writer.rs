@@ -209,7 +209,10 @@ impl CaseWriter<'_> {
                 };
                 (ReplayResult::Dropped, None, detail)
             }
-            Disposition::Retry { .. } | Disposition::Hop { .. } | Disposition::Hold { .. }
+            Disposition::Retry { .. }
+            | Disposition::Hop { .. }
+            | Disposition::Hold { .. }
+            | Disposition::Store { .. }
                 if is_first =>
             {
                 (ReplayResult::Waiting, Some(State::Replaying), String::new())
@@ -218,6 +221,7 @@ impl CaseWriter<'_> {
             | Disposition::Hop { .. }
             | Disposition::Hold { .. }
             | Disposition::Defer
+            | Disposition::Store { .. }
             | Disposition::Answered(_) => return,
         };
         let subject = id

@@ -1,12 +1,16 @@
 //! The deferred records and the paused tenants of a task.
 //!
-//! 1. A source record is settled as deferred. From then on, later records of its key are deferred too.
-//! 2. A transaction lists it in the state topic, and commits its offset.
-//! 3. When its tenant can take calls, it is *picked* for a load from the source.
+//! The list is ordered by [position](redrive_core::state::deferred), and so is the *line* of each key.
+//!
+//! 1. A due record is settled as deferred. From then on, later records of its key are deferred too.
+//! 2. A transaction lists it in the state topic, and commits its offset. It also stores its body,
+//!    unless the source keeps that.
+//! 3. When its tenant can take calls, it is *picked* for a load from the source or the state topic.
 //! 4. It is admitted to `Lane::Held`, after the earlier records of its key.
 //! 5. The transaction that commits its fate removes it from the list.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use redrive_core::config::options::DeferralLimits;
@@ -14,21 +18,33 @@ use redrive_core::config::policy::OrderPolicy;
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::position::Offset;
-use redrive_core::state::deferred::{DeferredLoad, DeferredRecords, KeyDigest, RestoredDeferrals};
-use redrive_core::time::Monotonic;
+use redrive_core::state::deferred::{
+    DeferredLoad, DeferredRecords, KeyDigest, LoadFrom, RestoredDeferrals, Section,
+};
+use redrive_core::state::guard::KeyHash;
+use redrive_core::time::{Monotonic, Timestamp};
 
 use self::changes::Unwritten;
+use self::journal::Journals;
 use self::key_index::KeyIndex;
-use crate::delivery::Disposition;
+use crate::delivery::{Disposition, ReadFrom};
 
-pub(crate) use changes::DeferralChanges;
+pub(crate) use changes::{DeferralChanges, JournalUse};
 
 mod changes;
+mod journal;
 mod key_index;
 mod retention;
 
 /// The most paused tenants of a task.
 const MAX_PAUSED: usize = 500;
+
+/// An owner's numbers start at this multiple of its clock, so that the name of a stored record does
+/// not soon name another one.
+const NUMBERS_PER_MILLISECOND: i64 = 16;
+
+/// The position after all others.
+pub(crate) const END: Offset = Section::Back.position(Offset(Section::NUMBERS - 1));
 
 #[derive(Debug, Default)]
 pub(crate) struct Deferral {
@@ -43,6 +59,16 @@ pub(crate) struct Deferral {
     is_loading: bool,
     /// When the source's log start offset is next compared with the list.
     retention_check_at: Monotonic,
+    /// The positions of the pending load from the state topic.
+    loading_bodies: Vec<Offset>,
+    /// The picked source records that are loaded after those.
+    next_load: Vec<Offset>,
+    /// The first records of keys that cannot take more parked records. They are not picked.
+    parked: BTreeMap<Offset, KeyHash>,
+    /// The numbers that this owner has given to positions in the front and the back.
+    numbers: Range<i64>,
+    journals: Journals,
+    has_marker: bool,
     paused: BTreeSet<Tenant>,
     unwritten: Unwritten,
 }
@@ -57,6 +83,8 @@ enum Stage {
     DeferredAgain,
     /// Retention has deleted it, which is not committed.
     Lost,
+    /// An operator has cancelled it, which is not committed.
+    Withdrawn,
 }
 
 /// The deferred records of one tenant.
@@ -90,6 +118,7 @@ pub(crate) struct Loaded {
     pub(crate) envelope: Arc<Envelope>,
     /// Its fate, if that needs no call.
     pub(crate) fate: Option<Disposition>,
+    pub(crate) due: Option<Timestamp>,
     pub(crate) is_filtered: bool,
 }
 
@@ -99,15 +128,24 @@ pub(crate) fn digest(envelope: &Envelope, order: &OrderPolicy) -> Option<KeyDige
 }
 
 impl Deferral {
-    pub(crate) fn restore(found: RestoredDeferrals) -> Self {
-        let last = found.records.iter().next_back().map(|it| it.offset);
+    pub(crate) fn restore(found: RestoredDeferrals, now: Timestamp) -> Self {
+        let last = found.records.iter_all().next_back().map(|it| it.offset);
+        let bodies = found.records.bodies().keys().copied();
+        let numbered = bodies.filter(|it| Section::of(*it) != Section::Source);
+        let by_clock = now.as_millis().saturating_mul(NUMBERS_PER_MILLISECOND);
+        let first = numbered
+            .map(|it| Section::number(it).next().0)
+            .fold(by_clock.clamp(0, Section::NUMBERS / 4 * 3), i64::max);
         let backlog = |tenant: &Tenant| (tenant.clone(), Backlog::new(last.unwrap_or(Offset(0))));
         let mut deferral = Self {
-            keys: found.records.iter().collect(),
+            keys: found.records.iter_all().collect(),
+            numbers: first..first,
+            journals: Journals::restore(&found.journals),
+            has_marker: found.has_marker,
             backlogs: found.records.counts().keys().map(backlog).collect(),
             stored: found.records,
             paused: found.paused,
-            unwritten: Unwritten::deleting(found.obsolete),
+            unwritten: Unwritten::deleting(found.obsolete, found.obsolete_bodies),
             ..Self::default()
         };
         deferral.mark_all_for_check();
@@ -155,10 +193,20 @@ impl Deferral {
 
     /// Whether a record of this key is deferred, or was admitted from there and is not committed.
     pub(crate) fn has_key(&self, key: &[u8]) -> bool {
-        self.last_deferred_before(key, Offset(i64::MAX)).is_some()
+        self.last_deferred_before(key, END).is_some()
     }
 
-    /// The last such record before `offset`.
+    /// Whether such a record is in this section.
+    pub(crate) fn has_key_in(&self, key: &[u8], section: Section) -> bool {
+        let end = match section {
+            Section::Front => Section::Source.start(),
+            Section::Source => Section::Back.start(),
+            Section::Back => END,
+        };
+        self.last_deferred_before(key, end).map(Section::of) == Some(section)
+    }
+
+    /// The last such record before a position.
     pub(crate) fn last_deferred_before(&self, key: &[u8], offset: Offset) -> Option<Offset> {
         (!self.keys.is_empty()).then(|| self.keys.before(KeyDigest::of(key), offset))?
     }
@@ -167,17 +215,59 @@ impl Deferral {
         self.picked.get(&offset) == Some(&Stage::Admitted)
     }
 
-    /// A record was settled as deferred.
-    pub(crate) fn on_deferred(&mut self, envelope: &Envelope, order: &OrderPolicy) {
-        let offset = envelope.origin.offset;
-        if let Some(stage @ Stage::Admitted) = self.picked.get_mut(&offset) {
+    /// Whether an earlier owner has stored the record at this position of the front or the back.
+    pub(crate) const fn is_inherited(&self, position: Offset) -> bool {
+        Section::number(position).0 < self.numbers.start
+    }
+
+    /// The position at the end of the front or the back.
+    pub(crate) const fn new_position(&mut self, section: Section) -> Offset {
+        self.numbers.end += 1;
+        section.position(Offset(self.numbers.end - 1))
+    }
+
+    /// A record was settled as deferred at this position.
+    pub(crate) fn on_deferred(&mut self, position: Offset, from: ReadFrom, key: Option<KeyDigest>) {
+        if let Some(stage) = from.deferred_at().and_then(|at| self.picked.get_mut(&at)) {
             *stage = Stage::DeferredAgain;
-        } else if let Some(key) = digest(envelope, order)
-            // After a rewind, the offset can be listed already.
-            && self.stored.get(offset).is_none()
-        {
-            self.keys.insert(key, offset);
         }
+        // After a rewind, the offset can be listed already.
+        if let Some(key) = key.filter(|_| self.stored.get(position).is_none()) {
+            self.keys.insert(key, position);
+            self.check_successor(key, position);
+        }
+    }
+
+    /// Undoes [`Self::on_deferred`] for a record that has got another fate before its commit.
+    pub(crate) fn cancel_deferral(
+        &mut self,
+        position: Offset,
+        from: ReadFrom,
+        key: Option<KeyDigest>,
+    ) {
+        if let Some(stage) = from.deferred_at().and_then(|at| self.picked.get_mut(&at)) {
+            *stage = Stage::Admitted;
+        }
+        if let Some(key) = key.filter(|_| self.stored.get(position).is_none()) {
+            self.keys.remove(key, position);
+            self.check_successor(key, position);
+        }
+    }
+
+    /// The position and the offset in the state topic of the stored retry or replay with this number,
+    /// unless it was admitted or withdrawn.
+    pub(crate) fn find_waiting(&self, number: Offset) -> Option<(Offset, Offset)> {
+        let positions = [Section::Front, Section::Back].map(|it| it.position(number));
+        let waits = |at: &Offset| !self.picked.contains_key(at) || self.is_unadmitted(*at);
+        (positions.into_iter())
+            .filter(|at| (0..Section::NUMBERS).contains(&number.0) && waits(at))
+            .find_map(|at| Some((at, self.body(at)?)))
+    }
+
+    /// Keeps a record from being admitted. The transaction of the request removes it.
+    pub(crate) fn withdraw(&mut self, position: Offset) {
+        self.unpick(position);
+        self.picked.insert(position, Stage::Withdrawn);
     }
 
     /// Marks every tenant for another check for records to load or to admit.
@@ -241,13 +331,43 @@ impl Deferral {
         }
     }
 
-    pub(crate) const fn start_load(&mut self) {
+    /// Returns the first load for these picked records. Bodies go first.
+    pub(crate) fn start_load(&mut self, picked: Vec<Offset>) -> Option<(LoadFrom, Vec<Offset>)> {
+        (self.loading_bodies, self.next_load) =
+            picked.into_iter().partition(|it| self.body(*it).is_some());
+        let bodies = self.loading_bodies.iter().filter_map(|it| self.body(*it));
+        let offsets: BTreeSet<_> = bodies.collect();
+        if offsets.is_empty() {
+            return self.start_next_load();
+        }
         self.is_loading = true;
+        Some((LoadFrom::State, offsets.into_iter().collect()))
     }
 
-    /// Ends a load, apart from its records.
-    pub(crate) fn end_load(&mut self, load: &DeferredLoad) {
+    /// Returns the load that follows the one that has ended, if there is one.
+    pub(crate) fn start_next_load(&mut self) -> Option<(LoadFrom, Vec<Offset>)> {
+        let mut offsets = std::mem::take(&mut self.next_load);
+        offsets.retain(|it| self.is_requested(*it));
+        offsets.sort_unstable();
+        self.is_loading = !offsets.is_empty();
+        self.is_loading.then_some((LoadFrom::Source, offsets))
+    }
+
+    /// Ends a load, after its records were added. Returns the offset of a body that is not where this
+    /// owner has it. Only a restore can tell whether that is lost.
+    pub(crate) fn end_load(&mut self, load: &DeferredLoad) -> Option<Offset> {
         self.is_loading = false;
+        self.mark_all_for_check();
+        if load.from == LoadFrom::State {
+            for position in std::mem::take(&mut self.loading_bodies) {
+                match self.body(position).filter(|_| self.is_requested(position)) {
+                    Some(at) if load.offsets.binary_search(&at).is_err() => return Some(at),
+                    Some(_) => self.unpick(position),
+                    None => {}
+                }
+            }
+            return None;
+        }
         for offset in &load.offsets {
             self.unpick(*offset);
         }
@@ -255,7 +375,7 @@ impl Deferral {
             self.picked.insert(*offset, Stage::Admitted);
         }
         self.unwritten.remove(&load.compacted, &[]);
-        self.mark_all_for_check();
+        None
     }
 
     /// Keeps a record unless its tenant has used up its share of `max_bytes`.
@@ -267,7 +387,8 @@ impl Deferral {
     ) -> Option<()> {
         let max_bytes = self.share_of(max_bytes);
         // It may have been given up for an earlier record of its key.
-        let stage = self.picked.get_mut(&offset)?;
+        let stage = self.picked.get_mut(&offset);
+        let stage = stage.filter(|it| **it == Stage::Requested)?;
         let backlog = self.backlogs.get_mut(self.stored.get(offset)?.tenant)?;
         if backlog.loaded_bytes > max_bytes {
             self.unpick(offset);
@@ -289,14 +410,14 @@ impl Deferral {
     pub(crate) fn next_loaded(
         &self,
         tenant: &Tenant,
-        is_ready: impl Fn(&Envelope) -> bool,
+        is_ready: impl Fn(Offset, &Envelope) -> bool,
     ) -> Option<Offset> {
         let Backlog {
             next_per_key,
             loaded,
             ..
         } = self.backlogs.get(tenant)?;
-        let is_ready = |offset| loaded.get(offset).is_some_and(|it| is_ready(&it.envelope));
+        let is_ready = |at: &Offset| loaded.get(at).is_some_and(|it| is_ready(*at, &it.envelope));
         next_per_key
             .iter()
             .find(|offset| is_ready(offset) && self.is_next(**offset))
@@ -311,9 +432,42 @@ impl Deferral {
         Some(record)
     }
 
-    /// Frees the loaded records of a tenant. They are picked again later.
-    pub(crate) fn unload(&mut self, tenant: &Tenant) {
-        let first = |it: &Backlog| it.loaded.keys().next().copied();
+    /// Frees the loaded records of the keys for which `parked_key` returns a hash, so that they leave
+    /// the room to other keys. They are picked again after [`Self::unpark`].
+    pub(crate) fn park(
+        &mut self,
+        tenant: &Tenant,
+        parked_key: impl Fn(&Envelope) -> Option<KeyHash>,
+    ) -> Option<()> {
+        let backlog = self.backlogs.get(tenant)?;
+        let key = |at: &Offset| Some((*at, parked_key(&backlog.loaded.get(at)?.envelope)?));
+        let sources = Section::Source.start()..Section::Back.start();
+        let heads: Vec<_> = backlog
+            .next_per_key
+            .range(sources)
+            .filter_map(key)
+            .collect();
+        for (offset, key) in heads {
+            self.unpick(offset);
+            self.backlogs.get_mut(tenant)?.to_revisit.remove(&offset);
+            self.parked.insert(offset, key);
+        }
+        Some(())
+    }
+
+    pub(crate) fn unpark(&mut self, is_parked: impl Fn(KeyHash) -> bool) {
+        let free: Vec<_> = self
+            .parked
+            .extract_if(.., |_, it| !is_parked(*it))
+            .collect();
+        for (offset, _) in free {
+            self.revisit(offset);
+        }
+    }
+
+    /// Frees the loaded records of a tenant from this position on. They are picked again later.
+    pub(crate) fn unload(&mut self, tenant: &Tenant, from: Offset) {
+        let first = |it: &Backlog| Some(*it.loaded.range(from..).next()?.0);
         while let Some(offset) = self.backlogs.get(tenant).and_then(first) {
             self.unpick(offset);
         }
@@ -321,6 +475,36 @@ impl Deferral {
 
     fn share_of(&self, bytes: usize) -> usize {
         bytes / self.backlogs.len().max(1)
+    }
+
+    fn body(&self, position: Offset) -> Option<Offset> {
+        self.stored.bodies().get(&position).copied()
+    }
+
+    fn is_requested(&self, offset: Offset) -> bool {
+        self.picked.get(&offset) == Some(&Stage::Requested)
+    }
+
+    /// Whether a record is picked, and may still be given up.
+    fn is_unadmitted(&self, offset: Offset) -> bool {
+        matches!(
+            self.picked.get(&offset),
+            Some(Stage::Requested | Stage::Loaded)
+        )
+    }
+
+    /// Must be called when a position has joined or left the line of a key.
+    fn check_successor(&mut self, key: KeyDigest, position: Offset) {
+        let Some(next) = self.keys.after(key, position) else {
+            return;
+        };
+        if self.is_unadmitted(next) && !self.may_be_picked(next) {
+            // It would take the room that its new predecessor needs.
+            self.unpick(next);
+        } else if !self.picked.contains_key(&next) {
+            self.revisit(next);
+        }
+        self.note_if_next(next);
     }
 
     fn is_next(&self, offset: Offset) -> bool {
@@ -352,12 +536,7 @@ impl Deferral {
         while let Some(offset) = next {
             self.take_loaded(offset);
             self.picked.remove(&offset);
-            next = self.successor(offset).filter(|next| {
-                matches!(
-                    self.picked.get(next),
-                    Some(Stage::Requested | Stage::Loaded)
-                )
-            });
+            next = self.successor(offset).filter(|it| self.is_unadmitted(*it));
         }
     }
 
@@ -383,9 +562,16 @@ impl Deferral {
         let tenant = |offset| self.stored.get(offset).map(|it| it.tenant);
         tenant(offset).is_some()
             && self.predecessor(offset).is_none_or(|before| {
-                let stage = self.picked.get(&before);
-                stage.is_some_and(|it| !matches!(it, Stage::DeferredAgain | Stage::Lost))
-                    && tenant(before) == tenant(offset)
+                let is_ahead = match self.picked.get(&before) {
+                    // A load can end early, so the earlier record must come first in the same one.
+                    Some(Stage::Requested) => match (self.body(before), self.body(offset)) {
+                        (Some(earlier), Some(later)) => earlier < later,
+                        (earlier, later) => earlier == later,
+                    },
+                    Some(Stage::Loaded | Stage::Admitted) => true,
+                    Some(Stage::DeferredAgain | Stage::Lost | Stage::Withdrawn) | None => false,
+                };
+                is_ahead && tenant(before) == tenant(offset)
             })
     }
 
@@ -423,7 +609,7 @@ impl Deferral {
 impl Backlog {
     const fn new(last: Offset) -> Self {
         Self {
-            cursor: Offset(0),
+            cursor: Section::Front.start(),
             last,
             to_revisit: BTreeSet::new(),
             loaded: BTreeMap::new(),

@@ -9,8 +9,9 @@ use redrive_core::failure::classify::Classified;
 use redrive_core::failure::outcome::{Output, Verdict};
 use redrive_core::operator::control::{Reply, Trace};
 use redrive_core::record::envelope::{DeliveryId, Envelope, RetryState};
-use redrive_core::record::position::{Lane, TierIndex};
+use redrive_core::record::position::{Lane, Offset, TierIndex};
 use redrive_core::state::DeadPredecessor;
+use redrive_core::state::deferred::Section;
 use redrive_core::state::guard::{Entry as Newest, KeyHash};
 use redrive_core::time::{Monotonic, Timestamp};
 use redrive_core::worker::event::Dropped;
@@ -47,8 +48,15 @@ pub enum Disposition {
         position: i64,
         due: Duration,
     },
-    /// It stays in the source, and is read again when its tenant can take calls.
+    /// It is read again when its tenant can take calls, as it is in the source or was stored before.
     Defer,
+    /// It is stored at this position among the deferred records.
+    Store {
+        position: Offset,
+        due: Timestamp,
+        /// It has passed the guard, so its key waits for it as for a retry.
+        blocks_key: bool,
+    },
     DeadLetter(Verdict),
     /// It has no effect: it is a duplicate, is stale, or was withdrawn.
     Drop(Dropped),
@@ -68,6 +76,14 @@ impl Disposition {
             || matches!(self, Self::Answered(reply) if matches!(reply.trace, Trace::Case(_)))
     }
 
+    /// The position of a record among the deferred ones, if this fate defers it.
+    pub(crate) fn deferred_at(&self, from: ReadFrom, envelope: &Envelope) -> Option<Offset> {
+        if let Self::Store { position, .. } = self {
+            return Some(*position);
+        }
+        matches!(self, Self::Defer).then(|| from.deferred_at().unwrap_or(envelope.origin.offset))
+    }
+
     /// Its position among the held records of its key, if it is to be held.
     pub(crate) const fn hold_position(&self) -> Option<i64> {
         if let Self::Hold { position, .. } = self {
@@ -85,7 +101,7 @@ impl From<&Disposition> for Fate {
             Disposition::Retry { verdict, .. } => Self::Retry(verdict.clone()),
             Disposition::Hop { .. } => Self::Hop,
             Disposition::Hold { .. } => Self::Hold,
-            Disposition::Defer => Self::Defer,
+            Disposition::Defer | Disposition::Store { .. } => Self::Defer,
             Disposition::DeadLetter(verdict) => Self::DeadLetter(verdict.clone()),
             Disposition::Drop(why) => Self::Drop(*why),
             Disposition::Answered(_) => Self::Answered,
@@ -136,15 +152,37 @@ pub(crate) enum ReadFrom {
     Lane,
     /// The held records of its key, at this position.
     Held(i64),
-    /// The source, after it was deferred.
-    Deferred,
+    /// The deferred records, at this position.
+    Deferred(Offset),
 }
 
 impl ReadFrom {
     pub(crate) const fn held_position(self) -> Option<i64> {
         match self {
             Self::Held(position) => Some(position),
-            Self::Lane | Self::Deferred => None,
+            Self::Lane | Self::Deferred(_) => None,
+        }
+    }
+
+    pub(crate) const fn deferred_at(self) -> Option<Offset> {
+        match self {
+            Self::Deferred(position) => Some(position),
+            Self::Lane | Self::Held(_) => None,
+        }
+    }
+
+    /// Whether it is a retry or a replay that was stored among the deferred records.
+    pub(crate) fn is_stored(self) -> bool {
+        (self.deferred_at()).is_some_and(|at| Section::of(at) != Section::Source)
+    }
+
+    /// The lane whose rules apply to a record that was admitted to `lane`. A stored one returns as it
+    /// would from a tier.
+    pub(crate) fn acts_as(self, lane: Lane) -> Lane {
+        if self.is_stored() {
+            Lane::Tier(TierIndex(0))
+        } else {
+            lane
         }
     }
 }
@@ -219,7 +257,8 @@ impl ActiveDelivery {
 
     /// Whether it was read from the source, now or after it was deferred.
     pub(crate) fn is_source_record(&self, lane: Lane) -> bool {
-        lane == Lane::Source || self.read_from == ReadFrom::Deferred
+        lane == Lane::Source
+            || self.read_from.deferred_at().map(Section::of) == Some(Section::Source)
     }
 
     /// A record at the start of its delivery.
@@ -299,6 +338,21 @@ pub(crate) struct Settled {
 }
 
 impl Settled {
+    /// Whether it is deferred with its body. A tombstone is, because compaction would remove it from
+    /// the source and leave no later record of its key in its place.
+    pub(crate) fn writes_body(&self) -> bool {
+        let Envelope {
+            key, value, life, ..
+        } = &*self.envelope;
+        matches!(self.fate, Disposition::Store { .. })
+            || matches!(self.fate, Disposition::Defer)
+                && self.id.lane == Lane::Source
+                && self.form != CopyForm::Reference
+                && (key.is_some() && value.is_none())
+                // Its stored form would lack the defect, such as an invalid header name.
+                && life.last_failure.is_none()
+    }
+
     /// Estimates the memory that the record and its outputs take, in bytes.
     pub(crate) fn weight(&self) -> usize {
         let Disposition::Emit(outputs) = &self.fate else {

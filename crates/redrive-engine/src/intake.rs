@@ -6,6 +6,7 @@ use redrive_core::config::tenant::Tenant;
 use redrive_core::record::Record;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::{Lane, Offset, TierIndex};
+use redrive_core::state::deferred::Section;
 use redrive_core::state::loss::Lost;
 use redrive_core::time::{Monotonic, Timestamp};
 use redrive_core::worker::event::Part;
@@ -68,11 +69,12 @@ pub(crate) fn admit(
                 Some(_) => Tenant::in_headers(&record.headers),
                 None => Tenant::default(),
             };
-            let mut admission = decode::decode(task, id, record, staged, dispatcher, cx);
-            if lane == Lane::Source {
-                admission =
-                    deferred::check_before_delivery(task, &tenant, admission, dispatcher, cx);
-            }
+            let admission = decode::decode(task, id, record, staged, dispatcher, cx);
+            let admission = if lane == Lane::Source {
+                deferred::check_source_record(task, &tenant, admission, dispatcher, cx)
+            } else {
+                deferred::check_redelivery(task, &tenant, admission, dispatcher, cx)
+            };
             let is_filtered = !matches!(admission, Admission::Wait { .. })
                 && (task.lane_mut(lane)).is_some_and(|lane| lane.filtered.remove(&id.offset));
             let arrival = Arrival {
@@ -335,7 +337,10 @@ fn enter_window(
             if dispatch::counts_as_flood(&envelope, &fate) {
                 dispatcher.count_failure(&envelope, None);
             }
+            let joins_back =
+                fate.deferred_at(read_from, &envelope).map(Section::of) == Some(Section::Back);
             let is_ordered = id.lane != Lane::Control
+                && !joins_back
                 && !matches!(fate, Disposition::Drop(_) | Disposition::Defer)
                 && !case_writer::is_import(&envelope);
             let key = is_ordered
@@ -343,7 +348,8 @@ fn enter_window(
                 .flatten();
             // Other records of its key may be held behind it, unless the filter has excluded it from
             // the start.
-            let may_block = !(is_filtered && matches!(id.lane, Lane::Source | Lane::Held));
+            let may_block =
+                !(is_filtered && matches!(read_from.acts_as(id.lane), Lane::Source | Lane::Held));
             let tracked = key.filter(|_| may_block && task.order.holds_records());
             let pending = Box::new(ActiveDelivery {
                 read_from,

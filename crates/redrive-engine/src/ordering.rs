@@ -7,14 +7,15 @@ use std::collections::VecDeque;
 
 use hashbrown::hash_map::Entry as KeyEntry;
 use redrive_core::config::options::CommitOrder;
-use redrive_core::config::policy::OrderPolicy;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::{Lane, Offset};
+use redrive_core::state::deferred::Section;
 use redrive_core::state::guard::KeyHash;
 use redrive_core::time::Timestamp;
 
 use self::guard::Evaluation;
 use crate::context::Context;
+use crate::deferral::digest;
 use crate::delivery::{ActiveDelivery, CopyForm, DeliveryStage, Disposition, Settled};
 use crate::dispatch::{Completion, Dispatcher};
 use crate::invariant;
@@ -192,24 +193,30 @@ fn enqueue(task: &mut Task, key: KeyHash, id: DeliveryId) {
 
 /// Ends the wait of a record for its key. Returns the record if its fate is already decided, or if an
 /// earlier one of its key was deferred meanwhile.
-fn dequeue(task: &mut Task, id: DeliveryId, order: &OrderPolicy) -> Option<Completion> {
+fn dequeue(task: &mut Task, id: DeliveryId, cx: &Context<'_>) -> Option<Completion> {
     let window = &mut task.lanes.get_mut(id.lane.index())?.window;
     window.leave_key_queue();
     let stage = &mut window.entry(id.offset)?.stage;
-    let waiting = stage.waiting()?;
-    let key = order.key_of(&waiting.envelope);
-    let follows = (key.filter(|_| waiting.is_source_record(id.lane)))
-        .and_then(|key| {
-            task.deferral
-                .last_deferred_before(key, waiting.envelope.origin.offset)
-        })
-        .is_some_and(|before| id.lane == Lane::Source || !task.deferral.is_admitted(before));
-    if !follows {
-        waiting.decided.as_ref()?;
-    }
-    let mut pending = stage.take_waiting()?;
-    let decided = pending.decided.take().filter(|_| !follows);
-    let fate = decided.map_or(Disposition::Defer, |fate| *fate);
+    let (waiting, deferral) = (stage.waiting()?, &mut task.deferral);
+    let key = cx.policy.order.key_of(&waiting.envelope);
+    let before = |position| deferral.last_deferred_before(key?, position);
+    let deferred = match (waiting.read_from.deferred_at(), id.lane) {
+        (Some(position), _) => before(position)
+            .filter(|it| !deferral.is_admitted(*it))
+            .map(|_| Disposition::Defer),
+        (None, Lane::Source) => before(id.offset).map(|_| Disposition::Defer),
+        (None, Lane::Tier(_) | Lane::Replay) if waiting.decided.is_none() => {
+            before(Section::Source.start()).map(|_| Disposition::Store {
+                position: deferral.new_position(Section::Front),
+                due: waiting.due.unwrap_or(cx.now.wall),
+                blocks_key: false,
+            })
+        }
+        (None, Lane::Control | Lane::Held | Lane::Tier(_) | Lane::Replay) => None,
+    };
+    let decided = stage.waiting_mut()?.decided.take();
+    let fate = deferred.or(decided.map(|fate| *fate))?;
+    let pending = stage.take_waiting()?;
     Some(Completion { id, pending, fate })
 }
 
@@ -243,7 +250,7 @@ fn start_next_for_key(
             break;
         };
         let next = task.delivery_id(lane, offset);
-        if let Some(completion) = dequeue(task, next, &cx.policy.order) {
+        if let Some(completion) = dequeue(task, next, cx) {
             settle(task, completion, dispatcher, cx);
         } else if guard::evaluate(task, key, next, dispatcher, cx) == Evaluation::Dispatch {
             return write_ahead::dispatch(task, key, next, dispatcher, cx);
@@ -277,10 +284,12 @@ fn settle(
     cx: &mut Context<'_>,
 ) {
     dispatcher.turns_mut().end_turn(&mut pending, cx.now.mono);
-    if fate == Disposition::Defer {
-        task.deferral
-            .on_deferred(&pending.envelope, &cx.policy.order);
-        if cx.policy.verifies() && pending.envelope.life.in_doubt {
+    if let Some(position) = fate.deferred_at(pending.read_from, &pending.envelope) {
+        let key = digest(&pending.envelope, &cx.policy.order);
+        task.deferral.on_deferred(position, pending.read_from, key);
+        // The headers of any other record say that it is in doubt.
+        let is_source_record = Section::of(position) == Section::Source;
+        if is_source_record && cx.policy.verifies() && pending.envelope.life.in_doubt {
             task.dispatch
                 .mark_held_in_doubt(pending.envelope.origin.offset);
         }

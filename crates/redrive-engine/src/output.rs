@@ -40,7 +40,7 @@ pub enum Output {
     },
     /// Re-read committed entries from a task's state partition. At most one is pending per task.
     LoadHeld(HeldLoad),
-    /// Read deferred records from the source. At most one load is pending per task.
+    /// Read deferred records from the source or the state topic. At most one load is pending per task.
     LoadDeferred(Box<DeferredLoad>),
     /// Report that retention has deleted `count` deferred records among these source offsets.
     DeferredLost {

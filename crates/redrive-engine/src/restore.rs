@@ -115,7 +115,7 @@ fn restore_deferrals(task: &mut Task, found: RestoredDeferrals, cx: &mut Context
     cx.memory.resize_deferred(0, found.records.bytes());
     // Without `tenants`, the deferred records are handled and nothing stays paused.
     let resumed = cx.policy.tenants.is_none().then(|| found.paused.clone());
-    task.deferral = Deferral::restore(found);
+    task.deferral = Deferral::restore(found, cx.now.wall);
     for tenant in resumed.iter().flatten() {
         task.deferral.resume(tenant);
     }

@@ -6,6 +6,7 @@
 use redrive_core::config::options::CommitOrder;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::{Epoch, Lane, Offset, Partition, TierIndex};
+use redrive_core::state::deferred::Section;
 use redrive_core::time::Monotonic;
 use redrive_core::worker::event::Part;
 
@@ -184,25 +185,35 @@ impl Task {
         // The next record may be of a tenant whose turn it is.
         let looks_ahead = self.dispatch.looks_ahead(lane) || cx.policy.tenants.is_some();
         (state.queued_calls < cx.records_per_call || looks_ahead)
-            && (lane != Lane::Source || !self.is_deferral_full(cx))
+            && !self.is_deferral_full(lane, cx)
             && is_below_limit
             && (is_first || !self.dispatch.is_isolated())
             && self.free_window_slots(lane, cx) > 0
             && (is_first || cx.memory.has_room(self.partition))
     }
 
-    /// Whether the source is paused because its next record may have to be deferred. Deferred records
-    /// wait for the unfinished ones before them, so those are still read.
-    fn is_deferral_full(&self, cx: &Context<'_>) -> bool {
-        let last = || {
-            self.deferral
-                .stored()
-                .iter()
-                .next_back()
-                .map(|it| it.offset)
-        };
-        let read_to = || self.lane(Lane::Source).map(LaneState::first_unadmitted);
-        !cx.memory.has_room_for_deferred() && last().is_some_and(|last| Some(last) < read_to())
+    /// Whether a lane is paused because its next record may have to be deferred. Deferred source
+    /// records wait for the unfinished ones before them, so those are still read.
+    fn is_deferral_full(&self, lane: Lane, cx: &Context<'_>) -> bool {
+        if cx.memory.has_room_for_deferred() {
+            return false;
+        }
+        let stored = self.deferral.stored();
+        let first = stored.iter_all().next().map(|it| Section::of(it.offset));
+        match lane {
+            Lane::Source => {
+                let read_to = self.lane(Lane::Source).map(LaneState::first_unadmitted);
+                let last = stored.iter().next_back().map(|it| it.offset);
+                first.is_some() && last < read_to
+            }
+            Lane::Tier(_) | Lane::Replay => first == Some(Section::Front),
+            Lane::Control | Lane::Held => false,
+        }
+    }
+
+    /// Whether an earlier owner may have executed the stored retry or replay at this position.
+    pub(crate) fn is_stored_in_doubt(&self, position: Offset) -> bool {
+        self.deferral.is_inherited(position) && self.dispatch.is_held_in_doubt(Offset(i64::MIN))
     }
 
     /// How many more records a lane may have in flight. The source and the tiers each leave a

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::deferral::digest;
 use crate::delivery::{CopyForm, Disposition, Settled};
 use redrive_core::config::policy::Policy;
 use redrive_core::failure::class::Reason;
@@ -9,6 +10,7 @@ use redrive_core::failure::outcome::Verdict;
 use redrive_core::operator::control::{Answer, Reply, Trace, Withdrawal};
 use redrive_core::record::headers::{self, Packed, Packer, Payload};
 use redrive_core::record::position::{Partition, TierIndex};
+use redrive_core::state::deferred::{Deferred, body_entry, body_position};
 use redrive_core::state::{Held, PAUSE_KEY, Pause, held_key, withdrawn_value};
 use redrive_core::time::Timestamp;
 use redrive_core::worker::event::{Dropped, Target, Write};
@@ -89,7 +91,9 @@ pub(crate) fn write_fate(
                 headers,
             });
         }
-        Disposition::Filtered | Disposition::Defer | Disposition::Drop(_) => {}
+        Disposition::Store { due, .. } => writes.extend(body(settled, *due, policy, now, packer)),
+        Disposition::Defer => writes.extend(body(settled, now, policy, now, packer)),
+        Disposition::Filtered | Disposition::Drop(_) => {}
         Disposition::Answered(reply) => write_reply(reply, partition, policy, now, writes),
     }
 }
@@ -113,11 +117,11 @@ fn write_reply(
     }
     writes.push(entry(Target::Audit, None, reply.audit(&policy.name)));
     if let Trace::Withdrawn(Withdrawal { note, origin, copy }) = &reply.trace {
-        writes.push(entry(
-            Target::State,
-            Some(note.clone()),
-            withdrawn_value(origin),
-        ));
+        // A stored record is deleted instead of skipped.
+        if body_position(note).is_none() {
+            let value = withdrawn_value(origin);
+            writes.push(entry(Target::State, Some(note.clone()), value));
+        }
         writes.push(Write {
             target: Target::Replay,
             partition,
@@ -181,6 +185,7 @@ pub(crate) fn estimated_bytes(settled: &Settled) -> usize {
         Disposition::Retry { .. }
         | Disposition::Hop { .. }
         | Disposition::Hold { .. }
+        | Disposition::Store { .. }
         | Disposition::DeadLetter(_)
         | Disposition::Drop(Dropped::Stale) => {
             size(settled.envelope.key.as_ref()) + size(value_of(settled))
@@ -209,6 +214,7 @@ pub(crate) fn largest_payload(settled: &Settled, target: Target, policy: &Policy
         Disposition::Retry { .. }
         | Disposition::Hop { .. }
         | Disposition::Hold { .. }
+        | Disposition::Store { .. }
         | Disposition::DeadLetter(_)
         | Disposition::Drop(Dropped::Stale) => {
             size(settled.envelope.key.as_ref()) + size(value_of(settled))
@@ -226,6 +232,34 @@ fn size(bytes: Option<&Bytes>) -> usize {
 
 /// An estimate for the headers of one record.
 const HEADER_BYTES: usize = 512;
+
+/// The state entry of a deferred record, unless it needs none.
+fn body(
+    settled: &Settled,
+    due: Timestamp,
+    policy: &Policy,
+    now: Timestamp,
+    packer: &mut Packer,
+) -> Option<Write> {
+    let envelope = &*settled.envelope;
+    let position = settled.fate.deferred_at(settled.read_from, envelope);
+    let record = Deferred {
+        offset: position.filter(|_| settled.writes_body())?,
+        tenant: &settled.tenant,
+        key: digest(envelope, &policy.order),
+    };
+    let (key, value) = body_entry(record, envelope);
+    Some(Write {
+        key: Some(key),
+        value,
+        ..copy(
+            settled,
+            Target::State,
+            now,
+            packer.of_waiting(envelope, due),
+        )
+    })
+}
 
 fn copy(settled: &Settled, target: Target, now: Timestamp, mut headers: Packed) -> Write {
     match settled.form {

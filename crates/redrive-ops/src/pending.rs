@@ -1,4 +1,5 @@
-//! Lists, expedites and cancels records that wait in retry tiers.
+//! Lists, expedites and cancels records that wait in retry tiers, and the retries and replays that
+//! are stored in the state topic for their tenants.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,17 +14,21 @@ use crate::request::{PrepareError, PreparedRequest};
 use redrive_core::config::policy::Guard;
 use redrive_core::operator::control::Command;
 use redrive_core::record::headers::name;
-use redrive_core::record::position::{Offset, Origin, Partition};
+use redrive_core::record::position::{CommitMark, Offset, OffsetRange, Origin, Partition};
 use redrive_core::state::Withdrawn;
+use redrive_core::state::deferred::DEFERRED_LANE;
 use redrive_core::time::Timestamp;
 
 mod due;
+mod stored;
 
-/// A record in a tier that has no fate yet. Displays as `retry.10m/3/17`.
+/// A retry or replay that has no fate yet. Displays as `retry.10m/3/17` or `deferred/3/17`.
 #[derive(Clone, Debug)]
 pub struct PendingRetry {
-    /// The label of the tier.
+    /// The label of the tier, or [`DEFERRED_LANE`].
     pub(crate) lane: String,
+    /// Its offset in the tier, or its number among the stored records.
+    number: Offset,
     /// The earliest time of the next attempt.
     pub due: Timestamp,
     pub letter: DeadLetter,
@@ -149,7 +154,8 @@ impl<'a> PendingRecords<'a> {
         let mut asked = lane
             .into_iter()
             .chain(names.iter().map(|name| name.topic.as_str()));
-        if let Some(unknown) = asked.find(|word| tiers.iter().all(|tier| tier.label != *word)) {
+        let is_known = |word| word == DEFERRED_LANE || tiers.iter().any(|tier| tier.label == word);
+        if let Some(unknown) = asked.find(|word| !is_known(*word)) {
             let known = tiers
                 .iter()
                 .map(|tier| tier.label.as_str())
@@ -209,6 +215,7 @@ impl<'a> PendingRecords<'a> {
                         .max(lane_due);
                     each(PendingRetry {
                         lane: tier.label.clone(),
+                        number: offset,
                         due,
                         letter,
                     });
@@ -216,23 +223,27 @@ impl<'a> PendingRecords<'a> {
                 ControlFlow::Continue(())
             })?;
         }
-        Ok(())
+        let is_named = |name: &Origin| name.topic.as_str() == DEFERRED_LANE;
+        if lane.is_some_and(|lane| lane != DEFERRED_LANE)
+            || !names.is_empty() && !names.iter().any(is_named)
+        {
+            return Ok(());
+        }
+        stored::scan(self.client, |pending| {
+            let at = (pending.letter.place.partition, pending.number);
+            let is_it = |name: &Origin| is_named(name) && (name.partition, name.offset) == at;
+            if (names.is_empty() || names.iter().any(is_it))
+                && RecordReader::new(self.client).matches_record(filter, &pending.letter)
+            {
+                each(pending);
+            }
+        })
     }
 
     /// The withdrawn records that their tiers have not passed yet. Reads only the tasks whose
     /// offset metadata may have any.
     fn withdrawn(&self) -> Result<BTreeMap<Partition, Withdrawn>, DlqError> {
-        let mut ranges = self.client.logs.ranges(&self.client.pipeline.state.name)?;
-        let marks = self.client.logs.committed(
-            &self.client.pipeline.source,
-            ranges.iter().map(|range| range.partition),
-        )?;
-        ranges.retain(|range| {
-            marks
-                .get(&range.partition)
-                .and_then(|(_, mark)| *mark)
-                .is_none_or(|mark| mark.has_withdrawals)
-        });
+        let ranges = state_ranges(self.client, |mark| mark.has_withdrawals)?;
         let mut notes: BTreeMap<Partition, Withdrawn> = BTreeMap::new();
         self.client.logs.read(&ranges, |task, record| {
             notes
@@ -278,7 +289,22 @@ impl fmt::Display for PendingRetry {
         write!(
             f,
             "{}/{}/{}",
-            self.lane, self.letter.place.partition, self.letter.place.offset
+            self.lane, self.letter.place.partition, self.number
         )
     }
+}
+
+/// The partitions of the state topic whose tasks have no commit mark, or one that `is_wanted`.
+fn state_ranges(
+    client: &PipelineClient,
+    is_wanted: impl Fn(CommitMark) -> bool,
+) -> Result<Vec<OffsetRange>, DlqError> {
+    let mut ranges = client.logs.ranges(&client.pipeline.state.name)?;
+    let tasks = ranges.iter().map(|range| range.partition);
+    let marks = client.logs.committed(&client.pipeline.source, tasks)?;
+    ranges.retain(|range| {
+        let mark = marks.get(&range.partition).and_then(|(_, mark)| *mark);
+        mark.is_none_or(&is_wanted)
+    });
+    Ok(ranges)
 }

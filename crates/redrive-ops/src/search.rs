@@ -28,6 +28,7 @@ use redrive_core::record::headers::name;
 use redrive_core::record::position::{Origin, Partition, TopicName};
 use redrive_core::record::unique_id;
 use redrive_core::record::{HeaderName, Record};
+use redrive_core::state::deferred::{DeferredEntry, read_body};
 use redrive_core::state::{Blockers, StateEntry};
 use redrive_core::time::Timestamp;
 use redrive_kafka::operator::scan::{Scan, ScanProgress};
@@ -293,8 +294,8 @@ impl Search<'_> {
             Some(None) => SourceState::Undecoded,
         };
         self.add(RecordId::of(&letter), |evidence| {
-            (evidence.source, evidence.is_deferred) =
-                (Some(state), progress.is_deferred(&letter.place));
+            evidence.source = Some(state);
+            evidence.is_deferred |= progress.is_deferred(&letter.place);
             evidence.event_ids.extend(event_ids);
         });
     }
@@ -318,10 +319,11 @@ impl Search<'_> {
         })
     }
 
-    /// A held record is finished once its entry is deleted or replaced.
+    /// A held or stored record is finished once its entry is deleted or replaced.
     fn read_held(&mut self) -> Result<(), DlqError> {
         let (client, topic) = (self.client, &self.client.pipeline.state.name);
         let (mut held, mut blockers) = (BTreeMap::new(), BTreeMap::new());
+        let mut stored = BTreeMap::new();
         each_record(
             client,
             topic,
@@ -344,6 +346,16 @@ impl Search<'_> {
                         let id = RecordId::of(&letter);
                         self.add(id.clone(), |it| it.add_copy(Place::Held, &letter, true));
                         held.insert(slot, id);
+                    }
+                }
+                Ok(StateEntry::Deferred(DeferredEntry::Body(position))) => {
+                    stored.remove(&(partition, position));
+                    let offset = record.offset;
+                    if let Some(record) = read_body(record).filter(|it| self.is_wanted(it)) {
+                        let letter = DeadLetter::new(topic, partition, Record { offset, ..record });
+                        let id = RecordId::of(&letter);
+                        self.add(id.clone(), |it| it.add_copy(Place::Stored, &letter, true));
+                        stored.insert((partition, position), id);
                     }
                 }
                 Ok(StateEntry::Blockers { key, blockers: of }) => {
@@ -374,6 +386,9 @@ impl Search<'_> {
                 | Err(_) => {}
             },
         )?;
+        for id in stored.into_values() {
+            self.add(id, |evidence| evidence.is_deferred = true);
+        }
         for ((key, _), id) in held {
             if let Some(evidence) = self.found.get_mut(&id) {
                 let origin = blockers.get(&key).map(Origin::to_string);

@@ -85,7 +85,7 @@ impl OutcomeKind {
                 Self::Retry { tier, cause }
             }
             Disposition::Hold { .. } => Self::Held,
-            Disposition::Defer => Self::Deferred,
+            Disposition::Defer | Disposition::Store { .. } => Self::Deferred,
             Disposition::DeadLetter(_) => {
                 let (case, cause) = take_copy(Target::DeadLetter);
                 Self::DeadLetter { case, cause }

@@ -160,6 +160,8 @@ fn next_tier(policy: &Policy, failure: &Classified, attempt: u32) -> Option<(Tie
 
 /// The reasons of a record that goes to a tier without a call: for its route, or for its tenant.
 pub const BREAKER_OPEN: ReasonName = ReasonName::from_static("breaker-open");
+///
+/// Only version 0.3.0 writes it.
 pub const TENANT_LIMIT: ReasonName = ReasonName::from_static("tenant-limit");
 
 /// Selects the tier for a record that must still wait for `remaining`: the longest whose delay

@@ -1,7 +1,9 @@
-//! Deferred records: source records that wait for their tenant after their offsets are committed.
+//! Deferred records: due records that wait for their tenant after their offsets are committed.
 //!
-//! They stay in the source topic. The state topic lists their offsets, tenants and key hashes in
-//! [chunks](Chunk), and the source's offset metadata [counts them](DeferredSummary).
+//! Each has a *position* in the list of its task, which orders the records of its key. A source
+//! record's position is its offset. It stays in the source, and the state topic lists it in a
+//! [chunk](Chunk). Any other record has a position in a [`Section`] before or after those, and its
+//! *body* is stored in the state topic. The source's offset metadata [counts them all](DeferredSummary).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,12 +13,66 @@ use crate::record::Record;
 use crate::record::position::{Epoch, Offset, Partition};
 use crate::state::guard::fingerprint;
 
+pub use body::{body_entry, body_key, body_position, read_body};
 pub use chunk::{Chunk, ChunkId};
 pub(crate) use entry::entry_of;
-pub use entry::{SourceId, StoredDeferrals, chunk_entry, is_deferral_key, paused_entry};
+pub use entry::{
+    DeferredEntry, SourceId, StoredDeferrals, chunk_entry, is_deferral_key, journal_entry,
+    journal_key, marker_entry, paused_entry,
+};
 
+mod body;
 mod chunk;
 mod entry;
+
+/// Takes the place of a tier's name where operators name a stored retry or replay.
+pub const DEFERRED_LANE: &str = "deferred";
+
+/// The memory of a body's offset in its map, and of its position while it waits for a load.
+const BODY_BYTES: usize = 64;
+
+/// A range of positions. They are stored, so the ranges must never change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Section {
+    /// Retries, replays and records that were called. They are older than the source records.
+    Front,
+    Source,
+    /// Replays that must follow the source records of their key.
+    Back,
+}
+
+impl Section {
+    /// The front and the back have this many positions each. All positions fit into 48 bits.
+    pub const NUMBERS: i64 = 1 << 46;
+
+    pub const fn of(position: Offset) -> Self {
+        if position.0 < Self::Source.start().0 {
+            Self::Front
+        } else if position.0 < Self::Back.start().0 {
+            Self::Source
+        } else {
+            Self::Back
+        }
+    }
+
+    pub const fn start(self) -> Offset {
+        Offset(match self {
+            Self::Front => -Self::NUMBERS,
+            Self::Source => 0,
+            Self::Back => 2 * Self::NUMBERS,
+        })
+    }
+
+    /// The position with this number in the section.
+    pub const fn position(self, number: Offset) -> Offset {
+        Offset(self.start().0.saturating_add(number.0))
+    }
+
+    /// The inverse of [`Self::position`].
+    pub const fn number(position: Offset) -> Offset {
+        Offset(position.0.saturating_sub(Self::of(position).start().0))
+    }
+}
 
 /// A 48-bit hash of an order key. It is stored, so it must never change. A collision only makes a
 /// record wait behind that of another key.
@@ -34,6 +90,7 @@ impl KeyDigest {
 /// What is stored about a deferred record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deferred<'a> {
+    /// Its position.
     pub offset: Offset,
     pub tenant: &'a Tenant,
     /// `None` for a null key, which has no order.
@@ -43,8 +100,10 @@ pub struct Deferred<'a> {
 /// The deferred records of one task.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeferredRecords {
-    /// None is empty.
+    /// None is empty. Only those of source records are written, since a body names its tenant and key.
     chunks: BTreeMap<ChunkId, Chunk>,
+    /// The offset of each body in the state topic, by position.
+    bodies: BTreeMap<Offset, Offset>,
     /// The number of records of each tenant. The chunks share these names.
     counts: BTreeMap<Tenant, u64>,
     len: u64,
@@ -61,8 +120,8 @@ impl DeferredRecords {
     }
 
     /// Estimates their memory, including the engine's index of their keys.
-    pub const fn bytes(&self) -> usize {
-        self.bytes
+    pub fn bytes(&self) -> usize {
+        self.bytes + self.bodies.len() * BODY_BYTES
     }
 
     pub const fn counts(&self) -> &BTreeMap<Tenant, u64> {
@@ -77,9 +136,28 @@ impl DeferredRecords {
         self.chunk(ChunkId::of(offset))?.get(offset)
     }
 
-    /// In offset order.
+    /// The source records, in offset order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = Deferred<'_>> {
+        let chunks = self.chunks.range(ChunkId::OF_SOURCE);
+        chunks.flat_map(|(id, chunk)| chunk.iter(*id))
+    }
+
+    /// The records of all sections, in the order of their positions.
+    pub fn iter_all(&self) -> impl DoubleEndedIterator<Item = Deferred<'_>> {
         self.chunks.iter().flat_map(|(id, chunk)| chunk.iter(*id))
+    }
+
+    /// The offset of each body in the state topic, by position.
+    pub const fn bodies(&self) -> &BTreeMap<Offset, Offset> {
+        &self.bodies
+    }
+
+    /// Notes where the state topic has the body of a record, or that it has none.
+    pub fn set_body(&mut self, position: Offset, at: Option<Offset>) {
+        match at {
+            Some(at) => self.bodies.insert(position, at),
+            None => self.bodies.remove(&position),
+        };
     }
 
     /// The first record of a tenant from this offset on.
@@ -114,8 +192,12 @@ impl DeferredRecords {
         }
     }
 
-    /// The summary once these chunks are replaced.
-    pub fn summary_after(&self, changed: &BTreeMap<ChunkId, Chunk>) -> Option<DeferredSummary> {
+    /// The summary once these chunks are replaced, and the source is committed up to `committed`.
+    pub fn summary_after(
+        &self,
+        changed: &BTreeMap<ChunkId, Chunk>,
+        committed: Offset,
+    ) -> Option<DeferredSummary> {
         let size = |chunk: &Chunk| u64::try_from(chunk.len()).unwrap_or_default();
         let removed: u64 = changed
             .keys()
@@ -125,12 +207,14 @@ impl DeferredRecords {
         let first = |(id, chunk): (&ChunkId, &Chunk)| Some(chunk.iter(*id).next()?.offset);
         let mut kept = self
             .chunks
-            .iter()
+            .range(ChunkId::OF_SOURCE)
             .filter(|(id, _)| !changed.contains_key(id));
-        let firsts = [kept.find_map(first), changed.iter().find_map(first)];
-        Some(DeferredSummary {
-            count: self.len - removed + changed.values().map(size).sum::<u64>(),
-            first: firsts.into_iter().flatten().min()?,
+        let first_changed = changed.range(ChunkId::OF_SOURCE).find_map(first);
+        let firsts = [kept.find_map(first), first_changed];
+        let count = self.len - removed + changed.values().map(size).sum::<u64>();
+        (count > 0).then(|| DeferredSummary {
+            count,
+            first: firsts.into_iter().flatten().min().unwrap_or(committed),
         })
     }
 }
@@ -139,6 +223,7 @@ impl DeferredRecords {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeferredSummary {
     pub count: u64,
+    /// The first source record. If none is deferred, the source's committed offset.
     pub first: Offset,
 }
 
@@ -168,40 +253,56 @@ pub struct RestoredDeferrals {
     pub paused: BTreeSet<Tenant>,
     /// Chunks whose offsets refer to another topic than the source. They must be deleted.
     pub obsolete: BTreeSet<ChunkId>,
-    /// The records of those chunks, and the counted ones that the state topic lacks.
+    /// The positions of bodies that no chunk lists any more. They must be deleted.
+    pub obsolete_bodies: Vec<Offset>,
+    /// The number of journal entries of each chunk that has any.
+    pub journals: BTreeMap<ChunkId, u16>,
+    /// Whether the state topic has the [marker](marker_entry).
+    pub has_marker: bool,
+    /// The records of the obsolete chunks, and the counted ones that the state topic lacks.
     pub lost: u64,
 }
 
-/// A read of deferred records from the source, and its result.
+/// The topic that a load reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LoadFrom {
+    Source,
+    State,
+}
+
+/// A read of deferred records, and its result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeferredLoad {
     pub partition: Partition,
     pub epoch: Epoch,
+    pub from: LoadFrom,
     /// Ascending. Afterwards, those that were not reached. Without any, it only finds `log_start`.
     pub offsets: Vec<Offset>,
     /// The read ends once its records have this size.
     pub max_bytes: usize,
+    /// Each has its position as its offset.
     pub records: Vec<Record>,
-    /// The offsets of the records that the filter excludes.
+    /// The positions of the records that the filter excludes.
     pub filtered: Vec<Offset>,
     /// Offsets that compaction has removed.
     pub compacted: Vec<Offset>,
-    /// The source's log start offset, if the read has found it. All earlier records are lost.
+    /// The topic's log start offset, if the read has found it. All earlier records are lost.
     pub log_start: Option<Offset>,
 }
 
 impl DeferredLoad {
     pub const RECORD_OVERHEAD: usize = 512;
 
-    pub const fn new(
+    pub fn new(
         partition: Partition,
         epoch: Epoch,
-        offsets: Vec<Offset>,
+        (from, offsets): (LoadFrom, Vec<Offset>),
         max_bytes: usize,
     ) -> Self {
         Self {
             partition,
             epoch,
+            from,
             offsets,
             max_bytes,
             records: Vec::new(),
@@ -209,6 +310,14 @@ impl DeferredLoad {
             compacted: Vec::new(),
             log_start: None,
         }
+    }
+
+    /// Adds the record at one of the offsets.
+    pub fn add(&mut self, record: Record) {
+        self.records.extend(match self.from {
+            LoadFrom::Source => Some(record),
+            LoadFrom::State => read_body(record),
+        });
     }
 
     /// What a record counts against `max_bytes`: about the memory of its envelope.

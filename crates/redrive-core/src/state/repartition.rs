@@ -195,8 +195,10 @@ impl StateSnapshot {
             }
             Ok(StateEntry::Attempts(key)) => (key, StateEntryKind::Attempts, Vec::new()),
             Ok(StateEntry::Late(key)) => (key, StateEntryKind::Late, Vec::new()),
-            Ok(StateEntry::Deferred(id)) => return deferrals.set_chunk(id, value),
-            Ok(StateEntry::PausedTenants) => return deferrals.set_paused(value),
+            // No body is read, so its offset does not matter.
+            Ok(StateEntry::Deferred(_) | StateEntry::PausedTenants) => {
+                return deferrals.take(Offset(0), Some(key), value);
+            }
             Ok(StateEntry::Placed) => {
                 match value {
                     Some(_) => self.placed.insert(on),

@@ -16,7 +16,7 @@ use crate::commit_queue::bisect::Bisection;
 use crate::commit_queue::{CommitQueue, MAX_RECORDS};
 use crate::context::Context;
 use crate::control::{loss, lost_offsets, pause, withdrawal};
-use crate::deferral::DeferralChanges;
+use crate::deferral::{DeferralChanges, JournalUse};
 use crate::delivery::Settled;
 use crate::dispatch::recovery;
 use crate::lane::{LaneState, LaneTopicState};
@@ -356,10 +356,7 @@ fn plan_task(
 ) -> Option<OpenTask> {
     let checkpoints = checkpoint::plan(task, &counts, probe, cx.now.mono);
     let key_writes = KeyWrites::plan(task, &counts);
-    let taken = [Lane::Source, Lane::Held].map(|lane| task.taken(lane, &counts));
-    let deferrals = task
-        .deferral
-        .plan(taken.into_iter().flatten(), &cx.policy.order);
+    let deferrals = plan_deferrals(task, &counts, cx);
     let has_writes = !deferrals.is_empty()
         || counts.iter().any(|count| *count > 0)
         || key_writes.are_needed()
@@ -393,6 +390,18 @@ fn plan_task(
         lost: false,
         counts,
     })
+}
+
+fn plan_deferrals(task: &Task, counts: &[usize], cx: &Context<'_>) -> DeferralChanges {
+    let source = task.lanes.iter().zip(counts).next();
+    let committed = source.map_or(Offset(0), |(lane, count)| lane.offset_after(*count));
+    let journals = if task.is_revoking() && task.can_write_state() {
+        JournalUse::Fold
+    } else {
+        JournalUse::Extend
+    };
+    let taken = all_taken(task, counts);
+    (task.deferral).plan(taken, (committed, journals), &cx.policy.order)
 }
 
 /// The offsets to commit: those that have moved, those that could expire, and always the source's.

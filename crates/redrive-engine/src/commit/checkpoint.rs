@@ -32,7 +32,7 @@ pub(super) struct Checkpoint {
 pub(crate) fn is_needed(task: &Task) -> bool {
     task.commit.has_started()
         && task.can_write_state()
-        && (task.order.is_clock_save_due() || !all_exact(task))
+        && (task.order.is_clock_save_due() || !all_exact(task) || task.deferral.has_journal())
 }
 
 /// Sets the timer of a task whose checkpoints are not exact.

@@ -10,6 +10,7 @@ use redrive_core::record::position::Lane;
 use redrive_core::worker::event::{RecordDefect, Target};
 
 use crate::context::Context;
+use crate::deferral::digest;
 use crate::delivery::{CopyForm, Disposition, Settled};
 use crate::dispatch::Dispatcher;
 use crate::failure;
@@ -72,8 +73,16 @@ pub(super) fn apply_fallback(
     let hold_position = settled.fate.hold_position();
     let verdict = Verdict { class, reason };
     failure::record(&mut settled.envelope, id.lane, &verdict, detail, cx);
+    let (from, key) = (
+        settled.read_from,
+        digest(&settled.envelope, &cx.policy.order),
+    );
+    let deferred_at = settled.fate.deferred_at(from, &settled.envelope);
     settled.fate = Disposition::DeadLetter(verdict);
     settled.form = CopyForm::Whole;
+    if let Some(position) = deferred_at {
+        task.deferral.cancel_deferral(position, from, key);
+    }
     reevaluate::on_dead_lettered(task, id, effect, hold_position, dispatcher, cx);
     true
 }
@@ -85,7 +94,8 @@ fn fallback(settled: &Settled, target: Target) -> Option<Fallback> {
         | Target::StaleOutput
         | Target::Tier(_)
         | Target::DeadLetter => {}
-        Target::State if matches!(settled.fate, Disposition::Hold { .. }) => {}
+        Target::State
+            if matches!(settled.fate, Disposition::Hold { .. }) || settled.writes_body() => {}
         // These writes accompany a record. Their size is bounded, and they are never left out.
         Target::State | Target::Cases | Target::Audit | Target::Replay => return None,
     }
@@ -97,6 +107,7 @@ fn fallback(settled: &Settled, target: Target) -> Option<Fallback> {
         Disposition::Retry { .. }
         | Disposition::Hop { .. }
         | Disposition::Hold { .. }
+        | Disposition::Store { .. }
         | Disposition::DeadLetter(_)
             if can_strip =>
         {
@@ -107,7 +118,8 @@ fn fallback(settled: &Settled, target: Target) -> Option<Fallback> {
             Fallback::DeadLetter(Class::Permanent)
         }
         Disposition::Retry { verdict, .. } => Fallback::DeadLetter(verdict.class),
-        Disposition::Hop { .. } | Disposition::Hold { .. } => {
+        Disposition::Defer if settled.writes_body() => Fallback::Smaller(CopyForm::Reference),
+        Disposition::Hop { .. } | Disposition::Hold { .. } | Disposition::Store { .. } => {
             Fallback::DeadLetter(last.map_or(Class::Permanent, |last| last.class))
         }
         Disposition::DeadLetter(_)

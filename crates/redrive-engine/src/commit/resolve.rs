@@ -210,7 +210,7 @@ impl Committer {
         checkpoint::on_committed(task, &plan.counts, &plan.checkpoints);
         plan.finished.on_committed(task);
         let listed = task.deferral.stored().bytes();
-        task.deferral.on_committed(&plan.deferrals);
+        task.deferral.on_committed(&plan.deferrals, &open.stored);
         cx.memory
             .resize_deferred(listed, task.deferral.stored().bytes());
 
@@ -259,6 +259,7 @@ impl Committer {
             &open.stored,
             &cx.policy.order,
         );
+        (task.deferral).unpark(|key| task.order.has_no_room_to_park(key, cx.policy));
         source_index::drop_if_idle(task, cx.now.mono);
         if !task.order.holds_records() {
             self.garbage.append(&mut committed);

@@ -10,6 +10,7 @@ use redrive_core::operator::replay::ReplayKind;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Lane, Offset, Origin};
 use redrive_core::state::Pause;
+use redrive_core::state::deferred::DEFERRED_LANE;
 use redrive_core::state::guard::Version;
 
 use super::{loss, lost_offsets, pause, withdrawal};
@@ -132,6 +133,11 @@ fn apply(
             let step = task.control.change_case(request, head, seen, change, cx)?;
             let message = format!("case `{id}` is {}", step.case.in_words(cx.now.wall));
             (message, Trace::Case(step))
+        }
+        Command::Expedite { lane, offset } if lane == DEFERRED_LANE => {
+            let origin = withdrawal::expedite_stored(task, *offset)?;
+            let message = format!("`{origin}` is due already, and waits only for its tenant");
+            (message, Trace::Audit)
         }
         Command::Expedite { lane, offset } => {
             let withdrawal =

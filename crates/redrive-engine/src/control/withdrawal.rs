@@ -2,7 +2,8 @@
 //!
 //! A tier is read in offset order, so the record cannot get its fate where it is. The transaction
 //! of the request copies it to the replay lane, and writes a state entry that makes its tier skip
-//! it. The tier does so as soon as the record is its first, due or not.
+//! it. The tier does so as soon as the record is its first, due or not. A retry or replay that is stored
+//! among the deferred records is cancelled in the same way, but its entry is deleted.
 //!
 //! The runtime may answer a lookup with the following records too, by sending them before the
 //! requested one. A bulk request names records in offset order, so few of them need a lookup.
@@ -11,14 +12,15 @@ use redrive_core::operator::control::Withdrawal;
 use redrive_core::operator::replay::ReplayKind;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::headers::{self, name};
-use redrive_core::record::position::{Lane, Offset};
+use redrive_core::record::position::{Lane, Offset, Origin};
 use redrive_core::record::{Header, Record};
+use redrive_core::state::deferred::{DEFERRED_LANE, body_key, read_body};
 use redrive_core::state::{Withdrawn, withdrawn_key};
 use redrive_core::worker::event::Write;
 
 use crate::Output;
 use crate::context::Context;
-use crate::lane::LaneTopicState;
+use crate::lane::{LaneState, LaneTopicState};
 use crate::ordering::orphan_check;
 use crate::prefix::LaneOffset;
 use crate::task::Task;
@@ -77,9 +79,14 @@ pub(super) fn awaits_lookup(
     offset: Offset,
     cx: &mut Context<'_>,
 ) -> bool {
-    let Some(lane) =
-        tier_named(tier, cx).filter(|lane| check_waiting(task, (*lane, offset)).is_ok())
-    else {
+    let at = if tier == DEFERRED_LANE {
+        // A lookup in the held lane reads the state topic.
+        (task.deferral.find_waiting(offset)).map(|(_, body)| (Lane::Held, body))
+    } else {
+        let at = tier_named(tier, cx).map(|lane| (lane, offset));
+        at.filter(|at| check_waiting(task, *at).is_ok())
+    };
+    let Some((lane, offset)) = at else {
         return false;
     };
     let (withdrawals, at) = (&mut task.control.withdrawals, (lane, offset));
@@ -106,6 +113,9 @@ pub(super) fn withdraw(
     kind: &ReplayKind,
     cx: &Context<'_>,
 ) -> Result<Withdrawal, String> {
+    if tier == DEFERRED_LANE {
+        return withdraw_stored(task, offset, kind);
+    }
     let lane = tier_named(tier, cx).ok_or_else(|| format!("there is no tier `{tier}`"))?;
     let found = task.control.withdrawals.take_result((lane, offset));
     check_waiting(task, (lane, offset))?;
@@ -128,17 +138,64 @@ pub(super) fn withdraw(
             .lane(lane)
             .is_some_and(|state| offset < state.initial_end)
     {
-        copy.headers.retain(|header| header.name != name::IN_DOUBT);
-        copy.headers.push(Header {
-            name: name::IN_DOUBT,
-            value: Some("true".into()),
-        });
+        mark_in_doubt(&mut copy);
     }
     Ok(Withdrawal {
         note: withdrawn_key(tier, offset),
         origin: waiting.origin,
         copy,
     })
+}
+
+/// The origin of the stored retry or replay with this number. It is due already, and moving it would
+/// only lose its place in the line of its key.
+pub(super) fn expedite_stored(task: &mut Task, number: Offset) -> Result<Origin, String> {
+    find_stored(task, number).map(|(_, origin)| origin)
+}
+
+fn withdraw_stored(
+    task: &mut Task,
+    number: Offset,
+    kind: &ReplayKind,
+) -> Result<Withdrawal, String> {
+    let (record, origin) = find_stored(task, number)?;
+    present(task, Lane::Replay).ok_or("the replay topic is missing")?;
+    let position = record.offset;
+    task.deferral.withdraw(position);
+    let mut copy = Record {
+        headers: headers::with_replay_kind(record.headers, kind),
+        ..record
+    };
+    if task.is_stored_in_doubt(position) {
+        mark_in_doubt(&mut copy);
+    }
+    let note = body_key(position);
+    Ok(Withdrawal { note, origin, copy })
+}
+
+/// Takes the result of the lookup of a stored record. Its offset is its position.
+fn find_stored(task: &mut Task, number: Offset) -> Result<(Record, Origin), String> {
+    let (position, at) = (task.deferral.find_waiting(number))
+        .ok_or("too late: it is being handled, or was handled or cancelled")?;
+    let found = task.control.withdrawals.take_result((Lane::Held, at));
+    let record = (found.and_then(read_body).filter(|it| it.offset == position))
+        .ok_or_else(|| format!("the state topic does not have it at `{at}`"))?;
+    let waiting = headers::read_held(&record)
+        .map_err(|bad| format!("its {bad}: it is a dead letter when its tenant can take calls"))?;
+    Ok((record, waiting.origin))
+}
+
+fn mark_in_doubt(copy: &mut Record) {
+    copy.headers.retain(|header| header.name != name::IN_DOUBT);
+    copy.headers.push(Header {
+        name: name::IN_DOUBT,
+        value: Some("true".into()),
+    });
+}
+
+fn present(task: &Task, lane: Lane) -> Option<&LaneState> {
+    task.lane(lane)
+        .filter(|state| state.presence == LaneTopicState::Present)
 }
 
 fn tier_named(name: &str, cx: &Context<'_>) -> Option<Lane> {
@@ -149,12 +206,8 @@ fn tier_named(name: &str, cx: &Context<'_>) -> Option<Lane> {
 
 /// Checks that a record still waits in its tier and can be copied.
 fn check_waiting(task: &Task, (lane, offset): LaneOffset) -> Result<(), String> {
-    let present = |lane| {
-        task.lane(lane)
-            .filter(|state| state.presence == LaneTopicState::Present)
-    };
-    let tier = present(lane).ok_or("the topic of its tier is missing")?;
-    present(Lane::Replay).ok_or("the replay topic is missing")?;
+    let tier = present(task, lane).ok_or("the topic of its tier is missing")?;
+    present(task, Lane::Replay).ok_or("the replay topic is missing")?;
     if offset < tier.first_unadmitted() || tier.is_committed(offset) {
         return Err(
             "too late: it was handled, expedited or cancelled, or has moved to another tier"

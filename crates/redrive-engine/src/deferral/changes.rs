@@ -4,13 +4,28 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use redrive_core::config::policy::OrderPolicy;
-use redrive_core::record::position::{Lane, Offset};
+use redrive_core::operator::control::Trace;
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::position::Offset;
 use redrive_core::state::deferred::{
-    Chunk, ChunkId, Deferred, DeferredSummary, SourceId, chunk_entry, paused_entry,
+    Chunk, ChunkId, Deferred, DeferredSummary, SourceId, body_key, body_position, marker_entry,
+    paused_entry,
 };
 
+use super::journal::ChunkWrite;
 use super::{Deferral, Stage, digest};
 use crate::delivery::{Disposition, ReadFrom, Settled};
+
+/// The journals that one transaction of a revoked task replaces, with 1 MB of chunks at most as a rule.
+const MAX_FOLDED: usize = 200;
+
+/// What a transaction does with the journals of a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum JournalUse {
+    Extend,
+    /// It rewrites their chunks, because the next owner may run version 0.3.0.
+    Fold,
+}
 
 /// Changes that no settled record stands for, and that no transaction has committed.
 #[derive(Clone, Debug, Default)]
@@ -20,13 +35,15 @@ pub(super) struct Unwritten {
     /// How many of those were deleted, and not compacted.
     lost: usize,
     obsolete: BTreeSet<ChunkId>,
+    obsolete_bodies: Vec<Offset>,
     pause_changes: usize,
 }
 
 impl Unwritten {
-    pub(super) fn deleting(obsolete: BTreeSet<ChunkId>) -> Self {
+    pub(super) fn deleting(obsolete: BTreeSet<ChunkId>, obsolete_bodies: Vec<Offset>) -> Self {
         Self {
             obsolete,
+            obsolete_bodies,
             ..Self::default()
         }
     }
@@ -41,7 +58,10 @@ impl Unwritten {
     }
 
     fn is_empty(&self) -> bool {
-        self.missing.is_empty() && self.obsolete.is_empty() && self.pause_changes == 0
+        self.missing.is_empty()
+            && self.obsolete.is_empty()
+            && self.obsolete_bodies.is_empty()
+            && self.pause_changes == 0
     }
 }
 
@@ -50,6 +70,12 @@ impl Unwritten {
 pub(crate) struct DeferralChanges {
     /// The changed chunks, as they are afterwards.
     chunks: BTreeMap<ChunkId, Chunk>,
+    /// How those of source records are written.
+    writes: BTreeMap<ChunkId, ChunkWrite>,
+    /// The records that write a body, by position.
+    bodies: BTreeMap<Offset, DeliveryId>,
+    /// Whether the marker exists afterwards, if that changes.
+    marker: Option<bool>,
     /// The records that are deferred, for the first time or again.
     added: Vec<Offset>,
     removed: Vec<Offset>,
@@ -60,7 +86,7 @@ pub(crate) struct DeferralChanges {
 
 impl DeferralChanges {
     pub(crate) fn is_empty(&self) -> bool {
-        self.chunks.is_empty() && self.unwritten.is_empty()
+        self.chunks.is_empty() && self.unwritten.is_empty() && self.marker.is_none()
     }
 
     /// The deferred records that it reports as lost.
@@ -83,10 +109,15 @@ impl Deferral {
         !self.unwritten.is_empty()
     }
 
-    /// Plans a transaction that takes these records of the source and of the held lane.
+    pub(crate) fn has_journal(&self) -> bool {
+        self.journals.ids().next().is_some()
+    }
+
+    /// Plans a transaction that takes these records, and commits the source up to `committed`.
     pub(crate) fn plan<'a>(
         &self,
         taken: impl Iterator<Item = &'a Settled>,
+        (committed, journals): (Offset, JournalUse),
         order: &OrderPolicy,
     ) -> DeferralChanges {
         let mut changes = DeferralChanges {
@@ -96,21 +127,34 @@ impl Deferral {
         };
         let stored = |id: &ChunkId| self.stored.chunk(*id).cloned().unwrap_or_default();
         let chunks = &mut changes.chunks;
-        chunks.extend(self.unwritten.obsolete.iter().map(|id| (*id, stored(id))));
+        let folded = self.journals.ids().take(MAX_FOLDED);
+        let folded = folded.take_while(|_| journals == JournalUse::Fold);
+        let rewritten = folded.chain(self.unwritten.obsolete.iter().copied());
+        chunks.extend(rewritten.map(|id| (id, stored(&id))));
         for settled in taken {
-            let offset = settled.envelope.origin.offset;
-            if settled.fate == Disposition::Defer {
-                changes.added.push(offset);
-                if settled.id.lane == Lane::Source {
-                    let chunk = chunks.entry(ChunkId::of(offset)).or_insert_with_key(stored);
-                    chunk.insert(Deferred {
-                        offset,
-                        tenant: &settled.tenant,
-                        key: digest(&settled.envelope, order),
-                    });
-                }
-            } else if settled.read_from == ReadFrom::Deferred {
-                changes.removed.push(offset);
+            let position = settled
+                .fate
+                .deferred_at(settled.read_from, &settled.envelope);
+            let left = settled
+                .read_from
+                .deferred_at()
+                .or_else(|| withdrawn(settled));
+            changes
+                .removed
+                .extend(left.filter(|at| Some(*at) != position));
+            let Some(offset) = position else { continue };
+            changes.added.push(offset);
+            let has_body = settled.writes_body();
+            changes
+                .bodies
+                .extend(has_body.then_some((offset, settled.id)));
+            if settled.read_from != ReadFrom::Deferred(offset) {
+                let chunk = chunks.entry(ChunkId::of(offset)).or_insert_with_key(stored);
+                chunk.insert(Deferred {
+                    offset,
+                    tenant: &settled.tenant,
+                    key: digest(&settled.envelope, order),
+                });
             }
         }
         // From the end, so that fewer records move.
@@ -119,47 +163,76 @@ impl Deferral {
             chunk.or_insert_with_key(stored).remove(*offset);
         }
         chunks.values_mut().for_each(Chunk::compact);
-        changes.summary = self.stored.summary_after(chunks);
+        let write = |(id, chunk): (&ChunkId, &Chunk)| match journals {
+            JournalUse::Extend => (*id, self.journals.plan(*id, self.stored.chunk(*id), chunk)),
+            JournalUse::Fold => (*id, ChunkWrite::Whole),
+        };
+        changes.writes = chunks.range(ChunkId::OF_SOURCE).map(write).collect();
+        changes.summary = self.stored.summary_after(chunks, committed);
+        let needs_marker = !changes.bodies.is_empty()
+            || self.deleted_bodies(&changes).len() < self.stored.bodies().len()
+            || self.journals.remain_after(&changes.writes);
+        changes.marker = (needs_marker != self.has_marker).then_some(needs_marker);
         changes.has_entries = changes.summary.is_some() || !self.paused.is_empty();
         changes
     }
 
-    /// The keys and values of the state entries that a transaction writes.
+    /// The keys and values of the state entries that a transaction writes, apart from new bodies.
     pub(crate) fn entries(
         &self,
         changes: &DeferralChanges,
         source: SourceId,
     ) -> impl Iterator<Item = (Bytes, Option<Bytes>)> {
         let pauses = (changes.unwritten.pause_changes > 0).then(|| paused_entry(&self.paused));
-        let chunks = changes.chunks.iter();
+        let chunks = changes.writes.iter().filter_map(move |(id, write)| {
+            let chunks = (self.stored.chunk(*id), changes.chunks.get(id)?);
+            Some(self.journals.entries((*id, *write), chunks, source))
+        });
+        // A record of a recreated source can have the offset of an obsolete body.
+        let obsolete = changes.unwritten.obsolete_bodies.iter().copied();
+        let obsolete = obsolete.filter(|at| !changes.bodies.contains_key(at));
+        let bodies = self.deleted_bodies(changes).into_iter().chain(obsolete);
         chunks
-            .map(move |(id, chunk)| chunk_entry(*id, chunk, source))
+            .flatten()
+            .chain(bodies.map(|at| (body_key(at), None)))
+            .chain(changes.marker.map(marker_entry))
             .chain(pauses)
     }
 
-    pub(crate) fn on_committed(&mut self, changes: &DeferralChanges) {
+    /// `offsets` are those that the bodies have got in the state topic.
+    pub(crate) fn on_committed(
+        &mut self,
+        changes: &DeferralChanges,
+        offsets: &BTreeMap<DeliveryId, Offset>,
+    ) {
         let (written, left) = (&changes.unwritten, &mut self.unwritten);
         left.missing.drain(..written.missing.len());
         left.lost -= written.lost;
         left.pause_changes -= written.pause_changes;
         left.obsolete.clear();
+        left.obsolete_bodies.clear();
+        self.journals.on_committed(&changes.writes);
+        self.has_marker = changes.marker.unwrap_or(self.has_marker);
 
-        let mut successors = Vec::new();
+        let mut gaps = Vec::new();
+        for (position, id) in &changes.bodies {
+            // Without its offset, the load misses the body, and a restore finds it.
+            let at = offsets.get(id).copied().unwrap_or(Offset(0));
+            self.stored.set_body(*position, Some(at));
+        }
         for offset in &changes.removed {
             self.picked.remove(offset);
+            self.stored.set_body(*offset, None);
             if let Some(key) = self.stored.get(*offset).and_then(|record| record.key) {
                 self.keys.remove(key, *offset);
-                successors.extend(self.keys.after(key, *offset));
+                gaps.push((key, *offset));
             }
         }
         for (id, chunk) in &changes.chunks {
             self.stored.set(*id, chunk.clone());
         }
-        for offset in successors {
-            if !self.picked.contains_key(&offset) {
-                self.revisit(offset);
-            }
-            self.note_if_next(offset);
+        for (key, offset) in gaps {
+            self.check_successor(key, offset);
         }
         for offset in &changes.added {
             // A record that is read again after a rewind may be on its way already.
@@ -180,4 +253,20 @@ impl Deferral {
         }
         self.mark_all_for_check();
     }
+
+    fn deleted_bodies(&self, changes: &DeferralChanges) -> BTreeSet<Offset> {
+        let removed = changes.removed.iter().copied();
+        removed.filter(|at| self.body(*at).is_some()).collect()
+    }
+}
+
+/// The position of the stored record that a request cancels.
+fn withdrawn(settled: &Settled) -> Option<Offset> {
+    let Disposition::Answered(reply) = &settled.fate else {
+        return None;
+    };
+    let Trace::Withdrawn(withdrawal) = &reply.trace else {
+        return None;
+    };
+    body_position(&withdrawal.note)
 }

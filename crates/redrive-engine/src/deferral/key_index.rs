@@ -1,12 +1,13 @@
-//! The offsets of the deferred records of each key, in 12 bytes per record.
+//! The line of each key: the positions of its deferred records, in 12 bytes per record.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use redrive_core::record::position::Offset;
-use redrive_core::state::deferred::{Deferred, KeyDigest};
+use redrive_core::state::deferred::{Deferred, KeyDigest, Section};
 
-/// An offset is cut to 48 bits, which one partition reaches after 9 years at a million records/s.
+/// A position counts from the first, in 48 bits. Half of them are for source offsets, which last one
+/// partition for 4 years at a million records/s.
 type Entry = (KeyDigest, [u8; 6]);
 
 #[derive(Debug, Default)]
@@ -43,10 +44,12 @@ impl<'a> FromIterator<Deferred<'a>> for KeyIndex {
 }
 
 const fn entry(key: KeyDigest, offset: Offset) -> Entry {
-    let [_, _, low @ ..] = offset.0.to_be_bytes();
+    let [_, _, low @ ..] = offset.0.saturating_add(Section::NUMBERS).to_be_bytes();
     (key, low)
 }
 
 fn offset_in(&(of, [a, b, c, d, e, f]): &Entry, key: KeyDigest) -> Option<Offset> {
-    (of == key).then_some(Offset(i64::from_be_bytes([0, 0, a, b, c, d, e, f])))
+    (of == key).then_some(Offset(
+        i64::from_be_bytes([0, 0, a, b, c, d, e, f]) - Section::NUMBERS,
+    ))
 }

@@ -10,16 +10,18 @@ use redrive_core::time::Monotonic;
 
 use super::{Deferral, Stage};
 
-/// Each check is one small request per task that has deferred records.
+/// Each check is one small request per task that has deferred source records.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Deferral {
     /// Starts a load without records, if a check is due.
     pub(crate) fn start_retention_check(&mut self, now: Monotonic) -> bool {
-        let is_due = !self.stored.is_empty() && !self.is_loading && self.retention_check_at <= now;
+        let is_due = !self.is_loading
+            && self.retention_check_at <= now
+            && self.stored.iter().next().is_some();
         if is_due {
             self.retention_check_at = now.plus(CHECK_INTERVAL);
-            self.start_load();
+            self.is_loading = true;
         }
         is_due
     }
@@ -35,7 +37,7 @@ impl Deferral {
         let lost = deleted.filter(|record| match self.picked.get(&record.offset) {
             None | Some(Stage::Requested) => true,
             Some(Stage::Loaded) => is_stopped(record.tenant),
-            Some(Stage::Admitted | Stage::DeferredAgain | Stage::Lost) => false,
+            Some(Stage::Admitted | Stage::DeferredAgain | Stage::Lost | Stage::Withdrawn) => false,
         });
         let lost: Vec<_> = lost.map(|record| record.offset).collect();
         for offset in &lost {

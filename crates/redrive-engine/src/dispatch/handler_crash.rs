@@ -49,9 +49,9 @@ impl HandlerCrashTracker {
                 || self.candidates.len() > self.cleared / MAX_CALLS_PER_CRASH
                     && may_crash_handler(pending, policy)
         };
-        matches!(id.lane, Lane::Tier(_))
+        matches!(id.lane, Lane::Tier(_) | Lane::Held)
             && !task.dispatch.is_isolated()
-            && task.waiting(id).is_some_and(must_wait)
+            && (task.waiting(id)).is_some_and(|it| is_retry(id, it) && must_wait(it))
     }
 
     pub(super) fn start(
@@ -61,7 +61,7 @@ impl HandlerCrashTracker {
         policy: &Policy,
         now: Monotonic,
     ) {
-        if matches!(id.lane, Lane::Tier(_)) && may_crash_handler(pending, policy) {
+        if is_retry(id, pending) && may_crash_handler(pending, policy) {
             self.candidates.push(id);
             self.cut_at.take_if(|at| now.since(*at) >= RESTART);
             let is_alone = self.cut_at.is_none()
@@ -107,7 +107,7 @@ pub(super) fn delay(
     random: &mut Random,
     cx: &mut Context<'_>,
 ) -> Option<()> {
-    let wait = random.up_to(cx.policy.delay_of(id.lane)?.min(SPREAD));
+    let wait = random.up_to(cx.policy.delay_of(id.lane).unwrap_or(SPREAD).min(SPREAD));
     let stage = task.stage_mut(id)?;
     *stage = DeliveryStage::Backoff(Box::new(ActiveDelivery {
         retry_isolation: RetryIsolation::Spread,
@@ -155,6 +155,10 @@ pub(super) fn may_be_caused_by_another_record(
     verdict.reason == Reason::Cut
         && may_crash_handler(pending, policy)
         && pending.retry_isolation != RetryIsolation::Alone
+}
+
+fn is_retry(id: DeliveryId, pending: &ActiveDelivery) -> bool {
+    matches!(pending.read_from.acts_as(id.lane), Lane::Tier(_))
 }
 
 /// Whether a record was cut twice, or once and this is its last attempt.

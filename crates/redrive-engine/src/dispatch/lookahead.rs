@@ -97,7 +97,7 @@ pub(super) fn postpone(
     let task = tasks.get_mut(partition)?;
     let id = queue::remove(task, QueuePosition::front(to, partition, share))?;
     cx.outbox.mark_dirty(id.partition);
-    skip::postpone(task, id, tier, skip::Postponed::BreakerOpen, cx)
+    skip::postpone(task, id, tier, cx)
 }
 
 /// If records wait for one destination, returns when an idle one can take a call. `next_call` says

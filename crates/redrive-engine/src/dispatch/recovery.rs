@@ -119,7 +119,7 @@ pub(super) fn restore(task: &mut Task, found: &Restored, cx: &mut Context<'_>) {
             previous.in_doubt_held_end
         };
         inherited.in_doubt_held_end =
-            held.filter(|_| cx.policy.order.holds() || deferred.is_some());
+            held.filter(|_| cx.policy.order.holds() || !task.deferral.stored().is_empty());
     }
     if let Some(limit) = cx.policy.failure.crash_limit {
         inherited.starts = previous.starts;

@@ -4,25 +4,19 @@ use std::sync::Arc;
 
 use redrive_core::failure::class::{Class, Reason};
 use redrive_core::failure::outcome::Verdict;
-use redrive_core::failure::retry::{BREAKER_OPEN, Step, TENANT_LIMIT};
+use redrive_core::failure::retry::{BREAKER_OPEN, Step};
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::{Lane, TierIndex};
+use redrive_core::state::deferred::Section;
 use redrive_core::state::recovery::CrashEvidence;
 use redrive_core::time::format_duration;
 
 use super::Completion;
 use super::outcome::failure_fate;
 use crate::context::Context;
-use crate::delivery::{Disposition, EffectStatus};
+use crate::delivery::{ActiveDelivery, Disposition, EffectStatus};
 use crate::failure;
 use crate::task::Task;
-
-/// Why a record goes to a tier without a call.
-#[derive(Clone, Copy)]
-pub(super) enum Postponed {
-    BreakerOpen,
-    Tenant,
-}
 
 /// Why a waiting record is dead-lettered without a call: it crashes the process, or it has
 /// expired.
@@ -81,44 +75,63 @@ pub(super) fn dead_letter(
     })
 }
 
-/// Sends a record to a tier without using an attempt, as after a failed connection.
+/// Defers a record that waits for its tenant. It uses no attempt, and keeps its last failure.
+pub(super) fn defer(task: &mut Task, id: DeliveryId, cx: &Context<'_>) -> Option<Completion> {
+    let mut pending = task.stage_mut(id)?.take_waiting()?;
+    let from = pending.read_from;
+    if pending.executions > 0 {
+        end_attempt(&mut pending, cx);
+        let life = &mut Arc::make_mut(&mut pending.envelope).life;
+        // The header parser reads the last failure only if `executions > 0`.
+        life.executions =
+            (life.executions.max(life.attempt)).max(life.last_failure.is_some().into());
+    } else if id.lane == Lane::Source || from.deferred_at().is_some() {
+        // It is unchanged, so it can be read again from where it is.
+        let fate = Disposition::Defer;
+        return Some(Completion { id, pending, fate });
+    }
+    let position = from.deferred_at().filter(|_| from.is_stored());
+    let fate = Disposition::Store {
+        position: position.unwrap_or_else(|| task.deferral.new_position(Section::Front)),
+        due: pending.due.unwrap_or(cx.now.wall),
+        blocks_key: true,
+    };
+    Some(Completion { id, pending, fate })
+}
+
+/// Sends a record whose server is down to a tier without using an attempt, as after a failed
+/// connection.
 pub(super) fn postpone(
     task: &mut Task,
     id: DeliveryId,
     tier: TierIndex,
-    cause: Postponed,
     cx: &Context<'_>,
 ) -> Option<Completion> {
     let (now, wait) = (cx.now.wall, cx.policy.delay_of(Lane::Tier(tier))?);
     let mut pending = task.stage_mut(id)?.take_waiting()?;
+    end_attempt(&mut pending, cx);
+    let verdict = Verdict {
+        class: Class::Transient,
+        reason: Reason::Named(BREAKER_OPEN),
+    };
+    let detail = "not sent, because the circuit breaker of its route's server is open".to_owned();
+    failure::record(&mut pending.envelope, id.lane, &verdict, detail, cx);
+    let fate = failure_fate(&mut pending, Step::Tier { tier, wait }, verdict, now);
+    Some(Completion { id, pending, fate })
+}
+
+/// Brings the retry state of a waiting record into the form that a copy needs.
+fn end_attempt(pending: &mut ActiveDelivery, cx: &Context<'_>) {
+    let has_failed = pending.executions > 0 && !pending.awaits_connection;
     let life = &mut Arc::make_mut(&mut pending.envelope).life;
     // A first attempt that has failed and waits for an in-place retry counts, as a probe would.
-    life.attempt = life.attempt.max(u32::from(
-        pending.executions > 0 && !pending.awaits_connection,
-    ));
+    life.attempt = life.attempt.max(has_failed.into());
     // The retry schedule may have been shortened.
     life.attempt = life
         .attempt
         .min(cx.policy.schedule.most_attempts().saturating_sub(1));
+    let now = cx.now.wall;
     life.first_attempt_at.get_or_insert(now);
     life.deadline_at.get_or_insert(now.plus(cx.policy.deadline));
-    let (reason, detail) = match cause {
-        Postponed::BreakerOpen => (
-            BREAKER_OPEN,
-            "the circuit breaker of its route's server is open",
-        ),
-        Postponed::Tenant => (
-            TENANT_LIMIT,
-            "its tenant is paused, failing or at its limit",
-        ),
-    };
-    let verdict = Verdict {
-        class: Class::Transient,
-        reason: Reason::Named(reason),
-    };
-    let detail = format!("not sent, because {detail}");
-    failure::record(&mut pending.envelope, id.lane, &verdict, detail, cx);
     pending.effect_status = EffectStatus::MayBeApplied;
-    let fate = failure_fate(&mut pending, Step::Tier { tier, wait }, verdict, now);
-    Some(Completion { id, pending, fate })
 }

@@ -196,7 +196,9 @@ impl Dispatcher {
         pending.started_at.get_or_insert(now.mono);
         pending.turn.called_at = now.mono;
         let to = pending.destination;
-        let attempt = self.failing_keys.attempt(id.lane, pending.key);
+        let attempt = self
+            .failing_keys
+            .attempt(pending.read_from.acts_as(id.lane), pending.key);
         pending.call = self.destinations.record_start(to, attempt, now.mono);
         self.handler_crashes
             .start(id, &mut pending, policy, now.mono);

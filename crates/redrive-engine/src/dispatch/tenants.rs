@@ -48,8 +48,8 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 /// A record that would wait longer than this for its tenant's limits is deferred.
 const MAX_WAIT: Duration = Duration::from_millis(250);
 
-/// A retry waits longer, because it would have to be written again.
-const MAX_RETRY_WAIT: Duration = Duration::from_secs(1);
+/// An idle tenant is remembered for at least this long.
+const MIN_REMEMBERED: Duration = Duration::from_secs(1);
 
 /// A tenant that fills the window is deferred once its records wait this long. A faster handler gets
 /// past its burst about as soon as deferring would.
@@ -462,7 +462,7 @@ impl Tenants {
                 || count <= MAX_REMEMBERED
                     && (activity.status(now).failures > 0
                         || activity.is_healthy && now.since(activity.ended_at) < HEALTH_LASTS
-                        || now.since(activity.ended_at) < MAX_RETRY_WAIT)
+                        || now.since(activity.ended_at) < MIN_REMEMBERED)
         });
         let is_behind = |activity: &Activity| {
             activity.waited(now) >= MAX_WAIT && self.has_excess(activity, 0, capacity, now)
@@ -482,9 +482,10 @@ impl Tenants {
                     activity.queues.of_mut(share).retain(|(id, since)| {
                         let leaves = !std::mem::take(&mut stays)
                             && match id.lane {
-                                Lane::Source | Lane::Control => now.since(*since) >= MAX_WAIT,
+                                Lane::Source | Lane::Control | Lane::Tier(_) | Lane::Replay => {
+                                    now.since(*since) >= MAX_WAIT
+                                }
                                 Lane::Held => is_stopped,
-                                Lane::Tier(_) | Lane::Replay => now.since(*since) >= MAX_RETRY_WAIT,
                             }
                             && can_evict(*id);
                         leaving.extend(leaves.then_some(*id));

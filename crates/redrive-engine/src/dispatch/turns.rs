@@ -1,5 +1,5 @@
 //! Passes records from their [tenants](super::tenants) to the call queues, and moves those that
-//! cannot be called soon out of memory: a source record is deferred, and any other goes to a tier.
+//! cannot be called soon out of memory, into the [deferred records](crate::deferral).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -9,9 +9,7 @@ use redrive_core::config::batch::OutcomeScope;
 use redrive_core::config::limits::{Share, Shares};
 use redrive_core::config::policy::Policy;
 use redrive_core::config::tenant::{Tenant, TenantLimits, TenantState, TenantStatus, top_tenants};
-use redrive_core::failure::retry;
 use redrive_core::record::envelope::DeliveryId;
-use redrive_core::record::position::{Lane, TierIndex};
 use redrive_core::time::Monotonic;
 
 use super::breaker::Signal;
@@ -20,21 +18,18 @@ use super::destination::Destinations;
 use super::limits::WorkerLimits;
 use super::queue::{self, End, QueuePosition};
 use super::scheduler::Scheduler;
-use super::skip::{self, Postponed};
+use super::skip;
 use super::tenants::{Capacity, Demand, Tenants};
 use super::{Completion, recovery};
 use crate::call::DestinationId;
 use crate::context::Context;
-use crate::delivery::{ActiveDelivery, DeliveryStage, Disposition};
+use crate::delivery::{ActiveDelivery, DeliveryStage};
 use crate::state::dispatch::Lookahead;
 use crate::task::Task;
 use crate::tasks::Tasks;
 
 /// The longest interval between the probes of a tenant, if the pipeline has no breaker.
 const PROBE_EVERY: Duration = Duration::from_secs(5);
-
-/// A record that waits for its tenant goes to no longer tier than this.
-const LONGEST_POSTPONEMENT: Duration = Duration::from_secs(60);
 
 /// The records of a worker that wait for their tenants. Without tenants, no record waits.
 #[derive(Debug)]
@@ -62,23 +57,26 @@ impl Turns {
         }
     }
 
-    /// Whether a new source record is deferred for its tenant, or because it `crowds` out other tenants.
+    /// Whether a due record is deferred for its tenant, or because `queues` says that it should.
     pub(crate) fn defers(
         &self,
         task: &Task,
         tenant: &Tenant,
-        crowds: impl FnOnce() -> bool,
+        queues: impl FnOnce() -> bool,
         cx: &Context<'_>,
     ) -> bool {
         let Some(tenants) = &self.tenants else {
             return false;
         };
-        let is_behind = || {
-            let is_congested = tenants.is_congested(tenant, self.capacity(cx), cx.now.mono);
-            is_congested
-                .is_some_and(|it| it || task.deferral.has_long_backlog(tenant, &cx.policy.deferral))
-        };
-        (is_paused(task, tenant) || is_behind() || crowds()) && can_defer(task, tenant, cx)
+        let is_behind = || tenants.is_congested(tenant, self.capacity(cx), cx.now.mono);
+        (is_paused(task, tenant) || is_behind() == Some(true) || queues())
+            && can_defer(task, tenant, cx)
+    }
+
+    /// Whether the next record of a tenant is its probe, which goes before its backlog.
+    pub(crate) fn awaits_probe(&self, tenant: &Tenant, cx: &Context<'_>) -> bool {
+        let is_probe = |it: &Tenants| it.is_congested(tenant, self.capacity(cx), cx.now.mono);
+        self.tenants.as_ref().map(is_probe) == Some(None)
     }
 
     pub(crate) fn demand(&self, task: &Task, tenant: &Tenant, cx: &Context<'_>) -> Demand {
@@ -245,7 +243,7 @@ impl Turns {
         if tenants.is_sweep_due(|| tasks.iter().any(has_backlog), now) {
             let can_evict = |id: DeliveryId| {
                 let task = tasks.get(id.partition);
-                task.is_some_and(|task| exit_of(task, id, cx).is_some())
+                task.is_some_and(|task| can_leave(task, id, cx))
             };
             self.evicted.extend(tenants.sweep(capacity, now, can_evict));
             for task in tasks.iter_mut().filter(|task| has_backlog(task)) {
@@ -259,17 +257,10 @@ impl Turns {
                 continue;
             };
             cx.outbox.mark_dirty(id.partition);
-            match exit_of(task, id, cx) {
-                Some(Exit::Defer) => {
-                    let pending = task.stage_mut(id)?.take_waiting()?;
-                    let fate = Disposition::Defer;
-                    return Some(Completion { id, pending, fate });
-                }
-                Some(Exit::Tier(tier)) => {
-                    return skip::postpone(task, id, tier, Postponed::Tenant, cx);
-                }
-                None => task.dispatch.suspended.push(id),
+            if can_leave(task, id, cx) {
+                return skip::defer(task, id, cx);
             }
+            task.dispatch.suspended.push(id);
         }
     }
 
@@ -427,12 +418,6 @@ impl Turns {
     }
 }
 
-/// How a record that waits for its tenant leaves memory.
-enum Exit {
-    Defer,
-    Tier(TierIndex),
-}
-
 /// Whether the tenant of a waiting record is paused.
 pub(super) fn is_paused_at(task: &Task, id: DeliveryId) -> bool {
     !task.deferral.paused().is_empty()
@@ -443,7 +428,7 @@ pub(super) fn is_paused_at(task: &Task, id: DeliveryId) -> bool {
 
 /// Whether a record's tenant is paused, and the record cannot leave memory.
 pub(super) fn stays_suspended(task: &Task, id: DeliveryId, cx: &Context<'_>) -> bool {
-    is_paused_at(task, id) && exit_of(task, id, cx).is_none()
+    is_paused_at(task, id) && !can_leave(task, id, cx)
 }
 
 fn running(tasks: &mut Tasks, id: DeliveryId) -> Option<&mut ActiveDelivery> {
@@ -462,15 +447,9 @@ fn can_defer(task: &Task, tenant: &Tenant, cx: &Context<'_>) -> bool {
     cx.memory.has_room_for_deferred() && task.deferral.has_room_for(tenant, &cx.policy.deferral)
 }
 
-/// `None` if the record must stay. A deferred record is read again as it was produced, so one that
-/// has been executed cannot be deferred.
-fn exit_of(task: &Task, id: DeliveryId, cx: &Context<'_>) -> Option<Exit> {
-    let pending = task.waiting(id).filter(|_| task.can_call())?;
-    if pending.is_source_record(id.lane) && pending.executions == 0 {
-        let fits = id.lane == Lane::Held || can_defer(task, &pending.tenant, cx);
-        return fits.then_some(Exit::Defer);
-    }
-    let since = pending.envelope.life.first_attempt_at;
-    let waited = since.map_or(Duration::ZERO, |since| cx.now.wall.since(since));
-    retry::hop(&cx.policy.schedule, waited.min(LONGEST_POSTPONEMENT)).map(Exit::Tier)
+/// Whether a record that waits for its tenant can be deferred.
+fn can_leave(task: &Task, id: DeliveryId, cx: &Context<'_>) -> bool {
+    let pending = task.waiting(id).filter(|_| task.can_call());
+    pending
+        .is_some_and(|it| it.read_from.deferred_at().is_some() || can_defer(task, &it.tenant, cx))
 }

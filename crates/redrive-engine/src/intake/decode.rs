@@ -17,6 +17,7 @@ use redrive_core::record::decoded::{Decoding, Undecodable, schema_id_in};
 use redrive_core::record::envelope::{DeliveryId, Envelope, RetryState};
 use redrive_core::record::headers::{self, BadControlHeader, NoOperationId, TierRecord};
 use redrive_core::record::position::{Lane, Origin};
+use redrive_core::state::deferred::Section;
 use redrive_core::state::guard::extract::{no_key, no_version, version_of};
 use redrive_core::time::Timestamp;
 use redrive_core::worker::event::Dropped;
@@ -25,7 +26,7 @@ use super::replay;
 use crate::case_writer::StagedCases;
 use crate::context::Context;
 use crate::control::request::{self, ControlResponse};
-use crate::delivery::Disposition;
+use crate::delivery::{Disposition, ReadFrom};
 use crate::dispatch::{self, Dispatcher};
 use crate::failure;
 use crate::ordering::offsets;
@@ -147,7 +148,8 @@ pub(super) fn decode(
     admission
 }
 
-/// Decodes a deferred record as the source record that it is.
+/// Decodes a deferred record as the source record, retry or replay that it is. Its offset is its
+/// position.
 pub(super) fn decode_deferred(
     task: &mut Task,
     mut record: Record,
@@ -164,8 +166,23 @@ pub(super) fn decode_deferred(
         decoding,
         is_filtered,
     };
-    let admission = decode_source(task, record, found, origin, cx);
-    check(task, Lane::Source, admission, bad_names, cx)
+    if Section::of(record.offset) == Section::Source {
+        let admission = decode_source(task, record, found, origin, cx);
+        return check(task, Lane::Source, admission, bad_names, cx);
+    }
+    let lane = ReadFrom::Deferred(record.offset).acts_as(Lane::Held);
+    let admission = match headers::read_tier_record(&record, &cx.policy.source, cx.policy.deadline)
+    {
+        Ok(TierRecord { envelope, due }) => {
+            // Only a delayed replay is stored before it is due.
+            let is_early = Section::of(record.offset) == Section::Back && due > cx.now.wall;
+            let admission =
+                check_before_delivery(Lane::Held, Arc::new(envelope), found, Some(due), cx);
+            replay::delay(admission, is_early.then(|| due.since(cx.now.wall)), cx)
+        }
+        Err(bad) => bad_control_header(Lane::Held, record, origin, &bad, cx),
+    };
+    check(task, lane, admission, 0, cx)
 }
 
 /// Checks the version and the header names of a decoded record.

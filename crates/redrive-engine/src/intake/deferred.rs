@@ -1,24 +1,26 @@
-//! Decides which source records are deferred, and loads and admits them when their tenants can take
+//! Decides which due records are deferred, and loads and admits them when their tenants can take
 //! calls.
 
 use std::sync::Arc;
 
 use redrive_core::config::tenant::Tenant;
 use redrive_core::record::envelope::Envelope;
+use redrive_core::record::headers;
 use redrive_core::record::position::{Lane, Offset};
-use redrive_core::state::deferred::DeferredLoad;
+use redrive_core::state::deferred::{DeferredLoad, LoadFrom, Section};
+use redrive_core::time::Timestamp;
 
 use super::Arrival;
 use super::decode::{self, Admission};
 use crate::Output;
 use crate::context::Context;
-use crate::deferral::{LoadBudget, Loaded};
+use crate::deferral::{END, LoadBudget, Loaded};
 use crate::delivery::{Disposition, ReadFrom};
 use crate::dispatch::Dispatcher;
 use crate::task::Task;
 
 /// Replaces the admission of a source record that must wait for its key or its tenant.
-pub(super) fn check_before_delivery(
+pub(super) fn check_source_record(
     task: &Task,
     tenant: &Tenant,
     admission: Admission,
@@ -37,7 +39,11 @@ pub(super) fn check_before_delivery(
             && dispatcher.turns().defers(
                 task,
                 tenant,
-                || crowds_out_others(task, envelope, cx),
+                || {
+                    task.deferral.has_long_backlog(tenant, &cx.policy.deferral)
+                        && !dispatcher.turns().awaits_probe(tenant, cx)
+                        || crowds_out_others(task, envelope, cx)
+                },
                 cx,
             );
     if !is_deferred {
@@ -49,6 +55,44 @@ pub(super) fn check_before_delivery(
     }
 }
 
+/// Replaces the admission of a retry or a replay that must wait for its key or its tenant.
+pub(super) fn check_redelivery(
+    task: &mut Task,
+    tenant: &Tenant,
+    admission: Admission,
+    dispatcher: &Dispatcher,
+    cx: &Context<'_>,
+) -> Admission {
+    let Admission::Deliver { envelope, due } = admission else {
+        return admission;
+    };
+    let (order, turns) = (&cx.policy.order, dispatcher.turns());
+    let follows = |key| task.deferral.has_key_in(key, Section::Front);
+    let must_wait =
+        order.key_of(&envelope).is_some_and(follows) || turns.defers(task, tenant, || false, cx);
+    // Behind the owner of its key, it is stored only after that one, or it would overtake it.
+    if must_wait && !task.order.is_owned(&envelope, order) {
+        return store(task, Section::Front, envelope, due, cx);
+    }
+    Admission::Deliver { envelope, due }
+}
+
+/// Stores a record that has not passed the guard at the end of a section.
+pub(super) fn store(
+    task: &mut Task,
+    section: Section,
+    envelope: Arc<Envelope>,
+    due: Option<Timestamp>,
+    cx: &Context<'_>,
+) -> Admission {
+    let fate = Disposition::Store {
+        position: task.deferral.new_position(section),
+        due: due.unwrap_or(cx.now.wall),
+        blocks_key: false,
+    };
+    Admission::Settle { envelope, fate }
+}
+
 /// Whether a record would wait for its key in a queue or a store that stops the source when it is full.
 fn crowds_out_others(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool {
     let queued = task
@@ -58,13 +102,7 @@ fn crowds_out_others(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool
     let is_crowded = queued >= long_queue
         && (queued >= cx.policy.out_of_order.queued / 2 || cx.memory.are_queues_half_full());
     is_crowded && task.order.queue_length(envelope, &cx.policy.order) >= long_queue
-        || would_fill_held_records(task, envelope, cx)
-}
-
-fn would_fill_held_records(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool {
-    let order = &cx.policy.order;
-    let most = cx.policy.deferral.parked.min(order.held.per_key / 2);
-    task.order.would_park(envelope, order, most)
+        || task.order.overfull_key(envelope, cx.policy).is_some()
 }
 
 /// Admits loaded records as far as their tenants and the window have room, and loads more.
@@ -76,28 +114,30 @@ pub(super) fn release(
     cx: &mut Context<'_>,
 ) {
     if task.is_running() && task.deferral.start_retention_check(cx.now.mono) {
-        let check = DeferredLoad::new(task.partition, task.epoch, Vec::new(), 0);
-        cx.outbox.push(Output::LoadDeferred(Box::new(check)));
+        request_load(task, Some((LoadFrom::Source, Vec::new())), 0, cx);
     }
-    // They are source records, and could be parked too.
-    if task.deferral.is_idle() || !task.is_active(Lane::Held) || task.order.pauses_source() {
+    if task.deferral.is_idle() || !task.is_active(Lane::Held) {
         return;
     }
-    let read_to = task.lane(Lane::Source).map_or(Offset(0), |source| {
-        source.first_unadmitted().max(source.committed)
-    });
+    let end = loadable_end(task);
     let (mut offsets, mut turns) = (Vec::new(), Vec::new());
     for tenant in task.deferral.take_tenants_to_check() {
         let demand = dispatcher.turns().demand(task, &tenant, cx);
+        if task.order.pauses_source() {
+            task.deferral.unload(&tenant, end);
+        } else if cx.policy.order.parks().is_some() {
+            let key = |envelope: &Envelope| task.order.overfull_key(envelope, cx.policy);
+            task.deferral.park(&tenant, key);
+        }
         if demand.to_load == 0 {
-            task.deferral.unload(&tenant);
+            task.deferral.unload(&tenant, Section::Front.start());
         } else if !task.deferral.is_loading() {
             let budget = LoadBudget {
                 records: demand.to_load,
                 span: cx.policy.deferral.load_span,
                 bytes: max_bytes / 2,
             };
-            task.deferral.pick(&tenant, budget, read_to, &mut offsets);
+            task.deferral.pick(&tenant, budget, end, &mut offsets);
         }
         if demand.is_soon && task.deferral.has_loaded(&tenant) {
             task.deferral.mark_for_check(tenant.clone());
@@ -105,10 +145,8 @@ pub(super) fn release(
         }
     }
     if !offsets.is_empty() {
-        offsets.sort_unstable();
-        task.deferral.start_load();
-        let load = DeferredLoad::new(task.partition, task.epoch, offsets, max_bytes / 2);
-        cx.outbox.push(Output::LoadDeferred(Box::new(load)));
+        let load = task.deferral.start_load(offsets);
+        request_load(task, load, max_bytes / 2, cx);
     }
     // The window may have room for only one record at a time, so the first tenant changes.
     let admitted = task.lane(Lane::Held).map_or(0, |lane| lane.next_read.0);
@@ -125,35 +163,83 @@ pub(super) fn release(
     }
 }
 
-/// Deferred records have been read from the source.
+/// The position below which records may be loaded.
+fn loadable_end(task: &Task) -> Offset {
+    // Source records could be parked too. The retries that their keys wait for must go on.
+    if task.order.pauses_source() {
+        return Section::Source.start();
+    }
+    let read_to = task.lane(Lane::Source).map_or(Offset(0), |source| {
+        source.first_unadmitted().max(source.committed)
+    });
+    let last = task.deferral.stored().iter().next_back();
+    last.filter(|it| it.offset >= read_to)
+        .map_or(END, |_| read_to)
+}
+
+fn request_load(
+    task: &Task,
+    offsets: Option<(LoadFrom, Vec<Offset>)>,
+    max_bytes: usize,
+    cx: &mut Context<'_>,
+) {
+    if let Some(offsets) = offsets {
+        let load = DeferredLoad::new(task.partition, task.epoch, offsets, max_bytes);
+        cx.outbox.push(Output::LoadDeferred(Box::new(load)));
+    }
+}
+
+/// Deferred records have been read from the source or the state topic.
 pub(crate) fn on_loaded(
     task: &mut Task,
     mut load: DeferredLoad,
     dispatcher: &Dispatcher,
     cx: &mut Context<'_>,
 ) {
-    for record in std::mem::take(&mut load.records) {
+    load.filtered.sort_unstable();
+    for mut record in std::mem::take(&mut load.records) {
         let offset = record.offset;
+        let is_source_record = Section::of(offset) == Section::Source;
+        if is_source_record
+            && load.from == LoadFrom::State
+            && let Ok(stored) = headers::read_held(&record)
+        {
+            record.timestamp = stored.origin_timestamp;
+        }
         let is_filtered = load.filtered.binary_search(&offset).is_ok();
-        let (mut envelope, fate) = match decode::decode_deferred(task, record, is_filtered, cx) {
-            Admission::Deliver { envelope, .. } => (envelope, None),
-            Admission::Settle { envelope, fate } => (envelope, Some(fate)),
+        let (mut envelope, due, fate) = match decode::decode_deferred(task, record, is_filtered, cx)
+        {
+            Admission::Deliver { envelope, due } => (envelope, due, None),
+            Admission::Settle { envelope, fate } => (envelope, None, Some(fate)),
             Admission::Wait { .. } | Admission::SkipVersions { .. } => continue,
         };
-        if task.dispatch.is_held_in_doubt(offset) {
+        let is_in_doubt = if is_source_record {
+            task.dispatch.is_held_in_doubt(offset)
+        } else {
+            task.is_stored_in_doubt(offset)
+        };
+        if is_in_doubt {
             Arc::make_mut(&mut envelope).life.in_doubt = true;
         }
         let loaded = Loaded {
             envelope,
             fate,
+            due,
             is_filtered,
         };
         task.deferral.add_loaded(offset, loaded, load.max_bytes);
     }
-    task.deferral.end_load(&load);
+    if let Some(missing) = task.deferral.end_load(&load) {
+        cx.outbox.push(Output::HeldMissing {
+            partition: task.partition,
+            epoch: task.epoch,
+            missing,
+        });
+    }
     let is_stopped = |tenant: &Tenant| dispatcher.turns().is_stopped(tenant, cx.now.mono);
     let lost = load
         .log_start
+        .filter(|_| load.from == LoadFrom::Source)
         .map(|start| task.deferral.lose_before(start, is_stopped))
         .unwrap_or_default();
     if let Some((first, last)) = lost.first().zip(lost.last()) {
@@ -163,6 +249,8 @@ pub(crate) fn on_loaded(
             count: lost.len().try_into().unwrap_or(u64::MAX),
         });
     }
+    let next = task.deferral.start_next_load();
+    request_load(task, next, load.max_bytes, cx);
     if task.deferral.needs_commit() {
         cx.commit_queue.request_if_changed(task.partition);
     }
@@ -178,16 +266,20 @@ fn admit_next(
     if !task.can_admit(Lane::Held, cx) || task.order.has_tombstones() {
         return None;
     }
-    let is_ready = |envelope: &Envelope| is_next_of_key(task, envelope, cx);
+    let is_ready = |position, envelope: &Envelope| match Section::of(position) {
+        Section::Source => !task.order.pauses_source() && is_next_of_key(task, envelope, cx),
+        Section::Front | Section::Back => !task.order.is_owned(envelope, &cx.policy.order),
+    };
     let offset = task.deferral.next_loaded(tenant, is_ready)?;
     let Loaded {
         envelope,
         fate,
+        due,
         is_filtered,
     } = task.deferral.admit(offset)?;
     let arrival = Arrival {
         id: task.next_held_id()?,
-        read_from: ReadFrom::Deferred,
+        read_from: ReadFrom::Deferred(offset),
         timestamp: cx.now.wall,
         release: None,
         tenant: tenant.clone(),
@@ -195,10 +287,7 @@ fn admit_next(
     };
     let admission = match fate {
         Some(fate) => Admission::Settle { envelope, fate },
-        None => Admission::Deliver {
-            envelope,
-            due: None,
-        },
+        None => Admission::Deliver { envelope, due },
     };
     super::enter_window(task, arrival, admission, dispatcher, cx);
     // It may have been settled at once, which leaves room for the next load or record.
@@ -218,6 +307,6 @@ fn is_next_of_key(task: &Task, envelope: &Envelope, cx: &Context<'_>) -> bool {
     };
     let mut earlier = source.window.ready_before(offset);
     !task.order.is_owned(envelope, order)
-        && !would_fill_held_records(task, envelope, cx)
+        && task.order.overfull_key(envelope, cx.policy).is_none()
         && !earlier.any(|settled| order.key_of(&settled.envelope) == Some(key))
 }

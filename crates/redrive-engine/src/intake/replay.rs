@@ -10,6 +10,7 @@ use redrive_core::operator::replay::ReplayKind;
 use redrive_core::record::Record;
 use redrive_core::record::headers::{self, ReplayRecord};
 use redrive_core::record::position::{Lane, Origin};
+use redrive_core::state::deferred::Section;
 use redrive_core::state::source_scan::SourceRank;
 use redrive_core::worker::event::Dropped;
 
@@ -21,7 +22,7 @@ use crate::context::Context;
 use crate::delivery::Disposition;
 use crate::failure;
 use crate::ordering::offsets::{self, ReplayOrder};
-use crate::ordering::write_ahead;
+use crate::ordering::write_ahead::{self, ReplayWait};
 use crate::state::control::cases::Reservation;
 use crate::task::Task;
 
@@ -42,14 +43,13 @@ pub(super) fn decode(
         Ok(copied) => copied,
         Err(bad) => return bad_control_header(Lane::Replay, record, replay_position, &bad, cx),
     };
-    let mut order = ReplayOrder::Guarded;
+    let (mut order, mut follows) = (ReplayOrder::Guarded, None);
     if matches!(kind, ReplayKind::Replay | ReplayKind::Edit) {
         envelope.order_key = order_key_in(&record.decoded);
         let decoded = record.decoded.as_deref().and_then(|it| it.as_ref().ok());
         order = offsets::order_replay(task, &mut envelope, &kind, cx);
-        if order == ReplayOrder::Undecided
-            || write_ahead::replay_must_wait(task, &envelope, decoded, cx)
-        {
+        follows = write_ahead::replay_wait(task, &envelope, decoded, cx);
+        if order == ReplayOrder::Undecided || follows == Some(ReplayWait::Unread) {
             return Admission::poll_again(record);
         }
     }
@@ -113,7 +113,7 @@ pub(super) fn decode(
             );
             let wait = due.map(|due| due.since(record.timestamp));
             let admission = apply_order(task, admission, order, cx);
-            drop_or_delay(task, admission, wait, cx)
+            drop_or_delay(task, admission, wait, follows, cx)
         }
     }
 }
@@ -156,11 +156,13 @@ fn apply_order(
     }
 }
 
-/// Drops a replay whose original is still being retried, and delays it by `wait` if that is set.
+/// Drops a replay whose original is still being retried, and delays it by `wait` if that is set. One
+/// that `follows` deferred records is stored behind them first.
 fn drop_or_delay(
-    task: &Task,
+    task: &mut Task,
     admission: Admission,
     wait: Option<Duration>,
+    follows: Option<ReplayWait>,
     cx: &Context<'_>,
 ) -> Admission {
     let (Admission::Deliver { envelope, .. } | Admission::Settle { envelope, .. }) = &admission
@@ -171,6 +173,15 @@ fn drop_or_delay(
     if task.order.is_blocker(envelope, &cx.policy.order) {
         return Admission::withdrawn(Arc::clone(envelope));
     }
+    if follows.is_some() && matches!(admission, Admission::Deliver { .. }) {
+        let due = wait.map(|wait| cx.now.wall.plus(wait));
+        return super::deferred::store(task, Section::Back, Arc::clone(envelope), due, cx);
+    }
+    delay(admission, wait, cx)
+}
+
+/// Sends a replay that would be delivered to a tier, if `wait` is set.
+pub(super) fn delay(admission: Admission, wait: Option<Duration>, cx: &Context<'_>) -> Admission {
     let hop = wait.and_then(|wait| {
         Some(Disposition::Hop {
             tier: retry::hop(&cx.policy.schedule, wait)?,

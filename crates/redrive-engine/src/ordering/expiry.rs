@@ -100,7 +100,8 @@ pub(crate) fn choose_tombstones(task: &mut Task, cx: &mut Context<'_>) {
             || pass.may_be_renewed(key)
             || task.order.active_keys.contains_key(&key)
             || store.staged.contains_key(&key)
-            || store.held.get(key).is_some();
+            || store.held.get(key).is_some()
+            || task.deferral.has_key(&name);
         if !stays {
             pass.tombstones.push(name);
         }

@@ -87,7 +87,8 @@ pub(super) fn evaluate(
             Some(Precision::Microseconds.align(version, highest));
     }
     let is_contiguous = store.mode == OrderMode::Contiguous;
-    let mut decision = decide(store, key, id.lane, &pending, newest, cx);
+    let lane = pending.read_from.acts_as(id.lane);
+    let mut decision = decide(store, key, lane, &pending, newest, cx);
     if let (Decision::Settle(Disposition::DeadLetter(verdict), _), Some(position)) =
         (&decision, pending.read_from.held_position())
         && verdict.reason == Reason::VersionGap
@@ -108,7 +109,7 @@ pub(super) fn evaluate(
                 } else {
                     EffectStatus::NoEffect
                 };
-            write_ahead::on_admitted(store, key, id.lane, &pending.envelope, &cx.policy.order);
+            write_ahead::on_admitted(store, key, lane, &pending.envelope, &cx.policy.order);
         }
         Decision::Force => pending.in_sequence = false,
         Decision::HoldAgain(position) => {

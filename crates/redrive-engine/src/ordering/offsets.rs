@@ -10,6 +10,7 @@ use std::sync::Arc;
 use redrive_core::operator::replay::ReplayKind;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::position::Lane;
+use redrive_core::state::deferred::Section;
 use redrive_core::state::guard::{KeyHash, Version};
 use redrive_core::state::source_scan::{SourceRank, is_scannable};
 use redrive_core::state::{Attempts, OffsetBase};
@@ -96,7 +97,8 @@ pub(crate) fn order_replay(
         Some(_) | None => Some(SourceRank::Unknown),
     };
     let is_parked = (task.order.store.as_ref()).is_some_and(|store| store.held.get(key).is_some())
-        || (order.key_of(envelope)).is_some_and(|key| task.deferral.has_key(key));
+        || (order.key_of(envelope))
+            .is_some_and(|key| task.deferral.has_key_in(key, Section::Source));
     match rank {
         None => ReplayOrder::Undecided,
         Some(SourceRank::Last) if is_parked => ReplayOrder::Unfinished,

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use redrive_core::record::position::Lane;
+use redrive_core::state::deferred::Section;
 use redrive_core::worker::event::Report;
 use redrive_core::worker::read::EndLookup;
 
@@ -27,7 +28,9 @@ pub(crate) fn start(task: &mut Task, cx: &mut Context<'_>) {
     // read now.
     if !store.has_unread_tier
         && !task.control.has_uncommitted_withdrawal()
-        && store.held.start_orphan_check()
+        && store
+            .held
+            .start_orphan_check(|key| task.deferral.has_key_in(key, Section::Front))
     {
         for (lane, _) in
             retry_lanes(task).filter(|(_, state)| state.presence == LaneTopicState::Present)

@@ -46,7 +46,8 @@ pub(crate) fn on_dead_lettered(
     }
     settled.dead_predecessor = store.dead_predecessor(settled, policy);
     let envelope = Arc::clone(&settled.envelope);
-    write_ahead::on_refused(store, &task.lanes, key, id.lane, &envelope, effect, policy);
+    let lane = settled.read_from.acts_as(id.lane);
+    write_ahead::on_refused(store, &task.lanes, key, lane, &envelope, effect, policy);
     if effect.is_none() && !policy.holds() {
         return;
     }

@@ -103,9 +103,12 @@ pub(super) fn on_settled(
     }
     let is_deferred = matches!(
         settled.fate,
-        Disposition::Hold { .. } | Disposition::Hop { .. } | Disposition::Defer
+        Disposition::Hold { .. }
+            | Disposition::Hop { .. }
+            | Disposition::Defer
+            | Disposition::Store { .. }
     );
-    if is_deferred || !is_in_source_order(settled.id.lane, envelope) {
+    if is_deferred || !is_in_source_order(settled.read_from.acts_as(settled.id.lane), envelope) {
         None
     } else if is_late {
         order.late.insert(key, envelope.origin.offset);

@@ -9,9 +9,12 @@
 //! - the retry, replay or dead letter before it, where records are held.
 
 use redrive_core::config::policy::{Guard, OrderPolicy};
+use redrive_core::failure::class::Reason;
+use redrive_core::failure::retry::BREAKER_OPEN;
 use redrive_core::record::decoded::Decoded;
 use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::position::{Lane, Offset};
+use redrive_core::state::deferred::Section;
 use redrive_core::state::guard::extract::version_of;
 use redrive_core::state::guard::{KeyHash, Version};
 
@@ -68,16 +71,19 @@ pub(super) fn on_settled(
     let Some(store) = task.order.store.as_deref_mut() else {
         return;
     };
-    let DeliveryId { lane, offset, .. } = settled.id;
+    let at = (settled.id.lane, settled.id.offset);
+    let lane = settled.read_from.acts_as(settled.id.lane);
     let (is_outstanding, is_predecessor) = match settled.fate {
         Disposition::Emit(_) | Disposition::Filtered => (false, is_redelivery(lane)),
         Disposition::Defer => (false, false),
         Disposition::DeadLetter(_) => (true, true),
-        Disposition::Retry { .. } | Disposition::Hop { .. } => (true, false),
+        Disposition::Retry { .. } | Disposition::Hop { .. } | Disposition::Store { .. } => {
+            (true, false)
+        }
         Disposition::Hold { .. } | Disposition::Drop(_) | Disposition::Answered(_) => return,
     };
     if let Some(key) = settled.key.filter(|_| is_predecessor && store.mode.holds()) {
-        store.waiting.set_predecessor(key, (lane, offset));
+        store.waiting.set_predecessor(key, at);
     }
     let order_key = || order.key_of(&settled.envelope).filter(|_| is_outstanding);
     let Some(key) = settled
@@ -108,8 +114,11 @@ pub(super) fn on_settled(
     }
     if store.offsets.is_some() {
         store.attempts.add_outstanding(record);
-        // A record would be stale without its entry. Only retries are bounded by the deadline.
-        if !matches!(settled.fate, Disposition::Retry { .. }) {
+        // A record would be stale without its entry. The deadline bounds only the retries that follow
+        // a call, and does not run before a stored replay's first one.
+        let is_bounded = matches!(&settled.fate, Disposition::Retry { verdict, .. }
+            if verdict.reason != Reason::Named(BREAKER_OPEN));
+        if !is_bounded || settled.read_from.is_stored() {
             store.attempts.renew(record);
         }
         return;
@@ -165,20 +174,21 @@ fn raise_to_admitted(store: &mut KeyStore, lanes: &[LaneState], key: KeyHash, or
     for (lane, entry) in
         lanes.flat_map(|(lane, state)| state.window.iter().map(move |it| (lane, it)))
     {
-        let (entry_key, envelope, is_admitted) = match &entry.stage {
+        let (entry_key, from, envelope, is_admitted) = match &entry.stage {
             DeliveryStage::Queued(it) | DeliveryStage::Running(it) | DeliveryStage::Backoff(it) => {
                 (
                     it.key,
+                    it.read_from,
                     &it.envelope,
                     it.effect_status != EffectStatus::NotAdmitted,
                 )
             }
-            DeliveryStage::Settled(it) => (it.key, &it.envelope, it.effect.is_some()),
+            DeliveryStage::Settled(it) => (it.key, it.read_from, &it.envelope, it.effect.is_some()),
             DeliveryStage::Moving => continue,
         };
         if entry_key == Some(key)
             && is_admitted
-            && let Some(record) = unapplied(store, key, lane, envelope, order)
+            && let Some(record) = unapplied(store, key, from.acts_as(lane), envelope, order)
         {
             store.attempts.raise(record);
         }
@@ -225,29 +235,49 @@ pub(crate) fn resume(task: &mut Task, dispatcher: &mut Dispatcher, cx: &mut Cont
     }
 }
 
-/// Whether a replay must wait until the source records that the previous owner may have called are
-/// read again. That owner committed no attempted version for a record it did not know to be
-/// outstanding, such as an imported, edited or resent one.
-pub(crate) fn replay_must_wait(
+/// The source records that a replay must follow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReplayWait {
+    /// They are not read again yet.
+    Unread,
+    /// They are deferred, so it joins the back of its key's line.
+    Deferred,
+}
+
+/// Whether a replay must wait for the source records that the previous owner may have called. That
+/// owner committed no attempted version for a record it did not know to be outstanding, such as an
+/// imported, edited or resent one.
+pub(crate) fn replay_wait(
     task: &Task,
     envelope: &Envelope,
     decoded: Option<&Decoded>,
     cx: &Context<'_>,
-) -> bool {
+) -> Option<ReplayWait> {
     let order = &cx.policy.order;
     let (Guard::Latest(rules), Some(store), Some(source)) =
         (&order.guard, &task.order.store, task.lane(Lane::Source))
     else {
-        return false;
+        return None;
     };
-    let inherited = |key| task.deferral.last_deferred_before(key, source.initial_end);
-    let is_read = (possible_duplicates_end(task, Lane::Source, cx).is_none()
-        || source.has_caught_up(0))
-        && order.key_of(envelope).and_then(inherited).is_none();
-    // A paused source may wait for an expedited retry that is behind this replay.
-    if is_read || store.offsets.is_some() || store.pauses_source() || is_forced(envelope) {
-        return false;
+    if store.offsets.is_some() || is_forced(envelope) {
+        return None;
     }
+    let key = order.key_of(envelope);
+    // Its version may be known only because an earlier replay waits there.
+    if key.is_some_and(|key| task.deferral.has_key_in(key, Section::Back)) {
+        return Some(ReplayWait::Deferred);
+    }
+    let is_read =
+        possible_duplicates_end(task, Lane::Source, cx).is_none() || source.has_caught_up(0);
+    let inherited = key.and_then(|key| task.deferral.last_deferred_before(key, source.initial_end));
+    // A paused source may wait for an expedited retry that is behind this replay.
+    let wait = if !is_read && !store.pauses_source() {
+        ReplayWait::Unread
+    } else if inherited.map(Section::of) == Some(Section::Source) {
+        ReplayWait::Deferred
+    } else {
+        return None;
+    };
     let precision = cx.policy.version_precision;
     let version = precision.reread(envelope.version, || {
         version_of(precision, rules.version.fields(), envelope, decoded)
@@ -261,7 +291,7 @@ pub(crate) fn replay_must_wait(
                 .is_some_and(|attempts| attempts.covers(version))
     };
     let record = task.order.key_of(envelope, order).zip(version);
-    !record.is_some_and(is_known)
+    (!record.is_some_and(is_known)).then_some(wait)
 }
 
 /// The source offset below which an earlier owner may have called the records of a lane without

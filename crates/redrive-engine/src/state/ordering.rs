@@ -93,16 +93,21 @@ impl KeyOrder {
         queue.map_or(0, VecDeque::len)
     }
 
-    /// Whether a new record would be parked while `least` or more are held.
-    pub(crate) fn would_park(
-        &self,
-        envelope: &Envelope,
-        order: &OrderPolicy,
-        least: usize,
-    ) -> bool {
-        let store = self.store.as_deref();
-        let store = store.filter(|it| it.mode == OrderMode::Arrival && it.held.count() >= least);
-        let state = store.and_then(|store| store.held.get(self.key_of(envelope, order)?));
+    /// The hash of a source record's key, if the record would be parked and there is no room for that.
+    pub(crate) fn overfull_key(&self, envelope: &Envelope, policy: &Policy) -> Option<KeyHash> {
+        let order = &policy.order;
+        let key = order.parks().and_then(|_| self.key_of(envelope, order));
+        key.filter(|key| self.has_no_room_to_park(*key, policy))
+    }
+
+    /// Whether a new record of this key would be parked, and should be deferred instead.
+    pub(crate) fn has_no_room_to_park(&self, key: KeyHash, policy: &Policy) -> bool {
+        let (store, most) = (
+            self.store.as_deref(),
+            policy.deferral.parked.min(policy.order.held.per_key / 2),
+        );
+        let store = store.filter(|it| it.mode == OrderMode::Arrival && it.held.count() >= most);
+        let state = store.and_then(|store| store.held.get(key));
         state.is_some_and(|it| !it.blockers.waiting.is_empty() || it.has_unreleased())
     }
 

@@ -93,7 +93,7 @@ impl RangeReader {
             let (finished, deferrals) = entries.entry(partition).or_default();
             let (key, value) = (record.key.as_deref(), record.value.as_deref());
             finished.take(key, value);
-            deferrals.take(key, value);
+            deferrals.take(record.offset, key, value);
             ControlFlow::Continue(())
         })?;
         Ok(entries)

@@ -22,7 +22,7 @@ use crate::restore::restorer::{BackgroundResult, LONG, TRY};
 use redrive_core::operator::case::{CaseIndex, Step};
 use redrive_core::record::Record;
 use redrive_core::record::envelope::DeliveryId;
-use redrive_core::record::position::{Epoch, Offset, Partition};
+use redrive_core::record::position::{Epoch, Lane, Offset, Partition};
 use redrive_core::state::source_scan::SourceScan;
 use redrive_core::worker::read::{CaseLoad, FoundRecord, LoadedCases};
 use redrive_topology::model::{Kafka, Pipeline};
@@ -169,7 +169,12 @@ impl CaseLoaderLoop {
         while let Some(lane) = self.records.last().map(|at| at.lane) {
             let of_lane = self.records.iter().filter(|at| at.lane == lane);
             let lookups: BTreeMap<_, _> = of_lane.map(|at| (at.partition, *at)).collect();
-            let topic = self.pipeline.topic_of(lane);
+            // The held lane has no topic. Its lookups are for stored retries and replays.
+            let topic = if lane == Lane::Held {
+                &self.pipeline.state.name
+            } else {
+                self.pipeline.topic_of(lane)
+            };
             let mut found = BTreeMap::new();
             if logs.partitions(topic)?.is_some() {
                 let range = |at: &DeliveryId| {

@@ -1,4 +1,5 @@
-//! Reads deferred records from the source again, by their offsets, and finds its log start offset.
+//! Reads deferred records again from the source or the state topic, by their offsets, and finds the
+//! source's log start offset.
 //!
 //! Its thread and its consumer exist only while there is work.
 
@@ -19,8 +20,8 @@ use crate::client::stopwatch::MonotonicTimer;
 use crate::consumer::epochs::Epochs;
 use crate::restore::restorer::{BackgroundResult, LONG, RestoreConsumer, TRY};
 use crate::task_reader::partition_reader::{Found, PartitionReader};
-use redrive_core::record::position::Offset;
-use redrive_core::state::deferred::DeferredLoad;
+use redrive_core::record::position::{Offset, TopicName};
+use redrive_core::state::deferred::{DeferredLoad, LoadFrom};
 use redrive_topology::model::{Kafka, Pipeline};
 
 /// An idle thread ends after this time.
@@ -106,7 +107,7 @@ impl Reader<'_> {
                     .take_if(|since| since.elapsed() >= LONG)
                     .is_some()
                 {
-                    let topic = &self.pipeline.source;
+                    let topic = topic_of(self.pipeline, &job.load);
                     let detail = format!(
                         "deferred records cannot be read from `{topic}/{partition}`: {error}"
                     );
@@ -138,7 +139,7 @@ impl Reader<'_> {
 
     /// Reads a job's next run of nearby records.
     fn read(&mut self, client: &RestoreConsumer, job: &mut Job) -> Result<(), KafkaError> {
-        let (topic, partition) = (&self.pipeline.source, job.load.partition);
+        let (topic, partition) = (topic_of(self.pipeline, &job.load), job.load.partition);
         let Some(from) = job.next() else {
             // After a failure, the engine asks again.
             let (start, _) =
@@ -161,7 +162,7 @@ impl Reader<'_> {
                         job.left.pop_front();
                         let record = converter.record(record);
                         job.bytes += DeferredLoad::weight(&record);
-                        job.load.records.push(record);
+                        job.load.add(record);
                     }
                 }
                 Found::NoRecord { log, position } => {
@@ -185,6 +186,13 @@ impl Job {
             .front()
             .copied()
             .filter(|_| self.bytes <= self.load.max_bytes)
+    }
+}
+
+const fn topic_of<'a>(pipeline: &'a Pipeline, load: &DeferredLoad) -> &'a TopicName {
+    match load.from {
+        LoadFrom::Source => &pipeline.source,
+        LoadFrom::State => &pipeline.state.name,
     }
 }
 

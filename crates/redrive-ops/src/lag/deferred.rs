@@ -35,9 +35,12 @@ impl DeferredAges {
     /// Takes the results of [`Self::wanted`] out of `found`.
     pub(super) fn learn(&mut self, reading: &OffsetSnapshot, found: &mut BTreeMap<Peek, Peeked>) {
         for peek in self.wanted(reading).collect::<Vec<_>>() {
-            if let Some((_, stamp)) = found.remove(&peek).flatten() {
-                self.0.insert(peek.id.partition, (peek.from, stamp));
-            }
+            match found.remove(&peek) {
+                Some(Some((_, stamp))) => self.0.insert(peek.id.partition, (peek.from, stamp)),
+                // Only retries and replays are deferred, which the source's retention cannot delete.
+                Some(None) => self.0.remove(&peek.id.partition),
+                None => None,
+            };
         }
         self.0.retain(|task, _| reading.deferred.contains_key(task));
     }

@@ -38,6 +38,8 @@ pub(super) enum Place {
     /// With the tier's delay.
     Tier(Duration),
     Held,
+    /// In the state topic, among the deferred records.
+    Stored,
     Replay,
     DeadLetter,
     Stale,
@@ -47,7 +49,7 @@ pub(super) enum Place {
 pub(super) struct Evidence {
     /// `None` if the source record is deleted or outside the searched range.
     pub(super) source: Option<SourceState>,
-    /// Whether the unfinished source record waits for its tenant.
+    /// Whether it, or a retry or replay of it, waits for its tenant.
     pub(super) is_deferred: bool,
     /// The ids that its outputs can have.
     pub(super) event_ids: BTreeSet<Bytes>,
@@ -100,6 +102,7 @@ impl Evidence {
                 format!("waits until {}{failure}", due.to_rfc3339())
             }
             Place::Held => "held behind its key".to_owned(),
+            Place::Stored => format!("deferred for its tenant{failure}"),
             Place::Replay => {
                 self.has_unfinished_replay |= !is_finished;
                 match copy.parsed(&name::ERRAND) {

@@ -7,6 +7,7 @@ mod isolation;
 mod kafka;
 mod loss;
 mod outage;
+mod waiting;
 mod world;
 
 use redrive_core::failure::outcome::{Cause, Failure, Outcome};
@@ -79,6 +80,10 @@ enum Incident {
     Retention,
     /// Another client commits the same source offsets, without their metadata.
     ForeignCommit,
+    /// Compaction removes the tombstones of the source.
+    Compaction,
+    /// An operator cancels every retry and replay that is stored in the state topic.
+    CancelStored,
 }
 
 /// A defect between the engine and Kafka, which the checks must find.
@@ -110,6 +115,10 @@ struct Plan {
     workers: usize,
     memory: usize,
     records: Vec<Produced>,
+    /// Whether a record is written to the replay lane instead of the source.
+    is_resent: fn(&Produced) -> bool,
+    /// Whether the state topic refuses stored retries and replays as too large.
+    refuses_bodies: bool,
     handler: Box<Handler>,
     incidents: Vec<(u64, Incident)>,
     /// The percentage of transactions that are aborted.
@@ -129,6 +138,8 @@ impl Plan {
             memory: 200 << 20,
             until: records.last().unwrap().at + 5 * SECOND,
             records,
+            is_resent: |_| false,
+            refuses_bodies: false,
             handler: Box::new(handler),
             incidents: Vec::new(),
             aborts: 0,
@@ -139,11 +150,16 @@ impl Plan {
     fn topology(&self, tenants: Option<&str>) -> String {
         let tenants = tenants
             .map(|keys| format!("[pipeline.orders.tenants]\nkey.header = 'customer'\n{keys}"));
+        let retry = if self.settings.contains("retry.tiers") {
+            ""
+        } else {
+            "retry.deadline = '24h'\nretry.tiers = ['5s', '20s']"
+        };
         format!(
             "edition = 2\napp = 'shop'\nkafka.bootstrap = ['localhost:9092']\n\
              [pipeline.orders]\nsource = 'orders'\nstart = 'earliest'\n\
-             handler.http.url = 'http://localhost:8080'\nretry.deadline = '24h'\n\
-             retry.tiers = ['5s', '20s']\nretry.last-tier-repeats = 'until-deadline'\n{}\n{}",
+             handler.http.url = 'http://localhost:8080'\n{retry}\n\
+             retry.last-tier-repeats = 'until-deadline'\n{}\n{}",
             self.settings,
             tenants.unwrap_or_default()
         )

@@ -1,8 +1,10 @@
-//! The deferred records within one range of source offsets.
+//! The deferred records within one range of positions.
+
+use std::ops::Range;
 
 use bytes::{BufMut, BytesMut};
 
-use super::{Deferred, KeyDigest};
+use super::{Deferred, KeyDigest, Section};
 use crate::config::tenant::Tenant;
 use crate::record::position::Offset;
 use crate::state::{PartReader, put_part};
@@ -21,8 +23,12 @@ const CHUNK_BYTES: usize = 128;
 pub struct ChunkId(pub(super) i64);
 
 impl ChunkId {
+    /// The chunks of source records.
+    pub const OF_SOURCE: Range<Self> =
+        Self::of(Section::Source.start())..Self::of(Section::Back.start());
+
     pub const fn of(offset: Offset) -> Self {
-        Self(offset.0 / SPAN)
+        Self(offset.0.div_euclid(SPAN))
     }
 }
 
@@ -88,6 +94,36 @@ impl Chunk {
         }
         self.tenants.shrink_to_fit();
         self.records.shrink_to_fit();
+    }
+
+    /// About the size of its entry, without the part that every entry has.
+    pub fn stored_bytes(&self) -> usize {
+        let names = self.tenants.iter().skip(1).map(|it| 4 + it.as_str().len());
+        names.sum::<usize>() + self.records.len() * size_of::<Listed>()
+    }
+
+    /// How many records only one of the two chunks has.
+    pub fn changes_since(&self, old: &Self) -> usize {
+        self.missing_in(old).count() + old.missing_in(self).count()
+    }
+
+    /// Appends the number of removed records, 2 bytes for each, and the added ones as a chunk.
+    pub(super) fn write_changes(&self, old: &Self, id: ChunkId, to: &mut BytesMut) {
+        to.put_u16(u16::try_from(old.missing_in(self).count()).unwrap_or_default());
+        old.missing_in(self).for_each(|it| to.put_u16(it.at));
+        let mut added = Self::default();
+        let records = self.missing_in(old).filter_map(|it| self.expand(id, it));
+        records.for_each(|record| added.insert(record));
+        added.write(to);
+    }
+
+    pub(super) fn apply_changes(&mut self, id: ChunkId, mut rest: PartReader<'_>) -> Option<()> {
+        for _ in 0..u16::from_be_bytes(rest.array()?) {
+            self.remove(Offset(u16::from_be_bytes(rest.array()?).into()));
+        }
+        Self::read(rest)?.iter(id).for_each(|it| self.insert(it));
+        self.compact();
+        Some(())
     }
 
     pub(super) fn get(&self, offset: Offset) -> Option<Deferred<'_>> {
@@ -157,6 +193,10 @@ impl Chunk {
         Some(Self { tenants, records })
     }
 
+    fn missing_in<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Listed> {
+        (self.records.iter()).filter(|it| other.search(Offset(it.at.into())).is_err())
+    }
+
     fn search(&self, offset: Offset) -> Result<usize, usize> {
         self.records
             .binary_search_by_key(&within(offset), |it| it.at)
@@ -178,5 +218,5 @@ impl Listed {
 }
 
 fn within(offset: Offset) -> u16 {
-    u16::try_from(offset.0 % SPAN).unwrap_or_default()
+    u16::try_from(offset.0.rem_euclid(SPAN)).unwrap_or_default()
 }

@@ -2,14 +2,16 @@ use bytes::Bytes;
 
 use super::*;
 use crate::config::tenant::LONGEST_TENANT;
-use crate::record::position::{TopicId, TopicName};
+use crate::record::headers::salvage_envelope;
+use crate::record::position::{Origin, TopicId, TopicName};
 use crate::state::{StateEntry, is_held_key};
+use crate::time::Timestamp;
 
 fn source(id: u8) -> SourceId {
     SourceId::new(&TopicName::new("orders"), Some(TopicId([id; 16])))
 }
 
-fn entry(records: &[(i64, &str, Option<&str>)]) -> (Bytes, Option<Bytes>) {
+fn chunk(records: &[(i64, &str, Option<&str>)]) -> Chunk {
     let mut chunk = Chunk::default();
     for (offset, tenant, key) in records {
         chunk.insert(Deferred {
@@ -18,13 +20,47 @@ fn entry(records: &[(i64, &str, Option<&str>)]) -> (Bytes, Option<Bytes>) {
             key: key.map(|key| KeyDigest::of(key.as_bytes())),
         });
     }
-    chunk_entry(ChunkId::of(Offset(records[0].0)), &chunk, source(1))
+    chunk
+}
+
+fn entry(records: &[(i64, &str, Option<&str>)]) -> (Bytes, Option<Bytes>) {
+    chunk_entry(
+        ChunkId::of(Offset(records[0].0)),
+        &chunk(records),
+        source(1),
+    )
+}
+
+fn record((key, value): (Bytes, Option<Bytes>)) -> Record {
+    Record {
+        offset: Offset(0),
+        timestamp: Timestamp::from_millis(0),
+        key: Some(key),
+        value,
+        headers: Vec::new(),
+        unnamed_headers: 0,
+        decoded: None,
+    }
+}
+
+/// A tombstone of the key `k`.
+fn body(position: Offset) -> (Bytes, Option<Bytes>) {
+    let origin = Origin::read("orders/0/1").unwrap();
+    let listed = Deferred {
+        offset: position,
+        tenant: &"a".into(),
+        key: None,
+    };
+    body_entry(
+        listed,
+        &salvage_envelope(record(("k".into(), None)), origin),
+    )
 }
 
 fn stored(entries: &[(Bytes, Option<Bytes>)]) -> StoredDeferrals {
     let mut stored = StoredDeferrals::default();
-    for (key, value) in entries {
-        stored.take(Some(key), value.as_deref());
+    for (offset, (key, value)) in (0..).zip(entries) {
+        stored.take(Offset(offset), Some(key), value.as_deref());
     }
     stored
 }
@@ -65,7 +101,10 @@ fn the_last_entry_of_each_chunk_counts() {
         Some(Offset(700))
     );
     assert_eq!((found.paused.len(), found.lost), (2, 0));
-    let summary = found.records.summary_after(&BTreeMap::new()).unwrap();
+    let summary = found
+        .records
+        .summary_after(&BTreeMap::new(), Offset(800))
+        .unwrap();
     assert_eq!(summary.to_string(), "deferred=2@601");
     assert_eq!(
         DeferredSummary::read(&format!("2 seq=1 {summary}")),
@@ -103,4 +142,54 @@ fn the_largest_entry_fits_into_every_state_topic() {
         .map(|(at, name)| (at, &**name, None))
         .collect();
     assert!(entry(&records).1.unwrap().len() < 60_000);
+}
+
+#[test]
+fn a_journal_changes_its_chunk_until_the_chunk_is_written_again() {
+    let (old, new) = (
+        [(1, "a", None), (2, "a", None)],
+        [(2, "a", None), (3, "b", None)],
+    );
+    let journal = journal_entry(ChunkId::of(Offset(0)), 0, &chunk(&old), &chunk(&new));
+    assert_eq!(journal.0, b"\0\0\0\x01j\0\0\0\x0a\0\0\0\0\0\0\0\0\0\0"[..]);
+    let value = b"\x03\0\x01\0\x01\0\x01\0\0\0\x01b\0\x03\0\0\0\0\0\0\0\0";
+    assert_eq!(journal.1.as_deref(), Some(&value[..]));
+    let restore = |entries: &[_]| {
+        let found = stored(entries).restore(source(1), None);
+        let offsets: Vec<_> = found.records.iter().map(|it| it.offset.0).collect();
+        (offsets, found.journals.len())
+    };
+    assert_eq!(restore(&[entry(&old), journal.clone()]), (vec![2, 3], 1));
+    let compacted = [journal.clone(), entry(&old), (journal.0, None)];
+    assert_eq!(restore(&compacted), (vec![1, 2], 0));
+}
+
+#[test]
+fn a_body_lists_its_record_and_is_read_back() {
+    let position = Section::Front.position(Offset(7));
+    let (key, value) = body(position);
+    assert!(is_held_key(&key) && key.ends_with(b"\xff\xff\xc0\0\0\0\0\x07"));
+    let expected = b"\x03\0\0\0\x01a\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\0\x01\0\0\0\x01k\0\0\0\0\0";
+    assert_eq!(value.as_deref(), Some(&expected[..]));
+    let read = read_body(record(body(position))).unwrap();
+    assert_eq!(
+        (read.offset, read.key, read.value),
+        (position, Some("k".into()), None)
+    );
+
+    let found = stored(&[marker_entry(true), body(position), body(Offset(5))]);
+    let found = found.restore(source(1), DeferredSummary::read("2 deferred=2@9"));
+    assert_eq!(*found.records.bodies(), [(position, Offset(1))].into());
+    assert_eq!((found.lost, found.obsolete_bodies), (1, vec![Offset(5)]));
+    let summary = found.records.summary_after(&BTreeMap::new(), Offset(9));
+    assert_eq!(summary.unwrap().to_string(), "deferred=1@9");
+    assert!(!stored(&[body(position), (key, None)]).has_records());
+}
+
+/// Version 0.3.0 stops at any value under this name that does not start with 2.
+#[test]
+fn the_marker_has_the_key_of_a_chunk_and_another_format() {
+    let ((key, value), (of_chunk, _)) = (marker_entry(true), entry(&[(1, "a", None)]));
+    assert_eq!(key[..key.len() - 8], of_chunk[..key.len() - 8]);
+    assert_eq!(value.unwrap(), [3][..]);
 }

@@ -248,7 +248,7 @@ impl HeldRecords {
     pub(crate) fn is_affected(&self, key: KeyHash, settled: &Settled) -> bool {
         let waits = matches!(
             settled.fate,
-            Disposition::Retry { .. } | Disposition::Hop { .. }
+            Disposition::Retry { .. } | Disposition::Hop { .. } | Disposition::Store { .. }
         );
         waits || settled.dead_predecessor.is_some() || self.keys.contains_key(&key)
     }

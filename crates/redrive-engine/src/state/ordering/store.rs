@@ -329,7 +329,12 @@ impl KeyStore {
                     None => fingerprint(envelope.value.as_deref()),
                     Some(_)
                         if is_forced(envelope)
-                            && !is_current(self, key, settled.id.lane, envelope) =>
+                            && !is_current(
+                                self,
+                                key,
+                                settled.read_from.acts_as(settled.id.lane),
+                                envelope,
+                            ) =>
                     {
                         return None;
                     }
@@ -353,13 +358,18 @@ impl KeyStore {
                     },
                     // The sequence starts with the first record that passes the guard, whatever its
                     // fate.
-                    Disposition::Retry { .. } | Disposition::DeadLetter(_) if known.is_none() => {
+                    Disposition::Retry { .. }
+                    | Disposition::Store { .. }
+                    | Disposition::DeadLetter(_)
+                        if known.is_none() =>
+                    {
                         Entry::begun_with(first)?
                     }
                     Disposition::Retry { .. }
                     | Disposition::Hop { .. }
                     | Disposition::Hold { .. }
                     | Disposition::Defer
+                    | Disposition::Store { .. }
                     | Disposition::DeadLetter(_)
                     | Disposition::Drop(_) => return None,
                 }

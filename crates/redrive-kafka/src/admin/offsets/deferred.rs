@@ -53,13 +53,11 @@ impl UncountedDeferrals {
 
 /// After a rewind, the records from the committed offset on are counted as unread.
 fn below(records: &DeferredRecords, committed: Offset) -> Option<DeferredSummary> {
-    let mut offsets = records
-        .iter()
-        .map(|it| it.offset)
-        .take_while(|it| *it < committed);
-    let first = offsets.next()?;
-    let count = offsets.fold(1, |count, _| count + 1);
-    Some(DeferredSummary { count, first })
+    let unread = records.iter().rev().take_while(|it| it.offset >= committed);
+    let count = unread.fold(records.len(), |count, _| count - 1);
+    let first = records.iter().next().map(|it| it.offset);
+    let first = first.map_or(committed, |first| first.min(committed));
+    (count > 0).then_some(DeferredSummary { count, first })
 }
 
 fn admin_error(error: OpsError, pipeline: &Pipeline) -> AdminError {

@@ -138,8 +138,9 @@ impl Entries {
                 self.withdrawn.set(lane, offset, value)
             }
             Ok(Some(StateEntry::Finished(lane))) => self.finished.set(lane, value),
-            Ok(Some(StateEntry::Deferred(id))) => self.deferrals.set_chunk(id, value),
-            Ok(Some(StateEntry::PausedTenants)) => self.deferrals.set_paused(value),
+            Ok(Some(StateEntry::Deferred(_) | StateEntry::PausedTenants)) => {
+                self.deferrals.take(Offset(found.offset()), key, value);
+            }
             Ok(Some(StateEntry::Setting(setting))) => self.settings.set(setting, value),
             Ok(
                 None

@@ -85,6 +85,13 @@ fn plan(seed: u64) -> Plan {
         plan.incidents
             .extend((0..4).map(|tenant| (HEALED, Incident::Resume(tenant))));
     }
+    // Replays that find no room behind a parked key go to a tier, with or without tenants.
+    if random.chance(40) && !order.contains("offset") && !order.contains("park") {
+        plan.is_resent = |record| record.key.is_none_or(|key| key % 3 == 0);
+    }
+    if random.chance(30) {
+        plan.settings += "\nretry.in-place = { executions = 3 }";
+    }
     plan.until = 600 * SECOND;
     plan
 }

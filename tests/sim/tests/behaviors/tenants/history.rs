@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use redrive_core::config::policy::{Guard, Policy};
+use redrive_core::failure::class::Class;
 use redrive_core::record::position::Lane;
+use redrive_core::worker::fate::Fate;
 use redrive_engine::Disposition;
 
 use super::Produced;
@@ -21,6 +23,9 @@ pub(super) struct Seen {
     has_fate: bool,
     pub(super) has_ended: bool,
     pub(super) is_dead: bool,
+    pub(super) deferrals: u32,
+    /// The class of its last failure, as its latest call has seen it.
+    pub(super) last_class: Option<Class>,
 }
 
 #[derive(Debug, Default)]
@@ -95,6 +100,10 @@ impl History {
                 });
             ensure!(has_turn, "order: {record:?} overtakes its predecessor");
             let applied = self.applied.entry(key).or_default();
+            // After a crash, the later records are repeated too, because they are parked behind it.
+            if policy.order.parks().is_some() && !matches!(lane, Lane::Tier(_)) {
+                *applied = (*applied).min(record.version);
+            }
             let is_late = matches!(lane, Lane::Tier(_)) && record.version < *applied;
             ensure!(
                 !is_late || policy.order.guard == Guard::None,
@@ -130,8 +139,10 @@ impl History {
                 !seen.has_ended,
                 "repeated: {record:?} has another fate: {fate:?}"
             );
-            self.deferrals += usize::from(*fate == Disposition::Defer);
-            seen.has_fate |= *fate != Disposition::Defer;
+            let is_deferred = Fate::from(fate) == Fate::Defer;
+            self.deferrals += usize::from(is_deferred);
+            seen.deferrals += u32::from(is_deferred);
+            seen.has_fate |= !is_deferred;
             seen.is_dead = matches!(fate, Disposition::DeadLetter(_));
             seen.has_ended =
                 seen.is_dead || matches!(fate, Disposition::Emit(_) | Disposition::Drop(_));

@@ -7,9 +7,10 @@ use redrive_core::record::Record;
 use redrive_core::record::position::{CommitMark, Lane, Offset, Partition};
 use redrive_core::state::Keys;
 use redrive_core::state::deferred::{
-    Chunk, ChunkId, Deferred, DeferredLoad, DeferredRecords, DeferredSummary, SourceId,
+    Chunk, ChunkId, Deferred, DeferredLoad, DeferredRecords, DeferredSummary, LoadFrom, SourceId,
     StoredDeferrals, is_deferral_key,
 };
+use redrive_core::state::expiry::{ExpiryScan, ExpiryScanResult};
 use redrive_core::state::finished::{FinishedEntries, RestoredFinished};
 use redrive_core::state::guard::KeyHasher;
 use redrive_core::time::Timestamp;
@@ -23,6 +24,10 @@ pub(super) struct Kafka {
     logs: BTreeMap<(Partition, Lane), Vec<Record>>,
     offsets: BTreeMap<(Partition, Lane), (Offset, String)>,
     source_starts: BTreeMap<Partition, Offset>,
+    /// Whether the source has lost its tombstones.
+    pub(super) is_compacted: bool,
+    /// The keys written to the topic of cases.
+    pub(super) cases: Vec<String>,
     pub(super) bug: Option<Bug>,
 }
 
@@ -78,6 +83,12 @@ impl Kafka {
             let lane = match write.target {
                 Target::Tier(tier) => Lane::Tier(tier),
                 Target::State => Lane::Held,
+                Target::Replay => Lane::Replay,
+                Target::Cases => {
+                    let key = write.key.as_deref().unwrap_or_default();
+                    self.cases.push(String::from_utf8_lossy(key).into());
+                    continue;
+                }
                 _ => continue,
             };
             if write.key.as_deref().is_some_and(is_deferral_key)
@@ -121,7 +132,7 @@ impl Kafka {
                 .unwrap();
             entries.take(key, value);
             if is_read {
-                deferrals.take(key, value);
+                deferrals.take(record.offset, key, value);
             }
         }
         assert!(deferrals.is_readable() && keys.unreadable().is_none() && keys.misfits() == 0);
@@ -161,10 +172,32 @@ impl Kafka {
         }
     }
 
+    pub(super) fn scan(&self, scan: &ExpiryScan) -> ExpiryScanResult {
+        let first = |(lane, from): &(Lane, Offset)| {
+            Some(
+                self.log(scan.partition, *lane)
+                    .get(from.0 as usize)?
+                    .timestamp,
+            )
+        };
+        let backlog: Vec<_> = scan.lanes.iter().filter_map(first).collect();
+        let mut filter = scan.filter(&backlog, usize::MAX);
+        for entry in self.log(scan.partition, Lane::Held) {
+            filter.take(entry.offset, entry.key.as_deref(), entry.value.as_deref());
+        }
+        filter.end()
+    }
+
     /// Reads at most `most` records of a load.
     pub(super) fn load(&self, load: &mut DeferredLoad, most: usize) {
-        let start = self.source_starts.get(&load.partition).copied();
-        let log = self.log(load.partition, Lane::Source);
+        let (lane, start) = match load.from {
+            LoadFrom::Source => (
+                Lane::Source,
+                self.source_starts.get(&load.partition).copied(),
+            ),
+            LoadFrom::State => (Lane::Held, None),
+        };
+        let log = self.log(load.partition, lane);
         if load.offsets.is_empty() && self.bug != Some(Bug::LossNotReported) {
             load.log_start = start;
         }
@@ -172,14 +205,16 @@ impl Kafka {
         let rest = load.offsets.split_off(most.min(load.offsets.len()));
         for offset in std::mem::replace(&mut load.offsets, rest) {
             match (Some(offset) < start, self.bug) {
+                _ if lane == Lane::Held => load.add(log[offset.0 as usize].clone()),
                 (true, Some(Bug::LossNotReported)) => load.compacted.push(offset),
                 (true, _) => load.log_start = start,
                 (false, Some(Bug::RecordSkipped)) if offset.0 % 7 == 0 => {
                     load.compacted.push(offset)
                 }
-                (false, _) => {
-                    load.records.push(log[offset.0 as usize].clone());
+                (false, _) if self.is_compacted && log[offset.0 as usize].value.is_none() => {
+                    load.compacted.push(offset)
                 }
+                (false, _) => load.add(log[offset.0 as usize].clone()),
             }
         }
     }
@@ -187,14 +222,14 @@ impl Kafka {
 
 fn without_keys(records: &DeferredRecords) -> DeferredRecords {
     let mut chunks: BTreeMap<ChunkId, Chunk> = BTreeMap::new();
-    for record in records.iter() {
+    for record in records.iter_all() {
         let chunk = chunks.entry(ChunkId::of(record.offset)).or_default();
         chunk.insert(Deferred {
             key: None,
             ..record
         });
     }
-    let mut records = DeferredRecords::default();
+    let mut records = records.clone();
     chunks
         .into_iter()
         .for_each(|(id, chunk)| records.set(id, chunk));

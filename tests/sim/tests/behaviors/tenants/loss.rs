@@ -47,7 +47,9 @@ fn deleted_records_of_a_failing_tenant_are_reported_at_once_and_together() {
             "{lost}: {reports:?}"
         );
         assert_eq!(reports.iter().sum::<u64>(), lost);
-        assert_eq!(world.kafka.deferred(Partition(0)), None);
+        // Its retries are stored in the state topic, and stay.
+        let left = world.kafka.restore(Partition(0), &world.policy).finished;
+        assert_eq!(left.deferrals.records.iter().count(), 0);
     }
 }
 

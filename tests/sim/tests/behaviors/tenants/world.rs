@@ -11,15 +11,19 @@ use redrive_core::config::policy::Policy;
 use redrive_core::config::tenant::TENANT_HEADER;
 use redrive_core::failure::outcome::{Outcome, VerifyResult};
 use redrive_core::operator::control::{Command, Request, RequestId};
-use redrive_core::record::position::{Epoch, Lane, Offset, Partition, WriterId};
+use redrive_core::record::headers::name;
+use redrive_core::record::position::{Epoch, Lane, Offset, Partition, TierIndex, WriterId};
 use redrive_core::record::{Header, HeaderName, Record};
+use redrive_core::state::deferred::{DEFERRED_LANE, Section, body_position};
 use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_core::worker::event::{
-    AbortCause, HandlerCall, Report, Transaction, TransactionResult,
+    AbortCause, HandlerCall, RecordDefect, Report, Suspects, Target, Transaction,
+    TransactionResult, Write,
 };
 use redrive_core::worker::isolation::IsolationGrant;
 use redrive_core::worker::read::{
-    CaseLoad, EndLookup, FoundEnd, HeldLoad, LoadedCases, LoadedHeld, RestoredTask, TaskRestore,
+    CaseLoad, EndLookup, ExpiredKeys, FoundEnd, FoundRecord, HeldLoad, LoadedCases, LoadedHeld,
+    RestoredTask, TaskRestore,
 };
 use redrive_engine::{Committed, Engine, EngineConfig, Input, Output};
 use redrive_topology::environment::Process;
@@ -169,12 +173,12 @@ impl<'a> World<'a> {
                     headers.map(|(name, value)| header(HeaderName::new(name), value.to_string()));
                 let key = produced.key.map(|key| key.to_string().into());
                 let value = produced.tenant.map(|_| number.to_string().into());
-                self.append(
-                    Partition(produced.partition),
-                    Lane::Source,
-                    (key, value),
-                    headers.into(),
-                );
+                let (mut lane, mut headers) = (Lane::Source, Vec::from(headers));
+                if (self.plan.is_resent)(produced) {
+                    lane = Lane::Replay;
+                    headers.extend(resend_headers(produced.partition, number));
+                }
+                self.append(Partition(produced.partition), lane, (key, value), headers);
                 if let Some(next) = self.plan.records.get(number + 1) {
                     self.schedule(next.at, Step::Produce(number + 1));
                 }
@@ -261,6 +265,16 @@ impl<'a> World<'a> {
             Incident::Retention => {
                 self.history.has_retention = true;
                 partitions().for_each(|partition| self.kafka.apply_retention(partition));
+            }
+            Incident::Compaction => self.kafka.is_compacted = true,
+            Incident::CancelStored => {
+                for partition in partitions() {
+                    let found = self.kafka.restore(partition, &self.policy).finished;
+                    for position in found.deferrals.records.bodies().keys() {
+                        let (lane, offset) = (DEFERRED_LANE.to_owned(), Section::number(*position));
+                        self.request(partition, Command::Cancel { lane, offset });
+                    }
+                }
             }
         }
     }
@@ -350,6 +364,18 @@ impl<'a> World<'a> {
                     entries,
                 })));
             }
+            Output::ReadRecord(at) => {
+                let log = self.kafka.log(at.partition, at.lane);
+                let record = log.get(at.offset.0 as usize).cloned().map(Box::new);
+                return Ok(Some(Input::RecordRead(FoundRecord { at, record })));
+            }
+            Output::ScanExpiry(scan) => {
+                return Ok(Some(Input::ExpiryScanned(ExpiredKeys {
+                    partition: scan.partition,
+                    epoch: scan.epoch,
+                    found: self.kafka.scan(&scan),
+                })));
+            }
             Output::LoadDeferred(mut load) => {
                 let is_cut = self.random.chance(self.plan.aborts);
                 self.kafka
@@ -402,6 +428,9 @@ impl<'a> World<'a> {
             Output::Report(Report::Breaker(state)) => {
                 self.history.breaker_opened |= state.is_open()
             }
+            Output::Report(Report::RetriesMissing { .. }) | Output::HeldMissing { .. } => {
+                return Err(format!("{output:?}"));
+            }
             Output::Report(Report::InvariantViolated(breach)) => return Err(format!("{breach:?}")),
             _ => {}
         }
@@ -438,10 +467,16 @@ impl<'a> World<'a> {
         let mut outcomes = Vec::new();
         for ((delivery, number), response) in deliveries.iter().zip(numbers).zip(responses) {
             let succeeds_at = matches!(response, Response::Success(_)).then_some(ends_at);
-            let from = (worker, delivery.id.lane, &*self.policy);
+            let lane = match (delivery.id.lane, delivery.attempt) {
+                (Lane::Held, 2..) => Lane::Tier(TierIndex(0)),
+                (lane, _) => lane,
+            };
+            let from = (worker, lane, &*self.policy);
             self.history
                 .call((number, &plan.records[number]), from, (now, succeeds_at))?;
             self.history.records[number].last_attempt = delivery.attempt;
+            let last = delivery.envelope.life.last_failure.as_ref();
+            self.history.records[number].last_class = last.map(|it| it.class);
             outcomes.push((delivery.id, response.of(timeout).1));
         }
         let scope = if of_call.is_some() {
@@ -476,7 +511,18 @@ impl<'a> World<'a> {
         let mut result = TransactionResult::Aborted(AbortCause::Transient {
             detail: String::new(),
         });
-        if !self.random.chance(self.plan.aborts) {
+        let mut writes = transaction.writes.iter();
+        let is_body =
+            |it: &Write| it.value.is_some() && it.key.as_deref().and_then(body_position).is_some();
+        if let Some(index) = writes.position(|it| self.plan.refuses_bodies && is_body(it)) {
+            result = TransactionResult::Aborted(AbortCause::Refused {
+                target: Target::State,
+                partition: transaction.writes[index].partition,
+                defect: RecordDefect::TooLarge,
+                suspects: Suspects::Each(vec![index]),
+                detail: String::new(),
+            });
+        } else if !self.random.chance(self.plan.aborts) {
             let offsets = self.kafka.commit(transaction, self.clock().wall);
             self.send(
                 writer,
@@ -494,6 +540,9 @@ impl<'a> World<'a> {
                 result,
             },
         );
+        for write in (transaction.writes.iter()).filter(|it| it.target == Target::Replay) {
+            self.schedule(self.now + MS, Step::Fetch(write.partition, Lane::Replay));
+        }
         for task in &transaction.tasks {
             for (tier, _) in self.policy.schedule.tiers().collect::<Vec<_>>() {
                 self.schedule(self.now + MS, Step::Fetch(task.partition, Lane::Tier(tier)));
@@ -637,6 +686,17 @@ fn config(plan: &Plan, table: Option<&str>) -> EngineConfig {
 fn header(name: HeaderName, value: String) -> Header {
     let value = Some(value.into());
     Header { name, value }
+}
+
+fn resend_headers(partition: i32, number: usize) -> [Header; 6] {
+    [
+        header(name::REPLAY_ID, "resend".to_owned()),
+        header(name::REPLAYS, "1".to_owned()),
+        header(name::ORIGIN_TOPIC, "earlier".to_owned()),
+        header(name::ORIGIN_PARTITION, partition.to_string()),
+        header(name::ORIGIN_OFFSET, number.to_string()),
+        header(name::ORIGIN_TIMESTAMP, START.to_string()),
+    ]
 }
 
 fn number_in(headers: &[Header]) -> usize {

@@ -28,7 +28,10 @@ pub(super) fn overflow_version(settled: &Settled) -> Option<Version> {
 fn update_retries(blockers: &mut Blockers, settled: &Settled) {
     let origin = &settled.envelope.origin;
     match &settled.fate {
-        Disposition::Retry { .. } => {
+        Disposition::Retry { .. }
+        | Disposition::Store {
+            blocks_key: true, ..
+        } => {
             if !blockers.waits(origin) {
                 blockers.waiting.push(Blocker {
                     origin: origin.clone(),
@@ -38,7 +41,7 @@ fn update_retries(blockers: &mut Blockers, settled: &Settled) {
         }
         // It keeps waiting as before.
         Disposition::Hop { .. } if settled.life_before_guard.is_none() => return,
-        Disposition::Defer | Disposition::Answered(_) => return,
+        Disposition::Defer | Disposition::Store { .. } | Disposition::Answered(_) => return,
         Disposition::Hop { .. }
         | Disposition::Emit(_)
         | Disposition::Filtered

@@ -46,15 +46,15 @@ impl HeldRecords {
     }
 
     /// Starts a check, unless no key waits for a tier or the last check is unfinished. Returns
-    /// whether it did.
-    pub(crate) fn start_orphan_check(&mut self) -> bool {
+    /// whether it did. It leaves out the keys whose retries may be stored among the deferred records.
+    pub(crate) fn start_orphan_check(&mut self, has_stored: impl Fn(&[u8]) -> bool) -> bool {
         if self.orphan_check.is_some() || !self.outdated.is_empty() {
             return false;
         }
         for (key, state) in self
             .keys
             .iter()
-            .filter(|(_, state)| state.committed.in_tiers())
+            .filter(|(_, state)| state.committed.in_tiers() && !has_stored(&state.name))
         {
             let (check, listed) = (self.orphan_check.get_or_insert_default(), &state.committed);
             check.waiting.extend(

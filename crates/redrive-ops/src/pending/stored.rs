@@ -1,0 +1,55 @@
+//! Reads the retries and replays that are stored in the state topic for their tenants.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+use super::PendingRetry;
+use crate::client::PipelineClient;
+use crate::dlq::DlqError;
+use crate::dlq::dead_letter::DeadLetter;
+use redrive_core::record::Record;
+use redrive_core::record::headers::name;
+use redrive_core::state::deferred::{DEFERRED_LANE, Section, body_position, read_body};
+use redrive_core::time::Timestamp;
+
+/// Reads only the tasks whose offset metadata may count any. It reads them twice, so that no body
+/// stays in memory until it is known to be the last entry of its key.
+pub(super) fn scan(
+    client: &PipelineClient,
+    mut each: impl FnMut(PendingRetry),
+) -> Result<(), DlqError> {
+    let topic = &client.pipeline.state.name;
+    let mut ranges = super::state_ranges(client, |mark| mark.deferred.is_some())?;
+    let position_of = |entry: &Record| {
+        let position = body_position(entry.key.as_deref()?)?;
+        (Section::of(position) != Section::Source).then_some(position)
+    };
+    let mut last = BTreeMap::new();
+    client.logs.read(&ranges, |task, entry| {
+        match (position_of(&entry), &entry.value) {
+            (Some(position), Some(_)) => last.insert((task, position), entry.offset),
+            (Some(position), None) => last.remove(&(task, position)),
+            (None, _) => None,
+        };
+        ControlFlow::Continue(())
+    })?;
+    let tasks: BTreeSet<_> = last.keys().map(|(task, _)| *task).collect();
+    ranges.retain(|range| tasks.contains(&range.partition));
+    client.logs.read(&ranges, |task, entry| {
+        let (offset, stored_at) = (entry.offset, entry.timestamp);
+        if let Some(position) = position_of(&entry)
+            && last.get(&(task, position)) == Some(&offset)
+            && let Some(record) = read_body(entry)
+        {
+            let letter = DeadLetter::new(topic, task, Record { offset, ..record });
+            each(PendingRetry {
+                lane: DEFERRED_LANE.to_owned(),
+                number: Section::number(position),
+                due: (letter.parsed(&name::DUE)).map_or(stored_at, Timestamp::from_millis),
+                letter,
+            });
+        }
+        ControlFlow::Continue(())
+    })?;
+    Ok(())
+}
