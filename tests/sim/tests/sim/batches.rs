@@ -11,7 +11,7 @@ use redrive_engine::Input;
 
 use super::checker::broken;
 use super::coverage::Situation;
-use super::out_of_order;
+use super::planted_bugs::Bug;
 use super::random::Random;
 use super::source;
 use super::source::HandlerHealth;
@@ -35,13 +35,13 @@ pub(crate) const EXPECTED: [&str; 10] = [
     "cancelled",
 ];
 
-pub(crate) fn limits(seed: u64) -> Option<BatchLimits> {
+pub(crate) fn limits(seed: u64) -> BatchLimits {
     let mut random = Random::new(seed ^ 0xba7c4);
-    (seed % (out_of_order::FIRST_SEED - 1) >= FIRST_SEED).then(|| BatchLimits {
+    BatchLimits {
         max_records: *random.pick(&[2, 5, 100]),
         max_bytes: *random.pick(&[3_000, 1 << 20]),
         max_wait: Duration::from_millis(*random.pick(&[0, 10, 500, 3_000])),
-    })
+    }
 }
 
 impl World {
@@ -70,7 +70,7 @@ impl World {
             }
         }
         // Some handlers report on each record. Others fail at the first bad one.
-        let is_atomic = self.plan.seed.is_multiple_of(2);
+        let is_atomic = self.plan.seed.is_multiple_of(2) && !self.plan.is_calm();
         let of_call = outcomes.iter().find(|outcome| match cause(outcome) {
             Some(Cause::NotSent | Cause::TimedOut) => true,
             Some(_) => is_atomic,
@@ -84,8 +84,17 @@ impl World {
             None => OutcomeScope::Record,
         };
 
+        let rejection = outcomes
+            .iter()
+            .find(|it| cause(it) == Some(&Cause::status(422)));
+        if let Some(rejection) = rejection
+            .cloned()
+            .filter(|_| self.bug == Some(Bug::BatchRejectedWhole))
+        {
+            outcomes.fill(rejection);
+        }
         let ids: BTreeSet<_> = deliveries.iter().map(|it| it.envelope.event_id()).collect();
-        let max_records = limits(self.plan.seed).unwrap().max_records;
+        let max_records = limits(self.plan.seed).max_records;
         if ids.len() != deliveries.len() || ids.len() > max_records {
             let detail = format!("a batch of {} records has {ids:?}", deliveries.len());
             self.check(broken(Invariant::ONE_CALL_PER_KEY, detail));
@@ -107,7 +116,8 @@ impl World {
         };
         // A worker cancels a batch when it loses one of its tasks. The engine does not rely on that.
         let first = deliveries[0].id.partition;
-        if deliveries.iter().any(|it| it.id.partition != first) && id.0.is_multiple_of(7) {
+        let has_several = deliveries.iter().any(|it| it.id.partition != first);
+        if has_several && id.0.is_multiple_of(7) && !self.plan.is_calm() {
             cancel(&mut result);
         }
         self.note_batch(&result, max_records);

@@ -3,17 +3,19 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::operator::control::{Command, Request};
+use redrive_core::operator::control::{self, Command, Request};
 use redrive_core::record::Record;
 use redrive_core::record::position::{Lane, Offset, OffsetRange, Partition, TierIndex, TopicName};
 use redrive_core::time::Timestamp;
 use redrive_core::worker::event::Target;
 
 use super::cluster::TopicPartition;
+use super::coverage::Situation;
 use super::plan::Fault;
 use super::random::Random;
 use super::slot::Slot;
 use super::source;
+use super::swarm::completeness;
 use super::world::{Step, World};
 
 /// Long enough for every task to run into an unwritable topic and block.
@@ -164,7 +166,14 @@ impl World {
 
     pub(crate) fn write_request(&mut self, place: TopicPartition, record: Record) {
         let key = record.key.clone();
+        let command = control::read(&record).1;
         let offset = self.cluster.append_plain(place, record);
+        if let Ok(command) = command {
+            self.reached
+                .insert(Situation::Command(completeness::name_of(&command)));
+            self.checker
+                .command_written(place.partition, offset, command);
+        }
         self.checker.request_written(place, offset, key);
         self.counts.records += 1;
     }

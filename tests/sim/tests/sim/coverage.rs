@@ -45,6 +45,10 @@ pub(crate) enum Situation {
     Declined(&'static str),
     /// A variant or a form of an input.
     Input(&'static str),
+    /// A control command.
+    Command(&'static str),
+    /// A state that only swarm seeds have.
+    Swarm(&'static str),
     /// A call with several records.
     Batch(&'static str),
     /// A state that only out-of-order commits have.
@@ -101,8 +105,8 @@ fn of_report(report: &Report) -> Vec<Situation> {
         Report::Breaker(state) => vec![Situation::Breaker(state.as_str())],
         Report::Pause { .. } => vec![Situation::Paused],
         Report::HeldLimitReached { .. } => vec![Situation::Full],
-        Report::KeysExpired { .. }
-        | Report::CrashIsolationStarted { .. }
+        Report::KeysExpired { .. } => vec![Situation::Swarm("forgotten")],
+        Report::CrashIsolationStarted { .. }
         | Report::CrashIsolationEnded { .. }
         | Report::HeldLimitCleared { .. }
         | Report::RetriesMissing { .. }

@@ -36,6 +36,13 @@ pub(crate) struct Downstream {
     calls: VecDeque<Duration>,
 }
 
+impl Downstream {
+    /// An operator repeats a record on purpose.
+    pub(crate) fn forget(&mut self, root: RecordOrigin) {
+        self.applied.remove(&root);
+    }
+}
+
 fn root_of(delivery: &HandlerCall) -> RecordOrigin {
     let origin = &delivery.envelope.origin;
     RecordOrigin::source(origin.partition.0, origin.offset.0)

@@ -22,9 +22,9 @@ use super::random::Random;
 /// The first seed with a failure policy.
 pub(crate) const FIRST_SEED: u64 = 1_000_000_001;
 
-/// Adds a failure policy to the plan if its seed is in this range.
+/// Adds a failure policy to the plan if it has that feature.
 pub(crate) fn add(mut plan: Plan) -> Plan {
-    if plan.seed < FIRST_SEED {
+    if !plan.features.failure_policy {
         return plan;
     }
     let mut random = Random::new(plan.seed ^ 0xfa11);
@@ -67,10 +67,12 @@ pub(crate) fn options(policy: &Policy) -> Options {
     options
 }
 
-/// A third of the seeds route their records to two servers, which also splits the records of a key.
-pub(crate) fn routing(seed: u64) -> Option<(usize, Router)> {
-    let router: Router = Box::new(|record| usize::from(record.origin.offset.0 % 4 > 0));
-    (seed >= FIRST_SEED && seed.is_multiple_of(3)).then_some((2, router))
+/// Routes records to two servers, which also splits the records of a key.
+pub(crate) fn routing() -> (usize, Router) {
+    (
+        2,
+        Box::new(|record| usize::from(record.origin.offset.0 % 4 > 0)),
+    )
 }
 
 fn policy(plain: &Policy, random: &mut Random) -> Policy {

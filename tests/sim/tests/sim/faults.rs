@@ -10,6 +10,7 @@ use redrive_engine::Input;
 use super::cluster::group::AssignmentStrategy;
 use super::coverage::{Situation, word};
 use super::engine::SimEngine;
+use super::offset_expiry::OffsetChange;
 use super::plan::{Fault, MicroStep, SESSION_TIMEOUT, WorkerFault};
 use super::planted_bugs::Bug;
 use super::random::mix;
@@ -36,12 +37,16 @@ impl World {
             ^ ((slot as u64) << 32)
             ^ u64::from(life)));
         let mut machine = SimEngine::new(
-            self.plan.seed,
+            &self.plan,
             self.plan.policy_at(self.now),
             self.plan.options_at(self.now, writer),
             writer,
             self.bug,
         );
+        if self.plan.policy.tenants.is_some() && machine.options.tenants.is_none() {
+            self.reached.insert(Situation::Swarm("table removed"));
+            self.checker.table_removed();
+        }
         let all = if self.bug == Some(Bug::RateNotSplit) {
             0
         } else {
@@ -142,7 +147,7 @@ impl World {
                 let at = self.now;
                 self.slots[slot].skews.push((at, skew));
             }
-            Fault::OffsetsExpire(shutdown) => self.begin_outage(shutdown),
+            Fault::OffsetsExpire(shutdown) => self.begin_outage(shutdown, OffsetChange::Expiry),
             Fault::Notice(slot, notice) => self.notify(slot, notice),
             Fault::Retention => self.apply_retention(),
             Fault::HandlerDown { lasts } => self.set_handler_health(HandlerHealth::Down, lasts),

@@ -141,6 +141,7 @@ impl World {
         positions::restore(&self.plan.policy, lanes, state, found);
         if let Some(bug) = self.bug {
             self.corrupt_finished_restore(bug, partition, &mut found.finished);
+            super::swarm::tenants::corrupt_restore(bug, &mut found.finished.deferrals);
         }
     }
 
@@ -307,7 +308,7 @@ impl World {
         }
         for (partition, epoch, lane) in idle {
             // An idle worker polls once a second.
-            let is_idle = super::runtime_inputs::applies_to(self.plan.seed);
+            let is_idle = self.plan.features.runtime_inputs;
             let wait = self.random.millis(1, if is_idle { 1_000 } else { 100 });
             self.worker_after(slot, wait, WorkerStep::Watch(partition, epoch, lane));
         }

@@ -61,6 +61,7 @@ impl World {
         self.check(started);
         let id = delivery.id;
         let caller = (self.slots[slot].process(), id.partition.0, id.epoch);
+        self.checker.note_call(caller, delivery, outcome, self.now);
         let applied = self
             .checker
             .apply_to_handler_data(&self.cluster, caller, delivery, outcome);
@@ -85,7 +86,7 @@ impl World {
                 .add(place.partition, &mut record, &mut self.counters.1);
         }
         // Now and then the producer is transactional, and its transaction may be aborted.
-        if place.topic == Topic::Source && self.random.chance(15) {
+        if place.topic == Topic::Source && !self.plan.is_calm() && self.random.chance(15) {
             let serial = self.cluster.begin_foreign(vec![(place, record)]);
             let ending = if self.random.chance(40) {
                 TxnEnd::Aborted

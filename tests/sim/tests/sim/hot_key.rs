@@ -5,13 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redrive_core::config::options::{CommitOrder, OutOfOrderLimits};
-use redrive_core::config::policy::{HeldBounds, OrderKey, Policy, UnknownOutcome};
+use redrive_core::config::policy::{
+    HeldBounds, OnExhausted, OrderKey, Policy, UnknownOutcome, WhileRetrying,
+};
 use redrive_core::worker::invariant::Invariant;
 
 use super::coverage::Situation;
 use super::failure_policy;
 use super::offset_expiry::Shutdown;
 use super::out_of_order::{self, CommitOrders, OutOfOrder, SlowCalls};
+
 use super::plan::{Fault, Plan, WorkerFault};
 use super::planted_bugs::Bug;
 use super::run::{FailureKind, drive_plan};
@@ -88,6 +91,29 @@ fn calls_beyond_a_hot_key_are_verified_after_a_crash() {
         failure.kind,
         FailureKind::Broken(Invariant::NO_REPEAT_WITH_VERIFY)
     );
+}
+
+#[test]
+fn released_records_above_the_committed_offset_are_verified_after_a_crash() {
+    let plan = |seconds| {
+        let strike = WorkerFault::Crash(Duration::ZERO);
+        let mut plan = interrupted(Fault::Now { slot: 0, strike });
+        let policy = Arc::make_mut(&mut plan.policy);
+        policy.order.retrying = WhileRetrying::Park(OnExhausted::Continue);
+        policy.handler_timeout = Duration::from_secs(2);
+        let calls = plan.out_of_order.as_mut().unwrap();
+        // Records arrive throughout, so that some are parked while a slow call keeps the offset back.
+        (calls.hot, calls.slow_calls, calls.burst_period) =
+            (0, SlowCalls::Percent(10), Duration::from_secs(1));
+        plan.keys = 8;
+        plan.faults[0].0 += Duration::from_secs(seconds);
+        plan
+    };
+    for seconds in (5..65).step_by(5) {
+        if let Err(failure) = drive_plan(plan(seconds), None, None) {
+            panic!("{failure}");
+        }
+    }
 }
 
 #[test]

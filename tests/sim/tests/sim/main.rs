@@ -25,6 +25,7 @@ mod duplicate_instance;
 mod engine;
 mod failure_policy;
 mod faults;
+mod features;
 mod fetch;
 mod finished_bugs;
 mod handlers;
@@ -33,6 +34,7 @@ mod held_records;
 mod hot_key;
 mod lineage;
 mod membership;
+mod model;
 mod offset_expiry;
 mod operators;
 mod order;
@@ -47,6 +49,7 @@ mod random;
 mod read_back;
 mod regressions;
 mod rejection;
+mod reports;
 mod retention;
 mod run;
 mod runtime_inputs;
@@ -54,6 +57,7 @@ mod slot;
 mod source;
 mod stored_offsets;
 mod suite;
+mod swarm;
 mod trace;
 mod transactor;
 mod versions;
@@ -84,8 +88,13 @@ fn number_from(name: &str) -> Option<u64> {
 #[test]
 fn every_invariant_holds_under_every_seed() {
     if let Some(seed) = number_from("REDRIVE_SIM_SEED") {
+        let plan = plan::Plan::new(seed);
+        println!(
+            "{:?}\n{:?}\n{:?}\n{:?}",
+            plan.features, plan.policy, plan.out_of_order, plan.swarm
+        );
         match run(seed, None, Some(usize::MAX)) {
-            Ok(passed) => println!("seed {seed} passed: {passed:?}"),
+            Ok(passed) => println!("{}seed {seed} passed: {:?}", passed.trace, passed.counts),
             Err(failure) => panic!("{failure}"),
         }
         return;
@@ -206,7 +215,7 @@ fn a_planted_bug_is_found_with_offsets_as_versions() {
     });
 }
 
-/// `runtime_inputs::name_of` lists the three exceptions, each with the test that covers it.
+/// The swarm seeds generate the others.
 #[test]
 fn every_input_of_the_engine_is_generated_except_for_tenants_and_source_scans() {
     let expected = [runtime_inputs::INPUTS, &runtime_inputs::SITUATIONS].concat();
@@ -242,7 +251,8 @@ fn the_same_seed_gives_the_same_trace() {
             .map(|passed| (passed.hash, passed.steps))
             .map_err(|failure| failure.detail)
     };
-    for seed in (1..=6).chain(out_of_order::FIRST_SEED..out_of_order::FIRST_SEED + 4) {
+    let firsts = [1, out_of_order::FIRST_SEED, swarm::FIRST_SEED];
+    for seed in firsts.into_iter().flat_map(|first| first..first + 4) {
         assert_eq!(hash(seed), hash(seed));
     }
     assert_ne!(hash(1), hash(2));
@@ -253,7 +263,7 @@ fn is_found_and_named(bug: &Bug, seed: u64) -> bool {
     run(seed, Some(*bug), None).is_err_and(|failure| match failure.kind {
         FailureKind::Broken(id) => expected.contains(&id),
         FailureKind::Stalled => expected.is_empty(),
-        FailureKind::Delayed | FailureKind::Panicked => false,
+        FailureKind::Delayed | FailureKind::Wrong(_) | FailureKind::Panicked => false,
     })
 }
 

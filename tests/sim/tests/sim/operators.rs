@@ -14,7 +14,8 @@ use super::cluster::log::Isolation;
 use super::cluster::transactions::TxnNumber;
 use super::cluster::{Topic, TopicPartition};
 use super::control_requests::asked_by;
-use super::failure_policy;
+use super::swarm::SHORT_RETENTION;
+
 use super::lineage;
 use super::plan::Fault;
 use super::random::Random;
@@ -41,18 +42,10 @@ pub(crate) enum OperatorTarget {
     Waiting(TierIndex, i32, i64),
 }
 
-fn has_operators(seed: u64) -> bool {
-    seed % (failure_policy::FIRST_SEED - 1) >= FIRST_SEED
-}
-
 /// Periods in which no record can be withdrawn from a tier.
 pub(crate) fn faults(seed: u64, until: Duration) -> Vec<(Duration, Fault)> {
     let mut random = Random::new(seed ^ 0x09e7);
-    let count = if has_operators(seed) {
-        random.below(3)
-    } else {
-        0
-    };
+    let count = random.below(3);
     let fault = |_| {
         let lasts = random.millis(50, 10_000);
         (
@@ -68,7 +61,7 @@ pub(crate) fn faults(seed: u64, until: Duration) -> Vec<(Duration, Fault)> {
 
 impl World {
     pub(crate) fn schedule_operators(&mut self) {
-        for _ in 0..if has_operators(self.plan.seed) { 80 } else { 0 } {
+        for _ in 0..if self.plan.features.operators { 80 } else { 0 } {
             let at = self.random.time(Duration::ZERO, self.plan.faults_end);
             self.schedule(at, Step::Operate(OperatorTarget::Anything));
         }
@@ -76,7 +69,7 @@ impl World {
 
     /// Operators act on some dead letters before their writer has learned that they are committed.
     pub(crate) fn react_to_dead_letters(&mut self, serial: TxnNumber) {
-        if !has_operators(self.plan.seed) {
+        if !self.plan.features.operators {
             return;
         }
         let letters = self.cluster.written(serial, Topic::DeadLetter);
@@ -150,6 +143,10 @@ impl World {
             .at(offset)
             .expect("it was written")
             .clone();
+        let age = Slot::new(0).wall(self.now).since(letter.record.timestamp);
+        if self.plan.forgets() && age > SHORT_RETENTION {
+            return;
+        }
         let text = |name| lineage::text(&letter.record.headers, name);
         let id: CaseId = text("redrive-case")
             .expect("a case")

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use redrive_core::config::options::{CommitOrder, OutOfOrderLimits};
+use redrive_core::config::policy::Policy;
 use redrive_core::record::position::{Lane, WriterId};
-use redrive_core::released::policy::Options;
+use redrive_core::released::policy::{Options, split};
 use redrive_core::worker::event::Target;
 use redrive_core::worker::invariant::{Breach, Invariant};
 
@@ -67,9 +68,9 @@ pub(crate) enum SlowCalls {
     OfHotKey,
 }
 
-/// Makes the plan commit out of order if its seed is in such a range. Uses its own random stream.
+/// Makes the plan commit out of order if it has that feature. Uses its own random stream.
 pub(crate) fn add(mut plan: Plan) -> Plan {
-    if plan.seed % (2 * (FIRST_SEED - 1)) < FIRST_SEED {
+    if !plan.features.out_of_order {
         return plan;
     }
     let mut random = Random::new(plan.seed ^ 0x0007_0f0d);
@@ -157,8 +158,20 @@ impl Plan {
 
     /// The engine options of a process that starts now.
     pub(crate) fn options_at(&self, now: Duration, writer: WriterId) -> Options {
-        let mut options = failure_policy::options(&self.policy);
-        options.batch = super::batches::limits(self.seed);
+        let mut options = match self.swarm {
+            Some(_) => split(Policy::clone(&self.policy)).1,
+            None => failure_policy::options(&self.policy).with_batch(
+                self.features
+                    .batches
+                    .then(|| super::batches::limits(self.seed)),
+            ),
+        };
+        if self
+            .tenants()
+            .is_some_and(|it| it.removed_at.is_some_and(|at| at <= now))
+        {
+            options.tenants = None;
+        }
         if let Some(plan) = &self.out_of_order {
             options.commit_order = match plan.orders {
                 CommitOrders::All(order) => order,

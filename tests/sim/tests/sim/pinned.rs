@@ -31,6 +31,7 @@ pub(crate) fn assert_revealed<T: Debug>(
             .unwrap();
             continue;
         };
+
         if pinned != Some(seed) && !records {
             writeln!(
                 problems,

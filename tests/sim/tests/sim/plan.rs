@@ -13,11 +13,13 @@ use redrive_core::record::{HeaderName, Record};
 use redrive_core::worker::event::Target;
 
 use super::cluster::Topic;
+use super::features::Features;
 use super::lineage::topic_name;
 use super::offset_expiry::Shutdown;
 use super::out_of_order::OutOfOrder;
 use super::random::Random;
 use super::runtime_inputs::Notice;
+use super::swarm::Swarm;
 
 /// The header with the event id, where a plan configures one.
 pub(crate) const EVENT_ID: &str = "ce-id";
@@ -165,6 +167,17 @@ pub(crate) enum Fault {
     Notice(usize, Notice),
 }
 
+impl Fault {
+    /// Replaces every process, one after another.
+    pub(crate) fn rolling_restart(
+        workers: usize,
+        at: Duration,
+    ) -> impl Iterator<Item = (Duration, Self)> {
+        let restart = Duration::from_millis(500);
+        (0..workers).map(move |slot| (at + restart * slot as u32, Self::Drain { slot, restart }))
+    }
+}
+
 /// A rolling update of the topology. Processes that start afterwards have the other retry schedule.
 #[derive(Clone, Debug)]
 pub(crate) struct Update {
@@ -174,7 +187,7 @@ pub(crate) struct Update {
 }
 
 impl Update {
-    fn draw(seed: u64, policy: &Policy, end: Duration) -> Option<Self> {
+    pub(crate) fn draw(seed: u64, policy: &Policy, end: Duration) -> Option<Self> {
         let mut random = Random::new(seed ^ 0x0add_7e15);
         let (whole, mut short) = (policy.clone(), policy.clone());
         let last = short.schedule.delays.pop()?;
@@ -202,6 +215,7 @@ impl Update {
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) seed: u64,
+    pub(crate) features: Features,
     /// Includes every tier that exists at any time of the run.
     pub(crate) policy: Arc<Policy>,
     /// Removes or adds the last tier.
@@ -225,6 +239,7 @@ pub(crate) struct Plan {
     /// Operator requests, each with its time and partition.
     pub(crate) requests: Vec<(Duration, i32, Record)>,
     pub(crate) out_of_order: Option<OutOfOrder>,
+    pub(crate) swarm: Option<Swarm>,
 }
 
 /// Whether the workers have distinct transactional ids.
@@ -241,8 +256,10 @@ impl Plan {
         let tiers = random.between(2, 3) as usize;
         let workers = random.between(3, 4) as usize;
         let partitions = random.between(3, 5) as i32;
+        let features = Features::of(seed);
+        let (workers, partitions) = features.size.unwrap_or((workers, partitions));
         let mut policy = Policy {
-            order: super::versions::order(seed),
+            order: super::versions::order(seed, features.offsets_as_versions),
             ..policy(&mut random, tiers)
         };
         // Derived from the seed rather than drawn, and off for the regression seeds that were found
@@ -264,22 +281,18 @@ impl Plan {
             .collect();
         let update = Update::draw(seed, &policy, faults_end);
         if let Some(update) = &update {
-            // Every process is replaced, one after another.
-            let gap = Duration::from_millis(500);
-            let replaced = (0..workers).map(|slot| {
-                (
-                    update.at + gap * slot as u32,
-                    Fault::Drain { slot, restart: gap },
-                )
-            });
-            faults.extend(replaced);
+            faults.extend(Fault::rolling_restart(workers, update.at));
         }
         faults.extend(super::control_requests::faults(seed, faults_end));
         faults.extend(super::versions::faults(seed, &policy.order, faults_end));
-        faults.extend(super::operators::faults(seed, faults_end));
+        if features.operators {
+            faults.extend(super::operators::faults(seed, faults_end));
+        }
         faults.sort_by_key(|(at, _)| *at);
         let plan = super::failure_policy::add(Self {
             seed,
+            features,
+            swarm: None,
             update,
             policy: Arc::new(policy),
             workers,
@@ -299,7 +312,7 @@ impl Plan {
             identities: Identities::Each,
             out_of_order: None,
         });
-        super::runtime_inputs::add(super::out_of_order::add(plan))
+        super::swarm::add(super::runtime_inputs::add(super::out_of_order::add(plan)))
     }
 
     /// Whether it has a failure policy.

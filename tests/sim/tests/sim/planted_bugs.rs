@@ -143,6 +143,33 @@ pub(crate) enum Bug {
     StaleEntryRestored,
     /// The range of doubt does not grow with the records behind a hot key.
     DoubtOfOneWindow,
+
+    /// The offset of a deferred record is committed, and its entry is not.
+    DeferralNotWritten,
+    /// The entry of a handled record is not removed.
+    DeferralNotRemoved,
+    /// A new owner does not know the keys of deferred records.
+    DeferredKeysForgotten,
+    /// A new owner forgets the paused tenants.
+    TenantPauseForgotten,
+    /// A load takes a record for compacted.
+    DeferredSkipped,
+    /// A load takes a record that retention has deleted for compacted.
+    DeferredLossUnreported,
+    /// Compaction removes deferred records that nothing replaces.
+    DeferredCompacted,
+    /// The commit mark does not count the deferred records.
+    DeferredUncounted,
+    /// The status counts one held record too many.
+    HeldMiscounted,
+    /// The status leaves out the first record of each lane.
+    HeadSkipped,
+    /// A resend sends its records in reverse.
+    ResendReversed,
+    /// The rejection of one record is taken for that of its whole batch.
+    BatchRejectedWhole,
+    /// All records are given the same tenant.
+    TenantsMerged,
 }
 
 impl Bug {
@@ -214,6 +241,23 @@ impl Bug {
         (Self::CheckpointWithoutEntry, &[R1]),
         (Self::EntryKept, &[R1]),
         (Self::StaleEntryRestored, &[R1]),
+    ];
+
+    /// The bugs that need a swarm seed, each with the check that must fail.
+    pub(crate) const IN_SWARM: [(Self, &'static str); 13] = [
+        (Self::DeferralNotWritten, "R1"),
+        (Self::DeferralNotRemoved, "R1"),
+        (Self::DeferredKeysForgotten, "R9"),
+        (Self::TenantPauseForgotten, "R13"),
+        (Self::DeferredSkipped, "R1"),
+        (Self::DeferredLossUnreported, "R10"),
+        (Self::DeferredCompacted, "fate"),
+        (Self::DeferredUncounted, "deferred count"),
+        (Self::HeldMiscounted, "held count"),
+        (Self::HeadSkipped, "waiting count"),
+        (Self::ResendReversed, "resend order"),
+        (Self::BatchRejectedWhole, "scheduling"),
+        (Self::TenantsMerged, "isolation"),
     ];
 
     /// The first seed of the range that can reveal the bug.

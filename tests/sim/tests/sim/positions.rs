@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use redrive_core::config::policy::Policy;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Lane, Offset, ResumeState};
+use redrive_core::state::deferred::{SourceId, StoredDeferrals};
 use redrive_core::state::finished::FinishedEntries;
 use redrive_core::state::{PositionAccuracy, StateEntry};
 use redrive_core::worker::event::{LaneStart, Restored};
@@ -26,9 +27,11 @@ pub(crate) fn restore<'a>(
     found: &mut Restored,
 ) {
     let (mut entries, mut checkpoints) = (FinishedEntries::default(), BTreeMap::new());
+    let mut deferrals = StoredDeferrals::default();
     for record in state {
         let (key, value) = (record.key.as_deref(), record.value.as_deref());
         entries.take(key, value);
+        deferrals.take(record.offset, key, value);
         match StateEntry::read(key, value).expect("a readable entry") {
             StateEntry::Position { lane, position } => drop(checkpoints.insert(lane, position)),
             StateEntry::Pause(pause) => found.pause = pause,
@@ -41,6 +44,8 @@ pub(crate) fn restore<'a>(
     found.is_mark_missing = found.mark.is_none() && !checkpoints.is_empty();
     (found.lanes, found.ends) = (Vec::new(), Vec::new());
     found.finished.entries = entries.lanes();
+    let counted = found.mark.and_then(|mark| mark.deferred);
+    *found.finished.deferrals = deferrals.restore(SourceId::new(&policy.source, None), counted);
     for StoredLane {
         lane,
         committed,

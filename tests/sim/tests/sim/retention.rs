@@ -9,6 +9,7 @@ use super::world::World;
 impl World {
     /// Moves the log start offset of every source partition, often past the committed offset.
     pub(crate) fn apply_retention(&mut self) {
+        self.deleted_at = Some(self.now);
         for partition in 0..self.plan.partitions {
             let place = TopicPartition::lane(Lane::Source, partition);
             let committed = self.cluster.committed(place).map_or(0, |at| at.offset);

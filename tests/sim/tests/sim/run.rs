@@ -7,15 +7,18 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use redrive_core::operator::control::Command;
 use redrive_core::worker::invariant::{Breach, InvariantId};
 
 use super::coverage::{Reached, Situation};
+use super::model::{Finding, Journal};
 use super::plan::Plan;
 use super::planted_bugs::Bug;
+use super::swarm::comparison;
 use super::world::{LagUnit, World};
 
-/// An upper bound on the steps of any seed.
-const MAX_STEPS: u64 = 3_000_000;
+/// An upper bound on the steps of a swarm seed. The others may take ten times as many.
+const MAX_STEPS: u64 = 300_000;
 
 /// How a run failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +28,19 @@ pub(crate) enum FailureKind {
     Stalled,
     /// A source record was committed later than the plan allows.
     Delayed,
+    /// The result fails this check of the model, of a comparison or of the reports.
+    Wrong(&'static str),
     Panicked,
+}
+
+impl fmt::Display for FailureKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Broken(id) => write!(f, "{id:?}"),
+            Self::Wrong(check) => f.write_str(check),
+            Self::Stalled | Self::Delayed | Self::Panicked => write!(f, "{self:?}"),
+        }
+    }
 }
 
 /// A failed run.
@@ -46,7 +61,7 @@ impl fmt::Display for Failure {
             trace,
         } = self;
         writeln!(f, "{trace}")?;
-        writeln!(f, "seed {seed}: {kind:?}: {detail}")?;
+        writeln!(f, "seed {seed}: {kind}: {detail}")?;
         write!(
             f,
             "hint: REDRIVE_SIM_SEED={seed} runs it alone and shows every step"
@@ -77,11 +92,18 @@ pub(crate) struct Passed {
     pub(crate) counts: Counts,
     pub(crate) reached: Reached,
     pub(crate) duplicates_exited: usize,
+    pub(crate) journal: Journal,
+    pub(crate) trace: String,
 }
 
 /// Runs one seed. `lines` is how much of its trace a failure shows.
 pub(crate) fn run(seed: u64, bug: Option<Bug>, lines: Option<usize>) -> Result<Passed, Failure> {
-    drive_plan(Plan::new(seed), bug, lines)
+    let plan = Plan::new(seed);
+    let mut passed = drive_plan(plan.clone(), bug, lines)?;
+    if plan.is_calm() {
+        comparison::check(&plan, &mut passed, bug, lines)?;
+    }
+    Ok(passed)
 }
 
 /// Runs one plan.
@@ -108,6 +130,8 @@ pub(crate) fn drive_plan(
                 hash,
                 steps,
                 counts: world.counts,
+                journal: world.checker.journal(&world.cluster),
+                trace: world.trace.tail(),
                 reached: world.reached,
                 duplicates_exited,
             });
@@ -134,6 +158,12 @@ type End = (FailureKind, String);
 fn drive(world: &mut World) -> Result<(), End> {
     let patience = world.plan.faults_end + world.plan.settle_timeout();
     advance(world, patience, World::is_quiet)?;
+    if world.plan.swarm.is_some() {
+        check_result(world)?;
+    }
+    if world.plan.is_calm() {
+        return Ok(());
+    }
     // Every record has its fate. Next, only responses can be written.
     world.block_all_tasks();
     let patience = world.now + Duration::from_secs(600);
@@ -154,6 +184,29 @@ fn drive(world: &mut World) -> Result<(), End> {
         as_end(world.checker.check_old_version_can_start(&world.cluster))?;
     }
     Ok(())
+}
+
+/// Checks the result against the model, and the reports against the checker's counts.
+fn check_result(world: &mut World) -> Result<(), End> {
+    as_end(world.checker.check_handler_data())?;
+    let journal = world.checker.journal(&world.cluster);
+    journal.check(&world.plan.policy).map_err(wrong)?;
+    let patience = world.now + world.plan.settle_timeout();
+    advance(world, patience, |world| {
+        world.is_at_rest() && world.is_quiet()
+    })?;
+    world.check_reports();
+    if !world.plan.is_calm() {
+        // Later than any worker's clock.
+        let seen = world.wall(0).plus(Duration::from_secs(3_600));
+        world.ask_all_tasks(&Command::AcknowledgeLoss(seen));
+        advance(world, patience, World::is_quiet)?;
+    }
+    world.finding.take().map(wrong).map_or(Ok(()), Err)
+}
+
+fn wrong(finding: Finding) -> End {
+    (FailureKind::Wrong(finding.check), finding.detail)
 }
 
 /// Waits until every task has an owner. Some plans then stay idle, and must have freed everything.
@@ -187,6 +240,9 @@ fn advance(world: &mut World, until: Duration, done: impl Fn(&World) -> bool) ->
         if let Some(breach) = world.breach.take() {
             return Err((FailureKind::Broken(breach.id), breach.to_string()));
         }
+        if let Some(finding) = world.finding.take() {
+            return Err(wrong(finding));
+        }
         let delay = world.checker.longest_delay;
         if world
             .plan
@@ -197,7 +253,10 @@ fn advance(world: &mut World, until: Duration, done: impl Fn(&World) -> bool) ->
         {
             return Err((FailureKind::Delayed, format!("a commit took {delay:?}")));
         }
-        if !goes_on || world.now > until || world.trace.steps() > MAX_STEPS {
+        if !goes_on
+            || world.now > until
+            || world.trace.steps() > MAX_STEPS * if world.plan.swarm.is_some() { 1 } else { 10 }
+        {
             let why = if goes_on {
                 "too much time or too many steps"
             } else {
@@ -261,8 +320,8 @@ impl Totals {
     }
 }
 
-/// Runs seeds in ascending order on two threads, up to the first that fails.
-pub(crate) fn run_many(seeds: &[u64]) -> Result<Totals, Failure> {
+/// Runs seeds on two threads. Returns the failures in ascending order.
+pub(crate) fn run_all(seeds: &[u64]) -> (Totals, Vec<Failure>) {
     let next = AtomicUsize::new(0);
     let state = Mutex::new((Totals::default(), Vec::new()));
     std::thread::scope(|scope| {
@@ -273,17 +332,13 @@ pub(crate) fn run_many(seeds: &[u64]) -> Result<Totals, Failure> {
                     let (totals, failures) = &mut *state.lock().unwrap();
                     match result {
                         Ok(passed) => totals.add(seed, &passed),
-                        Err(failure) => {
-                            next.store(seeds.len(), Ordering::Relaxed);
-                            failures.push(failure);
-                        }
+                        Err(failure) => failures.push(failure),
                     }
                 }
             });
         }
     });
-    let (totals, failures) = state.into_inner().unwrap();
-    // If two seeds fail at the same time, the smaller one is reported.
-    let first = failures.into_iter().min_by_key(|failure| failure.seed);
-    first.map_or(Ok(totals), Err)
+    let (totals, mut failures) = state.into_inner().unwrap();
+    failures.sort_by_key(|failure| failure.seed);
+    (totals, failures)
 }

@@ -1,12 +1,14 @@
 //! Seeds with the remaining inputs of a real worker: filtered records, the last reads of a shutdown,
 //! task restarts, missing topics, reloaded limits and expiry scans.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use redrive_core::record::Record;
 use redrive_core::record::position::{Lane, Offset, Partition, TierIndex};
 use redrive_core::state::expiry::ExpiryScan;
+use redrive_core::state::source_scan::SourceScan;
 use redrive_core::worker::read::ExpiredKeys;
 use redrive_engine::Input;
 
@@ -20,19 +22,16 @@ use super::world::{WorkerStep, World};
 pub(crate) const FIRST_SEED: u64 = 62_500_001;
 
 macro_rules! input_names {
-    ($($variant:ident)*) => {
+    ($($variant:ident)*; $($swarm:ident)*) => {
         pub(crate) const INPUTS: &[&str] = &[$(stringify!($variant)),*];
+
+        /// Only swarm seeds have these.
+        pub(crate) const TENANT_AND_SCAN_INPUTS: &[&str] = &[$(stringify!($swarm)),*];
 
         pub(crate) const fn name_of(input: &Input) -> &'static str {
             match input {
                 $(Input::$variant { .. } => stringify!($variant),)*
-                // No seed resends or rewinds. The engine's unit tests in `engine::tests::offsets` do.
-                Input::SourceScanned(_) => "SourceScanned",
-                // No seed has tenants. In the `behaviors` target, `tenants::chaos` requires deferred
-                // records, which end only if they are loaded.
-                Input::DeferredLoaded(_) => "DeferredLoaded",
-                // There, `tenants::isolation::a_reloaded_rate_applies_to_a_backlog` sends this one.
-                Input::TenantLimits(_) => "TenantLimits",
+                $(Input::$swarm { .. } => stringify!($swarm),)*
                 // No seed filters a held record. The engine's `engine::tests::filter` does.
                 Input::ExecutionExcluded(_) => "ExecutionExcluded",
                 Input::VerificationExcluded(_) => "VerificationExcluded",
@@ -44,7 +43,8 @@ macro_rules! input_names {
 input_names! {
     Assigned Restored Revoked Lost Fetched Passed Deleted TopicDeleted TopicAvailable TopicRecreated
     EndOffset HeldLoaded CasesLoaded RecordRead Stored ExpiryScanned Handled BatchEnded Verified Limits
-    PartitionCounts Isolation Transacted ReadBack Tick Shutdown
+    PartitionCounts Isolation Transacted ReadBack Tick Shutdown;
+    SourceScanned DeferredLoaded TenantLimits
 }
 
 pub(crate) const SITUATIONS: [&str; 4] = ["filtered", "restart", "last records", "last position"];
@@ -57,12 +57,8 @@ pub(crate) enum Notice {
     Reload,
 }
 
-pub(crate) const fn applies_to(seed: u64) -> bool {
-    seed % (2 * (FIRST_SEED - 1)) >= FIRST_SEED
-}
-
 pub(crate) fn add(mut plan: Plan) -> Plan {
-    if !applies_to(plan.seed) {
+    if !plan.features.runtime_inputs {
         return plan;
     }
     let mut random = Random::new(plan.seed ^ 0x1297);
@@ -90,7 +86,7 @@ pub(crate) fn add(mut plan: Plan) -> Plan {
 impl Plan {
     /// Whether the filter excludes a record. The checks of the guards expect every version.
     pub(crate) fn excludes(&self, topic: Topic, offset: i64) -> bool {
-        applies_to(self.seed)
+        self.features.runtime_inputs
             && !self.policy.order.is_guarded()
             && topic == Topic::Source
             && offset % 5 == 2
@@ -151,7 +147,7 @@ impl World {
             let place = TopicPartition::lane(lane, partition);
             let (log, partition, epoch) =
                 (self.cluster.log(place), Partition(partition), reader.epoch);
-            let can_read = applies_to(self.plan.seed)
+            let can_read = self.plan.features.runtime_inputs
                 && (log.start()..log.last_stable()).contains(&reader.position);
             let Some(most) = reader.asked.take_if(|_| can_read) else {
                 continue;
@@ -192,7 +188,12 @@ impl World {
             topic: Topic::State,
             partition: scan.partition.0,
         };
-        let mut filter = scan.filter(&[], usize::MAX);
+        let firsts = scan.lanes.iter().flat_map(|(lane, from)| {
+            let lane = TopicPartition::lane(*lane, place.partition);
+            self.cluster.read(lane, from.0, 1, Isolation::Committed)
+        });
+        let backlog: Vec<_> = firsts.map(|first| first.timestamp).collect();
+        let mut filter = scan.filter(&backlog, usize::MAX);
         for record in self
             .cluster
             .read(place, scan.from.0, usize::MAX, Isolation::Committed)
@@ -213,6 +214,21 @@ impl World {
                 found: filter.end(),
             }),
         );
+    }
+
+    pub(crate) fn scan_source(&mut self, slot: usize, mut scan: Box<SourceScan>) {
+        let place = TopicPartition::lane(Lane::Source, scan.partition.0);
+        let (start, Range { start: from, end }) =
+            (self.cluster.log(place).start(), scan.offsets.clone());
+        scan.is_truncated = from.0 < start;
+        let records = self
+            .cluster
+            .read(place, from.0.max(start), usize::MAX, Isolation::Committed);
+        for record in records.iter().take_while(|it| it.offset < end) {
+            scan.take(&self.plan.policy.order.key, record);
+        }
+        let wait = self.random.millis(1, 1_000);
+        self.deliver(slot, wait, Input::SourceScanned(scan));
     }
 
     fn deliver(&mut self, slot: usize, wait: Duration, input: Input) {

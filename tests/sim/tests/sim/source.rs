@@ -15,6 +15,8 @@ use super::lineage::RecordOrigin;
 use super::out_of_order::HOT_KEY;
 use super::plan::{EVENT_ID, OPERATION_ID, Plan};
 use super::random::{Random, mix};
+use super::slot::true_millis;
+use super::swarm::tenants::tenant_in;
 use super::versions;
 
 fn bytes(random: &mut Random, most: u64) -> Bytes {
@@ -82,6 +84,7 @@ pub(crate) fn record(plan: &Plan, random: &mut Random, timestamp: Timestamp) -> 
     let now = timestamp;
     // The source's producer may set any timestamp.
     let timestamp = match random.below(20) {
+        _ if plan.forgets() || plan.is_calm() => timestamp,
         0 => Timestamp::from_millis(-1),
         1 => Timestamp::from_millis(0),
         2 => timestamp.plus(Duration::from_secs(86_400 * 400)),
@@ -102,6 +105,9 @@ pub(crate) fn record(plan: &Plan, random: &mut Random, timestamp: Timestamp) -> 
     } else if versions::rules(&plan.policy.order).is_some() {
         versions::add(&mut record, random, now);
     }
+    if let Some(tenants) = plan.tenants() {
+        tenants.assign(&mut record, random);
+    }
     record
 }
 
@@ -117,7 +123,7 @@ pub(crate) fn outputs_of(seed: u64, source: RecordOrigin) -> usize {
 /// Whether executing a record crashes the process. Records written to block the tasks never do.
 pub(crate) fn is_lethal(plan: &Plan, source: RecordOrigin) -> bool {
     plan.has_failure_policy()
-        && plan.seed.is_multiple_of(2)
+        && plan.features.poison_pills
         && source.offset < plan.records as i64
         && temper(plan.seed, source, 9).is_multiple_of(50)
 }
@@ -151,6 +157,18 @@ pub(crate) fn answer(
     } else {
         limit
     };
+    if plan.is_calm() {
+        let record = (
+            &delivery.envelope.foreign[..],
+            delivery.envelope.origin_timestamp,
+        );
+        let takes = Duration::from_millis(5 + temper(plan.seed, source, 6) % 60);
+        return match planned_failure(plan, source, record, delivery.attempt) {
+            Some((Cause::TimedOut, _)) => (failed(Cause::TimedOut, None), timeout),
+            Some((cause, retry_after)) => (failed(cause, retry_after), takes),
+            None => (done(plan.seed, source, delivery), takes),
+        };
+    }
     let key = delivery.envelope.key.as_ref();
     let quick = if let Some(slow) = &plan.out_of_order
         && slow.is_slow(plan.seed, source, key)
@@ -165,6 +183,20 @@ pub(crate) fn answer(
         HandlerHealth::Well => {}
         HandlerHealth::Down => return (failed(Cause::NotSent, None), quick),
         HandlerHealth::Hanging => return (failed(Cause::TimedOut, None), timeout),
+    }
+    let outage = plan
+        .tenants()
+        .and_then(|it| it.outage_of(&tenant_in(&delivery.envelope.foreign)));
+    if let Some(outage) = outage.filter(|it| it.during.contains(&now)) {
+        let takes = if outage.cause == Cause::TimedOut {
+            timeout
+        } else {
+            quick
+        };
+        return (failed(outage.cause.clone(), outage.retry_after), takes);
+    }
+    if !may_fail(plan, source) {
+        return (done(plan.seed, source, delivery), quick);
     }
     let attempt = delivery.attempt;
     let tries = (attempt - 1) * 2 + delivery.execution;
@@ -214,6 +246,36 @@ pub(crate) fn answer(
         _ => done(plan.seed, source, delivery),
     };
     (outcome, quick)
+}
+
+fn may_fail(plan: &Plan, source: RecordOrigin) -> bool {
+    let percent = plan.swarm.as_ref().map_or(100, |it| it.failing);
+    temper(plan.seed, source, 7) % 100 < percent
+}
+
+/// How an attempt fails in a calm plan, and its `Retry-After`. A tenant's outage fails the first
+/// attempts of the records that are written during it.
+pub(crate) fn planned_failure(
+    plan: &Plan,
+    source: RecordOrigin,
+    (headers, written): (&[Header], Timestamp),
+    attempt: u32,
+) -> Option<(Cause, Option<Duration>)> {
+    let written = Duration::from_millis(true_millis(written.as_millis(), 0) as u64);
+    let outage = plan
+        .tenants()
+        .and_then(|it| it.outage_of(&tenant_in(headers)));
+    if let Some(outage) = outage.filter(|it| it.during.contains(&written)) {
+        return (attempt == 1).then(|| (outage.cause.clone(), outage.retry_after));
+    }
+    let status = match temper(plan.seed, source, 2) % 10 {
+        _ if !may_fail(plan, source) => return None,
+        0 => 422,
+        1 => 500,
+        2..=6 if attempt == 1 => 500,
+        _ => return None,
+    };
+    Some((Cause::status(status), None))
 }
 
 fn failed(cause: Cause, retry_after: Option<Duration>) -> Outcome {

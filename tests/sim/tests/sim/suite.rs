@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::coverage::Situation;
-use super::run::{Totals, run_many};
+use super::run::{Totals, run_all};
 use super::{
     SEEDS, batches, failure_policy, hashes, number_from, operators, out_of_order, runtime_inputs,
     versions,
@@ -117,8 +117,10 @@ impl Suite {
         let seeds = kinds.flat_map(|(divisor, kind)| {
             seeds_of(*divisor).map(move |number| self.first + kind * self.step + number)
         });
-        let totals =
-            run_many(&seeds.collect::<Vec<_>>()).unwrap_or_else(|failure| panic!("{failure}"));
+        let (totals, failures) = run_all(&seeds.collect::<Vec<_>>());
+        if let Some(first) = failures.first() {
+            panic!("{first}");
+        }
         if let Some(name) = self.hashes {
             hashes::assert_unchanged(name, &totals.hashes);
         }

@@ -31,9 +31,8 @@ pub(crate) const VERSION: &str = "rev";
 pub(crate) const FIRST_OFFSET_SEED: u64 = 31_250_001;
 
 /// The order policy of a seed. Uses its own random stream, so the rest of the plan does not change.
-pub(crate) fn order(seed: u64) -> OrderPolicy {
+pub(crate) fn order(seed: u64, uses_offsets: bool) -> OrderPolicy {
     let mut random = Random::new(mix(seed ^ 0x7e57));
-    let uses_offsets = seed % (2 * (FIRST_OFFSET_SEED - 1)) >= FIRST_OFFSET_SEED;
     if !random.chance(40) && !uses_offsets {
         return holding(OrderPolicy::default(), seed);
     }
@@ -144,7 +143,22 @@ pub(crate) fn version_of(record: &Record) -> Option<i64> {
 
 /// The version of a copy: the one fixed at admission, or else the one it declares.
 pub(crate) fn version_of_copy(record: &Record) -> Option<i64> {
-    lineage::number(&record.headers, "redrive-version").or_else(|| version_of(record))
+    let is_offset = lineage::text(&record.headers, VERSION) == Some("offset");
+    let origin = lineage::origin_of(record).filter(|_| is_offset);
+    let fixed = || lineage::number(&record.headers, "redrive-version");
+    origin
+        .map(|it| it.offset)
+        .or_else(fixed)
+        .or_else(|| version_of(record))
+}
+
+/// A stored version without what a task adds to the offset after a rewind.
+pub(crate) fn without_base(order: &OrderPolicy, version: i64) -> i64 {
+    if order.uses_offsets() {
+        version % 1_000_000_000_000
+    } else {
+        version
+    }
 }
 
 /// Decodes the applied version of a key from a state entry.

@@ -23,6 +23,8 @@ use super::coverage::{Reached, Situation, of_fate};
 use super::downstream::Downstream;
 use super::engine::describe;
 use super::held_records::Counters;
+use super::model::Finding;
+use super::offset_expiry::OffsetChange;
 use super::operators::OperatorTarget;
 use super::plan::{Fault, Identities, MicroStep, Plan};
 use super::planted_bugs::Bug;
@@ -31,6 +33,7 @@ use super::run::Counts;
 use super::slot::{ReadBackJob, Slot};
 use super::source;
 use super::source::HandlerHealth;
+use super::swarm::actions::Action;
 use super::trace::Trace;
 use super::transactor::SentCommit;
 
@@ -39,7 +42,8 @@ use super::transactor::SentCommit;
 pub(crate) enum Step {
     Fault(Fault),
     FaultsEnd,
-    EndOutage,
+    Act(Action),
+    EndOutage(OffsetChange),
     Writable(Target),
     Accepted(Target),
     Mood,
@@ -143,6 +147,11 @@ pub(crate) struct World {
     pub(crate) blocked_since: Option<Duration>,
     seen_version: u64,
     pub(crate) breach: Option<Breach>,
+    pub(crate) finding: Option<Finding>,
+    /// The scheduled actions of a swarm seed.
+    pub(crate) actions_left: usize,
+    /// When retention last deleted source records.
+    pub(crate) deleted_at: Option<Duration>,
 }
 
 impl World {
@@ -174,6 +183,9 @@ impl World {
             blocked_since: None,
             seen_version: 0,
             breach: None,
+            finding: None,
+            actions_left: 0,
+            deleted_at: None,
             plan,
         };
         if world.plan.identities == Identities::Twins {
@@ -191,10 +203,19 @@ impl World {
         }
         if self.plan.has_history {
             // Another application has committed source offsets with this group.
-            (0..self.plan.partitions).for_each(|partition| self.cluster.commit_before(partition));
+            (0..self.plan.partitions)
+                .for_each(|partition| self.cluster.commit_as_another_client(partition, 0));
         }
         for (at, fault) in self.plan.faults.clone() {
             self.schedule(at, Step::Fault(fault));
+        }
+        if let Some(swarm) = self.plan.swarm.clone() {
+            // The records must not depend on the number of workers.
+            self.random = Random::new(self.plan.seed ^ 0x50c3);
+            self.actions_left = swarm.actions.len();
+            for (at, action) in swarm.actions {
+                self.schedule(at, Step::Act(action));
+            }
         }
         let end = self.plan.faults_end;
         self.schedule(end, Step::FaultsEnd);
@@ -277,7 +298,8 @@ impl World {
             Step::Worker { slot, life, step } => self.worker_step(slot, life, step),
             Step::Fault(fault) => self.inject_fault(fault),
             Step::FaultsEnd => self.end_faults(),
-            Step::EndOutage => self.end_outage(),
+            Step::Act(action) => self.perform(action),
+            Step::EndOutage(change) => self.end_outage(change),
             Step::Writable(target) => {
                 self.unwritable
                     .retain(|known, until| *known != target || *until > at);
@@ -475,10 +497,10 @@ impl World {
             Output::LoadCases(CaseLoad { partition, epoch }) => {
                 self.ask_cases(slot, partition, epoch)
             }
-            Output::LoadDeferred(_) | Output::DeferredLost { .. } => {
-                panic!("the plan has no tenants: {action:?}")
-            }
-            Output::ScanSource(scan) => panic!("the state does not cover a replay: {scan:?}"),
+            Output::LoadDeferred(load) => self.load_deferred(slot, load),
+            Output::ScanSource(scan) => self.scan_source(slot, scan),
+            // The commit mark counts them, which the checker verifies.
+            Output::DeferredLost { .. } => {}
             Output::ReadRecord(at) => self.seek(slot, at),
             Output::HeldMissing { .. } => self.fail_on_reported_loss(&action),
             Output::Handle(delivery) => self.handle(slot, delivery),
@@ -550,6 +572,7 @@ impl World {
     fn is_done(&self) -> bool {
         self.faults == Faults::Over
             && !self.in_outage
+            && self.actions_left == 0
             && self.checker.is_finished()
             && !self.cluster.transactions.any_open()
     }

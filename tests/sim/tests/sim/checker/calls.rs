@@ -68,13 +68,20 @@ impl Checker {
             origin.partition.0.into(),
             origin.offset.0,
         );
+        let is_deferred = id.lane == Lane::Held
+            && delivery.attempt == 1
+            && self.deferrals.loaded.contains(&(holding, origin.offset.0));
         let found = match (id.lane, root) {
             (Lane::Held, Some(root)) => {
                 self.holds.calls.insert(
                     (process, id.partition.0, id.epoch, root),
                     key_of(process, id),
                 );
-                self.held_record(cluster, id.partition.0, root)
+                if is_deferred {
+                    cluster.log(root.place).at(root.offset).cloned()
+                } else {
+                    self.held_record(cluster, id.partition.0, root)
+                }
             }
             (Lane::Held, None) => None,
             _ => {
@@ -98,6 +105,7 @@ impl Checker {
         };
         let stored = &stored;
         let before = match id.lane {
+            _ if is_deferred => 0,
             Lane::Source | Lane::Control => 0,
             Lane::Held | Lane::Replay | Lane::Tier(_) => {
                 lineage::number(&stored.record.headers, "redrive-attempt").unwrap_or(0)
@@ -113,6 +121,7 @@ impl Checker {
         }
         let envelope = &delivery.envelope;
         same_bytes(stored, &envelope.key, &envelope.value, &envelope.foreign)?;
+        self.check_tenant_not_paused(holding, delivery)?;
         self.once(holding, process, delivery)?;
         self.check_single_replay(holding, stored)?;
         self.one_per_key(holding, delivery)
@@ -325,6 +334,9 @@ impl Checker {
             }
             VerifyResult::NoAnswer(_) => HandlerResponse::Failed,
         };
+        self.journal
+            .failed
+            .extend((answer != HandlerResponse::Done).then_some(root));
         self.calls.entry(key_of(process, id)).or_default().answer = Some(answer);
     }
 

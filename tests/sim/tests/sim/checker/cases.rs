@@ -13,7 +13,10 @@ use redrive_core::worker::invariant::{Breach, Invariant};
 use super::super::cluster::log::Stored;
 use super::super::cluster::transactions::TxnNumber;
 use super::super::cluster::{Cluster, Topic, TopicPartition};
+use super::super::coverage::Situation;
 use super::super::lineage::{self, RecordOrigin};
+use super::super::model::Pass;
+use super::super::swarm::actions::RESEND;
 use super::copies::Consumed;
 use super::withdrawn::is_cancelled;
 use super::{Checker, Ownership, State, broken};
@@ -60,6 +63,18 @@ impl Checker {
         place: TopicPartition,
         copy: &Stored,
     ) -> Result<bool, Breach> {
+        let root = copy.origin.expect("a copy has an origin");
+        let waiting = State::Waiting(place, copy.record.offset.0);
+        if let Some(resend) = resend_of(copy) {
+            let index = self.resends.remove(&root).expect("it was resent");
+            let is_taken =
+                receipts(cluster, serial, &resend).all(|it| it.result != ReplayResult::Dropped);
+            if is_taken {
+                self.reached.insert(Situation::Swarm("resent"));
+                self.repeat(root, Pass::Resent(index), waiting);
+            }
+            return Ok(is_taken);
+        }
         let ((replay, id), offset) = (
             replay_of(copy).expect("a replay has its headers"),
             copy.record.offset.0,
@@ -69,20 +84,16 @@ impl Checker {
             self.cases.dropped.push((replay, id, place, offset));
             return Ok(false);
         }
-        let root = copy.origin.expect("a copy has an origin");
-        let history = self.histories.get_mut(&root).expect("it has a dead letter");
+        let history = &self.histories[&root];
         if !matches!(history.state, State::Dead | State::Dropped)
-            || history.ends.dead != id.number as usize
+            || history.ends.dead + history.skipped_cases != id.number as usize
         {
             return broken(
                 Invariant::ONE_CASE_PER_DEAD_LETTER,
                 format!("`{replay}` takes `{id}`, whose record is {history:?}"),
             );
         }
-        (history.state, history.earlier) = (State::Waiting(place, offset), history.ends);
-        (history.attempt, history.deadline_at, history.due) = (0, None, 0);
-        self.unfinished += 1;
-        self.holds.forget(root);
+        self.repeat(root, Pass::Replayed, waiting);
         Ok(true)
     }
 
@@ -174,7 +185,9 @@ impl Checker {
         {
             let key = stored.record.key.as_ref().expect("a case record has a key");
             let Some(step) = Step::read(key, stored.record.value.as_ref()) else {
-                entries += 1;
+                // A resend has no case, and its receipts are not checked.
+                entries +=
+                    usize::from(!key.windows(RESEND.len()).any(|it| it == RESEND.as_bytes()));
                 continue;
             };
             let (what, replay) = (step.story().what, step.case.replay().map(str::to_owned));
@@ -243,7 +256,8 @@ impl Checker {
             let (root, text) = (letter.origin.expect("it is judged"), |name| {
                 lineage::text(&letter.record.headers, name)
             });
-            let id = format!("{root}#{}", self.histories[&root].ends.dead);
+            let history = &self.histories[&root];
+            let id = format!("{root}#{}", history.ends.dead + history.skipped_cases);
             if text("redrive-case") != Some(&id) {
                 return broken(
                     Invariant::ONE_CASE_PER_DEAD_LETTER,
@@ -280,7 +294,7 @@ impl Checker {
         let mut results = Vec::new();
         for record in consumed
             .iter()
-            .filter(|record| self.histories[&record.source].is_replayed())
+            .filter(|record| self.histories[&record.source].pass == Pass::Replayed)
         {
             let stored = cluster
                 .log(record.place)
@@ -294,7 +308,7 @@ impl Checker {
                 State::Dropped => (ReplayResult::Duplicate, case::State::Duplicate),
                 State::Dead => (ReplayResult::Failed, case::State::Failed),
                 State::Waiting(..) if is_first => (ReplayResult::Waiting, case::State::Replaying),
-                State::Waiting(..) | State::Unread => continue,
+                State::Waiting(..) | State::Unread | State::Deferred => continue,
             };
             steps.push((
                 id.clone(),
@@ -362,6 +376,11 @@ fn replay_of(stored: &Stored) -> Option<(ReplayId, CaseId)> {
         text("redrive-replay-id")?.parse().ok()?,
         text("redrive-case")?.parse().ok()?,
     ))
+}
+
+fn resend_of(stored: &Stored) -> Option<ReplayId> {
+    let id = lineage::text(&stored.record.headers, "redrive-replay-id")?;
+    id.starts_with(RESEND).then(|| id.parse().expect("an id"))
 }
 
 fn receipts<'a>(

@@ -59,10 +59,13 @@ impl Checker {
                 }
             }
         }
-        if self.policy.order.holds() {
+        if self.policy.order.holds() || self.policy.tenants.is_some() {
             for root in self.held_in_logs(cluster) {
                 found.entry(root).or_default().waiting += 1;
             }
+        }
+        for root in &self.deferrals.listed {
+            found.entry(*root).or_default().waiting += 1;
         }
         for (source, history) in &self.histories {
             let is_in = self.is_committed(source.place, source.offset);
@@ -71,10 +74,13 @@ impl Checker {
                 found.dead - history.earlier.dead,
                 found.stale - history.earlier.stale,
             );
+            found.outputs -= history.earlier.outputs;
             let aside = found.stale == 0 || found.stale == 1 && history.state == State::Dropped;
             let holds = aside
                 && match (is_in, found.outputs, found.waiting, found.dead) {
                     (false, 0, 0, 0) | (true, 0, 1, 0) | (true, 0, 0, 1) => true,
+                    // Its offset was reset.
+                    (false, 0, 1, 0) => history.state == State::Deferred,
                     (true, 0, 0, 0) if history.state == State::Dropped => true,
                     (true, 0, 0, 0) => history.outputs == 0 && history.state == State::Emitted,
                     (true, outputs, 0, 0) => outputs == history.outputs,

@@ -1,7 +1,6 @@
 //! Checks the contents of retry copies and dead letters: R4 (attempts), R7 (bytes, lineage), R3
 //! (due time).
 
-use crate::failure_policy::options;
 use bytes::Bytes;
 use redrive_core::config::options::BreakerCounts;
 use redrive_core::record::Header;
@@ -11,6 +10,7 @@ use redrive_core::worker::invariant::{Breach, Invariant};
 use super::super::cluster::log::Stored;
 use super::super::cluster::{Cluster, Topic, TopicPartition};
 use super::super::lineage::{self, RecordOrigin, topic_name};
+use super::super::model::Pass;
 use super::calls::HandlerResponse;
 use super::{Checker, CommitAuthor, broken};
 
@@ -126,8 +126,9 @@ impl Checker {
             before + i64::from(answer.is_some_and(|answer| answer != HandlerResponse::Pending));
         // While the circuit breaker is open, a record keeps its position in the retry schedule. A
         // record that ends at the limiter may not have been executed.
-        let counts_outages = options(&self.policy).breaker_counts == BreakerCounts::Outages;
-        let is_spared = self.policy.limits.breaker.is_some() && before > 0
+        let counts_outages = self.breaker_counts == BreakerCounts::Outages;
+        let is_spared = (self.policy.limits.breaker.is_some() || self.policy.tenants.is_some())
+            && before > 0
             || counts_outages && answer == Some(HandlerResponse::NotSent)
             || matches!(
                 lineage::text(headers, "redrive-reason"),
@@ -322,9 +323,13 @@ impl Checker {
             );
         }
         self.quarantined(cluster, consumed, reason.unwrap_or_default(), by.now)?;
-        self.histories
-            .entry(source)
-            .and_modify(|history| history.ends.dead += 1);
+        let history = self.histories.get_mut(&source).expect("it was consumed");
+        history.ends.dead += 1;
+        if matches!(history.pass, Pass::Resent(_)) {
+            let number = lineage::text(headers, "redrive-case")
+                .and_then(|it| it.rsplit('#').next()?.parse().ok());
+            history.skipped_cases = number.unwrap_or(1_usize) - history.ends.dead;
+        }
         self.finish(source, super::State::Dead);
         Ok(())
     }
@@ -332,6 +337,9 @@ impl Checker {
     pub(super) fn finish(&mut self, source: RecordOrigin, state: super::State) {
         if let Some(history) = self.histories.get_mut(&source) {
             history.state = state;
+            if state == super::State::Emitted {
+                history.ends.outputs += history.outputs;
+            }
             self.unfinished -= 1;
         }
     }

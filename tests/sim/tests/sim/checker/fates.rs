@@ -10,6 +10,7 @@ use super::super::cluster::transactions::{TxnEnd, TxnNumber};
 use super::super::cluster::{Cluster, Topic, TopicPartition};
 use super::super::held_records::{count, held_in};
 use super::super::lineage::{self, RecordOrigin};
+use super::super::model::Fate;
 use super::super::out_of_order::HOT_KEY;
 use super::calls::HandlerResponse;
 use super::copies::Consumed;
@@ -34,16 +35,39 @@ impl Checker {
         serial: TxnNumber,
         by: &CommitAuthor<'_>,
     ) -> Result<(), Breach> {
+        let unlisted = self.take_deferrals(cluster, serial);
         let newly = self.advance(cluster, serial, by.now)?;
+        let mut written = writes(cluster, serial)?;
+        let undeferred =
+            self.undeferred(cluster, unlisted, |root| written.contains_key(&root), by)?;
         self.take_losses(cluster, &newly, by)?;
         self.check_responses(cluster, serial, &newly)?;
         let mut consumed = self.released(cluster, serial, by)?;
+        consumed.extend(undeferred);
         consumed.extend(self.consume(cluster, serial, &newly, by)?);
         self.holds.consumed = consumed.iter().map(|record| record.source).collect();
-        let mut written = writes(cluster, serial)?;
         for record in &consumed {
             let fate = written.remove(&record.source).unwrap_or_default();
             self.check_fate(cluster, record, &fate, by)?;
+            let reason = fate.dead.first().and_then(|(place, offset)| {
+                lineage::text(
+                    &cluster.log(*place).at(*offset)?.record.headers,
+                    "redrive-reason",
+                )
+            });
+            let ending = match self.histories[&record.source].state {
+                State::Emitted => Some(Fate::Handled),
+                State::Dropped => Some(Fate::Dropped),
+                State::Dead => reason.map(|it| Fate::Dead(it.to_owned())),
+                State::Unread | State::Deferred | State::Waiting(..) => None,
+            };
+            if let Some(fate) = ending {
+                self.note_ending(
+                    record.source,
+                    fate,
+                    Some(by.holding(record.place.partition)),
+                );
+            }
             if self.unverified.get(&record.source) == Some(&by.holding(record.place.partition)) {
                 self.unverified.remove(&record.source);
             }
@@ -55,6 +79,7 @@ impl Checker {
         }
         self.withdrawals(cluster, serial)?;
         self.check_key_order(cluster, &consumed)?;
+        self.check_deferred_order(cluster, &consumed)?;
         self.versions(cluster, serial, &consumed)?;
         self.counts(cluster, serial, &consumed)?;
         self.parked_in_order(cluster, serial)?;
@@ -123,10 +148,14 @@ impl Checker {
                         format!("{place:?} {offset} leads to no source record"),
                     );
                 };
+                if lane == Lane::Source && self.deferrals.listed.contains(&root) {
+                    self.defer(root, self.answer_of(by, *place, offset, root))?;
+                    continue;
+                }
                 let is_here = match self.histories[&root].state {
                     State::Unread => root.place == *place && root.offset == offset,
                     State::Waiting(waits, at) => waits == *place && at == offset,
-                    State::Emitted | State::Dropped | State::Dead => false,
+                    State::Deferred | State::Emitted | State::Dropped | State::Dead => false,
                 };
                 if !is_here {
                     let state = self.histories[&root].state;
@@ -149,7 +178,7 @@ impl Checker {
                             format!("{root:?} is filtered but was handled"),
                         );
                     }
-                    self.finish(root, State::Dropped);
+                    self.end_unhandled(root, Fate::Filtered);
                     continue;
                 }
                 consumed.push(Consumed {
@@ -257,7 +286,7 @@ fn writes(cluster: &Cluster, serial: TxnNumber) -> Result<BTreeMap<RecordOrigin,
     let mut written: BTreeMap<RecordOrigin, Written> = BTreeMap::new();
     for (place, offset) in &cluster.transactions.of(serial).writes {
         let stored = cluster.log(*place).at(*offset);
-        let holds = |stored: &Stored| matches!(held_in(&stored.record), Some((_, _, Some(_))));
+        let holds = |stored: &Stored| matches!(held_in(&stored.record), Some((_, _, true)));
         let is_held = place.topic == Topic::State && stored.is_some_and(holds);
         if !is_held
             && matches!(

@@ -13,10 +13,11 @@ use super::super::cluster::transactions::TxnNumber;
 use super::super::cluster::{Cluster, Topic, TopicPartition};
 use super::super::coverage::Situation;
 use super::super::lineage::RecordOrigin;
+use super::super::model::Pass;
 use super::super::stored_offsets::{self, Offsets};
 use super::super::versions::order_key;
 use super::copies::Consumed;
-use super::{Checker, Ownership, broken};
+use super::{Checker, Ownership, State, broken};
 
 /// The offsets of each lane that a transaction commits for the first time, in ascending order.
 pub(super) type NewlyCommitted = Vec<(TopicPartition, Vec<i64>)>;
@@ -39,6 +40,11 @@ impl Finished {
     pub(super) fn expire(&mut self, place: TopicPartition, offsets: Offsets) {
         self.metadata.remove(&place);
         self.offsets.insert(place, offsets);
+    }
+
+    pub(super) fn forget_from(&mut self, place: TopicPartition, from: i64) {
+        self.since
+            .retain(|(of, offset), _| *of != place || *offset < from);
     }
 
     pub(super) fn end(&self, place: TopicPartition) -> Option<i64> {
@@ -117,11 +123,22 @@ impl Checker {
         cluster: &Cluster,
         consumed: &[Consumed],
     ) -> Result<(), Breach> {
-        for &Consumed { place, offset, .. } in consumed {
+        for &Consumed {
+            source,
+            place,
+            offset,
+            ..
+        } in consumed
+        {
             // Held records have no committed offset.
             let Some(committed) = self.committed.get(&place) else {
                 continue;
             };
+            // A resend that the source shows as stale is dropped without waiting for its key.
+            let history = &self.histories[&source];
+            if history.state == State::Dropped && matches!(history.pass, Pass::Resent(_)) {
+                continue;
+            }
             let key_of = |stored: &Stored| order_key(&self.policy.order, &stored.record);
             let log = cluster.log(place);
             let earlier = log.data(*committed, offset).find(|(at, stored)| {
@@ -143,7 +160,7 @@ impl Checker {
 
     /// Whether the broker has rejected an output of this key under a guard. The records whose fate
     /// depended on that output are evaluated again, after the record that has the key by then.
-    fn may_be_reevaluated(
+    pub(super) fn may_be_reevaluated(
         &self,
         cluster: &Cluster,
         place: TopicPartition,
@@ -247,6 +264,7 @@ impl Checker {
         // With only one of the two, the old version would start without the mark, or a later owner
         // would not know of the entry.
         let (mark, position) = self.finished.unreadable_for_old_version(partition);
+        let position = position || self.deferrals.has_entries(partition);
         if mark != position || has_finished && !mark {
             let (mark, entries) = (self.finished.mark(partition), &self.finished.entries);
             let detail = format!(

@@ -35,7 +35,18 @@ struct Row {
     first_successes: BTreeSet<i64>,
 }
 
+impl HandlerData {
+    /// Without a guard, a rewind takes the rows back on purpose.
+    pub(super) fn forget(&mut self, partition: i32) {
+        self.rows.retain(|(of, _), _| *of != partition);
+    }
+}
+
 impl Checker {
+    pub(super) fn is_owner(&self, holding: Ownership) -> bool {
+        self.handler_data.owners.get(&holding.1) == Some(&holding)
+    }
+
     pub(crate) fn owner_restored(&mut self, owner: Ownership) {
         self.handler_data.owners.insert(owner.1, owner);
     }
@@ -49,7 +60,7 @@ impl Checker {
         outcome: &Outcome,
     ) -> Result<(), Breach> {
         let (order, envelope) = (&self.policy.order, &delivery.envelope);
-        let is_owner = self.handler_data.owners.get(&caller.1) == Some(&caller);
+        let is_owner = self.is_owner(caller);
         // `park` alone orders by arrival, and a replay or a scheduled record arrives late.
         let mut names = envelope.foreign.iter().map(|header| Some(&header.name));
         let is_late =
@@ -65,7 +76,9 @@ impl Checker {
         // No owner can know of an uncommitted call whose record retention has deleted.
         let start = cluster.log(root.place).start();
         row.applied.retain(|_, of| {
-            let is_unread = of.offset < start && self.histories[of].state == State::Unread;
+            let is_gone = of.offset < start || cluster.log(of.place).is_compacted(of.offset);
+            let is_unread =
+                is_gone && matches!(self.histories[of].state, State::Unread | State::Deferred);
             !is_unread && !self.loss.contains(of.place, of.offset)
         });
         let is_first_delivery = matches!(delivery.id.lane, Lane::Source | Lane::Held);
@@ -78,7 +91,7 @@ impl Checker {
             && version < newest
         {
             let follows = match self.histories[newer].state {
-                State::Unread => true,
+                State::Unread | State::Deferred => true,
                 State::Waiting(place, _) => place.topic == Topic::State,
                 State::Emitted | State::Dropped | State::Dead => false,
             };

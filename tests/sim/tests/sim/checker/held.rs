@@ -13,7 +13,8 @@ use super::super::cluster::group::Process;
 use super::super::cluster::log::Stored;
 use super::super::cluster::transactions::TxnNumber;
 use super::super::cluster::{Cluster, Topic, TopicPartition};
-use super::super::held_records::{self, count, held_in};
+use super::super::coverage::Situation;
+use super::super::held_records::{self, STORED, count, held_in};
 use super::super::lineage::{self, RecordOrigin};
 use super::super::versions::{applied_in, order_key, version_of_copy};
 use super::calls::{CallKey, HandlerResponse};
@@ -82,7 +83,7 @@ impl HeldEntries {
                     let next = self.places.len();
                     let place = *self.places.entry(((partition, key), at)).or_insert(next);
                     self.writes
-                        .push((stored.by, place, held.and(stored.origin)));
+                        .push((stored.by, place, stored.origin.filter(|_| held)));
                 }
             }
         }
@@ -113,6 +114,14 @@ impl HeldRecords {
         for partition in self.open.keys().copied().collect::<Vec<_>>() {
             self.closed(partition, process, now);
         }
+    }
+
+    /// The number of retries and replays among the deferred records of a task.
+    pub(super) fn stored(&self, partition: i32) -> usize {
+        self.standing
+            .keys()
+            .filter(|((of, key), _)| *of == partition && key == STORED)
+            .count()
     }
 
     /// Resets a record that starts a new retry history.
@@ -180,10 +189,14 @@ impl Checker {
                     .applies
                     .insert((place.partition, key), applied.version.0);
             }
-            let Some((key, at, None)) = held_in(&stored.record) else {
+            let Some((key, at, is_written)) = held_in(&stored.record) else {
                 continue;
             };
             let at = ((place.partition, key), at);
+            // A stored record that has been called is written again at its position.
+            if is_written && !(at.0.1 == STORED && self.holds.standing.contains_key(&at)) {
+                continue;
+            }
             self.holds.left.insert(at.clone());
             let Some((root, offset)) = self.holds.standing.remove(&at) else {
                 let detail = format!(
@@ -216,17 +229,21 @@ impl Checker {
             return Ok(());
         };
         self.kept(cluster, source, place, &copy)?;
-        let before = self.histories[&source].attempt;
-        let attempt = lineage::number(&copy.record.headers, "redrive-attempt");
-        if attempt != Some(before) {
-            let detail = format!("{source:?} is held with {attempt:?} attempts after {before}");
-            return broken(Invariant::ATTEMPTS_WITHIN_LIMIT, detail);
-        }
         let stored = cluster.log(place).at(offset).expect("it was written");
         let Some((key, at, _)) = held_in(&stored.record) else {
             return Ok(());
         };
-        if order_key(&self.policy.order, &copy.record).as_ref() != Some(&key) {
+        let before = self.histories[&source].attempt;
+        let attempt = lineage::number(&copy.record.headers, "redrive-attempt");
+        // An attempt ends when its record is stored between two executions.
+        let may_count = key == STORED && self.journal.failed.contains(&source);
+        if attempt != Some(before) && !(may_count && attempt == Some(before + 1)) {
+            let detail = format!("{source:?} is held with {attempt:?} attempts after {before}");
+            return broken(Invariant::ATTEMPTS_WITHIN_LIMIT, detail);
+        }
+        if key == STORED {
+            self.reached.insert(Situation::Swarm("stored"));
+        } else if order_key(&self.policy.order, &copy.record).as_ref() != Some(&key) {
             return broken(
                 Invariant::ONE_CALL_PER_KEY,
                 format!("{source:?} is held behind another key: {key:?}"),
@@ -249,6 +266,7 @@ impl Checker {
         }
         if let Some(history) = self.histories.get_mut(&source) {
             history.state = State::Waiting(place, offset);
+            history.attempt = attempt.unwrap_or(before);
         }
         Ok(())
     }
@@ -384,7 +402,7 @@ impl Checker {
                         self.holds.standing.contains_key(&at) || self.holds.left.contains(&at);
                     !(known || early || copy)
                 }
-                State::Unread | State::Waiting(..) | State::Dead => false,
+                State::Unread | State::Deferred | State::Waiting(..) | State::Dead => false,
             };
             if wrong {
                 let detail = format!(

@@ -2,6 +2,7 @@
 //! commit mark counts each of them once (R10).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use redrive_core::record::position::{CommitMark, Lane};
 use redrive_core::worker::invariant::{Breach, Invariant};
@@ -9,22 +10,58 @@ use redrive_core::worker::invariant::{Breach, Invariant};
 use super::super::cluster::{Cluster, Topic, TopicPartition};
 use super::super::coverage::Situation;
 use super::super::lineage::RecordOrigin;
+use super::super::model::Fate;
 use super::finished::NewlyCommitted;
 use super::{Checker, CommitAuthor, State, broken};
 
-/// The committed offsets that were deleted before their owner fetched them.
 #[derive(Debug, Default)]
-pub(super) struct Loss(BTreeMap<TopicPartition, BTreeSet<i64>>);
+pub(super) struct Loss {
+    /// The committed offsets that were deleted before their owner fetched them.
+    offsets: BTreeMap<TopicPartition, BTreeSet<i64>>,
+    /// Those of them that a worker need not count.
+    uncertain: BTreeSet<RecordOrigin>,
+    /// The tasks whose count was acknowledged, or went with the group's offsets.
+    reset: BTreeSet<i32>,
+}
 
 impl Loss {
     pub(super) fn affects(&self, partition: i32) -> bool {
-        let lost = self.0.get(&TopicPartition::lane(Lane::Source, partition));
+        let lost = self
+            .offsets
+            .get(&TopicPartition::lane(Lane::Source, partition));
         lost.is_some_and(|lost| !lost.is_empty())
     }
 
     pub(super) fn contains(&self, place: TopicPartition, offset: i64) -> bool {
-        let lost = self.0.get(&place);
+        let lost = self.offsets.get(&place);
         lost.is_some_and(|lost| lost.contains(&offset))
+    }
+
+    pub(super) fn add(&mut self, root: RecordOrigin, is_uncertain: bool) {
+        self.offsets
+            .entry(root.place)
+            .or_default()
+            .insert(root.offset);
+        self.uncertain.extend(is_uncertain.then_some(root));
+    }
+
+    pub(super) fn reset_count(&mut self, partition: i32) {
+        self.reset.insert(partition);
+    }
+
+    /// A worker cannot know which of the deleted offsets were transaction markers.
+    pub(super) fn count(
+        &self,
+        cluster: &Cluster,
+        place: TopicPartition,
+    ) -> Option<RangeInclusive<usize>> {
+        let lost = self.offsets.get(&place).into_iter().flatten();
+        let records = lost.clone().filter(|&&offset| {
+            let stored = cluster.log(place).at(offset);
+            stored.is_some_and(|it| cluster.counts(it.by))
+                && !self.uncertain.contains(&RecordOrigin { place, offset })
+        });
+        (!self.reset.contains(&place.partition)).then(|| records.count()..=lost.count())
     }
 }
 
@@ -46,22 +83,25 @@ impl Checker {
                 if self.seen.contains_key(&(holding, Lane::Source, offset)) {
                     continue;
                 }
-                self.loss.0.entry(place).or_default().insert(offset);
-                if log.at(offset).is_some_and(|lost| cluster.counts(lost.by)) {
-                    self.finish(RecordOrigin { place, offset }, State::Dropped);
+                let root = RecordOrigin { place, offset };
+                self.loss.add(root, false);
+                if self
+                    .histories
+                    .get(&root)
+                    .is_some_and(|it| it.state == State::Unread)
+                {
+                    self.end_unhandled(root, Fate::Lost);
                     let is_above = offset > self.committed[&place];
                     self.reached
                         .extend(is_above.then_some(Situation::OutOfOrder("loss above a hole")));
                 }
             }
-            let lost = self.loss.0.entry(place).or_default();
-            let records = lost.iter().filter_map(|offset| log.at(*offset));
-            let records = records.filter(|lost| cluster.counts(lost.by)).count();
             let mark: CommitMark = self.finished.mark(place.partition).parse().expect("a mark");
             let counted = mark.lost.map_or(0, |lost| lost.records as usize);
-            // A worker cannot know which of the deleted offsets were transaction markers.
-            if !(records..=lost.len()).contains(&counted) {
-                let detail = format!("{place:?} counts {counted} lost offsets, of {lost:?}");
+            if let Some(lost) = self.loss.count(cluster, place)
+                && !lost.contains(&counted)
+            {
+                let detail = format!("{place:?} counts {counted} lost offsets, not {lost:?}");
                 return broken(Invariant::EVERY_RECORD_ACCOUNTED_FOR, detail);
             }
         }

@@ -7,13 +7,16 @@ mod calls;
 mod cases;
 mod conservation;
 mod copies;
+mod deferred;
 mod fates;
 mod finished;
 mod handler_data;
 mod held;
+mod journal;
 mod loss;
 mod positions;
 mod rejections;
+mod repeats;
 mod requests;
 mod versions;
 mod withdrawn;
@@ -22,8 +25,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use redrive_core::config::options::BreakerCounts;
 use redrive_core::config::policy::Policy;
-use redrive_core::record::position::{CommitMark, Epoch, Lane, Offset, Partition, ResumeState};
+use redrive_core::record::position::{
+    CommitMark, Epoch, Lane, Offset, Partition, ResumeState, WriterId,
+};
 use redrive_core::state::LanePosition;
 use redrive_core::state::guard::Version;
 use redrive_core::state::recovery::RecoveryInfo;
@@ -32,6 +38,7 @@ use redrive_core::worker::invariant::{Breach, Invariant, InvariantId};
 
 use self::calls::{Call, CallKey};
 use self::cases::Cases;
+use self::deferred::Deferrals;
 use self::finished::Finished;
 use self::handler_data::HandlerData;
 use self::held::HeldRecords;
@@ -43,6 +50,7 @@ use super::cluster::group::Process;
 use super::cluster::{Cluster, TopicPartition};
 use super::coverage::Reached;
 use super::lineage::RecordOrigin;
+use super::model::{Journal, Pass};
 use super::plan::{Fault, Plan};
 use super::source::outputs_of;
 
@@ -50,6 +58,11 @@ use super::source::outputs_of;
 #[derive(Clone, Debug)]
 struct RecordHistory {
     state: State,
+    pass: Pass,
+    /// It was resent or rewound at some time.
+    was_repeated: bool,
+    /// The case numbers that its resend has skipped.
+    skipped_cases: usize,
     /// When it was written, unless that was after the last fault.
     arrived: Option<Duration>,
     attempt: i64,
@@ -65,16 +78,17 @@ struct RecordHistory {
     earlier: TerminalCounts,
 }
 
-/// How many dead letters and stale copies a record has.
+/// How many outputs, dead letters and stale copies a record has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct TerminalCounts {
+    outputs: usize,
     dead: usize,
     stale: usize,
 }
 
 impl RecordHistory {
     fn is_replayed(&self) -> bool {
-        self.earlier.dead > 0
+        self.pass != Pass::First
     }
 }
 
@@ -82,6 +96,8 @@ impl RecordHistory {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Unread,
+    /// It is listed in the state topic, and stays in the source.
+    Deferred,
     Waiting(TopicPartition, i64),
     Emitted,
     /// Dropped without effect, because it was not newer than the applied version.
@@ -130,6 +146,21 @@ pub(crate) struct Checker {
     committed: BTreeMap<TopicPartition, i64>,
     finished: Finished,
     loss: Loss,
+    deferrals: Deferrals,
+    journal: Journal,
+    /// The index of each owner's latest call for a record.
+    last_calls: BTreeMap<(Ownership, RecordOrigin), usize>,
+    /// The resent records whose copies are not consumed, each with its index in the journal.
+    resends: BTreeMap<RecordOrigin, usize>,
+    /// The tasks that have read their source again, or may have.
+    moved: BTreeSet<i32>,
+    /// Whether expired offsets may repeat records.
+    allows_repeats: bool,
+    /// Whether `forget-after` acts within the run.
+    forgets: bool,
+    /// The time of the latest operator action.
+    pub(crate) acted_at: Duration,
+    breaker_counts: BreakerCounts,
     /// The position of each lane according to the state topic.
     noted: BTreeMap<TopicPartition, LanePosition>,
     /// When a task's offsets were last committed without any change.
@@ -191,6 +222,15 @@ impl Checker {
             committed: BTreeMap::new(),
             finished: Finished::default(),
             loss: Loss::default(),
+            deferrals: Deferrals::default(),
+            journal: Journal::default(),
+            last_calls: BTreeMap::new(),
+            resends: BTreeMap::new(),
+            moved: BTreeSet::new(),
+            allows_repeats: plan.swarm.is_some(),
+            forgets: plan.forgets(),
+            acted_at: Duration::ZERO,
+            breaker_counts: plan.options_at(Duration::ZERO, WriterId(0)).breaker_counts,
             noted: BTreeMap::new(),
             tail: plan
                 .out_of_order
@@ -236,6 +276,9 @@ impl Checker {
         let history = RecordHistory {
             arrived: (now < plan.faults_end).then_some(now),
             state: State::Unread,
+            pass: Pass::First,
+            was_repeated: false,
+            skipped_cases: 0,
             attempt: 0,
             first_attempt_at: None,
             deadline_at: None,
@@ -296,6 +339,8 @@ impl Checker {
             changes |= mark.is_some_and(|mark| {
                 (mark.resume, mark.recovery) != (task.mark.resume, task.mark.recovery)
             });
+            // Another client has overwritten the count of deferred records.
+            changes |= mark.is_none() && task.mark.deferred.is_some();
             // An owner commits before its first call, even if nothing changed since the previous
             // owner. A mark may also still be in flight.
             changes |=
@@ -388,6 +433,7 @@ impl Checker {
     ) {
         self.opened.insert((process, partition.0, epoch), now);
         self.holds.opened(partition.0, process, now);
+        self.journal.last_opened = now;
     }
 
     /// R8: a worker's two producers never have transactions open at the same time.

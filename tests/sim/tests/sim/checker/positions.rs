@@ -9,6 +9,7 @@ use redrive_core::worker::invariant::{Breach, Invariant};
 use super::super::cluster::transactions::TxnNumber;
 use super::super::cluster::{Cluster, Topic, TopicPartition};
 use super::super::coverage::Situation;
+use super::super::lineage::RecordOrigin;
 use super::super::stored_offsets::{Offsets, entry_lane};
 use super::{Checker, broken};
 
@@ -25,6 +26,8 @@ impl Checker {
                     entry,
                     StateEntry::Applied { .. }
                         | StateEntry::Pause(_)
+                        | StateEntry::Deferred(_)
+                        | StateEntry::PausedTenants
                         | StateEntry::Held { .. }
                         | StateEntry::Blockers { .. }
                         | StateEntry::Clock(Some(_))
@@ -74,16 +77,35 @@ impl Checker {
             .try_for_each(|(place, position)| self.note(cluster, *place, position))
     }
 
-    /// Forgets the offsets of a task and returns true, unless resuming from its positions would
-    /// repeat a record.
-    pub(crate) fn expire_offsets(&mut self, cluster: &Cluster, partition: i32) -> bool {
+    /// Forgets the offsets of a task and returns the repeated records, unless resuming from its
+    /// positions would repeat one that the checker cannot follow.
+    pub(crate) fn expire_offsets(
+        &mut self,
+        cluster: &Cluster,
+        partition: i32,
+    ) -> Option<Vec<RecordOrigin>> {
         let places = || {
             cluster
                 .lanes()
                 .map(|at| TopicPartition::lane(at, partition))
         };
-        if places().any(|place| self.first_repeated(cluster, place).is_some()) {
-            return false;
+        let source = TopicPartition {
+            topic: Topic::Source,
+            partition,
+        };
+        let repeating: Vec<_> = places()
+            .filter(|place| self.first_repeated(cluster, *place).is_some())
+            .collect();
+        let repeated = match repeating[..] {
+            [] => Vec::new(),
+            [only] if only == source && self.allows_repeats => {
+                self.read_again(cluster, source, self.noted_offset(source))?
+            }
+            _ => return None,
+        };
+        if self.allows_repeats {
+            self.loss.reset_count(partition);
+            self.moved.insert(partition);
         }
         for place in places() {
             let noted = self.noted_offset(place);
@@ -92,7 +114,7 @@ impl Checker {
             self.finished.expire(place, finished);
             self.committed.insert(place, noted);
         }
-        true
+        Some(repeated)
     }
 
     fn note(

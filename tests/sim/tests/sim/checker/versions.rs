@@ -14,7 +14,8 @@ use super::super::cluster::transactions::TxnNumber;
 use super::super::cluster::{Cluster, Topic, TopicPartition};
 use super::super::held_records::{self, count};
 use super::super::lineage::{self, RecordOrigin};
-use super::super::versions::{applied_in, order_key, rules, version_of_copy};
+use super::super::model::Pass;
+use super::super::versions::{applied_in, order_key, rules, version_of_copy, without_base};
 use super::copies::{Consumed, same_bytes};
 use super::withdrawn::is_cancelled;
 use super::{Checker, State, broken};
@@ -108,12 +109,19 @@ impl Checker {
             let state = self.histories[&record.source].state;
             let now = self.versions.newest.get(&key).copied();
             let source = record.source;
+            let pass = self.histories[&source].pass;
+            let is_repeated = policy.order.uses_offsets() && self.histories[&source].was_repeated;
             match (state, version) {
+                // A rewind handles all records again, with higher versions.
+                (State::Emitted, _) if policy.order.uses_offsets() && pass == Pass::Rewound => {}
+                (State::Dropped, _) if is_repeated && self.has_later_record(cluster, record) => {}
                 (State::Emitted, Some(version)) => {
                     let was = before.get(&key).copied().unwrap_or(now);
                     let newer = match was {
                         None => true,
-                        Some(was) if rules.equal == Equal::Apply => version >= was.version,
+                        Some(was) if rules.equal == Equal::Apply || is_repeated => {
+                            version >= was.version
+                        }
                         Some(was) => version > was.version,
                     };
                     if !newer || now.is_none_or(|now| now.version < version) {
@@ -171,7 +179,7 @@ impl Checker {
                         return broken(Invariant::ONE_FATE_PER_RECORD, detail);
                     }
                 }
-                (State::Unread | State::Waiting(..) | State::Dead, _) => {}
+                (State::Unread | State::Deferred | State::Waiting(..) | State::Dead, _) => {}
             }
         }
         self.check_output_order(cluster, serial, rules.equal)
@@ -198,6 +206,7 @@ impl Checker {
             if let Some(GuardKey::Attempts(key)) = key.as_deref().and_then(GuardKey::read) {
                 let entry = value.as_ref().map(|it| StoredAttempts::read(it).unwrap());
                 let floor = entry.and_then(|entry| Some(entry.attempts.floor?.version.0));
+                let floor = floor.map(|it| without_base(&self.policy.order, it));
                 self.versions
                     .floors
                     .insert((place.partition, key.to_vec()), floor);
@@ -214,6 +223,18 @@ impl Checker {
                 *highest = version.max(*highest);
             }
         }
+    }
+
+    fn has_later_record(&self, cluster: &Cluster, record: &Consumed) -> bool {
+        let (key, log) = (
+            self.known_of(cluster, record).key.1,
+            cluster.log(record.source.place),
+        );
+        log.data(record.source.offset + 1, log.end())
+            .any(|(_, it)| {
+                cluster.counts(it.by)
+                    && order_key(&self.policy.order, &it.record).as_ref() == Some(&key)
+            })
     }
 
     /// The source records of a record's key, if tombstones take the next version.
@@ -279,6 +300,10 @@ impl Checker {
             let Some((key, applied)) = applied_in(&stored.record) else {
                 continue;
             };
+            // The checker remembers it, so that an older record after the expiry is found.
+            if applied.is_none() && self.forgets {
+                continue;
+            }
             let Some(applied) = applied else {
                 return broken(
                     Invariant::VERSION_NEVER_DECREASES,
@@ -445,6 +470,9 @@ impl Checker {
             let Some(version) = version_of_copy(&original.record) else {
                 continue;
             };
+            if self.policy.order.uses_offsets() && self.histories[&root].was_repeated {
+                continue;
+            }
             let key = order_key(&self.policy.order, &original.record).unwrap_or_default();
             let key = (root.place.partition, key);
             let last: Option<(i64, RecordOrigin)> =
@@ -486,6 +514,7 @@ impl Checker {
             );
         };
         let told = lineage::number(&copy.record.headers, "redrive-version");
+        let told = told.map(|it| without_base(&self.policy.order, it));
         let known = self.known_of(cluster, record);
         if told.is_none() || told != known.version {
             let detail = format!(
@@ -523,6 +552,13 @@ impl Checker {
         let holds = match reason {
             "no-key" => {
                 policy.order.keeps_state() && order_key(&policy.order, &stored.record).is_none()
+            }
+            // The state may not cover a copy any more, and the source may not show its place.
+            "no-version" if policy.order.uses_offsets() => {
+                record.place.topic != Topic::Source
+                    && (self.forgets
+                        || self.moved.contains(&record.place.partition)
+                        || self.histories[&record.source].is_replayed())
             }
             "no-version" if count(&policy.order).is_some() => version.is_none(),
             "version-conflict" if count(&policy.order).is_some() => version.is_some(),

@@ -1,6 +1,6 @@
 //! One partition's log: data, control markers and the last stable offset.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use redrive_core::record::Record;
 use redrive_core::record::position::Offset;
@@ -40,6 +40,8 @@ pub(crate) struct Log {
     entries: Vec<Entry>,
     /// The log start offset. Earlier entries are kept for the checker.
     start: i64,
+    /// The records that compaction has removed. They too are kept for the checker.
+    compacted: BTreeSet<i64>,
     /// First offset of each transaction whose marker is not written yet.
     open: BTreeMap<TxnNumber, i64>,
 }
@@ -52,6 +54,14 @@ impl Log {
     /// Raises the log start offset, at most to the last stable offset.
     pub(super) fn delete_before(&mut self, offset: i64) {
         self.start = self.start.max(offset.min(self.last_stable()));
+    }
+
+    pub(super) fn compact(&mut self, offset: i64) {
+        self.compacted.insert(offset);
+    }
+
+    pub(crate) fn is_compacted(&self, offset: i64) -> bool {
+        self.compacted.contains(&offset)
     }
 
     pub(crate) fn end(&self) -> i64 {
@@ -108,6 +118,7 @@ impl Log {
         };
         let seen = self
             .data(from, end)
+            .filter(|(offset, _)| !self.is_compacted(*offset))
             .filter(|(_, stored)| match (isolation, stored.by) {
                 (Isolation::Uncommitted, _) | (_, None) => true,
                 (Isolation::Committed, Some(serial)) => ending(serial) == TxnEnd::Committed,

@@ -194,9 +194,9 @@ impl Cluster {
     }
 
     /// Commits a source offset for the group as another application would.
-    pub(crate) fn commit_before(&mut self, partition: i32) {
+    pub(crate) fn commit_as_another_client(&mut self, partition: i32, offset: i64) {
         let committed = Committed {
-            offset: 0,
+            offset,
             metadata: String::new(),
             order: 0,
         };
@@ -208,6 +208,10 @@ impl Cluster {
     pub(crate) fn expire_offsets(&mut self, partition: i32) {
         self.committed
             .retain(|place, _| place.partition != partition);
+    }
+
+    pub(crate) fn compact(&mut self, place: TopicPartition, offset: i64) {
+        self.log_mut(place).compact(offset);
     }
 
     pub(crate) fn delete_before(&mut self, place: TopicPartition, offset: i64) {

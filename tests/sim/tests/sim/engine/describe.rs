@@ -96,6 +96,14 @@ fn write_event(f: &mut Formatter<'_>, event: &Input) -> fmt::Result {
                 cases.cases().count()
             )
         }
+        Input::DeferredLoaded(load) => {
+            let read: Vec<_> = load.records.iter().map(|it| it.offset.0).collect();
+            let (partition, compacted, start) = (load.partition, &load.compacted, load.log_start);
+            write!(
+                f,
+                "DeferredLoaded p{partition} {read:?}, compacted {compacted:?}, log start {start:?}"
+            )
+        }
         Input::SourceScanned(scan) => write!(f, "SourceScanned {:?}", scan.offsets),
         Input::RecordRead(FoundRecord { at, record }) => {
             write!(f, "Sought {}: {}", delivery(at), record.is_some())

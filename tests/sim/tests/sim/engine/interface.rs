@@ -1,11 +1,11 @@
-//! Runs one seed in seven through the released `Processor`, and the others through `Engine`.
+//! Runs one recorded seed in seven through the released `Processor`, and the others through `Engine`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use redrive_core::config::policy::Policy;
 use redrive_core::record::envelope::DeliveryId;
-use redrive_core::record::position::WriterId;
+use redrive_core::record::position::{Partition, WriterId};
 use redrive_core::released::finished::apply_metadata;
 use redrive_core::released::keys;
 use redrive_core::released::policy::{Options, join, split};
@@ -16,9 +16,11 @@ use redrive_core::worker::read::{
     CaseLoad, EndLookup, ExpiredKeys, FoundEnd, FoundRecord, HeldLoad, LoadedCases, LoadedHeld,
     RestoredTask, TaskRestore,
 };
-use redrive_core::worker::status::MemoryUse;
+use redrive_core::worker::status::{MemoryUse, TaskStatus};
 use redrive_engine::released::{Action, Event, Processor};
 use redrive_engine::{Committed, Engine, EngineConfig, Input, Output};
+
+use crate::plan::Plan;
 
 pub(super) enum Interface {
     Internal(Box<Engine>),
@@ -26,15 +28,27 @@ pub(super) enum Interface {
 }
 
 impl Interface {
-    pub(super) fn new(seed: u64, policy: Arc<Policy>, options: Options, writer: WriterId) -> Self {
+    pub(super) fn new(
+        plan: &Plan,
+        policy: Arc<Policy>,
+        options: Options,
+        writer: WriterId,
+    ) -> Self {
+        // The released types lack these settings.
+        let deferral = policy.deferral;
+        let tenants = policy.tenants.clone().filter(|_| options.tenants.is_some());
         let (policy, _) = split(Arc::unwrap_or_clone(policy));
-        match crate::failure_policy::routing(seed) {
-            None if seed % 7 == 3 => Self::Released(
+        match plan.features.routes.then(crate::failure_policy::routing) {
+            None if plan.seed % 7 == 3 && plan.swarm.is_none() => Self::Released(
                 Processor::with_options(Arc::new(policy), options, writer, writer.0).into(),
             ),
             routing => Self::Internal(
                 Engine::new(
-                    EngineConfig::new(Arc::new(join(policy, options))),
+                    EngineConfig::new(Arc::new(Policy {
+                        deferral,
+                        tenants,
+                        ..join(policy, options)
+                    })),
                     routing,
                     writer,
                     writer.0,
@@ -101,6 +115,14 @@ impl Interface {
         }
     }
 
+    pub(super) fn task_status(&mut self, partition: Partition, now: Now) -> Option<TaskStatus> {
+        let Self::Internal(engine) = self else {
+            return None;
+        };
+        let mut tasks = engine.stats(now).tasks.into_iter();
+        tasks.find_map(|(of, status)| (of == partition).then_some(status))
+    }
+
     pub(super) fn has_tasks(&self) -> bool {
         match self {
             Self::Internal(engine) => engine.tasks().next().is_some(),
@@ -110,7 +132,7 @@ impl Interface {
 }
 
 /// Also makes the calls that precede the event.
-pub(crate) fn event_of(input: Input, processor: &mut Processor) -> Event {
+fn event_of(input: Input, processor: &mut Processor) -> Event {
     match input {
         Input::Restored(RestoredTask {
             partition,
@@ -255,7 +277,7 @@ pub(crate) fn event_of(input: Input, processor: &mut Processor) -> Event {
     }
 }
 
-pub(crate) fn output_of(action: Action, processor: &Processor) -> Output {
+fn output_of(action: Action, processor: &Processor) -> Output {
     match action {
         Action::Transact(transaction) => {
             let mut transaction = Transaction::from(*transaction);

@@ -3,7 +3,7 @@
 
 mod blocked_control;
 pub(crate) mod describe;
-pub(crate) mod interface;
+mod interface;
 mod rejection_bugs;
 mod reordering;
 
@@ -19,6 +19,7 @@ use redrive_core::record::Record;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::{Epoch, Lane, Offset, Partition, Sequence, WriterId};
 use redrive_core::released::policy::Options;
+use redrive_core::state::deferred::is_deferral_key;
 use redrive_core::state::{PositionAccuracy, StateEntry};
 use redrive_core::time::{Now, Timestamp};
 use redrive_core::worker::event::{
@@ -26,14 +27,16 @@ use redrive_core::worker::event::{
 };
 use redrive_core::worker::isolation::IsolationGrant;
 use redrive_core::worker::read::TaskRestore;
-use redrive_core::worker::status::MemoryUse;
+use redrive_core::worker::status::{MemoryUse, TaskStatus};
 use redrive_engine::{Input, Output};
 
 use self::blocked_control::WithheldControl;
 use self::interface::Interface;
 use self::reordering::Reordering;
 use super::lineage::{self, RecordOrigin};
+use super::plan::Plan;
 use super::planted_bugs::{Bug, is_answer};
+use super::swarm::tenants;
 use rejection_bugs::{accuse, forgets, omit_value};
 
 /// The id of a transaction that no engine began.
@@ -82,14 +85,15 @@ impl std::fmt::Debug for SimEngine {
 
 impl SimEngine {
     pub(crate) fn new(
-        seed: u64,
+        plan: &Plan,
         policy: Arc<Policy>,
         options: Options,
         writer: WriterId,
         bug: Option<Bug>,
     ) -> Self {
+        let seed = plan.seed;
         Self {
-            engine: Interface::new(seed, Arc::clone(&policy), options.clone(), writer),
+            engine: Interface::new(plan, Arc::clone(&policy), options.clone(), writer),
             options,
             bug,
             policy,
@@ -118,11 +122,28 @@ impl SimEngine {
         self.engine.memory_use()
     }
 
+    /// `None` through the released interface.
+    pub(crate) fn task_status(&mut self, partition: Partition, now: Now) -> Option<TaskStatus> {
+        let mut status = self.engine.task_status(partition, now)?;
+        match (self.bug, &mut status.keys) {
+            (Some(Bug::HeldMiscounted), Some(keys)) => keys.held += 1,
+            (Some(Bug::HeadSkipped), _) => status
+                .heads
+                .iter_mut()
+                .for_each(|(_, head)| head.offset = head.offset.next()),
+            _ => {}
+        }
+        Some(status)
+    }
+
     pub(crate) fn has_tasks(&self) -> bool {
         self.engine.has_tasks()
     }
 
     pub(crate) fn handle(&mut self, mut event: Input, now: Now) {
+        if self.options.tenants.is_some() {
+            tenants::add_headers(&mut event, self.bug);
+        }
         while let Some(result) = self.ended_batches.pop_front() {
             self.forward(Input::BatchEnded(result), now);
         }
@@ -320,6 +341,16 @@ impl SimEngine {
                     *offset = offset.next();
                 }
             }
+            Bug::DeferralNotWritten | Bug::DeferralNotRemoved => {
+                transaction.writes.retain(|write| {
+                    !write.key.as_deref().is_some_and(is_deferral_key)
+                        || write.value.is_some() == (bug == Bug::DeferralNotRemoved)
+                })
+            }
+            Bug::DeferredUncounted => transaction
+                .tasks
+                .iter_mut()
+                .for_each(|task| task.mark.deferred = None),
             Bug::FollowerFirst => self.followers.apply_bug(transaction),
             Bug::OffsetTooLow => {
                 for (lane, offset) in transaction

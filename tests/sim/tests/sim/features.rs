@@ -1,0 +1,61 @@
+//! The groups of settings and actions that a plan has.
+
+use super::random::Random;
+use super::{batches, failure_policy, operators, out_of_order, runtime_inputs, swarm, versions};
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Features {
+    pub(crate) failure_policy: bool,
+    pub(crate) poison_pills: bool,
+    pub(crate) routes: bool,
+    pub(crate) operators: bool,
+    pub(crate) out_of_order: bool,
+    pub(crate) batches: bool,
+    pub(crate) runtime_inputs: bool,
+    pub(crate) offsets_as_versions: bool,
+    /// The numbers of workers and of partitions, in place of the plan's own.
+    pub(crate) size: Option<(usize, i32)>,
+}
+
+impl Features {
+    pub(crate) fn of(seed: u64) -> Self {
+        if seed >= swarm::FIRST_SEED {
+            Self::draw(&mut Random::new(seed ^ 0xfea7))
+        } else {
+            Self::of_recorded_seed(seed)
+        }
+    }
+
+    fn draw(random: &mut Random) -> Self {
+        let (failure_policy, batches) = (random.chance(40), random.chance(25));
+        Self {
+            failure_policy,
+            poison_pills: failure_policy && random.chance(30),
+            // A topology cannot have both.
+            routes: !batches && random.chance(20),
+            operators: random.chance(50),
+            out_of_order: true,
+            batches,
+            runtime_inputs: random.chance(30),
+            offsets_as_versions: random.chance(25),
+            size: Some((random.between(1, 3) as usize, random.between(1, 3) as i32)),
+        }
+    }
+
+    /// The trace hashes, the regression seeds and most planted bugs depend on these plans.
+    fn of_recorded_seed(seed: u64) -> Self {
+        let has = |first: u64| seed % (2 * (first - 1)) >= first;
+        let failure_policy = seed >= failure_policy::FIRST_SEED;
+        Self {
+            failure_policy,
+            poison_pills: failure_policy && seed.is_multiple_of(2),
+            routes: failure_policy && seed.is_multiple_of(3),
+            operators: has(operators::FIRST_SEED),
+            out_of_order: has(out_of_order::FIRST_SEED),
+            batches: has(batches::FIRST_SEED),
+            runtime_inputs: has(runtime_inputs::FIRST_SEED),
+            offsets_as_versions: has(versions::FIRST_OFFSET_SEED),
+            size: None,
+        }
+    }
+}

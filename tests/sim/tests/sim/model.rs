@@ -1,0 +1,237 @@
+//! A sequential model of a run's result. It knows the order settings, and nothing of scheduling.
+//!
+//! It reads each key's source records from first to last, and says which fates they may have and in
+//! which order they reach the handler. Those two determine the handler's final data.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use redrive_core::config::policy::{Equal, First, Guard, OrderPolicy, Policy, TombstoneVersion};
+use redrive_core::record::Record;
+
+use super::lineage::{self, RecordOrigin};
+use super::versions::{order_key, version_of};
+
+/// The reasons of dead letters that follow from the order settings.
+const ORDER_REASONS: [&str; 4] = [
+    "no-version",
+    "version-conflict",
+    "version-gap",
+    "predecessor-dead",
+];
+
+/// A failed check of the result, with the name of that check.
+#[derive(Clone, Debug)]
+pub(crate) struct Finding {
+    pub(crate) check: &'static str,
+    pub(crate) detail: String,
+}
+
+pub(crate) fn found<T>(check: &'static str, detail: String) -> Result<T, Finding> {
+    Err(Finding { check, detail })
+}
+
+/// Everything that happened to the source records, as seen from outside the workers.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Journal {
+    pub(crate) records: BTreeMap<RecordOrigin, Record>,
+    pub(crate) calls: Vec<Call>,
+    /// In the order of their commits.
+    pub(crate) endings: Vec<Ending>,
+    /// The records for which a call or a verification has failed.
+    pub(crate) failed: BTreeSet<RecordOrigin>,
+    /// The records that operators resent, in that order.
+    pub(crate) resent: Vec<RecordOrigin>,
+    /// When a task last got an owner.
+    pub(crate) last_opened: Duration,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Call {
+    pub(crate) root: RecordOrigin,
+    pub(crate) attempt: u32,
+    pub(crate) at: Duration,
+    pub(crate) has_failed: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Ending {
+    pub(crate) root: RecordOrigin,
+    pub(crate) pass: Pass,
+    pub(crate) fate: Fate,
+    /// The index of the call whose result was committed.
+    pub(crate) call: Option<usize>,
+}
+
+/// Why a record goes through the pipeline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pass {
+    First,
+    Replayed,
+    /// With its index among the resent records.
+    Resent(usize),
+    Rewound,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Fate {
+    Handled,
+    /// It was stale or a duplicate.
+    Dropped,
+    Dead(String),
+    Filtered,
+    Lost,
+    /// Compaction removed it after its offset was committed.
+    Compacted,
+}
+
+/// The source records of one key, in order.
+pub(crate) type Line<'a> = Vec<(RecordOrigin, &'a Record)>;
+
+impl Journal {
+    pub(crate) fn lines(&self, order: &OrderPolicy) -> impl Iterator<Item = Line<'_>> {
+        let mut lines: BTreeMap<_, Line<'_>> = BTreeMap::new();
+        for (root, record) in &self.records {
+            if let Some(key) = order_key(order, record) {
+                let line = lines.entry((root.place.partition, key)).or_default();
+                line.push((*root, record));
+            }
+        }
+        lines.into_values()
+    }
+
+    pub(crate) fn endings_of(&self, line: &Line<'_>) -> Vec<&Ending> {
+        let is_in = |it: &&Ending| {
+            line.binary_search_by_key(&it.root, |(root, _)| *root)
+                .is_ok()
+        };
+        self.endings.iter().filter(is_in).collect()
+    }
+
+    pub(crate) fn check(&self, policy: &Policy) -> Result<(), Finding> {
+        // A scheduled record joins its key when it is due.
+        let is_scheduled = |root: &RecordOrigin| {
+            let due = policy.due.as_ref();
+            due.is_some_and(|it| lineage::text(&self.records[root].headers, it.as_str()).is_some())
+        };
+        for line in self.lines(&policy.order) {
+            let endings = self.endings_of(&line);
+            self.check_no_record_is_given_up(&line, &endings)?;
+            // A rejected output takes back what was decided after it.
+            let is_taken_back = endings.iter().any(|it| {
+                matches!(&it.fate, Fate::Dead(reason) if reason == "too-large" || reason == "refused")
+            });
+            let is_plain =
+                |it: &&Ending| !self.failed.contains(&it.root) && !is_scheduled(&it.root);
+            if policy.order.gap_timeout().is_none() && !is_taken_back {
+                check_order(endings.iter().copied().filter(is_plain))?;
+            }
+            let is_sequential = |it: &&Ending| {
+                is_plain(it)
+                    && it.pass == Pass::First
+                    && match &it.fate {
+                        Fate::Handled | Fate::Dropped | Fate::Filtered => true,
+                        Fate::Dead(reason) => ORDER_REASONS.contains(&reason.as_str()),
+                        Fate::Lost | Fate::Compacted => false,
+                    }
+            };
+            if endings.iter().all(is_sequential) {
+                check_fates(&policy.order, &line, &endings)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_no_record_is_given_up(
+        &self,
+        line: &Line<'_>,
+        endings: &[&Ending],
+    ) -> Result<(), Finding> {
+        for Ending { root, fate, .. } in endings {
+            let is_unjust = match fate {
+                Fate::Dead(reason) if reason == "deadline" || reason == "exhausted" => {
+                    !self.failed.contains(root)
+                }
+                // Nothing replaces it, so the handler's row stays as it was.
+                Fate::Compacted => line.last().is_some_and(|(last, _)| last == root),
+                _ => false,
+            };
+            if is_unjust {
+                return found("fate", format!("{root:?} did not fail, and is {fate:?}"));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Records that do not fail reach the handler in the order of the source, or of their resend.
+fn check_order<'a>(endings: impl Iterator<Item = &'a Ending>) -> Result<(), Finding> {
+    let (mut first, mut resent) = (BTreeMap::new(), BTreeMap::new());
+    for ending in endings.filter(|it| it.fate == Fate::Handled) {
+        match (ending.pass, ending.call) {
+            (Pass::First, Some(call)) => first.insert(call, (ending.root.offset, ending.root)),
+            (Pass::Resent(index), Some(call)) => resent.insert(call, (index as i64, ending.root)),
+            _ => None,
+        };
+    }
+    for (check, calls) in [("order", first), ("resend order", resent)] {
+        if !calls.values().is_sorted() {
+            let roots: Vec<_> = calls.values().map(|(_, root)| root).collect();
+            return found(
+                check,
+                format!("none fails, and they are handled as {roots:?}"),
+            );
+        }
+    }
+    Ok(())
+}
+
+/// The fates of a key in which nothing fails.
+fn check_fates(order: &OrderPolicy, line: &Line<'_>, endings: &[&Ending]) -> Result<(), Finding> {
+    let dead = |reason: &str| Fate::Dead(reason.to_owned());
+    let mut applied = None;
+    for (root, record) in line {
+        let Some(Ending { fate, .. }) = endings.iter().find(|it| it.root == *root) else {
+            return found("fate", format!("{root:?} has none"));
+        };
+        let version = version_of(record);
+        let permitted = match (&order.guard, version) {
+            (Guard::None, _) => vec![Fate::Handled, Fate::Filtered],
+            // Its version depends on what was in flight.
+            (Guard::Latest(rules), None)
+                if record.value.is_none() && rules.tombstone == TombstoneVersion::Next =>
+            {
+                return Ok(());
+            }
+            (_, None) => vec![dead("no-version")],
+            (Guard::Latest(_), _) if version > applied => vec![Fate::Handled],
+            (Guard::Latest(_), _) if version < applied => vec![Fate::Dropped],
+            (Guard::Latest(rules), _) => match rules.equal {
+                Equal::Conflict => vec![Fate::Dropped, dead("version-conflict")],
+                Equal::Apply => vec![Fate::Dropped, Fate::Handled],
+                Equal::Drop => vec![Fate::Dropped],
+            },
+            (Guard::Contiguous(rules), Some(version)) => {
+                let next = match (applied, rules.first) {
+                    (Some(applied), _) => applied + 1,
+                    (None, First::At(first)) => first.0,
+                    (None, First::Any) => version,
+                };
+                match version.cmp(&next) {
+                    std::cmp::Ordering::Less => vec![Fate::Dropped, dead("version-conflict")],
+                    std::cmp::Ordering::Equal => vec![Fate::Handled],
+                    // Whether the gap closes in time is not a matter of order.
+                    std::cmp::Ordering::Greater => return Ok(()),
+                }
+            }
+        };
+        if !permitted.contains(fate) {
+            let detail = format!("{root:?}, version {version:?} after {applied:?}, is {fate:?}");
+            return found("fate", detail);
+        }
+        if *fate == Fate::Handled {
+            applied = version;
+        }
+    }
+    Ok(())
+}

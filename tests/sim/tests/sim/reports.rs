@@ -1,0 +1,74 @@
+//! Compares what a pipeline at rest reports with the checker's own counts.
+
+use std::time::Duration;
+
+use redrive_core::record::position::{Lane, Partition};
+use redrive_core::state::deferred::DeferredSummary;
+
+use super::cluster::TopicPartition;
+use super::coverage::Situation;
+use super::model::{Finding, found};
+use super::world::World;
+
+impl World {
+    /// Whether no record is on its way between two places.
+    pub(crate) fn is_at_rest(&self) -> bool {
+        let is_idle = |slot: &super::slot::Slot| {
+            let machine = slot.machine.as_ref();
+            machine.is_some_and(|it| it.memory_use().admitted == 0)
+                && slot.doubtful.is_none()
+                && slot.readers.values().all(|reader| !reader.answering)
+        };
+        self.is_stable() && !self.cluster.transactions.any_open() && self.slots.iter().all(is_idle)
+    }
+
+    pub(crate) fn check_reports(&mut self) {
+        let mut partitions = 0..self.plan.partitions;
+        if let Err(finding) = partitions.try_for_each(|it| self.check_task_reports(it)) {
+            self.finding.get_or_insert(finding);
+        }
+    }
+
+    fn check_task_reports(&mut self, partition: i32) -> Result<(), Finding> {
+        let counts = self.checker.count(&self.cluster, partition);
+        let source = self
+            .cluster
+            .committed(TopicPartition::lane(Lane::Source, partition));
+        let metadata = source.map_or("", |it| it.metadata.as_str());
+        let lost = self.mark(partition).and_then(|mark| mark.lost);
+        let lost = lost.map_or(0, |it| it.records as usize);
+        // A worker looks for deleted records every few seconds.
+        let is_noticed = self
+            .deleted_at
+            .is_none_or(|at| self.now > at + Duration::from_secs(30));
+        if is_noticed && counts.lost.as_ref().is_some_and(|it| !it.contains(&lost)) {
+            return found("lost count", format!("`{metadata}` for {counts:?}"));
+        }
+        let deferred = DeferredSummary::read(metadata).map_or(0, |it| it.count as usize);
+        if !counts.deferred.contains(&deferred) {
+            return found("deferred count", format!("`{metadata}` for {counts:?}"));
+        }
+        if deferred > 0 {
+            self.reached.insert(Situation::Swarm("deferred at rest"));
+        }
+
+        let owner = self.cluster.group.owner(partition).expect("it is stable");
+        let worker = &mut self.slots[owner.slot];
+        let now = worker.clocks(self.now);
+        let machine = worker.machine.as_mut().expect("it is stable");
+        let Some(status) = machine.task_status(Partition(partition), now) else {
+            return Ok(());
+        };
+        if status.keys.map_or(0, |keys| keys.held) != counts.held {
+            return found("held count", format!("{status:?} for {counts:?}"));
+        }
+        // The lag counts the due and the waiting records of a lane from its head on.
+        for (lane, first) in &counts.first_waiting {
+            let head = status.heads.iter().find(|(of, _)| of == lane);
+            if head.is_some_and(|(_, head)| head.offset.0 > *first) {
+                return found("waiting count", format!("{status:?} for {counts:?}"));
+            }
+        }
+        Ok(())
+    }
+}

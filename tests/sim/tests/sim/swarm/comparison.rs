@@ -1,0 +1,267 @@
+//! Runs a calm plan again without each setting that only schedules work. The result must be the
+//! same, and tenants must not make a healthy key wait.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use redrive_core::config::options::BreakerCounts;
+use redrive_core::config::policy::{OnExhausted, TombstoneVersion};
+use redrive_core::config::tenant::Tenant;
+use redrive_core::failure::outcome::Cause;
+use redrive_core::operator::control::{self, Command};
+
+use redrive_core::record::Record;
+
+use super::actions::Action;
+use super::tenants::tenant_in;
+use crate::coverage::Situation;
+use crate::lineage::RecordOrigin;
+use crate::model::{Fate, Finding, Journal, Line, found};
+use crate::plan::Plan;
+use crate::planted_bugs::Bug;
+use crate::run::{Failure, FailureKind, Passed, drive_plan};
+use crate::source::planned_failure;
+use crate::versions::{rules, version_of};
+
+/// How much later a healthy key may be with tenants than without.
+const MAX_DELAY: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Setting {
+    Tenants,
+    Rate,
+    Batches,
+    Pauses,
+    Breaker,
+    Memory,
+    Workers,
+}
+
+impl Setting {
+    const ALL: [Self; 7] = [
+        Self::Tenants,
+        Self::Rate,
+        Self::Batches,
+        Self::Pauses,
+        Self::Breaker,
+        Self::Memory,
+        Self::Workers,
+    ];
+
+    /// `None` if the plan does not have this setting.
+    fn removed_from(self, plan: &Plan) -> Option<Plan> {
+        let mut plan = plan.clone();
+        let policy = Arc::make_mut(&mut plan.policy);
+        let had_it = match self {
+            Self::Tenants => {
+                plan.swarm.as_mut()?.actions.clear();
+                policy.tenants.take().is_some()
+            }
+            Self::Rate => policy.limits.rate.take().is_some(),
+            Self::Batches => policy.batch.take().is_some(),
+            Self::Pauses => {
+                let had_pauses = has_pauses(&plan);
+                plan.requests.clear();
+                had_pauses
+            }
+            Self::Breaker => {
+                (policy.limits.flood, policy.breaker_counts) = (None, BreakerCounts::Failures);
+                policy.limits.breaker.take().is_some()
+            }
+            Self::Memory => plan.out_of_order.as_mut()?.memory_bytes.take().is_some(),
+            Self::Workers => std::mem::replace(&mut plan.workers, 1) > 1,
+        };
+        had_it.then_some(plan)
+    }
+}
+
+fn has_pauses(plan: &Plan) -> bool {
+    let mut commands = plan.requests.iter().map(|(.., it)| control::read(it).1);
+    commands.any(|it| matches!(it, Ok(Command::Pause)))
+}
+
+pub(crate) fn check(
+    plan: &Plan,
+    passed: &mut Passed,
+    bug: Option<Bug>,
+    lines: Option<usize>,
+) -> Result<(), Failure> {
+    for setting in Setting::ALL {
+        let Some(other) = setting.removed_from(plan) else {
+            continue;
+        };
+        let without = drive_plan(other, bug, lines).map_err(|failure| Failure {
+            detail: format!("without {setting:?}: {}", failure.detail),
+            ..failure
+        })?;
+        let mut checked = check_same_result(plan, &passed.journal, &without.journal);
+        // A late rebalance delays the records of one run only.
+        let first_arrival = plan.out_of_order.as_ref().map(|it| it.first_arrival);
+        let is_settled =
+            Some(passed.journal.last_opened.max(without.journal.last_opened)) < first_arrival;
+        if setting == Setting::Tenants && is_settled && is_below_saturation(plan) {
+            passed.reached.insert(Situation::Swarm("isolation"));
+            checked =
+                checked.and_then(|()| check_isolation(plan, &passed.journal, &without.journal));
+        }
+        checked.map_err(|Finding { check, detail }| Failure {
+            seed: plan.seed,
+            kind: FailureKind::Wrong(check),
+            detail: format!("with and without {setting:?}: {detail}"),
+            trace: passed.trace.clone(),
+        })?;
+    }
+    Ok(())
+}
+
+fn check_same_result(plan: &Plan, with: &Journal, without: &Journal) -> Result<(), Finding> {
+    assert!(with.records == without.records, "the sources differ");
+    let fate = |journal: &Journal, root: RecordOrigin| {
+        let ending = journal.endings.iter().find(|it| it.root == root);
+        ending.map(|it| it.fate.clone())
+    };
+    for line in with.lines(&plan.policy.order) {
+        for root in determined(plan, &line, without) {
+            let (with, without) = (fate(with, root), fate(without, root));
+            if with != without {
+                return found(
+                    "scheduling",
+                    format!("{root:?} is {with:?} and {without:?}"),
+                );
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The records of a key whose fate does not depend on when a retry is due or a gap times out.
+fn determined(plan: &Plan, line: &Line<'_>, without: &Journal) -> Vec<RecordOrigin> {
+    let order = &plan.policy.order;
+    let fails = |(root, it): &(RecordOrigin, &Record)| {
+        planned_failure(plan, *root, (&it.headers, it.timestamp), 1).is_some()
+    };
+    let gap = Fate::Dead("version-gap".to_owned());
+    let has_gap = without.endings_of(line).iter().any(|it| it.fate == gap);
+    let follows = order.parks() == Some(OnExhausted::Follow);
+    if let Some(timeout) = order.gap_timeout() {
+        // A version that arrives about when its gap times out may be in time or not.
+        let is_close = |(index, (_, early)): (usize, &(RecordOrigin, &Record))| {
+            line[index..].iter().any(|(_, late)| {
+                version_of(late) < version_of(early)
+                    && late.timestamp.since(early.timestamp) > timeout / 2
+            })
+        };
+        if has_gap || line.iter().any(fails) || line.iter().enumerate().any(is_close) {
+            return Vec::new();
+        }
+        // Either of two records with the same version may be the one that is applied.
+        let count = |of| {
+            line.iter()
+                .filter(|(_, it)| version_of(it) == version_of(of))
+                .count()
+        };
+        return line
+            .iter()
+            .filter(|(_, it)| count(it) == 1)
+            .map(|(root, _)| *root)
+            .collect();
+    }
+    if !line.iter().any(fails) || !order.is_guarded() && !follows {
+        return line.iter().map(|(root, _)| *root).collect();
+    }
+    if follows || rules(order).is_none_or(|it| it.tombstone == TombstoneVersion::Next) {
+        return Vec::new();
+    }
+    // The newest version decides what the handler ends with.
+    let newest = line.iter().filter_map(|(_, it)| version_of(it)).max();
+    let newest = line.iter().filter(|(_, it)| version_of(it) == newest);
+    let newest: Vec<_> = newest.map(|(root, _)| *root).collect();
+    if newest.len() == 1 {
+        newest
+    } else {
+        Vec::new()
+    }
+}
+
+/// Whether the handler's capacity and the limits in `tenants.md` leave room for every healthy key.
+fn is_below_saturation(plan: &Plan) -> bool {
+    let (policy, calls) = (
+        &plan.policy,
+        plan.out_of_order.as_ref().expect("a swarm seed"),
+    );
+    let outage = plan.tenants().and_then(|it| it.outage.as_ref());
+    let hangs = outage.is_some_and(|it| it.cause == Cause::TimedOut);
+    let has_slots = policy
+        .concurrency
+        .is_some_and(|it| it * 4 <= policy.flow.window * 3);
+    policy.limits.rate.is_none()
+        && policy.limits.flood.is_none()
+        && policy.concurrency.is_none_or(|it| it > 4)
+        && policy.flow.window > 4
+        && policy.batch.is_none_or(|it| it.max_wait < MAX_DELAY / 10)
+        && policy.deferral.tenants > 40
+        && calls.memory_bytes.is_none()
+        && !has_pauses(plan)
+        && (!hangs || has_slots && !plan.features.routes)
+}
+
+fn check_isolation(plan: &Plan, with: &Journal, without: &Journal) -> Result<(), Finding> {
+    let troubled = troubled_tenants(plan, with);
+    let first_calls = |journal: &Journal| -> BTreeMap<_, _> {
+        let calls = journal.calls.iter().rev();
+        calls.map(|it| ((it.root, it.attempt), it.at)).collect()
+    };
+    let (times, usual) = (first_calls(with), first_calls(without));
+    for line in with.lines(&plan.policy.order) {
+        if line
+            .iter()
+            .any(|(_, it)| troubled.contains(&tenant_in(&it.headers)))
+        {
+            continue;
+        }
+        // Which records wait behind a retry depends on the exact time of that retry.
+        let has_failure = line.iter().any(|(root, _)| with.failed.contains(root));
+        let compared = if has_failure { &line[..1] } else { &line[..] };
+        for (root, _) in compared {
+            for (call, at) in times.range((*root, 0)..=(*root, 2)) {
+                if let Some(usual) = usual.get(call).filter(|it| *at > **it + MAX_DELAY) {
+                    return found(
+                        "isolation",
+                        format!("{call:?} is called at {at:?} and {usual:?}"),
+                    );
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The tenants that are limited, paused or failing.
+fn troubled_tenants(plan: &Plan, journal: &Journal) -> BTreeSet<Tenant> {
+    let (limits, tenants) = (
+        plan.policy.tenants.as_ref().unwrap(),
+        plan.tenants().unwrap(),
+    );
+    let all = journal.records.values().map(|it| tenant_in(&it.headers));
+    let mut troubled: BTreeSet<_> = all
+        .filter(|it| {
+            limits.of(it).rate.is_some()
+                || limits.of(it).concurrency.is_some()
+                || tenants.outage_of(it).is_some()
+        })
+        .collect();
+    for (_, action) in plan.swarm.iter().flat_map(|it| &it.actions) {
+        if let Action::PauseTenant(tenant) = action {
+            troubled.insert(tenant.clone());
+        }
+    }
+    // Each worker sees only some of a tenant's calls, so any five failures may open a breaker.
+    let mut failures: BTreeMap<Tenant, u32> = BTreeMap::new();
+    for call in journal.calls.iter().filter(|it| it.has_failed) {
+        let tenant = tenant_in(&journal.records[&call.root].headers);
+        *failures.entry(tenant).or_default() += 1;
+    }
+    troubled.extend(failures.into_iter().filter(|it| it.1 >= 5).map(|it| it.0));
+    troubled
+}

@@ -1,0 +1,122 @@
+//! Runs the swarm seeds, and compares their failures with `pinned/known-failures.txt`.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::fs::{self, File};
+use std::ops::Range;
+use std::path::Path;
+
+use super::{FIRST_SEED, completeness};
+use crate::coverage::Situation;
+
+use crate::planted_bugs::Bug;
+use crate::run::{Totals, run, run_all};
+use crate::suite::{assert_reached, selected};
+use crate::{SEEDS, number_from, pinned};
+
+const IN_GATE: u64 = 120;
+
+const SITUATIONS: [&str; 11] = [
+    "deferred",
+    "deferred at rest",
+    "stored",
+    "deferred and lost",
+    "table removed",
+    "resent",
+    "offsets reset",
+    "rewound",
+    "compacted",
+    "forgotten",
+    "isolation",
+];
+
+#[test]
+fn every_check_holds_for_any_subset_of_settings() {
+    if number_from("REDRIVE_SIM_SEED").is_some() {
+        return;
+    }
+    let totals = run_seeds(selected(1).unwrap_or(0..IN_GATE));
+    let expected = SITUATIONS.map(Situation::Swarm).into_iter();
+    assert_reached(&[&totals], expected.chain(completeness::expected()));
+}
+
+#[test]
+fn every_planted_bug_fails_its_check() {
+    let bugs = Bug::IN_SWARM.map(|(bug, _)| (bug, FIRST_SEED..FIRST_SEED + SEEDS));
+    pinned::assert_revealed("swarm-bugs", bugs, |bug, seed| {
+        let (_, check) = Bug::IN_SWARM.iter().find(|(it, _)| it == bug).unwrap();
+        run(seed, Some(*bug), None).is_err_and(|failure| failure.kind.to_string() == *check)
+            && run(seed, None, None).is_ok()
+    });
+}
+
+/// Runs every seed, counted from 0. Fails on an unlisted failure, and on a listed seed that passes.
+fn run_seeds(numbers: Range<u64>) -> Totals {
+    let seeds = FIRST_SEED + numbers.start..FIRST_SEED + numbers.end;
+    let (totals, failures) = run_all(&seeds.clone().collect::<Vec<_>>());
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("pinned/known-failures.txt");
+    // The gate's test and the full tier's test may both record.
+    let lock = File::open(&file).unwrap();
+    lock.lock().unwrap();
+    let text = fs::read_to_string(&file).unwrap();
+    let mut by_check: BTreeMap<String, Vec<_>> = BTreeMap::new();
+    let mut failing = Vec::new();
+    for failure in &failures {
+        let line = format!("{} {}", failure.seed, failure.kind);
+        if !text.lines().any(|it| entry(it) == line) {
+            by_check
+                .entry(failure.kind.to_string())
+                .or_default()
+                .push(failure);
+        }
+        failing.push(line);
+    }
+    let (fixed, kept): (Vec<_>, Vec<_>) = text.lines().partition(|line| {
+        let seed = line.split(' ').next().and_then(|it| it.parse().ok());
+        seed.is_some_and(|it| seeds.contains(&it)) && !failing.iter().any(|it| it == entry(line))
+    });
+    let mut problems = String::new();
+    if number_from("REDRIVE_SIM_RECORD").is_some() {
+        fs::write(&file, kept.join("\n") + "\n").unwrap();
+    } else if !fixed.is_empty() {
+        writeln!(
+            problems,
+            "no longer fail, so REDRIVE_SIM_RECORD=1 removes them: {fixed:?}"
+        )
+        .unwrap();
+    }
+    for (check, failures) in by_check {
+        writeln!(
+            problems,
+            "{check}: {} of {} seeds",
+            failures.len(),
+            numbers.clone().count()
+        )
+        .unwrap();
+        for failure in failures {
+            writeln!(
+                problems,
+                "  {} {check} # {:.220}",
+                failure.seed, failure.detail
+            )
+            .unwrap();
+        }
+    }
+    assert!(
+        problems.is_empty(),
+        "\n{problems}hint: REDRIVE_SIM_SEED runs one seed and shows every step"
+    );
+    totals
+}
+
+/// A line of the known failures without its comment.
+fn entry(line: &str) -> &str {
+    line.split('#').next().unwrap_or_default().trim()
+}
+
+mod full {
+    #[test]
+    fn the_remaining_seeds_pass() {
+        super::run_seeds(super::IN_GATE..crate::SEEDS);
+    }
+}
