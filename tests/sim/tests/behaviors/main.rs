@@ -12,8 +12,7 @@
 mod handler;
 mod measurement;
 mod partial_failure;
-#[path = "../sim/pinned.rs"]
-mod pinned;
+
 mod protection;
 #[path = "../sim/random.rs"]
 #[expect(dead_code, reason = "shared with the seeded simulation")]

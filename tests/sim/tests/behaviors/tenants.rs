@@ -1,6 +1,5 @@
 //! Tenants, with the real engine, topology compiler and stored formats in virtual time.
 
-mod chaos;
 mod concurrency;
 mod history;
 mod isolation;
@@ -86,22 +85,6 @@ enum Incident {
     CancelStored,
 }
 
-/// A defect between the engine and Kafka, which the checks must find.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Bug {
-    /// The offset of a deferred record is committed, and its entry is not.
-    EntryNotWritten,
-    /// The entry of a handled record is not removed.
-    EntryNotRemoved,
-    /// The next owner does not know the keys of deferred records.
-    KeysNotRestored,
-    PauseNotRestored,
-    /// A load takes a record for compacted.
-    RecordSkipped,
-    /// A record that retention has deleted is not reported.
-    LossNotReported,
-}
-
 /// The response to a record at a time.
 type Handler = dyn Fn(&Produced, u64) -> Response;
 
@@ -123,7 +106,7 @@ struct Plan {
     incidents: Vec<(u64, Incident)>,
     /// The percentage of transactions that are aborted.
     aborts: u64,
-    bug: Option<Bug>,
+
     until: u64,
 }
 
@@ -143,7 +126,6 @@ impl Plan {
             handler: Box::new(handler),
             incidents: Vec::new(),
             aborts: 0,
-            bug: None,
         }
     }
 

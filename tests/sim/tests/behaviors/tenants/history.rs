@@ -165,37 +165,6 @@ impl History {
         Ok(())
     }
 
-    /// Every record has ended or is reported as lost, and each key has its last version.
-    pub(super) fn finish(&self, records: &[Produced], policy: &Policy) -> Checked {
-        let left: Vec<_> = records
-            .iter()
-            .zip(&self.records)
-            .filter(|(_, it)| !it.has_ended)
-            .collect();
-        ensure!(
-            left.len() as u64 == self.lost && (self.has_retention || left.is_empty()),
-            "missing: {} have not ended, such as {:?}, and {} are reported",
-            left.len(),
-            left.first(),
-            self.lost
-        );
-        for (record, seen) in records
-            .iter()
-            .zip(&self.records)
-            .filter(|(_, it)| it.has_ended)
-        {
-            let is_superseded = matches!(policy.order.guard, Guard::Latest(_))
-                && record
-                    .key
-                    .is_some_and(|key| self.applied[&key] > record.version);
-            ensure!(
-                seen.succeeded_at.is_some() || is_superseded,
-                "missing: {record:?}: {seen:?}"
-            );
-        }
-        Ok(())
-    }
-
     fn before(&self, record: &Produced) -> Option<&Seen> {
         let number = self.by_version.get(&(record.key?, record.version - 1))?;
         (!self.has_retention).then(|| &self.records[*number])

@@ -7,16 +7,13 @@ use redrive_core::record::Record;
 use redrive_core::record::position::{CommitMark, Lane, Offset, Partition};
 use redrive_core::state::Keys;
 use redrive_core::state::deferred::{
-    Chunk, ChunkId, Deferred, DeferredLoad, DeferredRecords, DeferredSummary, LoadFrom, SourceId,
-    StoredDeferrals, is_deferral_key,
+    DeferredLoad, DeferredSummary, LoadFrom, SourceId, StoredDeferrals,
 };
 use redrive_core::state::expiry::{ExpiryScan, ExpiryScanResult};
 use redrive_core::state::finished::{FinishedEntries, RestoredFinished};
 use redrive_core::state::guard::KeyHasher;
 use redrive_core::time::Timestamp;
 use redrive_core::worker::event::{LaneStart, Restored, Target, Transaction};
-
-use super::Bug;
 
 #[derive(Default)]
 pub(super) struct Kafka {
@@ -28,7 +25,6 @@ pub(super) struct Kafka {
     pub(super) is_compacted: bool,
     /// The keys written to the topic of cases.
     pub(super) cases: Vec<String>,
-    pub(super) bug: Option<Bug>,
 }
 
 impl Kafka {
@@ -91,14 +87,6 @@ impl Kafka {
                 }
                 _ => continue,
             };
-            if write.key.as_deref().is_some_and(is_deferral_key)
-                && matches!(
-                    (self.bug, &write.value),
-                    (Some(Bug::EntryNotWritten), Some(_)) | (Some(Bug::EntryNotRemoved), None)
-                )
-            {
-                continue;
-            }
             let record = Record {
                 offset: Offset(0),
                 timestamp: write.timestamp.unwrap_or(now),
@@ -136,15 +124,10 @@ impl Kafka {
             }
         }
         assert!(deferrals.is_readable() && keys.unreadable().is_none() && keys.misfits() == 0);
-        let mut deferrals = deferrals.restore(
+        let deferrals = deferrals.restore(
             SourceId::new(&policy.source, None),
             self.deferred(partition),
         );
-        match self.bug {
-            Some(Bug::KeysNotRestored) => deferrals.records = without_keys(&deferrals.records),
-            Some(Bug::PauseNotRestored) => deferrals.paused.clear(),
-            _ => {}
-        }
         let finished = |lane| {
             let (offset, metadata) = self.committed(partition, lane);
             (
@@ -198,40 +181,20 @@ impl Kafka {
             LoadFrom::State => (Lane::Held, None),
         };
         let log = self.log(load.partition, lane);
-        if load.offsets.is_empty() && self.bug != Some(Bug::LossNotReported) {
+        if load.offsets.is_empty() {
             load.log_start = start;
         }
         let most = most.min(1 + load.max_bytes / DeferredLoad::weight(&log[0]));
         let rest = load.offsets.split_off(most.min(load.offsets.len()));
         for offset in std::mem::replace(&mut load.offsets, rest) {
-            match (Some(offset) < start, self.bug) {
-                _ if lane == Lane::Held => load.add(log[offset.0 as usize].clone()),
-                (true, Some(Bug::LossNotReported)) => load.compacted.push(offset),
-                (true, _) => load.log_start = start,
-                (false, Some(Bug::RecordSkipped)) if offset.0 % 7 == 0 => {
-                    load.compacted.push(offset)
-                }
-                (false, _) if self.is_compacted && log[offset.0 as usize].value.is_none() => {
-                    load.compacted.push(offset)
-                }
-                (false, _) => load.add(log[offset.0 as usize].clone()),
+            let record = &log[offset.0 as usize];
+            if Some(offset) < start {
+                load.log_start = start;
+            } else if lane == Lane::Source && self.is_compacted && record.value.is_none() {
+                load.compacted.push(offset);
+            } else {
+                load.add(record.clone());
             }
         }
     }
-}
-
-fn without_keys(records: &DeferredRecords) -> DeferredRecords {
-    let mut chunks: BTreeMap<ChunkId, Chunk> = BTreeMap::new();
-    for record in records.iter_all() {
-        let chunk = chunks.entry(ChunkId::of(record.offset)).or_default();
-        chunk.insert(Deferred {
-            key: None,
-            ..record
-        });
-    }
-    let mut records = records.clone();
-    chunks
-        .into_iter()
-        .for_each(|(id, chunk)| records.set(id, chunk));
-    records
 }

@@ -98,7 +98,7 @@ impl<'a> World<'a> {
             table: plan.tenants.as_deref(),
             pauses: BTreeMap::new(),
         };
-        world.kafka.bug = plan.bug;
+
         world.workers = (0..plan.workers).map(|_| world.start_worker()).collect();
         for partition in 0..plan.partitions {
             world.assign(Partition(partition), partition as usize % plan.workers);
