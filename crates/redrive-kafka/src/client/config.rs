@@ -337,10 +337,10 @@ pub(crate) fn transactional_producer(
         // MiB, above which it closes the connection without a response.
         .enforce("message.max.bytes", "100000000")
         .enforce("batch.size", &batch_bytes.to_string())
-        // The offsets of held records come from delivery reports.
+        // The offsets of held records, and of the stored records of tenants, come from delivery reports.
         .enforce(
             "delivery.report.only.error",
-            if pipeline.policy.order.holds() {
+            if pipeline.policy.order.holds() || pipeline.policy.tenants.is_some() {
                 "false"
             } else {
                 "true"

@@ -87,6 +87,18 @@ fn user_properties_override_defaults_but_not_enforced_properties() {
     );
 }
 
+#[test]
+fn with_tenants_the_producer_reports_where_it_has_stored_a_record() {
+    let (kafka, mut pipeline) = (fixture::kafka("localhost:9092"), fixture::pipeline("p"));
+    let reports_successes = |pipeline: &Pipeline| {
+        let config = transactional_producer(&kafka, pipeline, "id", 1000);
+        config.get("delivery.report.only.error") == Some("false")
+    };
+    assert!(!reports_successes(&pipeline));
+    pipeline.policy.tenants = Some(Default::default());
+    assert!(reports_successes(&pipeline));
+}
+
 /// Returns every configuration of pipeline `p` in app `t`, with its default `client.id`.
 fn every_client(kafka: &Kafka) -> Vec<(ClientConfig, &'static str)> {
     let pipeline = &fixture::pipeline("p");
