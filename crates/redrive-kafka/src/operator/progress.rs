@@ -84,11 +84,14 @@ impl RangeReader {
     fn entries(&self, state: &TopicName, partitions: &[Partition]) -> Result<Entries, OpsError> {
         let mut entries = Entries::new();
         // A tool can set the group's offsets before the pipeline's topics exist.
-        if self.partitions(state)?.is_none() {
+        let count = self.partitions(state)?.unwrap_or(0);
+        // Another task's partition may have no leader.
+        let mut wanted = partitions.to_vec();
+        wanted.retain(|it| usize::try_from(it.0).is_ok_and(|number| number < count));
+        if wanted.is_empty() {
             return Ok(entries);
         }
-        let mut ranges = self.ranges(state)?;
-        ranges.retain(|range| partitions.contains(&range.partition));
+        let ranges = self.committed_ranges(state, &wanted)?;
         self.read(&ranges, |partition, record| {
             let (finished, deferrals) = entries.entry(partition).or_default();
             let (key, value) = (record.key.as_deref(), record.value.as_deref());

@@ -477,7 +477,7 @@ impl RangeReader {
             .collect())
     }
 
-    fn committed_ranges(
+    pub(super) fn committed_ranges(
         &self,
         topic: &TopicName,
         partitions: &[Partition],

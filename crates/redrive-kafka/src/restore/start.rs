@@ -122,7 +122,7 @@ impl StartResolver<'_> {
     }
 
     /// For an offset without a commit mark. The group may still be a pipeline's, whose mark another
-    /// client has overwritten. It is taken for one if its state topic is visible under the default name.
+    /// client has overwritten. It is taken for one if its own topics are visible under their default names.
     fn first_deferred(
         &self,
         group: &str,
@@ -136,13 +136,16 @@ impl StartResolver<'_> {
         if !parts.is_some_and(|(app, pipeline)| is_part(app) && is_part(pipeline)) {
             return Ok(None);
         }
-        let state = TopicName::new(&format!("{group}.state"));
+        let topic = |role: &str| TopicName::new(&format!("{group}.{role}"));
         let reader = RangeReader::open(self.kafka, self.pipeline, Isolation::Committed)?;
-        // The group of another application needs no ACL for such a topic.
-        if let Err(OpsError::Topic { .. }) = reader.partitions(&state) {
-            return Ok(None);
+        for role in ["state", "cases", "control"] {
+            match reader.partitions(&topic(role)) {
+                // The group of another application needs no ACL for such a topic.
+                Ok(None) | Err(OpsError::Topic { .. }) => return Ok(None),
+                found => drop(found?),
+            }
         }
-        let deferred = reader.deferred(&state, &[partition])?;
+        let deferred = reader.deferred(&topic("state"), &[partition])?;
         Ok(deferred
             .get(&partition)
             .and_then(|it| Some(it.iter().next()?.offset)))
