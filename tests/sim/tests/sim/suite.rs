@@ -29,7 +29,7 @@ pub(crate) const PLAIN: Suite = Suite {
     first: 1,
     step: 0,
     divisors: &[1],
-    in_gate: 100,
+    in_gate: 30,
 };
 
 pub(crate) const FAILURE_POLICY: Suite = Suite {
