@@ -88,6 +88,21 @@ pub(crate) fn await_deferred(payments: &TestPipeline, count: u64) -> Value {
     })
 }
 
+/// The name under which `pending ls` lists the stored retry or replay with this origin.
+fn stored_name(payments: &TestPipeline, origin: &str) -> String {
+    let listed = run(
+        payments,
+        &["pending", "ls", "--tenant", ACME, "--output", "json"],
+    );
+    let records = serde_json::Deserializer::from_str(&listed).into_iter::<Value>();
+    let record = records
+        .map(Result::unwrap)
+        .find(|it| it["origin"] == origin);
+    let name = record.as_ref().and_then(|it| it["record"].as_str());
+    let name = name.filter(|it| it.starts_with("deferred/0/"));
+    name.expect(&listed).to_owned()
+}
+
 fn reject_invalid(_: u32, value: Bytes) -> HandlerResponse {
     let is_invalid = String::from_utf8_lossy(&value).contains("invalid");
     let status = if is_invalid {
@@ -233,27 +248,23 @@ fn the_retries_and_replays_of_a_paused_tenant_are_stored_and_survive_a_kill() {
     await_stored(3);
 
     worker.kill();
-    let worker = payments.run(0);
+    let (worker, log) = Binary::run_captured_with(&payments.text, 0, "info", &[]);
     send(&payments, &[("d", "beta")]);
     eventually("the new worker has restored the task", || {
         outputs(&payments.pipeline) == [1, 3]
     });
-    let listed = run(
-        &payments,
-        &["pending", "ls", "--tenant", ACME, "--output", "json"],
-    );
-    let records = serde_json::Deserializer::from_str(&listed).into_iter();
-    let records: Vec<Value> = records.map(Result::unwrap).collect();
-    let name_of = |offset| {
-        let record = records.iter().find(|it| it["origin"] == origin(offset));
-        let name = record.and_then(|it| it["record"].as_str());
-        name.filter(|it| it.starts_with("deferred/0/"))
-            .expect(&listed)
+    let [_, _, cancelled] = [0, 1, 2].map(|offset| stored_name(&payments, &origin(offset)));
+    let assert_deferred = |topology: &str, offset| {
+        let (_, traced, stderr) = redrive(topology, &["trace", &origin(offset)]);
+        assert!(
+            traced.contains("not yet handled: deferred"),
+            "{traced}{stderr}"
+        );
     };
-    let [_, _, cancelled] = [0, 1, 2].map(name_of);
-    let traced = run(&payments, &["trace", &origin(0)]);
-    assert!(traced.contains("not yet handled: deferred"), "{traced}");
-    redrive(&payments.text, &["pending", "cancel", cancelled, "--yes"]);
+    assert_deferred(&payments.text, 0);
+    // Without the table, only the offset metadata shows that records are stored.
+    assert_deferred(&draft.text(Kafka::shared()), 0);
+    redrive(&payments.text, &["pending", "cancel", &cancelled, "--yes"]);
     await_stored(2);
 
     request(&payments, "resume");
@@ -266,7 +277,26 @@ fn the_retries_and_replays_of_a_paused_tenant_are_stored_and_survive_a_kill() {
     assert_eq!(payments.copies(0).len(), 2);
     let (code, stdout, stderr) = resend.join().unwrap();
     assert_eq!(code, Some(0), "{stdout}{stderr}");
+
+    // No restore tells this owner where it has stored the next retry.
+    send(&payments, &[("fails-e", ACME)]);
+    eventually("the record waits in the tier", || {
+        payments.copies(0).len() == 3
+    });
+    request(&payments, "pause");
+    redrive(&payments.text, &["pending", "expedite", "--all", "--yes"]);
+    await_stored(1);
+    stored_name(&payments, &origin(4));
+    assert_deferred(&payments.text, 4);
+    request(&payments, "resume");
+    eventually("the retry is handled", || {
+        outputs(&payments.pipeline).contains(&4)
+    });
+    await_stored(0);
     assert_eq!(worker.end().code(), Some(0));
+    assert_eq!((payments.fates(), payments.copies(0).len()), (6, 3));
+    let log = log.contents();
+    assert_eq!(log.matches("task restored").count(), 1, "{log}");
 }
 
 #[test]

@@ -99,6 +99,8 @@ pub enum Output {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Committed {
     pub counts: FateCounts,
+    /// Those of `counts` that were stored retries or replays. They count in the held lane.
+    pub stored: FateCounts,
     /// By task and lane. Empty without [`reports_records`](crate::EngineConfig::reports_records).
     pub records: Vec<(DeliveryId, Arc<Envelope>, Disposition)>,
 }

@@ -1,8 +1,8 @@
 //! Finds records by key or id in all topics of a pipeline, and reports what happened to each.
 //!
 //! A record's outcome is committed together with its offset. The search therefore fetches the committed
-//! offsets first, then reads the held records, and then the other topics. Whatever it takes as
-//! finished has its outcome among the records that it reads later.
+//! offsets first, then reads the held and stored records, and then the other topics. Whatever it
+//! takes as finished has its outcome among the records that it reads later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -185,7 +185,7 @@ pub fn trace(client: &PipelineClient, request: &TraceRequest) -> Result<Trace, D
     if let Some((since, oldest)) = search.since.as_mut().zip(search.found.keys().next()) {
         *since = oldest.written.min(*since);
     }
-    if policy.order.holds() {
+    if policy.order.holds() || policy.tenants.is_some() || snapshot.may_have_deferred {
         search.cover(&pipeline.state.name, Search::read_held)?;
     }
     let tiers = (snapshot.tiers.iter())

@@ -17,7 +17,7 @@ use redrive_topology::model::Pipeline;
 pub enum StaleKind {
     /// The source, directly or after being held. The producer's versions went back.
     Source,
-    /// A tier or a replay. A newer version overtook the record, which is routine.
+    /// A tier or a replay, directly or after being stored. A newer version overtook the record, which is routine.
     Retry,
 }
 
@@ -44,21 +44,28 @@ struct Drops {
 }
 
 impl StaleLog {
-    /// Counts the stale records among committed fates.
-    pub fn record(&mut self, fates: &FateCounts, now: Monotonic) {
-        for ((partition, lane, fate), count) in fates {
+    /// Counts the stale records among committed fates. `stored` are those of them that were stored
+    /// retries or replays.
+    pub fn record(&mut self, fates: &FateCounts, stored: &FateCounts, now: Monotonic) {
+        for (key @ (partition, lane, fate), count) in fates {
             if *fate != Fate::Drop(Dropped::Stale) {
                 continue;
             }
-            let kind = match lane {
-                Lane::Source | Lane::Held => StaleKind::Source,
-                Lane::Tier(_) | Lane::Replay | Lane::Control => StaleKind::Retry,
+            let retries = match lane {
+                Lane::Source | Lane::Held => stored.get(key).copied().unwrap_or(0),
+                Lane::Tier(_) | Lane::Replay | Lane::Control => *count,
             };
-            let drops = self.0.entry(kind).or_default();
-            drops.total = drops.total.saturating_add(*count);
-            drops.last_drop = now;
-            drops.unlogged = drops.unlogged.saturating_add(*count);
-            drops.unlogged_partitions.insert(*partition);
+            let kinds = [
+                (StaleKind::Source, count.saturating_sub(retries)),
+                (StaleKind::Retry, retries),
+            ];
+            for (kind, count) in kinds.into_iter().filter(|(_, count)| *count > 0) {
+                let drops = self.0.entry(kind).or_default();
+                drops.total = drops.total.saturating_add(count);
+                drops.last_drop = now;
+                drops.unlogged = drops.unlogged.saturating_add(count);
+                drops.unlogged_partitions.insert(*partition);
+            }
         }
     }
 
@@ -121,6 +128,14 @@ mod tests {
     }
 
     #[test]
+    fn a_stored_retry_is_no_stale_source_record() {
+        let (mut log, fates) = (StaleLog::default(), dropped(Dropped::Stale, Lane::Held, 0));
+        log.record(&fates, &fates, at(1));
+        let totals = [StaleKind::Source, StaleKind::Retry].map(|kind| log.total(kind));
+        assert_eq!(totals, [None, Some((2, at(1)))]);
+    }
+
+    #[test]
     fn each_kind_is_logged_at_once_and_then_summarised() {
         let (mut log, mut lines) = (StaleLog::default(), Vec::new());
         for second in 0..200 {
@@ -130,7 +145,7 @@ mod tests {
                 40 | 150 => dropped(Dropped::Stale, Lane::Held, 2),
                 _ => dropped(Dropped::Duplicate, Lane::Source, 3),
             };
-            log.record(&fate, at(second));
+            log.record(&fate, &FateCounts::new(), at(second));
             lines.extend(log.poll(at(second)).into_iter().map(|entry| {
                 let partitions = Vec::from_iter(entry.partitions.iter().map(|it| it.0));
                 format!("{second} {:?} {} {partitions:?}", entry.kind, entry.count)

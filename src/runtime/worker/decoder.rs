@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use redrive_codec::{Awaited, Codec, NoCall, OutputEncoder};
 use redrive_core::record::Record;
 use redrive_core::record::position::{Lane, Offset, Partition};
-use redrive_core::state::deferred::DeferredLoad;
+use redrive_core::state::deferred::{DeferredLoad, LoadFrom};
 use redrive_core::worker::event::HandlerCall;
 use redrive_kafka::consumer::reader::LaneId;
 
@@ -74,7 +74,12 @@ impl Decoder {
     pub(crate) fn decode_loads(&mut self) -> impl Iterator<Item = Box<DeferredLoad>> {
         let decoded = self.loads.extract_if(.., |_, (load, decoded, awaited)| {
             let rest = load.records.split_at_mut(*decoded).1;
-            *decoded += self.codec.decode_lane(Lane::Source, rest, awaited);
+            let lane = match load.from {
+                LoadFrom::Source => Lane::Source,
+                // A stored record needs its order key even if the filter excludes it now.
+                LoadFrom::State => Lane::Replay,
+            };
+            *decoded += self.codec.decode_lane(lane, rest, awaited);
             load.filtered.extend(self.codec.take_filtered());
             *decoded == load.records.len()
         });
@@ -140,5 +145,42 @@ impl Decoder {
         let first = records.drain(..ready).collect();
         self.withheld.insert(id, (records, awaited));
         first
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use redrive_core::record::position::Epoch;
+    use redrive_core::time::Timestamp;
+    use redrive_topology::environment::Process;
+    use redrive_topology::model::Topology;
+
+    use super::*;
+
+    #[test]
+    fn a_stored_record_is_decoded_even_if_its_headers_are_filtered() {
+        let text = "edition = 2\napp = 'shop'\nkafka.bootstrap = ['localhost:9092']\n\
+                    [pipeline.orders]\nsource = 'orders'\nstart = 'earliest'\ndecode = 'json'\n\
+                    retry.tiers = ['5s']\nhandler.passthrough = {}\n\
+                    filter.exact.header.type = 'paid'\n\
+                    order = { key.json = '/customer', co-partitioned = true }";
+        let topology = Topology::compile(text, "topology.toml", &Process).unwrap();
+        let mut decoder = Decoder::new(Codec::for_pipeline(&topology.pipelines[0], None).unwrap());
+        for (from, is_decoded) in [(LoadFrom::Source, false), (LoadFrom::State, true)] {
+            let mut load = DeferredLoad::new(Partition(0), Epoch(1), (from, Vec::new()), 0);
+            load.records.push(Record {
+                offset: Offset(7),
+                timestamp: Timestamp::from_millis(0),
+                key: None,
+                value: Some(r#"{"customer":"acme"}"#.into()),
+                headers: Vec::new(),
+                unnamed_headers: 0,
+                decoded: None,
+            });
+            decoder.add_load(Box::new(load));
+            let load = decoder.decode_loads().next().unwrap();
+            assert_eq!(load.filtered, [Offset(7)]);
+            assert_eq!(load.records[0].decoded.is_some(), is_decoded, "{from:?}");
+        }
     }
 }

@@ -114,7 +114,9 @@ impl WorkerLoop {
                 self.membership.try_acknowledge(self.fetcher.source())?;
             }
             Output::Restart(partition) => self.membership.request_restart(partition),
-            Output::Committed(committed) => self.reporter.committed(&committed.counts),
+            Output::Committed(committed) => self
+                .reporter
+                .committed(&committed.counts, &committed.stored),
             Output::Report(report) => self.reporter.reported(report),
             Output::Stop(reason) => return Ok(LoopControl::Stop(reason)),
         }

@@ -493,10 +493,10 @@ impl Reporter {
         });
     }
 
-    pub(crate) fn committed(&mut self, counts: &FateCounts) {
+    pub(crate) fn committed(&mut self, counts: &FateCounts, stored: &FateCounts) {
         let now = self.clock.mono();
         self.emit(FatesCommitted { counts, now });
-        self.stale_log.record(counts, now);
+        self.stale_log.record(counts, stored, now);
     }
 
     /// Handles a report from the engine.

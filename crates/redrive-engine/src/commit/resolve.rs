@@ -240,10 +240,11 @@ impl Committer {
             }
             let fate = Fate::from(&settled.fate);
             task.commit.count_committed(&settled.fate);
-            *fates
-                .counts
-                .entry((partition, settled.id.lane, fate))
-                .or_default() += 1;
+            let key = (partition, settled.id.lane, fate);
+            if settled.read_from.is_stored() {
+                *fates.stored.entry(key.clone()).or_default() += 1;
+            }
+            *fates.counts.entry(key).or_default() += 1;
             if self.reports_records {
                 let envelope = Arc::clone(&settled.envelope);
                 fates

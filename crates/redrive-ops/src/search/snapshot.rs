@@ -15,6 +15,8 @@ pub(super) struct Snapshot {
     pub(super) replays: Progress,
     /// Includes the tiers that were removed from the retry schedule.
     pub(super) tiers: Vec<(Tier, Progress)>,
+    /// Deferred records outlive the `tenants` table.
+    pub(super) may_have_deferred: bool,
     /// The tasks whose offsets have expired, or are beyond the end of a recreated source.
     unusable: BTreeSet<Partition>,
     /// The tasks that have lost records.
@@ -74,6 +76,9 @@ impl Snapshot {
         let deleted = (tiers.iter().flat_map(|(_, progress)| progress.positions()))
             .filter(|(range, next)| next.is_some_and(|next| next < range.from));
         let marks = logs.committed(&pipeline.source, source.committed.keys().copied())?;
+        // Without a mark, another client has overwritten the count.
+        let may_have_deferred =
+            (marks.values()).any(|(_, mark)| mark.is_none_or(|it| it.deferred.is_some()));
         let reported = (marks.into_iter())
             .filter(|(_, (_, mark))| mark.is_some_and(|mark| mark.lost.is_some()));
         let lossy = (deleted.map(|(range, _)| range.partition))
@@ -81,6 +86,7 @@ impl Snapshot {
         Ok(Self {
             unusable: unusable.map(|(range, _)| range.partition).collect(),
             lossy: lossy.collect(),
+            may_have_deferred,
             source,
             replays,
             tiers,

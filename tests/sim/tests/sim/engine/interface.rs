@@ -362,7 +362,7 @@ fn output_of(action: Action, processor: &Processor) -> Output {
             Ok(report) => Output::Report(report),
             Err(counts) => Output::Committed(Committed {
                 counts,
-                records: Vec::new(),
+                ..Committed::default()
             }),
         },
         Action::Stop(value) => Output::Stop(value.into()),
