@@ -59,6 +59,7 @@ pub(crate) struct Deferral {
     is_loading: bool,
     /// When the source's log start offset is next compared with the list.
     retention_check_at: Monotonic,
+    is_checking_retention: bool,
     /// The positions of the pending load from the state topic.
     loading_bodies: Vec<Offset>,
     /// The picked source records that are loaded after those.

@@ -20,10 +20,16 @@ impl Deferral {
             && self.retention_check_at <= now
             && self.stored.iter().next().is_some();
         if is_due {
-            self.retention_check_at = now.plus(CHECK_INTERVAL);
-            self.is_loading = true;
+            (self.is_loading, self.is_checking_retention) = (true, true);
         }
         is_due
+    }
+
+    /// The interval starts with the response, or slow checks would leave no time for other loads.
+    pub(crate) fn end_retention_check(&mut self, now: Monotonic) {
+        if std::mem::take(&mut self.is_checking_retention) {
+            self.retention_check_at = now.plus(CHECK_INTERVAL);
+        }
     }
 
     /// Gives up the records below the log start offset, and returns them. Those in memory are still
@@ -46,5 +52,37 @@ impl Deferral {
         }
         self.unwritten.remove(&[], &lost);
         lost
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use redrive_core::record::position::{Epoch, Partition};
+    use redrive_core::state::deferred::{
+        Chunk, ChunkId, Deferred, DeferredLoad, LoadFrom, RestoredDeferrals,
+    };
+    use redrive_core::time::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn a_slow_check_leaves_a_whole_interval_for_other_loads() {
+        let (mut found, mut chunk) = (RestoredDeferrals::default(), Chunk::default());
+        chunk.insert(Deferred {
+            offset: Offset(0),
+            tenant: &Tenant::from("acme"),
+            key: None,
+        });
+        found.records.set(ChunkId::of(Offset(0)), chunk);
+        let mut deferral = Deferral::restore(found, Timestamp::from_millis(0));
+        assert!(deferral.start_retention_check(Monotonic::default()));
+
+        let responded_at = Monotonic::from_start(CHECK_INTERVAL * 2);
+        let check = DeferredLoad::new(Partition(0), Epoch(1), (LoadFrom::Source, Vec::new()), 0);
+        deferral.end_retention_check(responded_at);
+        deferral.end_load(&check);
+
+        assert!(!deferral.start_retention_check(responded_at));
+        assert!(deferral.start_retention_check(responded_at.plus(CHECK_INTERVAL)));
     }
 }

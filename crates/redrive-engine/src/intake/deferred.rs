@@ -229,6 +229,7 @@ pub(crate) fn on_loaded(
         };
         task.deferral.add_loaded(offset, loaded, load.max_bytes);
     }
+    task.deferral.end_retention_check(cx.now.mono);
     if let Some(missing) = task.deferral.end_load(&load) {
         cx.outbox.push(Output::HeldMissing {
             partition: task.partition,
