@@ -341,16 +341,12 @@ impl Settled {
     /// Whether it is deferred with its body. A tombstone is, because compaction would remove it from
     /// the source and leave no later record of its key in its place.
     pub(crate) fn writes_body(&self) -> bool {
-        let Envelope {
-            key, value, life, ..
-        } = &*self.envelope;
+        let Envelope { key, value, .. } = &*self.envelope;
         matches!(self.fate, Disposition::Store { .. })
             || matches!(self.fate, Disposition::Defer)
                 && self.id.lane == Lane::Source
                 && self.form != CopyForm::Reference
                 && (key.is_some() && value.is_none())
-                // Its stored form would lack the defect, such as an invalid header name.
-                && life.last_failure.is_none()
     }
 
     /// Estimates the memory that the record and its outputs take, in bytes.

@@ -196,9 +196,8 @@ impl Dispatcher {
         pending.started_at.get_or_insert(now.mono);
         pending.turn.called_at = now.mono;
         let to = pending.destination;
-        let attempt = self
-            .failing_keys
-            .attempt(pending.read_from.acts_as(id.lane), pending.key);
+        let lane = pending.read_from.acts_as(id.lane);
+        let attempt = self.failing_keys.attempt(lane, pending.key);
         pending.call = self.destinations.record_start(to, attempt, now.mono);
         self.handler_crashes
             .start(id, &mut pending, policy, now.mono);
@@ -228,7 +227,7 @@ impl Dispatcher {
         *task.dispatch.in_flight_mut(to)? += 1;
         destination.in_flight += 1;
         self.in_flight = self.in_flight.saturating_add(1);
-        self.limits.record_call(share_of(id.lane), now.mono);
+        self.limits.record_call(share_of(lane), now.mono);
         invariant::check_due(id, release, cx);
         let kind = if verifies {
             CallKind::Verification

@@ -229,7 +229,7 @@ impl Turns {
                 let to = pending.destination;
                 queue::push(task, id, to, End::Back);
                 queued += 1;
-                has_new |= queue::share_of(id.lane) == Share::New;
+                has_new |= queue::share_of_waiting(task, id) == Share::New;
             }
         }
         Some(())

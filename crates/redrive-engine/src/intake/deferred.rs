@@ -4,6 +4,8 @@
 use std::sync::Arc;
 
 use redrive_core::config::tenant::Tenant;
+use redrive_core::failure::class::Reason;
+use redrive_core::record::Record;
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::headers;
 use redrive_core::record::position::{Lane, Offset};
@@ -200,11 +202,8 @@ pub(crate) fn on_loaded(
     for mut record in std::mem::take(&mut load.records) {
         let offset = record.offset;
         let is_source_record = Section::of(offset) == Section::Source;
-        if is_source_record
-            && load.from == LoadFrom::State
-            && let Ok(stored) = headers::read_held(&record)
-        {
-            record.timestamp = stored.origin_timestamp;
+        if is_source_record && load.from == LoadFrom::State {
+            restore_source_record(&mut record);
         }
         let is_filtered = load.filtered.binary_search(&offset).is_ok();
         let (mut envelope, due, fate) = match decode::decode_deferred(task, record, is_filtered, cx)
@@ -256,6 +255,18 @@ pub(crate) fn on_loaded(
         cx.commit_queue.request_if_changed(task.partition);
     }
     cx.outbox.mark_dirty(task.partition);
+}
+
+/// Gives a stored source record its timestamp back, and the one defect that a copy cannot have.
+fn restore_source_record(record: &mut Record) {
+    if let Ok(stored) = headers::read_held(record) {
+        record.timestamp = stored.origin_timestamp;
+    }
+    let reason = Reason::BadHeaderName.to_string();
+    let has_bad_name = record.headers.iter().any(|header| {
+        header.name == headers::name::REASON && header.value.as_deref() == Some(reason.as_bytes())
+    });
+    record.unnamed_headers = usize::from(has_bad_name);
 }
 
 fn admit_next(
