@@ -239,7 +239,7 @@ fn a_stored_retry_blocks_its_parked_key_and_is_no_orphan() {
     run_to_success(&plan);
 }
 
-/// The retry of a paused tenant ends as a dead letter, and its key goes on.
+/// The retry of a paused tenant ends as a dead letter, and its key continues.
 fn assert_key_is_freed(mut plan: Plan) {
     plan.records.push(record(2 * SECOND, 0, 2, 1));
     plan.records.push(record(8 * SECOND, 0, 3, 1));

@@ -134,9 +134,12 @@ impl Checker {
             let Some(committed) = self.committed.get(&place) else {
                 continue;
             };
-            // A resend that the source shows as stale is dropped without waiting for its key.
+            // A resend that the source shows as stale is dropped without waiting for its key. It
+            // becomes a dead letter if the broker rejects its copy.
             let history = &self.histories[&source];
-            if history.state == State::Dropped && matches!(history.pass, Pass::Resent(_)) {
+            let is_stale = history.state == State::Dropped
+                || history.state == State::Dead && self.has_rejected_stale_copy(source);
+            if is_stale && matches!(history.pass, Pass::Resent(_)) {
                 continue;
             }
             let key_of = |stored: &Stored| order_key(&self.policy.order, &stored.record);

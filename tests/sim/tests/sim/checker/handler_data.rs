@@ -13,6 +13,7 @@ use redrive_core::worker::invariant::{Breach, Invariant};
 use super::super::cluster::{Cluster, Topic};
 use super::super::held_records::count;
 use super::super::lineage::RecordOrigin;
+use super::super::versions::order_key;
 use super::versions::TaskKey;
 use super::{Checker, Ownership, State, broken};
 
@@ -102,7 +103,18 @@ impl Checker {
                 let detail = format!("{root:?} retries version {version} after {newest}");
                 return broken(Invariant::VERSION_NEVER_DECREASES, detail);
             }
+            // An earlier owner may have dropped it as stale, after a record that is lost by now.
+            let is_lost_of_key = |offset: i64| {
+                let stored = cluster.log(root.place).at(offset);
+                self.loss.contains(root.place, offset)
+                    && stored.is_some_and(|it| order_key(order, &it.record).as_deref() == Some(key))
+            };
+            let may_have_been_stale = order.is_guarded()
+                && follows
+                && root < *newer
+                && (0..root.offset).any(is_lost_of_key);
             if takes_effect
+                && !may_have_been_stale
                 && !row.applied.contains_key(&version)
                 && !row.first_successes.contains(&version)
             {

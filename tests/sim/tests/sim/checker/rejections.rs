@@ -43,6 +43,10 @@ impl Checker {
             .is_some_and(|refused| refused.iter().any(how))
     }
 
+    pub(super) fn has_rejected_stale_copy(&self, root: RecordOrigin) -> bool {
+        self.was_refused(root, |refused| refused.topic == Topic::StaleOutput)
+    }
+
     /// R7: the bytes equal the original's, except for a value that the dead letter topic rejected.
     pub(super) fn check_bytes_kept(
         &self,
