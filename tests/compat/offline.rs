@@ -82,6 +82,8 @@ fn released_records_are_read_with_the_same_values() {
         let released = read_to_string(release.baseline().join("decoded.txt")).unwrap();
         let current = decode::decoded(&baselines_up_to(release));
         for (released, current) in released.lines().zip(&current) {
+            // The frozen copy has its exported name, where 0.2.0 and 0.3.0 printed the internal one.
+            let released = released.replace("RecoveryInfo {", "Custody {");
             assert_eq!(with_released_names(release, current), released);
         }
         assert_eq!(current.len(), released.lines().count());

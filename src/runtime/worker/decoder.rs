@@ -152,6 +152,7 @@ impl Decoder {
 mod tests {
     use redrive_core::record::position::Epoch;
     use redrive_core::time::Timestamp;
+    use redrive_topology::config::PipelineConfig;
     use redrive_topology::environment::Process;
     use redrive_topology::model::Topology;
 
@@ -165,7 +166,8 @@ mod tests {
                     filter.exact.header.type = 'paid'\n\
                     order = { key.json = '/customer', co-partitioned = true }";
         let topology = Topology::compile(text, "topology.toml", &Process).unwrap();
-        let mut decoder = Decoder::new(Codec::for_pipeline(&topology.pipelines[0], None).unwrap());
+        let config = PipelineConfig::of(&topology, &topology.pipelines[0]);
+        let mut decoder = Decoder::new(redrive_codec::build_all(&[config]).unwrap().remove(0));
         for (from, is_decoded) in [(LoadFrom::Source, false), (LoadFrom::State, true)] {
             let mut load = DeferredLoad::new(Partition(0), Epoch(1), (from, Vec::new()), 0);
             load.records.push(Record {
