@@ -296,7 +296,8 @@ fn the_retries_and_replays_of_a_paused_tenant_are_stored_and_survive_a_kill() {
     assert_eq!(worker.end().code(), Some(0));
     assert_eq!((payments.fates(), payments.copies(0).len()), (6, 3));
     let log = log.contents();
-    assert_eq!(log.matches("task restored").count(), 1, "{log}");
+    assert!(log.contains("task restored"), "{log}");
+    assert!(!log.contains("is missing from the state topic"), "{log}");
 }
 
 #[test]

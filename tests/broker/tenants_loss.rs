@@ -1,7 +1,9 @@
 //! Deferred records after retention, and after another client has committed the group's offset.
 
+use crate::control::redrive;
 use crate::fixture::TestPipeline;
 use crate::handler_data::rewind;
+use crate::process::eventually;
 use crate::support::Kafka;
 use crate::tenants::{
     ACME, await_deferred, await_report, draft, outputs, request, run, send, with_tenants,
@@ -36,7 +38,10 @@ fn deleted_records_of_a_paused_tenant_are_logged_once_and_can_be_acknowledged() 
     await_report(&payments, "the loss is reported", |lag| {
         lag["total"]["deferred"] == 1 && lag["losses"][0]["records"] == 500
     });
-    run(&payments, &["lag", "ack", "--by", "on-call", "--yes"]);
+    // The command waits just 10 s for the response.
+    eventually("the loss is acknowledged", || {
+        redrive(&payments.text, &["lag", "ack", "--yes"]).0 == Some(0)
+    });
     await_report(&payments, "the loss is cleared", |lag| {
         lag["losses"][0].is_null() && lag["total"]["lost"] == 0
     });
