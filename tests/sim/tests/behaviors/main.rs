@@ -14,13 +14,11 @@ mod measurement;
 mod partial_failure;
 
 mod protection;
-#[path = "../sim/random.rs"]
-#[expect(dead_code, reason = "shared with the seeded simulation")]
-mod random;
 mod run;
 mod scenario;
 mod tenants;
 
+use redrive_sim::random;
 use scenario::{Calls, How, Scenario, Traffic, Who};
 
 /// All ways to fail, except for a hang.

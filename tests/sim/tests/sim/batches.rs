@@ -1,9 +1,8 @@
 //! Seeds whose handler takes batches. Every record of a batch passes the checks of a single call.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use redrive_core::config::batch::{Batch, BatchLimits, BatchResult, OutcomeScope};
+use redrive_core::config::batch::{Batch, BatchResult, OutcomeScope};
 use redrive_core::config::policy::Guard;
 use redrive_core::failure::outcome::{Cause, Failure, Outcome};
 use redrive_core::worker::invariant::Invariant;
@@ -12,14 +11,11 @@ use redrive_engine::Input;
 use super::checker::broken;
 use super::coverage::Situation;
 use super::planted_bugs::Bug;
-use super::random::Random;
 use super::source;
 use super::source::HandlerHealth;
 use super::world::{Step, WorkerStep, World};
 
-/// The first seed with batches. Seeds at the same distance from the first seed of any other kind
-/// have them too.
-pub(crate) const FIRST_SEED: u64 = 125_000_001;
+pub(crate) use redrive_sim::batches::{FIRST_SEED, limits};
 
 /// What the seeds must reach with more than one record in a call.
 pub(crate) const EXPECTED: [&str; 10] = [
@@ -34,15 +30,6 @@ pub(crate) const EXPECTED: [&str; 10] = [
     "failed as a whole",
     "cancelled",
 ];
-
-pub(crate) fn limits(seed: u64) -> BatchLimits {
-    let mut random = Random::new(seed ^ 0xba7c4);
-    BatchLimits {
-        max_records: *random.pick(&[2, 5, 100]),
-        max_bytes: *random.pick(&[3_000, 1 << 20]),
-        max_wait: Duration::from_millis(*random.pick(&[0, 10, 500, 3_000])),
-    }
-}
 
 impl World {
     pub(crate) fn handle_batch(&mut self, slot: usize, Batch { id, deliveries }: Batch) {

@@ -5,15 +5,11 @@ use std::fmt;
 use bytes::Bytes;
 use redrive_core::record::position::{Lane, TierIndex};
 use redrive_core::record::{Header, Record};
+use redrive_sim::topic::{CONTROL_TOPIC, SOURCE_TOPIC, TIER_TOPIC};
 
 use super::cluster::{Topic, TopicPartition};
 
-/// The source topic of every simulated pipeline.
-const SOURCE_TOPIC: &str = "orders";
-/// The control lane of every simulated pipeline.
-const CONTROL_TOPIC: &str = "control";
-/// The prefix of the tier topics' names.
-const TIER_TOPIC: &str = "shop.orders.retry.";
+pub(crate) use redrive_sim::topic::topic_name;
 
 /// The original of a copy, a dead letter or an output: a source record, or a record that an
 /// external producer wrote to a tier.
@@ -65,22 +61,6 @@ impl RecordOrigin {
             },
             offset,
         })
-    }
-}
-
-/// The name of a topic that records are read from.
-pub(crate) fn topic_name(topic: Topic) -> String {
-    match topic {
-        Topic::Source => SOURCE_TOPIC.to_owned(),
-        Topic::Tier(tier) => format!("{TIER_TOPIC}{}", tier.0),
-        Topic::Control => CONTROL_TOPIC.to_owned(),
-        Topic::Replay => "replay".to_owned(),
-        Topic::State => "state".to_owned(),
-        Topic::Cases => "cases".to_owned(),
-        Topic::Audit => "audit".to_owned(),
-        Topic::Output => "output".to_owned(),
-        Topic::StaleOutput => "stale".to_owned(),
-        Topic::DeadLetter => "dlq".to_owned(),
     }
 }
 

@@ -15,6 +15,8 @@
 
 use std::io::Write as _;
 
+use redrive_sim::{failure_policy, plan, random};
+
 mod batches;
 mod checker;
 mod cluster;
@@ -23,9 +25,7 @@ mod coverage;
 mod downstream;
 mod duplicate_instance;
 mod engine;
-mod failure_policy;
 mod faults;
-mod features;
 mod fetch;
 mod finished_bugs;
 mod handlers;
@@ -40,12 +40,10 @@ mod operators;
 mod order;
 mod out_of_order;
 mod pinned;
-mod plan;
 mod planted_bugs;
 mod positions;
 mod producers;
 mod props;
-mod random;
 mod read_back;
 mod regressions;
 mod rejection;

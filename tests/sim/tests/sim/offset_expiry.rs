@@ -15,12 +15,7 @@ use super::lineage::RecordOrigin;
 use super::swarm::actions::{Action, TRIES};
 use super::world::{Step, World};
 
-/// How the workers stop.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Shutdown {
-    Graceful,
-    Killed,
-}
+pub(crate) use redrive_sim::plan::Shutdown;
 
 /// What happens to the group's offsets.
 #[derive(Clone, Copy, Debug)]

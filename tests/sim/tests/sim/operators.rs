@@ -8,7 +8,6 @@ use redrive_core::operator::case::{CaseId, Change, State};
 use redrive_core::operator::control::Command;
 use redrive_core::record::position::{Lane, Offset, TierIndex};
 use redrive_core::record::{Header, HeaderName, Record};
-use redrive_core::worker::event::Target;
 
 use super::cluster::log::Isolation;
 use super::cluster::transactions::TxnNumber;
@@ -17,14 +16,10 @@ use super::control_requests::asked_by;
 use super::swarm::SHORT_RETENTION;
 
 use super::lineage;
-use super::plan::Fault;
-use super::random::Random;
 use super::slot::Slot;
 use super::world::{Faults, Step, World};
 
-/// The first seed with operators. Seeds at the same distance from the first seed with a failure
-/// policy have both.
-pub(crate) const FIRST_SEED: u64 = 500_000_001;
+pub(crate) use redrive_sim::operators::FIRST_SEED;
 
 /// Prefixes of the dead letter headers that a replay keeps in addition to the user headers.
 const KEPT: [&str; 6] = [
@@ -40,23 +35,6 @@ pub(crate) enum OperatorTarget {
     Letter(TopicPartition, i64),
     /// The record at this offset of a tier.
     Waiting(TierIndex, i32, i64),
-}
-
-/// Periods in which no record can be withdrawn from a tier.
-pub(crate) fn faults(seed: u64, until: Duration) -> Vec<(Duration, Fault)> {
-    let mut random = Random::new(seed ^ 0x09e7);
-    let count = random.below(3);
-    let fault = |_| {
-        let lasts = random.millis(50, 10_000);
-        (
-            random.time(Duration::ZERO, until),
-            Fault::Unwritable {
-                target: Target::Replay,
-                lasts,
-            },
-        )
-    };
-    (0..count).map(fault).collect()
 }
 
 impl World {

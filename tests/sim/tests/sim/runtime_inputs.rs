@@ -2,11 +2,9 @@
 //! task restarts, missing topics, reloaded limits and expiry scans.
 
 use std::ops::Range;
-use std::sync::Arc;
 use std::time::Duration;
 
-use redrive_core::record::Record;
-use redrive_core::record::position::{Lane, Offset, Partition, TierIndex};
+use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::state::expiry::ExpiryScan;
 use redrive_core::state::source_scan::SourceScan;
 use redrive_core::worker::read::ExpiredKeys;
@@ -15,11 +13,9 @@ use redrive_engine::Input;
 use super::cluster::log::Isolation;
 use super::cluster::{Topic, TopicPartition};
 use super::coverage::Situation;
-use super::plan::{Fault, Plan};
-use super::random::Random;
 use super::world::{WorkerStep, World};
 
-pub(crate) const FIRST_SEED: u64 = 62_500_001;
+pub(crate) use redrive_sim::runtime_inputs::{FIRST_SEED, Notice};
 
 macro_rules! input_names {
     ($($variant:ident)*; $($swarm:ident)*) => {
@@ -48,57 +44,6 @@ input_names! {
 }
 
 pub(crate) const SITUATIONS: [&str; 4] = ["filtered", "restart", "last records", "last position"];
-
-/// What a worker's background threads report. The topics keep their records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Notice {
-    TopicMissing(Lane, Duration),
-    TopicRecreated,
-    Reload,
-}
-
-pub(crate) fn add(mut plan: Plan) -> Plan {
-    if !plan.features.runtime_inputs {
-        return plan;
-    }
-    let mut random = Random::new(plan.seed ^ 0x1297);
-    for _ in 0..24 {
-        // A pipeline that holds records would rightly report the copies in a missing topic as lost.
-        let lanes = [Lane::Control, Lane::Replay, Lane::Tier(TierIndex(0))];
-        let lane = if plan.policy.order.holds() {
-            Lane::Control
-        } else {
-            *random.pick(&lanes)
-        };
-        let missing = Notice::TopicMissing(lane, random.millis(10, 5_000));
-        let notice = *random.pick(&[missing, Notice::TopicRecreated, Notice::Reload]);
-        let fault = Fault::Notice(random.index(plan.workers), notice);
-        plan.faults
-            .push((random.time(Duration::ZERO, plan.faults_end), fault));
-    }
-    if plan.policy.order.is_guarded() {
-        // Longer than a run, so the checker fails if a scan makes a task forget a key.
-        Arc::make_mut(&mut plan.policy).order.forget_after = Some(Duration::from_secs(30 * 86_400));
-    }
-    plan
-}
-
-impl Plan {
-    /// Whether the filter excludes a record. The checks of the guards expect every version.
-    pub(crate) fn excludes(&self, topic: Topic, offset: i64) -> bool {
-        self.features.runtime_inputs
-            && !self.policy.order.is_guarded()
-            && topic == Topic::Source
-            && offset % 5 == 2
-    }
-
-    pub(crate) fn filtered(&self, lane: Lane, records: &[Record]) -> Vec<Offset> {
-        let offsets = records.iter().map(|record| record.offset);
-        offsets
-            .filter(|offset| self.excludes(lane.into(), offset.0))
-            .collect()
-    }
-}
 
 impl World {
     pub(crate) fn notify(&mut self, slot: usize, notice: Notice) {

@@ -12,11 +12,8 @@ use redrive_engine::Input;
 use super::cluster::group::{Membership, Process};
 use super::cluster::transactions::{ProducerEpoch, TransactionalId};
 use super::engine::SimEngine;
-use super::plan::{LostResponse, MicroStep, WorkerFault};
+use super::plan::{LostResponse, MicroStep, START_TIME, WorkerFault};
 use super::transactor::TxnStage;
-
-/// The wall-clock time at the start of every simulation.
-const START_TIME: i64 = 1_700_000_000_000;
 
 /// The fetch state of one lane of an open task.
 #[derive(Debug)]

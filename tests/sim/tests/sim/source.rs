@@ -171,7 +171,7 @@ pub(crate) fn answer(
     }
     let key = delivery.envelope.key.as_ref();
     let quick = if let Some(slow) = &plan.out_of_order
-        && slow.is_slow(plan.seed, source, key)
+        && super::out_of_order::is_slow(slow, plan.seed, source, key)
     {
         random.time(Duration::ZERO, slow.tail)
     } else if random.chance(plan.slow) {

@@ -1,86 +1,23 @@
 //! Guarded pipelines: which plans have a guard, the versions of their source records, and the
 //! versions that a worker restores.
 
-use std::time::Duration;
-
 use bytes::Bytes;
-use redrive_core::config::policy::{
-    Equal, Guard, Latest, OrderKey, OrderPolicy, Source, TombstoneVersion, VersionSource,
-};
-use redrive_core::record::position::{Lane, TopicName};
+use redrive_core::config::policy::{OrderKey, OrderPolicy};
+use redrive_core::record::position::Lane;
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::state::guard::{Entry, KeyHasher, Version, VersionTable, fingerprint};
 use redrive_core::state::{Applied, Keys, StateEntry};
 use redrive_core::time::Timestamp;
-use redrive_core::worker::event::Target;
 
 use super::cluster::log::Isolation;
 use super::cluster::{Topic, TopicPartition};
-use super::held_records::{apply_bug, holding};
+use super::held_records::apply_bug;
 use super::lineage;
-use super::plan::Fault;
 use super::planted_bugs::Bug;
-use super::random::{Random, mix};
+use super::random::Random;
 use super::world::World;
 
-/// The header with the version.
-pub(crate) const VERSION: &str = "rev";
-
-/// The first seed with offsets as versions. Seeds at the same distance from the first seed of any
-/// other kind have them too.
-pub(crate) const FIRST_OFFSET_SEED: u64 = 31_250_001;
-
-/// The order policy of a seed. Uses its own random stream, so the rest of the plan does not change.
-pub(crate) fn order(seed: u64, uses_offsets: bool) -> OrderPolicy {
-    let mut random = Random::new(mix(seed ^ 0x7e57));
-    if !random.chance(40) && !uses_offsets {
-        return holding(OrderPolicy::default(), seed);
-    }
-    let mut rules = Latest {
-        version: VersionSource::Fields(vec![Source::Header(HeaderName::from_static(VERSION))]),
-        equal: *random.pick(&[Equal::Conflict, Equal::Conflict, Equal::Apply, Equal::Drop]),
-        tombstone: *random.pick(&[TombstoneVersion::DeadLetter, TombstoneVersion::Next]),
-        stale_output: random
-            .chance(50)
-            .then(|| TopicName::new(&lineage::topic_name(Topic::StaleOutput))),
-    };
-    if uses_offsets {
-        rules.version = VersionSource::Offset;
-        (rules.equal, rules.tombstone) = Default::default();
-    }
-    let guard = Guard::Latest(rules);
-    let key = if random.chance(15) {
-        OrderKey::Partition
-    } else {
-        OrderKey::Record
-    };
-    holding(
-        OrderPolicy {
-            key,
-            guard,
-            ..OrderPolicy::default()
-        },
-        seed,
-    )
-}
-
-/// Periods in which the stale topic is unwritable. Uses its own random stream.
-pub(crate) fn faults(seed: u64, order: &OrderPolicy, until: Duration) -> Vec<(Duration, Fault)> {
-    let mut random = Random::new(mix(seed ^ 0x7e58));
-    if order.stale_output().is_none() {
-        return Vec::new();
-    }
-    let fault = |random: &mut Random| {
-        let (target, lasts) = (Target::StaleOutput, random.millis(50, 10_000));
-        match random.chance(70) {
-            true => Fault::Unwritable { target, lasts },
-            false => Fault::Refuse { target, lasts },
-        }
-    };
-    (0..random.below(4))
-        .map(|_| (random.time(Duration::ZERO, until), fault(&mut random)))
-        .collect()
-}
+pub(crate) use redrive_sim::versions::{FIRST_OFFSET_SEED, VERSION, rules};
 
 /// The ordering key of a record, if it has one.
 pub(crate) fn order_key(order: &OrderPolicy, record: &Record) -> Option<Vec<u8>> {
@@ -88,14 +25,6 @@ pub(crate) fn order_key(order: &OrderPolicy, record: &Record) -> Option<Vec<u8>>
         OrderKey::Record => record.key.as_ref().map(|key| key.to_vec()),
         OrderKey::Partition => Some(Vec::new()),
         OrderKey::Value(_) => unreachable!("no plan has its keys in values"),
-    }
-}
-
-/// The settings of a guarded pipeline.
-pub(crate) fn rules(order: &OrderPolicy) -> Option<&Latest> {
-    match &order.guard {
-        Guard::Latest(rules) => Some(rules),
-        Guard::None | Guard::Contiguous(_) => None,
     }
 }
 

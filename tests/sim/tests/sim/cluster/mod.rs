@@ -11,53 +11,12 @@ use std::collections::BTreeMap;
 
 use redrive_core::record::Record;
 use redrive_core::record::position::{Lane, TierIndex};
-use redrive_core::worker::event::Target;
 
 use self::group::Group;
 use self::log::{Isolation, Log, Stored};
 use self::transactions::{Transactions, TxnEnd, TxnNumber};
 
-/// A topic by its role.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Topic {
-    Source,
-    Control,
-    Replay,
-    Tier(TierIndex),
-    Output,
-    StaleOutput,
-    DeadLetter,
-    State,
-    Cases,
-    Audit,
-}
-
-impl From<Lane> for Topic {
-    fn from(lane: Lane) -> Self {
-        match lane {
-            Lane::Source => Self::Source,
-            Lane::Control => Self::Control,
-            Lane::Replay => Self::Replay,
-            Lane::Tier(tier) => Self::Tier(tier),
-            Lane::Held => panic!("the held lane has no topic"),
-        }
-    }
-}
-
-impl From<Target> for Topic {
-    fn from(target: Target) -> Self {
-        match target {
-            Target::Output | Target::Named(_) => Self::Output,
-            Target::StaleOutput => Self::StaleOutput,
-            Target::Tier(tier) => Self::Tier(tier),
-            Target::DeadLetter => Self::DeadLetter,
-            Target::State => Self::State,
-            Target::Cases => Self::Cases,
-            Target::Audit => Self::Audit,
-            Target::Replay => Self::Replay,
-        }
-    }
-}
+pub(crate) use redrive_sim::topic::Topic;
 
 /// One partition of one topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -38,7 +38,7 @@ impl Interface {
         let deferral = policy.deferral;
         let tenants = policy.tenants.clone().filter(|_| options.tenants.is_some());
         let (policy, _) = split(Arc::unwrap_or_clone(policy));
-        match plan.features.routes.then(crate::failure_policy::routing) {
+        match plan.features.routes.then(routing) {
             None if plan.seed % 7 == 3 && plan.swarm.is_none() => Self::Released(
                 Processor::with_options(Arc::new(policy), options, writer, writer.0).into(),
             ),
@@ -367,4 +367,12 @@ fn output_of(action: Action, processor: &Processor) -> Output {
         },
         Action::Stop(value) => Output::Stop(value.into()),
     }
+}
+
+/// Routes records to two servers, which also splits the records of a key.
+fn routing() -> (usize, redrive_engine::Router) {
+    (
+        2,
+        Box::new(|record| usize::from(record.origin.offset.0 % 4 > 0)),
+    )
 }

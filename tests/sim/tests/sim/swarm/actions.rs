@@ -5,82 +5,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::config::tenant::{Tenant, TenantLimits};
 use redrive_core::operator::control::Command;
 use redrive_core::record::position::Lane;
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_engine::Input;
 
-use super::{Swarm, tenants};
 use crate::cluster::log::Isolation;
 use crate::cluster::{Topic, TopicPartition};
 use crate::control_requests::asked;
 use crate::coverage::Situation;
 use crate::lineage::{self, RecordOrigin};
 use crate::offset_expiry::{OffsetChange, Shutdown};
-use crate::plan::Plan;
 use crate::planted_bugs::Bug;
-use crate::random::Random;
 use crate::slot::Slot;
 use crate::world::{Step, WorkerStep, World};
 
+pub(crate) use redrive_sim::swarm::actions::{Action, TRIES};
+
 /// The start of the id of every resend.
 pub(crate) const RESEND: &str = "resend-";
-
-/// How often the check of the reports looks for a moment of rest.
-pub(crate) const TRIES: u32 = 40;
-
-#[derive(Clone, Debug)]
-pub(crate) enum Action {
-    PauseTenant(Tenant),
-    ResumeTenant(Tenant),
-    ReloadTenants(Arc<TenantLimits>),
-    /// Resends the finished records of a partition.
-    Resend(i32),
-    /// Stops all workers, and sets the group's source offsets back by at most this much.
-    Rewind(i64),
-    /// Removes replaced records and tombstones from the source.
-    Compact,
-    Retention,
-    /// Checks the reports at the next moment of rest, within this many tries.
-    CheckReports(u32),
-}
-
-pub(super) fn draw(plan: &Plan, swarm: &Swarm, random: &mut Random) -> Vec<(Duration, Action)> {
-    let (mut actions, end) = (Vec::new(), plan.faults_end);
-    // Longer than the short deadline, `forget-after`, `expires-after` and most gap timeouts.
-    let stretched = end + Duration::from_secs(150);
-    if let Some(tenants) = &swarm.tenants {
-        for _ in 0..*random.pick(&[0, 1, 1, 3]) {
-            let tenant = tenants::name(random.below(tenants.count));
-            let from = random.time(Duration::ZERO, end);
-            let soon = random.time(from, end);
-            let until = *random.pick(&[soon, stretched]);
-            actions.push((from, Action::PauseTenant(tenant.clone())));
-            actions.push((until, Action::ResumeTenant(tenant)));
-        }
-        if actions.iter().any(|(at, _)| *at == stretched) {
-            let at = stretched - Duration::from_secs(30);
-            actions.push((at, Action::CheckReports(TRIES)));
-        }
-    }
-    if swarm.is_calm {
-        return actions;
-    }
-    let mut sometimes = |percent, action: &dyn Fn(&mut Random) -> Action| {
-        for _ in 0..u64::from(random.chance(percent)) * random.between(1, 3) {
-            let at = random.time(end / 4, end + Duration::from_secs(20));
-            actions.push((at, action(random)));
-        }
-    };
-    let partitions = plan.partitions as u64;
-    sometimes(25, &|it| Action::ReloadTenants(tenants::draw_limits(it)));
-    sometimes(35, &|it| Action::Resend(it.below(partitions) as i32));
-    sometimes(25, &|it| Action::Rewind(*it.pick(&[0, 5, 1_000])));
-    sometimes(20, &|_| Action::Compact);
-    sometimes(15, &|_| Action::Retention);
-    actions
-}
 
 impl World {
     pub(crate) fn perform(&mut self, action: Action) {

@@ -10,31 +10,34 @@ use redrive_core::config::policy::{
 };
 use redrive_core::record::position::{TierIndex, TopicName};
 use redrive_core::record::{HeaderName, Record};
+use redrive_core::time::Timestamp;
 use redrive_core::worker::event::Target;
 
-use super::cluster::Topic;
 use super::features::Features;
-use super::lineage::topic_name;
-use super::offset_expiry::Shutdown;
 use super::out_of_order::OutOfOrder;
 use super::random::Random;
 use super::runtime_inputs::Notice;
 use super::swarm::Swarm;
+use super::topic::Topic;
+use super::topic::topic_name;
 
 /// The header with the event id, where a plan configures one.
-pub(crate) const EVENT_ID: &str = "ce-id";
+pub const EVENT_ID: &str = "ce-id";
 /// The header with the operation id, where a plan configures one.
-pub(crate) const OPERATION_ID: &str = "op-id";
+pub const OPERATION_ID: &str = "op-id";
+
+/// The wall-clock time at the start of every simulation.
+pub const START_TIME: i64 = 1_700_000_000_000;
 
 /// The session timeout: a member whose heartbeats stop is evicted after this.
-pub(crate) const SESSION_TIMEOUT: Duration = Duration::from_secs(15);
+pub const SESSION_TIMEOUT: Duration = Duration::from_secs(15);
 /// The rebalance timeout: a member that does not join is evicted after this.
-pub(crate) const REBALANCE_TIMEOUT: Duration = Duration::from_secs(60);
+pub const REBALANCE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A micro-step of the runtime at which a fault can be armed. The fault fires right before the
 /// step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum MicroStep {
+pub enum MicroStep {
     Begin,
     Produce,
     Check,
@@ -51,7 +54,7 @@ pub(crate) enum MicroStep {
 }
 
 impl MicroStep {
-    pub(crate) const ALL: [Self; 13] = [
+    pub const ALL: [Self; 13] = [
         Self::Begin,
         Self::Produce,
         Self::Check,
@@ -68,7 +71,7 @@ impl MicroStep {
     ];
 
     /// The micro-steps of a transaction.
-    pub(crate) const TRANSACT: [Self; 7] = [
+    pub const TRANSACT: [Self; 7] = [
         Self::Begin,
         Self::Produce,
         Self::Check,
@@ -81,7 +84,7 @@ impl MicroStep {
 
 /// What happens to a commit whose response the client does not receive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LostResponse {
+pub enum LostResponse {
     /// The request never arrives.
     RequestLost,
     /// The request arrives, but the response is lost.
@@ -95,7 +98,7 @@ pub(crate) enum LostResponse {
 
 /// A fault that affects one worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum WorkerFault {
+pub enum WorkerFault {
     /// SIGKILL, and a restart after this delay.
     Crash(Duration),
     /// The whole process freezes.
@@ -115,7 +118,7 @@ pub(crate) enum WorkerFault {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub enum Fault {
     /// Fires immediately.
     Now {
         slot: usize,
@@ -167,12 +170,16 @@ pub(crate) enum Fault {
     Notice(usize, Notice),
 }
 
+/// How the workers stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shutdown {
+    Graceful,
+    Killed,
+}
+
 impl Fault {
     /// Replaces every process, one after another.
-    pub(crate) fn rolling_restart(
-        workers: usize,
-        at: Duration,
-    ) -> impl Iterator<Item = (Duration, Self)> {
+    pub fn rolling_restart(workers: usize, at: Duration) -> impl Iterator<Item = (Duration, Self)> {
         let restart = Duration::from_millis(500);
         (0..workers).map(move |slot| (at + restart * slot as u32, Self::Drain { slot, restart }))
     }
@@ -180,14 +187,14 @@ impl Fault {
 
 /// A rolling update of the topology. Processes that start afterwards have the other retry schedule.
 #[derive(Clone, Debug)]
-pub(crate) struct Update {
-    pub(crate) at: Duration,
+pub struct Update {
+    pub at: Duration,
     before: Arc<Policy>,
     after: Arc<Policy>,
 }
 
 impl Update {
-    pub(crate) fn draw(seed: u64, policy: &Policy, end: Duration) -> Option<Self> {
+    pub fn draw(seed: u64, policy: &Policy, end: Duration) -> Option<Self> {
         let mut random = Random::new(seed ^ 0x0add_7e15);
         let (whole, mut short) = (policy.clone(), policy.clone());
         let last = short.schedule.delays.pop()?;
@@ -213,45 +220,45 @@ impl Update {
 
 /// Everything a seed decides in advance.
 #[derive(Clone, Debug)]
-pub(crate) struct Plan {
-    pub(crate) seed: u64,
-    pub(crate) features: Features,
+pub struct Plan {
+    pub seed: u64,
+    pub features: Features,
     /// Includes every tier that exists at any time of the run.
-    pub(crate) policy: Arc<Policy>,
+    pub policy: Arc<Policy>,
     /// Removes or adds the last tier.
-    pub(crate) update: Option<Update>,
-    pub(crate) workers: usize,
-    pub(crate) partitions: i32,
+    pub update: Option<Update>,
+    pub workers: usize,
+    pub partitions: i32,
     /// Records per source partition.
-    pub(crate) records: usize,
+    pub records: usize,
     /// Keys per partition.
-    pub(crate) keys: u64,
+    pub keys: u64,
     /// The time until which the source is written and faults are injected.
-    pub(crate) faults_end: Duration,
-    pub(crate) faults: Vec<(Duration, Fault)>,
+    pub faults_end: Duration,
+    pub faults: Vec<(Duration, Fault)>,
     /// Percent of handler calls that are slow.
-    pub(crate) slow: u64,
+    pub slow: u64,
     /// The group already has committed source offsets.
-    pub(crate) has_history: bool,
+    pub has_history: bool,
     /// The number of records that an external producer writes to the tiers.
-    pub(crate) external_records: u64,
-    pub(crate) identities: Identities,
+    pub external_records: u64,
+    pub identities: Identities,
     /// Operator requests, each with its time and partition.
-    pub(crate) requests: Vec<(Duration, i32, Record)>,
-    pub(crate) out_of_order: Option<OutOfOrder>,
-    pub(crate) swarm: Option<Swarm>,
+    pub requests: Vec<(Duration, i32, Record)>,
+    pub out_of_order: Option<OutOfOrder>,
+    pub swarm: Option<Swarm>,
 }
 
 /// Whether the workers have distinct transactional ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Identities {
+pub enum Identities {
     Each,
     /// Two workers share their transactional ids.
     Twins,
 }
 
 impl Plan {
-    pub(crate) fn new(seed: u64) -> Self {
+    pub fn new(seed: u64) -> Self {
         let mut random = Random::new(seed);
         let tiers = random.between(2, 3) as usize;
         let workers = random.between(3, 4) as usize;
@@ -316,12 +323,12 @@ impl Plan {
     }
 
     /// Whether it has a failure policy.
-    pub(crate) fn has_failure_policy(&self) -> bool {
+    pub fn has_failure_policy(&self) -> bool {
         self.policy.failure.crash_limit.is_some()
     }
 
     /// The policy of a process that starts now.
-    pub(crate) fn policy_at(&self, now: Duration) -> Arc<Policy> {
+    pub fn policy_at(&self, now: Duration) -> Arc<Policy> {
         let policy = match &self.update {
             Some(update) if now < update.at => &update.before,
             Some(update) => &update.after,
@@ -332,7 +339,7 @@ impl Plan {
 
     /// A plan for two busy workers with the same transactional ids, with every fault that does not
     /// end a process.
-    pub(crate) fn twins(seed: u64) -> Self {
+    pub fn twins(seed: u64) -> Self {
         let mut plan = Self::new(seed);
         let lives =
             |strike: &WorkerFault| !matches!(strike, WorkerFault::Crash(_) | WorkerFault::Twin);
@@ -360,7 +367,7 @@ impl Plan {
     }
 
     /// The clock jumps, in milliseconds.
-    pub(crate) fn clock_jumps(&self) -> impl Iterator<Item = i64> {
+    pub fn clock_jumps(&self) -> impl Iterator<Item = i64> {
         self.faults.iter().filter_map(|(_, fault)| {
             if let Fault::ClockJump { millis, .. } = fault {
                 Some(*millis)
@@ -371,7 +378,7 @@ impl Plan {
     }
 
     /// The time after the last fault within which every record must have its fate.
-    pub(crate) fn settle_timeout(&self) -> Duration {
+    pub fn settle_timeout(&self) -> Duration {
         let ladder = &self.policy.schedule;
         let longest = ladder.delays.last().copied().unwrap_or_default();
         let one = (longest * ladder.most_attempts()).max(self.policy.deadline)
@@ -381,6 +388,11 @@ impl Plan {
         // Probes and crashes take extra time.
         one * behind * if self.has_failure_policy() { 10 } else { 1 }
     }
+}
+
+/// The time on a clock without skew.
+pub(crate) const fn wall_clock(now: Duration) -> Timestamp {
+    Timestamp::from_millis(START_TIME + now.as_millis() as i64)
 }
 
 fn policy(random: &mut Random, tiers: usize) -> Policy {

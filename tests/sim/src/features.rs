@@ -4,21 +4,21 @@ use super::random::Random;
 use super::{batches, failure_policy, operators, out_of_order, runtime_inputs, swarm, versions};
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Features {
-    pub(crate) failure_policy: bool,
-    pub(crate) poison_pills: bool,
-    pub(crate) routes: bool,
-    pub(crate) operators: bool,
-    pub(crate) out_of_order: bool,
-    pub(crate) batches: bool,
-    pub(crate) runtime_inputs: bool,
-    pub(crate) offsets_as_versions: bool,
+pub struct Features {
+    pub failure_policy: bool,
+    pub poison_pills: bool,
+    pub routes: bool,
+    pub operators: bool,
+    pub out_of_order: bool,
+    pub batches: bool,
+    pub runtime_inputs: bool,
+    pub offsets_as_versions: bool,
     /// The numbers of workers and of partitions, in place of the plan's own.
-    pub(crate) size: Option<(usize, i32)>,
+    pub size: Option<(usize, i32)>,
 }
 
 impl Features {
-    pub(crate) fn of(seed: u64) -> Self {
+    pub fn of(seed: u64) -> Self {
         if seed >= swarm::FIRST_SEED {
             Self::draw(&mut Random::new(seed ^ 0xfea7))
         } else {

@@ -13,17 +13,16 @@ use redrive_core::operator::control::Command;
 use redrive_core::record::HeaderName;
 use redrive_core::record::position::TierIndex;
 use redrive_core::released::policy::Options;
-use redrive_engine::Router;
 
 use super::control_requests::asked;
 use super::plan::Plan;
 use super::random::Random;
 
 /// The first seed with a failure policy.
-pub(crate) const FIRST_SEED: u64 = 1_000_000_001;
+pub const FIRST_SEED: u64 = 1_000_000_001;
 
 /// Adds a failure policy to the plan if it has that feature.
-pub(crate) fn add(mut plan: Plan) -> Plan {
+pub fn add(mut plan: Plan) -> Plan {
     if !plan.features.failure_policy {
         return plan;
     }
@@ -51,7 +50,7 @@ pub(crate) fn add(mut plan: Plan) -> Plan {
 
 /// The engine options for a policy. They are derived from the policy's random values, so the
 /// workers and the checker agree on them.
-pub(crate) fn options(policy: &Policy) -> Options {
+pub fn options(policy: &Policy) -> Options {
     let mut options = Options::default();
     options.adaptive_concurrency = !policy.handler_timeout.as_millis().is_multiple_of(3);
     if policy
@@ -65,14 +64,6 @@ pub(crate) fn options(policy: &Policy) -> Options {
         }
     }
     options
-}
-
-/// Routes records to two servers, which also splits the records of a key.
-pub(crate) fn routing() -> (usize, Router) {
-    (
-        2,
-        Box::new(|record| usize::from(record.origin.offset.0 % 4 > 0)),
-    )
 }
 
 fn policy(plain: &Policy, random: &mut Random) -> Policy {

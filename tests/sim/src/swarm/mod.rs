@@ -1,0 +1,237 @@
+//! Swarm testing: each seed draws its own subset of all settings, faults and operator actions.
+//!
+//! A feature that is always on hides the bugs that need it off, and the other way round. Most
+//! settings keep the default of edition 2. Thresholds are lowered, and pauses outlast deadlines
+//! and expiry, so that short runs reach every limit.
+
+pub mod actions;
+pub mod tenants;
+
+use std::collections::HashMap;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use redrive_core::config::options::{BreakerCounts, CommitOrder, DeferralLimits};
+use redrive_core::config::policy::{Policy, TombstoneVersion, UnknownOutcome};
+use redrive_core::released::policy::{join, split};
+use redrive_topology::environment::Process;
+use redrive_topology::model::Topology;
+
+use self::actions::Action;
+use self::tenants::Tenants;
+use super::out_of_order::{CommitOrders, SlowCalls};
+use super::plan::{Fault, Plan, Update};
+use super::random::Random;
+use super::{batches, failure_policy, versions};
+
+pub const FIRST_SEED: u64 = 2_000_000_001;
+
+/// With a short `forget-after`, operators find no dead letter that is older.
+pub const SHORT_RETENTION: Duration = Duration::from_secs(10);
+const SHORT_DEADLINE: Duration = Duration::from_secs(20);
+
+/// The part of a plan that only these seeds have.
+#[derive(Clone, Debug)]
+pub struct Swarm {
+    /// Nothing is injected, and the result of a call depends only on its record and its attempt.
+    /// Such a run can be [compared](comparison) with others.
+    pub is_calm: bool,
+    /// Percent of the records that may fail on their own.
+    pub failing: u64,
+    /// Whether `forget-after` acts within the run.
+    pub forgets: bool,
+    pub tenants: Option<Tenants>,
+    pub actions: Vec<(Duration, Action)>,
+}
+
+static DEFAULTS: LazyLock<Policy> = LazyLock::new(|| {
+    let text = "edition = 2\napp = 'shop'\nkafka.bootstrap = ['localhost:9092']\n\
+                [pipeline.orders]\nsource = 'orders'\nstart = 'earliest'\n\
+                handler.http.url = 'http://localhost:8080'\nretry.tiers = ['5s']";
+    let topology = Topology::compile(text, "topology.toml", &Process);
+    let topology = topology.unwrap_or_else(|problems| panic!("{problems}"));
+    topology.pipelines[0].policy.clone()
+});
+
+pub fn add(mut plan: Plan) -> Plan {
+    if plan.seed < FIRST_SEED {
+        return plan;
+    }
+    let random = &mut Random::new(plan.seed ^ 0x5a43);
+    let mut policy = draw_policy(&plan, random);
+    draw_workload(&mut plan, random);
+    let is_calm = random.chance(35);
+    let mut swarm = Swarm {
+        is_calm,
+        failing: *random.pick(&[0, 10, 10, if is_calm { 30 } else { 100 }]),
+        forgets: false,
+        tenants: None,
+        actions: Vec::new(),
+    };
+    if is_calm {
+        remove_chance(&mut plan, &mut policy);
+    } else {
+        thin_out_faults(&mut plan, random);
+        swarm.forgets = draw_expiry(&mut policy, random);
+    }
+    if random.chance(70) {
+        swarm.tenants = Tenants::draw(&mut plan, &mut policy, is_calm, random);
+    }
+    if is_calm && swarm.tenants.is_some() && random.chance(60) {
+        leave_capacity(&mut plan, &mut policy, random);
+    }
+    swarm.actions = actions::draw(&plan, &swarm, random);
+    plan.update = (plan.update.take())
+        .filter(|_| !is_calm)
+        .and_then(|_| Update::draw(plan.seed, &policy, plan.faults_end));
+    let removal = swarm.tenants.as_ref().and_then(|it| it.removed_at);
+    for at in plan
+        .update
+        .iter()
+        .map(|it| it.at)
+        .chain(removal)
+        .collect::<Vec<_>>()
+    {
+        plan.faults.extend(Fault::rolling_restart(plan.workers, at));
+    }
+    Plan {
+        policy: Arc::new(policy),
+        swarm: Some(swarm),
+        ..plan
+    }
+}
+
+/// Gives most of the plan's settings their defaults back.
+fn draw_policy(plan: &Plan, random: &mut Random) -> Policy {
+    let (drawn, _) = split(Policy::clone(&plan.policy));
+    let mut policy = join(drawn, failure_policy::options(&plan.policy));
+    macro_rules! mostly_default {
+        ($($($field:ident).+),*) => {$(
+            if random.chance(60) {
+                policy.$($field).+.clone_from(&DEFAULTS.$($field).+);
+            }
+        )*};
+    }
+    mostly_default! {
+        identity, default_id, in_place, deadline, handler_timeout, concurrency, adaptive_concurrency,
+        order.held, failure.crash_limit, flow.window, flow.batch, flow.commit_interval, flow.drain,
+        flow.recommit
+    }
+    if !policy.verifies() {
+        mostly_default!(unknown);
+    }
+    if random.chance(60) {
+        policy.limits.breaker = DEFAULTS.limits.breaker;
+        (policy.breaker_counts, policy.breaker_rule) =
+            (DEFAULTS.breaker_counts, DEFAULTS.breaker_rule);
+    }
+    if policy.limits.breaker.is_none() {
+        policy.breaker_counts = BreakerCounts::Failures;
+    }
+    policy.in_place.cap = *random.pick(&[DEFAULTS.in_place.cap, Duration::from_millis(200)]);
+    policy.batch = plan.features.batches.then(|| batches::limits(plan.seed));
+    policy
+}
+
+fn draw_workload(plan: &mut Plan, random: &mut Random) {
+    plan.records = *random.pick(&[20, 40, 40, 120]);
+    let calls = plan.out_of_order.as_mut().expect("a feature of every seed");
+    match random.below(10) {
+        0 => calls.orders = CommitOrders::All(CommitOrder::Partition),
+        1..=5 => calls.orders = CommitOrders::All(DEFAULTS.commit_order),
+        _ => {}
+    }
+    if random.chance(60) {
+        calls.slow_calls = SlowCalls::Percent(0);
+    }
+    calls.undisturbed = random.chance(50);
+}
+
+/// Keeps some kinds of faults, and a part of the faults of those kinds.
+fn thin_out_faults(plan: &mut Plan, random: &mut Random) {
+    let (percent, mut kinds) = (*random.pick(&[0, 20, 50, 100]), HashMap::new());
+    plan.faults.retain(|(_, fault)| {
+        let kind = kinds.entry(std::mem::discriminant(fault));
+        let is_rare = matches!(fault, Fault::OffsetsExpire(_) | Fault::Retention);
+        *kind.or_insert_with(|| random.chance(60)) && (is_rare || random.chance(percent))
+    });
+}
+
+/// Returns whether keys are forgotten within the run.
+fn draw_expiry(policy: &mut Policy, random: &mut Random) -> bool {
+    // A tombstone that takes the next version would start again at the first one.
+    let can_forget = versions::rules(&policy.order)
+        .is_some_and(|rules| rules.tombstone == TombstoneVersion::DeadLetter);
+    let forgets = can_forget && random.chance(50);
+    if forgets {
+        (policy.deadline, policy.due) = (SHORT_DEADLINE, None);
+        policy.order.forget_after = Some(SHORT_DEADLINE + SHORT_RETENTION * 2);
+    }
+    forgets
+}
+
+/// Removes everything that makes a fate depend on time or on luck.
+fn remove_chance(plan: &mut Plan, policy: &mut Policy) {
+    plan.faults.clear();
+    (plan.slow, plan.external_records) = (0, 0);
+    (plan.features.operators, plan.features.poison_pills) = (false, false);
+    let calls = plan.out_of_order.as_mut().expect("a feature of every seed");
+    (calls.slow_calls, calls.undisturbed) = (SlowCalls::Percent(0), true);
+    if !matches!(calls.orders, CommitOrders::All(_)) {
+        calls.orders = CommitOrders::All(DEFAULTS.commit_order);
+    }
+    // The workers have joined by then.
+    calls.first_arrival = Duration::from_secs(10);
+    (policy.deadline, policy.unknown) = (DEFAULTS.deadline, UnknownOutcome::Retry);
+    (policy.due, policy.failure.expires_after) = (None, None);
+}
+
+/// Removes the limits that all tenants share, so that the isolation can be checked. Backlogs and
+/// tiers grow, so that waiting for another key would take long enough to be noticed.
+fn leave_capacity(plan: &mut Plan, policy: &mut Policy, random: &mut Random) {
+    plan.requests.clear();
+    plan.records = *random.pick(&[60, 200]);
+    plan.out_of_order
+        .as_mut()
+        .expect("a feature of every seed")
+        .memory_bytes = None;
+    (policy.limits.rate, policy.limits.flood, policy.batch) = (None, None, None);
+    (policy.flow.window, policy.concurrency) = *random.pick(&[(256, Some(64)), (16, Some(12))]);
+    policy.deferral.tenants = DEFAULTS.deferral.tenants;
+    if let Some(limits) = &mut policy.tenants {
+        Arc::make_mut(limits).default = Default::default();
+    }
+    let factor = *random.pick(&[1, 20]);
+    policy
+        .schedule
+        .delays
+        .iter_mut()
+        .for_each(|delay| *delay *= factor);
+}
+
+fn lowered_thresholds(random: &mut Random) -> DeferralLimits {
+    let usual = DeferralLimits::default();
+    DeferralLimits {
+        tenants: *random.pick(&[usual.tenants, usual.tenants, usual.tenants, 2]),
+        load_size: *random.pick(&[usual.load_size, 2, 8]),
+        load_span: *random.pick(&[usual.load_span, 10]),
+        short_backlog: *random.pick(&[usual.short_backlog, 4, 16]),
+        long_queue: *random.pick(&[usual.long_queue, 2]),
+        parked: *random.pick(&[usual.parked, 2, 8]),
+    }
+}
+
+impl Plan {
+    pub fn is_calm(&self) -> bool {
+        self.swarm.as_ref().is_some_and(|swarm| swarm.is_calm)
+    }
+
+    pub fn forgets(&self) -> bool {
+        self.swarm.as_ref().is_some_and(|swarm| swarm.forgets)
+    }
+
+    /// The tenants of the records, whether or not the pipeline has a `tenants` table.
+    pub fn tenants(&self) -> Option<&Tenants> {
+        self.swarm.as_ref()?.tenants.as_ref()
+    }
+}

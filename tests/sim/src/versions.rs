@@ -1,0 +1,81 @@
+//! Which plans have a guard, and its settings.
+
+use super::held_records::holding;
+use super::plan::Fault;
+use super::random::{Random, mix};
+use super::topic;
+use super::topic::Topic;
+use redrive_core::config::policy::{
+    Equal, Guard, Latest, OrderKey, OrderPolicy, Source, TombstoneVersion, VersionSource,
+};
+use redrive_core::record::HeaderName;
+use redrive_core::record::position::TopicName;
+use redrive_core::worker::event::Target;
+use std::time::Duration;
+
+/// The header with the version.
+pub const VERSION: &str = "rev";
+
+/// The first seed with offsets as versions. Seeds at the same distance from the first seed of any
+/// other kind have them too.
+pub const FIRST_OFFSET_SEED: u64 = 31_250_001;
+
+/// The order policy of a seed. Uses its own random stream, so the rest of the plan does not change.
+pub fn order(seed: u64, uses_offsets: bool) -> OrderPolicy {
+    let mut random = Random::new(mix(seed ^ 0x7e57));
+    if !random.chance(40) && !uses_offsets {
+        return holding(OrderPolicy::default(), seed);
+    }
+    let mut rules = Latest {
+        version: VersionSource::Fields(vec![Source::Header(HeaderName::from_static(VERSION))]),
+        equal: *random.pick(&[Equal::Conflict, Equal::Conflict, Equal::Apply, Equal::Drop]),
+        tombstone: *random.pick(&[TombstoneVersion::DeadLetter, TombstoneVersion::Next]),
+        stale_output: random
+            .chance(50)
+            .then(|| TopicName::new(&topic::topic_name(Topic::StaleOutput))),
+    };
+    if uses_offsets {
+        rules.version = VersionSource::Offset;
+        (rules.equal, rules.tombstone) = Default::default();
+    }
+    let guard = Guard::Latest(rules);
+    let key = if random.chance(15) {
+        OrderKey::Partition
+    } else {
+        OrderKey::Record
+    };
+    holding(
+        OrderPolicy {
+            key,
+            guard,
+            ..OrderPolicy::default()
+        },
+        seed,
+    )
+}
+
+/// Periods in which the stale topic is unwritable. Uses its own random stream.
+pub fn faults(seed: u64, order: &OrderPolicy, until: Duration) -> Vec<(Duration, Fault)> {
+    let mut random = Random::new(mix(seed ^ 0x7e58));
+    if order.stale_output().is_none() {
+        return Vec::new();
+    }
+    let fault = |random: &mut Random| {
+        let (target, lasts) = (Target::StaleOutput, random.millis(50, 10_000));
+        match random.chance(70) {
+            true => Fault::Unwritable { target, lasts },
+            false => Fault::Refuse { target, lasts },
+        }
+    };
+    (0..random.below(4))
+        .map(|_| (random.time(Duration::ZERO, until), fault(&mut random)))
+        .collect()
+}
+
+/// The settings of a guarded pipeline.
+pub fn rules(order: &OrderPolicy) -> Option<&Latest> {
+    match &order.guard {
+        Guard::Latest(rules) => Some(rules),
+        Guard::None | Guard::Contiguous(_) => None,
+    }
+}
