@@ -179,7 +179,12 @@ impl Deferral {
 
     /// Whether records of this tenant may be deferred for its limits.
     pub(crate) fn has_room_for(&self, tenant: &Tenant, limits: &DeferralLimits) -> bool {
-        self.backlogs.len() < limits.tenants || self.backlogs.contains_key(tenant)
+        self.has_room_for_any(limits) || self.backlogs.contains_key(tenant)
+    }
+
+    /// Whether that holds for every tenant.
+    pub(crate) fn has_room_for_any(&self, limits: &DeferralLimits) -> bool {
+        self.backlogs.len() < limits.tenants
     }
 
     /// Whether a new record should queue behind the tenant's backlog. A short one does not count, or

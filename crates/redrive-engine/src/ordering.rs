@@ -191,9 +191,16 @@ fn enqueue(task: &mut Task, key: KeyHash, id: DeliveryId) {
     }
 }
 
-/// Ends the wait of a record for its key. Returns the record if its fate is already decided, or if an
-/// earlier one of its key was deferred meanwhile.
-fn dequeue(task: &mut Task, id: DeliveryId, cx: &Context<'_>) -> Option<Completion> {
+/// Ends the wait of a record for its key. Returns the record if its fate is already decided, or if it
+/// is deferred: behind an earlier one of its key, or for lack of room to park it.
+fn dequeue(
+    task: &mut Task,
+    id: DeliveryId,
+    dispatcher: &Dispatcher,
+    cx: &Context<'_>,
+) -> Option<Completion> {
+    let is_excess =
+        id.lane == Lane::Source && is_deferred_instead_of_parked(task, id, dispatcher, cx);
     let window = &mut task.lanes.get_mut(id.lane.index())?.window;
     window.leave_key_queue();
     let stage = &mut window.entry(id.offset)?.stage;
@@ -204,6 +211,7 @@ fn dequeue(task: &mut Task, id: DeliveryId, cx: &Context<'_>) -> Option<Completi
         (Some(position), _) => before(position)
             .filter(|it| !deferral.is_admitted(*it))
             .map(|_| Disposition::Defer),
+        (None, Lane::Source) if is_excess => Some(Disposition::Defer),
         (None, Lane::Source) => before(id.offset).map(|_| Disposition::Defer),
         (None, Lane::Tier(_) | Lane::Replay) if waiting.decided.is_none() => {
             before(Section::Source.start()).map(|_| Disposition::Store {
@@ -218,6 +226,21 @@ fn dequeue(task: &mut Task, id: DeliveryId, cx: &Context<'_>) -> Option<Completi
     let fate = deferred.or(decided.map(|fate| *fate))?;
     let pending = stage.take_waiting()?;
     Some(Completion { id, pending, fate })
+}
+
+/// Whether the key of a queued source record has failed meanwhile, and cannot take more parked records.
+fn is_deferred_instead_of_parked(
+    task: &Task,
+    id: DeliveryId,
+    dispatcher: &Dispatcher,
+    cx: &Context<'_>,
+) -> bool {
+    cx.policy.order.parks().is_some()
+        && task.waiting(id).is_some_and(|it| {
+            it.decided.is_none()
+                && task.order.overfull_key(&it.envelope, cx.policy).is_some()
+                && dispatcher.turns().defers(task, &it.tenant, || true, cx)
+        })
 }
 
 /// Dispatches the record that has just got its key, unless the guard stops it.
@@ -250,7 +273,7 @@ fn start_next_for_key(
             break;
         };
         let next = task.delivery_id(lane, offset);
-        if let Some(completion) = dequeue(task, next, cx) {
+        if let Some(completion) = dequeue(task, next, dispatcher, cx) {
             settle(task, completion, dispatcher, cx);
         } else if guard::evaluate(task, key, next, dispatcher, cx) == Evaluation::Dispatch {
             return write_ahead::dispatch(task, key, next, dispatcher, cx);

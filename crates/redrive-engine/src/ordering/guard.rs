@@ -300,8 +300,11 @@ fn decide_parking(
         due: Duration::ZERO,
     };
     let has_room = store.has_room(key, cx.policy.order.held.per_key);
+    // In a tier, a replay would be passed by the later replays of its key. Its lane cannot pause
+    // either, because the retry that the key waits for may be expedited or cancelled through it.
+    let may_overflow = !has_room && envelope.life.replay.is_none();
     Some(settle_as(match lane {
-        Lane::Replay | Lane::Tier(_) if !has_room => overflow(cx).unwrap_or(hold),
+        Lane::Replay | Lane::Tier(_) if may_overflow => overflow(cx).unwrap_or(hold),
         // Without room the source is paused, but records already read from it are held. If this one
         // stayed in the window, so would all behind it, and the record that its key waits for might
         // depend on one of those.

@@ -82,10 +82,14 @@ pub(crate) fn enforce_limits(tasks: &mut Tasks, cx: &mut Context<'_>) {
             continue;
         };
         store.held.cache.trim(bytes);
-        if std::mem::replace(&mut store.worker_is_full, is_full) != is_full {
+        let defers =
+            cx.policy.tenants.is_some() && task.deferral.has_room_for_any(&cx.policy.deferral);
+        let before = (store.worker_is_full, store.pauses_source());
+        (store.worker_is_full, store.defers_excess) = (is_full, defers);
+        let pauses = store.pauses_source();
+        if before != (is_full, pauses) {
             cx.outbox.mark_dirty(partition);
         }
-        let pauses = store.pauses_source();
         if std::mem::replace(&mut store.reported_full, pauses) != pauses {
             cx.outbox.report(if pauses {
                 Report::HeldLimitReached { partition }

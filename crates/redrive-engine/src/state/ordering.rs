@@ -106,7 +106,8 @@ impl KeyOrder {
             self.store.as_deref(),
             policy.deferral.parked.min(policy.order.held.per_key / 2),
         );
-        let store = store.filter(|it| it.mode == OrderMode::Arrival && it.held.count() >= most);
+        let is_full = |it: &KeyStore| it.worker_is_full || it.held.count() >= most;
+        let store = store.filter(|it| it.mode == OrderMode::Arrival && is_full(it));
         let state = store.and_then(|store| store.held.get(key));
         state.is_some_and(|it| !it.blockers.waiting.is_empty() || it.has_unreleased())
     }

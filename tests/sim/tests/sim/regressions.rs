@@ -40,4 +40,13 @@ pub(super) const SEEDS: &[u64] = &[
     1_250_000_041,
     // The first tier filled every transaction, so the retry that it waited for was never committed.
     1_250_000_241,
+    // Under `park`, resent records beyond `held-per-key` went to a tier, and later ones passed them.
+    2_000_011_671,
+    2_000_012_240,
+    2_000_012_604,
+    // The parked records of a paused tenant filled their key, which paused the source for all tenants.
+    2_000_012_173,
+    // A calm run read held records slowly, which looked like a delay by tenants.
+    2_000_000_328,
+    2_000_012_692,
 ];

@@ -40,6 +40,8 @@ pub(crate) struct KeyStore {
     pub(crate) held: HeldRecords,
     /// Whether the worker has reached its limit of held records.
     pub(crate) worker_is_full: bool,
+    /// Whether a source record that finds no room to be parked is deferred.
+    pub(crate) defers_excess: bool,
     /// Whether the last report said that the source is paused.
     pub(crate) reported_full: bool,
     pub(crate) clock: GapClock,
@@ -131,6 +133,7 @@ impl KeyStore {
             cross_lane_dependencies: 0,
             held,
             worker_is_full: false,
+            defers_excess: false,
             reported_full: false,
             clock: GapClock::stopped_at(clock),
             needs_clock_save: false,
@@ -144,7 +147,9 @@ impl KeyStore {
 
     pub(crate) fn pauses_source(&self) -> bool {
         // A contiguous guard keeps reading, because the missing versions may still arrive.
-        self.mode == OrderMode::Arrival && (self.worker_is_full || self.held.is_full())
+        self.mode == OrderMode::Arrival
+            && !self.defers_excess
+            && (self.worker_is_full || self.held.is_full())
     }
 
     /// Whether one more record may be held behind a key that holds at most `per_key`.
