@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use redrive_core::failure::outcome::Outcome;
+use redrive_core::failure::outcome::{Cause, Outcome};
 use redrive_core::record::Record;
 use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::position::Lane;
 use redrive_core::worker::event::HandlerCall;
 use redrive_engine::Input;
 
@@ -21,6 +22,18 @@ impl World {
     pub(crate) fn handle(&mut self, slot: usize, delivery: HandlerCall) {
         let process = self.slots[slot].process();
         let id = delivery.id;
+        if self.bug == Some(Bug::CallNotPassedOn) && id.lane == Lane::Source && id.offset.0 % 7 == 0
+        {
+            let started = (self.checker).handler_starts(
+                &self.cluster,
+                &self.slots[slot],
+                &delivery,
+                self.now,
+            );
+            self.check(started);
+            let outcome = Box::new(source::failed(Cause::status(500), None));
+            return self.worker_after(slot, Duration::ZERO, WorkerStep::HandlerEnds(id, outcome));
+        }
         let (outcome, takes) = source::answer(
             &self.plan,
             self.mood.0,

@@ -170,6 +170,10 @@ pub(crate) enum Bug {
     BatchRejectedWhole,
     /// All records are given the same tenant.
     TenantsMerged,
+    /// The engine gets the overrides of tenants without their `concurrency`.
+    OverriddenConcurrencyIgnored,
+    /// Some calls fail before they reach the handler, so later records pass one that did not fail.
+    CallNotPassedOn,
 }
 
 impl Bug {
@@ -244,7 +248,7 @@ impl Bug {
     ];
 
     /// The bugs that need a swarm seed, each with the check that must fail.
-    pub(crate) const IN_SWARM: [(Self, &'static str); 13] = [
+    pub(crate) const IN_SWARM: [(Self, &'static str); 15] = [
         (Self::DeferralNotWritten, "R1"),
         (Self::DeferralNotRemoved, "R1"),
         (Self::DeferredKeysForgotten, "R9"),
@@ -258,6 +262,8 @@ impl Bug {
         (Self::ResendReversed, "resend order"),
         (Self::BatchRejectedWhole, "scheduling"),
         (Self::TenantsMerged, "isolation"),
+        (Self::OverriddenConcurrencyIgnored, "R12"),
+        (Self::CallNotPassedOn, "order"),
     ];
 
     /// The first seed of the range that can reveal the bug.

@@ -278,7 +278,7 @@ pub(crate) fn planned_failure(
     Some((Cause::status(status), None))
 }
 
-fn failed(cause: Cause, retry_after: Option<Duration>) -> Outcome {
+pub(crate) fn failed(cause: Cause, retry_after: Option<Duration>) -> Outcome {
     Outcome::Failed(Failure {
         cause,
         detail: String::new(),

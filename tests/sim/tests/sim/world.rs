@@ -424,6 +424,8 @@ impl World {
                 .records_seen(holding, *lane, offsets, (self.now, worker.skew()));
         }
         self.log_line(format_args!("w{slot} <- {}", describe::event(&event)));
+        let process = self.slots[slot].process();
+        self.checker.tenant_calls.on_input(process, &event);
         let clocks = self.slots[slot].clocks(self.now);
         let worker = &mut self.slots[slot];
         if let Some(machine) = &mut worker.machine {
@@ -443,6 +445,7 @@ impl World {
                 break;
             };
             self.log_line(format_args!("w{slot} -> {}", describe::action(&action)));
+            self.checker.tenant_calls.on_output(process, &action);
             self.act(slot, action);
             let _ = self.struck(slot, MicroStep::Action);
             if self.slots[slot].life != life || self.breach.is_some() {

@@ -124,6 +124,7 @@ impl Checker {
         self.check_tenant_not_paused(holding, delivery)?;
         self.once(holding, process, delivery)?;
         self.check_single_replay(holding, stored)?;
+        self.tenant_calls.start(slot, delivery)?;
         self.one_per_key(holding, delivery)
     }
 
@@ -341,6 +342,7 @@ impl Checker {
     }
 
     pub(crate) fn handler_ends(&mut self, process: Process, id: DeliveryId) {
+        self.tenant_calls.end(process, id);
         let Some(call) = self.calls.get_mut(&key_of(process, id)) else {
             return;
         };

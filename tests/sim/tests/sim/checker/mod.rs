@@ -5,6 +5,7 @@
 
 mod calls;
 mod cases;
+mod concurrency;
 mod conservation;
 mod copies;
 mod deferred;
@@ -38,6 +39,7 @@ use redrive_core::worker::invariant::{Breach, Invariant, InvariantId};
 
 use self::calls::{Call, CallKey};
 use self::cases::Cases;
+use self::concurrency::TenantCalls;
 use self::deferred::Deferrals;
 use self::finished::Finished;
 use self::handler_data::HandlerData;
@@ -170,6 +172,7 @@ pub(crate) struct Checker {
     /// When the lanes of a task were opened.
     opened: BTreeMap<Ownership, Duration>,
     calls: BTreeMap<CallKey, Call>,
+    pub(crate) tenant_calls: TenantCalls,
     running_keys: BTreeSet<(Ownership, Vec<u8>)>,
     last_started: BTreeMap<(Ownership, Lane, Vec<u8>), Started>,
     /// Records before this offset have their fate in a transaction that was built.
@@ -252,6 +255,7 @@ impl Checker {
             restored: BTreeMap::new(),
             opened: BTreeMap::new(),
             calls: BTreeMap::new(),
+            tenant_calls: TenantCalls::new(plan.partitions as usize),
             running_keys: BTreeSet::new(),
             last_started: BTreeMap::new(),
             formed: BTreeMap::new(),

@@ -91,9 +91,15 @@ impl SimEngine {
         writer: WriterId,
         bug: Option<Bug>,
     ) -> Self {
-        let seed = plan.seed;
+        let (seed, mut given) = (plan.seed, Arc::clone(&policy));
+        if bug == Some(Bug::OverriddenConcurrencyIgnored)
+            && let Some(limits) = &mut Arc::make_mut(&mut given).tenants
+        {
+            let overrides = Arc::make_mut(limits).overrides.values_mut();
+            overrides.for_each(|it| it.concurrency = None);
+        }
         Self {
-            engine: Interface::new(plan, Arc::clone(&policy), options.clone(), writer),
+            engine: Interface::new(plan, given, options.clone(), writer),
             options,
             bug,
             policy,

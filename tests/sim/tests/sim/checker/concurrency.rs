@@ -1,0 +1,99 @@
+//! Checks that no worker has more calls of a tenant in flight than its part of `tenants.concurrency` (R12).
+//!
+//! Calls can outlast a reload or a rebalance. So the limit of a worker is the highest that it has
+//! had, for all partitions that it has owned.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use redrive_core::config::tenant::{Tenant, TenantLimits};
+use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::position::Partition;
+use redrive_core::worker::event::HandlerCall;
+use redrive_core::worker::invariant::{Breach, Invariant};
+use redrive_engine::{Input, Output};
+
+use super::super::cluster::group::Process;
+use super::super::slot::Slot;
+use super::super::swarm::tenants::tenant_in;
+use super::broken;
+
+#[derive(Debug)]
+pub(crate) struct TenantCalls {
+    partitions: usize,
+    workers: BTreeMap<Process, Worker>,
+}
+
+#[derive(Debug, Default)]
+struct Worker {
+    reloaded: Vec<Arc<TenantLimits>>,
+    owned: BTreeSet<Partition>,
+    in_flight: Vec<(DeliveryId, Tenant)>,
+}
+
+impl TenantCalls {
+    pub(super) const fn new(partitions: usize) -> Self {
+        Self {
+            partitions,
+            workers: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn on_input(&mut self, process: Process, input: &Input) {
+        match input {
+            Input::TenantLimits(limits) => self.of(process).reloaded.push(Arc::clone(limits)),
+            Input::Assigned(partitions) => self.of(process).owned.extend(partitions),
+            Input::Lost(partitions) => self.cancel(process, partitions),
+            _ => {}
+        }
+    }
+
+    pub(crate) fn on_output(&mut self, process: Process, output: &Output) {
+        if let Output::Release { partition, .. } | Output::Restart(partition) = output {
+            self.cancel(process, &[*partition]);
+        }
+    }
+
+    pub(super) fn start(&mut self, slot: &Slot, call: &HandlerCall) -> Result<(), Breach> {
+        let machine = slot
+            .machine
+            .as_ref()
+            .filter(|it| it.options.tenants.is_some());
+        let Some(first) = machine.and_then(|it| it.policy().tenants.as_ref()) else {
+            return Ok(());
+        };
+        let (partitions, worker) = (self.partitions, self.of(slot.process()));
+        let tenant = tenant_in(&call.envelope.foreign);
+        let part = |limits: &Arc<TenantLimits>| match limits.of(&tenant).concurrency {
+            None => usize::MAX,
+            Some(calls) if limits.is_partitioned => calls as usize,
+            Some(calls) => (calls as usize * worker.owned.len() / partitions).max(1),
+        };
+        let most = worker
+            .reloaded
+            .iter()
+            .map(part)
+            .fold(part(first), usize::max);
+        let calls = worker.in_flight.iter().filter(|(_, of)| *of == tenant);
+        if calls.count() >= most {
+            let detail = format!("{:?} is called beside {most} calls of {tenant:?}", call.id);
+            return broken(Invariant::WITHIN_RATE_LIMIT, detail);
+        }
+        worker.in_flight.push((call.id, tenant));
+        Ok(())
+    }
+
+    pub(super) fn end(&mut self, process: Process, id: DeliveryId) {
+        self.of(process).in_flight.retain(|(it, _)| *it != id);
+    }
+
+    /// The runtime cancels the calls of the tasks that a worker drops.
+    fn cancel(&mut self, process: Process, partitions: &[Partition]) {
+        let calls = &mut self.of(process).in_flight;
+        calls.retain(|(id, _)| !partitions.contains(&id.partition));
+    }
+
+    fn of(&mut self, process: Process) -> &mut Worker {
+        self.workers.entry(process).or_default()
+    }
+}
