@@ -19,7 +19,6 @@ pub mod load;
 pub mod port;
 pub mod probe;
 pub mod process;
-pub mod random;
 pub mod readback;
 pub mod registry;
 pub mod run;
@@ -30,6 +29,8 @@ pub mod wait;
 pub mod watching;
 
 use std::path::{Path, PathBuf};
+
+pub use redrive_sim::random;
 
 /// Resolves a path relative to the repository root.
 pub fn repository_path(relative: &str) -> PathBuf {

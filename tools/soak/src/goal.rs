@@ -1,5 +1,6 @@
 //! The totals that a soak run must reach, and each round's share of them.
 
+use crate::chaos::drawn::Drawn;
 use crate::chaos::{Done, Size};
 
 /// The totals of a complete run.
@@ -15,19 +16,25 @@ pub(crate) const GOAL: Done = Done {
 /// A round of this many records has six SIGKILLs and one of most other faults.
 const SHARE: usize = 50_000;
 
-/// The records and faults of round `number`.
-pub(crate) fn size(number: usize, records: usize) -> Size {
+/// A smaller round has time for only one outage of a node.
+const SMALL: usize = 10_000;
+
+/// The records and faults of the round with this seed.
+pub(crate) fn size(seed: u64, records: usize) -> Size {
     let of = |faults: usize| (faults * records).div_ceil(SHARE);
-    // Some faults occur only in every second round.
-    let every_second = |odd: bool| if (number % 2 == 1) == odd { of(1) } else { 0 };
+    let once_if = |holds: bool| if holds { of(1) } else { 0 };
+    let stops = seed % if records < SMALL { 4 } else { 2 } == 1;
+    // A frozen process can deliver a call that it had already started, which the models of the
+    // handler's data would report. So the rounds without them get all freezes.
+    let may_freeze = !Drawn::new(seed).keeps_rows_in_order();
     Size {
         records,
-        kills: of(6),
+        kills: of(6).max(2),
         long_kills: 0,
-        freezes: of(1),
-        node_kills: of(1),
-        node_stops: every_second(true),
-        rolls: every_second(false),
+        freezes: if may_freeze { of(3) } else { 0 },
+        node_kills: once_if(!stops || records >= SMALL),
+        node_stops: once_if(stops),
+        rolls: once_if(seed.is_multiple_of(2)),
     }
 }
 

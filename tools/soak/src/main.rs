@@ -1,6 +1,6 @@
 //! The soak test: runs audited chaos rounds on three Kafka nodes until a million records have
-//! passed through a hundred SIGKILLs. A control run applies the same schedule to a naive worker,
-//! which must fail the audit.
+//! passed through a hundred SIGKILLs. Each round draws its settings from a swarm seed. A control
+//! run applies such a schedule to a naive worker, which must fail the audit.
 //!
 //! `make soak` runs it. Progress is saved in a directory, so an interrupted run resumes with its
 //! next round.
@@ -29,14 +29,18 @@ struct Options {
     /// Begin anew, whatever the folder holds.
     #[arg(long)]
     fresh: bool,
-    /// Determines the schedule of a run that begins; by default another one each time.
-    #[arg(long)]
+    /// The swarm seed of the first round, which determines its settings, actions and faults. Each
+    /// further round takes the next seed. By default another one each time.
+    #[arg(long, env = "SOAK_SEED", value_parser = clap::value_parser!(u64).range(chaos::drawn::FIRST_SEED..1 << 63))]
     seed: Option<u64>,
+    /// Begin anew and run only so many rounds, without the control run.
+    #[arg(long, env = "SOAK_ROUNDS")]
+    rounds: Option<usize>,
     /// After so many minutes nothing new is begun; what was sent is worked off and audited.
     #[arg(long, env = "SOAK_MINUTES")]
     minutes: Option<u64>,
     /// Records of a round.
-    #[arg(long, default_value_t = 50_000, value_parser = clap::value_parser!(u32).range(1_000..=500_000))]
+    #[arg(long, env = "SOAK_RECORDS", default_value_t = 50_000, value_parser = clap::value_parser!(u32).range(1_000..=500_000))]
     round: u32,
 }
 

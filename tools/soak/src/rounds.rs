@@ -11,6 +11,7 @@ use redrive_testkit::setup::built_redrive;
 use tokio::time::Instant;
 
 use crate::Options;
+use crate::chaos::drawn::FIRST_SEED;
 use crate::chaos::{Mode, Outcome, Round, Size, Subject};
 use crate::cluster::Cluster;
 use crate::goal::{self, compared};
@@ -25,7 +26,7 @@ pub(crate) enum Verdict {
     Bad,
 }
 
-/// The round whose schedule the control run also uses.
+/// The round whose size and seed the control run also uses.
 const FIRST: usize = 1;
 
 pub(crate) fn run(options: &Options) -> Result<Verdict> {
@@ -54,12 +55,16 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
         records: usize::try_from(options.round)?,
         end,
     };
-    while !goal::is_reached(&state.done) && !soak.end.is_near() {
+    let is_done = |state: &State| match options.rounds {
+        Some(rounds) => state.rounds >= rounds,
+        None => goal::is_reached(&state.done),
+    };
+    while !is_done(&state) && !soak.end.is_near() {
         let number = state.rounds + 1;
         let outcome = soak.play(state.seed, number, &Subject::Redrive)?;
         state.add(&outcome);
         state.save(&soak.folder)?;
-        if state.control.is_none() && !soak.end.is_near() {
+        if state.control.is_none() && options.rounds.is_none() && !soak.end.is_near() {
             let naive = Subject::Naive {
                 soak: std::env::current_exe().context("finding this program")?,
             };
@@ -73,7 +78,7 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
 
 /// Resumes the saved run, or starts a new one. A complete run is not resumed.
 fn start_or_resume(options: &Options, folder: &Path) -> Result<State> {
-    let kept = if options.fresh {
+    let kept = if options.fresh || options.rounds.is_some() {
         None
     } else {
         State::load(folder)?
@@ -89,11 +94,9 @@ fn start_or_resume(options: &Options, folder: &Path) -> Result<State> {
             );
             Ok(state)
         }
-        None => {
-            Ok(State::new(options.seed.unwrap_or_else(|| {
-                handler::now().unsigned_abs() % 1_000_000
-            })))
-        }
+        None => Ok(State::new(options.seed.unwrap_or_else(|| {
+            FIRST_SEED + handler::now().unsigned_abs() % 1_000_000
+        }))),
     }
 }
 
@@ -106,13 +109,17 @@ struct Soak {
 }
 
 impl Soak {
-    fn play(&self, seed: u64, number: usize, subject: &Subject) -> Result<Outcome> {
+    fn play(&self, first_seed: u64, number: usize, subject: &Subject) -> Result<Outcome> {
         let name = format!("{}-{number}", subject.word());
-        let logs = self.folder.join(&name);
+        let seed = first_seed + u64::try_from(number - FIRST)?;
+        let logs = self.folder.join(format!("{name}-seed-{seed}"));
         std::fs::create_dir_all(&logs).context("making a folder for logs")?;
-        let size: Size = goal::size(number, self.records);
-        let mode = Mode::of_round(number);
-        say(&format!("{name}: {mode:?}, {size:?}"));
+        let size: Size = goal::size(seed, self.records);
+        let mode = match subject {
+            Subject::Redrive => Mode::Drawn(seed),
+            Subject::Naive { .. } => Mode::InOrder,
+        };
+        say(&format!("{name}: seed {seed}, {size:?}"));
         let outcome = Round {
             cluster: &self.cluster,
             seed,
@@ -130,8 +137,9 @@ impl Soak {
         if *subject == Subject::Redrive && !outcome.is_clean() {
             say_what_is_wrong(&name, &outcome);
             say(&format!(
-                "{name}: the logs are kept in `{}`",
-                logs.display()
+                "{name}: the logs are kept in `{}`; `--seed {seed} --rounds 1 --round {}` repeats it",
+                logs.display(),
+                self.records
             ));
         } else {
             std::fs::remove_dir_all(&logs).context("removing logs that nobody will look into")?;
@@ -141,12 +149,12 @@ impl Soak {
 }
 
 fn say_outcome(name: &str, outcome: &Outcome) {
-    let (books, seconds) = (&outcome.books, outcome.took.as_secs());
+    let (found, seconds) = (Found::of(outcome), outcome.took.as_secs());
     let (records, restarted) = (outcome.done.records, outcome.gave_up.len());
     say(&format!(
-        "{name}: {records} records in {seconds} s, lost {}, doubled {}, early {}; {restarted} processes gave up and \
-         were started again",
-        books.lost, books.doubled, books.early
+        "{name}: {records} records in {seconds} s, lost {}, doubled {}, early {}, other findings {}, \
+         wrong lag {}, wrong trace {}; {restarted} processes gave up and were started again",
+        found.lost, found.doubled, found.early, found.others, found.wrong_lag, found.wrong_trace
     ));
 }
 
@@ -156,6 +164,8 @@ fn say_what_is_wrong(name: &str, outcome: &Outcome) {
         .books
         .differences
         .iter()
+        .chain(&outcome.mismatches.lag)
+        .chain(&outcome.mismatches.trace)
         .chain(&outcome.surprises)
         .chain(&outcome.gave_up)
     {
@@ -190,6 +200,10 @@ fn report(state: &State) -> Verdict {
         "early", found.early, "other findings", found.others
     );
     println!(
+        "  {:<26}{:>9}\n  {:<26}{:>9}",
+        "wrong counts of lag", found.wrong_lag, "wrong verdicts of trace", found.wrong_trace
+    );
+    println!(
         "  {:<26}{:>9}  that hung, crashed or did not end in order",
         "processes", found.surprises
     );
@@ -204,7 +218,7 @@ fn report(state: &State) -> Verdict {
     let fails = match control {
         None => {
             println!(
-                "\n  The control run, with offsets committed apart from the transaction, was not reached."
+                "\n  The control run, with offsets committed apart from the transaction, did not run."
             );
             true
         }

@@ -11,6 +11,7 @@ use crate::chaos::{Done, Outcome};
 /// The progress of a run up to its last completed round.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct State {
+    /// The seed of the first round.
     pub(crate) seed: u64,
     /// The number of completed rounds.
     pub(crate) rounds: usize,
@@ -30,6 +31,10 @@ pub(crate) struct Found {
     pub(crate) early: usize,
     /// Findings of other kinds, and counts that differ from the plan.
     pub(crate) others: usize,
+    /// Counts of `redrive lag` that disagree with the handler's journal.
+    pub(crate) wrong_lag: usize,
+    /// Verdicts of `redrive trace` that disagree with it.
+    pub(crate) wrong_trace: usize,
     /// Repeated handler calls.
     pub(crate) repeated: usize,
     /// Failures other than the ledger's findings.
@@ -46,6 +51,8 @@ impl Found {
             doubled: books.doubled,
             early: books.early,
             others: books.others + books.differences.len(),
+            wrong_lag: outcome.mismatches.lag.len(),
+            wrong_trace: outcome.mismatches.trace.len(),
             repeated: books.repeated,
             surprises: outcome.surprises.len(),
             gave_up: outcome.gave_up.len(),
@@ -53,7 +60,8 @@ impl Found {
     }
 
     pub(crate) fn is_clean(&self) -> bool {
-        self.lost + self.doubled + self.early + self.others + self.surprises == 0
+        let wrong = self.wrong_lag + self.wrong_trace;
+        self.lost + self.doubled + self.early + self.others + wrong + self.surprises == 0
     }
 
     fn add(&mut self, other: &Self) {
@@ -61,6 +69,8 @@ impl Found {
         self.doubled += other.doubled;
         self.early += other.early;
         self.others += other.others;
+        self.wrong_lag += other.wrong_lag;
+        self.wrong_trace += other.wrong_trace;
         self.repeated += other.repeated;
         self.surprises += other.surprises;
         self.gave_up += other.gave_up;

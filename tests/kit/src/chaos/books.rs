@@ -41,20 +41,24 @@ impl AuditResult {
         let starts = Some(handler.starts());
         let mut history = readback::history(&stage.bootstrap, group, &topics, starts)?;
         let mut rules = stage.rules.clone();
-        let planned = if let Some(lossy) = stage.mode.lossy() {
+        let stale = match &stage.stale {
+            Some(topic) => found::records(&stage.bootstrap, topic, Isolation::Committed)?.len(),
+            None => 0,
+        };
+        rules.may_keep_attempt = matches!(stage.mode, Mode::Tenants(_));
+        let planned = if let Some(drawn) = stage.mode.drawn() {
+            drawn.amend(&mut rules);
+            history.writes = drawn.keeps_rows_in_order().then(|| handler.writes());
+            drawn.ends(sent, stale)
+        } else if let Some(lossy) = stage.mode.lossy() {
             rules.order = Order::All;
             rules.guard = lossy.guard();
             history.writes = Some(handler.writes());
-            let stale = match &stage.stale {
-                Some(topic) => found::records(&stage.bootstrap, topic, Isolation::Committed)?.len(),
-                None => 0,
-            };
             // Without dead letters, the ledger requires the newest version in every row.
             BTreeMap::from([(None, sent.saturating_sub(stale))])
         } else {
             load::ends(sent)
         };
-        rules.may_keep_attempt = matches!(stage.mode, Mode::Tenants(_));
         let report = audit(&rules, &history);
         if let Mode::Tenants(_) = stage.mode {
             let state = stage.pipeline.state.name.as_str();

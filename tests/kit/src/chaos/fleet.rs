@@ -114,6 +114,18 @@ impl Fleet {
         idle
     }
 
+    /// Sends SIGHUP to the running processes, except for those that may not handle it yet.
+    pub fn reload(&self) -> Result<()> {
+        for member in &self.members {
+            if let Member::Runs(process) = member
+                && process.uptime() > SIGNAL_HANDLERS_READY * 2
+            {
+                process.reload()?;
+            }
+        }
+        Ok(())
+    }
+
     /// Whether all processes are running and no restart is pending.
     pub fn is_healthy(&self) -> bool {
         self.rolling.is_empty()

@@ -9,6 +9,7 @@ use axum::http::StatusCode;
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, Producer};
 
+use super::drawn::{EVENT_ID, OPERATION_ID, Workload};
 use super::mode::Mode;
 use crate::found;
 use crate::handler::{Behaviour, HandlerResponse, HttpHandler};
@@ -20,7 +21,7 @@ const KEYS: usize = 997;
 /// A lossy round writes this many keys at a time.
 const ACTIVE_KEYS: usize = 20;
 /// Its keys are short-lived, so every fault hits final versions, which no later write repairs.
-const VERSIONS_PER_KEY: usize = 5;
+pub(super) const VERSIONS_PER_KEY: usize = 5;
 /// Pads a record to the size of a small order.
 const FILLER: &str = "....................................................................................................";
 /// The delivery timeout. It covers consecutive broker outages.
@@ -78,6 +79,7 @@ pub struct Sender {
     sender: load::Sender,
     source: String,
     mode: Mode,
+    drawn: Option<Workload>,
     /// The last version of each key.
     versions: BTreeMap<String, u64>,
     sent: usize,
@@ -94,6 +96,7 @@ impl Sender {
             sender,
             source: source.to_owned(),
             mode,
+            drawn: mode.drawn().map(|it| it.workload()),
             versions: BTreeMap::new(),
             sent: 0,
         })
@@ -107,28 +110,36 @@ impl Sender {
     pub fn send(&mut self, until: usize) -> Result<()> {
         while self.sent < until {
             let number = self.sent;
-            let (key, value) = key_and_value(self.mode, number);
+            let (key, value) = match self.drawn {
+                Some(drawn) => (drawn.key(number), format!("{number} {FILLER}")),
+                None => key_and_value(self.mode, number),
+            };
             let version = self.versions.get(&key).map_or(1, |last| last + 1);
             let headers = OwnedHeaders::new().insert(Header {
                 key: "rev",
                 value: Some(&version.to_string()),
             });
             // An output has the content type of the response, and the ledger expects that of the source.
-            let headers = match self.mode.lossy() {
-                None => headers.insert(Header {
-                    key: "content-type",
-                    value: Some(RESPONSES.content_type),
-                }),
-                Some(_) => headers,
+            let add = |headers: OwnedHeaders, key, value: &str| {
+                let value = Some(value);
+                headers.insert(Header { key, value })
             };
-            let headers = headers.insert(Header {
-                key: "customer",
-                value: Some(&tenant_of(number).to_string()),
-            });
-            let record = BaseRecord::to(&self.source)
+            let headers = match (self.drawn, self.mode.lossy()) {
+                (Some(_), _) => [EVENT_ID, OPERATION_ID]
+                    .into_iter()
+                    .fold(headers, |all, name| {
+                        add(all, name, &format!("{name}-{number}"))
+                    }),
+                (None, None) => add(headers, "content-type", RESPONSES.content_type),
+                (None, Some(_)) => headers,
+            };
+            let fixed_tenant = || tenant_of(number).to_string();
+            let tenant = self.drawn.map_or_else(fixed_tenant, |it| it.tenant(number));
+            let mut record = BaseRecord::to(&self.source)
                 .key(key.as_bytes())
                 .payload(value.as_bytes())
-                .headers(headers);
+                .headers(add(headers, "customer", &tenant));
+            record.partition = self.drawn.and_then(|it| it.partition(number));
             let refused = self
                 .sender
                 .try_send(record)
@@ -162,10 +173,14 @@ const fn tenant_of(number: usize) -> usize {
     }
 }
 
+/// The number of a record's key in a lossy round.
+pub(super) const fn short_lived_key(number: usize) -> usize {
+    number / (ACTIVE_KEYS * VERSIONS_PER_KEY) * ACTIVE_KEYS + number % ACTIVE_KEYS
+}
+
 fn key_and_value(mode: Mode, number: usize) -> (String, String) {
     if mode.lossy().is_some() {
-        let generation = number / (ACTIVE_KEYS * VERSIONS_PER_KEY);
-        let key = format!("key-{generation}-{}", number % ACTIVE_KEYS);
+        let key = format!("key-{}", short_lived_key(number));
         return (key, format!("{number} {FILLER}"));
     }
     let plan = plan_of(number);

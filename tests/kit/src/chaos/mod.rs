@@ -5,6 +5,7 @@
 //! and reuses it across rounds.
 
 pub mod books;
+pub mod drawn;
 pub mod fates;
 pub mod fleet;
 pub mod load;

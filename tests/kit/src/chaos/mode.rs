@@ -2,9 +2,10 @@
 
 use redrive_ledger::Guard;
 
+use super::drawn::Drawn;
 use crate::load::Plan;
 
-/// All modes but the first commit out of order. [`Self::OUT_OF_ORDER`] have a tail of slow calls.
+/// The fixed modes after the first commit out of order. [`Self::OUT_OF_ORDER`] have a tail of slow calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     InOrder,
@@ -17,6 +18,9 @@ pub enum Mode {
     Lossy(Lossy),
     /// Like [`Self::Lossy`], with tenants whose rates make them defer records.
     Tenants(Lossy),
+    /// Like [`Self::Lossy`], with the settings and operator actions of this swarm seed. The audit
+    /// includes `redrive lag` and `redrive trace`.
+    Drawn(u64),
 }
 
 /// The ordering of a [`Mode::Lossy`] round.
@@ -42,43 +46,80 @@ impl Mode {
     pub const OUT_OF_ORDER: [Self; 4] =
         [Self::Unguarded, Self::Park, Self::Latest, Self::Contiguous];
 
-    /// The modes take turns, starting with [`Self::InOrder`] in round 1.
-    pub fn of_round(number: usize) -> Self {
-        let all = [Self::InOrder].into_iter().chain(Self::OUT_OF_ORDER);
-        let turn = all.cycle().nth(number.saturating_sub(1));
-        turn.unwrap_or(Self::InOrder)
+    pub(super) fn drawn(self) -> Option<Drawn> {
+        let Self::Drawn(seed) = self else {
+            return None;
+        };
+        Some(Drawn::new(seed))
     }
 
     pub(super) const fn lossy(self) -> Option<Lossy> {
         match self {
             Self::Lossy(lossy) | Self::Tenants(lossy) => Some(lossy),
-            Self::InOrder | Self::Unguarded | Self::Park | Self::Latest | Self::Contiguous => None,
-        }
-    }
-
-    pub(super) const fn commit_order(self) -> &'static str {
-        match self {
-            Self::InOrder => "partition",
-            Self::Unguarded
+            Self::InOrder
+            | Self::Unguarded
             | Self::Park
             | Self::Latest
             | Self::Contiguous
-            | Self::Lossy(_)
-            | Self::Tenants(_) => "key",
+            | Self::Drawn(_) => None,
         }
     }
 
+    /// The keys of the pipeline's table that depend on the mode.
+    pub(super) fn settings(self) -> String {
+        if let Some(drawn) = self.drawn() {
+            return drawn.settings(None);
+        }
+        let commit_order = if self == Self::InOrder {
+            "partition"
+        } else {
+            "key"
+        };
+        let repeats = if self.lossy().is_some() {
+            // Random failures never use up this many attempts.
+            30
+        } else {
+            // One more than any planned success needs.
+            2
+        };
+        let batch = if self.lossy() == Some(Lossy::LatestInBatches) {
+            "{}"
+        } else {
+            "'off'"
+        };
+        let tenants = if let Self::Tenants(_) = self {
+            "tenants = { key.header = 'customer', overrides = { 0.rate = '30/s', 1.rate = '60/s' } }"
+        } else {
+            ""
+        };
+        let order = self.order();
+        format!(
+            "handler.http.batch = {batch}
+retry = {{ tiers = ['500ms', '2s'], last-tier-repeats = {repeats}, deadline = '1h' }}
+workers.commit-order = '{commit_order}'
+{order}
+{tenants}
+"
+        )
+    }
+
+    /// Whether records can be dropped as stale.
+    pub(super) fn drops_records(self) -> bool {
+        matches!(self.lossy(), Some(Lossy::Latest | Lossy::LatestInBatches))
+            || self.drawn().is_some_and(|it| it.drops_records())
+    }
+
     /// The keys of the table `order`.
-    pub(super) const fn order(self) -> &'static str {
+    const fn order(self) -> &'static str {
         match self {
-            Self::InOrder | Self::Unguarded => "",
+            Self::InOrder | Self::Unguarded | Self::Drawn(_) => "",
             Self::Tenants(lossy) => Self::Lossy(lossy).order(),
-            Self::Park | Self::Lossy(Lossy::Park) => "while-retrying = \"park\"",
+            Self::Park | Self::Lossy(Lossy::Park) => "order.while-retrying = \"park\"",
             Self::Latest | Self::Lossy(Lossy::Latest | Lossy::LatestInBatches) => {
-                "guard = \"latest\"\nversion = { header = \"rev\" }"
+                "order.guard = \"latest\"\norder.version = { header = \"rev\" }"
             }
             Self::Contiguous | Self::Lossy(Lossy::Contiguous) => {
-                "guard = \"contiguous\"\nversion = { header = \"rev\" }\nfirst = 1\ngap-timeout = \"10m\""
+                "order.guard = \"contiguous\"\norder.version = { header = \"rev\" }\norder.first = 1\norder.gap-timeout = \"10m\""
             }
         }
     }
@@ -87,9 +128,12 @@ impl Mode {
     /// retry, which changes the planned counts, or would wait for its version.
     pub(super) const fn needs_own_key(self, plan: Plan) -> bool {
         match self {
-            Self::InOrder | Self::Unguarded | Self::Park | Self::Lossy(_) | Self::Tenants(_) => {
-                false
-            }
+            Self::InOrder
+            | Self::Unguarded
+            | Self::Park
+            | Self::Lossy(_)
+            | Self::Tenants(_)
+            | Self::Drawn(_) => false,
             Self::Latest => !matches!(plan, Plan::Succeeds),
             Self::Contiguous => matches!(plan, Plan::FailsForEver | Plan::Broken),
         }

@@ -7,12 +7,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use redrive_core::config::tenant::Tenant;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
 use super::books::AuditResult;
+use super::drawn::{Journal, Mismatches, Operator, Rest};
 use super::fates::Fates;
 use super::fleet::Fleet;
 use super::load::{self, Sender};
@@ -79,6 +81,8 @@ impl AddAssign for Done {
 pub struct Outcome {
     pub done: Done,
     pub books: AuditResult,
+    /// Empty unless the mode is [`Mode::Drawn`].
+    pub mismatches: Mismatches,
     /// Failures other than the ledger's findings.
     pub surprises: Vec<String>,
     /// Processes that exited with a reported error and were restarted.
@@ -88,17 +92,21 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Whether the audit found nothing, no process hung or crashed, and no transaction is left
+    /// Whether the checks found nothing, no process hung or crashed, and no transaction is left
     /// open.
     pub fn is_clean(&self) -> bool {
-        self.books.is_clean() && self.surprises.is_empty()
+        self.books.is_clean() && self.mismatches.is_empty() && self.surprises.is_empty()
     }
 }
 
 impl Round<'_> {
     pub fn play(&self) -> Result<Outcome> {
         let runtime = Runtime::new().context("starting a runtime")?;
-        let handler = runtime.block_on(load::handler(self.mode, self.seed))?;
+        let (drawn, journal) = (self.mode.drawn(), Journal::default());
+        let handler = match &drawn {
+            Some(drawn) => runtime.block_on(journal.handler(drawn, self.size.records))?,
+            None => runtime.block_on(load::handler(self.mode, self.seed))?,
+        };
         let name = format!("{}{}", self.subject.word(), self.number);
         let stage = RoundPipeline::set(
             &name,
@@ -108,32 +116,44 @@ impl Round<'_> {
             self.redrive,
             &runtime,
         )?;
+        std::fs::write(self.folder.join("topology.toml"), &stage.text)
+            .context("keeping the topology")?;
         let begun = Instant::now();
         let program = self.subject.program(&stage, self.redrive, &handler.url)?;
+        // The seed alone repeats a drawn round.
+        let number = if drawn.is_some() { 0 } else { self.number };
         let mut flow = RunningRound {
             sender: Sender::to(&stage.bootstrap, stage.source(), self.mode)?,
             fates: Fates::of(&stage)?,
             fleet: Fleet::start(program, PROCESSES, self.folder)?,
             nodes: Nodes::of(self.cluster),
-            planned: schedule(self.seed, self.number, &self.size, RoundPipeline::SESSION).into(),
+            planned: schedule(self.seed, number, &self.size, RoundPipeline::SESSION).into(),
+            operator: (drawn.as_ref())
+                .map(|it| Operator::new(it, &stage, self.redrive, self.size.records)),
+            rest: (drawn.as_ref())
+                .map(|it| Rest::new(it, &stage, &journal, self.redrive, self.folder))
+                .transpose()?,
+            mismatches: Mismatches::default(),
             done: Done::default(),
             surprises: Vec::new(),
         };
         flow.go(self, &handler)?;
         let took = begun.elapsed();
+        let group = self.subject.group(&stage);
+        if *self.subject == Subject::Redrive
+            && let Err(error) = to_the_ends(&stage, &group)
+        {
+            flow.surprises.push(format!("{error:#}"));
+        }
+        flow.check_reports(self, "end", None);
         let RunningRound {
             sender,
             fleet,
             mut done,
             mut surprises,
+            mismatches,
             ..
         } = flow;
-        let group = self.subject.group(&stage);
-        if *self.subject == Subject::Redrive
-            && let Err(error) = to_the_ends(&stage, &group)
-        {
-            surprises.push(format!("{error:#}"));
-        }
         let unplanned = fleet.end()?;
         surprises.extend(unplanned.surprises);
         if let Err(error) = self.cluster.wait_until_stable() {
@@ -146,6 +166,7 @@ impl Round<'_> {
         Ok(Outcome {
             done,
             books,
+            mismatches,
             surprises,
             gave_up: unplanned.gave_up,
             took,
@@ -159,22 +180,27 @@ fn to_the_ends(stage: &RoundPipeline, group: &str) -> Result<()> {
 }
 
 /// The state of a running round.
-struct RunningRound {
+struct RunningRound<'a> {
     sender: Sender,
     fates: Fates,
     fleet: Fleet,
     nodes: Nodes,
     planned: VecDeque<Planned>,
+    /// Only a drawn round has these two.
+    operator: Option<Operator<'a>>,
+    rest: Option<Rest<'a>>,
+    mismatches: Mismatches,
     done: Done,
     surprises: Vec<String>,
 }
 
-impl RunningRound {
+impl RunningRound<'_> {
     /// Runs until every sent record has a fate and all processes and nodes are up.
     fn go(&mut self, round: &Round<'_>, handler: &HttpHandler) -> Result<()> {
         let (begun, mut next_line) = (Instant::now(), Instant::now() + EVERY);
         let whole = self.planned.len();
         let (mut fated, mut last) = (0, Instant::now());
+        let mut has_rested = self.rest.is_none();
         loop {
             let enough = (round.enough)();
             self.fleet.tick()?;
@@ -182,9 +208,21 @@ impl RunningRound {
             if enough {
                 self.planned.clear();
             } else {
-                self.sender
-                    .send(round.size.sent_after(whole - self.planned.len()))?;
-                self.inject_due_fault(round)?;
+                let injected = whole - self.planned.len();
+                self.sender.send(round.size.sent_after(injected))?;
+                let is_due = |next: &Planned| next.after <= self.fates.seen();
+                if !has_rested && injected >= whole / 2 && self.planned.front().is_none_or(is_due) {
+                    self.rest_in_the_middle(round, round.size.sent_after(injected + 1))?;
+                    (has_rested, last) = (true, Instant::now());
+                }
+                if has_rested || injected < whole / 2 {
+                    self.inject_due_fault(round, self.fates.seen())?;
+                }
+                if let Some(operator) = &mut self.operator
+                    && let Some(what) = operator.act(self.fates.seen(), &self.fleet)?
+                {
+                    (round.tell)(&what);
+                }
             }
             self.fates.count(POLL_INTERVAL)?;
             if self.fates.seen() > fated {
@@ -192,7 +230,8 @@ impl RunningRound {
             }
             let sent = self.sender.sent();
             let all = self.planned.is_empty() && (enough || sent == round.size.records);
-            if all && nodes_are_whole && self.fleet.is_healthy() && self.fates.are_complete(sent) {
+            let is_calm = nodes_are_whole && self.fleet.is_healthy() && self.is_operator_idle()?;
+            if all && is_calm && self.fates.are_complete(sent) {
                 return self.sender.finish();
             }
             if last.elapsed() > STALLED {
@@ -214,13 +253,70 @@ impl RunningRound {
         }
     }
 
-    /// Injects the first fault that is due and currently possible.
-    fn inject_due_fault(&mut self, round: &Round<'_>) -> Result<()> {
+    /// Pauses a tenant, sends records up to `until`, injects the next fault, and checks the reports.
+    fn rest_in_the_middle(&mut self, round: &Round<'_>, until: usize) -> Result<()> {
+        self.wait_for(Self::is_operator_idle)?;
+        let paused = self.operator.as_ref().and_then(Operator::resting_tenant);
+        self.request_for_rest("pause");
+        self.wait_for(Self::is_operator_idle)?;
+        self.wait_for(|it| it.sender.send(until).map(|()| it.sender.sent() >= until))?;
+        self.sender.finish()?;
+        // The fault meets records that are being deferred.
+        self.fates.count(POLL_INTERVAL * 5)?;
+        let left = self.planned.len().saturating_sub(1);
+        self.wait_for(|it| {
+            it.inject_due_fault(round, usize::MAX)?;
+            Ok(it.planned.len() <= left)
+        })?;
+        self.wait_for(|it| Ok(it.nodes.are_healthy()? && it.fleet.is_healthy()))?;
+        self.check_reports(round, "middle", paused.as_ref());
+        self.request_for_rest("resume");
+        Ok(())
+    }
+
+    fn check_reports(&mut self, round: &Round<'_>, when: &str, paused: Option<&Tenant>) {
+        let Some(rest) = &mut self.rest else { return };
+        match rest.check(when, (self.sender.sent(), paused), || self.fleet.tick()) {
+            Ok((found, summary)) => {
+                (round.tell)(&summary);
+                self.mismatches.add(found);
+            }
+            Err(error) => self.surprises.push(format!("{error:#}")),
+        }
+    }
+
+    fn is_operator_idle(&mut self) -> Result<bool> {
+        self.operator.as_mut().map_or(Ok(true), Operator::is_idle)
+    }
+
+    fn request_for_rest(&mut self, verb: &'static str) {
+        if let Some(operator) = &mut self.operator {
+            operator.request_for_rest(verb);
+        }
+    }
+
+    /// Keeps the processes and nodes going meanwhile.
+    fn wait_for(&mut self, mut holds: impl FnMut(&mut Self) -> Result<bool>) -> Result<()> {
+        let begun = Instant::now();
+        while !holds(self)? {
+            ensure!(
+                begun.elapsed() < STALLED * 2,
+                "the round cannot come to rest"
+            );
+            self.fleet.tick()?;
+            self.nodes.are_healthy()?;
+            self.fates.count(POLL_INTERVAL)?;
+        }
+        Ok(())
+    }
+
+    /// Injects the first fault that is due after this many fates, and currently possible.
+    fn inject_due_fault(&mut self, round: &Round<'_>, fates: usize) -> Result<()> {
         for index in 0..self.planned.len() {
             let Some(planned) = self.planned.get(index).copied() else {
                 break;
             };
-            if planned.after > self.fates.seen() {
+            if planned.after > fates {
                 break;
             }
             if let Some(what) = self.inject(planned.fault)? {

@@ -13,11 +13,11 @@ use redrive_topology::model::{Pipeline, Topology};
 use tempfile::NamedTempFile;
 use tokio::runtime::Runtime;
 
-use super::mode::{Lossy, Mode};
+use super::mode::Mode;
 use crate::readback;
 use crate::setup::{DEFAULT_REPLICATION, Retry, admin, apply_topics, create_topics, delete_topics};
 
-const PARTITIONS: i32 = 6;
+pub(super) const PARTITIONS: i32 = 6;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A pipeline whose topics exist.
@@ -29,6 +29,8 @@ pub struct RoundPipeline {
     pub(super) mode: Mode,
     /// The topic for stale records, if the round has any. It makes them countable.
     pub(super) stale: Option<String>,
+    /// The topology as the round starts.
+    pub(super) text: String,
     file: NamedTempFile,
 }
 
@@ -60,6 +62,7 @@ impl RoundPipeline {
             bootstrap: bootstrap.to_owned(),
             mode,
             stale: stale_topic(name, mode),
+            text,
             file,
         };
         stage.set_up_topics(redrive, runtime)?;
@@ -68,6 +71,14 @@ impl RoundPipeline {
 
     pub fn file(&self) -> &Path {
         self.file.path()
+    }
+
+    /// Replaces a part of the first topology in the file, atomically, because processes may be
+    /// starting.
+    pub(super) fn replace_settings(&self, old: &str, new: &str) -> Result<()> {
+        let next = self.file().with_extension("next");
+        std::fs::write(&next, self.text.replace(old, new)).context("writing the topology")?;
+        std::fs::rename(next, self.file()).context("replacing the topology")
     }
 
     pub fn source(&self) -> &str {
@@ -128,35 +139,17 @@ fn options() -> AdminOptions {
 const APP: &str = "soak";
 
 fn stale_topic(name: &str, mode: Mode) -> Option<String> {
-    matches!(mode.lossy(), Some(Lossy::Latest | Lossy::LatestInBatches))
-        .then(|| format!("{name}.stale"))
+    mode.drops_records().then(|| format!("{name}.stale"))
 }
 
-fn topology(name: &str, mode: Mode, bootstrap: &str, handler: &str) -> String {
+pub(super) fn topology(name: &str, mode: Mode, bootstrap: &str, handler: &str) -> String {
     let (session, drain) = (
         RoundPipeline::SESSION.as_secs(),
         RoundPipeline::DRAIN.as_secs(),
     );
-    let (order, commit_order) = (mode.order(), mode.commit_order());
-    let repeats = if mode.lossy().is_some() {
-        // Random failures never use up this many attempts.
-        30
-    } else {
-        // One more than any planned success needs.
-        2
-    };
-    let batch = if mode.lossy() == Some(Lossy::LatestInBatches) {
-        "{}"
-    } else {
-        "'off'"
-    };
-    let tenants = if let Mode::Tenants(_) = mode {
-        "tenants = { key.header = 'customer', overrides = { 0.rate = '30/s', 1.rate = '60/s' } }"
-    } else {
-        ""
-    };
+    let settings = mode.settings();
     let stale = stale_topic(name, mode)
-        .map(|topic| format!("stale-output = {topic:?}"))
+        .map(|topic| format!("order.stale-output = {topic:?}"))
         .unwrap_or_default();
     format!(
         r#"edition = 2
@@ -172,31 +165,12 @@ listen = "127.0.0.1:0"
 source = "{name}.in"
 start  = "earliest"
 output = "{name}.out"
-{tenants}
-
-[pipeline.{name}.handler.http]
-url     = "{handler}"
-timeout = "30s"
-batch   = {batch}
-
-[pipeline.{name}.retry]
-tiers             = ["500ms", "2s"]
-last-tier-repeats = {repeats}
-deadline          = "1h"
-
-[pipeline.{name}.order]
-{order}
+handler.http.url = "{handler}"
+topics = {{ replication = 3, min-isr = 2 }}
+workers.session-timeout = "{session}s"
+workers.transaction-timeout = "4s"
+workers.drain = "{drain}s"
 {stale}
-
-[pipeline.{name}.topics]
-replication = 3
-min-isr     = 2
-
-[pipeline.{name}.workers]
-commit-order        = "{commit_order}"
-session-timeout     = "{session}s"
-transaction-timeout = "4s"
-drain               = "{drain}s"
-"#
+{settings}"#
     )
 }

@@ -22,6 +22,8 @@ pub enum Behaviour {
     Succeed,
     /// Has no effect, and responds with 500.
     Fail,
+    /// Has no effect, and responds with this status.
+    Refuse(StatusCode),
     /// Takes effect. A single call gets a 504, and a record in a batch gets no result.
     LoseResponse,
     /// Takes effect, and never responds.
@@ -47,7 +49,7 @@ pub(super) fn router(script: impl FnMut(&[u8]) -> Behaviour + Send + 'static) ->
                 event_id: record.start.event_id.clone(),
                 idempotency_key: record.idempotency_key.clone(),
                 attempt: record.start.attempt,
-                took_effect: behaviour != Behaviour::Fail,
+                took_effect: !matches!(behaviour, Behaviour::Fail | Behaviour::Refuse(_)),
             });
             lock(&shared.log).push(record.start.clone());
             behaviours.push(behaviour);
@@ -92,6 +94,7 @@ const fn status(behaviour: Behaviour) -> Option<StatusCode> {
     match behaviour {
         Behaviour::Succeed => Some(StatusCode::OK),
         Behaviour::Fail => Some(StatusCode::INTERNAL_SERVER_ERROR),
+        Behaviour::Refuse(status) => Some(status),
         Behaviour::LoseResponse | Behaviour::Hang => None,
     }
 }

@@ -22,7 +22,7 @@ pub const CUSTOMER: &str = "customer";
 pub struct Tenants {
     pub count: u64,
     /// Percent of the records that do not have the usual tenant of their key.
-    strays: u64,
+    pub strays: u64,
     pub outage: Option<Outage>,
     /// Processes that start from this time on have no `tenants` table.
     pub removed_at: Option<Duration>,

@@ -1,0 +1,90 @@
+//! Rounds whose settings and operator actions come from the plan of a swarm seed of the simulation.
+
+mod actions;
+mod journal;
+mod operator;
+mod reports;
+mod rest;
+mod settings;
+mod workload;
+
+use std::collections::BTreeMap;
+
+use redrive_core::config::options::BreakerRule;
+use redrive_core::config::policy::{self, Policy};
+use redrive_ledger::{Guard, Order, Rules};
+use redrive_sim::plan::Plan;
+use redrive_sim::versions::VERSION;
+
+pub(super) use journal::Journal;
+pub(super) use operator::Operator;
+pub use redrive_sim::swarm::FIRST_SEED;
+pub use reports::Mismatches;
+pub(super) use rest::Rest;
+pub(super) use settings::{EVENT_ID, OPERATION_ID};
+pub(super) use workload::Workload;
+
+use super::load::VERSIONS_PER_KEY;
+
+/// The plan of a swarm seed.
+#[derive(Clone, Debug)]
+pub struct Drawn {
+    plan: Plan,
+}
+
+impl Drawn {
+    pub fn new(seed: u64) -> Self {
+        Self {
+            plan: Plan::new(seed),
+        }
+    }
+
+    fn policy(&self) -> &Policy {
+        &self.plan.policy
+    }
+
+    /// Whether the settings promise that each row of the handler ends at its newest version.
+    pub fn keeps_rows_in_order(&self) -> bool {
+        self.policy().order.keeps_state()
+    }
+
+    /// Whether records can be dropped as stale.
+    pub(super) fn drops_records(&self) -> bool {
+        matches!(self.policy().order.guard, policy::Guard::Latest(_))
+    }
+
+    /// Whether a key can have more records behind it than it may hold.
+    fn holds_few(&self) -> bool {
+        let order = &self.policy().order;
+        order.holds() && order.held.per_key < VERSIONS_PER_KEY
+    }
+
+    pub(super) fn workload(&self) -> Workload {
+        Workload::of(self)
+    }
+
+    /// Adds the promises of the drawn settings to the ledger's rules.
+    pub(super) fn amend(&self, rules: &mut Rules) {
+        let policy = self.policy();
+        if self.keeps_rows_in_order() {
+            rules.order = Order::All;
+        }
+        // A key's versions rise with its offsets, so the header also stands for `version = "offset"`.
+        rules.guard = match policy.order.guard {
+            policy::Guard::None => Guard::None,
+            policy::Guard::Latest(_) => Guard::Latest(VERSION.to_owned()),
+            policy::Guard::Contiguous(_) => Guard::Contiguous(VERSION.to_owned()),
+        };
+        let has_thresholds =
+            policy.limits.breaker.is_some() && policy.breaker_rule == BreakerRule::Thresholds;
+        rules.may_keep_attempt = policy.tenants.is_some() || has_thresholds || self.holds_few();
+    }
+
+    /// The expected outcomes by dead-letter reason. `None` counts outputs.
+    pub(super) fn ends(&self, sent: usize, stale: usize) -> BTreeMap<Option<&'static str>, usize> {
+        let workload = self.workload();
+        let invalid = (0..sent).filter(|it| workload.is_invalid(*it)).count();
+        let outputs = sent.saturating_sub(invalid + stale);
+        BTreeMap::from([(None, outputs), (Some("http-422"), invalid)])
+    }
+}

@@ -1,0 +1,200 @@
+//! Compares the JSON of `redrive lag` and `redrive trace` with the handler's journal.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+use super::journal::Answers;
+
+/// Where the reports disagree with the journal.
+#[derive(Clone, Debug, Default)]
+pub struct Mismatches {
+    pub lag: Vec<String>,
+    pub trace: Vec<String>,
+}
+
+impl Mismatches {
+    pub const fn is_empty(&self) -> bool {
+        self.lag.is_empty() && self.trace.is_empty()
+    }
+
+    pub(in crate::chaos) fn add(&mut self, other: Self) {
+        self.lag.extend(other.lag);
+        self.trace.extend(other.trace);
+    }
+}
+
+/// The topic that has a record's committed outcome.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Fate {
+    Output,
+    DeadLetter,
+    Stale,
+}
+
+/// What is known of a source record without asking redrive.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Known {
+    /// `topic/partition/offset`.
+    pub(super) origin: String,
+    pub(super) key: String,
+    pub(super) is_paused: bool,
+    pub(super) answers: Answers,
+    pub(super) committed: Option<Fate>,
+}
+
+impl Known {
+    /// An outcome counts only if the journal has the answer for it. An answer alone is not enough,
+    /// because a kill can come before its commit.
+    pub(super) fn fate(&self) -> Option<Fate> {
+        self.committed.filter(|fate| match fate {
+            Fate::Output => self.answers.successes > 0,
+            Fate::DeadLetter => self.answers.rejections > 0,
+            Fate::Stale => true,
+        })
+    }
+}
+
+/// What the settings allow a report to say.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Allowed {
+    pub(super) held: bool,
+    /// An output is no proof if records bring their own event ids, and a guard may have dropped it.
+    pub(super) unknown_success: bool,
+}
+
+/// Compares the report of one pipeline at rest, where every record without a fate waits for a
+/// paused tenant.
+pub(super) fn lag(report: &Value, records: &[Known], allowed: Allowed) -> Vec<String> {
+    let open = || records.iter().filter(|it| it.fate().is_none());
+    let (count, keys) = (open().count(), open().map(|it| &it.key));
+    let number = |value: &Value| usize::try_from(value.as_u64()?).ok();
+    let list = |name: &str| report.get(name).and_then(Value::as_array);
+    let sum = |name| -> Option<usize> {
+        let each = list(name)?.iter().map(|it| number(it.get("records")?));
+        each.sum()
+    };
+    let total = |name: &str| number(report.get("total")?.get(name)?);
+    // The journal does not tell held from deferred, except that a key's first record is not held.
+    let most_held = count - keys.collect::<BTreeSet<_>>().len();
+    let held = sum("held").unwrap_or_default();
+    let held = held.min(if allowed.held { most_held } else { 0 });
+    [
+        ("due", total("due"), count - held),
+        ("deferred", total("deferred"), count - held),
+        ("held", sum("held"), held),
+        ("waiting", total("waiting"), 0),
+        ("lost", total("lost"), 0),
+        ("losses", sum("losses"), 0),
+    ]
+    .into_iter()
+    .filter(|(_, reported, implied)| *reported != Some(*implied))
+    .map(|(name, reported, implied)| {
+        format!("lag has {name} {reported:?}, and the journal implies {implied}")
+    })
+    .collect()
+}
+
+/// Compares the lines of one search with the records that it must find.
+pub(super) fn trace(lines: &[Value], records: &[&Known], allowed: Allowed) -> Vec<String> {
+    fn text<'a>(line: &'a Value, name: &str) -> Option<&'a str> {
+        line.get(name)?.as_str()
+    }
+    let mut last_lines: BTreeMap<_, _> = (lines.iter())
+        .filter(|line| text(line, "verdict").is_some())
+        .map(|line| (text(line, "origin").unwrap_or_default(), line))
+        .collect();
+    let mut found = Vec::new();
+    for record in records {
+        let line = last_lines.remove(record.origin.as_str());
+        let agrees = match (record.fate(), line.and_then(|it| text(it, "verdict"))) {
+            (Some(Fate::Output), Some("succeeded"))
+            | (Some(Fate::DeadLetter), Some("dead"))
+            | (Some(Fate::Stale), Some("dropped"))
+            | (None, Some("not-yet-handled" | "waiting")) => true,
+            (Some(Fate::Output), Some("unknown")) => allowed.unknown_success,
+            (None, Some("held")) => allowed.held,
+            _ => false,
+        };
+        if !agrees {
+            let said = line.and_then(|it| text(it, "verdict_detail"));
+            found.push(format!("trace says {said:?} of {record:?}"));
+        }
+    }
+    let others = last_lines.into_keys();
+    found.extend(others.map(|origin| format!("trace has the unexpected record `{origin}`")));
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const HOLDS: Allowed = Allowed {
+        held: true,
+        unknown_success: false,
+    };
+
+    fn known(successes: usize, rejections: usize, committed: Option<Fate>) -> Known {
+        Known {
+            origin: "orders/0/7".to_owned(),
+            key: "key".to_owned(),
+            is_paused: true,
+            answers: Answers {
+                successes,
+                rejections,
+                failures: 0,
+            },
+            committed,
+        }
+    }
+
+    #[test]
+    fn every_wrong_count_of_lag_is_a_mismatch() {
+        let done = known(1, 0, Some(Fate::Output));
+        let records = [done, known(1, 0, None), known(0, 0, None)];
+        let report = |deferred: u64, held: u64| {
+            let total = json!({ "due": deferred, "deferred": deferred, "waiting": 0, "lost": 0 });
+            json!({ "total": total, "held": [{ "records": held }], "losses": [] })
+        };
+        let count = |report: &Value, allowed| lag(report, &records, allowed).len();
+        assert_eq!(count(&report(2, 0), Allowed::default()), 0);
+        assert_eq!(count(&report(1, 1), HOLDS), 0);
+        assert_eq!(count(&report(1, 1), Allowed::default()), 3);
+        assert_eq!(count(&report(0, 2), HOLDS), 3);
+        for name in ["due", "deferred", "waiting", "lost"] {
+            let mut wrong = report(2, 0);
+            wrong["total"][name] = json!(1);
+            assert_eq!(count(&wrong, HOLDS), 1, "{name}");
+        }
+        let mut with_loss = report(2, 0);
+        with_loss["losses"] = json!([{ "records": 1 }]);
+        assert_eq!(count(&with_loss, HOLDS), 1);
+        assert_eq!(count(&Value::Null, HOLDS), 6);
+    }
+
+    #[test]
+    fn every_verdict_that_the_journal_does_not_support_is_a_mismatch() {
+        let open = ["not-yet-handled", "waiting"].as_slice();
+        let line = |verdict| [json!({ "origin": "orders/0/7", "verdict": verdict })];
+        for (record, right) in [
+            (known(1, 0, Some(Fate::Output)), ["succeeded"].as_slice()),
+            (known(0, 1, Some(Fate::DeadLetter)), &["dead"]),
+            (known(0, 0, Some(Fate::Stale)), &["dropped"]),
+            (known(0, 0, None), open),
+            (known(1, 0, None), open),
+            (known(0, 0, Some(Fate::Output)), open),
+        ] {
+            let others = ["succeeded", "dead", "dropped", "held", "unknown"];
+            for verdict in others.iter().chain(open) {
+                let found = trace(&line(*verdict), &[&record], Allowed::default());
+                let is_wrong = !right.contains(verdict);
+                assert_eq!(found.len(), usize::from(is_wrong), "{verdict}: {record:?}");
+            }
+            assert_eq!(trace(&[], &[&record], HOLDS).len(), 1);
+        }
+        assert_eq!(trace(&line("succeeded"), &[], HOLDS).len(), 1);
+    }
+}

@@ -1,0 +1,112 @@
+//! The records of a drawn round, and how the handler treats them.
+
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use redrive_core::config::policy::OrderKey;
+use redrive_core::failure::outcome::Cause;
+use redrive_sim::swarm::tenants::name;
+use tokio::time::Instant;
+
+use super::Drawn;
+use super::settings::SPEED;
+use crate::chaos::load::{VERSIONS_PER_KEY, short_lived_key};
+use crate::chaos::stage::PARTITIONS;
+use crate::handler::Behaviour;
+use crate::random::{Random, mix};
+
+/// One record in this many is invalid.
+const INVALID_EVERY: usize = 97;
+/// Keeps an outage well below the time that a record needs to use all its attempts.
+const LONGEST_OUTAGE: Duration = Duration::from_secs(2);
+
+/// Gives each record, by its number, a key and a tenant.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::chaos) struct Workload {
+    /// The ledger knows only record keys, so each partition then has a single one.
+    is_ordered_by_partition: bool,
+    tenants: u64,
+    /// Percent of the records that do not have the usual tenant of their key.
+    strays: u64,
+}
+
+impl Workload {
+    pub(super) fn of(drawn: &Drawn) -> Self {
+        let (order, tenants) = (&drawn.policy().order, drawn.plan.tenants());
+        // A version beyond `held-per-key` returns to the first tier until there is room. Behind
+        // another tenant's pause, it would keep the pipeline from coming to rest.
+        let may_circle = drawn.holds_few() && order.gap_timeout().is_some();
+        Self {
+            is_ordered_by_partition: order.key == OrderKey::Partition,
+            tenants: tenants.map_or(1, |it| it.count),
+            strays: tenants.filter(|_| !may_circle).map_or(0, |it| it.strays),
+        }
+    }
+
+    /// An invalid record becomes a dead letter. It has a key of its own, so that the fates of the
+    /// others are known in advance.
+    pub(super) const fn is_invalid(self, number: usize) -> bool {
+        !self.is_ordered_by_partition && number % INVALID_EVERY == INVALID_EVERY - 1
+    }
+
+    /// `None` leaves the choice to the producer.
+    pub(in crate::chaos) fn partition(self, number: usize) -> Option<i32> {
+        let turn = i32::try_from(number / VERSIONS_PER_KEY).ok();
+        turn.filter(|_| self.is_ordered_by_partition)
+            .map(|turn| turn % PARTITIONS)
+    }
+
+    pub(in crate::chaos) fn key(self, number: usize) -> String {
+        match self.partition(number) {
+            Some(partition) => format!("partition-{partition}"),
+            None if self.is_invalid(number) => format!("invalid-{number}"),
+            None => format!("key-{}", short_lived_key(number)),
+        }
+    }
+
+    pub(in crate::chaos) fn tenant(self, number: usize) -> String {
+        let wide = |number| u64::try_from(number).unwrap_or_default();
+        let own = mix(wide(number));
+        let usual = wide(short_lived_key(number));
+        let is_stray = own % 100 < self.strays;
+        name(if is_stray { mix(own) } else { usual } % self.tenants).to_string()
+    }
+}
+
+/// Decides each call from the number of its record. Calls fail and lose their responses at random,
+/// and the tenants of the drawn outage fail once that part of the `records` is reached.
+pub(super) fn script(
+    drawn: &Drawn,
+    records: usize,
+) -> impl FnMut(usize) -> Behaviour + Send + use<> {
+    let (drawn, workload) = (drawn.clone(), drawn.workload());
+    let (mut random, mut outage_began) = (Random::new(drawn.plan.seed), None);
+    // Under `park`, every failure stops the whole partition.
+    let is_serial = workload.is_ordered_by_partition && drawn.policy().order.holds();
+    let calls = if is_serial { 1_000 } else { 100 };
+    move |number| {
+        if workload.is_invalid(number) {
+            return Behaviour::Refuse(StatusCode::UNPROCESSABLE_ENTITY);
+        }
+        let tenant = workload.tenant(number);
+        let tenants = drawn.plan.tenants();
+        if let Some(outage) = tenants.and_then(|it| it.outage_of(&tenant.as_str().into())) {
+            if number >= drawn.records_before(outage.during.start, records) {
+                outage_began.get_or_insert_with(Instant::now);
+            }
+            let lasts = ((outage.during.end - outage.during.start) / SPEED).min(LONGEST_OUTAGE);
+            if outage_began.is_some_and(|at| at.elapsed() < lasts) {
+                // A lost response stands for a timeout.
+                let Cause::Status { status, .. } = outage.cause else {
+                    return Behaviour::LoseResponse;
+                };
+                return StatusCode::from_u16(status).map_or(Behaviour::Fail, Behaviour::Refuse);
+            }
+        }
+        match random.below(calls) {
+            0..20 => Behaviour::Fail,
+            20..25 => Behaviour::LoseResponse,
+            _ => Behaviour::Succeed,
+        }
+    }
+}
