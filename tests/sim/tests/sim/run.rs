@@ -17,7 +17,9 @@ use super::planted_bugs::Bug;
 use super::swarm::comparison;
 use super::world::{LagUnit, World};
 
-/// An upper bound on the steps of a swarm seed. The others may take ten times as many.
+/// The most steps of a swarm seed in which no record gets its fate. The others may take ten times as
+/// many. The total has no bound: a key can wait for a long `Retry-After` at each of its records, while
+/// its later versions keep passing through a short tier.
 const MAX_STEPS: u64 = 300_000;
 
 /// How a run failed.
@@ -235,8 +237,14 @@ fn as_end(checked: Result<(), Breach>) -> Result<(), End> {
 }
 
 fn advance(world: &mut World, until: Duration, done: impl Fn(&World) -> bool) -> Result<(), End> {
+    let max_steps = MAX_STEPS * if world.plan.swarm.is_some() { 1 } else { 10 };
+    let mut progressed_at = world.trace.steps();
     while !done(world) {
+        let unfinished = world.checker.unfinished_count();
         let goes_on = world.step();
+        if world.checker.unfinished_count() < unfinished {
+            progressed_at = world.trace.steps();
+        }
         if let Some(breach) = world.breach.take() {
             return Err((FailureKind::Broken(breach.id), breach.to_string()));
         }
@@ -253,14 +261,13 @@ fn advance(world: &mut World, until: Duration, done: impl Fn(&World) -> bool) ->
         {
             return Err((FailureKind::Delayed, format!("a commit took {delay:?}")));
         }
-        if !goes_on
-            || world.now > until
-            || world.trace.steps() > MAX_STEPS * if world.plan.swarm.is_some() { 1 } else { 10 }
-        {
-            let why = if goes_on {
-                "too much time or too many steps"
-            } else {
+        if !goes_on || world.now > until || world.trace.steps() - progressed_at > max_steps {
+            let why = if !goes_on {
                 "no steps are scheduled"
+            } else if world.now > until {
+                "too much time"
+            } else {
+                "too many steps without a fate"
             };
             let open = world.checker.unfinished();
             let lag = world.lag(LagUnit::Offsets);

@@ -300,6 +300,10 @@ impl Checker {
         self.unfinished == 0 && self.has_answered()
     }
 
+    pub(crate) const fn unfinished_count(&self) -> usize {
+        self.unfinished
+    }
+
     /// The records that have no final fate, with their current state.
     pub(crate) fn unfinished(&self) -> Vec<String> {
         let open = self.histories.iter().filter(|(_, history)| {
