@@ -213,7 +213,10 @@ fn dequeue(
             .map(|_| Disposition::Defer),
         (None, Lane::Source) if is_excess => Some(Disposition::Defer),
         (None, Lane::Source) => before(id.offset).map(|_| Disposition::Defer),
-        (None, Lane::Tier(_) | Lane::Replay) if waiting.decided.is_none() => {
+        (None, Lane::Tier(_) | Lane::Replay)
+            if waiting.decided.is_none()
+                && !task.order.is_set_aside(&waiting.envelope, &cx.policy.order) =>
+        {
             before(Section::Source.start()).map(|_| Disposition::Store {
                 position: deferral.new_position(Section::Front),
                 due: waiting.due.unwrap_or(cx.now.wall),

@@ -73,7 +73,10 @@ pub(super) fn check_redelivery(
     let must_wait =
         order.key_of(&envelope).is_some_and(follows) || turns.defers(task, tenant, || false, cx);
     // Behind the owner of its key, it is stored only after that one, or it would overtake it.
-    if must_wait && !task.order.is_owned(&envelope, order) {
+    if must_wait
+        && !task.order.is_owned(&envelope, order)
+        && !task.order.is_set_aside(&envelope, order)
+    {
         return store(task, Section::Front, envelope, due, cx);
     }
     Admission::Deliver { envelope, due }

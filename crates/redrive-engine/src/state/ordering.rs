@@ -149,6 +149,17 @@ impl KeyOrder {
         state.is_some_and(|state| state.blockers.waits(&envelope.origin))
     }
 
+    /// Whether a record waits in a tier only because a contiguous guard had no room to hold it.
+    ///
+    /// Such a record goes to the guard without being deferred first, since its version gives its
+    /// order. These records return in every round of the tier, so their key would always have a
+    /// deferred record. Its gaps would never time out, and its deferred source records would starve.
+    pub(crate) fn is_set_aside(&self, envelope: &Envelope, order: &OrderPolicy) -> bool {
+        envelope.gap_due.is_some()
+            && order.gap_timeout().is_some()
+            && !self.is_blocker(envelope, order)
+    }
+
     /// The bytes of the held records that are in memory.
     pub(crate) fn held_bytes(&self) -> usize {
         let store = self.store.as_deref();

@@ -235,7 +235,11 @@ fn enough_seeds_have_a_guard() {
 
 #[test]
 fn regression_seeds_pass() {
-    for seed in regressions::SEEDS {
+    assert_all_pass(regressions::SEEDS);
+}
+
+fn assert_all_pass(seeds: &[u64]) {
+    for seed in seeds {
         if let Err(failure) = run(*seed, None, None) {
             panic!("{failure}");
         }
@@ -273,7 +277,12 @@ fn every_planted_bug_is_found_and_named() {
 
 /// The seeds that the gate leaves to `make test-full`.
 mod full {
-    use super::{assert_enough_faults, suite};
+    use super::{assert_all_pass, assert_enough_faults, regressions, suite};
+
+    #[test]
+    fn long_regression_seeds_pass() {
+        assert_all_pass(regressions::LONG_SEEDS);
+    }
 
     #[test]
     fn the_remaining_plain_seeds_pass() {

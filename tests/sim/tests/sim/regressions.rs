@@ -49,4 +49,9 @@ pub(super) const SEEDS: &[u64] = &[
     // A calm run read held records slowly, which looked like a delay by tenants.
     2_000_000_328,
     2_000_012_692,
+    // Versions without room to be held were deferred in each round of the tier, so no gap timed out.
+    2_000_010_761,
 ];
+
+/// These seeds make slow progress for many steps, which was taken for a stall. The full tier runs them.
+pub(super) const LONG_SEEDS: &[u64] = &[2_000_010_241, 2_000_010_578];
