@@ -4,7 +4,7 @@
 //! `control` each belong to one component, and the rest use them only through their methods.
 
 use redrive_core::config::options::CommitOrder;
-use redrive_core::record::envelope::DeliveryId;
+use redrive_core::record::envelope::{DeliveryId, Envelope};
 use redrive_core::record::position::{Epoch, Lane, Offset, Partition, TierIndex};
 use redrive_core::state::deferred::Section;
 use redrive_core::time::Monotonic;
@@ -209,6 +209,17 @@ impl Task {
             Lane::Tier(_) | Lane::Replay => first == Some(Section::Front),
             Lane::Control | Lane::Held => false,
         }
+    }
+
+    /// Whether a record that is released may have been executed. `is_inherited` says whether an
+    /// earlier owner has held it.
+    pub(crate) fn is_released_in_doubt(&self, envelope: &Envelope, is_inherited: bool) -> bool {
+        let origin = envelope.origin.offset;
+        // The offset of a replay, or of a retry from an earlier source, can be from another log.
+        let is_foreign = envelope.life.replay.is_some()
+            || (self.lane(Lane::Source)).is_some_and(|source| origin >= source.initial_end);
+        self.dispatch.is_held_in_doubt(origin)
+            || is_inherited && is_foreign && self.dispatch.is_held_in_doubt(Offset(i64::MIN))
     }
 
     /// Whether an earlier owner may have executed the stored retry or replay at this position.

@@ -96,25 +96,27 @@ pub(super) fn restore(task: &mut Task, found: &Restored, cx: &mut Context<'_>) {
     let state = &mut task.dispatch.recovery;
     let previous = found.mark.map(|mark| mark.recovery).unwrap_or_default();
     let mut inherited = RecoveryInfo::default();
-    if let Some(most) = cx.policy.most_in_doubt() {
+    if cx.policy.most_in_doubt().is_some() {
         let has_lost_offsets = found
             .lanes
             .iter()
             .any(|lane| matches!(lane, LaneStart::Stale { .. }));
-        inherited.in_doubt_count = match (has_lost_offsets, found.is_mark_missing) {
-            (true, _) => usize::MAX,
-            // The last owner may have extended its range for hot keys.
-            (false, true) => most + cx.policy.flow.window + cx.policy.out_of_order.queued,
-            (false, false) => previous.in_doubt_count,
+        // Another client may have set the offsets back by any distance.
+        let is_position_unknown = has_lost_offsets || found.is_mark_missing;
+        inherited.in_doubt_count = if is_position_unknown {
+            usize::MAX
+        } else {
+            previous.in_doubt_count
         };
         // Any record that is held or deferred now may have been released.
         let deferred = task.deferral.stored().iter().next_back();
         let finished = task.lanes.first().and_then(|source| source.finished.end());
-        let source_end = found.ends.first().filter(|_| has_lost_offsets).copied();
+        let source_end = found.ends.first().filter(|_| is_position_unknown).copied();
         let all = source_end.or(found.lanes.first().map(|source| source.offset()));
         let held = if inherited.in_doubt_count > 0 {
             all.max(finished)
                 .max(deferred.map(|last| last.offset.next()))
+                .max(previous.in_doubt_held_end)
         } else {
             previous.in_doubt_held_end
         };

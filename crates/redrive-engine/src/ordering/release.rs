@@ -183,15 +183,17 @@ fn release_next(task: &mut Task, key: KeyHash, dispatcher: &mut Dispatcher, cx: 
     let Some((tenant, mut envelope)) = store.held.release((key, position), offset) else {
         return;
     };
-    if task.dispatch.is_held_in_doubt(envelope.origin.offset) {
-        Arc::make_mut(&mut envelope).life.in_doubt = true;
-    }
     // The key may have more records to release.
     store.held.wake(key);
     let dead = store
         .held
         .get(key)
         .and_then(|state| state.blockers.dead.clone());
+    let record = store.held.get(key).and_then(|it| it.records.get(&position));
+    let is_inherited = record.is_some_and(|it| it.is_inherited);
+    if task.is_released_in_doubt(&envelope, is_inherited) {
+        Arc::make_mut(&mut envelope).life.in_doubt = true;
+    }
     let Some(id) = task.next_held_id() else {
         return;
     };

@@ -39,6 +39,7 @@ pub(super) struct Deployment {
     pub(super) written: Vec<Write>,
     pub(super) marks: BTreeMap<Partition, CommitMark>,
     pub(super) deaths: usize,
+    is_rewound: bool,
     tasks: i32,
     logs: BTreeMap<(Partition, Lane), Vec<Record>>,
     offsets: BTreeMap<(Partition, Lane), Offset>,
@@ -62,6 +63,7 @@ impl Deployment {
             written: Vec::new(),
             marks: BTreeMap::new(),
             deaths: 0,
+            is_rewound: false,
             tasks,
             logs: BTreeMap::new(),
             offsets: BTreeMap::new(),
@@ -128,6 +130,7 @@ impl Deployment {
                     .map(|lane| self.end(partition, lane))
                     .collect(),
                 withdrawn,
+                is_mark_missing: self.is_rewound && !self.marks.contains_key(&partition),
                 finished: RestoredFinished {
                     lanes: self.finished.get(&partition).cloned().unwrap_or_default(),
                     ..RestoredFinished::default()
@@ -141,6 +144,15 @@ impl Deployment {
                 found,
             }));
         }
+    }
+
+    /// Kills the process, and sets the source offsets to 0 as another client would.
+    pub(super) fn rewind(&mut self) {
+        self.offsets.retain(|(_, lane), _| *lane != Lane::Source);
+        self.marks.clear();
+        self.finished.clear();
+        self.is_rewound = true;
+        self.restart();
     }
 
     pub(super) fn restart_gracefully(&mut self) {

@@ -1,6 +1,7 @@
 //! Unknown outcomes: after a call without a result, and after a crash.
 
 use super::deployment::*;
+use super::guard_fixture::{GuardFixture, contiguous, echo};
 use super::*;
 use redrive_core::config::policy::UnknownOutcome;
 use redrive_core::failure::outcome::VerifyResult::{self, NotApplied, Pending};
@@ -124,6 +125,53 @@ fn everything_executed_while_commits_failed_is_verified_whatever_the_window_size
     (deployment.aborts, deployment.policy.flow.window) = (false, 4);
     deployment.restart();
     assert_eq!(asked(&deployment.run(60_000)), executed);
+}
+
+#[test]
+fn after_a_rewind_every_existing_record_is_verified() {
+    let mut deployment = verifying(1);
+    deployment.policy.out_of_order.queued = 0;
+    deployment.restart();
+    deployment.send(200);
+    deployment.run(10_000);
+    deployment.send(3);
+    deployment.run(0);
+    deployment.rewind();
+    deployment.send(3);
+    let mut verified = asked(&deployment.run(60_000));
+    verified.sort_unstable();
+    assert_eq!(verified, Vec::from_iter(0..203));
+}
+
+#[test]
+fn a_held_record_is_verified_wherever_its_origin_is() {
+    // The record that is held has offset 1, which the second source does not reach.
+    for source_end in [2, 1].map(Offset) {
+        let mut fixture = GuardFixture::new(Policy {
+            unknown: UnknownOutcome::Verify,
+            ..contiguous(600)
+        });
+        for version in [1, 3] {
+            fixture.sends(version, done());
+        }
+        assert_eq!(fixture.held(), [3]);
+        (fixture.source_end, fixture.is_reset) = (source_end, true);
+        fixture.offsets.insert(Lane::Source, Offset(0));
+        fixture.reassign();
+        fixture.arrives(2, Some("two"));
+        for version in [2, 3] {
+            fixture.run(echo);
+            let mut outputs = fixture.worker.others.iter().rev();
+            let call = outputs.find_map(|output| match output {
+                Output::Verify(call) => Some(call),
+                _ => None,
+            });
+            let call = call.unwrap();
+            assert_eq!(call.envelope.version.map(|it| it.0), Some(version));
+            let (delivery, finding) = (call.id, NotApplied);
+            fixture.worker.handle(Input::Verified { delivery, finding });
+        }
+    }
 }
 
 #[test]

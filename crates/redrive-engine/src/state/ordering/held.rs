@@ -85,6 +85,8 @@ pub(crate) struct HeldRecord {
     timestamp: Timestamp,
     /// After a restore, it is known once the record is read again.
     tenant: Tenant,
+    /// Whether an earlier owner has held it.
+    pub(crate) is_inherited: bool,
 }
 
 /// Where the bytes of a held record are.
@@ -194,6 +196,7 @@ impl HeldRecords {
             tag,
             timestamp,
             tenant: Tenant::default(),
+            is_inherited: true,
         };
         self.count = self.count.saturating_add(1);
         self.keys
@@ -227,6 +230,7 @@ impl HeldRecords {
                 tag,
                 timestamp: settled.envelope.origin_timestamp,
                 tenant: settled.tenant.clone(),
+                is_inherited: false,
             };
             self.ages.add(record.timestamp);
             self.count = self.count.saturating_add(1);

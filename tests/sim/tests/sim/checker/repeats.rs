@@ -42,16 +42,7 @@ impl Checker {
         if to > committed || self.finished.mark(partition).contains(" stale") {
             return None;
         }
-        let mut repeated = self.read_again(cluster, place, to)?;
-        // The repeats push the uncommitted calls out of the range that the next owner verifies.
-        if to < committed || !repeated.is_empty() {
-            for (root, history) in &self.histories {
-                if root.place == place && history.state == State::Unread {
-                    self.unverified.remove(root);
-                    repeated.push(*root);
-                }
-            }
-        }
+        let repeated = self.read_again(cluster, place, to)?;
         self.finished.expire(place, Offsets::new());
         self.committed.insert(place, to);
         self.noted.remove(&place);
