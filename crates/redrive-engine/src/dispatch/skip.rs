@@ -100,7 +100,7 @@ pub(super) fn defer(task: &mut Task, id: DeliveryId, cx: &Context<'_>) -> Option
 }
 
 /// Sends a record whose server is down to a tier without using an attempt, as after a failed
-/// connection.
+/// connection. It keeps its last failure, if it has one.
 pub(super) fn postpone(
     task: &mut Task,
     id: DeliveryId,
@@ -115,7 +115,7 @@ pub(super) fn postpone(
         reason: Reason::Named(BREAKER_OPEN),
     };
     let detail = "not sent, because the circuit breaker of its route's server is open".to_owned();
-    failure::record(&mut pending.envelope, id.lane, &verdict, detail, cx);
+    failure::record_postponement(&mut pending.envelope, id.lane, &verdict, detail, cx);
     let fate = failure_fate(&mut pending, Step::Tier { tier, wait }, verdict, now);
     Some(Completion { id, pending, fate })
 }

@@ -67,6 +67,7 @@ mod orphan_check;
 mod out_of_order;
 mod park;
 mod pause;
+mod postpone;
 mod precision;
 mod rate;
 mod read_ahead;
@@ -110,7 +111,14 @@ struct Worker {
 
 impl Worker {
     fn new(policy: Policy) -> Self {
-        let engine = Engine::new(EngineConfig::new(Arc::new(policy)), None, WriterId(7), 1);
+        Self::with_servers(policy, 1)
+    }
+
+    /// A worker with routes to this many servers, of which the first gets all records.
+    fn with_servers(policy: Policy, servers: usize) -> Self {
+        let router: Router = Box::new(|_| 0);
+        let config = EngineConfig::new(Arc::new(policy));
+        let engine = Engine::new(config, Some((servers, router)), WriterId(7), 1);
         Self {
             engine,
             millis: 0,

@@ -50,7 +50,7 @@ impl GuardFixture {
     }
 
     /// Scans the state topic, runs `meanwhile`, and delivers the result.
-    fn sweep(&mut self, meanwhile: impl FnOnce(&mut Self)) {
+    pub(super) fn sweep(&mut self, meanwhile: impl FnOnce(&mut Self)) {
         let found = self.pass(&[], usize::MAX);
         meanwhile(self);
         self.worker.handle(found);

@@ -80,6 +80,8 @@ pub(super) struct GuardFixture {
     pub(super) policy: Policy,
     /// Whether the next owner finds offsets that a tool has set.
     pub(super) is_reset: bool,
+    /// The number of servers in the next owner's routes.
+    pub(super) servers: usize,
     pub(super) worker: Worker,
     /// The committed writes to the state topic.
     pub(super) state: Vec<Write>,
@@ -107,6 +109,7 @@ impl GuardFixture {
         let mut fixture = Self {
             policy,
             is_reset: false,
+            servers: 1,
             worker,
             state: Vec::new(),
             reloads: Vec::new(),
@@ -126,7 +129,7 @@ impl GuardFixture {
     /// Replaces the worker with a new one that restores from Kafka.
     pub(super) fn reassign(&mut self) {
         let millis = self.worker.millis;
-        self.worker = Worker::new(self.policy.clone());
+        self.worker = Worker::with_servers(self.policy.clone(), self.servers);
         self.worker.millis = millis;
         self.worker.checkpoint_only = EndedBy::Fixture;
         self.worker.handle(Input::Assigned(vec![P]));
