@@ -67,13 +67,15 @@ pub(in crate::cli) fn lines(lag: &PipelineLag, shown: Rows) -> Vec<String> {
             .to_owned()
     };
     let mut lines: Vec<String> = rows.into_iter().map(aligned).collect();
-    if let Some(tasks) = lag.format_2_partitions.as_deref()
+    // The default commit order uses this format, so it is no finding.
+    if shown == Rows::Partitions
+        && let Some(tasks) = lag.format_2_partitions.as_deref()
         && !tasks.is_empty()
     {
         lines.push(labelled(
             "offsets",
             &format!(
-                "format 2 in {}; version 0.1.0 cannot resume from it",
+                "format 2 in {}, which matters only for a rollback",
                 named(tasks)
             ),
         ));
@@ -174,7 +176,7 @@ mod tests {
     use redrive_ops::lag::report::{LaneLag, PartitionLag};
 
     #[test]
-    fn finished_records_and_format_2_marks_are_shown() {
+    fn finished_records_are_shown_and_format_2_marks_only_with_the_partitions() {
         let lane = LaneLag {
             numbers: LagNumbers {
                 finished: 40,
@@ -182,16 +184,18 @@ mod tests {
             },
             ..LaneLag::default()
         };
-        let shown = |tasks| {
+        let shown = |tasks, rows| {
             let lag = PipelineLag {
                 lanes: vec![lane.clone()],
                 format_2_partitions: Some(tasks),
                 ..PipelineLag::default()
             };
-            lines(&lag, Rows::Lanes).join("\n")
+            lines(&lag, rows).join("\n")
         };
-        assert!(shown(vec![3]).contains("40 finished out of order\noffsets    format 2 in "));
-        assert!(!shown(Vec::new()).contains("format 2"));
+        let text = shown(vec![3], Rows::Partitions);
+        assert!(text.contains("40 finished out of order\noffsets    format 2 in "));
+        assert!(!shown(vec![3], Rows::Lanes).contains("format 2"));
+        assert!(!shown(Vec::new(), Rows::Partitions).contains("format 2"));
     }
 
     #[test]
