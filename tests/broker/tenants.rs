@@ -2,6 +2,7 @@
 
 use axum::body::Bytes;
 use axum::http::StatusCode;
+use rdkafka::message::OwnedHeaders;
 use redrive_topology::model::Pipeline;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
@@ -348,6 +349,31 @@ fn deferred_records_prevent_unsafe_changes_and_survive_a_reload_and_the_removal_
     let worker = payments.run(0);
     payments.drain();
     assert_eq!(payments.close([worker]).output, 6);
+}
+
+#[test]
+fn a_record_that_is_stored_after_the_removal_of_the_table_does_not_restart_its_task() {
+    let plain = draft();
+    let payments = TestPipeline::of(&with_tenants(&plain, ""));
+    request(&payments, "pause");
+    send(&payments, &[("a", ACME); 3]);
+    let worker = payments.run(0);
+    await_deferred(&payments, 3);
+    assert_eq!(worker.end().code(), Some(0));
+
+    // The rate keeps a record of the key deferred, so its tombstone is stored behind it.
+    let slow = plain.clone().key("limits.rate", "'1/1h'");
+    let tombstone = (Some(&b"a"[..]), None, OwnedHeaders::new());
+    Kafka::shared().produce_with_headers(payments.source(), None, [tombstone]);
+    let (worker, log) = Binary::run_captured(&slow.text(Kafka::shared()), 0);
+    await_report(&payments, "the tombstone is stored", |lag| {
+        lag["lanes"][0]["partitions"][0]["committed"] == 4 && lag["total"]["deferred"] != 0
+    });
+    worker.reload(&plain.text(Kafka::shared()));
+    await_deferred(&payments, 0);
+    assert_eq!(worker.end().code(), Some(0));
+    let log = log.contents();
+    assert!(!log.contains("is missing from the state topic"), "{log}");
 }
 
 #[test]

@@ -337,15 +337,9 @@ pub(crate) fn transactional_producer(
         // MiB, above which it closes the connection without a response.
         .enforce("message.max.bytes", "100000000")
         .enforce("batch.size", &batch_bytes.to_string())
-        // The offsets of held records, and of the stored records of tenants, come from delivery reports.
-        .enforce(
-            "delivery.report.only.error",
-            if pipeline.policy.order.holds() || pipeline.policy.tenants.is_some() {
-                "false"
-            } else {
-                "true"
-            },
-        )
+        // The offsets of held and stored records come from delivery reports. The topology does not
+        // show whether there are any: records are also stored after the `tenants` table is removed.
+        .enforce("delivery.report.only.error", "false")
         // How long an unknown topic is assumed to be still propagating (default: 30 s).
         .enforce("topic.metadata.propagation.max.ms", "2000")
         // After three failed coordinator lookups, sending offsets hangs regardless of timeouts.

@@ -88,15 +88,10 @@ fn user_properties_override_defaults_but_not_enforced_properties() {
 }
 
 #[test]
-fn with_tenants_the_producer_reports_where_it_has_stored_a_record() {
-    let (kafka, mut pipeline) = (fixture::kafka("localhost:9092"), fixture::pipeline("p"));
-    let reports_successes = |pipeline: &Pipeline| {
-        let config = transactional_producer(&kafka, pipeline, "id", 1000);
-        config.get("delivery.report.only.error") == Some("false")
-    };
-    assert!(!reports_successes(&pipeline));
-    pipeline.policy.tenants = Some(Default::default());
-    assert!(reports_successes(&pipeline));
+fn even_without_tenants_the_producer_reports_where_it_has_stored_a_record() {
+    let (kafka, pipeline) = (fixture::kafka("localhost:9092"), fixture::pipeline("p"));
+    let config = transactional_producer(&kafka, &pipeline, "id", 1000);
+    assert_eq!(config.get("delivery.report.only.error"), Some("false"));
 }
 
 /// Returns every configuration of pipeline `p` in app `t`, with its default `client.id`.
