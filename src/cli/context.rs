@@ -40,6 +40,8 @@ pub(super) struct DlqContext {
     output: OutputFormat,
     /// The `--pipeline` and `-f` flags for suggested commands.
     flags: String,
+    /// The `-f` flag alone, for commands without `--pipeline`.
+    pub(super) file_flag: String,
 }
 
 impl DlqCommonArgs {
@@ -81,6 +83,7 @@ impl DlqContext {
             client,
             output,
             flags: format!("{}{file}", named.unwrap_or_default()),
+            file_flag: file.to_string(),
         })
     }
 

@@ -11,10 +11,12 @@ use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::lag::report::ReportArgs;
 use crate::cli::pause::PipelineRequestArgs;
+use crate::cli::tenants;
 use crate::cli::{BadInput, pipeline_of};
 use redrive_core::time::Timestamp;
 use redrive_ops::control;
 use redrive_ops::lag::report::LossReport;
+use redrive_ops::lag::tenants::Tenants;
 use redrive_topology::model::{Pipeline, Topology};
 
 pub(crate) mod report;
@@ -66,7 +68,10 @@ pub(crate) fn run(
     };
     match &args.command {
         None => report::show(&args.survey, topology, file, out, |lag| {
-            table::lines(lag, rows)
+            let paused = lag.tenants.iter().flat_map(Tenants::paused);
+            let mut lines = table::lines(lag, rows);
+            lines.extend(paused.map(|it| report::labelled("tenant", &tenants::summary(it))));
+            lines
         }),
         Some(LagCommand::Ack(ack)) => acknowledge(
             ack,

@@ -55,6 +55,7 @@ mod run;
 mod schema;
 mod status;
 mod table;
+mod tenants;
 mod topics;
 mod trace;
 mod try_record;

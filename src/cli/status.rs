@@ -10,14 +10,13 @@ use crate::cli::file_flag::FileFlag;
 use crate::cli::lag::report;
 use crate::cli::lag::report::{ReportArgs, labelled};
 use crate::cli::lag::table::{self, Rows};
+use crate::cli::tenants;
 use redrive_core::config::limits::Share;
-use redrive_core::record::mask::MASKED;
 use redrive_core::time::Timestamp;
 use redrive_core::worker::gauge;
 use redrive_ops::lag::report::{Calls, Paused, PipelineLag, StaleDrops, WorkerReport};
 use redrive_ops::lag::state::span;
 use redrive_ops::lag::task_list::named;
-use redrive_ops::lag::tenants::TenantReport;
 use redrive_topology::model::Topology;
 
 /// The exit code is 1 if a pipeline needs attention.
@@ -61,21 +60,7 @@ fn lines(lag: &PipelineLag) -> Vec<String> {
         );
     }
     for tenant in lag.tenants.iter().flat_map(|all| &all.top) {
-        let name = match tenant.name.as_deref() {
-            None => MASKED.to_owned(),
-            Some("") => "(none)".to_owned(),
-            Some(name) => format!("`{}`", name.escape_debug()),
-        };
-        let TenantReport {
-            state,
-            deferred,
-            failures,
-            ..
-        } = tenant;
-        line(
-            "tenant",
-            format!("{name}  {state}  deferred {deferred}  recent failures {failures}"),
-        );
+        line("tenant", tenants::summary(tenant));
     }
     for blocked in &lag.blocked {
         line(

@@ -233,7 +233,9 @@ fn the_retries_and_replays_of_a_paused_tenant_are_stored_and_survive_a_kill() {
     );
     let await_stored = |count: u64| {
         await_report(&payments, "the records are stored", |lag| {
-            lag["total"]["deferred"] == count && lag["total"]["due"].as_u64() >= Some(count)
+            let has_age = lag["lanes"][0]["due_lag_seconds"].as_f64() > Some(0.0);
+            (lag["total"]["deferred"] == count && lag["total"]["due"].as_u64() >= Some(count))
+                && (count == 0 || has_age)
         })
     };
     request(&payments, "pause");
@@ -253,6 +255,14 @@ fn the_retries_and_replays_of_a_paused_tenant_are_stored_and_survive_a_kill() {
     send(&payments, &[("d", "beta")]);
     eventually("the new worker has restored the task", || {
         outputs(&payments.pipeline) == [1, 3]
+    });
+    eventually("the report gives the pause as the cause", || {
+        let (_, report, _) = redrive(&payments.text, &["lag"]);
+        report.contains("3 belong to a paused tenant")
+            && report.contains(&format!(
+                "resume {} --tenant '{ACME}'",
+                payments.pipeline.name
+            ))
     });
     let [_, _, cancelled] = [0, 1, 2].map(|offset| stored_name(&payments, &origin(offset)));
     let assert_deferred = |topology: &str, offset| {

@@ -484,7 +484,7 @@ impl Deferral {
     }
 
     fn body(&self, position: Offset) -> Option<Offset> {
-        self.stored.bodies().get(&position).copied()
+        Some(self.stored.bodies().get(&position)?.at)
     }
 
     fn is_requested(&self, offset: Offset) -> bool {

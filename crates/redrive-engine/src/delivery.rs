@@ -349,6 +349,15 @@ impl Settled {
                 && (key.is_some() && value.is_none())
     }
 
+    /// When it became due, for its body. The lag counts a source record from its timestamp.
+    pub(crate) fn body_due(&self) -> Timestamp {
+        if let Disposition::Store { due, .. } = self.fate {
+            due
+        } else {
+            self.envelope.origin_timestamp
+        }
+    }
+
     /// Estimates the memory that the record and its outputs take, in bytes.
     pub(crate) fn weight(&self) -> usize {
         let Disposition::Emit(outputs) = &self.fate else {

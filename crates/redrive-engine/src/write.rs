@@ -248,7 +248,7 @@ fn body(
         tenant: &settled.tenant,
         key: digest(envelope, &policy.order),
     };
-    let (key, value) = body_entry(record, envelope);
+    let (key, value) = body_entry(record, envelope, settled.body_due());
     Some(Write {
         key: Some(key),
         value,

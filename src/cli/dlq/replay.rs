@@ -6,7 +6,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::Scope;
 use std::time::Duration;
+use std::{slice, thread};
 
 use anyhow::{Context, Result};
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -18,7 +20,9 @@ use crate::cli::context::{DlqContext, counts, pipeline_name};
 use crate::cli::dlq::jobs;
 use crate::cli::dlq::show::print_fields;
 use crate::cli::file_flag::FileFlag;
-use crate::cli::print_stderr;
+use crate::cli::lag::report::reports;
+use crate::cli::{print_stderr, tenants};
+use redrive_core::config::tenant::Tenant;
 use redrive_core::operator::replay::ReplayId;
 use redrive_core::time::lasting;
 use redrive_ops::audit::{Actor, AuditAction, AuditLog};
@@ -29,7 +33,8 @@ use redrive_ops::dlq::replay::plan::{Preview, Replayer, describe_skip_reason};
 use redrive_ops::dlq::replay::run::{STALLED_AFTER, refusal};
 use redrive_ops::dlq::replay::{ReplayMode, ReplayOptions, ReplaySpec, generate_id};
 use redrive_ops::dlq::select::{CaseReader, DlqSource};
-use redrive_topology::model::Topology;
+use redrive_ops::lag::tenants::Tenants;
+use redrive_topology::model::{Pipeline, Topology};
 
 /// The value of `--yes` that `--force-version` requires.
 const FORCED: &str = "force-version";
@@ -221,7 +226,9 @@ impl JobArgs {
             planned.saturating_sub(*sent)
         ));
         let resume_command = context.command(&format!("dlq replay --replay-id {id} --yes"), &[]);
-        let job = runner.run(progress_callback(context)?);
+        let job = thread::scope(|scope| {
+            progress_callback(context, scope).map(|progress| runner.run(progress))
+        })?;
         let job = job.with_context(|| {
             format!("job `{id}` did not finish\nhint: resume it with `{resume_command}`; nothing is lost or sent twice")
         })?;
@@ -329,7 +336,10 @@ fn print_preview(preview: &Preview, out: &mut dyn Write) -> io::Result<()> {
 
 /// Returns a callback that prints progress periodically and stops the job on SIGINT or SIGTERM. A
 /// second signal exits immediately.
-fn progress_callback(context: &DlqContext) -> io::Result<impl FnMut(&Job) -> ControlFlow<()>> {
+fn progress_callback<'scope>(
+    context: &'scope DlqContext,
+    scope: &'scope Scope<'scope, '_>,
+) -> io::Result<impl FnMut(&Job) -> ControlFlow<()>> {
     let stop_requested = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
         flag::register_conditional_shutdown(signal, 1, Arc::clone(&stop_requested))?;
@@ -363,6 +373,15 @@ fn progress_callback(context: &DlqContext) -> io::Result<impl FnMut(&Job) -> Con
                 print_stderr(format_args!(
                     "no new results: the records are waiting in a tier, are paused, have no worker, or were deleted; check `redrive status`"
                 ));
+                let (topology, pipeline) = (context.client.topology(), context.client.pipeline());
+                if pipeline.policy.tenants.is_some() {
+                    let only = job.order.filter.tenant.as_deref().map(Tenant::from);
+                    let file = context.file_flag.as_str();
+                    // A report takes seconds, and the job must keep sending its heartbeats.
+                    scope.spawn(move || {
+                        print_paused_tenants(topology, pipeline, only.as_ref(), file)
+                    });
+                }
             }
             last_printed = now;
         }
@@ -372,4 +391,29 @@ fn progress_callback(context: &DlqContext) -> io::Result<impl FnMut(&Job) -> Con
             ControlFlow::Continue(())
         }
     })
+}
+
+/// Prints the paused tenants that a job may be waiting for. `only` is the tenant of its filter.
+fn print_paused_tenants(
+    topology: &Topology,
+    pipeline: &Pipeline,
+    only: Option<&Tenant>,
+    file_flag: &str,
+) {
+    // The job does not depend on the report, and the previous line already points to `status`.
+    let reports = reports(topology, slice::from_ref(pipeline)).ok();
+    let report = reports.and_then(|mut all| all.next()?.pipelines.pop()?.tenants);
+    for tenant in report.iter().flat_map(Tenants::paused) {
+        let name = tenant.name.as_deref();
+        if name
+            .zip(only)
+            .is_none_or(|(name, only)| name == only.as_str())
+        {
+            print_stderr(format_args!(
+                "tenant {} is paused, so its replays wait\nhint: {}{file_flag}",
+                tenants::shown_name(name),
+                tenants::resume_command(&pipeline.name, name),
+            ));
+        }
+    }
 }

@@ -12,13 +12,14 @@ use serde::Serialize;
 
 use crate::cli::check::OutputFormat;
 use crate::cli::file_flag::FileFlag;
-use crate::cli::pipeline_of;
+use crate::cli::{pipeline_of, tenants};
 use crate::runtime::clock::Clock;
 use redrive_core::time::Timestamp;
 use redrive_ops::lag::cache::HeartbeatCache;
 use redrive_ops::lag::collector::{Collector, Detail};
 use redrive_ops::lag::report::{Incident, Lag, PipelineLag, RecentFailure};
 use redrive_ops::lag::state::{PipelineState, span};
+use redrive_ops::lag::tenants::Tenants;
 use redrive_topology::model::{Pipeline, Topology};
 
 /// Flags shared by `lag` and `status`.
@@ -78,7 +79,7 @@ pub(crate) fn show(
         let Some(worst) = lag.pipelines.iter().min_by_key(|it| urgency(it)) else {
             break;
         };
-        let next = &format!("{}{file}", worst.next);
+        let next = &format!("{}{file}", next_command(worst));
         // In JSON, `next` is always a command.
         let step = &url_to_check(worst)
             .map_or_else(|| next.clone(), |url| format!("check the handler at {url}"));
@@ -158,6 +159,15 @@ fn urgency(lag: &PipelineLag) -> impl Ord + use<> {
 
 fn primary_incident(lag: &PipelineLag) -> Option<&Incident> {
     lag.incident.as_ref().filter(|incident| incident.primary)
+}
+
+/// The report's next step. If that is to resume a tenant, it gets the name of the largest backlog.
+fn next_command(lag: &PipelineLag) -> String {
+    let resume = |name| tenants::resume_command(&lag.pipeline, name);
+    match lag.tenants.iter().flat_map(Tenants::paused).next() {
+        Some(tenant) if lag.next == resume(None) => resume(tenant.name.as_deref()),
+        Some(_) | None => lag.next.clone(),
+    }
 }
 
 /// The handler's URL, unless the state has a more urgent next step.

@@ -12,8 +12,9 @@ use crate::config::tenant::Tenant;
 use crate::record::Record;
 use crate::record::position::{Epoch, Offset, Partition};
 use crate::state::guard::fingerprint;
+use crate::time::Timestamp;
 
-pub use body::{body_entry, body_key, body_position, read_body};
+pub use body::{Body, body_entry, body_key, body_position, read_body};
 pub use chunk::{Chunk, ChunkId};
 pub(crate) use entry::entry_of;
 pub use entry::{
@@ -28,7 +29,7 @@ mod entry;
 /// Takes the place of a tier's name where operators name a stored retry or replay.
 pub const DEFERRED_LANE: &str = "deferred";
 
-/// The memory of a body's offset in its map, and of its position while it waits for a load.
+/// The memory of a [`Body`] in its map, and of its position while it waits for a load.
 const BODY_BYTES: usize = 64;
 
 /// A range of positions. They are stored, so the ranges must never change.
@@ -102,8 +103,10 @@ pub struct Deferred<'a> {
 pub struct DeferredRecords {
     /// None is empty. Only those of source records are written, since a body names its tenant and key.
     chunks: BTreeMap<ChunkId, Chunk>,
-    /// The offset of each body in the state topic, by position.
-    bodies: BTreeMap<Offset, Offset>,
+    /// By position.
+    bodies: BTreeMap<Offset, Body>,
+    /// The earliest due time of the bodies of each chunk, so that a commit need not visit them all.
+    earliest_due: BTreeMap<ChunkId, Timestamp>,
     /// The number of records of each tenant. The chunks share these names.
     counts: BTreeMap<Tenant, u64>,
     len: u64,
@@ -147,15 +150,15 @@ impl DeferredRecords {
         self.chunks.iter().flat_map(|(id, chunk)| chunk.iter(*id))
     }
 
-    /// The offset of each body in the state topic, by position.
-    pub const fn bodies(&self) -> &BTreeMap<Offset, Offset> {
+    /// The bodies in the state topic, by position.
+    pub const fn bodies(&self) -> &BTreeMap<Offset, Body> {
         &self.bodies
     }
 
-    /// Notes where the state topic has the body of a record, or that it has none.
-    pub fn set_body(&mut self, position: Offset, at: Option<Offset>) {
-        match at {
-            Some(at) => self.bodies.insert(position, at),
+    /// Notes the body of a record, or that it has none. Its chunk must be [set](Self::set) afterwards.
+    pub fn set_body(&mut self, position: Offset, body: Option<Body>) {
+        match body {
+            Some(body) => self.bodies.insert(position, body),
             None => self.bodies.remove(&position),
         };
     }
@@ -176,6 +179,10 @@ impl DeferredRecords {
             self.len += count;
         }
         self.bytes += chunk.bytes();
+        match self.earliest_due_in(id, &chunk, &BTreeMap::new()) {
+            Some(due) => self.earliest_due.insert(id, due),
+            None => self.earliest_due.remove(&id),
+        };
         let old = if chunk.is_empty() {
             self.chunks.remove(&id)
         } else {
@@ -192,10 +199,12 @@ impl DeferredRecords {
         }
     }
 
-    /// The summary once these chunks are replaced, and the source is committed up to `committed`.
+    /// The summary once these chunks are replaced, bodies with these due times are `written` for
+    /// records in them, and the source is committed up to `committed`.
     pub fn summary_after(
         &self,
         changed: &BTreeMap<ChunkId, Chunk>,
+        written: &BTreeMap<Offset, Timestamp>,
         committed: Offset,
     ) -> Option<DeferredSummary> {
         let size = |chunk: &Chunk| u64::try_from(chunk.len()).unwrap_or_default();
@@ -212,37 +221,63 @@ impl DeferredRecords {
         let first_changed = changed.range(ChunkId::OF_SOURCE).find_map(first);
         let firsts = [kept.find_map(first), first_changed];
         let count = self.len - removed + changed.values().map(size).sum::<u64>();
+        let kept_due = (self.earliest_due.iter()).filter(|(id, _)| !changed.contains_key(id));
+        let changed_due =
+            (changed.iter()).filter_map(|(id, chunk)| self.earliest_due_in(*id, chunk, written));
         (count > 0).then(|| DeferredSummary {
             count,
             first: firsts.into_iter().flatten().min().unwrap_or(committed),
+            stored_due: kept_due.map(|(_, due)| *due).chain(changed_due).min(),
         })
+    }
+
+    fn earliest_due_in(
+        &self,
+        id: ChunkId,
+        chunk: &Chunk,
+        written: &BTreeMap<Offset, Timestamp>,
+    ) -> Option<Timestamp> {
+        let kept = self.bodies.range(id.positions());
+        kept.filter(|(position, _)| !written.contains_key(position))
+            .map(|(position, body)| (position, &body.due))
+            .chain(written.range(id.positions()))
+            // The producer of a tombstone may have omitted its timestamp.
+            .filter(|(position, due)| due.as_millis() > 0 && chunk.get(**position).is_some())
+            .map(|(_, due)| *due)
+            .min()
     }
 }
 
-/// The word `deferred=<count>@<first offset>` of the source's offset metadata.
+/// The words `deferred=<count>@<first offset>` and `stored-due=<time>` of the source's offset metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeferredSummary {
     pub count: u64,
     /// The first source record. If none is deferred, the source's committed offset.
     pub first: Offset,
+    /// The earliest [due time](Body::due) of the records that have a body.
+    pub stored_due: Option<Timestamp>,
 }
 
 impl DeferredSummary {
     /// Reads it from offset metadata. `None` if no record is deferred.
     pub fn read(metadata: &str) -> Option<Self> {
-        let mut words = metadata.strip_prefix("2 ")?.split(' ');
-        let word = words.find_map(|word| word.strip_prefix("deferred="))?;
-        let (count, first) = word.split_once('@')?;
+        let words = metadata.strip_prefix("2 ")?.split(' ');
+        let value = |name| words.clone().find_map(|word| word.strip_prefix(name));
+        let (count, first) = value("deferred=")?.split_once('@')?;
+        let stored_due = value("stored-due=").and_then(|millis| millis.parse().ok());
         Some(Self {
             count: count.parse().ok()?,
             first: Offset(first.parse().ok()?),
+            stored_due: stored_due.map(Timestamp::from_millis),
         })
     }
 }
 
 impl fmt::Display for DeferredSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "deferred={}@{}", self.count, self.first)
+        write!(f, "deferred={}@{}", self.count, self.first)?;
+        self.stored_due
+            .map_or(Ok(()), |due| write!(f, " stored-due={due}"))
     }
 }
 

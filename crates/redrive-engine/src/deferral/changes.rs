@@ -8,9 +8,10 @@ use redrive_core::operator::control::Trace;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::Offset;
 use redrive_core::state::deferred::{
-    Chunk, ChunkId, Deferred, DeferredSummary, SourceId, body_key, body_position, marker_entry,
-    paused_entry,
+    Body, Chunk, ChunkId, Deferred, DeferredSummary, SourceId, body_key, body_position,
+    marker_entry, paused_entry,
 };
+use redrive_core::time::Timestamp;
 
 use super::journal::ChunkWrite;
 use super::{Deferral, Stage, digest};
@@ -72,8 +73,8 @@ pub(crate) struct DeferralChanges {
     chunks: BTreeMap<ChunkId, Chunk>,
     /// How those of source records are written.
     writes: BTreeMap<ChunkId, ChunkWrite>,
-    /// The records that write a body, by position.
-    bodies: BTreeMap<Offset, DeliveryId>,
+    /// The records that write a body, by position, and when they became due.
+    bodies: BTreeMap<Offset, (DeliveryId, Timestamp)>,
     /// Whether the marker exists afterwards, if that changes.
     marker: Option<bool>,
     /// The records that are deferred, for the first time or again.
@@ -147,8 +148,8 @@ impl Deferral {
             let has_body = settled.writes_body();
             changes
                 .bodies
-                .extend(has_body.then_some((offset, settled.id)));
-            if settled.read_from != ReadFrom::Deferred(offset) {
+                .extend(has_body.then_some((offset, (settled.id, settled.body_due()))));
+            if has_body || settled.read_from != ReadFrom::Deferred(offset) {
                 let chunk = chunks.entry(ChunkId::of(offset)).or_insert_with_key(stored);
                 chunk.insert(Deferred {
                     offset,
@@ -168,7 +169,10 @@ impl Deferral {
             JournalUse::Fold => (*id, ChunkWrite::Whole),
         };
         changes.writes = chunks.range(ChunkId::OF_SOURCE).map(write).collect();
-        changes.summary = self.stored.summary_after(chunks, committed);
+        let written = changes.bodies.iter().map(|(at, (_, due))| (*at, *due));
+        changes.summary = self
+            .stored
+            .summary_after(chunks, &written.collect(), committed);
         let needs_marker = !changes.bodies.is_empty()
             || self.deleted_bodies(&changes).len() < self.stored.bodies().len()
             || self.journals.remain_after(&changes.writes);
@@ -215,10 +219,10 @@ impl Deferral {
         self.has_marker = changes.marker.unwrap_or(self.has_marker);
 
         let mut gaps = Vec::new();
-        for (position, id) in &changes.bodies {
+        for (position, &(id, due)) in &changes.bodies {
             // Without its offset, the load misses the body, and a restore finds it.
-            let at = offsets.get(id).copied().unwrap_or(Offset(0));
-            self.stored.set_body(*position, Some(at));
+            let at = offsets.get(&id).copied().unwrap_or(Offset(0));
+            self.stored.set_body(*position, Some(Body { at, due }));
         }
         for offset in &changes.removed {
             self.picked.remove(offset);

@@ -69,11 +69,12 @@ impl DeferredAges {
         // Only its worker can count the deleted ones, which a running one does within seconds.
         let is_deleted = deferred.first < log.start;
         let expires_in = retention.zip(age).map(|(kept, age)| kept - age);
+        let stored_age = deferred.stored_due.map(|due| now.since(due).as_secs_f64());
         *numbers = numbers.and(LagNumbers {
             lost: is_deleted.into(),
             due: deferred.count,
             deferred: deferred.count,
-            due_lag_seconds: age,
+            due_lag_seconds: age.into_iter().chain(stored_age).reduce(f64::max),
             retention_margin: deferred.first.0.saturating_sub(log.start.0),
             expires_in_seconds: if is_deleted { Some(0.0) } else { expires_in },
             ..LagNumbers::default()

@@ -6,8 +6,9 @@ use std::time::Duration;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::lag::report::{Finding, LagNumbers, PipelineLag};
+use crate::lag::report::{Finding, LagNumbers, LaneLag, PipelineLag};
 use crate::lag::task_list::named;
+use crate::lag::tenants::{Tenants, resume_arguments};
 use crate::lag::workers::NO_WORKER;
 use crate::lag::{incident, warning};
 use redrive_core::time::lasting;
@@ -104,6 +105,11 @@ pub(super) struct StateInputs {
 pub(super) fn judge(lag: &mut PipelineLag, inputs: &StateInputs) {
     let look = format!("lag {} --partitions", lag.pipeline);
     let found = |state: PipelineState, reason: Option<String>| Some(state.found(reason?, &look));
+    let catch_up = if waits_for_paused_tenant(lag) {
+        resume_arguments(&lag.pipeline)
+    } else {
+        look.clone()
+    };
     let caveat = if inputs.lacks_retention {
         "; the brokers do not report its retention"
     } else {
@@ -116,14 +122,10 @@ pub(super) fn judge(lag: &mut PipelineLag, inputs: &StateInputs) {
         found(PipelineState::LsoStuck, pinned(lag)),
         breaker(lag).or_else(|| paused(lag)),
         found(PipelineState::Stalled, stalled(lag)),
-        found(
-            PipelineState::RetentionRisk,
-            behind(lag).and_then(|_| at_risk(lag, inputs)),
-        ),
-        found(
-            PipelineState::Behind,
-            behind(lag).map(|reason| reason + caveat),
-        ),
+        behind(lag)
+            .and_then(|_| at_risk(lag, inputs))
+            .map(|reason| PipelineState::RetentionRisk.found(reason, &catch_up)),
+        behind(lag).map(|reason| PipelineState::Behind.found(reason + caveat, &catch_up)),
     ];
     lag.findings = findings.into_iter().flatten().collect();
     let first = lag
@@ -322,17 +324,22 @@ fn stalled(lag: &PipelineLag) -> Option<String> {
 
 fn at_risk(lag: &PipelineLag, inputs: &StateInputs) -> Option<String> {
     let drain = lag.forecast.and_then(|forecast| forecast.drain_seconds);
-    let needed = |it: &LagNumbers| match drain {
+    let needed = |lane: &LaneLag, it: &LagNumbers| match drain {
         Some(drain) => approximate(drain) + SAFETY,
         // The resume time is unknown, so warn while half of the retention is left.
         None if inputs.is_halted || it.deferred > 0 => {
-            it.due_lag_seconds.unwrap_or_default().max(SAFETY)
+            // The due lag may be that of a stored record, which retention cannot delete.
+            let kept = lane.retention_seconds.filter(|_| it.deferred > 0);
+            let age = kept
+                .zip(it.expires_in_seconds)
+                .map(|(kept, left)| kept - left);
+            age.or(it.due_lag_seconds).unwrap_or_default().max(SAFETY)
         }
         None => SAFETY,
     };
-    if let Some((overdue, place)) = worst(lag, |it| {
+    if let Some((overdue, place)) = worst_by_lane(lag, |lane, it| {
         it.expires_in_seconds
-            .filter(|left| it.due > 0 && *left < needed(it))
+            .filter(|left| it.due > 0 && *left < needed(lane, it))
             .map(|left| -left)
     }) {
         let when = if overdue < 0.0 {
@@ -360,11 +367,34 @@ fn behind(lag: &PipelineLag) -> Option<String> {
     let deferred =
         (deferred > 0).then(|| format!(", {deferred} of them deferred for their tenants"));
     Some(format!(
-        "{due} due{}, the oldest for {} in {place}{}",
+        "{due} due{}, the oldest for {} in {place}{}{}",
         deferred.unwrap_or_default(),
         span(seconds),
+        paused_backlog(lag).unwrap_or_default(),
         outlook(lag)
     ))
+}
+
+/// Names no tenant, because a reason is also served without a login.
+fn paused_backlog(lag: &PipelineLag) -> Option<String> {
+    let paused = || lag.tenants.iter().flat_map(Tenants::paused);
+    // Heartbeats are older than the offsets.
+    let records = paused().map(|it| it.deferred).fold(0, u64::saturating_add);
+    let records = records.min(lag.total?.deferred);
+    let belong = if records == 1 { "belongs" } else { "belong" };
+    let tenants = match paused().count() {
+        1 => "a paused tenant".to_owned(),
+        count => format!("{count} paused tenants"),
+    };
+    (records > 0).then(|| format!("; {records} {belong} to {tenants}"))
+}
+
+/// Whether a paused tenant has a backlog, and the record that has been due longest may be in it.
+fn waits_for_paused_tenant(lag: &PipelineLag) -> bool {
+    let longest = lag.total.and_then(|total| total.due_lag_seconds);
+    let mut partitions = lag.lanes.iter().flat_map(|lane| &lane.partitions);
+    paused_backlog(lag).is_some()
+        && partitions.any(|it| it.numbers.deferred > 0 && it.numbers.due_lag_seconds >= longest)
 }
 
 fn healthy(lag: &PipelineLag) -> Finding {
@@ -394,6 +424,7 @@ fn healthy(lag: &PipelineLag) -> Finding {
             ),
         ),
     };
+    reason.extend(paused_backlog(lag));
     reason.extend(
         (lag.held_records() > 0)
             .then(|| format!("; {} held behind their keys", lag.held_records())),
@@ -401,7 +432,12 @@ fn healthy(lag: &PipelineLag) -> Finding {
     reason.extend(
         (!lag.restoring.is_empty()).then(|| format!("; restoring {}", named(&lag.restoring))),
     );
-    state.found(reason, &format!("lag {} --watch", lag.pipeline))
+    let next = if waits_for_paused_tenant(lag) {
+        resume_arguments(&lag.pipeline)
+    } else {
+        format!("lag {} --watch", lag.pipeline)
+    };
+    state.found(reason, &next)
 }
 
 fn outlook(lag: &PipelineLag) -> String {
@@ -418,12 +454,19 @@ fn outlook(lag: &PipelineLag) -> String {
 
 /// The highest value of `measure` over the partitions, and its location.
 fn worst(lag: &PipelineLag, measure: impl Fn(&LagNumbers) -> Option<f64>) -> Option<(f64, String)> {
+    worst_by_lane(lag, |_, numbers| measure(numbers))
+}
+
+fn worst_by_lane(
+    lag: &PipelineLag,
+    measure: impl Fn(&LaneLag, &LagNumbers) -> Option<f64>,
+) -> Option<(f64, String)> {
     let all = lag
         .lanes
         .iter()
-        .flat_map(|lane| lane.partitions.iter().map(move |it| (&lane.lane, it)));
+        .flat_map(|lane| lane.partitions.iter().map(move |it| (lane, it)));
     let measured: Vec<_> = all
-        .filter_map(|(lane, it)| Some((measure(&it.numbers)?, lane, it.partition)))
+        .filter_map(|(lane, it)| Some((measure(lane, &it.numbers)?, &lane.lane, it.partition)))
         .collect();
     let (most, lane, partition) = measured
         .iter()

@@ -120,6 +120,11 @@ impl Tenants {
         stopped.map(|it| it.deferred).sum()
     }
 
+    /// The listed tenants that are paused and have deferred records, the largest backlog first.
+    pub fn paused(&self) -> impl Iterator<Item = &TenantReport> {
+        (self.top.iter()).filter(|it| it.state == TenantState::Paused.as_str() && it.deferred > 0)
+    }
+
     /// Removes the names that must not be served without a login.
     pub(super) fn redact(&mut self) {
         for tenant in self.top.iter_mut().filter(|it| it.private_name.is_some()) {
@@ -135,4 +140,10 @@ impl Tenants {
         }
         tenants
     }
+}
+
+/// The arguments of the command that resumes a tenant. They have a placeholder for its name, because
+/// a report's next step is also served without a login.
+pub fn resume_arguments(pipeline: &str) -> String {
+    format!("resume {pipeline} --tenant NAME")
 }

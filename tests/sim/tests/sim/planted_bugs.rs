@@ -160,6 +160,8 @@ pub(crate) enum Bug {
     DeferredCompacted,
     /// The commit mark does not count the deferred records.
     DeferredUncounted,
+    /// The commit mark omits when the oldest stored record became due.
+    DeferredAgeOmitted,
     /// The status counts one held record too many.
     HeldMiscounted,
     /// The status leaves out the first record of each lane.
@@ -248,7 +250,7 @@ impl Bug {
     ];
 
     /// The bugs that need a swarm seed, each with the check that must fail.
-    pub(crate) const IN_SWARM: [(Self, &'static str); 15] = [
+    pub(crate) const IN_SWARM: [(Self, &'static str); 16] = [
         (Self::DeferralNotWritten, "R1"),
         (Self::DeferralNotRemoved, "R1"),
         (Self::DeferredKeysForgotten, "R9"),
@@ -257,6 +259,7 @@ impl Bug {
         (Self::DeferredLossUnreported, "R10"),
         (Self::DeferredCompacted, "fate"),
         (Self::DeferredUncounted, "deferred count"),
+        (Self::DeferredAgeOmitted, "deferred age"),
         (Self::HeldMiscounted, "held count"),
         (Self::HeadSkipped, "waiting count"),
         (Self::ResendReversed, "resend order"),

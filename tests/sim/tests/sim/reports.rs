@@ -1,14 +1,15 @@
 //! Compares what a pipeline at rest reports with the checker's own counts.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use redrive_core::record::position::{Lane, Partition};
-use redrive_core::state::deferred::DeferredSummary;
 
-use super::cluster::TopicPartition;
+use super::cluster::{Topic, TopicPartition};
 use super::coverage::Situation;
 use super::model::{Finding, found};
 use super::world::World;
+use super::{lineage, stored_offsets};
 
 impl World {
     /// Whether no record is on its way between two places.
@@ -44,9 +45,13 @@ impl World {
         if is_noticed && counts.lost.as_ref().is_some_and(|it| !it.contains(&lost)) {
             return found("lost count", format!("`{metadata}` for {counts:?}"));
         }
-        let deferred = DeferredSummary::read(metadata).map_or(0, |it| it.count as usize);
+        let (deferred, stored_due) = stored_offsets::deferred_in(metadata);
         if !counts.deferred.contains(&deferred) {
             return found("deferred count", format!("`{metadata}` for {counts:?}"));
+        }
+        let oldest = self.oldest_stored(partition);
+        if stored_due != oldest {
+            return found("deferred age", format!("`{metadata}` for {oldest:?}"));
         }
         if deferred > 0 {
             self.reached.insert(Situation::Swarm("deferred at rest"));
@@ -70,5 +75,30 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// When the oldest record that a task stores for its tenant became due, by the entries' headers.
+    fn oldest_stored(&self, partition: i32) -> Option<i64> {
+        const SOURCE_POSITIONS: std::ops::Range<i64> = 0..1 << 47;
+        let topic = Topic::State;
+        let log = self.cluster.log(TopicPartition { topic, partition });
+        let entries = log.data(0, log.end()).map(|(_, it)| it);
+        let last: BTreeMap<_, _> = entries
+            .filter(|it| self.cluster.counts(it.by))
+            .filter_map(|it| {
+                let position = stored_offsets::body_position(it.record.key.as_deref()?)?;
+                Some((position, &it.record))
+            })
+            .collect();
+        let bodies = last.into_iter().filter(|(_, it)| it.value.is_some());
+        let due = bodies.map(|(position, body)| {
+            let header = if SOURCE_POSITIONS.contains(&position) {
+                "redrive-origin-timestamp"
+            } else {
+                "redrive-due"
+            };
+            lineage::number(&body.headers, header).expect("a time")
+        });
+        due.filter(|due| *due > 0).min()
     }
 }

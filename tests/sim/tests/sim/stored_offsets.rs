@@ -1,5 +1,5 @@
-//! Decodes the stored forms of finished offsets. It shares no code with the product, so the checks
-//! also pin the formats.
+//! Decodes the stored forms of finished offsets and deferred records. It shares no code with the
+//! product, so the checks also pin the formats.
 
 use std::collections::BTreeSet;
 
@@ -36,6 +36,23 @@ pub(crate) fn at_commit(offset: i64, metadata: &str, entry: Option<&Offsets>) ->
         finished.extend(entry?.range(offset..));
     }
     (finished.len() == count).then_some(finished)
+}
+
+/// The count of the deferred records in the metadata of a source offset, and when the oldest stored
+/// one became due.
+pub(crate) fn deferred_in(metadata: &str) -> (usize, Option<i64>) {
+    let value = |name| metadata.split(' ').find_map(|it| it.strip_prefix(name));
+    let count = value("deferred=").and_then(|it| it.split_once('@'));
+    (
+        count.map_or(0, |(count, _)| count.parse().expect("a count")),
+        value("stored-due=").map(|it| it.parse().expect("a time")),
+    )
+}
+
+/// The position in the key of an entry that stores a deferred record.
+pub(crate) fn body_position(key: &[u8]) -> Option<i64> {
+    let position = key.strip_prefix(b"\0\0\0\x01h\0\0\0\x17\0redrive: deferred body\0\0\0\x08")?;
+    Some(i64::from_be_bytes(position.try_into().ok()?))
 }
 
 fn decode(text: &str) -> Offsets {

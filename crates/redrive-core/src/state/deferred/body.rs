@@ -1,9 +1,8 @@
 //! The state entry that stores a deferred record in full.
 //!
 //! Its value has the format, the tenant, the key digest, and the record's key and value as a held
-//! record has them. Its headers are those of a tier record.
-
-use std::time::Duration;
+//! record has them, but with the due time counted from the Unix epoch. Its headers are those of a tier
+//! record.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -14,9 +13,21 @@ use crate::record::Record;
 use crate::record::envelope::Envelope;
 use crate::record::position::Offset;
 use crate::state::{Held, PartReader, held_key, put_part};
+use crate::time::Timestamp;
 
 /// Takes the place of the order key. The runtime reports the offset of every write with such a key.
 const NAME: &[u8] = b"\0redrive: deferred body";
+
+pub(super) const UNIX_EPOCH: Timestamp = Timestamp::from_millis(0);
+
+/// What a task keeps in memory about a body.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Body {
+    /// Its offset in the state topic.
+    pub at: Offset,
+    /// When its record became due. For a source record, that is its timestamp.
+    pub due: Timestamp,
+}
 
 pub fn body_key(position: Offset) -> Bytes {
     held_key(NAME, position.0)
@@ -28,11 +39,15 @@ pub fn body_position(key: &[u8]) -> Option<Offset> {
 }
 
 /// The key and the value of a record's entry.
-pub fn body_entry(record: Deferred<'_>, envelope: &Envelope) -> (Bytes, Option<Bytes>) {
+pub fn body_entry(
+    record: Deferred<'_>,
+    envelope: &Envelope,
+    due: Timestamp,
+) -> (Bytes, Option<Bytes>) {
     let mut value = BytesMut::from(&[NEW_FORMAT][..]);
     put_part(&mut value, record.tenant.as_str().as_bytes());
     value.put_slice(&record.key.map_or([0; 6], |key| key.0));
-    value.put_slice(&Held::of(envelope, Duration::ZERO).to_bytes());
+    value.put_slice(&Held::of(envelope, due.since(UNIX_EPOCH)).to_bytes());
     (body_key(record.offset), Some(value.freeze()))
 }
 

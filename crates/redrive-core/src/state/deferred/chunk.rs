@@ -30,6 +30,11 @@ impl ChunkId {
     pub const fn of(offset: Offset) -> Self {
         Self(offset.0.div_euclid(SPAN))
     }
+
+    pub(super) const fn positions(self) -> Range<Offset> {
+        let first = self.0.saturating_mul(SPAN);
+        Offset(first)..Offset(first.saturating_add(SPAN))
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

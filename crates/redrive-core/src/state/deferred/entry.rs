@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::body::{self, body_position};
+use super::body::{self, Body, UNIX_EPOCH, body_position};
 use super::{
     Chunk, ChunkId, Deferred, DeferredRecords, DeferredSummary, RestoredDeferrals, Section,
 };
@@ -163,6 +163,14 @@ impl StoredDeferrals {
             chunk.compact();
             records.set(id, chunk);
         }
+        // The body of a tombstone may have followed the entry of its chunk.
+        let tombstones = records
+            .bodies()
+            .range(Section::Source.start()..Section::Back.start());
+        let with_bodies: BTreeSet<_> = tombstones.map(|(at, _)| ChunkId::of(*at)).collect();
+        for id in with_bodies {
+            records.set(id, records.chunk(id).cloned().unwrap_or_default());
+        }
         let expected = counted.map_or(0, |it| it.count).max(records.len());
         let others = self
             .sources
@@ -227,7 +235,9 @@ impl StoredDeferrals {
             Some(value) => Some(body::parse(value)?),
             None => None,
         };
-        self.records.set_body(position, value.map(|_| at));
+        let due = body.as_ref().map(|(.., held)| UNIX_EPOCH.plus(held.due));
+        self.records
+            .set_body(position, due.map(|due| Body { at, due }));
         if Section::of(position) != Section::Source {
             let id = ChunkId::of(position);
             let chunk = self.of_bodies.entry(id).or_default();

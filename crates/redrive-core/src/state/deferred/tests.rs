@@ -45,6 +45,10 @@ fn record((key, value): (Bytes, Option<Bytes>)) -> Record {
 
 /// A tombstone of the key `k`.
 fn body(position: Offset) -> (Bytes, Option<Bytes>) {
+    body_due(position, 9)
+}
+
+fn body_due(position: Offset, due: i64) -> (Bytes, Option<Bytes>) {
     let origin = Origin::read("orders/0/1").unwrap();
     let listed = Deferred {
         offset: position,
@@ -54,6 +58,7 @@ fn body(position: Offset) -> (Bytes, Option<Bytes>) {
     body_entry(
         listed,
         &salvage_envelope(record(("k".into(), None)), origin),
+        Timestamp::from_millis(due),
     )
 }
 
@@ -103,7 +108,7 @@ fn the_last_entry_of_each_chunk_counts() {
     assert_eq!((found.paused.len(), found.lost), (2, 0));
     let summary = found
         .records
-        .summary_after(&BTreeMap::new(), Offset(800))
+        .summary_after(&BTreeMap::new(), &BTreeMap::new(), Offset(800))
         .unwrap();
     assert_eq!(summary.to_string(), "deferred=2@601");
     assert_eq!(
@@ -169,7 +174,7 @@ fn a_body_lists_its_record_and_is_read_back() {
     let position = Section::Front.position(Offset(7));
     let (key, value) = body(position);
     assert!(is_held_key(&key) && key.ends_with(b"\xff\xff\xc0\0\0\0\0\x07"));
-    let expected = b"\x03\0\0\0\x01a\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\0\x01\0\0\0\x01k\0\0\0\0\0";
+    let expected = b"\x03\0\0\0\x01a\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x09\x01\0\0\0\x01k\0\0\0\0\0";
     assert_eq!(value.as_deref(), Some(&expected[..]));
     let read = read_body(record(body(position))).unwrap();
     assert_eq!(
@@ -179,11 +184,45 @@ fn a_body_lists_its_record_and_is_read_back() {
 
     let found = stored(&[marker_entry(true), body(position), body(Offset(5))]);
     let found = found.restore(source(1), DeferredSummary::read("2 deferred=2@9"));
-    assert_eq!(*found.records.bodies(), [(position, Offset(1))].into());
+    let (at, due) = (Offset(1), Timestamp::from_millis(9));
+    assert_eq!(
+        *found.records.bodies(),
+        [(position, Body { at, due })].into()
+    );
     assert_eq!((found.lost, found.obsolete_bodies), (1, vec![Offset(5)]));
-    let summary = found.records.summary_after(&BTreeMap::new(), Offset(9));
-    assert_eq!(summary.unwrap().to_string(), "deferred=1@9");
+    let summary = found
+        .records
+        .summary_after(&BTreeMap::new(), &BTreeMap::new(), Offset(9));
+    assert_eq!(summary.unwrap().to_string(), "deferred=1@9 stored-due=9");
     assert!(!stored(&[body(position), (key, None)]).has_records());
+}
+
+#[test]
+fn the_summary_has_the_earliest_due_time_of_the_bodies_that_remain() {
+    let [first, oldest, far] = [1, 2, 600].map(|number| Section::Front.position(Offset(number)));
+    let bodies = [(first, 50), (oldest, 30), (far, 40)].map(|(at, due)| body_due(at, due));
+    let records = stored(&bodies).restore(source(1), None).records;
+    let due_after = |left: &[Offset], written: &[(Offset, Timestamp)]| {
+        let left: Vec<_> = left.iter().map(|at| (at.0, "a", None)).collect();
+        let changed = [(ChunkId::of(first), chunk(&left))].into();
+        let summary =
+            records.summary_after(&changed, &written.iter().copied().collect(), Offset(0));
+        assert_eq!(DeferredSummary::read(&format!("2 {}", summary?)), summary);
+        summary?.stored_due.map(Timestamp::as_millis)
+    };
+    assert_eq!(due_after(&[first, oldest], &[]), Some(30));
+    assert_eq!(due_after(&[first], &[]), Some(40));
+    let rewritten = [(oldest, Timestamp::from_millis(35))];
+    assert_eq!(due_after(&[first, oldest], &rewritten), Some(35));
+}
+
+#[test]
+fn a_stored_tombstone_is_due_since_its_timestamp_if_it_has_one() {
+    let listed = entry(&[(1, "a", None), (2, "a", None)]);
+    let found = stored(&[listed, body_due(Offset(1), -1), body_due(Offset(2), 70)]);
+    let records = found.restore(source(1), None).records;
+    let summary = records.summary_after(&BTreeMap::new(), &BTreeMap::new(), Offset(9));
+    assert_eq!(summary.unwrap().to_string(), "deferred=2@1 stored-due=70");
 }
 
 /// Version 0.3.0 stops at any value under this name that does not start with 2.

@@ -55,9 +55,13 @@ impl UncountedDeferrals {
 fn below(records: &DeferredRecords, committed: Offset) -> Option<DeferredSummary> {
     let unread = records.iter().rev().take_while(|it| it.offset >= committed);
     let count = unread.fold(records.len(), |count, _| count - 1);
-    let first = records.iter().next().map(|it| it.offset);
-    let first = first.map_or(committed, |first| first.min(committed));
-    (count > 0).then_some(DeferredSummary { count, first })
+    let all = records.summary_after(&BTreeMap::new(), &BTreeMap::new(), committed)?;
+    let first = all.first.min(committed);
+    (count > 0).then_some(DeferredSummary {
+        count,
+        first,
+        ..all
+    })
 }
 
 fn admin_error(error: OpsError, pipeline: &Pipeline) -> AdminError {

@@ -28,3 +28,42 @@ fn a_growing_backlog_of_one_tenant_is_no_risk_while_most_of_the_retention_is_lef
     }
     assert_eq!(world.lag.state, PipelineState::Behind);
 }
+
+#[test]
+fn the_due_lag_counts_from_when_the_oldest_stored_record_became_due() {
+    let mut world = after("defer 3@0, stored-due 0, wait 20");
+    assert_eq!(world.lag.total.unwrap().due_lag_seconds, Some(20.0));
+    assert_eq!(world.lag.state, PipelineState::Ok);
+    world.play("wait 20");
+    assert_eq!(world.lag.state, PipelineState::Behind);
+    world.play("write source 1 100, wait 2");
+    assert_eq!(world.lag.total.unwrap().due_lag_seconds, Some(102.0));
+}
+
+#[test]
+fn the_age_of_a_stored_record_is_no_risk_for_the_retention_of_a_source_record() {
+    let world = after("retention 9000, write source 1 100, defer 2@0, stored-due 20000, wait 2");
+    let total = world.lag.total.unwrap();
+    assert_eq!(total.due_lag_seconds, Some(20_002.0));
+    assert_eq!(total.expires_in_seconds, Some(8898.0));
+    assert_eq!(world.lag.state, PipelineState::Behind);
+}
+
+#[test]
+fn a_paused_tenant_is_given_as_the_cause_but_not_named() {
+    let mut world = after("defer 3@0, stored-due 100, tenant acme paused 2, wait 2");
+    let reason = &world.lag.reason;
+    assert!(reason.contains("2 belong to a paused tenant"), "{reason}");
+    assert!(!reason.contains("acme"), "{reason}");
+    assert_eq!(world.lag.next, "redrive resume pay --tenant NAME");
+
+    world.play("handle 0, write retry.1m 1 500, wait 2");
+    assert_eq!(world.lag.next, "redrive lag pay --partitions");
+    for cause in ["running 3", "paused 0"] {
+        let world = after(&format!(
+            "defer 3@0, stored-due 100, tenant acme {cause}, wait 2"
+        ));
+        assert!(!world.lag.reason.contains("paused"), "{cause}");
+        assert_eq!(world.lag.next, "redrive lag pay --partitions");
+    }
+}

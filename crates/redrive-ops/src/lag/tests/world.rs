@@ -161,6 +161,12 @@ impl World {
                 ["defer", summary] => {
                     self.deferred = DeferredSummary::read(&format!("2 deferred={summary}"))
                 }
+                ["stored-due", age] => self.deferred.as_mut().unwrap().stored_due = Some(ago(age)),
+                ["tenant", name, state, deferred] => {
+                    let top = [(name, state, count(deferred), 0)];
+                    let summary = serde_json::json!({ "names": "private", "top": top });
+                    self.worker.tenants = serde_json::from_value(summary).unwrap();
+                }
                 ["hang", lane] => self.log(lane).hanging = Some(self.log(lane).committed),
                 ["unhang", lane] => {
                     self.log(lane).hanging = None;

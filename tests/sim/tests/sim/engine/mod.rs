@@ -357,6 +357,11 @@ impl SimEngine {
                 .tasks
                 .iter_mut()
                 .for_each(|task| task.mark.deferred = None),
+            Bug::DeferredAgeOmitted => transaction
+                .tasks
+                .iter_mut()
+                .flat_map(|task| &mut task.mark.deferred)
+                .for_each(|deferred| deferred.stored_due = None),
             Bug::FollowerFirst => self.followers.apply_bug(transaction),
             Bug::OffsetTooLow => {
                 for (lane, offset) in transaction
