@@ -1,4 +1,4 @@
-//! `redrive pending`: records that wait in tiers.
+//! `redrive pending`: records that wait in tiers or are deferred.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -9,21 +9,25 @@ use serde_json::{Value, json};
 
 use crate::cli::args::RequestArgs;
 use crate::cli::context::{DlqCommonArgs, DlqContext, json_line, pipeline_name, without_pipeline};
-use crate::cli::dlq::change::{ask, not_prepared};
+use crate::cli::dlq::change::{Batches, ask, not_prepared};
 use crate::cli::dlq::list::{RedactionArgs, record_cells, record_head};
 use crate::cli::dlq::show::{print_fields, record_fields};
 use crate::cli::file_flag::FileFlag;
 use crate::cli::print_stderr;
 use crate::cli::table::{self, row};
+use redrive_core::record::position::Origin;
+use redrive_core::state::deferred::DEFERRED_LANE;
 use redrive_core::time::lasting;
 use redrive_ops::audit::AuditAction;
 use redrive_ops::dlq::filter::FilterArgs;
-use redrive_ops::dlq::record_reader::RecordReader;
 use redrive_ops::dlq::view::Redaction;
 use redrive_ops::pending::{PendingAction, PendingRecords, PendingRetry, PendingSelection};
 use redrive_topology::model::Topology;
 
-/// List, expedite or cancel records that are waiting in retry tiers
+/// The requests that are in memory at a time.
+const BATCH: usize = 50_000;
+
+/// List, expedite or cancel records that are waiting in retry tiers or are deferred
 #[derive(Debug, clap::Args)]
 pub(crate) struct PendingArgs {
     #[command(flatten)]
@@ -85,7 +89,8 @@ struct WithdrawArgs {
 struct PendingFilterArgs {
     #[command(flatten)]
     terms: FilterArgs,
-    /// Only records in this tier, e.g. retry.10m
+    /// Only records in this tier, e.g. retry.10m, or the `deferred` ones. Deferred source records are
+    /// cancelled only with this flag or by name, e.g. source/3/17
     #[arg(long, value_name = "TIER")]
     lane: Option<String>,
 }
@@ -155,12 +160,14 @@ fn list(
     context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let (first, all) = PendingRecords::new(&context.client).first_pending(selection, limit)?;
+    let records = PendingRecords::new(&context.client);
+    let (first, all) = records.first_pending(selection, limit)?;
+    note_unselected(selection, (None, "ls"), context)?;
     if all == 0 && !selection.words().is_empty() {
         return Err(context.nothing("waiting record", "pending ls"));
     }
     let listed = |pending: &PendingRetry| {
-        let line = RecordReader::new(&context.client).view(&pending.letter, redaction);
+        let line = records.view(pending, redaction);
         let waiting = vec![
             pending.to_string(),
             due(pending, context),
@@ -220,7 +227,7 @@ fn show(
         print_fields(
             out,
             head.into_iter().chain(record_fields(
-                &RecordReader::new(&context.client).view(&pending.letter, redaction),
+                &PendingRecords::new(&context.client).view(&pending, redaction),
                 "",
             )),
         )?;
@@ -240,18 +247,14 @@ fn withdraw(
         &args.request_args.requester()?.0,
     );
     selection.check_for_change(args.all).map_err(not_prepared)?;
-    let (mut requests, _) =
-        PendingRecords::new(&context.client).prepare_withdrawals(selection, intent, usize::MAX)?;
+    let mut names = PendingRecords::new(&context.client).names(selection, intent)?;
+    note_unselected(selection, (Some(intent), word), context)?;
     if args.request_args.yes() && selection.words() == selection.terms.cases {
         // Also send requests for named records that are no longer waiting. The owning task responds
         // that it is too late.
-        let gone: Vec<&String> = selection
-            .terms
-            .cases
-            .iter()
-            .filter(|name| requests.iter().all(|request| request.subject != **name))
-            .collect();
-        requests.extend(gone.into_iter().filter_map(|name| intent.to_request(name)));
+        let named = (selection.terms.cases.iter()).filter_map(|name| Origin::read(name));
+        let gone: Vec<_> = named.filter(|name| !names.contains(name)).collect();
+        names.extend(gone);
     }
     if PendingRecords::new(&context.client).leaves_keys_blocked(intent) {
         print_stderr(format_args!(
@@ -263,14 +266,39 @@ fn withdraw(
         what: word.to_owned(),
         filter: selection.words(),
     };
+    let prepare = |names: &[Origin]| names.iter().map(|name| intent.to_request(name)).collect();
+    let requests = Batches {
+        total: names.len(),
+        batches: &mut names.chunks(BATCH).map(prepare),
+    };
     ask(
         &action,
-        &requests,
+        requests,
         args.request_args.yes(),
         "pending ls",
         context,
         out,
     )
+}
+
+/// Prints how many deferred source records the subcommand `word` leaves out, and how to select them.
+fn note_unselected(
+    selection: &PendingSelection,
+    (action, word): (Option<PendingAction>, &str),
+    context: &DlqContext,
+) -> Result<()> {
+    let count = PendingRecords::new(&context.client).unselected_source(selection, action)?;
+    if count > 0 {
+        let deferred = PendingSelection {
+            lane: Some(DEFERRED_LANE.to_owned()),
+            ..selection.clone()
+        };
+        let command = context.command(&format!("pending {word}"), &deferred.words());
+        print_stderr(format_args!(
+            "note: deferred source records are left out: {count}\nhint: {command}"
+        ));
+    }
+    Ok(())
 }
 
 fn due(pending: &PendingRetry, context: &DlqContext) -> String {
@@ -284,7 +312,7 @@ fn due(pending: &PendingRetry, context: &DlqContext) -> String {
 
 /// The JSON of a dead letter, with the waiting record's fields in place of the case fields.
 fn to_json(pending: &PendingRetry, redaction: Redaction, context: &DlqContext) -> Value {
-    let mut line = json!(RecordReader::new(&context.client).view(&pending.letter, redaction));
+    let mut line = json!(PendingRecords::new(&context.client).view(pending, redaction));
     if let Some(members) = line.as_object_mut() {
         members.retain(|name, _| {
             ![

@@ -20,9 +20,10 @@ const full = () => ({
   'POST search': [200, { records: [traced('succeeded', 'succeeded'), traced('waiting', 'waiting until noon')], has_older: true, coverage }],
   'POST due/list': [200, { records: [{ origin: ORIGIN, at: NOW, key: 'c-17' }] }],
   'POST waiting/list': [200, {
+    unselected_source: 0,
     total: 120, records: [{ record: 'retry.1m/3/4', origin: ORIGIN, due: NOW, attempts: 1, class: 'transient', reason: 'http-503', detail: 'try later', key: 'c-17' }],
   }],
-  'POST waiting/cancel': [200, { matched: 120, limit: 50000, tiers: { 'retry.1m': 120 }, filter: { until: '2026-01-15T09:30:00Z' }, leaves_keys_blocked: true }],
+  'POST waiting/cancel': [200, { matched: 120, limit: 50000, tiers: { 'retry.1m': 120 }, filter: { until: '2026-01-15T09:30:00Z' }, leaves_keys_blocked: true, unselected_source: 0 }],
   'POST keys/list': [200, {
     more: 3, masked: false,
     keys: [{
@@ -37,7 +38,7 @@ const full = () => ({
 const EMPTY = {
   'POST search': [200, { records: [], has_older: false, coverage: { ...coverage, topics: [] } }],
   'POST due/list': [200, { records: [] }],
-  'POST waiting/list': [200, { total: 0, records: [] }],
+  'POST waiting/list': [200, { total: 0, records: [], unselected_source: 0 }],
   'POST keys/list': [200, { keys: [], more: 0, masked: false }],
 };
 const LISTS = {

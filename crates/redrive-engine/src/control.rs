@@ -1,13 +1,14 @@
 //! What operators control in a task: its pause, its cases, withdrawn retries, and what they must
 //! acknowledge.
 
-use redrive_core::record::position::CommitMark;
+use redrive_core::record::position::{CommitMark, Lane};
 
 use crate::case_writer::StagedCases;
 use crate::context::Context;
 use crate::task::Task;
 
 pub(crate) mod cases;
+mod deferred_source;
 pub(crate) mod loss;
 pub(crate) mod lost_offsets;
 pub(crate) mod pause;
@@ -24,4 +25,8 @@ pub(crate) fn on_committed(
 ) {
     task.control
         .on_committed(&task.lanes, mark, staged, cx.outbox);
+    if (task.lane(Lane::Control)).is_some_and(|it| it.window.is_empty() && it.buffered().is_empty())
+    {
+        task.deferral.clear_found();
+    }
 }

@@ -27,13 +27,16 @@ use redrive_core::time::{Monotonic, Timestamp};
 use self::changes::Unwritten;
 use self::journal::Journals;
 use self::key_index::KeyIndex;
+use self::lookup::Lookups;
 use crate::delivery::{Disposition, ReadFrom};
 
 pub(crate) use changes::{DeferralChanges, JournalUse};
+pub(crate) use lookup::Found;
 
 mod changes;
 mod journal;
 mod key_index;
+mod lookup;
 mod retention;
 
 /// The most paused tenants of a task.
@@ -64,6 +67,7 @@ pub(crate) struct Deferral {
     loading_bodies: Vec<Offset>,
     /// The picked source records that are loaded after those.
     next_load: Vec<Offset>,
+    lookups: Lookups,
     /// The first records of keys that cannot take more parked records. They are not picked.
     parked: BTreeMap<Offset, KeyHash>,
     /// The numbers that this owner has given to positions in the front and the back.
@@ -264,9 +268,8 @@ impl Deferral {
     /// unless it was admitted or withdrawn.
     pub(crate) fn find_waiting(&self, number: Offset) -> Option<(Offset, Offset)> {
         let positions = [Section::Front, Section::Back].map(|it| it.position(number));
-        let waits = |at: &Offset| !self.picked.contains_key(at) || self.is_unadmitted(*at);
         (positions.into_iter())
-            .filter(|at| (0..Section::NUMBERS).contains(&number.0) && waits(at))
+            .filter(|at| (0..Section::NUMBERS).contains(&number.0) && self.is_waiting(*at))
             .find_map(|at| Some((at, self.body(at)?)))
     }
 
@@ -364,6 +367,9 @@ impl Deferral {
     pub(crate) fn end_load(&mut self, load: &DeferredLoad) -> Option<Offset> {
         self.is_loading = false;
         self.mark_all_for_check();
+        if self.end_lookup(load) {
+            return None;
+        }
         if load.from == LoadFrom::State {
             for position in std::mem::take(&mut self.loading_bodies) {
                 match self.body(position).filter(|_| self.is_requested(position)) {
@@ -374,13 +380,18 @@ impl Deferral {
             }
             return None;
         }
-        for offset in &load.offsets {
-            self.unpick(*offset);
+        // An operator may have cancelled some of them during the load.
+        let [unreached, compacted] = [&load.offsets, &load.compacted].map(|offsets| {
+            let offsets = offsets.iter().copied();
+            Vec::from_iter(offsets.filter(|it| self.is_waiting_in_source(*it)))
+        });
+        for offset in unreached {
+            self.unpick(offset);
         }
-        for offset in &load.compacted {
+        for offset in &compacted {
             self.picked.insert(*offset, Stage::Admitted);
         }
-        self.unwritten.remove(&load.compacted, &[]);
+        self.unwritten.remove(&compacted, &[]);
         None
     }
 
@@ -489,6 +500,10 @@ impl Deferral {
 
     fn is_requested(&self, offset: Offset) -> bool {
         self.picked.get(&offset) == Some(&Stage::Requested)
+    }
+
+    fn is_waiting(&self, position: Offset) -> bool {
+        !self.picked.contains_key(&position) || self.is_unadmitted(position)
     }
 
     /// Whether a record is picked, and may still be given up.

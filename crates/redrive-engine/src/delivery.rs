@@ -11,7 +11,7 @@ use redrive_core::operator::control::{Reply, Trace};
 use redrive_core::record::envelope::{DeliveryId, Envelope, RetryState};
 use redrive_core::record::position::{Lane, Offset, TierIndex};
 use redrive_core::state::DeadPredecessor;
-use redrive_core::state::deferred::Section;
+use redrive_core::state::deferred::{Section, body_position};
 use redrive_core::state::guard::{Entry as Newest, KeyHash};
 use redrive_core::time::{Monotonic, Timestamp};
 use redrive_core::worker::event::Dropped;
@@ -356,6 +356,21 @@ impl Settled {
         } else {
             self.envelope.origin_timestamp
         }
+    }
+
+    /// The position of the deferred record that this request cancels.
+    pub(crate) fn cancelled_position(&self) -> Option<Offset> {
+        let Disposition::Answered(reply) = &self.fate else {
+            return None;
+        };
+        let Trace::Withdrawn(withdrawal) = &reply.trace else {
+            return None;
+        };
+        body_position(&withdrawal.note)
+    }
+
+    pub(crate) fn cancels_source_record(&self) -> bool {
+        self.cancelled_position().map(Section::of) == Some(Section::Source)
     }
 
     /// Estimates the memory that the record and its outputs take, in bytes.

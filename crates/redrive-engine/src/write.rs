@@ -94,7 +94,7 @@ pub(crate) fn write_fate(
         Disposition::Store { due, .. } => writes.extend(body(settled, *due, policy, now, packer)),
         Disposition::Defer => writes.extend(body(settled, now, policy, now, packer)),
         Disposition::Filtered | Disposition::Drop(_) => {}
-        Disposition::Answered(reply) => write_reply(reply, partition, policy, now, writes),
+        Disposition::Answered(reply) => write_reply(reply, settled, policy, now, writes),
     }
 }
 
@@ -102,11 +102,12 @@ pub(crate) fn write_fate(
 /// change.
 fn write_reply(
     reply: &Reply,
-    partition: Partition,
+    settled: &Settled,
     policy: &Policy,
     now: Timestamp,
     writes: &mut Vec<Write>,
 ) {
+    let partition = settled.id.partition;
     let entry = |target, key, value| entry(target, partition, key, value, now);
     if let Some(id) = &reply.head.id {
         writes.push(entry(
@@ -117,18 +118,27 @@ fn write_reply(
     }
     writes.push(entry(Target::Audit, None, reply.audit(&policy.name)));
     if let Trace::Withdrawn(Withdrawal { note, origin, copy }) = &reply.trace {
-        // A stored record is deleted instead of skipped.
+        // A deferred record leaves its list instead.
         if body_position(note).is_none() {
             let value = withdrawn_value(origin);
             writes.push(entry(Target::State, Some(note.clone()), value));
         }
+        let (value, headers) = match settled.form {
+            CopyForm::Whole | CopyForm::WithoutFailureDetails => {
+                (copy.value.clone(), copy.headers.clone())
+            }
+            CopyForm::Reference => (
+                None,
+                headers::with_payload_ref(copy.headers.clone(), origin),
+            ),
+        };
         writes.push(Write {
             target: Target::Replay,
             partition,
             timestamp: Some(now),
             key: copy.key.clone(),
-            value: copy.value.clone(),
-            headers: copy.headers.clone().into(),
+            value,
+            headers: headers.into(),
         });
     }
     if let Trace::Pause(pause) = &reply.trace {

@@ -1,37 +1,51 @@
-//! Lists, expedites and cancels records that wait in retry tiers, and the retries and replays that
-//! are stored in the state topic for their tenants.
+//! Lists, expedites and cancels records that wait in retry tiers, and those that are deferred for
+//! their tenants.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::ControlFlow;
 
+use self::source::DeferredSource;
 use crate::client::PipelineClient;
 use crate::dlq::DlqError;
 use crate::dlq::dead_letter::DeadLetter;
-use crate::dlq::filter::FilterArgs;
+use crate::dlq::filter::{Filter, FilterArgs};
 use crate::dlq::record_reader::RecordReader;
+use crate::dlq::view::{DeadLetterView, Redaction};
 use crate::request::{PrepareError, PreparedRequest};
 use redrive_core::config::policy::Guard;
+use redrive_core::config::tenant::Tenant;
 use redrive_core::operator::control::Command;
 use redrive_core::record::headers::name;
-use redrive_core::record::position::{CommitMark, Offset, OffsetRange, Origin, Partition};
+use redrive_core::record::position::{
+    CommitMark, Offset, OffsetRange, Origin, Partition, TopicName,
+};
 use redrive_core::state::Withdrawn;
-use redrive_core::state::deferred::DEFERRED_LANE;
+use redrive_core::state::deferred::{DEFERRED_LANE, SOURCE_LANE, Section};
 use redrive_core::time::Timestamp;
 
 mod due;
+mod source;
 mod stored;
 
-/// A retry or replay that has no fate yet. Displays as `retry.10m/3/17` or `deferred/3/17`.
+/// A record that has no fate yet. Displays as `retry.10m/3/17`, `deferred/3/17` or `source/3/17`.
 #[derive(Clone, Debug)]
 pub struct PendingRetry {
-    /// The label of the tier, or [`DEFERRED_LANE`].
-    pub(crate) lane: String,
-    /// Its offset in the tier, or its number among the stored records.
-    number: Offset,
+    /// The label of its tier and its offset there, [`DEFERRED_LANE`] and its number among the stored
+    /// records, or [`SOURCE_LANE`] and its offset in the source.
+    name: Origin,
+    kind: PendingKind,
     /// The earliest time of the next attempt.
     pub due: Timestamp,
     pub letter: DeadLetter,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PendingKind {
+    InTier,
+    Deferred,
+    /// It is listed as deferred, but compaction has removed it from the source.
+    Compacted,
 }
 
 /// An operator action on a pending record.
@@ -56,6 +70,22 @@ impl PendingSelection {
             return Err(PrepareError::NoFilter);
         }
         Ok(())
+    }
+
+    /// Whether it includes deferred source records, in a list or for an `action`. Earlier releases
+    /// never changed them, so a change must name them or their lane.
+    fn takes_source(&self, action: Option<PendingAction>) -> bool {
+        let is_named = |name: &String| {
+            Origin::read(name).is_some_and(|name| name.topic.as_str() == SOURCE_LANE)
+        };
+        let has_name = self.terms.cases.iter().any(is_named);
+        let is_asked_for = match self.lane.as_deref() {
+            // They are due already.
+            Some(DEFERRED_LANE) => has_name || action != Some(PendingAction::Expedite),
+            Some(lane) => lane == SOURCE_LANE,
+            None => has_name || action.is_none() && self.terms.tenant.is_some(),
+        };
+        is_asked_for && (has_name || self.terms.cases.is_empty())
     }
 
     /// The selection as unquoted command-line arguments.
@@ -83,7 +113,7 @@ impl<'a> PendingRecords<'a> {
         limit: usize,
     ) -> Result<(Vec<PendingRetry>, usize), DlqError> {
         let (mut first, mut all) = (BTreeMap::new(), 0_usize);
-        self.scan(selection, |pending| {
+        self.scan(selection, None, |pending| {
             all += 1;
             first.insert((pending.due, all), pending);
             if first.len() > limit {
@@ -93,22 +123,53 @@ impl<'a> PendingRecords<'a> {
         Ok((first.into_values().collect(), all))
     }
 
-    /// Prepares a request for each of the first `limit` selected records, and counts the others.
-    pub fn prepare_withdrawals(
+    /// The names of the selected records, in the order of their requests.
+    pub fn names(
         &self,
         selection: &PendingSelection,
         action: PendingAction,
-        limit: usize,
-    ) -> Result<(Vec<PreparedRequest>, usize), DlqError> {
-        let (mut requests, mut remaining) = (Vec::new(), 0);
-        self.scan(selection, |pending| {
-            if requests.len() < limit {
-                requests.extend(action.to_request(&pending.to_string()));
-            } else {
-                remaining += 1;
-            }
-        })?;
-        Ok((requests, remaining))
+    ) -> Result<Vec<Origin>, DlqError> {
+        let mut names = Vec::new();
+        self.scan(selection, Some(action), |pending| names.push(pending.name))?;
+        // Tombstones are read apart from the other source records. A replay follows the order of the
+        // dead letters, so that must be the order of the source.
+        let is_source = |name: &Origin| name.topic.as_str() == SOURCE_LANE;
+        names.sort_by_key(|name| is_source(name).then_some(name.offset));
+        Ok(names)
+    }
+
+    /// The number of deferred source records that a list or a cancel takes only with
+    /// [`DEFERRED_LANE`]. No record is read, so only the selection's tenant narrows it.
+    pub fn unselected_source(
+        &self,
+        selection: &PendingSelection,
+        action: Option<PendingAction>,
+    ) -> Result<usize, DlqError> {
+        let PendingSelection { terms, lane } = selection;
+        if lane.is_some()
+            || !terms.cases.is_empty()
+            || action == Some(PendingAction::Expedite)
+            || selection.takes_source(action)
+        {
+            return Ok(0);
+        }
+        let tenant = terms.tenant.as_deref().map(Tenant::from);
+        Ok(DeferredSource::read(self.client, tenant.as_ref())?.count())
+    }
+
+    /// Renders a record. In place of a failure that a deferred one has not had, it says what it is.
+    pub fn view(&self, pending: &PendingRetry, redaction: Redaction) -> DeadLetterView {
+        let letter = &pending.letter;
+        let mut view = RecordReader::new(self.client).view(letter, redaction);
+        let reason = match pending.kind {
+            PendingKind::InTier => return view,
+            PendingKind::Deferred if letter.text(&name::REASON).is_some() => return view,
+            PendingKind::Deferred if letter.text(&name::REPLAY_ID).is_some() => "replay",
+            PendingKind::Deferred => "deferred",
+            PendingKind::Compacted => "compacted",
+        };
+        (view.class, view.reason) = ("none".to_owned(), reason.to_owned());
+        view
     }
 
     /// Whether later versions of a record's key keep waiting after this action.
@@ -120,11 +181,13 @@ impl<'a> PendingRecords<'a> {
             )
     }
 
-    pub(crate) fn scan(
+    fn scan(
         &self,
-        PendingSelection { terms, lane }: &PendingSelection,
+        selection: &PendingSelection,
+        action: Option<PendingAction>,
         mut each: impl FnMut(PendingRetry),
     ) -> Result<(), DlqError> {
+        let PendingSelection { terms, lane } = selection;
         let of_case = [&terms.state, &terms.owner, &terms.replayed_by];
         if !terms.group.is_empty() || of_case.iter().any(|term| term.is_some()) {
             return Err(DlqError::Input(
@@ -154,7 +217,9 @@ impl<'a> PendingRecords<'a> {
         let mut asked = lane
             .into_iter()
             .chain(names.iter().map(|name| name.topic.as_str()));
-        let is_known = |word| word == DEFERRED_LANE || tiers.iter().any(|tier| tier.label == word);
+        let is_known = |word| {
+            [DEFERRED_LANE, SOURCE_LANE].contains(&word) || tiers.iter().any(|it| it.label == word)
+        };
         if let Some(unknown) = asked.find(|word| !is_known(*word)) {
             let known = tiers
                 .iter()
@@ -170,7 +235,7 @@ impl<'a> PendingRecords<'a> {
             .iter()
             .filter(|tier| lane.is_none_or(|lane| lane == tier.label))
         {
-            let topic = &tier.topic.name;
+            let (topic, label) = (&tier.topic.name, TopicName::new(&tier.label));
             let named = |task| {
                 names
                     .iter()
@@ -214,8 +279,12 @@ impl<'a> PendingRecords<'a> {
                         .map_or(lane_due, Timestamp::from_millis)
                         .max(lane_due);
                     each(PendingRetry {
-                        lane: tier.label.clone(),
-                        number: offset,
+                        name: Origin {
+                            topic: label.clone(),
+                            partition: task,
+                            offset,
+                        },
+                        kind: PendingKind::InTier,
                         due,
                         letter,
                     });
@@ -223,18 +292,46 @@ impl<'a> PendingRecords<'a> {
                 ControlFlow::Continue(())
             })?;
         }
-        let is_named = |name: &Origin| name.topic.as_str() == DEFERRED_LANE;
-        if lane.is_some_and(|lane| lane != DEFERRED_LANE)
-            || !names.is_empty() && !names.iter().any(is_named)
-        {
+        self.scan_deferred(selection, action, (&names, filter), each)
+    }
+
+    /// `names` and `filter` are the parsed terms of the selection.
+    fn scan_deferred(
+        &self,
+        selection: &PendingSelection,
+        action: Option<PendingAction>,
+        (names, filter): (&[Origin], &Filter),
+        mut each: impl FnMut(PendingRetry),
+    ) -> Result<(), DlqError> {
+        let names = names
+            .iter()
+            .map(|it| (it.topic.as_str(), it.partition, it.offset));
+        let names: BTreeSet<_> = names.collect();
+        let is_named = |lane, task, at| names.is_empty() || names.contains(&(lane, task, at));
+        let takes_source = selection.takes_source(action);
+        let takes_stored = (selection.lane.as_deref()).is_none_or(|lane| lane == DEFERRED_LANE)
+            && (names.is_empty() || names.iter().any(|(lane, ..)| *lane == DEFERRED_LANE));
+        let reader = RecordReader::new(self.client);
+        if takes_stored || takes_source {
+            let is_wanted = |task, position| match Section::of(position) {
+                Section::Source => takes_source && is_named(SOURCE_LANE, task, position),
+                Section::Front | Section::Back => {
+                    takes_stored && is_named(DEFERRED_LANE, task, Section::number(position))
+                }
+            };
+            stored::scan(self.client, is_wanted, |pending| {
+                if reader.matches_record(filter, &pending.letter) {
+                    each(pending);
+                }
+            })?;
+        }
+        if !takes_source {
             return Ok(());
         }
-        stored::scan(self.client, |pending| {
-            let at = (pending.letter.place.partition, pending.number);
-            let is_it = |name: &Origin| is_named(name) && (name.partition, name.offset) == at;
-            if (names.is_empty() || names.iter().any(is_it))
-                && RecordReader::new(self.client).matches_record(filter, &pending.letter)
-            {
+        let tenant = selection.terms.tenant.as_deref().map(Tenant::from);
+        let is_wanted = |task, offset| is_named(SOURCE_LANE, task, offset);
+        DeferredSource::read(self.client, tenant.as_ref())?.scan(is_wanted, |pending| {
+            if reader.matches_apart_from_tenant(filter, &pending.letter) {
                 each(pending);
             }
         })
@@ -257,40 +354,26 @@ impl<'a> PendingRecords<'a> {
 }
 
 impl PendingAction {
-    /// The request for the named record, or `None` if the name is invalid.
-    pub fn to_request(self, name: &str) -> Option<PreparedRequest> {
-        let Origin {
-            topic,
-            partition,
-            offset,
-        } = Origin::read(name)?;
+    /// The request for the record with this name.
+    pub fn to_request(self, name: &Origin) -> PreparedRequest {
+        let (lane, offset) = (name.topic.to_string(), name.offset);
         let command = match self {
-            Self::Expedite => Command::Expedite {
-                lane: topic.to_string(),
-                offset,
-            },
-            Self::Cancel => Command::Cancel {
-                lane: topic.to_string(),
-                offset,
-            },
+            Self::Expedite => Command::Expedite { lane, offset },
+            Self::Cancel => Command::Cancel { lane, offset },
         };
-        Some(PreparedRequest {
-            subject: name.to_owned(),
+        PreparedRequest {
+            subject: name.to_string(),
             obstacle: None,
-            task: partition,
+            task: name.partition,
             command,
             then: None,
-        })
+        }
     }
 }
 
 impl fmt::Display for PendingRetry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{}/{}/{}",
-            self.lane, self.letter.place.partition, self.number
-        )
+        self.name.fmt(f)
     }
 }
 

@@ -1,5 +1,6 @@
 //! `redrive dlq claim`, `release`, `close` and `reopen`.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::process::ExitCode;
 
@@ -68,6 +69,13 @@ pub(super) struct CloseArgs {
     pub(super) change: ChangeArgs,
 }
 
+/// Requests that are prepared and sent one batch at a time.
+pub(in crate::cli) struct Batches<'a> {
+    /// The number of requests, including version skips.
+    pub(in crate::cli) total: usize,
+    pub(in crate::cli) batches: &'a mut dyn Iterator<Item = Vec<PreparedRequest>>,
+}
+
 fn claim_for(lease: &str) -> Result<CaseChange, &'static str> {
     CaseChange::claim(duration::read(lease).map_err(duration::DurationError::cause)?)
         .map_err(describe)
@@ -132,9 +140,14 @@ pub(super) fn run(
         what: what.word().to_owned(),
         filter: terms.words(),
     };
+    // Version skips are sorted within a batch, so all requests are in one.
+    let requests = Batches {
+        total: requests.iter().map(|it| 1 + usize::from(it.skips())).sum(),
+        batches: &mut std::iter::once(requests),
+    };
     ask(
         &action,
-        &requests,
+        requests,
         args.request_args.yes(),
         "dlq groups --state any",
         context,
@@ -155,83 +168,97 @@ pub(in crate::cli) fn not_prepared(error: PrepareError) -> DlqError {
 /// current state. The exit code is 0 if all requests were applied.
 pub(in crate::cli) fn ask(
     action: &AuditAction<'_>,
-    requests: &[PreparedRequest],
+    Batches { total, batches }: Batches<'_>,
     yes: bool,
     status_command: &str,
     context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     if !yes {
-        return if requests.is_empty() {
+        return if total == 0 {
             Err(context.nothing("record", status_command))
         } else {
-            print_dry_run(action, requests, context, out)
+            print_dry_run(action, batches, context, out)
         };
     }
-    let bar = progress_bar(action, requests);
-    let responses = RequestSender::new(&context.client).ask(action, requests, |count| {
-        bar.inc(u64::try_from(count).unwrap_or_default())
-    });
+    let (bar, sender) = (
+        progress_bar(action, total),
+        RequestSender::new(&context.client),
+    );
+    let (mut results, mut listed) = (BTreeMap::new(), Vec::new());
+    let (mut queued, mut unsent) = (Vec::new(), None);
+    // The sender refuses an empty batch, and audits that.
+    let first = batches.next().unwrap_or_default();
+    for requests in std::iter::once(first).chain(batches) {
+        let progress = |count| bar.inc(u64::try_from(count).unwrap_or_default());
+        let responses = sender.ask(action, &requests, progress);
+        let responses = responses.inspect_err(|_| bar.finish_and_clear())?;
+        if context.is_json() {
+            bar.suspend(|| responses.iter().try_for_each(|it| json_line(out, it)))?;
+        }
+        for (result, count) in tally(&responses) {
+            *results.entry(result).or_default() += count;
+        }
+        let ids = responses.iter().filter(|it| it.is_queued());
+        queued.extend(
+            ids.take(MAX_LISTED - queued.len())
+                .map(|it| it.request.clone()),
+        );
+        unsent = unsent.or_else(|| responses.iter().find(|it| it.is_unsent()).cloned());
+        listed.extend(responses);
+        listed.sort_by_key(RequestOutcome::is_applied);
+        listed.truncate(MAX_LISTED);
+    }
     bar.finish_and_clear();
-    let responses = responses?;
-    let (applied, others): (Vec<&RequestOutcome>, Vec<_>) =
-        responses.iter().partition(|response| response.is_applied());
-    if context.is_json() {
-        responses
-            .iter()
-            .try_for_each(|response| json_line(out, response))?;
-    } else {
-        let to_row = |response: &&RequestOutcome| {
+    if !context.is_json() {
+        let to_row = |response: &RequestOutcome| {
             vec![
                 response.subject.clone(),
                 format!("{}: {}", response.result, response.words),
             ]
         };
-        table::print(
-            out,
-            others.iter().chain(&applied).take(MAX_LISTED).map(to_row),
-        )?;
-        writeln!(out, "{}: {}", action.what, counts(&tally(&responses)))?;
+        table::print(out, listed.iter().map(to_row))?;
+        writeln!(out, "{}: {}", action.what, counts(&results))?;
     }
-    if let Some(first) = others.iter().find(|response| response.is_unsent()) {
+    if let Some(first) = unsent {
         print_stderr(format_args!("some requests were not sent: {}", first.words));
     }
-    let queued = others.iter().filter(|response| response.is_queued());
-    match queued
-        .take(MAX_LISTED)
-        .map(|response| response.request.clone())
-        .collect::<Vec<_>>()
-    {
-        ids if ids.is_empty() => context.next(out, status_command, &[])?,
-        ids => context.next(out, "answer", &ids)?,
+    if queued.is_empty() {
+        context.next(out, status_command, &[])?;
+    } else {
+        context.next(out, "answer", &queued)?;
     }
-    Ok(ExitCode::from(u8::from(!others.is_empty())))
+    let is_applied = listed.iter().all(RequestOutcome::is_applied);
+    Ok(ExitCode::from(u8::from(!is_applied)))
 }
 
 /// A bar that counts responses. It is drawn on stderr, and only if that is a terminal.
-fn progress_bar(action: &AuditAction<'_>, requests: &[PreparedRequest]) -> ProgressBar {
-    let total = requests.iter().map(|it| 1 + u64::from(it.skips())).sum();
+fn progress_bar(action: &AuditAction<'_>, total: usize) -> ProgressBar {
     let style = ProgressStyle::with_template("{msg} {bar:30} {human_pos}/{human_len}  {elapsed}");
-    ProgressBar::new(total)
+    ProgressBar::new(total.try_into().unwrap_or(u64::MAX))
         .with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
         .with_message(action.what.clone())
 }
 
 fn print_dry_run(
     action: &AuditAction<'_>,
-    requests: &[PreparedRequest],
+    batches: &mut dyn Iterator<Item = Vec<PreparedRequest>>,
     context: &DlqContext,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     if context.is_json() {
         let line = |request: &PreparedRequest| json!({ "subject": request.subject, "would_ask": action.what, "obstacle": request.obstacle, "skips_version": request.skips() });
-        requests
-            .iter()
-            .try_for_each(|request| json_line(out, &line(request)))?;
+        (batches.flatten()).try_for_each(|request| json_line(out, &line(&request)))?;
         return Ok(ExitCode::SUCCESS);
     }
-    let preview = RequestPreview::of(requests);
-    let to_row = |request: &&PreparedRequest| {
+    let (mut listed, mut all, mut refused) = (Vec::new(), 0, 0);
+    for requests in batches {
+        let preview = RequestPreview::of(&requests);
+        (all, refused) = (all + requests.len(), refused + preview.refused);
+        let room = MAX_LISTED - listed.len();
+        listed.extend(preview.requests.into_iter().take(room).cloned());
+    }
+    let to_row = |request: &PreparedRequest| {
         let why = request
             .obstacle
             .as_ref()
@@ -241,13 +268,12 @@ fn print_dry_run(
             .then(|| "and its version would count as applied".to_owned());
         vec![request.subject.clone(), why.or(skips).unwrap_or_default()]
     };
-    table::print(out, preview.requests.iter().take(MAX_LISTED).map(to_row))?;
+    table::print(out, listed.iter().map(to_row))?;
     let (what, by) = (&action.what, &action.actor.by);
     writeln!(
         out,
-        "{what}: {} would be applied, {} refused  (by {by})",
-        requests.len() - preview.refused,
-        preview.refused
+        "{what}: {} would be applied, {refused} refused  (by {by})",
+        all - refused
     )?;
     context.finish_dry_run(out, "--yes")
 }

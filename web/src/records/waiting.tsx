@@ -14,10 +14,16 @@ import { Confirmation } from './confirmation';
 import { OriginLink } from './search';
 
 const TERMS: Record<string, FieldKind> = {
-  'lane': ['Tier', 'retry.10m'], 'reason': ['Reason', 'http-503'], 'key': ['Key', ''], 'tenant': ['Tenant', ''], 'origin': ['Origin', 'topic/3/17'], 'detail-matches': ['Detail matches', 'timeout'],
+  'lane': ['Tier', 'retry.10m or deferred'], 'reason': ['Reason', 'http-503'], 'key': ['Key', ''], 'tenant': ['Tenant', ''], 'origin': ['Origin', 'topic/3/17'], 'detail-matches': ['Detail matches', 'timeout'],
 };
 
 const Key = ({ view }: { view?: Schemas['BytesView'] | null }): VNode => <Wraps><Bytes view={view} longest={LONGEST_KEY} /></Wraps>;
+
+/** Deferred source records are cancelled only if their lane is selected. */
+const Unselected = ({ pipeline, query, n }: Place & { n: number }): VNode | null => n > 0 ? <p>
+  This leaves out {plural(n, 'deferred source record')}.{' '}
+  <a href={recordsAddress(pipeline, 'waiting', { ...query, lane: 'deferred' })}>Select the deferred records</a>
+</p> : null;
 
 export function Due({ pipeline }: Place): VNode {
   const [found, task] = useLoad(control => scan(pipeline, 'due/list', {}, control));
@@ -44,6 +50,7 @@ export function Waiting({ pipeline, query }: Place): VNode {
       <div class="fields">{Object.entries(TERMS).map(([name, kind]) => <Field name={name} kind={kind} value={query[name]} />)}<div><Button label="Find" isMain /></div></div>
     </Form>
     <TaskStatus task={task} replies={[found]} />
+    {found && <Unselected pipeline={pipeline} query={query} n={found.unselected_source} />}
     {found && (!found.total ? <p>{Object.keys(query).length ? 'Nothing matches.' : 'No record waits for a retry.'}</p> : <>
       <div class="row actions">
         <b>{selected ? `${count(selected)} selected` : `All ${count(found.total)} that match`}</b>
@@ -72,13 +79,14 @@ function Withdraw({ pipeline, query, action }: Place & { action: 'expedite' | 'c
     apply={({ filter }, ticket) => post(pipeline, route, { ...selection, filter, ticket, yes: true })}
     label={({ matched, limit }) => matched > 0 && `${verb} ${matched > limit ? `the first ${count(limit)}` : count(matched)}`}
     done={(applied, remaining) => `${done}: ${plural(applied, 'record')}.${remaining ? ` Repeat the action for the other ${count(remaining)}.` : ''}`}>
-    {({ matched, tiers, filter, leaves_keys_blocked }) => <>
+    {({ matched, tiers, filter, leaves_keys_blocked, unselected_source }) => <>
       <p class="large"><Figure n={matched} word={`would be ${effect}`} href={recordsAddress(pipeline, 'waiting', query)} /></p>
       <Facts rows={[
         ['Selection', describe(query) || 'all waiting records'],
         ['Waiting since before', filter.until && moment(Date.parse(filter.until))],
         ['Tiers', counts(tiers, tier => `in ${tier}`)],
       ]} />
+      <Unselected pipeline={pipeline} query={query} n={unselected_source} />
       {action === 'cancel' && <p>They become dead letters whose cases are closed as cancelled.</p>}
       {leaves_keys_blocked && <Message tone="warn" text="Later versions of these keys stay blocked" hint="Skip the missing versions under Held keys." />}
     </>}

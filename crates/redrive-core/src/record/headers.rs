@@ -17,7 +17,7 @@ mod copy;
 mod packed;
 mod read;
 mod write;
-pub use copy::{ReplayRecord, read_replay_record, with_replay_kind};
+pub use copy::{ReplayRecord, read_replay_record, with_payload_ref, with_replay_kind};
 pub use packed::{Packed, Packer};
 pub use read::{
     BadControlHeader, TierRecord, read_held, read_source_due_time, read_tier_record,

@@ -28,6 +28,8 @@ mod entry;
 
 /// Takes the place of a tier's name where operators name a stored retry or replay.
 pub const DEFERRED_LANE: &str = "deferred";
+/// The same for a deferred source record.
+pub const SOURCE_LANE: &str = "source";
 
 /// The memory of a [`Body`] in its map, and of its position while it waits for a load.
 const BODY_BYTES: usize = 64;
@@ -140,9 +142,16 @@ impl DeferredRecords {
     }
 
     /// The source records, in offset order.
-    pub fn iter(&self) -> impl DoubleEndedIterator<Item = Deferred<'_>> {
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = Deferred<'_>> + Clone {
         let chunks = self.chunks.range(ChunkId::OF_SOURCE);
         chunks.flat_map(|(id, chunk)| chunk.iter(*id))
+    }
+
+    /// The records from this position on.
+    pub fn iter_from(&self, from: Offset) -> impl Iterator<Item = Deferred<'_>> {
+        let chunks = self.chunks.range(ChunkId::of(from)..);
+        let records = chunks.flat_map(|(id, chunk)| chunk.iter(*id));
+        records.skip_while(move |it| it.offset < from)
     }
 
     /// The records of all sections, in the order of their positions.

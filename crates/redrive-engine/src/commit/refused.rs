@@ -96,6 +96,10 @@ fn fallback(settled: &Settled, target: Target) -> Option<Fallback> {
         | Target::DeadLetter => {}
         Target::State
             if matches!(settled.fate, Disposition::Hold { .. }) || settled.writes_body() => {}
+        // The source may accept larger records than the replay topic does.
+        Target::Replay if settled.cancels_source_record() && settled.form == CopyForm::Whole => {
+            return Some(Fallback::Smaller(CopyForm::Reference));
+        }
         // These writes accompany a record. Their size is bounded, and they are never left out.
         Target::State | Target::Cases | Target::Audit | Target::Replay => return None,
     }

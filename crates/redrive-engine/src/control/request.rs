@@ -10,10 +10,10 @@ use redrive_core::operator::replay::ReplayKind;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Lane, Offset, Origin};
 use redrive_core::state::Pause;
-use redrive_core::state::deferred::DEFERRED_LANE;
+use redrive_core::state::deferred::{DEFERRED_LANE, SOURCE_LANE};
 use redrive_core::state::guard::Version;
 
-use super::{loss, lost_offsets, pause, withdrawal};
+use super::{deferred_source, loss, lost_offsets, pause, withdrawal};
 use crate::case_writer::StagedCases;
 use crate::context::Context;
 use crate::delivery::Disposition;
@@ -94,6 +94,9 @@ fn must_wait(
 ) -> bool {
     match command {
         Command::Case { id, .. } => !task.control.knows_case(id, staged),
+        Command::Cancel { lane, offset } if lane == SOURCE_LANE => {
+            deferred_source::awaits_lookup(task, *offset, cx)
+        }
         Command::Expedite { lane, offset } | Command::Cancel { lane, offset } => {
             withdrawal::awaits_lookup(task, lane, *offset, cx)
         }
@@ -139,6 +142,11 @@ fn apply(
             let message = format!("`{origin}` is due already, and waits only for its tenant");
             (message, Trace::Audit)
         }
+        Command::Expedite { lane, offset } if lane == SOURCE_LANE => {
+            deferred_source::check_waiting(task, *offset)?;
+            let message = "it is due already, and waits only for its tenant or its key";
+            (message.to_owned(), Trace::Audit)
+        }
         Command::Expedite { lane, offset } => {
             let withdrawal =
                 withdrawal::withdraw(task, request, lane, *offset, &ReplayKind::Expedite, cx)?;
@@ -153,7 +161,17 @@ fn apply(
                 .map(|ticket| format!(" for `{ticket}`"))
                 .unwrap_or_default();
             let kind = ReplayKind::Cancel(format!("cancelled by `{by}`{ticket}"));
-            let withdrawal = withdrawal::withdraw(task, request, lane, *offset, &kind, cx)?;
+            let withdrawal = if lane == SOURCE_LANE {
+                deferred_source::cancel(task, *offset, &kind, cx)?
+            } else {
+                Some(withdrawal::withdraw(
+                    task, request, lane, *offset, &kind, cx,
+                )?)
+            };
+            let Some(withdrawal) = withdrawal else {
+                let message = "compaction has replaced it, so it ends without a dead letter";
+                return Ok((Applied::Done(message.to_owned()), Trace::Audit));
+            };
             let origin = &withdrawal.origin;
             let message =
                 format!("`{origin}` is not handled, and ends as a dead letter `cancelled`");

@@ -193,7 +193,7 @@ fn mark_in_doubt(copy: &mut Record) {
     });
 }
 
-fn present(task: &Task, lane: Lane) -> Option<&LaneState> {
+pub(super) fn present(task: &Task, lane: Lane) -> Option<&LaneState> {
     task.lane(lane)
         .filter(|state| state.presence == LaneTopicState::Present)
 }

@@ -4,18 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use redrive_core::config::policy::OrderPolicy;
-use redrive_core::operator::control::Trace;
 use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::Offset;
 use redrive_core::state::deferred::{
-    Body, Chunk, ChunkId, Deferred, DeferredSummary, SourceId, body_key, body_position,
-    marker_entry, paused_entry,
+    Body, Chunk, ChunkId, Deferred, DeferredSummary, SourceId, body_key, marker_entry, paused_entry,
 };
 use redrive_core::time::Timestamp;
 
 use super::journal::ChunkWrite;
 use super::{Deferral, Stage, digest};
-use crate::delivery::{Disposition, ReadFrom, Settled};
+use crate::delivery::{ReadFrom, Settled};
 
 /// The journals that one transaction of a revoked task replaces, with 1 MB of chunks at most as a rule.
 const MAX_FOLDED: usize = 200;
@@ -139,7 +137,7 @@ impl Deferral {
             let left = settled
                 .read_from
                 .deferred_at()
-                .or_else(|| withdrawn(settled));
+                .or_else(|| settled.cancelled_position());
             changes
                 .removed
                 .extend(left.filter(|at| Some(*at) != position));
@@ -262,15 +260,4 @@ impl Deferral {
         let removed = changes.removed.iter().copied();
         removed.filter(|at| self.body(*at).is_some()).collect()
     }
-}
-
-/// The position of the stored record that a request cancels.
-fn withdrawn(settled: &Settled) -> Option<Offset> {
-    let Disposition::Answered(reply) = &settled.fate else {
-        return None;
-    };
-    let Trace::Withdrawn(withdrawal) = &reply.trace else {
-        return None;
-    };
-    body_position(&withdrawal.note)
 }

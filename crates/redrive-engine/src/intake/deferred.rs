@@ -215,6 +215,10 @@ pub(crate) fn on_loaded(
             Admission::Settle { envelope, fate } => (envelope, None, Some(fate)),
             Admission::Wait { .. } | Admission::SkipVersions { .. } => continue,
         };
+        if task.deferral.is_looking_up() {
+            task.deferral.add_found(offset, envelope);
+            continue;
+        }
         let is_in_doubt = if is_source_record {
             task.dispatch.is_held_in_doubt(offset)
         } else {
@@ -238,6 +242,12 @@ pub(crate) fn on_loaded(
             epoch: task.epoch,
             missing,
         });
+    }
+    if task.deferral.end_wait()
+        && let Some(requests) = task.lane_mut(Lane::Control)
+    {
+        // A lookup goes before the next load, or a draining backlog would keep it waiting.
+        requests.release_first();
     }
     let is_stopped = |tenant: &Tenant| dispatcher.turns().is_stopped(tenant, cx.now.mono);
     let lost = load

@@ -49,7 +49,8 @@ impl KeyWrites {
         // The fate of a record is never committed before the changes that it has caused.
         let mut lanes = task.lanes().zip(counts);
         let saves_attempts = !is_blocked
-            || lanes.any(|((lane, _), count)| *count > 0 && lane.part() == Part::Records);
+            || lanes.any(|((lane, _), count)| *count > 0 && lane.part() == Part::Records)
+            || (task.taken(Lane::Control, counts)).any(Settled::cancels_source_record);
         Self {
             saves_attempts,
             saves_base: task.order.has_new_base() && (saves_attempts || task.can_write_state()),

@@ -139,6 +139,17 @@ pub(super) fn on_settled(
     }
 }
 
+/// An operator has cancelled a deferred source record. It is outstanding from now on, as a retry is:
+/// later records of its key can be called before its copy becomes a dead letter.
+pub(crate) fn on_cancelled(task: &mut Task, envelope: &Envelope, order: &OrderPolicy) {
+    let key = task.order.key_of(envelope, order);
+    if let Some((key, store)) = key.zip(task.order.store.as_deref_mut())
+        && let Some(record) = unapplied(store, key, Lane::Source, envelope, order)
+    {
+        store.attempts.add_outstanding(record);
+    }
+}
+
 /// A settled record has become a dead letter because the broker refused it. If it had `effect`, the
 /// handler has applied it, and later records of its key were called without waiting.
 pub(super) fn on_refused(

@@ -30,6 +30,10 @@ impl LaneProgress {
         self.deferred.get(offset).is_some()
     }
 
+    pub const fn deferred(&self) -> &DeferredRecords {
+        &self.deferred
+    }
+
     /// All earlier records are committed.
     pub fn first_uncommitted(&self) -> Offset {
         let first = self.deferred.iter().next();

@@ -22,10 +22,15 @@ impl<'a> RecordReader<'a> {
 
     /// [`Filter::matches_record`] with this pipeline's mask, schemas and tenants.
     pub(crate) fn matches_record(&self, filter: &Filter, letter: &DeadLetter) -> bool {
+        self.matches_apart_from_tenant(filter, letter)
+            && (filter.tenant.as_ref()).is_none_or(|tenant| self.has_tenant(letter, tenant))
+    }
+
+    pub(crate) fn matches_apart_from_tenant(&self, filter: &Filter, letter: &DeadLetter) -> bool {
         let mask = &self.client.pipeline.policy.dead_letters.mask;
         filter.matches_record(letter, mask, |typed| {
             self.has_decoded_key(&letter.record, typed)
-        }) && (filter.tenant.as_ref()).is_none_or(|tenant| self.has_tenant(letter, tenant))
+        })
     }
 
     /// A record whose tenant cannot be determined does not match, and the result gets a warning.

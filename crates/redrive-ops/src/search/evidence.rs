@@ -58,6 +58,7 @@ pub(super) struct Evidence {
     /// The unfinished copies in tiers, each with its timestamp and due time.
     retries: Vec<(Timestamp, Timestamp)>,
     has_unfinished_replay: bool,
+    has_unfinished_cancel: bool,
     /// A worker has written its latest dead letter, but the cases topic has nothing about it.
     lacks_history: bool,
     /// The latest case, with the operator's or the replay's note.
@@ -104,8 +105,8 @@ impl Evidence {
             Place::Held => "held behind its key".to_owned(),
             Place::Stored => format!("deferred for its tenant{failure}"),
             Place::Replay => {
-                self.has_unfinished_replay |= !is_finished;
-                match copy.parsed(&name::ERRAND) {
+                let kind = copy.parsed(&name::ERRAND);
+                match kind {
                     Some(ReplayKind::Expedite | ReplayKind::Cancel(_)) => {
                         self.withdrawn = self.withdrawn.max(Some(at));
                     }
@@ -114,8 +115,14 @@ impl Evidence {
                     }
                     Some(ReplayKind::Replay | ReplayKind::Edit | ReplayKind::Import) | None => {}
                 }
-                let kind = copy.text(&name::ERRAND).map(|kind| format!(": {kind}"));
-                format!("sent again{}", kind.unwrap_or_default())
+                if let Some(ReplayKind::Cancel(message)) = kind {
+                    self.has_unfinished_cancel |= !is_finished;
+                    message
+                } else {
+                    self.has_unfinished_replay |= !is_finished;
+                    let kind = copy.text(&name::ERRAND).map(|kind| format!(": {kind}"));
+                    format!("sent again{}", kind.unwrap_or_default())
+                }
             }
             Place::DeadLetter => {
                 self.dead = self.dead.max(Some(at));
@@ -200,6 +207,9 @@ impl Evidence {
             let when = if *due > now { "until" } else { "and due since" };
             let detail = format!("waiting {when} {}", due.to_rfc3339());
             Some((Verdict::Waiting, detail))
+        } else if self.has_unfinished_cancel {
+            let detail = "cancelled, and not yet a dead letter";
+            Some((Verdict::NotYetHandled, detail.to_owned()))
         } else if self.has_unfinished_replay {
             let detail = "sent again, and not yet handled";
             Some((Verdict::NotYetHandled, detail.to_owned()))

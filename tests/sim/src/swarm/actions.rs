@@ -15,6 +15,8 @@ pub enum Action {
     PauseTenant(Tenant),
     ResumeTenant(Tenant),
     ReloadTenants(Arc<TenantLimits>),
+    /// Cancels this percentage of the deferred source records of a tenant, or of all tenants.
+    CancelDeferred(Option<Tenant>, u64),
     /// Resends the finished records of a partition.
     Resend(i32),
     /// Stops all workers, and sets the group's source offsets back by at most this much.
@@ -59,5 +61,18 @@ pub(super) fn draw(plan: &Plan, swarm: &Swarm, random: &mut Random) -> Vec<(Dura
     sometimes(25, &|it| Action::Rewind(*it.pick(&[0, 5, 1_000])));
     sometimes(20, &|_| Action::Compact);
     sometimes(15, &|_| Action::Retention);
+    if swarm.tenants.is_some() {
+        sometimes(30, &|it| Action::CancelDeferred(None, *it.pick(&[30, 100])));
+    }
+    // Most records are deferred towards the end of a pause.
+    for (until, action) in actions.clone() {
+        if let Action::ResumeTenant(tenant) = action
+            && random.chance(50)
+        {
+            let at = until.saturating_sub(random.millis(0, 3_000));
+            let cancel = Action::CancelDeferred(Some(tenant), *random.pick(&[30, 100]));
+            actions.push((at, cancel));
+        }
+    }
     actions
 }

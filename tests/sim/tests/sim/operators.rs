@@ -198,7 +198,7 @@ impl World {
             .append_plain(TopicPartition::lane(Lane::Replay, partition), letter);
     }
 
-    fn ask(&mut self, partition: i32, command: Command) {
+    pub(crate) fn ask(&mut self, partition: i32, command: Command) {
         let (by, id) = (
             *self.random.pick(&["ada", "bob"]),
             format!("{:x}", self.random.next()),

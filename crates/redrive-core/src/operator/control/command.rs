@@ -76,7 +76,7 @@ pub enum Command {
     },
     /// Dead-letter a waiting record and close its case.
     Cancel {
-        /// The name of the record's tier.
+        /// The name of the record's tier, or `deferred` or `source` for a deferred record.
         lane: String,
         /// The record's offset in that tier.
         offset: Offset,

@@ -9,6 +9,7 @@ use crate::config::policy::Policy;
 use crate::operator::case::CaseId;
 use crate::operator::replay::{Replay, ReplayKind};
 use crate::record::envelope::{Envelope, Identity, RetryState};
+use crate::record::position::Origin;
 use crate::record::{Header, Record};
 use crate::state::guard::Version;
 use crate::time::Timestamp;
@@ -45,8 +46,10 @@ pub fn read_replay_record(
         .optional(&name::ERRAND, parsed)?
         .unwrap_or(ReplayKind::Replay);
     if matches!(errand, ReplayKind::Expedite | ReplayKind::Cancel(_)) {
+        let mut envelope = read_held(record)?;
+        envelope.life.is_by_reference = control.optional(&name::PAYLOAD_REF, id)?.is_some();
         return Ok(ReplayRecord {
-            envelope: read_held(record)?,
+            envelope,
             errand,
             due: None,
             operator: None,
@@ -135,6 +138,16 @@ pub fn with_replay_kind(mut headers: Vec<Header>, errand: &ReplayKind) -> Vec<He
     headers.push(Header {
         name: name::ERRAND,
         value: Some(errand.to_string().into()),
+    });
+    headers
+}
+
+/// Sets `redrive-payload-ref` in the headers of a cancelled record's copy that lacks a part of it.
+pub fn with_payload_ref(mut headers: Vec<Header>, origin: &Origin) -> Vec<Header> {
+    headers.retain(|header| header.name != name::PAYLOAD_REF);
+    headers.push(Header {
+        name: name::PAYLOAD_REF,
+        value: Some(origin.to_string().into()),
     });
     headers
 }

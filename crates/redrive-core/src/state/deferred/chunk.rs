@@ -136,7 +136,10 @@ impl Chunk {
         self.expand(ChunkId::of(offset), listed)
     }
 
-    pub(super) fn iter(&self, id: ChunkId) -> impl DoubleEndedIterator<Item = Deferred<'_>> {
+    pub(super) fn iter(
+        &self,
+        id: ChunkId,
+    ) -> impl DoubleEndedIterator<Item = Deferred<'_>> + Clone {
         self.records
             .iter()
             .filter_map(move |it| self.expand(id, it))

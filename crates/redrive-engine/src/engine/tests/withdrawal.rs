@@ -95,13 +95,13 @@ fn a_withdrawn_in_flight_or_missing_record_cannot_be_withdrawn() {
         refusal(&mut deployment, "ada", cancel(3)).unwrap(),
         "`retry.1m` has no record at `3`"
     );
-    let source = Command::Cancel {
-        lane: "source".to_owned(),
+    let replay = Command::Cancel {
+        lane: "replay".to_owned(),
         offset: Offset(0),
     };
     assert_eq!(
-        refusal(&mut deployment, "ada", source).unwrap(),
-        "there is no tier `source`"
+        refusal(&mut deployment, "ada", replay).unwrap(),
+        "there is no tier `replay`"
     );
     deployment.takes = 10_000;
     deployment.run(60_000);

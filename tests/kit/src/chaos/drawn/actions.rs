@@ -41,6 +41,7 @@ impl Drawn {
                     actions.push((*at, Action::Reload(Arc::clone(limits))));
                 }
                 Simulated::ReloadTenants(_)
+                | Simulated::CancelDeferred(..)
                 | Simulated::Resend(_)
                 | Simulated::Rewind(_)
                 | Simulated::Compact

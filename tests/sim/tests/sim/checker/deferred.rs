@@ -47,6 +47,10 @@ impl Checker {
         self.deferrals.loaded.insert((holding, offset));
     }
 
+    pub(crate) fn deferred_in_source(&self) -> BTreeSet<RecordOrigin> {
+        self.deferrals.listed.clone()
+    }
+
     pub(crate) fn table_removed(&mut self) {
         self.deferrals.is_table_removed = true;
     }

@@ -15,6 +15,7 @@ use super::super::out_of_order::HOT_KEY;
 use super::calls::HandlerResponse;
 use super::copies::Consumed;
 use super::finished::NewlyCommitted;
+use super::withdrawn::is_cancelled;
 use super::{Checker, CommitAuthor, State, broken};
 
 /// The writes of a transaction for one source record.
@@ -35,7 +36,10 @@ impl Checker {
         serial: TxnNumber,
         by: &CommitAuthor<'_>,
     ) -> Result<(), Breach> {
-        let unlisted = self.take_deferrals(cluster, serial);
+        let mut unlisted = self.take_deferrals(cluster, serial);
+        // `withdrawals` checks those that an operator has cancelled.
+        let copies = || cluster.written(serial, Topic::Replay);
+        unlisted.retain(|root| copies().all(|(.., copy)| copy.origin != Some(*root)));
         let newly = self.advance(cluster, serial, by.now)?;
         let mut written = writes(cluster, serial)?;
         let undeferred =
@@ -171,7 +175,7 @@ impl Checker {
                 }
                 let answer = self.answer_of(by, *place, offset, root);
                 // It is left out, so that a write for it counts as one for an unconsumed record.
-                if self.histories[&root].is_filtered {
+                if self.histories[&root].is_filtered && !is_cancelled(stored) {
                     if answer.is_some() {
                         return broken(
                             Invariant::ONE_FATE_PER_RECORD,

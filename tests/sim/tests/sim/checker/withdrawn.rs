@@ -1,16 +1,20 @@
-//! Checks records that operators withdraw from their tiers: each moves to the replay lane intact,
+//! Checks records that operators withdraw from their tiers or from the deferred records: each moves to the replay lane intact,
 //! once, and as requested (R1, R7).
+
+use std::collections::BTreeSet;
 
 use redrive_core::operator::control::Command;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Lane, Offset};
+use redrive_core::state::deferred::SOURCE_LANE;
 use redrive_core::state::withdrawn_key;
 use redrive_core::worker::invariant::{Breach, Invariant};
 
 use super::super::cluster::log::Stored;
 use super::super::cluster::transactions::TxnNumber;
 use super::super::cluster::{Cluster, Topic, TopicPartition};
-use super::super::lineage;
+use super::super::coverage::Situation;
+use super::super::lineage::{self, RecordOrigin};
 use super::{Checker, State, broken};
 
 /// Whether a record of the replay lane must never be handled.
@@ -27,9 +31,14 @@ impl Checker {
         cluster: &Cluster,
         serial: TxnNumber,
     ) -> Result<(), Breach> {
-        let mut asked = Vec::new();
+        let (mut asked, mut deferred) = (Vec::new(), BTreeSet::new());
         for (partition, command) in self.applied_commands(cluster, serial) {
-            if let Command::Expedite { lane, offset } | Command::Cancel { lane, offset } = &command
+            if let Command::Cancel { lane, offset } = &command
+                && lane == SOURCE_LANE
+            {
+                deferred.insert(RecordOrigin::source(partition, offset.0));
+            } else if let Command::Expedite { lane, offset } | Command::Cancel { lane, offset } =
+                &command
             {
                 let lane = self
                     .policy
@@ -46,6 +55,10 @@ impl Checker {
         for (place, offset, copy) in cluster.written(serial, Topic::Replay) {
             let root = copy.origin.expect("a copy has an origin");
             let state = self.histories[&root].state;
+            if deferred.remove(&root) {
+                self.check_cancelled_while_deferred(cluster, root, (place, offset), copy)?;
+                continue;
+            }
             let request = asked
                 .iter()
                 .position(|asked| *asked == (state, is_cancelled(copy)));
@@ -61,10 +74,11 @@ impl Checker {
             let history = self.histories.get_mut(&root).expect("it waited");
             (history.state, history.due) = (State::Waiting(place, offset), 0);
         }
-        if !asked.is_empty() {
+        deferred.retain(|root| !cluster.log(root.place).is_compacted(root.offset));
+        if !asked.is_empty() || !deferred.is_empty() {
             return broken(
                 Invariant::ONE_FATE_PER_RECORD,
-                format!("{asked:?} are reported as withdrawn but have no copies"),
+                format!("{asked:?} {deferred:?} are reported as withdrawn but have no copies"),
             );
         }
         for (place, _, note) in cluster.written(serial, Topic::State) {
@@ -78,6 +92,30 @@ impl Checker {
                 );
             }
         }
+        Ok(())
+    }
+
+    /// A deferred source record leaves the list in the transaction that copies it.
+    fn check_cancelled_while_deferred(
+        &mut self,
+        cluster: &Cluster,
+        root: RecordOrigin,
+        (place, offset): (TopicPartition, i64),
+        copy: &Stored,
+    ) -> Result<(), Breach> {
+        let (state, is_listed) = (
+            self.histories[&root].state,
+            self.deferrals.listed.contains(&root),
+        );
+        if state != State::Deferred || is_listed || !is_cancelled(copy) {
+            let detail = format!("{root:?} is cancelled and {state:?}, still listed: {is_listed}");
+            return broken(Invariant::ONE_FATE_PER_RECORD, detail);
+        }
+        self.kept(cluster, root, place, copy)?;
+        self.reached
+            .insert(Situation::Swarm("deferred and cancelled"));
+        let history = self.histories.get_mut(&root).expect("it was deferred");
+        (history.state, history.due) = (State::Waiting(place, offset), 0);
         Ok(())
     }
 

@@ -5,11 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use redrive_core::config::tenant::Tenant;
 use redrive_core::operator::control::Command;
-use redrive_core::record::position::Lane;
+use redrive_core::record::position::{Lane, Offset};
 use redrive_core::record::{Header, HeaderName, Record};
+use redrive_core::state::deferred::SOURCE_LANE;
 use redrive_engine::Input;
 
+use super::tenants;
 use crate::cluster::log::Isolation;
 use crate::cluster::{Topic, TopicPartition};
 use crate::control_requests::asked;
@@ -42,6 +45,7 @@ impl World {
                     }
                 }
             }
+            Action::CancelDeferred(tenant, percent) => self.cancel_deferred(tenant, percent),
             Action::Resend(partition) => self.resend(partition),
             Action::Rewind(by) => self.begin_outage(Shutdown::Graceful, OffsetChange::Rewind(by)),
             Action::Compact => (0..self.plan.partitions).for_each(|it| self.compact(it)),
@@ -61,6 +65,17 @@ impl World {
             let id = format!("{}-{:x}", command.word(), self.random.next());
             let place = TopicPartition::lane(Lane::Control, partition);
             self.write_request(place, asked(&id, command.clone(), self.now));
+        }
+    }
+
+    fn cancel_deferred(&mut self, tenant: Option<Tenant>, percent: u64) {
+        for RecordOrigin { place, offset } in self.checker.deferred_in_source() {
+            let stored = self.cluster.log(place).at(offset).expect("a source record");
+            let own = tenants::tenant_in(&stored.record.headers);
+            if tenant.as_ref().is_none_or(|it| *it == own) && self.random.chance(percent) {
+                let (lane, offset) = (SOURCE_LANE.to_owned(), Offset(offset));
+                self.ask(place.partition, Command::Cancel { lane, offset });
+            }
         }
     }
 

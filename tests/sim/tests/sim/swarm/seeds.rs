@@ -16,11 +16,12 @@ use crate::{SEEDS, number_from, pinned};
 
 const IN_GATE: u64 = 120;
 
-const SITUATIONS: [&str; 11] = [
+const SITUATIONS: [&str; 12] = [
     "deferred",
     "deferred at rest",
     "stored",
     "deferred and lost",
+    "deferred and cancelled",
     "table removed",
     "resent",
     "offsets reset",

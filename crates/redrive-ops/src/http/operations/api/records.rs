@@ -47,7 +47,8 @@ pub(in crate::http::operations) struct DueRequest {
 pub(in crate::http::operations) struct WaitingRequest {
     /// Its `cases` are the names of waiting records, like `retry.10m/3/17`.
     filter: FilterArgs,
-    /// Only this tier, like `retry.10m`.
+    /// Only this tier, like `retry.10m`, or the `deferred` records. Deferred source records are listed
+    /// with that lane, with a tenant, or by name, like `source/3/17`.
     lane: Option<String>,
     #[schema(minimum = 1, maximum = 500)]
     rows: Option<usize>,
@@ -58,6 +59,8 @@ pub(in crate::http::operations) struct WaitingRequest {
 pub(in crate::http::operations) struct WithdrawRequest {
     /// Its `cases` are the names of waiting records, like `retry.10m/3/17`.
     filter: FilterArgs,
+    /// Only this tier, or the `deferred` records. Deferred source records are cancelled only with that
+    /// lane, or by name, like `source/3/17`.
     lane: Option<String>,
     /// Required without a filter and a lane.
     all: bool,
@@ -83,6 +86,8 @@ pub(in crate::http::operations) struct WaitingRecords {
     total: usize,
     /// Earliest due time first.
     records: Vec<WaitingRecord>,
+    /// The deferred source records that only the lane `deferred` selects, before the filter.
+    unselected_source: usize,
 }
 
 #[derive(Debug, Serialize, ToSchema)]
@@ -103,12 +108,16 @@ pub(in crate::http::operations) struct WithdrawPreview {
     matched: usize,
     /// The most records that one request changes.
     limit: usize,
-    /// The number of records by tier.
+    /// The number of records by tier, with `deferred` for stored retries and replays, and `source` for
+    /// deferred source records.
     tiers: BTreeMap<String, usize>,
     /// The same filter with absolute times, which excludes records that fail later.
     filter: Box<FilterArgs>,
     /// Whether later versions of these keys stay blocked until their versions are skipped.
     leaves_keys_blocked: bool,
+    /// The deferred source records that only the lane `deferred` selects. Of the filter, only the tenant
+    /// narrows this count.
+    unselected_source: usize,
 }
 
 preview_or_outcomes!(WithdrawReply, WithdrawPreview);
@@ -168,10 +177,10 @@ pub(in crate::http::operations) fn waiting(
         terms: request.filter,
         lane: request.lane,
     };
-    let (first, total) =
-        PendingRecords::new(context.client).first_pending(&selection, rows(request.rows)?)?;
+    let records = PendingRecords::new(context.client);
+    let (first, total) = records.first_pending(&selection, rows(request.rows)?)?;
     let record = |pending: &PendingRetry| {
-        let line = RecordReader::new(context.client).view(&pending.letter, Redaction::Hidden);
+        let line = records.view(pending, Redaction::Hidden);
         WaitingRecord {
             record: pending.to_string(),
             origin: pending.letter.id.origin.to_string(),
@@ -186,6 +195,7 @@ pub(in crate::http::operations) fn waiting(
     Ok(WaitingRecords {
         total,
         records: first.iter().map(record).collect(),
+        unselected_source: records.unselected_source(&selection, None)?,
     })
 }
 
@@ -205,7 +215,7 @@ pub(in crate::http::operations) fn cancel(
 
 impl WithdrawRequest {
     fn run(self, action: PendingAction, context: &Context<'_>) -> Result<WithdrawReply, ApiError> {
-        let client = context.client;
+        let (client, records) = (context.client, PendingRecords::new(context.client));
         let mut selection = PendingSelection {
             terms: self.filter,
             lane: self.lane,
@@ -213,11 +223,10 @@ impl WithdrawRequest {
         (selection.check_for_change(self.all))
             .map_err(|error| not_prepared(error, "set one, or `all`"))?;
         if self.yes {
-            let (requests, remaining) = PendingRecords::new(client).prepare_withdrawals(
-                &selection,
-                action,
-                MAX_WITHDRAWN,
-            )?;
+            let names = records.names(&selection, action)?;
+            let first = names.iter().take(MAX_WITHDRAWN);
+            let requests: Vec<_> = first.map(|name| action.to_request(name)).collect();
+            let remaining = names.len() - requests.len();
             let audited = AuditAction {
                 filter: selection.words(),
                 ..context.action.clone()
@@ -231,14 +240,16 @@ impl WithdrawRequest {
             selection.terms = selection.terms.read(&[], client.now())?.pinned();
         }
         let mut tiers = BTreeMap::new();
-        PendingRecords::new(client)
-            .scan(&selection, |it| *tiers.entry(it.lane).or_default() += 1)?;
+        for name in records.names(&selection, action)? {
+            *tiers.entry(name.topic.to_string()).or_default() += 1;
+        }
         Ok(WithdrawReply::Preview(WithdrawPreview {
             matched: tiers.values().sum(),
             limit: MAX_WITHDRAWN,
             tiers,
+            unselected_source: records.unselected_source(&selection, Some(action))?,
             filter: Box::new(selection.terms),
-            leaves_keys_blocked: PendingRecords::new(client).leaves_keys_blocked(action),
+            leaves_keys_blocked: records.leaves_keys_blocked(action),
         }))
     }
 }

@@ -1,0 +1,129 @@
+//! Reads the deferred source records: their lists from the state topic, and the records from the source.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use super::{PendingKind, PendingRetry};
+use crate::client::PipelineClient;
+use crate::dlq::DlqError;
+use crate::dlq::dead_letter::{DeadLetter, record};
+use crate::dlq::versions::Versions;
+use redrive_core::config::tenant::Tenant;
+use redrive_core::record::headers::name;
+use redrive_core::record::position::{Lane, Offset, Origin, Partition, TopicName};
+use redrive_core::record::{Header, Record};
+use redrive_core::state::deferred::SOURCE_LANE;
+use redrive_kafka::operator::progress::LaneProgress;
+use redrive_topology::config::PipelineConfig;
+
+/// The deferred source records of one tenant, or of all.
+pub(super) struct DeferredSource<'a> {
+    client: &'a PipelineClient,
+    tasks: BTreeMap<Partition, LaneProgress>,
+    tenant: Option<&'a Tenant>,
+}
+
+impl<'a> DeferredSource<'a> {
+    pub(super) fn read(
+        client: &'a PipelineClient,
+        tenant: Option<&'a Tenant>,
+    ) -> Result<Self, DlqError> {
+        let pipeline = &client.pipeline;
+        let count = client.logs.partitions(&pipeline.source)?.unwrap_or(0);
+        let partitions: Vec<_> = (0..).take(count).map(Partition).collect();
+        let lane = pipeline.policy.name_of(Lane::Source);
+        Ok(Self {
+            client,
+            tasks: client.logs.progress(&lane, &pipeline.source, &partitions)?,
+            tenant,
+        })
+    }
+
+    pub(super) fn count(&self) -> usize {
+        let tasks = self.tasks.keys();
+        tasks.map(|task| self.offsets(*task).count()).sum()
+    }
+
+    /// Reads those that are wanted and have no body in the state topic. One that compaction has
+    /// removed is passed on without content, because it is listed until it is loaded or cancelled.
+    pub(super) fn scan(
+        &self,
+        is_wanted: impl Fn(Partition, Offset) -> bool,
+        mut each: impl FnMut(PendingRetry),
+    ) -> Result<(), DlqError> {
+        let (client, source) = (self.client, &self.client.pipeline.source);
+        let in_source = |task: Partition| {
+            let bodies = self.tasks.get(&task).map(|it| it.deferred().bodies());
+            let has_body = move |at: &Offset| bodies.is_some_and(|it| it.contains_key(at));
+            let is_wanted = &is_wanted;
+            (self.offsets(task)).filter(move |at| !has_body(at) && is_wanted(task, *at))
+        };
+        if (self.tasks.keys()).all(|task| in_source(*task).next().is_none()) {
+            return Ok(());
+        }
+        let (mut ranges, mut left) = (client.logs.ranges(source)?, BTreeMap::new());
+        for range in &mut ranges {
+            // Those outside the log are lost.
+            let (task, log) = (range.partition, range.from..range.to);
+            let offsets = in_source(task).filter(move |at| log.contains(at));
+            let (mut offsets, last) = (offsets.clone().peekable(), offsets.last());
+            range.from = offsets.peek().copied().unwrap_or(range.to);
+            range.to = last.map_or(range.to, Offset::next);
+            left.insert(task, offsets);
+        }
+        let config = PipelineConfig::of(&client.topology, &client.pipeline);
+        let (lane, mut versions) = (TopicName::new(SOURCE_LANE), Versions::empty(client));
+        let mut pass_on = |task, record: Record, kind| {
+            let mut letter = DeadLetter::outside(source, task, record);
+            if kind == PendingKind::Deferred {
+                // Filters and lists read the ids from the headers, as a retry has them.
+                let ([event, _], operation) =
+                    versions.ids(&letter, &config.pipeline.policy.default_id);
+                let operation = operation.unwrap_or_else(|| event.clone());
+                let ids = [(name::EVENT_ID, event), (name::OPERATION_ID, operation)];
+                (letter.record.headers).extend(ids.map(|(name, id)| Header {
+                    name,
+                    value: Some(id),
+                }));
+            }
+            each(PendingRetry {
+                name: Origin {
+                    topic: lane.clone(),
+                    ..letter.place.clone()
+                },
+                kind,
+                due: letter.record.timestamp,
+                letter,
+            });
+        };
+        let compacted = |offset, at| Record {
+            offset,
+            ..record(at, None, None, Vec::new())
+        };
+        let started_at = client.now();
+        client.logs.read(&ranges, |task, record| {
+            if let Some(offsets) = left.get_mut(&task) {
+                while let Some(offset) = offsets.next_if(|at| *at < record.offset) {
+                    let record = compacted(offset, record.timestamp);
+                    pass_on(task, record, PendingKind::Compacted);
+                }
+                if offsets.next_if_eq(&record.offset).is_some() {
+                    pass_on(task, record, PendingKind::Deferred);
+                }
+            }
+            ControlFlow::Continue(())
+        })?;
+        for (task, offsets) in left {
+            offsets.for_each(|at| pass_on(task, compacted(at, started_at), PendingKind::Compacted));
+        }
+        Ok(())
+    }
+
+    /// The list has a record's tenant, so no record is decoded for it.
+    fn offsets(&self, task: Partition) -> impl Iterator<Item = Offset> + Clone {
+        let records = (self.tasks.get(&task).into_iter()).flat_map(|it| it.deferred().iter());
+        records
+            .filter(|it| self.tenant.is_none_or(|tenant| tenant == it.tenant))
+            .map(|it| it.offset)
+    }
+}
