@@ -9,6 +9,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 pub use applied::{Applied, applied_key};
 pub use attempts::{Attempts, Floor, GuardKey, StoredAttempts, late_value};
 pub use blockers::{Blocker, Blockers, DeadPredecessor, blockers_key};
+pub use forgotten::{FORGOTTEN_KEY, Forgotten};
 pub use held::{Held, TaskClock, clock_key, held_key, is_held_key};
 pub use keys::{HeldEntry, Keys};
 pub use latest::{LatestState, SourceOrder};
@@ -29,6 +30,7 @@ pub mod source_scan;
 mod applied;
 mod attempts;
 mod blockers;
+mod forgotten;
 mod held;
 mod keys;
 mod latest;
@@ -97,6 +99,8 @@ pub enum StateEntry<'a> {
     Late(&'a [u8]),
     /// The task's [`OffsetBase`].
     OffsetBase,
+    /// How far keys have expired.
+    Forgotten(Forgotten),
     /// The finished offsets of the lane with this name.
     Finished(&'a str),
     /// The marker that versions are in microseconds.
@@ -288,6 +292,7 @@ impl<'a> StateEntry<'a> {
             _ => Ok(match whole {
                 PAUSE_KEY => Self::Pause(value.map(Pause::read)),
                 OFFSET_BASE_KEY => Self::OffsetBase,
+                FORGOTTEN_KEY => Self::Forgotten(Forgotten::read(value)),
                 STAGE_KEY => Self::Stage,
                 KEYS_MOVED_KEY => Self::Placed,
                 _ => match GuardKey::read(whole) {

@@ -373,6 +373,7 @@ impl Search<'_> {
                     | StateEntry::Attempts(_)
                     | StateEntry::Late(_)
                     | StateEntry::OffsetBase
+                    | StateEntry::Forgotten(_)
                     | StateEntry::Finished(_)
                     | StateEntry::VersionPrecision
                     | StateEntry::Withdrawn(..)

@@ -73,6 +73,7 @@ impl<'a> StateEntry<'a> {
             Internal::Attempts(_)
             | Internal::Late(_)
             | Internal::OffsetBase
+            | Internal::Forgotten(_)
             | Internal::Finished(_)
             | Internal::VersionPrecision
             | Internal::Withdrawn(..)

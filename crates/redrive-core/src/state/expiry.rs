@@ -94,6 +94,7 @@ impl ExpiryFilter {
                 | StateEntry::Pause(_)
                 | StateEntry::Late(_)
                 | StateEntry::OffsetBase
+                | StateEntry::Forgotten(_)
                 | StateEntry::Finished(_)
                 | StateEntry::VersionPrecision
                 | StateEntry::Withdrawn(..)

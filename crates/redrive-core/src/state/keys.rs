@@ -124,6 +124,11 @@ impl Keys {
             }
             StateEntry::Late(of) => self.take_guard(GuardKey::Late(of), value),
             StateEntry::OffsetBase => self.take_base(value),
+            StateEntry::Forgotten(forgotten) => {
+                if let Some(offsets) = &mut self.offsets {
+                    offsets.forgotten = forgotten;
+                }
+            }
             StateEntry::Applied { key, applied } => self.apply(key, applied),
             StateEntry::Held {
                 key: of,

@@ -45,6 +45,7 @@ pub struct OffsetState {
     pub(super) checkpoint: Option<LanePosition>,
     /// The highest version in any entry.
     pub(super) highest: Option<Version>,
+    pub(super) forgotten: super::Forgotten,
 }
 
 impl OffsetBase {
@@ -102,7 +103,7 @@ impl OffsetBase {
     }
 }
 
-fn is_pending(envelope: &Envelope, attempts: Option<&Attempts>) -> bool {
+pub(super) fn is_pending(envelope: &Envelope, attempts: Option<&Attempts>) -> bool {
     let both = attempts.zip(envelope.version);
     both.is_some_and(|(attempts, version)| attempts.is_pending(version))
 }

@@ -215,6 +215,7 @@ impl StateSnapshot {
             }
             Ok(
                 StateEntry::OffsetBase
+                | StateEntry::Forgotten(_)
                 | StateEntry::Finished(_)
                 | StateEntry::VersionPrecision
                 | StateEntry::Withdrawn(..)

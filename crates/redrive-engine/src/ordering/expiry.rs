@@ -11,6 +11,7 @@ use std::time::Duration;
 use redrive_core::record::position::{Lane, Offset};
 use redrive_core::state::Attempts;
 use redrive_core::state::expiry::{ExpiryScan, ExpiryScanResult};
+use redrive_core::time::Timestamp;
 use redrive_core::worker::event::Report;
 
 use crate::Output;
@@ -105,6 +106,13 @@ pub(crate) fn choose_tombstones(task: &mut Task, cx: &mut Context<'_>) {
         if !stays {
             pass.tombstones.push(name);
         }
+    }
+    if let Some((offsets, age)) = store.offsets.as_mut().zip(cx.policy.order.forget_after)
+        && !pass.tombstones.is_empty()
+    {
+        let age = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
+        let until = cx.now.wall.as_millis().saturating_sub(age);
+        offsets.forgotten.extend_to(Timestamp::from_millis(until));
     }
     advance(task, cx);
 }

@@ -81,7 +81,10 @@ pub(crate) fn order_replay(
     let failure = envelope.life.first_failure.as_ref();
     let failed_at = failure.map_or(envelope.origin_timestamp, |first| first.at);
     let age = cx.now.wall.since(failed_at);
-    if base.covers_dead_letter(envelope, attempts, (age, kind), order) {
+    let offsets = (task.order.store.as_ref()).and_then(|store| store.offsets.as_ref());
+    let may_have_expired =
+        offsets.is_some_and(|it| it.forgotten.may_include(envelope, attempts, failed_at));
+    if base.covers_dead_letter(envelope, attempts, (age, kind), order) && !may_have_expired {
         return ReplayOrder::Guarded;
     }
     envelope.version = None;

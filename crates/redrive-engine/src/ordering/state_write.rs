@@ -10,8 +10,8 @@ use redrive_core::record::envelope::DeliveryId;
 use redrive_core::record::position::{Lane, Offset, Partition};
 use redrive_core::state::guard::{KeyHash, fingerprint};
 use redrive_core::state::{
-    Applied, GuardKey, OFFSET_BASE_KEY, TaskClock, applied_key, blockers_key, clock_key, held_key,
-    late_value,
+    Applied, FORGOTTEN_KEY, GuardKey, OFFSET_BASE_KEY, TaskClock, applied_key, blockers_key,
+    clock_key, held_key, late_value,
 };
 use redrive_core::time::{Now, Timestamp};
 use redrive_core::worker::event::{Part, Write};
@@ -226,6 +226,9 @@ pub(crate) fn write_task(task: &Task, plan: KeyWrites, now: Now, writes: &mut Ve
     }
     let attempts = store.attempts.entries(now.wall);
     writes.extend(attempts.map(|(key, value)| entry(key, value)));
+    if let Some(offsets) = (store.offsets.as_ref()).filter(|_| task.order.has_tombstones()) {
+        writes.push(entry(FORGOTTEN_KEY.into(), offsets.forgotten.to_bytes()));
+    }
     for name in task.order.tombstones() {
         writes.extend(store.entry_keys(name).map(|key| entry(key, None)));
     }

@@ -7,8 +7,8 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use redrive_core::config::policy::{OrderPolicy, Policy};
 use redrive_core::record::envelope::Envelope;
-use redrive_core::state::Keys;
 use redrive_core::state::guard::{KeyHash, KeyHasher};
+use redrive_core::state::{Forgotten, Keys};
 use redrive_core::worker::event::Restored;
 use redrive_core::worker::status::KeyStatus;
 
@@ -53,6 +53,7 @@ impl KeyOrder {
             OffsetVersions {
                 base,
                 is_saved: state.stored == Some(base),
+                forgotten: Forgotten::of(state),
                 index: None,
             }
         });

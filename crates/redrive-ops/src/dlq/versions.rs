@@ -22,7 +22,7 @@ use redrive_core::state::guard::{
     Entry, KeyHash, KeyHasher, Precision, SourcePosition, Version, fingerprint,
 };
 use redrive_core::state::source_scan::is_scannable;
-use redrive_core::state::{Attempts, Floor, Keys};
+use redrive_core::state::{Attempts, Floor, Forgotten, Keys};
 use redrive_core::time::Timestamp;
 use redrive_kafka::operator::control_client::random;
 use redrive_topology::model::Pipeline;
@@ -271,6 +271,7 @@ impl Versions<'_> {
         if state
             .stored
             .is_some_and(|base| base.covers_dead_letter(&record, attempts, replay, &policy.order))
+            && !Forgotten::of(state).may_include(&record, attempts, failed_at)
         {
             let is_pending = attempts
                 .zip(record.version)

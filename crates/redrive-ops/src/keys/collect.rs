@@ -233,6 +233,7 @@ pub fn key_of<'a>(entry: &'a Result<StateEntry<'a>, BadStateEntry>) -> Option<&'
             | StateEntry::Pause(_)
             | StateEntry::Late(_)
             | StateEntry::OffsetBase
+            | StateEntry::Forgotten(_)
             | StateEntry::Finished(_)
             | StateEntry::VersionPrecision
             | StateEntry::Withdrawn(..)

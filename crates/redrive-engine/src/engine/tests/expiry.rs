@@ -63,7 +63,7 @@ impl GuardFixture {
     }
 
     /// Commits everything, and returns how many keys each transaction has deleted.
-    fn forgotten(&mut self) -> Vec<usize> {
+    pub(super) fn forgotten(&mut self) -> Vec<usize> {
         self.commit_all();
         let keys = |report: &Report| match report {
             Report::KeysExpired { keys, .. } => Some(*keys),

@@ -114,6 +114,23 @@ impl Scene {
 }
 
 #[test]
+fn a_dead_letter_whose_entry_has_expired_is_replayed_whatever_forget_after_is_then() {
+    let age = Duration::from_secs(100);
+    for later in [Some(age), Some(age * 100), None] {
+        let mut scene = Scene::new(false);
+        scene.task.policy.order.forget_after = Some(age);
+        scene.task.reassign();
+        scene.sends("a", fails(Class::Permanent));
+        scene.task.worker.wait(101_000);
+        scene.task.sweep(|_| {});
+        assert_eq!((scene.task.forgotten(), scene.stored_keys()), (vec![1], 0));
+        scene.task.policy.order.forget_after = later;
+        scene.task.reassign();
+        assert_eq!(scene.replay(0, &[]), [0], "{later:?}");
+    }
+}
+
+#[test]
 fn healthy_keys_have_no_state() {
     for mut scene in [false, true].map(Scene::new) {
         scene.arrives("a", Some("v"));

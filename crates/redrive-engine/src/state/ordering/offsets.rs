@@ -3,7 +3,7 @@
 use redrive_core::record::envelope::Envelope;
 use redrive_core::record::position::Lane;
 use redrive_core::state::guard::KeyHash;
-use redrive_core::state::{Attempts, OffsetBase};
+use redrive_core::state::{Attempts, Forgotten, OffsetBase};
 
 use super::source_index::SourceIndex;
 use super::store::KeyStore;
@@ -13,6 +13,8 @@ pub(crate) struct OffsetVersions {
     pub(crate) base: OffsetBase,
     /// Whether the state topic has that base.
     pub(crate) is_saved: bool,
+    /// Includes the tombstones of the open transaction.
+    pub(crate) forgotten: Forgotten,
     pub(crate) index: Option<SourceIndex>,
 }
 

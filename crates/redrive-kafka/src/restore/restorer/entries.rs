@@ -152,6 +152,7 @@ impl Entries {
                     | StateEntry::Attempts(_)
                     | StateEntry::Late(_)
                     | StateEntry::OffsetBase
+                    | StateEntry::Forgotten(_)
                     | StateEntry::VersionPrecision
                     | StateEntry::Unknown,
                 ),

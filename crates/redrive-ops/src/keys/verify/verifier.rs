@@ -267,6 +267,7 @@ impl StateVerifier {
                 | StateEntry::Attempts(_)
                 | StateEntry::Late(_)
                 | StateEntry::OffsetBase
+                | StateEntry::Forgotten(_)
                 | StateEntry::Finished(_)
                 | StateEntry::VersionPrecision
                 | StateEntry::Withdrawn(..)

@@ -28,6 +28,7 @@ impl Checker {
                         | StateEntry::Pause(_)
                         | StateEntry::Deferred(_)
                         | StateEntry::PausedTenants
+                        | StateEntry::Forgotten(_)
                         | StateEntry::Held { .. }
                         | StateEntry::Blockers { .. }
                         | StateEntry::Clock(Some(_))
