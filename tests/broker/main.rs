@@ -90,6 +90,7 @@ mod start_offsets;
 mod static_restart;
 mod templates;
 mod tenants;
+mod tenants_cancel;
 mod tenants_loss;
 mod tiers_change;
 mod topic_policy;

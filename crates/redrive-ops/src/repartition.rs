@@ -28,6 +28,8 @@ use redrive_kafka::operator::range_reader::RangeReader;
 use redrive_kafka::operator::state_log::StateLog;
 use redrive_topology::model::{Kafka, Pipeline, Topology};
 
+mod tenants;
+
 /// Record and byte counts at which a transaction commits after the current key. They keep it well
 /// within the transaction timeout.
 const TRANSACTION_LIMITS: (usize, usize) = (5_000, 4 << 20);
@@ -308,9 +310,7 @@ impl Repartitioning<'_> {
         refusals.extend(snapshot.unreadable.first().map(|(on, key)| format!(
             "the entry `{}` of task `{on}` cannot be read\nhint: a newer redrive may have written it: run that version", key.escape_ascii()
         )));
-        refusals.extend(snapshot.task_with_deferrals().map(|task| format!(
-            "task `{task}` has deferred records or a paused tenant\nhint: resume all tenants, and run the workers until `redrive status` shows no deferred records"
-        )));
+        refusals.extend(tenants::refusal(snapshot, self.pipeline));
         if let Some((by, to)) = snapshot.unfinished() {
             // The other checks passed when the interrupted run began, and no task has run since.
             let name = format!("{by:?}").to_lowercase();

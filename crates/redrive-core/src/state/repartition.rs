@@ -18,7 +18,7 @@ mod partitioner;
 use crate::config::policy::{Guard, OrderKey, OrderPolicy, Policy};
 use crate::record::Header;
 use crate::record::position::{Lane, Offset, Partition, TopicName};
-use crate::state::deferred::StoredDeferrals;
+use crate::state::deferred::{RestoredDeferrals, SourceId, StoredDeferrals};
 use crate::state::{
     Applied, BadStateEntry, Blockers, GuardKey, Held, LanePosition, PAUSE_KEY, Pause,
     PositionAccuracy, StateEntry, StoredAttempts, applied_key, blockers_key, held_key, late_value,
@@ -157,6 +157,16 @@ impl KeyEntries<'_> {
             .then(|| (GuardKey::Late(key).to_bytes(), late_value(Offset(0))));
         attempts.into_iter().chain(late).collect()
     }
+}
+
+/// The deferred records of `source` and the paused tenants, for each task.
+pub fn deferrals_in<'a>(
+    snapshot: &'a StateSnapshot,
+    source: &TopicName,
+) -> impl Iterator<Item = RestoredDeferrals> + use<'a> {
+    let source = SourceId::new(source, None);
+    let tasks = snapshot.deferrals.values();
+    tasks.map(move |stored| stored.clone().restore(source, None))
 }
 
 impl StateSnapshot {

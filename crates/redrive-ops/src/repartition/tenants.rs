@@ -1,0 +1,46 @@
+//! The refusal to repartition while records are deferred or tenants are paused.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use redrive_core::config::tenant::{TOP_TENANTS, Tenant};
+use redrive_core::record::mask::MASKED;
+use redrive_core::state::repartition::{StateSnapshot, deferrals_in};
+use redrive_topology::model::Pipeline;
+
+/// Names the tenants with the most records, and the commands that remove the obstacle.
+pub(super) fn refusal(snapshot: &StateSnapshot, pipeline: &Pipeline) -> Option<String> {
+    snapshot.task_with_deferrals()?;
+    let mut tenants: BTreeMap<Tenant, (u64, bool)> = BTreeMap::new();
+    for task in deferrals_in(snapshot, &pipeline.source) {
+        for (tenant, count) in task.records.counts() {
+            tenants.entry(tenant.clone()).or_default().0 += count;
+        }
+        for tenant in task.paused {
+            tenants.entry(tenant).or_default().1 = true;
+        }
+    }
+    let mut tenants = Vec::from_iter(tenants);
+    tenants.sort_by_key(|(_, status)| Reverse(*status));
+    let is_masked = (pipeline.policy.tenants.as_ref()).is_none_or(|it| it.are_names_masked);
+    let line = |(tenant, (count, is_paused)): &(Tenant, (u64, bool))| {
+        let name = if is_masked { MASKED } else { tenant.as_str() };
+        let paused = if *is_paused { ", paused" } else { "" };
+        format!("\n  `{}`: {count} deferred{paused}", name.escape_debug())
+    };
+    let listed: String = tenants.iter().take(TOP_TENANTS).map(line).collect();
+    let more = (tenants.len().checked_sub(TOP_TENANTS).filter(|it| *it > 0))
+        .map(|more| format!("\n  and {more} more"))
+        .unwrap_or_default();
+    let name = &pipeline.name;
+    let tenant = format!("--pipeline {name} --tenant NAME");
+    Some(format!(
+        "pipeline `{name}` has deferred records or paused tenants{listed}{more}\n\
+         hint: run the workers, resume each paused tenant with `redrive resume {tenant} --yes`, and \
+         wait until `redrive status` shows no deferred records\n\
+         hint: if a tenant cannot catch up, first make its records dead letters with `redrive pending \
+         cancel {tenant} --yes`, and again with `--lane deferred`\n\
+         hint: to replay those later, run `redrive dlq reopen {tenant} --reason cancelled --yes`, then \
+         `redrive dlq replay` with the same flags"
+    ))
+}

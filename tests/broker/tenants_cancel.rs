@@ -1,0 +1,82 @@
+//! Listing and cancelling the deferred source records of a tenant.
+
+use serde_json::Value;
+
+use crate::control::redrive;
+use crate::fixture::TestPipeline;
+use crate::process::eventually;
+use crate::tenants::{ACME, await_deferred, draft, outputs, request, run, send, with_tenants};
+
+/// More than one lookup reads.
+const BACKLOG: u64 = 3_000;
+
+/// Runs a command for the tenant, and returns its exit code, stdout and stderr.
+fn for_acme(payments: &TestPipeline, command: &str) -> (Option<i32>, String, String) {
+    let arguments: Vec<_> = command.split(' ').chain(["--tenant", ACME]).collect();
+    redrive(&payments.text, &arguments)
+}
+
+fn apply(payments: &TestPipeline, command: &str) {
+    let (code, stdout, stderr) = for_acme(payments, &format!("{command} --ticket OPS-1 --yes"));
+    assert_eq!(code, Some(0), "{command}: {stdout}{stderr}");
+}
+
+#[test]
+fn the_backlog_of_a_paused_tenant_is_cancelled_only_on_request_and_can_be_replayed() {
+    let guarded = draft().order("guard = 'latest'\nversion = 'offset'");
+    let payments = TestPipeline::of(&with_tenants(&guarded, ""));
+    let grow = || redrive(&payments.text, &["topics", "grow", "--partitioner", "java"]).1;
+    request(&payments, "pause");
+    let keys: Vec<_> = (0..BACKLOG).map(|n| n.to_string()).collect();
+    let backlog: Vec<_> = keys.iter().map(|key| (key.as_str(), ACME)).collect();
+    send(&payments, &backlog);
+    // It waits behind the first record, and replaces it.
+    send(&payments, &[("0", "beta")]);
+    let worker = payments.run(0);
+    await_deferred(&payments, BACKLOG + 1);
+
+    let (_, listed, stderr) = for_acme(&payments, "pending ls --key 7 --output json");
+    let listed: Value = serde_json::from_str(&listed).expect(&stderr);
+    assert_eq!(
+        [&listed["record"], &listed["reason"]],
+        ["source/0/7", "deferred"]
+    );
+    let refusal = grow();
+    let count = format!("{BACKLOG} deferred, paused");
+    assert!(
+        refusal.contains(&count) && refusal.contains("`beta`: 1 deferred"),
+        "{refusal}"
+    );
+    let (code, _, stderr) = for_acme(&payments, "pending cancel --ticket OPS-1 --yes");
+    let is_noted = stderr.contains(&format!("left out: {BACKLOG}"));
+    assert!(code != Some(0) && is_noted, "{stderr}");
+
+    apply(&payments, "pending cancel --lane deferred");
+    await_deferred(&payments, 0);
+    eventually("all are dead letters", || {
+        payments.dead_letters().len() == keys.len()
+    });
+    assert_eq!(outputs(&payments.pipeline), [BACKLOG]);
+    let traced = run(&payments, &["trace", &format!("{}/0/7", payments.source())]);
+    assert!(
+        traced.contains("cancelled by") && !traced.contains("sent again"),
+        "{traced}"
+    );
+
+    request(&payments, "resume");
+    let refusal = grow();
+    assert!(!refusal.contains("deferred"), "{refusal}");
+    for key in ["0", "7"] {
+        apply(
+            &payments,
+            &format!("dlq reopen --reason cancelled --key {key}"),
+        );
+    }
+    for_acme(
+        &payments,
+        "dlq replay --reason cancelled --ticket OPS-1 --yes",
+    );
+    payments.await_outputs(2);
+    assert_eq!(outputs(&payments.pipeline), [BACKLOG, 7]);
+    assert_eq!(worker.end().code(), Some(0));
+}
