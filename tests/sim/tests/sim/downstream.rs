@@ -142,13 +142,14 @@ impl World {
             detail: String::new(),
             retry_after: None,
         };
-        let (finding, word) = match self.random.below(10) {
-            draw if draw == 0 || self.mood.0 != HandlerHealth::Well => {
+        let luck = self.script.is_none().then(|| self.random.below(10));
+        let (finding, word) = match luck {
+            draw if draw == Some(0) || self.mood.0 != HandlerHealth::Well => {
                 (VerifyResult::NoAnswer(silent), "no answer")
             }
-            1 => (VerifyResult::Pending, "pending"),
+            Some(1) => (VerifyResult::Pending, "pending"),
             _ if self.dependency.applied.contains(&root) => (
-                VerifyResult::Applied(source::done(self.plan.seed, root, delivery)),
+                VerifyResult::Applied(source::done(&self.plan, root, delivery)),
                 "applied",
             ),
             _ => (VerifyResult::NotApplied, "not applied"),
@@ -157,7 +158,7 @@ impl World {
         self.checker
             .verified(self.slots[slot].process(), delivery, root, &finding);
         let (takes, event) = (
-            self.random.millis(1, 200),
+            self.delay(1, 200),
             Input::Verified {
                 delivery: delivery.id,
                 finding,
@@ -239,6 +240,9 @@ impl World {
     }
 
     fn alone(&self, slot: usize, delivery: &HandlerCall) -> Result<(), Breach> {
+        if !self.checker.has_named_suspects() {
+            return Ok(());
+        }
         let worker = &self.slots[slot];
         for (partition, epoch) in &worker.epochs {
             if self

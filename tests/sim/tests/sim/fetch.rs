@@ -47,7 +47,7 @@ impl World {
         let waits = is_pending && self.bug != Some(Bug::UnstableRestore)
             || reads_state && !self.state_is_stable(partition);
         if waits || self.stalled_until > self.now {
-            let wait = self.latency() + self.random.millis(5, 50);
+            let wait = self.latency() + self.delay(5, 50);
             return self.worker_after(slot, wait, WorkerStep::Restore(partition, epoch));
         }
         let starts = places
@@ -157,7 +157,7 @@ impl World {
             partition: partition.0,
         };
         if self.cluster.log(place).last_stable() < self.cluster.log(place).end() {
-            let wait = self.random.millis(5, 50);
+            let wait = self.delay(5, 50);
             return self.worker_after(slot, wait, WorkerStep::ReadCases(partition, epoch));
         }
         let mut cases = Box::<CaseIndex>::default();
@@ -186,10 +186,15 @@ impl World {
 
     /// Reads a record by its offset. The following ones are delivered before it.
     pub(crate) fn seek(&mut self, slot: usize, at: DeliveryId) {
-        let place = TopicPartition::lane(at.lane, at.partition.0);
+        let (topic, most) = match at.lane {
+            Lane::Held => (Topic::State, 1),
+            lane => (lane.into(), 8),
+        };
+        let partition = at.partition.0;
+        let place = TopicPartition { topic, partition };
         let found = self
             .cluster
-            .read(place, at.offset.0, 8, Isolation::Committed);
+            .read(place, at.offset.0, most, Isolation::Committed);
         let mut found = found.into_iter().peekable();
         let requested = found.next_if(|record| record.offset == at.offset);
         let ahead = found.map(|record| (record.offset, Some(record)));
@@ -206,9 +211,9 @@ impl World {
     /// The duration of a background read, which is sometimes long.
     fn reading_time(&mut self) -> Duration {
         if self.random.chance(20) {
-            self.random.millis(100, 3_000)
+            self.delay(100, 3_000)
         } else {
-            self.random.millis(0, 20)
+            self.delay(0, 20)
         }
     }
 
@@ -385,7 +390,10 @@ impl World {
             return;
         };
         reader.answering = false;
-        let some = self.random.between(1, most.min(32) as u64) as usize;
+        let some = match self.script {
+            Some(_) => most,
+            None => self.random.between(1, most.min(32) as u64) as usize,
+        };
         let records = self.cluster.read(
             TopicPartition::lane(lane, partition.0),
             reader.position,

@@ -175,7 +175,7 @@ impl World {
             entries: offsets.iter().filter_map(entry).collect(),
         });
         let wait = if !self.plan.is_calm() && self.random.chance(10) {
-            self.random.millis(100, 3_000)
+            self.delay(100, 3_000)
         } else {
             self.latency()
         };

@@ -51,6 +51,8 @@ mod reports;
 mod retention;
 mod run;
 mod runtime_inputs;
+mod scenarios;
+mod script;
 mod slot;
 mod source;
 mod stored_offsets;

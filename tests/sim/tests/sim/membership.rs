@@ -42,7 +42,7 @@ impl World {
         self.after(REBALANCE_TIMEOUT, Step::RebalanceTimeout(generation));
         let members: Vec<_> = self.cluster.group.members().collect();
         for (member, process) in members {
-            let wait = self.random.millis(1, 400);
+            let wait = self.delay(1, 400);
             let (slot, life) = (process.slot, process.life);
             self.after(
                 wait,
@@ -80,10 +80,15 @@ impl World {
         if self.cluster.group.phase() != Phase::Preparing || !self.cluster.group.all_joined() {
             return;
         }
+        // The workers of a script start together, and the group waits for all of them.
+        let is_forming = self.script.is_some() && self.cluster.group.generation() == 0;
+        if is_forming && self.cluster.group.members().count() < self.plan.workers {
+            return;
+        }
         let shuffle = std::mem::replace(&mut self.shuffle, AssignmentStrategy::Sticky);
         self.cluster.group.complete(&mut self.random, shuffle);
         let generation = self.cluster.group.generation();
-        let wait = self.random.millis(1, 100);
+        let wait = self.delay(1, 100);
         self.after(wait, Step::LeaderSyncs(generation));
     }
 
@@ -96,7 +101,7 @@ impl World {
         self.cluster.group.stabilise();
         let members: Vec<_> = self.cluster.group.members().collect();
         for (member, process) in members {
-            let wait = self.random.millis(0, 50);
+            let wait = self.delay(0, 50);
             let (slot, life) = (process.slot, process.life);
             self.after(
                 wait,
@@ -137,7 +142,7 @@ impl World {
             self.slots[slot].adding = news.added;
             self.all_given_back(slot);
             let partitions = held.into_iter().map(Partition).collect();
-            let wait = self.random.millis(1, 300);
+            let wait = self.delay(1, 300);
             let event = Box::new(Input::Revoked(partitions));
             return self.worker_after(slot, wait, WorkerStep::Deliver(event));
         }
@@ -202,7 +207,7 @@ impl World {
         if self.cluster.group.release_revoked(member) {
             self.begin_rebalance();
         }
-        let wait = self.random.millis(0, 20);
+        let wait = self.delay(0, 20);
         self.worker_after(slot, wait, WorkerStep::Join(member));
     }
 
@@ -240,7 +245,7 @@ impl World {
                 WorkerStep::Deliver(Box::new(Input::Lost(lost))),
             );
         }
-        let wait = self.random.millis(1, 500);
+        let wait = self.delay(1, 500);
         self.worker_after(slot, wait, WorkerStep::Enter);
     }
 

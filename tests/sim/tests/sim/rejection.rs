@@ -77,7 +77,8 @@ impl World {
             .map_or(RejectedWrites::Fits, |root| {
                 RejectedWrites::of(self.plan.seed, root)
             });
-        let always = self.refused.contains_key(&write.target);
+        let always = self.refused.contains_key(&write.target)
+            || (self.script.as_ref()).is_some_and(|it| it.borrow().is_refused(write));
         if !always && !bulk.refuses(write.target, record, self.faults) {
             return None;
         }

@@ -155,7 +155,7 @@ fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
         .unwrap_or_default()
 }
 
-type End = (FailureKind, String);
+pub(crate) type End = (FailureKind, String);
 
 fn drive(world: &mut World) -> Result<(), End> {
     let patience = world.plan.faults_end + world.plan.settle_timeout();
@@ -236,7 +236,11 @@ fn as_end(checked: Result<(), Breach>) -> Result<(), End> {
     checked.map_err(|breach| (FailureKind::Broken(breach.id), breach.to_string()))
 }
 
-fn advance(world: &mut World, until: Duration, done: impl Fn(&World) -> bool) -> Result<(), End> {
+pub(crate) fn advance(
+    world: &mut World,
+    until: Duration,
+    done: impl Fn(&World) -> bool,
+) -> Result<(), End> {
     let max_steps = MAX_STEPS * if world.plan.swarm.is_some() { 1 } else { 10 };
     let mut progressed_at = world.trace.steps();
     while !done(world) {

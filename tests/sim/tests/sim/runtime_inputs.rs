@@ -149,7 +149,7 @@ impl World {
                 record.value.as_deref(),
             );
         }
-        let wait = self.random.millis(1, 3_000);
+        let wait = self.delay(1, 3_000);
         self.deliver(
             slot,
             wait,
@@ -172,7 +172,7 @@ impl World {
         for record in records.iter().take_while(|it| it.offset < end) {
             scan.take(&self.plan.policy.order.key, record);
         }
-        let wait = self.random.millis(1, 1_000);
+        let wait = self.delay(1, 1_000);
         self.deliver(slot, wait, Input::SourceScanned(scan));
     }
 

@@ -112,8 +112,9 @@ pub(crate) fn record(plan: &Plan, random: &mut Random, timestamp: Timestamp) -> 
 }
 
 /// How many output records the handler makes of a source record.
-pub(crate) fn outputs_of(seed: u64, source: RecordOrigin) -> usize {
-    match temper(seed, source, 1) % 20 {
+pub(crate) fn outputs_of(plan: &Plan, source: RecordOrigin) -> usize {
+    match temper(plan.seed, source, 1) % 20 {
+        _ if plan.policy.outputs.main.is_none() => 0,
         0 => 0,
         1 => 2,
         _ => 1,
@@ -166,7 +167,7 @@ pub(crate) fn answer(
         return match planned_failure(plan, source, record, delivery.attempt) {
             Some((Cause::TimedOut, _)) => (failed(Cause::TimedOut, None), timeout),
             Some((cause, retry_after)) => (failed(cause, retry_after), takes),
-            None => (done(plan.seed, source, delivery), takes),
+            None => (done(plan, source, delivery), takes),
         };
     }
     let key = delivery.envelope.key.as_ref();
@@ -196,7 +197,7 @@ pub(crate) fn answer(
         return (failed(outage.cause.clone(), outage.retry_after), takes);
     }
     if !may_fail(plan, source) {
-        return (done(plan.seed, source, delivery), quick);
+        return (done(plan, source, delivery), quick);
     }
     let attempt = delivery.attempt;
     let tries = (attempt - 1) * 2 + delivery.execution;
@@ -218,7 +219,7 @@ pub(crate) fn answer(
     let nature = temper(plan.seed, source, 2 + 16 * u64::from(replays));
     let bad_tries = (nature >> 32) as u32 % 5 + 1;
     let outcome = match nature % 100 {
-        0..=54 => done(plan.seed, source, delivery),
+        0..=54 => done(plan, source, delivery),
         55..=74 if tries <= bad_tries => failed(transient, None),
         75..=82 => failed(transient, None),
         // A failed connection may use no attempt, so it must also end with time.
@@ -243,7 +244,7 @@ pub(crate) fn answer(
             )
         }
         98 => failed(Cause::status(503), Some(Duration::from_secs(300))),
-        _ => done(plan.seed, source, delivery),
+        _ => done(plan, source, delivery),
     };
     (outcome, quick)
 }
@@ -286,8 +287,8 @@ pub(crate) fn failed(cause: Cause, retry_after: Option<Duration>) -> Outcome {
     })
 }
 
-pub(crate) fn done(seed: u64, source: RecordOrigin, delivery: &HandlerCall) -> Outcome {
-    let outputs = (0..outputs_of(seed, source))
+pub(crate) fn done(plan: &Plan, source: RecordOrigin, delivery: &HandlerCall) -> Outcome {
+    let outputs = (0..outputs_of(plan, source))
         .map(|index| Output {
             to: OutputName::Main,
             key: delivery.envelope.key.clone(),

@@ -26,8 +26,11 @@ impl Trace {
         }
     }
 
-    /// Writes one line.
+    /// Writes one line, unless the trace shows none.
     pub(crate) fn log_line(&mut self, now: Duration, text: fmt::Arguments<'_>) {
+        if self.shown == 0 {
+            return;
+        }
         let mut line = if self.lines.len() < self.shown {
             String::new()
         } else {

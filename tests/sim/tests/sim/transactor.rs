@@ -120,10 +120,14 @@ impl World {
     }
 
     pub(crate) fn next_stage(&mut self, slot: usize, stage: TxnStage) {
+        // A real client sends the records of a transaction together.
+        let wait = match stage {
+            TxnStage::Produce(1..) if self.script.is_some() => Duration::ZERO,
+            _ => self.latency(),
+        };
         if let Some(job) = &mut self.slots[slot].job {
             job.stage = stage;
         }
-        let wait = self.latency();
         self.worker_after(slot, wait, WorkerStep::Transactor);
     }
 

@@ -30,6 +30,7 @@ use super::plan::{Fault, Identities, MicroStep, Plan};
 use super::planted_bugs::Bug;
 use super::random::{Random, mix};
 use super::run::Counts;
+use super::script::{ScriptedCall, SharedScript};
 use super::slot::{ReadBackJob, Slot};
 use super::source;
 use super::source::HandlerHealth;
@@ -93,6 +94,7 @@ pub(crate) enum WorkerStep {
     Watch(i32, Epoch, Lane),
     HandlerEnds(DeliveryId, Box<Outcome>),
     BatchEnds(BatchResult),
+    ScriptedCallEnds(Box<ScriptedCall>),
     /// A poison pill crashes the process.
     Crash,
 }
@@ -121,6 +123,7 @@ pub(crate) struct World {
     agenda: BTreeMap<(Duration, u64), Step>,
     pub(crate) plan: Plan,
     pub(crate) bug: Option<Bug>,
+    pub(crate) script: Option<SharedScript>,
     pub(crate) random: Random,
     pub(crate) cluster: Cluster,
     pub(crate) slots: Vec<Slot>,
@@ -162,6 +165,7 @@ impl World {
             order: 0,
             agenda: BTreeMap::new(),
             bug,
+            script: None,
             random: Random::new(plan.seed ^ 0x5eed),
             cluster: Cluster::new(plan.partitions, tiers),
             slots: (0..plan.workers).map(Slot::new).collect(),
@@ -374,6 +378,7 @@ impl World {
             WorkerStep::Watch(partition, epoch, lane) => {
                 self.watch(slot, Partition(partition), epoch, lane)
             }
+            WorkerStep::ScriptedCallEnds(call) => self.scripted_call_ends(slot, *call),
             WorkerStep::BatchEnds(result) => self.batch_ends(slot, result),
             WorkerStep::HandlerEnds(delivery, outcome) => {
                 self.handler_ends(slot, delivery, *outcome)
@@ -466,10 +471,13 @@ impl World {
     }
 
     fn act(&mut self, slot: usize, action: Output) {
+        let Some(action) = self.offer_to_script(slot, action) else {
+            return;
+        };
         match action {
             Output::Restore(TaskRestore { partition, epoch }) => {
                 self.slots[slot].epochs.insert(partition.0, epoch);
-                let wait = self.random.millis(0, 5);
+                let wait = self.delay(0, 5);
                 self.worker_after(slot, wait, WorkerStep::Restore(partition.0, epoch));
             }
             Output::Open {
@@ -515,7 +523,7 @@ impl World {
                     .extend(fates.filter_map(|(.., fate)| of_fate(fate)));
             }
             Output::Restart(partition) => {
-                let wait = self.random.millis(0, 100);
+                let wait = self.delay(0, 100);
                 self.worker_after(slot, wait, WorkerStep::Restart(partition));
             }
             Output::ReadBack {
@@ -532,7 +540,7 @@ impl World {
                     partitions,
                     mark,
                 };
-                let wait = self.random.millis(0, 2);
+                let wait = self.delay(0, 2);
                 self.worker_after(slot, wait, WorkerStep::ReadBack(doubt));
             }
             Output::Release { partition, epoch } => self.give_back(slot, partition, epoch),
@@ -553,7 +561,7 @@ impl World {
             }
         };
         if let Some(membership) = self.slots[slot].membership {
-            let wait = self.random.millis(0, 20);
+            let wait = self.delay(0, 20);
             self.after(wait, Step::LeaveArrives(membership.member));
         }
         self.end_process(slot);
@@ -617,7 +625,7 @@ impl World {
             .sum()
     }
 
-    fn wake_readers(&mut self) {
+    pub(crate) fn wake_readers(&mut self) {
         let version = self.cluster.readable_version();
         if version != self.seen_version {
             self.seen_version = version;

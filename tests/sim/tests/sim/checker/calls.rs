@@ -1,6 +1,7 @@
 //! Checks handler calls: R3 (never early), R4 (attempts), R6 (results kept), R7 (bytes), R9 (one
 //! per key).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use super::super::held_records::count;
 use super::super::lineage::{self, RecordOrigin};
 use super::super::slot::{Slot, true_millis};
 use super::copies::same_bytes;
-use super::{Checker, CommitAuthor, Ownership, broken};
+use super::{Checker, CommitAuthor, Ownership, Started, broken};
 
 /// One delivery of one process.
 pub(super) type CallKey = (Process, i32, Lane, i64, Epoch);
@@ -31,6 +32,22 @@ pub(super) struct Call {
     /// Its latest execution has failed together with the other records of a batch.
     has_shared_failure: bool,
     key: Option<Vec<u8>>,
+}
+
+impl Call {
+    /// Its record is no longer the last of its key whose handling began.
+    fn forget_start(
+        &self,
+        started: &mut BTreeMap<(Ownership, Lane, Vec<u8>), Started>,
+        holding: Ownership,
+        id: DeliveryId,
+    ) {
+        let Some(key) = self.key.clone() else { return };
+        let key = (holding, id.lane, key);
+        if started.get(&key).is_some_and(|(at, _)| *at == id.offset.0) {
+            started.remove(&key);
+        }
+    }
 }
 
 /// The handler's latest response.
@@ -211,9 +228,7 @@ impl Checker {
             && delivery.execution == call.executions
         {
             call.executions -= 1;
-            self.last_started.retain(|(of, lane, _), (offset, _)| {
-                (*of, *lane, *offset) != (holding, id.lane, id.offset.0)
-            });
+            call.forget_start(&mut self.last_started, holding, id);
         }
         // With contiguous versions, a handled record is handled again if the output of the
         // preceding version was rejected and another record with that version replaces it.
@@ -306,10 +321,9 @@ impl Checker {
     pub(crate) fn on_uncounted_call(&mut self, process: Process, id: DeliveryId) {
         if let Some(call) = self.calls.get_mut(&key_of(process, id)) {
             call.executions -= 1;
+            let holding = (process, id.partition.0, id.epoch);
+            call.forget_start(&mut self.last_started, holding, id);
         }
-        let record = ((process, id.partition.0, id.epoch), id.lane, id.offset.0);
-        self.last_started
-            .retain(|(of, lane, _), (offset, _)| (*of, *lane, *offset) != record);
     }
 
     pub(crate) fn verified(

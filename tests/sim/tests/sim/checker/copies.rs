@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use redrive_core::config::options::BreakerCounts;
 use redrive_core::failure::history::History;
+use redrive_core::failure::rule::Rule;
 use redrive_core::record::Header;
 use redrive_core::record::position::TierIndex;
 use redrive_core::worker::invariant::{Breach, Invariant};
@@ -313,7 +314,12 @@ impl Checker {
         let headers = &copy.record.headers;
         let reason = lineage::text(headers, "redrive-reason");
         let mut most = i64::from(by.policy.schedule.most_attempts());
-        if answer == Some(HandlerResponse::FailedUntil) && !by.policy.failure.rules.is_empty() {
+        // A plan's rule has one tier, and matches either a 429 or every failure of its run.
+        let is_ruled = |rule: &Rule| match rule.when.status.is_empty() {
+            true => answer.is_some(),
+            false => answer == Some(HandlerResponse::FailedUntil),
+        };
+        if by.policy.failure.rules.iter().any(is_ruled) {
             most = 1 + i64::from(by.policy.schedule.last_tier_repeats);
         }
         let is_spent = lineage::number(headers, "redrive-executions")

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use redrive_core::config::tenant::Tenant;
 use redrive_core::operator::control::Command;
 use redrive_core::record::position::{Lane, Offset};
-use redrive_core::state::deferred::{SourceId, StoredDeferrals, is_deferral_key};
+use redrive_core::state::deferred::{Section, SourceId, StoredDeferrals, is_deferral_key};
 use redrive_core::worker::event::HandlerCall;
 use redrive_core::worker::invariant::{Breach, Invariant};
 
@@ -26,6 +26,8 @@ pub(super) struct Deferrals {
     stored: BTreeMap<i32, StoredDeferrals>,
     /// The records that the state topic lists.
     pub(super) listed: BTreeSet<RecordOrigin>,
+    /// The same, by partition.
+    offsets: BTreeMap<i32, Vec<i64>>,
     /// Those of them that it has in full, which the source need not keep.
     pub(super) with_body: BTreeSet<RecordOrigin>,
     /// The offsets that each owner has read again.
@@ -92,36 +94,48 @@ impl Checker {
         let Deferrals {
             stored,
             listed,
+            offsets,
             with_body,
             ..
         } = &mut self.deferrals;
-        let mut has_changed = false;
+        let mut changed = BTreeSet::new();
         for (place, offset, entry) in cluster.written(serial, Topic::State) {
             let (key, value) = (entry.record.key.as_deref(), entry.record.value.as_deref());
             stored
                 .entry(place.partition)
                 .or_default()
                 .take(Offset(offset), key, value);
-            has_changed |= key.is_some_and(is_deferral_key);
+            changed.extend(key.is_some_and(is_deferral_key).then_some(place.partition));
         }
-        if !has_changed {
-            return Vec::new();
-        }
-        let before = std::mem::take(listed);
-        with_body.clear();
-        for (partition, stored) in stored {
-            let found = (stored.clone()).restore(SourceId::new(&self.policy.source, None), None);
+        let mut unlisted = Vec::new();
+        for partition in changed {
+            let root = |offset| RecordOrigin::source(partition, offset);
+            let source = SourceId::new(&self.policy.source, None);
+            let found = stored[&partition].clone().restore(source, None).records;
+            with_body.retain(|it| it.place.partition != partition);
+            let bodies = found.bodies().keys();
             with_body.extend(
-                found
-                    .records
-                    .bodies()
-                    .keys()
-                    .map(|it| RecordOrigin::source(*partition, it.0)),
+                bodies
+                    .filter(|it| Section::of(**it) == Section::Source)
+                    .map(|it| root(it.0)),
             );
-            let offsets = found.records.iter().map(|it| it.offset.0);
-            listed.extend(offsets.map(|offset| RecordOrigin::source(*partition, offset)));
+            // Both lists ascend. Only their differences touch the set, which may be large.
+            let after: Vec<_> = found.iter().map(|it| it.offset.0).collect();
+            assert!(after.is_sorted());
+            let before = std::mem::replace(offsets.entry(partition).or_default(), after);
+            let mut after = offsets[&partition].iter().copied().peekable();
+            for old in before {
+                while let Some(new) = after.next_if(|it| *it < old) {
+                    listed.insert(root(new));
+                }
+                if after.next_if_eq(&old).is_none() {
+                    listed.remove(&root(old));
+                    unlisted.push(root(old));
+                }
+            }
+            listed.extend(after.map(root));
         }
-        before.difference(listed).copied().collect()
+        unlisted
     }
 
     /// Tracks a source record whose offset is committed while it is listed.

@@ -47,6 +47,8 @@ impl Checker {
         self.take_losses(cluster, &newly, by)?;
         self.check_responses(cluster, serial, &newly)?;
         let mut consumed = self.released(cluster, serial, by)?;
+        // A stored retry that is withdrawn has its fate in the replay lane.
+        consumed.retain(|it| copies().all(|(.., copy)| copy.origin != Some(it.source)));
         consumed.extend(undeferred);
         consumed.extend(self.consume(cluster, serial, &newly, by)?);
         self.holds.consumed = consumed.iter().map(|record| record.source).collect();
@@ -82,13 +84,18 @@ impl Checker {
             return broken(Invariant::ONE_FATE_PER_RECORD, detail);
         }
         self.withdrawals(cluster, serial)?;
-        self.check_key_order(cluster, &consumed)?;
-        self.check_deferred_order(cluster, &consumed)?;
+        if !self.skips_scans {
+            self.check_key_order(cluster, &consumed)?;
+            self.check_deferred_order(cluster, &consumed)?;
+        }
         self.versions(cluster, serial, &consumed)?;
         self.counts(cluster, serial, &consumed)?;
         self.parked_in_order(cluster, serial)?;
         self.notes(cluster, serial)?;
         self.check_case_writes(cluster, serial, &consumed)?;
+        if self.skips_scans {
+            return Ok(());
+        }
         self.check_conservation(cluster)
     }
 

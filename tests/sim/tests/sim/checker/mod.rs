@@ -209,6 +209,8 @@ pub(crate) struct Checker {
     /// The longest time from the arrival of a source record to its commit, apart from the hot key.
     pub(crate) longest_delay: Duration,
     pub(crate) reached: Reached,
+    /// Skips the checks that read all open records after every commit.
+    pub(crate) skips_scans: bool,
 }
 
 pub(super) fn broken<T>(id: InvariantId, detail: String) -> Result<T, Breach> {
@@ -251,6 +253,7 @@ impl Checker {
             unverified: BTreeMap::new(),
             longest_delay: Duration::ZERO,
             reached: Reached::new(),
+            skips_scans: false,
             recommitted: BTreeMap::new(),
             restored: BTreeMap::new(),
             opened: BTreeMap::new(),
@@ -287,7 +290,7 @@ impl Checker {
             first_attempt_at: None,
             deadline_at: None,
             due: 0,
-            outputs: outputs_of(plan.seed, root),
+            outputs: outputs_of(plan, root),
             is_filtered: plan.excludes(root.place.topic, root.offset),
             ends: TerminalCounts::default(),
             earlier: TerminalCounts::default(),
@@ -411,6 +414,10 @@ impl Checker {
             self.recommitted.insert(task.partition.0, now);
         }
         Ok(())
+    }
+
+    pub(crate) fn has_named_suspects(&self) -> bool {
+        !self.named.is_empty()
     }
 
     pub(crate) fn has_formed(&self, holding: Ownership, mark: &CommitMark) -> bool {

@@ -14,6 +14,17 @@ use super::super::swarm::SHORT_RETENTION;
 use super::{Checker, State};
 
 impl Checker {
+    /// Ends a source record that another client has committed before the pipeline starts.
+    pub(crate) fn skip(&mut self, root: RecordOrigin) {
+        self.committed.insert(root.place, root.offset + 1);
+        self.finish(root, State::Dropped);
+    }
+
+    /// Whether every record has ended, and no resent copy waits.
+    pub(crate) fn has_ended_all(&self) -> bool {
+        self.unfinished == 0 && self.resends.is_empty()
+    }
+
     /// Returns false if the record cannot be resent now.
     pub(crate) fn begin_resend(&mut self, root: RecordOrigin) -> bool {
         let can_resend = self.can_repeat(root) && !self.histories[&root].is_filtered;

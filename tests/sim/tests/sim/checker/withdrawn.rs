@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use redrive_core::operator::control::Command;
 use redrive_core::record::Record;
 use redrive_core::record::position::{Lane, Offset};
-use redrive_core::state::deferred::SOURCE_LANE;
+use redrive_core::state::deferred::{DEFERRED_LANE, SOURCE_LANE};
 use redrive_core::state::withdrawn_key;
 use redrive_core::worker::invariant::{Breach, Invariant};
 
@@ -37,8 +37,11 @@ impl Checker {
                 && lane == SOURCE_LANE
             {
                 deferred.insert(RecordOrigin::source(partition, offset.0));
+            } else if matches!(&command, Command::Cancel { lane, .. } if lane == DEFERRED_LANE) {
+                asked.push((State::Deferred, true));
             } else if let Command::Expedite { lane, offset } | Command::Cancel { lane, offset } =
                 &command
+                && lane != DEFERRED_LANE
             {
                 let lane = self
                     .policy
@@ -59,9 +62,13 @@ impl Checker {
                 self.check_cancelled_while_deferred(cluster, root, (place, offset), copy)?;
                 continue;
             }
+            let named = match state {
+                State::Waiting(place, _) if place.topic == Topic::State => State::Deferred,
+                state => state,
+            };
             let request = asked
                 .iter()
-                .position(|asked| *asked == (state, is_cancelled(copy)));
+                .position(|asked| *asked == (named, is_cancelled(copy)));
             let (Some(request), State::Waiting(tier, at)) = (request, state) else {
                 return broken(
                     Invariant::ONE_FATE_PER_RECORD,

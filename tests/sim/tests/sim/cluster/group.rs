@@ -191,7 +191,7 @@ impl Group {
 
     fn targets(&self, random: &mut Random, shuffle: AssignmentStrategy) -> BTreeMap<i32, MemberId> {
         let mut ids: Vec<MemberId> = self.members.keys().copied().collect();
-        if ids.is_empty() {
+        if ids.is_empty() || shuffle == AssignmentStrategy::Eager {
             return BTreeMap::new();
         }
         let turn = random.index(ids.len());
@@ -254,6 +254,8 @@ pub(crate) enum AssignmentStrategy {
     Sticky,
     /// All partitions are reassigned.
     Anew,
+    /// All partitions are revoked, and assigned in the next generation.
+    Eager,
 }
 
 /// The change of one member's assignment.

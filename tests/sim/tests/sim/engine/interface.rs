@@ -18,7 +18,7 @@ use redrive_core::worker::read::{
 };
 use redrive_core::worker::status::{MemoryUse, TaskStatus};
 use redrive_engine::released::{Action, Event, Processor};
-use redrive_engine::{Committed, Engine, EngineConfig, Input, Output};
+use redrive_engine::{Committed, Engine, EngineConfig, Input, Output, Router};
 
 use crate::plan::Plan;
 
@@ -33,12 +33,13 @@ impl Interface {
         policy: Arc<Policy>,
         options: Options,
         writer: WriterId,
+        router: Option<(usize, Router)>,
     ) -> Self {
         // The released types lack these settings.
         let deferral = policy.deferral;
         let tenants = policy.tenants.clone().filter(|_| options.tenants.is_some());
         let (policy, _) = split(Arc::unwrap_or_clone(policy));
-        match plan.features.routes.then(routing) {
+        match router.or(plan.features.routes.then(routing)) {
             None if plan.seed % 7 == 3 && plan.swarm.is_none() => Self::Released(
                 Processor::with_options(Arc::new(policy), options, writer, writer.0).into(),
             ),

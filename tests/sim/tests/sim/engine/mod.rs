@@ -28,7 +28,7 @@ use redrive_core::worker::event::{
 use redrive_core::worker::isolation::IsolationGrant;
 use redrive_core::worker::read::TaskRestore;
 use redrive_core::worker::status::{MemoryUse, TaskStatus};
-use redrive_engine::{Input, Output};
+use redrive_engine::{Input, Output, Router};
 
 use self::blocked_control::WithheldControl;
 use self::interface::Interface;
@@ -89,6 +89,7 @@ impl SimEngine {
         policy: Arc<Policy>,
         options: Options,
         writer: WriterId,
+        routing: Option<(usize, Router)>,
         bug: Option<Bug>,
     ) -> Self {
         let (seed, mut given) = (plan.seed, Arc::clone(&policy));
@@ -99,7 +100,7 @@ impl SimEngine {
             overrides.for_each(|it| it.concurrency = None);
         }
         Self {
-            engine: Interface::new(plan, given, options.clone(), writer),
+            engine: Interface::new(plan, given, options.clone(), writer, routing),
             options,
             bug,
             policy,

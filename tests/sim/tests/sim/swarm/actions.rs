@@ -90,35 +90,40 @@ impl World {
         }
         for record in records {
             self.dependency.forget(root(&record));
-            let own = [
-                ("redrive-origin-topic", lineage::topic_name(Topic::Source)),
-                ("redrive-origin-partition", partition.to_string()),
-                ("redrive-origin-offset", record.offset.to_string()),
-                (
-                    "redrive-origin-timestamp",
-                    record.timestamp.as_millis().to_string(),
-                ),
-                (
-                    "redrive-replay-id",
-                    format!("{RESEND}{:x}", self.random.next()),
-                ),
-                ("redrive-replays", "1".to_owned()),
-            ];
-            let own = own.map(|(name, value)| Header {
-                name: HeaderName::from_static(name),
-                value: Some(Bytes::from(value)),
-            });
-            let copy = Record {
-                timestamp: Slot::new(0).wall(self.now),
-                headers: lineage::foreign(&record.headers)
-                    .cloned()
-                    .chain(own)
-                    .collect(),
-                ..record
-            };
-            let replays = TopicPartition::lane(Lane::Replay, partition);
-            self.cluster.append_plain(replays, copy);
+            self.write_resent(partition, record);
         }
+    }
+
+    /// Writes a copy of a source record to the replay lane.
+    pub(crate) fn write_resent(&mut self, partition: i32, record: Record) {
+        let own = [
+            ("redrive-origin-topic", lineage::topic_name(Topic::Source)),
+            ("redrive-origin-partition", partition.to_string()),
+            ("redrive-origin-offset", record.offset.to_string()),
+            (
+                "redrive-origin-timestamp",
+                record.timestamp.as_millis().to_string(),
+            ),
+            (
+                "redrive-replay-id",
+                format!("{RESEND}{:x}", self.random.next()),
+            ),
+            ("redrive-replays", "1".to_owned()),
+        ];
+        let own = own.map(|(name, value)| Header {
+            name: HeaderName::from_static(name),
+            value: Some(Bytes::from(value)),
+        });
+        let copy = Record {
+            timestamp: Slot::new(0).wall(self.now),
+            headers: lineage::foreign(&record.headers)
+                .cloned()
+                .chain(own)
+                .collect(),
+            ..record
+        };
+        let replays = TopicPartition::lane(Lane::Replay, partition);
+        self.cluster.append_plain(replays, copy);
     }
 
     /// Cleans the log below the group's offset. A consumer that is behind that misses records too.

@@ -3,10 +3,7 @@
 use std::fmt;
 
 use crate::random::mix;
-
-/// Times are in microseconds since the start of a run.
-pub(crate) const MS: u64 = 1_000;
-pub(crate) const SECOND: u64 = 1_000 * MS;
+use crate::scenarios::{MS, SECOND};
 
 const TIERS: &str = r#"["5s", "1m", "10m"]"#;
 

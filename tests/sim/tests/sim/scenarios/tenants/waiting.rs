@@ -2,13 +2,14 @@
 
 use redrive_core::failure::class::Class;
 use redrive_core::record::Record;
-use redrive_core::record::position::{Lane, Partition, TierIndex};
+use redrive_core::record::position::TierIndex;
+use redrive_core::state::deferred::read_body;
 
-use super::world::World;
+use super::run::Run;
 use super::{Incident, Plan, Produced, Response};
-use crate::scenario::{MS, SECOND};
+use crate::cluster::Topic;
+use crate::scenarios::{MS, SECOND};
 
-const TASK: Partition = Partition(0);
 const PARK: &str = "order.while-retrying = 'park'";
 
 const fn record(at: u64, key: u32, version: i64, tenant: u32) -> Produced {
@@ -51,25 +52,14 @@ fn resend() -> Plan {
     plan
 }
 
-fn run(plan: &Plan) -> World<'_> {
-    let mut world = World::new(plan);
-    world.run().unwrap();
-    world
-}
-
 /// Runs a plan in which every record succeeds, and nothing stays deferred.
-fn run_to_success(plan: &Plan) -> World<'_> {
-    let world = run(plan);
+fn run_to_success(plan: &Plan) -> Run {
+    let world = Run::new(plan);
     let failed = world.history.records.iter().enumerate();
     let failed = failed.filter(|(_, it)| it.succeeded_at.is_none() || !it.has_ended);
     assert_eq!(failed.take(3).map(|(n, _)| n).collect::<Vec<_>>(), [0; 0]);
-    assert_eq!(world.kafka.deferred(TASK), None);
+    assert_eq!(world.deferred(), None);
     world
-}
-
-fn tier_copies(world: &World<'_>) -> usize {
-    let tiers = world.policy.schedule.tiers();
-    (tiers.map(|(tier, _)| world.kafka.log(TASK, Lane::Tier(tier)).len())).sum()
 }
 
 #[test]
@@ -89,14 +79,16 @@ fn a_waiting_retry_keeps_its_last_failure_and_is_stored_once() {
     let world = run_to_success(&plan);
     let seen = &world.history.records[0];
     assert_eq!(seen.last_class, Some(Class::Unknown));
-    assert_eq!((seen.deferrals, tier_copies(&world)), (1, 1));
+    let stored = world.log(Topic::State).into_iter().filter_map(read_body);
+    assert_eq!((stored.count(), world.tier_copies()), (1, 1));
 }
 
 #[test]
 fn a_rate_keeps_the_order_of_a_resend() {
     let plan = resend();
     let world = run_to_success(&plan);
-    let receipts = world.kafka.cases.iter();
+    let keys = world.log(Topic::Cases).into_iter().filter_map(|it| it.key);
+    let receipts = keys.map(|key| String::from_utf8_lossy(&key).into_owned());
     assert_eq!(receipts.filter(|it| it.contains("recovered")).count(), 300);
 }
 
@@ -122,7 +114,7 @@ fn replays_use_the_whole_rate_of_their_tenant_and_no_tier() {
     plan.until = 22 * SECOND;
     plan.settings = "retry.deadline = '1h'\nretry.tiers = ['1m']".to_owned();
     plan.tenants = Some("rate = '50/s'".to_owned());
-    assert_eq!(tier_copies(&run_to_success(&plan)), 0);
+    assert_eq!(run_to_success(&plan).tier_copies(), 0);
 }
 
 #[test]
@@ -147,8 +139,8 @@ fn the_retries_of_a_stopped_tenant_delay_no_other_and_leave_memory() {
     plan.settings =
         "retry.deadline = '1h'\nretry.tiers = ['10s']\nlimits.breaker = 'off'".to_owned();
     plan.until = 60 * SECOND;
-    let world = run(&plan);
-    assert!(world.kafka.log(TASK, Lane::Tier(TierIndex(0))).len() >= 6_020);
+    let world = Run::new(&plan);
+    assert!(world.log(Topic::Tier(TierIndex(0))).len() >= 6_020);
     for seen in &world.history.records[12_000..] {
         assert!(
             seen.succeeded_at.is_some_and(|at| at < 20 * SECOND),
@@ -186,7 +178,7 @@ fn a_reference_costs_at_most_200_bytes_of_state_at_any_rate() {
         (plan.tenants, plan.until) = (Some(format!("rate = '{rate}'")), 3 * resumed);
         let size = |it: &Record| [&it.key, &it.value].into_iter().flatten().flatten().count();
         let world = run_to_success(&plan);
-        let bytes: usize = world.kafka.log(TASK, Lane::Held).iter().map(size).sum();
+        let bytes: usize = world.log(Topic::State).iter().map(size).sum();
         assert!(bytes / 1_200 <= 200, "{rate}: {}", bytes / 1_200);
     }
 }
@@ -243,16 +235,14 @@ fn a_stored_retry_blocks_its_parked_key_and_is_no_orphan() {
 fn assert_key_is_freed(mut plan: Plan) {
     plan.records.push(record(2 * SECOND, 0, 2, 1));
     plan.records.push(record(8 * SECOND, 0, 3, 1));
-    let mut world = World::new(&plan);
-    // Its successors follow a dead letter, which the check of the order does not expect.
-    world.history.has_retention = true;
-    world.run().unwrap();
+    plan.has_dead_predecessor = true;
+    let world = Run::new(&plan);
     let [first, second, third] = &world.history.records[..] else {
         panic!()
     };
     assert!(first.is_dead && second.succeeded_at.is_some());
     assert!(second.succeeded_at < third.succeeded_at && third.succeeded_at < Some(20 * SECOND));
-    let found = world.kafka.restore(TASK, &world.policy).finished.deferrals;
+    let found = world.restore();
     assert!(found.records.is_empty() && !found.has_marker);
 }
 
@@ -277,10 +267,12 @@ fn a_resend_keeps_its_order_across_kills_aborts_and_the_removal_of_the_table() {
     let latest = "order = { guard = 'latest', version = { header = 'rev' } }";
     for (seed, settings) in (0..12).zip(["", PARK, latest, verify].into_iter().cycle()) {
         let mut plan = resend();
-        (plan.seed, plan.aborts, plan.settings) = (seed, 20, settings.to_owned());
+        (plan.seed, plan.settings) = (seed, settings.to_owned());
         plan.memory = [20_000, 1 << 30, 1 << 30][seed as usize % 3];
         let kills = (1..8).map(|n| (n * SECOND + seed * 7 * MS, Incident::Kill(0)));
-        plan.incidents = kills.collect();
+        // About every fifth transaction.
+        let aborts = (0..40).map(|n| (n * 470 * MS, Incident::Abort(0)));
+        plan.incidents = kills.chain(aborts).collect();
         plan.incidents.push((6_500 * MS, Incident::RemoveTable));
         run_to_success(&plan);
     }
@@ -290,10 +282,10 @@ fn a_resend_keeps_its_order_across_kills_aborts_and_the_removal_of_the_table() {
 fn a_revoked_task_leaves_its_source_records_in_the_released_format() {
     let records = (0..600).map(|key| record(SECOND + u64::from(key) * 20 * MS, key, 1, 0));
     let mut plan = Plan::new(records.collect(), |_, _| Response::USUAL);
-    for (incident, has_marker) in [(Incident::Kill(0), true), (Incident::Move(0), false)] {
+    for (incident, has_marker) in [(Incident::Kill(0), true), (Incident::Revoke, false)] {
         plan.incidents = vec![(0, Incident::Pause(0)), (15 * SECOND, incident)];
-        let world = run(&plan);
-        let found = world.kafka.restore(TASK, &world.policy).finished.deferrals;
+        let world = Run::new(&plan);
+        let found = world.restore();
         assert_eq!((found.records.len(), found.lost), (600, 0));
         assert_eq!(
             (found.has_marker, !found.journals.is_empty()),

@@ -1,9 +1,10 @@
 //! Records that fail neither delay good records nor use up their attempts.
 
-use crate::run::{run, run_for};
-use crate::scenario::Traffic::{Backlog, PerSecond};
-use crate::scenario::{Calls, How, MS, Scenario, WARM_UP, Who};
-use crate::{Part, QUICK_FAILURES, check, table};
+use super::run::{run, run_for};
+use super::scenario::Traffic::{Backlog, PerSecond};
+use super::scenario::{Calls, How, Scenario, WARM_UP, Who};
+use super::{Part, QUICK_FAILURES, check, table};
+use crate::scenarios::MS;
 
 const SHORT_TIERS: &str = r#"["1s", "2s"]"#;
 
@@ -40,8 +41,8 @@ fn all_succeed_within(seconds: f64) -> impl Fn(Scenario) -> (bool, String) {
 
 fn check_failing_keys(part: Part) {
     let rows = table(&[1, 10, 60].map(Who::Keys), &QUICK_FAILURES);
-    // Each failure has three or six rows, so a step of five rotates through them.
-    check(part.of(rows, |index| index % 5 == 0), adds_at_most(2.0));
+    // Each failure has three or six rows, so a step of 13 rotates through them.
+    check(part.of(rows, |index| index % 13 == 0), adds_at_most(2.0));
 }
 
 #[test]
@@ -52,17 +53,23 @@ fn up_to_60_percent_of_the_keys_fail() {
 /// In the other rows with hangs, those take all slots even without the two mechanisms.
 #[test]
 fn keys_hang_and_slots_are_left() {
+    check_hanging_keys(Part::Gate);
+}
+
+fn check_hanging_keys(part: Part) {
     let mut rows = table(&[1, 10, 60].map(Who::Keys), &[How::Hang]);
     rows.retain(|row| row.who == Who::Keys(1) || row.traffic == PerSecond(1));
-    check(rows, adds_at_most(2.0));
+    check(part.of(rows, |index| index % 3 == 0), adds_at_most(2.0));
 }
 
 #[test]
 fn a_burst_of_300_records_fails() {
-    check(
-        table(&[Who::Burst(300)], &QUICK_FAILURES),
-        adds_at_most(15.0),
-    );
+    check_bursts(Part::Gate);
+}
+
+fn check_bursts(part: Part) {
+    let rows = table(&[Who::Burst(300)], &QUICK_FAILURES);
+    check(part.of(rows, |index| index % 5 == 0), adds_at_most(15.0));
 }
 
 #[test]
@@ -116,27 +123,38 @@ fn a_few_hung_calls_do_not_stop_a_quiet_pipeline() {
 
 #[test]
 fn the_server_of_one_route_is_down() {
+    check_routes(Part::Gate);
+}
+
+fn check_routes(part: Part) {
     let mut rows = table(&[Who::Route], &QUICK_FAILURES);
     rows.extend(table(&[Who::Route], &[How::Hang]));
-    check(rows, adds_at_most(2.0));
+    check(part.of(rows, |index| index % 4 == 1), adds_at_most(2.0));
 }
 
 #[test]
 fn records_of_a_failing_route_wait_in_the_tiers_if_they_would_hold_up_others() {
+    check_waiting_routes(Part::Gate);
+}
+
+fn check_waiting_routes(part: Part) {
     let row = Scenario {
         records: 23_000,
         partitions: 1,
         ..Scenario::new(Who::RouteFor(210), How::Status(503), PerSecond(100))
     };
     check(
-        [
-            row,
-            Scenario {
-                records: 1_000,
-                settings: "workers.commit-order = 'partition'",
-                ..row
-            },
-        ],
+        part.of(
+            [
+                row,
+                Scenario {
+                    records: 1_000,
+                    settings: "workers.commit-order = 'partition'",
+                    ..row
+                },
+            ],
+            |index| index == 1,
+        ),
         |row| {
             let run = run(row);
             let healthy = (0..row.records).filter(|record| !row.is_routed(*record));
@@ -187,6 +205,10 @@ fn an_explicit_threshold_opens_the_breaker_although_other_records_succeed() {
 
 #[test]
 fn only_the_record_that_crashes_the_handler_becomes_a_dead_letter() {
+    check_crashes(Part::Gate);
+}
+
+fn check_crashes(part: Part) {
     let mut rows = Vec::new();
     // Behind a TCP proxy, calls are cut while the handler restarts.
     for how in [How::NoConnection, How::Cut] {
@@ -213,7 +235,7 @@ fn only_the_record_that_crashes_the_handler_becomes_a_dead_letter() {
     }
     // Workers do not coordinate their retries, and 3 s of tiers cannot keep them apart.
     rows.retain(|row| row.workers == 1 || row.tiers != SHORT_TIERS);
-    check(rows, |row| {
+    check(part.of(rows, |index| index % 4 == 0), |row| {
         let run = run_for(row, 2_000);
         let results = run.succeeded_at.iter().flatten().count();
         let figures = format!(
@@ -311,9 +333,36 @@ fn a_batch_waits_out_a_long_retry_after_in_the_tiers() {
 }
 
 mod full {
+    use super::Part;
+
     #[test]
     fn the_remaining_rows_with_failing_keys_hold() {
-        super::check_failing_keys(crate::Part::Remaining);
+        super::check_failing_keys(Part::Remaining);
+    }
+
+    #[test]
+    fn the_remaining_rows_with_hanging_keys_hold() {
+        super::check_hanging_keys(Part::Remaining);
+    }
+
+    #[test]
+    fn the_remaining_rows_with_a_burst_hold() {
+        super::check_bursts(Part::Remaining);
+    }
+
+    #[test]
+    fn the_remaining_rows_with_a_route_that_is_down_hold() {
+        super::check_routes(Part::Remaining);
+    }
+
+    #[test]
+    fn the_remaining_rows_with_a_route_that_waits_in_the_tiers_hold() {
+        super::check_waiting_routes(Part::Remaining);
+    }
+
+    #[test]
+    fn the_remaining_rows_with_a_crash_hold() {
+        super::check_crashes(Part::Remaining);
     }
 }
 

@@ -5,8 +5,10 @@ use std::time::Duration;
 use redrive_core::config::batch::OutcomeScope;
 use redrive_core::failure::outcome::{Cause, Failure, Outcome};
 
+use super::scenario::{Calls, How, Scenario, Who};
 use crate::random::Random;
-use crate::scenario::{Calls, How, SECOND, Scenario, Who};
+use crate::scenarios::SECOND;
+use crate::script::Response;
 
 pub(crate) struct Handler {
     scenario: Scenario,
@@ -20,13 +22,6 @@ pub(crate) struct Handler {
     window: (u64, u64),
     crashed_at: Option<u64>,
     is_called: Vec<bool>,
-}
-
-pub(crate) struct Response {
-    pub(crate) started: u64,
-    pub(crate) at: u64,
-    pub(crate) outcomes: Vec<Outcome>,
-    pub(crate) scope: OutcomeScope,
 }
 
 impl Handler {
@@ -73,16 +68,15 @@ impl Handler {
             (true, _) => (scenario.failure_latency, OutcomeScope::Call),
         };
         Response {
-            started: now,
-            at: now + takes,
+            takes: Duration::from_micros(takes),
             outcomes: failed.iter().map(outcome).collect(),
             scope,
         }
     }
 
     /// Cuts a call that was in flight during a crash.
-    pub(crate) fn finish(&self, response: &mut Response) {
-        if self.crashed_at.is_some_and(|at| at > response.started) {
+    pub(crate) fn finish(&self, response: &mut Response, started: u64) {
+        if self.crashed_at.is_some_and(|at| at > started) {
             response.outcomes.fill(failure(How::Cut));
             response.scope = OutcomeScope::Call;
         }

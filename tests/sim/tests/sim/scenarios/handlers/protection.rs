@@ -1,12 +1,17 @@
 //! A handler that is down or overloaded gets few calls that it cannot serve.
 
-use crate::run::{run, run_for};
-use crate::scenario::Traffic::{Backlog, PerSecond};
-use crate::scenario::{Calls, How, MS, SECOND, Scenario, Who};
-use crate::{Part, QUICK_FAILURES, check, table};
+use super::run::{run, run_for};
+use super::scenario::Traffic::{Backlog, PerSecond};
+use super::scenario::{Calls, How, Scenario, Who};
+use super::{Part, QUICK_FAILURES, check, table};
+use crate::scenarios::{MS, SECOND};
 
 #[test]
 fn an_outage_gets_few_calls_and_processing_resumes_after_it() {
+    check_outages(Part::Gate);
+}
+
+fn check_outages(part: Part) {
     // A 500 shows that the handler is up.
     let hows = QUICK_FAILURES.map(|how| {
         if how == How::Status(500) {
@@ -15,7 +20,9 @@ fn an_outage_gets_few_calls_and_processing_resumes_after_it() {
             how
         }
     });
-    check(table(&[Who::Everyone(120)], &hows), |row| {
+    let rows = table(&[Who::Everyone(120)], &hows);
+    // Each failure has six rows, so a step of seven rotates through them.
+    check(part.of(rows, |index| index % 7 == 0), |row| {
         let row = match (row.traffic, row.calls) {
             (Backlog, Calls::Batched) => Scenario {
                 records: 12_000,
@@ -85,36 +92,55 @@ fn check_capacities(part: Part) {
         latency: 500 * MS,
         ..rows[5]
     });
-    // Each capacity has five rows, so a step of four rotates through them. It ends with the batch.
-    check(part.of(rows, |index| index % 4 == 2), |row| {
-        let Who::Capacity(capacity) = row.who else {
-            unreachable!()
-        };
-        let run = run_for(
-            row,
-            (3_000 * row.latency / capacity as u64 / SECOND).max(120),
-        );
-        let used = (run.successful_calls() as u64 * row.latency) as f64
-            / (capacity as u64 * run.ended_at) as f64;
-        let (overall, rejected) = (
-            run.failed_percent_from(0),
-            run.failed_percent_from(30 * SECOND),
-        );
-        (
-            // Workers that share a few slots leave some of them idle.
-            used >= if row.workers * 2 > capacity && row.workers > 1 {
-                0.8
-            } else {
-                0.9
-            } && rejected < 10.0,
-            format!(
-                "{used:.2} of the capacity, {rejected:.1} % rejected after 30 s, {overall:.1} % in all"
-            ),
-        )
-    });
+    // Each of the five variants with one of the capacities that take few records.
+    check(
+        part.of(rows, |index| [0, 6, 22, 23, 29].contains(&index)),
+        |row| {
+            let Who::Capacity(capacity) = row.who else {
+                unreachable!()
+            };
+            let run = run_for(
+                row,
+                (3_000 * row.latency / capacity as u64 / SECOND).max(120),
+            );
+            let used = (run.successful_calls() as u64 * row.latency) as f64
+                / (capacity as u64 * run.ended_at) as f64;
+            let (overall, rejected) = (
+                run.failed_percent_from(0),
+                run.failed_percent_from(30 * SECOND),
+            );
+            (
+                // Workers that share a few slots leave some of them idle.
+                used >= if row.workers * 2 > capacity && row.workers > 1 {
+                    0.8
+                } else {
+                    0.9
+                } && rejected < 10.0,
+                format!(
+                    "{used:.2} of the capacity, {rejected:.1} % rejected after 30 s, {overall:.1} % in all"
+                ),
+            )
+        },
+    );
 }
 
-/// With these seeds, one worker removes its limit as futile, because the others take what it leaves.
+#[test]
+fn a_handler_with_a_capacity_is_kept_busy_with_batches() {
+    let row = Scenario {
+        calls: Calls::Batched,
+        records: 26_000,
+        latency: 1_000 * MS,
+        ..Scenario::new(Who::Capacity(2), How::Status(429), Backlog)
+    };
+    let run = run_for(row, 120);
+    let (calls, rejected) = (run.successful_calls(), run.failed_percent_from(30 * SECOND));
+    assert!(
+        calls * 10 >= 2 * 120 * 9 && rejected < 10.0,
+        "{calls} calls, {rejected:.1} % rejected"
+    );
+}
+
+/// A worker may remove its limit as futile, because the others take what it leaves.
 #[test]
 fn a_limit_returns_in_full_if_its_removal_overloads_the_handler() {
     for (capacity, records, seed) in [(4, 22_400, 1), (1, 12_000, 2)] {
@@ -166,8 +192,8 @@ fn check_quotas(part: Part) {
             Scenario { workers: 3, ..row },
         ]);
     }
-    // Each of the six variants with one of the four quotas.
-    let is_in_gate = |index| index % 6 % 4 == index / 6;
+    // Each of the six variants with one of the two low quotas.
+    let is_in_gate = |index| [0, 2, 5, 19, 21, 22].contains(&index);
     let mut before = part.of(REJECTED_BEFORE, is_in_gate).into_iter();
     check(part.of(rows, is_in_gate), |row| {
         let (run, before) = (run_for(row, 300), before.next().unwrap());
@@ -189,7 +215,12 @@ const REJECTED_BEFORE: [usize; 24] = [
 ];
 
 mod full {
-    use crate::Part;
+    use super::Part;
+
+    #[test]
+    fn the_remaining_rows_with_an_outage_hold() {
+        super::check_outages(Part::Remaining);
+    }
 
     #[test]
     fn the_remaining_rows_with_a_capacity_hold() {

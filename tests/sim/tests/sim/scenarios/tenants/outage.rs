@@ -6,7 +6,7 @@ use super::history::History;
 use super::isolation::{records, run};
 use super::{Plan, Produced, Response};
 use crate::random::Random;
-use crate::scenario::{MS, SECOND};
+use crate::scenarios::{MS, SECOND};
 
 /// The trouble starts in this second.
 const START: u64 = 10;

@@ -3,9 +3,9 @@
 use std::ops::Range;
 
 use super::history::History;
-use super::world::World;
+use super::run::Run;
 use super::{Incident, Plan, Produced, Response};
-use crate::scenario::{MS, SECOND};
+use crate::scenarios::{MS, SECOND};
 
 /// Records with their own keys in three partitions, each with its time and tenant.
 pub(super) fn records(all: impl IntoIterator<Item = (u64, u32)>) -> Vec<Produced> {
@@ -46,9 +46,7 @@ fn first_tenant(how: Response) -> impl Fn(&Produced, u64) -> Response {
 }
 
 pub(super) fn run(plan: &Plan) -> History {
-    let mut world = World::new(plan);
-    world.run().unwrap();
-    world.history
+    Run::new(plan).history
 }
 
 /// The p99 latency of the other tenants' records from this second on.
@@ -89,37 +87,28 @@ pub(super) fn rate(history: &History, tenant: u32, seconds: Range<u64>) -> f64 {
 }
 
 #[test]
-fn a_tenant_that_hangs_fails_or_is_paused_does_not_delay_the_others() {
-    for (settings, from) in [("", 5), ("handler.http.batch.max-records = 100", 40)] {
-        let plan = |how| Plan {
-            settings: format!("{settings}\nhandler.http.timeout = '10s'"),
-            ..Plan::new(records(traffic()), first_tenant(how))
-        };
-        let usual = others_p99(&plan(Response::USUAL), from);
-        let paused = Plan {
-            incidents: vec![(0, Incident::Pause(0))],
-            ..plan(Response::USUAL)
-        };
-        let hows = [
-            Response::Hang,
-            Response::RetryAfter(5),
-            Response::Status(429),
-            Response::Success(9 * SECOND),
-        ];
-        // A batch takes as long as its slowest record, which does not fail.
-        let hows = &hows[..if settings.is_empty() { 4 } else { 3 }];
-        for (index, plan) in hows
-            .iter()
-            .map(|how| plan(*how))
-            .chain([paused])
-            .enumerate()
-        {
-            let found = others_p99(&plan, from);
-            assert!(
-                found <= 2 * usual,
-                "{settings}, case {index}: {found} µs, usually {usual}"
-            );
-        }
+fn a_tenant_that_hangs_or_is_paused_does_not_delay_the_others() {
+    assert_others_are_not_delayed("", 5, &[Response::Hang]);
+}
+
+/// From this second on, while the first tenant gets each of these responses, and while it is paused.
+fn assert_others_are_not_delayed(settings: &str, from: u64, hows: &[Response]) {
+    let plan = |how| Plan {
+        settings: format!("{settings}\nhandler.http.timeout = '10s'"),
+        ..Plan::new(records(traffic()), first_tenant(how))
+    };
+    let usual = others_p99(&plan(Response::USUAL), from);
+    let paused = Plan {
+        incidents: vec![(0, Incident::Pause(0))],
+        ..plan(Response::USUAL)
+    };
+    let plans = hows.iter().map(|how| plan(*how)).chain([paused]);
+    for (index, plan) in plans.enumerate() {
+        let found = others_p99(&plan, from);
+        assert!(
+            found <= 2 * usual,
+            "{settings}, case {index}: {found} µs, usually {usual}"
+        );
     }
 }
 
@@ -281,8 +270,7 @@ fn with_verify_a_backlog_keeps_its_rate_after_a_graceful_handover() {
     let mut plan = Plan::new(records(backlog(0, 3_000)), |_, _| Response::USUAL);
     plan.settings = "handler.http.verify.url = 'http://localhost:8080/{operation-id}'".to_owned();
     plan.incidents = vec![(0, Incident::Pause(0)), (6 * SECOND, Incident::Resume(0))];
-    plan.incidents
-        .extend((0..3).map(|task| (5 * SECOND, Incident::Move(task))));
+    plan.incidents.push((5 * SECOND, Incident::Revoke));
     (plan.tenants, plan.until) = (Some("rate = '60/s'".to_owned()), 20 * SECOND);
     let found = rate(&run(&plan), 0, 8..20);
     assert!(found >= 55.0, "{found}");
@@ -410,4 +398,21 @@ fn the_list_of_deferred_records_stays_within_its_memory() {
         history.most_held_bytes
     );
     assert!(history.records.iter().all(|seen| seen.has_ended));
+}
+
+mod full {
+    use super::{Response, SECOND, assert_others_are_not_delayed};
+
+    #[test]
+    fn a_tenant_that_fails_or_is_slow_does_not_delay_the_others() {
+        let hows = [
+            Response::Hang,
+            Response::RetryAfter(5),
+            Response::Status(429),
+            Response::Success(9 * SECOND),
+        ];
+        assert_others_are_not_delayed("", 5, &hows[1..]);
+        // A batch takes as long as its slowest record, which does not fail.
+        assert_others_are_not_delayed("handler.http.batch.max-records = 100", 40, &hows[..3]);
+    }
 }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::history::History;
 use super::isolation::{backlog, rate, records, run};
 use super::{Incident, Plan, Produced, Response};
-use crate::scenario::{MS, SECOND};
+use crate::scenarios::{MS, SECOND};
 
 const LATENCY: u64 = 200 * MS;
 

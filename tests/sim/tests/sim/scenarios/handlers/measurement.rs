@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use crate::scenario::{SECOND, Scenario};
+use super::scenario::Scenario;
+use crate::scenarios::SECOND;
 
 pub(crate) struct Measurement {
     scenario: Scenario,

@@ -1,11 +1,9 @@
 //! What the offset metadata says about deferred records, after others have changed Kafka.
 
-use redrive_core::record::position::Partition;
-
 use super::isolation::{backlog, records};
-use super::world::World;
+use super::run::Run;
 use super::{Incident, Plan, Response};
-use crate::scenario::SECOND;
+use crate::scenarios::SECOND;
 
 /// One partition with these records of one tenant, whose calls all fail.
 fn plan(count: usize, incidents: Vec<(u64, Incident)>) -> Plan {
@@ -25,11 +23,10 @@ fn plan(count: usize, incidents: Vec<(u64, Incident)>) -> Plan {
 fn deleted_records_of_a_paused_tenant_are_reported_at_once_and_together() {
     let incidents = vec![(0, Incident::Pause(0)), (30 * SECOND, Incident::Retention)];
     let plan = plan(500, incidents);
-    let mut world = World::new(&plan);
-    world.run().unwrap();
+    let world = Run::new(&plan);
     assert_eq!(world.history.lost, 500);
     assert_eq!(world.history.loss_reports, [500]);
-    assert_eq!(world.kafka.deferred(Partition(0)), None);
+    assert_eq!(world.deferred(), None);
 }
 
 #[test]
@@ -39,8 +36,7 @@ fn deleted_records_of_a_failing_tenant_are_reported_at_once_and_together() {
         let mut plan = plan(5_000, vec![(second * SECOND, Incident::Retention)]);
         // Another tenant's response shows that the handler is up.
         (plan.records[0].tenant, plan.until) = (Some(1), 45 * SECOND);
-        let mut world = World::new(&plan);
-        world.run().unwrap();
+        let world = Run::new(&plan);
         let (lost, reports) = (world.history.lost, &world.history.loss_reports);
         assert!(
             lost > 4_900 && reports[0] + in_memory >= lost,
@@ -48,8 +44,7 @@ fn deleted_records_of_a_failing_tenant_are_reported_at_once_and_together() {
         );
         assert_eq!(reports.iter().sum::<u64>(), lost);
         // Its retries are stored in the state topic, and stay.
-        let left = world.kafka.restore(Partition(0), &world.policy).finished;
-        assert_eq!(left.deferrals.records.iter().count(), 0);
+        assert_eq!(world.restore().records.iter().count(), 0);
     }
 }
 
@@ -57,8 +52,7 @@ fn deleted_records_of_a_failing_tenant_are_reported_at_once_and_together() {
 fn a_worker_restores_the_count_that_another_client_has_overwritten() {
     let incidents = [Incident::ForeignCommit, Incident::Kill(0)].map(|it| (30 * SECOND, it));
     let plan = plan(50, [&[(0, Incident::Pause(0))], &incidents[..]].concat());
-    let mut world = World::new(&plan);
-    world.run().unwrap();
-    let deferred = world.kafka.deferred(Partition(0));
+    let world = Run::new(&plan);
+    let deferred = world.deferred();
     assert_eq!(deferred.map(|it| it.count), Some(50));
 }

@@ -1,25 +1,14 @@
-//! A table of handler behaviors, run against the real engine and a topology's defaults in virtual
-//! time. `-- --nocapture` prints each row. `REDRIVE_SIM_SEED` varies the failing keys and latencies.
-
-#![allow(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::as_conversions,
-    clippy::wildcard_enum_match_arm,
-    reason = "test model: a violated assumption must panic"
-)]
+//! A table of handler behaviors, run against a topology's defaults. `-- --nocapture` prints each
+//! row. `REDRIVE_SIM_SEED` varies the failing keys and latencies.
 
 mod handler;
 mod measurement;
 mod partial_failure;
-
 mod protection;
 mod run;
 mod scenario;
-mod tenants;
 
-use redrive_sim::random;
-use scenario::{Calls, How, Scenario, Traffic, Who};
+use self::scenario::{Calls, How, Scenario, Traffic, Who};
 
 /// All ways to fail, except for a hang.
 const QUICK_FAILURES: [How; 7] = [
@@ -59,8 +48,8 @@ fn table(whos: &[Who], hows: &[How]) -> Vec<Scenario> {
     rows
 }
 
-/// A part of a large table. The gate's rows have every value of every dimension, and a test in a
-/// module named `full` runs the other combinations.
+/// A part of a large table. The gate's rows rotate through the values of each dimension, and a test
+/// in a module named `full` runs the other combinations.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Part {
     Gate,
@@ -82,8 +71,7 @@ fn check(
     rows: impl IntoIterator<Item = Scenario>,
     mut judge: impl FnMut(Scenario) -> (bool, String),
 ) {
-    #[expect(clippy::disallowed_methods, reason = "it configures the test")]
-    let seed = std::env::var("REDRIVE_SIM_SEED").map_or(0, |seed| seed.parse().unwrap());
+    let seed = crate::number_from("REDRIVE_SIM_SEED").unwrap_or(0);
     let mut failed = 0;
     for row in rows {
         let (holds, figures) = judge(Scenario {

@@ -1,17 +1,18 @@
-//! Tenants, with the real engine, topology compiler and stored formats in virtual time.
+//! What tenants get, with the policy of a compiled topology.
 
 mod concurrency;
 mod history;
 mod isolation;
-mod kafka;
 mod loss;
 mod outage;
+mod run;
 mod waiting;
-mod world;
+
+use std::rc::Rc;
 
 use redrive_core::failure::outcome::{Cause, Failure, Outcome};
 
-use crate::scenario::{MS, SECOND};
+use crate::scenarios::{MS, SECOND};
 
 /// A source record. Its number is its index in the plan.
 #[derive(Clone, Copy, Debug)]
@@ -69,8 +70,10 @@ enum Incident {
     Pause(u32),
     Resume(u32),
     Kill(usize),
-    /// Moves a task to the next worker.
-    Move(i32),
+    /// The next transaction of a worker is aborted.
+    Abort(usize),
+    /// The group revokes all tasks, and assigns them again.
+    Revoke,
     /// Workers that start from now on have no `tenants` table.
     RemoveTable,
     /// Every worker reloads its `tenants` table, which now has these keys.
@@ -88,6 +91,7 @@ enum Incident {
 /// The response to a record at a time.
 type Handler = dyn Fn(&Produced, u64) -> Response;
 
+#[derive(Clone)]
 struct Plan {
     seed: u64,
     /// Further keys of the pipeline.
@@ -102,11 +106,10 @@ struct Plan {
     is_resent: fn(&Produced) -> bool,
     /// Whether the state topic refuses stored retries and replays as too large.
     refuses_bodies: bool,
-    handler: Box<Handler>,
+    handler: Rc<Handler>,
     incidents: Vec<(u64, Incident)>,
-    /// The percentage of transactions that are aborted.
-    aborts: u64,
-
+    /// Whether the records of a parked key may follow one that has not succeeded.
+    has_dead_predecessor: bool,
     until: u64,
 }
 
@@ -123,9 +126,9 @@ impl Plan {
             records,
             is_resent: |_| false,
             refuses_bodies: false,
-            handler: Box::new(handler),
+            handler: Rc::new(handler),
             incidents: Vec::new(),
-            aborts: 0,
+            has_dead_predecessor: false,
         }
     }
 
@@ -146,10 +149,4 @@ impl Plan {
             tenants.unwrap_or_default()
         )
     }
-}
-
-fn name(tenant: Option<u32>) -> String {
-    tenant
-        .map(|number| format!("t{number}"))
-        .unwrap_or_default()
 }

@@ -1,0 +1,131 @@
+//! Runs one row of the table.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use redrive_core::failure::outcome::Outcome;
+use redrive_core::worker::event::{HandlerCall, Report, Target};
+use redrive_engine::{Output, Router};
+
+use super::handler::Handler;
+use super::measurement::Measurement;
+use super::scenario::{Scenario, Who};
+use crate::scenarios::{
+    SECOND, check_end, compile, empty_plan, micros, record, run_until, source, start,
+};
+use crate::script::{Response, Script};
+
+/// Runs until all good records have ended, or the retry schedule of the last one has.
+pub(crate) fn run(scenario: Scenario) -> Measurement {
+    let good = (0..scenario.records).filter(|record| !scenario.is_bad(*record));
+    let until = scenario.produced_at(scenario.records) + 1_500 * SECOND;
+    measure(scenario, good.count(), until)
+}
+
+pub(crate) fn run_for(scenario: Scenario, seconds: u64) -> Measurement {
+    measure(scenario, usize::MAX, seconds * SECOND)
+}
+
+fn measure(scenario: Scenario, remaining: usize, until: u64) -> Measurement {
+    let policy = compile(&scenario.topology());
+    let script = Rc::new(RefCell::new(Measured {
+        scenario,
+        handler: Handler::new(scenario, policy.handler_timeout),
+        in_flight: 0,
+        remaining,
+        measurement: Measurement::new(scenario),
+    }));
+    let partitions = scenario.partitions as i32;
+    let plan = empty_plan(policy, scenario.seed, scenario.workers, partitions);
+    let mut world = start(plan, script.clone(), scenario.records);
+    let is_done = |_: &_| script.borrow().remaining == 0;
+    for number in 0..scenario.records {
+        let (at, key) = (scenario.produced_at(number), scenario.key(number));
+        if at > until || at > micros(world.now) && !run_until(&mut world, at, is_done) {
+            break;
+        }
+        let text = |number: usize| Some(Bytes::from(number.to_string()));
+        let record = record(at, text(key), text(number), Vec::new());
+        world.write_source(source(key as i32 % partitions), record);
+    }
+    run_until(&mut world, until, is_done);
+    check_end(&world);
+    script.borrow_mut().measurement.ended_at = micros(world.now);
+    drop(world);
+    Rc::into_inner(script).unwrap().into_inner().measurement
+}
+
+struct Measured {
+    scenario: Scenario,
+    handler: Handler,
+    in_flight: usize,
+    /// The run ends after this many more good records.
+    remaining: usize,
+    measurement: Measurement,
+}
+
+impl Script for Measured {
+    fn respond(&mut self, records: &[HandlerCall], now: Duration) -> Response {
+        let numbers = records.iter().map(|it| number_in(&it.envelope.value));
+        let numbers: Vec<usize> = numbers.collect();
+        for number in &numbers {
+            self.measurement.first_called_at[*number].get_or_insert(micros(now));
+        }
+        self.in_flight += 1;
+        self.measurement.most_in_flight = self.measurement.most_in_flight.max(self.in_flight);
+        self.handler.call(&numbers, micros(now))
+    }
+
+    fn finish(&mut self, records: &[HandlerCall], response: &mut Response, started: Duration) {
+        self.handler.finish(response, micros(started));
+        self.in_flight -= 1;
+        let mut has_success = false;
+        for (record, outcome) in records.iter().zip(&response.outcomes) {
+            if matches!(outcome, Outcome::Done(_)) {
+                let number = number_in(&record.envelope.value);
+                let at = &mut self.measurement.succeeded_at[number];
+                let earlier = at.replace(micros(started + response.takes));
+                assert_eq!(earlier, None, "{}", self.scenario);
+                self.remaining -= usize::from(!self.scenario.is_bad(number));
+                has_success = true;
+            }
+        }
+        self.measurement.calls.push((micros(started), has_success));
+    }
+
+    /// No transaction is aborted.
+    fn observe(&mut self, output: &Output) {
+        if let Output::Report(Report::Breaker(_)) = output {
+            self.measurement.breaker_reports += 1;
+        }
+        let Output::Transact(transaction) = output else {
+            return;
+        };
+        for write in &transaction.writes {
+            match write.target {
+                Target::Tier(_) => self.measurement.retry_copies += 1,
+                Target::DeadLetter => {
+                    let number = number_in(&write.value);
+                    self.remaining -= usize::from(!self.scenario.is_bad(number));
+                    self.measurement.dead_letters.push(number);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn routing(&self) -> Option<(usize, Router)> {
+        let scenario = self.scenario;
+        let router: Router =
+            Box::new(move |record| usize::from(scenario.is_routed(number_in(&record.value))));
+        matches!(scenario.who, Who::Route | Who::RouteFor(_)).then_some((2, router))
+    }
+}
+
+/// The value of a record is its number.
+fn number_in(value: &Option<Bytes>) -> usize {
+    let value = value.as_ref().unwrap();
+    str::from_utf8(value).unwrap().parse().unwrap()
+}
