@@ -170,6 +170,10 @@ enum Part {
     Expedite,
     /// 49 tenants beside one that hangs, gets 429, is paused or has a backlog.
     TenantIsolation,
+    /// The healthy ones of 1,000 tenants, while up to 500 get 503 or 200 hang.
+    TenantOutage,
+    /// Retries beside those of a stopped tenant, and the memory for ten times as many.
+    TenantRetries,
     /// A tenant's rate over three processes, and after an outage.
     TenantRates,
     /// What `tenants` costs: throughput, and memory with a tenant for each record.
@@ -329,6 +333,11 @@ fn run(options: &Options) -> Result<()> {
             Part::History => tell(console::history(&stage)?),
             Part::Expedite => tell(expedite::beside_replay(&stage)?),
             Part::TenantIsolation => tell(tenants::isolation::latency(&stage)?),
+            Part::TenantOutage => tell(tenants::outage::latency(&stage)?),
+            Part::TenantRetries => {
+                tell(tenants::retries::lateness(&stage)?);
+                tell(tenants::retries::memory(&stage)?);
+            }
             Part::TenantRates => tell(tenants::rates::of_backlogs(&stage)?),
             Part::TenantCost => {
                 tell(tenants::cost::throughput(&stage)?);

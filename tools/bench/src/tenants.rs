@@ -1,9 +1,11 @@
 //! The source, the topology and the handler of the benchmarks with tenants.
 
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use axum::body::Bytes;
 use axum::http::StatusCode;
 use axum::routing::post;
@@ -18,14 +20,19 @@ use crate::found;
 use crate::load;
 use crate::planned::FAST;
 use crate::process::now;
-use crate::stage::{Bench, PARTITIONS, Shape, Topic};
+use crate::report::{Run, percentiles};
+use crate::stage::{Bench, PARTITIONS, Shape, TIMEOUT, Topic};
 use crate::value::Values;
 
 pub(crate) mod cost;
 pub(crate) mod isolation;
+pub(crate) mod outage;
 pub(crate) mod rates;
+pub(crate) mod retries;
 
 const TENANTS: u32 = 50;
+/// Records per second, where latency is measured.
+const RATE: u32 = 500;
 const DECODE: &str = "decode = 'json'";
 
 /// The fields that precede those of an order.
@@ -36,11 +43,15 @@ struct Order {
 }
 
 impl Order {
-    fn send(self, sender: &Sender, topic: &str, partition: Option<i32>) -> Result<()> {
+    fn value(self) -> Vec<u8> {
         let Self { tenant, number } = self;
         let mut value = format!(r#"{{"tenant":{tenant},"number":{number},"#).into_bytes();
         value.extend(Values::Json.of(number).into_iter().skip(1));
-        let key = load::key(number);
+        value
+    }
+
+    fn send(self, sender: &Sender, topic: &str, partition: Option<i32>) -> Result<()> {
+        let (key, value) = (load::key(self.number), self.value());
         sender.send(BaseRecord {
             partition,
             ..BaseRecord::to(topic)
@@ -72,6 +83,45 @@ fn source(stage: &Bench, records: u32, tenant: impl Fn(u32) -> u32) -> Result<To
     Ok(source)
 }
 
+/// Produces the orders with these numbers at [`RATE`]. Returns when each number was scheduled.
+fn produce(
+    (stage, source): (&Bench, &Topic<'_>),
+    numbers: Range<u32>,
+    mut tenant: impl FnMut(u32) -> u32,
+) -> Result<impl Fn(u32) -> Instant> {
+    let sender = Sender::new(found::client(&stage.bootstrap).set("linger.ms", "0"))?;
+    sender.find(&source.name)?;
+    let (begun, first) = (now(), numbers.start);
+    let scheduled = move |number: u32| begun + Duration::from_secs(1) / RATE * (number - first);
+    for number in numbers {
+        thread::sleep(scheduled(number).saturating_duration_since(now()));
+        let tenant = tenant(number);
+        Order { tenant, number }.send(&sender, &source.name, None)?;
+    }
+    sender.wait();
+    Ok(scheduled)
+}
+
+/// The milliseconds from `start` to the response, for the orders with these numbers.
+fn latency(
+    successes: &[(Order, Instant)],
+    numbers: Range<u32>,
+    start: impl Fn(u32) -> Instant,
+) -> Run {
+    let times = (successes.iter())
+        .filter(|(order, _)| numbers.contains(&order.number))
+        .map(|(order, at)| (*at - start(order.number)).as_secs_f64() * 1e3);
+    percentiles(times.collect())
+}
+
+/// Pauses tenant 0.
+fn pause(stage: &Bench, output: &Topic<'_>) -> Result<()> {
+    let pause = ["pause", "--tenant", "0", "--by", "bench", "--yes"];
+    let paused = stage.command(&pause, output, "127.0.0.1:0").output()?;
+    ensure!(paused.status.success(), "the pause failed: {paused:?}");
+    Ok(())
+}
+
 /// A topology with tenants and these further keys. Without a URL, its handler is the passthrough.
 fn shape(url: Option<&str>, keys: &str) -> Shape {
     Shape {
@@ -91,6 +141,8 @@ enum Behavior {
     Fails(StatusCode),
 }
 
+const DOWN: Behavior = Behavior::Fails(StatusCode::SERVICE_UNAVAILABLE);
+
 /// An HTTP handler. It stops accepting connections on drop.
 struct Handler {
     url: String,
@@ -100,14 +152,14 @@ struct Handler {
 
 #[derive(Default)]
 struct HandlerState {
-    /// Those of the tenants 0 and 1. All others succeed.
-    behaviors: [Behavior; 2],
+    /// Those of the first tenants. All others succeed.
+    behaviors: Vec<Behavior>,
     /// Each with the time of its response.
     successes: Vec<(Order, Instant)>,
 }
 
 impl Handler {
-    fn start(stage: &Bench, behaviors: [Behavior; 2]) -> Result<Self> {
+    fn start(stage: &Bench, behaviors: Vec<Behavior>) -> Result<Self> {
         let listener = stage.runtime.block_on(TcpListener::bind("127.0.0.1:0"));
         let listener = listener.context("listening")?;
         let url = format!("http://{}/", listener.local_addr()?);
@@ -126,6 +178,20 @@ impl Handler {
 
     fn state(&self) -> MutexGuard<'_, HandlerState> {
         lock(&self.state)
+    }
+
+    /// Waits for `count` successes of the tenants from `first` on, and takes them.
+    fn successes(&self, first: u32, count: usize) -> Result<Vec<(Order, Instant)>> {
+        let (mut found, begun) = (Vec::new(), now());
+        while found.len() < count {
+            let (handled, is_late) = (found.len(), begun.elapsed() > TIMEOUT);
+            ensure!(!is_late, "{handled} of {count} records were handled");
+            thread::sleep(Duration::from_millis(200));
+            let successes = &mut self.state().successes;
+            found.extend(successes.extract_if(.., |(it, _)| it.tenant >= first));
+        }
+        ensure!(found.len() == count, "a record was handled twice");
+        Ok(found)
     }
 }
 

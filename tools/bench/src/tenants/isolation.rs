@@ -1,22 +1,15 @@
 //! The latency of 49 tenants while another one is in trouble, and the speed of reading past a burst.
 
-use std::thread;
-use std::time::Duration;
-
 use anyhow::{Context, Result, ensure};
 use axum::http::StatusCode;
-use redrive_testkit::load::Sender;
 
-use super::{Behavior, DECODE, Handler, Order, TENANTS, shape, source};
-use crate::found;
-use crate::process::{DEAD, Measured, TASKS, now};
+use super::{Behavior, DECODE, Handler, RATE, TENANTS, pause, produce, shape, source};
+use crate::process::{DEAD, TASKS};
 use crate::report::Figure::{P99Ms, RecordsPerSecond};
+use crate::report::Table;
 use crate::report::Wanted::{AtLeast, AtMost};
-use crate::report::{Run, Table, percentiles};
-use crate::stage::{Bench, PARTITIONS, Shape, TIMEOUT, Topic};
+use crate::stage::{Bench, PARTITIONS, Shape};
 
-/// Records per second. Tenant 0 has a tenth of them.
-const RATE: u32 = 500;
 /// In seconds. The warm-up outlasts the first timeouts.
 const WARM_UP: u32 = 12;
 const ROUND: u32 = 3;
@@ -69,7 +62,7 @@ fn run(stage: &Bench, table: &mut Table, name: &str, behavior: Behavior) -> Resu
         )?;
         table.add(PASSTHROUGH, stage.redrive(&output)?.read_past(backlog)?);
     }
-    let handler = Handler::start(stage, [behavior, Behavior::Succeeds])?;
+    let handler = Handler::start(stage, vec![behavior])?;
     let shape = Shape {
         timeout: Some("10s"),
         ..shape(Some(&handler.url), "")
@@ -81,62 +74,26 @@ fn run(stage: &Bench, table: &mut Table, name: &str, behavior: Behavior) -> Resu
     }
     process.until(TASKS, PARTITIONS)?;
     if name == PAUSED {
-        let pause = ["pause", "--tenant", "0", "--by", "bench", "--yes"];
-        let paused = stage.command(&pause, &output, "127.0.0.1:0").output()?;
-        ensure!(paused.status.success(), "the pause failed: {paused:?}");
+        pause(stage, &output)?;
     }
-    for round in measure(stage, (&source, backlog), &handler, &mut process)? {
-        table.add(name, round);
+    let numbers = backlog..backlog + (WARM_UP + ROUND * stage.rounds) * RATE;
+    let others = numbers.clone().filter(|it| tenant(*it) > 0).count();
+    let scheduled = produce((stage, &source), numbers, tenant)?;
+    let successes = handler.successes(1, others)?;
+    ensure!(process.sample()?.sum(DEAD) < 1.0, "there are dead letters");
+    for round in 0..stage.rounds {
+        let start = backlog + (WARM_UP + ROUND * round) * RATE;
+        let numbers = start..start + ROUND * RATE;
+        table.add(name, super::latency(&successes, numbers, &scheduled));
     }
     Ok(())
 }
 
-/// Produces at a constant rate, from the number `first` on. Latency counts from the scheduled time.
-fn measure(
-    stage: &Bench,
-    (source, first): (&Topic<'_>, u32),
-    handler: &Handler,
-    process: &mut Measured,
-) -> Result<Vec<Run>> {
-    let sender = Sender::new(found::client(&stage.bootstrap).set("linger.ms", "0"))?;
-    sender.find(&source.name)?;
-    let (begun, count) = (now(), (WARM_UP + ROUND * stage.rounds) * RATE);
-    let scheduled = |number: u32| begun + Duration::from_secs(1) / RATE * (number - first);
-    let mut others = 0;
-    for number in first..first + count {
-        let tenant = if number.is_multiple_of(10) {
-            0
-        } else {
-            1 + number % (TENANTS - 1)
-        };
-        others += usize::from(tenant > 0);
-        thread::sleep(scheduled(number).saturating_duration_since(now()));
-        Order { tenant, number }.send(&sender, &source.name, None)?;
+/// Tenant 0 has a tenth of the records.
+const fn tenant(number: u32) -> u32 {
+    if number.is_multiple_of(10) {
+        0
+    } else {
+        1 + number % (TENANTS - 1)
     }
-    let mut successes = Vec::new();
-    while successes.len() < others {
-        let is_late = scheduled(first + count).elapsed() > TIMEOUT;
-        ensure!(
-            !is_late,
-            "{} of {others} records were handled",
-            successes.len()
-        );
-        thread::sleep(Duration::from_millis(200));
-        successes.extend(
-            handler
-                .state()
-                .successes
-                .extract_if(.., |(it, _)| it.tenant > 0),
-        );
-    }
-    ensure!(successes.len() == others, "a record was handled twice");
-    ensure!(process.sample()?.sum(DEAD) < 1.0, "there are dead letters");
-    let round = |index: u32| {
-        let start = first + (WARM_UP + ROUND * index) * RATE;
-        let times = (successes.iter())
-            .filter(|(order, _)| (start..start + ROUND * RATE).contains(&order.number))
-            .map(|(order, at)| (*at - scheduled(order.number)).as_secs_f64() * 1e3);
-        percentiles(times.collect())
-    };
-    Ok((0..stage.rounds).map(round).collect())
 }

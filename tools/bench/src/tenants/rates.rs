@@ -4,9 +4,8 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use axum::http::StatusCode;
 
-use super::{Behavior, Handler, load, shape, source};
+use super::{DOWN, Handler, load, shape, source};
 use crate::process::{TASKS, now};
 use crate::report::Figure::RecordsPerSecond;
 use crate::report::Wanted::{AtLeast, AtMost};
@@ -34,7 +33,7 @@ pub(crate) fn of_backlogs(stage: &Bench) -> Result<Table> {
         ("three processes, one partition", Some(0)),
     ] {
         let (source, output) = (stage.topic(PARTITIONS)?, stage.topic(PARTITIONS)?);
-        let handler = Handler::start(stage, Default::default())?;
+        let handler = Handler::start(stage, Vec::new())?;
         let keys = format!("{rate}\ntenants.partitioned = {}", partition.is_some());
         stage.declare(&source, &output, &shape(Some(&handler.url), &keys))?;
         let processes = (0..3).map(|number| stage.instance(&output, number));
@@ -51,15 +50,14 @@ pub(crate) fn of_backlogs(stage: &Bench) -> Result<Table> {
         table.ratio(name, LIMIT, &goals);
     }
 
-    let down = Behavior::Fails(StatusCode::SERVICE_UNAVAILABLE);
-    let handler = Handler::start(stage, [down; 2])?;
+    let handler = Handler::start(stage, vec![DOWN; 2])?;
     let source = source(stage, 2 * backlog, |number| number % 2)?;
     let output = stage.topic(PARTITIONS)?;
     stage.declare(&source, &output, &shape(Some(&handler.url), &rate))?;
     let mut process = stage.redrive(&output)?;
     process.read_past(2 * backlog)?;
     thread::sleep(ROUND);
-    handler.state().behaviors = [down, Behavior::Succeeds];
+    handler.state().behaviors = vec![DOWN];
     measure(stage, &mut table, RECOVERED, &handler);
     table.ratio(RECOVERED, LIMIT, &[(RecordsPerSecond, AtLeast(0.8))]);
     Ok(table)
